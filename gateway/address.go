@@ -12,8 +12,8 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// ParsePublicURL reads the URL at which clients reach a gateway behind an ingress or another
-// proxy. A host without a scheme is one of HTTPS.
+// ParsePublicURL parses the URL at which clients reach a gateway behind an ingress or reverse
+// proxy. The scheme defaults to https.
 func ParsePublicURL(text string) (*url.URL, error) {
 	if !strings.Contains(text, "://") {
 		text = "https://" + text
@@ -30,8 +30,8 @@ func ParsePublicURL(text string) (*url.URL, error) {
 	return &url.URL{Scheme: u.Scheme, Host: u.Host, Path: strings.TrimSuffix(path.Clean("/"+u.Path), "/")}, nil
 }
 
-// pathOf returns the path that a request means: without that of the public URL, and without
-// the slashes that are too many where a base was joined to a path.
+// pathOf returns the request's path without the prefix of the public URL, and without the extra
+// leading or trailing slashes that joining URLs can produce.
 func (g *Gateway) pathOf(r *http.Request) string {
 	p := trimSlashes(r.URL.Path)
 	if g.cfg.PublicURL == nil || g.cfg.PublicURL.Path == "" {
@@ -40,11 +40,11 @@ func (g *Gateway) pathOf(r *http.Request) string {
 	if rest, ok := strings.CutPrefix(p, g.cfg.PublicURL.Path); ok && (rest == "" || rest[0] == '/') {
 		return trimSlashes("/" + rest)
 	}
-	return p // the ingress has cut it, or a probe came directly
+	return p // the ingress stripped the prefix, or a probe bypassed the ingress
 }
 
-// trimSlashes leaves one slash in front of p and none behind it. Each request comes by, so
-// that it allocates nothing.
+// trimSlashes removes trailing slashes and collapses leading ones. It runs for every request, so it
+// must not allocate.
 func trimSlashes(p string) string {
 	for len(p) > 1 && p[len(p)-1] == '/' {
 		p = p[:len(p)-1]
@@ -55,7 +55,7 @@ func trimSlashes(p string) string {
 	return p
 }
 
-// malformed answers for a name that is no target.
+// rejectMalformed responds to a request whose name is not a valid target.
 func (g *Gateway) rejectMalformed(x *exchange, name string, err error) {
 	if prefix := g.unknownPrefix(name); prefix != "" {
 		x.rejectUnknownPrefix(prefix)
@@ -64,18 +64,18 @@ func (g *Gateway) rejectMalformed(x *exchange, name string, err error) {
 	x.fail(err)
 }
 
-// misplaced answers a request that a proxy has left its own prefix before.
+// rejectUnknownPrefix responds to a request whose path still has a reverse proxy's prefix.
 func (x *exchange) rejectUnknownPrefix(prefix string) {
 	x.reject(http.StatusBadRequest, "unknown path prefix /"+prefix+": if clients reach this proxy at https://"+hostOf(x.r)+"/"+prefix+
 		", set --public-url to that URL, or configure the reverse proxy to strip /"+prefix)
 }
 
-// maxPrefix is how many elements of a path are looked at for a prefix.
+// maxPrefixElements limits the path elements that unknownPrefix examines.
 const maxPrefixElements = 8
 
-// foreignPrefix returns the path below which a proxy seems to offer the gateway, from a name
-// that is no target: what stands before something that is served here, or all of a name
-// that could not be part of one. Hosts of modules have a dot, elements of a prefix have none.
+// unknownPrefix guesses the prefix that a reverse proxy failed to strip from name, an invalid
+// target. It returns the elements before a path that the gateway serves, all of name if it could be
+// just a prefix, or "". Prefix elements have no dots, unlike a module's host.
 func (g *Gateway) unknownPrefix(name string) string {
 	rest := name
 	for range maxPrefixElements {
@@ -107,7 +107,7 @@ func isServed(routes []route, name string) bool {
 	return err == nil
 }
 
-// addressOf returns where the client that sent r reaches us.
+// addressOf returns the address at which the sender of r reaches the gateway.
 func addressOf(public *url.URL, r *http.Request) setup.Address {
 	switch {
 	case public != nil:
@@ -138,13 +138,14 @@ func displayAddress(public *url.URL, r *http.Request) setup.Address {
 	return a
 }
 
-// firstOf returns the first element of a header that each proxy on the way adds to.
+// firstValue returns the first element of a comma-separated header to which each proxy appends.
 func firstValue(h http.Header, name string) string {
 	first, _, _ := strings.Cut(h.Get(name), ",")
 	return strings.TrimSpace(first)
 }
 
-// hostOf returns the host, with its port, that r was sent to.
+// hostOf returns the host and port that r was sent to, or the placeholder "HOST" if they are
+// missing or unsafe to display.
 func hostOf(r *http.Request) string {
 	if r.Host == "" || strings.Trim(r.Host, hostCharacters) != "" {
 		return "HOST"

@@ -44,7 +44,7 @@ func TestParsePublicURLNormalizesOrRejectsInput(t *testing.T) {
 	}
 }
 
-// A proxy before the gateway may leave its prefix on or cut it, and probes come without.
+// A reverse proxy may keep or strip its prefix, and probes never have it.
 func TestRoutesWorkWithAndWithoutThePublicURLPrefix(t *testing.T) {
 	t.Parallel()
 	c := newFakeCache(t)
@@ -81,8 +81,8 @@ func TestRoutesWorkWithAndWithoutThePublicURLPrefix(t *testing.T) {
 	}
 }
 
-// By a 404 the go command would go around the cache, and what is cacheable would outlive
-// the cure.
+// After a 404, the go command would bypass the proxy. A cacheable error would persist after the
+// configuration is fixed.
 func TestUnknownPrefixReturns400AndSuggestsPublicURL(t *testing.T) {
 	t.Parallel()
 	c := newFakeCache(t)
@@ -168,7 +168,8 @@ func TestUnauthorizedOverHTTPExplainsThatTokensNeedHTTPS(t *testing.T) {
 	}
 }
 
-// What is read is an address that reads as itself.
+// FuzzParsePublicURL checks that an accepted URL is unchanged when it is formatted and parsed
+// again.
 func FuzzParsePublicURL(f *testing.F) {
 	for _, seed := range []string{"", "a.b", "https://a.b:1/c/", "http://[::1]", "//a", "a.b/%2f../c", "https://a@b"} {
 		f.Add(seed)

@@ -20,8 +20,8 @@ import (
 // downloadAgent is the prefix of the User-Agent of ringmod download.
 const downloadAgent = "ringmod-download/"
 
-// follow reports a request to package readahead, unless it is for a private module. hit is the
-// entry that serves it from memory, or nil.
+// trackRequest reports a request to package readahead, unless it is for a private module. hit is
+// the entry that serves it from memory, or nil.
 func (g *Gateway) trackRequest(x *exchange, mode cache.Mode, hit *entry) *readahead.Question {
 	// The first hit on a prefetched entry must be reported even if no run is active.
 	repeat := hit != nil && !hit.claim()
@@ -41,7 +41,7 @@ func (g *Gateway) trackRequest(x *exchange, mode cache.Mode, hit *entry) *readah
 	return q
 }
 
-// knowsItsFiles reports whether r is from a client that requests all of its files concurrently,
+// isBulkDownload reports whether r is from a client that requests all of its files concurrently,
 // and so gains nothing from readahead.
 func isBulkDownload(r *http.Request) bool {
 	agent := r.Header["User-Agent"]
@@ -64,7 +64,7 @@ func countFetch(x *exchange, q *readahead.Question, obj *cache.Object) {
 	}
 }
 
-// clientOf tells go commands apart by address and token, behind a proxy by what that says.
+// clientOf identifies a go command by its remote address, X-Forwarded-For header and credentials.
 func clientOf(x *exchange) readahead.Client {
 	h := xxhash.New()
 	_, _ = h.WriteString(x.remote())
@@ -74,21 +74,21 @@ func clientOf(x *exchange) readahead.Client {
 		}
 	}
 	c := readahead.Client{ID: h.Sum64()}
-	if x.r.ProtoMajor == 1 { // else requests side by side share a connection
+	if x.r.ProtoMajor == 1 { // HTTP/2 multiplexes concurrent requests on one connection
 		c.Conn = xxhash.Sum64String(x.r.RemoteAddr)
 	}
 	return c
 }
 
-// neverAhead reports whether t must not be prefetched because it is private, denied or in memory.
+// skipPrefetch reports whether t must not be prefetched because it is private, denied or in memory.
 func (g *Gateway) skipPrefetch(t target.Target) bool {
 	return g.isPrivate(t) ||
 		g.authz.Authorize(context.Background(), &authz.Request{Action: authz.Prefetch, Object: t.String()}).Err != nil ||
 		g.immutable.get(t.String()) != nil
 }
 
-// fetchAhead has the Cache fetch t after all that clients wait for. What is small is kept in
-// memory; of a zip no byte comes here.
+// prefetch has the Cache fetch t at a lower priority than client requests. Small files are added to
+// the memory cache; zips stay on the node.
 func (g *Gateway) prefetch(ctx context.Context, t target.Target) (_ readahead.Object, err error) {
 	defer work.Recover(ctx, g.log, "prefetching", &err)
 	req := cache.Request{Target: t, Mode: cache.AllowFill, Ahead: true, Whole: t.Kind == target.Zip, Refresh: g.cfg.Refreshes.Latest(t.Path).Number}

@@ -26,7 +26,7 @@ const (
 	largeSize = 300 << 20
 )
 
-// coldCache fetches every object on each request, except for those that answer provides.
+// coldCache reports every object as fetched from upstream, unless override returns one.
 type coldCache struct {
 	override func(cache.Request) *cache.Object
 

@@ -51,7 +51,7 @@ func (g *Gateway) deny(x *exchange, res resource, reason error) {
 	}
 }
 
-// privately rewrites a Cache-Control value so that shared caches do not store the response.
+// makePrivate rewrites a Cache-Control value so that shared caches do not store the response.
 func makePrivate(values []string) []string {
 	if len(values) != 1 {
 		return noStoreValue

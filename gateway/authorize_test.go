@@ -16,8 +16,8 @@ import (
 
 const teamToken = "payments-8vR3nLk0"
 
-// guardedGateway lets a token read what is below git.example.com/team, and anyone what is
-// elsewhere.
+// gatewayWithTokens returns a gateway on which teamToken may read git.example.com/team, and anyone
+// may read modules outside git.example.com.
 func gatewayWithTokens(t *testing.T, f *fakeCache, log *slog.Logger) http.Handler {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "tokens")
@@ -31,7 +31,7 @@ func gatewayWithTokens(t *testing.T, f *fakeCache, log *slog.Logger) http.Handle
 	return newGateway(t, gateway.Config{Cache: f, Access: readers, Sumdbs: []string{"sum.golang.org"}, Logger: log})
 }
 
-// with asks with a token, none for "".
+// getWithToken sends a GET request with a bearer token, or without one if token is empty.
 func getWithToken(g http.Handler, token, path string) *response {
 	const url = "https://gw.example.com:8443"
 	if token == "" {
@@ -40,8 +40,8 @@ func getWithToken(g http.Handler, token, path string) *response {
 	return do(g, http.MethodGet, url+path, "Authorization", "Bearer "+token)
 }
 
-// Whatever tells of a module is for those that may read it, in memory or not, and others hear
-// the same whether it exists or not: the cache is not asked.
+// Access is enforced for memory hits too. A rejected request never reaches the cache, so it cannot
+// reveal whether the module exists.
 func TestTokenPatternsApplyToEveryKindOfModuleRequest(t *testing.T) {
 	t.Parallel()
 	files := []string{"/@v/list", "/@latest", "/@v/main.info", "/@v/v1.0.0.info", "/@v/v1.0.0.mod", "/@v/v1.0.0.zip"}
@@ -85,7 +85,6 @@ func TestTokenPatternsApplyToEveryKindOfModuleRequest(t *testing.T) {
 	}
 }
 
-// What names no module is for all clients, or for those that may read anything.
 func TestRoutesThatNameNoModuleAllowAnonymousClients(t *testing.T) {
 	t.Parallel()
 	g := gatewayWithTokens(t, newFakeCache(t), nil)
@@ -102,7 +101,7 @@ func TestRoutesThatNameNoModuleAllowAnonymousClients(t *testing.T) {
 	}
 }
 
-// The go command shows these lines.
+// The go command displays these messages.
 func TestAccessErrorsExplainTheCause(t *testing.T) {
 	t.Parallel()
 	g := gatewayWithTokens(t, newFakeCache(t), nil)

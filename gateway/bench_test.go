@@ -17,14 +17,14 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 )
 
-// cacheFunc is a Cache without checks, for benchmarks.
+// cacheFunc adapts a function to gateway.Cache, without the checks of fakeCache.
 type cacheFunc func(context.Context, cache.Request) (*cache.Object, error)
 
 func (f cacheFunc) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	return f(ctx, req)
 }
 
-// sink is a ResponseWriter that keeps nothing.
+// sink is a ResponseWriter that discards the response.
 type sink struct{ header http.Header }
 
 func (s *sink) Header() http.Header         { return s.header }
@@ -33,12 +33,14 @@ func (s *sink) WriteHeader(int)             {}
 
 func (s *sink) SetWriteDeadline(time.Time) error { return nil }
 
-// nowhere is where lines go; slog would not even build them for io.Discard.
+// discardWriter discards log lines. Unlike io.Discard, it cannot be special-cased, so formatting is
+// always measured.
 type discardWriter struct{}
 
 func (discardWriter) Write(p []byte) (int, error) { return len(p), nil }
 
-// BenchmarkMemoryHit is what the gateway adds to net/http for a small object.
+// BenchmarkMemoryHit measures the gateway's overhead for a small object in memory, excluding
+// net/http.
 func BenchmarkMemoryHit(b *testing.B) {
 	for name, logger := range map[string]*slog.Logger{
 		"quiet":  nil,
@@ -69,7 +71,7 @@ func BenchmarkMemoryHit(b *testing.B) {
 	}
 }
 
-//nolint:paralleltest // counts what the process allocates
+//nolint:paralleltest // AllocsPerRun counts the allocations of the whole process
 func TestMemoryHitAllocatesAtMostOnce(t *testing.T) {
 	g := newGateway(t, gateway.Config{Cache: cacheFunc(func(context.Context, cache.Request) (*cache.Object, error) {
 		return storedObject(make([]byte, 200), cache.Object{ModTime: modTime}), nil

@@ -37,7 +37,7 @@ func startOn(t *testing.T, l net.Listener, s *http.Server) string {
 	return l.Addr().String()
 }
 
-// raw sends text over a connection of its own and reads one answer.
+// rawRequest sends text over a new connection and reads one response.
 func rawRequest(t *testing.T, addr, text string) *response {
 	t.Helper()
 	conn, err := net.Dial("tcp", addr)
@@ -59,7 +59,8 @@ func rawRequest(t *testing.T, addr, text string) *response {
 	return newResponse(r)
 }
 
-// holders are the ways in which an object can be held.
+// zipCaches returns two caches with the same zip: one serves it as an *os.File, the other as an
+// in-memory io.ReadSeeker.
 func zipCaches(t *testing.T, content []byte) map[string]*fakeCache {
 	t.Helper()
 	obj := cache.Object{ModTime: modTime}
@@ -69,18 +70,17 @@ func zipCaches(t *testing.T, content []byte) map[string]*fakeCache {
 	return map[string]*fakeCache{"file": files, "seeker": seekers}
 }
 
-// TestPartial is the matrix of HEAD, ranges and conditions, for a zip in
-// memory, one that is too large for it, and one held elsewhere.
+// The small zip is served from the memory cache, and the large one from the Cache.
 func TestZipsSupportHeadRangeAndConditionalRequests(t *testing.T) {
 	t.Parallel()
-	const size = 300 << 10 // more than is kept in memory
+	const size = 300 << 10 // too large for the memory cache
 	large := bytes.Repeat([]byte("0123456789"), size/10)
 	small := []byte("0123456789")
 	tests := []struct {
 		name, method string
 		header       []string
 		status       int
-		from, to     int // of the content in the body; to < 0 is the end
+		from, to     int // expected slice of the content; to < 0 means its end
 		contentRange string
 	}{
 		{"GET", "GET", nil, 200, 0, -1, ""},
@@ -146,7 +146,6 @@ func TestZipsSupportHeadRangeAndConditionalRequests(t *testing.T) {
 	}
 }
 
-// TestFill streams a zip that is being filled, with and without a known size.
 func TestZipStreamsDuringAFillWithOrWithoutASize(t *testing.T) {
 	t.Parallel()
 	parts := func() [][]byte {
@@ -171,7 +170,7 @@ func TestZipStreamsDuringAFillWithOrWithoutASize(t *testing.T) {
 	}
 }
 
-// brokenBodies are bodies that cannot be completed once the header is out.
+// brokenBodies returns objects whose bodies fail after their first bytes.
 func brokenBodies(t *testing.T) map[string]func() *cache.Object {
 	t.Helper()
 	first := bytes.Repeat([]byte("x"), 100<<10)
@@ -202,7 +201,6 @@ func (f *panickingFill) Read(p []byte) (int, error) {
 	return f.fill.Read(p)
 }
 
-// TestAbort checks that no broken answer looks whole, on HTTP/1 and HTTP/2.
 func TestBrokenBodyAbortsTheResponseOverHTTP1AndHTTP2(t *testing.T) {
 	t.Parallel()
 	for _, protocol := range []int{1, 2} {
@@ -218,7 +216,7 @@ func TestBrokenBodyAbortsTheResponseOverHTTP1AndHTTP2(t *testing.T) {
 				defer s.Close()
 				r, err := s.Client().Get(s.URL + "/" + zipName)
 				if err != nil {
-					// net/http had sent nothing yet: cut before the header is as good.
+					// The abort came before net/http flushed the header, which is also correct.
 					return
 				}
 				defer r.Body.Close()
@@ -237,7 +235,7 @@ func TestBrokenBodyAbortsTheResponseOverHTTP1AndHTTP2(t *testing.T) {
 	}
 }
 
-// countingConn counts how much goes out by ReadFrom, which is sendfile's door.
+// countingConn counts the bytes sent through ReadFrom, which is how net/http reaches sendfile.
 type countingConn struct {
 	*net.TCPConn
 
@@ -271,7 +269,7 @@ func (l *countingListener) Accept() (net.Conn, error) {
 	return countingConn{c.(*net.TCPConn), &l.readFrom}, nil
 }
 
-// spooled is a fill that hands its bytes on out of a file, as the spool does.
+// spoolBody imitates a spool: it can be read only through WriteTo, which copies from a file.
 type spoolBody struct {
 	*os.File
 
@@ -292,7 +290,6 @@ func (s *spoolBody) WriteTo(w io.Writer) (n int64, err error) {
 	return n, s.err
 }
 
-// TestSendfileOfFills checks that a spool file reaches the connection as a file, except for its last byte.
 func TestSpoolOfKnownSizeIsSentWithSendfile(t *testing.T) {
 	t.Parallel()
 	content := bytes.Repeat([]byte("0123456789abcdef"), 3<<20/16)
@@ -319,7 +316,7 @@ func TestSpoolOfKnownSizeIsSentWithSendfile(t *testing.T) {
 			if broken == nil && (err != nil || !bytes.Equal(got, content)) || broken != nil && err == nil {
 				t.Errorf("sized %v, broken by %v: got %d of %d bytes and %v", sized, broken, len(got), len(content), err)
 			}
-			// Chunks have to be written one by one.
+			// A response of unknown size uses chunked encoding, which rules out sendfile.
 			if sent := l.readFrom.Load(); sized && sent < int64(len(content))-64<<10 {
 				t.Errorf("got %d bytes by ReadFrom, want nearly all of %d", sent, len(content))
 			}
@@ -327,7 +324,6 @@ func TestSpoolOfKnownSizeIsSentWithSendfile(t *testing.T) {
 	}
 }
 
-// TestUnwantedBody checks that a request's body cannot hold its connection.
 func TestIncompleteRequestBodyDoesNotKeepTheConnectionOpen(t *testing.T) {
 	t.Parallel()
 	addr := start(t, newGateway(t, gateway.Config{}))
@@ -344,7 +340,6 @@ func TestIncompleteRequestBodyDoesNotKeepTheConnectionOpen(t *testing.T) {
 	}
 }
 
-// TestDeadline checks that writing has a deadline that moves with the bytes.
 func TestResponseSetsAWriteDeadlineOfOneMinute(t *testing.T) {
 	t.Parallel()
 	c := newFakeCache(t)

@@ -4,11 +4,12 @@ package gateway
 
 import "syscall"
 
-// What the system says of a write to a client that has gone.
+// Errors from writing to a client that has disconnected.
 const (
 	errBroken = syscall.EPIPE
 	errReset  = syscall.ECONNRESET
 )
 
-// resumes tells whether a file that the system sends goes on after a deadline has passed.
+// resumes reports whether a sendfile transfer can be continued after its write deadline has
+// expired.
 const resumes = true

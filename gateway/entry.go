@@ -15,28 +15,29 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 )
 
-// staleFor is how long a stale copy is served before the Cache is asked again.
+// staleTTL is how long a stale response is served from memory before it is requested from the Cache
+// again.
 const staleTTL = time.Second
 
-// entry is an object in memory with its headers, ready to be sent many times.
-// Except for unclaimed and filtered, it never changes once another goroutine can see it.
+// entry is an object in memory with its precomputed headers. Except for unclaimed and filtered, it
+// is immutable once another goroutine can see it.
 type entry struct {
 	target target.Target
 	header header
 	sha256 [32]byte
 	body   []byte
 
-	// Of what is mutable: when upstream said so (zero for what is immutable),
-	// until when that may be repeated without asking, whether it is served
-	// beyond its time, and whether its age is unknown.
+	// For mutable objects only: fetched is the time of the upstream response, and freshUntil ends
+	// the period in which memory may serve it. stale marks a response past its TTL, and undated one
+	// whose age is unknown.
 	fetched    time.Time
 	freshUntil time.Time
 	stale      bool
 	undated    bool
-	refreshSeq uint64 // number of the latest order to refresh the module when it was asked for
+	refreshSeq uint64 // sequence number of the module's latest refresh at the time of the request
 
 	private    bool
-	unverified bool // it is for the requests of its flight, and not to be kept
+	unverified bool // shared by the requests of its flight, but never cached
 
 	filtered *lastFiltered // nil for immutable objects
 
@@ -51,9 +52,9 @@ func (e *entry) claim() bool {
 
 var errDigest = errors.New("object content does not match its digest")
 
-// readEntry reads Body of obj, up to limit bytes, and checks it against the digest in obj.
+// readEntry reads up to limit bytes of obj.Body and verifies them against obj's digest.
 func readEntry(t target.Target, obj *cache.Object, private bool, limit int64) (*entry, error) {
-	now := time.Now() // of which obj tells the age
+	now := time.Now() // obj.Age and obj.TTL are relative to this time
 	body, err := obj.ReadAll(limit)
 	if err != nil {
 		return nil, err
@@ -72,15 +73,16 @@ func readEntry(t target.Target, obj *cache.Object, private bool, limit int64) (*
 	e.header.ranges = true
 	if !t.Kind.Immutable() {
 		e.fetched, e.freshUntil, e.stale = now.Add(-obj.Age), now.Add(freshFor(obj)), obj.Stale
-		// Stale and of no age is what was put together from what is held.
+		// A stale response without an age was assembled from cached versions, not fetched from
+		// upstream.
 		e.undated = obj.Stale && obj.Age == 0
 		e.filtered = new(lastFiltered)
 	}
 	return e, nil
 }
 
-// freshFor is how long a mutable answer may be repeated without asking the
-// Cache. Its age is off its TTL already.
+// freshFor returns how long a mutable response may be served from memory. obj.TTL already excludes
+// its age.
 func freshFor(obj *cache.Object) time.Duration {
 	if obj.Stale {
 		return staleTTL
@@ -88,7 +90,7 @@ func freshFor(obj *cache.Object) time.Duration {
 	return max(0, obj.TTL)
 }
 
-// origin describes e as answered from memory.
+// origin returns the origin of a memory hit on e.
 func (e *entry) origin() origin {
 	if e.stale {
 		return originOf(&cache.Object{Source: cache.Memory, Stale: true})
@@ -96,8 +98,8 @@ func (e *entry) origin() origin {
 	return origins[cache.Memory]
 }
 
-// newerThan reports whether upstream said e after it said other. Whatever has a
-// date is newer than what has none.
+// newerThan reports whether e was fetched from upstream after other. A dated entry is newer than an
+// undated one.
 func (e *entry) newerThan(other *entry) bool {
 	if e.undated || other.undated {
 		return !e.undated
@@ -120,14 +122,14 @@ func (e *entry) extends(other *entry) bool {
 	return true
 }
 
-// again returns e as it is served beyond its time.
+// asStale returns a copy of e that is marked stale and may be served for staleTTL.
 func (e *entry) asStale(now time.Time) *entry {
 	copied := *e
 	copied.stale, copied.freshUntil = true, now.Add(staleTTL)
 	return &copied
 }
 
-// serve answers with e, which came from o.
+// serve writes e as the response, with the Cache-Status of o.
 func (e *entry) serve(x *exchange, o origin) {
 	x.setOrigin(o)
 	h := x.Header()
@@ -149,7 +151,8 @@ func (e *entry) serve(x *exchange, o origin) {
 	}
 }
 
-// remembered returns what memory holds of name and may still say now.
+// freshEntry returns the memory cache's entry for name, or nil if it is missing, expired or
+// invalidated by a refresh.
 func (g *Gateway) freshEntry(name string, now time.Time) *entry {
 	if e := g.immutable.get(name); e != nil {
 		return e
@@ -161,14 +164,14 @@ func (g *Gateway) freshEntry(name string, now time.Time) *entry {
 	return e
 }
 
-// fly asks the Cache for all requests of a flight and keeps what it answers. A nil entry
-// says that the object is too large to be shared.
+// loadShared loads an object for all requests of a flight and adds it to the memory cache. A nil
+// entry without an error means that the object is too large to share.
 func (g *Gateway) loadShared(ctx context.Context, req cache.Request) (e *entry, o origin, err error) {
 	defer work.Recover(ctx, g.log, "reading from the cache", &err)
-	if req.Scope != cache.AllVersions { // memory has only the unrestricted answers
+	if req.Scope != cache.AllVersions { // the memory cache has only responses for AllVersions
 		return g.load(ctx, req)
 	}
-	// The flight before this one may have ended since memory was looked at.
+	// The previous flight may have finished since the caller checked the memory cache.
 	if e := g.freshEntry(req.Target.String(), time.Now()); e != nil {
 		return e, e.origin(), nil
 	}
@@ -182,7 +185,7 @@ func (g *Gateway) loadShared(ctx context.Context, req cache.Request) (e *entry, 
 	return e, o, err
 }
 
-// load asks the Cache and reads what it answers.
+// load reads an object from the Cache, with the same results as readSmall.
 func (g *Gateway) load(ctx context.Context, req cache.Request) (*entry, origin, error) {
 	obj, err := g.get(ctx, req)
 	if err != nil {
@@ -213,8 +216,8 @@ func (g *Gateway) readSmall(t target.Target, obj *cache.Object) (e *entry, err e
 	return e, err
 }
 
-// newest keeps and returns the newer of what memory and the Cache say of a
-// mutable target, and what memory says while the Cache is in trouble.
+// keepNewest caches and returns the newer of e and the memory cache's entry for a mutable target.
+// If err allows it, the cached entry is served as stale, up to an age of cache.MaxStale.
 func (g *Gateway) keepNewest(req cache.Request, e *entry, o origin, err error) (*entry, origin, error) {
 	g.newestMu.Lock()
 	defer g.newestMu.Unlock()
@@ -240,14 +243,14 @@ func (g *Gateway) keepNewest(req cache.Request, e *entry, o origin, err error) (
 	if cached != nil {
 		e.filtered = cached.filtered
 	}
-	if !g.namesPurged(e) { // else it was asked for before the purge
+	if !g.namesPurged(e) { // a purge may have happened during the request
 		g.mutable.put(e)
 	}
 	return e, o, nil
 }
 
-// excusable reports whether err is about the Cache's state and not about the
-// object, so that an older answer is better than none.
+// allowsStale reports whether err concerns the state of the Cache rather than the object, so that a
+// stale response is better than the error.
 func allowsStale(err error) bool {
 	switch cache.ReasonOf(err) {
 	case cache.Busy, cache.Broken, cache.Slow, cache.NotCached:

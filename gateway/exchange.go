@@ -19,17 +19,16 @@ import (
 // writeTimeout is how long a client may stall before it is disconnected.
 const writeTimeout = 60 * time.Second
 
-// slice is how many bytes must go out within writeTimeout: small enough for a client
-// on the slowest of lines.
+// writeChunk is the number of bytes that must be sent within writeTimeout. It is small enough for
+// the slowest links.
 const writeChunk = 64 << 10
 
-// section is how much of a file the kernel is told to send at once: a slice takes it
-// less time than being told.
+// sendfileChunk is the number of bytes per sendfile call. With chunks as small as writeChunk, the
+// call overhead would dominate.
 const sendfileChunk = 4 << 20
 
-// exchange is one request and its answer. It is the ResponseWriter that all of
-// the gateway writes to: it counts, moves the write deadline ahead of the bytes,
-// and hands files on as files, so that net/http can use sendfile.
+// exchange holds the state of one request and wraps its ResponseWriter. It counts bytes, extends
+// the write deadline as they are sent, and passes files through so that net/http can use sendfile.
 type exchange struct {
 	http.ResponseWriter
 
@@ -37,14 +36,14 @@ type exchange struct {
 	start time.Time
 
 	target     target.Target
-	kind       uint8 // of target, or kindPage and the like
+	kind       uint8 // metrics label: target.Kind, or a constant such as kindPage
 	private    bool
-	prefetched bool   // the object was fetched ahead, and no client has asked for it before
-	restricted bool   // it needs a token
-	reader     string // the token's name, "" without one that is known
+	prefetched bool   // this is the first request for a prefetched object
+	restricted bool   // the response depends on a token, so shared caches must not store it
+	reader     string // the token's name, or empty without a known token
 	routine    bool   // an asset or a poll of the web UI
 	outcome    outcome
-	err        error // why the answer is an error or was cut
+	err        error // the cause of an error response or an abort
 
 	hasRules bool            // the gateway has a rules file
 	verdict  *engine.Verdict // the decision of a rule that restricts the zip, or nil
@@ -52,10 +51,10 @@ type exchange struct {
 	status   int
 	bytes    int64
 	deadline time.Time // for writing; zero before the first byte
-	aborted  bool      // the answer cannot be completed: the connection must not look as if it were
+	aborted  bool      // the response is incomplete and must not end normally
 }
 
-// about records the target of the request, and its kind unless the route has one.
+// setTarget records the target of the request, and its kind unless the route has one.
 func (x *exchange) setTarget(t target.Target) {
 	x.target = t
 	if x.kind == 0 {
@@ -63,7 +62,7 @@ func (x *exchange) setTarget(t target.Target) {
 	}
 }
 
-// remote returns the address that the request comes from, without its port.
+// remote returns the client's address without its port.
 func (x *exchange) remote() string {
 	host, _, err := net.SplitHostPort(x.r.RemoteAddr)
 	if err != nil {
@@ -72,7 +71,7 @@ func (x *exchange) remote() string {
 	return host
 }
 
-// Unwrap serves http.ResponseController.
+// Unwrap returns the underlying writer for http.ResponseController.
 func (x *exchange) Unwrap() http.ResponseWriter { return x.ResponseWriter }
 
 func (x *exchange) WriteHeader(status int) {
@@ -97,7 +96,7 @@ func (x *exchange) Write(p []byte) (n int, err error) {
 	if len(p) == 0 {
 		return 0, nil
 	}
-	if x.status != 0 { // else WriteHeader does
+	if x.status != 0 { // otherwise WriteHeader extends it
 		x.extendDeadline(time.Now())
 	}
 	x.WriteHeader(http.StatusOK)
@@ -112,10 +111,10 @@ func (x *exchange) Write(p []byte) (n int, err error) {
 	}
 }
 
-// ReadFrom copies src slice by slice. An *os.File stays visible to net/http,
-// also below the one io.LimitedReader that package net looks through. The first
-// bytes go by Write (net/http would copy them all the same), so that a source
-// that fails at once leaves the header unsent.
+// ReadFrom copies src in chunks. It keeps an *os.File visible to net/http, behind at most one
+// io.LimitedReader, which is all that package net unwraps for sendfile. The first bytes go through
+// Write (net/http would copy them anyway), so that a source that fails immediately leaves the
+// header unsent.
 func (x *exchange) ReadFrom(src io.Reader) (n int64, err error) {
 	if x.status == 0 {
 		if n, err = x.writeFirst(src); err != nil || n == 0 {
@@ -150,15 +149,15 @@ func (x *exchange) ReadFrom(src io.Reader) (n int64, err error) {
 	}
 }
 
-// usesSendfile reports whether net/http has the kernel send src. Such a transfer goes on
-// after its deadline has passed, where others are at an end.
+// usesSendfile reports whether net/http sends src with sendfile. Unlike other writes, such a
+// transfer can be continued after its deadline has expired.
 func (x *exchange) usesSendfile(src io.Reader) bool {
 	_, isFile := src.(*os.File)
 	return resumes && isFile && x.r.TLS == nil && x.r.ProtoMajor == 1 && x.Header().Get("Content-Length") != ""
 }
 
-// writeFirst passes on what the first Read of src that yields anything yields;
-// nothing and no error at the end of src.
+// writeFirst writes the result of the first non-empty Read of src. It returns 0, nil if src is
+// empty.
 func (x *exchange) writeFirst(src io.Reader) (int64, error) {
 	var buf [512]byte
 	for {
@@ -176,18 +175,18 @@ func (x *exchange) writeFirst(src io.Reader) (int64, error) {
 	}
 }
 
-// extend moves the write deadline ahead of now. Moving it once a second is
-// enough and keeps it out of the cost of a slice.
+// extendDeadline sets the write deadline to writeTimeout after now. It does so at most once per
+// second, to keep writes cheap.
 func (x *exchange) extendDeadline(now time.Time) {
 	if !x.deadline.IsZero() && now.Sub(x.deadline) < time.Second-writeTimeout {
 		return
 	}
 	x.deadline = now.Add(writeTimeout)
-	// A writer without deadlines is a test's.
+	// Only the writers in tests lack deadline support.
 	_ = http.NewResponseController(x.ResponseWriter).SetWriteDeadline(x.deadline)
 }
 
-// text answers with a short text.
+// writeText sends a plain-text response.
 func (x *exchange) writeText(status int, text, cacheControl string) {
 	h := x.Header()
 	h["Content-Type"] = plainText
@@ -200,7 +199,8 @@ func (x *exchange) writeText(status int, text, cacheControl string) {
 	}
 }
 
-// readiness answers with what ready says; nil: always ready.
+// writeReadiness responds with 503 if ready returns an error, and otherwise with 200. ready may be
+// nil.
 func (x *exchange) writeReadiness(ready func() error) {
 	if ready != nil {
 		x.err = ready()
@@ -212,11 +212,10 @@ func (x *exchange) writeReadiness(ready func() error) {
 	x.writeText(http.StatusOK, "ok\n", noStore)
 }
 
-// gone reports whether the client has left.
 func (x *exchange) clientGone() bool { return x.r.Context().Err() != nil }
 
-// abort gives up an answer: nothing more is written, and what was written does
-// not end cleanly.
+// abort marks the response as incomplete, which makes finish close the connection or reset the
+// stream. The caller must not write any more.
 func (x *exchange) abort(err error) {
 	x.err, x.aborted = err, true
 	switch {
@@ -228,7 +227,8 @@ func (x *exchange) abort(err error) {
 	}
 }
 
-// finish is deferred around each request.
+// finish recovers from a panic, records the request and aborts an incomplete response. It must be
+// deferred.
 func (g *Gateway) finish(x *exchange) {
 	if p := recover(); p != nil {
 		g.handlePanic(x, p)
@@ -254,7 +254,7 @@ func (x *exchange) downloadedZip() bool {
 		(x.status == http.StatusOK || x.status == http.StatusPartialContent || x.status == http.StatusNotModified)
 }
 
-// recovered turns a panic into an answer, or into a cut where one has begun.
+// handlePanic turns a panic into an error response, or into an abort if the response has started.
 func (g *Gateway) handlePanic(x *exchange, p any) {
 	err, _ := p.(error)
 	if errors.Is(err, http.ErrAbortHandler) {
@@ -273,8 +273,8 @@ func (g *Gateway) handlePanic(x *exchange, p any) {
 // bodyTimeout is how long a client may take to send a body that no handler reads.
 const bodyTimeout = 5 * time.Second
 
-// refuseBody keeps a request's body from holding its connection: net/http reads
-// what is left of it after the answer, and the listener has no deadline for that.
+// limitUnreadBody keeps an unexpected request body from tying up the connection. net/http drains
+// the body after the response, and the server has no deadline for that.
 func limitUnreadBody(x *exchange) {
 	if x.r.ContentLength == 0 || x.r.ProtoMajor != 1 {
 		return

@@ -213,7 +213,7 @@ func (g *Gateway) readLarge(ctx context.Context, req cache.Request) (*entry, ori
 	return e.withBody(body), originOf(obj), err
 }
 
-// withBody returns e with another body and the headers that go with it.
+// withBody returns e with a different body and matching headers. It does not modify e.
 func (e *entry) withBody(body []byte) *entry {
 	if slices.Equal(body, e.body) {
 		return e
@@ -225,7 +225,7 @@ func (e *entry) withBody(body []byte) *entry {
 	return &other
 }
 
-// maxFilteredAges is for how many minimum ages a response keeps its last filtered result.
+// maxFilteredAges limits the minimum ages for which a target keeps its last filtered result.
 const maxFilteredAges = 3
 
 // filtered is a result of the filter.
@@ -253,7 +253,7 @@ func (l *lastFiltered) put(f filtered) {
 	l.results = append(l.results, f)
 }
 
-// costBeside returns the memory that the results use in addition to source. It is 0 if l is nil.
+// extraCost returns the memory that the results use in addition to source. It is 0 if l is nil.
 func (l *lastFiltered) extraCost(source *entry) (bytes int64) {
 	if l == nil {
 		return 0

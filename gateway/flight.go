@@ -10,9 +10,9 @@ import (
 	"github.com/ringmod/ringmod/internal/telemetry/spans"
 )
 
-// flights coalesces concurrent requests for one target into one request to the Cache. The
-// first one makes it, in its own goroutine; it goes on while any waits, and is cancelled when
-// the last one leaves. The zero value is ready.
+// flights coalesces concurrent requests for one target into one request to the Cache. That request
+// runs on the first caller's goroutine, and is canceled only when the last caller leaves. The zero
+// value is ready to use.
 type flights struct {
 	mu      sync.Mutex
 	running map[flightKey]*flight
@@ -22,7 +22,7 @@ type flightKey struct {
 	name       string
 	mode       cache.Mode
 	scope      cache.Scope
-	refreshSeq uint64 // to refresh, that it heeds
+	refreshSeq uint64 // a request does not join a flight that started before the latest refresh
 }
 
 type flight struct {
@@ -34,15 +34,15 @@ type flight struct {
 	origin origin
 	err    error
 
-	waiting int               // under flights.mu
+	waiting int               // number of callers; guarded by flights.mu
 	span    trace.SpanContext // of the first request
 }
 
 type loadFunc func(context.Context, cache.Request) (*entry, origin, error)
 
-// do returns what fly returns for req, shared with concurrent requests for the same. One
-// that may not fill joins the flight of one that may, but never the other way round. Only the
-// request that starts a flight gets its fetchedBytes, even if it is canceled.
+// do calls load and shares its result with concurrent requests for the same object. A cached-only
+// request can join a flight that may fill, but not the reverse. Only the request that starts a
+// flight gets its fetchedBytes, even if it is canceled.
 func (fs *flights) do(ctx context.Context, req cache.Request, load loadFunc) (*entry, origin, error) {
 	key, f, flightCtx := fs.join(ctx, req)
 	if flightCtx != nil {
@@ -75,8 +75,8 @@ func (fs *flights) do(ctx context.Context, req cache.Request, load loadFunc) (*e
 	}
 }
 
-// afterTrouble looks once more for a copy, for a request that joined f: one may have come
-// after f had looked, and before the request.
+// retryCached checks the cache again for a request that joined the failed flight f. A copy may have
+// been stored between the start of f and the arrival of the request.
 func (fs *flights) retryCached(ctx context.Context, req cache.Request, f *flight, load loadFunc) (*entry, origin, error) {
 	req.Mode = cache.OnlyIfCached
 	if e, o, err := fs.do(ctx, req, load); err == nil {
@@ -85,8 +85,8 @@ func (fs *flights) retryCached(ctx context.Context, req cache.Request, f *flight
 	return nil, f.origin, f.err
 }
 
-// join returns the flight for req, and if it is a new one, which the caller has to
-// make, the context to do so.
+// join returns the flight for req. If the flight is new, flightCtx is non-nil and the caller must
+// run the flight with it.
 func (fs *flights) join(ctx context.Context, req cache.Request) (key flightKey, f *flight, flightCtx context.Context) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
@@ -109,8 +109,7 @@ func (fs *flights) join(ctx context.Context, req cache.Request) (key flightKey, 
 	return key, f, flightCtx
 }
 
-// leave gives up waiting. A flight that has lost its last request ends, and the next
-// request starts anew.
+// leave removes a caller from f. The last one cancels f, so the next request starts a new flight.
 func (fs *flights) leave(key flightKey, f *flight) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
@@ -121,7 +120,7 @@ func (fs *flights) leave(key flightKey, f *flight) {
 	}
 }
 
-// remove lets no request join f. fs.mu is held.
+// remove prevents further requests from joining f. fs.mu must be held.
 func (fs *flights) remove(key flightKey, f *flight) {
 	if fs.running[key] == f {
 		delete(fs.running, key)

@@ -17,8 +17,6 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 )
 
-// TestHerd sends 200 requests at once for each of the small kinds: the Cache is
-// asked once, for memory or for none.
 func TestConcurrentMissesShareOneCacheRequest(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{modName, listName} {
@@ -56,8 +54,6 @@ func TestConcurrentMissesShareOneCacheRequest(t *testing.T) {
 	}
 }
 
-// TestWaitersLeave checks that a flight outlives its first client, and not its
-// last.
 func TestFlightIsCanceledOnlyWhenItsLastClientLeaves(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -97,7 +93,7 @@ func TestFlightIsCanceledOnlyWhenItsLastClientLeaves(t *testing.T) {
 			t.Errorf("got %d debug lines with status 499 in %s, want 2", got, lines())
 		}
 
-		// Now all of them leave: the flight ends, and the next one is a new one.
+		// If all clients leave, the flight is canceled and the next request starts a new one.
 		g = newGateway(t, gateway.Config{Cache: c})
 		get(time.Second, "aborted")
 		get(2*time.Second, "aborted")
@@ -111,7 +107,8 @@ func TestFlightIsCanceledOnlyWhenItsLastClientLeaves(t *testing.T) {
 	})
 }
 
-// askUntil returns status and body of a request whose client stays until ctx ends.
+// getWithContext returns the status and body of a GET request, or "aborted". The client disconnects
+// when ctx ends.
 func getWithContext(ctx context.Context, h http.Handler, path string) (got string) {
 	w := httptest.NewRecorder()
 	defer func() {
@@ -123,7 +120,6 @@ func getWithContext(ctx context.Context, h http.Handler, path string) (got strin
 	return fmt.Sprint(w.Code, " ", w.Body)
 }
 
-// TestModesInFlight checks which requests may join which flights.
 func TestCachedOnlyRequestJoinsAFillButNotTheReverse(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
@@ -163,7 +159,6 @@ func TestCachedOnlyRequestJoinsAFillButNotTheReverse(t *testing.T) {
 	}
 }
 
-// TestErrorsAreNotKept checks that the next request asks again.
 func TestErrorsAreNotCached(t *testing.T) {
 	t.Parallel()
 	c := newFakeCache(t)
@@ -180,7 +175,6 @@ func TestErrorsAreNotCached(t *testing.T) {
 	}
 }
 
-// TestFreshness follows a list through time.
 func TestListExpiresButNeverRevertsToAnOlderResponse(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -206,28 +200,29 @@ func TestListExpiresButNeverRevertsToAnOlderResponse(t *testing.T) {
 		c.serve(listName, []byte("two"), cache.Object{Age: time.Second, TTL: time.Minute})
 		step(time.Second, "two", "1", "hit; detail=disk", 1)
 
-		// A node that was away knows an older list: ours is newer.
+		// A node that was down returns an older list, so the one in memory is served.
 		c.serve(listName, []byte("one"), cache.Object{Age: 5 * time.Minute, TTL: time.Hour})
 		step(time.Minute, "two", "61", "fwd=stale; detail=memory", 1)
 		step(999*time.Millisecond, "two", "61", "fwd=stale; detail=memory", 0)
 		step(time.Millisecond, "two", "62", "fwd=stale; detail=memory", 1)
 
-		// The same list, said to be older than we know it to be.
+		// The node returns the same list with a greater age. The gateway keeps its own, smaller
+		// age.
 		c.serve(listName, []byte("two"), cache.Object{Age: 5 * time.Minute, TTL: 10 * time.Minute})
 		step(time.Second, "two", "63", "hit; detail=disk", 1)
 
-		// What a node put together without upstream has no age and is not newer.
+		// A list that a node assembled without upstream has no age and does not count as newer.
 		c.serve(listName, []byte("held"), cache.Object{Stale: true})
 		step(10*time.Minute, "two", "663", "fwd=stale; detail=memory", 1)
 
-		// A stale one is not held for long.
+		// A stale response is served from memory for only a second.
 		<-time.After(10 * time.Minute)
 		c.serve(listName, []byte("three"), cache.Object{Age: 2 * time.Minute, TTL: time.Minute, Stale: true})
 		step(0, "three", "120", "fwd=stale; detail=disk", 1)
 		step(900*time.Millisecond, "three", "120", "fwd=stale; detail=memory", 0)
 		step(100*time.Millisecond, "three", "120", "fwd=stale; detail=disk", 1)
 
-		// Trouble: what we know is better than an error, for a week.
+		// While the Cache fails, the list in memory is served for up to a week.
 		for i, reason := range []cache.Reason{cache.Busy, cache.Broken, cache.Slow, cache.NotCached} {
 			c.fail(listName, &cache.Error{Reason: reason})
 			step(2*time.Second, "three", fmt.Sprint(120+2*(i+1)), "fwd=stale; detail=memory", 1)
@@ -239,8 +234,6 @@ func TestListExpiresButNeverRevertsToAnOlderResponse(t *testing.T) {
 	})
 }
 
-// TestAbsenceOutdoesMemory checks that a source's own no is passed on though an
-// older yes is in memory.
 func TestNonTransientErrorsOverrideAnExpiredListInMemory(t *testing.T) {
 	t.Parallel()
 	c := newFakeCache(t)
@@ -255,7 +248,6 @@ func TestNonTransientErrorsOverrideAnExpiredListInMemory(t *testing.T) {
 	}
 }
 
-// TestImmutableIsForEver checks that what does not change is asked for once.
 func TestImmutableObjectsNeverExpireFromMemory(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -276,8 +268,6 @@ func TestImmutableObjectsNeverExpireFromMemory(t *testing.T) {
 	})
 }
 
-// TestTooLargeForMemory checks that what is too large is passed on whole and
-// not kept.
 func TestOversizedObjectsAreServedButNotCachedInMemory(t *testing.T) {
 	t.Parallel()
 	for name, size := range map[string]int{zipName: 256<<10 + 1, modName: 3 << 20} {
@@ -303,8 +293,6 @@ func TestOversizedObjectsAreServedButNotCachedInMemory(t *testing.T) {
 	}
 }
 
-// TestWrongBytesAreNotKept checks that what the Cache says of small objects is
-// held against them.
 func TestWrongDigestOrSizeReturns500AndIsNotCached(t *testing.T) {
 	t.Parallel()
 	for name, corrupt := range map[string]func(*cache.Object){
@@ -332,8 +320,8 @@ func TestWrongDigestOrSizeReturns500AndIsNotCached(t *testing.T) {
 	}
 }
 
-// Who joins a flight that ends in trouble gets a copy that came after the flight had
-// looked, and the trouble where none came.
+// The joining request gets a copy that was stored after the flight started, or else the flight's
+// error.
 func TestRequestThatJoinedAFailedFlightChecksTheCacheAgain(t *testing.T) {
 	t.Parallel()
 	for _, stored := range []bool{true, false} {

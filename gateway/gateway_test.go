@@ -22,8 +22,8 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// fakeCache answers what it was told to and fails the test when it is asked
-// for anything else, or with a name that target.Parse does not accept.
+// fakeCache returns configured responses. It fails the test on a request for any other name, or for
+// one that target.Parse rejects.
 type fakeCache struct {
 	t *testing.T
 
@@ -59,7 +59,7 @@ func (f *fakeCache) on(name string, handler func(context.Context, cache.Request)
 	f.handlers[name] = handler
 }
 
-// serve makes f answer name with obj; the body is a fresh one for each call.
+// serve makes f return obj for name, with a new reader of body on each call.
 func (f *fakeCache) serve(name string, body []byte, obj cache.Object) {
 	f.on(name, func(context.Context, cache.Request) (*cache.Object, error) {
 		o := storedObject(body, obj)
@@ -71,7 +71,6 @@ func (f *fakeCache) fail(name string, err error) {
 	f.on(name, func(context.Context, cache.Request) (*cache.Object, error) { return nil, err })
 }
 
-// What no node has verified is for the request that fetched it, and for none later.
 func TestUnverifiedObjectsAreNotCached(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"example.com/m/@v/v1.0.0.info", "example.com/m/@v/v1.0.0.mod", "example.com/m/@v/v1.0.0.zip"} {
@@ -87,7 +86,7 @@ func TestUnverifiedObjectsAreNotCached(t *testing.T) {
 	}
 }
 
-// asked returns the requests so far.
+// requests returns the requests received so far.
 func (f *fakeCache) requests() []cache.Request {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -98,7 +97,7 @@ type seeker struct{ *bytes.Reader }
 
 func (seeker) Close() error { return nil }
 
-// whole completes obj as an object that is stored and verified.
+// storedObject returns obj as a complete, seekable object with the given body.
 func storedObject(body []byte, obj cache.Object) *cache.Object {
 	obj.Size, obj.SHA256 = int64(len(body)), sha256.Sum256(body)
 	if obj.Source == 0 {
@@ -108,7 +107,7 @@ func storedObject(body []byte, obj cache.Object) *cache.Object {
 	return &obj
 }
 
-// file is whole with an *os.File for a Body.
+// fileObject is like storedObject, but its Body is an *os.File.
 func fileObject(t *testing.T, body []byte, obj cache.Object) *cache.Object {
 	t.Helper()
 	name := filepath.Join(t.TempDir(), "object")
@@ -124,7 +123,7 @@ func fileObject(t *testing.T, body []byte, obj cache.Object) *cache.Object {
 	return o
 }
 
-// fill is a Body that yields its parts and then err (nil: the end).
+// fill is a streaming Body that returns its parts and then err, or io.EOF if err is nil.
 type fill struct {
 	parts [][]byte
 	err   error
@@ -146,7 +145,7 @@ func (f *fill) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// pushed is a fill with the ability to hand its bytes on.
+// writerToFill is a fill that implements io.WriterTo.
 type writerToFill struct{ fill }
 
 func (f *writerToFill) WriteTo(w io.Writer) (n int64, err error) {
@@ -172,7 +171,7 @@ func newGateway(t *testing.T, cfg gateway.Config) *gateway.Gateway {
 	return g
 }
 
-// answer is what a test reads of a response; closing is up to its caller.
+// response holds the parts of an http.Response that tests inspect. Its Body need not be closed.
 type response struct {
 	StatusCode    int
 	Header        http.Header
@@ -184,8 +183,7 @@ func newResponse(r *http.Response) *response {
 	return &response{r.StatusCode, r.Header, r.ContentLength, r.Body}
 }
 
-// do sends one request to h without a network and returns the answer, nil when
-// it was aborted.
+// do calls h directly with one request. It returns nil if the response was aborted.
 func do(h http.Handler, method, url string, header ...string) (got *response) {
 	r := httptest.NewRequest(method, url, nil)
 	for i := 0; i < len(header); i += 2 {
@@ -218,8 +216,8 @@ func body(t *testing.T, r *response) string {
 
 func digest(text string) string { return fmt.Sprintf(`"%x"`, sha256.Sum256([]byte(text))) }
 
-// checkHeaders compares the headers of r with want, name and value in turn; ""
-// wants a header to be absent.
+// checkHeaders compares the headers of r with want, a list of name and value pairs. An empty value
+// means that the header must be absent.
 func checkHeaders(t *testing.T, r *response, want ...string) {
 	t.Helper()
 	for i := 0; i < len(want); i += 2 {
@@ -240,8 +238,7 @@ const (
 	listName = "golang.org/x/mod/@v/list"
 )
 
-// TestObjects holds each row of the header table against answers from the
-// Cache and, where the object is small, from memory.
+// Each object is requested twice, to cover responses from both the Cache and memory.
 func TestEachObjectKindHasTheExpectedHeaders(t *testing.T) {
 	t.Parallel()
 	const (
@@ -324,8 +321,8 @@ func TestCacheStatusReportsTheObjectSource(t *testing.T) {
 	checkHeaders(t, r, "Cache-Status", `ringmod; fwd=miss; detail="upstream, one copy"`)
 }
 
-// TestPreconditionFailed keeps the answer to one client's condition out of the
-// caches in front of us, where it would stand in for the object for a week.
+// With the object's Cache-Control header, a shared cache would serve one client's 412 in place of
+// the object for a week.
 func TestPreconditionFailedIsNotCacheable(t *testing.T) {
 	t.Parallel()
 	c := newFakeCache(t)
@@ -344,7 +341,7 @@ func TestNewRequiresACache(t *testing.T) {
 	}
 }
 
-// logged returns a logger and a function that returns what it wrote.
+// captureLog returns a logger and a function that returns its output.
 func captureLog(level slog.Level) (*slog.Logger, func() string) {
 	var mu sync.Mutex
 	var b bytes.Buffer

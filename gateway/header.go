@@ -10,11 +10,11 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// outcome is the word for what the cache did, in access lines and metrics.
+// outcome is the cache result of a request, as reported in the access log and metrics.
 type outcome uint8
 
 const (
-	bypass outcome = iota // the cache was not asked
+	bypass outcome = iota // the cache was not consulted
 	hit
 	miss
 	coalesced
@@ -26,8 +26,7 @@ var outcomeNames = [numOutcomes]string{bypass: "bypass", hit: "hit", miss: "miss
 
 func (o outcome) String() string { return outcomeNames[o] }
 
-// Header values that never change, as net/http keeps them: a request on the hot
-// path makes none.
+// Constant header values, preallocated so that the hot path does not allocate them.
 var (
 	nosniff      = []string{"nosniff"}
 	plainText    = []string{"text/plain; charset=utf-8"}
@@ -37,10 +36,10 @@ var (
 
 const noStore = "no-store"
 
-// kindHeader is what the answers of one kind have in common.
+// kindHeader holds the header values that all responses of one kind share.
 type kindHeader struct {
 	contentType []string
-	public      []string // Cache-Control
+	public      []string // Cache-Control for public modules
 	private     []string
 }
 
@@ -60,14 +59,13 @@ var kindHeaders = [...]kindHeader{
 	target.SumdbTile:   newKindHeader("application/octet-stream", "max-age=86400"),
 }
 
-// header holds the values of an answer's headers, ready to be sent many times.
-// nil values are not sent.
+// header holds the precomputed header values of a response. Nil values are not sent.
 type header struct {
 	contentType, cacheControl, etag, lastModified, length []string
 
-	storage *[3]string // the last three
-	modTime time.Time  // zero where Last-Modified is not sent
-	ranges  bool       // whole and seekable
+	storage *[3]string // backing array of etag, lastModified and length
+	modTime time.Time  // zero if Last-Modified is not sent
+	ranges  bool       // the object is complete and seekable
 }
 
 // newHeader prepares the headers for obj.
@@ -93,8 +91,8 @@ func newHeader(kind target.Kind, obj *cache.Object, private bool) header {
 	return h
 }
 
-// value keeps the value of a header that only this answer has. All of them share one
-// allocation, as many answers are kept in memory.
+// value stores text in slot i of h.storage and returns it as a header value. The values share one
+// allocation because the memory cache holds many headers.
 func (h *header) value(i int, text string) []string {
 	if h.storage == nil {
 		h.storage = new([3]string)
@@ -103,7 +101,7 @@ func (h *header) value(i int, text string) []string {
 	return h.storage[i : i+1 : i+1]
 }
 
-// set writes h into to, apart from what ServeContent sets.
+// set writes the headers that http.ServeContent does not set.
 func (h *header) set(dst http.Header) {
 	dst["Content-Type"] = h.contentType
 	dst["Cache-Control"] = h.cacheControl
@@ -113,7 +111,7 @@ func (h *header) set(dst http.Header) {
 	}
 }
 
-// setWhole writes what belongs to an answer with all of the bytes.
+// setWhole writes the remaining headers of a full response that bypasses http.ServeContent.
 func (h *header) setWhole(dst http.Header) {
 	if h.lastModified != nil {
 		dst["Last-Modified"] = h.lastModified
@@ -131,15 +129,13 @@ func setAge(dst http.Header, age time.Duration) {
 	dst["Age"] = []string{strconv.FormatInt(max(0, int64(age/time.Second)), 10)}
 }
 
-// readAhead is what Cache-Status tells of an object that was fetched ahead, to the first client
-// that asks for it.
+// prefetchedStatus is the Cache-Status of the first response with a prefetched object.
 var prefetchedStatus = [numOutcomes][]string{
 	hit: {"ringmod; hit; detail=readahead"}, stale: {"ringmod; hit; detail=readahead"},
 	miss: {"ringmod; fwd=miss; collapsed; detail=readahead"}, coalesced: {"ringmod; fwd=miss; collapsed; detail=readahead"},
 }
 
-// origin is where the bytes of an answer came from, as Cache-Status
-// (RFC 9211) and the access line tell it.
+// origin describes the source of a response for Cache-Status (RFC 9211) and the access log.
 type origin struct {
 	status  []string
 	outcome outcome
@@ -147,7 +143,7 @@ type origin struct {
 	fetchedBytes int64 // size of a small file that was fetched for this request, else 0
 }
 
-// fetched reports whether the request has had to wait for a fetch.
+// fetched reports whether the request waited for a fetch.
 func (o origin) fetched() bool { return o.outcome == miss || o.outcome == coalesced }
 
 var origins = [...]origin{
@@ -160,7 +156,7 @@ var origins = [...]origin{
 	cache.Archive:  {status: []string{"ringmod; fwd=miss; stored; detail=archive"}, outcome: miss},
 }
 
-// originOf describes where obj came from; a source without a name counts as a miss.
+// originOf returns the origin of obj. An unknown source counts as a miss.
 func originOf(obj *cache.Object) origin {
 	switch source := obj.Source; {
 	case obj.Stale:

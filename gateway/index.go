@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	maxIndexed  = 2000 // versions of an answer
+	maxIndexed  = 2000 // versions per response
 	indexFormat = "2006-01-02T15:04:05.000000Z"
 )
 
@@ -46,7 +46,8 @@ func (g *Gateway) serveIndex(x *exchange, res resource) {
 	x.writeText(http.StatusOK, lines, noStore)
 }
 
-// indexed returns the lines of a page. What was read before a failure is a page, too.
+// indexPage returns one page of the index as JSON lines. After a failure, it returns the lines that
+// it has already read, if any, without an error.
 func (g *Gateway) indexPage(ctx context.Context, req *ringmodv1.ModuleIndexRequest, mayRead func(path string) bool) (string, error) {
 	var lines strings.Builder
 	for more := true; more; more = req.GetSince() != 0 && req.GetLimit() > 0 && ctx.Err() == nil {
@@ -68,7 +69,8 @@ func (g *Gateway) indexPage(ctx context.Context, req *ringmodv1.ModuleIndexReque
 	return lines.String(), nil
 }
 
-// parseTime reads a time of RFC 3339, also as 'date --rfc-3339' writes it, and with the + that means a space in a query.
+// parseTime parses an RFC 3339 time. It also accepts a space instead of "T", as 'date --rfc-3339'
+// prints, and an unescaped "+", which query decoding turns into a space.
 func parseTime(text string) (time.Time, error) {
 	if date, clock, ok := strings.Cut(text, " "); ok && len(date) == len(time.DateOnly) {
 		text = date + "T" + clock
@@ -76,7 +78,7 @@ func parseTime(text string) (time.Time, error) {
 	return time.Parse(time.RFC3339, strings.ReplaceAll(text, " ", "+"))
 }
 
-// indexRequest reads the query of a URL. Its errors tell the client what to write.
+// indexRequest parses the query of an index request. Its errors are shown to the client.
 func indexRequest(query url.Values) (*ringmodv1.ModuleIndexRequest, error) {
 	req := &ringmodv1.ModuleIndexRequest{Limit: maxIndexed}
 	if text := query.Get("since"); text != "" {

@@ -20,7 +20,7 @@ func TestIndexAcceptsCommonTimeFormatsAndRejectsBadQueries(t *testing.T) {
 	}})
 	at := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC).UnixMicro()
 	for query, want := range map[string]int64{
-		"": 0, "since=": 0, "since=0001-01-01T00:00:00Z": 0, // of pkgsite with an empty database
+		"": 0, "since=": 0, "since=0001-01-01T00:00:00Z": 0, // pkgsite sends the zero time when its database is empty
 		"since=2026-01-02T03:04:05Z": at, "since=2026-01-02T03:04:05.000007Z": at + 7, "since=2026-01-02T03:04:05.000007999Z": at + 7,
 		"since=2026-01-02T05:04:05%2B02:00": at, "since=2026-01-02T05:04:05+02:00": at,
 		"since=" + url.QueryEscape("2026-01-02 05:04:05+02:00"): at, "since=2026-01-02+05:04:05+02:00": at, // date --rfc-3339=seconds

@@ -15,11 +15,11 @@ const (
 	shortIdleTimeout   = 5 * time.Second
 )
 
-// Limit prepares s for a process that may open few files, and returns the listener to serve.
-// It has at most n connections and n requests at a time. Further clients wait in the queue
-// of the system, and connections that are idle end for them, the one that is so for longest
-// first. Those of HTTP/2 end after 5 s where n is small, since the protocol wants to say so
-// and only the server can.
+// Limit restricts s to n connections and n concurrent HTTP/2 requests, for a process with a low
+// open-file limit, and returns the listener to serve. Further clients wait in the kernel's accept
+// queue, and idle HTTP/1 connections are closed to make room, longest idle first. Only the server
+// can shut down an HTTP/2 connection cleanly, so Limit also lowers the idle timeout to 5 s if n is
+// below 1024.
 func Limit(s *http.Server, l net.Listener, n int) net.Listener {
 	limited := &limitListener{Listener: l, slots: make(chan struct{}, n), idled: make(chan struct{}, 1), closed: make(chan struct{})}
 	if n < shortIdleThreshold {
@@ -30,27 +30,27 @@ func Limit(s *http.Server, l net.Listener, n int) net.Listener {
 	return limited
 }
 
-// limited is a listener with a place for each connection.
+// limitListener limits the number of open connections.
 type limitListener struct {
 	net.Listener
 
 	slots   chan struct{}
-	waiting atomic.Bool   // Accept wants a place
-	idled   chan struct{} // holds one after a connection became idle for it
+	waiting atomic.Bool   // Accept is waiting for a slot
+	idled   chan struct{} // signals a waiting Accept that a connection became idle
 	closed  chan struct{}
 	once    sync.Once
 
-	conns       sync.Map     // from net.Conn to *atomic.Int64: its turn to be ended, or one of the two below
-	lastIdleSeq atomic.Int64 // turn that was given
-	closeMu     sync.Mutex   // held while a connection is ended
+	conns       sync.Map     // net.Conn to *atomic.Int64: its idle sequence number, connActive or connClosing
+	lastIdleSeq atomic.Int64 // last idle sequence number assigned
+	closeMu     sync.Mutex   // orders closeIdle's read deadline before its reset in observe
 }
 
 const (
 	connActive  = 0
-	connClosing = -1 // by endIdle
+	connClosing = -1 // set by closeIdle
 )
 
-// Accept waits for a place and then for a client.
+// Accept waits for a slot and then for a connection.
 func (l *limitListener) Accept() (net.Conn, error) {
 	if err := l.acquire(); err != nil {
 		return nil, err
@@ -62,7 +62,7 @@ func (l *limitListener) Accept() (net.Conn, error) {
 	return conn, err
 }
 
-// enter takes a place, for which it ends idle connections.
+// acquire takes a slot, closing idle connections if necessary.
 func (l *limitListener) acquire() error {
 	for {
 		select {
@@ -89,7 +89,8 @@ func (l *limitListener) Close() error {
 	return l.Listener.Close()
 }
 
-// observe is the server's ConnState. Each request comes by twice, so that it takes no lock.
+// observe is the server's ConnState hook. It runs twice per request, so the common path takes no
+// lock.
 func (l *limitListener) observe(conn net.Conn, state http.ConnState) {
 	switch state {
 	case http.StateNew:
@@ -103,7 +104,7 @@ func (l *limitListener) observe(conn net.Conn, state http.ConnState) {
 			}
 		}
 	case http.StateActive:
-		if l.idleSeq(conn).Swap(connActive) == connClosing { // its next request came just then
+		if l.idleSeq(conn).Swap(connActive) == connClosing { // a request arrived just as closeIdle chose the connection
 			l.closeMu.Lock()
 			defer l.closeMu.Unlock()
 			_ = conn.SetReadDeadline(time.Time{})
@@ -116,11 +117,11 @@ func (l *limitListener) observe(conn net.Conn, state http.ConnState) {
 
 func (l *limitListener) idleSeq(conn net.Conn) *atomic.Int64 {
 	seq, _ := l.conns.Load(conn)
-	return seq.(*atomic.Int64) //nolint:errcheck // each connection begins as StateNew
+	return seq.(*atomic.Int64) //nolint:errcheck // StateNew stores a value for every connection
 }
 
-// endIdle ends the connection that has been idle for longest, if there is one: its time to
-// send the next request is over.
+// closeIdle makes the server close the HTTP/1 connection that has been idle longest, if any, by
+// expiring its read deadline.
 func (l *limitListener) closeIdle() {
 	l.closeMu.Lock()
 	defer l.closeMu.Unlock()
@@ -128,7 +129,7 @@ func (l *limitListener) closeIdle() {
 		var longest net.Conn
 		oldestSeq := int64(math.MaxInt64)
 		for conn, value := range l.conns.Range {
-			conn, seq := conn.(net.Conn), value.(*atomic.Int64).Load() //nolint:errcheck // as observe stores them
+			conn, seq := conn.(net.Conn), value.(*atomic.Int64).Load() //nolint:errcheck // observe stores only these types
 			if seq > connActive && seq < oldestSeq && !isHTTP2(conn) {
 				longest, oldestSeq = conn, seq
 			}
@@ -148,8 +149,8 @@ func isHTTP2(conn net.Conn) bool {
 	return ok && secure.ConnectionState().NegotiatedProtocol == "h2"
 }
 
-// inTurn lets n requests at a time reach h. With HTTP/1 there are as many as connections;
-// HTTP/2 has many in one.
+// limitHTTP2 limits h to n concurrent HTTP/2 requests. HTTP/1 requests are already bounded by the
+// connection limit.
 func limitHTTP2(h http.Handler, n int) http.Handler {
 	slots := make(chan struct{}, n)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

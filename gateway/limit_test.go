@@ -13,7 +13,7 @@ import (
 	"github.com/ringmod/ringmod/gateway"
 )
 
-// limitedServer serves h to n clients at a time.
+// limitedServer serves h with a limit of n connections and returns its URL.
 func limitedServer(t *testing.T, h http.HandlerFunc, n int) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -31,7 +31,8 @@ func limitedServer(t *testing.T, h http.HandlerFunc, n int) string {
 	return "http://" + l.Addr().String()
 }
 
-// Each client keeps its connection open, and asks twice.
+// Every client keeps its connection open, so the others are served only if idle connections are
+// closed.
 func TestLimitClosesIdleConnectionsForWaitingClients(t *testing.T) {
 	t.Parallel()
 	const limit, clients = 4, 50
@@ -88,7 +89,7 @@ func TestLimitDoesNotCloseActiveConnections(t *testing.T) {
 	}
 	go get("/slow")
 	<-started
-	go get("/next") // waits in the queue of the system
+	go get("/next") // waits in the accept queue
 	select {
 	case err := <-results:
 		t.Fatalf("a request finished while the first was blocked: %v", err)

@@ -15,7 +15,7 @@ import (
 	"github.com/ringmod/ringmod/internal/telemetry/spans"
 )
 
-// accessLogger returns the logger of cfg with what is the same on each line.
+// accessLogger returns cfg.Logger with the attributes that are common to all lines.
 func accessLogger(cfg Config) *slog.Logger {
 	l := cfg.Logger
 	l = cmp.Or(l, slog.New(slog.DiscardHandler))
@@ -28,11 +28,11 @@ func accessLogger(cfg Config) *slog.Logger {
 	return l
 }
 
-// maxLoggedPath bounds what a client can put on an access line.
+// maxLoggedPath limits the length of a path in the access log, in bytes.
 const maxLoggedPath = 1 << 10
 
-// logRequest writes the access line, but for tiles. It holds the path without its query, in
-// which credentials might be.
+// logRequest writes the access log line, except for tile requests that are aggregated. It omits the
+// query, which may contain credentials.
 func (g *Gateway) logRequest(x *exchange, took time.Duration) {
 	level := levelOf(x)
 	ctx := x.r.Context()
@@ -70,7 +70,7 @@ func (g *Gateway) logRequest(x *exchange, took time.Duration) {
 	g.log.LogAttrs(ctx, level, "request", attrs...)
 }
 
-// trace says in the span of x how it was answered, as far as HTTP does not tell.
+// trace adds the cache outcome, target and error to the request's span.
 func (x *exchange) trace() {
 	span := trace.SpanFromContext(x.r.Context())
 	if !span.IsRecording() {
@@ -82,7 +82,7 @@ func (x *exchange) trace() {
 	}
 }
 
-// inFull returns the text of err with its cause, which a developer is not shown.
+// errorWithCause returns the text of err followed by its cause, which error responses omit.
 func errorWithCause(err error) string {
 	e, ok := errors.AsType[*cache.Error](err)
 	if !ok || e.Err == nil || e.Text == "" {
@@ -104,9 +104,9 @@ func levelOf(x *exchange) slog.Level {
 	}
 }
 
-// spanOf names the span of a request: the one that this process has begun for it, else
-// what the client has sent (https://www.w3.org/TR/trace-context/#traceparent-header),
-// which is not valid where there is none.
+// spanOf returns the span that this process started for r, or else the one in the Traceparent
+// header (https://www.w3.org/TR/trace-context/#traceparent-header). The result is invalid if there
+// is neither.
 func spanOf(r *http.Request) trace.SpanContext {
 	if own := spans.Of(r.Context()); own.IsValid() || r.Header["Traceparent"] == nil {
 		return own

@@ -7,45 +7,45 @@ import (
 	"sync/atomic"
 )
 
-// memory keeps entries within a bound of bytes. Readers take no lock and set a bit; what has
-// not been read since the hand last passed it goes first (SIEVE,
-// https://www.usenix.org/conference/nsdi24/presentation/zhang-yazhuo), so one pass over many
-// objects does not push out the ones in use.
+// memory is a size-bounded cache of entries with lock-free reads. It uses SIEVE eviction
+// (https://www.usenix.org/conference/nsdi24/presentation/zhang-yazhuo): a read sets a bit, and a
+// hand that sweeps the queue evicts the first entry without that bit. A scan over many objects
+// therefore does not evict those in use.
 type memory struct {
 	limit int64
-	index sync.Map // from names to elements of queue
+	index sync.Map // target name to *list.Element in queue
 
-	mu    sync.Mutex // of changes
-	queue list.List  // of *place, the oldest in front
+	mu    sync.Mutex // guards the fields below and writes to index
+	queue list.List  // *slot values, oldest first
 	hand  *list.Element
 	bytes int64
 }
 
-// place is where the entry of a name is kept.
+// slot holds the current entry for one name.
 type slot struct {
 	entry atomic.Pointer[entry]
 	read  atomic.Bool
 	cost  int64 // its share of memory.bytes, guarded by memory.mu
 }
 
-func slotOf(elem *list.Element) *slot { return elem.Value.(*slot) } //nolint:errcheck // nothing else is queued
+func slotOf(elem *list.Element) *slot { return elem.Value.(*slot) } //nolint:errcheck // the queue holds only *slot
 
-// overhead is what an entry costs beside its body and name: headers, map, queue. 39,000
-// .info of 193 bytes took 53.6 MB of heap (heap_inuse).
+// overhead is the cost of an entry in bytes, in addition to its body and name: headers, index and
+// queue. It was measured with 39,000 .info files of 193 bytes, which used 53.6 MB of heap
+// (heap_inuse).
 const overhead = 1152
 
-// newMemory returns a memory of limit bytes; it keeps nothing when limit is
-// not positive.
+// newMemory returns a cache of limit bytes. It stores nothing if limit is not positive.
 func newMemory(limit int64) *memory { return &memory{limit: max(0, limit)} }
 
-// get returns the entry of name or nil.
+// get returns the entry for name, or nil.
 func (m *memory) get(name string) *entry {
 	elem := m.find(name)
 	if elem == nil {
 		return nil
 	}
 	p := slotOf(elem)
-	// The load spares readers on other cores a write to the shared line.
+	// Loading first avoids a write that would invalidate the cache line on other cores.
 	if !p.read.Load() {
 		p.read.Store(true)
 	}
@@ -58,15 +58,15 @@ func (m *memory) find(name string) *list.Element {
 	return elem
 }
 
-// takes reports whether an object of size bytes may be kept: one that would
-// take more than an eighth of everything may not.
+// admits reports whether an object of size bytes may be cached. None may use more than an eighth of
+// the limit.
 func (m *memory) admits(size int64) bool { return size >= 0 && size+overhead <= m.limit/8 }
 
 func cost(e *entry) int64 {
 	return int64(len(e.body)+len(e.target.String())) + overhead + e.filtered.extraCost(e)
 }
 
-// put keeps e, if it is small enough, in place of what had its name.
+// put replaces the entry with e's name. If e is too large, it only removes the old entry.
 func (m *memory) put(e *entry) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -94,7 +94,8 @@ func (m *memory) recount(name string) {
 	}
 }
 
-// charge counts the current cost of p, and evicts entries until the limit holds.
+// charge updates the cost of p, and evicts entries until the cache is within its limit. m.mu must
+// be held.
 func (m *memory) charge(p *slot) {
 	m.bytes -= p.cost
 	p.cost = cost(p.entry.Load())
@@ -104,8 +105,8 @@ func (m *memory) charge(p *slot) {
 	}
 }
 
-// evict takes out the first entry from the hand on, oldest to newest and round
-// again, that has not been read since the hand last came by.
+// evict advances the hand from older to newer entries, wrapping around and clearing read bits, and
+// removes the first entry whose bit was already clear. m.mu must be held.
 func (m *memory) evict() {
 	for {
 		elem := cmp.Or(m.hand, m.queue.Front())
@@ -118,7 +119,7 @@ func (m *memory) evict() {
 	}
 }
 
-// drop takes out all entries that match.
+// drop removes all entries that match.
 func (m *memory) drop(match func(*entry) bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -141,7 +142,7 @@ func (m *memory) remove(elem *list.Element) {
 	m.index.Delete(e.target.String())
 }
 
-// used returns how many bytes are kept.
+// used returns the total cost of all entries in bytes.
 func (m *memory) used() int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()

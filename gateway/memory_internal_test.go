@@ -18,7 +18,7 @@ func testEntry(t testing.TB, i, size int) *entry {
 	return &entry{target: parsed, body: make([]byte, size)}
 }
 
-// checkMemory holds the books against what is there.
+// checkMemory verifies that m's byte count, queue and index are consistent.
 func checkMemory(t *testing.T, m *memory) {
 	t.Helper()
 	m.mu.Lock()

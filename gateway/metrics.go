@@ -13,7 +13,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// Kinds of requests beside those of targets. 0 is a request that names nothing.
+// Request kinds that extend target.Kind. Kind 0 is a request without a valid target.
 const (
 	kindPage    = uint8(target.SumdbTile) + 1
 	kindHealth  = kindPage + 1
@@ -36,8 +36,8 @@ func kindName(kind uint8) string {
 // statuses are the status codes that a gateway returns. They are searched in order, so 200 is first.
 var statuses = [...]int{200, 201, 206, 304, 400, 401, 403, 404, 405, 409, 410, 412, 413, 414, 416, 422, 499, 500, 502, 503, 504}
 
-// metrics counts requests. What a request touches is looked up once in the life
-// of the process.
+// metrics counts requests. It caches the labeled series, so a request normally needs no label
+// lookup.
 type metrics struct {
 	requests *prometheus.CounterVec
 	inFlight prometheus.Gauge
@@ -82,8 +82,8 @@ func newMetrics(reg prometheus.Registerer, g *Gateway) (*metrics, error) {
 	return m, errors.Join(errs...)
 }
 
-// expectErrors begins to count the errors that clients may get, at 0: what watches a counter
-// misses its first event otherwise.
+// initErrorCounters creates the 5xx counters at zero. Otherwise, rate queries would miss the first
+// error of each series.
 func (m *metrics) initErrorCounters() {
 	for kind := uint8(target.List); kind <= uint8(target.SumdbTile); kind++ {
 		for _, status := range statuses {

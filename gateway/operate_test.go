@@ -151,7 +151,7 @@ func TestReadyzFailsWhileNotReadyButHealthzDoesNot(t *testing.T) {
 	}
 }
 
-// TestAccessLines freezes the access lines: keys, order, levels.
+// The golden file fixes the keys, their order and the log levels.
 func TestAccessLogMatchesGoldenFile(t *testing.T) {
 	t.Parallel()
 	const trace = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
@@ -207,7 +207,6 @@ func TestAccessLogHasTraceIDOnlyForAValidTraceparent(t *testing.T) {
 	}
 }
 
-// TestPanics checks that a panic is one request's misfortune, wherever it happens.
 func TestPanicReturns500UnlessItIsErrAbortHandler(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{modName, zipName} {
@@ -234,7 +233,6 @@ func TestPanicReturns500UnlessItIsErrAbortHandler(t *testing.T) {
 	}
 }
 
-// TestMetrics reads what a registry gathers after a few requests.
 func TestMetricsCountRequestsByKindStatusAndOutcome(t *testing.T) {
 	t.Parallel()
 	c := newFakeCache(t)
@@ -273,7 +271,6 @@ func TestAdminHandlerServesProfiles(t *testing.T) {
 	}
 }
 
-// TestImports holds the direction of dependencies.
 func TestGatewayDoesNotImportNodeOrMemberlist(t *testing.T) {
 	t.Parallel()
 	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", ".").Output()
@@ -290,8 +287,8 @@ func TestGatewayDoesNotImportNodeOrMemberlist(t *testing.T) {
 	}
 }
 
-// FuzzServeHTTP sends what may come from outside. Nothing may panic, be
-// answered with 5xx or reach the Cache malformed.
+// FuzzServeHTTP checks that no request causes a panic or a 5xx response, or reaches the Cache with
+// a malformed name.
 func FuzzServeHTTP(f *testing.F) {
 	f.Add("GET", "/golang.org/x/mod/@v/list", "Range", "bytes=0-")
 	f.Add("HEAD", "/cached-only/golang.org/x/mod/@v/v1.0.0.zip", "If-None-Match", "*")
@@ -320,7 +317,7 @@ func FuzzServeHTTP(f *testing.F) {
 	})
 }
 
-// anything is a Cache that has everything and asks that names be proper.
+// universalCache has every object, but fails the test if a name is malformed.
 type universalCache struct{ *fakeCache }
 
 func (a *universalCache) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {

@@ -52,8 +52,8 @@ func newPage(cfg Config) *page {
 	return p
 }
 
-// redact strips what may be secret of an upstream: user, password (a token may
-// be either), query and fragment.
+// redact removes the parts of an upstream URL that may be secret: user and password (either may be
+// a token), query and fragment.
 func redact(upstream string) string {
 	u, err := url.Parse(strings.TrimSpace(upstream))
 	if err != nil {
@@ -89,7 +89,7 @@ func (g *Gateway) servePage(x *exchange, _ resource) {
 	g.page.write(x, g.page.template, data)
 }
 
-// write answers with a page.
+// write renders t as an HTML response.
 func (p *page) write(x *exchange, t *template.Template, data any) {
 	var b bytes.Buffer
 	if err := t.Execute(&b, data); err != nil {

@@ -10,9 +10,9 @@ import (
 	"net/url"
 )
 
-// RefuseHTTP returns the listener l of a server of HTTPS, which tells clients that speak HTTP
-// what to write instead. The go command shows that; it shows nothing of what net/http says by
-// itself. name returns the host by which the server's certificate is known.
+// RefuseHTTP wraps the listener of an HTTPS server so that plain HTTP requests get a 400 response
+// with the correct GOPROXY URL. The go command displays that text, but not the default response of
+// net/http. If public is nil, name maps the requested host to a name in the server's certificate.
 func RefuseHTTP(l net.Listener, public *url.URL, name func(host string) string) net.Listener {
 	return &httpsOnly{l, public, name}
 }
@@ -33,7 +33,7 @@ func (l *httpsOnly) Accept() (net.Conn, error) {
 	return &sniffConn{Conn: conn, listener: l}, nil
 }
 
-// firstRead is a connection whose first bytes tell what the client speaks.
+// sniffConn detects plain HTTP from the first byte of a connection.
 type sniffConn struct {
 	net.Conn
 
@@ -41,14 +41,14 @@ type sniffConn struct {
 	sniffed  bool
 }
 
-// Read implements net.Conn. After an answer to HTTP the connection is at its end.
+// Read implements net.Conn. It returns io.EOF after responding to a plain HTTP request.
 func (c *sniffConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if c.sniffed || n == 0 {
 		return n, err
 	}
 	c.sniffed = true
-	if b[0] < 'A' || b[0] > 'Z' { // as methods begin; TLS begins with 22
+	if b[0] < 'A' || b[0] > 'Z' { // HTTP methods start with a capital letter; TLS starts with byte 22
 		return n, err
 	}
 	rest := io.LimitReader(c.Conn, 32<<10)
@@ -59,7 +59,7 @@ func (c *sniffConn) Read(b []byte) (int, error) {
 	return 0, io.EOF
 }
 
-// url returns what the client that sent r should have in GOPROXY.
+// url returns the GOPROXY URL that the sender of r should use.
 func (l *httpsOnly) url(r *http.Request) string {
 	at := addressOf(l.public, r)
 	if l.public == nil {

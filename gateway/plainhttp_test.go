@@ -12,7 +12,7 @@ import (
 	"github.com/ringmod/ringmod/gateway"
 )
 
-// A server of HTTPS answers HTTP with the URL to write, and goes on with HTTPS.
+// The same listener must keep serving HTTPS.
 func TestPlainHTTPRequestToHTTPSPortGetsTheCorrectURL(t *testing.T) {
 	t.Parallel()
 	public, err := url.Parse("https://tools.example.com/go")

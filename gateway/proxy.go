@@ -83,8 +83,8 @@ func (g *Gateway) isPrivate(t target.Target) bool {
 
 var errEncoded = errors.New("path contains a percent-encoded separator")
 
-// hidesSeparator reports whether an encoded path holds an encoded slash,
-// backslash or NUL, which no client writes that means a module.
+// hasEncodedSeparator reports whether rawPath contains a percent-encoded slash, backslash or NUL.
+// No valid module request does.
 func hasEncodedSeparator(rawPath string) bool {
 	for {
 		_, rest, ok := strings.Cut(rawPath, "%")
@@ -99,7 +99,7 @@ func hasEncodedSeparator(rawPath string) bool {
 	}
 }
 
-// noFetch reports whether Disable-Module-Fetch asks for no fill.
+// noFetch reports whether a Disable-Module-Fetch header forbids fills.
 func noFetch(values []string) bool {
 	return len(values) > 0 && strings.EqualFold(strings.TrimSpace(values[0]), "true")
 }

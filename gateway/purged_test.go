@@ -15,7 +15,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 )
 
-// graves are versions of example.com/m that were purged.
+// fakePurges implements gateway.Purges for versions of example.com/m.
 type fakePurges struct {
 	mu       sync.Mutex
 	versions []string
@@ -65,7 +65,6 @@ const (
 	zipPath    = "example.com/m/@v/v1.0.0.zip"
 )
 
-// What was purged is answered from no memory, and the cache is not asked for it.
 func TestPurgedVersionReturns410WithoutACacheRequest(t *testing.T) {
 	t.Parallel()
 	f, purges := newFakeCache(t), &fakePurges{}
@@ -91,8 +90,7 @@ func TestPurgedVersionReturns410WithoutACacheRequest(t *testing.T) {
 	}
 }
 
-// Lists, latest and queries are asked for anew, and a node that has not heard of the purge
-// yet does not tell of the version.
+// The fake cache keeps returning the purged version, like a node that has not received the purge.
 func TestPurgedVersionIsRemovedFromListsAndLatest(t *testing.T) {
 	t.Parallel()
 	f, purges := newFakeCache(t), &fakePurges{}
@@ -119,7 +117,6 @@ func TestPurgedVersionIsRemovedFromListsAndLatest(t *testing.T) {
 	}
 }
 
-// A purge is no reason to tell anybody something older about other modules.
 func TestPurgeKeepsOtherModulesListsInMemory(t *testing.T) {
 	t.Parallel()
 	f, purges := newFakeCache(t), &fakePurges{}
@@ -137,7 +134,6 @@ func TestPurgeKeepsOtherModulesListsInMemory(t *testing.T) {
 	}
 }
 
-// What was asked for before a purge is not kept when it comes after it.
 func TestPurgeDuringARequestIsAppliedToItsList(t *testing.T) {
 	t.Parallel()
 	f, purges := newFakeCache(t), &fakePurges{}

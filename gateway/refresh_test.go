@@ -10,8 +10,8 @@ import (
 	"github.com/ringmod/ringmod/internal/refresh"
 )
 
-// An order has memory asked for anew, once, and the cache hears of it. An older answer
-// than the one in memory is not taken for all that.
+// Each refresh causes one request to the Cache, with the refresh's sequence number. If the response
+// is older or an error, the list in memory is still served.
 func TestRefreshReloadsAListOnceAndNeverRevertsIt(t *testing.T) {
 	t.Parallel()
 	f, orders := newFakeCache(t), refresh.New()

@@ -109,7 +109,7 @@ type route struct {
 	live bool
 }
 
-// resource is what a request asks for.
+// resource is the subject of a request, as returned by a route's parse function.
 type resource struct {
 	object string // a GOPROXY path without its leading slash
 	module string // a module path, if the request is not for one object

@@ -72,7 +72,7 @@ func fullGateway(t *testing.T) http.Handler {
 	})
 }
 
-// listVisible responds with the request path and with what the viewer may see.
+// listVisible responds with the request path and the viewer's permissions.
 func listVisible(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
 	fmt.Fprint(w, r.URL.Path)

@@ -48,7 +48,7 @@ func writeConfigFile(tb testing.TB, file, text string) string {
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		tb.Fatal(err)
 	}
-	if err := os.Chtimes(file, time.Now(), time.Now()); err != nil { // the time of a synctest bubble
+	if err := os.Chtimes(file, time.Now(), time.Now()); err != nil { // uses the fake clock inside a synctest bubble
 		tb.Fatal(err)
 	}
 	return file

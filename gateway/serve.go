@@ -13,8 +13,8 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// fetch answers what memory does not hold: through a flight for what is small by
-// its kind, straight from the Cache for zips.
+// serveMiss serves a request that missed the memory cache. Small files are loaded through a flight;
+// zips and oversized files are read directly from the Cache.
 func (g *Gateway) serveMiss(x *exchange, mode cache.Mode) {
 	if x.target.Kind.Sumdb() && !slices.Contains(g.cfg.Sumdbs, x.target.DB) {
 		x.fail(&cache.Error{Reason: cache.NotFound, Text: "this proxy does not serve that checksum database (see --sumdb)"})
@@ -46,18 +46,17 @@ func (g *Gateway) serveMiss(x *exchange, mode cache.Mode) {
 	g.serveDirect(x, req, q)
 }
 
-// supported says that a checksum database is served.
+// serveSumdbSupported confirms that the gateway proxies a checksum database.
 func (g *Gateway) serveSumdbSupported(x *exchange) {
 	x.setOrigin(origins[cache.Memory])
 	x.writeText(http.StatusOK, "", "public, max-age=60")
 }
 
-// needsWhole reports whether a request can only be answered from all of the bytes.
+// needsWhole reports whether r can be served only from a complete object.
 func needsWhole(r *http.Request) bool {
 	return r.Method == http.MethodHead || hasRangeOrCondition(r.Header)
 }
 
-// partial reports whether h asks for a range or sets a condition.
 func hasRangeOrCondition(h http.Header) bool {
 	for _, name := range [...]string{"Range", "If-None-Match", "If-Modified-Since", "If-Match", "If-Unmodified-Since"} {
 		if len(h[name]) > 0 {
@@ -67,8 +66,8 @@ func hasRangeOrCondition(h http.Header) bool {
 	return false
 }
 
-// pass answers from the Cache without holding the object in memory, unless it
-// is a small one that the Cache has whole.
+// serveDirect streams an object from the Cache without a flight. Only small, complete and verified
+// zips are added to the memory cache.
 func (g *Gateway) serveDirect(x *exchange, req cache.Request, q *readahead.Question) {
 	obj, err := g.get(x.r.Context(), req)
 	if err != nil {
@@ -95,7 +94,7 @@ func (g *Gateway) serveDirect(x *exchange, req cache.Request, q *readahead.Quest
 	e.serve(x, o)
 }
 
-// serveObject sends obj from its Body.
+// serveObject streams obj as the response.
 func (x *exchange) serveObject(obj *cache.Object) {
 	h := newHeader(x.target.Kind, obj, obj.Private || x.private)
 	dst := x.Header()
@@ -106,7 +105,7 @@ func (x *exchange) serveObject(obj *cache.Object) {
 	content, seekable := obj.Body.(io.ReadSeeker)
 	h.ranges = seekable
 	if seekable && hasRangeOrCondition(x.r.Header) {
-		// A file may have been cut behind our back.
+		// The file may have been truncated externally.
 		if size, err := content.Seek(0, io.SeekEnd); err != nil || size != obj.Size {
 			x.fail(cmp.Or(err, cache.ErrLength))
 			return
@@ -122,7 +121,8 @@ func (x *exchange) serveObject(obj *cache.Object) {
 	x.copyBody(obj)
 }
 
-// serveContent answers a range or a condition.
+// serveContent serves a range or conditional request, and aborts the response if the body ends
+// early.
 func (x *exchange) serveContent(h *header, content io.ReadSeeker) {
 	http.ServeContent(x, x.r, "", h.modTime, content)
 	if x.status != http.StatusOK && x.status != http.StatusPartialContent || x.r.Method == http.MethodHead {
@@ -133,13 +133,13 @@ func (x *exchange) serveContent(h *header, content io.ReadSeeker) {
 	}
 }
 
-// copyBody sends the whole Body of obj. Nothing is sent before its first byte
-// is there, so that an early failure can still be told.
+// copyBody sends all of obj.Body. The header is not sent until the first byte is available, so an
+// early failure still becomes an error response.
 func (x *exchange) copyBody(obj *cache.Object) {
 	var err error
 	if obj.Size <= 0 {
 		err = copyAll(x, obj.Body)
-	} else { // it may turn out to be broken at its end
+	} else { // the source may still fail after its last byte
 		t := &holdbackWriter{x: x, remaining: obj.Size}
 		if err = copyAll(t, obj.Body); err == nil {
 			err = t.flush()
@@ -150,7 +150,7 @@ func (x *exchange) copyBody(obj *cache.Object) {
 	}
 	switch {
 	case err == nil:
-		x.WriteHeader(http.StatusOK) // of an empty body
+		x.WriteHeader(http.StatusOK) // the body may have been empty
 	case x.status == 0:
 		x.fail(err)
 	default:
@@ -158,8 +158,8 @@ func (x *exchange) copyBody(obj *cache.Object) {
 	}
 }
 
-// copyAll is io.Copy without the abilities of to: what src does not hand on
-// itself goes through a buffer.
+// copyAll is like io.Copy, but never calls dst.ReadFrom directly: it uses src.WriteTo if available,
+// and a buffer otherwise.
 func copyAll(dst io.Writer, src io.Reader) error {
 	if from, ok := src.(io.WriterTo); ok {
 		_, err := from.WriteTo(dst)
@@ -169,9 +169,8 @@ func copyAll(dst io.Writer, src io.Reader) error {
 	return err
 }
 
-// tail holds back the last byte of an answer whose length is known until its
-// source has ended well: once all of the bytes announced are out, HTTP/1 has no
-// way left to tell a failure.
+// holdbackWriter withholds the last byte of a response of known length until the source has ended
+// without an error. Once Content-Length bytes are sent, HTTP/1 cannot signal a failure.
 type holdbackWriter struct {
 	x         *exchange
 	remaining int64
@@ -196,7 +195,7 @@ func (t *holdbackWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// ReadFrom hands all but the last byte on as they come, files as files.
+// ReadFrom forwards all but the last byte, and keeps files visible for sendfile.
 func (t *holdbackWriter) ReadFrom(src io.Reader) (int64, error) {
 	outer, limited := src.(*io.LimitedReader)
 	if !limited {
@@ -212,7 +211,7 @@ func (t *holdbackWriter) ReadFrom(src io.Reader) (int64, error) {
 	return n + m, err
 }
 
-// end sends the last byte.
+// flush sends the last byte, or fails if the source was too short.
 func (t *holdbackWriter) flush() error {
 	if t.remaining > 0 {
 		return cache.ErrLength

@@ -12,10 +12,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 )
 
-// Server returns a server for g with the limits of a public listener: 10 s for a
-// request's header of at most 32 KiB, 2 minutes between requests. There is no limit on
-// the time an answer takes: g moves the write deadline ahead of the bytes. The logger
-// takes what net/http complains about; nil: it is dropped.
+// Server returns a server for g with limits that suit a public listener: request headers of at most
+// 32 KiB within 10 s, and an idle timeout of 2 minutes. It has no write timeout, because a Gateway
+// extends the write deadline as it sends. Errors from net/http go to logger at debug level; logger
+// may be nil.
 func Server(g http.Handler, logger *slog.Logger) *http.Server {
 	logger = cmp.Or(logger, slog.New(slog.DiscardHandler))
 	return &http.Server{
@@ -28,9 +28,9 @@ func Server(g http.Handler, logger *slog.Logger) *http.Server {
 	}
 }
 
-// Admin returns the handler of the listener for operators: /metrics from
-// metrics, /debug/pprof/, /healthz, and /readyz, which answers with what ready
-// says. It must not be public.
+// Admin returns the handler of the admin listener, which must not be public. It serves /metrics,
+// /debug/pprof/, /healthz and /readyz. /readyz fails while ready, which may be nil, returns an
+// error.
 func Admin(metrics prometheus.Gatherer, ready func() error) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("/metrics", promhttp.HandlerFor(metrics, promhttp.HandlerOpts{}))
@@ -45,14 +45,15 @@ func Admin(metrics prometheus.Gatherer, ready func() error) http.Handler {
 	return mux
 }
 
-// adminExchange leaves the connection without a write deadline: the next
-// request on it may be for a profile, which takes long and moves none.
+// adminExchange returns an exchange that never sets a write deadline. A deadline would persist on
+// the connection and could cut off a later, long-running profile request.
 func adminExchange(w http.ResponseWriter, r *http.Request) *exchange {
 	now := time.Now()
 	return &exchange{ResponseWriter: w, r: r, start: now, deadline: now.Add(24 * time.Hour)}
 }
 
-// notServed answers what is not there. A 404 would send the go command on to other sources.
+// adminNotFound responds to an unknown path on the admin port. A client route gets 400, because
+// after a 404 the go command would try the next proxy.
 func (x *exchange) adminNotFound() {
 	if name := strings.TrimPrefix(x.r.URL.Path, "/"); isServed(routeTable(), name) {
 		x.reject(http.StatusBadRequest, "this is the admin port (--admin-addr); set GOPROXY to the gateway port (--http-addr)")

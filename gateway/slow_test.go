@@ -20,7 +20,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 )
 
-// pipes is a listener of connections without buffers, in which time is virtual.
+// pipeListener accepts unbuffered net.Pipe connections, which work with the fake clock of synctest.
 type pipeListener struct {
 	conns chan net.Conn
 	once  sync.Once
@@ -41,8 +41,6 @@ func (p *pipeListener) Close() error {
 
 func (p *pipeListener) Addr() net.Addr { return &net.UnixAddr{Name: "pipe", Net: "pipe"} }
 
-// TestSlowClients checks that a client that takes nothing is cut after a
-// minute, and one that is merely slow gets everything.
 func TestStalledClientIsDisconnectedButSlowClientIsNot(t *testing.T) {
 	t.Parallel()
 	const size = 1 << 20
@@ -92,8 +90,8 @@ func TestStalledClientIsDisconnectedButSlowClientIsNot(t *testing.T) {
 	}
 }
 
-// TestFileGoesOnToASlowClientOfTCP takes longer over a few MB, which the system sends by itself, than a client may
-// take nothing.
+// The client needs longer than the write timeout to read the file, which is sent with sendfile in
+// chunks of several MiB.
 func TestSendfileContinuesPastTheDeadlineForASlowClient(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
@@ -123,7 +121,7 @@ func TestSendfileContinuesPastTheDeadlineForASlowClient(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer client.Close()
-	_ = client.(*net.TCPConn).SetReadBuffer(64 << 10) //nolint:forcetypeassert // of TCP
+	_ = client.(*net.TCPConn).SetReadBuffer(64 << 10) //nolint:forcetypeassert // the connection was dialed with TCP
 	_, _ = io.WriteString(client, "GET /"+zipName+" HTTP/1.1\r\nHost: x\r\n\r\n")
 	r, err := http.ReadResponse(bufio.NewReaderSize(client, 16), nil)
 	if err != nil {
@@ -132,7 +130,7 @@ func TestSendfileContinuesPastTheDeadlineForASlowClient(t *testing.T) {
 	defer r.Body.Close()
 	var got bytes.Buffer
 	for err == nil {
-		time.Sleep(time.Second) // a slow line
+		time.Sleep(time.Second) // simulates a slow link
 		_, err = io.CopyN(&got, r.Body, 100<<10)
 	}
 	if !bytes.Equal(got.Bytes(), want) {
@@ -140,7 +138,6 @@ func TestSendfileContinuesPastTheDeadlineForASlowClient(t *testing.T) {
 	}
 }
 
-// TestSlowHeader checks that no client holds a connection without a request.
 func TestIncompleteHeadersAndIdleConnectionsTimeOut(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// statusClientGone is logged, never sent, for a client that left.
+// statusClientGone is logged, but never sent, if the client disconnected before the response.
 const statusClientGone = 499
 
 const (
@@ -21,15 +21,15 @@ const (
 	malformedCaching = "max-age=86400"
 )
 
-// verdict is how an answer tells a failure.
+// errorResponse is the HTTP response for an error.
 type errorResponse struct {
 	status  int
-	caching string // "" is no-store
+	caching string // Cache-Control lifetime; empty means no-store
 	text    string
-	retry   time.Duration // 0: no Retry-After
+	retry   time.Duration // Retry-After; omitted if zero
 }
 
-// judge is the one table from failures to answers.
+// responseFor is the only place that maps errors to HTTP responses.
 func responseFor(t target.Target, err error) errorResponse {
 	if e, ok := errors.AsType[*target.Error](err); ok {
 		return malformedResponse(e)
@@ -46,7 +46,8 @@ func responseFor(t target.Target, err error) errorResponse {
 	switch e.Reason {
 	case cache.Purged, cache.Gone:
 		if t.Kind == target.List || t.Kind == target.Latest {
-			// Renovate takes 404 alone as "no such major version", and gives up on all of them at 410.
+			// Renovate treats only 404 as "no such major version". After a 410, it skips all major
+			// versions.
 			return errorResponse{http.StatusNotFound, absentMaxAge(e), absent, 0}
 		}
 		return errorResponse{http.StatusGone, absentMaxAge(e), absent, 0}
@@ -60,12 +61,12 @@ func responseFor(t target.Target, err error) errorResponse {
 		return errorResponse{http.StatusForbidden, "", name + ": denied: " + msg, 0}
 	case cache.Busy:
 		retryHint := "; try again in " + inSeconds(retry) + " s"
-		if e.Source == "" { // the text says what there is too much of, or too little
+		if e.Source == "" { // the message already names the exhausted resource
 			return errorResponse{http.StatusServiceUnavailable, "", name + ": " + msg + retryHint, retry}
 		}
 		return errorResponse{http.StatusServiceUnavailable, "", name + ": " + source + " is overloaded" + retryHint + ": " + detail, retry}
 	case cache.Broken:
-		if e.Source == "" { // no upstream is down: the text says what stands in the way
+		if e.Source == "" { // not an upstream failure; the message explains the cause
 			return errorResponse{http.StatusBadGateway, "", name + ": " + msg, retry}
 		}
 		return errorResponse{http.StatusBadGateway, "", name + ": " + source + " failed (upstream error); try again later: " + detail, retry}
@@ -78,8 +79,8 @@ func responseFor(t target.Target, err error) errorResponse {
 	}
 }
 
-// absentFor returns how long an absence may be repeated: no longer than the cache does
-// before it asks again, or the times would add up.
+// absentMaxAge returns the max-age directive for a missing object. It does not exceed the remaining
+// time of the Cache's own negative entry, or the two delays would add up.
 func absentMaxAge(e *cache.Error) string {
 	if e.RetryAfter > 0 && e.RetryAfter < time.Minute {
 		return "max-age=" + strconv.Itoa(int(e.RetryAfter/time.Second))
@@ -87,8 +88,8 @@ func absentMaxAge(e *cache.Error) string {
 	return absentCaching
 }
 
-// judgeMalformed tells a name that cannot exist. 404 lets the go command go on
-// with its list; 400 says that no module was meant at all.
+// malformedResponse returns 404 for an invalid module path or version, so that the go command tries
+// the next proxy, and 400 for a path that is not a GOPROXY request.
 func malformedResponse(e *target.Error) errorResponse {
 	if e.Unrecognized {
 		return errorResponse{http.StatusBadRequest, malformedCaching, e.Error(), 0}
@@ -96,7 +97,7 @@ func malformedResponse(e *target.Error) errorResponse {
 	return errorResponse{http.StatusNotFound, malformedCaching, "not found: " + e.Error(), 0}
 }
 
-// fail answers with err, or aborts where the client has left.
+// fail writes the error response for err, or aborts if the client has disconnected.
 func (x *exchange) fail(err error) {
 	if x.clientGone() {
 		x.abort(err)
@@ -127,7 +128,7 @@ func (x *exchange) fail(err error) {
 	x.writeText(v.status, oneLine(strings.TrimPrefix(v.text, ": ")), caching) // some routes have no target to name
 }
 
-// refuse answers a request that names nothing, or must not be looked at.
+// reject writes an uncacheable error response for a request that does not reach the cache.
 func (x *exchange) reject(status int, text string) {
 	x.err = errors.New(text)
 	x.Header()["Cache-Status"] = []string{"ringmod; fwd=bypass"}
@@ -139,9 +140,9 @@ func inSeconds(d time.Duration) string {
 	return strconv.FormatInt(int64((d+time.Second-1)/time.Second), 10)
 }
 
-// maxErrorText is below the 648 bytes beyond which the go command shows nothing
-// of a line (cmd/go/internal/web/api.go).
+// maxErrorText stays below 648 bytes, because the go command does not display longer lines
+// (cmd/go/internal/web/api.go).
 const maxErrorText = 640
 
-// oneLine makes text fit for a terminal and for the go command, with a newline.
+// oneLine converts text to one printable, newline-terminated line that the go command will display.
 func oneLine(text string) string { return plain.Line(text, maxErrorText-1) + "\n" }

@@ -17,7 +17,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 )
 
-// failure is one row of the table of errors.
+// errorCase is a Cache error and the response that it must produce.
 type errorCase struct {
 	name    string
 	err     error
@@ -83,8 +83,8 @@ var errorCases = []errorCase{
 	},
 }
 
-// TestErrors holds each failure against its answer, before and in the middle of
-// the first read, for what goes through memory and what does not, GET and HEAD.
+// Each error is returned from Get and from the first read of the body, both for a go.mod, which
+// goes through memory, and for a zip, which is streamed.
 func TestCacheErrorsMapToStatusHeadersAndText(t *testing.T) {
 	t.Parallel()
 	for _, test := range errorCases {
@@ -131,8 +131,7 @@ func TestNotFoundForAPrivateModuleHasPrivateCacheControl(t *testing.T) {
 	checkHeaders(t, do(g, "GET", "/golang.org/x/mod/@v/list"), "Cache-Control", "public, max-age=60")
 }
 
-// TestErrorTextFitsTheGoCommand applies the go command's own rules
-// (cmd/go/internal/web/api.go) to texts that upstreams might send.
+// The checks are the go command's rules for displaying an error body (cmd/go/internal/web/api.go).
 func TestErrorTextIsOneShortPrintableLine(t *testing.T) {
 	t.Parallel()
 	for _, text := range []string{
@@ -155,14 +154,14 @@ func TestErrorTextIsOneShortPrintableLine(t *testing.T) {
 	}
 }
 
-// TestPaths sends each path as it stands over a real connection. The cache
-// fails the test when anything but a proper target reaches it.
+// The paths are sent verbatim over a real connection. fakeCache fails the test if an invalid one
+// reaches it.
 func TestMalformedPathsAreRejectedBeforeTheCache(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		path   string
 		status int
-		text   string // in the body
+		text   string // expected substring of the body
 	}{
 		{"/golang.org/x/mod/@v/list", 200, "v1.0.0"},
 		{"/golang.org/x/mod/@v/list?go-get=1&token=secret", 200, "v1.0.0"},
@@ -228,7 +227,6 @@ func TestMalformedPathsAreRejectedBeforeTheCache(t *testing.T) {
 	}
 }
 
-// TestEscapes asks for one object in every spelling that the go command uses.
 func TestPercentEncodedPathsShareOneCacheEntry(t *testing.T) {
 	t.Parallel()
 	const name = "github.com/!azure/sdk/@v/v1.0.0-!r!c1+incompatible.zip"
@@ -319,7 +317,6 @@ func TestOwnViaEntryIsRejectedAsAProxyLoop(t *testing.T) {
 	}
 }
 
-// TestNoFetch checks that a request for the cache alone causes no fill.
 func TestCachedOnlyPrefixAndHeaderForbidFills(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
@@ -346,7 +343,6 @@ func TestCachedOnlyPrefixAndHeaderForbidFills(t *testing.T) {
 	}
 }
 
-// TestWhole checks which requests need complete objects.
 func TestHeadRangeAndConditionalRequestsNeedTheWholeObject(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{modName, zipName} {

@@ -13,27 +13,27 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// Tally is how the requests of clients went since the start.
+// Tally counts client requests since the gateway started. It excludes health checks, the API, the
+// vulnerability database, the web UI, and requests that the client abandoned.
 type Tally struct {
-	Requests  uint64    // finished, but for those that clients broke off and those of supervisors
-	Failures  uint64    // of them, answered with a status from 500 on or cut off
-	LastError string    // why the last of these failed, one line
-	Failed    time.Time // when that was
+	Requests  uint64    // finished requests
+	Failures  uint64    // requests that returned a 5xx status or were aborted
+	LastError string    // one-line description of the last failure
+	Failed    time.Time // time of the last failure
 }
 
-// failure is the last one.
 type failure struct {
 	text string
 	at   time.Time
 }
 
-// tally counts for Tally.
+// tally holds the counters behind Tally.
 type tally struct {
 	requests, failures atomic.Uint64
 	last               atomic.Pointer[failure]
 }
 
-// Tally returns how requests went until now.
+// Tally returns the current request counts.
 func (g *Gateway) Tally() Tally {
 	t := Tally{Requests: g.tally.requests.Load(), Failures: g.tally.failures.Load()}
 	if last := g.tally.last.Load(); last != nil {
@@ -42,7 +42,7 @@ func (g *Gateway) Tally() Tally {
 	return t
 }
 
-// count notes a finished request.
+// count records a finished request.
 func (t *tally) count(x *exchange) {
 	if x.kind == kindHealth || x.kind == kindAPI || x.kind == kindVulnDB || x.kind == kindUI || x.abandoned() {
 		return
@@ -54,8 +54,8 @@ func (t *tally) count(x *exchange) {
 	t.requests.Add(1)
 }
 
-// isGuess reports whether t asks for versions of a bare host. Go commands do that for each package that they look for,
-// beside the longer names, and build without an answer.
+// isHostProbe reports whether t requests versions of a bare host name. The go command probes every
+// prefix of an import path, and can build even if this one fails.
 func isHostProbe(t target.Target) bool {
 	switch t.Kind {
 	case target.List, target.Latest, target.Info, target.Query:
@@ -65,7 +65,7 @@ func isHostProbe(t target.Target) bool {
 	}
 }
 
-// failure tells what was asked for and why that failed.
+// failureText describes a failed request and its cause.
 func (x *exchange) failureText() string {
 	text := http.StatusText(x.status)
 	if x.err != nil {
@@ -77,8 +77,8 @@ func (x *exchange) failureText() string {
 	return plain.Line(text, maxErrorText)
 }
 
-// brokenOff reports whether the client has left before the end, or has taken nothing for too
-// long. A write can fail before the request's context has ended.
+// abandoned reports whether the client disconnected or stalled before the end of the response. It
+// also checks for write errors, which can occur before the request's context is canceled.
 func (x *exchange) abandoned() bool {
 	if x.status == statusClientGone || x.aborted && x.clientGone() {
 		return true

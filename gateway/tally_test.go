@@ -22,7 +22,7 @@ func TestTallyCountsOnlyFailuresThatAffectClients(t *testing.T) {
 	for _, tt := range []struct {
 		name               string
 		path               string
-		ctx                context.Context //nolint:containedctx // of the request
+		ctx                context.Context //nolint:containedctx // the request's context
 		setup              func(*fakeCache)
 		requests, failures uint64
 		last               string
@@ -54,8 +54,7 @@ func TestTallyCountsOnlyFailuresThatAffectClients(t *testing.T) {
 	}
 }
 
-// TestTallyLeavesOutClientsThatHangUp has a client break off a download, which shows as a
-// failed write before the request's context has ended.
+// The disconnect can appear as a failed write before the request's context is canceled.
 func TestTallyExcludesClientsThatDisconnect(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/m/@v/v1.0.0.zip"

@@ -10,11 +10,11 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// tilesTogether is how long the requests of a client for tiles go on one access line.
+// tileLogInterval is the period over which a client's tile requests share one log line.
 const tileLogInterval = time.Minute
 
-// tiles sums up access lines: a go command reads dozens of tiles of a checksum database for
-// each module, which say nothing one by one.
+// tileLog aggregates the access log lines of checksum database tiles. The go command reads dozens
+// of tiles per module, and their individual lines are noise.
 type tileLog struct {
 	log *slog.Logger
 
@@ -22,7 +22,7 @@ type tileLog struct {
 	sums map[tileKey]*tileSum
 }
 
-// tileReader is what requests on one line have in common.
+// tileKey identifies the requests that share a log line.
 type tileKey struct{ db, remote, reader string }
 
 type tileSum struct {
@@ -30,7 +30,8 @@ type tileSum struct {
 	timer           *time.Timer
 }
 
-// take counts a request that has gone well, and tells whether it needs no line of its own.
+// add counts x if it is a successful tile request, and reports whether it did. If so, x needs no
+// log line of its own.
 func (s *tileLog) add(x *exchange) bool {
 	if x.kind != uint8(target.SumdbTile) || x.status >= http.StatusBadRequest || x.aborted {
 		return false
@@ -48,7 +49,7 @@ func (s *tileLog) add(x *exchange) bool {
 	return true
 }
 
-// write writes the line of a client, unless that has happened.
+// flush writes the pending log line for key, if any.
 func (s *tileLog) flush(key tileKey) {
 	s.mu.Lock()
 	sum := s.sums[key]
@@ -67,7 +68,7 @@ func (s *tileLog) flush(key tileKey) {
 	s.log.LogAttrs(context.Background(), slog.LevelInfo, "tiles served", attrs...)
 }
 
-// writeAll writes the lines that are not due yet.
+// flushAll writes all pending log lines.
 func (s *tileLog) flushAll() {
 	s.mu.Lock()
 	var all []tileKey

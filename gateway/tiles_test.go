@@ -13,8 +13,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 )
 
-// TestTilesShareALine reads tiles from two clients: each gets one line a minute with their
-// number, errors get one each, and the end of the gateway writes what is left.
+// Errors still get their own lines, and Close flushes the pending totals.
 func TestTileRequestsAreLoggedOncePerClientAndMinute(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -49,7 +49,7 @@ type vanityData struct {
 	Proxy        string // URL for the go-import tag, which is omitted if empty
 }
 
-// isVanity reports whether r asks a vanity host about an import path.
+// isVanity reports whether r is a request for an import path on a vanity host.
 func (g *Gateway) isVanity(r *http.Request) bool {
 	host := g.vanityHost(r)
 	if host == "" || r.Method != http.MethodGet && r.Method != http.MethodHead {

@@ -25,8 +25,8 @@ func TestParseVanityHostNormalizesOrRejectsInput(t *testing.T) {
 	}
 }
 
-// vanityCache holds go.example.com/lib and go.example.com/Up, can have go.example.com/new, and is in trouble
-// over all else below go.example.com/lib.
+// vanityCache has go.example.com/lib and go.example.com/Up cached, can fetch go.example.com/new,
+// and reports an upstream failure for go.example.com/lib/pkg and go.example.com/away.
 func vanityCache(t *testing.T) *fakeCache {
 	t.Helper()
 	c := newFakeCache(t)

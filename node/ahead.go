@@ -9,13 +9,13 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// largeZip is the room that a zip must find before upstream is asked for it: what turns out not to
-// fit would have to be asked for again.
+// prefetchZipSize is the free space required to prefetch a zip, whose size is not known in advance.
+// A zip that turned out not to fit would have to be fetched again.
 const prefetchZipSize = 64 << 20
 
-// ahead answers a request that no client waits for: what is held without a use of it, and what is
-// not by a fill that comes after all that clients wait for (package gate). It never asks for
-// what is private.
+// prefetch serves a request for which no client is waiting. A hit does not count as a use for
+// eviction, and a miss starts a low-priority fill (see package gate). Private modules are never
+// fetched.
 func (n *Node) prefetch(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	if !n.cfg.Readahead {
 		return nil, &cache.Error{Reason: cache.Busy, Text: "readahead is disabled on this node (--readahead off)"}
@@ -33,7 +33,7 @@ func (n *Node) prefetch(ctx context.Context, req cache.Request) (*cache.Object, 
 	return obj, err
 }
 
-// spares tells why t is not fetched before a client wants it; nil: it may be.
+// checkPrefetch returns an error if t must not be prefetched.
 func (n *Node) checkPrefetch(t target.Target) error {
 	if n.files.IsPrivate(t) {
 		return fault.NotPrefetchable(t)

@@ -15,7 +15,6 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// TestAheadSendsNoZip looks at what goes over the wire.
 func TestPrefetchOfAZipSendsOnlyItsHeader(t *testing.T) {
 	t.Parallel()
 	for name, pad := range map[string]int64{"small": 0, "large": 1 << 20} {
@@ -51,7 +50,8 @@ func TestPrefetchOfAZipSendsOnlyItsHeader(t *testing.T) {
 	}
 }
 
-// homeNode lets peers reach a coordinator in another region, over the wire.
+// remoteCoordinator starts a node and returns peers that reach it over gRPC as the coordinator in
+// another region.
 func remoteCoordinator(t *testing.T, cfg node.Config) *fakePeers {
 	t.Helper()
 	home, _ := newNode(t, cfg)
@@ -83,7 +83,6 @@ func TestPrefetchIsFetchedThroughTheCoordinator(t *testing.T) {
 	}
 }
 
-// TestClientOvertakesReadaheadElsewhere has a client want what waits at the coordinator behind others.
 func TestClientSkipsThePrefetchQueueOfARemoteCoordinator(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -114,12 +113,11 @@ func TestClientSkipsThePrefetchQueueOfARemoteCoordinator(t *testing.T) {
 	})
 }
 
-// TestClientIsNotToldWhatEndedReadahead has a client join a fetch that then fails.
 func TestClientRetriesAFailedPrefetchUnlessItWasNotFound(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
 		fail     error
-		want     cache.Reason // of the client's error, Internal for none
+		want     cache.Reason // reason of the client's error; zero for success
 		requests int
 	}{
 		"upstream failure": {fail: &cache.Error{Reason: cache.Broken, Text: "no"}, requests: 2},

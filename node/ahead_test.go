@@ -18,7 +18,7 @@ import (
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
 
-// manyMods returns the go.mod files of n modules by their names.
+// manyMods returns the go.mod files of n modules, keyed by object name.
 func manyMods(n int) map[string]string {
 	bodies := map[string]string{}
 	for i := range n {
@@ -28,7 +28,7 @@ func manyMods(n int) map[string]string {
 	return bodies
 }
 
-// askAhead has n ask for a file that no client waits for. The channel yields what came of it.
+// startPrefetch requests a prefetch of t in the background. The channel yields its result.
 func startPrefetch(ctx context.Context, n *node.Node, t target.Target) <-chan error {
 	done := make(chan error, 1)
 	go func() {
@@ -60,7 +60,7 @@ func TestPrefetchedZipIsServedFromDisk(t *testing.T) {
 	}
 }
 
-// TestClientOvertakesReadahead has a client want something new, and what comes last of that.
+// The client requests one file that is not queued, and then the last one in the queue.
 func TestClientDoesNotWaitForQueuedPrefetches(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -72,7 +72,7 @@ func TestClientDoesNotWaitForQueuedPrefetches(t *testing.T) {
 		var results []<-chan error
 		for i := range many {
 			results = append(results, startPrefetch(t.Context(), n, name(i)))
-			synctest.Wait() // they wait in this order
+			synctest.Wait() // keeps the queue in this order
 		}
 		for _, i := range []int{many, many - 1} {
 			start := time.Now()
@@ -107,7 +107,7 @@ func TestQueuedPrefetchesAreCanceledWithTheirCaller(t *testing.T) {
 	})
 }
 
-// vcsOf is a version control system that has every go.mod, and counts its visits.
+// countingVCS is a version control source that has every go.mod and counts its fetches.
 type countingVCS struct{ fetches int }
 
 func (v *countingVCS) Fetch(_ context.Context, t target.Target) (*upstream.Response, error) {

@@ -9,11 +9,11 @@ import (
 	"github.com/ringmod/ringmod/node/internal/serve"
 )
 
-// DefaultSpool is how much memory holds zips that the disk does not take, all
-// together, and so the size of the largest.
+// DefaultSpool is the default total memory, in bytes, for zips that cannot be written to disk. It
+// also limits the size of one such zip.
 const DefaultSpool = fill.DefaultSpool
 
-// What a node works with, described in the packages that use it.
+// Dependencies of a node. They are documented in the packages that define them.
 type (
 	Archive     = route.Archive
 	Area        = local.Area
@@ -28,7 +28,7 @@ type (
 	WriteBehind = local.WriteBehind
 )
 
-// What a node is offered with over gRPC.
+// Types for serving a node over gRPC. They are documented in package serve.
 type (
 	Announcer     = serve.Announcer
 	Cache         = serve.Cache
@@ -43,7 +43,7 @@ type (
 	Visitor       = serve.HostExchanger
 )
 
-// Functions of the packages below this one.
+// Constructors and registration functions of the internal packages.
 var (
 	NewInspector   = fill.NewInspector
 	NewMetrics     = jobs.NewMetrics

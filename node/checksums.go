@@ -19,10 +19,10 @@ import (
 	"github.com/ringmod/ringmod/node/upstream"
 )
 
-// headTTL is how long a tree head counts as the latest.
+// headTTL is how long callers may cache a checksum database's latest tree head.
 const headTTL = time.Minute
 
-// checksum answers what clients ask of a checksum database through us.
+// getSumdb serves a request for a checksum database that this node proxies.
 func (n *Node) getSumdb(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	t := req.Target
 	db := n.database(t.DB)
@@ -45,13 +45,14 @@ func (n *Node) getSumdb(ctx context.Context, req cache.Request) (*cache.Object, 
 	if !route.MayFill(req.Mode) {
 		return nil, fault.NotCached(t)
 	}
-	if req.Ahead { // a request without Ahead raises the priority by joining the lookup
+	if req.Ahead { // a client that joins the lookup raises its priority
 		ctx = gate.WithPrefetch(ctx, context.WithoutCancel(ctx))
 	}
 	requested := time.Now()
 	data, err := fetchSumdb(ctx, db, t, req.Mode)
 	if err != nil {
-		// A tile that is absent now may be complete in a moment, and a failed prefetch affects no client.
+		// Only lookups are recorded, because a missing tile may exist a moment later. A failed
+		// prefetch affects no client, so only its 404 or 410 is recorded.
 		if t.Kind == target.SumdbLookup && (!req.Ahead || cache.ReasonOf(err).Missing()) {
 			n.jobs.RecordFailure(t, err, requested)
 		}
@@ -88,8 +89,8 @@ func (n *Node) database(name string) *sumdb.DB {
 	return nil
 }
 
-// ChecksumFiles lets a checksum database keep its lookups, tiles and tree heads
-// in the node's store. It implements sumdb.Storage and sumdb.Heads.
+// ChecksumFiles stores a checksum database's lookups, tiles and tree heads in the node's store. It
+// implements sumdb.Storage and sumdb.Heads.
 type ChecksumFiles struct {
 	Store     store.Store
 	Documents store.Documents
@@ -98,7 +99,7 @@ type ChecksumFiles struct {
 	marked sync.Map // databases whose "supported" file was written by this process
 }
 
-// ReadFile returns a stored lookup or tile; fs.ErrNotExist where there is none.
+// ReadFile returns a stored lookup or tile, or fs.ErrNotExist.
 func (c *ChecksumFiles) ReadFile(ctx context.Context, name string) ([]byte, error) {
 	if data, _, ok := c.Writes.Pending(name); ok {
 		return data, nil
@@ -110,7 +111,8 @@ func (c *ChecksumFiles) ReadFile(ctx context.Context, name string) ([]byte, erro
 	return local.ReadAll(&cache.Object{Body: obj.File})
 }
 
-// WriteFile keeps a lookup or tile that was verified. An import, which says what is stored, waits for the disk.
+// WriteFile stores a verified lookup or tile. The write is asynchronous, except during an import,
+// which must report whether it succeeded.
 func (c *ChecksumFiles) WriteFile(ctx context.Context, name string, data []byte) error {
 	if upstream.HasBundle(ctx) {
 		return local.Put(c.Store, name, local.Small{Data: data})
@@ -118,16 +120,14 @@ func (c *ChecksumFiles) WriteFile(ctx context.Context, name string, data []byte)
 	return c.Writes.Put(ctx, name, data, store.Proof{})
 }
 
-// Head returns the signed tree head of db that was kept last; fs.ErrNotExist
-// where there is none.
+// Head returns the last stored signed tree head of db, or fs.ErrNotExist.
 func (c *ChecksumFiles) Head(db string) ([]byte, error) {
 	doc, err := c.Documents.Document(headName(db))
 	return doc.Body, err
 }
 
-// SetHead keeps a newer signed tree head of db. It also leaves the empty file
-// that tells a go command with GOPROXY=file://<objects> that lookups and tiles
-// are to be had there.
+// SetHead stores a newer signed tree head of db. It also writes the empty "supported" file, without
+// which a go command with GOPROXY=file://<objects> would not read lookups and tiles from there.
 func (c *ChecksumFiles) SetHead(db string, msg []byte) error {
 	if _, marked := c.marked.LoadOrStore(db, true); !marked {
 		if err := c.Writes.Put(context.Background(), "sumdb/"+db+"/supported", []byte{}, store.Proof{}); err != nil {

@@ -22,8 +22,6 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// TestServiceTellsOfDamage reads a copy that breaks off: the caller hears of it, and so
-// does what looks after the copies.
 func TestServiceReportsAReadErrorToTheCallerAndOnDamaged(t *testing.T) {
 	t.Parallel()
 	const size = 1 << 20
@@ -43,7 +41,7 @@ func TestServiceReportsAReadErrorToTheCallerAndOnDamaged(t *testing.T) {
 	}
 }
 
-// TestServiceOnADeadDisk sends the caller elsewhere, without a word on the object.
+// Without error details, the caller fails over and draws no conclusion about the object.
 func TestServiceReturnsUnavailableForADeadDisk(t *testing.T) {
 	t.Parallel()
 	dead := cacheFunc(func(context.Context, cache.Request) (*cache.Object, error) {
@@ -59,8 +57,7 @@ func TestServiceReturnsUnavailableForADeadDisk(t *testing.T) {
 	}
 }
 
-// TestReplace takes another copy in place of the one that is here, if it is right; what the
-// other node says of it counts for nothing.
+// Every copy claims to be verified, which Replace must ignore.
 func TestReplaceOverwritesOnlyWithValidContent(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, oneModule(1<<20))

@@ -9,14 +9,13 @@ import (
 	"testing"
 )
 
-// levels are the packages that answer requests, from the top.
+// levels lists the request-handling packages. Each may import only those after it.
 var levels = []string{
 	"node", "node/internal/serve", "node/internal/document", "node/internal/fill",
 	"node/internal/route", "node/internal/jobs", "node/internal/local", "node/internal/fault",
 }
 
-// TestNoImportRunsBackUp reads the imports of all packages of the node. What is not among the
-// levels may only use those below fill.
+// Packages that are not in levels may import only the levels below fill.
 func TestNodePackagesImportOnlyLowerLevels(t *testing.T) {
 	t.Parallel()
 	packages := 0
@@ -26,7 +25,7 @@ func TestNodePackagesImportOnlyLowerLevels(t *testing.T) {
 		}
 		pkg, err := build.ImportDir(dir, 0)
 		if err != nil {
-			return nil //nolint:nilerr // a folder of packages
+			return nil //nolint:nilerr // a directory without Go files
 		}
 		packages++
 		name := filepath.ToSlash(filepath.Join("node", dir))

@@ -11,8 +11,8 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// ClassOf returns what objects are worth when the disk is full: those of modules that
-// match the private patterns more than others.
+// ClassOf returns a function that assigns objects to eviction classes. Modules that match the
+// private patterns are evicted after public ones.
 func ClassOf(private string) func(name string) store.Class {
 	return func(name string) store.Class {
 		escaped, _, ok := strings.Cut(name, "/@v/")
@@ -24,7 +24,7 @@ func ClassOf(private string) func(name string) store.Class {
 	}
 }
 
-// RegisterDisk registers metrics of a disk.
+// RegisterDisk registers disk metrics, which call usage whenever they are collected.
 func RegisterDisk(reg prometheus.Registerer, usage func() store.Usage) {
 	reg.MustRegister(counts.Live(func(report counts.Emit) { reportDisk(usage(), report) }))
 }
@@ -51,7 +51,6 @@ func reportDisk(u store.Usage, report counts.Emit) {
 	}
 }
 
-// one is 1 for what is so.
 func boolToFloat(b bool) float64 {
 	if b {
 		return 1

@@ -12,7 +12,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// holding asks n about t and checks that it has no copy of it.
+// holdingWithoutCopy returns n's state for tgt, and fails the test if n has a copy.
 func holdingWithoutCopy(t *testing.T, n *node.Node, tgt target.Target) *ringmodv1.Holding {
 	t.Helper()
 	h, err := n.Holding(t.Context(), tgt)
@@ -67,8 +67,6 @@ func TestHoldingReportsTheCachedNotFoundAndLastError(t *testing.T) {
 	})
 }
 
-// TestFailuresAreBounded asks for more names than are kept: trouble stays known
-// while absences come and go.
 func TestFloodOfNotFoundEvictsOnlyOtherNotFoundErrors(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

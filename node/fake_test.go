@@ -18,8 +18,8 @@ import (
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
 
-// scriptedUpstream answers from memory, so that it works in a synctest bubble.
-// What has no answer is 404; an error in fail wins over everything.
+// scriptedUpstream serves from memory, so that it works in a synctest bubble. It returns 404 for
+// names that are not in bodies. If fail is set, every request returns it.
 type scriptedUpstream struct {
 	offline bool
 
@@ -85,7 +85,7 @@ func (s *scriptedUpstream) count(name string) int {
 	return s.fetched[name]
 }
 
-// newNode returns a node over a store in memory; the test stops it.
+// newNode returns a node with an in-memory store. The node is stopped when the test ends.
 func newNode(t *testing.T, cfg node.Config) (*node.Node, *store.Mem) {
 	t.Helper()
 	mem := store.NewMem()
@@ -95,14 +95,14 @@ func newNode(t *testing.T, cfg node.Config) (*node.Node, *store.Mem) {
 	return n, mem
 }
 
-// stopNode ends a node and waits until what it verified is stored.
+// stopNode stops a node and waits until its verified objects are stored.
 func stopNode(n *node.Node) {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	_ = n.Run(ctx, 0)
 }
 
-// loopbackClient is a real client that can reach nothing but loopback.
+// loopbackClient returns a real upstream client that can reach only loopback addresses.
 func loopbackClient(t *testing.T, list string) *upstream.Client {
 	t.Helper()
 	c, err := upstream.New(upstream.Config{List: list, Dial: upstreamtest.Dial})
@@ -121,7 +121,7 @@ func fileOf(t *testing.T, path, version string, kind target.Kind) target.Target 
 	return parsed
 }
 
-// read asks for name and returns the whole body with the object that carried it.
+// read sends req to n and returns the whole body and its object.
 func read(ctx context.Context, n *node.Node, req cache.Request) ([]byte, *cache.Object, error) {
 	obj, err := n.Get(ctx, req)
 	if err != nil {

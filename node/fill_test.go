@@ -25,8 +25,7 @@ func oneModule(pad int64) upstreamtest.Module {
 	return upstreamtest.Module{Path: modPath, Version: modVers, Pad: pad}
 }
 
-// eventually polls until ok or fails the test after a deadline that only a
-// broken program reaches.
+// eventually polls until ok returns true. It fails the test after 30 seconds.
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	deadline := time.Now().Add(30 * time.Second)
@@ -119,9 +118,8 @@ func TestFillContinuesWhenItsFirstCallerCancels(t *testing.T) {
 	}
 }
 
-// TestWaitersFollowTheFile checks that bytes reach a caller while upstream is
-// still sending, that the last 64 KiB do not, and that a fill that fails then is
-// an error to the reader and leaves nothing behind.
+// All but the last 64 KiB must be readable while upstream is stalled. When the fill is then
+// canceled, the reader must get an error and nothing may be stored.
 func TestZipStreamsDuringItsFillAndFailsIfTheFillIsCanceled(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, oneModule(1<<20))
@@ -239,7 +237,7 @@ func TestOnlyIfCachedAndPeekNeverContactUpstream(t *testing.T) {
 	}
 }
 
-// TestSmallFillsDoNotWaitForZips lets more zips hang than there are places.
+// More zips hang than there are fill slots.
 func TestSmallFillsDoNotWaitForZips(t *testing.T) {
 	t.Parallel()
 	var mods []upstreamtest.Module

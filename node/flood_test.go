@@ -15,7 +15,7 @@ import (
 	"github.com/ringmod/ringmod/node/upstream"
 )
 
-// upstreamFunc is an upstream that does one thing.
+// upstreamFunc is an upstream whose every fetch returns the function's error.
 type upstreamFunc func(ctx context.Context) error
 
 func (upstreamFunc) Offline() bool { return false }
@@ -74,8 +74,7 @@ func TestPanicInARefreshBecomesAnInternalError(t *testing.T) {
 	}
 }
 
-// TestRequestsWhileStopping has handlers that come too late start work while Run
-// waits for the work that is under way.
+// Requests keep starting jobs while Run waits for the running ones, which must not panic or hang.
 func TestShutdownRejectsNewJobsFromConcurrentRequests(t *testing.T) {
 	t.Parallel()
 	for range 200 {
@@ -91,7 +90,7 @@ func TestShutdownRejectsNewJobsFromConcurrentRequests(t *testing.T) {
 					default:
 						_, _ = n.Get(t.Context(), listOfModule(t, c<<20+i))
 						shared, _ := target.Parse(fmt.Sprintf("example.com/m%d/@v/v1.0.0.info", i))
-						_, _ = n.Get(t.Context(), cache.Request{Target: shared}) // which another caller may have begun
+						_, _ = n.Get(t.Context(), cache.Request{Target: shared}) // may join another caller's fill
 					}
 				}
 			})
@@ -111,7 +110,7 @@ func TestWriteBehindRejectsPutAfterWait(t *testing.T) {
 	w := NewWriteBehind(mem, nil)
 	var late sync.WaitGroup
 	for c := range 4 {
-		late.Go(func() { // the shared work of a checksum database ends when it ends
+		late.Go(func() { // like checksum database lookups, which can outlive the node
 			for i := range 2000 {
 				_ = w.Put(t.Context(), fmt.Sprintf("a/%d/%d", c, i), []byte("x"), store.Proof{})
 			}

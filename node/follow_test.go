@@ -11,12 +11,12 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// heldStore stops a fill between the removal of its file and its end.
+// pausingStore pauses a failed fill after its file is removed and before its flight ends.
 type pausingStore struct {
 	*store.Mem
 
 	aborted chan struct{} // closed when the file is gone
-	tried   chan struct{} // closed when a reader tried to open it then
+	tried   chan struct{} // closed when a reader tries to open the removed file
 	resume  chan struct{}
 }
 
@@ -50,8 +50,8 @@ func (p *pausingPending) Open() (store.File, error) {
 	return p.Pending.Open()
 }
 
-// TestJoiningAFailingFill has a caller join in the moment in which the file of
-// a failed fill is gone already: it is told why the fill failed.
+// The second caller joins after the failed fill's file has been removed, but before the flight
+// ends.
 func TestCallerJoiningAFailingFillGetsItsError(t *testing.T) {
 	t.Parallel()
 	mem := &pausingStore{store.NewMem(), make(chan struct{}), make(chan struct{}), make(chan struct{})}

@@ -17,8 +17,8 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Holding tells what this node has and knows of t. It asks the index and reads no object,
-// so that a copy that was not read for long may turn out to be bad.
+// Holding describes this node's state for t: its copy, running fill and recent failures. It reads
+// only the index, not the object, so a reported copy may still turn out to be corrupt.
 func (n *Node) Holding(ctx context.Context, t target.Target) (*ringmodv1.Holding, error) {
 	h := &ringmodv1.Holding{Target: t.String()}
 	_, h.Filling = n.fills.Followers(t.String())
@@ -41,7 +41,7 @@ func (n *Node) Holding(ctx context.Context, t target.Target) (*ringmodv1.Holding
 	return h, nil
 }
 
-// copyOf describes an object that is stored, or is about to be.
+// copyOf describes a stored or pending immutable object.
 func (n *Node) copyOf(t target.Target) (*ringmodv1.Copy, error) {
 	entry, err := n.cfg.Store.Stat(t.String())
 	if data, proof, ok := n.cfg.Writes.Pending(t.String()); err != nil && ok {
@@ -60,7 +60,7 @@ func (n *Node) copyOf(t target.Target) (*ringmodv1.Copy, error) {
 	return c, nil
 }
 
-// documentCopy describes a mutable answer.
+// documentCopy describes a stored list, @latest or query.
 func (n *Node) documentCopy(t target.Target) (*ringmodv1.Copy, error) {
 	doc, err := n.cfg.Documents.Document(t.String())
 	if err != nil {
@@ -73,5 +73,5 @@ func (n *Node) documentCopy(t target.Target) (*ringmodv1.Copy, error) {
 	}, nil
 }
 
-// ageOf returns how long ago t was, never less than nothing.
+// ageOf returns the time since t, or 0 if t is in the future.
 func ageOf(t time.Time) time.Duration { return max(0, time.Since(t)) }

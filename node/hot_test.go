@@ -13,8 +13,6 @@ import (
 	"github.com/ringmod/ringmod/node/sumdb"
 )
 
-// A hot copy is verified as any other, answers callers, other nodes too, and is no
-// object of the store.
 func TestHotCopyIsVerifiedAndServedButNotAddedToTheStore(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 0)

@@ -14,12 +14,12 @@ import (
 	"github.com/ringmod/ringmod/node/verify"
 )
 
-// membersFunc is a way to lookups that is a function.
+// membersFunc adapts a function to the interface that fetches lookups through other members.
 type membersFunc func(ctx context.Context, t target.Target) ([]byte, error)
 
 func (f membersFunc) Fetch(ctx context.Context, t target.Target) ([]byte, error) { return f(ctx, t) }
 
-// Nobody hears of a private module, not even other members.
+// The name of a private module must not be sent even to other members.
 func TestInspectDoesNotLookUpPrivateModules(t *testing.T) {
 	t.Parallel()
 	mem := store.NewMem()

@@ -20,7 +20,8 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// heldCache holds by name, and panics or hangs for some.
+// fakeCache serves objects by name. It panics for example.com/panic, hangs for example.com/hang,
+// and truncates objects with "short" in their name.
 func fakeCache(t *testing.T, objects map[string][]byte) cacheFunc {
 	t.Helper()
 	return func(ctx context.Context, req cache.Request) (*cache.Object, error) {
@@ -52,8 +53,7 @@ func openGetSmall(t *testing.T, cc grpc.ClientConnInterface) grpc.BidiStreamingC
 	return stream
 }
 
-// What is small, immutable and held is answered; nothing else is, and nothing that a
-// caller sends ends the lane.
+// Every other request gets a response without a header, and none of them breaks the stream.
 func TestGetSmallServesOnlySmallImmutableCachedObjects(t *testing.T) {
 	t.Parallel()
 	mod := []byte("module example.com/m\n")
@@ -72,7 +72,7 @@ func TestGetSmallServesOnlySmallImmutableCachedObjects(t *testing.T) {
 		served bool
 	}{
 		{&ringmodv1.GetRequest{Target: "example.com/panic/@v/v1.0.0.mod", MaxInline: wire.MaxInline}, false},
-		{&ringmodv1.GetRequest{Target: "example.com/hang/@v/v1.0.0.mod", MaxInline: wire.MaxInline}, false}, // never answered
+		{&ringmodv1.GetRequest{Target: "example.com/hang/@v/v1.0.0.mod", MaxInline: wire.MaxInline}, false}, // never gets a response
 		{&ringmodv1.GetRequest{Target: "example.com/m/@v/v1.0.0.mod", MaxInline: wire.MaxInline}, true},
 		{&ringmodv1.GetRequest{Target: "sumdb/sum.example.com/tile/8/0/000", MaxInline: wire.MaxInline}, true},
 		{&ringmodv1.GetRequest{Target: "example.com/m/@v/v1.0.0.mod", MaxInline: 3}, false},
@@ -91,7 +91,7 @@ func TestGetSmallServesOnlySmallImmutableCachedObjects(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := stream.Send(&ringmodv1.GetSmallRequest{}); err != nil { // without a number it cannot be answered
+	if err := stream.Send(&ringmodv1.GetSmallRequest{}); err != nil { // a request without an ID is ignored
 		t.Fatal(err)
 	}
 	for range len(requests) - 1 {
@@ -110,7 +110,6 @@ func TestGetSmallServesOnlySmallImmutableCachedObjects(t *testing.T) {
 	}
 }
 
-// A member that stops says so, and waits for the answers that it owes.
 func TestGetSmallSignalsShutdownAndFinishesPendingRequests(t *testing.T) {
 	t.Parallel()
 	ending := make(chan struct{})
@@ -133,7 +132,6 @@ func TestGetSmallSignalsShutdownAndFinishesPendingRequests(t *testing.T) {
 	}
 }
 
-// What a client reads over a lane was used, and what another node looks for was not.
 func TestGetSmallCountsAsAUseButPeekDoesNot(t *testing.T) {
 	t.Parallel()
 	disk, err := store.OpenDisk(store.DiskConfig{Dir: t.TempDir(), Place: func(string) (int, bool) { return 1, true }})

@@ -15,15 +15,15 @@ import (
 
 const listName = "example.com/m/@v/list"
 
-// step is one moment in the life of a mutable answer.
+// step is one request for a list, and its expected result.
 type step struct {
 	after   time.Duration
 	change  func(*scriptedUpstream)
-	body    string // "" wants an error
+	body    string // empty if an error is expected
 	reason  cache.Reason
 	stale   bool
-	fetched int           // upstream requests so far, once all is quiet
-	took    time.Duration // until what is stale is answered
+	fetched int           // total upstream requests, once background refreshes have started
+	took    time.Duration // latency of a stale response
 }
 
 func TestListIsRefreshedOrServedStaleDependingOnItsAge(t *testing.T) {
@@ -149,7 +149,7 @@ func TestConcurrentListRequestsShareOneRefresh(t *testing.T) {
 	})
 }
 
-// slowBodies is an upstream whose bodies take a while to end.
+// slowBodies is an upstream whose response bodies pause before EOF.
 type slowBodies struct {
 	*scriptedUpstream
 
@@ -178,7 +178,6 @@ func (b slowBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// What upstream sends slowly is as old as its beginning.
 func TestListAgeCountsFromTheStartOfTheUpstreamRequest(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -206,8 +205,7 @@ func TestNotModifiedResponseKeepsTheListAndResetsItsAge(t *testing.T) {
 	})
 }
 
-// TestListOutdoesAbsence lists a version whose .info was absent a moment ago:
-// what we list must be had (protocol.md F4).
+// Every listed version must be downloadable.
 func TestListingAVersionClearsItsCachedNotFound(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -229,8 +227,7 @@ func TestListingAVersionClearsItsCachedNotFound(t *testing.T) {
 	})
 }
 
-// TestAnswersFromWhatIsHeld takes the upstream away from a node that holds
-// versions, stored or about to be, but has never been asked for their list.
+// The node has stored or pending .info files, but has never fetched the module's list.
 func TestListAndLatestFallBackToCachedVersionsInAnOutage(t *testing.T) {
 	t.Parallel()
 	versions := []string{"v1.0.0", "v1.2.0", "v1.10.0", "v2.0.0-rc.1", "v1.10.1-0.20260101000000-abcdefabcdef"}
@@ -269,7 +266,6 @@ func TestListAndLatestFallBackToCachedVersionsInAnOutage(t *testing.T) {
 	}
 }
 
-// TestOldListNamesWhatHasComeSince gets a version after its list, and takes the upstream away.
 func TestStaleListAndLatestIncludeUnlistedCachedVersions(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

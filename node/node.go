@@ -58,44 +58,45 @@ import (
 	"github.com/ringmod/ringmod/node/verify"
 )
 
-// DefaultFills is how many fills run at once.
+// DefaultFills is the default number of concurrent fills.
 const DefaultFills = 64
 
-// Config says what a Node works with.
+// Config configures a Node.
 type Config struct {
 	Store     store.Store
 	Documents store.Documents
 	Upstream  Upstream
-	Archive   Archive // where the cluster keeps everything; nil = there is none
-	Peers     Peers   // the other nodes of the cluster; nil = there are none
-	Purges    Purges  // nil = nothing is purged
+	Archive   Archive // the cluster's permanent store; optional
+	Peers     Peers   // the other nodes; nil without a cluster
+	Purges    Purges  // if nil, nothing is purged
 	// Inventories returns the files of a module on other nodes. If it is nil, an offline node with Peers serves its last list.
 	Inventories document.Inventories
-	// Refreshes are the orders to ask upstream again; nil = there are none but those that
-	// requests tell of.
+	// Refreshes holds the refresh orders, which invalidate cached responses. If nil, the node
+	// learns of orders only from requests.
 	Refreshes *refresh.Orders
-	// Databases are the checksum databases by preference: the first verifies
-	// what is filled. None: nothing is verified but form and length.
+	// Databases are the checksum databases that the node proxies. The first one also verifies
+	// fills. If there is none, only the format and length of objects are checked.
 	Databases []*sumdb.DB
-	Copier    Copier                 // waited for before an object counts as stored; nil = it is not
-	Verified  func(m module.Version) // called with each zip that is fetched, before a caller has all of it; must not block; nil = not called
-	Hot       Area                   // for what others own and many ask for; nil = there is none
-	Writes    *WriteBehind           // shared with the databases; nil = one of its own
+	Copier    Copier                 // if set, a fill completes only after replication
+	Verified  func(m module.Version) // optional; called for each fetched zip before a caller has all of it; must not block
+	Hot       Area                   // stores copies of popular objects that other nodes own; optional
+	Writes    *WriteBehind           // shared with Databases; if nil, the node creates its own
 	Verifier  *verify.Verifier
-	// Used tells when a version was asked for last, and about how often lately, as
-	// store.Disk does. nil = not known.
+	// Used returns when a version was last requested and a decaying count of its recent requests,
+	// like store.Disk.Used. It is optional.
 	Used func(name string) (last time.Time, recent float64)
-	// Readahead: what no client waits for yet is fetched, too, where upstreams and disk have room.
+	// Readahead enables prefetch requests, which run only if upstream and the disk have spare
+	// capacity.
 	Readahead bool
-	Usage     func() store.Usage // of the disk; nil = it has room
+	Usage     func() store.Usage // reports disk usage; if nil, the disk is assumed to have room
 	Private   string             // GOPRIVATE patterns
-	Fills     int                // concurrent fills; 0 = DefaultFills
-	Spool     int64              // bytes of memory for zips that the disk does not take; 0 = DefaultSpool
-	Metrics   *Metrics           // nil = not measured
-	Logger    *slog.Logger       // nil = silent
+	Fills     int                // concurrent fills; if zero, DefaultFills
+	Spool     int64              // bytes of memory for zips that cannot be written to disk; if zero, DefaultSpool
+	Metrics   *Metrics           // optional
+	Logger    *slog.Logger       // if nil, nothing is logged
 }
 
-// Node answers requests. Its methods may be called concurrently.
+// Node serves cached objects and fetches missing ones. Its methods may be called concurrently.
 type Node struct {
 	cfg       Config
 	files     *local.Files
@@ -127,7 +128,6 @@ func New(cfg Config) *Node {
 	return n
 }
 
-// complete fills in what was left out.
 func (cfg *Config) setDefaults() {
 	cfg.Fills = cmp.Or(cfg.Fills, DefaultFills)
 	cfg.Spool = cmp.Or(cfg.Spool, DefaultSpool)
@@ -153,36 +153,36 @@ func (cfg *Config) setDefaults() {
 	}
 }
 
-// noPurges is where nothing is purged.
+// noPurges is the default Purges, in which nothing is purged.
 type noPurges struct{ resolve.None }
 
 func (noPurges) Wait(context.Context) error { return nil }
 
-// Run blocks until ctx is done, then lets the fills that run finish for at most
-// grace, ends the others, and returns when everything verified is stored. What
-// is asked meanwhile is answered from what is held. Another Run with less grace
-// hastens the first.
+// Run blocks until ctx is done, gives running fills up to grace to finish, cancels the rest, and
+// returns when all verified objects are stored. Cached objects are still served during shutdown. A
+// second call with a shorter grace period speeds up the first.
 func (n *Node) Run(ctx context.Context, grace time.Duration) error {
 	n.jobs.Run(ctx, grace)
 	n.cfg.Writes.Wait()
 	return nil
 }
 
-// Drop ends what runs for targets that have just been purged. Its followers learn why,
-// and what it has brought is not stored.
+// Drop cancels the fills of objects that have just been purged. Their requests fail with the purge
+// error, and the fetched data is discarded.
 func (n *Node) Drop(purged func(name string) bool) { n.fills.Drop(purged) }
 
-// Abandon ends all fills and refreshes that run, as the disk cannot be read: they may wait
-// for it for as long as it hangs. Their followers ask another node.
+// Abandon releases the requests that wait for running fills and refreshes. Call it when the disk is
+// unreadable, because those jobs may be blocked for as long as it hangs. The requests fail over to
+// another node, or start a new fill if no other node can store the object.
 func (n *Node) Abandon() {
 	n.documents.Abandon()
 	n.fills.Abandon()
 }
 
-// Fills returns how many fills run or wait for their turn.
+// Fills returns the number of running and queued fills.
 func (n *Node) Fills() int { return n.fills.Running() }
 
-// Get answers req. Errors are *cache.Error. The caller closes the body.
+// Get serves req. Errors are *cache.Error. The caller must close the body.
 func (n *Node) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	t := req.Target
 	n.cfg.Refreshes.Learn(t.Path, req.Refresh)
@@ -190,7 +190,7 @@ func (n *Node) Get(ctx context.Context, req cache.Request) (*cache.Object, error
 	if req.Ahead && !forwardedLookup && (t.Kind.Sumdb() || !t.Kind.Immutable()) {
 		return nil, fault.NotPrefetchable(t)
 	}
-	if t.Kind.Sumdb() { // which is never purged
+	if t.Kind.Sumdb() { // checksum database files are never purged
 		return n.getSumdb(ctx, req)
 	}
 	if err := n.cfg.Purges.Wait(ctx); err != nil {
@@ -208,7 +208,7 @@ func (n *Node) Get(ctx context.Context, req cache.Request) (*cache.Object, error
 	return n.documents.UnlessPackage(ctx, req, n.documents.Get)
 }
 
-// object answers an immutable object of a module version.
+// getImmutable serves a .info, .mod or .zip file.
 func (n *Node) getImmutable(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	if obj, err := n.fills.JoinUnreplicated(ctx, req); obj != nil || err != nil {
 		return obj, err
@@ -224,8 +224,8 @@ func (n *Node) getImmutable(ctx context.Context, req cache.Request) (*cache.Obje
 	if unstored := n.fills.OpenUnstored(ctx, req); unstored != nil {
 		return unstored, nil
 	}
-	// A copy that cannot be read is no absence, but upstream may have another. What a dead disk
-	// would not keep is for another node to fetch.
+	// An unreadable copy must not be reported as missing, but it may be fetched again. If the disk
+	// is dead, leave the fetch to a node that can store the result.
 	unreadable := !errors.Is(err, fs.ErrNotExist)
 	if unreadable && (ctx.Err() != nil || !route.MayFill(req.Mode) || n.routes.Isolated() || errors.Is(err, store.ErrDead) && n.routes.HasWritablePeer(req.Target)) {
 		return nil, err
@@ -240,28 +240,28 @@ func (n *Node) getImmutable(ctx context.Context, req cache.Request) (*cache.Obje
 	return obj, fillErr
 }
 
-// Renew has the coordinators ask upstream for t at once, under that order, and returns
-// what they have got, and whether that is something new. A @latest that no coordinator has
-// is not asked for: most modules are used without. Errors are *cache.Error.
+// Renew makes t's coordinator fetch t from upstream immediately, under the refresh order with the
+// given number. It returns the document and whether it changed. An @latest that the coordinator has
+// not cached is skipped, because most modules are used without it. Errors are *cache.Error.
 func (n *Node) Renew(ctx context.Context, t target.Target, number uint64) (body []byte, changed bool, err error) {
 	return n.documents.Renew(ctx, t, number, n.Get)
 }
 
-// Name has the list of m's module name m, which is held though it did not come from upstream.
+// Name adds m to the version list of its module. It is for cached versions that did not come from
+// upstream, such as imports.
 func (n *Node) Name(ctx context.Context, m module.Version) { n.documents.Name(ctx, m) }
 
-// Take stores t as obj, which another node of the region holds, and closes obj. What
-// is here stays: a copy is never replaced by another one, nor a document by an
-// older one. As with fills, what no checksum database has confirmed there, and one
-// covers here, is verified first. When it returns nil, t is stored, or was about to
-// be already.
+// Take stores obj, another node's copy of t, and closes obj. It never replaces an existing
+// immutable object or a newer document. As in a fill, obj is verified against the checksum database
+// unless the other node has already done so. A nil result means that t is stored or is a pending
+// write.
 func (n *Node) Take(ctx context.Context, t target.Target, obj *cache.Object) error {
 	return n.take(ctx, t, obj, false)
 }
 
-// Replace is Take for an immutable object that has won over the copy here, which has
-// other bytes. What another node says of its hash is not believed. The store keeps
-// what it replaces.
+// Replace is like Take, but overwrites the local copy of an immutable object after a conflict was
+// resolved in favor of obj. It ignores the other node's claim to have verified obj. The store
+// preserves the replaced copy.
 func (n *Node) Replace(ctx context.Context, t target.Target, obj *cache.Object) error {
 	obj.Verified = false
 	return n.take(ctx, t, obj, true)
@@ -285,14 +285,15 @@ func (n *Node) take(ctx context.Context, t target.Target, obj *cache.Object, rep
 	}
 }
 
-// TakeHot is Take for the hot area, where files of module versions may be that other
-// nodes own.
+// TakeHot is like Take, but stores obj in the hot area, which holds module files that other nodes
+// own.
 func (n *Node) TakeHot(ctx context.Context, t target.Target, obj *cache.Object) error {
 	return n.fills.TakeHot(ctx, t, obj)
 }
 
-// Vet shows the hash of t to the checksum database that covers it: true when that confirms
-// it, a cache.Mismatch when it contradicts. Another error says that it could not be asked.
+// Vet checks h1 against the checksum database and reports whether it is confirmed. It returns false
+// and nil if no database covers t. The error has the reason cache.Mismatch if the database has a
+// different hash; any other error means that the lookup failed.
 func (n *Node) Vet(ctx context.Context, t target.Target, h1 string) (confirmed bool, err error) {
 	return n.fills.Vet(ctx, t, h1)
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/ringmod/ringmod/node"
 )
 
-// ordered is a node with the orders that it knows.
+// refreshFixture is a node with its upstream and its refresh orders.
 type refreshFixture struct {
 	t      *testing.T
 	node   *node.Node
@@ -39,7 +39,7 @@ func (o *refreshFixture) orderRefresh() uint64 {
 	return given[0].Number
 }
 
-// check reads the list, and counts how often upstream was asked for it in all.
+// check reads the list and verifies its content and the total number of upstream requests for it.
 func (o *refreshFixture) check(what string, req cache.Request, want string, fetched int) {
 	o.t.Helper()
 	req.Target = target.MustParse(listName)
@@ -69,7 +69,6 @@ func TestEachRefreshOrderCausesOneFetchOfTheList(t *testing.T) {
 	})
 }
 
-// A caller tells of the order that it knows.
 func TestRefreshOrderInARequestInvalidatesTheList(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -84,8 +83,6 @@ func TestRefreshOrderInARequestInvalidatesTheList(t *testing.T) {
 	})
 }
 
-// What was asked for before an order does not count as an answer to it, though it comes
-// later.
 func TestFetchStartedBeforeARefreshOrderDoesNotSatisfyIt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -122,7 +119,7 @@ func TestRefreshOrderInvalidatesACachedNotFound(t *testing.T) {
 	})
 }
 
-// A version is published while upstream hangs, which was asked whether there is one.
+// The version is published while an earlier request for it is hanging upstream.
 func TestRequestAfterARefreshOrderDoesNotJoinAStalledFill(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -140,7 +137,6 @@ func TestRequestAfterARefreshOrderDoesNotJoinAStalledFill(t *testing.T) {
 	})
 }
 
-// Orders do not wear out an upstream that is in trouble.
 func TestRefreshOrderBacksOffFromAFailingUpstream(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -20,20 +20,20 @@ import (
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
 
-// fakePeers are nodes that do what a test says. They hold their caller to the
-// rules: which node is asked, as what, and that each body is closed.
+// fakePeers implements node.Peers with functions that the test supplies. It fails the test if a
+// request has an invalid mode, hop count or destination, or if a body is not closed.
 type fakePeers struct {
 	t          *testing.T
 	route      []node.Coordinator
 	peek       func(t target.Target) (*cache.Object, error)
 	coordinate func(ctx context.Context, id string, req cache.Request) (*cache.Object, error)
 
-	unresponsive []string // which do not answer health checks
+	unresponsive []string // IDs of nodes that fail health checks
 
 	mu     sync.Mutex
-	called []string // ids, in their order
+	called []string // IDs passed to Coordinate, in order
 	peeks  int
-	open   int // bodies
+	open   int // bodies that are not closed yet
 }
 
 func newPeers(t *testing.T, ids ...string) *fakePeers {
@@ -84,7 +84,7 @@ func (p *fakePeers) Answers(_ context.Context, id string) bool {
 	return false
 }
 
-// requests returns which were asked since the last time.
+// requests returns the IDs passed to Coordinate since the previous call.
 func (p *fakePeers) requests() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -128,7 +128,7 @@ func (b *watchedBody) Close() error {
 	return b.ReadCloser.Close()
 }
 
-// Proof implements an ability of cache.Object.Body where what is behind it has it.
+// Proof forwards the optional method of cache.Object.Body, if the wrapped body has it.
 func (b *watchedBody) Proof() (string, bool) {
 	if inner, ok := b.ReadCloser.(interface{ Proof() (string, bool) }); ok {
 		return inner.Proof()
@@ -136,7 +136,7 @@ func (b *watchedBody) Proof() (string, bool) {
 	return "", false
 }
 
-// partly is a body that yields data and then err.
+// fakeBody yields the content of Reader and then err.
 type fakeBody struct {
 	io.Reader
 
@@ -156,13 +156,13 @@ func (b *fakeBody) Read(p []byte) (int, error) {
 func (*fakeBody) Close() error            { return nil }
 func (b *fakeBody) Proof() (string, bool) { return b.h1, b.verified }
 
-// filling is a fill that yields data and then err, io.EOF for a good end with a
-// proof.
+// streamingObject returns an object that is still being filled. Its body yields data and then err,
+// which is io.EOF for a successful fill.
 func streamingObject(data []byte, size int64, err error, h1 string) *cache.Object {
 	return &cache.Object{Size: size, Source: cache.Upstream, Body: &fakeBody{bytes.NewReader(data), err, h1, true}}
 }
 
-// heldBy is a copy on a node's disk.
+// storedObject returns a verified copy from another node's disk.
 func storedObject(data []byte, h1 string) *cache.Object {
 	return &cache.Object{
 		Size: int64(len(data)), SHA256: sha256.Sum256(data), H1: h1, Verified: true, Source: cache.Disk,

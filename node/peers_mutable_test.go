@@ -14,7 +14,7 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// listed is a list with an age, as another node gives it.
+// listObject returns a list of the given age, as another node would send it.
 func listObject(body string, age time.Duration, stale bool) *cache.Object {
 	return &cache.Object{
 		Size: int64(len(body)), SHA256: [32]byte{1}, Age: age, TTL: max(0, time.Minute-age), Stale: stale,
@@ -22,8 +22,8 @@ func listObject(body string, age time.Duration, stale bool) *cache.Object {
 	}
 }
 
-// What a node answers with a list of its own (of that age, 0 for none), what the
-// coordinator gives or not, and what there is in the region; and what it keeps.
+// The cases combine a local list, the coordinator's response and a copy in the region. An own age
+// of 0 means that there is no local list.
 func TestNodeServesAndStoresTheNewestListFromItsPeers(t *testing.T) {
 	t.Parallel()
 	const own, home, region = "v1.0.0\n", "v1.0.0\nv1.1.0\n", "v1.0.0\nv1.2.0\n"
@@ -37,7 +37,7 @@ func TestNodeServesAndStoresTheNewestListFromItsPeers(t *testing.T) {
 		own       time.Duration
 		home      func() (*cache.Object, error)
 		region    func() (*cache.Object, error)
-		want      string // "": no answer
+		want      string // empty if an error is expected
 		age       time.Duration
 		stale     bool
 		stored    string
@@ -65,7 +65,7 @@ func TestNodeServesAndStoresTheNewestListFromItsPeers(t *testing.T) {
 				peers := newPeers(t, "near1")
 				peers.coordinate = func(context.Context, string, cache.Request) (*cache.Object, error) { return test.home() }
 				peers.peek = func(requested target.Target) (*cache.Object, error) {
-					if requested.Kind != target.List { // no node holds a version
+					if requested.Kind != target.List { // no node has any version cached
 						return nil, &cache.Error{Reason: cache.NotCached}
 					}
 					return test.region()
@@ -93,7 +93,6 @@ func TestNodeServesAndStoresTheNewestListFromItsPeers(t *testing.T) {
 	}
 }
 
-// A coordinator in trouble is not asked at each request.
 func TestStaleListFromTheCoordinatorStartsABackoff(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -110,7 +109,7 @@ func TestStaleListFromTheCoordinatorStartsABackoff(t *testing.T) {
 			if _, obj, err := read(t.Context(), n, cache.Request{Target: target.MustParse(listName)}); err != nil || !obj.Stale {
 				t.Errorf("after %v: %+v, %v", step.after, obj, err)
 			}
-			synctest.Wait() // whoever has heard of trouble does not wait
+			synctest.Wait() // after a failure, the refresh runs in the background
 			if got := len(peers.requests()); got != step.requests {
 				t.Errorf("after %v: asked %d times, want %d", step.after, got, step.requests)
 			}
@@ -118,8 +117,8 @@ func TestStaleListFromTheCoordinatorStartsABackoff(t *testing.T) {
 	})
 }
 
-// Who peeks gets a document or nothing: a list made from what a node happens to
-// hold has no age.
+// A list that is resolved from cached versions has no age, so it must not be passed to a peeking
+// node.
 func TestPeekReturnsOnlyAStoredListUpToAWeekOld(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -151,8 +150,7 @@ func TestPeekReturnsOnlyAStoredListUpToAWeekOld(t *testing.T) {
 	})
 }
 
-// A document from the future, which a clock that was set back leaves behind, does not
-// stay.
+// Such a list is left behind when the clock is set back.
 func TestListWithAFutureTimestampIsReplaced(t *testing.T) {
 	t.Parallel()
 	for _, ids := range [][]string{{"near1"}, {"self"}} {

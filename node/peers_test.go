@@ -30,8 +30,6 @@ const (
 	infoBody = `{"Version":"v1.0.0"}`
 )
 
-// What a coordinator gives is stored with the hash that it tells, and is not
-// fetched from upstream.
 func TestFillFromTheCoordinatorIsStoredWithoutUsingUpstream(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 1<<20)
@@ -79,7 +77,6 @@ func TestFillFromTheCoordinatorIsStoredWithoutUsingUpstream(t *testing.T) {
 	}
 }
 
-// Who is asked next, and what is the answer, after a coordinator has failed.
 func TestFailoverDependsOnTheCoordinatorsError(t *testing.T) {
 	t.Parallel()
 	cacheErr := func(reason cache.Reason, source string) error {
@@ -89,10 +86,10 @@ func TestFailoverDependsOnTheCoordinatorsError(t *testing.T) {
 	for _, test := range []struct {
 		name             string
 		route            []string
-		err              error // of the first
+		err              error // returned by the first coordinator
 		called           []string
 		upstreamRequests int
-		reason           cache.Reason // of the answer; Internal: there is one
+		reason           cache.Reason // reason of the resulting error; zero for success
 	}{
 		{"ok", []string{"far1", "far2", "self"}, nil, []string{"far1"}, 0, 0},
 		{"unresponsive", []string{"far1", "far2", "self"}, unresponsiveErr("far1"), []string{"far1", "far2"}, 0, 0},
@@ -146,7 +143,6 @@ func TestFailoverDependsOnTheCoordinatorsError(t *testing.T) {
 	}
 }
 
-// A "no" is believed here as long as there.
 func TestNotFoundFromACoordinatorKeepsItsRemainingTTL(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -170,7 +166,7 @@ func TestNotFoundFromACoordinatorKeepsItsRemainingTTL(t *testing.T) {
 	})
 }
 
-// The copies of the region come first, also when one of them breaks off.
+// The coordinator is used only after three copies have failed partway.
 func TestRegionalCopiesAreTriedBeforeTheCoordinator(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 1<<20)
@@ -205,8 +201,6 @@ func TestRegionalCopiesAreTriedBeforeTheCoordinator(t *testing.T) {
 	}
 }
 
-// A coordinator that dies in the middle of a zip is replaced, at whatever byte, and
-// no reader notices.
 func TestReadersSurviveCoordinatorsFailingPartwayThroughAZip(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 1<<20)
@@ -245,7 +239,7 @@ func TestReadersSurviveCoordinatorsFailingPartwayThroughAZip(t *testing.T) {
 	}
 }
 
-// slowly yields 64 KiB a second.
+// slowReader yields at most 64 KiB per second.
 type slowReader struct{ io.Reader }
 
 func (s *slowReader) Read(p []byte) (int, error) {
@@ -253,8 +247,8 @@ func (s *slowReader) Read(p []byte) (int, error) {
 	return s.Reader.Read(p[:min(len(p), 64<<10)])
 }
 
-// When the source that goes on has other bytes, readers that have some of the first are cut off,
-// and the others get the second zip. No file mixes the two.
+// Callers that wait for the whole zip get the second source's content, which is also what is
+// stored.
 func TestFailoverToDifferentContentAbortsStreamingReaders(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 1<<20)
@@ -299,8 +293,6 @@ func TestFailoverToDifferentContentAbortsStreamingReaders(t *testing.T) {
 	}
 }
 
-// A request to coordinate never waits for a fill that waits for another node,
-// and both fills end well.
 func TestCoordinateRequestDoesNotJoinAForwardedFill(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 1<<20)
@@ -344,7 +336,6 @@ func TestCoordinateRequestDoesNotJoinAForwardedFill(t *testing.T) {
 	}
 }
 
-// Who takes over joins the fill that others have started here meanwhile.
 func TestFailoverToThisNodeJoinsItsRunningDirectFill(t *testing.T) {
 	t.Parallel()
 	zip, _ := zipOf(t, 1<<20)
@@ -379,8 +370,8 @@ func TestFailoverToThisNodeJoinsItsRunningDirectFill(t *testing.T) {
 	}
 }
 
-// A coordinator may die in the middle of a zip while another node has this one ask upstream:
-// those that have bytes of the first fill go on with those of the second.
+// The coordinator fails partway through a zip, while another node's request has started a direct
+// fill on this node.
 func TestStreamingReadersContinueWithTheDirectFill(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 1<<20)
@@ -416,7 +407,6 @@ func TestStreamingReadersContinueWithTheDirectFill(t *testing.T) {
 	}
 }
 
-// What was passed on is not passed on again.
 func TestForwardedRequestsAreNotForwardedAgain(t *testing.T) {
 	t.Parallel()
 	for _, req := range []cache.Request{{Hops: 1}, {Hops: 2}, {Mode: cache.Coordinate}, {Mode: cache.Coordinate, Hops: 1}} {
@@ -431,8 +421,6 @@ func TestForwardedRequestsAreNotForwardedAgain(t *testing.T) {
 	}
 }
 
-// A node without an upstream gets what it can from the others, and only then says
-// that it has not.
 func TestOfflineNodeTriesItsPeersBeforeReturningNotCached(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{modName, listName} {
@@ -484,7 +472,6 @@ func TestOfflineNodeTriesItsPeersBeforeReturningNotCached(t *testing.T) {
 	}
 }
 
-// The fill that whoever takes over has joined may itself begin anew.
 func TestFailoverToThisNodeFetchesTheZipFromUpstreamOnce(t *testing.T) {
 	t.Parallel()
 	zip, _ := zipOf(t, 1<<20)
@@ -496,7 +483,7 @@ func TestFailoverToThisNodeFetchesTheZipFromUpstreamOnce(t *testing.T) {
 		}
 		calls := 0
 		peers.peek = func(target.Target) (*cache.Object, error) {
-			if calls++; calls != 2 { // the second is of the fill that was joined
+			if calls++; calls != 2 { // only a second peek would get the invalid copy
 				return nil, &cache.Error{Reason: cache.NotCached}
 			}
 			obj := streamingObject(other, int64(len(other))+1, unresponsiveErr("near2"), "")
@@ -512,8 +499,8 @@ func TestFailoverToThisNodeFetchesTheZipFromUpstreamOnce(t *testing.T) {
 	})
 }
 
-// The silence of several coordinators does not add up: a node that has met it looks which are
-// there, and never asks two for one object at a time.
+// After the first timeout, the node checks the health of the other coordinators concurrently. It
+// still never requests the object from two of them at the same time.
 func TestTimeoutsOfUnresponsiveCoordinatorsDoNotAddUp(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{modName, zipName} {

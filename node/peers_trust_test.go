@@ -26,7 +26,7 @@ import (
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
 
-// records is a checksum database in memory that counts what it is asked.
+// fakeSumdb is an in-memory checksum database that counts lookups.
 type fakeSumdb struct {
 	server  *xsumdb.Server
 	spec    sumdb.Spec
@@ -45,7 +45,7 @@ func (r *fakeSumdb) Fetch(_ context.Context, t target.Target) ([]byte, error) {
 	return rec.Body.Bytes(), nil
 }
 
-// newRecords returns a database that knows zip as that of oneModule, and a client.
+// newFakeSumdb returns a database in which oneModule has the hash of zip, and a client for it.
 func newFakeSumdb(t *testing.T, mem *store.Mem, writes *node.WriteBehind, zip []byte) (*fakeSumdb, *sumdb.DB) {
 	t.Helper()
 	zipH1, err := upstreamtest.HashZip(zip)
@@ -79,8 +79,7 @@ func newFakeSumdb(t *testing.T, mem *store.Mem, writes *node.WriteBehind, zip []
 	return r, db
 }
 
-// What another node has verified is taken as it is; what it has not is verified
-// here, and what does not pass comes from the next one.
+// Content that fails verification is fetched from the next source.
 func TestPeerContentIsVerifiedUnlessThePeerVerifiedIt(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 1<<20)
@@ -163,8 +162,6 @@ func mustHash(t *testing.T, mod string) string {
 	return h1
 }
 
-// Of two fills that end one after the other the first one stays, and both have
-// answered.
 func TestDuplicateFillsBothSucceedAndTheFirstCopyIsKept(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 1<<20)
@@ -208,7 +205,7 @@ func TestDuplicateFillsBothSucceedAndTheFirstCopyIsKept(t *testing.T) {
 	}
 }
 
-// counter returns the value of a counter, of all its labels together.
+// counter returns the sum of a counter over all its labels.
 func counter(t *testing.T, reg *prometheus.Registry, name string) (sum float64) {
 	t.Helper()
 	families, err := reg.Gather()

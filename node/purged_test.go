@@ -19,7 +19,7 @@ import (
 	"github.com/ringmod/ringmod/node/store/storetest"
 )
 
-// graves are purges that are known from the beginning, unless wait is to be closed first.
+// fakePurges implements node.Purges. If ready is not nil, Wait blocks until it is closed.
 type fakePurges struct {
 	*purge.Set
 
@@ -49,7 +49,7 @@ func (p fakePurges) writeTombstone(t *testing.T, version string, lift bool) {
 	}
 }
 
-// answerOf returns a whole answer.
+// getBody requests name from n and returns the whole body.
 func getBody(t *testing.T, n *node.Node, name string, mode cache.Mode) (string, error) {
 	t.Helper()
 	obj, err := n.Get(t.Context(), cache.Request{Target: target.MustParse(name), Mode: mode})
@@ -103,8 +103,7 @@ func TestPurgedVersionIsRejectedInEveryModeUntilLifted(t *testing.T) {
 	})
 }
 
-// A version leaves the list, whoever has made it, and comes back when it is lifted, though
-// upstream says then that nothing has changed.
+// The version must reappear although upstream's ETag never changes.
 func TestPurgedVersionIsUnlistedUntilThePurgeIsLifted(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -143,7 +142,7 @@ func TestLatestSkipsPurgedVersions(t *testing.T) {
 		name   string
 		list   string
 		purged []string
-		want   string // version; "" wants that it was purged
+		want   string // expected version; empty if a purge error is expected
 	}{
 		{"none is purged", "v1.0.0\nv1.1.0\nv1.2.0-rc\n", nil, "v1.1.0"},
 		{"an older version is purged", "v1.0.0\nv1.1.0\nv1.2.0-rc\n", []string{"v1.0.0"}, "v1.1.0"},
@@ -184,8 +183,8 @@ func TestLatestSkipsPurgedVersions(t *testing.T) {
 	}
 }
 
-// The version below a purged one may lie in the region that asks, which a coordinator
-// elsewhere does not look into: it is for the caller to get it.
+// The next version may be cached in the requesting region, which a remote coordinator does not
+// search.
 func TestRequestingNodeResolvesLatestWhenUpstreamsIsPurged(t *testing.T) {
 	t.Parallel()
 	const latest = "example.com/m/@latest"
@@ -205,7 +204,7 @@ func TestRequestingNodeResolvesLatestWhenUpstreamsIsPurged(t *testing.T) {
 			}
 			return storedObject([]byte(info), ""), nil
 		}
-		for _, purges := range []node.Purges{p, nil} { // it may not have heard of the purge
+		for _, purges := range []node.Purges{p, nil} { // the requesting node may not have received the purge yet
 			n, _ := newNode(t, node.Config{Upstream: far, Peers: peers, Purges: purges})
 			if got, err := getBody(t, n, latest, cache.AllowFill); err != nil || got != info {
 				t.Errorf("got %q, %v, want v1.0.0", got, err)
@@ -221,7 +220,6 @@ func TestRequestingNodeResolvesLatestWhenUpstreamsIsPurged(t *testing.T) {
 	})
 }
 
-// A fill that runs when the purge comes ends, for all its followers, and stores nothing.
 func TestPurgeFailsAllFollowersOfAFillAndStoresNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -255,7 +253,6 @@ func TestPurgeFailsAllFollowersOfAFillAndStoresNothing(t *testing.T) {
 	})
 }
 
-// A fill that has ended when the purge comes, but for the writing, is refused by the store.
 func TestPurgedPendingWriteIsNeitherServedNorStored(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -278,7 +275,6 @@ func TestPurgedPendingWriteIsNeitherServedNorStored(t *testing.T) {
 	})
 }
 
-// Nothing is served before it is known what must not be.
 func TestRequestsWaitUntilPurgesAreLoaded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -298,7 +294,7 @@ func TestRequestsWaitUntilPurgesAreLoaded(t *testing.T) {
 	})
 }
 
-// What a coordinator says of a purge is final, and no reason to answer with an old list.
+// The node must fall back neither to upstream nor to its stale list.
 func TestPurgeErrorFromACoordinatorIsFinal(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -14,10 +14,10 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// copier is a node.Copier that a test lets go.
+// blockingCopier is a node.Copier whose Secure blocks until release is closed.
 type blockingCopier struct {
 	t       *testing.T
-	mem     *store.Mem // where the object must be by then
+	mem     *store.Mem // must already contain the object when Secure is called
 	release chan struct{}
 	err     error
 	calls   int
@@ -32,7 +32,6 @@ func (c *blockingCopier) Secure(_ context.Context, t target.Target) error {
 	return c.err
 }
 
-// Nobody has all of an object before a second node has it, unless that cannot be.
 func TestResponseCompletesOnlyAfterReplicationSucceedsOrFails(t *testing.T) {
 	t.Parallel()
 	zip, _ := zipOf(t, 300<<10)
@@ -73,7 +72,7 @@ func TestResponseCompletesOnlyAfterReplicationSucceedsOrFails(t *testing.T) {
 				}
 				go request()
 				synctest.Wait()
-				go request() // it is on the disk by now
+				go request() // the object is on disk by now
 				synctest.Wait()
 				if len(results) > 0 {
 					t.Error("an answer ended before a second node has the object")

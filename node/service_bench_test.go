@@ -30,11 +30,10 @@ import (
 
 const (
 	benchSize = 64 << 20
-	benchEnv  = "RINGMOD_TEST_NODE_FILE" // makes the test binary a node with that file
+	benchEnv  = "RINGMOD_TEST_NODE_FILE" // if set, TestBenchNode serves the named file
 )
 
-// naive is a node as one writes it first: messages of 64 KiB through grpc-go's
-// own codec and settings.
+// baselineServer sends a file in 64 KiB messages, using grpc-go's default codec and settings.
 type baselineServer struct {
 	ringmodv1.UnimplementedCacheServiceServer
 
@@ -59,7 +58,7 @@ func (n baselineServer) Get(_ *ringmodv1.GetRequest, stream grpc.ServerStreaming
 		}
 		offset += uint64(got)
 		if err != nil {
-			return nil // the end of the file
+			return nil // end of file
 		}
 	}
 }
@@ -174,10 +173,9 @@ func receiveWire(ctx context.Context, cc *grpc.ClientConn, zip target.Target, o 
 	return err
 }
 
-// BenchmarkGetBesideDefaultCodec sends a file from one process to another, in
-// turns as grpc-go would by default, by this package with CRCs, and with SHA-256
-// besides. It reports the medians in GB/s and what each is of the default's. The
-// default checks nothing.
+// BenchmarkGetBesideDefaultCodec sends a file between two processes in three ways: with grpc-go's
+// defaults, which verify nothing, with package wire and CRCs only, and with package wire and
+// SHA-256 as well. It reports the median throughput in GB/s and its ratio to the default.
 func BenchmarkGetBesideDefaultCodec(b *testing.B) {
 	zip, err := target.Parse(modPath + "/@v/" + modVers + ".zip")
 	if err != nil {
@@ -217,7 +215,7 @@ func BenchmarkGetBesideDefaultCodec(b *testing.B) {
 	}
 }
 
-// rateOf runs streams at once and returns their GB/s together.
+// rateOf runs the given number of streams concurrently and returns their total throughput in GB/s.
 func rateOf(b *testing.B, streams int, receive func() error) float64 {
 	b.Helper()
 	start := time.Now()

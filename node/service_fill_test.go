@@ -23,7 +23,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// stutter is a fill that yields a piece at each tick, and then ends with err.
+// pacedBody sleeps for pause before each Read. It yields one piece per Read, and then err.
 type pacedBody struct {
 	pieces [][]byte
 	pause  time.Duration
@@ -42,7 +42,7 @@ func (s *pacedBody) Read(p []byte) (int, error) {
 
 func (*pacedBody) Close() error { return nil }
 
-// dripping is an upstream that yields a zip piece by piece, and then err.
+// pacedUpstream yields pieces of 100 KiB, one every 10 seconds, and then err.
 type pacedUpstream struct {
 	size   int64
 	pieces int
@@ -56,8 +56,6 @@ func (d pacedUpstream) Fetch(context.Context, target.Target, upstream.Validators
 	return &upstream.Response{Source: "up", Size: d.size, Body: &pacedBody{pieces, 10 * time.Second, d.err}}, nil
 }
 
-// A zip whose upstream breaks in the middle ends as upstream's trouble, however
-// much of it was sent, and never as a shorter zip.
 func TestServiceReportsATruncatedOrInvalidZipAsAnUpstreamError(t *testing.T) {
 	t.Parallel()
 	reset := &cache.Error{Reason: cache.Broken, Source: "up", Text: "reset"}
@@ -98,8 +96,8 @@ func TestServiceStreamsAZipOfUnknownSize(t *testing.T) {
 	}
 }
 
-// However slow the upstream is, before the header and behind it, the node does
-// not look dead; and a fill that breaks never looks whole.
+// The fill stalls for minutes, both before and after the header. A failed fill must still end with
+// an error.
 func TestServiceKeepsASlowFillAliveAndReportsItsResult(t *testing.T) {
 	t.Parallel()
 	broken := &cache.Error{Reason: cache.Broken, Source: "up", Text: "reset"}
@@ -184,14 +182,13 @@ func TestServiceHeartbeatsReportFillProgress(t *testing.T) {
 	})
 }
 
-// What is held and does not come is not covered up by signs of life.
 func TestServiceSendsNoHeartbeatsWhileACachedReadHangs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		cc := serveCache(t, node.ServiceConfig{Cache: cacheFunc(func(context.Context, cache.Request) (*cache.Object, error) {
 			return &cache.Object{Size: 1 << 20, SHA256: [32]byte{1}, Source: cache.Disk, Body: &pacedBody{pause: time.Minute, err: io.EOF}}, nil
 		})})
-		defer time.Sleep(time.Minute) // the handler hangs as long
+		defer time.Sleep(time.Minute) // wait for the blocked handler
 		_, _, err := fetchWire(t.Context(), cc, cache.Request{Target: fileOf(t, modPath, modVers, target.Zip)}, wire.Options{})
 		if !errors.Is(err, wire.ErrSilent) {
 			t.Errorf("got %v, want ErrSilent", err)
@@ -199,7 +196,7 @@ func TestServiceSendsNoHeartbeatsWhileACachedReadHangs(t *testing.T) {
 	})
 }
 
-// slowDisk takes its time to open an object, in steps.
+// slowDisk delays Open by a number of steps, and reports progress after each.
 type slowDisk struct {
 	*store.Mem
 
@@ -215,8 +212,6 @@ func (d slowDisk) Open(ctx context.Context, name string) (*store.Object, error) 
 	return d.Mem.Open(ctx, name)
 }
 
-// A disk that hangs before it has opened an object is not covered up either; one that reads a
-// large file is not taken for one.
 func TestServiceSendsHeartbeatsOnlyWhileOpenMakesProgress(t *testing.T) {
 	t.Parallel()
 	for name, tc := range map[string]struct {
@@ -236,7 +231,7 @@ func TestServiceSendsHeartbeatsOnlyWhileOpenMakesProgress(t *testing.T) {
 				n := node.New(node.Config{Store: disk, Documents: disk, Upstream: newScripted(nil)})
 				t.Cleanup(func() { stopNode(n) })
 				cc := serveCache(t, node.ServiceConfig{Cache: n})
-				defer time.Sleep(time.Minute) // the handler hangs as long
+				defer time.Sleep(time.Minute) // wait for the blocked handler
 				_, _, err := fetchWire(t.Context(), cc, cache.Request{Target: file}, wire.Options{})
 				if !errors.Is(err, tc.want) {
 					t.Errorf("got %v, want %v", err, tc.want)
@@ -270,8 +265,7 @@ func TestServiceRelaysResultsFromANodeWithASlowUpstream(t *testing.T) {
 	})
 }
 
-// No sign of life comes behind the end of a fill, also when both are due at the
-// same time.
+// The fill ends exactly when a heartbeat is due.
 func TestServiceSendsNoHeartbeatAfterTheTrailer(t *testing.T) {
 	t.Parallel()
 	for range 50 {

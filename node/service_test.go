@@ -30,7 +30,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// serveCache offers cfg over gRPC in memory and returns a connection to it.
+// serveCache serves cfg over in-memory gRPC and returns a connection to it.
 func serveCache(t testing.TB, cfg node.ServiceConfig) *grpc.ClientConn {
 	t.Helper()
 	pool := new(wire.Pool)
@@ -57,17 +57,17 @@ func serveCache(t testing.TB, cfg node.ServiceConfig) *grpc.ClientConn {
 	return cc
 }
 
-// cacheFunc is a cache that is a function.
+// cacheFunc adapts a function to node.Cache.
 type cacheFunc func(context.Context, cache.Request) (*cache.Object, error)
 
 func (f cacheFunc) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	return f(ctx, req)
 }
 
-// patient is for tests in real time: a process on a busy machine can be silent for seconds.
+// longTimeout is for tests in real time, where a process on a busy machine can stall for seconds.
 var longTimeout = wire.Options{Silence: time.Minute}
 
-// fetchWire asks over the wire and reads all.
+// fetchWire sends req over gRPC and reads the whole body.
 func fetchWire(ctx context.Context, cc grpc.ClientConnInterface, req cache.Request, o wire.Options) ([]byte, *cache.Object, error) {
 	obj, err := wire.Get(ctx, cc, req, o)
 	if err != nil {
@@ -165,7 +165,7 @@ func TestServiceRejectsInvalidRequests(t *testing.T) {
 	tests := []struct {
 		name      string
 		req       *ringmodv1.GetRequest
-		malformed bool // and so the developer's fault
+		malformed bool // the client's fault, so a *cache.Error is expected
 	}{
 		{"no target", &ringmodv1.GetRequest{}, true},
 		{"bad target", &ringmodv1.GetRequest{Target: "../etc/passwd"}, true},
@@ -289,8 +289,8 @@ func TestStatDescribesCachedMissingAndPrivateObjects(t *testing.T) {
 	}
 }
 
-// FuzzServiceGet sends arbitrary requests: whatever comes ends in an answer or a
-// status, and only requests within the limits reach the cache.
+// FuzzServiceGet checks that any request ends with a response, InvalidArgument or NotFound, and
+// that only valid targets reach the cache.
 func FuzzServiceGet(f *testing.F) {
 	f.Add("example.com/m/@v/v1.0.0.zip", int32(2), uint64(0), []byte{}, uint32(1<<16), uint32(1), "id")
 	f.Add("example.com/m/@v/v1.0.0.zip", int32(4), uint64(1<<63), make([]byte, 32), uint32(1<<31), uint32(9), "")

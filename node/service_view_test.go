@@ -17,8 +17,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Every answer carries our view, and a caller with another one is reported, but
-// answered all the same.
+// A caller with a different view is still served.
 func TestServiceSendsItsViewAndReportsCallersWithAnother(t *testing.T) {
 	t.Parallel()
 	var seen []string
@@ -55,8 +54,7 @@ func TestServiceSendsItsViewAndReportsCallersWithAnother(t *testing.T) {
 	}
 }
 
-// Who is stopping is as good as away: whoever asks takes the next rank, and does
-// not wait as for one that is busy.
+// Unavailable makes the caller try the next rank, instead of waiting as it would for a busy node.
 func TestStoppedNodeServesHitsAndReturnsUnavailableForMisses(t *testing.T) {
 	t.Parallel()
 	n, mem := newNode(t, node.Config{Upstream: newScripted(nil)})

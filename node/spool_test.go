@@ -23,7 +23,8 @@ import (
 	"github.com/ringmod/ringmod/node/upstream"
 )
 
-// brokenDisk fails at one step, writes after so many bytes; documents always.
+// brokenDisk fails the given step of storing an object. The "write" step fails after the given
+// number of bytes. PutDocument always fails.
 type brokenDisk struct {
 	*store.Mem
 
@@ -95,11 +96,11 @@ func (p *brokenPending) Abort() {
 	p.Pending.Abort()
 }
 
-// gated serves one zip and waits in the middle of it for a word.
+// pausingUpstream serves one zip and pauses halfway through it.
 type pausingUpstream struct {
 	zip         []byte
-	unknownSize bool          // its length
-	resume      chan struct{} // closed to go on; nil: it does not wait
+	unknownSize bool
+	resume      chan struct{} // closed to continue; if nil, there is no pause
 	fetched     atomic.Int64
 }
 
@@ -143,10 +144,9 @@ func newNodeWithBrokenDisk(t *testing.T, disk *brokenDisk, up node.Upstream, spo
 	return n
 }
 
-// TestZipPassesBesideTheDisk lets the disk fail before, in the middle and at the end of
-// a zip: followers that read along and those that wait for all of it get it. Memory has room
-// for one, so that none of it may be lost from one round to the next. Until then other nodes
-// find the zip there.
+// The disk fails before, during and at the end of the write. Streaming readers, callers that wait
+// for the whole zip, and other nodes must all get it. The spool fits only one zip, so any leaked
+// memory fails the next round.
 func TestZipIsServedFromMemoryWhenTheDiskFails(t *testing.T) {
 	t.Parallel()
 	zip, _ := zipOf(t, 700_000)
@@ -189,7 +189,8 @@ func TestZipIsServedFromMemoryWhenTheDiskFails(t *testing.T) {
 	}
 }
 
-// readAlong reads zip in all ways at once; half is closed when the first have begun.
+// readConcurrently reads a zip with Read, with WriteTo and as a whole object, all concurrently. It
+// closes resume once all readers have joined the fill.
 func readConcurrently(t *testing.T, n *node.Node, name string, zip []byte, resume chan struct{}) {
 	t.Helper()
 	req := cache.Request{Target: target.MustParse(name)}
@@ -251,7 +252,6 @@ func readConcurrently(t *testing.T, n *node.Node, name string, zip []byte, resum
 	eventually(t, "the fill ends", func() bool { return n.Fills() == 0 })
 }
 
-// A commit that fails costs no caller another fetch.
 func TestZipIsStillServedWhenItsCommitFails(t *testing.T) {
 	t.Parallel()
 	zip, _ := zipOf(t, 100_000)
@@ -263,22 +263,20 @@ func TestZipIsStillServedWhenItsCommitFails(t *testing.T) {
 		t.Errorf("streaming: %d bytes in %d fetches, %v", len(got), up.fetched.Load(), err)
 	}
 	eventually(t, "the fill ends", func() bool { return n.Fills() == 0 })
-	disk.step, disk.err = "create", store.ErrReadOnly // as Disk does
+	disk.step, disk.err = "create", store.ErrReadOnly // store.Disk becomes read-only after ENOSPC
 	got, _, err = read(t.Context(), n, cache.Request{Target: target.MustParse(zipName), Whole: true})
 	if err != nil || !bytes.Equal(got, zip) {
 		t.Errorf("whole object: %d bytes, %v", len(got), err)
 	}
 }
 
-// crowded is a store that evicts whatever it stores at once.
+// evictingStore behaves as if every object were evicted as soon as it is stored.
 type evictingStore struct{ *store.Mem }
 
 func (evictingStore) Open(_ context.Context, name string) (*store.Object, error) {
 	return nil, &fs.PathError{Op: "open", Path: name, Err: fs.ErrNotExist}
 }
 
-// TestZipThatIsEvictedAtOnce has callers wait for all of a zip, each of which gets it
-// though it is not there any more when the fill is over.
 func TestImmediatelyEvictedZipIsStillServedToItsFollowers(t *testing.T) {
 	t.Parallel()
 	zip, _ := zipOf(t, 100_000)
@@ -315,7 +313,6 @@ func TestZipLargerThanTheSpoolFailsWithBusyOnAFullDisk(t *testing.T) {
 	}
 }
 
-// What other nodes bring is for the disk alone.
 func TestTakeFailsInsteadOfSpoolingWhenTheDiskIsFull(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 0)
@@ -326,7 +323,6 @@ func TestTakeFailsInsteadOfSpoolingWhenTheDiskIsFull(t *testing.T) {
 	}
 }
 
-// Everything but zips is answered from memory in any case.
 func TestSmallObjectsAreServedWhenTheDiskFails(t *testing.T) {
 	t.Parallel()
 	const list = "v1.0.0\n"
@@ -345,8 +341,8 @@ func TestSmallObjectsAreServedWhenTheDiskFails(t *testing.T) {
 	}
 }
 
-// TestRefusedByTheDiskIsThereForOthers has the node that fills in place of one with a bad disk find
-// there what that one has fetched, for a minute. Who only reads is sent on to that node.
+// This lets the node that takes over the fill copy the object. An OnlyIfCached request gets a miss,
+// so that it fails over to that node.
 func TestUnstoredObjectIsAvailableToOtherNodesForAMinute(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -23,7 +23,7 @@ const (
 	someList   = "example.com/m/@v/list"
 )
 
-// closed notes that a body was closed.
+// closeCounter is a body that counts calls to Close.
 type closeCounter struct {
 	io.Reader
 
@@ -35,8 +35,6 @@ func (c *closeCounter) Close() error {
 	return nil
 }
 
-// What another node gives is stored if it is what it should be, and never in place of
-// what is here.
 func TestTakeStoresValidCopiesAndKeepsExistingOnes(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 0)
@@ -50,9 +48,9 @@ func TestTakeStoresValidCopiesAndKeepsExistingOnes(t *testing.T) {
 		what, name, data string
 		h1               string
 		verified         bool
-		sizeDelta        int64 // to be added to what the other node says
+		sizeDelta        int64 // added to the declared size
 		existing         string
-		want             string // what is here afterwards, "" for nothing
+		want             string // content stored afterwards; empty for none
 		ok               bool
 	}{
 		{what: "a zip", name: zipName, data: string(zip), h1: h1, want: string(zip), ok: true},
@@ -100,7 +98,6 @@ func TestTakeStoresValidCopiesAndKeepsExistingOnes(t *testing.T) {
 	}
 }
 
-// A list is taken when it is younger than the one that is here.
 func TestTakeReplacesAListOnlyWithANewerOne(t *testing.T) {
 	t.Parallel()
 	n, mem := newNode(t, node.Config{Peers: newPeers(t)})

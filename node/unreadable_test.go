@@ -17,8 +17,8 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// unreadable is a store whose files cannot be opened: another user's, or the
-// process has no descriptor left.
+// unreadableStore cannot open any file, as if permissions were wrong or the process had run out of
+// file descriptors.
 type unreadableStore struct{ *store.Mem }
 
 func (unreadableStore) Open(ctx context.Context, _ string) (*store.Object, error) {
@@ -65,19 +65,18 @@ func TestUnreadableCopyIsRefetchedOrFailsWithInternal(t *testing.T) {
 	}
 }
 
-// dead is a store on a disk that cannot be read.
+// deadStore is a store on an unreadable disk.
 type deadStore struct{ *store.Mem }
 
 func (deadStore) Open(context.Context, string) (*store.Object, error) { return nil, store.ErrDead }
 
-// TestDeadDiskLeavesFillsToOthers has a node fetch what it could not keep only where no other node
-// could keep it: that one would have to ask upstream again.
+// A node with a dead disk cannot store the object, so the other node would have to fetch it again.
 func TestNodeWithADeadDiskFetchesOnlyIfNoPeerCanStore(t *testing.T) {
 	t.Parallel()
 	const name, info = "example.com/m/@v/v1.0.0.info", `{"Version":"v1.0.0"}`
 	tests := []struct {
 		name  string
-		peers []node.Coordinator // nil = there are none
+		peers []node.Coordinator // nil without a cluster
 		fills bool
 	}{
 		{"alone", nil, true},
@@ -105,8 +104,7 @@ func TestNodeWithADeadDiskFetchesOnlyIfNoPeerCanStore(t *testing.T) {
 	}
 }
 
-// TestCallerThatLeavesIsNoTroubleOfTheDisk keeps what every impatient client
-// does out of the lines that wake an operator up.
+// Clients cancel requests routinely, which must not alert operators.
 func TestCanceledRequestIsNotLoggedAsADiskError(t *testing.T) {
 	t.Parallel()
 	var log bytes.Buffer
@@ -125,13 +123,13 @@ func TestCanceledRequestIsNotLoggedAsADiskError(t *testing.T) {
 	}
 }
 
-// hanging is a store on a disk that hangs from the second look for an object on.
+// openHangingStore blocks the second call to Open until recovered is closed.
 type openHangingStore struct {
 	*store.Mem
 
 	opens     atomic.Int32
-	blocked   chan struct{} // closed when a caller waits
-	recovered chan struct{} // closed when the disk is well again
+	blocked   chan struct{} // closed when that call blocks
+	recovered chan struct{}
 }
 
 func (h *openHangingStore) Open(ctx context.Context, name string) (*store.Object, error) {
@@ -142,12 +140,12 @@ func (h *openHangingStore) Open(ctx context.Context, name string) (*store.Object
 	return h.Mem.Open(ctx, name)
 }
 
-// hung is a disk that finds nothing new, and hangs at one step of writing.
+// writeHangingStore blocks one step of writing until recovered is closed.
 type writeHangingStore struct {
 	*store.Mem
 
 	step      string
-	recovered chan struct{} // closed when the disk is well again
+	recovered chan struct{}
 }
 
 func (h *writeHangingStore) blockAt(step string) {
@@ -166,8 +164,8 @@ func (h *writeHangingStore) PutDocument(name string, doc store.Document) error {
 	return h.Mem.PutDocument(name, doc)
 }
 
-// TestNothingNewWaitsForADiskThatHangs has clients get what comes from upstream within a second, however many ask, and the
-// disk have it when it is well again.
+// Each response may take at most a second. The fetched files must be stored after the disk
+// recovers.
 func TestMissesDoNotWaitForHungDiskWrites(t *testing.T) {
 	t.Parallel()
 	zip, _ := zipOf(t, 100_000)
@@ -199,8 +197,7 @@ func TestMissesDoNotWaitForHungDiskWrites(t *testing.T) {
 	}
 }
 
-// TestFillOnADiskThatHangs has a fill that waits for the disk. Who waits for the fill, and
-// would for as long as the disk hangs, gets one without the disk once that is found dead.
+// There is no other node, so the followers get the object from a new fill.
 func TestAbandonReleasesFollowersOfAFillBlockedOnTheDisk(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/m/@v/v1.0.0.info"
@@ -231,6 +228,6 @@ func TestAbandonReleasesFollowersOfAFillBlockedOnTheDisk(t *testing.T) {
 	}
 	wait(nil)
 	wait(nil)
-	go request() // the disk is well again, though the fill that was ended does not know yet
+	go request() // must succeed although the abandoned fill is still blocked
 	wait(nil)
 }

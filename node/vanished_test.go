@@ -11,7 +11,6 @@ import (
 	"github.com/ringmod/ringmod/node"
 )
 
-// A tag that vanishes upstream stays in the list while a node holds its zip.
 func TestDeletedTagStaysListedWhileANodeHasItsZip(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -9,14 +9,12 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// TestWritesComeBehindTheBurst wants an object to wait while zips come, but not for
-// ever, and to be stored soon after the last of them.
 func TestWriteBehindWaitsForABurstToEndUpToALimit(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/m/@v/v1.0.0.mod"
 	for _, test := range []struct {
 		name     string
-		zips     int // one each 300 ms
+		zips     int // one every 300 ms
 		min, max time.Duration
 	}{
 		{"nothing else", 0, 500 * time.Millisecond, 1500 * time.Millisecond},

@@ -2,12 +2,12 @@ package ring
 
 import "slices"
 
-// Agree returns s with the number of replicas that most nodes in the table advertise, or the
-// higher number in a tie. Processes with the same table therefore agree, whatever their own
-// configuration, and a node that advertises another number still owns its share. If s places
-// nothing on any member, it is returned unchanged.
+// Agree returns s with the number of replicas that most nodes in the table advertise, or the higher
+// number in a tie. Processes with the same table therefore agree regardless of their own
+// configuration, and a node that advertises a different number still owns its share. If no member
+// satisfies [Spec.Places], s is returned unchanged.
 func (s Spec) Agree(table *Members) Spec {
-	var nodes [MaxReplicas + 1]int // by their number of replicas
+	var nodes [MaxReplicas + 1]int // node count, indexed by advertised number of replicas
 	for _, m := range table.entries {
 		if s.Places(m) {
 			n, _ := s.ReplicasOf(m.Spec)
@@ -24,15 +24,15 @@ func (s Spec) Agree(table *Members) Spec {
 	return s
 }
 
-// Places reports whether s places anything on m: a node that is in, and differs from s in
-// its number of replicas at most.
+// Places reports whether m takes part in placement under s: it is a node, is not a tombstone, and
+// its spec equals s except possibly for Replicas.
 func (s Spec) Places(m Member) bool {
 	_, ok := s.ReplicasOf(m.Spec)
 	return ok && m.Role == Node && !m.State.IsTombstone()
 }
 
-// ReplicasOf returns the number of replicas that a member with this Member.Spec advertises.
-// ok: it places like s otherwise.
+// ReplicasOf returns the number of replicas that a member advertises through hash, its Member.Spec.
+// ok is false if the member's spec differs from s in anything but Replicas.
 func (s Spec) ReplicasOf(hash uint32) (n int, ok bool) {
 	for n := 1; n <= MaxReplicas; n++ {
 		s.Replicas = n

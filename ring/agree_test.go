@@ -8,7 +8,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// mixed returns nodes of which each was started with one of these numbers of replicas.
+// nodesWithReplicas returns one node for each number, configured with that many replicas.
 func nodesWithReplicas(numbers ...int) []ring.Member {
 	members := nodes(ring.DefaultSpec(), len(numbers), 3)
 	for i, n := range numbers {
@@ -53,8 +53,8 @@ func TestAgreePicksTheMostCommonReplicaCount(t *testing.T) {
 	}
 }
 
-// Whatever a process was started with and in whatever order it has heard of the nodes, it
-// keeps as many copies as all others do, and places them alike.
+// Processes with the same table compute the same replica count and placement, regardless of their
+// own configuration and of the order in which they received the entries.
 func TestReplicaCountDependsOnlyOnTheMemberTable(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(300) {
@@ -74,7 +74,7 @@ func TestReplicaCountDependsOnlyOnTheMemberTable(t *testing.T) {
 				t.Fatalf("%v: a process with %d has %d, another one %d", numbers, own, got, want)
 			}
 		}
-		if seed > 5 { // views are slow
+		if seed > 5 { // building views is slow
 			continue
 		}
 		one, other := view(t, replicas(1), members...), view(t, replicas(5), members...)
@@ -85,7 +85,6 @@ func TestReplicaCountDependsOnlyOnTheMemberTable(t *testing.T) {
 	}
 }
 
-// While nodes are restarted with another number one by one, in any order, it changes once.
 func TestRollingRestartChangesTheReplicaCountOnce(t *testing.T) {
 	t.Parallel()
 	for from := 1; from <= ring.MaxReplicas; from++ {
@@ -108,7 +107,8 @@ func TestRollingRestartChangesTheReplicaCountOnce(t *testing.T) {
 	}
 }
 
-// A change of the number moves no copy: replicas become spare ranks, or the other way round.
+// Changing the replica count moves no data: it only shifts the boundary between replicas and spare
+// ranks.
 func TestRaisingTheReplicaCountKeepsExistingReplicas(t *testing.T) {
 	t.Parallel()
 	few, many := view(t, replicas(2), nodesWithReplicas(2, 2, 2, 2, 2, 2)...).Current(), view(t, replicas(2), nodesWithReplicas(3, 3, 3, 3, 3, 3)...).Current()

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// FetchMode says for whom a node fetches from upstream. It has no effect on placement. The numbers
-// are part of the protocol.
+// FetchMode determines for which regions a node fetches from upstream. It has no effect on
+// placement. The numeric values are part of the protocol.
 type FetchMode uint8
 
 // The fetch modes.

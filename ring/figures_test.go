@@ -8,17 +8,16 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// TestFigures holds the placement to the figures that it was chosen for. A row
-// that fails means that nodes fill unevenly, that a join copies too much, or
-// that the death of a node overloads another.
+// The limits are those for which the default spec was chosen. A failure means that nodes fill
+// unevenly, that a join or drain copies too much, or that a node failure overloads another node.
 func TestPlacementMeetsBalanceAndMovementLimits(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		replicas, zones, nodes int
-		owners                 float64 // partitions of the fullest owner / mean, at most
-		copies                 float64 // partitions of the fullest replica / mean, at most
-		join, leave            float64 // copies made / the least possible, at most
-		failure                float64 // fullest survivor / mean before, on average over victims, at most
+		owners                 float64 // limit on partitions of the most loaded owner / mean
+		copies                 float64 // limit on partitions of the most loaded replica / mean
+		join, leave            float64 // limits on copies made / theoretical minimum
+		failure                float64 // limit on load of the busiest survivor / previous mean, averaged over failed nodes
 	}{
 		{2, 1, 3, 1.16, 1.05, 1.10, 0, 1.75},
 		{2, 1, 6, 1.16, 1.08, 1.15, 1.15, 1.40},
@@ -82,13 +81,13 @@ func measure(t *testing.T, spec ring.Spec, n, zones int) figures {
 	return f
 }
 
-// copied returns the copies that a change makes, for each partition.
+// copied returns the average number of new copies per partition that a change requires.
 func copied(before, after *ring.Table) float64 {
 	return float64(len(ring.Plan(before, after).Gains)) / ring.Partitions
 }
 
-// survivors counts the partitions that each member answers for when one is dead:
-// those it owns and those it is the second of.
+// survivorLoad returns the number of partitions for which each member is the first live rank while
+// the member dead is down.
 func survivorLoad(t *ring.Table, dead string) map[string]int {
 	counts := make(map[string]int)
 	for p := range ring.Partition(ring.Partitions) {

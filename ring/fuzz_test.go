@@ -27,7 +27,8 @@ func FuzzPartition(f *testing.F) {
 	})
 }
 
-// drawMembers reads entries from bytes, eleven to an entry. Many are invalid.
+// decodeFuzzMembers derives up to 30 entries from data, using 11 bytes for each. Many of them are
+// invalid.
 func decodeFuzzMembers(data []byte) []ring.Member {
 	var members []ring.Member
 	spec := ring.DefaultSpec().Hash()
@@ -82,7 +83,8 @@ func FuzzMerge(f *testing.F) {
 	})
 }
 
-// FuzzNewView builds tables from whatever the member table let in.
+// FuzzNewView checks that the entries accepted by the member table yield valid ranks, unless the
+// spec is invalid or a limit is exceeded.
 func FuzzNewView(f *testing.F) {
 	f.Add([]byte("aab\x01\x00\x02\x01ab\x01\x00bbb\x01\x00\x03\x01ab\x01\x00"), uint8(2), uint8(128), uint8(150), uint8(1))
 	f.Add([]byte("aab\x01\x00\x02\x01ab\x10\x00bbb\x01\x00\x01\x01ab\x0f\x00"), uint8(5), uint8(1), uint8(1), uint8(0))

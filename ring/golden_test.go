@@ -16,10 +16,9 @@ import (
 
 var update = flag.Bool("update", false, "rewrite testdata from what the code does; a changed placement strands every copy in every cluster")
 
-// TestGolden runs the files of testdata. A file is a list of commands, each
-// followed by ---- and what it prints, up to an empty line. Lines that begin
-// with # are comments. The first line of a command is its name and options, the
-// others are its input. A file has one member table, which its commands fill.
+// Each file in testdata is a list of commands that share one member table. A command's first line
+// has its name and options, and further lines are its input. The expected output follows after
+// "----" and ends at an empty line. Lines that start with # are comments.
 func TestPlacementMatchesGoldenFiles(t *testing.T) {
 	t.Parallel()
 	files, err := filepath.Glob("testdata/*.txt")
@@ -45,7 +44,7 @@ func TestPlacementMatchesGoldenFiles(t *testing.T) {
 	}
 }
 
-// runScript returns the script with the outputs that its commands have now.
+// runScript runs the commands and returns the script with their actual output.
 func runScript(t *testing.T, script string) string {
 	t.Helper()
 	var out bytes.Buffer
@@ -69,7 +68,7 @@ func runScript(t *testing.T, script string) string {
 	return out.String()
 }
 
-// golden is the state of one file.
+// goldenScript is the state shared by the commands of one file.
 type goldenScript struct {
 	spec    ring.Spec
 	members ring.Members
@@ -164,7 +163,8 @@ func (s *goldenScript) runSpec(t *testing.T, o options) string {
 	return fmt.Sprintf("%08x\n", s.spec.Hash())
 }
 
-// runPartition reads lines of a class and its two strings.
+// runPartition prints the partition for each input line, which has a key class and up to two
+// arguments.
 func runPartition(t *testing.T, input []string) string {
 	t.Helper()
 	var out strings.Builder
@@ -192,7 +192,7 @@ var (
 	roles = map[string]ring.Role{"node": ring.Node, "gateway": ring.Gateway}
 )
 
-// put merges the member that a line describes and says what came of it.
+// put merges the member described by line and returns "changed", "kept" or the error text.
 func (s *goldenScript) put(t *testing.T, line string) string {
 	t.Helper()
 	id, o := parseLine(line)
@@ -226,8 +226,8 @@ func (s *goldenScript) runMembers() string {
 	return out.String()
 }
 
-// runPlace prints each table as one hash and its first partitions in clear,
-// replicas before the bar, spare ranks behind it.
+// runPlace prints a hash of each table and the ranks of its first partitions, with "|" between
+// replicas and spares.
 func (s *goldenScript) runPlace(t *testing.T, o options) string {
 	t.Helper()
 	v, err := ring.NewView(s.spec, &s.members)
@@ -282,7 +282,7 @@ func (s *goldenScript) runHomes(t *testing.T, o options) string {
 	return fmt.Sprintf("hash %s %v\n%s", hashOf(all.String()), counts, first)
 }
 
-// runPlan prints what moves from the current table to the next one.
+// runPlan prints the replica changes from the current table to the next one.
 func (s *goldenScript) runPlan(t *testing.T, o options) string {
 	t.Helper()
 	v, err := ring.NewView(s.spec, &s.members)
@@ -308,7 +308,7 @@ func (s *goldenScript) runPlan(t *testing.T, o options) string {
 	return fmt.Sprintf("%d gains, %d drops, hash %s\n%s", len(moves.Gains), len(moves.Drops), hashOf(all.String()), shown.String())
 }
 
-// hashOf is deliberately not the hash that the package places by.
+// hashOf summarizes long output. It is deliberately independent of the placement hash.
 func hashOf(s string) string {
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(s))

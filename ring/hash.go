@@ -6,12 +6,12 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// seed is "ringmod" and the algorithm number. It may never change: with another
-// seed every key of every cluster lies in another partition and every partition
-// on other nodes, so that all copies are lost at once to those that look.
+// seed is "ringmod" followed by the algorithm number. It must never change: a different seed moves
+// every key to another partition and every partition to other nodes, so no stored object could be
+// found.
 const seed = 0x72696e676d6f6401
 
-// First bytes of what is hashed, so that no two uses hash the same bytes.
+// Domain prefixes of the hash inputs. They ensure that no two uses hash the same bytes.
 const (
 	domainVersion    = "\x01"
 	domainModule     = "\x02"
@@ -22,7 +22,7 @@ const (
 	domainMembership = 0x21
 )
 
-// hasher is H of the package comment. It has the form that consistent asks for.
+// hasher implements consistent.Hasher with the function H of the package comment.
 type hasher struct{}
 
 func (hasher) Sum64(b []byte) uint64 {
@@ -37,7 +37,7 @@ func newDigest() xxhash.Digest {
 	return d
 }
 
-// hashStrings is H of the parts, joined, without joining them.
+// hashStrings returns H of the concatenated parts without allocating.
 func hashStrings(parts ...string) uint64 {
 	d := newDigest()
 	for _, part := range parts {
@@ -46,8 +46,8 @@ func hashStrings(parts ...string) uint64 {
 	return d.Sum64()
 }
 
-// hashScore is the h of rendezvous hashing: one draw for each name in each
-// partition.
+// hashScore returns the rendezvous hash of a member or region name for partition p (h in the
+// package comment).
 func hashScore(domain byte, p Partition, name string) uint64 {
 	d := newDigest()
 	_, _ = d.Write([]byte{domain, byte(p >> 8), byte(p)})
@@ -55,8 +55,8 @@ func hashScore(domain byte, p Partition, name string) uint64 {
 	return d.Sum64()
 }
 
-// appendString appends s with its length before it, so that two lists of
-// strings never have one encoding.
+// appendString appends s with a length prefix, which makes the encoding of a list of strings
+// unambiguous.
 func appendString(b []byte, s string) []byte {
 	b = binary.BigEndian.AppendUint32(b, uint32(len(s)))
 	return append(b, s...)

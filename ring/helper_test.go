@@ -7,7 +7,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// node returns an active node of the spec's cluster.
+// node returns an active node in region "default" that uses spec.
 func node(spec ring.Spec, id, zone string, weight int) ring.Member {
 	return ring.Member{
 		ID: id, Epoch: 1, State: ring.Active, Role: ring.Node, Region: "default",
@@ -15,7 +15,7 @@ func node(spec ring.Spec, id, zone string, weight int) ring.Member {
 	}
 }
 
-// nodes returns n active nodes, dealt to zones z0, z1 … in turn.
+// nodes returns n active nodes, assigned round-robin to zones z0, z1 and so on.
 func nodes(spec ring.Spec, n, zones int) []ring.Member {
 	members := make([]ring.Member, n)
 	for i := range members {
@@ -50,8 +50,8 @@ func replicas(n int) ring.Spec {
 	return spec
 }
 
-// counts returns how many partitions a region's members have among their first n
-// ranks, by id.
+// counts returns, by member ID, the number of partitions in which the member is among the region's
+// first n ranks.
 func counts(t *ring.Table, region string, n int) map[string]int {
 	counts := make(map[string]int)
 	for p := range ring.Partition(ring.Partitions) {

@@ -2,15 +2,15 @@ package ring
 
 import "slices"
 
-// homeTable is the order of all regions for each partition.
+// homeTable holds the preference order of the regions for each partition.
 type homeTable struct {
-	eligible int      // regions that may be home; they come first in each row
-	width    int      // all regions
-	order    []string // Partitions rows of width
+	eligible int      // number of regions that may be home; they come first in each row
+	width    int      // total number of regions
+	order    []string // one row of width regions per partition
 }
 
-// Home returns the home region of p, the one that talks to upstream for all, or
-// "" if no region may.
+// Home returns the home region of p, which fetches from upstream for all regions, or "" if no
+// region is eligible.
 func (t *Table) Home(p Partition) string {
 	if homes := t.Homes(p); len(homes) > 0 {
 		return homes[0]
@@ -18,16 +18,16 @@ func (t *Table) Home(p Partition) string {
 	return ""
 }
 
-// Homes returns all regions that may be home of p, the home region first, then
-// those that take its place when nothing of it can be reached.
+// Homes returns the regions that are eligible to be home of p: the home region, then its fallbacks
+// in order.
 func (t *Table) Homes(p Partition) []string {
 	all := t.RegionOrder(p)
 	n := min(len(all), t.homes.eligible)
 	return all[:n:n]
 }
 
-// RegionOrder returns all regions for p: those of Homes, then those that are
-// never home but may hold a copy.
+// RegionOrder returns all regions in preference order for p: the result of Homes, then the regions
+// that are never home but may have a copy.
 func (t *Table) RegionOrder(p Partition) []string {
 	if p >= Partitions {
 		return nil
@@ -36,7 +36,7 @@ func (t *Table) RegionOrder(p Partition) []string {
 	return t.homes.order[start : start+t.homes.width : start+t.homes.width]
 }
 
-// newHomeTable orders regions, whose names are sorted.
+// newHomeTable orders the regions for each partition. names must be sorted.
 func newHomeTable(spec Spec, names []string) homeTable {
 	var eligible, ineligible []Index
 	for i, name := range names {

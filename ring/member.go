@@ -5,8 +5,8 @@ import (
 	"fmt"
 )
 
-// Limits of an entry, so that it fits the 512 bytes of gossip metadata. Lengths
-// are in bytes.
+// Limits on the fields of a Member, which must fit in the 512 bytes of gossip metadata. Lengths are
+// in bytes.
 const (
 	MaxIDLen     = 64
 	MaxBootLen   = 32
@@ -15,22 +15,22 @@ const (
 	MaxAddrLen   = 128
 	MaxWeight    = 16
 
-	// MaxEpoch keeps a damaged entry from leaving no higher epoch to others.
+	// MaxEpoch is the highest valid epoch. It keeps a corrupt entry from exhausting the range of
+	// uint64.
 	MaxEpoch = 1<<62 - 1
 )
 
-// State is where a member is in its life: Joining, Active, Leaving, Left. The
-// numbers are their precedence at equal epoch (the higher wins) and travel
-// between members.
+// State is a member's stage in its lifecycle. The numeric values are part of the protocol. Between
+// two entries with the same epoch, the higher state wins.
 type State uint8
 
-// The states. A member writes its own; Forgotten alone is written by others.
+// The states. A member sets its own state, except for Forgotten, which only other members set.
 const (
-	Joining   State = iota + 1 // pulls what it will hold; in Next only
-	Active                     // holds and answers; in Current and Next
-	Leaving                    // hands over what only it holds; in Current only
-	Left                       // gone by its own will; a tombstone
-	Forgotten                  // declared gone by others after a long absence; a tombstone
+	Joining   State = iota + 1 // pulling its share of the data; in View.Next only
+	Active                     // storing and serving data; in View.Current and View.Next
+	Leaving                    // handing over its data; in View.Current only
+	Left                       // left voluntarily; a tombstone
+	Forgotten                  // removed by another member after a long absence, or by an operator; a tombstone
 )
 
 // String returns the lower-case name, for logs and status pages.
@@ -42,10 +42,10 @@ func (s State) String() string {
 	return names[s]
 }
 
-// MarshalText writes the name, so that files and logs have words.
+// MarshalText encodes the state as its name.
 func (s State) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
-// UnmarshalText reads a name.
+// UnmarshalText parses the name of a state.
 func (s *State) UnmarshalText(text []byte) error {
 	for known := Joining; known <= Forgotten; known++ {
 		if known.String() == string(text) {
@@ -56,16 +56,16 @@ func (s *State) UnmarshalText(text []byte) error {
 	return fmt.Errorf("unknown state %q", text)
 }
 
-// IsTombstone tells whether s only says that a member is gone.
+// IsTombstone reports whether s marks a member that is no longer part of the cluster.
 func (s State) IsTombstone() bool { return s == Left || s == Forgotten }
 
-// Role says what a member is for. The numbers travel between members.
+// Role is a member's function in the cluster. The numeric values are part of the protocol.
 type Role uint8
 
 // The roles.
 const (
-	Node    Role = iota + 1 // holds partitions
-	Gateway                 // answers developers and owns nothing
+	Node    Role = iota + 1 // stores partitions
+	Gateway                 // serves clients and stores no partitions
 )
 
 // String returns the lower-case name, for logs and status pages.
@@ -79,28 +79,28 @@ func (r Role) String() string {
 	return "unknown"
 }
 
-// Member is one entry of the member table: what a member says about itself. A
-// member writes only its own entry, each time with a new epoch. Others write one
-// thing: a copy of the last entry they saw, at its epoch, as Forgotten.
+// Member is an entry of the member table. A member writes only its own entry, each time with a new
+// epoch. The one exception is that another member may mark the latest entry as Forgotten, keeping
+// its epoch.
 type Member struct {
 	ID       string // ring identity: letters, digits, '.', '_' and '-'
-	Boot     string // drawn at each start; tells two lives of one id apart
+	Boot     string // random for each process start; distinguishes runs of the same ID
 	Epoch    uint64 // Lamport time of this entry, from Members.NextEpoch; 1 to MaxEpoch
 	State    State
 	Role     Role
 	Region   string
-	Zone     string // what fails together inside a region; may be empty
-	Weight   int    // share of the region's keys relative to others, 1 to 16
-	Addr     string // host:port of gRPC; only a gateway may have none
+	Zone     string // failure domain within the region; may be empty
+	Weight   int    // relative share of the region's keys, 1 to 16
+	Addr     string // gRPC host:port; may be empty for a gateway
 	Spec     uint32 // Spec.Hash of the placement this member uses
-	ReadOnly bool   // its disk takes nothing new; no effect on placement
+	ReadOnly bool   // the disk accepts no new objects; no effect on placement
 	Features uint64 // optional capabilities and the fetch mode (see Fetch); no effect on placement
 
 	Replicas ReplicaSetting // the cluster-wide replication factor that this node has adopted
 }
 
-// Check returns the first thing that is wrong with an entry. Members.Put refuses
-// what Check refuses.
+// Check validates the entry and returns the first error found. Members.Put rejects entries that
+// fail it.
 func (m Member) Check() error {
 	if err := m.checkStrings(); err != nil {
 		return err
@@ -149,9 +149,9 @@ func (m Member) checkStrings() error {
 	return nil
 }
 
-// CheckName returns what is wrong with a name of least to most bytes. It allows what
-// host names have, and nothing that separates names where they are joined: '|' in
-// pseudo-members, '~' in gossip names, '/' in certificates.
+// CheckName returns an error unless s has minLen to maxLen bytes and consists of letters, digits,
+// '.', '_' and '-'. This excludes the separators used to join names: '|' in pseudo-members, '~' in
+// gossip names and '/' in certificates. field describes s in the error.
 func CheckName(field, s string, minLen, maxLen int) error {
 	if len(s) < minLen || len(s) > maxLen {
 		return fmt.Errorf("%s %q is %d bytes long, must be %d to %d", field, s, len(s), minLen, maxLen)
@@ -168,9 +168,9 @@ func CheckName(field, s string, minLen, maxLen int) error {
 	return nil
 }
 
-// compare orders entries of one id by precedence; the higher one stays in the
-// table. Epoch and state decide. The rest only makes the order total, so that
-// two processes that were told different things at one epoch end up alike.
+// compare orders entries with the same ID by precedence; the table keeps the higher one. Epoch and
+// state decide. The other fields only make the order total, so that processes converge even if they
+// received different entries for one epoch.
 func (m Member) compare(o Member) int {
 	return cmp.Or(
 		cmp.Compare(m.Epoch, o.Epoch),

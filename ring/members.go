@@ -6,21 +6,20 @@ import (
 	"strings"
 )
 
-// Members is the member table: one entry for each id that was ever heard of and
-// not dropped. Merging is commutative, associative and idempotent, so processes
-// that exchange tables in any order, any number of times, end up with the same
-// one. The zero value is an empty table. It is not safe for concurrent use.
+// Members is the member table, with one entry for each known ID. Merging is commutative,
+// associative and idempotent, so processes that exchange tables converge regardless of order and
+// repetition. The zero value is an empty table. It is not safe for concurrent use.
 type Members struct {
 	entries map[string]Member
 	seq     uint64
 }
 
-// Put merges one entry: it stays if it is new or takes precedence over the one
-// with its id. Precedence is the higher epoch, then the higher State, then an
-// arbitrary but fixed order. Put tells whether the table changed, and returns
-// the error of Member.Check, with the table as it was, for an entry out of bounds.
-// A member that sees its own entry change under it was forgotten, or lives twice:
-// to be back it writes its entry with NextEpoch.
+// Put stores m if its ID is new or it takes precedence over the existing entry, and reports whether
+// the table changed. The higher epoch wins, then the higher State, then an arbitrary but fixed
+// order. If m fails Member.Check, Put returns that error and leaves the table unchanged.
+//
+// A member whose own entry is replaced by a merge has been forgotten, or shares its ID with another
+// process. To rejoin, it rewrites its entry with NextEpoch.
 func (t *Members) Put(m Member) (bool, error) {
 	if err := m.Check(); err != nil {
 		return false, err
@@ -40,7 +39,7 @@ func (t *Members) put(m Member) bool {
 	return true
 }
 
-// Merge merges all of o into t and tells whether an entry changed.
+// Merge merges all entries of o into t and reports whether any entry changed.
 func (t *Members) Merge(o *Members) bool {
 	changed := false
 	for _, m := range o.entries {
@@ -50,18 +49,19 @@ func (t *Members) Merge(o *Members) bool {
 	return changed
 }
 
-// Observe notes an epoch that was seen elsewhere, such as the one a process kept
-// on disk from its last life. Epochs above MaxEpoch are ignored.
+// Observe raises the sequence number to an epoch seen elsewhere, such as one saved before a
+// restart. Epochs above MaxEpoch are ignored.
 func (t *Members) Observe(epoch uint64) {
 	if epoch <= MaxEpoch {
 		t.seq = max(t.seq, epoch)
 	}
 }
 
-// Drop removes the entry of id if it is still the tombstone of this epoch, and
-// tells whether it did. When a tombstone is old enough is for a caller with a
-// clock to say; dropped too early, an old entry that another process still holds comes
-// back. The sequence number does not fall.
+// Drop removes the entry of id if it is still a tombstone with the given epoch, and reports whether
+// it did. The sequence number does not decrease.
+//
+// The caller decides when a tombstone is old enough. If it is dropped too early, a stale entry on
+// another process can resurrect the member.
 func (t *Members) Drop(id string, epoch uint64) bool {
 	m, ok := t.entries[id]
 	if !ok || m.Epoch != epoch || !m.State.IsTombstone() {
@@ -87,16 +87,14 @@ func (t *Members) All() []Member {
 	})
 }
 
-// Clone returns an independent copy, to build a View from without a lock.
+// Clone returns an independent copy, from which a View can be built without holding a lock.
 func (t *Members) Clone() *Members {
 	return &Members{entries: maps.Clone(t.entries), seq: t.seq}
 }
 
-// Seq returns the view sequence number: the highest epoch ever seen. It never
-// falls. Of two processes with different digests the one with the lower number
-// is probably behind.
+// Seq returns the view sequence number, which is the highest epoch ever seen. It never decreases.
+// If two processes have different digests, the one with the lower number is probably behind.
 func (t *Members) Seq() uint64 { return t.seq }
 
-// NextEpoch returns the epoch for an entry that is about to be written: higher
-// than all that were ever seen here.
+// NextEpoch returns the epoch for a new entry, which is higher than any that this table has seen.
 func (t *Members) NextEpoch() uint64 { return t.seq + 1 }

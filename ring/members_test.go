@@ -9,7 +9,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// randomMember draws from so few values that epochs and states collide often.
+// randomMember picks each field from a few values, so that epochs and states often collide.
 func randomMember(random *rand.Rand) ring.Member {
 	m := node(ring.DefaultSpec(), fmt.Sprintf("n%d", random.IntN(4)), fmt.Sprintf("z%d", random.IntN(2)), 1+random.IntN(2))
 	m.Boot = fmt.Sprintf("b%d", random.IntN(2))
@@ -65,8 +65,8 @@ func TestMergeIsCommutativeAssociativeAndIdempotent(t *testing.T) {
 	}
 }
 
-// TestExchange lets processes tell each other single entries in random order,
-// twice over: they must end up alike, and no sequence number may ever fall.
+// Each table receives every entry twice, in random order. The tables must end up equal, and no
+// sequence number may decrease.
 func TestTablesConvergeRegardlessOfDeliveryOrder(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(500) {

@@ -5,33 +5,33 @@ import (
 	"slices"
 )
 
-// Gain is a partition that a member did not hold as a replica and now should.
+// Gain records that a member becomes a replica of a partition.
 type Gain struct {
 	Region    string
 	Partition Partition
-	Member    string   // id of the one that gets it
-	From      []string // ids of those that may have it, the most likely first
+	Member    string   // ID of the new replica
+	From      []string // IDs of the members that may have the data, the most likely first
 }
 
-// Drop is a partition that a member held as a replica and now need not.
+// Drop records that a member stops being a replica of a partition.
 type Drop struct {
 	Region    string
 	Partition Partition
 	Member    string
 }
 
-// Moves is what changes hands between two tables, ordered by region, partition
-// and rank.
+// Moves lists the replica changes between two tables, ordered by region, partition and rank.
 type Moves struct {
 	Gains []Gain
 	Drops []Drop
 }
 
-// Plan compares two tables, which may be of different views; nil is a table
-// without members. The givers of a gain are the previous ranks of the partition
-// in that region, spare ones included as they stood in for replicas that were
-// down, but for the one that gains it. Whether they are up, or still members, is
-// for the caller to see.
+// Plan returns the replica changes from prev to next. The tables may belong to different views, and
+// nil is treated as an empty table.
+//
+// The sources of a gain are the partition's previous ranks in the region, except the new replica
+// itself. Spare ranks are included because they stand in for replicas that are down. The caller
+// must check whether a source is up and still a member.
 func Plan(prev, next *Table) (moves Moves) {
 	prev = cmp.Or(prev, &Table{})
 	next = cmp.Or(next, &Table{})

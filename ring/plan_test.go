@@ -7,8 +7,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// TestPlanTurnsOneTableIntoTheOther applies a plan to the copies of the first
-// table: what comes out must be the copies of the second.
+// Applying a plan to the replicas of the first table must yield the replicas of the second.
 func TestPlanTurnsOneTableIntoTheOther(t *testing.T) {
 	t.Parallel()
 	spec := replicas(3)
@@ -80,7 +79,7 @@ func sameSet(a, b map[replicaKey]bool) bool {
 	return len(a) == len(b)
 }
 
-// checkGivers wants the givers to be the previous ranks in their order.
+// checkSources checks that gain.From lists the previous ranks in order, without the new replica.
 func checkSources(t *testing.T, prev *ring.Table, gain ring.Gain) {
 	t.Helper()
 	var want []string

@@ -14,9 +14,8 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// The functions below are a second implementation of the package comment, slow
-// and plain, without the library. TestReference proves that the comment says
-// enough.
+// This file is a slow, simple second implementation of the package comment, without package
+// consistent. It shows that the comment specifies the placement completely.
 
 func refHash(parts ...string) uint64 {
 	d := xxhash.NewWithSeed(0x72696e676d6f6401)
@@ -142,7 +141,7 @@ func TestPlacementMatchesTheReferenceImplementation(t *testing.T) {
 				got = append(got, table.Member(i).ID)
 			}
 			want := []string{owner}
-			if p%8 == 0 { // slow
+			if p%8 == 0 { // refRanks is slow, so check only a sample
 				want = refRanks(spec, regionMembers, p, owner)
 			}
 			if !slices.Equal(got[:len(want)], want) {

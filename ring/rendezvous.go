@@ -6,16 +6,16 @@ import (
 	"slices"
 )
 
-// contender is one name in the rendezvous order of one partition.
+// contender is a member or region in the rendezvous order of one partition.
 type contender struct {
-	index  Index  // position in name order, the last tie-break
+	index  Index  // position in name order; the final tiebreaker
 	weight uint64 // 1 or more
 	hash   uint64
-	cost   uint64 // of hash; 0 throughout where all weights are equal
+	cost   uint64 // cost(hash), or 0 if all contenders have the same weight
 }
 
-// contenders prepares the rendezvous order of names with positive weights. The
-// slice is reused from partition to partition.
+// contenders returns a contender for each index and reports whether their weights differ. Weights
+// must be positive. The slice can be reused for every partition.
 func contenders(indexes []Index, weight func(Index) int) (cs []contender, weighted bool) {
 	cs = make([]contender, len(indexes))
 	for i, index := range indexes {
@@ -25,10 +25,9 @@ func contenders(indexes []Index, weight func(Index) int) (cs []contender, weight
 	return cs, weighted
 }
 
-// compare orders by cost/weight, lowest first, then by hash, highest first, then
-// by index. cost is at most 64<<32 and weight at most MaxHomeWeight, so the
-// products fit. As cost falls when hash rises, contenders of equal weight are in
-// the order of their hashes, and their cost need not be known.
+// compare orders by ascending cost/weight, then by descending hash, then by index. The products
+// cannot overflow, because cost is at most 64<<32 and weight at most MaxHomeWeight. Cost falls as
+// hash rises, so contenders of equal weight are ordered correctly without computing it.
 func (c contender) compare(o contender) int {
 	if n := cmp.Compare(c.cost*o.weight, o.cost*c.weight); n != 0 {
 		return n
@@ -39,10 +38,9 @@ func (c contender) compare(o contender) int {
 	return cmp.Compare(c.index, o.index)
 }
 
-// rendezvous draws a hash for each contender and sorts them. The order of those
-// that stay does not depend on those that come or go, and a contender comes
-// first as often as its weight says: cost is exponentially distributed, and so is
-// cost/weight, at a rate that is the weight.
+// rendezvous computes each contender's hash and sorts cs. Adding or removing a contender does not
+// change the relative order of the others. The probability of coming first is proportional to the
+// weight, because cost/weight is exponentially distributed with a rate proportional to the weight.
 func rendezvous(cs []contender, weighted bool, hash func(Index) uint64) {
 	for i := range cs {
 		cs[i].hash = hash(cs[i].index)
@@ -53,9 +51,9 @@ func rendezvous(cs []contender, weighted bool, hash func(Index) uint64) {
 	slices.SortFunc(cs, contender.compare)
 }
 
-// cost returns -log2(hash/2^64) with 32 binary digits after the point, by
-// squaring the mantissa once for each digit. It is all integers: floating-point
-// logarithms differ between CPU families.
+// cost returns -log2(hash/2^64) as a fixed-point number with 32 fractional bits, squaring the
+// mantissa once per bit. It uses only integers, because floating-point logarithms differ between
+// CPU architectures.
 func cost(hash uint64) uint64 {
 	x := hash | 1
 	zeros := bits.LeadingZeros64(x)

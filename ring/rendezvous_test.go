@@ -30,8 +30,7 @@ func TestCostMatchesTheFloatingPointLogarithm(t *testing.T) {
 	}
 }
 
-// TestCostFalls checks what makes the order total and the short cut for equal
-// weights right: a higher hash never costs more.
+// The shortcut for equal weights relies on this property.
 func TestHigherHashNeverCostsMore(t *testing.T) {
 	t.Parallel()
 	random := rand.New(rand.NewPCG(2, 2))
@@ -91,20 +90,20 @@ func TestRendezvousWinsAreProportionalToWeight(t *testing.T) {
 func TestOwnersReturnsPanicsAsErrors(t *testing.T) {
 	t.Parallel()
 	spec := DefaultSpec()
-	spec.LoadPermille = 500 // Validate refuses it: half of the partitions have no room
+	spec.LoadPermille = 500 // invalid: leaves room for only half of the partitions
 	members := []Member{{ID: "a", Weight: 1}, {ID: "b", Weight: 1}}
 	if owners, err := owners(spec, members, []Index{0, 1}); err == nil || owners != nil {
 		t.Errorf("got %d owners, %v, want an error", len(owners), err)
 	}
 }
 
-// TestImports holds the package to what it says of itself.
+// The package promises no I/O and no clock, so its imports are restricted.
 func TestPackageImportsOnlyAllowedPackages(t *testing.T) {
 	t.Parallel()
 	allowed := []string{
 		"cmp", "encoding/binary", "fmt", "maps", "math", "math/bits", "slices", "strconv", "strings",
 		"github.com/buraksezer/consistent", "github.com/cespare/xxhash/v2",
-		"github.com/ringmod/ringmod/internal/target", // the names of what is placed
+		"github.com/ringmod/ringmod/internal/target", // object names
 	}
 	files, err := filepath.Glob("*.go")
 	if err != nil {

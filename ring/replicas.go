@@ -17,8 +17,8 @@ func (s ReplicaSetting) Compare(o ReplicaSetting) int {
 	return cmp.Or(cmp.Compare(s.Generation, o.Generation), cmp.Compare(s.Count, o.Count))
 }
 
-// validAt reports whether an entry with this epoch can carry s. Each generation takes an epoch, so the
-// limits on epochs also keep a damaged entry from using up the generations.
+// validAt reports whether an entry with this epoch can carry s. Each generation consumes an epoch,
+// so the limits on epochs also keep a corrupt entry from exhausting the generations.
 func (s ReplicaSetting) validAt(epoch uint64) bool {
 	return s == ReplicaSetting{} || s.Count >= 1 && s.Count <= MaxReplicas && s.Generation >= 1 && s.Generation <= epoch
 }

@@ -17,26 +17,27 @@ const (
 	algorithm       = 1
 )
 
-// Spec is what all members of a cluster must agree on before they can agree on
-// placement, but for Replicas, see Agree. Its hash travels in every entry; a member that
-// differs in more is seen by the others but never owns anything. Start from DefaultSpec:
-// except for HomeWeights, a zero is refused by Validate.
+// Spec holds the placement parameters. All members of a cluster must use the same values, except
+// for Replicas (see [Spec.Agree]). Every entry carries the hash of its member's spec; a member
+// whose spec differs in any other field is visible to the others but owns no partitions.
+//
+// Start from DefaultSpec: Validate rejects a zero value in every field except HomeWeights.
 type Spec struct {
-	Algorithm    int // how keys are placed; 1 is the only one there is
+	Algorithm    int // placement algorithm; only 1 exists
 	Partitions   int // always Partitions with algorithm 1
 	VirtualNodes int // points on the circle for each unit of weight, 1 to 1024
-	LoadPermille int // most partitions a unit owns, in thousandths of the mean, 1001 to 4000
+	LoadPermille int // limit on the partitions per unit of weight, in thousandths of the mean, 1001 to 4000
 	Replicas     int // copies in each region, 1 to 5; limited to the nodes present
 
-	// HomeWeights says how often a region is the home region of a partition,
-	// relative to the others: 0 never (a region without internet access), up to
-	// 1000. A region that is not in the map has 1, so nil means all are alike.
+	// HomeWeights sets each region's relative chance of being a partition's home region, from 0
+	// (never, as for a region without internet access) to 1000. Regions that are not in the map
+	// have weight 1.
 	HomeWeights map[string]int
 }
 
-// DefaultSpec returns the spec of a cluster that was configured with nothing.
-// The numbers are measured: fullest owner 1.16 times the mean, a join copies 1.0
-// to 1.2 times the least possible (TestFigures).
+// DefaultSpec returns the default placement parameters. They were chosen by measurement (see
+// TestPlacementMeetsBalanceAndMovementLimits): the most loaded owner has about 1.16 times the mean,
+// and a join copies 1.0 to 1.2 times the theoretical minimum.
 func DefaultSpec() Spec {
 	return Spec{
 		Algorithm:    algorithm,
@@ -47,8 +48,7 @@ func DefaultSpec() Spec {
 	}
 }
 
-// Validate returns the first thing that is wrong with s, in words for the
-// author of the configuration.
+// Validate returns the first error found in s, worded for the operator.
 func (s Spec) Validate() error {
 	if s.Algorithm != algorithm {
 		return fmt.Errorf("unknown placement algorithm %d, this version supports %d", s.Algorithm, algorithm)
@@ -84,9 +84,9 @@ func (s Spec) validateHomeWeights() error {
 	return nil
 }
 
-// Hash returns 32 bits that two specs share exactly if they place alike (but for
-// chance): the upper half xor the lower half of H of the canonical encoding. A
-// home weight of 1 is the same as none.
+// Hash returns a 32-bit fingerprint of s: the XOR of the two halves of H of the canonical encoding.
+// Barring collisions, two specs have the same hash only if they are equivalent. A home weight of 1
+// is equivalent to no entry.
 func (s Spec) Hash() uint32 {
 	h := hasher{}.Sum64(s.append(nil))
 	return uint32(h>>32) ^ uint32(h)
@@ -115,6 +115,6 @@ func (s Spec) homeWeight(region string) int {
 	return 1
 }
 
-// ranks is how many ranks are computed: the replicas, and spares that hold hot
-// keys and stand in for replicas that are down.
+// ranks returns the number of ranks to compute: the replicas, plus three spares that cache hot
+// objects and stand in for replicas that are down.
 func (s Spec) ranks() int { return s.Replicas + 3 }

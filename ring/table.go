@@ -7,36 +7,33 @@ import (
 	"github.com/buraksezer/consistent"
 )
 
-// maxUnits keeps at least 16 partitions for each unit of weight; with fewer the
-// units differ too much from each other.
+// maxUnits limits a region's total weight. With fewer than 16 partitions per unit of weight, the
+// distribution is too uneven.
 const maxUnits = Partitions / 16
 
-// Index is the position of a member in View.Members. It means nothing in another
-// view.
+// Index is the position of a member in View.Members. It is valid only for that view.
 type Index uint16
 
-// Table is where every partition lies in every region, for one set of members.
-// It never changes; its methods take no lock and do not allocate, and the slices
-// they return are shared and must not be written to.
+// Table maps each partition to its ranked members in every region. It is immutable, and lookups
+// take no lock and do not allocate. Returned slices are shared and must not be modified.
 type Table struct {
-	members []Member // of the view, sorted by id
-	names   []string // of the regions, sorted
+	members []Member // all members of the view, sorted by ID
+	names   []string // region names, sorted
 	regions map[string]*regionTable
 	homes   homeTable
 }
 
-// regionTable is one ring.
+// regionTable is the placement within one region.
 type regionTable struct {
-	nodes    []Index // members of the region, in id order
-	replicas int     // Spec.Replicas, at most len(in)
-	width    int     // Spec.Replicas+3, at most len(in)
-	ranks    []Index // Partitions rows of width
+	nodes    []Index // the region's members, in ID order
+	replicas int     // Spec.Replicas, at most len(nodes)
+	width    int     // Spec.Replicas+3, at most len(nodes)
+	ranks    []Index // one row of width ranks per partition
 }
 
-// Ranks returns the members that hold partition p in a region, the owner first,
-// then the other replicas, then the spare ones: Spec.Replicas+3 in all, or as
-// many as there are. It returns nil for a region without members and for a p
-// that is no partition.
+// Ranks returns a region's members in preference order for p: the owner, the other replicas, then
+// the spares. There are Spec.Replicas+3 ranks, or fewer in a smaller region. It returns nil if the
+// region has no members or p is out of range.
 func (t *Table) Ranks(region string, p Partition) []Index {
 	r := t.regions[region]
 	if r == nil || p >= Partitions {
@@ -46,14 +43,14 @@ func (t *Table) Ranks(region string, p Partition) []Index {
 	return r.ranks[start : start+r.width : start+r.width]
 }
 
-// Replicas returns those of Ranks that should hold a copy.
+// Replicas returns the prefix of Ranks that should store p.
 func (t *Table) Replicas(region string, p Partition) []Index {
 	ranks := t.Ranks(region, p)
 	return ranks[:min(len(ranks), t.ReplicaCount(region))]
 }
 
-// ReplicaCount returns how many copies a region keeps: Spec.Replicas, limited to
-// the members it has.
+// ReplicaCount returns the number of copies that a region keeps: Spec.Replicas, or its number of
+// members if that is lower.
 func (t *Table) ReplicaCount(region string) int {
 	if r := t.regions[region]; r != nil {
 		return r.replicas
@@ -61,9 +58,8 @@ func (t *Table) ReplicaCount(region string) int {
 	return 0
 }
 
-// CountMissing counts the partitions of a region whose replicas are not all up:
-// short are all of those, lost are those without any that is. It asks up once for
-// each member.
+// CountMissing returns the number of a region's partitions that have at least one replica down
+// (degraded) and that have all replicas down (lost). It calls up once for each member.
 func (t *Table) CountMissing(region string, up func(Member) bool) (degraded, lost int) {
 	r := t.regions[region]
 	if r == nil {
@@ -101,11 +97,11 @@ func (t *Table) Size(region string) int {
 // Regions returns the regions that have members, sorted.
 func (t *Table) Regions() []string { return t.names }
 
-// Member returns the member that an index of this table stands for.
+// Member returns the member at index i.
 func (t *Table) Member(i Index) Member { return t.members[i] }
 
-// newRegionTable places all partitions on the members of one region; in is in
-// id order and not empty.
+// newRegionTable places all partitions on one region's nodes, which must be in ID order and not
+// empty.
 func newRegionTable(spec Spec, members []Member, nodes []Index) (*regionTable, error) {
 	owners, err := owners(spec, members, nodes)
 	if err != nil {
@@ -136,8 +132,8 @@ type unit struct {
 
 func (u unit) String() string { return u.name }
 
-// owners asks consistent for the owner of each partition. The library panics
-// where it cannot place one; that must not end a process.
+// owners returns the owner of each partition, as computed by package consistent. That package
+// panics if it cannot place a partition; owners returns an error instead.
 func owners(spec Spec, members []Member, nodes []Index) (owners []Index, err error) {
 	units := units(members, nodes)
 	if len(units) > maxUnits {
@@ -157,7 +153,7 @@ func owners(spec Spec, members []Member, nodes []Index) (owners []Index, err err
 	})
 	owners = make([]Index, Partitions)
 	for p := range owners {
-		owners[p] = circle.GetPartitionOwner(p).(unit).index //nolint:errcheck // it has no other members
+		owners[p] = circle.GetPartitionOwner(p).(unit).index //nolint:errcheck // the ring contains only units
 	}
 	return owners, nil
 }
@@ -172,11 +168,11 @@ func units(members []Member, nodes []Index) []consistent.Member {
 	return units
 }
 
-// picker applies the zone rule.
+// picker selects ranks so that they are spread across zones.
 type picker struct {
-	zone  []int   // by Index: its zone's number
+	zone  []int   // zone number, by member Index
 	used  []bool  // by zone number
-	spare []Index // passed over because their zone was used
+	spare []Index // members skipped because their zone was already used
 }
 
 func newPicker(members []Member, nodes []Index) *picker {
@@ -194,8 +190,8 @@ func newPicker(members []Member, nodes []Index) *picker {
 	return k
 }
 
-// append appends n ranks: the owner, then from the rendezvous order those in
-// zones not used yet, then those it passed over.
+// append appends n ranks: the owner, then the members of order whose zone is still unused, then the
+// skipped members.
 func (k *picker) append(ranks []Index, n int, owner Index, order []contender) []Index {
 	clear(k.used)
 	k.spare = k.spare[:0]

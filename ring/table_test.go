@@ -10,7 +10,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// shapes are member sets that the properties below must hold for.
+// testClusters returns the member sets on which the property tests run, by name.
 func testClusters(spec ring.Spec) map[string][]ring.Member {
 	weighted := nodes(spec, 9, 3)
 	for i := range weighted {
@@ -71,9 +71,8 @@ func checkSameTable(t *testing.T, got, want *ring.Table) {
 	}
 }
 
-// TestRanks checks what every row of every table promises: as many ranks as
-// there can be, all distinct and of the region, and no zone twice before every
-// zone was used.
+// Every partition has as many ranks as possible, all distinct and in the region, and no zone
+// repeats before all zones are used.
 func TestRanksAreDistinctAndSpreadAcrossZones(t *testing.T) {
 	t.Parallel()
 	for n := 1; n <= ring.MaxReplicas; n += 2 {
@@ -165,7 +164,8 @@ func TestOwnershipAndCopiesAreProportionalToWeight(t *testing.T) {
 		if share < 0.8 || share > 1.16 {
 			t.Errorf("%s owns %.2f times its weighted share", id, share)
 		}
-		// The second copy is never on the owner, which costs the heavy ones a part.
+		// The second copy is never on the owner, which lowers the share of nodes with a high
+		// weight.
 		share = float64(copies[id]) / ring.Partitions / 2 * 16 / float64(w)
 		if share < 0.8 || share > 1.25 {
 			t.Errorf("%s stores %.2f times its weighted share of copies", id, share)
@@ -193,7 +193,7 @@ func TestJoinMovesDataAlmostOnlyToTheNewNode(t *testing.T) {
 		if share := float64(toNewcomer) * float64(n+1) / float64(copies); share < 0.8 || share > 1.15 {
 			t.Errorf("%d nodes: newcomer gets %.2f of its share", n, share)
 		}
-		// The bounded load pushes a few owners on: measured, 0.1 % of the copies.
+		// The load bound moves a few partitions between existing nodes: about 0.1% of the copies.
 		if moved := float64(toOthers) / float64(copies); moved > 0.005 {
 			t.Errorf("%d nodes: %.3f of the copies move between old members", n, moved)
 		}
@@ -283,7 +283,7 @@ func TestDigestChangesOnlyWithPlacementFields(t *testing.T) {
 		edited := slices.Clone(members)
 		edit(&edited[1])
 		digest := view(t, spec, edited...).Digest()
-		// Another spec and being gone are one and the same to placement.
+		// An incompatible spec and a tombstone both remove the member from the placement.
 		if other, ok := seen[digest]; ok && !(name == "left" && other == "spec" || name == "spec" && other == "left") {
 			t.Errorf("a changed %s has the digest of %s", name, other)
 		}
@@ -333,7 +333,7 @@ func TestFindReturnsTheIndexOfEachMember(t *testing.T) {
 	}
 }
 
-func TestLookupDoesNotAllocate(t *testing.T) { //nolint:paralleltest // AllocsPerRun counts what others allocate too
+func TestLookupDoesNotAllocate(t *testing.T) { //nolint:paralleltest // AllocsPerRun also counts allocations of parallel tests
 	spec := ring.DefaultSpec()
 	v := view(t, spec, nodes(spec, 12, 3)...)
 	zip, err := target.Parse("github.com/!azure/azure-sdk-for-go/@v/v68.0.0+incompatible.zip")

@@ -8,11 +8,10 @@ import (
 	"strings"
 )
 
-const maxMembers = math.MaxUint16 // that an Index can count
+const maxMembers = math.MaxUint16 // limited by the size of Index
 
-// View is what one process knows about placement at one moment: the tables that
-// follow from its member table. It never changes, so it can be published through
-// an atomic pointer; its methods take no lock and do not allocate. A nil View has no
+// View is a snapshot of the placement, computed from a process's member table. It is immutable, so
+// it can be published through an atomic pointer, and its methods take no lock. A nil View has no
 // members.
 type View struct {
 	spec    Spec
@@ -23,11 +22,12 @@ type View struct {
 	seq     uint64
 }
 
-// NewView builds the tables, with the number of replicas that the nodes agree on. It takes 2 to 60 ms of CPU for up to 48 units of
-// weight in a region, more with their square: give it a clone of the member table
-// and call it off the request path. It returns an error for an invalid spec and
-// for members that are too many or too heavy to be placed; the caller then keeps
-// the view it has.
+// NewView computes the placement for table, using the number of replicas that the nodes agree on
+// (see [Spec.Agree]). It takes 2 to 60 ms of CPU for regions with up to 48 units of weight and
+// grows quadratically, so call it with a clone of the table and outside the request path.
+//
+// It returns an error if spec is invalid or the limits on members, regions or total weight are
+// exceeded. The caller should then keep its current view.
 func NewView(spec Spec, table *Members) (*View, error) {
 	if err := spec.Validate(); err != nil {
 		return nil, err
@@ -51,13 +51,13 @@ func NewView(spec Spec, table *Members) (*View, error) {
 	return v, nil
 }
 
-// placeable returns the members that own partitions now or soon, sorted by id.
+// placeable returns the members that take part in placement, sorted by ID.
 func placeable(spec Spec, table *Members) []Member {
 	return slices.DeleteFunc(table.All(), func(m Member) bool { return !spec.Places(m) })
 }
 
-// group returns the members in the states that in accepts, by region, each in
-// id order.
+// group returns the indexes of the members whose state satisfies include, by region and in ID
+// order.
 func group(members []Member, include func(State) bool) map[string][]Index {
 	regions := make(map[string][]Index)
 	for i, m := range members {
@@ -68,7 +68,7 @@ func group(members []Member, include func(State) bool) map[string][]Index {
 	return regions
 }
 
-// newTable builds the rings of all regions, but takes from base what is the same.
+// newTable builds the placement for all regions, reusing the parts of base that are unchanged.
 func newTable(spec Spec, members []Member, regions map[string][]Index, base *Table) (*Table, error) {
 	if len(regions) > maxRegions {
 		return nil, fmt.Errorf("cannot place %d regions, the limit is %d", len(regions), maxRegions)
@@ -95,9 +95,8 @@ func newTable(spec Spec, members []Member, regions map[string][]Index, base *Tab
 	return t, nil
 }
 
-// digest hashes what placement depends on: 0x21, the encoding of the spec, and
-// for each member id, region and zone (each a u32 length and its bytes), weight
-// and state (u8 each).
+// digest hashes the inputs of the placement: 0x21, the encoded spec, and each member's ID, region
+// and zone (each a u32 length and the bytes), weight and state (u8 each).
 func digest(spec Spec, members []Member) uint64 {
 	b := spec.append([]byte{domainMembership})
 	for _, m := range members {
@@ -109,7 +108,7 @@ func digest(spec Spec, members []Member) uint64 {
 	return hasher{}.Sum64(b)
 }
 
-// Current returns the table of those that hold data now: Active and Leaving.
+// Current returns the placement on the nodes that store data now: the Active and Leaving ones.
 func (v *View) Current() *Table {
 	if v == nil {
 		return &Table{}
@@ -117,8 +116,8 @@ func (v *View) Current() *Table {
 	return v.current
 }
 
-// Next returns the table of those that will hold data: Active and Joining.
-// Where no member joins or leaves it places like Current.
+// Next returns the placement after all joins and drains finish: on the Active and Joining nodes. It
+// equals Current if no node is joining or leaving.
 func (v *View) Next() *Table {
 	if v == nil {
 		return &Table{}
@@ -126,13 +125,12 @@ func (v *View) Next() *Table {
 	return v.next
 }
 
-// Spec returns the spec of the view, whose Replicas are those that the nodes agree on. Its
-// map is shared.
+// Spec returns the view's spec, with Replicas set to the number that the nodes agree on. The
+// HomeWeights map is shared and must not be modified.
 func (v *View) Spec() Spec { return v.spec }
 
-// Members returns the members that an Index of this view counts: nodes of the
-// cluster's spec that are Joining, Active or Leaving, sorted by id. The slice is
-// shared.
+// Members returns the Joining, Active and Leaving nodes with a compatible spec, sorted by ID. An
+// Index refers to this slice, which is shared and must not be modified.
 func (v *View) Members() []Member {
 	if v == nil {
 		return nil
@@ -152,9 +150,9 @@ func (v *View) Find(id string) (Index, bool) {
 	return Index(i), ok
 }
 
-// Digest identifies the placement: views with equal digests have equal tables.
-// It does not cover what placement does not depend on, such as addresses, which
-// Seq shows to be newer. It is 0 for nil.
+// Digest identifies the placement: views with equal digests have equal tables. It does not cover
+// fields that placement ignores, such as addresses; Seq reveals changes to those. It returns 0 for
+// a nil View.
 func (v *View) Digest() uint64 {
 	if v == nil {
 		return 0
@@ -162,9 +160,9 @@ func (v *View) Digest() uint64 {
 	return v.digest
 }
 
-// Seq is Members.Seq at the time of the build, 0 for nil. Of two processes with different
-// digests the one with the lower number fetches the table of the other; with
-// equal numbers both do.
+// Seq returns the value of Members.Seq when the view was built, or 0 for a nil View. If two
+// processes have different digests, the one with the lower number fetches the other's table; if the
+// numbers are equal, both do.
 func (v *View) Seq() uint64 {
 	if v == nil {
 		return 0

@@ -23,14 +23,14 @@ import (
 	"github.com/ringmod/ringmod/test/harness/reserve"
 )
 
-// fakeMember answers what it is told to, and notes what it is asked.
+// fakeMember is an AdminService that returns canned responses and records Explain requests.
 type fakeMember struct {
 	ringmodv1.UnimplementedAdminServiceServer
 
 	status          *ringmodv1.StatusResponse
 	err             error
-	explainRequests chan *ringmodv1.ExplainRequest // of room for all; nil: not noted
-	drainResponses  []*ringmodv1.DrainResponse     // what n3 says while it leaves
+	explainRequests chan *ringmodv1.ExplainRequest // receives each Explain request; must be buffered if Explain is called
+	drainResponses  []*ringmodv1.DrainResponse     // responses to a Drain request for n3
 }
 
 func (m *fakeMember) Status(_ context.Context, req *ringmodv1.StatusRequest) (*ringmodv1.StatusResponse, error) {
@@ -45,7 +45,7 @@ func (m *fakeMember) Explain(_ context.Context, req *ringmodv1.ExplainRequest) (
 	return &ringmodv1.ExplainResponse{ViewSeq: 7}, m.err
 }
 
-// listen opens a port of loopback and serves it.
+// listen runs serve in a goroutine on a new loopback listener, and returns its address.
 func listen(t *testing.T, serve func(net.Listener)) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -67,7 +67,7 @@ func serveMember(t *testing.T, m *fakeMember, options ...grpc.ServerOption) stri
 	return listen(t, func(l net.Listener) { _ = server.Serve(l) })
 }
 
-// command runs one command line.
+// runCLI runs ringmod in this process with the given arguments.
 func runCLI(t *testing.T, args ...string) (exit int, stdout, stderr string) {
 	t.Helper()
 	var out, errs bytes.Buffer
@@ -95,7 +95,7 @@ func TestStatusJSONMatchesResponseAndIncludesZeroValues(t *testing.T) {
 	if !proto.Equal(&got, want) {
 		t.Errorf("got %v, want %v", &got, want)
 	}
-	// What programs look for, also where it is nothing.
+	// Scripts rely on these field names, and on zero values being present.
 	for _, field := range []string{
 		`  "member_id": "n1"`, `"partitions_below_replicas": 5`, `"partitions_unavailable": 0`, `"up": false`, `"view_digest": "18446744073709551615"`,
 	} {
@@ -139,7 +139,6 @@ func TestExplainSendsArgumentAsModuleOrTarget(t *testing.T) {
 	}
 }
 
-// TestAskingInVain: one line that says what to do, whatever listens there.
 func TestAdminCommandFailuresPrintOneLineError(t *testing.T) {
 	t.Parallel()
 	closed := reserve.Address(t)
@@ -155,7 +154,7 @@ func TestAdminCommandFailuresPrintOneLineError(t *testing.T) {
 		name string
 		args []string
 		exit int
-		want string // in the one line
+		want string // substring of the error line
 	}{
 		{"no listener", []string{"status", "--addr", closed}, 1, hint},
 		{"no listener for explain", []string{"explain", "example.com/m", "--addr", closed}, 1, hint},

@@ -11,7 +11,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// holder answers an audit, and knows what is held of example.com/M.
+// fakeAuditMember reports an audit without findings, and has only example.com/M cached.
 type fakeAuditMember struct {
 	ringmodv1.UnimplementedAdminServiceServer
 

@@ -7,6 +7,6 @@ import (
 	"syscall"
 )
 
-// readInBackground has reads of a terminal fail for a process in the background (ringmod dev &),
-// which the system would stop otherwise.
+// ignoreSIGTTIN makes terminal reads fail in a background process (ringmod dev &). By default, such
+// a read suspends the process.
 func ignoreSIGTTIN() { signal.Ignore(syscall.SIGTTIN) }

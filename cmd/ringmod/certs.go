@@ -22,7 +22,7 @@ import (
 	"github.com/ringmod/ringmod/internal/sysfile"
 )
 
-// Files of a folder made by certs, beside a pair for each member and operator.
+// Names of the cluster-wide files that the certs command writes.
 const (
 	caFile     = "ca.pem"
 	caKeyFile  = "ca-key.pem"
@@ -72,8 +72,8 @@ the systemd units expect. Copy its contents to /etc/ringmod on that member's mac
 	return cmd
 }
 
-// certs makes the files of a cluster. It looks at all there is before it writes
-// anything.
+// certGenerator generates a cluster's certificates and keys. It validates the existing files before
+// it writes any new ones.
 type certGenerator struct {
 	dir, cluster               string
 	nodes, gateways, operators []string
@@ -83,7 +83,7 @@ type certGenerator struct {
 	report  operate.Table
 }
 
-// file is one to write.
+// pendingFile is a file that has been generated but not yet written.
 type pendingFile struct {
 	name string
 	data []byte
@@ -134,8 +134,9 @@ func (c *certGenerator) generate(out io.Writer) error {
 	return nil
 }
 
-// folder gives a member a folder with the names of files that its unit has. The group that gets it may
-// read all: /etc/ringmod hands its own one on.
+// writeMemberDir copies a member's files to its own directory, under the names that its systemd
+// unit expects. They are group-readable, because they inherit the service's group when copied to
+// /etc/ringmod.
 func (c *certGenerator) writeMemberDir(ident identity.Identity) error {
 	if ident.Role == identity.Operator {
 		return nil
@@ -219,7 +220,8 @@ func (c *certGenerator) ensureCA() (*identity.CA, error) {
 	return ca, nil
 }
 
-// certificate keeps the one of a bearer if it is good, or makes one.
+// ensureCertificate issues a certificate for ident if it has none or --renew is set. Otherwise it
+// validates the existing one.
 func (c *certGenerator) ensureCertificate(ca *identity.CA, ident identity.Identity) error {
 	cert, _, err := c.readPair(certFile(ident), keyFile(ident))
 	verb := "renewed"
@@ -257,13 +259,14 @@ func (c *certGenerator) ensureGossipKey() error {
 		return err
 	}
 	key := make([]byte, 32)
-	_, _ = rand.Read(key) // never fails, by its documentation
+	_, _ = rand.Read(key) // documented to never fail
 	c.add(pendingFile{gossipFile, []byte(base64.StdEncoding.EncodeToString(key) + "\n"), 0o600})
 	c.addRow("created", gossipFile, "gossip key, shared by all members")
 	return nil
 }
 
-// readPair returns two files that go together, nil if neither is there.
+// readPair reads a certificate and its key. It returns nil if neither exists, and an error if only
+// one does.
 func (c *certGenerator) readPair(certName, keyName string) (cert, key []byte, err error) {
 	cert, certErr := textfile.PEM.ReadFile(c.path(certName))
 	key, keyErr := textfile.PEM.ReadFile(c.path(keyName))
@@ -289,7 +292,7 @@ func (c *certGenerator) addRow(verb, name, description string) {
 
 func formatDate(t time.Time) string { return t.UTC().Format(time.DateOnly) }
 
-// flags returns a command with the flags that name the files.
+// exampleCommand returns ringmod arguments that use the files generated for ident.
 func (c *certGenerator) exampleCommand(ident identity.Identity) string {
 	command := []string{"status"}
 	if ident.Role != identity.Operator {

@@ -13,7 +13,7 @@ import (
 	"github.com/ringmod/ringmod/internal/rpc/identity"
 )
 
-// runCerts returns the exit status and what was printed.
+// runCerts runs 'ringmod certs' with the given arguments.
 func runCerts(t *testing.T, args ...string) (exit int, stdout, stderr string) {
 	t.Helper()
 	var out, errs bytes.Buffer
@@ -21,7 +21,7 @@ func runCerts(t *testing.T, args ...string) (exit int, stdout, stderr string) {
 	return exit, out.String(), errs.String()
 }
 
-// contents returns the files of a folder.
+// contents returns the contents of the files in dir by name. A missing dir counts as empty.
 func contents(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	entries, err := os.ReadDir(dir)
@@ -39,7 +39,7 @@ func contents(t *testing.T, dir string) map[string]string {
 	return all
 }
 
-// changed returns the names of files that are new or hold something else.
+// changed returns the sorted names of the files that are new or modified in after.
 func changed(before, after map[string]string) []string {
 	var names []string
 	for _, name := range slices.Sorted(maps.Keys(after)) {
@@ -70,7 +70,7 @@ func TestCertsWritesOnlyMissingOrRenewedFiles(t *testing.T) {
 	before := contents(t, dir)
 	for _, step := range []struct {
 		args       string
-		want       string // files that are new
+		want       string // files that the step creates or modifies
 		wantOutput string
 	}{
 		{
@@ -112,7 +112,6 @@ func TestCertsWritesOnlyMissingOrRenewedFiles(t *testing.T) {
 	}
 }
 
-// What is wrong is said in one line, and nothing is written.
 func TestCertsErrorsPrintOneLineAndWriteNothing(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {

@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// TestChartHasAllSettings holds the settings that the schema of the chart lets through against the flags of nodes and
-// gateways: the chart gives the others itself.
+// Every flag of the node and gateway commands must be accepted by the chart's schema or set by its
+// templates, and the schema must not accept unknown flags.
 func TestHelmChartSettingsMatchFlags(t *testing.T) {
 	t.Parallel()
 	type settings struct{ PatternProperties map[string]any }

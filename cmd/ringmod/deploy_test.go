@@ -23,7 +23,8 @@ func readDeployFile(t *testing.T, name string) string {
 	return string(text)
 }
 
-// unit returns the command line, the environment and the time from SIGTERM to SIGKILL of a unit of systemd.
+// readUnit returns the arguments, environment and stop timeout (from SIGTERM to SIGKILL) of a
+// systemd unit.
 func readUnit(t *testing.T, name string) (args, environ []string, grace time.Duration) {
 	t.Helper()
 	for line := range strings.Lines(readDeployFile(t, "systemd/"+name+".service")) {

@@ -19,18 +19,18 @@ import (
 )
 
 const (
-	maxDevMembers = 32               // nodes, and gateways, of one process
-	devTimeout    = 30 * time.Second // for all of them to know each other
+	maxDevMembers = 32               // limits each of --nodes, --regions and --gateways
+	devTimeout    = 30 * time.Second // limits waits for node discovery and for status requests
 )
 
-// dev is a cluster inside one process.
+// dev implements the dev command, which runs a whole cluster in one process.
 type dev struct {
-	options  options // what all members have in common
+	options  options // settings shared by all members
 	nodes    int
 	regions  int
 	gateways int
-	fetch    fetchListFlag // by region
-	dir      string        // of the data of all nodes
+	fetch    fetchListFlag // one mode per region, or one for all regions
+	dir      string        // temporary parent of the nodes' data directories
 }
 
 func devCommand() *cobra.Command {
@@ -83,8 +83,8 @@ While the cluster runs, you can enter these commands on standard input:
 	return cmd
 }
 
-// bind offers the settings that all members have in common, and where the first of
-// them listen.
+// bind adds the flags that all members share, and the listen addresses of the first node and
+// gateway.
 func (d *dev) bind(flags *pflag.FlagSet) {
 	o := &d.options
 	o.bindAddrs(flags)
@@ -100,9 +100,9 @@ func (d *dev) bind(flags *pflag.FlagSet) {
 	flags.Lookup("log-level").DefValue = "warn"
 }
 
-// freeOr returns addr, or any port of its host when it is taken.
+// addrOrFreePort returns addr if it can be listened on, and otherwise the same host with port 0.
 func addrOrFreePort(addr string) string {
-	l, err := net.Listen("tcp", addr) //nolint:noctx // local and instant
+	l, err := net.Listen("tcp", addr) //nolint:noctx // a local call that does not block
 	if err != nil {
 		host, _, _ := net.SplitHostPort(addr)
 		return net.JoinHostPort(host, "0")
@@ -130,7 +130,8 @@ func (d *dev) resolve() error {
 	return d.options.Resolve()
 }
 
-// run starts the members one after the other, does what is typed, and ends them together.
+// run starts the members in sequence and executes commands from stdin. On a signal or a member's
+// failure, it stops all members.
 func (d *dev) run(ctx context.Context, stdin io.Reader, stdout, stderr io.Writer) error {
 	log, out, err := d.options.logger(stderr)
 	if err != nil {
@@ -169,7 +170,7 @@ func (d *dev) run(ctx context.Context, stdin io.Reader, stdout, stderr io.Writer
 	}
 }
 
-// start starts all members, the nodes first.
+// start starts all nodes, then all gateways.
 func (d *dev) start(ctx context.Context, cluster *devCluster) error {
 	for i := range d.nodes + d.gateways {
 		m := d.node(i)
@@ -184,7 +185,7 @@ func (d *dev) start(ctx context.Context, cluster *devCluster) error {
 	return nil
 }
 
-// node returns the settings of the i-th node.
+// node returns a member configured as the i-th node, counting from 0.
 func (d *dev) node(i int) *devMember {
 	m := d.member(i, fmt.Sprintf("n%d", i+1))
 	m.Roles = daemon.Roles{Node: true}
@@ -197,7 +198,7 @@ func (d *dev) node(i int) *devMember {
 	return m
 }
 
-// gateway returns the settings of the i-th gateway.
+// gateway returns a member configured as the i-th gateway, counting from 0.
 func (d *dev) gateway(i int) *devMember {
 	m := d.member(i, fmt.Sprintf("g%d", i+1))
 	m.Roles = daemon.Roles{Gateway: true}
@@ -219,7 +220,7 @@ func (d *dev) member(i int, id string) *devMember {
 	return m
 }
 
-// announce waits until all members know all nodes, and tells how to use them.
+// announce waits until every member has discovered all nodes, then prints the cluster's addresses.
 func (d *dev) announce(ctx context.Context, cluster *devCluster, stdout io.Writer) error {
 	ctx, cancel := context.WithTimeout(ctx, devTimeout)
 	defer cancel()

@@ -16,14 +16,14 @@ import (
 	"github.com/ringmod/ringmod/test/harness/reserve"
 )
 
-// terminal is a dev cluster with what is typed and what it prints.
+// devConsole drives the standard input and output of 'ringmod dev'.
 type devConsole struct {
 	t     *testing.T
 	stdin io.Writer
 	out   *bufio.Scanner
 }
 
-// until reads lines up to one with these words.
+// waitFor reads output up to the first line that contains substr, and returns that line.
 func (d *devConsole) waitFor(substr string) string {
 	d.t.Helper()
 	for d.out.Scan() {
@@ -43,13 +43,13 @@ func (d *devConsole) enter(line, want string) {
 	d.waitFor(want)
 }
 
-// startDev runs a cluster until the function that it returns is called, which returns the log.
+// startDev starts 'ringmod dev'. The returned function stops it and returns its log.
 func startDev(t *testing.T, args ...string) (*devConsole, func() string) {
 	t.Helper()
 	stdin, stdinWriter := io.Pipe()
 	out, stdout := io.Pipe()
 	ctx, stop := context.WithCancel(t.Context())
-	log, err := os.Create(filepath.Join(t.TempDir(), "log")) // a member that was killed may still write
+	log, err := os.Create(filepath.Join(t.TempDir(), "log")) // a file rather than a buffer, because a killed member may still write to it
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -81,8 +81,7 @@ func startDev(t *testing.T, args ...string) (*devConsole, func() string) {
 	}
 }
 
-// Members end and start again as it is typed, the cluster serves meanwhile, and the log has no
-// error at the end.
+// The cluster must also keep serving while nodes stop and start, and must log no errors.
 func TestDevConsoleKillsStopsStartsAndAddsMembers(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0"})

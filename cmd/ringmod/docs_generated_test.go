@@ -121,7 +121,6 @@ func metricTable(t *testing.T) string {
 	return "| Metric | Description |\n|---|---|\n" + strings.Join(slices.Compact(rows), "")
 }
 
-// TestMetricsAreFound checks that the table has every metric that a running process exports.
 func TestMetricTableListsEveryExportedMetric(t *testing.T) {
 	t.Parallel()
 	ctx, stop := context.WithCancel(t.Context())
@@ -167,8 +166,8 @@ func TestMetricTableListsEveryExportedMetric(t *testing.T) {
 	}
 }
 
-// packageGroups assigns packages to the sections of the architecture page by a regular
-// expression for their directory. The first match counts.
+// packageGroups assigns packages to the sections of the architecture page by a regular expression
+// for their directory. The first match wins.
 func packageGroups() []struct{ title, dirs string } {
 	return []struct{ title, dirs string }{
 		{"Testing and tools", `(test|tools|internal/testing)/.*|.*/\w+test`},

@@ -16,7 +16,7 @@ import (
 
 const repository = "../.."
 
-// pages returns the text of all pages of the repository by their paths in it.
+// pages returns the contents of the Markdown pages, keyed by path relative to the repository root.
 func pages(t *testing.T) map[string]string {
 	t.Helper()
 	all := map[string]string{}
@@ -37,7 +37,8 @@ func pages(t *testing.T) map[string]string {
 	return all
 }
 
-// goFiles calls visit with each Go file of the repository whose name ends like that.
+// goFiles calls visit for each file in the repository whose name ends in suffix. It skips hidden
+// directories.
 func goFiles(t *testing.T, suffix string, visit func(name, text string)) {
 	t.Helper()
 	err := filepath.WalkDir(repository, func(name string, entry fs.DirEntry, err error) error {
@@ -60,7 +61,7 @@ func goFiles(t *testing.T, suffix string, visit func(name, text string)) {
 	}
 }
 
-// TestLinks follows each link between pages to its file and heading.
+// Every page except README.md must also be the target of a link.
 func TestDocLinksPointToExistingFilesAndHeadings(t *testing.T) {
 	t.Parallel()
 	all := pages(t)
@@ -98,10 +99,9 @@ func TestDocLinksPointToExistingFilesAndHeadings(t *testing.T) {
 	}
 }
 
-// TestNamesInPages looks up what the pages name: flags, metrics, tests and folders.
 func TestDocsNameOnlyExistingFlagsMetricsTestsAndPaths(t *testing.T) {
 	t.Parallel()
-	flags := map[string]bool{"--help": true, "--network": true} // the latter is one of docker's
+	flags := map[string]bool{"--help": true, "--network": true} // --network is a docker flag
 	for _, cmd := range rootCommand().Commands() {
 		cmd.Flags().VisitAll(func(f *pflag.Flag) { flags["--"+f.Name] = true })
 	}
@@ -142,8 +142,8 @@ func TestDocsNameOnlyExistingFlagsMetricsTestsAndPaths(t *testing.T) {
 // block is a fenced block of shell commands.
 type block struct {
 	text       string
-	skipReason string // it is not run, or which test runs it elsewhere; "": TestGuides does
-	output     string // as the page tells it
+	skipReason string // why the block is not run, or which other test runs it; if empty, TestGuides runs it
+	output     string // expected output, as shown on the page
 }
 
 var (
@@ -151,9 +151,9 @@ var (
 	shellText = regexp.MustCompile("(?ms)(?:^<!-- (?:not run: |run by )([^\n]+) -->\n)?^```sh\n(.*?)^```\n(?:(?:\n[^\n]*:\n)?\n```text\n(.*?)^```\n)?") //nolint:gochecknoglobals // constant
 )
 
-// blocks returns the shell blocks of a page. What they print stands in a text block behind
-// them, with at most a line between. A block that needs other machines, root or the internet
-// says so in a comment in front: <!-- not run: why -->, or <!-- run by TestOffices at place -->.
+// blocks returns the shell blocks of a page. A block's expected output is the text block that
+// follows it, with at most one line of prose in between. A block that needs other machines, root or
+// the internet is preceded by <!-- not run: why --> or <!-- run by TestOffices at place -->.
 func blocks(t *testing.T, name, page string) []block {
 	t.Helper()
 	for i, m := range fence.FindAllStringSubmatch(page, -1) {
@@ -178,8 +178,8 @@ func blocks(t *testing.T, name, page string) []block {
 	return all
 }
 
-// TestCommandLines has the program's own parser read each command line of the pages, also of
-// what no test can run. The shell takes them apart and runs nothing else.
+// This covers even the blocks that no test can run: bash splits each ringmod command line into
+// arguments, but executes no external commands.
 func TestDocCommandLinesParse(t *testing.T) {
 	t.Parallel()
 	const shell = `PATH=/nowhere

@@ -13,7 +13,8 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Drain sends what the test says of n3.
+// Drain streams m.drainResponses for node n3, echoing the requested timeout in seconds as
+// StreamsLeft.
 func (m *fakeMember) Drain(req *ringmodv1.DrainRequest, stream grpc.ServerStreamingServer[ringmodv1.DrainResponse]) error {
 	if m.drainResponses == nil || req.GetNodeId() != "n3" {
 		return status.Errorf(codes.NotFound, "there is no member %q", req.GetNodeId())
@@ -27,7 +28,7 @@ func (m *fakeMember) Drain(req *ringmodv1.DrainRequest, stream grpc.ServerStream
 	return m.err
 }
 
-// SetState implements AdminServiceServer.
+// SetState accepts only a forced request to forget a member.
 func (m *fakeMember) SetState(_ context.Context, req *ringmodv1.SetStateRequest) (*ringmodv1.SetStateResponse, error) {
 	if req.GetState() != ringmodv1.MemberState_MEMBER_STATE_FORGOTTEN || !req.GetForce() {
 		return nil, status.Errorf(codes.FailedPrecondition, "%s is up", req.GetMemberId())
@@ -48,7 +49,7 @@ func TestDrainPrintsProgressUntilTheNodeLeaves(t *testing.T) {
 		args      string
 		exit      int
 		stdout    string
-		stderr    string // in it
+		stderr    string // substring of standard error
 	}{
 		{sequence, nil, "n3 --stream-timeout 0s", 0, "n3 is leaving: counting objects to hand off\n" +
 			"n3 is leaving: 2 objects (3.0M) to hand off\n" +

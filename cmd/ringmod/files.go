@@ -17,7 +17,8 @@ import (
 	"github.com/ringmod/ringmod/internal/daemon"
 )
 
-// filesCommand is for those who pack ringmod: what lies beside the program comes from its own flags.
+// filesCommand is a hidden command for packagers. It generates the supporting files from the
+// command definitions, so that they match the binary.
 func filesCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "files DIR",
@@ -69,7 +70,7 @@ func configFile(root *cobra.Command) string {
 # Environment variables override this file: for example, RINGMOD_HTTP_ADDR overrides http-addr.
 `)
 	var seen []string
-	for _, name := range []string{"serve", "gateway"} { // which have all settings of a process
+	for _, name := range []string{"serve", "gateway"} { // together, these have all server flags
 		cmd, _, _ := root.Find([]string{name})
 		cmd.Flags().VisitAll(func(f *pflag.Flag) {
 			if f.Name == "help" || f.Name == "config" || slices.Contains(seen, f.Name) {
@@ -84,7 +85,7 @@ func configFile(root *cobra.Command) string {
 	return b.String()
 }
 
-// fold breaks text into lines of at most width bytes, where words allow.
+// wrapText breaks text at spaces into lines of at most width bytes. Longer words are not split.
 func wrapText(text string, width int) string {
 	var b strings.Builder
 	length := 0
@@ -103,7 +104,7 @@ func wrapText(text string, width int) string {
 	return b.String()
 }
 
-// manual returns the manual page of a command, in the language of man(7).
+// manPage returns the man page of cmd in man(7) format.
 func manPage(cmd *cobra.Command) string {
 	name := strings.ReplaceAll(cmd.CommandPath(), " ", "-")
 	var b strings.Builder
@@ -140,7 +141,7 @@ func manPage(cmd *cobra.Command) string {
 	return b.String()
 }
 
-// roff writes text so that man(7) reads no command in it.
+// escapeRoff escapes text so that man(7) prints it literally.
 func escapeRoff(text string) string {
 	text = strings.NewReplacer(`\`, `\e`, "-", `\-`).Replace(text)
 	lines := strings.Split(text, "\n")
@@ -152,8 +153,8 @@ func escapeRoff(text string) string {
 	return strings.Join(lines, "\n")
 }
 
-// plainUsage takes the quotes away that mark the argument in what is said of a flag, for shells, which show the text as
-// it is.
+// unquoteFlagUsage removes the backquotes around argument names in flag descriptions, because shell
+// completions would show them verbatim.
 func unquoteFlagUsage(root *cobra.Command) {
 	for _, cmd := range root.Commands() {
 		cmd.Flags().VisitAll(func(f *pflag.Flag) { _, f.Usage = pflag.UnquoteUsage(f) })

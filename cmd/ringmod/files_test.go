@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// packed returns a file that 'ringmod files' writes.
+// generatedFile runs 'ringmod files' and returns the contents of the named output file.
 func generatedFile(t *testing.T, name string) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -25,8 +25,7 @@ func generatedFile(t *testing.T, name string) string {
 	return string(text)
 }
 
-// What a package puts at /etc/ringmod/config.yaml has every setting, changes nothing as it is, and is
-// understood when all its keys are set to what stands there.
+// The sample must also have no active lines, and must be valid when its settings are uncommented.
 func TestSampleConfigListsEverySetting(t *testing.T) {
 	t.Parallel()
 	text := generatedFile(t, "config.yaml")
@@ -44,7 +43,7 @@ func TestSampleConfigListsEverySetting(t *testing.T) {
 		})
 	}
 	file := filepath.Join(t.TempDir(), "config.yaml")
-	text, _, _ = strings.Cut(text, "#view-from:") // which serve does not have
+	text, _, _ = strings.Cut(text, "#view-from:") // drop the gateway-only settings, which serve rejects
 	set := regexp.MustCompile(`(?m)^#([a-z-]+:)`).ReplaceAllString(text, "$1")
 	if err := os.WriteFile(file, []byte(set), 0o600); err != nil {
 		t.Fatal(err)

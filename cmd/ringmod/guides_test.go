@@ -19,7 +19,7 @@ import (
 	"github.com/ringmod/ringmod/test/harness/reserve"
 )
 
-// TestMain makes the test binary ringmod itself where a guide calls it.
+// TestMain makes the test binary act as ringmod when a guide's shell runs it.
 func TestMain(m *testing.M) {
 	render.Main()
 	if os.Getenv("IN_GUIDE") != "" {
@@ -28,10 +28,10 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// guideShell stands before the commands of a page: one terminal, in which a process that
-// serves is stopped before the next one starts, unless it runs behind &. A gateway is
-// waited for until it has heard of a node, as readers are slower than that. make only says
-// what it would do, as 'make test' is what runs this.
+// guideShell is the bash prelude for the commands of a page. It simulates one terminal: a
+// foreground server is stopped before the next one starts, while servers started with & keep
+// running. It waits until a gateway is ready, because a person following the guide would be slower
+// than node discovery. make does only a dry run, because 'make test' is what runs this test.
 const guideShell = `set -eu -o pipefail
 go() { case "$1 ${2-}" in 'run ./cmd/ringmod') ringmod "${@:3}";; *) command go "$@"; esac; }
 make() { command make -C "$REPOSITORY" -n "$@" >/dev/null; }
@@ -60,7 +60,7 @@ answers() {
 }
 `
 
-// guideModules are what the pages ask for.
+// guideModules returns the modules that the pages download.
 func guideModules() []upstreamtest.Module {
 	text := map[string]string{"text.go": "package text\n"}
 	return []upstreamtest.Module{
@@ -71,8 +71,8 @@ func guideModules() []upstreamtest.Module {
 	}
 }
 
-// TestGuides runs the commands of each page, in order and in one shell, against an upstream
-// on this machine, and compares what they print with what the page says.
+// TestGuides runs the commands of each page in order, in one shell, against a local upstream, and
+// compares their output with the output shown on the page.
 func TestGuides(t *testing.T) {
 	t.Parallel()
 	for name, page := range pages(t) {
@@ -106,7 +106,7 @@ func runGuide(t *testing.T, runnable []block) {
 	for name, text := range map[string]string{
 		project + "/go.mod":  "module example.com/work\n\ngo 1.24\n\nrequire golang.org/x/text v0.31.0\n",
 		project + "/main.go": "package main\n\nimport _ \"golang.org/x/text\"\n\nfunc main() {}\n",
-		// The go command leaves a child behind that counts, and would write here at the end.
+		// Otherwise the go command's telemetry child process would write here during cleanup.
 		home + "/.config/go/telemetry/mode": "off\n",
 	} {
 		if err := errors.Join(os.MkdirAll(filepath.Dir(name), 0o755), os.WriteFile(name, []byte(text), 0o600)); err != nil {
@@ -151,15 +151,16 @@ func exists(file string) bool {
 	return err == nil
 }
 
-// asTold makes an expression of what a page says is printed: … is the rest of a line, and
-// any lines where it stands alone.
+// outputPattern compiles a page's expected output to a regular expression. "…" matches any text
+// within a line, or any number of lines if it is on a line of its own.
 func outputPattern(text string) *regexp.Regexp {
 	quoted := regexp.QuoteMeta(collapseSpaces(text))
 	quoted = regexp.MustCompile(`(?m)^…\n`).ReplaceAllString(quoted, "(?s:.*)")
 	return regexp.MustCompile("^" + strings.ReplaceAll(quoted, "…", "[^\n]*") + "$")
 }
 
-// plainSpace makes the columns of a table as wide as they need to be.
+// collapseSpaces collapses runs of spaces and removes trailing ones, so that column widths do not
+// affect comparisons.
 func collapseSpaces(text string) string {
 	return regexp.MustCompile(`(?m) +$`).ReplaceAllString(regexp.MustCompile(` {2,}`).ReplaceAllString(text, " "), "")
 }
@@ -187,7 +188,8 @@ func reserveAddresses(t *testing.T, runnable []block) (replace, env []string) {
 	return replace, env
 }
 
-// endAll kills the process group of a guide's shell, which includes the servers that it left running.
+// killProcessGroup kills a guide's shell and the servers that it left running. If the test failed,
+// it prints their logs.
 func killProcessGroup(t *testing.T, shell *os.Process, dir string) {
 	t.Helper()
 	if shell == nil {

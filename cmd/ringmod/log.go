@@ -12,9 +12,8 @@ import (
 	"github.com/ringmod/ringmod/internal/config/settings"
 )
 
-// logger returns the logger of --log-level and --log-format, and what it writes through. That
-// holds back what is logged before it is told that the process has started, unless everything
-// is to be seen.
+// logger returns the logger for --log-level and --log-format, and its writer. Except at debug
+// level, the writer delays output until Started is called or startupLogDelay has passed.
 func (o *options) logger(stderr io.Writer) (*slog.Logger, *batchWriter, error) {
 	name := o.logLevel
 	if strings.EqualFold(name, "warning") {
@@ -29,7 +28,7 @@ func (o *options) logger(stderr io.Writer) (*slog.Logger, *batchWriter, error) {
 		batch.delay = startupLogDelay
 	}
 	switch {
-	case format == "text", format == "" && operate.IsTerminal(stderr): // people read it
+	case format == "text", format == "" && operate.IsTerminal(stderr):
 		return slog.New(slog.NewTextHandler(batch, opts)), batch, nil
 	case format == "json", format == "":
 		return slog.New(slog.NewJSONHandler(batch, opts)), batch, nil
@@ -38,29 +37,30 @@ func (o *options) logger(stderr io.Writer) (*slog.Logger, *batchWriter, error) {
 	}
 }
 
-// logDelay is how long a log line may wait for others, so that a busy gateway
-// does not pay a system call for each.
+// logDelay is the longest that a log line is buffered. Batching saves a busy gateway one system
+// call per line.
 const logDelay = 100 * time.Millisecond
 
-// startDelay is how long the log lines of a start wait for its end: one that fails says why in
-// one line. When it takes longer, it is good to see what it does.
+// startupLogDelay is the longest that log lines are buffered during startup. They are dropped if
+// startup fails sooner, so that the error is the only output; a slower startup shows its progress.
 const startupLogDelay = 5 * time.Second
 
-// batchWriter collects lines and writes them at least every delay.
+// batchWriter buffers log lines and writes them within delay. It is safe for concurrent use.
 type batchWriter struct {
 	out io.Writer
 
 	mu    sync.Mutex
 	delay time.Duration
 	buf   *bufio.Writer
-	timer *time.Timer // runs while buf holds something
+	timer *time.Timer // pending flush; nil if none is scheduled
 }
 
 func newBatchWriter(w io.Writer) *batchWriter {
 	return &batchWriter{out: w, delay: logDelay, buf: bufio.NewWriterSize(w, 64<<10)}
 }
 
-// Started writes what was held back, or drops it when the start has failed.
+// Started ends the startup phase and flushes the buffered lines. If err is not nil, it drops the
+// lines that were delayed for startup instead.
 func (b *batchWriter) Started(err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -74,7 +74,7 @@ func (b *batchWriter) Started(err error) {
 	b.delay, b.timer = logDelay, nil
 }
 
-// Write takes one or more whole lines.
+// Write buffers p, which must consist of whole lines.
 func (b *batchWriter) Write(p []byte) (int, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -94,8 +94,8 @@ func (b *batchWriter) Flush() {
 	b.flush()
 }
 
-// flush drops what cannot be written: a bufio.Writer that has failed once would take
-// nothing ever after.
+// flush writes the buffer, with b.mu locked. After an error it discards the buffer, because a
+// bufio.Writer that has failed rejects all further writes.
 func (b *batchWriter) flush() {
 	if b.buf.Flush() != nil {
 		b.buf.Reset(b.out)

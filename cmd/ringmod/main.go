@@ -35,7 +35,7 @@ func main() {
 
 // run executes one command line and returns the exit status.
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
-	root := rootCommand() //nolint:contextcheck // commands get theirs from ExecuteContext
+	root := rootCommand() //nolint:contextcheck // commands get their context from ExecuteContext
 	root.SetArgs(args)
 	root.SetOut(stdout)
 	root.SetErr(stderr)
@@ -60,7 +60,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	if errors.Is(err, inventory.ErrFindings) || errors.Is(err, rules.ErrDenied) {
 		return 3
 	}
-	// YAML's errors and several joined into one have a line each.
+	// YAML errors and joined errors span several lines; print them as one.
 	fmt.Fprintf(stderr, "ringmod: %s\n", strings.Join(strings.FieldsFunc(err.Error(), func(r rune) bool { return r == '\n' }), "; "))
 	if _, usage := errors.AsType[*settings.UsageError](err); usage || !started {
 		return 2

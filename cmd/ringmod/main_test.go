@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// TestOneLineOfError holds what a mistake in the call prints: one line, no
-// secrets, nothing on standard output, which scripts read "ready" from.
+// The error must not contain secrets, and standard output must stay empty, because scripts read the
+// "ready" line from it.
 func TestInvalidServeSettingsPrintOneLineError(t *testing.T) {
 	invalidFile := filepath.Join(t.TempDir(), "text.yaml")
 	if err := os.WriteFile(invalidFile, []byte("no mapping\n"), 0o600); err != nil {
@@ -24,7 +24,7 @@ func TestInvalidServeSettingsPrintOneLineError(t *testing.T) {
 		name string
 		env  map[string]string
 		args []string
-		want string // part of the line
+		want string // substring of the error line
 		exit int
 	}{
 		{
@@ -72,7 +72,7 @@ func TestInvalidServeSettingsPrintOneLineError(t *testing.T) {
 	}
 }
 
-// fullDisk fails as often as it is told.
+// fullDisk is a buffer whose writes fail while fail is true.
 type fullDisk struct {
 	bytes.Buffer
 

@@ -12,9 +12,10 @@ import (
 	"github.com/ringmod/ringmod/internal/config/settings"
 )
 
-// What follows explains command lines that name what there is not.
+// This file reports usage errors, with suggestions for misspelled commands and flags.
 
-// badFlag explains why the flags of a command cannot be read.
+// flagError turns a flag parsing error into a usage error. For an unknown flag, it suggests a
+// similar one or names the commands that have it.
 func flagError(cmd *cobra.Command, err error) error {
 	unknown, ok := errors.AsType[*pflag.NotExistError](err)
 	if !ok {
@@ -22,7 +23,7 @@ func flagError(cmd *cobra.Command, err error) error {
 	}
 	name, _, _ := strings.Cut(cmp.Or(unknown.GetSpecifiedShortnames(), unknown.GetSpecifiedName()), "=")
 	ownFlags := settings.Names(cmd.Flags())
-	if unknown.GetSpecifiedShortnames() != "" && cmd.Flags().Changed("help") { // -http-addr begins with -h
+	if unknown.GetSpecifiedShortnames() != "" && cmd.Flags().Changed("help") { // pflag parsed the h of -http-addr as -h
 		name = "h" + name
 	}
 	suggestion, others := settings.Typo(name, ownFlags), commandsWithFlag(cmd, name)
@@ -43,7 +44,8 @@ func flagError(cmd *cobra.Command, err error) error {
 	return settings.Usagef("%s", text)
 }
 
-// having names the other commands that have a flag which cmd lacks, "" where none has it.
+// commandsWithFlag lists, for an error message, the commands that have flag. It returns "" if there
+// are none or cmd has the flag itself.
 func commandsWithFlag(cmd *cobra.Command, flag string) string {
 	var names []string
 	for _, other := range append(cmd.Root().Commands(), cmd.Root()) {
@@ -68,13 +70,14 @@ func allFlags(cmd *cobra.Command) (names []string) {
 	return names
 }
 
-// synonyms are what other programs call our commands.
-var synonyms = map[string]string{ //nolint:gochecknoglobals // a table that never changes
+// synonyms maps command names that are common in other tools to their ringmod equivalents.
+var synonyms = map[string]string{ //nolint:gochecknoglobals // read-only table
 	"start": "serve", "run": "serve", "proxy": "serve", "ls": "status", "list": "status", "ps": "status", "nodes": "status", "members": "status",
 	"rm": "purge", "remove": "purge", "delete": "purge", "fetch": "warm", "download": "warm", "why": "explain", "demo": "dev", "check": "doctor", "diagnose": "doctor", "test": "doctor",
 }
 
-// knownCommand refuses the name of a command that there is not.
+// rejectUnknownCommand returns a usage error if args is not empty, with a suggestion if args[0]
+// resembles a command. Arguments reach the root command only if they name no subcommand.
 func rejectUnknownCommand(root *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil
@@ -106,7 +109,8 @@ func helpCommand() *cobra.Command {
 	}
 }
 
-// arguments returns what refuses, with an error, less than least and more than most arguments.
+// argCount returns a validator that fails with usageErr unless there are between minArgs and
+// maxArgs arguments, inclusive.
 func argCount(minArgs, maxArgs int, usageErr error) cobra.PositionalArgs {
 	return func(_ *cobra.Command, args []string) error {
 		if len(args) < minArgs || len(args) > maxArgs {
@@ -116,7 +120,7 @@ func argCount(minArgs, maxArgs int, usageErr error) cobra.PositionalArgs {
 	}
 }
 
-// noArguments refuses what is no flag.
+// noArguments rejects positional arguments.
 func noArguments(cmd *cobra.Command, args []string) error {
 	if len(args) > 0 {
 		return settings.Usagef("'%s' takes no arguments, got %q", cmd.CommandPath(), args[0])
@@ -124,7 +128,8 @@ func noArguments(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
-// noSwitchValue refuses what is no flag. A switch takes no value behind a space.
+// noArgumentsWithBoolHint is like noArguments, but adds a hint for the common mistake of writing
+// "--offline true" for "--offline=true".
 func noArgumentsWithBoolHint(cmd *cobra.Command, args []string) error {
 	if err := noArguments(cmd, args); err != nil {
 		return fmt.Errorf("%w; to set a boolean flag, use =, as in --offline=true", err)

@@ -5,7 +5,6 @@ import (
 	"testing"
 )
 
-// What a command line names and there is not is answered with what was probably meant.
 func TestUsageErrorsNameTheMistakeAndSuggestFixes(t *testing.T) {
 	t.Parallel()
 	for args, want := range map[string]string{

@@ -38,7 +38,7 @@ URLs and module documentation URLs are also accepted.`,
 	}, c)
 }
 
-// needModule refuses a command line without arguments.
+// requireModule rejects a command line without arguments.
 func requireModule(cmd *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return settings.Usagef("specify a module: ringmod %s", cmd.Use)

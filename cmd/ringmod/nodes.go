@@ -12,10 +12,10 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// What follows asks a cluster that runs, and gives orders to its nodes.
+// This file defines the admin commands that manage the nodes of a running cluster.
 
-// bindClient gives cmd the flags of a client, and returns it. They have variables like all
-// others.
+// bindClient adds the connection and output flags of c to cmd, and returns cmd. It sets cmd.PreRunE
+// to read unset flags from the environment and validate them.
 func bindClient(cmd *cobra.Command, c *operate.Client) *cobra.Command {
 	flags := cmd.Flags()
 	flags.SortFlags = false
@@ -125,7 +125,7 @@ the region are up. A forgotten node that comes back rejoins the cluster.`,
 	return cmd
 }
 
-// oneNode wants a node's id and nothing else.
+// requireOneNode accepts exactly one argument, a non-empty node ID.
 func requireOneNode(cmd *cobra.Command, args []string) error {
 	if len(args) != 1 || args[0] == "" {
 		return settings.Usagef("specify one node ID, as shown by 'ringmod status'; see '%s --help'", cmd.CommandPath())

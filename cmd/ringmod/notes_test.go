@@ -46,7 +46,7 @@ func TestGoEnvCommandMatchesShellAndEnvironment(t *testing.T) {
 		env        []string
 		host       string
 		inEnviron  bool
-		powerShell bool // on Windows
+		powerShell bool
 		want       string
 	}{
 		{env: []string{goproxy}, want: "go env -w " + goproxy + "    # to undo: go env -u GOPROXY"},
@@ -62,7 +62,6 @@ func TestGoEnvCommandMatchesShellAndEnvironment(t *testing.T) {
 	}
 }
 
-// What is logged while a process starts is held back, as a start that fails has one line.
 func TestFailedStartupDropsBufferedLogsExceptAtDebugLevel(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {

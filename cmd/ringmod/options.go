@@ -9,14 +9,14 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// options are the settings of a process, by flag, environment variable or
+// options holds the settings of a server process, from flags, environment variables and the
 // configuration file.
 type options struct {
 	daemon.Options
 
 	logLevel, logFormat string
 	config              string
-	origins             *settings.Origins // of those that the command line did not give
+	origins             *settings.Origins // sources of the settings that were not on the command line
 }
 
 // Resolve extends [daemon.Options.Resolve] with the default of --cache-dir, which only the gateway command has.
@@ -25,7 +25,7 @@ func (o *options) Resolve() error {
 	return o.Options.Resolve()
 }
 
-// bind offers the flags that a process of these parts has.
+// bind adds the flags for the roles (node, gateway or both) that o enables.
 func (o *options) bind(flags *pflag.FlagSet) {
 	flags.SortFlags = false
 	o.bindAddrs(flags)
@@ -90,7 +90,7 @@ func (o *options) bindMember(flags *pflag.FlagSet) {
 	flags.BoolVar(&o.Insecure, "insecure", false, "allow non-loopback addresses without mTLS or a gossip key; peers are not authenticated")
 }
 
-// bindRing offers what must be the same at all members.
+// bindRing adds the flags whose values must be the same on all members.
 func (o *options) bindRing(flags *pflag.FlagSet) {
 	flags.StringVar(&o.Cluster, "cluster", defaultCluster, "cluster `name`; members of other clusters are rejected")
 	flags.IntVar(&o.Replicas, "replicas", ring.DefaultSpec().Replicas, "replication factor per region, 1 to 5, capped at the number of nodes; the cluster uses the value of most nodes, until 'ringmod replicas' overrides it")

@@ -19,7 +19,7 @@ import (
 	"github.com/ringmod/ringmod/internal/daemon"
 )
 
-// serverHelp ends the help of each server command.
+// serverHelp is appended to the help of each server command.
 const serverHelp = `
 
 When the server is ready, it prints one line with "ready" and its listen addresses.
@@ -29,7 +29,7 @@ Every flag can also be set by an environment variable (RINGMOD_ADMIN_ADDR for
 environment, which overrides the file. To export OpenTelemetry traces, set
 OTEL_EXPORTER_OTLP_ENDPOINT to the URL of a collector.`
 
-// processCommand completes a command that runs one process of these parts.
+// processCommand makes cmd run a server process with the given roles, and returns cmd.
 func processCommand(cmd *cobra.Command, roles daemon.Roles) *cobra.Command {
 	o := &options{Options: daemon.Options{Roles: roles}}
 	cmd.Long += serverHelp
@@ -42,7 +42,8 @@ func processCommand(cmd *cobra.Command, roles daemon.Roles) *cobra.Command {
 	return cmd
 }
 
-// read fills in the settings of a command line that has been parsed, and checks them.
+// read fills in unset flags from the environment and the configuration file, then validates the
+// settings. The command line must already be parsed.
 func (o *options) read(cmd *cobra.Command) (err error) {
 	if o.origins, err = completeFlags(cmd); err != nil {
 		return err
@@ -62,7 +63,7 @@ func (o *options) defaultSumdb(cmd *cobra.Command) error {
 	return o.UseGoSumdb()
 }
 
-// run is the life of a process that a signal or ctx ends.
+// run runs the server process until it receives a signal, ctx is canceled or the process stops.
 func (o *options) run(ctx context.Context, stdout, stderr io.Writer) error {
 	log, out, err := o.logger(stderr)
 	if err != nil {
@@ -92,17 +93,18 @@ func (o *options) run(ctx context.Context, stdout, stderr io.Writer) error {
 	})
 }
 
-// easeCollector lets garbage grow to one and a half times what is in use, unless GOGC says how far: a
-// gateway's memory is full of small objects, which each collection looks at.
+// tuneGC sets the GC target to 150% unless GOGC is set. A gateway's heap contains many small
+// objects, which makes each collection expensive.
 func tuneGC() {
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(150)
 	}
 }
 
-// pointGo returns the command that gives the go command these settings, so that it asks a
-// gateway. A variable of the shell, if there is one, hides what 'go env -w' has written. host is
-// the gateway's name for other machines.
+// goEnvCommand returns a shell command that applies env, the settings that point the go command at
+// this gateway. If inEnviron is true, GOPROXY is set in the environment, which overrides 'go env
+// -w', so the command exports the settings instead. The optional host is the gateway's name for
+// other machines.
 func goEnvCommand(sh shell.Shell, env []string, host string, inEnviron bool) string {
 	text, undo := sh.GoEnv(env...), "go env -u GOPROXY"
 	if inEnviron {
@@ -115,7 +117,7 @@ func goEnvCommand(sh shell.Shell, env []string, host string, inEnviron bool) str
 	return text
 }
 
-// note logs which settings do not count as they were written.
+// logSettingWarnings logs settings that are ignored or may not work as intended.
 func (o *options) logSettingWarnings(ctx context.Context, log *slog.Logger) {
 	for _, name := range o.origins.Unknown {
 		log.WarnContext(ctx, "ignoring unknown environment variable", "variable", name)
@@ -123,9 +125,10 @@ func (o *options) logSettingWarnings(ctx context.Context, log *slog.Logger) {
 	o.LogNotices(ctx, log)
 }
 
-// untilSignals returns a context that the first signal ends, and one that the next one ends:
-// then a process stops at once. A terminal that is closed sends SIGHUP, which nohup has the
-// process ignore.
+// signalContexts returns two contexts. The first signal cancels graceful, which starts a graceful
+// shutdown. A signal that arrives after graceful is canceled cancels immediate, which aborts the
+// shutdown. SIGHUP, sent when the terminal closes, counts as a signal unless it is ignored, as
+// under nohup.
 func signalContexts(ctx context.Context) (graceful, immediate context.Context, stop func()) {
 	signals := []os.Signal{syscall.SIGTERM, os.Interrupt}
 	if !signal.Ignored(syscall.SIGHUP) {
@@ -151,8 +154,8 @@ func signalContexts(ctx context.Context) (graceful, immediate context.Context, s
 	}
 }
 
-// complete gives the flags that the command line left out the values of the environment and
-// of the configuration file.
+// completeFlags sets the flags that are not on the command line from the environment and the
+// configuration file, and returns the source of each value.
 func completeFlags(cmd *cobra.Command) (*settings.Origins, error) {
 	var others []string
 	for _, other := range cmd.Root().Commands() {

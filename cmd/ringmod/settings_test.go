@@ -19,7 +19,7 @@ import (
 	"github.com/ringmod/ringmod/node/upstream"
 )
 
-// started returns the settings with which 'ringmod serve' would start, or why it does not.
+// serveOptions parses and validates args as 'ringmod serve' does, without starting a server.
 func serveOptions(t *testing.T, args ...string) (*options, error) {
 	t.Helper()
 	o := &options{Options: daemon.Options{Roles: daemon.Roles{Node: true, Gateway: true}}}
@@ -32,7 +32,7 @@ func serveOptions(t *testing.T, args ...string) (*options, error) {
 	return o, o.read(cmd)
 }
 
-// spoken is an upstream that remembers what it was asked.
+// recordingUpstream is a fake upstream that records the paths of its requests.
 type recordingUpstream struct {
 	*httptest.Server
 
@@ -53,7 +53,8 @@ func newRecordingUpstream(t *testing.T) *recordingUpstream {
 	return s
 }
 
-// list fetches the versions of a module from a public upstream, if that may be asked.
+// list fetches a module's version list through an upstream client that has s as its public upstream
+// and the given private patterns.
 func (s *recordingUpstream) list(t *testing.T, private, path string) {
 	t.Helper()
 	client, err := upstream.New(upstream.Config{List: s.URL, Private: private})
@@ -70,7 +71,8 @@ func (s *recordingUpstream) list(t *testing.T, private, path string) {
 	}
 }
 
-// drawn is a list of hosts as somebody may write it.
+// randomHostList formats hosts as a user might, with random quotes, separators, case, prefixes and
+// suffixes.
 func randomHostList(r *rand.Rand, hosts []string) string {
 	pick := func(all ...string) string { return all[r.IntN(len(all))] }
 	quote := pick("", "", `"`, "'")
@@ -89,12 +91,12 @@ func randomHostList(r *rand.Rand, hosts []string) string {
 	return around + strings.Join(parts, separator) + pick("", ",", "\n", "\r\n", " ") + strings.TrimPrefix(around, "\ufeff")
 }
 
-// Whatever list of private hosts is written, and wherever: no name below one of them
-// reaches a public upstream, or the start is refused.
-func TestPrivateModulesStayPrivateWithAnyListFormat(t *testing.T) { //nolint:paralleltest // sets variables
+// For any formatting of the list, whether in a flag, a variable or the configuration file, either
+// startup fails or no request for a private module reaches the public upstream.
+func TestPrivateModulesStayPrivateWithAnyListFormat(t *testing.T) { //nolint:paralleltest // sets environment variables
 	public := newRecordingUpstream(t)
 	all := []string{"git.example.com", "corp.example.org", "go.example.net", "src.team.example"}
-	r := rand.New(rand.NewPCG(1, 2)) //nolint:gosec // a seed
+	r := rand.New(rand.NewPCG(1, 2)) //nolint:gosec // seeded for reproducibility
 	rejected := 0
 	for range 300 {
 		r.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
@@ -121,7 +123,8 @@ func TestPrivateModulesStayPrivateWithAnyListFormat(t *testing.T) { //nolint:par
 	}
 }
 
-// private starts with a list of private hosts by flag, variable or file.
+// optionsWithPrivate calls serveOptions with text as the private patterns, passed in a flag (source
+// 0), an environment variable (1) or a configuration file (2).
 func optionsWithPrivate(t *testing.T, source int, text string) (*options, error) {
 	t.Helper()
 	args := []string{"--upstream", "off"}
@@ -143,8 +146,7 @@ func optionsWithPrivate(t *testing.T, source int, text string) (*options, error)
 	}
 }
 
-// What protects is only off where somebody has written so.
-func TestSumdbIsDisabledOnlyByExplicitOff(t *testing.T) { //nolint:paralleltest // sets variables
+func TestSumdbIsDisabledOnlyByExplicitOff(t *testing.T) { //nolint:paralleltest // sets environment variables
 	for _, test := range []struct {
 		env, file string
 		off       bool
@@ -174,7 +176,8 @@ func TestSumdbIsDisabledOnlyByExplicitOff(t *testing.T) { //nolint:paralleltest 
 	}
 }
 
-// GOPRIVATE belongs to the go command, which takes names that no proxy can have.
+// The go command accepts GOPRIVATE patterns that cannot match a module served by a proxy, so
+// ringmod drops those instead of failing.
 func TestPrivatePatternsDefaultToGOPRIVATE(t *testing.T) {
 	for list, want := range map[string]string{
 		"":                                "",

@@ -20,10 +20,9 @@ import (
 	"github.com/ringmod/ringmod/internal/daemon"
 )
 
-// TestSecondSignalEndsFills stops a process that has nothing left but a fill
-// that hangs, and to which an orderly stop would give an hour. It cannot run beside
-// other tests: the signal is for the whole process.
-func TestSecondSignalAbortsHungFill(t *testing.T) { //nolint:paralleltest // see above
+// A graceful shutdown would wait an hour for the hung fill. Canceling the context stands in for the
+// first signal.
+func TestSecondSignalAbortsHungFill(t *testing.T) { //nolint:paralleltest // signals the whole test process
 	defer func(grace time.Duration) { daemon.FillGrace = grace }(daemon.FillGrace)
 	daemon.FillGrace = time.Hour
 	requested := make(chan struct{}, 1)
@@ -85,8 +84,7 @@ func TestSecondSignalAbortsHungFill(t *testing.T) { //nolint:paralleltest // see
 	}
 }
 
-// TestInterruptedImportSaysSo interrupts an import at a node that does not answer.
-func TestInterruptedImportPrintsResumeHint(t *testing.T) { //nolint:paralleltest // the signal is for the whole process
+func TestInterruptedImportPrintsResumeHint(t *testing.T) { //nolint:paralleltest // signals the whole test process
 	dir := t.TempDir()
 	if err := errors.Join(os.MkdirAll(dir+"/example.com/m/@v", 0o700), os.WriteFile(dir+"/example.com/m/@v/v1.0.0.mod", []byte("module example.com/m\n"), 0o600)); err != nil {
 		t.Fatal(err)

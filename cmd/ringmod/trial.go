@@ -12,26 +12,28 @@ import (
 	"github.com/ringmod/ringmod/internal/daemon"
 )
 
-// trial is the members of a cluster in this process. They can end and start again one by one.
+// devCluster runs the members of 'ringmod dev' in this process. They can be stopped and restarted
+// individually.
 type devCluster struct {
-	abortCtx context.Context //nolint:containedctx // ends all members at once, also those that start later
+	abortCtx context.Context //nolint:containedctx // canceling it aborts all members, including those started later
 	fail     context.CancelCauseFunc
 	out      io.Writer
 	log      *slog.Logger
 	members  []*devMember
 }
 
-// trialMember is a member in all its lives. What follows the settings is of the last one.
+// devMember is a member of a devCluster. Its options persist across restarts; the other fields
+// belong to its most recent run.
 type devMember struct {
 	daemon.Options
 
 	process         *daemon.Process
 	killed          *atomic.Bool
-	shutdown, abort context.CancelFunc // in order, and at once
-	done            chan struct{}      // closed when all of it has ended
+	shutdown, abort context.CancelFunc // start a graceful shutdown; stop waiting for active requests
+	done            chan struct{}      // closed when the run has finished
 }
 
-// start begins a life of a member, at the addresses of the one before. The end of ctx ends it.
+// start starts m, or restarts it on its previous addresses. Canceling ctx shuts it down.
 func (c *devCluster) start(ctx context.Context, m *devMember) error {
 	m.Join = nil
 	for _, other := range c.members {
@@ -64,7 +66,8 @@ func (c *devCluster) start(ctx context.Context, m *devMember) error {
 	return nil
 }
 
-// settle keeps the addresses that the member has got. It founds no cluster a second time.
+// saveAddrs records the member's listen addresses for a restart. It also clears Bootstrap, because
+// a restarted member joins the existing cluster.
 func (m *devMember) saveAddrs(l *daemon.Listeners) {
 	m.GossipAddr, m.AdminAddr, m.Bootstrap = l.Gossip.Addr().String(), l.Admin.Addr().String(), false
 	if l.GRPC != nil {
@@ -75,13 +78,13 @@ func (m *devMember) saveAddrs(l *daemon.Listeners) {
 	}
 }
 
-// stop ends a member in order.
+// stop shuts the member down gracefully and waits for it to finish.
 func (m *devMember) stop() {
 	m.shutdown()
 	<-m.done
 }
 
-// kill ends a member as 'kill -9' does: no other hears a word.
+// kill simulates 'kill -9': it stops the member without notifying the others.
 func (m *devMember) kill() {
 	m.killed.Store(true)
 	m.process.CloseListeners()
@@ -101,7 +104,7 @@ func (m *devMember) running() bool {
 	}
 }
 
-// member returns the one of that id, nil where there is none.
+// member returns the member with the given ID, or nil.
 func (c *devCluster) member(id string) *devMember {
 	if i := slices.IndexFunc(c.members, func(m *devMember) bool { return m.NodeID == id }); i >= 0 {
 		return c.members[i]
@@ -109,7 +112,8 @@ func (c *devCluster) member(id string) *devMember {
 	return nil
 }
 
-// close ends all members and returns why they had to, nil where that was asked for.
+// close stops all members and waits for them. It returns the failure that caused the shutdown, or
+// nil if the shutdown was requested.
 func (c *devCluster) close(ctx context.Context) error {
 	c.fail(nil)
 	for _, m := range c.members {
@@ -123,7 +127,7 @@ func (c *devCluster) close(ctx context.Context) error {
 	return nil
 }
 
-// untilKilled is a log that ends with the process that writes it.
+// killableHandler is a slog.Handler that drops all records once its member has been killed.
 type killableHandler struct {
 	slog.Handler
 

@@ -12,10 +12,11 @@ import (
 	"github.com/ringmod/ringmod/internal/config/settings"
 )
 
-// typedHelp is printed when a cluster is ready, and for what is not understood.
+// consoleHelp is printed when the dev cluster is ready, and in response to an unknown command.
 const consoleHelp = `Commands: kill n2 (crash), stop n2 (graceful), start n2, add (new node), status. Press Ctrl-C to exit.`
 
-// typed returns what is typed, line by line.
+// readLines returns a channel of the lines read from in. The channel is never closed, so the
+// cluster keeps running after EOF.
 func readLines(ctx context.Context, in io.Reader) <-chan string {
 	ignoreSIGTTIN()
 	lines := make(chan string)
@@ -31,7 +32,7 @@ func readLines(ctx context.Context, in io.Reader) <-chan string {
 	return lines
 }
 
-// obey does what a line says.
+// runLine executes one console command and prints any error.
 func (d *dev) runLine(ctx context.Context, cluster *devCluster, line string) {
 	if words := strings.Fields(line); len(words) > 0 {
 		if err := d.runCommand(ctx, cluster, words[0], words[1:]); err != nil {
@@ -64,7 +65,7 @@ func (d *dev) runCommand(ctx context.Context, cluster *devCluster, verb string, 
 	}
 }
 
-// order kills, stops or starts a member.
+// control applies verb, which is kill, stop or start, to the member with the given ID.
 func (c *devCluster) control(ctx context.Context, verb, id string) error {
 	m := c.member(id)
 	switch {
@@ -78,7 +79,7 @@ func (c *devCluster) control(ctx context.Context, verb, id string) error {
 		}
 		ctx, cancel := context.WithTimeout(ctx, devTimeout)
 		defer cancel()
-		_ = m.process.AwaitNodes(ctx, c.runningNodes()) // before that it is of no use
+		_ = m.process.AwaitNodes(ctx, c.runningNodes()) // it cannot serve until it has discovered the nodes
 		fmt.Fprintln(c.out, id, "restarted")
 	case verb == "stop":
 		m.stop()
@@ -90,7 +91,6 @@ func (c *devCluster) control(ctx context.Context, verb, id string) error {
 	return nil
 }
 
-// nodes returns how many run.
 func (c *devCluster) runningNodes() (n int) {
 	for _, m := range c.members {
 		if m.Node && m.running() {
@@ -100,7 +100,7 @@ func (c *devCluster) runningNodes() (n int) {
 	return n
 }
 
-// add starts one more node, which gets its share from the others.
+// add starts a new node, which joins the cluster and receives its share of the data.
 func (d *dev) add(ctx context.Context, cluster *devCluster) error {
 	m := d.node(d.nodes)
 	m.Bootstrap = false
@@ -113,7 +113,7 @@ func (d *dev) add(ctx context.Context, cluster *devCluster) error {
 	return nil
 }
 
-// status shows what 'ringmod status' does, as a node that runs sees it.
+// status prints the output of 'ringmod status', as reported by the first running node.
 func (c *devCluster) status(ctx context.Context) error {
 	i := slices.IndexFunc(c.members, func(m *devMember) bool { return m.Node && m.running() })
 	if i < 0 {

@@ -27,16 +27,16 @@ import (
 const (
 	reloadInterval     = time.Second
 	keyRefreshInterval = 5 * time.Second
-	maxFile            = 4 << 20 // bytes: some 40,000 tokens
+	maxFile            = 4 << 20 // bytes; about 40,000 tokens
 )
 
-// List is a file of tokens. Its methods may be called from any goroutine.
+// List is a token file that is reloaded when it changes. It is safe for concurrent use.
 type List struct {
 	file     *reload.File[*table]
 	verifier *oidc.Verifier
 }
 
-// Open reads a file. Its errors are made for its author.
+// Open reads a token file. Its errors explain how to fix the file.
 func Open(file string, log *slog.Logger) (*List, error) {
 	return OpenWith(file, oidc.Config{Logger: log})
 }
@@ -58,18 +58,19 @@ func (l *List) Run(ctx context.Context) {
 	}
 }
 
-// Verdict is what is to be done with a request.
+// Verdict is the access decision for a request.
 type Verdict struct {
-	Name    string // of the token; "" without one that is known
-	Shown   bool   // there was a token
+	Name    string // the token's name, or empty without a known token
+	Shown   bool   // the request carried a token
 	Unknown bool   // the token is neither empty nor in the list
-	Allowed bool   // to read the module
-	Open    bool   // no token is needed
+	Allowed bool   // the request may read the module
+	Open    bool   // the module can be read without a token
 	// Err explains why an expired token or an OIDC token is rejected. Unknown is also set.
 	Err error
 }
 
-// Judge decides about a request for a module, path "" for what names none.
+// Judge decides whether a request with header h may read the module at path. An empty path stands
+// for a request that names no module, which requires access to any module.
 func (l *List) Judge(ctx context.Context, h http.Header, path string) Verdict {
 	t := l.file.Current(ctx)
 	v := Verdict{Open: allows(t.anonymous.read, path)}
@@ -83,13 +84,13 @@ func (l *List) Judge(ctx context.Context, h http.Header, path string) Verdict {
 		v.Name = id[0].name
 		v.Allowed = v.Open || id.mayRead(path)
 	} else {
-		v.Unknown = token != "" // CI systems leave secrets empty in jobs of forks
+		v.Unknown = token != "" // CI systems set secrets to "" in jobs for forks
 	}
 	return v
 }
 
-// MayPublish is Judge for a request to publish versions of a module: Allowed is about that, and
-// Open never set.
+// MayPublish is like Judge, but Allowed reports whether the request may publish versions of the
+// module. Open is never set, and Unknown is set only together with Err.
 func (l *List) MayPublish(ctx context.Context, h http.Header, path string) Verdict {
 	token, present := tokenOf(h)
 	if !present {
@@ -119,24 +120,24 @@ func (l *List) Viewer(ctx context.Context, h http.Header) viewer.Viewer {
 	return v
 }
 
-// tokenOf returns the token that a request shows.
+// tokenOf returns a request's bearer token or Basic authentication password.
 func tokenOf(h http.Header) (token string, present bool) {
 	if len(h["Authorization"]) == 0 {
 		return "", false
 	}
 	if _, token, ok := (&http.Request{Header: h}).BasicAuth(); ok {
-		return strings.TrimSpace(token), true // as a file of one has a newline
+		return strings.TrimSpace(token), true // a token read from a file may end in a newline
 	}
 	scheme, token, _ := strings.Cut(h["Authorization"][0], " ")
 	return strings.TrimSpace(token), strings.EqualFold(scheme, "Bearer")
 }
 
-// table is what a file says.
+// table is a parsed token file.
 type table struct {
-	readers   map[[sha256.Size]byte]identity // by the hash of the token, so that no time tells how near a guess is
+	readers   map[[sha256.Size]byte]identity // keyed by token hash, so lookup time reveals nothing about a guess
 	anonymous rule
 	trusts    []*trust
-	issuers   []string // of trusts
+	issuers   []string // the distinct issuers in trusts
 	// verified caches accepted OIDC tokens by hash. It is part of the table, so a reload empties it.
 	verified *lru.Cache[[sha256.Size]byte, identity]
 }

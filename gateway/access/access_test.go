@@ -30,7 +30,7 @@ func write(t *testing.T, text string, mode os.FileMode) string {
 	if err := os.WriteFile(file, []byte(text), mode); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Chmod(file, mode); err != nil { // whatever the umask
+	if err := os.Chmod(file, mode); err != nil { // override the umask
 		t.Fatal(err)
 	}
 	return file
@@ -55,7 +55,7 @@ anyone   - *,!git.example.com
 	none, wrong, team, ci := http.Header{}, basic("wrong"), basic(teamToken+"\n"), http.Header{"Authorization": {"bearer " + ciToken}}
 	for _, tt := range []struct {
 		path                  string
-		none, wrong, team, ci bool // may read it
+		none, wrong, team, ci bool // whether each client may read path
 	}{
 		{"github.com/pkg/errors", true, true, true, true},
 		{"git.example.com/payments", false, false, true, true},
@@ -79,7 +79,6 @@ anyone   - *,!git.example.com
 	}
 }
 
-// Without a line without a token, clients need one for everything.
 func TestTokenIsRequiredWithoutAnAnonymousEntry(t *testing.T) {
 	t.Parallel()
 	l, err := access.Open(write(t, "ci "+ciToken+" *\n", 0o600), nil)
@@ -101,7 +100,7 @@ func TestOpenRejectsInvalidFilesWithoutRevealingTokens(t *testing.T) {
 	for _, tt := range []struct {
 		name, text string
 		mode       os.FileMode
-		want       string // "": it is good
+		want       string // substring of the error, or empty if the file is valid
 	}{
 		{"world-readable tokens", "ci " + ciToken + " *", 0o644, "chmod o="},
 		{"world-readable hashes", "ci " + hash(ciToken) + " *", 0o644, ""},
@@ -142,7 +141,6 @@ func TestOpenRejectsInvalidFilesWithoutRevealingTokens(t *testing.T) {
 	}
 }
 
-// What a line says holds however it was typed and saved.
 func TestEquivalentSpellingsAndEncodingsGrantTheSameAccess(t *testing.T) {
 	t.Parallel()
 	const allowed, excluded = "github.com/pkg/errors", "github.com/acme/lib"
@@ -179,7 +177,7 @@ func TestEquivalentSpellingsAndEncodingsGrantTheSameAccess(t *testing.T) {
 	}
 }
 
-// An exception closes a repository under each name by which hosts give it.
+// Code hosts serve a repository regardless of case and of a .git suffix.
 func TestExclusionsCoverAllSpellingsOfARepository(t *testing.T) {
 	t.Parallel()
 	l, err := access.Open(write(t, "ci "+ciToken+" *,!github.com/Acme/lib,!git.example.com/[a-z]*/secret,!git.example.com/open/*\n", 0o600), nil)
@@ -198,12 +196,11 @@ func TestExclusionsCoverAllSpellingsOfARepository(t *testing.T) {
 	}
 }
 
-// utf16 returns ASCII text as PowerShell saves it.
+// utf16 encodes ASCII text as UTF-16LE with a byte-order mark, as PowerShell does.
 func utf16(text string) string {
 	return "\xff\xfe" + strings.Join(strings.Split(text, ""), "\x00") + "\x00"
 }
 
-// A token that is taken out of the file opens nothing a second later.
 func TestRemovedTokenIsRevokedWithinASecond(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

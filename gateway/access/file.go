@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	minToken = 16 // characters: shorter ones can be guessed
+	minToken = 16 // characters; shorter tokens can be guessed
 	noToken  = "-"
 	publish  = "publish="
 	admin    = "admin"
@@ -61,7 +61,7 @@ func parse(data []byte, worldReadable bool) (*table, error) {
 	return t, nil
 }
 
-// add takes one line. plain: it holds a token as it is.
+// add parses one line into t, and reports whether the line has a plaintext token.
 func (t *table) add(fields []string) (plaintext bool, err error) {
 	trusted := isTrust(fields)
 	if !trusted && (len(fields) < 3 || slices.ContainsFunc(fields[3:], func(f string) bool { return !isGrant(f) })) {
@@ -158,14 +158,15 @@ func (r *rule) setExpiry(text string) (err error) {
 	return nil
 }
 
-// hidden reports what no editor shows, such as the byte-order mark of a file that was
-// appended to another.
+// isInvisible reports whether c is unprintable, such as a byte-order mark left by concatenating
+// files.
 func isInvisible(c rune) bool { return !unicode.IsPrint(c) }
 
-// hashed matches what stands before the hash of a token.
+// hashPrefix matches the prefix of a hashed token.
 var hashPrefix = regexp.MustCompile(`^(?i)sha-?256[:=]`)
 
-// sumOf returns the SHA-256 of a token, and whether it stood there as it is.
+// tokenHash returns the SHA-256 hash for a token field, and whether the field was plaintext rather
+// than a hash.
 func tokenHash(token string) (sum [sha256.Size]byte, plaintext bool, err error) {
 	prefix := hashPrefix.FindString(token)
 	switch {
@@ -182,8 +183,8 @@ func tokenHash(token string) (sum [sha256.Size]byte, plaintext bool, err error) 
 	return sha256.Sum256([]byte(token)), true, nil
 }
 
-// ruleOf reads what a token may read. Its errors cite only what is no token in the wrong
-// place.
+// parseRule parses the module patterns in text. Its errors quote text only if it is unlikely to be
+// a misplaced token.
 func parseRule(name, token, text string) (rule, error) {
 	include, exclude, err := patterns.ParseRule(text)
 	if err == nil && include == "" {

@@ -8,7 +8,8 @@ import (
 	"unicode/utf8"
 )
 
-// A file means the same however its lines end, and no error holds a token.
+// FuzzParse checks that CRLF line endings and a byte-order mark do not change the result, and that
+// no error contains a token.
 func FuzzParse(f *testing.F) {
 	const token = "ci-JX2wq5bTdcqHmS"
 	for _, seed := range []string{

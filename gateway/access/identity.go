@@ -19,7 +19,7 @@ const (
 	maxVerified = 10_000 // cached OIDC tokens
 	// reverifyAfter limits how long a cached token outlives the withdrawal of its signing key.
 	reverifyAfter = time.Hour
-	maxClaimText  = 120 // in reader names and errors
+	maxClaimText  = 120 // maximum length of a claim in reader names and errors
 )
 
 // identity is the rules that apply to a token. The first one names the reader. It is empty for an
@@ -43,7 +43,7 @@ func (l *List) identify(ctx context.Context, t *table, token string) (identity, 
 			return id, nil
 		}
 	}
-	if !static { // clients send the quotes that their netrc or env file has kept
+	if !static { // a client may send the quotes from its netrc or env file
 		token = textfile.Unquote(token)
 		id, static = t.readers[sha256.Sum256([]byte(token))]
 	}

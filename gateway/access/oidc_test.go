@@ -19,7 +19,8 @@ import (
 
 const trustLine = "ci oidc:https://issuer.test * audience=" + oidctest.Audience
 
-// trusting returns a running list with the given text, its issuer and its file.
+// startList opens and runs a List with the given file content. It also returns a fake issuer and
+// the file's path.
 func startList(t *testing.T, text string) (*access.List, *oidctest.Issuer, string) {
 	t.Helper()
 	issuer, file := oidctest.New(t, "https://issuer.test"), write(t, text, 0o644)

@@ -19,9 +19,8 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// BenchmarkZip sends a zip of 32 MiB from a node over TCP and gRPC through a
-// gateway to an HTTP client: straight through, by way of a new spool each time, and
-// from a spool that is there.
+// BenchmarkZip sends a 32 MiB zip from a node over gRPC and through a gateway to an HTTP client:
+// without a spool, through a new spool each time, and from an existing spool.
 func BenchmarkZip(b *testing.B) {
 	const size = 32 << 20
 	pool := new(wire.Pool)

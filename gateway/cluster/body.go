@@ -15,31 +15,32 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 )
 
-// maxTakeovers is how often another node is asked to go on at one byte, after a pause from
-// the second time on.
+// maxTakeovers limits the attempts to resume at the same offset. All but the first are preceded by
+// a delay.
 const maxTakeovers = 4
 
-// errPrefix says that what another node sends is not what was begun.
+// errPrefix means that the replacement node's content does not match the bytes already read.
 var errPrefix = errors.New("cannot resume: another node's content differs from the bytes already sent")
 
-// body is an object as one node after another sends it. One goroutine reads it,
-// any may close it.
+// body streams an object and resumes on another node if its source fails. Only one goroutine may
+// read it, but any may close it.
 type body struct {
 	c    *Cluster
-	ctx  context.Context //nolint:containedctx // the caller's, which bounds the body
+	ctx  context.Context //nolint:containedctx // the caller's context, which applies to the whole body
 	q    query
-	size int64 // -1 while unknown
+	size int64 // -1 if unknown
 
-	offset      int64 // the next byte to hand out
-	retryOffset int64 // where the last takeover began
-	attempts    int   // of how many at that byte
+	offset      int64 // offset of the next byte to return
+	retryOffset int64 // offset of the most recent takeover
+	attempts    int   // takeovers attempted at retryOffset
 
 	mu     sync.Mutex
 	src    reply
 	closed bool
 }
 
-// object returns r as an answer to q. ctx bounds its body.
+// object converts r, the reply to q, to the object that Get returns, adding failover to a streamed
+// body. Canceling ctx aborts the body.
 func (c *Cluster) object(ctx context.Context, q query, r reply) *cache.Object {
 	obj := *r.Object
 	if r.node.far && obj.Source != cache.Inflight && obj.Source != cache.Upstream && obj.Source != cache.Archive {
@@ -62,7 +63,7 @@ func (c *Cluster) body(ctx context.Context, q query, size int64) *body {
 	return &body{c: c, ctx: ctx, q: query{req: q.req, slow: q.slow}, size: size, retryOffset: -1}
 }
 
-// rest returns what comes behind at. ctx bounds it.
+// openAt returns the remainder of an object from position at. Canceling ctx aborts it.
 func (c *Cluster) openAt(ctx context.Context, q query, size int64, at spool.Position) (io.ReadCloser, error) {
 	b := c.body(ctx, q, size)
 	b.offset = at.Offset
@@ -73,8 +74,7 @@ func (c *Cluster) openAt(ctx context.Context, q query, size int64, at spool.Posi
 	return b, nil
 }
 
-// Read implements io.Reader. At the first byte of another node's it looks no
-// different than between two others.
+// Read implements io.Reader. A switch to another node is invisible to the caller.
 func (b *body) Read(p []byte) (int, error) {
 	if len(p) == 0 {
 		return 0, nil
@@ -102,8 +102,8 @@ func (b *body) Read(p []byte) (int, error) {
 	}
 }
 
-// copySize is how many bytes WriteTo takes at a time: half a chunk costs no more
-// than a whole one, and 64 of them do not weigh as much.
+// copySize is the buffer size of WriteTo. Half a chunk is as fast as a whole one and uses less
+// memory when many zips are streamed concurrently.
 const copySize = wire.ChunkSize / 2
 
 // WriteTo implements io.WriterTo.
@@ -113,7 +113,7 @@ func (b *body) WriteTo(w io.Writer) (int64, error) {
 	return io.CopyBuffer(struct{ io.Writer }{w}, struct{ io.Reader }{b}, *buf)
 }
 
-// Close gives up what has not come.
+// Close cancels the rest of the transfer.
 func (b *body) Close() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -133,7 +133,7 @@ func (b *body) source() (reply, error) {
 	return b.src, nil
 }
 
-// swap makes r the source.
+// swap closes the current source and replaces it with r.
 func (b *body) swap(r reply) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -148,8 +148,8 @@ func (b *body) swap(r reply) error {
 	return nil
 }
 
-// goOn finds another node for what is missing after src has failed with cause.
-// Where that is not possible it returns cause, as Get's errors are.
+// resume switches to another node after src has failed with cause. If that is impossible, it
+// returns cause, converted by asError, or the context's error.
 func (b *body) resume(src reply, cause error) error {
 	at, ok := positionOf(src)
 	if !ok || !b.q.req.Target.Kind.Immutable() {
@@ -178,9 +178,9 @@ func (b *body) resume(src reply, cause error) error {
 	return asError(cause)
 }
 
-// askOthers takes over from one node after the other, and from the one that has
-// failed last. After an absence it asks once more, for one that no node remembers: the object
-// was there a moment ago.
+// retryTakeover tries to resume on other nodes, and then on the failed node from. If the object is
+// reported missing, it retries with a refresh to bypass negative caches, because the object existed
+// a moment ago.
 func (b *body) retryTakeover(at spool.Position, from string, cause error) (to string, err error) {
 	if b.retryOffset != b.offset {
 		b.retryOffset, b.attempts = b.offset, 0
@@ -198,7 +198,7 @@ func (b *body) retryTakeover(at spool.Position, from string, cause error) (to st
 	return to, err
 }
 
-// positionOf tells where src stands.
+// positionOf returns the read position of src. It reports false if the body cannot be resumed.
 func positionOf(src reply) (spool.Position, bool) {
 	from, ok := src.Body.(interface {
 		Resume() (wire.Resume, bool)
@@ -214,7 +214,8 @@ func positionOf(src reply) (spool.Position, bool) {
 	return spool.Position{Offset: n, Sum: sum}, true
 }
 
-// takeover asks q for what comes behind at, and returns which node has it.
+// takeover runs q, makes the result the source from position at onward, and returns the ID of the
+// new node.
 func (b *body) takeover(at spool.Position, q query) (string, error) {
 	q.slow = b.q.slow
 	r, err := b.c.find(b.ctx, q)
@@ -233,7 +234,8 @@ func (b *body) takeover(at spool.Position, q query) (string, error) {
 	return r.node.id, b.swap(r)
 }
 
-// skip reads what was handed out already and compares it.
+// skip discards the first at.Offset bytes of from and checks that they match the bytes already
+// returned.
 func skip(from io.Reader, at spool.Position) error {
 	sum := sha256.New()
 	switch _, err := io.CopyN(sum, from, at.Offset); {
@@ -247,12 +249,12 @@ func skip(from io.Reader, at spool.Position) error {
 	return nil
 }
 
-// seekBody reads anywhere in an object of known size and digest. What is read is
-// asked for when it is read.
+// seekBody provides random access to an object of known size and digest. Seek does no I/O; the next
+// Read requests the data at the new offset.
 type seekBody struct {
 	b      *body
 	digest [32]byte
-	next   int64 // the next byte to read
+	next   int64 // offset of the next Read
 }
 
 // Read implements io.Reader.
@@ -276,7 +278,7 @@ func (s *seekBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Close gives up what has not come.
+// Close cancels the rest of the transfer.
 func (s *seekBody) Close() error { return s.b.Close() }
 
 // Seek implements io.Seeker.

@@ -17,14 +17,14 @@ import (
 
 func unspooled(cfg *cluster.Config) { cfg.SpoolLimit = -1 }
 
-// way is how a test's zips get to its clients.
+// spoolTest is a test together with the Config change that enables or disables spooling.
 type spoolTest struct {
 	*testing.T
 
 	change func(*cluster.Config)
 }
 
-// bothWays runs test with spools and without.
+// withAndWithoutSpool runs test twice in a synctest bubble, with spooling enabled and disabled.
 func withAndWithoutSpool(t *testing.T, test func(spoolTest)) {
 	t.Helper()
 	for name, change := range map[string]func(*cluster.Config){"spooled": nil, "unspooled": unspooled} {
@@ -35,7 +35,6 @@ func withAndWithoutSpool(t *testing.T, test func(spoolTest)) {
 	}
 }
 
-// A node that dies in mid-body is followed by another at the same byte.
 func TestBodyResumesOnAnotherNodeAtTheSameOffset(t *testing.T) {
 	t.Parallel()
 	data := pattern(300<<10 + 7)
@@ -58,7 +57,7 @@ func TestBodyResumesOnAnotherNodeAtTheSameOffset(t *testing.T) {
 	}
 }
 
-// Each node may die once; the only one that is left is asked again.
+// Covers all nodes failing in turn, and retrying the only node after it fails.
 func TestBodySurvivesRepeatedNodeFailures(t *testing.T) {
 	t.Parallel()
 	data := pattern(300 << 10)
@@ -67,7 +66,7 @@ func TestBodySurvivesRepeatedNodeFailures(t *testing.T) {
 		for i, id := range []string{"n1", "n2", "u1"} {
 			f.nodes[id].objects[zipName], f.nodes[id].breakAt = data, int64(i+1)*50_000
 		}
-		time.AfterFunc(20*time.Millisecond, func() { f.change("n1", func(n *fakeNode) { n.breakAt = 0 }) }) // it comes back well
+		time.AfterFunc(20*time.Millisecond, func() { f.change("n1", func(n *fakeNode) { n.breakAt = 0 }) }) // n1 recovers
 		checkGet(t, newCluster(t, f, t.change), request(t, zipName), data)
 	})
 	withAndWithoutSpool(t, func(t spoolTest) {
@@ -77,7 +76,7 @@ func TestBodySurvivesRepeatedNodeFailures(t *testing.T) {
 		checkGet(t, newCluster(t, f, t.change), request(t, zipName), data)
 		checkCalls(t, f, "n1 fill", "n1 fill@100000")
 	})
-	withAndWithoutSpool(t, func(t spoolTest) { // however often, while it goes on at all
+	withAndWithoutSpool(t, func(t spoolTest) { // any number of failures is tolerated while the body makes progress
 		f := newNodes(t, "eu/a/n1", "eu/a/n2")
 		for _, n := range f.nodes {
 			n.objects[zipName], n.breakAfter = data, 10_000
@@ -86,7 +85,6 @@ func TestBodySurvivesRepeatedNodeFailures(t *testing.T) {
 	})
 }
 
-// A body without progress does not ask for ever.
 func TestBodyStopsResumingWithoutProgress(t *testing.T) {
 	t.Parallel()
 	data := pattern(300 << 10)
@@ -105,8 +103,8 @@ func TestBodyStopsResumingWithoutProgress(t *testing.T) {
 	})
 }
 
-// While an object is being filled its digest is not known: the next coordinator
-// begins anew and must come to the same bytes.
+// During a fill the digest is unknown, so the next coordinator starts from the beginning and must
+// produce the same prefix.
 func TestInterruptedFillResumesOnTheNextCoordinator(t *testing.T) {
 	t.Parallel()
 	data := pattern(300<<10 + 7)
@@ -131,7 +129,7 @@ func TestInterruptedFillResumesOnTheNextCoordinator(t *testing.T) {
 	}
 }
 
-// A fill has begun, so the object is there: a node that remembers that it was not looks again.
+// The fill had started, so the object exists even if the next coordinator has cached a 404.
 func TestResumedFillBypassesTheNegativeCache(t *testing.T) {
 	t.Parallel()
 	data := pattern(300<<10 + 7)
@@ -150,7 +148,6 @@ func TestResumedFillBypassesTheNegativeCache(t *testing.T) {
 	}
 }
 
-// What does not begin with the bytes that are out already must not follow them.
 func TestResumeFailsIfTheContentDiffers(t *testing.T) {
 	t.Parallel()
 	data := pattern(300 << 10)
@@ -159,7 +156,7 @@ func TestResumeFailsIfTheContentDiffers(t *testing.T) {
 	for name, second := range map[string][]byte{"other bytes": other, "too short": data[:60_000], "longer": append(bytes.Clone(data), 1)} {
 		for _, unsized := range []bool{false, true} {
 			if unsized && name == "longer" {
-				continue // there is nothing wrong with it
+				continue // undetectable: the prefix matches and no size was declared
 			}
 			withAndWithoutSpool(t, func(t spoolTest) {
 				f, ranks := threeNodes(t, zipName, 0)
@@ -180,7 +177,7 @@ func TestResumeFailsIfTheContentDiffers(t *testing.T) {
 			})
 		}
 	}
-	// The same where the digest is known: a node that has other bytes says so.
+	// If the digest is known, nodes with different content reject the request.
 	withAndWithoutSpool(t, func(t spoolTest) {
 		f, ranks := threeNodes(t, zipName, 0)
 		f.nodes[ranks[0]].objects[zipName], f.nodes[ranks[0]].breakAt = data, 100_000
@@ -192,13 +189,14 @@ func TestResumeFailsIfTheContentDiffers(t *testing.T) {
 	})
 }
 
-// What the node says of the object in mid-body, and not of itself, is the end.
+// Errors of the node itself are resumed. Errors about the object are final, unless the object was
+// cached and the node merely could not obtain it.
 func TestMidBodyErrorReasonDecidesWhetherToResume(t *testing.T) {
 	t.Parallel()
 	data := pattern(300 << 10)
 	tests := []struct {
 		reason   cache.Reason
-		cached   bool // else it is being filled
+		cached   bool // if false, the object is being filled
 		resumes  bool
 		wantFill bool
 	}{
@@ -237,8 +235,7 @@ func TestMidBodyErrorReasonDecidesWhetherToResume(t *testing.T) {
 	}
 }
 
-// What is small is read before it is answered, so that no client sees it break; what
-// changes is asked for anew, since every node may have another one.
+// A mutable object is requested again from the start, because it may differ between nodes.
 func TestSmallObjectsAreBufferedToHideNodeFailures(t *testing.T) {
 	t.Parallel()
 	data := pattern(300 << 10)
@@ -270,7 +267,7 @@ func TestSmallObjectsAreBufferedToHideNodeFailures(t *testing.T) {
 			}
 		})
 	}
-	// What is too large for memory streams.
+	// An object that is too large to buffer is streamed.
 	synctest.Test(t, func(t *testing.T) {
 		f := newNodes(t, "eu/a/n1")
 		f.nodes["n1"].objects[listName] = pattern(3 << 20)
@@ -281,7 +278,6 @@ func TestSmallObjectsAreBufferedToHideNodeFailures(t *testing.T) {
 	})
 }
 
-// TestSeek reads here and there in a zip that is not spooled.
 func TestUnspooledZipSupportsSeeking(t *testing.T) {
 	t.Parallel()
 	data := pattern(300 << 10)
@@ -307,7 +303,7 @@ func TestUnspooledZipSupportsSeeking(t *testing.T) {
 		if _, err := body.Seek(-1, io.SeekStart); err == nil {
 			t.Error("could seek before the start")
 		}
-		checkCalls(t, f, ranks[1]+" cached") // nothing yet that costs anything
+		checkCalls(t, f, ranks[1]+" cached") // seeking makes no further calls
 		for _, from := range []int64{0, 200_000, 100_000} {
 			if _, err := body.Seek(from, io.SeekStart); err != nil {
 				t.Fatal(err)
@@ -323,7 +319,7 @@ func TestUnspooledZipSupportsSeeking(t *testing.T) {
 				t.Errorf("asked %q, want the bytes at 200000 and 100000", calls)
 			}
 		}
-		// It breaks like others, and goes on like others.
+		// Reads after a seek also resume when a node fails.
 		f.change(ranks[0], func(n *fakeNode) { n.breakAt = 20_000 })
 		f.change(ranks[1], func(n *fakeNode) { n.breakAt = 20_000 })
 		if _, err := body.Seek(10_000, io.SeekStart); err != nil {
@@ -342,7 +338,6 @@ func TestUnspooledZipSupportsSeeking(t *testing.T) {
 	})
 }
 
-// A client that leaves while another node is looked for ends that too.
 func TestCancelDuringTakeoverAbortsTheRead(t *testing.T) {
 	t.Parallel()
 	data := pattern(300 << 10)

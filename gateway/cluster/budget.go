@@ -2,8 +2,8 @@ package cluster
 
 import "sync"
 
-// What each request earns, in hundredths of a call, and how many calls may be
-// saved up for bad moments.
+// Each request earns a share, in hundredths of a call, for retries and hedges. The burst is the
+// number of calls that can be saved up.
 const (
 	retryShare, retryBurst = 10, 50
 	hedgeShare, hedgeBurst = 5, 20
@@ -11,11 +11,10 @@ const (
 	callCost = 100
 )
 
-// budget keeps busy nodes from being asked all the more. Each request
-// earns a share of a call. Asking another node after one was busy, and
-// hedging, must be paid for. Asking another after one was dead costs as
-// much but is never denied: candidates are few, and breakers take the dead ones
-// away.
+// budget keeps retries and hedges from amplifying overload. Each request earns a fraction of a
+// call, and a hedge or a retry after a busy node needs a whole one. Failing over from a dead node
+// is charged too but never denied, because there are few candidates and breakers soon remove the
+// dead ones.
 type budget struct {
 	mu      sync.Mutex
 	retries int
@@ -26,7 +25,7 @@ func newBudget() *budget {
 	return &budget{retries: retryBurst * callCost, hedges: hedgeBurst * callCost}
 }
 
-// earn counts a request.
+// earn credits the budget for one request.
 func (b *budget) earn() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -34,7 +33,8 @@ func (b *budget) earn() {
 	b.hedges = min(b.hedges+hedgeShare, hedgeBurst*callCost)
 }
 
-// hedge takes what a hedge costs and reports whether it was there.
+// hedge reports whether the budget allows a hedge and, if so, charges for it. A hedge also counts
+// as a retry.
 func (b *budget) hedge() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -46,7 +46,7 @@ func (b *budget) hedge() bool {
 	return true
 }
 
-// retry takes what a retry costs and reports whether it was there.
+// retry reports whether the budget allows a retry and, if so, charges for it.
 func (b *budget) retry() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -57,7 +57,7 @@ func (b *budget) retry() bool {
 	return true
 }
 
-// spend takes what a retry costs, or what there is of it.
+// spend charges for a failover, which cannot be denied. The balance stops at zero.
 func (b *budget) spend() {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -11,29 +11,29 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// candidate is a node that may be asked for one partition.
+// candidate is a node that can serve requests for a partition.
 type candidate struct {
 	id         string
-	rank       int  // of its region, from 0
+	rank       int  // zero-based, within its region
 	far        bool // in another region
-	local      bool // in our zone
-	replica    bool // should hold a copy; else a spare rank
-	coordOrder int  // among those that may coordinate, the lower first
+	local      bool // in this gateway's zone
+	replica    bool // should have a copy; false for a spare rank
+	coordOrder int  // order of preference as coordinator; lowest first
 	usable     bool
 	stats      conns.Stats
 }
 
-// minLatency is what a node that was never asked counts as: little, so that it
-// is tried, and not nothing, so that not all gateways try it at once.
+// minLatency is the latency assumed for a node without samples. It is low so that the node gets
+// tried, but not zero, so that gateways do not all rush to it.
 const minLatency = 100 * time.Microsecond
 
-// score is lower for a node that is likely to answer sooner.
+// score estimates how long n will take to respond. Lower is better.
 func (n candidate) score() float64 {
 	return float64(n.stats.InFlight+1) * float64(max(n.stats.Latency, minLatency))
 }
 
-// class is lower for a node that is to be read from first, whatever the score. The first
-// spread ranks of what is hot are all alike.
+// class groups candidates for reading and takes precedence over score. Lower classes are tried
+// first. For a hot object, the first spread ranks all have class 0.
 func (n candidate) class(spread int) int {
 	class := 0
 	if n.rank < spread {
@@ -48,7 +48,8 @@ func (n candidate) class(spread int) int {
 	return class
 }
 
-// distance orders other regions; what is not known is far away.
+// distance returns the estimated round-trip time to n, for ordering regions. Unknown distances sort
+// last.
 func (n candidate) distance() time.Duration {
 	if d := cmp.Or(n.stats.RTT, n.stats.Latency); d > 0 {
 		return d
@@ -56,23 +57,23 @@ func (n candidate) distance() time.Duration {
 	return math.MaxInt64
 }
 
-// What counts more than a rank when it comes to coordinating.
+// Penalties that outweigh any rank when choosing a coordinator.
 const (
-	penaltyUnranked = 1 << (iota + 4) // has none in the table that is coming
-	penaltyReadOnly                   // its disk takes nothing new
-	penaltyLeaving                    // takes no new work while there is another
+	penaltyUnranked = 1 << (iota + 4) // the node has no rank in the next table
+	penaltyReadOnly                   // its disk accepts no new objects
+	penaltyLeaving                    // it is draining, and coordinates only if no other node can
 )
 
-// group is candidates of one region in the order of their ranks: all are usable, or
-// none is.
+// group is a list of one region's candidates in rank order. Either all of them are usable or none
+// is.
 type group struct {
 	region string
 	fetch  ring.FetchMode
 	ranks  []candidate
 }
 
-// coordinator is the node that fills for the region: the lowest rank of the table that is
-// coming that is Active and can store what it fills. g must not be empty.
+// coordinator returns the node that fills for the region: normally the first Active rank in the
+// next table that can store new objects. g must not be empty.
 func (g group) coordinator() candidate {
 	return slices.MinFunc(g.ranks, func(a, b candidate) int { return cmp.Compare(a.coordOrder, b.coordOrder) })
 }
@@ -82,7 +83,7 @@ func (g group) fetchesForOthers() bool {
 	return g.coordinator().usable && g.fetch != ring.FetchLocal
 }
 
-// without returns g as it is when those are left out.
+// without returns a copy of g that excludes the given nodes.
 func (g group) without(ids []string) group {
 	if len(ids) == 0 {
 		return g
@@ -91,10 +92,10 @@ func (g group) without(ids []string) group {
 	return g
 }
 
-// readers are the candidates in the order in which to read from them: replicas
-// before spare ranks, then our own zone, then two drawn at random, mostly the better
-// one first. What is hot is read from the first spread ranks alike. draw(n) is a
-// random number below n.
+// readers returns the candidates in the order in which to read from them: replicas before spare
+// ranks, and within each, the local zone first. For a hot object, the first spread ranks are
+// treated as equal. Ties are shuffled, and the better of the first two is more likely to come
+// first. draw(n) must return a random number in [0, n).
 func (g group) readers(spread int, draw func(n int) int) []candidate {
 	order := slices.Clone(g.ranks)
 	for i := len(order) - 1; i > 0; i-- {
@@ -108,25 +109,25 @@ func (g group) readers(spread int, draw func(n int) int) []candidate {
 	return order
 }
 
-// odds are in how many of 1000 cases n is asked before other: by the squares of their
-// scores, so that one that is twice as slow gets a fifth. Would the better one always go
-// first, all gateways would wear out a node that is a little faster than the others.
+// odds returns the probability, in thousandths, that n is tried before other. It is based on the
+// squared scores, so a node that is twice as slow gets a fifth of the requests. Always choosing the
+// better node would make all gateways overload one that is only slightly faster.
 func (n candidate) odds(other candidate) int {
 	ours, theirs := n.score()*n.score(), other.score()*other.score()
 	return int(math.Round(1000 * theirs / (ours + theirs)))
 }
 
-// atlas is how the nodes are seen from one place.
+// selector finds and orders candidates relative to this gateway's region and zone.
 type selector struct {
 	region, zone string
 	peers        Peers
-	assumeUsable string // a node that is usable, whatever peers say
+	assumeUsable string // a node treated as usable regardless of peers.Usable
 }
 
-// group returns the nodes that may be asked in a region: the ranks of the next table that
-// are Active, which fill and take new copies, and those of the current one, which
-// may be the only ones to hold what is asked for. Spare ranks
-// of both come last. Those that do not seem usable are on their own.
+// group returns a region's candidates for p, split into usable and unusable nodes. The Active
+// replicas of the next table come first, because they fill and receive new copies. The replicas of
+// the current table follow, because they may have the only copies, and then the spare ranks of both
+// tables.
 func (a selector) group(v *ring.View, region string, p ring.Partition) (usable, rest group) {
 	nodes := make([]candidate, 0, ring.MaxReplicas+3)
 	var fetch ring.FetchMode
@@ -158,7 +159,8 @@ func (a selector) group(v *ring.View, region string, p ring.Partition) (usable, 
 	return usable, rest
 }
 
-// turn returns the place of a member among those that coordinate.
+// coordinatorOrder returns a member's rank in the next table plus any penalties. The member with
+// the lowest value coordinates.
 func coordinatorOrder(v *ring.View, region string, p ring.Partition, i ring.Index) int {
 	m, rank := v.Member(i), slices.Index(v.Next().Ranks(region, p), i)
 	if rank < 0 {
@@ -181,9 +183,9 @@ func (a selector) candidate(m ring.Member, rank, replicas, order int) candidate 
 	}
 }
 
-// groups yields the nodes to ask, one group after the other: our own region, then the
-// others by distance; then, in the same order, those that do not seem usable, for our
-// own view may be what is wrong. What is not asked for is not looked up.
+// groups yields candidates in failover order: the local region, then other regions by distance.
+// Unusable nodes follow in the same order, because this gateway's view may be wrong. Other regions
+// are looked up only if the iteration reaches them.
 func (a selector) groups(v *ring.View, p ring.Partition) iter.Seq[group] {
 	return func(yield func(group) bool) {
 		own, rest := a.group(v, a.region, p)
@@ -227,7 +229,7 @@ func (g group) distance() time.Duration {
 	return distance
 }
 
-// regions returns all regions, those that are home of p first.
+// regions returns all regions in the order of preference as home region for p.
 func regions(v *ring.View, p ring.Partition) []string {
 	all := slices.Clone(v.Next().RegionOrder(p))
 	for _, region := range v.Current().RegionOrder(p) {

@@ -16,8 +16,8 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// looks is Peers for tests that only look.
-type statsPeers map[string]conns.Stats // of the usable ones
+// statsPeers implements Peers for tests that make no calls.
+type statsPeers map[string]conns.Stats // contains only usable nodes
 
 func (statsPeers) Get(context.Context, string, cache.Request, wire.Options) (*cache.Object, error) {
 	panic("no node is to be asked")
@@ -26,8 +26,8 @@ func (statsPeers) Answers(context.Context, string) bool { panic("no node is to b
 func (l statsPeers) Usable(id string) bool              { _, ok := l[id]; return ok }
 func (l statsPeers) Stats(id string) conns.Stats        { return l[id] }
 
-// viewOf makes a view of "region/zone/id[/state]" with 2 replicas; state "full"
-// is an active member with a full disk.
+// viewOf builds a view with 2 replicas from names of the form "region/zone/id[/state]". The state
+// "full" is an active member with a full disk.
 func viewOf(t *testing.T, names ...string) *ring.View {
 	t.Helper()
 	spec := ring.DefaultSpec()
@@ -79,7 +79,6 @@ func rankIDs(v *ring.View, table *ring.Table, region string, p ring.Partition) [
 	return ids
 }
 
-// Where no node joins or leaves, candidates are the ranks in their order.
 func TestCandidatesFollowRankOrderInAStableCluster(t *testing.T) {
 	t.Parallel()
 	v := viewOf(t, "eu/a/n1", "eu/a/n2", "eu/b/n3", "eu/b/n4", "eu/c/n5", "eu/c/n6", "us//u1")
@@ -107,8 +106,8 @@ func TestCandidatesFollowRankOrderInAStableCluster(t *testing.T) {
 	}
 }
 
-// The coordinator is the one that the nodes choose: the lowest rank that is coming and
-// active, also where those that would hold copies all join; a leaving one comes last.
+// The gateway must agree with the nodes, even if all future replicas are still joining. A leaving
+// node is the last choice.
 func TestCoordinatorIsTheFirstActiveRankOfTheNextTable(t *testing.T) {
 	t.Parallel()
 	v := viewOf(t, "eu//n1", "eu//n2", "eu//n3", "eu//n4/leaving", "eu//n5/joining", "eu//n6/joining", "eu//n7/joining")
@@ -142,8 +141,8 @@ func TestCoordinatorIsTheFirstActiveRankOfTheNextTable(t *testing.T) {
 	}
 }
 
-// A joining node is not asked before it is active; a leaving one is asked after those that
-// take over, but before spare ranks, since only it may hold what it held.
+// A leaving replica comes after its successors but before spare ranks, because it may have the only
+// copy.
 func TestCandidatesExcludeJoiningNodesAndKeepLeavingReplicas(t *testing.T) {
 	t.Parallel()
 	v := viewOf(t, "eu//n1", "eu//n2", "eu//n3", "eu//n4", "eu//n5/leaving", "eu//n6/joining")
@@ -195,7 +194,7 @@ func TestGroupSplitsByUsabilityAndCoordinatorAvoidsFullDisks(t *testing.T) {
 	tests := []struct {
 		name string
 		down []int // ranks
-		want []int // the usable ones
+		want []int // ranks that remain usable
 	}{
 		{"all up", nil, []int{0, 1, 2, 3}},
 		{"owner down", []int{0}, []int{1, 2, 3}},
@@ -243,7 +242,7 @@ func TestReadersPreferReplicasThenTheLocalZoneThenLowLatency(t *testing.T) {
 	tests := []struct {
 		name  string
 		ranks []candidate
-		want  map[string]float64 // how often each is first
+		want  map[string]float64 // fraction of rounds in which each node comes first
 	}{
 		{"one", []candidate{{id: "a", replica: true}}, map[string]float64{"a": 1}},
 		{"our zone first", []candidate{{id: "a", replica: true}, {id: "b", replica: true, local: true, stats: stats(9, time.Second)}}, map[string]float64{"b": 1}},

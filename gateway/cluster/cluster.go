@@ -41,54 +41,56 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// smallLimit is how long anything but a zip may take. Nodes have their own,
-// shorter limits for each thing that they do; this is for what adds up.
+// smallTimeout limits the total time for any request other than a zip. Nodes have shorter timeouts
+// for each step, but those can add up.
 const smallTimeout = 5 * time.Minute
 
-// Peers are the nodes; *conns.Set is.
+// Peers sends requests to nodes and reports their health. *conns.Set implements it.
 type Peers interface {
 	Get(ctx context.Context, id string, req cache.Request, o wire.Options) (*cache.Object, error)
 	Usable(id string) bool
 	Stats(id string) conns.Stats
-	// Answers reports whether a node says at once that it is well.
+	// Answers reports whether a node passes a quick health check.
 	Answers(ctx context.Context, id string) bool
 }
 
-// View is the placement of objects on nodes; nil while none is known.
+// View provides the placement of objects on nodes, which is nil until one is known.
 type View interface {
 	View() *ring.View
 }
 
-// Upstream is the last resort: it fetches public modules without any node. Its
-// errors are *cache.Error.
+// Upstream fetches public modules directly, as a last resort when no node is reachable. Its errors
+// are *cache.Error.
 type Upstream interface {
 	Get(ctx context.Context, req cache.Request) (*cache.Object, error)
 }
 
-// Config says where a Cluster is and how it reaches the nodes.
+// Config configures a Cluster.
 type Config struct {
-	Cluster      string // its name, for messages
-	Region, Zone string // our own
+	Cluster      string // cluster name, for error messages
+	Region, Zone string // location of this gateway
 	Peers        Peers  // required
 	View         View   // required
-	// Conns connects to nodes that lack a copy. nil: none is told.
+	// Conns is used for read repair, publishing, refreshes and the module index. If nil, read
+	// repair is disabled and the others fail.
 	Conns Conns
-	// Upstream is asked when no node can be reached. nil: there is none.
+	// Upstream, if set, is used when no node is reachable.
 	Upstream Upstream
 	// Restored lets Upstream be used while no node is known, from 5 s after New. Set it if the
 	// purges and private patterns were restored from an earlier run.
 	Restored bool
-	// Private are patterns of modules (as in GOPRIVATE) that Upstream is never
-	// asked for.
+	// Private lists patterns, in GOPRIVATE syntax, of modules that are never requested from
+	// Upstream.
 	Private string
-	// SpoolDir is the folder for spools. Empty: the system's for temporary files.
+	// SpoolDir is the directory for spool files. If empty, the system's temporary directory is
+	// used.
 	SpoolDir string
-	// SpoolLimit is how many bytes of spools there may be. 0 means 1 GiB; less:
-	// nothing is spooled.
+	// SpoolLimit is the maximum total size of spool files in bytes. Zero means 1 GiB, and a
+	// negative value disables spooling.
 	SpoolLimit int64
-	Pool       *wire.Pool            // of buffers; nil = one of its own
-	Metrics    prometheus.Registerer // nil = none
-	Logger     *slog.Logger          // nil = silent
+	Pool       *wire.Pool            // if nil, the Cluster creates its own
+	Metrics    prometheus.Registerer // optional
+	Logger     *slog.Logger          // optional
 }
 
 // Cluster is a gateway.Cache. It is safe for concurrent use.
@@ -99,19 +101,19 @@ type Cluster struct {
 	metrics     *metrics
 	selector    selector
 	budget      *budget
-	lastOutage  atomic.Pointer[time.Time] // when it was noticed last that no node can be reached; nil = some can
-	noNodeSince atomic.Pointer[time.Time] // since when requests wait for the first node; nil = one is known
+	lastOutage  atomic.Pointer[time.Time] // when a request last found no node reachable; nil after any node responds
+	noNodeSince atomic.Pointer[time.Time] // when requests began waiting for the first node; nil once one is known
 	outages     outages
-	waiting     chan struct{} // slots of requests that wait for nodes
+	waiting     chan struct{} // semaphore for requests that wait for nodes
 	fanouts     fanouts
 	spools      *spool.Spools
 	repairs     *repairs
-	permits     chan struct{} // of last resorts
-	outageCache outageCache   // what these have brought
+	permits     chan struct{} // semaphore for direct upstream fetches
+	outageCache outageCache   // recent direct upstream responses
 }
 
-// New returns a Cluster that has asked no node yet. It panics when the metrics are
-// registered already.
+// New returns a Cluster. It does not contact any node. It panics if the metrics are already
+// registered.
 func New(cfg Config) *Cluster {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	cfg.Pool = cmp.Or(cfg.Pool, new(wire.Pool))
@@ -129,22 +131,22 @@ func New(cfg Config) *Cluster {
 	return c
 }
 
-// Run makes repairs until the end of ctx, then ends what is spooled and gives the
-// disk back. Get works before and after, but spools nothing after.
+// Run sends read repairs until ctx is done, then aborts all spools and frees their disk space. Get
+// also works before and after Run, but does not spool afterward.
 func (c *Cluster) Run(ctx context.Context) error {
 	c.repairs.run(ctx)
 	c.spools.Close()
 	return nil
 }
 
-// Drop lets go of what has just been purged.
+// Drop discards the spools and cached upstream responses whose names satisfy purged.
 func (c *Cluster) Drop(purged func(name string) bool) {
 	c.spools.Purge(purged)
 	c.outageCache.drop(purged)
 }
 
-// Get answers req. Its errors are *cache.Error, or that of ctx, which bounds the
-// body too.
+// Get returns the requested object. The error is a *cache.Error or the error of ctx. Canceling ctx
+// also aborts the body.
 func (c *Cluster) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	var obj *cache.Object
 	var err error
@@ -157,8 +159,8 @@ func (c *Cluster) Get(ctx context.Context, req cache.Request) (*cache.Object, er
 	return obj, err
 }
 
-// small answers what is not a zip: read to its end unless it is surprisingly
-// large.
+// getSmall serves any object other than a zip, within smallTimeout. The body is buffered in memory
+// unless it is unusually large or of unknown size.
 func (c *Cluster) getSmall(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, smallTimeout, errSmallTimeout)
 	obj, err := c.getSmallWithRetry(ctx, req)
@@ -179,8 +181,8 @@ func (c *Cluster) getSmall(ctx context.Context, req cache.Request) (*cache.Objec
 
 var errSmallTimeout = errors.New("request for a small object timed out")
 
-// smallWithin asks anew, once, when a body breaks that cannot be resumed, such as
-// a list of which every node has another.
+// getSmallWithRetry starts over once if the body fails and cannot be resumed, as with a list, which
+// may differ between nodes.
 func (c *Cluster) getSmallWithRetry(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	q := query{req: req}
 	obj, from, err := c.getBuffered(ctx, q, cache.MaxText)
@@ -191,8 +193,9 @@ func (c *Cluster) getSmallWithRetry(ctx context.Context, req cache.Request) (*ca
 	return obj, asError(err)
 }
 
-// held finds an object and reads it into memory if it has up to limit bytes. from is what it
-// has found, zero where that has failed.
+// getBuffered finds an object and reads it into memory if its size is known and at most limit
+// bytes. from is the reply that was found, even if reading it failed, and zero if the search
+// failed.
 func (c *Cluster) getBuffered(ctx context.Context, q query, limit int64) (obj *cache.Object, from reply, err error) {
 	r, err := c.findOrFetch(ctx, q)
 	if err != nil {
@@ -212,8 +215,8 @@ func (c *Cluster) getBuffered(ctx context.Context, q query, limit int64) (obj *c
 	return &buffered, r, nil
 }
 
-// direct answers a zip without a spool. A fill that fails while it is held back, by
-// upstream or by its node, is followed by a copy, of whatever size.
+// getUnspooled serves a zip without a spool. If a small zip fails while it is being buffered, the
+// client has seen nothing yet, so a cached copy of any size can replace it.
 func (c *Cluster) getUnspooled(ctx context.Context, q query) (*cache.Object, error) {
 	obj, from, err := c.getBuffered(ctx, q, cache.MaxSmallZip)
 	if from.Object != nil && err != nil && (isFillFailure(err) || canResume(err, false)) {
@@ -225,8 +228,8 @@ func (c *Cluster) getUnspooled(ctx context.Context, q query) (*cache.Object, err
 	return obj, asError(err)
 }
 
-// zip answers a zip by way of a spool, if there is one or req does not need all of it, and
-// there is room.
+// getZip serves a zip through a spool if possible, and otherwise streams it from a node. A request
+// with Whole set joins an existing spool but does not start one.
 func (c *Cluster) getZip(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	own := query{req: req, slow: true}
 	var obj *cache.Object
@@ -246,7 +249,7 @@ func (c *Cluster) getZip(ctx context.Context, req cache.Request) (*cache.Object,
 	case obj == nil && err == nil:
 		return c.getUnspooled(ctx, own)
 	case joined && req.Mode == cache.AllowFill && isFillFailure(err):
-		// A copy may have come after the spool had looked, and before this request.
+		// A copy may have appeared after the spool's search but before this request.
 		req.Mode = cache.OnlyIfCached
 		if obj, copyErr := c.getZip(ctx, req); copyErr == nil {
 			return obj, nil
@@ -255,10 +258,11 @@ func (c *Cluster) getZip(ctx context.Context, req cache.Request) (*cache.Object,
 	return obj, err
 }
 
-// overload is the answer when the nodes that could have answered are busy.
+// overloadError returns the error for a request whose candidates were busy.
 func overloadError(err error) error { return orBusy(err, "the nodes are overloaded") }
 
-// asError returns err as Get's errors are.
+// asError converts a transfer error for callers of Get: anything but a context error or a
+// *cache.Error becomes Busy.
 func asError(err error) error {
 	if err == nil || isContextError(err) {
 		return err
@@ -273,7 +277,7 @@ func orBusy(err error, text string) error {
 	return &cache.Error{Reason: cache.Busy, RetryAfter: time.Second, Text: text, Err: err}
 }
 
-// isOver reports whether err is the end of a context.
+// isContextError reports whether err is a cancellation or an expired deadline.
 func isContextError(err error) bool {
 	return errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
 }

@@ -9,28 +9,27 @@ import (
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 )
 
-// step is what follows a call that brought no object.
+// step is the action to take after a call fails.
 type step uint8
 
 const (
-	// give: the error is the answer.
+	// stepFail returns the error to the client.
 	stepFail step = iota
-	// fill: the node has not got it, which says nothing: ask the coordinator, with
-	// leave to fill.
+	// stepFill follows a miss on one node, which is not conclusive: try the coordinator with
+	// AllowFill.
 	stepFill
-	// next: the node is of no use. Ask another; the next coordinator where this was
-	// one.
+	// stepNext follows a node failure: try another node, or the next coordinator if this was one.
 	stepNext
-	// retry: the node has too much to do. Ask another, if the budget has room.
+	// stepRetry follows an overload: try another node if the retry budget allows.
 	stepRetry
-	// elsewhere: the coordinator has spoken, and all that is left to hope for is a
-	// copy: ask all others that may hold one, then the error is the answer.
+	// stepFindCopy follows a failed fill: look for a cached copy on all other replicas, and return
+	// the error if there is none.
 	stepFindCopy
 )
 
-// steps is the table of what follows, by what the node said: to a call that was
-// OnlyIfCached, to one that had leave to fill, and to one that had it for what
-// changes, of which an old copy is no better than a no.
+// steps maps a node's error to the next step. The columns are for OnlyIfCached calls, AllowFill
+// calls for immutable objects, and AllowFill calls for mutable objects. For a mutable object, a
+// definite rejection is preferred over an outdated copy.
 var steps = [...]struct{ cached, immutable, mutable step }{
 	cache.Internal:  {stepNext, stepNext, stepNext},
 	cache.NotFound:  {stepFill, stepFindCopy, stepFail},
@@ -45,8 +44,8 @@ var steps = [...]struct{ cached, immutable, mutable step }{
 	cache.Purged:    {stepFail, stepFail, stepFail},
 }
 
-// stepAfter looks err up. What is not in the table is trouble with the node or
-// the way to it, which says nothing of the object.
+// stepAfter returns the step that follows err. Any error other than a *cache.Error is a failure of
+// the node or the network, and implies nothing about the object.
 func stepAfter(err error, mode cache.Mode, immutable bool) step {
 	if e, ok := errors.AsType[*cache.Error](err); ok {
 		if int(e.Reason) >= len(steps) {
@@ -75,13 +74,13 @@ func isThrottled(err error, node string) bool {
 	return ok && e.Reason == cache.Busy && e.Source != "" && e.Source != node
 }
 
-// crowded reports whether err says that a node is busy, not dead.
+// isOverloaded reports whether err is a *wire.PeerError for a node that is busy rather than down.
 func isOverloaded(err error) bool {
 	e, ok := errors.AsType[*wire.PeerError](err)
 	return ok && e.Code == codes.ResourceExhausted
 }
 
-// why names err in metrics.
+// failoverReason returns the metric label for err.
 func failoverReason(err error) string {
 	if e, ok := errors.AsType[*cache.Error](err); ok {
 		return e.Reason.String()
@@ -99,9 +98,9 @@ func failoverReason(err error) string {
 	}
 }
 
-// goesOn reports whether the rest of an object is worth asking for elsewhere after
-// its body has failed with err: always when the node is to blame; and when a copy
-// is known to exist, also when the node says that it cannot get at it.
+// canResume reports whether a body that failed with err is worth resuming on another node. It
+// always is if the node was at fault. If a complete copy is known to exist, it also is if the node
+// could not obtain the data.
 func canResume(err error, copyExists bool) bool {
 	if _, ok := errors.AsType[*wire.PeerError](err); ok {
 		return true
@@ -117,8 +116,8 @@ func canResume(err error, copyExists bool) bool {
 	return false
 }
 
-// spoken reports whether err is what a coordinator says of upstream, after which
-// there is nothing to hope for but a copy.
+// isFillFailure reports whether err is a coordinator's report that a fill failed, after which only
+// a cached copy can help.
 func isFillFailure(err error) bool {
 	_, ok := errors.AsType[*cache.Error](err)
 	return ok && stepAfter(err, cache.AllowFill, true) == stepFindCopy

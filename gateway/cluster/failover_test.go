@@ -26,15 +26,15 @@ var (
 
 func cacheError(r cache.Reason) error { return &cache.Error{Reason: r, Text: r.String()} }
 
-// three is a region of three nodes, the first replica in our zone, so that it is
-// read from: rank 0 when first is 0, rank 1 when it is 1.
+// threeNodes returns a region of three nodes and their IDs in rank order for name. Only the node at
+// rank first is in the gateway's zone, so reads go to it first.
 func threeNodes(t testing.TB, name string, first int) (f *fakeNodes, ranks []string) {
 	t.Helper()
 	var members []ring.Member
 	for _, id := range []string{"n1", "n2", "n3"} {
 		members = append(members, ring.Member{ID: id, Region: "eu", State: ring.Active, Role: ring.Node, Weight: 1, Addr: id + ":1"})
 	}
-	ranks = newNodesOf(t, members...).ranks(name) // zones may move ranks, so all share one zone but the chosen
+	ranks = newNodesOf(t, members...).ranks(name) // zones can change the ranks, so retry until they are stable
 	for try := range 3 {
 		for i := range members {
 			members[i].Zone = "z"
@@ -54,7 +54,7 @@ func threeNodes(t testing.TB, name string, first int) (f *fakeNodes, ranks []str
 	return f, ranks
 }
 
-// translate writes calls of nodes as calls of ranks.
+// byRank replaces the node IDs in calls with their ranks, such as "r0".
 func byRank(ranks []string, calls []string) []string {
 	for i := range calls {
 		for rank, id := range ranks {
@@ -64,18 +64,18 @@ func byRank(ranks []string, calls []string) []string {
 	return calls
 }
 
-// TestFailover is the table of failover.go, seen from outside, for what an only
-// replica answers that is no coordinator, and what a coordinator does.
+// Exercises the steps table through Get, with errors from the coordinator and from a "reader", a
+// replica that is not the coordinator.
 func TestEachNodeErrorLeadsToTheExpectedFailover(t *testing.T) {
 	t.Parallel()
 	data := []byte("module example.com/m\n")
 	tests := []struct {
 		name   string
 		target string
-		first  int // the rank that is read from
+		first  int // rank in the gateway's zone
 		setup  func(ranks []*fakeNode)
 		calls  []string
-		want   cache.Reason // of the error
+		want   cache.Reason // expected reason unless ok
 		ok     bool
 	}{
 		{"cached on a near node", modName, 1, func(r []*fakeNode) { r[1].objects[modName] = data }, []string{"r1 cached"}, 0, true},
@@ -83,7 +83,7 @@ func TestEachNodeErrorLeadsToTheExpectedFailover(t *testing.T) {
 		{"not cached", modName, 1, func([]*fakeNode) {}, []string{"r1 cached", "r0 fill"}, 0, true},
 		{"not cached, coordinator near", modName, 0, func([]*fakeNode) {}, []string{"r0 fill"}, 0, true},
 		{"list", listName, 1, func(r []*fakeNode) { r[1].objects[listName] = []byte("old") }, []string{"r0 fill"}, 0, true},
-		// What a node that may not fill says of an object is never the answer.
+		// Errors from a node that may not fill are not final, except Malformed and Purged.
 		{"reader: not found", modName, 1, func(r []*fakeNode) { r[1].missErr = cacheError(cache.NotFound) }, []string{"r1 cached", "r0 fill"}, 0, true},
 		{"reader: gone", modName, 1, func(r []*fakeNode) { r[1].missErr = cacheError(cache.Gone) }, []string{"r1 cached", "r0 fill"}, 0, true},
 		{"reader: denied", modName, 1, func(r []*fakeNode) { r[1].missErr = cacheError(cache.Denied) }, []string{"r1 cached", "r0 fill"}, 0, true},
@@ -98,7 +98,8 @@ func TestEachNodeErrorLeadsToTheExpectedFailover(t *testing.T) {
 		{"reader: bad copy", modName, 1, func(r []*fakeNode) { r[1].err = corrupt }, []string{"r1 cached", "r0 fill"}, 0, true},
 		{"reader: unknown error", modName, 1, func(r []*fakeNode) { r[1].err = errors.New("?") }, []string{"r1 cached", "r0 fill"}, 0, true},
 		{"reader: unknown reason", modName, 1, func(r []*fakeNode) { r[1].err = cacheError(99) }, []string{"r1 cached", "r0 fill"}, 0, true},
-		// What a coordinator says is, once no other has a copy.
+		// Purged is final from any node. A coordinator's fill error is final if no other replica
+		// has a copy.
 		{"reader: purged", modName, 1, func(r []*fakeNode) { r[1].missErr, r[0].objects[modName] = cacheError(cache.Purged), data }, []string{"r1 cached"}, cache.Purged, false},
 		{"coordinator: purged", modName, 0, func(r []*fakeNode) { r[0].fillErr, r[1].objects[modName] = cacheError(cache.Purged), data }, []string{"r0 fill"}, cache.Purged, false},
 		{"coordinator: not found", modName, 0, func(r []*fakeNode) { r[0].fillErr = cacheError(cache.NotFound) }, []string{"r0 fill", "r1 cached"}, cache.NotFound, false},
@@ -121,7 +122,7 @@ func TestEachNodeErrorLeadsToTheExpectedFailover(t *testing.T) {
 		{"both dead", modName, 0, func(r []*fakeNode) { r[0].err, r[1].err = unavailable, unavailable }, []string{"r0 fill", "r1 fill", "r2 fill"}, 0, true},
 		{"reader misses, coordinator dead", modName, 1, func(r []*fakeNode) { r[0].err = unavailable }, []string{"r1 cached", "r0 fill", "r1 fill"}, 0, true},
 		{"coordinator known to be down", modName, 1, func(r []*fakeNode) { r[0].down = true }, []string{"r1 fill"}, 0, true},
-		{"coordinator full", modName, 1, func(r []*fakeNode) { r[0].member.ReadOnly = true }, []string{"r1 cached", "r0 fill"}, 0, true}, // the view has not heard yet
+		{"coordinator full", modName, 1, func(r []*fakeNode) { r[0].member.ReadOnly = true }, []string{"r1 cached", "r0 fill"}, 0, true}, // the view does not reflect the change yet
 		{"reader misses, all fills fail", modName, 1, func(r []*fakeNode) {
 			for _, n := range r {
 				n.fillErr = cacheError(cache.Internal)
@@ -132,7 +133,7 @@ func TestEachNodeErrorLeadsToTheExpectedFailover(t *testing.T) {
 				n.err = cacheError(cache.Busy)
 			}
 		}, []string{"r0 fill", "r1 fill", "r2 fill"}, cache.Busy, false},
-		// What changes.
+		// Mutable objects.
 		{"list: not found", listName, 1, func(r []*fakeNode) {
 			r[0].fillErr, r[1].objects[listName] = cacheError(cache.NotFound), []byte("old")
 		}, []string{"r0 fill"}, cache.NotFound, false},
@@ -166,7 +167,6 @@ func TestEachNodeErrorLeadsToTheExpectedFailover(t *testing.T) {
 	}
 }
 
-// Of what changes the coordinator knows best, also for clients that may not fill.
 func TestOnlyIfCachedReadsMutableObjectsFromTheCoordinator(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -178,8 +178,6 @@ func TestOnlyIfCachedReadsMutableObjectsFromTheCoordinator(t *testing.T) {
 	})
 }
 
-// A client that may not fill asks all nodes that may have a copy, and never lets any
-// fill.
 func TestOnlyIfCachedSearchesAllNodesAndNeverFills(t *testing.T) {
 	t.Parallel()
 	data := []byte("module example.com/m\n")
@@ -210,7 +208,7 @@ func TestOnlyIfCachedSearchesAllNodesAndNeverFills(t *testing.T) {
 	}
 }
 
-// The silence of several nodes does not add up, and still only one has leave to fill.
+// The fake also checks that only one node at a time is allowed to fill.
 func TestTimeoutsOfUnresponsiveNodesDoNotAddUp(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{zipName, modName, listName} {
@@ -234,8 +232,8 @@ func TestTimeoutsOfUnresponsiveNodesDoNotAddUp(t *testing.T) {
 	}
 }
 
-// Nor does that of several regions, where the only node of ours seems dead and is not; also
-// not when a part of a zip is asked for, which is found first and then read.
+// The only working node is wrongly marked as down. Seeking in a zip makes a second request, which
+// must not wait for the other regions again.
 func TestTimeoutsOfUnresponsiveRegionsDoNotAddUp(t *testing.T) {
 	t.Parallel()
 	data := pattern(300 << 10)

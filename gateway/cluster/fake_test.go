@@ -35,7 +35,7 @@ func mustParse(t testing.TB, name string) target.Target {
 	return parsed
 }
 
-// ranksOf returns the ids of those that may hold name in region eu.
+// ranksOf returns the IDs of the nodes in region eu, in rank order for name.
 func ranksOf(t testing.TB, v *ring.View, name string) []string {
 	t.Helper()
 	var ids []string
@@ -45,7 +45,7 @@ func ranksOf(t testing.TB, v *ring.View, name string) []string {
 	return ids
 }
 
-// pattern returns n bytes that differ from place to place.
+// pattern returns n deterministic bytes that vary with their offset.
 func pattern(n int) []byte {
 	b := make([]byte, n)
 	for i := range b {
@@ -54,11 +54,11 @@ func pattern(n int) []byte {
 	return b
 }
 
-// asked is one call of Peers.Get as a test sees it.
+// nodeCall records one call to Peers.Get.
 type nodeCall struct {
 	id     string
 	mode   cache.Mode
-	offset int64 // of Resume
+	offset int64 // from Options.Resume
 }
 
 func (a nodeCall) String() string {
@@ -69,33 +69,34 @@ func (a nodeCall) String() string {
 	return a.id + " " + mode
 }
 
-// fakeNode is one node. Tests set it up before it is asked, or under fakeNodes.mu.
+// fakeNode describes the behavior of one node. Modify it before the first request, or with
+// fakeNodes.change.
 type fakeNode struct {
 	member  ring.Member
 	down    bool // not usable
 	stats   conns.Stats
-	objects map[string][]byte // copies on its disk
+	objects map[string][]byte // objects on its disk, by target
 
-	err            error         // what every call ends with
-	fillErr        error         // what a call with leave to fill ends with, where nothing is held
-	negativeCached bool          // says is what it remembers, and an order to refresh makes it ask again
-	missErr        error         // what a call without it ends with
-	silent         bool          // nothing comes, ever
-	delay          time.Duration // before the answer
-	age            time.Duration // of what it holds
-	undated        bool          // what it holds was put together and has no age
-	// breakAt ends the bodies of this node, once each has yielded that many bytes
-	// of the object, with broken; 0 = never.
+	err            error         // returned by every call
+	fillErr        error         // returned by AllowFill calls on a miss
+	negativeCached bool          // fillErr is a cached result, which a refresh bypasses
+	missErr        error         // returned by other calls on a miss
+	silent         bool          // never responds
+	delay          time.Duration // time to respond
+	age            time.Duration // reported age of its objects
+	undated        bool          // its objects are synthesized: stale and without an age
+	// breakAt is the offset in the object at which this node's bodies fail with breakErr. Zero
+	// means never.
 	breakAt    int64
-	breakAfter int64 // the same, of a single body
+	breakAfter int64 // like breakAt, but relative to the start of each body
 	breakErr   error
-	readDelay  time.Duration // between two pieces of a body
-	unsized    bool          // what it fills has no size yet
-	fanout     uint32        // over how many ranks it says to spread what it holds
+	readDelay  time.Duration // delay before each Read of a body
+	unsized    bool          // fills report an unknown size
+	fanout     uint32        // sent as Header.Fanout
 }
 
-// fakeNodes is a cluster that keeps its callers to the rules: it answers what
-// nodes would, and never lets two of them fill one object for one question.
+// fakeNodes implements cluster.Peers and cluster.View. It fails the test if more than maxFills
+// calls are allowed to fill the same object concurrently, or if a body is left open.
 type fakeNodes struct {
 	t testing.TB
 	v *ring.View
@@ -104,15 +105,15 @@ type fakeNodes struct {
 	nodes    map[string]*fakeNode
 	upstream map[string][]byte
 	calls    []nodeCall
-	narrow   int            // calls for what may be read slowly
-	filling  map[string]int // calls with leave to fill that run, by target
-	maxFills int            // of them that may at a time
-	open     int            // bodies that are not closed
-	spreads  map[string]int // what nodes were told of the spread of what they were asked for, the last time
-	fetched  int            // times that upstream was asked
+	narrow   int            // calls with Options.Narrow
+	filling  map[string]int // AllowFill calls in flight, by target
+	maxFills int            // limit for each entry in filling
+	open     int            // bodies not yet closed
+	spreads  map[string]int // last Options.Fanout received, by node ID
+	fetched  int            // upstream fetches
 }
 
-// newNodes makes nodes named by "region/zone/id"; zone may be empty.
+// newNodes creates nodes from names of the form "region/zone/id". The zone may be empty.
 func newNodes(t testing.TB, names ...string) *fakeNodes {
 	t.Helper()
 	var members []ring.Member
@@ -144,7 +145,7 @@ func newNodesOf(t testing.TB, members ...ring.Member) *fakeNodes {
 	return f
 }
 
-// views are those built already: building one takes longer than most tests.
+// views caches built views, because building one takes longer than most tests.
 var views sync.Map
 
 func viewOf(t testing.TB, members ...ring.Member) *ring.View {
@@ -171,7 +172,7 @@ func viewOf(t testing.TB, members ...ring.Member) *ring.View {
 
 func (f *fakeNodes) View() *ring.View { return f.v }
 
-// ranks returns the ids of those that may hold name in our region.
+// ranks returns the IDs of the nodes in the gateway's region, in rank order for name.
 func (f *fakeNodes) ranks(name string) []string { return ranksOf(f.t, f.v, name) }
 
 func (f *fakeNodes) Usable(id string) bool {
@@ -199,21 +200,21 @@ func (f *fakeNodes) Stats(id string) conns.Stats {
 	return f.nodes[id].stats
 }
 
-// opened returns how many bodies are not closed.
+// openBodies returns the number of bodies not yet closed.
 func (f *fakeNodes) openBodies() int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.open
 }
 
-// change sets up a node while it is being asked.
+// change modifies a node while requests may be running.
 func (f *fakeNodes) change(id string, apply func(*fakeNode)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	apply(f.nodes[id])
 }
 
-// asked returns the calls so far and forgets them.
+// takeCalls returns the recorded calls and clears them.
 func (f *fakeNodes) takeCalls() []string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -262,7 +263,7 @@ func (f *fakeNodes) Get(ctx context.Context, id string, req cache.Request, o wir
 	return f.respond(ctx, id, &snapshot, req, o)
 }
 
-// wait takes the time that the node takes.
+// wait simulates the node's delay or timeout and returns its configured error.
 func (n *fakeNode) wait(ctx context.Context, o wire.Options) error {
 	limit := o.First
 	if limit == 0 {

@@ -11,14 +11,14 @@ import (
 )
 
 const (
-	fanoutTTL  = time.Minute // of what a node says of a version (cache.proto)
+	fanoutTTL  = time.Minute // how long a node's fanout hint is valid (cache.proto)
 	maxFanouts = 4096
 	maxFanout  = ring.MaxReplicas + 3
 )
 
-// fanouts are over how many ranks those versions may be read that nodes have called
-// hot. The three files of a version share a partition, and what one of them is, the
-// others are.
+// fanouts remembers the number of ranks over which to spread reads of each version that a node has
+// reported as hot. The .info, .mod and .zip of a version share a partition, so they also share an
+// entry.
 type fanouts struct {
 	*lru.Cache[module.Version, hotVersion]
 }
@@ -28,7 +28,7 @@ type hotVersion struct {
 	since time.Time
 }
 
-// get returns over how many ranks t may be read; 0: over its replicas.
+// get returns the number of ranks over which to spread reads of t, or 0 to use only its replicas.
 func (f fanouts) get(t target.Target) int {
 	if hot, ok := f.Peek(t.Module()); ok && canSpread(t.Kind) && time.Since(hot.since) <= fanoutTTL {
 		return hot.ranks
@@ -36,13 +36,13 @@ func (f fanouts) get(t target.Target) int {
 	return 0
 }
 
-// note takes what a node has said of t; 0 ends nothing, as another replica may have
-// more to do.
+// record stores a node's fanout hint for t. A hint of 0 does not clear the entry, because another
+// replica may still be under load.
 func (f fanouts) record(t target.Target, ranks uint32) {
 	if ranks > 0 && canSpread(t.Kind) {
 		f.Add(t.Module(), hotVersion{int(min(ranks, maxFanout)), time.Now()})
 	}
 }
 
-// spreads reports whether objects of that kind may be hot.
+// canSpread reports whether reads of objects of kind k can be spread over extra ranks.
 func canSpread(k target.Kind) bool { return k == target.Info || k == target.Mod || k == target.Zip }

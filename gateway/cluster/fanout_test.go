@@ -8,7 +8,7 @@ import (
 
 var sixNodes = []string{"eu/a/n1", "eu/a/n2", "eu/b/n3", "eu/b/n4", "eu/c/n5", "eu/c/n6"}
 
-// countAsked reads name that often and returns how often each node was asked.
+// countCalls runs read the given number of times and returns the number of calls to each node.
 func countCalls(t *testing.T, f *fakeNodes, read func(), times int) map[string]int {
 	t.Helper()
 	f.takeCalls()
@@ -25,8 +25,7 @@ func countCalls(t *testing.T, f *fakeNodes, read func(), times int) map[string]i
 	return counts
 }
 
-// What a node calls hot is read from that many ranks alike for a minute, with all files
-// of the version.
+// A fanout hint in the response for the .mod also applies to the .zip.
 func TestHotVersionIsSpreadOverRanksForAMinute(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -75,7 +74,6 @@ func TestHotVersionIsSpreadOverRanksForAMinute(t *testing.T) {
 	})
 }
 
-// A spare rank that has nothing yet costs one more call, to a replica, and none fills.
 func TestMissOnASpareRankFallsBackToAReplicaWithoutAFill(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -103,7 +101,6 @@ func TestMissOnASpareRankFallsBackToAReplicaWithoutAFill(t *testing.T) {
 	})
 }
 
-// A spare rank that is dead or silent costs what a replica would.
 func TestFailedSpareRanksDoNotDelayReads(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -8,9 +8,9 @@ import (
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 )
 
-// hedged asks first and, when it takes long and the budget allows, second as
-// well, which may only answer what it holds: a hedge never causes a fill. The
-// error is that of first.
+// hedged calls first and, if that is slow and the budget allows, also second. The hedge uses
+// OnlyIfCached, so it never starts a fill. If neither succeeds, hedged returns the error from
+// first.
 func (s *search) hedged(ctx context.Context, first, second candidate, mode cache.Mode) (reply, error) {
 	if second.id == "" {
 		ctx, cancel := context.WithCancel(ctx)
@@ -22,13 +22,13 @@ func (s *search) hedged(ctx context.Context, first, second candidate, mode cache
 	timer := time.NewTimer(hedgeDelay(first))
 	defer timer.Stop()
 	hedgeTimer := timer.C
-	var failed error // of first
+	var failed error // error from first
 	for {
 		select {
 		case <-hedgeTimer:
 			if !s.budget.hedge() {
 				s.metrics.hedge("denied")
-				timer.Reset(wire.Heartbeat) // others may have earned one by then
+				timer.Reset(wire.Heartbeat) // other requests may replenish the budget by then
 				continue
 			}
 			hedgeTimer = nil
@@ -51,7 +51,7 @@ func (s *search) hedged(ctx context.Context, first, second candidate, mode cache
 				s.recordHedge(ctx, o)
 			}
 		}
-		// While first is of no use, the hedge is the next one already.
+		// If first is down or busy, keep waiting for the hedge, which doubles as the failover.
 		action := stepAfter(failed, mode, s.immutable)
 		if race.running == 0 || failed != nil && action != stepNext && action != stepRetry {
 			race.end("")
@@ -60,7 +60,8 @@ func (s *search) hedged(ctx context.Context, first, second candidate, mode cache
 	}
 }
 
-// noteHedge remembers what a hedge that brought nothing has shown.
+// recordHedge records a miss or failure of the hedged node, so that the search does not repeat the
+// call.
 func (s *search) recordHedge(ctx context.Context, o outcome) {
 	switch stepAfter(o.err, cache.OnlyIfCached, s.immutable) {
 	case stepFill:
@@ -79,14 +80,14 @@ func (s *search) recordHedge(ctx context.Context, o outcome) {
 	}
 }
 
-// Before these times a node is not late, however fast it used to be.
+// Minimum hedge delays, which apply however low a node's recent latency is.
 const (
-	hedgeLocal = 5 * time.Millisecond   // in the same zone
-	hedgeNear  = 15 * time.Millisecond  // in the same region
-	hedgeFar   = 100 * time.Millisecond // in another one
+	hedgeLocal = 5 * time.Millisecond   // same zone
+	hedgeNear  = 15 * time.Millisecond  // same region
+	hedgeFar   = 100 * time.Millisecond // another region
 )
 
-// hedgeDelay is how long n may take before another node is asked as well.
+// hedgeDelay returns how long to wait for n before sending a hedged request.
 func hedgeDelay(n candidate) time.Duration {
 	floor := hedgeNear
 	switch {

@@ -14,14 +14,13 @@ import (
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 )
 
-// A node that is stopped costs the silence of the protocol where a fill may have
-// begun; where a copy is read, no more than its p95 while there is budget to
-// hedge, and then what a first message may take.
+// Without a hedge, an unresponsive coordinator costs wire.Silence and another replica costs its
+// first-message timeout. With a hedge, the cost is only the hedge delay.
 func TestUnresponsiveNodeDelaysAReadUntilHedgeOrTimeout(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f, ranks := threeNodes(t, modName, 0)
-		f.nodes[ranks[0]].silent, f.nodes[ranks[1]].down = true, true // none to hedge with
+		f.nodes[ranks[0]].silent, f.nodes[ranks[1]].down = true, true // no replica is left to hedge with
 		f.nodes[ranks[2]].objects[modName] = []byte("m")
 		start := time.Now()
 		checkGet(t, newCluster(t, f, nil), request(t, modName), []byte("m"))
@@ -34,14 +33,14 @@ func TestUnresponsiveNodeDelaysAReadUntilHedgeOrTimeout(t *testing.T) {
 		f.nodes[ranks[1]].silent = true
 		f.nodes[ranks[0]].objects[modName] = []byte("m")
 		c := newCluster(t, f, nil)
-		for range 20 { // all hedges that were saved up
+		for range 20 { // use up the initial hedge budget
 			start := time.Now()
 			checkGet(t, c, request(t, modName), []byte("m"))
 			if got := time.Since(start); got != 5*time.Millisecond {
 				t.Errorf("hedged after %v, want 5ms", got)
 			}
 		}
-		checkGet(t, c, request(t, modName), []byte("m")) // earned by 20 requests
+		checkGet(t, c, request(t, modName), []byte("m")) // uses the hedge that those 20 requests earned
 		start := time.Now()
 		checkGet(t, c, request(t, modName), []byte("m"))
 		if got := time.Since(start); got != 1500*time.Millisecond {
@@ -50,8 +49,7 @@ func TestUnresponsiveNodeDelaysAReadUntilHedgeOrTimeout(t *testing.T) {
 	})
 }
 
-// A hedge that the budget denies is asked for again while the node stays silent, as
-// others may have earned it meanwhile.
+// Other requests may replenish the budget while the first node is still unresponsive.
 func TestDeniedHedgeIsRetriedLater(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -59,14 +57,14 @@ func TestDeniedHedgeIsRetriedLater(t *testing.T) {
 		f.nodes[ranks[0]].silent = true
 		f.nodes[ranks[1]].objects[modName] = []byte("m")
 		c := newCluster(t, f, nil)
-		for range 21 { // all hedges that were saved up, and the one that these have earned
+		for range 21 { // use up the initial hedge budget and the one hedge earned meanwhile
 			checkGet(t, c, request(t, modName), []byte("m"))
-			synctest.Wait() // the silent node is no longer asked
+			synctest.Wait() // let the call to the unresponsive node end
 		}
 		list := request(t, listName)
 		list.Mode = cache.OnlyIfCached
 		time.AfterFunc(100*time.Millisecond, func() {
-			for range 20 { // which wait, but never hedge
+			for range 20 { // these requests earn budget but never hedge
 				go func() { _, _ = c.Get(t.Context(), list) }()
 			}
 		})
@@ -160,7 +158,6 @@ func TestSlowReadsOfImmutableObjectsAreHedged(t *testing.T) {
 	})
 }
 
-// A cluster that is busy is not asked all the more.
 func TestRetryBudgetLimitsCallsToBusyNodes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -175,7 +172,7 @@ func TestRetryBudgetLimitsCallsToBusyNodes(t *testing.T) {
 				t.Fatalf("got %v, want the node's Busy error", err)
 			}
 		}
-		// 1000 first calls, 50 saved up, 10 % earned.
+		// 1000 first attempts, 50 retries from the initial budget, and 10% earned.
 		if got := len(f.takeCalls()); got < 1140 || got > 1160 {
 			t.Errorf("%d calls for 1000 requests, want 1150", got)
 		}
@@ -191,7 +188,6 @@ func TestRetryBudgetLimitsCallsToBusyNodes(t *testing.T) {
 	})
 }
 
-// Dead nodes are left without any budget, but leave none for hedges.
 func TestFailoverIsNeverDeniedButUsesUpTheHedgeBudget(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -22,11 +22,11 @@ type inline struct{ *bytes.Reader }
 
 func (inline) Close() error { return nil }
 
-// fakeBody is what *conns.Body is.
+// fakeBody imitates *conns.Body.
 type fakeBody struct {
 	f    *fakeNodes
 	done <-chan struct{}
-	err  func() error // of the caller's context
+	err  func() error // Err method of the caller's context
 	node fakeNode
 	data []byte
 	sum  [32]byte
@@ -83,7 +83,7 @@ func (b *fakeBody) Close() error {
 	return nil
 }
 
-// newCluster is a gateway's cluster in region eu, zone a.
+// newCluster returns a Cluster for a gateway in region eu, zone a.
 func newCluster(t testing.TB, f *fakeNodes, change func(*cluster.Config)) *cluster.Cluster {
 	t.Helper()
 	cfg := cluster.Config{
@@ -96,7 +96,7 @@ func newCluster(t testing.TB, f *fakeNodes, change func(*cluster.Config)) *clust
 	return cluster.New(cfg)
 }
 
-// get asks and reads all of the answer.
+// get requests an object and reads its whole body.
 func get(t testing.TB, c *cluster.Cluster, req cache.Request) ([]byte, *cache.Object, error) {
 	t.Helper()
 	obj, err := c.Get(t.Context(), req)
@@ -113,7 +113,7 @@ func request(t testing.TB, name string) cache.Request {
 	return cache.Request{Target: mustParse(t, name)}
 }
 
-// checkGet holds an answer against what is wanted.
+// checkGet fails the test unless req returns want.
 func checkGet(t testing.TB, c *cluster.Cluster, req cache.Request, want []byte) *cache.Object {
 	t.Helper()
 	got, obj, err := get(t, c, req)

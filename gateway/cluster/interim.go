@@ -12,11 +12,11 @@ import (
 
 const (
 	outageCacheTTL = time.Minute
-	maxOutageCache = 64 << 20 // bytes of all objects
+	maxOutageCache = 64 << 20 // total bytes
 )
 
-// interim has what upstream gave while no node could be reached. As no node has verified it, it is
-// repeated only while that lasts, and for a minute at most.
+// outageCache keeps responses fetched directly from upstream while no node is reachable. No node
+// has verified them, so they are reused only during the outage, and for at most a minute.
 type outageCache struct {
 	mu      sync.Mutex
 	entries map[string]outageEntry
@@ -28,7 +28,7 @@ type outageEntry struct {
 	at   time.Time
 }
 
-// get returns an object that was given lately, nil for none.
+// get returns the named object, or nil if it is missing or expired.
 func (c *outageCache) get(name string) *cache.Object {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -53,7 +53,7 @@ func (c *outageCache) put(name string, data []byte) {
 	c.bytes += len(data)
 }
 
-// drop forgets what has one of these names.
+// drop removes the entries whose names satisfy match.
 func (c *outageCache) drop(match func(string) bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -66,7 +66,8 @@ func (c *outageCache) drop(match func(string) bool) {
 	})
 }
 
-// record returns the body of obj, of which i keeps what is read to its end, unless it is large.
+// record returns a body for obj that adds it to the cache once it has been read completely. Objects
+// larger than cache.MaxText are not cached.
 func (c *outageCache) record(name string, obj *cache.Object) io.ReadCloser {
 	if obj.Size > cache.MaxText {
 		return obj.Body
@@ -77,9 +78,9 @@ func (c *outageCache) record(name string, obj *cache.Object) io.ReadCloser {
 type recorder struct {
 	io.ReadCloser
 
-	size int64 // -1 while unknown
+	size int64 // -1 if unknown
 	data []byte
-	keep func([]byte) // nil: it is too large, or was called
+	keep func([]byte) // nil once it has been called or the object has proved too large
 }
 
 // Read implements io.Reader.

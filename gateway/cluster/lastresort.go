@@ -13,12 +13,12 @@ import (
 )
 
 const (
-	maxLastResorts = 32               // fetches from upstream by the gateway itself at a time
-	permitWait     = 30 * time.Second // for one of them, as long as a node lets a fill wait
+	maxLastResorts = 32               // concurrent direct upstream fetches
+	permitWait     = 30 * time.Second // maximum wait for a permit; matches how long a node queues a fill
 )
 
-// findOrFetch is find, except that a restored gateway uses upstream while it knows no node. It
-// treats its start as the beginning of an outage.
+// findOrFetch is like find, except that a gateway with Config.Restored uses upstream while no node
+// is known. It treats its own start as the beginning of an outage.
 func (c *Cluster) findOrFetch(ctx context.Context, q query) (reply, error) {
 	if !c.cfg.Restored || q.copiesOnly || c.awaitNode(ctx, discoveryTimeout) {
 		return c.find(ctx, q)
@@ -31,7 +31,7 @@ func (c *Cluster) findOrFetch(ctx context.Context, q query) (reply, error) {
 		return r, err
 	}
 	waits := time.Since(c.started) < outageLimit
-	if c.awaitNode(ctx, outageLimit) { // a node may have what upstream lacks
+	if c.awaitNode(ctx, outageLimit) { // a node may have an object that upstream lacks
 		return c.find(ctx, q)
 	}
 	if waits && cache.ReasonOf(err) == cache.Broken && ctx.Err() == nil { // upstream may have recovered meanwhile
@@ -40,7 +40,8 @@ func (c *Cluster) findOrFetch(ctx context.Context, q query) (reply, error) {
 	return r, err
 }
 
-// awaitNode reports whether any node is known, waiting for one until limit after the start.
+// awaitNode reports whether any node is known. If none is, it waits for one until the Cluster is
+// limit old.
 func (c *Cluster) awaitNode(ctx context.Context, limit time.Duration) bool {
 	for len(c.cfg.View.View().Members()) == 0 {
 		if time.Since(c.started) >= limit || work.Sleep(ctx, discoveryPollInterval) != nil {
@@ -50,7 +51,8 @@ func (c *Cluster) awaitNode(ctx context.Context, limit time.Duration) bool {
 	return true
 }
 
-// lastResort asks upstream itself, where that is allowed.
+// lastResort fetches the object directly from upstream. If that is not allowed, it reports the
+// nodes as unreachable because of cause.
 func (c *Cluster) lastResort(ctx context.Context, q query, cause error) (reply, error) {
 	if c.cfg.Upstream == nil || q.resume != nil || q.req.Mode != cache.AllowFill ||
 		module.MatchPrefixPatterns(c.cfg.Private, q.req.Target.Path) {
@@ -74,8 +76,8 @@ func (c *Cluster) lastResort(ctx context.Context, q query, cause error) (reply, 
 	return reply{Object: obj, release: sync.OnceFunc(func() { <-c.permits })}, nil
 }
 
-// permit waits until the gateway may fetch from upstream itself: many of them at once
-// must not do to upstream what nodes would never do.
+// acquirePermit waits for a slot for a direct upstream fetch, so that gateways do not flood
+// upstream during an outage.
 func (c *Cluster) acquirePermit(ctx context.Context, cause error) error {
 	timer := time.NewTimer(permitWait)
 	defer timer.Stop()

@@ -14,9 +14,10 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 )
 
-// slowUpstream is a last resort that lets a test wait, and counts.
+// slowUpstream is an Upstream that blocks until the test releases it, and tracks its peak
+// concurrency.
 type slowUpstream struct {
-	gate chan struct{} // an answer for each value, any number once it is closed
+	gate chan struct{} // each value releases one request; closing it releases all
 
 	mu            sync.Mutex
 	running, peak int
@@ -33,7 +34,7 @@ func (u *slowUpstream) Get(ctx context.Context, _ cache.Request) (*cache.Object,
 	}
 }
 
-// count returns how many there were at a time.
+// count adds n to the running requests and returns the peak so far.
 func (u *slowUpstream) count(n int) int {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -42,15 +43,15 @@ func (u *slowUpstream) count(n int) int {
 	return u.peak
 }
 
-// A burst that finds all nodes dead is served by upstream, a few at a time; none
-// fails for being one too many.
+// Requests beyond the limit of 32 wait for a permit, and fail with Busy only if that wait times
+// out.
 func TestDirectUpstreamFetchesQueueBeyondTheLimit(t *testing.T) {
 	t.Parallel()
 	for _, serves := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			f := newNodes(t, "eu/a/n1", "eu/a/n2", "us/a/u1")
 			for _, n := range f.nodes {
-				n.err = unavailable // they are up by gossip
+				n.err = unavailable // gossip still reports them as up
 			}
 			u := &slowUpstream{gate: make(chan struct{})}
 			c := newCluster(t, f, func(cfg *cluster.Config) { cfg.Upstream = u })
@@ -95,7 +96,6 @@ func TestDirectUpstreamFetchesQueueBeyondTheLimit(t *testing.T) {
 	}
 }
 
-// A node that was found busy by a hedge is no more dead than any other.
 func TestBusyResponseToAHedgePreventsTheLastResort(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -113,8 +113,7 @@ func TestBusyResponseToAHedgePreventsTheLastResort(t *testing.T) {
 	})
 }
 
-// Nobody goes upstream without the nodes while one of them answers, whatever gossip
-// says of it.
+// The working node is marked as down, but must still be tried first.
 func TestLastResortIsNotUsedWhileAnyNodeResponds(t *testing.T) {
 	t.Parallel()
 	for rank := range 4 {

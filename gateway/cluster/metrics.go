@@ -8,7 +8,6 @@ import (
 	"github.com/ringmod/ringmod/internal/telemetry/counts"
 )
 
-// metrics count what a Cluster does.
 type metrics struct {
 	requests  *prometheus.CounterVec
 	hedges    *prometheus.CounterVec
@@ -19,7 +18,7 @@ type metrics struct {
 	denied    prometheus.Counter
 }
 
-// newMetrics registers with reg, unless that is nil.
+// newMetrics creates the metrics and registers them with reg unless it is nil.
 func newMetrics(reg prometheus.Registerer, ss *spool.Spools) *metrics {
 	to := counts.To(reg)
 	to.Gauge("ringmod_cluster_spool_bytes", "Bytes of temporary disk space reserved for spooling zips to clients.", func() float64 { size, _ := ss.Used(); return float64(size) })
@@ -60,7 +59,7 @@ func (m *metrics) failover(err error) { m.failovers.WithLabelValues(failoverReas
 
 func (m *metrics) repaired(result string) { m.repairs.WithLabelValues(result).Inc() }
 
-// spread counts how a spare rank did.
+// spread counts the result of a request for a hot object to a spare rank.
 func (m *metrics) spread(err error) {
 	result := "ok"
 	switch {

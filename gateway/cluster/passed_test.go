@@ -16,8 +16,7 @@ import (
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 )
 
-// Who is alone with a zip reads the stream himself; a second client makes a spool,
-// and so does one that comes within 10 s.
+// A second client causes a spool if it overlaps with the first or arrives within 10 s.
 func TestZipIsSpooledOnlyForASecondClient(t *testing.T) {
 	t.Parallel()
 	data := pattern(1 << 20)
@@ -58,7 +57,6 @@ func TestZipIsSpooledOnlyForASecondClient(t *testing.T) {
 	})
 }
 
-// The stream ends with its client.
 func TestUnspooledStreamEndsWhenItsClientCancels(t *testing.T) {
 	t.Parallel()
 	data := pattern(1 << 20)
@@ -83,8 +81,8 @@ func TestUnspooledStreamEndsWhenItsClientCancels(t *testing.T) {
 	})
 }
 
-// Many lone clients are more than what may be passed through, and many zips more
-// than what is remembered: the others are spooled.
+// At most 64 zips are streamed directly at a time, and at most 4096 are remembered as recently
+// streamed. Any others are spooled.
 func TestZipsBeyondThePassThroughLimitsAreSpooled(t *testing.T) {
 	t.Parallel()
 	data := pattern(300 << 10)
@@ -123,7 +121,6 @@ func TestZipsBeyondThePassThroughLimitsAreSpooled(t *testing.T) {
 	})
 }
 
-// No client waits for the header any more: what comes then is dropped.
 func TestTimeoutBeforeTheHeaderLeaksNoStream(t *testing.T) {
 	t.Parallel()
 	data := pattern(1 << 20)
@@ -132,7 +129,7 @@ func TestTimeoutBeforeTheHeaderLeaksNoStream(t *testing.T) {
 		f.nodes["n1"].objects[zipName], f.nodes["n1"].delay = data, time.Second
 		reg := prometheus.NewRegistry()
 		c := newCluster(t, f, func(cfg *cluster.Config) { cfg.Metrics = reg })
-		for _, limit := range []time.Duration{time.Millisecond, time.Second} { // the second just when the header comes
+		for _, limit := range []time.Duration{time.Millisecond, time.Second} { // the second expires just as the header arrives
 			ctx, cancel := context.WithTimeout(t.Context(), limit)
 			if obj, err := c.Get(ctx, request(t, zipName)); err == nil {
 				obj.Body.Close()
@@ -151,7 +148,7 @@ func TestTimeoutBeforeTheHeaderLeaksNoStream(t *testing.T) {
 	})
 }
 
-// leaver is nodes that a client leaves when they answer.
+// cancelingNodes cancels the client's context just as a node responds.
 type cancelingNodes struct {
 	*fakeNodes
 
@@ -164,8 +161,6 @@ func (l *cancelingNodes) Get(ctx context.Context, id string, req cache.Request, 
 	return obj, err
 }
 
-// A client that leaves at the moment in which it is given the stream leaves nothing
-// open.
 func TestCancelDuringStreamHandoverLeaksNoStream(t *testing.T) {
 	t.Parallel()
 	data := pattern(300 << 10)
@@ -191,7 +186,6 @@ func TestCancelDuringStreamHandoverLeaksNoStream(t *testing.T) {
 	})
 }
 
-// A node dies under the only client of a zip: another goes on.
 func TestUnspooledZipResumesOnAnotherNode(t *testing.T) {
 	t.Parallel()
 	data := pattern(1 << 20)

@@ -23,11 +23,12 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// publishers are nodes that publish: each call ends with what its node says next, the last of it for ever.
+// publishers fakes the Publish call. Each node returns its results in order and then repeats the
+// last one.
 type publishers struct {
 	mu      sync.Mutex
 	results map[string][]error
-	delay   time.Duration // each call
+	delay   time.Duration // duration of each call
 	called  []string
 }
 
@@ -57,7 +58,7 @@ type publishStream struct {
 }
 
 func (s *publishStream) SendMsg(m any) error {
-	s.data = append(s.data, m.(*ringmodv1.PublishRequest).GetData()...) //nolint:forcetypeassert // nothing else is sent
+	s.data = append(s.data, m.(*ringmodv1.PublishRequest).GetData()...) //nolint:forcetypeassert // only PublishRequests are sent
 	return nil
 }
 
@@ -73,7 +74,7 @@ func (s *publishStream) RecvMsg(m any) error {
 		s.results[s.id] = results[1:]
 	}
 	if results[0] == nil {
-		m.(*ringmodv1.PublishResponse).H1 = string(s.data) //nolint:forcetypeassert // of this call
+		m.(*ringmodv1.PublishResponse).H1 = string(s.data) //nolint:forcetypeassert // Publish always receives this type
 	}
 	return wire.Status(results[0])
 }
@@ -86,8 +87,8 @@ func TestAnotherNodePublishesWhenOneCannot(t *testing.T) {
 	for name, tt := range map[string]struct {
 		a, b  []error
 		delay time.Duration
-		calls string // the first ones
-		want  string // "": it is published
+		calls string // the first nodes called, in order
+		want  string // error substring; empty for success
 	}{
 		"the first":                  {a: []error{nil}, calls: "a"},
 		"the first is down":          {a: []error{down}, b: []error{nil}, calls: "a b"},
@@ -125,7 +126,7 @@ func TestAnotherNodePublishesWhenOneCannot(t *testing.T) {
 	}
 }
 
-// keptBy returns a version whose first node is that one.
+// versionOwnedBy returns a version for which node id has the first rank.
 func versionOwnedBy(v *ring.View, id string) module.Version {
 	for i := 0; ; i++ {
 		version := fmt.Sprintf("v1.%d.0", i)

@@ -12,7 +12,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 )
 
-// Spools of what was purged are dropped, those that are being written cut; others stay.
+// Spools that are still being written are aborted, and spools of other zips are kept.
 func TestDropDiscardsOnlyPurgedSpools(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -22,8 +22,8 @@ func TestDropDiscardsOnlyPurgedSpools(t *testing.T) {
 		reg := prometheus.NewRegistry()
 		c := newCluster(t, f, func(cfg *cluster.Config) { cfg.Metrics = reg })
 		primeSpool(t, f, c, reqs...)
-		checkGet(t, c, reqs[0], data) // kept
-		checkGet(t, c, reqs[1], data) // kept, and not purged
+		checkGet(t, c, reqs[0], data) // spooled, then purged
+		checkGet(t, c, reqs[1], data) // spooled and not purged
 		f.change("n1", func(n *fakeNode) { n.readDelay = time.Second })
 		running := open(t, c, reqs[2])
 		time.Sleep(10*time.Second - time.Millisecond)

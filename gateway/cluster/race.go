@@ -11,40 +11,41 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// reply is an object as a node has answered it.
+// reply is a successful response and the node that sent it.
 type reply struct {
 	*cache.Object
 
-	node    candidate // zero where it was upstream
-	release func()    // to be called when Body is done with
+	node    candidate // zero for a direct upstream fetch
+	release func()    // must be called when Body is no longer needed
 }
 
-// close gives up r.
+// close closes the body and releases the call.
 func (r reply) close() {
 	_ = r.Body.Close()
 	r.release()
 }
 
-// outcome is how a call has ended.
+// outcome is the result of one call to a node.
 type outcome struct {
 	reply
 
 	err error
 }
 
-// race is a question to several nodes side by side, of which one wins.
+// race is a set of concurrent calls, of which at most one result is used.
 type race struct {
 	c        *Cluster
-	outcomes chan outcome                  // with room for all
-	calls    map[string]context.CancelFunc // by node
-	running  int                           // calls whose outcome was not taken
+	outcomes chan outcome                  // buffered, so that no call blocks
+	calls    map[string]context.CancelFunc // by node ID
+	running  int                           // calls whose outcome has not been received
 }
 
 func (c *Cluster) race(size int) *race {
 	return &race{c: c, outcomes: make(chan outcome, size), calls: make(map[string]context.CancelFunc, size)}
 }
 
-// start asks n. The outcome has to be taken, or left to end.
+// start calls n in a new goroutine. The caller must either receive the outcome and decrement
+// running, or call end.
 func (r *race) start(ctx context.Context, q query, n candidate, mode cache.Mode) {
 	ctx, cancel := context.WithCancel(ctx)
 	r.calls[n.id] = cancel
@@ -52,7 +53,8 @@ func (r *race) start(ctx context.Context, q query, n candidate, mode cache.Mode)
 	go func() { r.outcomes <- r.c.call(ctx, cancel, q, n, mode) }()
 }
 
-// end cancels all calls but the one to winner, "" for all.
+// end cancels all calls except the one to winner, which may be empty, and closes any replies that
+// have not been received.
 func (r *race) end(winner string) {
 	for id, cancel := range r.calls {
 		if id != winner {
@@ -71,13 +73,14 @@ func (r *race) end(winner string) {
 	}()
 }
 
-// call asks one node. cancel ends ctx, which it does at once after an error.
+// call sends q to n. cancel must cancel ctx; it is called immediately on error, and otherwise when
+// the reply is closed.
 func (c *Cluster) call(ctx context.Context, cancel context.CancelFunc, q query, n candidate, mode cache.Mode) outcome {
 	req := q.req
 	req.Mode = mode
 	o := wire.Options{
 		Pool: c.cfg.Pool, Resume: q.resume, First: firstTimeout(n, mode),
-		// A client of a zip hashes what is in it (go.sum).
+		// The go command verifies zips against go.sum anyway.
 		CRCOnly:  q.req.Target.Kind == target.Zip,
 		Narrow:   q.slow,
 		OnHeader: func(h *ringmodv1.Header) { c.fanouts.record(req.Target, h.GetFanout()) },
@@ -103,11 +106,10 @@ func (c *Cluster) get(ctx context.Context, id string, req cache.Request, o wire.
 	return c.cfg.Peers.Get(ctx, id, req, o)
 }
 
-// firstLimit is how long n may take for its first message, 0 for as long as
-// between two. What it holds comes soon; if it has joined a fill, the first sign
-// of life comes after a heartbeat. Where a fill may begin, or the way is long,
-// leaving early costs more than waiting; but not where the node is believed to be
-// dead.
+// firstTimeout returns the timeout for n's first message, or 0 for the default, wire.Silence. A
+// short timeout must still allow for the first heartbeat of a fill that the call joins. The default
+// applies if the call may start a fill or goes to another region, where failing over early costs
+// more than waiting, unless the node is believed to be down.
 func firstTimeout(n candidate, mode cache.Mode) time.Duration {
 	if n.usable && (n.far || mode == cache.AllowFill) {
 		return 0

@@ -13,18 +13,18 @@ import (
 )
 
 const (
-	// meeting is how long requests wait for the first node. After that none waits for
-	// outageMemory.
+	// discoveryTimeout is how long requests wait for the first node to be discovered. After it
+	// expires, requests do not wait again for outageTTL.
 	discoveryTimeout      = 5 * time.Second
-	discoveryPollInterval = 20 * time.Millisecond // for it
+	discoveryPollInterval = 20 * time.Millisecond
 
-	maxReadyChecks        = 3               // nodes that Ready asks how they are
-	unreachableRetryAfter = 3 * time.Second // before it makes sense to ask again
+	maxReadyChecks        = 3 // nodes that Ready checks
+	unreachableRetryAfter = 3 * time.Second
 )
 
-// meet waits until a node is known, as a gateway that has just started knows none for a
-// moment, and the go command never asks twice. An error is that of ctx; when time is up,
-// the search says what is wrong.
+// awaitDiscovery waits until a node is known, because a gateway knows none right after it starts
+// and the go command never retries. It fails only if ctx ends. On timeout it returns nil and leaves
+// it to the search to report the error.
 func (c *Cluster) awaitDiscovery(ctx context.Context) error {
 	for {
 		if slices.ContainsFunc(c.cfg.View.View().Members(), isServing) {
@@ -45,8 +45,8 @@ func (c *Cluster) awaitDiscovery(ctx context.Context) error {
 	}
 }
 
-// Ready tells why requests should go elsewhere for now: a *cache.Error when no node is
-// known, or none answers. It takes up to 1.5 s where they are silent.
+// Ready returns a *cache.Error if no node is known or none passes a health check, so that traffic
+// can be sent to other gateways. It takes up to 1.5 s if the nodes are unresponsive.
 func (c *Cluster) Ready() error {
 	_, usable := c.nodes()
 	switch {
@@ -63,8 +63,8 @@ func (c *Cluster) Ready() error {
 	return nil
 }
 
-// anyAnswers reports whether one of some nodes says that it is well. That members gossip does
-// not mean that they can be asked.
+// anyHealthy reports whether any node in a random sample of ids passes a health check. A node that
+// is up according to gossip may still be unreachable over gRPC.
 func (c *Cluster) anyHealthy(ids []string) bool {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -82,17 +82,16 @@ func (c *Cluster) anyHealthy(ids []string) bool {
 	return false
 }
 
-// Reachable returns how many nodes can be asked.
+// Reachable returns the number of usable nodes.
 func (c *Cluster) Reachable() int {
 	_, usable := c.nodes()
 	return len(usable)
 }
 
-// mayBeAsked reports whether a node holds what it should: one that joins does not yet.
+// isServing reports whether m can serve requests. A joining node does not have its data yet.
 func isServing(m ring.Member) bool { return m.State != ring.Joining }
 
-// nodes returns how many nodes are known that may be asked, and the ids of those that seem
-// usable.
+// nodes returns the number of known serving nodes and the IDs of the usable ones.
 func (c *Cluster) nodes() (known int, usable []string) {
 	for _, m := range c.cfg.View.View().Members() {
 		if !isServing(m) {
@@ -113,8 +112,8 @@ func errNoNode() error {
 	}
 }
 
-// unreachable is the answer when no node was of any use; cause is the last of the
-// reasons.
+// unreachable returns the error for a request that no node could serve. cause is the most recent
+// node failure, if any.
 func (c *Cluster) unreachable(cause error) error {
 	known, usable := c.nodes()
 	problem := "can serve the request"

@@ -12,7 +12,6 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// A node that joins is not asked yet, so a gateway that knows no other is not ready.
 func TestNotReadyWhileTheOnlyNodeIsJoining(t *testing.T) {
 	t.Parallel()
 	n := ring.Member{ID: "n1", Region: "eu", State: ring.Joining, Role: ring.Node, Weight: 1, Addr: "n1:1"}
@@ -22,7 +21,7 @@ func TestNotReadyWhileTheOnlyNodeIsJoining(t *testing.T) {
 	}
 }
 
-// lateNodes are not known before their time.
+// lateNodes returns no view before the time at.
 type lateNodes struct {
 	*fakeNodes
 
@@ -36,14 +35,14 @@ func (l lateNodes) View() *ring.View {
 	return l.fakeNodes.View()
 }
 
-// The go command never asks twice, and a gateway knows no node when it starts.
+// A gateway knows no node right after it starts, and the go command never retries.
 func TestRequestsWaitForTheFirstNode(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name          string
-		after         time.Duration // nodes are known
-		secondAt      time.Duration // the second request comes
-		first, second time.Duration // they take; less: it is answered with a 503
+		after         time.Duration // when the node becomes known
+		secondAt      time.Duration // when the second request is sent
+		first, second time.Duration // expected duration of each request; negative if it fails
 	}{
 		{"immediately", 0, 0, 0, 0},
 		{"soon", 300 * time.Millisecond, 200 * time.Millisecond, 300 * time.Millisecond, 100 * time.Millisecond},
@@ -55,7 +54,7 @@ func TestRequestsWaitForTheFirstNode(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			f := newNodes(t, "eu/a/n1")
 			f.nodes["n1"].objects[modName] = []byte("m")
-			f.maxFills = 2 // requests at once
+			f.maxFills = 2 // the two requests overlap
 			c := newCluster(t, f, func(cfg *cluster.Config) { cfg.View = lateNodes{f, time.Now().Add(test.after)} })
 			check := func(want time.Duration) {
 				start := time.Now()
@@ -74,7 +73,7 @@ func TestRequestsWaitForTheFirstNode(t *testing.T) {
 	}
 }
 
-// Members that gossip may be out of reach all the same: behind a firewall, or by certificates.
+// Nodes that are up according to gossip may be unreachable because of a firewall or certificates.
 func TestReadyRequiresASuccessfulHealthCheck(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -122,14 +122,13 @@ func TestFailuresInTheLocalRegionFallBackToOtherRegions(t *testing.T) {
 	}
 }
 
-// What a coordinator says of upstream in the middle of a fill is no reason to fail
-// either while another region has a copy: also when upstream has announced another
-// size, as far as what is answered was held back.
+// The copy must match the bytes already sent. A small zip is still buffered when the fill fails, so
+// its copy may even have a different size.
 func TestFillThatFailsMidBodyFallsBackToAMatchingCopy(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
-		size    int  // of the object
-		shorter bool // upstream sends something shorter
+		size    int  // size of the cached copy
+		shorter bool // upstream's content is 10 bytes shorter
 		at      int64
 		ok      bool
 	}{
@@ -166,7 +165,7 @@ func TestFillThatFailsMidBodyFallsBackToAMatchingCopy(t *testing.T) {
 	}
 }
 
-// Nor is a node whose disk fails under a fill of what upstream sends wrong.
+// Upstream's content is truncated and the filling node fails, but another region has a good copy.
 func TestNodeFailureDuringASmallFillFallsBackToACopy(t *testing.T) {
 	t.Parallel()
 	withAndWithoutSpool(t, func(t spoolTest) {
@@ -182,12 +181,12 @@ func TestNodeFailureDuringASmallFillFallsBackToACopy(t *testing.T) {
 	})
 }
 
-// fakeUpstream is the last resort.
+// fakeUpstream is an Upstream that serves objects from a map and counts calls.
 type fakeUpstream struct {
 	objects map[string][]byte
 	calls   int
 	panics  bool
-	short   bool // bodies end before they should
+	short   bool // bodies are one byte shorter than their declared size
 }
 
 func (u *fakeUpstream) Get(_ context.Context, req cache.Request) (*cache.Object, error) {
@@ -234,7 +233,7 @@ func TestLastResortServesOnlyPublicModulesWhileNodesAreDown(t *testing.T) {
 				for _, n := range f.nodes {
 					n.err = unavailable
 				}
-				for _, id := range f.ranks(test.req.Target.String())[:1] { // so that it is asked with leave to fill
+				for _, id := range f.ranks(test.req.Target.String())[:1] { // make n1 the coordinator, so that it is called with AllowFill
 					f.nodes["n1"], f.nodes[id] = f.nodes[id], f.nodes["n1"]
 				}
 				u := &fakeUpstream{objects: map[string][]byte{zipName: data, listName: data, "corp.example.com/x/@v/v1.0.0.zip": data}}
@@ -251,7 +250,7 @@ func TestLastResortServesOnlyPublicModulesWhileNodesAreDown(t *testing.T) {
 					return
 				}
 				_, obj, err = get(t, c, test.req)
-				if !test.req.Target.Kind.Immutable() { // which the gateway keeps
+				if !test.req.Target.Kind.Immutable() { // mutable objects are cached by the gateway, not by Cluster
 					if err != nil || u.calls != 2 || obj.Unverified {
 						t.Errorf("asked again: %v, from upstream %d times, unverified %t", err, u.calls, obj.Unverified)
 					}
@@ -275,7 +274,6 @@ func TestLastResortServesOnlyPublicModulesWhileNodesAreDown(t *testing.T) {
 	}
 }
 
-// What ends too early never looks whole.
 func TestTruncatedLastResortBodyIsAnError(t *testing.T) {
 	t.Parallel()
 	withAndWithoutSpool(t, func(t spoolTest) {
@@ -348,7 +346,6 @@ func TestBusyErrorExplainsWhyNoNodeIsAvailable(t *testing.T) {
 	}
 }
 
-// A node that is away for a moment is waited for.
 func TestRequestSurvivesABriefNodeOutage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -364,13 +361,12 @@ func TestRequestSurvivesABriefNodeOutage(t *testing.T) {
 	})
 }
 
-// What was said before no node could be reached counts no more when one can.
 func TestNextRoundRetriesNodesThatMissedOrFailed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f, ranks := threeNodes(t, modName, 1)
 		f.upstream[modName] = []byte("m")
-		for _, id := range ranks[:2] { // the coordinator is dead, the near one has nothing and dies then
+		for _, id := range ranks[:2] { // the coordinator is down; rank 1 is changed below to miss and then fail its fill
 			f.nodes[id].err = unavailable
 		}
 		f.nodes[ranks[2]].down = true
@@ -380,7 +376,6 @@ func TestNextRoundRetriesNodesThatMissedOrFailed(t *testing.T) {
 	})
 }
 
-// While no node is there, not every request waits for that to change.
 func TestRequestsFailFastDuringAnEstablishedOutage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -414,8 +409,6 @@ func TestRequestsFailFastDuringAnEstablishedOutage(t *testing.T) {
 	})
 }
 
-// A caller that leaves gets its own error, and no node is asked on its behalf any
-// more.
 func TestCallerDeadlineStopsTheSearch(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{zipName, modName, listName} {
@@ -443,7 +436,6 @@ func TestCallerDeadlineStopsTheSearch(t *testing.T) {
 	}
 }
 
-// What is small has a limit in all, and one that a slow upstream does not meet.
 func TestOverallTimeoutAppliesToSmallObjectsButNotZips(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -468,7 +460,6 @@ func TestOverallTimeoutAppliesToSmallObjectsButNotZips(t *testing.T) {
 	})
 }
 
-// A panic in there ends one call.
 func TestPanicInPeersOrUpstreamBecomesAnError(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -16,23 +16,22 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Conns connects to the nodes for calls other than Get; *conns.Set does.
+// Conns provides connections to nodes for calls other than Get. *conns.Set implements it.
 type Conns interface {
 	Conn(id string) (grpc.ClientConnInterface, error)
 }
 
-// Limits of read repair.
+// Read repair limits.
 const (
-	repairInterval   = time.Minute            // between two for one object at one node
-	repairBatchDelay = 100 * time.Millisecond // what comes together goes together
-	repairTimeout    = 2 * time.Second        // for one call
-	maxRepairs       = 1024                   // that wait, and that go in one call (peer.proto)
-	maxRecentRepairs = 8192                   // that are remembered
+	repairInterval   = time.Minute            // minimum time between repairs of the same object on the same node
+	repairBatchDelay = 100 * time.Millisecond // time to collect repairs into a batch
+	repairTimeout    = 2 * time.Second        // per call
+	maxRepairs       = 1024                   // queue length, and maximum per call (peer.proto)
+	maxRecentRepairs = 8192                   // recent repairs remembered
 )
 
-// repairs tell replicas of objects that they lack and that another node of their
-// region holds. It is best effort: what does not go at once is found again at the
-// next read.
+// repairs notifies replicas of objects that they lack and another node in their region has. It is
+// best effort: if a repair is dropped, a later read finds the missing copy again.
 type repairs struct {
 	c     *Cluster
 	queue chan repair
@@ -42,14 +41,14 @@ type repairs struct {
 
 type repairKey struct{ node, name string }
 
-// repair is an object that a replica lacks.
+// repair is a pending notification about one missing copy.
 type repair struct {
 	pair
 
 	copy *ringmodv1.Copy
 }
 
-// pair is a node that lacks something and one that has it.
+// pair names the node that lacks an object and the node that has it.
 type pair struct{ node, holder string }
 
 func newRepairs(c *Cluster) *repairs {
@@ -57,8 +56,8 @@ func newRepairs(c *Cluster) *repairs {
 	return &repairs{c: c, queue: make(chan repair, maxRepairs), recent: recent}
 }
 
-// note has replicas repaired that did not have what r has brought. Only what r's node has on its
-// disk can be pulled from there: fills are announced when they are done.
+// queueRepairs queues a read repair for each replica in the region of r's node that reported a
+// miss. It does so only if r came from disk, because a fill is announced anyway when it completes.
 func (s *search) queueRepairs(r reply) {
 	if s.cfg.Conns == nil || len(s.missed) == 0 || !s.immutable || r.Object == nil || r.Source != cache.Disk ||
 		r.Size < 0 || r.SHA256 == [32]byte{} {
@@ -80,7 +79,7 @@ func (s *search) queueRepairs(r reply) {
 	}
 }
 
-// add queues a repair, unless there was one just now or there are too many.
+// add queues a repair, unless the same one was made recently or the queue is full.
 func (p *repairs) add(to pair, t target.Target, obj *cache.Object) {
 	if !p.due(repairKey{to.node, t.String()}) {
 		return
@@ -95,7 +94,8 @@ func (p *repairs) add(to pair, t target.Target, obj *cache.Object) {
 	}
 }
 
-// due reports whether a repair is to be made, and remembers it.
+// due reports whether repairInterval has passed since the last repair for key and, if so, records a
+// new one.
 func (p *repairs) due(key repairKey) bool {
 	now := time.Now()
 	last, known, _ := p.recent.PeekOrAdd(key, now)
@@ -106,7 +106,7 @@ func (p *repairs) due(key repairKey) bool {
 	return true
 }
 
-// run makes repairs until ctx is done.
+// run sends queued repairs in batches until ctx is done.
 func (p *repairs) run(ctx context.Context) {
 	for {
 		select {
@@ -123,7 +123,7 @@ func (p *repairs) run(ctx context.Context) {
 	}
 }
 
-// gather returns what waits, by the nodes that it is for.
+// gather returns first and the queued repairs, up to maxRepairs in total, grouped by pair of nodes.
 func (p *repairs) gather(first repair) map[pair][]*ringmodv1.Copy {
 	batch := map[pair][]*ringmodv1.Copy{first.pair: {first.copy}}
 	for n := 1; n < maxRepairs; n++ {

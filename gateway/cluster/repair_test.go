@@ -18,7 +18,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// told notes what nodes are told.
+// announceRecorder is a cluster.Conns that records Announce calls.
 type announceRecorder struct {
 	t *testing.T
 
@@ -53,7 +53,7 @@ func (c *announceConn) Invoke(_ context.Context, method string, args, reply any,
 			c.f.t.Errorf("invalid copy announced: %v", item)
 		}
 		c.f.lines = append(c.f.lines, fmt.Sprintf("%s: %s at %s", c.id, item.GetTarget(), req.GetHolder()))
-		resp.Outcomes = append(resp.Outcomes, ringmodv1.Outcome(len(c.f.lines))) // also what there is not
+		resp.Outcomes = append(resp.Outcomes, ringmodv1.Outcome(len(c.f.lines))) // includes undefined values
 	}
 	proto.Merge(reply.(proto.Message), resp)
 	return c.f.err
@@ -61,7 +61,7 @@ func (c *announceConn) Invoke(_ context.Context, method string, args, reply any,
 
 func (f *announceRecorder) check(want ...string) {
 	f.t.Helper()
-	time.Sleep(time.Second) // it comes behind the answer
+	time.Sleep(time.Second) // repairs are sent in the background
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if !slices.Equal(f.lines, want) {
@@ -70,7 +70,7 @@ func (f *announceRecorder) check(want ...string) {
 	f.lines = nil
 }
 
-// repairing returns a cluster that runs.
+// startWithRepairs runs a Cluster whose read repairs are recorded.
 func startWithRepairs(t *testing.T, nodes *fakeNodes) (*cluster.Cluster, *announceRecorder) {
 	t.Helper()
 	f := &announceRecorder{t: t}
@@ -88,8 +88,6 @@ func startWithRepairs(t *testing.T, nodes *fakeNodes) (*cluster.Cluster, *announ
 	return c, f
 }
 
-// A replica that lacks what another one holds is told, once a minute, whatever kind
-// of immutable object it is.
 func TestReadRepairNotifiesAReplicaOncePerMinute(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{modName, zipName} {
@@ -113,8 +111,6 @@ func TestReadRepairNotifiesAReplicaOncePerMinute(t *testing.T) {
 	}
 }
 
-// Nobody is told of what is being fetched, may change or was found at once, or when a
-// replica has not said that it lacks anything.
 func TestNoReadRepairAfterFillsListsHitsOrNodeFailures(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
@@ -143,7 +139,6 @@ func TestNoReadRepairAfterFillsListsHitsOrNodeFailures(t *testing.T) {
 	}
 }
 
-// However much is lacking, what waits is bounded, and readers do not wait for it.
 func TestReadRepairQueueDropsExcessRepairs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -160,7 +155,7 @@ func TestReadRepairQueueDropsExcessRepairs(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		if n := len(f.lines); n < 1000 || n > 2100 { // what does not fit is dropped: no time has passed
+		if n := len(f.lines); n < 1000 || n > 2100 { // no time passes during the reads, so repairs beyond the queue's capacity are dropped
 			t.Errorf("announced %d objects", n)
 		}
 	})

@@ -13,50 +13,50 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Times of a search.
+// Search limits.
 const (
-	// persistence is how long all nodes may fail before the last resort is used, and
-	// outageMemory how long it is then used without waiting again.
+	// lastResortDelay is how long a request retries failing nodes before it uses the last resort.
+	// Later requests skip that delay until outageTTL passes without such a failure.
 	lastResortDelay = 2 * time.Second
 	outageTTL       = 10 * time.Second
-	// elsewhereLimit is how long other nodes may take to offer a copy of what a coordinator
-	// cannot give. Those that do not seem usable are asked then, and may take as long; if all are
-	// near, likelyDead.
+	// copyTimeout is how long other replicas have to return a copy after a fill has failed.
+	// Unusable replicas are tried next, with the same timeout, or with unusableCopyTimeout if they
+	// are all in this region.
 	copyTimeout         = 2 * time.Second
 	unusableCopyTimeout = 500 * time.Millisecond
-	maxCopyRequests     = 16 // nodes asked at once for it
+	maxCopyRequests     = 16 // concurrent requests for a copy
 )
 
-// question is what is asked of the cluster.
+// query is a request together with the options that control how it is routed.
 type query struct {
 	req          cache.Request
-	resume       *wire.Resume // go on there; nil = from the start
-	fill         bool         // ask the coordinators at once
-	copiesOnly   bool         // ask only nodes that may hold one
+	resume       *wire.Resume // position to continue from; if nil, the object is read from the start
+	fill         bool         // go directly to the coordinator
+	copiesOnly   bool         // only look for cached copies on replicas
 	slow         bool         // the body may be read slowly
-	spread       int          // over how many ranks it may be read, as it is hot; 0 = the replicas
-	avoid        string       // a node that has just failed is asked when no other is left
-	assumeUsable string       // a node that has just answered is usable, whatever gossip says
+	spread       int          // number of ranks to read a hot object from; if 0, only replicas
+	avoid        string       // a node that just failed; skipped in the first round
+	assumeUsable string       // a node that just responded, and so is usable regardless of gossip
 }
 
-// errExhausted says that all nodes were asked and none was of any use.
+// errExhausted means that every candidate was tried and failed.
 var errExhausted = errors.New("no node can serve the request")
 
-// search is a question on its way through the cluster.
+// search is the state of one query while it tries nodes.
 type search struct {
 	*Cluster
 	query
 
-	selector    selector // the Cluster's, with question.known
+	selector    selector // copy of the Cluster's selector, with assumeUsable set
 	immutable   bool
-	failed      []string               // nodes that are of no use
-	down        []string               // those of them that did not respond
-	missed      []string               // nodes that have not got the object
-	lastErr     error                  // of the last bad one
-	busyErr     error                  // of the last one that was busy; nil = none was
-	needsBudget bool                   // the next call is a retry of that
-	checks      map[string]<-chan bool // health checks in flight, by node ID; each yields one answer
-	timedOut    bool                   // a node was silent since all others were checked
+	failed      []string               // nodes that failed
+	down        []string               // the failed nodes that did not respond at all
+	missed      []string               // nodes that responded without the object
+	lastErr     error                  // most recent node failure
+	busyErr     error                  // most recent overload error, if any
+	needsBudget bool                   // the next call follows an overload and needs retry budget
+	checks      map[string]<-chan bool // health checks in flight, by node ID; each yields one result
+	timedOut    bool                   // a node has timed out since the last checkAll
 }
 
 func (c *Cluster) newSearch(q query) *search {
@@ -68,11 +68,11 @@ func (c *Cluster) newSearch(q query) *search {
 	return s
 }
 
-// errNoCopy says that no node has shown a copy.
+// errNoCopy means that no node returned a copy.
 var errNoCopy = errors.New("no node has a copy")
 
-// findCopy asks the nodes that may hold a copy after a coordinator has said, in the
-// middle of a fill, that upstream is of no use.
+// findCopy looks for a cached copy on the replicas of all regions. It is used after a fill has
+// failed in mid-transfer.
 func (c *Cluster) findCopy(ctx context.Context, q query) (reply, error) {
 	if view := c.cfg.View.View(); view != nil {
 		if r, ok := c.newSearch(q).searchReplicas(ctx, view, ring.OfTarget(q.req.Target)); ok {
@@ -82,8 +82,8 @@ func (c *Cluster) findCopy(ctx context.Context, q query) (reply, error) {
 	return reply{}, errNoCopy
 }
 
-// find asks the cluster. Its errors are *cache.Error, or the context's; of
-// findCopy any.
+// find requests an object from the cluster, with failover, retries and the last resort. The error
+// is a *cache.Error or the context's error, or errNoCopy if q.copiesOnly is set.
 func (c *Cluster) find(ctx context.Context, q query) (reply, error) {
 	if q.copiesOnly {
 		return c.findCopy(ctx, q)
@@ -96,11 +96,11 @@ func (c *Cluster) find(ctx context.Context, q query) (reply, error) {
 	defer w.done()
 	retryFor := lastResortDelay
 	if since := c.lastOutage.Load(); q.avoid == "" && since != nil && w.start.Sub(*since) < outageTTL {
-		retryFor = 0 // it is worth no more than one try
+		retryFor = 0 // an outage is in progress, so go to the last resort after one round
 	}
 	q.spread = c.fanouts.get(q.req.Target)
 	s := c.newSearch(q)
-	var lastResortErr error // of the last resort; nil = it was not tried
+	var lastResortErr error // error from the last resort; nil until it is tried
 	for {
 		r, err := s.round(ctx, &w)
 		switch {
@@ -127,7 +127,8 @@ func (c *Cluster) find(ctx context.Context, q query) (reply, error) {
 					return r, nil
 				}
 			}
-			// A node may have what upstream lacks, so no error of the last resort ends the wait.
+			// A node may have an object that upstream lacks, so keep waiting even if the last
+			// resort failed.
 			if !mayRecover || !w.sleep(ctx) {
 				if waited && cache.ReasonOf(lastResortErr) == cache.Broken && ctx.Err() == nil { // upstream may have recovered meanwhile
 					w.done()
@@ -140,8 +141,8 @@ func (c *Cluster) find(ctx context.Context, q query) (reply, error) {
 	}
 }
 
-// awaitReplicas waits for a copy after a node that is no replica has failed to fill, while all
-// replicas are unresponsive.
+// awaitReplicas waits for a replica to recover and return a copy after a spare rank has failed to
+// fill. It waits only if all replicas are unresponsive.
 func (s *search) awaitReplicas(ctx context.Context, w *waiter, view *ring.View, p ring.Partition) (reply, bool) {
 	if !s.immutable || s.req.Mode != cache.AllowFill || s.req.Ahead {
 		return reply{}, false
@@ -170,7 +171,8 @@ func (s *search) awaitReplicas(ctx context.Context, w *waiter, view *ring.View, 
 	return reply{}, false
 }
 
-// round asks each node once.
+// round makes one pass over the candidates of all regions. It returns errExhausted if all of them
+// fail.
 func (s *search) round(ctx context.Context, w *waiter) (reply, error) {
 	view := s.cfg.View.View()
 	if view == nil || len(view.Members()) == 0 {
@@ -214,8 +216,8 @@ func (s *search) copyOr(ctx context.Context, w *waiter, view *ring.View, p ring.
 	return reply{}, err
 }
 
-// ask asks the nodes of one region, one after the other, until one answers. Where
-// none does, the step is next for a region of no use.
+// tryGroup tries the nodes of one group in turn. On failure, it returns the step to take, which is
+// stepNext if all of the nodes failed.
 func (s *search) tryGroup(ctx context.Context, g group) (reply, step, error) {
 	mayFill := s.req.Mode == cache.AllowFill
 	filling := mayFill && (s.fill || !s.immutable)
@@ -224,7 +226,7 @@ func (s *search) tryGroup(ctx context.Context, g group) (reply, step, error) {
 	for {
 		first, second, mode := s.choose(g, filling)
 		switch {
-		case first.id == "" && missErr != nil && !mayFill: // a client that may fill hears a no from a coordinator only
+		case first.id == "" && missErr != nil && !mayFill: // if filling is allowed, only a coordinator's miss is conclusive
 			return reply{}, stepFindCopy, missErr
 		case first.id == "":
 			return reply{}, stepNext, errExhausted
@@ -248,7 +250,7 @@ func (s *search) tryGroup(ctx context.Context, g group) (reply, step, error) {
 		switch action {
 		case stepFill:
 			s.missed = append(s.missed, first.id)
-			if s.spread > first.rank && !first.replica { // it gets a copy now; the replicas have one
+			if s.spread > first.rank && !first.replica { // the spare rank now copies the hot object; fall back to the replicas
 				s.spread = 0
 				continue
 			}
@@ -259,7 +261,7 @@ func (s *search) tryGroup(ctx context.Context, g group) (reply, step, error) {
 				s.timedOut = true
 				s.check(ctx, g)
 			}
-			filling = filling || mayFill && len(s.missed) > missedBefore // from a hedge
+			filling = filling || mayFill && len(s.missed) > missedBefore // a hedge has already reported a miss
 		default:
 			s.missed = append(s.missed, first.id)
 			return reply{}, action, err
@@ -267,8 +269,8 @@ func (s *search) tryGroup(ctx context.Context, g group) (reply, step, error) {
 	}
 }
 
-// choose returns the node to ask next, the one that may help after a while, and how far the
-// first may go. A zero candidate is none.
+// choose returns the next node to call, the node to hedge with, and the mode for the first call. A
+// zero candidate means that there is none.
 func (s *search) choose(g group, filling bool) (first, second candidate, mode cache.Mode) {
 	g = g.without(s.failed)
 	if len(g.ranks) == 0 {
@@ -282,7 +284,7 @@ func (s *search) choose(g group, filling bool) (first, second candidate, mode ca
 	if len(order) == 0 {
 		return candidate{}, candidate{}, 0
 	}
-	if s.immutable { // else the coordinator knows best
+	if s.immutable { // mutable objects keep rank order, because the coordinator's copy is the freshest
 		order = group{ranks: order}.readers(s.spread, rand.IntN)
 	}
 	first, mode = order[0], cache.OnlyIfCached
@@ -295,7 +297,7 @@ func (s *search) choose(g group, filling bool) (first, second candidate, mode ca
 	return first, second, mode
 }
 
-// leave notes that a node was of no use.
+// recordFailure excludes n from the rest of the round and accounts for the failover.
 func (s *search) recordFailure(ctx context.Context, n candidate, err error, action step) {
 	s.failed = append(s.failed, n.id)
 	if unresponsive(err) {
@@ -311,7 +313,8 @@ func (s *search) recordFailure(ctx context.Context, n candidate, err error, acti
 	}
 }
 
-// retry pays for asking another node after one was busy, if the budget allows.
+// allowRetry reports whether the budget allows another call after a node was busy, and charges for
+// it.
 func (s *search) allowRetry() bool {
 	s.needsBudget = false
 	if s.budget.retry() {
@@ -321,9 +324,9 @@ func (s *search) allowRetry() bool {
 	return false
 }
 
-// elsewhere asks all nodes that may hold a copy and were not heard yet: a build never
-// fails while any copy exists. Those that do not seem usable come last, for gossip may
-// be wrong.
+// searchReplicas requests a copy from the replicas in all regions that have not yet missed or
+// failed, so that a build does not fail while a copy exists. Unusable nodes are tried last rather
+// than skipped, because gossip may be wrong.
 func (s *search) searchReplicas(ctx context.Context, view *ring.View, p ring.Partition) (reply, bool) {
 	usable, rest := s.holders(view, p)
 	if r, ok := s.anyOf(ctx, usable, copyTimeout); ok {
@@ -336,8 +339,8 @@ func (s *search) searchReplicas(ctx context.Context, view *ring.View, p ring.Par
 	return s.anyOf(ctx, rest, limit)
 }
 
-// anyOf asks nodes for a copy, all at once. For what changes the youngest answer within limit
-// wins, else the first.
+// anyOf requests a cached copy from all nodes concurrently and waits for at most limit. It returns
+// the first response for an immutable object, and the freshest for a mutable one.
 func (s *search) anyOf(ctx context.Context, nodes []candidate, limit time.Duration) (reply, bool) {
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
@@ -370,8 +373,8 @@ func (s *search) anyOf(ctx context.Context, nodes []candidate, limit time.Durati
 	return best.reply, best.Object != nil
 }
 
-// holders are the replicas of all regions that were not heard, up to maxElsewhere of
-// each kind.
+// holders returns the usable and unusable replicas of all regions that have not yet missed or
+// failed, up to maxCopyRequests of each.
 func (s *search) holders(view *ring.View, p ring.Partition) (usable, rest []candidate) {
 	for g := range s.selector.groups(view, p) {
 		for _, n := range g.without(s.failed).without(s.missed).ranks {
@@ -387,8 +390,8 @@ func (s *search) holders(view *ring.View, p ring.Partition) (usable, rest []cand
 	return usable, rest
 }
 
-// younger reports whether upstream said a after b. What is stale and has no age was
-// put together from what is held, and is worth least.
+// fresher reports whether a was fetched from upstream more recently than b. A stale object without
+// an age was synthesized from cached versions, and ranks last.
 func fresher(a, b *cache.Object) bool {
 	dated := func(o *cache.Object) bool { return !o.Stale || o.Age > 0 }
 	if dated(a) != dated(b) {

@@ -7,7 +7,8 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// checkAll is check for all regions, once one has ended in silence.
+// checkAll starts health checks in all regions if a node has timed out, so that the timeouts of
+// several unresponsive regions do not add up.
 func (s *search) checkAll(ctx context.Context, view *ring.View, p ring.Partition) {
 	if !s.timedOut {
 		return
@@ -18,7 +19,7 @@ func (s *search) checkAll(ctx context.Context, view *ring.View, p ring.Partition
 	}
 }
 
-// check begins health checks of the nodes of g that have none yet.
+// check starts a health check for each node in g that has not failed and has no check in flight.
 func (s *search) check(ctx context.Context, g group) {
 	if s.checks == nil {
 		s.checks = make(map[string]<-chan bool)
@@ -37,8 +38,8 @@ func (s *search) check(ctx context.Context, g group) {
 	}
 }
 
-// answers reports whether a node may be asked: not if its check has found it silent. One
-// that has passed counts as well from then on.
+// passesCheck waits for the node's health check and reports its result. It returns true if there is
+// no check. Each result is used only once.
 func (s *search) passesCheck(ctx context.Context, id string) bool {
 	check := s.checks[id]
 	if check == nil {
@@ -49,6 +50,6 @@ func (s *search) passesCheck(ctx context.Context, id string) bool {
 	case ok := <-check:
 		return ok
 	case <-ctx.Done():
-		return true // the next call says so
+		return true // the next call returns the context's error
 	}
 }

@@ -18,8 +18,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 )
 
-// The limit holds: what is kept makes room, what is read does not, and what has
-// no room is passed through.
+// Spools with readers are never evicted. A zip that does not fit is streamed directly.
 func TestSpoolLimitEvictsOnlyIdleSpools(t *testing.T) {
 	t.Parallel()
 	data := pattern(5 << 20)
@@ -36,17 +35,17 @@ func TestSpoolLimitEvictsOnlyIdleSpools(t *testing.T) {
 		checkSpools(t, reg, 2, 10<<20)
 		f.takeCalls()
 		checkGet(t, c, reqs[1], data)
-		checkCalls(t, f) // the first has made room
+		checkCalls(t, f) // still spooled; the oldest was evicted instead
 		first, third := open(t, c, reqs[1]), open(t, c, reqs[2])
 		checkGet(t, c, reqs[3], data)
-		checkCalls(t, f, "n1 fill", "n1 fill") // the spool had no room, as was found out when its size was known
+		checkCalls(t, f, "n1 fill", "n1 fill") // requested again after its size turned out not to fit
 		checkSpools(t, reg, 2, 10<<20)
 		first.Body.Close()
 		third.Body.Close()
 		checkGet(t, c, reqs[3], data)
 		checkSpools(t, reg, 2, 10<<20)
 	})
-	synctest.Test(t, func(t *testing.T) { // nothing at all
+	synctest.Test(t, func(t *testing.T) { // spooling disabled
 		f := newNodes(t, "eu/a/n1")
 		reqs := zipsOf(t, f, "n1", 1, data)
 		c := newCluster(t, f, unspooled)
@@ -57,8 +56,8 @@ func TestSpoolLimitEvictsOnlyIdleSpools(t *testing.T) {
 	})
 }
 
-// A spool that grows over the limit, because its size was not known, leaves its
-// clients to themselves.
+// A spool of unknown size is abandoned when it outgrows the limit. Each client then resumes on its
+// own, and fails if the content has changed.
 func TestClientsResumeWhenASpoolOutgrowsTheLimit(t *testing.T) {
 	t.Parallel()
 	data := pattern(5 << 20)
@@ -106,7 +105,7 @@ func TestClientsResumeWhenASpoolOutgrowsTheLimit(t *testing.T) {
 	}
 }
 
-// Without a folder zips are passed through, and the folder is tried again later.
+// The directory is tried again after 30 s.
 func TestZipsAreStreamedWhileTheSpoolDirIsMissing(t *testing.T) {
 	t.Parallel()
 	data := pattern(1 << 20)
@@ -119,7 +118,7 @@ func TestZipsAreStreamedWhileTheSpoolDirIsMissing(t *testing.T) {
 		for range 3 {
 			checkGet(t, c, request(t, zipName), data)
 		}
-		checkCalls(t, f, "n1 fill", "n1 fill", "n1 fill", "n1 fill") // the folder was tried once
+		checkCalls(t, f, "n1 fill", "n1 fill", "n1 fill", "n1 fill") // the extra call is the single failed attempt to spool
 		checkSpools(t, reg, 0, 0)
 		if err := os.Mkdir(dir, 0o700); err != nil {
 			t.Fatal(err)
@@ -135,7 +134,6 @@ func TestZipsAreStreamedWhileTheSpoolDirIsMissing(t *testing.T) {
 	})
 }
 
-// What fails, fails for all that wait, and not for later requests.
 func TestFailedSpoolFailsItsClientsButNotLaterRequests(t *testing.T) {
 	t.Parallel()
 	data := pattern(1 << 20)
@@ -160,7 +158,7 @@ func TestFailedSpoolFailsItsClientsButNotLaterRequests(t *testing.T) {
 				})
 			}
 			wait.Wait()
-			if at == 0 { // no client has received anything: those that joined look for a copy, together
+			if at == 0 { // nothing was sent yet, so the clients that joined share one search for a copy
 				checkCalls(t, f, "n1 fill", "n1 cached")
 			} else {
 				checkCalls(t, f, "n1 fill")
@@ -172,8 +170,6 @@ func TestFailedSpoolFailsItsClientsButNotLaterRequests(t *testing.T) {
 	}
 }
 
-// Who needs all of it waits for the spool that runs, and asks for himself when
-// that fails.
 func TestWholeRequestWaitsForTheSpoolAndRetriesIfItFails(t *testing.T) {
 	t.Parallel()
 	data := pattern(1 << 20)
@@ -208,7 +204,6 @@ func TestWholeRequestWaitsForTheSpoolAndRetriesIfItFails(t *testing.T) {
 	}
 }
 
-// Run gives everything back, and what comes after is passed through.
 func TestStoppingRunAbortsSpoolsAndDisablesSpooling(t *testing.T) {
 	t.Parallel()
 	data := pattern(1 << 20)
@@ -238,8 +233,7 @@ func TestStoppingRunAbortsSpoolsAndDisablesSpooling(t *testing.T) {
 	})
 }
 
-// TestMany is for the race detector: clients that come, read and leave, over
-// nodes that die.
+// Mainly for the race detector. Some clients abandon their bodies early.
 func TestConcurrentClientsGetCorrectDataWhileNodesFail(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -289,7 +283,6 @@ func TestConcurrentClientsGetCorrectDataWhileNodesFail(t *testing.T) {
 	})
 }
 
-// From a spool the kernel can copy: what is written is a file and not bytes.
 func TestSpoolPassesAFileToReadFromForSendfile(t *testing.T) {
 	t.Parallel()
 	if runtime.GOOS != "linux" {
@@ -301,7 +294,7 @@ func TestSpoolPassesAFileToReadFromForSendfile(t *testing.T) {
 		f.nodes["n1"].objects[zipName] = data
 		c := newCluster(t, f, nil)
 		primeSpool(t, f, c, request(t, zipName))
-		for range 2 { // as it comes, and when it is there
+		for range 2 { // first while the spool is written, then when it is complete
 			obj := open(t, c, request(t, zipName))
 			to := &sendfileWriter{t: t}
 			if _, err := obj.Body.(io.WriterTo).WriteTo(to); err != nil || !bytes.Equal(to.got.Bytes(), data) {
@@ -312,7 +305,8 @@ func TestSpoolPassesAFileToReadFromForSendfile(t *testing.T) {
 	})
 }
 
-// fileTaker is a writer that wants to be given files, as a TCP connection does.
+// sendfileWriter fails the test unless its data arrives through ReadFrom as a file, which a TCP
+// connection needs for sendfile.
 type sendfileWriter struct {
 	t   *testing.T
 	got bytes.Buffer

@@ -18,7 +18,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 )
 
-// zipsOf returns n requests for different zips, which one node holds.
+// zipsOf stores n different zips on node id and returns requests for them.
 func zipsOf(t testing.TB, f *fakeNodes, id string, n int, data []byte) []cache.Request {
 	t.Helper()
 	var reqs []cache.Request
@@ -30,7 +30,7 @@ func zipsOf(t testing.TB, f *fakeNodes, id string, n int, data []byte) []cache.R
 	return reqs
 }
 
-// checkSpools holds the gauges against what is wanted.
+// checkSpools checks the gauges for the number and total size of spools.
 func checkSpools(t testing.TB, reg prometheus.Gatherer, files int, size int64) {
 	t.Helper()
 	synctest.Wait()
@@ -42,8 +42,7 @@ func checkSpools(t testing.TB, reg prometheus.Gatherer, files int, size int64) {
 	}
 }
 
-// valueOf returns the value of a metric, summed up over those whose labels have
-// all of these values.
+// valueOf returns the sum of a metric's series that have all of the given label values.
 func valueOf(t testing.TB, reg prometheus.Gatherer, name string, labels ...string) float64 {
 	t.Helper()
 	families, err := reg.Gather()
@@ -77,8 +76,8 @@ func open(t testing.TB, c *cluster.Cluster, req cache.Request) *cache.Object {
 	return obj
 }
 
-// share makes c spool what it is asked for next: another client has asked a moment
-// ago.
+// primeSpool requests each zip once, so that the next request counts as a second client and is
+// spooled.
 func primeSpool(t testing.TB, f *fakeNodes, c *cluster.Cluster, reqs ...cache.Request) {
 	t.Helper()
 	for _, req := range reqs {
@@ -87,7 +86,6 @@ func primeSpool(t testing.TB, f *fakeNodes, c *cluster.Cluster, reqs ...cache.Re
 	f.takeCalls()
 }
 
-// One stream serves all that ask at the same time, however fast they read.
 func TestConcurrentClientsShareOneStream(t *testing.T) {
 	t.Parallel()
 	data := pattern(400<<10 + 3)
@@ -113,7 +111,7 @@ func TestConcurrentClientsShareOneStream(t *testing.T) {
 					var got bytes.Buffer
 					from := io.Reader(obj.Body)
 					if i%2 == 0 {
-						from = struct{ io.Reader }{from} // without WriteTo
+						from = struct{ io.Reader }{from} // hide WriteTo
 					}
 					buf := make([]byte, 5000+i*1000)
 					for {
@@ -144,7 +142,6 @@ func TestConcurrentClientsShareOneStream(t *testing.T) {
 	}
 }
 
-// The node is done with when the slowest client has hardly begun.
 func TestSlowClientsDoNotKeepTheNodeStreamOpen(t *testing.T) {
 	t.Parallel()
 	data := pattern(400 << 10)
@@ -176,7 +173,6 @@ func TestSlowClientsDoNotKeepTheNodeStreamOpen(t *testing.T) {
 	})
 }
 
-// A spool is cancelled when its last client leaves, and not before.
 func TestSpoolIsCanceledOnlyWhenItsLastClientLeaves(t *testing.T) {
 	t.Parallel()
 	data := pattern(1 << 20)
@@ -211,10 +207,10 @@ func TestSpoolIsCanceledOnlyWhenItsLastClientLeaves(t *testing.T) {
 			t.Error("the stream goes on without a client")
 		}
 		f.change("n1", func(n *fakeNode) { n.readDelay = 0 })
-		checkGet(t, c, request(t, zipName), data) // anew
+		checkGet(t, c, request(t, zipName), data) // starts a new stream
 		checkCalls(t, f, "n1 fill", "n1 fill")
 	})
-	// Nobody waits for the header any more.
+	// All clients time out before the header arrives.
 	synctest.Test(t, func(t *testing.T) {
 		f := newNodes(t, "eu/a/n1")
 		f.nodes["n1"].objects[zipName], f.nodes["n1"].delay = data, time.Minute
@@ -237,9 +233,8 @@ func TestSpoolIsCanceledOnlyWhenItsLastClientLeaves(t *testing.T) {
 	})
 }
 
-const spoolStep = 4 << 20 // reserved at a time, at least
+const spoolStep = 4 << 20 // bytes reserved at a time for a spool of unknown size
 
-// A zip that was complete is served for a while without asking anybody.
 func TestCompletedSpoolServesLaterRequestsUntilItExpires(t *testing.T) {
 	t.Parallel()
 	data := pattern(1 << 20)
@@ -257,14 +252,14 @@ func TestCompletedSpoolServesLaterRequestsUntilItExpires(t *testing.T) {
 				t.Errorf("got %+v, whose body is a %T", obj, obj.Body)
 			}
 		}
-		// A client that may not fill gets it too, and so does one that needs all of it.
+		// The spool also serves OnlyIfCached and Whole requests.
 		req := request(t, zipName)
 		req.Mode, req.Whole = cache.OnlyIfCached, true
 		checkGet(t, c, req, data)
 		checkCalls(t, f, "n1 fill")
 		obj := open(t, c, request(t, zipName))
 		checkSpools(t, reg, 1, int64(len(data)))
-		time.Sleep(time.Minute) // a client reads
+		time.Sleep(time.Minute) // the open body keeps the spool alive
 		checkSpools(t, reg, 1, int64(len(data)))
 		if _, err := obj.Body.(io.Seeker).Seek(-5, io.SeekEnd); err != nil {
 			t.Error(err)
@@ -278,7 +273,7 @@ func TestCompletedSpoolServesLaterRequestsUntilItExpires(t *testing.T) {
 		checkGet(t, c, request(t, zipName), data)
 		checkCalls(t, f, "n1 fill")
 	})
-	// A client that may fill is not content with what one was told that may not.
+	// An AllowFill request must not share the miss of a concurrent OnlyIfCached request.
 	synctest.Test(t, func(t *testing.T) {
 		f := newNodes(t, "eu/a/n1")
 		f.upstream[zipName] = data
@@ -299,7 +294,6 @@ func TestCompletedSpoolServesLaterRequestsUntilItExpires(t *testing.T) {
 	})
 }
 
-// Small zips are not spooled, but asked for once.
 func TestSmallZipIsFetchedOnceWithoutASpoolFile(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int{100, 100 << 10, 256 << 10} {
@@ -325,8 +319,8 @@ func TestSmallZipIsFetchedOnceWithoutASpoolFile(t *testing.T) {
 	}
 }
 
-// Who joins a zip that ends in trouble gets a copy that came after all were asked for
-// one.
+// The copy appears after the first request has searched the replicas, but before the second joins
+// it.
 func TestClientThatJoinsAFailingSpoolSearchesAgainForACopy(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -341,7 +335,7 @@ func TestClientThatJoinsAFailingSpoolSearchesAgainForACopy(t *testing.T) {
 				t.Errorf("the first: %v, want Slow", err)
 			}
 		})
-		time.Sleep(3 * time.Second) // all have been asked, one may still answer
+		time.Sleep(3 * time.Second) // the search for a copy is now waiting only for u1
 		f.change(ranks[1], func(n *fakeNode) { n.objects[zipName] = data })
 		wait.Go(func() { checkGet(t, c, request(t, zipName), data) })
 		wait.Wait()

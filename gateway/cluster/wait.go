@@ -15,22 +15,24 @@ import (
 const (
 	// outageLimit is how long nodes may be unresponsive before requests stop waiting for them.
 	outageLimit = 15 * time.Second
-	maxWaiting  = 1024 // requests that wait for nodes at a time
+	maxWaiting  = 1024 // concurrent requests that wait for nodes
 
 )
 
-// retryBackoff spaces the attempts of a request to reach a node.
+// retryBackoff is the delay between a request's attempts to reach a node.
 var retryBackoff = work.Backoff{Min: 250 * time.Millisecond, Max: 750 * time.Millisecond}
 
-// outages records since when requests have been waiting for each node. The zero value is ready.
+// outages records how long requests have been waiting for each node. The zero value is ready to
+// use.
 type outages struct {
 	nodes sync.Map // outage by node ID
 }
 
 type outage struct{ since, last time.Time }
 
-// note records that a request lacks these nodes, and returns when the last of them became
-// unresponsive. An outage that no request has met for outageMemory may have ended, and starts again.
+// record notes that a request is waiting for the given nodes and returns the latest start among
+// their outages. An outage that no request has observed for outageTTL may have ended, so it starts
+// over.
 func (o *outages) record(ids []string) (since time.Time) {
 	now := time.Now()
 	for _, id := range ids {
@@ -57,13 +59,13 @@ func unresponsive(err error) bool {
 	return ok && (e.Code == codes.Unavailable || e.Code == codes.DeadlineExceeded || e.Code == codes.Canceled)
 }
 
-// waiter paces the attempts of one request. Its owner calls done.
+// waiter paces the attempts of one request. The caller must call done.
 type waiter struct {
 	c       *Cluster
 	start   time.Time
 	retries int
-	delay   time.Duration // before the next attempt
-	waiting bool          // it holds one of the maxWaiting slots
+	delay   time.Duration // wait before the next attempt
+	waiting bool          // holds one of the maxWaiting slots
 }
 
 func (c *Cluster) newWaiter() waiter {
@@ -73,7 +75,7 @@ func (c *Cluster) newWaiter() waiter {
 // within reports whether the next attempt would begin within limit of the first.
 func (w *waiter) within(limit time.Duration) bool { return time.Since(w.start)+w.delay <= limit }
 
-// expects reports whether one of these unresponsive nodes is still worth waiting for.
+// shouldWait reports whether one of the given unresponsive nodes is still worth waiting for.
 func (w *waiter) shouldWait(ids []string) bool {
 	return len(ids) > 0 && time.Since(w.c.outages.record(ids)) < outageLimit && time.Since(w.start) < outageLimit+wire.Silence
 }

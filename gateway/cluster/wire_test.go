@@ -32,7 +32,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// wireNode is a node at the end of a connection. It holds one zip, or fills it.
+// wireNode is a gRPC node that serves one zip, either as a cached copy or as a fill.
 type wireNode struct {
 	ringmodv1.UnimplementedCacheServiceServer
 
@@ -41,9 +41,9 @@ type wireNode struct {
 	data   []byte
 
 	mu      sync.Mutex
-	fills   bool         // the digest is not known before the end
-	killAt  int64        // the process dies when that many bytes of the object are out; 0 = never
-	killed  *atomic.Bool // of those that share it one dies
+	fills   bool         // simulate a fill, which sends the digest only in the trailer
+	killAt  int64        // stop the server before sending the chunk that passes this offset; 0 means never
+	killed  *atomic.Bool // shared between nodes, so that only one of them stops
 	offsets []int64
 }
 
@@ -87,7 +87,7 @@ func (n *wireNode) Get(req *ringmodv1.GetRequest, stream grpc.ServerStreamingSer
 	return stream.Send(&ringmodv1.GetResponse{Part: &ringmodv1.GetResponse_Trailer{Trailer: trailer}})
 }
 
-// wireNodes are nodes that are asked as in production, but for the network.
+// wireNodes is a cluster of wireNodes, reached through real gRPC over in-memory connections.
 type wireNodes struct {
 	v         *ring.View
 	nodes     map[string]*wireNode
@@ -135,7 +135,7 @@ func startNodes(t testing.TB, data []byte, ids ...string) (*wireNodes, *conns.Se
 		}
 		return l.DialContext(ctx)
 	}})
-	ctx, cancel := context.WithCancel(context.Background()) //nolint:usetesting // it has to outlive the test's own
+	ctx, cancel := context.WithCancel(context.Background()) //nolint:usetesting // must outlive the test's context
 	ended := make(chan error, 1)
 	go func() { ended <- set.Run(ctx) }()
 	t.Cleanup(func() {
@@ -145,7 +145,6 @@ func startNodes(t testing.TB, data []byte, ids ...string) (*wireNodes, *conns.Se
 	return w, set
 }
 
-// TestKilledNode kills the node that sends a zip, at random points of it.
 func TestZipSurvivesANodeKilledAtRandomOffsets(t *testing.T) {
 	t.Parallel()
 	data := pattern(1<<20 + 12345)
@@ -171,8 +170,8 @@ func TestZipSurvivesANodeKilledAtRandomOffsets(t *testing.T) {
 					offsets = append(offsets, n.offsets...)
 				}
 				slices.Sort(offsets)
-				// What was on its way is lost. Where the digest is not known the second
-				// begins anew.
+				// Chunks in flight may be lost. During a fill the digest is unknown, so the second
+				// node starts from the beginning.
 				maxOffset := at
 				if fills {
 					maxOffset = 0
@@ -185,8 +184,6 @@ func TestZipSurvivesANodeKilledAtRandomOffsets(t *testing.T) {
 	}
 }
 
-// TestThroughGateway asks by HTTP, once with nothing spooled and once with
-// everything.
 func TestGatewayServesHeadRangeAndConditionalZipRequests(t *testing.T) {
 	t.Parallel()
 	large, small := pattern(2<<20+1), pattern(100<<10)
@@ -196,7 +193,7 @@ func TestGatewayServesHeadRangeAndConditionalZipRequests(t *testing.T) {
 			name, method string
 			header       []string
 			status       int
-			want         []byte // nil: not compared
+			want         []byte // not compared if nil
 		}{
 			{"HEAD", "HEAD", nil, 200, []byte{}},
 			{"known", "GET", []string{"If-None-Match", etag}, 304, []byte{}},
@@ -217,7 +214,7 @@ func TestGatewayServesHeadRangeAndConditionalZipRequests(t *testing.T) {
 			server := httptest.NewServer(g)
 			t.Cleanup(server.Close)
 			if spooled {
-				checkGet(t, c, request(t, zipName), data) // passed through
+				checkGet(t, c, request(t, zipName), data) // the first request is not spooled
 				checkGet(t, c, request(t, zipName), data)
 			}
 			for _, test := range tests {
@@ -251,8 +248,7 @@ func TestGatewayServesHeadRangeAndConditionalZipRequests(t *testing.T) {
 	}
 }
 
-// A client sees a cut connection and not a short file where no node is left to go
-// on.
+// The client must see an error rather than a truncated zip.
 func TestGatewayAbortsTheResponseIfNoNodeCanResume(t *testing.T) {
 	t.Parallel()
 	data := pattern(4 << 20)

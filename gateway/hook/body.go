@@ -17,11 +17,11 @@ import (
 )
 
 const (
-	maxPaths   = 8  // of a body
-	maxModules = 16 // of the hook's address
+	maxPaths   = 8  // module paths taken from one payload
+	maxModules = 16 // ?module= parameters in the webhook URL
 )
 
-// eventOf returns what a host says has happened, in lower case; "" where it does not.
+// eventOf returns the webhook's event type in lower case, or "" if it has none.
 func eventOf(h http.Header) string {
 	for _, name := range [...]string{"X-GitHub-Event", "X-Gitea-Event", "X-Forgejo-Event", "X-Gogs-Event", "X-Gitlab-Event", "X-Event-Key"} {
 		if event := h.Get(name); event != "" {
@@ -31,7 +31,7 @@ func eventOf(h http.Header) string {
 	return ""
 }
 
-// isPush tells whether tags or branches may have changed.
+// isPush reports whether event may have changed tags or branches.
 func isPush(event string) bool {
 	switch event {
 	case "", "push", "create", "delete", "release", "push hook", "tag push hook", "release hook", "system hook", "repo:push", "repo:refs_changed":
@@ -40,7 +40,7 @@ func isPush(event string) bool {
 	return false
 }
 
-// deliveryOf returns the id of a delivery, "" where it has none.
+// deliveryOf returns the webhook's delivery ID, or "" if it has none.
 func deliveryOf(h http.Header) string {
 	for _, name := range [...]string{"X-GitHub-Delivery", "X-Gitea-Delivery", "X-Forgejo-Delivery", "X-Gogs-Delivery", standardID, "Idempotency-Key", "X-Request-Uuid", "X-Request-Id"} {
 		if id := h.Get(name); id != "" {
@@ -50,7 +50,7 @@ func deliveryOf(h http.Header) string {
 	return ""
 }
 
-// repository is where the bodies of hooks tell of the one that was pushed to.
+// repository holds the payload fields in which code hosts send a repository's URLs.
 type repository struct {
 	CloneURL   string                               `json:"clone_url"`
 	HTMLURL    string                               `json:"html_url"`
@@ -58,7 +58,7 @@ type repository struct {
 	GitHTTPURL string                               `json:"git_http_url"`
 	GitSSHURL  string                               `json:"git_ssh_url"`
 	WebURL     string                               `json:"web_url"`
-	Links      struct{ HTML struct{ Href string } } // of Bitbucket
+	Links      struct{ HTML struct{ Href string } } // Bitbucket
 }
 
 var (
@@ -66,26 +66,27 @@ var (
 	errModule = errors.New("?module= must be a module path or path prefix")
 )
 
-// isForm tells whether a body is a form, as hosts send it that let one choose.
+// isForm reports whether the body is declared as form-encoded, which some hosts offer instead of
+// JSON.
 func isForm(h http.Header) bool {
 	kind, _, _ := mime.ParseMediaType(h.Get("Content-Type"))
 	return kind == "application/x-www-form-urlencoded"
 }
 
-// payloadOf returns the JSON of a hook.
+// payloadOf returns the JSON payload of a webhook.
 func payloadOf(h http.Header, body []byte) []byte {
 	if isForm(h) {
-		form, _ := url.ParseQuery(string(body))            // what can be read of it
-		if payload := form.Get("payload"); payload != "" { // else it is curl, which says so of any body
+		form, _ := url.ParseQuery(string(body))            // a partial result is good enough
+		if payload := form.Get("payload"); payload != "" { // curl declares any body as a form by default
 			return []byte(payload)
 		}
 	}
 	return body
 }
 
-// pathsOf returns what modules in the repository of a push begin with: host and path, also
-// in lower case, as modules may be known by that where the host makes no difference, and
-// with the ".git" that says where the repository ends.
+// pathsOf returns the possible module path prefixes of the repository in a push payload. Each host
+// and path is also returned in lower case, because some hosts ignore case, and with the ".git"
+// suffix that can mark the repository root in a module path.
 func pathsOf(payload []byte) ([]string, error) {
 	var push struct{ Repository, Project repository }
 	if err := json.Unmarshal(payload, &push); err != nil {
@@ -108,8 +109,7 @@ func pathsOf(payload []byte) ([]string, error) {
 	return paths, nil
 }
 
-// pathOf returns host and path of the address of a repository, "" where modules cannot be
-// named so.
+// pathOf converts a repository URL to a module path prefix, or returns "" if that is not possible.
 func pathOf(address string) string {
 	if at := strings.IndexByte(address, '@'); at >= 0 && !strings.Contains(address, "://") { // git@host:path
 		address = "ssh://" + strings.Replace(address, ":", "/", 1)
@@ -129,7 +129,7 @@ func pathOf(address string) string {
 	return path
 }
 
-// checkPath holds a path to what modules can begin with.
+// checkPath returns an error unless path is a valid module path prefix.
 func checkPath(path string) error {
 	if err := (refresh.Subject{Path: path}).Check(); err != nil {
 		return err
@@ -141,7 +141,7 @@ func checkPath(path string) error {
 	return module.CheckImportPath(path)
 }
 
-// modulesOf returns the modules that the address of the hook names.
+// modulesOf returns the validated ?module= parameters of the webhook URL.
 func modulesOf(query url.Values) ([]string, error) {
 	all := query["module"]
 	if len(all) > maxModules {

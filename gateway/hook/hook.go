@@ -35,25 +35,26 @@ import (
 )
 
 const (
-	maxBody       = 1 << 20          // bytes: hosts send more only for pushes of hundreds of commits
-	maxConcurrent = 64               // time: hooks that are being answered
-	timeout       = 10 * time.Second // for a body, and for an order
+	maxBody       = 1 << 20          // bytes; only pushes of hundreds of commits are larger
+	maxConcurrent = 64               // webhooks being handled concurrently
+	timeout       = 10 * time.Second // for reading a body, and for each refresh
 )
 
-// Config says what a Handler does.
+// Config configures a Handler.
 type Config struct {
 	Secrets *Secrets // required
-	// Refresh gives an order to look again. Errors say why it could not. Required.
+	// Refresh invalidates the cached lists and queries of s. It is required. Its errors are
+	// included in the response.
 	Refresh func(ctx context.Context, s refresh.Subject) error
-	Logger  *slog.Logger // nil = silent
+	Logger  *slog.Logger // if nil, nothing is logged
 }
 
-// Handler is an http.Handler for one address.
+// Handler is the http.Handler for push webhooks.
 type Handler struct {
 	cfg        Config
 	log        *slog.Logger
 	slots      chan struct{}
-	retrySlots chan struct{} // a place for each hook that is tried again
+	retrySlots chan struct{} // semaphore for background retries
 	seen       deliveries
 	throttle   throttle
 }
@@ -70,13 +71,12 @@ func New(cfg Config) *Handler {
 	}
 }
 
-// answer is what a hook is answered with.
 type response struct {
 	status int
 	text   string
 }
 
-// ServeHTTP answers one hook.
+// ServeHTTP handles one webhook.
 func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	resp := h.handle(w, r)
 	reply.Write(w, r, resp.status, resp.text)
@@ -96,7 +96,7 @@ func (h *Handler) handle(w http.ResponseWriter, r *http.Request) response {
 	if !isSigned(r.Header) {
 		return response{http.StatusForbidden, "missing signature: configure the webhook with a secret from --hook-secret-file"}
 	}
-	// A writer without deadlines is a test's.
+	// Only the writers in tests lack deadline support.
 	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(timeout))
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
 	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
@@ -112,7 +112,7 @@ func (h *Handler) handle(w http.ResponseWriter, r *http.Request) response {
 	return h.handleVerified(r, body)
 }
 
-// signed answers a hook with a good signature.
+// handleVerified handles a webhook whose signature is valid.
 func (h *Handler) handleVerified(r *http.Request, body []byte) response {
 	event := eventOf(r.Header)
 	if !isPush(event) {
@@ -152,7 +152,7 @@ func (h *Handler) handleVerified(r *http.Request, body []byte) response {
 	return response{http.StatusOK, "refreshing " + strings.Join(paths, ", ") + ", including nested modules"}
 }
 
-// tell gives orders for paths, all at once, so that a node that hangs costs its time once.
+// refreshAll refreshes paths concurrently, so that a hung node delays the webhook only once.
 func (h *Handler) refreshAll(ctx context.Context, paths []string) error {
 	var group errgroup.Group
 	for _, path := range paths {

@@ -31,7 +31,7 @@ const (
 	push   = `{"ref":"refs/tags/v1.1.0","repository":{"clone_url":"https://example.com/Owner/repo.git","ssh_url":"git@example.com:Owner/repo.git"}}`
 )
 
-// orders are those that were given.
+// refreshRecorder records the refreshes that a Handler requests.
 type refreshRecorder struct {
 	mu    sync.Mutex
 	paths []string
@@ -95,7 +95,7 @@ func githubHeaders(key, body string) map[string]string {
 	return map[string]string{"X-GitHub-Event": "push", "X-Hub-Signature-256": "sha256=" + hex.EncodeToString(sum(key, body))}
 }
 
-// post sends a hook and returns status and text of the answer.
+// post sends a webhook and returns the status and body of the response.
 func post(t testing.TB, h http.Handler, query, body string, header map[string]string) (status int, text string) {
 	t.Helper()
 	r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/-/hooks/push"+query, strings.NewReader(body))
@@ -171,7 +171,8 @@ func TestOnlyValidSignedPushesRefreshTheirModulePaths(t *testing.T) {
 	}
 }
 
-// Hosts send a hook once. What no node could be told is tried again here, but not for ever.
+// Code hosts send a webhook only once, so the handler must retry. After it gives up, a redelivery
+// is not a duplicate.
 func TestFailedRefreshIsRetriedForALimitedTime(t *testing.T) {
 	t.Parallel()
 	file := secretFile(t, secret)
@@ -247,8 +248,6 @@ func TestDeliveryWithASeenIDOrBodyIsIgnored(t *testing.T) {
 	}
 }
 
-// A flood of hooks that are all well signed costs an order a second, and each of them is
-// followed by one.
 func TestWebhookFloodRefreshesAPathAtMostOncePerSecond(t *testing.T) {
 	t.Parallel()
 	file := secretFile(t, secret)
@@ -324,7 +323,7 @@ func TestSecretMatchesWithOrWithoutNameQuotesAndComment(t *testing.T) {
 		{"in quotes", `"` + secret + `"`, secret},
 		{"with its name", "SECRET=" + secret, secret},
 		{"as a shell assignment", "export HOOK_SECRET='" + secret + "' # github", secret},
-		// What a host was given as it stands goes on working.
+		// A code host may have been configured with the whole line, which must keep working.
 		{"with a # in it", "0123456789#abcdef", "0123456789#abcdef"},
 		{"with a = in it", "abc=0123456789abcdef", "abc=0123456789abcdef"},
 		{"that ends in =", "MDEyMzQ1Njc4OWFiY2RlZg==", "MDEyMzQ1Njc4OWFiY2RlZg=="},
@@ -379,8 +378,8 @@ func TestGetReturns405(t *testing.T) {
 	}
 }
 
-// FuzzHook sends any well signed body: nothing panics, and what is ordered can be the
-// beginning of module paths and nothing else.
+// FuzzHook checks that no correctly signed body causes a panic, or a refresh of anything but a
+// module path prefix.
 func FuzzHook(f *testing.F) {
 	f.Add("", "push", "application/json", []byte(push))
 	f.Add("?module=a.b/c", "", "application/x-www-form-urlencoded", []byte("payload=%7B%7D"))
@@ -391,7 +390,7 @@ func FuzzHook(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		var n atomic.Int32 // orders are given at once
+		var n atomic.Int32 // refreshes run concurrently
 		h := hook.New(hook.Config{Secrets: secrets, Refresh: func(_ context.Context, s refresh.Subject) error {
 			if n := n.Add(1); n > 100 || s.Check() != nil || !strings.Contains(s.Path, ".") {
 				t.Errorf("ordered %d, %q", n, s.Path)

@@ -18,16 +18,16 @@ import (
 )
 
 const (
-	minSecret     = 16 // bytes: shorter ones can be guessed
+	minSecret     = 16 // bytes; shorter secrets can be guessed
 	maxSecrets    = 64
 	maxSecretFile = 64 << 10
 )
 
-// Secrets are those of a file, read again when it changes: one in a line, several while
-// one takes the place of another; lines that begin with # are left out.
+// Secrets is a file of webhook secrets that is reloaded when it changes. The file has one secret
+// per line, and may have several to allow rotation. Lines that start with # are ignored.
 type Secrets struct{ file *reload.File[[][]byte] }
 
-// OpenSecrets reads a file. Its errors are made for its author.
+// OpenSecrets reads a file of secrets. Its errors explain how to fix the file.
 func OpenSecrets(file string, log *slog.Logger) (*Secrets, error) {
 	log = cmp.Or(log, slog.New(slog.DiscardHandler))
 	f, err := reload.Open(reload.Config[[][]byte]{
@@ -59,8 +59,8 @@ func parseSecrets(data []byte, log *slog.Logger) (all [][]byte, err error) {
 	return all, nil
 }
 
-// readings returns the secrets that a line may mean: all of it, since any characters make a
-// secret, and what is left without a name, quotes and a comment.
+// candidateSecrets returns the secrets that a line may represent: the whole line, because a secret
+// can contain any characters, and the line without a variable name, quotes or comment.
 func candidateSecrets(line []byte, log *slog.Logger) [][]byte {
 	value := []byte(textfile.Value(string(line)))
 	if len(value) < minSecret {
@@ -76,12 +76,13 @@ func candidateSecrets(line []byte, log *slog.Logger) [][]byte {
 	return [][]byte{line, value}
 }
 
-// The headers that carry an HMAC-SHA256 of the body in hex, and what is before it.
+// signatures lists the headers that carry a hex-encoded HMAC-SHA256 of the body, each with the
+// prefix of its value.
 //
 //nolint:gochecknoglobals // a table that never changes
 var signatures = [...]struct{ header, prefix string }{
 	{"X-Hub-Signature-256", "sha256="},
-	{"X-Hub-Signature", "sha256="}, // Bitbucket; GitHub has sha1= here
+	{"X-Hub-Signature", "sha256="}, // Bitbucket; GitHub sends sha1= in this header
 	{"X-Gitea-Signature", ""},
 	{"X-Forgejo-Signature", ""},
 	{"X-Gogs-Signature", ""},
@@ -94,7 +95,7 @@ const (
 	standardTime      = "Webhook-Timestamp"
 )
 
-// isSigned tells whether there is anything to compare.
+// isSigned reports whether h carries any signature or token, valid or not.
 func isSigned(h http.Header) bool {
 	for _, s := range signatures {
 		if h.Get(s.header) != "" {
@@ -104,16 +105,17 @@ func isSigned(h http.Header) bool {
 	return h.Get(gitlabToken) != "" || h.Get(standardSignature) != ""
 }
 
-// match tells whether any signature is one by any secret. It looks at all of them,
-// whatever it finds.
+// match reports whether any signature in h was made with any of the secrets. It checks all of them
+// even after a match, so that timing does not reveal which one matched.
 func (s *Secrets) match(ctx context.Context, h http.Header, body []byte) bool {
 	found := false
 	for _, secret := range s.file.Current(ctx) {
-		// Of a form, GitHub signs the whole, Gitea and Forgejo the JSON in it.
+		// For a form, GitHub signs the whole body, but Gitea and Forgejo sign only the JSON
+		// payload.
 		if hasSignature(h, sign(secret, body)) || isForm(h) && hasSignature(h, sign(secret, payloadOf(h, body))) {
 			found = true
 		}
-		// Of the same length, whatever was sent.
+		// Comparing HMACs instead of the tokens hides the length of the secret.
 		if token := h.Get(gitlabToken); hmac.Equal(sign(secret, []byte(token)), sign(secret, secret)) && token != "" {
 			found = true
 		}
@@ -124,7 +126,7 @@ func (s *Secrets) match(ctx context.Context, h http.Header, body []byte) bool {
 	return found
 }
 
-// isSum tells whether a header carries sum.
+// hasSignature reports whether any signature header carries sum.
 func hasSignature(h http.Header, sum []byte) bool {
 	found := false
 	for _, sig := range signatures {
@@ -137,10 +139,10 @@ func hasSignature(h http.Header, sum []byte) bool {
 	return found
 }
 
-// isStandard tells whether a signature is right as https://www.standardwebhooks.com has
-// it, with which GitLab signs, too. The key is the secret or what it is the base64 of. The
-// time in it is part of what is signed and not looked at: deliveries are remembered
-// instead, and clocks may be wrong.
+// hasStandardSignature reports whether h has a valid Standard Webhooks signature
+// (https://www.standardwebhooks.com), which GitLab also uses. The key is the secret or its base64
+// decoding. The signed timestamp is not checked, because clocks may be wrong; replays are detected
+// by remembering deliveries instead.
 func hasStandardSignature(secret []byte, h http.Header, body []byte) bool {
 	keys := [][]byte{secret}
 	encoded := strings.TrimRight(strings.TrimPrefix(string(secret), "whsec_"), "=")

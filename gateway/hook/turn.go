@@ -14,29 +14,29 @@ import (
 )
 
 const (
-	refreshInterval = time.Second // between orders for one path
-	maxLimiters     = 1024        // paths with a pause of their own
+	refreshInterval = time.Second // minimum time between refreshes of one path
+	maxLimiters     = 1024        // paths whose rate limiter is kept
 
 	maxSeen = 4096
 	seenTTL = 24 * time.Hour
 )
 
-// turns give orders for each path one after the other, with a pause in between.
+// throttle limits the refreshes of each path to one per refreshInterval.
 type throttle struct {
-	pending  singleflight.Group                // by path: orders that wait for the pause to end
+	pending  singleflight.Group                // refreshes that are waiting for their limiter, by path
 	limiters *lru.Cache[string, *rate.Limiter] // by path
 }
 
-// take returns when an order for a path was given that began after the call: its own, or
-// one that was waiting.
+// do refreshes path, or joins a refresh that is still waiting for its limiter, and returns the
+// result. Either way, the refresh starts after the call, so it covers the caller's push.
 func (t *throttle) do(ctx context.Context, path string, send func(context.Context, refresh.Subject) error) error {
 	_, err, _ := t.pending.Do(path, func() (any, error) {
-		ctx := context.WithoutCancel(ctx) // others wait for this turn, too
+		ctx := context.WithoutCancel(ctx) // other callers share this refresh
 		limiter := rate.NewLimiter(rate.Every(refreshInterval), 1)
 		if existing, ok, _ := t.limiters.PeekOrAdd(path, limiter); ok {
 			limiter = existing
 		}
-		_ = limiter.Wait(ctx) // fails only with ctx
+		_ = limiter.Wait(ctx) // cannot fail, because ctx is never canceled
 		t.pending.Forget(path)
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
@@ -45,14 +45,14 @@ func (t *throttle) do(ctx context.Context, path string, send func(context.Contex
 	return err
 }
 
-// deliveries are those that were seen.
+// deliveries records recent webhook deliveries to detect duplicates.
 type deliveries struct {
 	mu  sync.Mutex
-	all *lru.Cache[[sha256.Size]byte, time.Time] // ids and bodies, hashed
+	all *lru.Cache[[sha256.Size]byte, time.Time] // hash of an ID or body to the time it was seen
 }
 
-// add notes a delivery, and reports whether its id or its body was seen before. forget takes
-// that back.
+// add records a delivery, unless its ID or body was seen before, in which case it reports a replay.
+// forget removes the new record.
 func (d *deliveries) add(id string, body []byte) (forget func(), replayed bool) {
 	keys := [][sha256.Size]byte{sha256.Sum256(append([]byte("body:"), body...))}
 	if id != "" {

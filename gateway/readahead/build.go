@@ -7,24 +7,25 @@ import (
 )
 
 const (
-	// enoughVotes modules that require the same version show that a build may want it.
+	// minVotes is the number of modules that must require a version before its zip is predicted.
 	minVotes = 2
-	smallZip = 1 << 20 // bytes that a module has which many require
-	// fewPairs of a zip and its go.mod behind it are a build.
+	smallZip = 1 << 20 // assumed size in bytes of a zip predicted by votes
+	// minPairs is the number of zip requests, each followed by its go.mod, that indicate a build.
 	minPairs = 2
 )
 
-// build is what is known of a build: it asks for a zip as soon as an import leads to it, then for its
-// go.mod, and at the end for all .info. The main module requires what it wants, and is not known.
+// build tracks the request pattern of go build: a zip as soon as an import needs it, then its
+// go.mod, and finally all .info files. The gateway cannot see the main module's requirements.
 type build struct {
 	pairs  int
-	zips   []module.Version // that were asked for before their go.mod, while it is not clear that this is a build
+	zips   []module.Version // requested before their go.mod, and awaiting confirmation that this is a build
 	newest versions
-	votes  map[module.Version]int  // modules whose zip was asked for and that require this one
-	voters map[module.Version]bool // whose requirements are counted in votes
+	votes  map[module.Version]int  // number of modules in the build that require each version
+	voters map[module.Version]bool // modules whose requirements are counted in votes
 }
 
-// askZip knows that more zips follow, and that a build wants the small files of each.
+// observeZip predicts the pending zips and, once the run is known to be a build, the .mod and .info
+// of each requested zip.
 func (c *run) observeZip(m module.Version) {
 	c.predictZips()
 	b := &c.build
@@ -41,9 +42,9 @@ func (c *run) observeZip(m module.Version) {
 	b.zips = nil
 }
 
-// vote takes the requirements of a module. What several of them require in the same version, the
-// newest so far, is mostly what the main module wants as well.
-// A module votes once, however often its go.mod is read.
+// vote counts the requirements of m, at most once per module. If several modules require the newest
+// known version of a dependency, the main module probably does too, so its zip is prefetched
+// speculatively.
 func (c *run) vote(m module.Version, requires []module.Version) {
 	b := &c.build
 	if len(requires) == 0 || b.voters[m] || len(b.voters) >= maxNames {

@@ -8,40 +8,40 @@ import (
 )
 
 const (
-	// manyMods go.mod files in a run are a module graph that is being read.
+	// minRoots is the number of root go.mod requests that indicate a module graph is being loaded.
 	minRoots = 32
-	// maxDepth is how far requirements of requirements are followed while only their newest
-	// versions count.
+	// maxDepth limits the levels of requirements that are followed when only the newest version of
+	// each is predicted.
 	maxDepth  = 2
 	maxRecent = 64
-	largeZip  = 16 << 20 // bytes that any module may have
+	largeZip  = 16 << 20 // assumed size in bytes of a root's zip
 )
 
-// graph is the module graph as a go command reads it: first the go.mod of all that the main module
-// requires, its roots, in the order of their paths, then those that modules from before go 1.17
-// lead to.
+// graph tracks a go command that is loading the module graph. It first requests the go.mod files of
+// the main module's requirements (the roots) in path order, and then those required by modules
+// older than Go 1.17.
 type graph struct {
-	mods        int // that were asked for
-	pending     int // that are not answered yet
-	concurrency int // how many were asked for at a time
+	mods        int // go.mod requests so far
+	pending     int // go.mod requests in progress
+	concurrency int // peak number of concurrent go.mod requests
 	roots       []module.Version
-	recent      []string // paths of the last ones
-	pastRoots   bool     // the roots are over
+	recent      []string // module paths of the most recent requests
+	pastRoots   bool     // the go command has moved past the roots
 	mixed       bool     // several go commands seem to share the run
 
-	selected versions                // by the go.mod files that were asked for
-	newest   versions                // by these and by those that were fetched ahead
-	unpruned map[module.Version]bool // whose requirements are all read, see modgraph
+	selected versions                // newest versions according to the go.mod files that the go command reads
+	newest   versions                // newest versions among requested and tentatively predicted go.mod files
+	unpruned map[module.Version]bool // modules whose requirements are all loaded; see modgraph.Mod.Next
 }
 
-// askMod follows the graph.
+// observeMod records a go.mod request as part of a build or of a module graph.
 func (c *run) observeMod(m module.Version) {
 	g := &c.graph
 	if c.requested[nameOf(m, target.Zip)] {
 		c.build.pairs++
 		return
 	}
-	if c.infos.requests > 0 { // another go command
+	if c.infos.requests > 0 { // a go.mod request after .info requests indicates a new go command
 		pending := g.pending
 		c.graph, c.infos = graph{pending: pending}, infos{pending: c.infos.pending, lists: c.infos.lists}
 	}
@@ -60,7 +60,8 @@ func (c *run) observeMod(m module.Version) {
 	}
 }
 
-// expectRest expects the other files of the roots, once these are many.
+// predictRootFiles predicts the .info and, speculatively, the zip of each root, once there are
+// minRoots of them.
 func (c *run) predictRootFiles() {
 	roots := c.graph.roots
 	switch n := len(roots); {
@@ -75,9 +76,10 @@ func (c *run) predictRootFiles() {
 	}
 }
 
-// read predicts from a go.mod. sure tells that the go command reads it for its graph: then it reads
-// the requirements that modgraph.Next names. Of the others it reads only those that the main
-// module requires as well, mostly in a newer version.
+// predictFromMod makes predictions from the content of a go.mod file. If certain is set, the go
+// command loads the file for its graph, and so will request the requirements that modgraph.Mod.Next
+// returns. It requests other requirements only if the main module also has them, often at a newer
+// version, so those predictions are tentative.
 func (c *run) predictFromMod(m module.Version, text []byte, depth int, certain bool) {
 	mod, err := modgraph.Parse(text)
 	switch {
@@ -106,7 +108,7 @@ func (c *run) predictFromMod(m module.Version, text []byte, depth int, certain b
 	}
 }
 
-// follow expects the go.mod files that a go command reads next.
+// predictUnpruned predicts the go.mod files that the go command is certain to request next.
 func (c *run) predictUnpruned(next []module.Version) {
 	g := &c.graph
 	if g.unpruned == nil {
@@ -120,13 +122,14 @@ func (c *run) predictUnpruned(next []module.Version) {
 	}
 }
 
-// isLate reports whether the go.mod of a module that the main module may require is out of date: a
-// newer version is known, or the go command has passed its place.
+// isObsolete reports whether a tentative go.mod prediction is no longer useful, because a newer
+// version is known or the go command has passed its path.
 func (g *graph) isObsolete(t target.Target) bool {
 	return g.pastRoots || g.newest[t.Path] != t.Version || !g.mixed && t.Path < g.passed()
 }
 
-// passed returns a path that the go command has passed. Requests side by side overtake each other.
+// passed returns a path that the go command has already passed, or "". It skips the most recent
+// requests, because concurrent ones arrive out of order.
 func (g *graph) passed() string {
 	if len(g.recent) <= g.concurrency {
 		return ""

@@ -6,38 +6,39 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// class is how a guess stands in line.
+// class is the priority of a prediction, highest first.
 type class uint8
 
 const (
-	likelyFile     class = iota // small, and as good as certain
-	tentativeMod                // a go.mod of which the main module may want another version
-	likelyZip                   // as good as certain
-	deferredInfo                // small, and wanted once the module graph is read
-	speculativeZip              // zips that may be wanted
+	likelyFile     class = iota // a small file that is almost certain to be requested
+	tentativeMod                // a go.mod for which the main module may require another version
+	likelyZip                   // a zip that is almost certain to be requested
+	deferredInfo                // an .info that is requested only after the module graph is loaded
+	speculativeZip              // a zip that may not be needed
 	numClasses
 )
 
-// guess is an object that a client may ask for.
+// prediction is an object that a client is expected to request.
 type prediction struct {
 	target   target.Target
 	class    class
-	depth    int   // of requirements
-	estimate int64 // bytes that a risky one may have
+	depth    int   // levels of requirements below a requested go.mod
+	estimate int64 // assumed bytes of a speculative zip, otherwise 0
 }
 
-// window is how many guesses of a class may be fetched that no client has asked for yet.
+// window limits the prefetches of one class that no client has requested yet. size is the number
+// that may still be started.
 type window struct{ size, limit int }
 
-// start has the windows of a new run.
+// initialWindows are the windows of a new run.
 var initialWindows = [numClasses]window{likelyFile: {256, 1024}, tentativeMod: {256, 1024}, likelyZip: {48, 512}, deferredInfo: {512, 1024}, speculativeZip: {64, 256}} //nolint:gochecknoglobals // constant
 
-// won widens the window after a client has asked for what was guessed.
+// grow widens the window after a correct prediction.
 func (w *window) grow() { w.size = min(w.size+4, w.limit) }
 
-// line is what a run may want, class by class.
+// predictions holds a run's pending predictions in one queue per class.
 type predictions struct {
-	requested map[string]bool // by clients
+	requested map[string]bool // targets that the client has requested
 	queues    [numClasses][]prediction
 	windows   [numClasses]window
 }
@@ -46,12 +47,12 @@ func newPredictions() predictions {
 	return predictions{requested: make(map[string]bool), windows: initialWindows}
 }
 
-// expect puts a file of m in line.
+// predict queues a prediction for one file of m.
 func (l *predictions) predict(m module.Version, kind target.Kind, priority class, depth int) {
 	l.put(m, kind, prediction{class: priority, depth: depth})
 }
 
-// gamble puts the zip of m in line, if it may be wanted and has about that many bytes.
+// speculate queues a speculative prediction for the zip of m, with an assumed size in bytes.
 func (l *predictions) speculate(m module.Version, bytes int64) {
 	l.put(m, target.Zip, prediction{class: speculativeZip, estimate: bytes})
 }
@@ -64,8 +65,9 @@ func (l *predictions) put(m module.Version, kind target.Kind, p prediction) {
 	}
 }
 
-// next takes the next guess that is worth a fetch: skip reports those that are not, and dares
-// whether a risky one may be tried.
+// next removes and returns the highest-priority prediction whose window is open. It discards those
+// that were already requested or that skip rejects. A speculative zip stays queued until canAfford
+// accepts its size.
 func (l *predictions) next(skip func(prediction) bool, canAfford func(size int64) bool) (prediction, bool) {
 	for class := range l.queues {
 		for l.windows[class].size > 0 && len(l.queues[class]) > 0 {

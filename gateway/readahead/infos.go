@@ -9,23 +9,24 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// fewInfos show what will follow: zips when they come one after the other, else more of them.
+// minInfos is the number of .info requests that identify a pattern: sequential ones predict zips,
+// and concurrent ones predict more .info files.
 const minInfos = 8
 
-// infos are the .info of a run. go mod download asks for them one after the other, and then for the
-// zips. go list -m all and update bots ask for several at a time, and want no zips.
+// infos tracks the .info requests of a run. go mod download sends them sequentially and then
+// requests the zips. go list -m all and update bots send them concurrently and need no zips.
 type infos struct {
 	requests     int
-	pending      int    // that are not answered yet
-	conn         uint64 // of the last one
-	concurrent   bool   // at a time
-	predictedAll bool   // those of the whole graph are expected
+	pending      int    // requests in progress
+	conn         uint64 // connection of the last request
+	concurrent   bool   // requests have overlapped or used different connections
+	predictedAll bool   // the .info files of the whole graph have been predicted
 
-	zipCandidates []module.Version    // whose zip may follow
-	lists         map[string]*listing // that were asked for, by module
+	zipCandidates []module.Version    // versions whose zip may be requested next
+	lists         map[string]*listing // requested version lists, by module path
 }
 
-// listing is a list of versions, and how often one of them was asked for since.
+// listing is a version list and the number of .info requests for its module since it was served.
 type listing struct {
 	text     []byte
 	requests int
@@ -53,8 +54,8 @@ func (c *run) observeInfo(m module.Version, conn uint64) {
 	}
 }
 
-// expectSelected expects the .info of all modules in the graph from m on, in the order in which go
-// list -m all wants them.
+// predictSelected predicts the .info of each module in the graph after m, in path order, as go list
+// -m all requests them.
 func (c *run) predictSelected(m module.Version) {
 	for _, path := range slices.Sorted(maps.Keys(c.graph.selected)) {
 		if path > m.Path {
@@ -63,7 +64,8 @@ func (c *run) predictSelected(m module.Version) {
 	}
 }
 
-// expectVersions expects the .info of all versions in a list, once a second one is asked for.
+// predictVersions predicts the .info of every version in a list, on the second .info request for
+// its module.
 func (c *run) predictVersions(path string, l *listing) {
 	if l.requests++; l.requests != 2 {
 		return
@@ -82,7 +84,8 @@ func (c *run) recordList(path string, text []byte) {
 	i.lists[path] = &listing{text: text}
 }
 
-// answerInfo expects the zip once it is clear that zips follow.
+// recordInfo makes the zip of m a candidate if m is a selected version, and predicts all candidates
+// once the run looks like go mod download.
 func (c *run) recordInfo(m module.Version) {
 	i := &c.infos
 	if c.requested[nameOf(m, target.Zip)] || c.graph.selected[m.Path] != m.Version || len(i.zipCandidates) >= maxNames {

@@ -7,33 +7,34 @@ import (
 )
 
 const (
-	unusedAfter    = 10 * time.Minute // in which a client may still want what was fetched ahead
-	wasteAllowance = 4 << 20          // bytes an hour that may be fetched for nothing
-	wasteDivisor   = 20               // one in so many of all bytes may be as well
+	unusedAfter    = 10 * time.Minute // a prefetched object that is not requested within this time is wasted
+	wasteAllowance = 4 << 20          // bytes per hour that may always be wasted
+	wasteDivisor   = 20               // 1/20 of the fetched bytes may also be wasted
 	maxItems       = 1 << 16
 )
 
-// ledger counts what was fetched in the last hour, and what of it no client has wanted.
+// ledger enforces the waste budget. It counts the bytes fetched in the last hour, and the
+// prefetched bytes that no client requested.
 type ledger struct {
 	metrics     *metrics
 	minutes     [60]minute
-	items       map[string]*item // that were fetched ahead and not asked for yet
-	order       []*item          // the oldest first
-	speculative int64            // bytes of risky items
+	items       map[string]*item // running prefetches, and completed ones that no client has requested yet
+	order       []*item          // completed prefetches, oldest first
+	speculative int64            // total size of the speculative items
 }
 
-// minute is what has happened in one.
+// minute holds the byte counts of one minute, numbered from the Unix epoch.
 type minute struct{ number, fetched, unused int64 }
 
 type item struct {
 	target target.Target
 	class  class
-	size   int64     // of a risky one that is being fetched, what it may have
-	at     time.Time // when it came; zero while it is being fetched
+	size   int64     // an estimate while a speculative prefetch is running
+	at     time.Time // completion time; zero while the prefetch is running
 	used   bool
 }
 
-// now returns the minute that now is in.
+// bucket returns the counters for the minute that contains now.
 func (l *ledger) bucket(now time.Time) *minute {
 	n := now.Unix() / 60
 	m := &l.minutes[n%int64(len(l.minutes))]
@@ -43,19 +44,20 @@ func (l *ledger) bucket(now time.Time) *minute {
 	return m
 }
 
-// isOver reports whether too much was fetched for nothing.
+// overBudget reports whether the unused bytes of the last hour exceed the waste budget.
 func (l *ledger) overBudget(now time.Time) bool {
 	fetched, unused := l.lastHour(now)
 	return unused > fetched/wasteDivisor+wasteAllowance
 }
 
-// dares reports whether stake more bytes may be fetched that may be for nothing.
+// canAfford reports whether the budget would cover size more bytes even if all speculative
+// prefetches went unused.
 func (l *ledger) canAfford(now time.Time, size int64) bool {
 	fetched, unused := l.lastHour(now)
 	return unused+l.speculative+size <= fetched/wasteDivisor+wasteAllowance
 }
 
-// hour adds up the last one.
+// lastHour returns the totals of the last hour.
 func (l *ledger) lastHour(now time.Time) (fetched, unused int64) {
 	oldest := now.Unix()/60 - int64(len(l.minutes))
 	for _, m := range l.minutes {
@@ -67,11 +69,11 @@ func (l *ledger) lastHour(now time.Time) (fetched, unused int64) {
 	return fetched, unused
 }
 
-// fetch counts what was fetched as a client had asked for it.
+// addFetched counts bytes that were fetched for a client request.
 func (l *ledger) addFetched(size int64) { l.bucket(time.Now()).fetched += max(0, size) }
 
-// has reports whether an object was fetched ahead or is being fetched. What is sure to be wanted
-// by now is no risk any more.
+// has reports whether p's object is being prefetched, or was prefetched and is still unused. If p
+// is not speculative, the existing item stops counting as speculative.
 func (l *ledger) has(p prediction) bool {
 	i := l.items[p.target.String()]
 	if i != nil && p.class != speculativeZip {
@@ -80,7 +82,7 @@ func (l *ledger) has(p prediction) bool {
 	return i != nil
 }
 
-// settle takes the risk off an item.
+// clearSpeculative stops counting i as speculative.
 func (l *ledger) clearSpeculative(i *item) {
 	if i.class == speculativeZip {
 		l.speculative -= i.size
@@ -96,7 +98,7 @@ func (l *ledger) begin(p prediction) {
 	l.speculative += p.estimate
 }
 
-// end notes that t has come.
+// end records a completed prefetch.
 func (l *ledger) end(t target.Target, obj Object) {
 	i := l.items[t.String()]
 	switch {
@@ -133,8 +135,8 @@ func (l *ledger) forget(i *item) {
 	delete(l.items, i.target.String())
 }
 
-// use notes that a client asks for an object, and returns it if it was fetched ahead, or is
-// being fetched, and no client has asked for it before.
+// use records a client request. It returns the item if this is the first request for a running or
+// completed prefetch, and nil otherwise.
 func (l *ledger) use(name string) *item {
 	i := l.items[name]
 	if i == nil || i.used {
@@ -148,7 +150,8 @@ func (l *ledger) use(name string) *item {
 	return i
 }
 
-// expire gives up hope for what came long ago.
+// expire counts as unused the items that are older than unusedAfter, and the oldest ones beyond
+// maxItems.
 func (l *ledger) expire(now time.Time) {
 	for len(l.order) > 0 && (l.order[0].used || now.Sub(l.order[0].at) > unusedAfter || len(l.order) > maxItems) {
 		i := l.order[0]

@@ -2,14 +2,14 @@
 //
 // The go command limits its concurrent requests to the number of CPUs, and sends them in a
 // predictable order (see docs/design/readahead.md). A run is a burst of requests from one client,
-// starting at its first miss. Each run has a prefetch window per kind of object, which grows while
-// predictions are correct and shrinks to zero when they are not.
+// starting at its first miss. Each run has a prefetch window per class of prediction, which grows
+// while predictions are correct and shrinks to zero when they are not.
 //
 // The package guarantees the following:
 //
 //   - Prefetching pauses when unused bytes exceed 5% of all bytes fetched in an hour, plus 4 MiB.
-//   - A run waits a second before it retries a prefetch that a node refused.
-//   - A memory hit for a client without a run costs one atomic load.
+//   - A run pauses for a second after a prefetch fails, unless the object was merely absent.
+//   - A memory hit costs one atomic load while no run is active.
 package readahead
 
 import (
@@ -24,50 +24,50 @@ import (
 )
 
 const (
-	idleTimeout      = 10 * time.Second // without a request ends a run
-	backoff          = time.Second      // after a node has refused something
+	idleTimeout      = 10 * time.Second // a run ends after this long without a request
+	backoff          = time.Second      // a run's pause after a failed prefetch; also the minimum time between sweeps
 	maxRuns          = 512
-	maxTotalNames    = 1 << 19 // names that all runs remember, some 60 MB
-	maxFetchesPerRun = 40      // objects that are fetched ahead at the same time for a run
-	maxFetches       = 256     // and for all runs
+	maxTotalNames    = 1 << 19 // names tracked by all runs, about 60 MB
+	maxFetchesPerRun = 40      // concurrent prefetches per run
+	maxFetches       = 256     // concurrent prefetches in total
 )
 
-// Object is what was fetched ahead.
+// Object is the result of a prefetch.
 type Object struct {
-	Text    []byte // of anything but a zip
+	Text    []byte // the content; nil for a zip
 	Size    int64
-	Fetched bool // from upstream; else the cluster had it
+	Fetched bool // false if the cluster already had the object
 }
 
-// Config says what a Reader works with.
+// Config configures a Reader.
 type Config struct {
-	// Fetch has the cluster fetch t after all that clients wait for. Required.
+	// Fetch prefetches t at a lower priority than client requests. It is required.
 	Fetch func(ctx context.Context, t target.Target) (Object, error)
-	// Skip reports whether t need not or must not be fetched ahead. Required.
+	// Skip reports whether t need not or must not be prefetched. It is required.
 	Skip    func(t target.Target) bool
-	Metrics prometheus.Registerer // nil: not measured
+	Metrics prometheus.Registerer // optional
 }
 
-// Reader reads ahead for all clients of a gateway. A nil Reader does nothing.
+// Reader prefetches objects for all clients of a gateway. A nil Reader tracks no requests.
 type Reader struct {
 	cfg     Config
 	metrics *metrics
 
-	ctx     context.Context //nolint:containedctx // of all fetches, ended by Close
+	ctx     context.Context //nolint:containedctx // shared by all prefetches and canceled by Close
 	cancel  context.CancelFunc
 	fetches sync.WaitGroup
-	active  atomic.Int32 // runs
+	active  atomic.Int32 // len(runs), readable without mu
 
 	mu      sync.Mutex
 	closed  bool
 	runs    map[uint64]*run
 	swept   time.Time
-	names   int // that they remembered then
-	running int // fetches
+	names   int // names tracked by all runs at the last sweep
+	running int // prefetches in progress
 	ledger  ledger
 }
 
-// New returns a Reader that has seen no request.
+// New returns a Reader. Call Close to stop it.
 func New(cfg Config) *Reader {
 	ctx, cancel := context.WithCancel(context.Background())
 	r := &Reader{cfg: cfg, ctx: ctx, cancel: cancel, runs: make(map[uint64]*run)}
@@ -76,7 +76,7 @@ func New(cfg Config) *Reader {
 	return r
 }
 
-// Close ends all fetches.
+// Close cancels all prefetches and waits for them.
 func (r *Reader) Close() {
 	if r == nil {
 		return
@@ -91,24 +91,24 @@ func (r *Reader) Close() {
 // Client identifies a go command. Requests of the zero Client use prefetched objects and add to the
 // fetched bytes, but never start or steer a run.
 type Client struct {
-	ID   uint64 // of all its requests
-	Conn uint64 // of those on the same connection, one after the other; 0: not known
+	ID   uint64 // the same for all of the client's requests
+	Conn uint64 // identifies a connection that carries one request at a time; 0 if unknown
 }
 
-// Question is a request of a client. A nil Question is not followed.
+// Question is a client request that a Reader is tracking. The methods of a nil Question do nothing.
 type Question struct {
 	reader *Reader
 	client Client
 	target target.Target
-	run    *run // that knows of it
+	run    *run // the client's run when the request arrived, or nil
 	done   bool // Answer has been called
 
-	// Ahead reports that the object was fetched ahead, and is asked for the first time.
+	// Ahead reports whether this is the first request for a prefetched object.
 	Ahead bool
 }
 
-// Ask notes that a client asks for t, of a kind that Follows has confirmed with the same held. It
-// returns nil where that tells nothing new.
+// Ask records a client's request for t. inMemory reports whether it is a memory hit. Call Ask only
+// if Follows returns true. It returns nil if the request provides no new information.
 func (r *Reader) Ask(client Client, t target.Target, inMemory bool) *Question {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -128,7 +128,7 @@ func (r *Reader) Ask(client Client, t target.Target, inMemory bool) *Question {
 	return q
 }
 
-// stay keeps a run, if there is one, from being idle. The lock is held.
+// touch keeps c, which may be nil, from expiring, and sweeps other runs. r.mu must be held.
 func (r *Reader) touch(c *run) {
 	now := time.Now()
 	if c != nil {
@@ -170,10 +170,11 @@ func (q *Question) Answer(text []byte, size int64, missed bool) {
 	r.startFetches(c)
 }
 
-// Failed is Answer for an error.
+// Failed records an error response, in place of Answer.
 func (q *Question) Failed() { q.Answer(nil, 0, false) }
 
-// Follows reports whether requests of a kind are of interest. held says that memory answers them.
+// Follows reports whether a request of kind k should be passed to Ask. Memory hits (inMemory)
+// matter only while a run is active.
 func (r *Reader) Follows(k target.Kind, inMemory bool) bool {
 	if r == nil || inMemory && r.active.Load() == 0 {
 		return false
@@ -181,8 +182,8 @@ func (r *Reader) Follows(k target.Kind, inMemory bool) bool {
 	return k == target.Info || k == target.Mod || k == target.Zip || k == target.List
 }
 
-// begin returns the run of a client, a new one if need be; nil where there are too many. The
-// lock is held, here and below.
+// runFor returns the client's run, creating it if necessary. It returns nil if a limit prevents
+// that. r.mu must be held.
 func (r *Reader) runFor(client uint64) *run {
 	r.sweep(time.Now())
 	c := r.runs[client]
@@ -194,7 +195,8 @@ func (r *Reader) runFor(client uint64) *run {
 	return c
 }
 
-// sweep forgets runs that are over.
+// sweep removes idle runs and expires unused prefetches, at most once per second. r.mu must be
+// held.
 func (r *Reader) sweep(now time.Time) {
 	if now.Sub(r.swept) < backoff {
 		return
@@ -209,7 +211,8 @@ func (r *Reader) sweep(now time.Time) {
 	r.ledger.expire(now)
 }
 
-// pump begins as many fetches as a run may have.
+// startFetches starts as many of c's predictions as the limits and the waste budget allow. r.mu
+// must be held.
 func (r *Reader) startFetches(c *run) {
 	now := time.Now()
 	r.sweep(now)
@@ -228,7 +231,7 @@ func (r *Reader) startFetches(c *run) {
 	}
 }
 
-// skips reports whether an object is here, being fetched ahead, or out of date.
+// skips reports whether p is already prefetched, rejected by Config.Skip, or obsolete.
 func (r *Reader) skips(c *run, p prediction) bool {
 	return r.ledger.has(p) || r.cfg.Skip(p.target) || p.class == tentativeMod && c.graph.isObsolete(p.target)
 }

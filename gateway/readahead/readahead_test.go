@@ -17,18 +17,18 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-const latency = 200 * time.Millisecond // to the upstream and back
+const latency = 200 * time.Millisecond // round trip to upstream
 
-// world is an upstream, a cluster that fetches each file once, and a gateway with a Reader. Clients
-// wait for what is not there yet.
+// fixture simulates a gateway with a Reader, and a cluster that fetches each file from upstream
+// once. Requests block until the file has been fetched.
 type fixture struct {
 	t      *testing.T
 	reader *Reader
 	mods   map[module.Version]string // go.mod files
 
 	mu          sync.Mutex
-	files       map[string]chan struct{} // closed when they have come
-	prefetches  map[string]bool          // ahead
+	files       map[string]chan struct{} // closed when the file has been fetched
+	prefetches  map[string]bool          // targets of attempted prefetches
 	prefetchErr error
 }
 
@@ -53,7 +53,7 @@ func newFixture(t *testing.T, mods map[module.Version]string) *fixture {
 	return w
 }
 
-// get waits for a file, and reports whether it had to be fetched.
+// get waits for a file, and reports whether this call fetched it.
 func (w *fixture) get(t target.Target) (first bool) {
 	w.mu.Lock()
 	done, ok := w.files[t.String()]
@@ -99,7 +99,7 @@ func (w *fixture) size(t target.Target) int64 {
 	return int64(len(w.text(t)))
 }
 
-// ask is one request of a go command.
+// request simulates one request of a go command.
 func (w *fixture) request(client Client, m module.Version, kind target.Kind) {
 	t, err := target.ForVersion(m, kind)
 	if err != nil {
@@ -116,7 +116,7 @@ func (w *fixture) request(client Client, m module.Version, kind target.Kind) {
 	q.Answer(w.text(t), w.size(t), first || !cached)
 }
 
-// all asks for a file of each module, so many at a time, for one client.
+// requestAll requests one file of each module as a single client with the given concurrency.
 func (w *fixture) requestAll(modules []module.Version, kind target.Kind, concurrency int) {
 	var group sync.WaitGroup
 	next := make(chan module.Version)
@@ -124,7 +124,7 @@ func (w *fixture) requestAll(modules []module.Version, kind target.Kind, concurr
 		group.Go(func() {
 			for m := range next {
 				w.request(Client{1, uint64(conn + 1)}, m, kind)
-				time.Sleep(time.Millisecond) // for the go command
+				time.Sleep(time.Millisecond) // the go command's processing time
 			}
 		})
 	}
@@ -135,7 +135,7 @@ func (w *fixture) requestAll(modules []module.Version, kind target.Kind, concurr
 	group.Wait()
 }
 
-// ahead counts files of a kind that were fetched ahead.
+// prefetched returns the number of files of a kind for which a prefetch was attempted.
 func (w *fixture) prefetched(kind target.Kind) int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -149,8 +149,9 @@ func (w *fixture) prefetched(kind target.Kind) int {
 	return n
 }
 
-// project is a main module that requires n modules, each of which requires the next ten; the
-// last ten of them prune nothing and require an old version of two others.
+// project returns the dependencies of a main module with n requirements (roots). Each root requires
+// the next ten, except that the last ten predate graph pruning and each require old versions of two
+// other roots.
 func project(n int) (roots, old []module.Version, mods map[module.Version]string) {
 	mods = map[module.Version]string{}
 	for i := range n {
@@ -329,8 +330,8 @@ func TestEachClientGetsItsOwnRunWithinTheLimit(t *testing.T) {
 	})
 }
 
-// What a client gets from memory again and again costs no more than a look, and what any client
-// gets there lets the runs of others end.
+// A repeated hit is not tracked, but keeps the client's run alive. A hit by any client removes idle
+// runs.
 func TestRepeatedHitsOnlyExtendOrExpireRuns(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

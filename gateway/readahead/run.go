@@ -10,15 +10,15 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// maxNames is how many names each part of the evidence has at most.
+// maxNames limits the size of each map and queue in a run.
 const maxNames = 1 << 13
 
-// run is what one client asks for, and what follows from it.
+// run holds one client's recent requests and the predictions made from them.
 type run struct {
 	predictions
 
-	lastRequest time.Time // last
-	pausedUntil time.Time // until then
+	lastRequest time.Time // time of the last request
+	pausedUntil time.Time // no prefetch starts before this time
 	fetching    int
 
 	graph graph
@@ -28,10 +28,10 @@ type run struct {
 
 func newRun() *run { return &run{predictions: newPredictions()} }
 
-// ask takes the evidence of a request.
+// observeRequest updates the predictions for a new request.
 func (c *run) observeRequest(t target.Target, conn uint64) {
 	c.lastRequest = time.Now()
-	repeated := c.requested[t.String()] // by another client behind the same address, which tells nothing new
+	repeated := c.requested[t.String()] // another client at the same address adds no information
 	if len(c.requested) < maxNames {
 		c.requested[t.String()] = true
 	}
@@ -51,7 +51,7 @@ func (c *run) observeRequest(t target.Target, conn uint64) {
 	}
 }
 
-// answer takes the evidence of an answer; text is nil for a zip and for an error.
+// observeResponse updates the predictions from a response. text is nil for a zip or an error.
 func (c *run) observeResponse(t target.Target, text []byte) {
 	switch t.Kind {
 	case target.Mod:
@@ -67,9 +67,9 @@ func (c *run) observeResponse(t target.Target, text []byte) {
 	}
 }
 
-// brought takes what was fetched ahead.
+// observePrefetch updates the predictions from a completed prefetch.
 func (c *run) observePrefetch(p prediction, obj Object) {
-	if !obj.Fetched { // the cluster had it
+	if !obj.Fetched { // already cached, so it does not use up the window
 		c.windows[p.class].size++
 	}
 	if p.target.Kind == target.Mod {
@@ -77,22 +77,24 @@ func (c *run) observePrefetch(p prediction, obj Object) {
 	}
 }
 
-// refused rests when nodes have too much to do, or no room.
+// observeError pauses the run after a failed prefetch, for example on an overloaded or full node.
+// An absent object causes no pause.
 func (c *run) observeError(err error) {
 	if !cache.ReasonOf(err).Absent() {
 		c.pausedUntil = time.Now().Add(backoff)
 	}
 }
 
-// names is how much the run remembers.
+// names returns the number of names that c tracks, as a measure of its memory use.
 func (c *run) names() int {
 	return len(c.requested) + len(c.graph.selected) + len(c.graph.newest) + len(c.graph.unpruned) + len(c.build.votes) + len(c.build.voters)
 }
 
-// versions are the newest known ones of modules, by path.
+// versions maps each module path to its newest known version.
 type versions map[string]string
 
-// learn reports whether m is newer than what was known of its module.
+// update records m if it is the newest known version of its module, and reports whether it did. New
+// paths beyond maxNames are ignored.
 func (v *versions) update(m module.Version) bool {
 	known, ok := (*v)[m.Path]
 	if ok && semver.Compare(m.Version, known) <= 0 || !ok && len(*v) >= maxNames {

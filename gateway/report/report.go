@@ -27,7 +27,7 @@ const (
 	window     = 5 * time.Minute // over which requests are counted
 	timeout    = 3 * time.Second // per node
 	attempts   = 3               // nodes to try, since some may run an older release
-	retryDelay = time.Second     // retry delay while no node is usable
+	retryDelay = time.Second     // used while no node is usable, and before the first report
 )
 
 // Nodes provides connections to the nodes. *conns.Set implements it.
@@ -57,8 +57,8 @@ type Reporter struct {
 	lastNode string // received the last report; used only by Run
 
 	mu      sync.Mutex
-	samples []sample  // of the window, the oldest first
-	digest  string    // of the rules
+	samples []sample  // counts within the window, oldest first
+	digest  string    // last seen digest of the rules
 	changed time.Time // when digest was first seen
 }
 
@@ -108,7 +108,7 @@ func (r *Reporter) rules() *ringmodv1.RulesStatus {
 func (r *Reporter) Run(ctx context.Context) error {
 	for delay := retryDelay; work.Sleep(ctx, delay) == nil; {
 		r.sample()
-		r.rules() // dates a change even if nobody requests a report
+		r.rules() // records the time of a rules change even if no report is requested
 		delay = interval
 		if r.cfg.Nodes != nil && !r.send(ctx) {
 			delay = retryDelay

@@ -20,11 +20,12 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// nodes are those of a cluster, by what they answer to a report.
+// fakeNodes is a cluster whose nodes return fixed results for a report. A node is usable if it has
+// an entry in results.
 type fakeNodes struct {
 	mu       sync.Mutex
 	results  map[string]error
-	received []string // ids, in order
+	received []string // IDs of the nodes that accepted a report, in order
 	last     *ringmodv1.GatewayReport
 }
 
@@ -42,7 +43,7 @@ func (n *fakeNodes) view(t *testing.T) *ring.View {
 	return ringtest.View(t, ringtest.Node("n0", "far"), ringtest.Node("n1", "near"), ringtest.Node("n2", "far"))
 }
 
-// conn is one to a node.
+// fakeConn is a connection to one of the fakeNodes.
 type fakeConn struct {
 	*fakeNodes
 
@@ -70,7 +71,7 @@ func TestReportGoesToTheNearestNodeThatSupportsIt(t *testing.T) {
 	for _, tt := range []struct {
 		name     string
 		results  map[string]error
-		received []string // within 25 s
+		received []string // expected recipients within 25 s
 	}{
 		{"reports to one node in its region every 10 s", map[string]error{"n0": nil, "n1": nil, "n2": nil}, []string{"n1", "n1", "n1"}},
 		{"falls back to a node that implements the RPC", map[string]error{"n0": old, "n1": old, "n2": nil}, []string{"n2", "n2", "n2"}},

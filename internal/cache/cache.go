@@ -9,68 +9,69 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// Limits that gateways, clusters and nodes share.
+// Limits shared by gateways and nodes.
 const (
-	// MaxText is the largest object but a zip that is held in memory; the longest list,
-	// that of golang.org/toolchain, has some 400 KiB.
+	// MaxText is the size limit in bytes for buffering a non-zip object in memory. The longest
+	// version list, that of golang.org/toolchain, is about 400 KiB.
 	MaxText = 2 << 20
-	// MaxSmallZip is the same for zips; the median zip has 62 KB.
+	// MaxSmallZip is the size limit in bytes for buffering a zip in memory. The median zip is 62
+	// KB.
 	MaxSmallZip = 256 << 10
-	// MaxStale is how old a list, @latest or query may get while its source is in trouble.
+	// MaxStale is the maximum age of a list, @latest or query that is served while its source is
+	// failing.
 	MaxStale = 7 * 24 * time.Hour
 )
 
-// Mode says how far the holder may go to answer.
+// Mode limits what a node may do to serve a request.
 type Mode uint8
 
-// The modes, from the most to the least that the holder may do.
+// The modes, from most to least permissive.
 const (
-	AllowFill    Mode = iota // on a miss fill, by way of the home coordinator or from upstream
-	Coordinate               // on a miss fill from upstream itself, never by way of another node
+	AllowFill    Mode = iota // on a miss, fill through the home coordinator or from upstream
+	Coordinate               // on a miss, fill directly from upstream, never through another node
 	OnlyIfCached             // join a fill that is already running, never start one
-	Peek                     // read the disk only
+	Peek                     // only read from disk
 )
 
 // Scope restricts a list, @latest or query to cached versions. The values are those of ringmod.v1.Scope.
 type Scope uint8
 
-// The scopes. Any but the first requires the mode OnlyIfCached.
+// All scopes except AllVersions require the mode OnlyIfCached.
 const (
 	AllVersions  Scope = iota
 	Downloadable       // versions that can be downloaded without a fill
 	AnyFile            // a list succeeds, possibly empty, if any file of the module is cached
 )
 
-// Request asks for one object.
+// Request is a request for one object.
 type Request struct {
 	Target target.Target
 	Mode   Mode
 	Scope  Scope
-	// Whole asks the holder to answer only when the object is complete and
-	// verified, so that size and digest are known and Body can seek. HEAD,
-	// ranges and conditional requests need it.
+	// Whole delays the response until the object is complete and verified, so that its size and
+	// digest are known and Body can seek. HEAD, range and conditional requests need it.
 	Whole bool
-	// Hops is how many nodes have passed the request on. A node passes on only
-	// what none has.
+	// Hops is the number of nodes that have forwarded the request. A node forwards a request only
+	// if Hops is 0.
 	Hops int
-	// Refresh is the number of the latest order to refresh the module that the caller
-	// knows (package refresh); 0: none. No answer is from before it.
+	// Refresh is the number of the caller's latest refresh order for the module (see package
+	// refresh), or 0 if there is none. The response does not predate that order.
 	Refresh uint64
-	// Ahead says that no client waits for the object yet. The holder fetches it after all
-	// that one waits for, from module proxies alone, or fails at once. Body of a zip
-	// yields nothing then.
+	// Ahead marks a prefetch, which no client is waiting for yet. The node fetches the object at
+	// the lowest priority and only from module proxies, or fails immediately. The Body of a
+	// prefetched zip is empty.
 	Ahead bool
 }
 
-// Source says where an answer came from.
+// Source identifies where a response came from.
 type Source uint8
 
 // The sources, nearest first.
 const (
 	Memory   Source = iota + 1 // the gateway's own memory
 	Disk                       // a node's disk
-	Inflight                   // a fill that another request had started
-	Peer                       // another node of the region
+	Inflight                   // a fill that another request started
+	Peer                       // another node in the same region
 	Region                     // another region
 	Upstream                   // fetched for this request
 	Archive                    // read from the archive for this request
@@ -78,7 +79,7 @@ const (
 
 var sourceNames = [...]string{Memory: "memory", Disk: "disk", Inflight: "inflight", Peer: "peer", Region: "region", Upstream: "upstream", Archive: "archive"}
 
-// String returns the word for s in headers, logs and metrics.
+// String returns the name of s in headers, logs and metrics.
 func (s Source) String() string {
 	if int(s) < len(sourceNames) && s > 0 {
 		return sourceNames[s]
@@ -86,43 +87,43 @@ func (s Source) String() string {
 	return "unknown"
 }
 
-// Object is the answer to a Request. The caller closes Body.
+// Object is the response to a Request. The caller must close Body.
 type Object struct {
-	Size    int64     // bytes; -1 while a fill has not learnt it
-	SHA256  [32]byte  // of the bytes; zero while the object is being filled
-	ModTime time.Time // when the object was stored; zero while it is being filled
+	Size    int64     // in bytes; -1 until the fill has determined it
+	SHA256  [32]byte  // digest of the content; zero during a fill
+	ModTime time.Time // when the object was stored; zero during a fill
 
-	// H1 is the module hash of a zip or go.mod as in go.sum, and Verified that a
-	// checksum database has confirmed it. Both are empty while the object is being
-	// filled, see Proof below.
+	// H1 is the go.sum hash of a zip or go.mod, and Verified reports whether a checksum database
+	// confirmed it. Both are zero during a fill; see Proof under Body.
 	H1       string
 	Verified bool
 
-	// Unverified says that an immutable object came past all nodes, which would have
-	// verified it: neither the gateway nor any client may keep it.
+	// Unverified marks an immutable object that bypassed the nodes and so was not verified. Neither
+	// the gateway nor a client may cache it.
 	Unverified bool
 
-	// For what is mutable: how long ago upstream said so, how long from now it
-	// counts as fresh, and whether it is served beyond that.
+	// For mutable objects, Age is the time since the upstream response, TTL is the remaining
+	// freshness lifetime, and Stale reports whether that lifetime has passed.
 	Age   time.Duration
 	TTL   time.Duration
 	Stale bool
 
-	// Single says that a second node was to have the object before it counts as stored
-	// (--durability 2), and that none has taken it yet.
+	// Single reports that --durability 2 requires a second replica, but no other node has accepted
+	// one yet.
 	Single bool
 
-	Private bool // matches the private patterns: shared caches must not keep it
+	Private bool // matches the private patterns, so shared caches must not store it
 	Source  Source
 
-	// Body yields the bytes. It may have more abilities, found by assertion:
-	//   - an io.ReadSeeker: the object is complete and
-	//     verified and Body stands at its start;
-	//   - io.WriterTo: a fill that hands its bytes on as they come;
-	//   - Proof() (h1 string, verified bool): H1 and Verified as the end of a fill
-	//     has shown them, once a read has met io.EOF.
-	// A read from a fill that fails returns an *Error, never io.EOF: a caller that
-	// copies Body must abort its own answer, not end it.
+	// Body is the content. It may also implement:
+	//   - io.ReadSeeker, if the object is complete and verified. Body is then positioned at the
+	//     start.
+	//   - io.WriterTo, to stream the bytes of a fill as they arrive.
+	//   - Proof() (h1 string, verified bool), which returns the final H1 and Verified of a fill
+	//     once a read has returned io.EOF.
+	//
+	// If a fill fails, Read returns an *Error, never io.EOF. A caller that is copying Body must
+	// then abort its own response instead of ending it normally.
 	Body io.ReadCloser
 }
 
@@ -130,14 +131,14 @@ type Object struct {
 // correct, and a new request does not return the same copy.
 var ErrCorrupt = errors.New("stored copy is corrupt")
 
-// What is wrong with a Body that ReadAll cannot return.
+// Errors returned by Object.ReadAll.
 var (
 	ErrLong   = errors.New("object is too large to buffer in memory")
 	ErrLength = errors.New("object length differs from its declared size")
 )
 
-// ReadAll returns all of o's Body, in one allocation where the size is known. It fails with
-// ErrLong beyond limit bytes.
+// ReadAll reads all of o.Body, with a single allocation if the size is known. It returns ErrLong if
+// the object exceeds limit bytes.
 func (o *Object) ReadAll(limit int64) ([]byte, error) {
 	if o.Size > limit {
 		return nil, ErrLong
@@ -149,7 +150,7 @@ func (o *Object) ReadAll(limit int64) ([]byte, error) {
 		}
 		return body, err
 	}
-	body := make([]byte, o.Size+1) // one more, so that a Body that is too long shows
+	body := make([]byte, o.Size+1) // the extra byte detects a Body that is too long
 	for n := 0; n < len(body); {
 		read, err := o.Body.Read(body[n:])
 		switch n += read; {

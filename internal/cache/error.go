@@ -10,24 +10,24 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// Reason is the identity of a failure: it alone decides status, caching and blame.
+// Reason classifies a failure. It determines the HTTP status, whether the failure is cached, and
+// which party is at fault.
 type Reason uint8
 
-// The reasons. NotFound and Gone are upstream's own word, every configured
-// source having said so; nothing else but an operator's Purged may ever be
-// answered with 404 or 410 to a client that may fill.
+// NotFound and Gone require that every configured source returned 404 or 410. A request that allows
+// a fill may get a 404 or 410 only for those two reasons and for Purged.
 const (
-	Internal  Reason = iota // our own fault; the zero value, so that nothing is excused by omission
-	NotFound                // every source says 404
-	Gone                    // a source says 410 and the others 404
-	NotCached               // not here, and filling was not allowed (Disable-Module-Fetch, --offline)
-	Malformed               // no such name can exist
-	Denied                  // a source or a policy refuses
-	Busy                    // too much to do here or there; come back after RetryAfter
-	Broken                  // a source cannot be reached or answers nonsense
-	Slow                    // a source did not answer in time
-	Mismatch                // the bytes are not what the checksum database says
-	Purged                  // an operator has removed it: final, no other node is asked
+	Internal  Reason = iota // a fault in ringmod; the zero value, so that an unclassified error is never blamed on others
+	NotFound                // every source returned 404
+	Gone                    // one source returned 410 and the others 404
+	NotCached               // not cached, and a fill is not allowed (Disable-Module-Fetch, --offline)
+	Malformed               // the name is invalid
+	Denied                  // a source or a policy refused the request
+	Busy                    // this process or a source is overloaded; retry after RetryAfter
+	Broken                  // a source is unreachable or sent an invalid response
+	Slow                    // a source did not respond in time
+	Mismatch                // the content does not match the checksum database
+	Purged                  // removed by an operator; final, so no other node is tried
 )
 
 var reasonNames = [...]string{
@@ -35,10 +35,10 @@ var reasonNames = [...]string{
 	Denied: "denied", Busy: "busy", Broken: "upstream_broken", Slow: "upstream_slow", Mismatch: "checksum_mismatch", Purged: "purged",
 }
 
-// Reasons returns the words for all reasons.
+// Reasons returns the names of all reasons.
 func Reasons() []string { return slices.Clone(reasonNames[:]) }
 
-// String returns the word for r in logs and metrics.
+// String returns the name of r in logs and metrics.
 func (r Reason) String() string {
 	if int(r) < len(reasonNames) {
 		return reasonNames[r]
@@ -46,22 +46,22 @@ func (r Reason) String() string {
 	return "unknown"
 }
 
-// Absent reports whether r says that there is no such object.
+// Absent reports whether r means that the object does not exist, is not cached or was purged.
 func (r Reason) Absent() bool { return r == NotFound || r == Gone || r == NotCached || r == Purged }
 
-// Missing reports whether r is upstream's own word that there is no such object.
+// Missing reports whether r means that upstream itself does not have the object.
 func (r Reason) Missing() bool { return r == NotFound || r == Gone }
 
-// Error is a failure to answer a Request.
+// Error describes a failed Request.
 type Error struct {
 	Reason Reason
-	// Source names what failed: an upstream's host, a checksum database, a node.
-	// Empty for this process. Never holds credentials.
+	// Source is the upstream host, checksum database or node that failed, or empty for this
+	// process. It never contains credentials.
 	Source string
-	// Text is what Source said or did, one line without control characters,
-	// made to be shown in the developer's terminal.
+	// Text describes the failure in one line without control characters, suitable for the
+	// developer's terminal.
 	Text string
-	// RetryAfter is when asking again makes sense; 0 where that is not known.
+	// RetryAfter is how long to wait before retrying, or 0 if unknown.
 	RetryAfter time.Duration
 	// Unreachable is set with Broken or Slow if the node's route to Source is at fault, rather than
 	// the object, so that a node with another route may succeed.
@@ -114,10 +114,10 @@ func (e *Error) Error() string {
 // Unwrap returns the cause.
 func (e *Error) Unwrap() error { return e.Err }
 
-// Is makes every kind of absence match fs.ErrNotExist.
+// Is reports whether err is fs.ErrNotExist and e.Reason.Absent() is true.
 func (e *Error) Is(err error) bool { return err == fs.ErrNotExist && e.Reason.Absent() }
 
-// ReasonOf returns the reason of err, Internal when it has none.
+// ReasonOf returns the Reason of the *Error in err's chain, or Internal if there is none.
 func ReasonOf(err error) Reason {
 	if e, ok := errors.AsType[*Error](err); ok {
 		return e.Reason

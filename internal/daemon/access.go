@@ -10,8 +10,8 @@ import (
 	"github.com/ringmod/ringmod/internal/oidc"
 )
 
-// openAccess reads --auth-file and keeps the keys of its OIDC issuers current. It returns nil
-// without authentication.
+// openAccess reads --auth-file and keeps the keys of its OIDC issuers current. It returns nil if
+// authentication is off.
 func (b *base) openAccess() (*access.List, error) {
 	if b.AuthFile == "" {
 		return nil, nil //nolint:nilnil // no authentication

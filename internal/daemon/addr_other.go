@@ -4,7 +4,7 @@ package daemon
 
 import "syscall"
 
-// What the system says of an address that a process cannot listen on.
+// System errors from listening on an address.
 const (
 	errSysAddrInUse    = syscall.EADDRINUSE
 	errSysAddrNotAvail = syscall.EADDRNOTAVAIL

@@ -2,8 +2,8 @@ package daemon
 
 import "golang.org/x/sys/windows"
 
-// What the system says of an address that a process cannot listen on. The codes of package syscall
-// are never Windows' own.
+// System errors from listening on an address. The constants in package syscall do not match the
+// codes that Windows returns.
 const (
 	errSysAddrInUse    = windows.WSAEADDRINUSE
 	errSysAddrNotAvail = windows.WSAEADDRNOTAVAIL

@@ -31,7 +31,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// nodeArchive is the store that --archive names. Its fields are nil without one.
+// nodeArchive is the store that --archive names. Its fields are nil if the flag is not set.
 type nodeArchive struct {
 	store  archive.Store
 	keeper *archiver.Keeper
@@ -80,7 +80,7 @@ func (o *Options) writableArchive() string {
 
 const catalogTimeout = 2 * time.Second
 
-// askCatalogs is archiver.Config.Peers.
+// queryCatalogs looks up name in the archive catalog of each other node, for archiver.Config.Peers.
 func (b *base) queryCatalogs(ctx context.Context, name string) []ringmodv1.ArchivePresence {
 	if b.members.View() == nil {
 		return []ringmodv1.ArchivePresence{ringmodv1.ArchivePresence_ARCHIVE_PRESENCE_UNSPECIFIED}
@@ -103,7 +103,7 @@ func (b *base) queryCatalogs(ctx context.Context, name string) []ringmodv1.Archi
 	return presences
 }
 
-// addTo makes the admin service cover the archive.
+// addTo adds the archive's operations to the configuration of the admin service.
 func (a nodeArchive) addTo(cfg *admin.Config, readOnly bool) {
 	if a.keeper == nil {
 		return
@@ -124,7 +124,7 @@ func (b *base) newPublisher(a nodeArchive, n *node.Node, verifier *verify.Verifi
 	return p
 }
 
-// databaseOf returns the checksum database that verifies a module.
+// databaseOf returns the checksum database that verifies a module, or the zero value if none does.
 func (b *base) databaseOf(dbs []*sumdb.DB, path string) archiver.Database {
 	if len(dbs) == 0 || module.MatchPrefixPatterns(b.Private, path) {
 		return archiver.Database{}
@@ -172,7 +172,7 @@ func (a nodeArchive) wrapDatabase(remote sumdb.Remote) sumdb.Remote {
 	return archivedDatabase{remote, a.keeper, requested}
 }
 
-// givenKept is the number of requested checksum database files that are remembered.
+// maxRememberedRequests is the number of file names that an archivedDatabase remembers.
 const maxRememberedRequests = 4096
 
 // archivedDatabase reads immutable files from the archive first, because it is closer and

@@ -13,7 +13,8 @@ type allNodesUsable struct{ peer.Nodes }
 
 func (allNodesUsable) Usable(string) bool { return true }
 
-// TestFirstNodeArchivesWhatItHasBeforeItIsReady: no other node would write it, and its own next look is minutes away.
+// The first node must archive its objects even while it is joining: no other node would, and its
+// own next scan is minutes away.
 func TestFirstNodeCoordinatesBeforeItIsReady(t *testing.T) {
 	t.Parallel()
 	joining := ringtest.Node("self", "eu")

@@ -19,7 +19,8 @@ const (
 	probeInterval = 10 * time.Second
 )
 
-// available returns the reason why the gateway can serve neither from a node nor from upstream, or nil.
+// available returns nil if the gateway can serve requests from a node or from upstream, and
+// otherwise the reason why it cannot.
 func (g *gatewayRole) available() error {
 	nodeErr := g.ready()
 	if nodeErr == nil || errors.Is(nodeErr, errStopping) {
@@ -64,7 +65,7 @@ func probeUpstream(source Upstream) error {
 		return nil
 	case ctx.Err() != nil:
 		return fmt.Errorf("no response within %v", probeTimeout)
-	case cache.ReasonOf(err).Absent(): // also if the only upstream is direct, which is not probed
+	case cache.ReasonOf(err).Absent(): // includes an upstream list of only "direct", which is not probed
 		return nil
 	}
 	return fmt.Errorf("%s/@v/list: %w", egress.PublicProbe, err)

@@ -37,14 +37,14 @@ type base struct {
 
 	machine     Machine
 	log         *slog.Logger
-	accessLog   *slog.Logger // without the member ID, which request lines add themselves
+	accessLog   *slog.Logger // omits the member ID, because the gateway adds it to each request's line
 	tracers     trace.TracerProvider
 	nodeMetrics *node.Metrics
 
 	creds     *identity.Credentials // nil without mTLS
 	members   members
 	follower  *purge.Follower     // nil in a process with a node
-	state     *clusterstate.State // likewise
+	state     *clusterstate.State // nil in a process with a node
 	sync      *member.Syncer
 	conns     *conns.Set
 	peers     peersync.Cluster

@@ -21,7 +21,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// agesFile stores the evidence of ages in the data directory.
+// agesFile, in the data directory, stores the evidence from which version ages are computed.
 const agesFile = "ages"
 
 // serveUsage sets up the storage and replication of download records.
@@ -96,7 +96,7 @@ func (b *base) serveImpact(services grpc.ServiceRegistrar, disk Disk, vulns impa
 	b.run(service.Run)
 }
 
-// serveAges sets up the dating of versions.
+// serveAges sets up the service that determines the age of versions.
 func (b *base) serveAges(services grpc.ServiceRegistrar, disk Disk, c nodeCache, others *peer.Peers) *age.Keeper {
 	cfg := age.Config{
 		File:    filepath.Join(b.DataDir, agesFile),

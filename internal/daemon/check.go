@@ -19,7 +19,7 @@ import (
 	"github.com/ringmod/ringmod/node/upstream"
 )
 
-// Check finds mistakes in what is said, wherever that comes from.
+// Check validates the options. It also normalizes some of them and parses DiskLimit and VulnDB.
 func (o *Options) Check() error {
 	checks := []func() error{
 		o.checkSecurity, o.checkAdvertise, o.checkSeeds, o.checkSources, o.checkArchive, o.checkVulnDB, o.checkPlacement,
@@ -50,7 +50,8 @@ func (o *Options) checkArchive() error {
 	return nil
 }
 
-// checkSecurity refuses to talk to other machines without authenticating them.
+// checkSecurity requires mTLS and gossip encryption on addresses that other machines can reach,
+// unless --insecure is set.
 func (o *Options) checkSecurity() error {
 	hasCerts, err := identity.CheckFiles(o.PeerCert, o.PeerKey, o.PeerCA)
 	if err != nil {
@@ -73,8 +74,8 @@ func (o *Options) checkSecurity() error {
 // Gossips reports whether the process takes part in gossip.
 func (o *Options) Gossips() bool { return len(o.ViewFrom) == 0 }
 
-// IsLoopback reports whether only this machine can reach addr. What is no
-// address at all is for the listener to refuse.
+// IsLoopback reports whether only this machine can reach addr. It returns true for a malformed
+// address, so that the error is reported when listening.
 func IsLoopback(addr string) bool {
 	host, _, err := net.SplitHostPort(addr)
 	ip := net.ParseIP(host)
@@ -102,9 +103,9 @@ func (o *Options) checkAdvertise() error {
 	return nil
 }
 
-// advertise returns --advertise-addr, invalid where there is none.
+// advertise returns --advertise-addr, or the zero Addr if it is not set.
 func (o *Options) advertise() netip.Addr {
-	ip, _ := netip.ParseAddr(o.AdvertiseAddr) // checkAdvertise has seen it
+	ip, _ := netip.ParseAddr(o.AdvertiseAddr) // checkAdvertise has validated it
 	return ip
 }
 
@@ -121,13 +122,12 @@ func (o *Options) checkSeeds() error {
 		}
 	}
 	if len(o.ViewFrom) > 0 {
-		o.Join = nil // which is for the nodes, where one file serves both
+		o.Join = nil // --join is meant for nodes, which may share the gateway's config file
 	}
 	return nil
 }
 
-// checkPlacement holds the settings that a cluster places objects by against
-// the rules of ring.
+// checkPlacement validates --replicas, --durability, --region, --zone and --weight.
 func (o *Options) checkPlacement() error {
 	if err := o.spec().Validate(); err != nil {
 		return settings.Usagef("--replicas: %w", err)
@@ -144,8 +144,8 @@ func (o *Options) checkPlacement() error {
 	return nil
 }
 
-// checkSources finds mistakes in --upstream and --sumdb before anything is
-// opened.
+// checkSources validates the settings for upstreams, credentials, checksum databases and the
+// archive URL. It also makes file paths absolute and clears Sumdbs if it is "off".
 func (o *Options) checkSources() error {
 	for _, file := range []*string{&o.Credentials, &o.GitConfig} {
 		if abs, err := filepath.Abs(*file); *file != "" && err == nil {
@@ -178,13 +178,13 @@ func (o *Options) checkSources() error {
 	}
 	for _, s := range o.Sumdbs {
 		if _, err := sumdb.ParseSpec(s); err != nil {
-			return settings.Usagef("--sumdb: %w", err) // which does not repeat an address: it may hold a password
+			return settings.Usagef("--sumdb: %w", err) // omits the URL, which may contain a password
 		}
 	}
 	return nil
 }
 
-// checkPoliteness finds mistakes in what upstream hosts are told and given.
+// checkHostSettings validates the limits for upstream hosts and the contact address sent to them.
 func (o *Options) checkHostSettings() error {
 	switch {
 	case !(o.HostRate > 0) || o.HostRate > 1e6:

@@ -12,12 +12,12 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// outAfter is how long a node with a disk that cannot be read waits for it to come back. By
-// then the others do without it, and a process that is gone is easier to understand
-// than one that answers nothing.
+// deadDiskTimeout is how long a node waits for an unreadable disk to recover before it exits. By
+// then the other nodes have taken over, and a process that has exited is easier to diagnose than
+// one that fails every request.
 const deadDiskTimeout = 10 * time.Minute
 
-// checkFolder refuses a data folder that is none.
+// checkDataDir returns an error if --data-dir exists and is not a directory.
 func (o *Options) checkDataDir() error {
 	if info, err := os.Stat(o.DataDir); err == nil && !info.IsDir() {
 		return fmt.Errorf("--data-dir %s is a file, not a directory", o.DataDir)
@@ -25,7 +25,7 @@ func (o *Options) checkDataDir() error {
 	return nil
 }
 
-// folderError says what to do about a data folder that does not open.
+// dataDirError wraps an error from opening the data directory, adding advice for known causes.
 func dataDirError(err error) error {
 	switch {
 	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
@@ -37,18 +37,18 @@ func dataDirError(err error) error {
 	}
 }
 
-// vital is what is watched; *store.Disk has it.
+// diskHealth reports the state of a disk. *store.Disk implements it.
 type diskHealth interface {
 	Dead() error
 	WatchHealth(ctx context.Context, notify func(readOnly, dead error))
 }
 
-// watchDisk lets the other members know what the disk can do, and ends the process when it
-// has been dead for too long. When the disk takes things, there may be some to catch up
-// with.
+// watchDisk publishes the disk's state to the other members, and stops the process if the disk
+// stays dead for deadDiskTimeout. It calls catchUp when the disk is or becomes writable, because
+// the node may have missed objects.
 func (n *NodeRole) watchDisk(ctx context.Context, catchUp func()) error {
 	err := watchDisk(ctx, n.disk, func(readOnly, dead bool) {
-		n.server.health.SetServingStatus("", servingStatus(!dead)) // first: the rest may have to wait for the disk
+		n.server.health.SetServingStatus("", servingStatus(!dead)) // first, because the calls below may block on the disk
 		if dead {
 			n.node.Abandon()
 		}
@@ -59,7 +59,7 @@ func (n *NodeRole) watchDisk(ctx context.Context, catchUp func()) error {
 			catchUp()
 		}
 	})
-	if err != nil { // an orderly stop may hang with the disk
+	if err != nil { // a graceful stop may block on the dead disk
 		time.AfterFunc(drainTime+2*FillGrace, func() {
 			n.log.ErrorContext(ctx, "exiting immediately", "err", err)
 			os.Exit(1)
@@ -68,8 +68,8 @@ func (n *NodeRole) watchDisk(ctx context.Context, catchUp func()) error {
 	return err
 }
 
-// watchDisk calls tell at once and after each change until ctx is done, or returns an error
-// when d was dead for outAfter.
+// watchDisk calls notify immediately and after each change of d's state. It returns nil when ctx is
+// done, or an error when d has been dead for deadDiskTimeout.
 func watchDisk(ctx context.Context, d diskHealth, notify func(readOnly, dead bool)) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -87,13 +87,13 @@ func watchDisk(ctx context.Context, d diskHealth, notify func(readOnly, dead boo
 	if timer != nil {
 		timer.Stop()
 	}
-	if err, ok := context.Cause(ctx).(*deadDiskError); ok { //nolint:errorlint // the cause itself
+	if err, ok := context.Cause(ctx).(*deadDiskError); ok { //nolint:errorlint // the cause is never wrapped
 		return err
 	}
 	return nil
 }
 
-// deadError ends a process.
+// deadDiskError reports that the disk has been dead for deadDiskTimeout.
 type deadDiskError struct{ err error }
 
 func (e *deadDiskError) Error() string {

@@ -10,7 +10,8 @@ import (
 	"time"
 )
 
-// sickDisk is dead for as long as it is told to be.
+// fakeDisk is a diskHealth that dies when an error is sent on changes, and recovers when nil is
+// sent.
 type fakeDisk struct {
 	changes chan error
 	dead    error
@@ -28,7 +29,6 @@ func (d *fakeDisk) WatchHealth(ctx context.Context, notify func(readOnly, dead e
 	}
 }
 
-// TestProcessEndsWithItsDisk lets a disk die, come back in time, and die for good.
 func TestWatchDiskFailsOnlyIfTheDiskStaysDead(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

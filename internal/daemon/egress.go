@@ -19,7 +19,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// routes are a node's ways to get objects that it lacks.
+// routes holds the sources from which a node gets missing objects: upstream and other nodes.
 type routes struct {
 	monitor  *egress.Monitor
 	upstream Upstream // its requests are observed by monitor
@@ -51,8 +51,9 @@ func (b *base) newRoutes(services grpc.ServiceRegistrar, disk Disk) routes {
 	return routes{monitor, monitoredUpstream{b.upstream, monitor}, others}
 }
 
-// coordinates returns a function that reports whether this node coordinates the upstream fetch of
-// a target. A node that knows no other node yet does.
+// coordinates returns a function that reports whether this node coordinates the upstream fetch of a
+// target. It also reports true while there is no coordinator, as on the first node of a new
+// cluster.
 func coordinates(others *peer.Peers) func(t target.Target) bool {
 	return func(t target.Target) bool {
 		coordinators := others.Coordinators(t)
@@ -87,7 +88,8 @@ func (b *base) sourceOf(t target.Target) egress.Source {
 	return egress.Public
 }
 
-// probe requests the tree head of a checksum database, or else a version list.
+// probe tests the route to source. It requests the latest tree head from a checksum database, and a
+// version list from any other source.
 func (b *base) probe(ctx context.Context, source egress.Source, path string) error {
 	if name, ok := source.Database(); ok {
 		specs := b.specs()

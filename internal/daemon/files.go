@@ -3,13 +3,14 @@ package daemon
 import "github.com/ringmod/ringmod/node"
 
 const (
-	lowFileLimit  = 4096 // below it the log tells the limit
-	reservedFiles = 32   // listeners, the index, the log, members
+	lowFileLimit  = 4096 // a lower open file limit causes a warning
+	reservedFiles = 32   // for listeners, the index, the log and connections to members
 )
 
-// FitFiles bounds what goes on at a time by how many files the process may have open. A
-// client takes two, its connection and what it reads; all of them get a half. A fill takes
-// about five, with the connection to an upstream, and as many connections may be idle.
+// ApplyFileLimit limits concurrency to fit the process's open file limit. Clients may use half of
+// the descriptors, and each needs two: its connection and the file that it reads. A fill needs
+// about five, including its upstream connection, and there may be as many idle connections as
+// fills.
 func (o *Options) ApplyFileLimit() {
 	limit := maxFiles()
 	o.fills = node.DefaultFills

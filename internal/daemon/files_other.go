@@ -2,5 +2,5 @@
 
 package daemon
 
-// maxFiles returns 0: there is no limit that the process could know.
+// maxFiles returns 0, because this system has no open file limit to query.
 func maxFiles() int { return 0 }

@@ -7,8 +7,8 @@ import (
 	"syscall"
 )
 
-// maxFiles returns how many files and connections the process may have open, 0 for any
-// number. The Go runtime has raised that to the hard limit.
+// maxFiles returns the limit on open files and connections, or 0 if it is unlimited or unknown. The
+// Go runtime has already raised the soft limit to the hard limit.
 func maxFiles() int {
 	var limit syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil || limit.Cur > math.MaxInt32 {

@@ -189,7 +189,7 @@ func (b *base) openHooks(nodes *nodeClient) (http.Handler, error) {
 	return hook.New(hook.Config{Secrets: secrets, Refresh: nodes.refresh, Logger: b.log}), nil
 }
 
-// isOurs reports whether a pseudonym in a Via header is that of a member.
+// isNodePseudonym reports whether a pseudonym in a Via header belongs to a node of this cluster.
 func (g *gatewayRole) isNodePseudonym(pseudonym string) bool {
 	return slices.ContainsFunc(g.members.View().Members(), func(m ring.Member) bool { return strings.HasPrefix(pseudonym, pseudonymOf(m.ID)) })
 }

@@ -13,8 +13,9 @@ import (
 
 const nodeIDFile = "node-id"
 
-// identity returns the member's id. A node keeps its own in the data folder, where it stays the same
-// when the host is renamed. It takes another one until it has met other nodes, which know it by its id.
+// identity returns the member ID. A node saves its ID in the data directory, so that it survives a
+// change of host name. --node-id can replace a saved ID only until the node has met other members,
+// because they identify it by that ID.
 func (o *Options) identity() (string, error) {
 	if !o.Node {
 		return o.newIdentity()
@@ -36,14 +37,15 @@ func (o *Options) identity() (string, error) {
 	return id, os.WriteFile(file, []byte(id+"\n"), 0o644)
 }
 
-// isAlone reports whether the node of the data folder has run, and has met no other one.
+// isStandalone reports whether a node has run in the data directory without ever meeting another
+// member.
 func (o *Options) isStandalone() bool {
 	saved, err := member.FileState(filepath.Join(o.DataDir, membershipFile)).Load()
 	return err == nil && saved.Epoch > 0 && len(saved.Seeds) == 0
 }
 
-// newIdentity is the id that was given, or one from the host's name. Gateways
-// come and go, several on a host: theirs is drawn anew at each start.
+// newIdentity returns --node-id, or else an ID based on the host name. A gateway's ID gets a random
+// suffix at each start, because gateways are transient and several may share a host.
 func (o *Options) newIdentity() (string, error) {
 	id := o.NodeID
 	if id == "" {

@@ -15,31 +15,31 @@ import (
 	"github.com/ringmod/ringmod/node/verify"
 )
 
-// lastResortTTL is how long what changes may be repeated that came without the
-// help of a node.
+// lastResortTTL is how long a mutable response may be cached if it was fetched without a node.
 const lastResortTTL = time.Minute
 
-// heardPause is when to ask again a gateway that no node has told anything yet.
+// noNodeRetryAfter is the Retry-After delay for requests that need a node while none is reachable.
 const noNodeRetryAfter = 3 * time.Second
 
-// lastResort fetches from upstream what a gateway cannot get from any node. It
-// keeps nothing and looks at the form of what is small; the rest of the
-// verification it leaves to the go command, which does it all the same.
+// lastResort fetches from upstream when a gateway cannot reach any node. It stores nothing, and
+// checks only the format of lists, .info and .mod files. Checksum verification is left to the go
+// command, which does it anyway.
 type lastResort struct {
 	upstream Upstream
-	specs    map[string]sumdb.Spec // of the checksum databases that are served
+	specs    map[string]sumdb.Spec // the checksum databases that are served, by name
 	state    clusterState
 	probe    upstreamProbe
 }
 
-// clusterState is what the gateway knows from the nodes. *clusterstate.State implements it.
+// clusterState provides the settings that the gateway has received from nodes. *clusterstate.State
+// implements it.
 type clusterState interface {
 	Known() error
 	Private() string
-	Archive() bool // an archive may contain what upstream lacks
+	Archive() bool // whether a node has an archive, which may contain modules that upstream lacks
 }
 
-// newLastResort returns the gateway's own upstream for when it reaches no node, or nil if it is offline.
+// newLastResort returns the gateway's fallback to upstream, or nil if the gateway is offline.
 func (b *base) newLastResort() *lastResort {
 	if b.upstream.Offline() {
 		return nil
@@ -51,7 +51,8 @@ func (b *base) newLastResort() *lastResort {
 	return &lastResort{upstream: b.upstream, specs: specs, state: b.state}
 }
 
-// Get asks upstream. Errors are *cache.Error. The caller closes the body.
+// Get fetches an object from upstream. Errors are of type *cache.Error. The caller must close the
+// body.
 func (l *lastResort) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	resp, err := l.fetch(ctx, req)
 	if cache.ReasonOf(err).Absent() && !req.Target.Kind.Sumdb() && req.Target.Kind != target.Query && l.state.Archive() {
@@ -70,7 +71,7 @@ func (l *lastResort) Get(ctx context.Context, req cache.Request) (*cache.Object,
 		return obj, nil
 	}
 	defer resp.Body.Close()
-	data, err := io.ReadAll(resp.Body) // upstream bounds it
+	data, err := io.ReadAll(resp.Body) // the upstream client limits the size
 	if err == nil {
 		err = verify.Form(req.Target, data)
 	}

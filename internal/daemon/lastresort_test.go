@@ -11,7 +11,7 @@ import (
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
 
-// What an upstream says to browsers is no file of a module.
+// A page meant for browsers, such as that of a captive portal, must not be served as a module file.
 func TestLastResortRejectsMalformedFilesAndPrivateModules(t *testing.T) {
 	t.Parallel()
 	server := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0"})

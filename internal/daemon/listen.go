@@ -16,8 +16,8 @@ import (
 	"github.com/ringmod/ringmod/node/member"
 )
 
-// Listeners are the addresses of a process, open before anything else starts so
-// that an address in use costs nothing. What the process does not have is nil.
+// Listeners holds the sockets of a process. They are opened first, so that an address in use fails
+// the start before any other work is done. Fields that the process does not need are nil.
 type Listeners struct {
 	HTTP, GRPC, Admin net.Listener
 	Gossip            member.Transport
@@ -88,7 +88,7 @@ func listenError(flag, addr string, err error) error {
 	switch {
 	case err == nil:
 		return nil
-	case errors.Is(err, errSysAddrInUse), strings.Contains(err.Error(), errSysAddrInUse.Error()): // memberlist keeps the text only
+	case errors.Is(err, errSysAddrInUse), strings.Contains(err.Error(), errSysAddrInUse.Error()): // memberlist preserves only the error text
 		return fmt.Errorf("--%s %s %w; stop it or choose another address (port 0 picks a free port)", flag, addr, errInUse)
 	case errors.Is(err, errSysAddrNotAvail):
 		return fmt.Errorf("--%s %s is not an address of this machine: use one of its addresses, or :PORT for all", flag, addr)
@@ -112,7 +112,7 @@ func (l *Listeners) close() {
 	}
 }
 
-// String is the line for scripts that started us: what is open, and where.
+// String returns the "ready" line with the listen addresses, for scripts that start the process.
 func (l *Listeners) String() string {
 	text := "ready"
 	if l.HTTP != nil {
@@ -130,8 +130,8 @@ func (l *Listeners) String() string {
 	return text
 }
 
-// reach returns where other members find what listens on l: at the address to
-// advertise, or else at its own.
+// advertisedAddr returns the address at which other members reach l: the advertise IP address with
+// l's port, or l's own address if advertise is not set.
 func advertisedAddr(l net.Listener, advertise netip.Addr) string {
 	addr, err := netip.ParseAddrPort(l.Addr().String())
 	if err != nil || !advertise.IsValid() {

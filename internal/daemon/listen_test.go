@@ -28,7 +28,7 @@ func TestGossipAddressInUseFailsUnlessFallbackIsAllowed(t *testing.T) {
 	second.close()
 }
 
-// listener has an address that tests cannot listen on.
+// fakeListener reports an address that tests cannot listen on, such as port 80.
 type fakeListener struct {
 	net.Listener
 
@@ -37,7 +37,8 @@ type fakeListener struct {
 
 func (l fakeListener) Addr() net.Addr { return &l.addr }
 
-// Lines in netrc files name the host without the port: the go command finds them by what GOPROXY says.
+// The go command matches netrc entries against the host in GOPROXY, and those entries omit the
+// default port.
 func TestURLOmitsTheDefaultPort(t *testing.T) {
 	t.Parallel()
 	for port, want := range map[int]string{80: "http://127.0.0.1", 8080: "http://127.0.0.1:8080"} {

@@ -17,12 +17,13 @@ import (
 	"github.com/ringmod/ringmod/node/member"
 )
 
-const discoveryPollInterval = 20 * time.Millisecond // for other members
+const discoveryPollInterval = 20 * time.Millisecond
 
-// localFirst answers a gateway from the node in its process where that can: what
-// is on its disk goes from the file to the socket, and a cluster of one is asked
-// nothing else. While the process looks for the other members, what is not here waits: the
-// node would take itself for the only one, and fetch what others have.
+// localFirst serves a gateway's requests from the node in the same process when possible. Immutable
+// objects on that node's disk go straight from the file to the socket, and a single-node cluster
+// bypasses routing entirely. While the process is still discovering other members, all other
+// requests wait: otherwise the node would act as the only one and fetch objects that others already
+// have.
 type localFirst struct {
 	node    *node.Node
 	members *member.Membership
@@ -91,7 +92,7 @@ func (r localConns) Get(ctx context.Context, id string, req cache.Request, o wir
 	return r.resume(ctx, req, o.Resume)
 }
 
-// resume goes on in our own copy where the stream of another node broke.
+// resume continues an interrupted stream from another node by reading the local replica.
 func (r localConns) resume(ctx context.Context, req cache.Request, from *wire.Resume) (*cache.Object, error) {
 	req.Whole = true
 	obj, err := r.node.Get(ctx, req)

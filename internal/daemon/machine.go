@@ -27,28 +27,29 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Machine is what a process has from the machine that it runs on. What is nil is the real
-// thing; a simulation brings its own.
+// Machine holds the dependencies that a simulation or test can replace. A zero field selects the
+// real implementation or the default.
 type Machine struct {
-	Listeners *Listeners // open already
+	Listeners *Listeners // already open
 	Dial      func(ctx context.Context, addr string) (net.Conn, error)
 	OpenDisk  func(store.DiskConfig) (Disk, error)
 	Upstream  Upstream
 	Archive   archive.Store                                      // used in place of the store that Options.Archive names
 	NewView   func(ring.Spec, *ring.Members) (*ring.View, error) // see member.Config
-	// Caller returns the id of the member that makes a call, "" where that is not known.
+	// Caller returns the ID of the member that made a gRPC call, or "" if it is unknown.
 	Caller func(ctx context.Context) string
-	// Intercept sees the calls that a node gets, Pulls the way by which it gets copies.
+	// Intercept intercepts a node's incoming streaming calls.
 	Intercept grpc.StreamServerInterceptor
-	Pulls     func(copies.Nodes) copies.Nodes
-	PullRate  int64 // bytes per second; 0 = copies.DefaultRate
-	Memory    int64 // of a gateway, in bytes; 0 = 64 MiB
+	// Pulls wraps the client through which a node pulls replicas from other nodes.
+	Pulls    func(copies.Nodes) copies.Nodes
+	PullRate int64 // bytes per second; 0 means copies.DefaultRate
+	Memory   int64 // size of the gateway's memory cache in bytes; 0 means 64 MiB
 
 	VulnDBTransport http.RoundTripper
 	VulnDBInterval  time.Duration // between refreshes; 0 means one hour
 }
 
-// Disk is where a node keeps what it holds; *store.Disk is one.
+// Disk is a node's storage. *store.Disk implements it.
 //
 //nolint:interfacebloat // each part of a node has a small interface: this is all of them
 type Disk interface {
@@ -74,19 +75,20 @@ type Disk interface {
 	Close() error
 }
 
-// Upstream is where modules come from; *upstream.Client is one.
+// Upstream is the source of modules and checksum database files. *upstream.Client implements it.
 type Upstream interface {
 	node.Upstream
 	audit.Upstream
 
-	// FetchSumdb asks a checksum database by way of the proxies, FetchSumdbFrom the one at url.
+	// FetchSumdb requests a checksum database file through the upstream proxies. FetchSumdbFrom
+	// requests it directly from the database at url.
 	FetchSumdb(ctx context.Context, t target.Target, url *url.URL) (*upstream.Response, error)
 	FetchSumdbFrom(ctx context.Context, t target.Target, url *url.URL) (*upstream.Response, error)
 	upstreamNames
 }
 
-// origins names what is asked.
+// upstreamNames describes the configured upstreams.
 type upstreamNames interface {
-	Entries() []string // of --upstream, without logins
-	Hosts() []string   // of the proxies, private ones as well
+	Entries() []string // the entries of --upstream, without credentials or paths
+	Hosts() []string   // the hosts of all proxies, including private ones
 }

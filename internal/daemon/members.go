@@ -37,7 +37,7 @@ type members interface {
 // OpenCertificate loads the mTLS certificate of the process. It returns nil if none is configured.
 func (o *Options) OpenCertificate(log *slog.Logger) (*identity.Credentials, error) {
 	if o.PeerCert == "" {
-		return nil, nil //nolint:nilnil // its methods work on nil
+		return nil, nil //nolint:nilnil // the methods of Credentials accept a nil receiver
 	}
 	self := identity.Identity{Cluster: o.Cluster, Role: identity.Gateway, ID: o.NodeID}
 	if o.Node {
@@ -59,7 +59,7 @@ func (b *base) openMembership(ctx context.Context) (err error) {
 		b.Membership, err = b.newMembership() //nolint:contextcheck // it runs with the context of Run
 		b.members = b.Membership
 	} else {
-		b.members, err = member.NewFollower(member.FollowerConfig{ //nolint:contextcheck // likewise
+		b.members, err = member.NewFollower(member.FollowerConfig{ //nolint:contextcheck // it runs with the context of Run
 			Cluster:     b.Cluster,
 			From:        b.ViewFrom,
 			Saved:       b.state.SavedNodes(),
@@ -195,7 +195,7 @@ func (b *base) AwaitNodes(ctx context.Context, n int) error {
 	}
 }
 
-// caller returns the id of the member at the other end of a call.
+// caller returns the ID of the member that made a gRPC call, or "" if it is unknown.
 func (b *base) caller(ctx context.Context) string {
 	if b.machine.Caller != nil {
 		return b.machine.Caller(ctx)

@@ -10,7 +10,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// TestProcessIsDescribedByMetrics reads what a node alone says of itself and its cluster.
 func TestNewProcessExportsClusterGaugesAndZeroCounters(t *testing.T) {
 	t.Parallel()
 	o := &Options{

@@ -67,7 +67,7 @@ func (b *base) openCache(
 	return nodeCache{n, dbs}, nil
 }
 
-// purges adds to the set of purges a way to wait until it is up to date.
+// purges extends purge.Set with a Wait method, which blocks until the set is up to date.
 type purges struct {
 	*purge.Set
 

@@ -71,7 +71,7 @@ func servingStatus(ok bool) healthpb.HealthCheckResponse_ServingStatus {
 	return healthpb.HealthCheckResponse_NOT_SERVING
 }
 
-// stamp identifies this member's view in its responses.
+// stamp returns the digest and sequence number of this member's view, for inclusion in responses.
 func (n *NodeRole) stamp() (digest, seq uint64) {
 	v := n.members.View()
 	return v.Digest(), v.Seq()
@@ -188,7 +188,7 @@ func (n *NodeRole) serveAdmin(s storage, a nodeArchive, auditor *audit.Auditor, 
 	return admin.Register(n.server.services, cfg)
 }
 
-// indexing adds published versions to the module index.
+// indexingPublisher adds published versions to the module index.
 type indexingPublisher struct {
 	*publisher.Publisher
 

@@ -129,7 +129,7 @@ func (b *base) peekRemote(ctx context.Context, id string, req cache.Request) (*c
 	return wire.Get(ctx, conn, req, wire.Options{Node: id, First: peekTimeout})
 }
 
-// ranked returns the usable nodes, starting with those that rank for t in this region.
+// ranked returns the usable nodes, starting with this region's nodes in their rank order for t.
 func (c *nodeClient) ranked(t target.Target) []string {
 	rest, view := slices.Concat(c.local, c.peers.UsableIDs()), c.peers.View()
 	if view == nil {

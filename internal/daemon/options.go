@@ -20,11 +20,10 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Parts are what a process consists of.
+// Roles selects whether a process runs a node, a gateway or both.
 type Roles struct{ Node, Gateway bool }
 
-// Options are the settings of a process, by flag, environment variable or
-// configuration file.
+// Options holds the settings of a process, from flags, environment variables or a config file.
 type Options struct {
 	Roles
 	derived
@@ -40,19 +39,19 @@ type Options struct {
 	PeerKey       string
 	PeerCA        string
 	Insecure      bool
-	// GossipAnywhere lets a process whose address no other one was given take another
-	// gossip port when the default one is in use.
+	// GossipPortFallback lets the process use a free loopback port if GossipAddr is in use. Set it
+	// only if no other member was configured with that address.
 	GossipPortFallback bool
 
-	// Founding: the cluster begins with this process, so there is nothing to be moved
-	// to a node before it is of use.
+	// Bootstrap marks an initial member of a new cluster. Such a node starts as Active instead of
+	// Joining, because there is no data to transfer to it.
 	Bootstrap bool
 
 	NodeID, Region, Zone string
 	Weight, Replicas     int
 	Durability           int
 	DataDir, DiskLimit   string
-	Archive              string // URL; "" = there is none
+	Archive              string // URL of the archive, or "" for none
 	ArchiveEncryption    string
 	ArchiveKMSKeyID      string
 	ArchiveReadOnly      bool
@@ -81,7 +80,7 @@ type Options struct {
 	WebUI           bool
 }
 
-// derived holds the values that Resolve, Check and FitFiles compute from the settings.
+// derived holds the values that Resolve, Check and ApplyFileLimit compute from the settings.
 type derived struct {
 	limit          store.Limit      // from DiskLimit
 	vulnSources    vulnfeed.Sources // from VulnDB
@@ -93,11 +92,11 @@ type derived struct {
 	fills          int              // limit on concurrent fills; 0 means node.DefaultFills
 }
 
-// DefaultDiskLimit is --disk-limit where it is not given.
+// DefaultDiskLimit is the default value of --disk-limit.
 const DefaultDiskLimit = "90%"
 
-// Resolve fills in what depends on the machine and checks what can be checked
-// without I/O on the network.
+// Resolve fills in the defaults that depend on the machine and validates the options, without using
+// the network.
 func (o *Options) Resolve() error {
 	if (o.TLSCert == "") != (o.TLSKey == "") {
 		return settings.Usagef("--tls-cert and --tls-key must be set together")
@@ -134,7 +133,7 @@ func (o *Options) Resolve() error {
 		env, err := goenv.Read(context.Background(), goenv.Options{})
 		list := env["GOPROXY"]
 		switch {
-		case err != nil && !o.Node: // its last resort, which it can do without
+		case err != nil && !o.Node: // a gateway uses upstream only as a last resort, so it can run without one
 			list = "off"
 		case err != nil:
 			return settings.Usagef("cannot read GOPROXY from the go command: %w; set --upstream", err)
@@ -212,15 +211,14 @@ func (o *Options) spec() ring.Spec {
 	return spec
 }
 
-// member returns this process as the cluster sees it; addr is where its gRPC
-// services are reached.
+// member returns this process's entry in the member table. addr is the address of its gRPC server.
 func (o *Options) member(id, addr string) ring.Member {
 	m := ring.Member{ID: id, Epoch: 1, State: ring.Active, Role: ring.Gateway, Region: o.Region, Zone: o.Zone, Weight: 1}
 	if o.Node {
 		m.Role, m.Weight, m.Addr = ring.Node, o.Weight, addr
 		m = m.WithFetch(o.Fetch)
 		if !o.Bootstrap {
-			m.State = ring.Joining // or whatever it was before
+			m.State = ring.Joining // unless a state saved by an earlier run replaces it
 		}
 	}
 	return m

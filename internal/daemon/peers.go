@@ -71,7 +71,8 @@ func (b *base) collectFiles(ctx context.Context, path string, allRegions bool, e
 	return all, complete
 }
 
-// regions gives a node's lists access to the versions in all regions. See node.Node.UseRegions.
+// regions lets a node build version lists from the versions in all regions. See
+// node.Node.UseRegions.
 type regions struct {
 	b       *base
 	modules *modindex.Keeper
@@ -80,13 +81,14 @@ type regions struct {
 // Indexed returns the versions of a module in this node's module index.
 func (r regions) Indexed(path string) ([]string, bool) { return r.modules.Versions(path) }
 
-// Locate collects the files of a module from all other nodes, until it has enough.
+// Locate collects the files of a module from all other nodes, stopping early if enough returns
+// true.
 func (r regions) Locate(ctx context.Context, path string, enough func(resolve.Inventory) bool) (resolve.Inventory, bool) {
 	return r.b.collectFiles(ctx, path, true, enough)
 }
 
-// Read returns a small object and its age from the first node that has it. It asks all nodes, because
-// an imported file stays on the importing node until its replicas have pulled it.
+// Read returns a small object and its age from the first node that has it. It queries all nodes,
+// because an imported file exists only on the importing node until its replicas have pulled it.
 func (r regions) Read(ctx context.Context, t target.Target) ([]byte, time.Duration, error) {
 	type content struct {
 		data []byte

@@ -30,15 +30,15 @@ import (
 )
 
 const (
-	drainTime = 30 * time.Second // for active streams when a process stops
-	fillGrace = 5 * time.Second  // after that, for fills without a client
+	drainTime = 30 * time.Second // how long a stopping process waits for active streams
+	fillGrace = 5 * time.Second  // how long it then waits for fills without a client
 
 	// StopTime is the longest that a graceful stop takes.
 	StopTime = drainTime + fillGrace
 )
 
 // FillGrace is how long a stop waits for fills without a client.
-var FillGrace = fillGrace //nolint:gochecknoglobals // longer in a test
+var FillGrace = fillGrace //nolint:gochecknoglobals // a test overrides it
 
 // Process is a ringmod process with its roles.
 type Process struct {
@@ -117,12 +117,13 @@ func (p *Process) Close() {
 	}
 }
 
-// Cut closes the listeners without notifying other members, as if the process were killed.
+// CloseListeners closes the listeners without notifying other members, as if the process were
+// killed.
 func (p *Process) CloseListeners() { p.Listeners.close() }
 
 // Run serves until ctx is done, the node has left the cluster or a component fails. It then
-// notifies the other members, stops accepting connections, and waits for active streams and
-// fills. Canceling now ends that wait.
+// notifies the other members, stops accepting connections, and waits for active streams and fills.
+// Canceling abort ends that wait. Run calls ready once the servers have started.
 func (p *Process) Run(ctx, abort context.Context, ready func()) error {
 	var group errgroup.Group
 	serving, stop := context.WithCancelCause(ctx)

@@ -9,13 +9,14 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 )
 
-// regionAfter is how long after its start a process should have met the nodes of its region.
+// regionCheckDelay is how long a starting process has to discover the nodes of its region.
 const regionCheckDelay = 10 * time.Second
 
-// checkRegion warns once when only other regions have nodes: --region may be misspelt.
+// checkRegion warns once if all other nodes are in other regions, which suggests a misspelled
+// --region.
 func (b *base) checkRegion(ctx context.Context) error {
 	if work.Sleep(ctx, regionCheckDelay) != nil {
-		return nil //nolint:nilerr // the process ends
+		return nil //nolint:nilerr // the process is stopping
 	}
 	var regions []string
 	for _, m := range b.members.View().Members() {

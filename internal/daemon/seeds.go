@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	seedCheckInterval   = 10 * time.Second // looks for changed addresses
-	seedRecheckInterval = 10 * time.Minute // without such a change, since DNS records change too
+	seedCheckInterval   = 10 * time.Second // how often to look for changed member addresses
+	seedRecheckInterval = 10 * time.Minute // how often to check the seeds anyway, because DNS records can change
 	seedTimeout         = 3 * time.Second
 )
 
@@ -41,7 +41,7 @@ func (b *base) checkSeedsRemain(ctx context.Context) error {
 		checked, checkedAt = addrs, time.Now()
 		obsolete := !slices.ContainsFunc(seeds, func(seed string) bool { return b.mayLeadTo(ctx, seed, addrs) })
 		if obsolete && !warned && ctx.Err() == nil {
-			b.log.WarnContext(ctx, //nolint:sloglint // two constants
+			b.log.WarnContext(ctx, //nolint:sloglint // flag is one of two constants
 				"none of the seeds is a cluster member, so a new gateway cannot find the cluster: set "+flag+" to current nodes",
 				"seed", strings.Join(seeds, ","), "addr", example)
 		}

@@ -67,7 +67,7 @@ func (b *base) openUpstream(ctx context.Context, vcs *direct.Direct) error {
 	if err := choice.Choose(ctx, &cfg); err != nil {
 		return err
 	}
-	b.Sumdbs = slices.Clone(b.Sumdbs) // which the members of 'ringmod dev' share
+	b.Sumdbs = slices.Clone(b.Sumdbs) // the members of 'ringmod dev' share the original slice
 	for i, spec := range b.Sumdbs {
 		key, url, _ := strings.Cut(spec, " ")
 		if _, dropped := choice.DropSelf(url); len(dropped) > 0 { // GOSUMDB names this gateway
@@ -84,8 +84,9 @@ func (b *base) openUpstream(ctx context.Context, vcs *direct.Direct) error {
 	return nil
 }
 
-// gatewayAddrs returns the addresses at which an upstream would be this gateway. The nodes of
-// 'ringmod dev' have the address of its first gateway.
+// gatewayAddrs returns the addresses at which an upstream entry would point back to this gateway. A
+// process without a gateway uses HTTPAddr, which 'ringmod dev' sets to the address of its first
+// gateway.
 func (b *base) gatewayAddrs() (self []netip.AddrPort) {
 	if b.Listeners.HTTP != nil {
 		if tcp, ok := b.Listeners.HTTP.Addr().(*net.TCPAddr); ok {
@@ -172,7 +173,7 @@ func (b *base) openDatabases(r routes, a nodeArchive, files *node.ChecksumFiles,
 	return dbs, nil
 }
 
-// specs returns the checksum databases of --sumdb, which checkSources has seen.
+// specs returns the parsed values of --sumdb, which checkSources has validated.
 func (o *Options) specs() []sumdb.Spec {
 	var specs []sumdb.Spec
 	for _, s := range o.Sumdbs {
@@ -205,8 +206,8 @@ func (r remoteDatabase) fetch(ctx context.Context, t target.Target) (*upstream.R
 	return r.upstream.FetchSumdb(ctx, t, r.spec.URL)
 }
 
-// netrcFile returns the file that the go command reads, too: NETRC, or the one in
-// the home folder (go/auth/netrc.go). It may be missing.
+// netrcFile returns the netrc file that the go command would read: $NETRC, or else the one in the
+// home directory (see cmd/go/internal/auth/netrc.go). The file may not exist.
 func netrcFile() string {
 	if file := os.Getenv("NETRC"); file != "" {
 		if abs, err := filepath.Abs(file); err == nil {
@@ -220,12 +221,13 @@ func netrcFile() string {
 	}
 	file := netrc.InHome(home)
 	if _, err := os.Stat(file); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return "" // a home that is not ours
+		return "" // the home directory is inaccessible, for example another user's
 	}
 	return file
 }
 
-// warnOfNetrc logs a NETRC that names no file. It may appear later.
+// warnIfNetrcMissing logs a warning if $NETRC names a missing or inaccessible file. That is not an
+// error, because the file may be created later.
 func warnIfNetrcMissing(log *slog.Logger) {
 	file := os.Getenv("NETRC")
 	if file == "" {

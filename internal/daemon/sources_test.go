@@ -13,7 +13,7 @@ import (
 	"testing"
 )
 
-func TestMissingNetrcFileLogsAWarning(t *testing.T) { //nolint:paralleltest // sets variables
+func TestMissingNetrcFileLogsAWarning(t *testing.T) { //nolint:paralleltest // sets environment variables
 	existing := filepath.Join(t.TempDir(), "netrc")
 	if err := os.WriteFile(existing, nil, 0o600); err != nil {
 		t.Fatal(err)
@@ -28,16 +28,16 @@ func TestMissingNetrcFileLogsAWarning(t *testing.T) { //nolint:paralleltest // s
 	}
 }
 
-// SSL_CERT_FILE is where the authority of a company is named that opens TLS on the way.
-func TestSSLCertFileIsTrustedOrItsProblemIsReported(t *testing.T) { //nolint:paralleltest // sets variables
-	if _, err := x509.SystemCertPool(); err != nil { // read once, before any of these files
+// Companies that intercept TLS put their CA in SSL_CERT_FILE.
+func TestSSLCertFileIsTrustedOrItsProblemIsReported(t *testing.T) { //nolint:paralleltest // sets environment variables
+	if _, err := x509.SystemCertPool(); err != nil { // the pool is loaded only once, so load it before setting SSL_CERT_FILE
 		t.Fatal(err)
 	}
 	server := httptest.NewTLSServer(http.NotFoundHandler())
 	defer server.Close()
 	cert := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))
 	for name, test := range map[string]struct {
-		text             string // "-": there is no file
+		text             string // file content; "-" means no file
 		trusted          bool
 		wantLog, wantErr string
 	}{

@@ -55,12 +55,13 @@ func (p *Process) logStartup(ctx context.Context) {
 	}
 }
 
-// isLost reports whether this is a gateway that was told of no member.
+// isGatewayWithoutSeeds reports whether the process has no node and no address at which to find
+// one.
 func (o *Options) isGatewayWithoutSeeds() bool {
 	return !o.Node && len(o.Join) == 0 && len(o.ViewFrom) == 0
 }
 
-// joinsItself reports whether all of --join is where the process itself gossips.
+// joinsItself reports whether --join lists only this process's own gossip address.
 func (b *base) joinsItself() bool {
 	if len(b.Join) == 0 {
 		return false
@@ -74,8 +75,7 @@ func (b *base) joinsItself() bool {
 
 func (o *Options) hasPrivate() bool { return o.Private != "" && o.Private != "none" }
 
-// GoEnv returns the settings with which the go command on this machine asks the gateway, as
-// arguments of 'go env -w'.
+// GoEnv returns the arguments of 'go env -w' that make the local go command use the gateway.
 func (b *base) GoEnv() []string {
 	env := []string{"GOPROXY=" + b.URL()}
 	if b.hasPrivate() && !b.privateFromGo {
@@ -84,8 +84,9 @@ func (b *base) GoEnv() []string {
 	return env
 }
 
-// URL returns where clients reach the gateway: at --public-url, or where it listens. That is
-// loopback where it listens on all addresses.
+// URL returns the gateway's URL: --public-url, or else one based on the listen address. For a
+// gateway that listens on all addresses, the host is the loopback address or, with TLS, a name from
+// its certificate.
 func (b *base) URL() string {
 	if b.public != nil {
 		return b.public.String()
@@ -101,8 +102,8 @@ func (b *base) URL() string {
 	return scheme + "://" + strings.TrimSuffix(net.JoinHostPort(host, port), defaultPort)
 }
 
-// Host returns the name of this machine where clients on others reach the gateway, too, and ""
-// where they do not or --public-url says where they do.
+// Host returns the host name that clients on other machines can use to reach the gateway. It
+// returns "" if the gateway listens on a loopback address or --public-url is set.
 func (b *base) Host() string {
 	if host, _, _ := net.SplitHostPort(b.Listeners.HTTP.Addr().String()); b.public != nil || IsLoopback(net.JoinHostPort(host, "0")) {
 		return ""
@@ -111,8 +112,8 @@ func (b *base) Host() string {
 	return name
 }
 
-// Note logs, a line each, which protection is switched off and which settings do not count
-// as they were written.
+// LogNotices logs one line for each safeguard that is turned off and for each setting that may not
+// have the intended effect.
 func (o *Options) LogNotices(ctx context.Context, log *slog.Logger) {
 	if o.Node && len(o.Sumdbs) == 0 {
 		log.WarnContext(ctx, "checksum database is off, modules are not verified")
@@ -136,7 +137,8 @@ func (o *Options) LogNotices(ctx context.Context, log *slog.Logger) {
 	}
 }
 
-// literal reports whether a path has what only a shell would replace or remove.
+// hasShellSyntax reports whether path has surrounding quotes or spaces, or a leading ~ or $, which
+// a shell would have removed or expanded.
 func hasShellSyntax(path string) bool {
 	return path != settings.Clean(path) || strings.HasPrefix(path, "~") || strings.HasPrefix(path, "$")
 }

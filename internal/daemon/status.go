@@ -47,14 +47,14 @@ func (p *Process) localStatus() *ringmodv1.StatusResponse {
 			own = s
 		}
 	}
-	if own.GetSince() == nil { // a gateway that follows a node
+	if own.GetSince() == nil { // a gateway with --view-from is not in the member table
 		r.Members = append(r.Members, own)
 	}
 	own.Report = p.report()
 	return r
 }
 
-// isUp reports whether a member can be reached; this one always can.
+// isUp reports whether a member is reachable. This process always counts as reachable.
 func (p *Process) isUp(id string) bool { return id == p.ID || p.members.Up(id) }
 
 // report describes this process.
@@ -87,7 +87,7 @@ func (b *base) closedPorts() []*ringmodv1.ClosedPort {
 	add := func(id, port, addr string, since time.Time, err error) {
 		c := &ringmodv1.ClosedPort{Member: id, Port: port, Address: addr, Age: durationpb.New(time.Since(since))}
 		if op, ok := errors.AsType[*net.OpError](err); ok {
-			err = op.Err // without the address
+			err = op.Err // omit the address, which has its own field
 		}
 		if err != nil {
 			c.Error = wire.Line(err.Error())

@@ -16,8 +16,8 @@ import (
 // peekTimeout is how long a page waits for a node's first response before it tries the next node.
 const peekTimeout = time.Second
 
-// storedFiles implements module.Store. It calls nodes directly with cache.Peek, because the route
-// of downloads counts every request as a use.
+// storedFiles implements module.Store. It calls nodes directly with cache.Peek, because the normal
+// download path counts every request as a use.
 type storedFiles struct {
 	nodes *nodeClient
 	log   *slog.Logger

@@ -19,13 +19,12 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// traceFlush is how long the last spans of a process may take to be delivered.
+// traceFlushTimeout limits how long a stopping process spends exporting its remaining spans.
 const traceFlushTimeout = 3 * time.Second
 
-// trace sends the traces of requests to the collector that the OTEL_ variables name
-// (https://opentelemetry.io/docs/specs/otel/configuration/sdk-environment-variables/); no
-// collector, no traces. What is wrong with the variables is logged, and stops
-// nothing.
+// setUpTracing exports request traces to the collector that the OTEL_ variables name, if any
+// (https://opentelemetry.io/docs/specs/otel/configuration/sdk-environment-variables/). Invalid
+// variables are logged and do not prevent startup.
 func (b *base) setUpTracing(ctx context.Context) {
 	exporter, err := newExporter(ctx, os.Getenv)
 	if err != nil {
@@ -36,7 +35,7 @@ func (b *base) setUpTracing(ctx context.Context) {
 	}
 	res, err := resource.New(ctx, resource.WithTelemetrySDK(), resource.WithAttributes(
 		semconv.ServiceName("ringmod"), semconv.ServiceVersion(Version()), semconv.ServiceInstanceID(b.ID), attribute.String("ringmod.region", b.Region),
-	), resource.WithFromEnv()) // the last one wins
+	), resource.WithFromEnv()) // last, so that the environment overrides the attributes above
 	if err != nil {
 		b.log.WarnContext(ctx, "invalid OTEL_RESOURCE_ATTRIBUTES", "err", err)
 	}
@@ -55,8 +54,8 @@ func (b *base) setUpTracing(ctx context.Context) {
 	})
 }
 
-// newExporter returns what sends spans where getenv says, nil if it says nothing of that.
-// The exporters read for themselves what else the variables say.
+// newExporter returns the span exporter that the environment selects, or nil if tracing is not
+// configured or is disabled. The exporter reads its remaining OTEL_ variables itself.
 func newExporter(ctx context.Context, getenv func(string) string) (sdktrace.SpanExporter, error) {
 	kind := getenv("OTEL_TRACES_EXPORTER")
 	name, endpoint := "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", getenv("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT")

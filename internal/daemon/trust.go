@@ -16,9 +16,9 @@ import (
 	"github.com/ringmod/ringmod/node/upstream"
 )
 
-// trust returns the TLS configuration for upstreams: the authorities of the machine and those
-// of SSL_CERT_FILE. Go reads that by itself, but says nothing when the file is missing, and
-// overlooks certificates in files that editors have saved in their own way.
+// upstreamTLSConfig returns a TLS configuration that trusts the system's CAs and those in
+// SSL_CERT_FILE. Go reads that variable too, but it silently ignores a missing file and skips
+// certificates in files that an editor has re-encoded, for example with a byte order mark.
 func upstreamTLSConfig(log *slog.Logger) (*tls.Config, error) {
 	cfg := &tls.Config{MinVersion: tls.VersionTLS12}
 	name := os.Getenv("SSL_CERT_FILE")
@@ -36,7 +36,7 @@ func upstreamTLSConfig(log *slog.Logger) (*tls.Config, error) {
 	for _, cert := range certs {
 		cfg.RootCAs.AddCert(cert)
 	}
-	if err != nil && !cfg.RootCAs.AppendCertsFromPEM(data) { // which leaves out what is bad
+	if err != nil && !cfg.RootCAs.AppendCertsFromPEM(data) { // AppendCertsFromPEM skips invalid certificates
 		log.Warn("SSL_CERT_FILE contains no usable CA certificate", "path", name, "err", err)
 	}
 	return cfg, nil

@@ -14,8 +14,9 @@ import (
 
 func not(p predicate) predicate { return func(m *ringmodv1.MemberStatus) bool { return !p(m) } }
 
-// settingsDiffer goes by what nodes say of --replicas, and by the hash of their placement
-// settings, which older ones have, too. What a gateway has does not matter.
+// settingsDiffer finds nodes whose replication factor differs from the cluster's. Older nodes do
+// not report the factor, so the hashes of their placement settings are compared instead. Gateways
+// are ignored.
 func settingsDiffer(c *cluster) []finding {
 	var replicas, hashes []uint32
 	for _, m := range c.members(isNode, isUp) {
@@ -68,10 +69,11 @@ func replicasIgnored(c *cluster) []finding {
 	return c.findingFor(all, placeholders{"flag": fmt.Sprint(report.GetIgnoredReplicas()), "setting": fmt.Sprint(report.GetReplicas())})
 }
 
-// portClosed finds ports of one kind, one finding for all members to which the same are closed.
+// portClosed returns a check for unreachable ports of the given kind. Members that cannot reach the
+// same set of peers share one finding.
 func portClosed(kind string) func(*cluster) []finding {
 	return func(c *cluster) (found []finding) {
-		byPeers := make(map[string]*finding) // by those that cannot be reached
+		byPeers := make(map[string]*finding) // keyed by the IDs of the unreachable members
 		for _, m := range c.members(isUp) {
 			var peers, addrs []string
 			lastErr := ""
@@ -101,7 +103,7 @@ func (c *cluster) isUp(id string) bool {
 }
 
 func memberUnresponsive(c *cluster) []finding {
-	if c.GetView() == nil { // nobody was asked
+	if c.GetView() == nil { // no member was queried
 		return nil
 	}
 	return c.findingFor(c.members(isUnresponsive), placeholders{})
@@ -117,7 +119,7 @@ func viewDiffers(c *cluster) []finding {
 	}), placeholders{"self": c.GetMemberId()})
 }
 
-// regionOfOne finds nodes that are alone in their region beside larger ones.
+// regionOfOne finds regions with a single node, if another region has several.
 func regionOfOne(c *cluster) (found []finding) {
 	names := c.regions()
 	if !slices.ContainsFunc(names, func(name string) bool { return len(c.members(isNode, inRegion(name))) > 1 }) {
@@ -143,7 +145,7 @@ func regionOfOne(c *cluster) (found []finding) {
 	return found
 }
 
-// regionWithoutNodes finds gateways in regions that have none.
+// regionWithoutNodes finds gateways whose region has no nodes.
 func regionWithoutNodes(c *cluster) (found []finding) {
 	names, byRegion := c.regions(), make(map[string][]string)
 	for _, m := range c.members(not(isNode), isUp) {

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	archiveFailureGrace = 2 * time.Minute // before that needs attention; it is told at once
-	maxArchiveLag       = time.Hour       // before operators are told
+	archiveFailureGrace = 2 * time.Minute // a shorter failure is reported, but with the verdict ok
+	maxArchiveLag       = time.Hour       // a shorter lag is not reported
 )
 
 func archiveDown(c *cluster) []finding {
@@ -39,7 +39,7 @@ func archiveLate(c *cluster) []finding {
 	return c.findingFor(late, placeholders{"age": formatDuration(maxDuration(late, lag)), "size": plain.Size(size)})
 }
 
-// evictionShown is how long the eviction of unarchived objects is reported.
+// evictionReportPeriod is how long the eviction of unarchived objects is reported.
 const evictionReportPeriod = 24 * time.Hour
 
 func archiveOf(m *ringmodv1.MemberStatus) *ringmodv1.ArchiveReport { return m.GetReport().GetArchive() }

@@ -15,14 +15,14 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// cluster is what is judged.
+// cluster is a status response prepared for the health checks.
 type cluster struct {
 	*ringmodv1.StatusResponse
 
 	now      time.Time
-	current  []*ringmodv1.MemberStatus  // members that are in
-	reports  []*ringmodv1.GatewayReport // the newest of each gateway, by id
-	gateways map[string]bool            // ids
+	current  []*ringmodv1.MemberStatus  // members that have not left or been forgotten
+	reports  []*ringmodv1.GatewayReport // the newest report of each gateway, sorted by ID
+	gateways map[string]bool            // whether an ID belongs to a gateway
 }
 
 func newCluster(r *ringmodv1.StatusResponse, now time.Time) *cluster {
@@ -39,8 +39,8 @@ func newCluster(r *ringmodv1.StatusResponse, now time.Time) *cluster {
 	return c
 }
 
-// Gateways returns the newest report of each gateway, sorted by id. To the id of those that
-// share one, as gateways that follow with one certificate do, the address is added.
+// Gateways returns the newest report of each gateway, sorted by ID. Gateways that use --view-from
+// with the same certificate share an ID, so their host and address are appended to it.
 func Gateways(r *ringmodv1.StatusResponse) []*ringmodv1.GatewayReport {
 	newest, idCount := make(map[string]*ringmodv1.GatewayReport), make(map[string]int)
 	for _, m := range r.GetMembers() {
@@ -89,7 +89,7 @@ func isReadOnly(m *ringmodv1.MemberStatus) bool {
 	return m.GetMember().GetReadOnly() || m.GetReport().GetDiskReadOnly()
 }
 
-// isSilent tells of a member that should have answered and has not.
+// isUnresponsive reports whether m is up and has a gRPC address, but did not return a report.
 func isUnresponsive(m *ringmodv1.MemberStatus) bool {
 	return m.GetUp() && m.GetReport() == nil && m.GetMember().GetGrpcAddress() != ""
 }
@@ -98,7 +98,7 @@ func inRegion(name string) predicate {
 	return func(m *ringmodv1.MemberStatus) bool { return m.GetMember().GetRegion() == name }
 }
 
-// members returns those that are in and all that is asked for.
+// members returns the current members that satisfy all filters.
 func (c *cluster) members(filters ...predicate) []*ringmodv1.MemberStatus {
 	var found []*ringmodv1.MemberStatus
 	for _, m := range c.current {
@@ -117,7 +117,8 @@ func ids(members []*ringmodv1.MemberStatus) []string {
 	return all
 }
 
-// group names members.
+// group returns a group of the given members, with the kind node, gateway or, if it has both,
+// member.
 func (c *cluster) group(ids ...string) group {
 	gateways := 0
 	for _, id := range ids {
@@ -135,7 +136,7 @@ func (c *cluster) group(ids ...string) group {
 	}
 }
 
-// one returns a finding about all these members, or none.
+// findingFor returns a single finding about members, or nil if members is empty.
 func (c *cluster) findingFor(members []*ringmodv1.MemberStatus, w placeholders) []finding {
 	if len(members) == 0 {
 		return nil
@@ -143,7 +144,7 @@ func (c *cluster) findingFor(members []*ringmodv1.MemberStatus, w placeholders) 
 	return []finding{{who: c.group(ids(members)...), values: w}}
 }
 
-// regions returns the names of those that have nodes, which are in and up or down.
+// regions returns the sorted names of the regions that have current nodes, whether up or down.
 func (c *cluster) regions() []string {
 	var names []string
 	for _, m := range c.members(isNode) {
@@ -152,7 +153,7 @@ func (c *cluster) regions() []string {
 	return unique(names)
 }
 
-// region returns the sums of a region; zeros where it has none.
+// region returns the totals of a region, or nil if it has none.
 func (c *cluster) region(name string) *ringmodv1.RegionStatus {
 	for _, g := range c.GetRegions() {
 		if g.GetRegion() == name {
@@ -162,7 +163,7 @@ func (c *cluster) region(name string) *ringmodv1.RegionStatus {
 	return nil
 }
 
-// most returns the longest of the times that of returns.
+// maxDuration returns the largest value of get among members.
 func maxDuration(members []*ringmodv1.MemberStatus, get func(*ringmodv1.MemberStatus) time.Duration) (longest time.Duration) {
 	for _, m := range members {
 		longest = max(longest, get(m))
@@ -170,12 +171,13 @@ func maxDuration(members []*ringmodv1.MemberStatus, get func(*ringmodv1.MemberSt
 	return longest
 }
 
-// longest returns for how long members have been up or down, the longest of all.
+// longestSince returns the longest time for which any of members has been in its current up or down
+// state.
 func longestSince(members []*ringmodv1.MemberStatus) time.Duration {
 	return maxDuration(members, func(m *ringmodv1.MemberStatus) time.Duration { return m.GetSince().AsDuration() })
 }
 
-// usual returns the most frequent value, the smallest of several.
+// mostCommon returns the most frequent value, preferring the smallest in a tie.
 func mostCommon[V cmp.Ordered](values []V) (best V) {
 	count := make(map[V]int)
 	for _, v := range values {
@@ -189,7 +191,7 @@ func mostCommon[V cmp.Ordered](values []V) (best V) {
 	return best
 }
 
-// span says how long something takes or is ago, in its largest unit.
+// formatDuration formats d as a rounded number of days, hours, minutes or seconds.
 func formatDuration(d time.Duration) string {
 	for _, unit := range []struct {
 		size time.Duration
@@ -203,7 +205,7 @@ func formatDuration(d time.Duration) string {
 	return plain.Number(max(1, int(d.Round(time.Second)/time.Second)), "second", "seconds")
 }
 
-// when says when something happens by itself.
+// formatETA formats the time until an event, such as "in about 5 minutes".
 func formatETA(d time.Duration) string {
 	if d < time.Minute {
 		return "within a minute"
@@ -211,7 +213,7 @@ func formatETA(d time.Duration) string {
 	return "in about " + formatDuration(d)
 }
 
-// count writes a number with commas.
+// formatCount formats n with thousands separators.
 func formatCount(n uint32) string {
 	if n < 1000 {
 		return strconv.Itoa(int(n))

@@ -14,18 +14,17 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// finding is one case of a reason.
+// finding is one occurrence of a reason.
 type finding struct {
-	who     group                   // what it is about
-	region  string                  // it is about the region and not about who
-	values  placeholders            // of its sentences
-	effect  string                  // in place of the reason's
-	cure    string                  // in place of the reason's, unless nothing is left of it
-	verdict ringmodv1.HealthVerdict // in place of the reason's
-	age     time.Duration           // since it happened
+	who     group                   // the affected members or hosts
+	region  string                  // if set, the subject instead of who
+	values  placeholders            // values for the reason's placeholders
+	effect  string                  // if set, overrides the reason's effect
+	cure    string                  // overrides the reason's cure, unless it expands to ""
+	verdict ringmodv1.HealthVerdict // if set, overrides the reason's verdict
+	age     time.Duration           // time since the problem occurred
 }
 
-// matters reports whether it needs attention now.
 func (f finding) needsAttention() bool { return f.verdict != ok }
 
 // withoutModules returns f without the parts that can reveal a module path.
@@ -39,14 +38,16 @@ func (f finding) withoutModules() finding {
 	return f
 }
 
-// words are what stands in sentences for {name}: text for all, or a group.
+// placeholders maps the {name} placeholders of a sentence to their values. A value is a string,
+// which is not redacted, or a group.
 type placeholders map[string]any
 
-// group is things of one kind by their names, which strangers are not told.
+// group is a list of named things of one kind. Public text shows only their number, unless
+// publicNames is set.
 type group struct {
-	kind        string // "node", "host"
+	kind        string // such as "node" or "host"
 	names       []string
-	publicNames bool // strangers may know the names
+	publicNames bool
 }
 
 func (g group) text(public bool) string {
@@ -64,7 +65,7 @@ func (g group) text(public bool) string {
 	}
 }
 
-// forms are the words that depend on how many things a sentence is about.
+// forms holds the singular and plural of placeholders that must agree with the size of finding.who.
 var forms = map[string][2]string{ //nolint:gochecknoglobals // constant
 	"is": {"is", "are"}, "has": {"has", "have"}, "was": {"was", "were"},
 	"it": {"it", "they"}, "them": {"it", "them"}, "its": {"its", "their"},
@@ -76,7 +77,7 @@ var (
 	braced   = regexp.MustCompile(`\{\w+\}`)
 )
 
-// tell writes the sentences of a finding.
+// render converts f to a HealthReason by expanding r's sentences.
 func (r reason) render(f finding, public bool) *ringmodv1.HealthReason {
 	subject := f.region
 	if subject == "" && len(f.who.names) == 1 && (!public || f.who.publicNames) {
@@ -88,7 +89,8 @@ func (r reason) render(f finding, public bool) *ringmodv1.HealthReason {
 	}
 }
 
-// fill replaces the words of a sentence, those of others last, so that nothing in them counts.
+// expand resolves the [optional] parts of a sentence and then replaces its placeholders. Values are
+// inserted last, so that brackets and braces in them are not interpreted.
 func (f finding) expand(sentence string, public bool) string {
 	sentence = optional.ReplaceAllStringFunc(sentence, func(part string) string {
 		for _, w := range braced.FindAllString(part, -1) {
@@ -104,7 +106,7 @@ func (f finding) expand(sentence string, public bool) string {
 	return braced.ReplaceAllStringFunc(sentence, func(w string) string { return f.lookup(w, public) })
 }
 
-// word returns what stands for "{name}", or for "{Name}" at the beginning of a sentence.
+// lookup returns the value of a "{name}" placeholder. "{Name}" capitalizes the value.
 func (f finding) lookup(placeholder string, public bool) string {
 	name := strings.ToLower(placeholder[1 : len(placeholder)-1])
 	var text string
@@ -122,7 +124,7 @@ func (f finding) lookup(placeholder string, public bool) string {
 	return text
 }
 
-// form returns the words that every finding has.
+// builtin returns the value of a placeholder that every finding has: who, first, or a key of forms.
 func (f finding) builtin(name string, public bool) string {
 	switch {
 	case name == "who":

@@ -13,9 +13,9 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Judge returns what is wrong with a cluster, in words for its operators. What r does not
-// have, as older members do not tell it, gives no reason. One that is ok has just begun, and needs
-// attention if it lasts, or has just ended.
+// Judge returns the health of a cluster with full detail, for operators. Data that older members do
+// not report never produces a reason. A reason with the verdict ok describes a problem that has
+// just ended, or has just begun and needs attention only if it lasts.
 func Judge(r *ringmodv1.StatusResponse, now time.Time) *ringmodv1.Health {
 	return judge(r, now, operators)
 }
@@ -26,8 +26,8 @@ func JudgeRestricted(r *ringmodv1.StatusResponse, now time.Time) *ringmodv1.Heal
 	return judge(r, now, restricted)
 }
 
-// JudgeForAll returns the same in words that strangers may read: without the names of members,
-// addresses, files, and what others have said, and without what is ok.
+// JudgePublic is Judge for unauthenticated readers. It omits member names, addresses, file names,
+// error messages and reasons with the verdict ok.
 func JudgePublic(r *ringmodv1.StatusResponse, now time.Time) *ringmodv1.Health {
 	return judge(r, now, everyone)
 }
@@ -66,7 +66,7 @@ func judge(r *ringmodv1.StatusResponse, now time.Time, aud audience) *ringmodv1.
 	return h
 }
 
-// Codes returns the codes of all reasons, in the order in which they are looked for.
+// Codes returns the codes of all reasons, in the order in which they are checked.
 func Codes() []string {
 	var all []string
 	for _, kind := range reasons() {

@@ -19,8 +19,8 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// TestEachTroubleHasOneReason judges a cluster in every kind of trouble, with all that follows
-// from it.
+// Each example state includes the consequences of its problem, which must not be reported
+// separately.
 func TestEachProblemYieldsExactlyOneReason(t *testing.T) {
 	t.Parallel()
 	var seen []string
@@ -39,8 +39,8 @@ func TestEachProblemYieldsExactlyOneReason(t *testing.T) {
 	}
 }
 
-// TestWellIsOK judges clusters that are well: of several regions, of one node, of older members
-// that tell little, and with a disk that others share.
+// The cases are two regions, a single node, older members with sparse reports, a shared disk and a
+// short-lived certificate.
 func TestHealthyClustersHaveNoReasons(t *testing.T) {
 	t.Parallel()
 	alone, old, shared, shortLived := healthtest.Healthy(), healthtest.Healthy(), healthtest.Healthy(), healthtest.Healthy()
@@ -50,7 +50,7 @@ func TestHealthyClustersHaveNoReasons(t *testing.T) {
 		m.Report = &ringmodv1.MemberReport{ViewDigest: m.GetReport().GetViewDigest(), ViewSeq: 42, DiskLimit: 5 << 30, DiskUsed: 5 << 30}
 	}
 	shared.Members[0].Report.DiskLimit = shared.GetMembers()[0].GetReport().GetDiskConfigured() / 3
-	shortLived.Members[0].Report.Certificates = []*ringmodv1.CertificateStatus{{ // of a day, as programs renew them
+	shortLived.Members[0].Report.Certificates = []*ringmodv1.CertificateStatus{{ // valid for one day, as with automatic renewal
 		Use: "member", NotBefore: timestamppb.New(healthtest.Now.Add(-18 * time.Hour)), NotAfter: timestamppb.New(healthtest.Now.Add(6 * time.Hour)),
 	}}
 	for name, r := range map[string]*ringmodv1.StatusResponse{"well": healthtest.Healthy(), "alone": alone, "old": old, "shared": shared, "brief": shortLived} {
@@ -60,7 +60,6 @@ func TestHealthyClustersHaveNoReasons(t *testing.T) {
 	}
 }
 
-// TestArchiveTroubleIsToldAtOnce has an archive fail since a moment: operators read why, and nothing is alarmed.
 func TestArchiveFailureIsReportedImmediatelyButDegradesLater(t *testing.T) {
 	t.Parallel()
 	for failing, want := range map[time.Duration]string{
@@ -95,7 +94,6 @@ func TestArchiveFailureIsReportedImmediatelyButDegradesLater(t *testing.T) {
 	}
 }
 
-// TestErrorsOfBefore has a gateway whose last error is some time ago: operators can still read why, and nothing is alarmed.
 func TestGatewayErrorsStayVisibleButAreOKAfterAMinute(t *testing.T) {
 	t.Parallel()
 	for ago, want := range map[time.Duration]ringmodv1.HealthVerdict{
@@ -110,7 +108,6 @@ func TestGatewayErrorsStayVisibleButAreOKAfterAMinute(t *testing.T) {
 	}
 }
 
-// TestStrangersReadNoNames looks for names of members, addresses, files and errors in what is for all.
 func TestPublicHealthOmitsNamesAddressesAndErrors(t *testing.T) {
 	t.Parallel()
 	for _, state := range healthtest.States() {
@@ -125,11 +122,10 @@ func TestPublicHealthOmitsNamesAddressesAndErrors(t *testing.T) {
 	}
 }
 
-// TestMetricHasEachReason reads the metric of a cluster in which one thing is wrong.
 func TestMetricIsOneOnlyForTheActiveReason(t *testing.T) {
 	t.Parallel()
 	state := healthtest.States()[3]
-	for _, m := range state.Status.GetMembers() { // they end by the clock of the test
+	for _, m := range state.Status.GetMembers() { // Metric uses the real clock, so drop the time-dependent fields
 		if m.GetReport() != nil {
 			m.Report.Certificates, m.Report.Clock, m.Report.Gateways = nil, nil, nil
 		}
@@ -151,7 +147,8 @@ func TestMetricIsOneOnlyForTheActiveReason(t *testing.T) {
 	}
 }
 
-// TestRestartedGatewayIsOne has gateways start again at another port. Only those that follow may share an id.
+// A gateway may restart on another port. Only gateways that use --view-from can share an ID, so
+// only they are told apart by address.
 func TestGatewayReportsWithOneIDAreMergedExceptForFollowers(t *testing.T) {
 	t.Parallel()
 	report := func(port string, age time.Duration, follows bool) *ringmodv1.GatewayReport {

@@ -12,14 +12,14 @@ import (
 )
 
 const (
-	// A certificate ends soon, for it takes people some time to write another; those that
-	// live for a short time are written by a program.
-	expiryWarning  = 30 * 24 * time.Hour // and the last tenth of its life
-	expiryCritical = 3 * 24 * time.Hour  // and the last thirtieth
-	minEvictedIdle = 24 * time.Hour      // what is evicted should have been out of use for longer
-	maxClockSkew   = 30 * time.Second    // between members, which answer within 2 seconds; NTP keeps to milliseconds
+	// The certificate thresholds give people time to issue a new certificate. They are capped at a
+	// fraction of the lifetime, because short-lived certificates are renewed automatically.
+	expiryWarning  = 30 * 24 * time.Hour // at most a tenth of the lifetime
+	expiryCritical = 3 * 24 * time.Hour  // at most a thirtieth of the lifetime
+	minEvictedIdle = 24 * time.Hour      // evicting a module that was used within this time is reported
+	maxClockSkew   = 30 * time.Second    // well above the 2 s status timeout and the error of NTP
 
-	minCacheSize = 2 << 30 // bytes for a cache that is of use
+	minCacheSize = 2 << 30 // in bytes; a smaller cache is of little use
 )
 
 func diskReadOnly(c *cluster) (found []finding) {
@@ -38,8 +38,9 @@ func diskReadOnly(c *cluster) (found []finding) {
 	return append(found, c.findingFor(unexplained, placeholders{})...)
 }
 
-// isSqueezed tells of a node that has to do with less than half of what it may take, and
-// needs more: a disk that others share is no trouble by itself.
+// isSqueezed reports whether a node has a disk problem, or other files have cut its cache to less
+// than half of the configured size and the rest is very small or nearly full. A shared disk alone
+// is not a problem.
 func isSqueezed(m *ringmodv1.MemberStatus) bool {
 	r := m.GetReport()
 	limit, configured := r.GetDiskLimit(), r.GetDiskConfigured()
@@ -79,14 +80,15 @@ func certificateExpired(c *cluster) []finding { return c.certificates(memberCert
 
 func certificateExpiring(c *cluster) []finding { return c.certificates(memberCert.expiresSoon) }
 
-// holder is a member with a certificate.
+// memberCert is a certificate and the ID of the member that uses it.
 type memberCert struct {
 	*ringmodv1.CertificateStatus
 
 	id string
 }
 
-// life is how long a certificate counts in all, very long where that is not told.
+// lifetime returns the length of the validity period, or the maximum duration if its start was not
+// reported.
 func (h memberCert) lifetime() time.Duration {
 	if h.GetNotBefore() == nil {
 		return math.MaxInt64
@@ -102,7 +104,7 @@ func (h memberCert) expiresSoon(left time.Duration) bool {
 	return !h.isCritical(left) && left <= min(expiryWarning, h.lifetime()/10)
 }
 
-// certificates returns one finding about those that end as is asked for.
+// certificates returns a single finding about all certificates that satisfy match, or nil.
 func (c *cluster) certificates(match func(h memberCert, left time.Duration) bool) []finding {
 	var expiring []memberCert
 	for _, h := range c.allCerts() {
@@ -132,7 +134,8 @@ func (c *cluster) certificates(match func(h memberCert, left time.Duration) bool
 	return []finding{{who: c.group(unique(who)...), values: withExpiry(w, len(expiring), first.Before(c.now), formatDuration(first.Sub(c.now).Abs()))}}
 }
 
-// certain says when certificates end, or have.
+// withExpiry sets the {end} and {s} placeholders for n certificates. when is the time until or
+// since the first expiry.
 func withExpiry(w placeholders, n int, expired bool, when string) placeholders {
 	switch {
 	case expired && n == 1:
@@ -147,8 +150,8 @@ func withExpiry(w placeholders, n int, expired bool, when string) placeholders {
 	return w
 }
 
-// holders returns all certificates. Of the authorities in one file the last to end counts: the
-// others are there until all members have certificates of that one.
+// allCerts returns the certificates of all members and gateways. Of the CAs in one file, it returns
+// only the last to expire: the others remain only until all members have certificates from that CA.
 func (c *cluster) allCerts() []memberCert {
 	var all []memberCert
 	add := func(id string, certs []*ringmodv1.CertificateStatus) {
@@ -177,10 +180,10 @@ func unique(texts []string) []string {
 	return slices.Compact(slices.Sorted(slices.Values(texts)))
 }
 
-// clock is that of a member.
+// clock is a member's clock reading.
 type clock struct {
 	id          string
-	offset, rtt time.Duration // from the time of the judgement; of the message that told it
+	offset, rtt time.Duration // offset is relative to cluster.now; rtt is that of the status request
 }
 
 func (c *cluster) clocks() (all []clock) {
@@ -197,7 +200,7 @@ func (c *cluster) clocks() (all []clock) {
 	return all
 }
 
-// clockDiffers compares the clocks with the one in the middle.
+// clockDiffers finds members whose clock is too far from the median.
 func clockDiffers(c *cluster) (found []finding) {
 	all := c.clocks()
 	if len(all) < 2 {

@@ -9,9 +9,9 @@ import (
 )
 
 const (
-	forgetAfter       = 10 * time.Minute // a member is down (member.Config.OutAfter)
-	maxJoinTime       = 15 * time.Minute // a node has its place (node/life)
-	maxReplicationLag = time.Minute      // second copies are; mostly they take two seconds
+	forgetAfter       = 10 * time.Minute // how long a member is down before it is forgotten (member.Config.OutAfter)
+	maxJoinTime       = 15 * time.Minute // the longest that a node stays in the joining state (node/life)
+	maxReplicationLag = time.Minute      // replication usually takes about two seconds
 )
 
 func noNodes(c *cluster) []finding {
@@ -21,8 +21,8 @@ func noNodes(c *cluster) []finding {
 	return []finding{{}}
 }
 
-// copiesUnreachable finds regions in which some partitions have no copy, if no other region
-// has all.
+// copiesUnreachable finds regions in which some partitions have no reachable replica, unless
+// another region has all partitions.
 func copiesUnreachable(c *cluster) (found []finding) {
 	for _, name := range c.regions() {
 		if c.isWithoutCopies(name) {
@@ -75,7 +75,8 @@ func nodeDown(c *cluster) (found []finding) {
 	return found
 }
 
-// fewerCopies says which partitions of a region lack copies, as the end of a sentence.
+// fewerCopies returns a clause that describes the under-replicated partitions of a region, or "" if
+// there are none.
 func (c *cluster) fewerCopies(name string) string {
 	g := c.region(name)
 	if g.GetPartitionsBelowReplicas() == 0 {
@@ -93,7 +94,8 @@ func (c *cluster) fewerCopies(name string) string {
 	return text
 }
 
-// tooFewNodes finds regions that had nodes for all copies, and have lost them for good.
+// tooFewNodes finds regions that have fewer nodes than the replication factor after nodes were
+// forgotten.
 func tooFewNodes(c *cluster) (found []finding) {
 	want := int(c.GetView().GetSpec().GetReplicas())
 	lost := make(map[string][]string)
@@ -153,7 +155,8 @@ func nodeLeaving(c *cluster) (found []finding) {
 	return append(found, c.findingFor(all, placeholders{"moved": progress(all, " and has transferred %d%%")})...)
 }
 
-// moved says how far one member is.
+// progress formats the percentage of data that a joining or leaving member has moved. It returns ""
+// unless there is exactly one member and it reported its progress.
 func progress(members []*ringmodv1.MemberStatus, format string) string {
 	if len(members) != 1 || members[0].GetReport() == nil || members[0].GetReport().MovedPerMille == nil {
 		return ""

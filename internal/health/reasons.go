@@ -15,7 +15,7 @@ type reason struct {
 	verdict            ringmodv1.HealthVerdict
 	text, effect, cure string
 	find               func(*cluster) []finding
-	causes             []string // codes of causes; the reason is omitted while one of them is reported
+	causes             []string // reason codes; this reason is omitted while one of them is reported
 }
 
 // reasons returns all kinds of problem, with causes before their consequences.

@@ -30,14 +30,13 @@ func routesIn(m *ringmodv1.MemberStatus, state ringmodv1.RouteState) []*ringmodv
 }
 
 // isCovered reports whether m has failing routes, and other nodes fetch from all those sources in
-// its place. Its connection errors then fail no request.
+// its place. Its connection errors then cause no request to fail.
 func (c *cluster) isCovered(m *ringmodv1.MemberStatus) bool {
 	failing := routesIn(m, routeFailing)
 	return len(failing) > 0 && !slices.ContainsFunc(failing, func(r *ringmodv1.UpstreamRoute) bool { return !c.hasSubstitute(m, r.GetSource()) })
 }
 
-// hasSubstitute reports whether a node that would fetch for m has had a response from source, and
-// still can.
+// hasSubstitute reports whether a node that may fetch on behalf of m has a working route to source.
 func (c *cluster) hasSubstitute(m *ringmodv1.MemberStatus, source string) bool {
 	return slices.ContainsFunc(c.members(isNode, isUp), func(other *ringmodv1.MemberStatus) bool {
 		eligible := FetchMode(other) != ring.FetchLocal || other.GetMember().GetRegion() == m.GetMember().GetRegion()
@@ -107,7 +106,7 @@ func noRoute(c *cluster) []finding {
 	for _, f := range found {
 		nodes = append(nodes, f.who.names...)
 	}
-	return []finding{{who: c.group(nodes...), values: found[0].values}} // one cause is likely behind all
+	return []finding{{who: c.group(nodes...), values: found[0].values}} // the regions probably share one cause
 }
 
 // routeIsSlow degrades the verdict only after slowFor, because a burst of load can delay one probe.

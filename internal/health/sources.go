@@ -11,26 +11,26 @@ import (
 )
 
 const (
-	recentErrorAge      = 10 * time.Minute // what was down before and is not asked any more troubles no client
-	requestsPerFailure  = 50               // one of so many requests is noticed
-	minFailures         = 3                // less are noticed where they are half of all
-	gatewayRecoveryTime = time.Minute      // a gateway, after its last error
-	olderHead           = "older"          // ChecksumDatabase.trouble while heads are older than one that is known
+	recentErrorAge      = 10 * time.Minute // host and verification errors older than this no longer affect clients
+	requestsPerFailure  = 50               // a gateway is reported if at least 1 in this many requests fails
+	minFailures         = 3                // fewer are reported only if they are at least half of all requests
+	gatewayRecoveryTime = time.Minute      // a gateway is ok again this long after its last error
+	olderHead           = "older"          // value of ChecksumDatabase.trouble while it returns outdated tree heads
 )
 
-// sight is what members have seen of a host or checksum database.
+// observation combines the members' reports about one host or checksum database.
 type observation struct {
 	name      string
-	reporters []string // ids of those that are in trouble with it
-	lastError string   // what was wrong last
+	reporters []string // member IDs
+	lastError string
 	age       time.Duration
-	throttled time.Duration // for which it is not asked
+	throttled time.Duration // time until requests resume
 }
 
-// sights are by name.
+// observations is keyed by host or database name.
 type observations map[string]*observation
 
-// add adds what one member says.
+// add merges one member's report, keeping the most recent error and the longest throttle time.
 func (all observations) add(name, reporter, lastError string, age, throttled time.Duration) {
 	s := all[name]
 	if s == nil {
@@ -47,7 +47,8 @@ func (all observations) sorted() []*observation {
 	return slices.SortedFunc(maps.Values(all), func(a, b *observation) int { return cmp.Compare(a.name, b.name) })
 }
 
-// hosts returns those in a state and all that is asked for.
+// hosts returns the hosts in state s that satisfy match. It ignores a host that is down for a node
+// if other nodes fetch in that node's place.
 func (c *cluster) hosts(s ringmodv1.HostState, match func(*ringmodv1.HostReport) bool) []*observation {
 	all := observations{}
 	for _, m := range c.current {
@@ -60,7 +61,7 @@ func (c *cluster) hosts(s ringmodv1.HostState, match func(*ringmodv1.HostReport)
 	return all.sorted()
 }
 
-// databases returns the checksum databases that is is true of.
+// databases returns the checksum databases that satisfy match.
 func (c *cluster) databases(match func(*ringmodv1.ChecksumDatabase) bool, errorText func(*ringmodv1.ChecksumDatabase) string) []*observation {
 	all := observations{}
 	for _, m := range c.current {
@@ -80,7 +81,8 @@ func (c *cluster) isDatabase(host string) bool {
 	})
 }
 
-// unreachable returns one finding about all, as one cause mostly is behind them.
+// unreachable returns a single finding for all the sources, because they usually fail for the same
+// reason.
 func (c *cluster) unreachable(kind string, publicNames bool, all []*observation) []finding {
 	if len(all) == 0 {
 		return nil
@@ -92,7 +94,7 @@ func (c *cluster) unreachable(kind string, publicNames bool, all []*observation)
 	return []finding{{who: group{kind, names, publicNames}, values: placeholders{"seers": c.reportedBy(unique(reporters)), "error": all[0].lastError}}}
 }
 
-// seers says which members have seen something.
+// reportedBy returns the placeholder value for the members that reported a problem.
 func (c *cluster) reportedBy(reporters []string) any {
 	if len(reporters) > 2 && len(reporters) == len(c.members(isNode, isUp)) {
 		return "any node"
@@ -144,7 +146,8 @@ func sumdbBehind(c *cluster) []finding {
 	return c.rejectedDatabases(func(cause string) bool { return cause == olderHead })
 }
 
-// troubled finds checksum databases that have been refused for such a reason.
+// rejectedDatabases returns a finding for each checksum database whose responses were rejected for
+// a reason that satisfies match.
 func (c *cluster) rejectedDatabases(match func(cause string) bool) (found []finding) {
 	for _, s := range c.databases(
 		func(db *ringmodv1.ChecksumDatabase) bool { return match(db.GetTrouble()) },

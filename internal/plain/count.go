@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// Number says one thing or several.
+// Number formats n with the singular or plural noun, such as "1 node" or "2 nodes".
 func Number(n int, singular, plural string) string {
 	if n == 1 {
 		return "1 " + singular
@@ -13,7 +13,8 @@ func Number(n int, singular, plural string) string {
 	return fmt.Sprintf("%d %s", n, plural)
 }
 
-// List joins names as people do, and counts those beyond the first few.
+// List joins names as in "a, b and c". With more than six names, it lists the first five and counts
+// the rest.
 func List(names []string) string {
 	const maxListed = 5
 	if extra := len(names) - maxListed; extra > 1 {
@@ -26,7 +27,7 @@ func List(names []string) string {
 	return strings.Join(names[:last], ", ") + " and " + names[last]
 }
 
-// Size shows bytes in units of 1024.
+// Size formats a byte count in powers of 1024, such as "1.5K".
 func Size(n uint64) string {
 	if n < 1024 {
 		return fmt.Sprintf("%dB", n)

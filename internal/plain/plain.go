@@ -8,9 +8,9 @@ import (
 	"unicode/utf8"
 )
 
-// Line returns text as one line of at most limit bytes: runs of white space and of what is
-// not graphic become one space, invalid UTF-8 becomes U+FFFD, and a text that is cut ends in
-// an ellipsis. The go command drops a message with a single character that is not graphic.
+// Line returns text as one line of at most limit bytes. Runs of white space and non-graphic
+// characters become one space, invalid UTF-8 becomes U+FFFD, and truncated text ends in an
+// ellipsis. The go command discards a message that contains any non-graphic character.
 func Line(text string, limit int) string {
 	var b strings.Builder
 	gap := false

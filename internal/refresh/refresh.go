@@ -1,17 +1,17 @@
-// Package refresh tracks orders to revalidate modules upstream, which come from operators and
-// push webhooks.
+// Package refresh tracks refresh orders: instructions from operators and push webhooks to
+// revalidate modules upstream.
 //
 // An order covers a module, or all modules below a path. It marks the lists, @latest results,
-// queries and not-found results cached before it as stale, so they are fetched again on their
-// next request. An order therefore costs one upstream request per requested object, regardless
-// of the number of processes.
+// queries and not-found results cached before it as stale, so they are fetched again on their next
+// request. An order therefore costs one upstream request per requested object, regardless of the
+// number of processes.
 //
 // Orders are numbered, and the higher number is the later order. A request to another process
 // carries the latest known number for its module, so the response cannot predate that order.
-// Numbers start with the time in milliseconds so that they keep increasing across cluster
-// restarts, but are never used as timestamps.
+// Numbers start with the time in milliseconds so that they keep increasing across cluster restarts,
+// but are never used as timestamps.
 //
-// An order expires after Keep, when everything cached before it is stale anyway.
+// An order expires after Retention, when everything cached before it is stale anyway.
 package refresh
 
 import (
@@ -36,38 +36,37 @@ import (
 )
 
 const (
-	// Keep is how long an order is kept: twice the time for which anything that changes
-	// counts as fresh.
+	// Retention is how long an order is kept: twice the freshness lifetime of mutable objects.
 	Retention = 2 * time.Minute
 
 	maxOrders    = 16384
 	maxPath      = 2048           // bytes
-	maxClockSkew = 24 * time.Hour // that a number may be before our clock
+	maxClockSkew = 24 * time.Hour // how far in the future the time in an order's number may be
 )
 
-// Subject is what an order is about.
+// Subject selects the modules that an order covers.
 type Subject struct {
-	Path  string // a module path, or the beginning of some, plain form
-	Below bool   // all modules below it, too
+	Path  string // unescaped module path or path prefix
+	Below bool   // also covers all modules below Path
 }
 
-// Order is one order.
+// Order invalidates the mutable responses of its Subject that were cached before it.
 type Order struct {
 	Subject
 
 	Number uint64
-	Given  time.Time // local clock; only good for an age
+	Given  time.Time // when the order was issued, by the local clock; use it only to compute an age
 }
 
 var (
-	// ErrFull is returned when there are too many orders already.
+	// ErrFull is returned when the limit on unexpired orders is reached.
 	ErrFull = errors.New("too many refreshes within two minutes; try again later, or refresh a common prefix (PATH/...)")
 
 	errPath   = errors.New("not a module path or path prefix")
 	errNumber = errors.New("refresh number is out of range")
 )
 
-// Check returns what is wrong with a subject.
+// Check returns an error if s.Path is too long or malformed.
 func (s Subject) Check() error {
 	bad := len(s.Path) > maxPath || !utf8.ValidString(s.Path) ||
 		strings.ContainsFunc(s.Path, func(r rune) bool { return r == '\\' || unicode.IsControl(r) || unicode.IsSpace(r) })
@@ -80,16 +79,16 @@ func (s Subject) Check() error {
 	return nil
 }
 
-// Orders are those that a process knows of. Its methods may be called concurrently.
+// Orders is the set of orders known to a process. It is safe for concurrent use.
 type Orders struct {
-	nonEmpty atomic.Bool // there are any: most of the time there are none
+	nonEmpty atomic.Bool // lets Latest skip the lock in the common case of no orders
 	changed  work.Broadcast
 
-	mu      sync.RWMutex // guards what follows
+	mu      sync.RWMutex // guards the fields below
 	all     map[Subject]entry
-	seq     uint64    // of what was learnt last
-	highest uint64    // number ever seen
-	pruned  time.Time // when old orders were last forgotten
+	seq     uint64    // sequence number of the last entry added
+	highest uint64    // highest order number accepted
+	pruned  time.Time // when expired orders were last removed
 }
 
 type entry struct {
@@ -98,14 +97,14 @@ type entry struct {
 	seq uint64
 }
 
-// New returns Orders without any.
+// New returns an empty set.
 func New() *Orders { return &Orders{all: make(map[Subject]entry)} }
 
-// Number returns the number of an order of now. A caller that has seen that an absence is
-// over names it when it asks a process that remembers that absence.
+// Number returns an order number for the current time. A caller can put it in a request to bypass a
+// not-found result that the receiver has cached.
 func Number() uint64 { return uint64(time.Now().UnixMilli())<<16 | uint64(rand.N(1<<16)) }
 
-// Give makes new orders.
+// Give creates and adds an order for each subject, numbered higher than all known orders.
 func (o *Orders) Give(subjects ...Subject) ([]Order, error) {
 	o.mu.RLock()
 	number := max(Number(), o.highest+1)
@@ -118,8 +117,9 @@ func (o *Orders) Give(subjects ...Subject) ([]Order, error) {
 	return orders, err
 }
 
-// Take adds the orders that are later than those known, and returns how many these are.
-// The error is the first of what is wrong with others.
+// Take adds the unexpired orders that are newer than the known ones for their subjects, and returns
+// how many it added. It skips orders that are invalid or do not fit, and returns the first such
+// error.
 func (o *Orders) Take(orders ...Order) (added int, err error) {
 	now := time.Now()
 	o.mu.Lock()
@@ -145,7 +145,8 @@ func (o *Orders) Take(orders ...Order) (added int, err error) {
 	return added, err
 }
 
-// Hear takes what another member has told, if o is not nil.
+// Hear adds orders received from another member, like Take, and logs any error. It does nothing if
+// o is nil.
 func (o *Orders) Hear(ctx context.Context, log *slog.Logger, orders []*ringmodv1.RefreshOrder) {
 	if o == nil {
 		return
@@ -155,7 +156,7 @@ func (o *Orders) Hear(ctx context.Context, log *slog.Logger, orders []*ringmodv1
 	}
 }
 
-// check holds an order to its limits. o.mu is held.
+// check validates order and verifies that there is room for it. o.mu must be held.
 func (o *Orders) check(order Order, now time.Time) error {
 	if order.Number == 0 || order.Number>>16 > uint64(now.Add(maxClockSkew).UnixMilli()) {
 		return errNumber
@@ -166,7 +167,8 @@ func (o *Orders) check(order Order, now time.Time) error {
 	return order.Check()
 }
 
-// tidy forgets old orders. o.mu is held.
+// prune removes expired orders, at most once per Retention/8 unless the set is full. o.mu must be
+// held.
 func (o *Orders) prune(now time.Time) {
 	if now.Sub(o.pruned) < Retention/8 && len(o.all) < maxOrders {
 		return
@@ -176,15 +178,15 @@ func (o *Orders) prune(now time.Time) {
 	o.nonEmpty.Store(len(o.all) > 0)
 }
 
-// Learn takes over the number that a caller has named on behalf of a module. It ignores
-// what is no number of an order.
+// Learn records the order number that a request for the module path carried, if it is newer than
+// the known one. It ignores invalid numbers.
 func (o *Orders) Learn(path string, number uint64) {
 	if number > o.Latest(path).Number {
-		_, _ = o.Take(Order{Subject{Path: path}, number, time.Now()}) // the caller gets its answer all the same
+		_, _ = o.Take(Order{Subject{Path: path}, number, time.Now()}) // the request is served even if the order is rejected
 	}
 }
 
-// Latest returns the latest order about a module, the zero one where there is none.
+// Latest returns the latest unexpired order that covers the module path, or the zero Order.
 func (o *Orders) Latest(path string) (latest Order) {
 	if !o.nonEmpty.Load() {
 		return latest
@@ -203,12 +205,12 @@ func (o *Orders) Latest(path string) (latest Order) {
 	return latest
 }
 
-// Changed returns a channel that is closed when an order is learnt. To miss nothing,
-// call it before you look.
+// Changed returns a channel that is closed when an order is next added. Call it before reading the
+// orders, so that no change is missed.
 func (o *Orders) Changed() <-chan struct{} { return o.changed.Wait() }
 
-// News returns, as members tell it to each other, what was learnt after a call that has
-// returned seq; all of it where seq is 0.
+// News returns, in wire form, the unexpired orders added since the call that returned seq, or all
+// of them if seq is 0. It also returns the seq for the next call.
 func (o *Orders) News(seq uint64) (all []*ringmodv1.RefreshOrder, next uint64) {
 	o.mu.RLock()
 	defer o.mu.RUnlock()
@@ -220,12 +222,12 @@ func (o *Orders) News(seq uint64) (all []*ringmodv1.RefreshOrder, next uint64) {
 	return all, o.seq
 }
 
-// Encode returns an order as members tell it to each other.
+// Encode converts an order to its wire form.
 func Encode(o Order) *ringmodv1.RefreshOrder {
 	return &ringmodv1.RefreshOrder{Path: o.Path, Below: o.Below, Number: o.Number, Age: durationpb.New(max(0, time.Since(o.Given)))}
 }
 
-// Decode reads what other members tell; Take checks it.
+// Decode converts orders from their wire form without validating them; Take does that.
 func Decode(all []*ringmodv1.RefreshOrder) []Order {
 	orders := make([]Order, len(all))
 	for i, p := range all {

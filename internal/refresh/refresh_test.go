@@ -44,7 +44,6 @@ func TestLatestReturnsTheNewestOrderCoveringAPath(t *testing.T) {
 	}
 }
 
-// What others tell is taken once, in any order, and passed on.
 func TestOrdersPropagateInAnySequenceAndExpire(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -113,7 +112,7 @@ func TestFullSetRejectsNewSubjectsUntilOrdersExpire(t *testing.T) {
 		if !errors.Is(err, refresh.ErrFull) {
 			t.Fatalf("after %d: %v", n, err)
 		}
-		give(t, o, "example.com/m1", false) // which is there
+		give(t, o, "example.com/m1", false) // an existing subject needs no extra room
 		time.Sleep(refresh.Retention)
 		give(t, o, "example.com/other", false)
 	})

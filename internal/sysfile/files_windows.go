@@ -10,7 +10,8 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// What os.Root opens shares its deletion, and it renames and removes as POSIX has it.
+// These functions use os.Root, because it opens files with FILE_SHARE_DELETE, and renames and
+// removes them with POSIX semantics.
 
 // OpenFile is os.OpenFile.
 func OpenFile(name string, flag int, mode fs.FileMode) (f *os.File, err error) {
@@ -64,14 +65,15 @@ func rename(dir, from, to string) error {
 	return err
 }
 
-// within calls do with the folder of a file and the file's name there. Its error names the whole path.
+// inDir calls do with the parent directory and base name of a file, retrying on sharing violations.
+// Errors contain the full path.
 func inDir(op, name string, do func(dir *os.Root, base string) error) error {
 	dir, err := os.OpenRoot(filepath.Dir(name))
 	if err == nil {
 		defer dir.Close()
 		err = retrySharing(func() error { return do(dir, filepath.Base(name)) })
 	} else if info, statErr := os.Stat(filepath.Dir(name)); statErr == nil && !info.IsDir() {
-		err = &fs.PathError{Err: windows.ERROR_PATH_NOT_FOUND} // as package os has it
+		err = &fs.PathError{Err: windows.ERROR_PATH_NOT_FOUND} // the error that package os returns
 	}
 	if opErr, ok := errors.AsType[*fs.PathError](err); ok {
 		return &fs.PathError{Op: op, Path: name, Err: opErr.Err}
@@ -79,7 +81,8 @@ func inDir(op, name string, do func(dir *os.Root, base string) error) error {
 	return err
 }
 
-// patience is how long another program, such as a virus scanner, may keep a file for itself.
+// sharingTimeout is roughly how long to retry while another program, such as a virus scanner, has a
+// file open exclusively.
 const sharingTimeout = time.Second
 
 func retrySharing(do func() error) error {
@@ -92,7 +95,8 @@ func retrySharing(do func() error) error {
 	}
 }
 
-// Sync makes durable what others have written to a file that is open for reading.
+// Sync flushes a file to stable storage, including data written through other handles. f may be
+// read-only.
 func Sync(f *os.File) error {
 	writable, err := OpenFile(f.Name(), os.O_RDWR, 0)
 	if err != nil {
@@ -108,8 +112,8 @@ func reopened(f *os.File) (*os.File, error) {
 	return OpenFile(f.Name(), os.O_RDWR, 0)
 }
 
-// TryLock takes the exclusive lock of f, which ends when f is closed, also by the end of the process.
-// It reports false while another holds it.
+// TryLock takes an exclusive lock on f, or returns false if another handle holds it. The lock is
+// released when f is closed or the process exits.
 func TryLock(f *os.File) (bool, error) {
 	err := windows.LockFileEx(windows.Handle(f.Fd()), windows.LOCKFILE_EXCLUSIVE_LOCK|windows.LOCKFILE_FAIL_IMMEDIATELY, 0, 1, 0, new(windows.Overlapped))
 	if errors.Is(err, windows.ERROR_LOCK_VIOLATION) || errors.Is(err, windows.ERROR_IO_PENDING) {
@@ -118,10 +122,11 @@ func TryLock(f *os.File) (bool, error) {
 	return err == nil, err
 }
 
-// Unlock gives the lock back.
+// Unlock releases the lock taken by TryLock.
 func Unlock(f *os.File) error {
 	return windows.UnlockFileEx(windows.Handle(f.Fd()), 0, 1, 0, new(windows.Overlapped))
 }
 
-// SyncFolder does nothing: the journal of the file system keeps the order of names.
+// SyncFolder does nothing, because the file system's journal preserves the order of directory
+// changes.
 func SyncFolder(string) error { return nil }

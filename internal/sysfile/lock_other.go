@@ -7,11 +7,11 @@ import (
 	"os"
 )
 
-// TryLock fails: there is no lock that all of these systems have.
+// TryLock returns errors.ErrUnsupported, because these systems have no common file locking call.
 func TryLock(*os.File) (bool, error) { return false, errors.ErrUnsupported }
 
 // Unlock does nothing.
 func Unlock(*os.File) error { return nil }
 
-// SyncFolder does nothing: folders cannot be synced everywhere.
+// SyncFolder does nothing, because not all of these systems can sync a directory.
 func SyncFolder(string) error { return nil }

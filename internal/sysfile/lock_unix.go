@@ -8,8 +8,8 @@ import (
 	"syscall"
 )
 
-// TryLock takes the exclusive lock of f, which ends when f is closed, also by the end of the process.
-// It reports false while another holds it.
+// TryLock takes an exclusive lock on f, or returns false if another open file holds it. The lock is
+// released when f is closed or the process exits.
 func TryLock(f *os.File) (bool, error) {
 	err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
 	if errors.Is(err, syscall.EWOULDBLOCK) {
@@ -18,16 +18,16 @@ func TryLock(f *os.File) (bool, error) {
 	return err == nil, err
 }
 
-// Unlock gives the lock back. Closing f alone does not while a child process
-// that is just being started still has its copy of the descriptor.
+// Unlock releases the lock taken by TryLock. Closing f is not enough while a child process that is
+// starting still has a copy of the descriptor.
 func Unlock(f *os.File) error { return syscall.Flock(int(f.Fd()), syscall.LOCK_UN) }
 
-// SyncFolder makes the names in a folder durable.
+// SyncFolder flushes a directory's entries to stable storage.
 func SyncFolder(name string) error {
 	f, err := os.Open(name)
 	if err != nil {
 		return err
 	}
-	defer f.Close() //nolint:errcheck // only read
+	defer f.Close() //nolint:errcheck // the directory is open only for reading
 	return f.Sync()
 }

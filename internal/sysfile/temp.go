@@ -26,10 +26,10 @@ func NewTemp() (*Temp, error) {
 	return f, nil
 }
 
-// Name returns a name by which this process can open the file once more until it is closed.
+// Name returns a path through which this process can reopen the file until it is closed.
 func (f *Temp) Name() string { return f.name }
 
-// Close implements io.Closer.
+// Close closes and removes the file.
 func (f *Temp) Close() error {
 	err := f.File.Close()
 	if f.name == f.File.Name() {

@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// URL returns text, or the URL that was meant where it has a file's name of Windows behind file://, as
-// in file://C:\folder.
+// URL converts file:// followed by a Windows path, as in file://C:\dir, to a valid file URL. It
+// returns any other text unchanged.
 func URL(text string) string {
 	if name, ok := strings.CutPrefix(text, "file://"); ok && filepath.VolumeName(name) != "" {
 		return "file:///" + filepath.ToSlash(name)
@@ -14,7 +14,7 @@ func URL(text string) string {
 	return text
 }
 
-// FromURL returns the file that the path of a file URL names: that of file:///C:/folder is C:\folder.
+// FromURL converts the path of a file URL to a file name. On Windows, /C:/dir becomes C:\dir.
 func FromURL(path string) string {
 	if name := filepath.FromSlash(strings.TrimPrefix(path, "/")); filepath.VolumeName(name) != "" {
 		return name

@@ -8,8 +8,8 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 )
 
-// Limits that keep a name usable as a file name with the suffixes that a store
-// adds, on file systems with a limit of 255 bytes an element.
+// Limits in bytes that keep a name usable as a file name. They leave room for the store's suffixes
+// on file systems that allow 255 bytes per element.
 const (
 	maxElement = 240
 	maxName    = 2048
@@ -25,8 +25,8 @@ var (
 	errNoVersion  = errors.New("no version after @")
 )
 
-// Parse reads an escaped target: a request path, decoded once, without its
-// leading slash. Every error is an *Error.
+// Parse parses an escaped target: a request path, URL-decoded once, without its leading slash.
+// Errors are of type *Error.
 func Parse(name string) (Target, error) {
 	t, err := parse(name)
 	if err != nil {
@@ -37,7 +37,7 @@ func Parse(name string) (Target, error) {
 	return t, nil
 }
 
-// MustParse is Parse for names that stand in the code, as in tests. It panics when one is wrong.
+// MustParse is like Parse but panics on error. It is for constant names, as in tests.
 func MustParse(name string) Target {
 	t, err := Parse(name)
 	if err != nil {
@@ -46,8 +46,8 @@ func MustParse(name string) Target {
 	return t
 }
 
-// respell returns the target that a name with capitals means, "" where it means none: the
-// host of a module has small letters, and a capital elsewhere is escaped.
+// correctCase lowercases the host of name and escapes all other uppercase letters. It returns "" if
+// the result is not a valid target.
 func correctCase(name string) string {
 	host, rest, _ := strings.Cut(name, "/")
 	var b strings.Builder
@@ -90,7 +90,7 @@ func parse(name string) (Target, error) {
 	return parseFile(path, file)
 }
 
-// unescapePath is module.UnescapePath. What has no capitals is taken as it is, without a copy.
+// unescapePath is like module.UnescapePath, but does not copy a path that has no escapes.
 func unescapePath(escaped string) (string, error) {
 	if path, err := module.EscapePath(escaped); err == nil && path == escaped {
 		return path, nil
@@ -98,7 +98,7 @@ func unescapePath(escaped string) (string, error) {
 	return module.UnescapePath(escaped)
 }
 
-// unescapeVersion is module.UnescapeVersion in the same way.
+// unescapeVersion is like module.UnescapeVersion, but does not copy a version that has no escapes.
 func unescapeVersion(escaped string) (string, error) {
 	if version, err := module.EscapeVersion(escaped); err == nil && version == escaped {
 		return version, nil
@@ -106,7 +106,7 @@ func unescapeVersion(escaped string) (string, error) {
 	return module.UnescapeVersion(escaped)
 }
 
-// checkElements rejects what could leave the folder that a name is joined to.
+// checkElements rejects a name that is too long or could escape the directory that it is joined to.
 func checkElements(name string) error {
 	if len(name) > maxName {
 		return errLong
@@ -127,8 +127,8 @@ func checkElements(name string) error {
 	return nil
 }
 
-// parseFile reads <escaped version>.<ext>. A .info of something that is not the
-// canonical form of a version of path is a query.
+// parseFile parses <escaped version>.<ext>. A .info file whose version is not canonical for path is
+// a Query.
 func parseFile(path, file string) (Target, error) {
 	dot := strings.LastIndexByte(file, '.')
 	if dot < 0 {
@@ -158,8 +158,8 @@ func parseFile(path, file string) (Target, error) {
 	return Target{Kind: kind, Path: path, Version: version}, nil
 }
 
-// checkCanonical tells whether version is the canonical form of a version that
-// fits path, which is one of a module.
+// checkCanonical returns an error unless version is canonical and matches the major version of the
+// module path.
 func checkCanonical(path, version string) error {
 	if module.CanonicalVersion(version) != version {
 		return errNotVersion
@@ -168,8 +168,8 @@ func checkCanonical(path, version string) error {
 	return module.CheckPathMajor(version, major)
 }
 
-// parseSumdb reads what follows "sumdb/". A database's name may hold slashes,
-// so it ends where the first of the four operations begins.
+// parseSumdb parses the text after "sumdb/". A database name may contain slashes, so it extends to
+// the start of the operation: supported, latest, tile or lookup.
 func parseSumdb(rest string) (Target, error) {
 	for _, op := range []struct {
 		suffix string
@@ -209,8 +209,8 @@ func parseLookup(db, escaped string) (Target, error) {
 	return Target{Kind: SumdbLookup, Path: path, Version: version, DB: db, Rest: "lookup/" + escaped}, nil
 }
 
-// checkTile accepts tile paths as golang.org/x/mod/sumdb/tlog prints them, of
-// the height that checksum databases use (8), data tiles included.
+// checkTile accepts only tile paths, including those of data tiles, that are in the canonical form
+// of golang.org/x/mod/sumdb/tlog and have the height that checksum databases use (8).
 func checkTile(path string) error {
 	tile, err := tlog.ParseTilePath(path)
 	if err != nil || tile.H != 8 || tile.Path() != path {

@@ -18,11 +18,11 @@ import (
 	"golang.org/x/mod/module"
 )
 
-// Kind says what a target names.
+// Kind is the type of object that a target names.
 type Kind uint8
 
-// The kinds. Info, Mod and Zip belong to a canonical version and never change,
-// nor do SumdbLookup (as to its record) and SumdbTile; the others do.
+// Info, Mod, Zip and SumdbTile objects are immutable, as is the record in a SumdbLookup. The other
+// kinds can change.
 const (
 	List           Kind = iota + 1 // <path>/@v/list
 	Latest                         // <path>/@latest
@@ -36,13 +36,12 @@ const (
 	SumdbTile                      // sumdb/<database>/tile/<height>/<level>/<number>[.p/<width>]
 )
 
-// kindNames are the words for the kinds in logs and metrics.
 var kindNames = [...]string{
 	List: "list", Latest: "latest", Info: "info", Mod: "mod", Zip: "zip", Query: "query",
 	SumdbSupported: "sumdb_supported", SumdbLatest: "sumdb_latest", SumdbLookup: "sumdb_lookup", SumdbTile: "sumdb_tile",
 }
 
-// String returns the word for k in logs and metrics.
+// String returns the name of k in logs and metrics.
 func (k Kind) String() string {
 	if int(k) < len(kindNames) && k > 0 {
 		return kindNames[k]
@@ -50,7 +49,7 @@ func (k Kind) String() string {
 	return "unknown"
 }
 
-// Immutable reports whether the bytes behind a target of kind k never change.
+// Immutable reports whether the content of objects of kind k never changes.
 func (k Kind) Immutable() bool {
 	switch k {
 	case Info, Mod, Zip, SumdbLookup, SumdbTile:
@@ -66,10 +65,10 @@ func (k Kind) Sumdb() bool { return k >= SumdbSupported && k <= SumdbTile }
 // Target is a parsed target. The zero Target names nothing.
 type Target struct {
 	Kind    Kind
-	Path    string // module path, plain form; empty for a checksum database except SumdbLookup
-	Version string // version or query, plain form; empty for List and Latest
-	DB      string // name of the checksum database; may hold slashes
-	Rest    string // what follows the database's name, for example "tile/8/0/001"
+	Path    string // unescaped module path; empty for checksum database kinds except SumdbLookup
+	Version string // unescaped version or query; empty for List and Latest
+	DB      string // name of the checksum database; may contain slashes
+	Rest    string // the text after the database name, such as "tile/8/0/001"
 
 	name string
 }
@@ -77,11 +76,11 @@ type Target struct {
 // String returns the escaped form, which Parse accepts.
 func (t Target) String() string { return t.name }
 
-// Module returns path and version of what t belongs to.
+// Module returns the module path and version of t.
 func (t Target) Module() module.Version { return module.Version{Path: t.Path, Version: t.Version} }
 
-// Describe names t for people: module@version where there is one, else the
-// module path, else the target itself.
+// Describe returns a name for t in messages: module@version, the module path if t has no version,
+// or the escaped target if it has no module.
 func (t Target) Describe() string {
 	switch {
 	case t.Path != "" && t.Version != "":
@@ -119,11 +118,11 @@ func ForModule(path string, kind Kind) (Target, error) {
 	return fromParts("", path, rest)
 }
 
-// ForSumdb returns the target of a checksum database; rest is what follows its
-// name, for example "lookup/golang.org/x/mod@v0.20.0".
+// ForSumdb returns a target in the checksum database db. rest is the text after the database name,
+// such as "lookup/golang.org/x/mod@v0.20.0".
 func ForSumdb(db, rest string) (Target, error) { return Parse("sumdb/" + db + "/" + rest) }
 
-// ForLookup returns the target of what a checksum database says of a version.
+// ForLookup returns the target of m's record in the checksum database db.
 func ForLookup(db string, m module.Version) (Target, error) {
 	version, err := module.EscapeVersion(m.Version)
 	if err != nil {
@@ -140,14 +139,13 @@ func fromParts(prefix, path, suffix string) (Target, error) {
 	return Parse(prefix + escaped + suffix)
 }
 
-// Error tells why a string is no target. Its text is made for the developer
-// of the request.
+// Error describes an invalid target. Its message is written for the developer who sent the request.
 type Error struct {
-	Target string // as it was given
-	// Foreign is set when the string has not even the form of a target, so that
-	// no module can have been meant.
+	Target string // the rejected input
+	// Unrecognized is set if the input does not even have the form of a target, so that it cannot
+	// refer to a module.
 	Unrecognized bool
-	Suggestion   string // how the target that was meant is written; "" if that is not clear
+	Suggestion   string // the corrected target, or "" if there is no obvious one
 	Err          error
 }
 
@@ -158,5 +156,5 @@ func (e *Error) Error() string {
 	return fmt.Sprintf("malformed target %q: %v", e.Target, e.Err)
 }
 
-// Unwrap returns the reason.
+// Unwrap returns the cause.
 func (e *Error) Unwrap() error { return e.Err }

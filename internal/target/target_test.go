@@ -107,7 +107,8 @@ func TestParseRejectsMalformedTargets(t *testing.T) {
 	}
 }
 
-// FuzzParse checks the law that makes a target a safe key and file name.
+// FuzzParse checks that an accepted name has a single spelling and no unsafe element, so that it
+// can serve as a cache key and a file name.
 func FuzzParse(f *testing.F) {
 	f.Add("golang.org/x/mod/@v/v0.20.0.zip")
 	f.Add("sumdb/sum.golang.org/tile/8/0/x001/234.p/7")

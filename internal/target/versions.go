@@ -6,7 +6,7 @@ import (
 	"iter"
 )
 
-// Versions yields the versions that the answer to a List names.
+// Versions yields the versions in the body of a List response.
 func Versions(list []byte) iter.Seq[string] {
 	return func(yield func(string) bool) {
 		for line := range bytes.Lines(list) {
@@ -17,9 +17,10 @@ func Versions(list []byte) iter.Seq[string] {
 	}
 }
 
-// VersionOf returns the version that the answer to an Info, Latest or Query names, "" where it names none.
+// VersionOf returns the version in the body of an Info, Latest or Query response, or "" if it has
+// none.
 func VersionOf(info []byte) string {
 	var parsed struct{ Version string }
-	_ = json.Unmarshal(info, &parsed) // what is no JSON names none
+	_ = json.Unmarshal(info, &parsed) // invalid JSON leaves Version empty
 	return parsed.Version
 }

@@ -6,19 +6,20 @@ import (
 	"time"
 )
 
-// KeyLock is one lock per key, for keys that come and go.
+// KeyLock is a set of locks, one per key. A key uses memory only while it is locked. The zero value
+// is ready for use.
 type KeyLock struct {
 	mu   sync.Mutex
 	held map[string]chan struct{} // closed when the key is released
 }
 
-// Lock waits until key is free and takes it. The caller calls release.
+// Lock waits until it acquires key or ctx is done. On success, the caller must call release.
 func (l *KeyLock) Lock(ctx context.Context, key string) (release func(), err error) {
 	return l.LockWhile(ctx, key, 0, nil)
 }
 
-// LockWhile is Lock that calls patient again and again while it waits, if every is not 0,
-// and gives up with its error.
+// LockWhile is like Lock, but calls check after each interval of waiting, and gives up if check
+// returns an error. If interval is 0, check is never called.
 func (l *KeyLock) LockWhile(ctx context.Context, key string, interval time.Duration, check func() error) (release func(), err error) {
 	for {
 		busy := l.try(key)
@@ -41,7 +42,8 @@ func (l *KeyLock) LockWhile(ctx context.Context, key string, interval time.Durat
 	}
 }
 
-// try takes key and returns nil, or returns what is closed when it is released.
+// try acquires key and returns nil. If key is already locked, it returns a channel that is closed
+// on release.
 func (l *KeyLock) try(key string) <-chan struct{} {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -2,7 +2,7 @@ package work
 
 import "sync"
 
-// Signal wakes the one loop that receives from it.
+// Signal wakes a single goroutine, typically a loop that receives from it.
 type Signal chan struct{}
 
 // NewSignal returns a Signal that is not pending.
@@ -16,14 +16,14 @@ func (s Signal) Notify() {
 	}
 }
 
-// Broadcast wakes all that wait, each time it is notified. The zero value is ready for use.
+// Broadcast wakes all waiters on each call to Notify. The zero value is ready for use.
 type Broadcast struct {
 	mu sync.Mutex
-	ch chan struct{} // nil: nothing waits
+	ch chan struct{} // nil if there are no waiters
 }
 
-// Wait returns a channel that the next Notify closes. To miss nothing, call it before you
-// look at what may change.
+// Wait returns a channel that the next Notify closes. Call it before reading the watched state, so
+// that no change is missed.
 func (b *Broadcast) Wait() <-chan struct{} {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -33,7 +33,7 @@ func (b *Broadcast) Wait() <-chan struct{} {
 	return b.ch
 }
 
-// Notify wakes all that wait.
+// Notify wakes all current waiters.
 func (b *Broadcast) Notify() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -43,13 +43,13 @@ func (b *Broadcast) Notify() {
 	}
 }
 
-// Latch is shut until it is opened for good.
+// Latch is a one-time event: once opened, it stays open.
 type Latch struct {
 	once sync.Once
 	ch   chan struct{}
 }
 
-// NewLatch returns a Latch that is shut.
+// NewLatch returns a Latch that is not yet open.
 func NewLatch() *Latch { return &Latch{ch: make(chan struct{})} }
 
 // Open opens the latch. Only the first call has an effect.

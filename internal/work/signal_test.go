@@ -20,7 +20,7 @@ func TestBroadcastWakesOnlyCurrentWaiters(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var b Broadcast
-		b.Notify() // nothing waits
+		b.Notify() // no waiters yet
 		var woken atomic.Int32
 		first := b.Wait()
 		for range 2 {

@@ -15,7 +15,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 )
 
-// Sleep waits for d and returns nil, or the cause of ctx's end if that comes first.
+// Sleep waits for d and returns nil, or returns context.Cause(ctx) if ctx is done first.
 func Sleep(ctx context.Context, d time.Duration) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
@@ -30,10 +30,11 @@ func Sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// ErrLate says that something has taken too long.
+// ErrTimeout reports that an operation exceeded its time limit.
 var ErrTimeout = errors.New("timed out waiting for a response")
 
-// Within returns what do returns, or ErrLate when that takes longer than limit: then late gets it when it comes.
+// Within returns the result of do, or ErrTimeout if do takes longer than limit. In that case, do
+// keeps running and its result is passed to late.
 func Within[T any](limit time.Duration, do func() (T, error), late func(T, error)) (T, error) {
 	type result struct {
 		value T
@@ -58,8 +59,8 @@ func Within[T any](limit time.Duration, do func() (T, error), late func(T, error
 	}
 }
 
-// Each calls do for all of a list, as many at a time as parallel says, until ctx ends, and returns
-// when these calls have.
+// Each calls do for each item of list, with at most parallel calls at a time. It stops scheduling
+// calls when ctx is done, and waits for all scheduled calls to return.
 func Each[T any](ctx context.Context, parallel int, list []T, do func(T)) {
 	var group errgroup.Group
 	group.SetLimit(parallel)
@@ -75,15 +76,15 @@ func Each[T any](ctx context.Context, parallel int, list []T, do func(T)) {
 	_ = group.Wait()
 }
 
-// Recover is deferred by a task: it logs a panic with its stack and sets *err, which may be
-// nil when there is no result. doing completes the sentence "panic while …".
+// Recover, which must be deferred directly, recovers from a panic and logs it with its stack. If
+// err is not nil, it sets *err to an internal error. doing completes the message "panic while …".
 func Recover(ctx context.Context, log *slog.Logger, doing string, err *error, attrs ...any) {
 	p := recover()
 	if p == nil {
 		return
 	}
 	attrs = append(attrs, "err", fmt.Sprint(p), "stack", string(debug.Stack()))
-	log.ErrorContext(ctx, "panic while "+doing, attrs...) //nolint:sloglint // a few constants of the callers
+	log.ErrorContext(ctx, "panic while "+doing, attrs...) //nolint:sloglint // callers pass only a few constant strings
 	if err != nil {
 		*err = &cache.Error{Reason: cache.Internal, Text: "the cache failed while " + doing, Err: fmt.Errorf("panic: %v", p)}
 	}

@@ -55,7 +55,6 @@ func TestRecoverLogsAPanicAndReturnsAnInternalError(t *testing.T) {
 	}
 }
 
-// TestWithinGoesOnWithout has what comes too late given to its own handler, once.
 func TestWithinTimesOutAndPassesTheLateResultToItsHandler(t *testing.T) {
 	t.Parallel()
 	for _, took := range []time.Duration{time.Second, time.Minute} {

@@ -1,16 +1,16 @@
 // Package admin implements AdminService, the gRPC API behind the operator commands.
 //
 // Status and Explain are read-only and work on nodes and gateways. Membership, placement and
-// liveness come from the serving member's view. Everything else is requested concurrently from
-// all members, including those that appear down, with a 2 s timeout, so an unhealthy cluster is
-// described almost as quickly as a healthy one. Held aggregates the nodes' inventories, and
-// lists nodes that do not respond as unknown rather than empty.
+// liveness come from the serving member's view. Everything else is requested concurrently from all
+// members, including those that appear down, with a 2 s timeout, so an unhealthy cluster is
+// described almost as quickly as a healthy one. Held aggregates the nodes' inventories, and lists
+// nodes that do not respond as unknown rather than empty.
 //
-// Drain is forwarded to the node, which continues even if the client disconnects. Scrub and
-// Audit run on each node while the client stays connected, and the failure of one node does not
-// stop the others. Import verifies and stores the files that the client sends. Refresh
-// broadcasts an order (see internal/refresh) and fetches the named objects again. Purge and
-// Publish delegate to Config.Purger and Config.Publisher.
+// Drain is forwarded to the node, which continues even if the client disconnects. Scrub and Audit
+// run on each node while the client stays connected, and the failure of one node does not stop the
+// others. Import verifies and stores the files that the client sends. Refresh broadcasts an
+// invalidation (see internal/refresh) and fetches the named objects again. Purge and Publish
+// delegate to Config.Purger and Config.Publisher.
 //
 // Invalid input from a client or member fails only that call or omits that member. The server's
 // interceptors authorize calls. With mTLS, commands are logged with the operator's name.
@@ -37,66 +37,68 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Membership is the cluster as this member knows it; *member.Membership is one.
+// Membership is this member's view of the cluster. *member.Membership implements it.
 type Membership interface {
-	// Snapshot returns the member table as it travels.
+	// Snapshot returns the member table in wire format.
 	Snapshot() *ringmodv1.View
-	// View returns the placement; nil while there is none.
+	// View returns the placement, or nil if there is none yet.
 	View() *ring.View
-	// Members returns what is known of each entry besides.
+	// Members returns each member's entry and liveness.
 	Members() []member.Status
-	// Forget writes that a member will not come back, see member.Membership.
+	// Forget permanently removes a member from the cluster.
 	Forget(ctx context.Context, id string, force bool) error
 }
 
-// Conns leads to the other members; *conns.Set is one.
+// Conns provides connections to other members. *conns.Set implements it.
 type Conns interface {
 	Conn(id string) (grpc.ClientConnInterface, error)
 }
 
-// Reporter tells what this member says of itself; *Local is one.
+// Reporter produces this member's status report. *Local implements it.
 type Reporter interface {
 	Report() *ringmodv1.MemberReport
 }
 
-// Holder tells what this node holds; *node.Node is one.
+// Holder reports this node's cache state for a target. *node.Node implements it.
 type Holder interface {
 	Holding(ctx context.Context, t target.Target) (*ringmodv1.Holding, error)
 }
 
-// Leaver takes this node out for good; *life.Life does.
+// Leaver drains this node. *life.Life implements it.
 type Leaver interface {
-	// Drain begins to, and does not wait.
+	// Drain starts the drain and returns immediately. Once all data is handed over, running streams
+	// get streamTimeout to finish.
 	Drain(ctx context.Context, streamTimeout time.Duration) error
-	// Handover tells how far that is; an error says that it will not end.
+	// Handover returns the drain's progress, or an error if the drain will not complete.
 	Handover() (life.Handover, error)
 }
 
-// Config says what AdminService answers from.
+// Config holds the dependencies of AdminService.
 type Config struct {
-	Self       string // own member id
+	Self       string // this member's ID
 	Membership Membership
-	Conns      Conns     // never asked for Self
-	Reporter   Reporter  // nil = nothing to report
-	Holder     Holder    // nil = a gateway, which holds nothing
-	Leaver     Leaver    // nil = a gateway, which need not hand anything over
-	Scrubber   Scrubber  // nil = a gateway
-	Auditor    Auditor   // nil = a gateway
-	Inventory  Inventory // nil = a gateway
-	// Archived returns which versions of n the archive has, as MODULE@VERSION; nil = there is none.
+	Conns      Conns     // never called with Self
+	Reporter   Reporter  // optional
+	Holder     Holder    // nil on a gateway
+	Leaver     Leaver    // nil on a gateway
+	Scrubber   Scrubber  // nil on a gateway
+	Auditor    Auditor   // nil on a gateway
+	Inventory  Inventory // nil on a gateway
+	// Archived returns the archived versions of n as MODULE@VERSION. It is nil without an archive.
 	Archived func(ctx context.Context, n modname.Name) []string
-	// Archive is the archive as imports and purges use it; nil = there is none.
+	// Archive is used by imports and purges. It is nil without an archive.
 	Archive *Archive
-	// SetReplicas is member.Membership.SetReplicas; nil = a gateway.
+	// SetReplicas sets the cluster-wide replication factor. It is nil on a gateway.
 	SetReplicas func(ctx context.Context, count int) error
-	// Room returns the free space for an import that no archive backs, see store.Disk.Room; nil = unlimited.
+	// Room returns the disk space available to an import without a writable archive; see
+	// store.Disk.Room. If nil, imports are not limited.
 	Room      func(ctx context.Context) (bytes, perObject int64, err error)
-	Purger    Purger          // nil = nothing can be purged
-	Filler    Filler          // nil = a gateway, into which nothing can be imported
-	Refreshes *Refreshes      // nil = nothing can be refreshed
-	Publisher Publisher       // nil = a gateway, which publishes nothing itself
-	Ending    <-chan struct{} // closed when the member is stopping; nil = never
-	Logger    *slog.Logger    // nil = silent
+	Purger    Purger          // if nil, purges are unimplemented
+	Filler    Filler          // nil on a gateway
+	Refreshes *Refreshes      // if nil, Refresh is unimplemented
+	Publisher Publisher       // nil on a gateway
+	Ending    <-chan struct{} // optional; closed when the member starts to shut down
+	Logger    *slog.Logger    // if nil, logs are discarded
 }
 
 // Archive holds the methods of *archiver.Keeper that the service uses.
@@ -105,7 +107,7 @@ type Archive struct {
 	Published func(ctx context.Context, name string, prefix bool) []string
 }
 
-// Register offers AdminService on server, and returns it for callers in the same process.
+// Register registers AdminService on server and returns it for in-process callers.
 func Register(server grpc.ServiceRegistrar, cfg Config) ringmodv1.AdminServiceServer {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	s := &service{cfg: cfg}
@@ -113,14 +115,14 @@ func Register(server grpc.ServiceRegistrar, cfg Config) ringmodv1.AdminServiceSe
 	return s
 }
 
-// service is AdminService. What it does not have stays unimplemented.
+// service implements AdminService.
 type service struct {
 	ringmodv1.UnimplementedAdminServiceServer
 
 	cfg Config
 }
 
-// end turns what ended a call into its status.
+// finish is deferred by each handler. It recovers from a panic and converts *err to a gRPC status.
 func (s *service) finish(ctx context.Context, method string, err *error) {
 	if p := recover(); p != nil {
 		s.cfg.Logger.ErrorContext(ctx, "panic while serving an admin request", "method", method, "err", fmt.Sprint(p), "stack", string(debug.Stack()))
@@ -129,12 +131,12 @@ func (s *service) finish(ctx context.Context, method string, err *error) {
 	*err = wire.Status(*err)
 }
 
-// order returns the log for what the caller has ordered, which names the operator.
+// operatorLog returns a logger that identifies the operator who sent the command.
 func (s *service) operatorLog(ctx context.Context) *slog.Logger {
 	return identity.LogOf(s.cfg.Logger, identity.OperatorOf(ctx))
 }
 
-// ups returns which members can be reached; this one always can.
+// liveness returns a function that reports whether a member is up. This member always is.
 func (s *service) liveness(members []member.Status) func(id string) bool {
 	up := map[string]bool{s.cfg.Self: true}
 	for _, m := range members {

@@ -21,13 +21,13 @@ import (
 )
 
 const (
-	maxAdvice = 100      // findings and retractions in an answer
-	maxRead   = 16 << 20 // bytes of a list or go.mod, as the go command has it
+	maxAdvice = 100      // limits the findings, and the retractions, in a response
+	maxRead   = 16 << 20 // bytes of a list or go.mod; the go command's limit for go.mod
 )
 
-// learn begins to ask what upstream has changed of a module, or of one version of it, and
-// what its author says. about waits for that, at most as long as for others. It reads
-// what nodes hold, and fetches nothing.
+// startAdvice starts collecting the open audit findings, deprecation and retractions of a module or
+// version, and returns a function that waits up to callTimeout for them. It reads only cached files
+// and never contacts upstream.
 func (s *service) startAdvice(ctx context.Context, v *ring.View, m *ringmodv1.ModuleVersion) (wait func() ([]*ringmodv1.AuditFinding, *ringmodv1.Advice)) {
 	var findings []*ringmodv1.AuditFinding
 	var advice *ringmodv1.Advice
@@ -76,7 +76,7 @@ func (s *service) openFindings(ctx context.Context, m *ringmodv1.ModuleVersion) 
 	return all
 }
 
-// advice reads the go.mod of a module's latest version.
+// advice returns the deprecation and retractions in the cached go.mod of a module's latest version.
 func (s *service) advice(ctx context.Context, v *ring.View, m *ringmodv1.ModuleVersion) *ringmodv1.Advice {
 	a := &ringmodv1.Advice{}
 	list, err := target.ForModule(m.GetPath(), target.List)
@@ -116,14 +116,14 @@ func (s *service) advice(ctx context.Context, v *ring.View, m *ringmodv1.ModuleV
 	return a
 }
 
-// concerns tells whether a retraction is about a version; about any for "".
+// retractionApplies reports whether r covers version. Every retraction applies to "".
 func retractionApplies(r *modfile.Retract, version string) bool {
 	return version == "" || semver.IsValid(version) && resolve.Covers(r.VersionInterval, version)
 }
 
 var errNotCached = errors.New("not cached on any reachable node")
 
-// readHeld reads what nodes hold, of lists the one that was got last.
+// readCached reads t from the node that has the newest copy.
 func (s *service) readCached(ctx context.Context, v *ring.View, t target.Target) ([]byte, error) {
 	holder, newest := "", (*ringmodv1.Copy)(nil)
 	for id, holdings := range s.holdings(ctx, v, []target.Target{t}) {

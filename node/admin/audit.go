@@ -29,7 +29,7 @@ type Auditor interface {
 }
 
 const (
-	findingsPerMessage = 200 // in a message; Stat takes 256 targets
+	findingsPerMessage = 200 // must not exceed the 256 targets that Stat accepts
 	maxAuditNames      = 1000
 )
 

@@ -21,7 +21,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// auditor has found what it holds.
+// fakeAuditor returns fixed findings.
 type fakeAuditor struct {
 	findings []store.Finding
 	err      error
@@ -139,7 +139,7 @@ func TestAuditRejectsInvalidRequests(t *testing.T) {
 	}
 }
 
-// filler is the disk of the member that is asked.
+// fakeFiller maps targets to their content. It serves only peeks and refreshes.
 type fakeFiller map[string]string
 
 func (f fakeFiller) Get(_ context.Context, req cache.Request) (*cache.Object, error) {

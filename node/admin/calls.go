@@ -19,7 +19,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// callTimeout limits a request to one member; see admin.proto.
+// callTimeout limits a request to one member, as documented in admin.proto.
 const callTimeout = 2 * time.Second
 
 var errMismatch = errors.New("the response is from a different member or does not match the request")

@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	progressInterval = time.Second // admin.proto
-	maxStreamTimeout = time.Hour   // for streams at the end of a drain
+	progressInterval = time.Second // documented in admin.proto
+	maxStreamTimeout = time.Hour   // limits DrainRequest.stream_timeout
 	probeTimeout     = 3 * time.Second
 )
 
@@ -46,7 +46,7 @@ const (
 	reconnectDelay   = 250 * time.Millisecond
 )
 
-// drainSelf leaves, and reports until it has left.
+// drainSelf starts draining this node and streams its progress until it has left the cluster.
 func (s *service) drainSelf(req *ringmodv1.DrainRequest, stream grpc.ServerStreamingServer[ringmodv1.DrainResponse]) error {
 	if s.cfg.Leaver == nil {
 		return errDrainGateway(s.cfg.Self)
@@ -91,7 +91,7 @@ func drainProgress(h life.Handover) *ringmodv1.DrainResponse {
 	return r
 }
 
-// passDrain lets another node leave, and passes on what it reports.
+// forwardDrain forwards the request to the node that it names and relays that node's progress.
 func (s *service) forwardDrain(req *ringmodv1.DrainRequest, stream grpc.ServerStreamingServer[ringmodv1.DrainResponse]) error {
 	ctx, id := stream.Context(), req.GetNodeId()
 	m, known := s.member(id)
@@ -122,7 +122,7 @@ func (s *service) forwardDrain(req *ringmodv1.DrainRequest, stream grpc.ServerSt
 			return nil
 		}
 	}
-	if m, _ := s.member(id); m.Entry.State == ring.Left && ctx.Err() == nil { // its process was faster than its last word
+	if m, _ := s.member(id); m.Entry.State == ring.Left && ctx.Err() == nil { // the node exited before its final message arrived
 		return stream.Send(drainProgress(life.Handover{Known: true, Gone: true}))
 	}
 	if started && status.Code(err) == codes.Unavailable {
@@ -144,8 +144,8 @@ func errDrainGateway(id string) error {
 	return status.Errorf(codes.InvalidArgument, "%s is a gateway and stores no modules: stop it without draining", id)
 }
 
-// SetState implements AdminService. A member writes its own states itself; that it will
-// not come back is all that others can write.
+// SetState implements AdminService. It accepts only FORGOTTEN, because each member sets its other
+// states itself.
 func (s *service) SetState(ctx context.Context, req *ringmodv1.SetStateRequest) (_ *ringmodv1.SetStateResponse, err error) {
 	defer s.finish(ctx, "SetState", &err)
 	id := req.GetMemberId()

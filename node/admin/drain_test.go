@@ -19,16 +19,16 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// leaver hands over an object a second once it was told to leave.
+// fakeLeaver hands over one object per second after Drain is called.
 type fakeLeaver struct {
 	mu            sync.Mutex
 	drainErr      error
 	started       time.Time
 	streamTimeout time.Duration
-	declined      int64 // objects that were declined
+	declined      int64 // number of objects that other nodes declined
 	lost          int64
 	waiting       string
-	stopsAfter    time.Duration // after which its process ends; 0: never
+	stopsAfter    time.Duration // if nonzero, the node shuts down this long into the drain
 }
 
 const drainDuration = 3 * time.Second
@@ -55,7 +55,7 @@ func (l *fakeLeaver) Handover() (life.Handover, error) {
 	}, nil
 }
 
-// drained is a cluster whose nodes n1 and n2 can leave.
+// newDrainCluster returns a cluster in which n2 can be drained, and n2's Leaver.
 func newDrainCluster(t *testing.T, edit ...func(*fakeLeaver)) (*scrubCluster, *fakeLeaver) {
 	t.Helper()
 	c := newScrubCluster(t)
@@ -69,7 +69,8 @@ func newDrainCluster(t *testing.T, edit ...func(*fakeLeaver)) (*scrubCluster, *f
 	return c, l
 }
 
-// drain returns the objects that were left in each message, and how it ended.
+// drain runs a drain and returns each message's count of remaining objects, the last state and the
+// error.
 func (c *scrubCluster) drain(ctx context.Context, via string, req *ringmodv1.DrainRequest) (left []uint64, last ringmodv1.MemberState, err error) {
 	stream, err := c.operator(via).Drain(ctx, req)
 	for err == nil {
@@ -87,7 +88,7 @@ func (c *scrubCluster) drain(ctx context.Context, via string, req *ringmodv1.Dra
 	return left, last, err
 }
 
-// A node reports each second how far it is, by way of any member.
+// The request may go to the draining node or to another member.
 func TestDrainReportsProgressEverySecond(t *testing.T) {
 	t.Parallel()
 	for _, via := range []string{"n2", "n1"} {
@@ -101,7 +102,7 @@ func TestDrainReportsProgressEverySecond(t *testing.T) {
 	}
 }
 
-// A caller that goes stops nothing, and may come back.
+// A later request resumes the progress reports.
 func TestDrainContinuesAfterClientDisconnects(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -117,7 +118,6 @@ func TestDrainContinuesAfterClientDisconnects(t *testing.T) {
 	})
 }
 
-// What cannot be drained, and why.
 func TestDrainExplainsWhyAMemberCannotBeDrained(t *testing.T) {
 	t.Parallel()
 	state := func(id string, s ring.State) func(*scrubCluster) {

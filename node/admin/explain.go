@@ -53,8 +53,8 @@ func (s *service) Explain(ctx context.Context, req *ringmodv1.ExplainRequest) (_
 	return resp, nil
 }
 
-// elsewhere returns names of what is held that are like the module of t, where no version of it
-// is, and which versions the archive has. held is what each node has said to hold of t and its siblings.
+// alternatives returns cached names similar to the module of t, and the matching archived versions.
+// It returns nothing if holdings, the nodes' states of the requested targets, contains a copy.
 func (s *service) alternatives(ctx context.Context, t target.Target, holdings map[string][]*ringmodv1.Holding) (near, archived []string) {
 	for _, all := range holdings {
 		if slices.ContainsFunc(all, func(h *ringmodv1.Holding) bool { return h.GetCopy() != nil }) {
@@ -128,8 +128,8 @@ func explain(v *ring.View, up func(id string) bool, t target.Target, holding fun
 	return x
 }
 
-// ranks returns the replicas of a region, then its other nodes that have something
-// to say, by id.
+// ranks returns the replicas of p in a region, followed in ID order by the region's other nodes
+// that coordinate p or have a copy, a cached miss, a fill or an error for the target.
 func ranks(v *ring.View, region string, p ring.Partition, up func(id string) bool, holding func(id string) *ringmodv1.Holding) []*ringmodv1.Rank {
 	coord, hasCoord := coordinator(v, region, p, up)
 	replicas := v.Next().Replicas(region, p)
@@ -159,8 +159,8 @@ func ranks(v *ring.View, region string, p ring.Partition, up func(id string) boo
 	return all
 }
 
-// coordinator returns the lowest rank of a region that is up: of those that will
-// hold p and are there already, else of those that hold it now.
+// coordinator returns the first active node that is up in the region's next ranking for p. If there
+// is none, it returns the first node that is up in the current ranking.
 func coordinator(v *ring.View, region string, p ring.Partition, up func(id string) bool) (ring.Index, bool) {
 	for _, i := range v.Next().Ranks(region, p) {
 		if m := v.Member(i); m.State == ring.Active && up(m.ID) {
@@ -177,11 +177,10 @@ func coordinator(v *ring.View, region string, p ring.Partition, up func(id strin
 
 var errNoSubject = errors.New("the request names neither a module nor a target")
 
-// latestQuery is the query that has a target of its own.
+// latestQuery is the version query that maps to the @latest target.
 const latestQuery = "latest"
 
-// subject returns the targets that a request is about. Its errors are made for
-// the person who typed the name.
+// explainTargets returns the targets that req names. Its errors are user-facing.
 func explainTargets(req *ringmodv1.ExplainRequest) ([]target.Target, error) {
 	var targets []target.Target
 	var err error
@@ -200,9 +199,11 @@ func explainTargets(req *ringmodv1.ExplainRequest) ([]target.Target, error) {
 	return targets, nil
 }
 
-// Targets returns the objects that m stands for: list and latest of a module
-// without a version, the files of a canonical version, latest for that word, and
-// the query for everything else.
+// Targets returns the objects that m refers to, depending on its version:
+//   - none: the list and @latest
+//   - "latest": @latest
+//   - a canonical version: the .info, .mod and .zip
+//   - anything else: the version query
 func Targets(m module.Version) ([]target.Target, error) {
 	switch m.Version {
 	case "":

@@ -40,7 +40,7 @@ func partition(t *testing.T, name string) ring.Partition {
 	return ring.OfTarget(parsed)
 }
 
-// ranked returns the ids of a region's nodes in the order of their ranks.
+// ranked returns the IDs of a region's nodes in rank order for the named target.
 func ranked(t *testing.T, v *ring.View, region, name string) []string {
 	t.Helper()
 	var ids []string
@@ -50,7 +50,8 @@ func ranked(t *testing.T, v *ring.View, region, name string) []string {
 	return ids
 }
 
-// place is a rank as a test wants it: region, rank, id, what it is and has.
+// formatRank formats r as region, rank, node ID and flags. The digit before each flag fixes their
+// order.
 func formatRank(r *ringmodv1.Rank) string {
 	words := []string{r.GetRegion(), "-", r.GetNodeId()}
 	if r.Rank != nil {
@@ -83,7 +84,7 @@ func checkRanks(t *testing.T, x *ringmodv1.Explanation, want ...string) {
 	}
 }
 
-// explainOne asks about one target.
+// explainOne returns member via's explanation of one target.
 func explainOne(t *testing.T, c *cluster, via, name string) *ringmodv1.Explanation {
 	t.Helper()
 	resp, err := c.operator(via).Explain(t.Context(), explainTargetRequest(name))
@@ -109,7 +110,7 @@ func TestExplainShowsEachNodesRankAndCacheState(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := fiveNodes(t)
 			eu := ranked(t, c.view, "eu", zip)
-			first, second, last := eu[0], eu[1], eu[3] // the one before last has nothing to say
+			first, second, last := eu[0], eu[1], eu[3] // eu[2] has no state for the target, so it is omitted
 			failure := &ringmodv1.ErrorDetail{Reason: ringmodv1.Reason_REASON_UPSTREAM_BROKEN, Source: "mirror.example.com", Text: "500"}
 			c.setHolding(second, &ringmodv1.Holding{Target: zip, Copy: &ringmodv1.Copy{Target: zip, Size: 7}})
 			c.setHolding(last, &ringmodv1.Holding{Target: zip, Copy: &ringmodv1.Copy{Target: zip, Size: 7}})
@@ -145,7 +146,7 @@ func TestExplainShowsFallbackCoordinatorWhenReplicasAreDown(t *testing.T) {
 		if took := time.Since(start); took > 2*time.Second {
 			t.Errorf("took %v, want at most 2 s", took)
 		}
-		// The first spare rank stands in for the replicas.
+		// With both replicas down, the next node in rank order coordinates.
 		checkRanks(
 			t, x, "eu 0 "+eu[0]+" 1 down 3 silent", "eu 1 "+eu[1]+" 1 down 3 silent", "eu - "+eu[2]+" 2 coordinator",
 			"us 0 e 1 down 3 silent",
@@ -164,8 +165,8 @@ func TestExplainShowsFallbackCoordinatorWhenReplicasAreDown(t *testing.T) {
 	})
 }
 
-// TestExplainWhileNodesComeAndGo: a node that joins will own and does not coordinate yet,
-// one that leaves is listed for what it still holds.
+// A joining node is a replica but does not coordinate yet. A leaving node is listed because it
+// still has a copy.
 func TestExplainListsJoiningAndLeavingNodes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -211,7 +212,7 @@ func TestTargetsMapsModulesVersionsAndQueriesToObjects(t *testing.T) {
 	const azure, escaped = "github.com/Azure/azure-sdk-for-go", "github.com/!azure/azure-sdk-for-go"
 	tests := []struct {
 		path, version string
-		want          []string // nil: refused
+		want          []string // nil if an error is expected
 	}{
 		{azure, "", []string{"/@v/list", "/@latest"}},
 		{azure, "latest", []string{"/@latest"}},
@@ -219,7 +220,7 @@ func TestTargetsMapsModulesVersionsAndQueriesToObjects(t *testing.T) {
 		{azure, "main", []string{"/@v/main.info"}},
 		{azure, "Main", []string{"/@v/!main.info"}},
 		{azure, "v1", []string{"/@v/v1.info"}},
-		{azure, "v2.0.0", []string{"/@v/v2.0.0.info"}}, // fits no path without /v2
+		{azure, "v2.0.0", []string{"/@v/v2.0.0.info"}}, // a query, because the path does not end in /v2
 		{azure, "../../x", nil},
 		{azure, "a\x00b", nil},
 		{"", "", nil},
@@ -262,7 +263,7 @@ func TestExplainRejectsMalformedSubjects(t *testing.T) {
 	}
 }
 
-// FuzzExplain sends what anybody may send.
+// FuzzExplain checks that any request yields valid explanations or InvalidArgument.
 func FuzzExplain(f *testing.F) {
 	for _, req := range []*ringmodv1.ExplainRequest{
 		{},

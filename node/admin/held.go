@@ -66,8 +66,8 @@ func nameStrings(names []modname.Name) []string {
 	return all
 }
 
-// look returns the versions of n that the nodes ids have cached. If there are none and near is
-// set, it adds similar names from the nodes that responded.
+// cachedVersions returns the versions of n that the nodes ids have cached. If there are none and
+// near is set, it adds similar names from the nodes that responded.
 func (s *service) cachedVersions(ctx context.Context, n modname.Name, near bool, ids []string) *ringmodv1.HeldResponse {
 	responses := s.collectHeld(ctx, ids, &ringmodv1.HeldRequest{Name: n.String(), Local: true})
 	merged := &ringmodv1.HeldResponse{}
@@ -90,7 +90,7 @@ func (s *service) cachedVersions(ctx context.Context, n modname.Name, near bool,
 	return merged
 }
 
-// near returns cached names that are similar to n.
+// similarNames returns cached names that are similar to n.
 func (s *service) similarNames(ctx context.Context, n modname.Name, ids []string) []string {
 	responses := s.collectHeld(ctx, ids, &ringmodv1.HeldRequest{Name: n.String(), Near: true, Local: true})
 	return nameStrings(modname.Nearest(n, func(yield func(modname.Name) bool) {

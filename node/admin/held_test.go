@@ -17,7 +17,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// stock is what a node holds, as MODULE@VERSION.
+// fakeInventory lists a node's cached versions as MODULE@VERSION.
 type fakeInventory []string
 
 func (s fakeInventory) Versions(_ context.Context, n modname.Name) (versions []string, more bool, err error) {
@@ -51,7 +51,8 @@ func (s fakeInventory) Near(_ context.Context, n modname.Name) ([]modname.Name, 
 	}, 5), nil
 }
 
-// newStocked is a cluster of two nodes that tell what they hold, as change leaves it.
+// newInventoryCluster returns a cluster of two nodes with inventories. It applies edits before
+// serving.
 func newInventoryCluster(t *testing.T, edits ...func(*cluster)) *cluster {
 	t.Helper()
 	c := newCluster(t, entry("n1", "eu", ""), entry("n2", "eu", ""))
@@ -77,8 +78,6 @@ func callHeld(t *testing.T, c *cluster, req *ringmodv1.HeldRequest) (versions, n
 	return strings.Join(h.GetVersions(), " "), strings.Join(h.GetNear(), " "), strings.Join(h.GetUnknown(), " ")
 }
 
-// Of a module without a version, explain lists what is held. A node of an older version names
-// versions and says no more of them.
 func TestExplainOfAModuleListsItsCachedVersions(t *testing.T) {
 	t.Parallel()
 	lines := func(h *ringmodv1.HeldModule) string {
@@ -129,8 +128,7 @@ func TestHeldMergesTheVersionsOfAllNodes(t *testing.T) {
 	}
 }
 
-// Of a node that does not answer, or does not know the question, it is not known what it
-// holds: that is never taken for nothing.
+// A node that is unreachable or does not support the request must not be treated as empty.
 func TestHeldReportsFailingNodesAsUnknown(t *testing.T) {
 	t.Parallel()
 	for name, m := range map[string]behavior{"hangs": hanging, "is dead": dead, "cannot be reached": noConn, "is older": healthy} {
@@ -148,7 +146,7 @@ func TestHeldReportsFailingNodesAsUnknown(t *testing.T) {
 	}
 }
 
-// emptyHanded is a purger that has met nothing.
+// noMatchPurger is a Purger whose purges match nothing.
 type noMatchPurger struct{ fakePurger }
 
 func (e *noMatchPurger) Purge(context.Context, []purge.Name, bool, string) (*ringmodv1.PurgeResponse, error) {
@@ -184,8 +182,8 @@ func TestExplainSuggestsSimilarNamesIfNothingIsCached(t *testing.T) {
 		{explainModuleRequest("example.com/m", "main"), "example.com/M"},
 		{explainTargetRequest("example.com/m/@v/v1.0.0.zip"), "example.com/M"},
 		{explainTargetRequest("sumdb/sum.test/latest"), ""},
-		{explainModuleRequest("example.com/m", "v1.2.3"), ""}, // a file of it is held
-		{explainModuleRequest("example.com/M", ""), ""},       // only its list is not
+		{explainModuleRequest("example.com/m", "v1.2.3"), ""}, // the version's zip is cached
+		{explainModuleRequest("example.com/M", ""), ""},       // versions are cached, although the list is not
 	} {
 		resp, err := c.operator("n2").Explain(t.Context(), row.req)
 		if got := strings.Join(resp.GetNear(), " "); err != nil || got != row.want {

@@ -26,34 +26,33 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// mood is how a fake member behaves towards its callers.
+// behavior is how a fake member responds to calls.
 type behavior int
 
 const (
 	healthy    behavior = iota
-	hanging             // takes calls and never answers
+	hanging             // accepts unary calls and never responds
 	dead                // refuses connections
-	noConn              // Conn has no connection to offer
-	mismatched          // answers as another member, about something else
+	noConn              // Conn returns an error
+	mismatched          // responds with the wrong member ID or targets
 )
 
-// cluster is members that reach each other over gRPC in memory. All have the same
-// view.
+// cluster is a set of members that share one view and are connected by in-memory gRPC.
 type cluster struct {
 	t         testing.TB
 	entries   []ring.Member
 	view      *ring.View
 	behaviors map[string]behavior
-	down      []string // as gossip sees it
+	down      []string // members that gossip reports as down
 	conns     map[string]*grpc.ClientConn
 	purger    admin.Purger
-	orders    map[string]*refresh.Orders               // by id
-	holdings  map[string]map[string]*ringmodv1.Holding // by id, by target
+	orders    map[string]*refresh.Orders               // by member ID
+	holdings  map[string]map[string]*ringmodv1.Holding // by member ID, then target
 
-	auditors    map[string]*fakeAuditor               // by id
-	inventories map[string]fakeInventory              // by id
-	filler      fakeFiller                            // of all
-	gateways    map[string][]*ringmodv1.GatewayReport // that have told the member of this id
+	auditors    map[string]*fakeAuditor               // by member ID
+	inventories map[string]fakeInventory              // by member ID
+	filler      fakeFiller                            // shared by all members
+	gateways    map[string][]*ringmodv1.GatewayReport // by ID of the member that received them
 }
 
 func entry(id, region, zone string) ring.Member {
@@ -75,7 +74,7 @@ func newCluster(t testing.TB, entries ...ring.Member) *cluster {
 	return c
 }
 
-// serve starts a member. The moods count when it is called.
+// serve starts a member. Its behavior is looked up on each call, so tests can change it later.
 func (c *cluster) serve(e ring.Member) {
 	listener := memconn.Listen(64 << 10)
 	server := grpc.NewServer(append(wire.ServerOptions(new(wire.Pool)), grpc.UnaryInterceptor(c.behaviorInterceptor(e.ID)))...)
@@ -146,12 +145,12 @@ func (c *cluster) config(id string) admin.Config {
 	return cfg
 }
 
-// operator returns a client of the member.
+// operator returns an AdminService client for the member.
 func (c *cluster) operator(id string) ringmodv1.AdminServiceClient {
 	return ringmodv1.NewAdminServiceClient(c.conns[id])
 }
 
-// hold gives a node something to say about a target.
+// setHolding sets the state that a node reports for h's target.
 func (c *cluster) setHolding(id string, h *ringmodv1.Holding) {
 	if c.holdings[id] == nil {
 		c.holdings[id] = map[string]*ringmodv1.Holding{}
@@ -184,7 +183,7 @@ func (c *cluster) Members() []member.Status {
 	return all
 }
 
-// Forget is as that of member.Membership, for members that cannot be told of it.
+// Forget imitates member.Membership.Forget.
 func (c *cluster) Forget(_ context.Context, id string, force bool) error {
 	i := slices.IndexFunc(c.entries, func(e ring.Member) bool { return e.ID == id })
 	switch {
@@ -197,7 +196,7 @@ func (c *cluster) Forget(_ context.Context, id string, force bool) error {
 	return nil
 }
 
-// caller is a member's connections. It objects to calls that must not be.
+// fakeConns implements admin.Conns. It fails the test if a member calls itself or a nonmember.
 type fakeConns struct {
 	c    *cluster
 	self string
@@ -216,7 +215,7 @@ func (k fakeConns) Conn(id string) (grpc.ClientConnInterface, error) {
 	return nil, errors.New("no connection")
 }
 
-// holder is a node's disk.
+// fakeHolder implements admin.Holder with the states set by setHolding.
 type fakeHolder struct {
 	c  *cluster
 	id string

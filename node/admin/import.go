@@ -26,19 +26,21 @@ import (
 )
 
 const (
-	maxProofBytes     = 512 << 20 // bytes of files of checksum databases in one import
-	importConcurrency = 8         // files that are stored side by side
-	// maxUnanswered is how many files of a caller that answers are under way (admin.proto). All of
-	// them can wait for its answers, which come behind them.
+	maxProofBytes     = 512 << 20 // total size of the checksum database files in one import
+	importConcurrency = 8         // files stored concurrently
+	// maxUnacknowledged is how many files a client that sends proofs on demand may have in flight
+	// (see admin.proto). All of them must be able to wait for proofs concurrently, because the
+	// proofs follow them on the stream.
 	maxUnacknowledged = 32
 )
 
-// Filler stores what is asked of it; *node.Node is one.
+// Filler returns objects, fetching and storing them on a miss. *node.Node implements it.
 type Filler interface {
 	Get(ctx context.Context, req cache.Request) (*cache.Object, error)
 }
 
-// Namer has lists name what was stored, also where upstream has lost it; *node.Node is one.
+// Namer adds an imported version to its module's list, even if upstream no longer has it.
+// *node.Node implements it.
 type Namer interface {
 	Name(ctx context.Context, m module.Version)
 }
@@ -61,7 +63,7 @@ func (s *service) Import(stream grpc.BidiStreamingServer[ringmodv1.ImportRequest
 		return err
 	}
 	err = i.run(ctx)
-	_ = i.group.Wait() // its work tells the caller of its own trouble
+	_ = i.group.Wait() // each goroutine reports its own error to the client
 	i.invalidateLists(ctx)
 	if errors.Is(context.Cause(ctx), errStopping) {
 		return errStopping
@@ -72,7 +74,7 @@ func (s *service) Import(stream grpc.BidiStreamingServer[ringmodv1.ImportRequest
 	return i.checkRetained(ctx)
 }
 
-// checkStaying returns an error if this node is being drained. Its hand-over could end before it
+// checkNotLeaving returns an error if this node is being drained. Its handover could end before it
 // includes the imported files.
 func (s *service) checkNotLeaving() error {
 	for _, m := range s.cfg.Membership.Members() {
@@ -83,27 +85,28 @@ func (s *service) checkNotLeaving() error {
 	return nil
 }
 
-// importer is one Import.
+// importer is the state of one Import call.
 type importer struct {
 	*service
 
 	fill        Filler
 	stream      grpc.BidiStreamingServer[ringmodv1.ImportRequest, ringmodv1.ImportResponse]
 	proofs      proofs
-	requester   *proofRequester // nil: the caller does not answer
-	proofSource upstream.Source // proofs or wants
+	requester   *proofRequester // nil unless the client sends proofs on demand
+	proofSource upstream.Source // proofs or requester
 	group       errgroup.Group
 	retention   retention
 
-	proofsDone int // of proofs.names, have been stored as far as they can be
+	proofsDone int // number of proofs.names already processed
 
+	// mu serializes sends on stream and guards updated.
 	mu      sync.Mutex
-	updated map[string]bool // the modules of new versions
+	updated map[string]bool // paths of the modules with new versions
 }
 
-// proofs are the files of checksum databases that came along.
+// proofs holds the checksum database files that the client sent ahead of the modules.
 type proofs struct {
-	names []target.Target // of the goroutine that receives
+	names []target.Target // used only by the receiving goroutine
 	bytes int
 
 	mu    sync.RWMutex
@@ -141,15 +144,16 @@ func bundleResponse(body io.ReadCloser, size int64) *upstream.Response {
 	return &upstream.Response{Body: body, Size: size, Source: "bundle"}
 }
 
-// brought is one file of a module beside the proofs.
+// importedFile is an upstream.Source that serves one module file and delegates all other targets to
+// a source of proofs.
 type importedFile struct {
 	upstream.Source
 
 	target    target.Target
 	open      func() (io.ReadCloser, error)
 	size      int64
-	h1        string // that came with it
-	generated bool   // from other files
+	h1        string // expected hash sent by the client, or ""
+	generated bool   // the client generated it from the version's other files
 }
 
 func (b *importedFile) Fetch(ctx context.Context, t target.Target) (*upstream.Response, error) {
@@ -163,7 +167,7 @@ func (b *importedFile) Fetch(ctx context.Context, t target.Target) (*upstream.Re
 	return bundleResponse(body, b.size), nil
 }
 
-// HasProofs is for upstream.HasProofs.
+// HasProofs reports whether the client supplies checksum database files; see upstream.HasProofs.
 func (b *importedFile) HasProofs() bool { return b.Source != upstream.Source(noProofs{}) }
 
 // Check implements upstream.Checker.
@@ -198,7 +202,7 @@ func (i *importer) run(ctx context.Context) error {
 	}
 }
 
-// file receives one file and has it stored.
+// receiveFile receives one file. It keeps a proof for later and starts storing a module file.
 func (i *importer) receiveFile(ctx context.Context, t target.Target, first *ringmodv1.ImportRequest) error {
 	in := &fileReader{recv: i.recv, next: first, remaining: upstream.Limit(t.Kind)}
 	b := &importedFile{Source: i.proofSource, target: t, h1: first.GetH1(), generated: first.GetMade()}
@@ -233,8 +237,8 @@ func (i *importer) receiveZip(ctx context.Context, b *importedFile, in io.Reader
 	return i.store(ctx, b, cleanup)
 }
 
-// store begins to store a file of a module, when what proves it is there. done is
-// called when it is over.
+// store stores the proofs received so far, then starts storing b in the background. It calls done
+// when b is no longer needed.
 func (i *importer) store(ctx context.Context, b *importedFile, done func()) error {
 	if err := i.storeProofs(ctx); err != nil {
 		done()
@@ -242,7 +246,7 @@ func (i *importer) store(ctx context.Context, b *importedFile, done func()) erro
 	}
 	i.group.Go(func() error {
 		defer done()
-		if b.generated && i.fetchOriginal(ctx, b) { // which lists name
+		if b.generated && i.fetchOriginal(ctx, b) { // the original was stored instead, and lists already include it
 			i.send(&ringmodv1.ImportResponse{Target: b.target.String()})
 			return nil
 		}
@@ -252,12 +256,12 @@ func (i *importer) store(ctx context.Context, b *importedFile, done func()) erro
 	return nil
 }
 
-// prove stores the proofs, each as far as it can be proven itself.
+// storeProofs verifies and stores the proofs received since the last call.
 func (i *importer) storeProofs(ctx context.Context) error {
 	ctx = upstream.WithBundle(ctx, &i.proofs)
 	names := i.proofs.names[i.proofsDone:]
 	i.proofsDone = len(i.proofs.names)
-	for _, kind := range []target.Kind{target.SumdbLookup, target.SumdbTile} { // a record brings the head that a tile is proven by
+	for _, kind := range []target.Kind{target.SumdbLookup, target.SumdbTile} { // a lookup supplies the tree head that verifies the tiles
 		work.Each(ctx, importConcurrency, names, func(t target.Target) {
 			if t.Kind == kind {
 				i.storeAndReport(ctx, t, func() (bool, error) { return i.get(ctx, t, nil) })
@@ -267,7 +271,7 @@ func (i *importer) storeProofs(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// tell calls get, which has t stored, and tells the caller what came of it.
+// storeAndReport calls store to store t and sends the result to the client.
 func (i *importer) storeAndReport(ctx context.Context, t target.Target, store func() (existed bool, err error)) {
 	resp := &ringmodv1.ImportResponse{Target: t.String()}
 	var existed bool
@@ -282,7 +286,7 @@ func (i *importer) storeAndReport(ctx context.Context, t target.Target, store fu
 		i.updated[t.Path] = true
 		i.mu.Unlock()
 	}
-	if err != nil && ctx.Err() != nil { // the end of the call tells why
+	if err != nil && ctx.Err() != nil { // the call's status reports the cause
 		return
 	}
 	if err != nil {
@@ -296,8 +300,8 @@ func (i *importer) storeAndReport(ctx context.Context, t target.Target, store fu
 	i.send(resp)
 }
 
-// outdateLists has all members look again at the lists of what was stored. Those of modules beyond maxOrders
-// they look at within a minute anyway.
+// invalidateLists invalidates the lists of the imported modules on all members. Beyond
+// maxInvalidations modules, the lists are left to expire, which takes at most a minute.
 func (i *importer) invalidateLists(ctx context.Context) {
 	if i.cfg.Refreshes == nil || len(i.updated) == 0 {
 		return
@@ -316,10 +320,11 @@ func (i *importer) invalidateLists(ctx context.Context) {
 func (i *importer) send(resp *ringmodv1.ImportResponse) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	_ = i.stream.Send(resp) // a caller that has left ends Recv
+	_ = i.stream.Send(resp) // Recv reports a disconnected client
 }
 
-// recv returns what belongs to a file.
+// recv returns the next message that is part of a file. It passes replies to proof requests to
+// i.requester.
 func (i *importer) recv() (*ringmodv1.ImportRequest, error) {
 	for {
 		req, err := i.stream.Recv()
@@ -329,7 +334,8 @@ func (i *importer) recv() (*ringmodv1.ImportRequest, error) {
 	}
 }
 
-// better reports whether the file of b is available from upstream or another node, and stores that one.
+// fetchOriginal tries to store upstream's or another node's copy of the generated file b, and
+// reports whether it succeeded.
 func (i *importer) fetchOriginal(ctx context.Context, b *importedFile) bool {
 	_, err := i.retain(ctx, b, func() (bool, error) {
 		return i.fetch(ctx, cache.Request{Target: b.target, Mode: cache.AllowFill, Whole: true}, nil)
@@ -337,7 +343,8 @@ func (i *importer) fetchOriginal(ctx context.Context, b *importedFile) bool {
 	return err == nil
 }
 
-// bring has b stored. Proofs in a folder that prove nothing do not keep it from being proven by the database itself.
+// storeFile stores b. If the client's proofs may have caused a failure, it retries with the
+// checksum database itself.
 func (i *importer) storeFile(ctx context.Context, b *importedFile) (existed bool, err error) {
 	existed, err = i.get(upstream.WithBundle(ctx, b), b.target, b)
 	if i.requester.mayHaveCaused(err) {
@@ -348,13 +355,14 @@ func (i *importer) storeFile(ctx context.Context, b *importedFile) (existed bool
 	return existed, err
 }
 
-// get makes the node fetch t from the bundle, and returns when it is stored.
+// get makes the node fill t from the bundle in ctx, and returns when it is stored.
 func (i *importer) get(ctx context.Context, t target.Target, b *importedFile) (existed bool, err error) {
 	return i.fetch(ctx, cache.Request{Target: t, Mode: cache.Coordinate, Hops: wire.MaxHops, Whole: true}, b)
 }
 
-// fetch returns when the file is cached and, if it belongs to a module, archived. Unless b is nil,
-// the cached file must have its content.
+// fetch returns when the file is cached and, if it belongs to a module, archived. If b is not nil,
+// a cached copy that no checksum database has verified must match it. existed reports whether the
+// node already had the file on disk.
 func (i *importer) fetch(ctx context.Context, req cache.Request, b *importedFile) (existed bool, err error) {
 	obj, err := i.fill.Get(ctx, req)
 	if err != nil {
@@ -394,13 +402,13 @@ func (b *importedFile) compare(ctx context.Context, cached string) error {
 	return &cache.Error{Reason: cache.Mismatch, Source: "import", Text: "it has hash " + h1 + ", but the cluster already has this version with hash " + cached}
 }
 
-// errTakenBack ends a file that the caller could not read to its end.
+// errWithdrawn means that the client abandoned a file that it could not read completely.
 var errWithdrawn = errors.New("file withdrawn by the client")
 
-// incoming reads one file.
+// fileReader reads the content of one file from the import stream.
 type fileReader struct {
 	recv      func() (*ringmodv1.ImportRequest, error)
-	next      *ringmodv1.ImportRequest // nil: to be received
+	next      *ringmodv1.ImportRequest // the file's first message, until it is consumed
 	remaining int64
 	data      []byte
 	ended     bool

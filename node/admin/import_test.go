@@ -10,7 +10,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// fullDisk gives all bytes of what is brought, and then cannot store them.
+// fullDisk is a Filler that can stream an object but fails requests that wait until it is stored.
 type fullDisk struct{}
 
 func (fullDisk) Get(_ context.Context, req cache.Request) (*cache.Object, error) {

@@ -15,7 +15,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// changing is a membership in which the state of all members can change during a call.
+// mutableMembership is a Membership whose members' state can change during a call.
 type mutableMembership struct {
 	*cluster
 

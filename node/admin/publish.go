@@ -19,17 +19,18 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-const maxTokenName = 200 // bytes that are logged
+const maxTokenName = 200 // bytes of a token name that are logged
 
-// Publisher creates versions; *publisher.Publisher does.
+// Publisher publishes module versions. *publisher.Publisher implements it.
 type Publisher interface {
-	// Check returns why m cannot be published, whatever its zip has.
+	// Check returns an error if m cannot be published, regardless of its content.
 	Check(ctx context.Context, m module.Version) error
-	// Publish creates m with the first size bytes of zip.
+	// Publish publishes the first size bytes of zip as m.
 	Publish(ctx context.Context, m module.Version, zip io.ReaderAt, size int64) (*ringmodv1.PublishResponse, error)
 }
 
-// Publish implements AdminService. When it returns, all members that can be reached look again.
+// Publish implements AdminService. Before it returns, it invalidates the module's lists on all
+// reachable nodes.
 func (s *service) Publish(stream grpc.ClientStreamingServer[ringmodv1.PublishRequest, ringmodv1.PublishResponse]) (err error) {
 	ctx, cancel := s.withShutdown(stream.Context())
 	defer cancel()
@@ -53,7 +54,8 @@ func (s *service) Publish(stream grpc.ClientStreamingServer[ringmodv1.PublishReq
 	return stream.SendAndClose(resp)
 }
 
-// receive writes the zip that a caller sends to a file, unless its version cannot be published.
+// receiveUpload copies the uploaded zip to w. It fails after the first message if the version
+// cannot be published.
 func (s *service) receiveUpload(ctx context.Context, stream grpc.ClientStreamingServer[ringmodv1.PublishRequest, ringmodv1.PublishResponse], w io.Writer) (m module.Version, tokenName string, size int64, err error) {
 	for first := true; ; first = false {
 		req, err := stream.Recv()
@@ -86,7 +88,7 @@ func (s *service) publish(ctx context.Context, m module.Version, zip io.ReaderAt
 	}
 	s.publisherLog(ctx).InfoContext(ctx, "version published", "module", m.Path, "version", m.Version, "outcome", resp.GetOutcome().String(), "h1", resp.GetH1())
 	orders, err := s.cfg.Refreshes.Orders.Give(refresh.Subject{Path: m.Path})
-	if err == nil { // else all look again within a minute
+	if err == nil { // otherwise cached lists expire within a minute
 		s.invalidate(ctx, orders[0])
 	}
 	return resp, nil
@@ -112,9 +114,9 @@ func (s *service) publisherLog(ctx context.Context) *slog.Logger {
 	return log
 }
 
-// PublishHere publishes by a server in the same process, which Register has returned.
+// PublishHere publishes m in-process, without gRPC. server must be a value returned by Register.
 func PublishHere(ctx context.Context, server ringmodv1.AdminServiceServer, m module.Version, zip io.ReaderAt, size int64) (*ringmodv1.PublishResponse, error) {
-	s := server.(*service) //nolint:errcheck,forcetypeassert // see above
+	s := server.(*service) //nolint:errcheck,forcetypeassert // Register always returns a *service
 	ctx, cancel := s.withShutdown(ctx)
 	defer cancel()
 	return s.publish(ctx, m, zip, size)

@@ -17,17 +17,17 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Purger removes objects from all nodes; *purge.Keeper does.
+// Purger removes objects from all nodes. *purge.Keeper implements it.
 type Purger interface {
-	// Purge writes purges, or lifts them, and tells all nodes. Errors are *cache.Error.
+	// Purge records or lifts purges and notifies all nodes. Errors are *cache.Error.
 	Purge(ctx context.Context, names []purge.Name, lift bool, text string) (*ringmodv1.PurgeResponse, error)
-	// Explain returns the tombstone that keeps a target away; nil where there is none.
+	// Explain returns the tombstone that blocks the named target, or nil.
 	Explain(name string) *ringmodv1.Tombstone
 }
 
-// Lister is a Purger that lists its purges; *purge.Keeper is.
+// Lister is implemented by a Purger that can list its purges, such as *purge.Keeper.
 type Lister interface {
-	// List returns what has been purged, the latest first.
+	// List returns the purges, newest first.
 	List() []*ringmodv1.PurgeRecord
 }
 
@@ -89,7 +89,7 @@ func (s *service) addArchived(ctx context.Context, n modname.Name, held *ringmod
 	held.Published = s.published(ctx, names)
 }
 
-const purgesPerMessage = 256 // in a message (admin.proto)
+const purgesPerMessage = 256 // documented in admin.proto
 
 func (s *service) Purges(_ *ringmodv1.PurgesRequest, stream grpc.ServerStreamingServer[ringmodv1.PurgesResponse]) (err error) {
 	defer s.finish(stream.Context(), "Purges", &err)
@@ -108,7 +108,7 @@ func (s *service) Purges(_ *ringmodv1.PurgesRequest, stream grpc.ServerStreaming
 	return nil
 }
 
-// suggest adds names of what is held that are like the subject of a purge that met nothing.
+// suggest adds similar cached names to held, for a purge that matched nothing.
 func (s *service) suggest(ctx context.Context, req *ringmodv1.PurgeRequest, held *ringmodv1.HeldResponse) {
 	text := req.GetTarget()
 	if m := req.GetModule(); m != nil {

@@ -17,7 +17,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// undertaker notes what it is asked for.
+// fakePurger records the arguments of the last purge.
 type fakePurger struct {
 	names []purge.Name
 	lift  bool
@@ -52,7 +52,7 @@ func TestPurgeExpandsValidSubjectsAndRejectsInvalidOnes(t *testing.T) {
 	for _, test := range []struct {
 		name string
 		req  *ringmodv1.PurgeRequest
-		want string // names, prefixes with a star; "" wants an error
+		want string // purged names, with * after a prefix; "" if an error is expected
 	}{
 		{"version", moduleRequest("example.com/M", "v1.0.0"), "example.com/!m/@v/v1.0.0.info example.com/!m/@v/v1.0.0.mod example.com/!m/@v/v1.0.0.zip"},
 		{"module", moduleRequest("example.com/M", ""), "example.com/!m/@v/* example.com/!m/@latest"},
@@ -88,8 +88,8 @@ func TestPurgeExpandsValidSubjectsAndRejectsInvalidOnes(t *testing.T) {
 	}
 }
 
-// The first message comes also where nothing is purged: an answer without one would be that of a
-// member that does not know the question.
+// An empty list still yields one message, so that a client can distinguish it from a member that
+// does not support the call.
 func TestPurgesAreListedInPagesOf256(t *testing.T) {
 	t.Parallel()
 	p := &fakePurger{}

@@ -24,25 +24,26 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// renewLimit is how long upstream may take for one object that is asked for at once: the
-// command line waits for 10 s. The question goes on.
+// renewTimeout limits how long Refresh waits for upstream per object. It is below the CLI's 10 s
+// timeout. The upstream request continues in the background.
 const renewTimeout = 8 * time.Second
 
-// Renewer has upstream asked again; *node.Node does.
+// Renewer fetches objects from upstream again. *node.Node implements it.
 type Renewer interface {
-	// Renew returns what upstream says of t under that order, and whether that is new.
-	// Nil, and nothing new, is the answer for what no client has asked for. Errors are *cache.Error.
+	// Renew fetches t for the invalidation with the given number and reports whether it changed. It
+	// returns a nil body for a @latest that is not cached. Errors are *cache.Error.
 	Renew(ctx context.Context, t target.Target, number uint64) (body []byte, changed bool, err error)
 }
 
-// Refreshes are what a member needs to give orders to refresh, and to pass them on.
+// Refreshes holds the dependencies for issuing and propagating invalidations, which package refresh
+// calls orders.
 type Refreshes struct {
 	Orders    *refresh.Orders
 	Renewer   Renewer
-	Followers func() []string // ids of the gateways that hear of orders from this member; nil = none
+	Followers func() []string // optional; IDs of the gateways that receive invalidations from this member
 }
 
-// Outdate takes orders over. It is that method of PeerService.
+// Outdate applies invalidations sent by another node. It implements that method of PeerService.
 func (r *Refreshes) Outdate(_ context.Context, req *ringmodv1.OutdateRequest) (*ringmodv1.OutdateResponse, error) {
 	if n := len(req.GetOrders()); n == 0 || n > maxInvalidations {
 		return nil, status.Errorf(codes.InvalidArgument, "%d orders, want 1 to %d", n, maxInvalidations)
@@ -60,10 +61,11 @@ func (r *Refreshes) followers() []string {
 	return r.Followers()
 }
 
-const maxInvalidations = 256 // of a request (peer.proto)
+const maxInvalidations = 256 // per Outdate request; see peer.proto
 
-// Refresh implements AdminService. All are told at once, and upstream is asked beside that:
-// a node that is asked on behalf of the order hears of it in the question.
+// Refresh implements AdminService. It broadcasts the invalidation and fetches the objects
+// concurrently. That is safe because each fetch carries the invalidation's number, so a coordinator
+// need not have received the broadcast.
 func (s *service) Refresh(ctx context.Context, req *ringmodv1.RefreshRequest) (_ *ringmodv1.RefreshResponse, err error) {
 	defer s.finish(ctx, "Refresh", &err)
 	if s.cfg.Refreshes == nil {
@@ -93,7 +95,7 @@ func (s *service) Refresh(ctx context.Context, req *ringmodv1.RefreshRequest) (_
 	return resp, nil
 }
 
-// refreshed returns what a request is about, and what is asked for at once.
+// refreshTargets returns the subject to invalidate and the targets to fetch immediately.
 func refreshTargets(req *ringmodv1.RefreshRequest) (refresh.Subject, []target.Target, error) {
 	switch s := req.GetSubject().(type) {
 	case *ringmodv1.RefreshRequest_Prefix:
@@ -115,8 +117,8 @@ func refreshTargets(req *ringmodv1.RefreshRequest) (refresh.Subject, []target.Ta
 	}
 }
 
-// renew tells what upstream says of t now; nil of a @latest that no client has asked for before,
-// unless it is wanted.
+// renew fetches t again and describes the result. It returns nil for a @latest that is not cached,
+// unless the request named it explicitly.
 func (s *service) renew(ctx context.Context, t target.Target, number uint64, explicit bool) (result *ringmodv1.Refreshed) {
 	ctx, cancel := context.WithTimeout(ctx, renewTimeout)
 	defer cancel()
@@ -148,7 +150,7 @@ func (s *service) renew(ctx context.Context, t target.Target, number uint64, exp
 	return result
 }
 
-// fetch asks for t as a client would, under an order.
+// fetch requests t like a client, with the given invalidation number.
 func (s *service) fetch(ctx context.Context, t target.Target, number uint64) ([]byte, error) {
 	if s.cfg.Filler == nil {
 		return nil, nil
@@ -161,8 +163,9 @@ func (s *service) fetch(ctx context.Context, t target.Target, number uint64) ([]
 	return io.ReadAll(io.LimitReader(obj.Body, maxRead))
 }
 
-// outdate sends at most maxOrders orders to all nodes, and returns the members that confirmed them
-// and those that did not. Gateways receive them from the nodes that they follow.
+// invalidate sends at most maxInvalidations invalidations to all nodes, and returns the members
+// that confirmed them and those that did not. Gateways receive them from the nodes that they
+// follow.
 func (s *service) invalidate(ctx context.Context, orders ...refresh.Order) (confirmed, unconfirmed []string) {
 	notified := map[string]bool{}
 	req := &ringmodv1.OutdateRequest{}

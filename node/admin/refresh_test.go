@@ -13,7 +13,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// upstreamOf is what upstream says of a few targets.
+// fakeRenewer maps targets to upstream's responses.
 type fakeRenewer map[string]string
 
 func (u fakeRenewer) Renew(_ context.Context, t target.Target, number uint64) (body []byte, changed bool, err error) {
@@ -31,7 +31,7 @@ func (u fakeRenewer) Renew(_ context.Context, t target.Target, number uint64) (b
 	return []byte(text), true, nil
 }
 
-// refreshes are those of a member: n1 is followed by g1, n2 by g2.
+// refreshes returns a member's Refreshes. Gateway gN follows node nN.
 func (c *cluster) refreshes(id string) *admin.Refreshes {
 	if c.orders[id] == nil {
 		if c.orders == nil {
@@ -78,7 +78,6 @@ func TestRefreshInvalidatesReachableMembersAndRefetchesObjects(t *testing.T) {
 	}
 }
 
-// A @latest that no client has asked for is asked for when it is named.
 func TestRefreshFetchesUncachedLatestOnlyIfNamed(t *testing.T) {
 	t.Parallel()
 	const latest = "example.com/m/@latest"

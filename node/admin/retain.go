@@ -21,7 +21,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// importPatience is how long an import waits without progress for the archive, or for the disk
+// importStallTimeout is how long an import waits without progress for the archive, or for the disk
 // space that archiving frees. After that, each remaining file gets one attempt.
 const importStallTimeout = 2 * time.Minute
 
@@ -36,7 +36,7 @@ type retention struct {
 	limited   bool
 	room      int64 // bytes that this node had available at the start
 	perObject int64
-	share     float64 // of the imported bytes that stays on this node
+	share     float64 // fraction of the imported bytes that stays on this node
 
 	mu           sync.Mutex
 	used         float64
@@ -77,7 +77,8 @@ func (s *service) ownShare() float64 {
 	return min(1, float64(view.Spec().Replicas*self.Weight)/float64(max(1, total)))
 }
 
-// retain calls store, which stores the file of b, under the rules of retention.
+// retain calls store to store b. It enforces the space limit and retries while the archive is
+// failing or the disk is full; see retention.
 func (i *importer) retain(ctx context.Context, b *importedFile, store func() (existed bool, err error)) (existed bool, err error) {
 	cost := float64(b.size+i.retention.perObject) * i.retention.share
 	if !i.retention.charge(cost) {

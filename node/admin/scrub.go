@@ -36,7 +36,7 @@ func (s *service) Scrub(req *ringmodv1.ScrubRequest, stream grpc.ServerStreaming
 		return stream.Send(r)
 	}
 	progress := func(r *ringmodv1.ScrubResponse) error {
-		if r.GetDone() { // replaced by scrubResult
+		if r.GetDone() { // scrubResult builds the final message instead
 			return nil
 		}
 		return send(r)
@@ -64,7 +64,7 @@ func (s *service) scrubCall(req *ringmodv1.ScrubRequest) streamCall[ringmodv1.Sc
 	}
 }
 
-// untilEnding returns a context that is also canceled when this member stops.
+// withShutdown returns a context that is also canceled when this member shuts down.
 func (s *service) withShutdown(parent context.Context) (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(parent)
 	go func() {
@@ -77,7 +77,8 @@ func (s *service) withShutdown(parent context.Context) (context.Context, func())
 	return ctx, func() { cancel(nil) }
 }
 
-// toScrub returns the nodes that a request is about, sorted.
+// nodesToScrub returns the sorted IDs of the nodes that req names, or of all nodes that are up if
+// it names none.
 func (s *service) nodesToScrub(req *ringmodv1.ScrubRequest) ([]string, error) {
 	if req.GetLocal() {
 		if !slices.Equal(req.GetNodeIds(), []string{s.cfg.Self}) || s.cfg.Scrubber == nil {
@@ -112,7 +113,7 @@ func scrubResult(id string, last *ringmodv1.ScrubResponse, err error) *ringmodv1
 		NodeId: id, ObjectsChecked: last.GetObjectsChecked(), ObjectsTotal: last.GetObjectsTotal(),
 		BytesChecked: last.GetBytesChecked(), BytesTotal: last.GetBytesTotal(), Done: true, Error: last.GetError(),
 	}
-	if last.GetDone() { // else its findings have been sent
+	if last.GetDone() { // otherwise its findings were already relayed
 		result.Findings = last.GetFindings()
 	}
 	if err != nil {

@@ -21,11 +21,11 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// scrubber finds one bad object, unless err says that it cannot work.
+// fakeScrubber reports one corrupt object, or fails with err if it is set.
 type fakeScrubber struct {
 	id      string
 	err     error
-	started chan struct{} // nil, or closed when it has begun and then waits for the end
+	started chan struct{} // if not nil, ScrubNow closes it and blocks until canceled
 	ended   chan struct{}
 	rate    int64
 	all     bool
@@ -56,7 +56,7 @@ func (s *fakeScrubber) ScrubNow(ctx context.Context, rate int64, all bool, repor
 	return nil
 }
 
-// scrubbed are nodes that can scrub, and gateways that cannot.
+// scrubCluster is a cluster whose nodes have fake scrubbers.
 type scrubCluster struct {
 	*cluster
 
@@ -80,7 +80,7 @@ func newScrubCluster(t *testing.T) *scrubCluster {
 	return c
 }
 
-// reserve replaces a member by one with that configuration.
+// replaceMember replaces a member's server with one that uses cfg.
 func (c *scrubCluster) replaceMember(id string, cfg admin.Config) {
 	listener := memconn.Listen(64 << 10)
 	server := grpc.NewServer(wire.ServerOptions(new(wire.Pool))...)
@@ -99,7 +99,7 @@ func (c *scrubCluster) replaceMember(id string, cfg admin.Config) {
 	})
 }
 
-// scrub returns the last message of each node, and what was found.
+// scrub runs a scrub and returns each node's last message and the targets of all findings.
 func (c *scrubCluster) scrub(via string, req *ringmodv1.ScrubRequest) (last map[string]*ringmodv1.ScrubResponse, findings []string, err error) {
 	stream, err := c.operator(via).Scrub(c.t.Context(), req)
 	if err != nil {
@@ -178,7 +178,6 @@ func TestScrubRejectsInvalidNodeIDs(t *testing.T) {
 	}
 }
 
-// TestScrubEndsWithItsCaller leaves while two nodes are at it.
 func TestScrubStopsOnAllNodesWhenClientDisconnects(t *testing.T) {
 	t.Parallel()
 	c := newScrubCluster(t)
@@ -197,7 +196,6 @@ func TestScrubStopsOnAllNodesWhenClientDisconnects(t *testing.T) {
 	<-c.scrubbers["n2"].ended
 }
 
-// TestScrubEndsWithTheMember stops the asked one.
 func TestScrubFailsWhenTheServingMemberShutsDown(t *testing.T) {
 	t.Parallel()
 	c := newScrubCluster(t)

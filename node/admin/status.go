@@ -67,7 +67,8 @@ func addGossipStatus(members []*ringmodv1.MemberStatus, statuses []member.Status
 	}
 }
 
-// report adds each member's own report, except for removed members and those without an address.
+// addReports adds each member's own report, except for removed members and those without an
+// address.
 func (s *service) addReports(ctx context.Context, members []*ringmodv1.MemberStatus) {
 	var ids []string
 	for _, m := range members {
@@ -127,7 +128,7 @@ func remoteReport(ctx context.Context, conn grpc.ClientConnInterface, id string)
 	return resp.GetMembers()[0].GetReport(), nil
 }
 
-// Regions sums up the regions of a view, sorted by name.
+// Regions returns the status of each region in v, sorted by name.
 func Regions(v *ring.View, up func(id string) bool) []*ringmodv1.RegionStatus {
 	var all []*ringmodv1.RegionStatus
 	for _, name := range regionsOf(v) {
@@ -151,44 +152,45 @@ func regionsOf(v *ring.View) []string {
 	return slices.Compact(both)
 }
 
-// Local is the report of this process. What it does not have stays nil.
+// Local builds the status report of this process. View is required; the other sources may be nil.
 type Local struct {
-	Version string            // of the program
-	Started time.Time         // when the process did
-	View    func() *ring.View // of its membership; may return nil
+	Version string            // of the ringmod binary
+	Started time.Time         // process start time
+	View    func() *ring.View // may return nil
 	Usage   func() store.Usage
-	Fills   func() int // that run
+	Fills   func() int // number of running fills
 	Streams *Streams
 	Copies  Copies
-	// Compared tells what this node lacks; *antientropy.Comparer does.
+	// Compared reports the data that anti-entropy found missing on this node. *antientropy.Comparer
+	// implements it.
 	Compared interface {
 		Progress() (p antientropy.Progress, known bool)
 	}
-	// Moved returns how much of what is to be moved has moved, in thousandths, while
-	// the node joins or leaves.
+	// Moved returns the progress of the data transfer, in thousandths, while the node joins or
+	// leaves.
 	Moved     func() (perMille int, ok bool)
 	Hosts     *polite.Hosts
-	Routes    func() []*ringmodv1.UpstreamRoute // to upstream
-	Upstreams []string                          // names of those hosts that are in --upstream
+	Routes    func() []*ringmodv1.UpstreamRoute // network paths to upstream
+	Upstreams []string                          // names of the hosts in --upstream
 	// Databases are the checksum databases that this node serves.
 	Databases []*sumdb.DB
-	Replicas  int // in each region, by its settings
-	// ReplicaSetting returns the cluster-wide factor that replaces Replicas, or 0, and
-	// member.Membership.IgnoredReplicas.
+	Replicas  int // configured replicas per region
+	// ReplicaSetting returns the cluster-wide replication factor that overrides Replicas, or 0, and
+	// the result of member.Membership.IgnoredReplicas.
 	ReplicaSetting func() (count, ignored int)
-	// Archive tells how far behind it is; nil = there is none.
+	// Archive reports the archive's backlog and errors. It is nil without an archive.
 	Archive func() *ringmodv1.ArchiveReport
 
-	Certificates func() []*ringmodv1.CertificateStatus // that it shows or trusts
-	Gateways     func() []*ringmodv1.GatewayReport     // that have told it how they do
-	ClosedPorts  func() []*ringmodv1.ClosedPort        // of other members that are up
+	Certificates func() []*ringmodv1.CertificateStatus // those that the member presents or trusts
+	Gateways     func() []*ringmodv1.GatewayReport     // reports received from gateways
+	ClosedPorts  func() []*ringmodv1.ClosedPort        // unreachable ports of members that are up
 	JoinError    func() error                          // see life.Life.JoinError
 }
 
-// Copies tells what other nodes are still to get; *copies.Keeper does.
+// Copies reports the replication backlog. *copies.Keeper implements it.
 type Copies interface {
-	Hints() int         // objects that wait for members that were down
-	Lag() time.Duration // how long the one waits that has waited longest; 0 = none waits
+	Hints() int         // objects queued for members that were down
+	Lag() time.Duration // longest wait of a queued object, or 0 if there is none
 }
 
 // Report implements Reporter.
@@ -266,7 +268,7 @@ func (l *Local) Report() *ringmodv1.MemberReport {
 	return r
 }
 
-// maxHosts is how many upstream hosts a report tells of (admin.proto).
+// maxHosts limits the upstream hosts in a report, as documented in admin.proto.
 const maxHosts = 64
 
 func hostReports(h *polite.Hosts) []*ringmodv1.HostReport {
@@ -285,7 +287,7 @@ func hostReports(h *polite.Hosts) []*ringmodv1.HostReport {
 }
 
 func databaseReport(db *sumdb.DB) *ringmodv1.ChecksumDatabase {
-	records, problem := db.State(context.Background()) // from memory, or a document once
+	records, problem := db.State(context.Background()) // only the first call may read the disk
 	d := &ringmodv1.ChecksumDatabase{Name: db.Name(), Key: db.Key(), Records: uint64(records)}
 	if problem.Why != "" {
 		d.Trouble, d.Text, d.TroubleAge = problem.Why, wire.Line(problem.Text), durationpb.New(max(0, time.Since(problem.At)))
@@ -296,13 +298,13 @@ func databaseReport(db *sumdb.DB) *ringmodv1.ChecksumDatabase {
 	return d
 }
 
-// Streams counts the objects that a server is sending.
+// Streams counts the running CacheService.Get streams of a server.
 type Streams struct{ running atomic.Int64 }
 
-// Running returns how many there are now.
+// Running returns the current number of streams.
 func (s *Streams) Running() int { return int(s.running.Load()) }
 
-// Intercept is a grpc.StreamServerInterceptor for the server that counts.
+// Intercept is the grpc.StreamServerInterceptor that maintains the count.
 func (s *Streams) Intercept(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 	if info.FullMethod == ringmodv1.CacheService_Get_FullMethodName {
 		s.running.Add(1)

@@ -15,8 +15,8 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// troubled is a cluster in which most things go wrong: two regions, one node each
-// that is dead, hanging, lying, out of reach and gone, and two gateways.
+// newUnhealthyCluster returns a cluster with two regions, two gateways, two healthy nodes, a
+// forgotten node and one node for each faulty behavior.
 func newUnhealthyCluster(t *testing.T) *cluster {
 	t.Helper()
 	forgotten := entry("n9", "us", "")
@@ -32,7 +32,7 @@ func newUnhealthyCluster(t *testing.T) *cluster {
 	return c
 }
 
-// line is a member as a test wants it: id, up and down, whose report.
+// formatMember formats m as its ID, whether it is up, and the version in its report.
 func formatMember(m *ringmodv1.MemberStatus) string {
 	return strings.Join(strings.Fields(fmt.Sprint(m.GetMember().GetId(), " ", m.GetUp(), " ", m.GetReport().GetVersion())), " ")
 }
@@ -72,7 +72,6 @@ func TestStatusListsAllMembersPromptlyDespiteFaultyNodes(t *testing.T) {
 	}
 }
 
-// TestGatewayIsToldOfOnce has gateways tell several nodes of themselves, one after the other.
 func TestStatusKeepsOnlyTheNewestReportOfEachGateway(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -106,7 +105,7 @@ func TestStatusCountsUnderReplicatedAndUnavailablePartitions(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		// As the field comments say it, partition by partition.
+		// Compute the expected counts partition by partition, as admin.proto defines them.
 		below, none := map[string]uint32{}, map[string]uint32{}
 		for p := range ring.Partition(ring.Partitions) {
 			for _, region := range []string{"eu", "us"} {
@@ -150,7 +149,6 @@ func TestLocalStatusDoesNotContactOtherMembers(t *testing.T) {
 	})
 }
 
-// TestBeforeTheFirstView is a gateway that has not met anybody.
 func TestExplainFailsBeforeTheMemberHasJoined(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// A node of an older version names versions, and may have left some out.
+// A node of an older release returns only version names, and may truncate the list.
 func TestMergeVersionsIncludesNamesFromOlderNodes(t *testing.T) {
 	t.Parallel()
 	got := mergeVersions([]string{"new", "old"}, map[string]*ringmodv1.HeldResponse{

@@ -14,19 +14,20 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// wants are the files of checksum databases that an import needs and its caller is asked for.
+// proofRequester is an upstream.Source that requests checksum database files from an import's
+// client on demand.
 type proofRequester struct {
-	done <-chan struct{} // closed with the import
+	done <-chan struct{} // closed when the import ends
 	send func(*ringmodv1.ImportResponse)
 
-	supplied sync.Map // the names of databases whose files have come
+	supplied sync.Map // names of the databases for which the client has sent files
 
 	mu      sync.Mutex
 	pending map[string]*proofRequest
 }
 
-// mayMislead reports whether an error may come from what the caller has given, which may be damaged, or of
-// another database of that name.
+// mayHaveCaused reports whether err came from a database for which the client supplied files. Those
+// files may be corrupt or belong to another database with the same name. w may be nil.
 func (w *proofRequester) mayHaveCaused(err error) bool {
 	e, ok := errors.AsType[*cache.Error](err)
 	if w == nil || !ok {
@@ -38,12 +39,12 @@ func (w *proofRequester) mayHaveCaused(err error) bool {
 
 type proofRequest struct {
 	done chan struct{}
-	data []byte // nil: the caller has none
+	data []byte // nil if the client does not have the file
 }
 
 // Fetch implements upstream.Source.
 func (w *proofRequester) Fetch(ctx context.Context, t target.Target) (*upstream.Response, error) {
-	if t.Kind == target.SumdbLookup || t.Kind == target.SumdbTile { // the head in a folder is an old one
+	if t.Kind == target.SumdbLookup || t.Kind == target.SumdbTile { // never request the tree head: the client's copy is outdated
 		data, err := w.request(ctx, t.String())
 		if err != nil {
 			return nil, err
@@ -56,14 +57,16 @@ func (w *proofRequester) Fetch(ctx context.Context, t target.Target) (*upstream.
 	return noProofs{}.Fetch(ctx, t)
 }
 
-// noProofs is a caller that has no files of checksum databases.
+// noProofs is an upstream.Source without checksum database files. Its error makes the node query
+// the database itself.
 type noProofs struct{}
 
 func (noProofs) Fetch(_ context.Context, t target.Target) (*upstream.Response, error) {
 	return nil, &cache.Error{Reason: cache.NotCached, Source: "import", Text: NotInBundle + t.String(), MissingProof: cache.MissingFile(t), Err: upstream.ErrNotBrought}
 }
 
-// ask asks the caller once for all that wait for a file.
+// request asks the client for a file and waits for the reply. Concurrent calls for the same name
+// share one request.
 func (w *proofRequester) request(ctx context.Context, name string) ([]byte, error) {
 	w.mu.Lock()
 	req, inFlight := w.pending[name]
@@ -85,7 +88,7 @@ func (w *proofRequester) request(ctx context.Context, name string) ([]byte, erro
 	}
 }
 
-// answer takes what the caller answers; false: it is something else.
+// handleReply reports whether req is the reply to a proof request, and if so delivers it.
 func (w *proofRequester) handleReply(req *ringmodv1.ImportRequest) bool {
 	name := req.GetTarget()
 	if !strings.HasPrefix(name, "sumdb/") {

@@ -37,22 +37,22 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Times of rounds.
+// Scheduling of rounds.
 const (
 	DefaultPeriod = 5 * time.Minute
-	debounceDelay = time.Second      // after the placement changed, or Wake was called
-	minRetryDelay = 5 * time.Second  // after a round that has left something, doubling up to the period
-	drainInterval = time.Second      // between rounds of a node that is Leaving
-	startupGrace  = 15 * time.Second // after the start, for partners that are not known to be up
+	debounceDelay = time.Second      // between a placement change or Wake and the next round
+	minRetryDelay = 5 * time.Second  // after an incomplete round; doubles up to the period
+	drainInterval = time.Second      // between the rounds of a Leaving node
+	startupGrace  = 15 * time.Second // how long after startup unreachable partners keep Progress unknown
 )
 
-// Nodes connects to the other nodes; *conns.Set does.
+// Nodes provides access to the other nodes. It is implemented by *conns.Set.
 type Nodes interface {
 	Conn(id string) (grpc.ClientConnInterface, error)
 	Usable(id string) bool
 }
 
-// Store is what is compared; *store.Disk is one.
+// Store is the local store whose contents are compared. It is implemented by *store.Disk.
 type Store interface {
 	Sums(ctx context.Context) ([]store.Sum, error)
 	Keys(ctx context.Context, partition int, after store.Key, limit int) ([]store.Key, error)
@@ -61,49 +61,50 @@ type Store interface {
 	HasRoom() bool
 }
 
-// Puller gets objects from other nodes; *copies.Keeper is one.
+// Puller copies objects from other nodes. It is implemented by *copies.Keeper.
 type Puller interface {
-	// Pull gets an object from a holder and stores it, unless it is or comes here
-	// without us.
+	// Pull copies an object from holder and stores it. It returns false and no error if the object
+	// is already stored or is arriving by other means.
 	Pull(ctx context.Context, t target.Target, sha256 [32]byte, holder string) (pulled bool, err error)
 }
 
-// Hints tells of members for which more was to be announced than could be kept;
-// *copies.Keeper does.
+// Hints tracks members that missed announcements because their backlog overflowed. It is
+// implemented by *copies.Keeper.
 type Hints interface {
 	Unsynced(id string) bool
-	// Synced says that the member has been told to compare.
+	// Synced records that the member has been asked to run a round.
 	Synced(id string)
 }
 
 // Config configures a Comparer.
 type Config struct {
-	Self, Region string                 // of this node
-	View         func() *ring.View      // the placement as it is known now; may return nil
-	Changed      func() <-chan struct{} // closed when View or Nodes.Usable may have changed
+	Self, Region string                 // this node's ID and region
+	View         func() *ring.View      // returns the current placement, or nil
+	Changed      func() <-chan struct{} // returns a channel that is closed when View or Nodes.Usable may have changed
 	Nodes        Nodes
-	Store        Store // its Place must be Place
+	Store        Store // must partition objects with this package's Place
 	Pulls        Puller
-	Hints        Hints         // nil = none are lost
-	Period       time.Duration // of rounds; 0 = DefaultPeriod
-	// Declines reports what is not to be pulled though it is missing; nil = nothing.
+	Hints        Hints         // optional
+	Period       time.Duration // interval between rounds; if zero, DefaultPeriod
+	// Declines, if set, reports whether a missing object should not be pulled.
 	Declines func(t target.Target, theirs *ringmodv1.Copy) bool
 	// Unflushed reports whether fetched objects are waiting to be written to Store. It may be nil.
 	Unflushed func() bool
-	// OnConflict is called with a copy that differs from ours; nil = not called. It must not
+	// OnConflict, if set, is called when a peer's copy differs from the local one. It must not
 	// block.
 	OnConflict func(t target.Target, peer string, theirs *ringmodv1.Copy)
-	Orphans    *Orphans // learns what this node need not hold; nil = not needed
-	// OnView is called with members that have another view than ours; Caller returns the
-	// id of the member that makes a call. nil = not known.
+	Orphans    *Orphans // optional; updated with the orphaned partitions after each round
+	// OnView is called when a member's view differs from this node's. Caller returns the ID of the
+	// member that made an RPC. Both are optional.
 	OnView  func(id string, digest, seq uint64)
 	Caller  func(ctx context.Context) string
-	Metrics prometheus.Registerer // nil = none
-	Logger  *slog.Logger          // nil = silent
+	Metrics prometheus.Registerer // optional
+	Logger  *slog.Logger          // optional
 }
 
-// Place tells a store where an object belongs. The answer to a lookup holds the tree
-// head of its time, so that its bytes may differ.
+// Place returns the partition of an immutable object, or -1 for any other name. fixed reports
+// whether all copies must be identical. That is not so for checksum lookups, which include the tree
+// head that was current when they were fetched.
 func Place(name string) (partition int, fixed bool) {
 	t, err := target.Parse(name)
 	if err != nil || !t.Kind.Immutable() {
@@ -112,34 +113,33 @@ func Place(name string) (partition int, fixed bool) {
 	return int(ring.OfTarget(t)), t.Kind != target.SumdbLookup
 }
 
-// Progress is how far this node holds what it should. Bytes are those of objects used
-// within 7 days, as well as that is known: of partitions that need no comparison, all.
+// Progress describes how much of its share this node has. It counts the bytes of objects used in
+// the last 7 days. For partitions whose keys did not need comparing, it counts all bytes.
 type Progress struct {
-	Missing    int64 // bytes that another node holds and this one lacks
-	Total      int64 // bytes, with what is missing
-	Partitions int   // ours that lack something
+	Missing    int64 // bytes that a partner has and this node lacks
+	Total      int64 // bytes, including Missing
+	Partitions int   // owned partitions with missing objects
 }
 
-// Comparer compares and pulls for one node. Its methods may be called concurrently.
+// Comparer runs anti-entropy for one node. It is safe for concurrent use.
 type Comparer struct {
 	cfg     Config
 	log     *slog.Logger
 	metrics *metrics
 	wake    work.Signal
 
-	mem memory // of the goroutine in Run
+	mem memory // used only by Run and its rounds
 
 	mu         sync.Mutex
-	digest     uint64 // of the view that the rest is about
+	digest     uint64 // digest of the view to which the fields below apply
 	progress   Progress
-	compared   bool // with all that are there
-	leaving    bool // this node is
-	drainKnown bool // drain is known
+	compared   bool // all reachable partners were compared
+	leaving    bool // this node is Leaving
+	drainKnown bool // drain is valid
 	drain      drainState
 }
 
-// New returns a Comparer. It does no I/O. It panics when the metrics are registered
-// already.
+// New returns a Comparer without doing any I/O. It panics if the metrics are already registered.
 func New(cfg Config) *Comparer {
 	cfg.Period = cmp.Or(cfg.Period, DefaultPeriod)
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
@@ -155,14 +155,13 @@ func New(cfg Config) *Comparer {
 	return c
 }
 
-// Wake makes Run compare soon.
+// Wake makes Run start a round soon.
 func (c *Comparer) Wake() { c.wake.Notify() }
 
-// Progress tells how far this node is. It is known once each partition that is or
-// becomes ours has been compared, in the placement of now, with all its partners that
-// can be reached; where there are none there is nothing to miss. In the first 15 seconds
-// of Run all partners have to be reached, as none may have been met yet. What this node cannot
-// or will not pull does not count as missing.
+// Progress reports how much of its share this node has. The result is known once each owned
+// partition has been compared with all its reachable partners, if any, in the current placement. In
+// the first 15 seconds of Run, every partner must be reached, because the node may not have
+// connected to any yet. Objects that this node has no room for or declines do not count as missing.
 func (c *Comparer) Progress() (p Progress, known bool) {
 	digest := c.cfg.View().Digest()
 	c.mu.Lock()
@@ -170,7 +169,7 @@ func (c *Comparer) Progress() (p Progress, known bool) {
 	return c.progress, c.compared && c.digest == digest
 }
 
-// Run compares until ctx is done.
+// Run runs anti-entropy rounds until ctx is done.
 func (c *Comparer) Run(ctx context.Context) error {
 	c.mem.started = time.Now()
 	backoff, failures := work.Backoff{Min: minRetryDelay, Max: c.cfg.Period}, 0
@@ -193,9 +192,8 @@ func (c *Comparer) Run(ctx context.Context) error {
 	return nil
 }
 
-// rest waits for the time of the next round: at most for pause, until a little after
-// Wake was called or the placement is another one. Rounds never follow each other without a
-// rest.
+// waitForNextRound returns after pause, or debounceDelay after a call to Wake or a placement
+// change. It never returns immediately unless ctx is done, so rounds cannot run back to back.
 func (c *Comparer) waitForNextRound(ctx context.Context, view *ring.View, pause time.Duration) {
 	timeout := time.After(pause)
 	for woken := false; !woken; {
@@ -216,7 +214,7 @@ func (c *Comparer) waitForNextRound(ctx context.Context, view *ring.View, pause 
 	_ = work.Sleep(ctx, debounceDelay)
 }
 
-// compareViews calls OnView if the view of a member differs from ours.
+// compareViews calls OnView if a member's view differs from this node's.
 func (c *Comparer) compareViews(id string, digest, seq uint64) {
 	if c.cfg.OnView != nil && seq > 0 && digest != c.cfg.View().Digest() {
 		c.cfg.OnView(id, digest, seq)

@@ -11,8 +11,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Whatever was used lately and is somewhere is everywhere where it should be after one
-// round of each node; in the rounds after that nothing moves.
+// Objects unused for over 7 days must not be copied, and later rounds must pull nothing.
 func TestRecentlyUsedObjectsConvergeOnAllReplicas(t *testing.T) {
 	t.Parallel()
 	for _, ids := range [][]string{{"a1", "a2"}, {"a1", "a2", "a3"}, {"a1", "a2", "a3", "a4", "a5"}} {
@@ -27,7 +26,7 @@ func TestRecentlyUsedObjectsConvergeOnAllReplicas(t *testing.T) {
 
 func converge(t *testing.T, ids []string, random *rand.Rand) {
 	t.Helper()
-	time.Sleep(30 * 24 * time.Hour) // so that something can be old
+	time.Sleep(30 * 24 * time.Hour) // advance the clock so that objects can be old
 	w := newCluster(t, ids...)
 	old, names := map[string]bool{}, map[string]bool{}
 	for i := range 400 {
@@ -73,7 +72,7 @@ func converge(t *testing.T, ids []string, random *rand.Rand) {
 			t.Errorf("%s: %+v, %v", id, p, known)
 		}
 	}
-	// What stays different was compared once more at most.
+	// Partitions that still differ because of old objects are settled and not compared repeatedly.
 	if more := w.count("/ringmod.v1.PeerService/Keys") - keys; more > 2*len(old)*len(ids) {
 		t.Errorf("%d comparisons of partitions that had been compared, with %d old objects", more, len(old))
 	}
@@ -89,7 +88,7 @@ func replicasOf(t *testing.T, w *cluster, name string) []string {
 	return ids
 }
 
-// holders returns the nodes that hold an object, sorted.
+// holders returns the sorted IDs of the nodes that have an object.
 func holders(w *cluster, name string) []string {
 	var ids []string
 	for id, n := range w.nodes {
@@ -101,8 +100,7 @@ func holders(w *cluster, name string) []string {
 	return ids
 }
 
-// A node that joins gets what it will hold, the most recently used first, and says how
-// far it is.
+// The node must also report its progress and preserve each object's time of last use.
 func TestJoiningNodePullsItsShareMostRecentlyUsedFirst(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -131,7 +129,7 @@ func TestJoiningNodePullsItsShareMostRecentlyUsedFirst(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		pulled := n.takePulled()
-		if !slices.IsSortedFunc(pulled, func(a, b string) int { return (days[a] - days[b]) / 2 }) { // those that run at once
+		if !slices.IsSortedFunc(pulled, func(a, b string) int { return (days[a] - days[b]) / 2 }) { // concurrent pulls may swap adjacent days
 			t.Error("recently used objects were not pulled first")
 		}
 		want := 0
@@ -152,7 +150,6 @@ func TestJoiningNodePullsItsShareMostRecentlyUsedFirst(t *testing.T) {
 	})
 }
 
-// Nodes that are full do not copy at each other.
 func TestEvictedObjectsAreNotPulledBack(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -163,7 +160,7 @@ func TestEvictedObjectsAreNotPulledBack(t *testing.T) {
 			a.put(modName(i), "data")
 			b.put(modName(i), "data")
 		}
-		for i := range 30 { // they have made different choices
+		for i := range 30 { // the nodes evict different objects
 			a.evict(modName(i))
 			b.evict(modName(50 + i))
 		}
@@ -185,14 +182,13 @@ func TestEvictedObjectsAreNotPulledBack(t *testing.T) {
 				delete(b.evicted, modName(50+i))
 			}
 		})
-		time.Sleep(25 * time.Hour) // what was settled is looked at again
+		time.Sleep(25 * time.Hour) // settled partitions are compared again after a day
 		if got := b.takePulled(); len(got) != 30 {
 			t.Errorf("%d objects came back, want 30", len(got))
 		}
 	})
 }
 
-// A peer that is away is not waited for, and what it has comes when it is back.
 func TestDownPartnerDelaysProgressBrieflyAndIsComparedOnReturn(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -11,8 +11,8 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// compare finds what a partner holds of a partition that this node does not, and where
-// the two disagree.
+// compare compares the keys of one partition with a partner's. It records the objects that this
+// node lacks and reports conflicting copies.
 func (r *round) compare(ctx context.Context, ch check) error {
 	var mismatched []uint64
 	cold := int64(0)
@@ -40,7 +40,8 @@ func (r *round) compare(ctx context.Context, ch check) error {
 	return nil
 }
 
-// disagree looks closer at what seems to differ.
+// reportConflicts fetches the full checksums of objects whose short digests differ, and reports
+// those that really conflict.
 func (r *round) reportConflicts(ctx context.Context, ch check, hashes []uint64) error {
 	return r.copiesOf(ctx, ch.key.peer, ch.key.partition, hashes, func(_ uint64, theirs *ringmodv1.Copy) {
 		t, err := target.Parse(theirs.GetTarget())
@@ -61,8 +62,8 @@ func (r *round) reportConflicts(ctx context.Context, ch check, hashes []uint64) 
 	})
 }
 
-// merge visits the keys of a partition that this node or a peer holds, in the order of
-// their hashes; the side that does not hold a key is nil.
+// merge visits, in hash order, every key of a partition that this node or the peer has. The
+// argument for a side that lacks the key is nil.
 func (c *Comparer) merge(ctx context.Context, id string, p ring.Partition, visit func(ours *store.Key, theirs *ringmodv1.Key)) error {
 	next, stop := iter.Pull2(c.ourKeys(ctx, p))
 	defer stop()

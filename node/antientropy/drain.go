@@ -28,27 +28,27 @@ const (
 	// drainGrace limits how long new and declined objects delay a drain that is otherwise complete.
 	// Without it, a node that keeps serving misses, or whose heirs keep evicting, would never leave.
 	drainGrace   = 30 * time.Second
-	recentAge    = 10 * time.Second // age up to which an object is new
-	stallTimeout = 30 * time.Second // without progress, after which the heirs are named
+	recentAge    = 10 * time.Second // objects stored more recently than this count as new
+	stallTimeout = 30 * time.Second // time without progress after which the heirs are reported as obstacles
 
 	lossPageSize  = 1024
 	documentBatch = 32
 	maxAttached   = 1 << 20 // bytes of documents in one announcement; the heir pulls any others
 )
 
-// documentStore is an optional ability of Store.
+// documentStore is an optional interface of Store, needed to hand over documents.
 type documentStore interface {
 	DocumentNames(ctx context.Context) ([]string, error)
 	Document(name string) (store.Document, error)
 }
 
-// checkedStore is an optional ability of Store.
+// checkedStore is an optional interface of Store, needed to detect and count corrupt objects.
 type checkedStore interface {
 	Open(ctx context.Context, name string) (*store.Object, error)
 	Losses(from string, limit int) (all []store.Loss, next string, err error)
 }
 
-// receiver is an optional ability of Puller.
+// receiver is an optional interface of Puller that reports whether objects are still arriving.
 type receiver interface {
 	Receiving() bool
 }
@@ -59,9 +59,9 @@ var (
 	_ checkedStore  = (*store.Disk)(nil)
 )
 
-// remains counts the objects that heirs have not confirmed.
+// remainder counts the objects that heirs have not confirmed.
 type remainder struct {
-	objects, bytes int64 // pending
+	objects, bytes int64 // pending objects and their total size
 	recent         int64 // pending objects that are new
 	declined       int64
 }
@@ -100,15 +100,15 @@ func (u unconfirmed) total() (sum remainder) {
 type drainState struct {
 	remainder
 
-	sums     []store.Sum // of the store at the start of the round
+	sums     []store.Sum // the store's sums at the start of the round
 	lost     int64       // see Lost
 	waiting  string
-	caughtUp time.Time // since when only new and declined objects remain; zero if others do
+	caughtUp time.Time // since when only new and declined objects have remained; zero if others remain
 	changed  time.Time // when the number of pending objects last changed
 }
 
-// Left returns how much of this node's data some heir has not confirmed. It is known for a Leaving
-// node once everything has been compared in the current placement.
+// Left returns how much of this node's data at least one heir has not confirmed. The result is
+// known for a Leaving node once everything has been compared in the current placement.
 //
 // Objects that are arriving, were declined or await repair keep the result from being a known zero
 // for at most 30 s after all others are confirmed.
@@ -149,15 +149,15 @@ func (c *Comparer) Lost() int64 {
 	return c.drain.lost
 }
 
-// waitFor records that an heir lacks objects. The reason follows its ID in a sentence, and is empty
-// if the heir is copying them.
+// waitFor records that an heir lacks objects. reason completes a sentence that starts with the
+// heir's ID, and is empty if the heir is copying the objects.
 func (r *round) waitFor(id, reason string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.obstacles[id] = cmp.Or(r.obstacles[id], reason)
 }
 
-// reaches reports whether an heir is usable, and records an obstacle if it is not.
+// checkReachable reports whether an heir is usable, and records an obstacle if it is not.
 func (r *round) checkReachable(id string) bool {
 	usable := r.cfg.Nodes.Usable(id)
 	if !usable {
@@ -197,7 +197,7 @@ func (r *round) countLost() (lost int64, err error) {
 	return lost, err
 }
 
-// finishDrainRound has the heirs check their files, hands over the documents and publishes the
+// finishDrainRound makes the heirs check their files, hands over the documents and publishes the
 // result of the round.
 func (r *round) finishDrainRound(ctx context.Context, left remainder) {
 	// So far only indexes were compared. Files are checked last, to find damage that occurred during the drain.
@@ -206,7 +206,7 @@ func (r *round) finishDrainRound(ctx context.Context, left remainder) {
 		left = r.handOver(ctx)
 	}
 	var err error
-	if left.objects == left.recent { // an heir keeps a version in a list only if it finds the zip
+	if left.objects == left.recent { // documents go last: an heir keeps a version in a list only if it finds the zip
 		var documents remainder
 		documents, err = r.handOverDocuments(ctx)
 		left.add(documents)
@@ -242,8 +242,8 @@ func (r *round) finishDrainRound(ctx context.Context, left remainder) {
 
 type documentKey struct{ heir, name string }
 
-// handDocuments sends each list, @latest and query to the heirs that have not confirmed its content.
-// Upstream cannot restore the imported and deleted versions in them.
+// handOverDocuments sends each list, @latest and query to the heirs that have not confirmed its
+// content. Upstream cannot restore the imported and deleted versions in these documents.
 func (r *round) handOverDocuments(ctx context.Context) (remainder, error) {
 	documents, ok := r.cfg.Store.(documentStore)
 	if !ok {
@@ -261,7 +261,7 @@ func (r *round) handOverDocuments(ctx context.Context) (remainder, error) {
 			}
 		}
 	}
-	var mu sync.Mutex // guards open and err
+	var mu sync.Mutex // guards outstanding and err
 	outstanding := unconfirmed{}
 	for id, names := range byHeir {
 		work.Each(ctx, concurrency, slices.Collect(slices.Chunk(names, documentBatch)), func(batch []string) {
@@ -309,7 +309,8 @@ func (r *round) documentRequest(documents documentStore, id string, names []stri
 	return req, nil
 }
 
-// tellDocuments is tell for documents. If the call fails, all of them are pending.
+// announceDocuments is like sendAnnouncement, but records the confirmed documents so that they are
+// not sent again. If the call fails, all documents are pending.
 func (r *round) announceDocuments(ctx context.Context, id string, req *ringmodv1.AnnounceRequest) []verdict {
 	allPending := slices.Repeat([]verdict{pending}, len(req.GetCopies()))
 	if len(allPending) == 0 || r.isExcluded(id) || !r.checkReachable(id) {

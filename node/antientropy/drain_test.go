@@ -12,7 +12,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// putCold stores an object that anti-entropy does not pull.
+// putCold stores an object that has been unused for so long that anti-entropy does not pull it.
 func (n *node) putCold(name string) {
 	n.put(name, "data")
 	n.set(func() { n.used[name] = time.Now().Add(-100 * 24 * time.Hour) })
@@ -33,7 +33,7 @@ func (n *node) drainsWithin(limit time.Duration) bool {
 	return true
 }
 
-// nextReplicas returns the replicas of a name in a region, once all leaving nodes have left.
+// nextReplicas returns the replicas that a target has in a region once all leaving nodes have left.
 func (w *cluster) nextReplicas(region, name string) (replicas []*node) {
 	view := w.currentView()
 	for _, i := range view.Next().Replicas(region, partition(w.t, name)) {

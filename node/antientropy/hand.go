@@ -18,16 +18,17 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// handBatch keeps announcements below 1 MiB.
+// handoverBatch is the number of objects per announcement. It keeps requests below 1 MiB.
 const handoverBatch = 256
 
-// Orphans are the partitions whose objects this node need not hold any more. It may be
-// asked before its Comparer is made.
+// Orphans is the set of partitions whose objects this node no longer needs to store. The zero value
+// is an empty set, which can be used before the Comparer exists.
 type Orphans struct {
 	set atomic.Pointer[[ring.Partitions]bool]
 }
 
-// ClassOf returns what objects are worth: those that need not be here the least.
+// ClassOf returns an eviction classifier that assigns store.Orphaned, the class that is evicted
+// first, to objects in orphaned partitions, and calls fallback for all others.
 func (o *Orphans) ClassOf(fallback func(name string) store.Class) func(name string) store.Class {
 	return func(name string) store.Class {
 		if set := o.set.Load(); set != nil {
@@ -39,12 +40,13 @@ func (o *Orphans) ClassOf(fallback func(name string) store.Class) func(name stri
 	}
 }
 
-// heirs are the new owners of foreign partitions that answer, with their sums of those that
-// differ.
+// heirSums maps each heir that responded to its sums of the partitions that differ from this
+// node's.
 type heirSums map[string]map[ring.Partition]store.Sum
 
-// handOver announces to the heirs of foreign partitions what they lack, and returns what they have
-// not confirmed. It marks partitions as orphans that have long been foreign and that an heir has.
+// handOver announces to the heirs of unowned partitions the objects that they lack, and returns the
+// unconfirmed remainder. It marks a partition as orphaned if it has been unowned for orphanGrace
+// and none of its objects is pending.
 func (r *round) handOver(ctx context.Context) (left remainder) {
 	sums := heirSums{}
 	for _, id := range sortedIDs(r.plan.heirs) {
@@ -88,8 +90,8 @@ func (r *round) handOver(ctx context.Context) (left remainder) {
 	return left
 }
 
-// hand hands over one partition, and returns what is unconfirmed. A leaving node needs the
-// confirmation of every heir. For any other node one is enough, because it keeps its own copy.
+// handOverPartition hands over one partition and returns the unconfirmed remainder. A leaving node
+// needs confirmation from every heir. Any other node needs only one, because it keeps its own copy.
 func (r *round) handOverPartition(ctx context.Context, p ring.Partition, sums heirSums) remainder {
 	ids := r.plan.heirIDs(p)
 	groups := [][]string{ids}
@@ -112,8 +114,8 @@ func (r *round) handOverPartition(ctx context.Context, p ring.Partition, sums he
 
 var errNoHeir = errors.New("no new replica is reachable")
 
-// handToAny announces the objects of a partition that none of these heirs has, and adds those that
-// none confirms to open.
+// handToAny announces the objects of a partition that none of the given heirs has, and adds those
+// that none confirms to outstanding.
 func (r *round) handToAny(ctx context.Context, p ring.Partition, ids []string, sums heirSums, outstanding unconfirmed) error {
 	ids = slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return sums[id] == nil || r.isExcluded(id) })
 	if len(ids) == 0 {
@@ -143,8 +145,8 @@ func (r *round) isVerified(id string, p ring.Partition) bool {
 	return ok && v.ours == r.sums[p] && time.Since(v.at) < verifiedTTL
 }
 
-// verify announces every object of a partition to an heir, which checks its files, and adds those
-// that it does not confirm to open.
+// verify announces every object of a partition to an heir, which checks its files, and adds the
+// unconfirmed ones to outstanding.
 func (r *round) verify(ctx context.Context, id string, p ring.Partition, outstanding unconfirmed) error {
 	var keys []store.Key
 	for k, err := range r.ourKeys(ctx, p) {
@@ -162,8 +164,8 @@ func (r *round) verify(ctx context.Context, id string, p ring.Partition, outstan
 	return nil
 }
 
-// unheld returns what none of these heirs holds of a partition. Where one holds all,
-// that is remembered.
+// missingFromAll returns the local keys of a partition that none of the given heirs has. If one
+// heir has all keys, the pair is recorded as settled.
 func (r *round) missingFromAll(ctx context.Context, p ring.Partition, ids []string, sums heirSums) ([]store.Key, error) {
 	var lacking map[string]store.Key
 	for i, id := range ids {
@@ -191,7 +193,7 @@ func (r *round) missingFromAll(ctx context.Context, p ring.Partition, ids []stri
 	return slices.Collect(maps.Values(lacking)), nil
 }
 
-// announce tells heirs of objects, and adds those that none confirms to open.
+// announce announces keys to the given heirs, and adds those that none confirms to outstanding.
 func (r *round) announce(ctx context.Context, keys []store.Key, ids []string, outstanding unconfirmed) error {
 	for batch := range slices.Chunk(keys, handoverBatch) {
 		req := &ringmodv1.AnnounceRequest{Verify: r.verifying}
@@ -227,7 +229,7 @@ func (r *round) announce(ctx context.Context, keys []store.Key, ids []string, ou
 	return nil
 }
 
-// verdict is what an heir does with an announced object, from worst to best.
+// verdict is an heir's response to an announced object, ordered from worst to best.
 type verdict uint8
 
 const (
@@ -236,7 +238,8 @@ const (
 	confirmed
 )
 
-// tell completes req, sends it to one heir and returns a verdict for each copy.
+// sendAnnouncement fills in the holder and view of req, sends it to one heir and returns a verdict
+// for each copy.
 func (r *round) sendAnnouncement(ctx context.Context, id string, req *ringmodv1.AnnounceRequest) ([]verdict, error) {
 	conn, err := r.cfg.Nodes.Conn(id)
 	if err != nil {

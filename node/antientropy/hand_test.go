@@ -10,8 +10,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// A node that leaves has nothing left when what it alone held is elsewhere, old or
-// not; and does not know that before it has asked.
+// Cold objects are handed over too. Left is unknown until the node is Leaving and has run a round.
 func TestLeftReachesZeroOnlyAfterHeirsHaveTheObjects(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -49,8 +48,6 @@ func TestLeftReachesZeroOnlyAfterHeirsHaveTheObjects(t *testing.T) {
 	})
 }
 
-// What heirs decline although they take new objects does not hold a node back; a heir
-// that is read-only does.
 func TestDecliningHeirBlocksADrainOnlyWhileReadOnly(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -59,7 +56,7 @@ func TestDecliningHeirBlocksADrainOnlyWhileReadOnly(t *testing.T) {
 		w.nodes["a2"].refuses = true
 		w.set(func() { w.readOnly = map[string]bool{"a2": true} })
 		w.place(map[string]ring.State{"a1": ring.Leaving})
-		w.nodes["a2"].room = -1 // so that it pulls nothing by itself
+		w.nodes["a2"].room = -1 // keeps the heir's own rounds from pulling
 		w.run()
 		time.Sleep(time.Minute)
 		if objects, _, known := w.nodes["a1"].Left(); !known || objects != 1 {
@@ -74,7 +71,6 @@ func TestDecliningHeirBlocksADrainOnlyWhileReadOnly(t *testing.T) {
 	})
 }
 
-// What belongs elsewhere is the first to be evicted after a day, if it is there.
 func TestUnownedObjectIsOrphanedAfterADayIfAnHeirHasIt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -99,14 +95,14 @@ func TestUnownedObjectIsOrphanedAfterADayIfAnHeirHasIt(t *testing.T) {
 			t.Error("an orphan though no other node has it")
 		}
 		w.set(func() { w.down["a2"], w.down["a3"] = false, false })
-		time.Sleep(3 * w.period) // two rounds, which may come a fifth late: one announces, one sees it held
+		time.Sleep(3 * w.period) // two rounds, each up to 20% late: one announces the object, the next finds it on the heirs
 		if class(unowned) != store.Orphaned || class(owned) != store.Private || class("nothing") != store.Private {
 			t.Errorf("foreign: %v, ours: %v", class(unowned), class(owned))
 		}
 		if got := holders(w, unowned); !slices.Equal(got, []string{"a1", "a2", "a3"}) {
 			t.Errorf("it is at %v", got)
 		}
-		w.place(map[string]ring.State{"a3": 0}) // now it is ours, too
+		w.place(map[string]ring.State{"a3": 0}) // with two nodes left, a1 owns every partition
 		time.Sleep(10 * time.Minute)
 		if class(unowned) != store.Private {
 			t.Error("still an orphan")

@@ -21,7 +21,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// modName is the name of a go.mod.
+// modName returns the target of the go.mod file of test module i.
 func modName(i int) string { return fmt.Sprintf("example.com/m%d/@v/v1.0.0.mod", i) }
 
 func partition(t testing.TB, name string) ring.Partition {
@@ -33,10 +33,11 @@ func partition(t testing.TB, name string) ring.Partition {
 	return ring.OfTarget(parsed)
 }
 
-// world is a cluster of nodes that are nothing but stores and Comparers. The first letter of an ID is the region.
+// cluster is a set of fake nodes, each consisting of a store and a Comparer. The first letter of an
+// ID is the region.
 type cluster struct {
 	t      *testing.T
-	period time.Duration // of the nodes that are added from now on; 0 = the usual
+	period time.Duration // Config.Period of nodes added later
 
 	mu       sync.Mutex
 	states   map[string]ring.State
@@ -46,10 +47,10 @@ type cluster struct {
 	changed  chan struct{}
 	nodes    map[string]*node
 	down     map[string]bool
-	calls    map[string]int // of each method
+	calls    map[string]int // RPC count by method
 }
 
-// newWorld has nodes that are Active.
+// newCluster returns a cluster of Active nodes.
 func newCluster(t *testing.T, ids ...string) *cluster {
 	t.Helper()
 	w := &cluster{t: t, states: map[string]ring.State{}, nodes: map[string]*node{}, down: map[string]bool{}, calls: map[string]int{}, changed: make(chan struct{})}
@@ -63,7 +64,7 @@ func newCluster(t *testing.T, ids ...string) *cluster {
 	return w
 }
 
-// place changes states; 0 takes a node out.
+// place applies state changes and publishes a new view. State 0 removes a node.
 func (w *cluster) place(states map[string]ring.State) {
 	w.t.Helper()
 	w.mu.Lock()
@@ -108,7 +109,7 @@ func (w *cluster) count(method string) int {
 	return w.calls[method]
 }
 
-// node is one node of a world. It has room for so many objects, if that is not 0.
+// node is one node of a cluster. Unless room is 0, it is full at that many objects.
 type node struct {
 	*antientropy.Comparer
 	*store.Mem
@@ -116,7 +117,7 @@ type node struct {
 	w       *cluster
 	id      string
 	orphans *antientropy.Orphans
-	server  peerServer // what others see of it
+	server  peerServer // handles RPCs from other nodes
 
 	mu        sync.Mutex
 	room      int
@@ -124,25 +125,25 @@ type node struct {
 	used      map[string]time.Time
 	pulled    []string // in order
 	pulling   int
-	refuses   bool // Announce declines
+	refuses   bool // Announce declines every object
 	old       bool // Announce behaves like that of a release without SupportsHandover
 	stuck     bool // Announce wants objects but never pulls them
 	receiving bool
 	unflushed atomic.Bool
 	damaged   map[string]bool // in the index, but the file is corrupt
 	losses    []store.Loss
-	announced map[string]bool // what was announced
+	announced map[string]bool // targets that were pulled because of an announcement
 	pullErr   error
 	conflicts []string
 }
 
-// node0 is the service of a node.
+// peerServer is the part of PeerService that a Comparer implements.
 type peerServer interface {
 	Digests(ctx context.Context, req *ringmodv1.DigestsRequest) (*ringmodv1.DigestsResponse, error)
 	Keys(req *ringmodv1.KeysRequest, stream grpc.ServerStreamingServer[ringmodv1.KeysResponse]) error
 }
 
-// add makes and runs a node.
+// add creates a node, replacing any with the same ID, but does not start it.
 func (w *cluster) add(id string) *node {
 	w.t.Helper()
 	n := &node{Mem: store.NewMem(), w: w, id: id, orphans: &antientropy.Orphans{}, evicted: map[string]time.Time{}, used: map[string]time.Time{}, announced: map[string]bool{}}
@@ -183,7 +184,6 @@ func (w *cluster) start(n *node) {
 	})
 }
 
-// put stores an object.
 func (n *node) put(name, data string) {
 	n.w.t.Helper()
 	p, err := n.Create(name)
@@ -203,7 +203,7 @@ func (n *node) holds(name string) bool {
 	return err == nil
 }
 
-// names returns what it holds, sorted.
+// names returns the sorted names of the stored objects.
 func (n *node) names() []string {
 	var names []string
 	_ = n.Walk(context.Background(), "", func(e store.Entry) bool {
@@ -219,7 +219,7 @@ func (n *node) set(change func()) {
 	change()
 }
 
-// taken returns what has been pulled since the last call.
+// takePulled returns the objects pulled since the last call.
 func (n *node) takePulled() []string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -249,7 +249,7 @@ func (n *node) HasRoom() bool {
 	return n.room == 0 || count < n.room
 }
 
-// declines tells of what was evicted while the other node had it.
+// declines rejects an object that this node evicted after the peer had stored it.
 func (n *node) declines(t target.Target, theirs *ringmodv1.Copy) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -269,7 +269,7 @@ func (n *node) Losses(string, int) ([]store.Loss, string, error) {
 	return n.losses, "", nil
 }
 
-// evict removes an object for want of room.
+// evict removes an object and records it as evicted.
 func (n *node) evict(name string) {
 	_ = n.Remove(name)
 	n.set(func() { n.evicted[name] = time.Now() })
@@ -322,7 +322,7 @@ func (n *node) fetch(ctx context.Context, t target.Target, sum [32]byte, holder 
 	return nil
 }
 
-// announce is what node/copies does: it pulls at once what it is told of.
+// announce imitates the Announce handler of package copies, but pulls synchronously.
 func (n *node) announce(ctx context.Context, req *ringmodv1.AnnounceRequest) *ringmodv1.AnnounceResponse {
 	resp := &ringmodv1.AnnounceResponse{ViewDigest: req.GetViewDigest(), ViewSeq: req.GetViewSeq()}
 	n.mu.Lock()

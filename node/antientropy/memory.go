@@ -17,24 +17,24 @@ const (
 	verifiedTTL       = time.Hour
 )
 
-// memory is what a Comparer knows from one round to the next.
+// memory is the state that a Comparer keeps between rounds.
 type memory struct {
-	started      time.Time // when Run did
-	plan         *plan     // of the last round
+	started      time.Time // when Run started
+	plan         *plan     // plan of the last round
 	settled      map[pairKey]pair
 	verified     map[pairKey]pair             // partitions whose files an heir has checked; theirs is unused
 	failed       map[uint64]failure           // by hash of the target
-	unownedSince map[ring.Partition]time.Time // since when a partition with objects is not ours
+	unownedSince map[ring.Partition]time.Time // for non-empty unowned partitions
 	handed       map[documentKey]uint64       // hash of the content that the heir confirmed
 }
 
 type pairKey struct {
 	peer      string
 	partition ring.Partition
-	heir      bool // that has all of what is here, and not a partner that has nothing more
+	heir      bool // peer is an heir that has all local objects, rather than a partner with nothing left to pull
 }
 
-// pair are the sums of two nodes whose difference is settled.
+// pair holds the sums of two nodes at a time when their difference required no further action.
 type pair struct {
 	ours, theirs store.Sum
 	at           time.Time
@@ -52,13 +52,15 @@ func newMemory() memory {
 	}
 }
 
-// isSettled reports whether a difference needs no other look.
+// isSettled reports whether the same two sums were settled within settledTTL, so that their keys
+// need not be compared again.
 func (m *memory) isSettled(key pairKey, ours, theirs store.Sum) bool {
 	p, ok := m.settled[key]
 	return ok && p.ours == ours && p.theirs == theirs && time.Since(p.at) < settledTTL
 }
 
-// prune forgets pairs that are not of the plan.
+// prune deletes the settled pairs whose peer has left or whose partition this node has gained or
+// lost.
 func (m *memory) prune() {
 	for key := range m.settled {
 		_, in := m.plan.view.Find(key.peer)
@@ -68,14 +70,14 @@ func (m *memory) prune() {
 	}
 }
 
-// hasFailed reports whether an object is not to be tried again yet.
+// inBackoff reports whether a pull of the object failed too recently to be retried.
 func (m *memory) inBackoff(hash uint64) bool {
 	f, ok := m.failed[hash]
 	return ok && time.Now().Before(f.until)
 }
 
-// fail notes a failure. With too many of them, all are forgotten: then they are tried
-// again too soon, which the period of rounds bounds.
+// recordFailure starts or extends an object's backoff. If the table is full, it is cleared first.
+// Objects are then retried early, but at most once per round.
 func (m *memory) recordFailure(hash uint64) {
 	if len(m.failed) >= maxFailures {
 		clear(m.failed)

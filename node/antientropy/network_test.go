@@ -22,7 +22,7 @@ func (w *cluster) Usable(id string) bool {
 // Conn implements antientropy.Nodes.
 func (w *cluster) Conn(id string) (grpc.ClientConnInterface, error) { return &conn{w: w, id: id}, nil }
 
-// conn calls a node in this process. It sees to the limits of peer.proto.
+// conn calls a node in the same process and checks the message limits in peer.proto.
 type conn struct {
 	w  *cluster
 	id string
@@ -83,11 +83,11 @@ func (c *conn) NewStream(ctx context.Context, _ *grpc.StreamDesc, method string,
 	return &stream{ctx: ctx, conn: c, node: n, pages: make(chan *ringmodv1.KeysResponse), done: make(chan error, 1)}, nil
 }
 
-// stream is both ends of a call of Keys.
+// stream is the client side of an in-process Keys call.
 type stream struct {
 	grpc.ClientStream
 
-	ctx   context.Context //nolint:containedctx // of the call
+	ctx   context.Context //nolint:containedctx // the context of the call
 	conn  *conn
 	node  *node
 	pages chan *ringmodv1.KeysResponse

@@ -13,14 +13,14 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Limits of what a peer can make us do.
+// Limits on the work that a peer can cause.
 const (
-	callTimeout   = 30 * time.Second // for a call of Digests or Announce
+	callTimeout   = 30 * time.Second // per Digests or Announce call
 	listTimeout   = 2 * time.Minute  // for all keys of a partition
 	peerTimeout   = 5 * time.Minute  // for all partitions of a peer
-	minVerifyRate = 4 << 20          // bytes per second at which an heir checks its files, beyond callLimit
-	maxPage       = 1024             // keys in a message (peer.proto)
-	maxKeys       = 1 << 20          // of a partition
+	minVerifyRate = 4 << 20          // bytes per second; extends callTimeout when an heir checks its files
+	maxPage       = 1024             // keys per message, see peer.proto
+	maxKeys       = 1 << 20          // keys per partition
 )
 
 var errInvalidResponse = errors.New("invalid response")
@@ -31,7 +31,7 @@ func digestOf(p ring.Partition, s store.Sum) *ringmodv1.PartitionDigest {
 	}
 }
 
-// sumOf reads a digest; ok is false for one that nothing can have.
+// sumOf decodes a digest. ok is false if a field is out of range.
 func sumOf(d *ringmodv1.PartitionDigest) (p ring.Partition, s store.Sum, ok bool) {
 	if d.GetPartition() >= ring.Partitions || d.GetCount() > math.MaxInt64 || d.GetBytes() > math.MaxInt64 {
 		return 0, store.Sum{}, false
@@ -40,7 +40,7 @@ func sumOf(d *ringmodv1.PartitionDigest) (p ring.Partition, s store.Sum, ok bool
 	return ring.Partition(d.GetPartition()), s, true
 }
 
-// digests asks a peer which partitions differ, and returns its sums of those.
+// digests sends a peer the local sums of parts, and returns the peer's sums of those that differ.
 func (c *Comparer) digests(ctx context.Context, id string, parts []ring.Partition, sums []store.Sum) (map[ring.Partition]store.Sum, error) {
 	conn, err := c.cfg.Nodes.Conn(id)
 	if err != nil {
@@ -78,8 +78,7 @@ func (c *Comparer) digests(ctx context.Context, id string, parts []ring.Partitio
 	return differing, nil
 }
 
-// keysOf visits the keys that a peer holds of a partition, in the order of their
-// hashes.
+// keysOf visits a peer's keys of a partition in hash order.
 func (c *Comparer) keysOf(ctx context.Context, id string, p ring.Partition, visit func(*ringmodv1.Key) error) error {
 	last, n := uint64(0), 0
 	return c.keys(ctx, id, p, nil, func(k *ringmodv1.Key) error {
@@ -91,7 +90,8 @@ func (c *Comparer) keysOf(ctx context.Context, id string, p ring.Partition, visi
 	})
 }
 
-// copiesOf visits the copies of these hashes, at most maxPage, that a peer holds.
+// copiesOf visits a peer's full descriptions of the objects with the given hashes, of which there
+// must be at most maxPage.
 func (c *Comparer) copiesOf(ctx context.Context, id string, p ring.Partition, hashes []uint64, visit func(hash uint64, theirs *ringmodv1.Copy)) error {
 	n := 0
 	return c.keys(ctx, id, p, hashes, func(k *ringmodv1.Key) error {

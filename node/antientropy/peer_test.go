@@ -19,7 +19,6 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Two copies that differ stay, and that is reported, once.
 func TestConflictingCopiesAreKeptAndReportedOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -49,7 +48,6 @@ func TestConflictingCopiesAreKeptAndReportedOnce(t *testing.T) {
 	})
 }
 
-// What fails is tried again later, and counts as missing.
 func TestFailedPullCountsAsMissingAndIsRetried(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -70,7 +68,6 @@ func TestFailedPullCountsAsMissingAndIsRetried(t *testing.T) {
 	})
 }
 
-// A member whose hints were lost is asked to compare.
 func TestDigestsWithUnannouncedFlagTriggersARound(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -88,7 +85,6 @@ func TestDigestsWithUnannouncedFlagTriggersARound(t *testing.T) {
 	})
 }
 
-// What a caller may not send is refused.
 func TestInvalidDigestsAndKeysRequestsAreRejected(t *testing.T) {
 	t.Parallel()
 	w := newCluster(t, "a1")
@@ -110,7 +106,7 @@ func TestInvalidDigestsAndKeysRequestsAreRejected(t *testing.T) {
 	}
 }
 
-// liar answers with what its random numbers make of the truth.
+// faultyPeer adds random digests to its Digests responses and returns random keys.
 type faultyPeer struct {
 	*node
 
@@ -170,8 +166,6 @@ func (l faultyPeer) pages(req *ringmodv1.KeysRequest) (pages []*ringmodv1.KeysRe
 	return pages
 }
 
-// A peer that lies costs calls. It brings nothing here, takes nothing away, and does
-// not keep others from bringing.
 func TestFaultyPeerDoesNotAffectStoredObjectsOrOtherPulls(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(8) {
@@ -179,7 +173,7 @@ func TestFaultyPeerDoesNotAffectStoredObjectsOrOtherPulls(t *testing.T) {
 	}
 }
 
-// FuzzPeer lets the seed choose the lies.
+// FuzzPeer runs the faulty peer scenario with arbitrary seeds.
 func FuzzPeer(f *testing.F) {
 	for seed := range uint64(3) {
 		f.Add(seed)

@@ -8,15 +8,16 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// plan is what one view means for this node.
+// plan lists the partitions that this node compares or hands over in one view, and the peers
+// involved.
 type plan struct {
 	view     *ring.View
 	region   string
-	leaving  bool                        // this node is
-	owned    []bool                      // by partition: a replica in Next
-	unowned  []bool                      // by partition: what is here is for the heirs
-	partners map[string][]ring.Partition // of those that are ours, by member
-	heirs    map[string][]ring.Partition // of those that are foreign, by member
+	leaving  bool                        // this node is Leaving
+	owned    []bool                      // by partition: this node is a replica in Next
+	unowned  []bool                      // by partition: local objects must be handed over to the heirs
+	partners map[string][]ring.Partition // owned partitions to compare, by member ID
+	heirs    map[string][]ring.Partition // unowned partitions to hand over, by member ID
 }
 
 func newPlan(view *ring.View, self, region string) *plan {
@@ -26,7 +27,7 @@ func newPlan(view *ring.View, self, region string) *plan {
 	}
 	me, in := view.Find(self)
 	if !in {
-		me = math.MaxUint16 // no member's
+		me = math.MaxUint16 // matches no member
 	}
 	p.leaving = in && view.Member(me).State == ring.Leaving
 	for part := range ring.Partition(ring.Partitions) {
@@ -43,9 +44,9 @@ func newPlan(view *ring.View, self, region string) *plan {
 	return p
 }
 
-// heirsOf returns the nodes that take over a foreign partition. If all nodes of the region are
-// leaving, these are the partition's replicas in its first remaining region, preferring shared regions
-// to local ones and local regions to remote ones.
+// heirsOf returns the nodes that take over an unowned partition. If all nodes of the region are
+// leaving, these are the partition's replicas in its first remaining region, preferring shared
+// regions to local ones and local regions to remote ones.
 func (p *plan) heirsOf(part ring.Partition) []ring.Index {
 	next := p.view.Next()
 	if !p.leaving || next.Size(p.region) > 0 {
@@ -61,7 +62,7 @@ func (p *plan) heirsOf(part ring.Partition) []ring.Index {
 	return best
 }
 
-// heirIDs is heirsOf with member IDs.
+// heirIDs is like heirsOf, but returns member IDs.
 func (p *plan) heirIDs(part ring.Partition) []string {
 	var ids []string
 	for _, i := range p.heirsOf(part) {
@@ -70,7 +71,7 @@ func (p *plan) heirIDs(part ring.Partition) []string {
 	return ids
 }
 
-// add notes a partition for each member of the lists but me.
+// addPartition appends p once to the entry of each member in lists, except me.
 func addPartition(byMember map[string][]ring.Partition, view *ring.View, p ring.Partition, me ring.Index, lists ...[]ring.Index) {
 	for _, list := range lists {
 		for _, i := range list {

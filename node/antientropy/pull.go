@@ -17,7 +17,8 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// pullAll gets what is wanted, until the placement or the room is another one.
+// pullAll pulls the wanted objects. It stops early if the placement changes or the store runs out
+// of room.
 func (r *round) pullAll(ctx context.Context) {
 	wants := r.sorted()
 	var group errgroup.Group
@@ -43,7 +44,6 @@ func (r *round) pullAll(ctx context.Context) {
 	}
 }
 
-// goesOn reports whether to pull on.
 func (r *round) canContinue(ctx context.Context) bool {
 	return ctx.Err() == nil && r.cfg.View().Digest() == r.plan.view.Digest() && r.cfg.Store.HasRoom()
 }
@@ -66,7 +66,7 @@ func (r *round) exclude(holder string) {
 	r.excluded[holder] = true
 }
 
-// pullSome gets objects of one partition from one holder.
+// pullBatch pulls objects that all have the same partition and holder.
 func (r *round) pullBatch(ctx context.Context, batch []*want) {
 	byHash := make(map[uint64]*want, len(batch))
 	hashes := make([]uint64, 0, len(batch))
@@ -94,7 +94,8 @@ func (r *round) pullBatch(ctx context.Context, batch []*want) {
 	}
 }
 
-// pullOne gets an object, unless it is not what it was said to be or not welcome.
+// pullOne pulls an object, unless the holder's description does not match w or Config.Declines
+// rejects it.
 func (r *round) pullOne(ctx context.Context, w *want, theirs *ringmodv1.Copy) {
 	t, sum, ok := w.match(theirs)
 	if !ok || r.cfg.Declines != nil && r.cfg.Declines(t, theirs) {
@@ -114,7 +115,7 @@ func (r *round) pullOne(ctx context.Context, w *want, theirs *ringmodv1.Copy) {
 		}
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		if peerErr, ok := errors.AsType[*wire.PeerError](err); !ok || peerErr.Code != codes.Unavailable { // else another may have it: the holder may just have left
+		if peerErr, ok := errors.AsType[*wire.PeerError](err); !ok || peerErr.Code != codes.Unavailable { // no backoff if the holder is unavailable: it may have just left, and another node may have the object
 			r.mem.recordFailure(w.hash)
 		}
 		r.incomplete = true
@@ -127,7 +128,8 @@ func (r *round) pullOne(ctx context.Context, w *want, theirs *ringmodv1.Copy) {
 	}
 }
 
-// read returns what a copy is of, if it is what was wanted.
+// match returns the target and SHA-256 of a peer's copy, and reports whether it is the wanted
+// object.
 func (w *want) match(theirs *ringmodv1.Copy) (t target.Target, sum [32]byte, ok bool) {
 	t, err := target.Parse(theirs.GetTarget())
 	sum, ok = digestIn(theirs)

@@ -15,13 +15,14 @@ import (
 )
 
 const (
-	recentDays      = 7 // what was used within them is pulled
+	recentDays      = 7 // only objects used within this many days are pulled
 	maxWants        = 1 << 17
-	concurrency     = 8 // comparisons of partitions
-	pullConcurrency = 4 // pulls, which Puller bounds as well
+	concurrency     = 8 // partitions or document batches processed concurrently
+	pullConcurrency = 4 // the Puller applies its own limit as well
 )
 
-// round is one comparison with all partners.
+// round is the state of one pass that compares with all partners, pulls missing objects and hands
+// over unowned partitions.
 type round struct {
 	*Comparer
 
@@ -32,16 +33,16 @@ type round struct {
 
 	verifying bool // handOver makes the heirs check their files
 
-	mu             sync.Mutex // also held to use mem
+	mu             sync.Mutex // guards the fields below and Comparer.mem
 	wants          map[wantKey]*want
-	missing        int64 // bytes of the wants and of what has failed
+	missing        int64 // bytes of all missing objects, including those in backoff
 	coldBytes      map[ring.Partition]int64
 	checks         []check
-	openWants      map[ring.Partition]int // wants of each, those that were refused left out
-	excluded       map[string]bool        // peers that have failed, of which nothing more is asked
+	openWants      map[ring.Partition]int // missing objects by partition, excluding declined ones
+	excluded       map[string]bool        // peers that failed and get no more requests in this round
 	obstacles      map[string]string      // by heir, see waitFor
-	partnerSkipped bool                   // a partner that can be reached was not compared
-	incomplete     bool                   // there is a reason to come back soon
+	partnerSkipped bool                   // a partner that Progress requires was not compared
+	incomplete     bool                   // the next round should start early
 }
 
 type wantKey struct {
@@ -49,7 +50,7 @@ type wantKey struct {
 	hash      uint64
 }
 
-// want is an object that a partner holds and this node does not.
+// want is an object that a partner has and this node lacks.
 type want struct {
 	wantKey
 	digest     uint64
@@ -64,8 +65,8 @@ type check struct {
 	ours, theirs store.Sum
 }
 
-// round compares once, and reports whether all has come that should, and whether the
-// node is Leaving.
+// round runs one round. It reports whether nothing is left to retry, and whether the node is
+// Leaving.
 func (c *Comparer) round(ctx context.Context, view *ring.View) (complete, leaving bool) {
 	if c.mem.plan == nil || c.mem.plan.view != view {
 		c.mem.plan = newPlan(view, c.cfg.Self, c.cfg.Region)
@@ -91,7 +92,7 @@ func (c *Comparer) round(ctx context.Context, view *ring.View) (complete, leavin
 		case ctx.Err() != nil:
 		case c.cfg.Nodes.Usable(id):
 			r.compareWith(ctx, id)
-		default: // it may have been met in the view only
+		default: // the partner is down, or is in the view but not connected yet
 			r.incomplete = true
 			r.partnerSkipped = r.partnerSkipped || r.now.Sub(c.mem.started) < startupGrace
 		}
@@ -118,7 +119,8 @@ func (r *round) compareWith(ctx context.Context, id string) {
 	}
 	r.metrics.compared.Add(float64(len(parts)))
 	r.metrics.differing.Add(float64(len(differing)))
-	// Without the end of ctx: a partition for which there was no time counts as one that has failed.
+	// Ignore cancellation in Each, so that partitions left at the timeout fail instead of being
+	// skipped silently.
 	work.Each(context.WithoutCancel(ctx), concurrency, slices.Collect(maps.Keys(differing)), func(p ring.Partition) {
 		ch := check{pairKey{id, p, false}, r.sums[p], differing[p]}
 		if !r.hasRoom || r.isSettled(ch) {
@@ -130,7 +132,7 @@ func (r *round) compareWith(ctx context.Context, id string) {
 	})
 }
 
-// failed notes that a partner could not be compared.
+// peerFailed records that a call to a peer failed, which makes the round incomplete.
 func (r *round) peerFailed(ctx context.Context, id string, err error) {
 	r.log.DebugContext(ctx, "anti-entropy comparison failed", "peer", id, "err", err)
 	r.mu.Lock()
@@ -144,12 +146,12 @@ func (r *round) isSettled(ch check) bool {
 	return r.mem.isSettled(ch.key, ch.ours, ch.theirs)
 }
 
-// want notes an object that a partner alone holds.
+// addWant records an object that a partner has and this node lacks.
 func (r *round) addWant(w *want) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if other := r.wants[w.wantKey]; other != nil {
-		if rand.IntN(2) == 0 { // so that neither is asked for all, or again and again
+		if rand.IntN(2) == 0 { // choose at random, to spread the load and avoid always using a faulty holder
 			other.holder, other.digest = w.holder, w.digest
 		}
 		return
@@ -166,8 +168,7 @@ func (r *round) addWant(w *want) {
 	}
 }
 
-// shorten drops the half of the wants that were not used for longest: the next round
-// finds them again.
+// trimWants drops the least recently used half of the wants. The next round finds them again.
 func (r *round) trimWants() {
 	for _, w := range r.sorted()[maxWants/2:] {
 		delete(r.wants, w.wantKey)
@@ -175,8 +176,8 @@ func (r *round) trimWants() {
 	r.incomplete = true
 }
 
-// sorted returns the wants in the order in which they are pulled: the most recently
-// used first, and together what one call can ask for.
+// sorted returns the wants in pull order: most recently used first, then grouped by partition and
+// holder so that one Keys call covers many.
 func (r *round) sorted() []*want {
 	all := make([]*want, 0, len(r.wants))
 	for _, w := range r.wants {
@@ -190,7 +191,7 @@ func (r *round) sorted() []*want {
 	return all
 }
 
-// publish makes what is known by now Progress.
+// publish makes the results of the comparisons available to Progress.
 func (r *round) publish(compared bool) {
 	p := Progress{Missing: r.missing, Total: r.missing, Partitions: len(r.openWants)}
 	for part, owned := range r.plan.owned {
@@ -206,7 +207,7 @@ func (r *round) publish(compared bool) {
 	c.digest, c.leaving, c.progress, c.compared = digest, r.plan.leaving, p, compared
 }
 
-// came notes that n bytes are not missing any more.
+// reduceMissing records that n bytes were pulled or are no longer wanted.
 func (c *Comparer) reduceMissing(n int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -216,8 +217,9 @@ func (c *Comparer) reduceMissing(n int64) {
 	}
 }
 
-// settle remembers the comparisons that have nothing more to bring. What was refused for
-// want of room has more.
+// recordSettled remembers the comparisons that found nothing to pull, so that they are skipped
+// until a sum changes. It records nothing if the store is full, because objects may have been
+// declined for lack of room.
 func (r *round) recordSettled() {
 	if !r.cfg.Store.HasRoom() {
 		return

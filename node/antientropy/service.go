@@ -21,7 +21,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Digests is that of PeerService.
+// Digests implements PeerService.Digests.
 func (c *Comparer) Digests(ctx context.Context, req *ringmodv1.DigestsRequest) (_ *ringmodv1.DigestsResponse, err error) {
 	defer c.convertError(ctx, &err)
 	defer work.Recover(ctx, c.log, "serving Digests", &err)
@@ -62,7 +62,7 @@ func (c *Comparer) sums(ctx context.Context) ([]store.Sum, error) {
 	return all, nil
 }
 
-// Keys is that of PeerService.
+// Keys implements PeerService.Keys.
 func (c *Comparer) Keys(req *ringmodv1.KeysRequest, stream grpc.ServerStreamingServer[ringmodv1.KeysResponse]) (err error) {
 	ctx := stream.Context()
 	defer c.convertError(ctx, &err)
@@ -91,13 +91,13 @@ func (c *Comparer) Keys(req *ringmodv1.KeysRequest, stream grpc.ServerStreamingS
 	return pages.send()
 }
 
-// pages sends keys, so many in a message.
+// keyPager sends keys to a stream in messages of up to size keys.
 type keyPager struct {
 	c      *Comparer
 	stream grpc.ServerStreamingServer[ringmodv1.KeysResponse]
 	size   int
 	keys   []*ringmodv1.Key
-	err    error // of the last message
+	err    error // result of the last Send
 }
 
 func (p *keyPager) add(k *ringmodv1.Key) error {
@@ -116,7 +116,7 @@ func (p *keyPager) send() error {
 	return p.err
 }
 
-// ourKeys returns what is here of a partition, in the order of the hashes.
+// ourKeys returns the local keys of a partition in hash order.
 func (c *Comparer) ourKeys(ctx context.Context, p ring.Partition) iter.Seq2[store.Key, error] {
 	return func(yield func(store.Key, error) bool) {
 		var last store.Key
@@ -146,10 +146,12 @@ func unusedDays(used, now time.Time) uint32 {
 	return uint32(min(max(0, now.Sub(used)/day), 1<<20))
 }
 
-// copyBatch keeps messages with copies below 1 MiB.
+// copyBatch is the number of keys per message when they include copies. It keeps messages below 1
+// MiB.
 const copyBatch = 128
 
-// find returns the first object with this hash, and its copy, nil where there is none.
+// find returns the key of the first object with the given hash, including its copy, or nil if there
+// is none.
 func (c *Comparer) find(ctx context.Context, p ring.Partition, hash uint64) (*ringmodv1.Key, error) {
 	page, err := c.cfg.Store.Keys(ctx, int(p), store.Key{Hash: hash}, 1)
 	if err != nil || len(page) == 0 || page[0].Hash != hash {
@@ -183,7 +185,8 @@ func digestIn(c *ringmodv1.Copy) (sum [sha256.Size]byte, ok bool) {
 	return [sha256.Size]byte(c.GetSha256()), true
 }
 
-// end makes trouble with the index a status that does not tell the caller more.
+// convertError turns *err into a gRPC status. Index errors are logged, and their details are not
+// sent to the caller.
 func (c *Comparer) convertError(ctx context.Context, err *error) {
 	_, isStatus := status.FromError(*err)
 	_, hasPanicked := errors.AsType[*cache.Error](*err)

@@ -46,37 +46,37 @@ type Object struct {
 	Body io.ReadCloser
 }
 
-// Store is what a place must do to be an archive. Its methods may be called concurrently.
+// Store is the storage backend of an archive. Its methods are safe for concurrent use.
 type Store interface {
-	// Open returns the file of that name, fs.ErrNotExist where there is none.
+	// Open opens the named file. The error matches fs.ErrNotExist if it does not exist.
 	Open(ctx context.Context, name string) (*Object, error)
-	// Create stores content under a name that no file has. existing is the file that was there
-	// first; content is stored if both results are nil. After an error it may be stored all the
-	// same, or still come to be: who creates the name again, and finds an existing file, compares
-	// the bytes (Same).
+	// Create stores content under name unless that file exists, in which case it returns the
+	// existing file. If both results are nil, content was stored. After an error the write may have
+	// succeeded or may still succeed, so a caller that retries and finds an existing file should
+	// compare the content with Same.
 	Create(ctx context.Context, name string, content *io.SectionReader) (existing *Info, err error)
-	// Update replaces a small file by what change makes of it. old is nil where there is none;
-	// when change returns the same bytes, nothing is written. It may be called several times,
-	// also with what it has returned before.
+	// Update replaces a small file with the result of change. old is nil if the file does not
+	// exist. Nothing is written if the content is unchanged. change may be called several times,
+	// even with its own earlier result.
 	Update(ctx context.Context, name string, change func(old []byte) []byte) error
-	// Remove removes a file. Removing what is not there is no error.
+	// Remove removes a file. It is not an error if the file does not exist.
 	Remove(ctx context.Context, name string) error
-	// List yields the files whose names begin with prefix and are greater than after, in any order. An error is
-	// the last that it yields.
+	// List yields the files whose names start with prefix and sort after after, in any order. It
+	// stops after yielding an error.
 	List(ctx context.Context, prefix, after string) iter.Seq2[Info, error]
 }
 
-// Config says where an archive is.
+// Config specifies the location and settings of an archive.
 type Config struct {
-	URL string      // s3://BUCKET/PREFIX or file:///FOLDER
-	TLS *tls.Config // for stores by https; nil = the machine's authorities
+	URL string      // s3://BUCKET/PREFIX or file:///DIR
+	TLS *tls.Config // for HTTPS endpoints; if nil, the system's CAs are trusted
 
-	Encryption string // server-side encryption of new objects: "sse-s3" or "sse-kms"; "" = the bucket's default
-	KMSKeyID   string // for "sse-kms"; "" = the store's default key
+	Encryption string // server-side encryption of new objects: "sse-s3", "sse-kms", or "" for the bucket's default
+	KMSKeyID   string // for "sse-kms"; if empty, the store's default key is used
 }
 
-// Open returns the archive at an address. It does no I/O but reading settings, and fails only
-// for what no later attempt would mend.
+// Open returns the archive at cfg.URL. It reads local settings but does not contact the store, so
+// it fails only for configuration errors.
 func Open(cfg Config) (Store, error) {
 	u, err := url.Parse(sysfile.URL(cfg.URL))
 	if err != nil {
@@ -102,13 +102,13 @@ func Open(cfg Config) (Store, error) {
 	}
 }
 
-// A call may take baseTime, and a second more for each slowest bytes.
+// A call's timeout is baseTimeout plus the time to transfer its data at minBytesPerSecond.
 const (
 	baseTimeout       = 30 * time.Second
 	minBytesPerSecond = 64 << 10
 )
 
-// Patience returns how long to wait for a call that moves size bytes.
+// Patience returns the timeout for a call that transfers size bytes.
 func Patience(size int64) time.Duration {
 	return baseTimeout + time.Duration(size/minBytesPerSecond)*time.Second
 }
@@ -118,7 +118,8 @@ func Bytes(data []byte) *io.SectionReader {
 	return io.NewSectionReader(bytes.NewReader(data), 0, int64(len(data)))
 }
 
-// Read returns a small file, of limit bytes at most; fs.ErrNotExist where there is none.
+// Read returns the content of the named file, and fails if it exceeds limit bytes. The error
+// matches fs.ErrNotExist if the file does not exist.
 func Read(ctx context.Context, s Store, name string, limit int64) ([]byte, error) {
 	file, err := s.Open(ctx, name)
 	if err != nil {
@@ -132,7 +133,7 @@ func Read(ctx context.Context, s Store, name string, limit int64) ([]byte, error
 	return data, err
 }
 
-// Same reports whether the file of that name has the bytes of content.
+// Same reports whether the named file is identical to content.
 func Same(ctx context.Context, s Store, name string, content *io.SectionReader) (bool, error) {
 	file, err := s.Open(ctx, name)
 	if err != nil {

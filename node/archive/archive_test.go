@@ -17,13 +17,13 @@ import (
 
 var server *archivetest.Server
 
-// TestMain gives the process the variables of a server of its own, so that no test reads those
-// of the machine.
+// TestMain points the AWS environment variables at a test server, so that no test uses the
+// machine's settings.
 func TestMain(m *testing.M) {
 	server = archivetest.Start()
 	for _, kv := range server.Environ() {
 		name, value, _ := strings.Cut(kv, "=")
-		os.Setenv(name, value) //nolint:errcheck // for all tests
+		os.Setenv(name, value) //nolint:errcheck // the names are valid
 	}
 	code := m.Run()
 	server.Close()
@@ -41,7 +41,7 @@ func open(t *testing.T, url string) archive.Store {
 
 var buckets atomic.Int32
 
-// bucketURL returns the address of an empty prefix.
+// bucketURL returns the URL of a new, empty prefix.
 func bucketURL() string {
 	return "s3://modules/prefix-" + strings.Repeat("x", int(buckets.Add(1)))
 }
@@ -65,7 +65,7 @@ func TestDirectoryPassesStoreConformanceSuite(t *testing.T) {
 	archivetest.Run(t, func(t *testing.T) archive.Store { t.Helper(); return open(t, "file://"+t.TempDir()) })
 }
 
-func TestCreateRecognizesItsOwnWriteAfterALostResponse(t *testing.T) { //nolint:paralleltest // the server has one mood
+func TestCreateRecognizesItsOwnWriteAfterALostResponse(t *testing.T) { //nolint:paralleltest // it sets the shared server's fault
 	defer server.Trouble(nil)
 	lost := 0
 	server.Trouble(func(s *archivetest.Server, w http.ResponseWriter, r *http.Request) bool {
@@ -110,7 +110,7 @@ func TestProbeDetectsStoresWithoutConditionalWrites(t *testing.T) { //nolint:par
 		if left := srv.Files(); len(left) > 0 {
 			t.Errorf("the probe left %v", left)
 		}
-		var adding sync.WaitGroup // it is an archive all the same
+		var adding sync.WaitGroup // the store still works as an archive
 		for _, version := range []string{"v1.0.0", "v1.1.0", "v1.2.0", "v1.3.0", "v1.4.0"} {
 			adding.Go(func() { addVersions(t, s, version) })
 		}
@@ -153,8 +153,7 @@ func TestOpenValidatesTheURL(t *testing.T) {
 	}
 }
 
-// Operators read where the trouble is, what it is, and what to do.
-func TestS3ErrorsIncludeEndpointCodeAndFix(t *testing.T) { //nolint:paralleltest // the server has one mood
+func TestS3ErrorsIncludeEndpointCodeAndFix(t *testing.T) { //nolint:paralleltest // it sets the shared server's fault
 	defer server.Trouble(nil)
 	for code, fix := range map[string]string{
 		"InvalidAccessKeyId": "check AWS_ACCESS_KEY_ID", "SignatureDoesNotMatch": "AWS_SECRET_ACCESS_KEY", "AccessDenied": "s3:ListBucket",

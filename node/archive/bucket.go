@@ -19,24 +19,26 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 )
 
-// bucket is a Store in a bucket of a server that speaks S3.
+// bucket is a Store in an S3-compatible bucket.
 type bucket struct {
 	settings   *settings
 	client     atomic.Pointer[minio.Client] // replaced after a redirect to another region
 	name       string
 	prefix     string             // "" or ending in a slash
-	encryption encrypt.ServerSide // nil = the bucket's default
+	encryption encrypt.ServerSide // nil for the bucket's default
 
-	unconditional atomic.Bool // the server refuses conditions, or ignores them
+	unconditional atomic.Bool // the server rejects or ignores conditional writes
 	verified      atomic.Bool // TryCreate found that the server enforces If-None-Match
 	unquoted      atomic.Bool // the server accepts If-Match only without quotes
 	writing       work.KeyLock
 }
 
 const (
-	// writerKey is metadata by which a writer whose answer was lost knows its own file.
+	// writerKey is the metadata key of a random ID that lets a writer recognize its own object
+	// after a lost response.
 	writerKey = "Ringmod-Writer"
-	// lookTime is for a look whether a file has been created, also when the caller has given up.
+	// cleanupTimeout limits requests that run even after the caller's context ends: the check
+	// whether a failed PUT took effect, and the removal of a probe object.
 	cleanupTimeout = 10 * time.Second
 	// maxMismatches is how often a server may reject the current ETag before an update omits If-Match.
 	maxMismatches = 6
@@ -94,13 +96,13 @@ func (b *bucket) Create(ctx context.Context, name string, content *io.SectionRea
 			return existing, b.failure(err)
 		}
 	}
-	release, err := b.writing.Lock(ctx, b.prefix+name) // nothing else keeps two writers of this process apart
+	release, err := b.writing.Lock(ctx, b.prefix+name) // without conditions, only this lock serializes this process's writers
 	if err != nil {
 		return nil, err
 	}
 	defer release()
 	existing, err := b.create(ctx, name, content, false)
-	if err == nil && existing == nil { // so the 501 was about the condition, and not about encryption
+	if err == nil && existing == nil { // the 501 was caused by the condition, not by encryption
 		b.unconditional.Store(true)
 	}
 	return existing, b.failure(err)
@@ -156,7 +158,8 @@ func (b *bucket) create(ctx context.Context, name string, content *io.SectionRea
 	}
 }
 
-// Update implements Store. An unconditional write is read back, as another process may have come between.
+// Update implements Store. It reads an unconditional write back, because another process may have
+// overwritten it.
 func (b *bucket) Update(ctx context.Context, name string, change func([]byte) []byte) error {
 	release, err := b.writing.Lock(ctx, b.prefix+name)
 	if err != nil {
@@ -164,7 +167,7 @@ func (b *bucket) Update(ctx context.Context, name string, change func([]byte) []
 	}
 	defer release()
 	conditional, unquoted := !b.unconditional.Load(), b.unquoted.Load()
-	rejected, mismatches := "", 0 // the ETag that got 412, and how often it was current afterwards
+	rejected, mismatches := "", 0 // the ETag that got a 412, and how many times it was still current afterwards
 	for retry := new(retrier); ; {
 		var old []byte
 		body, info, err := b.open(ctx, name)
@@ -183,7 +186,7 @@ func (b *bucket) Update(ctx context.Context, name string, change func([]byte) []
 		if !absent && bytes.Equal(updated, old) || absent && updated == nil {
 			return nil
 		}
-		if rejected != "" && info.ETag == rejected { // no other writer came between: Ceph rejects quoted ETags
+		if rejected != "" && info.ETag == rejected { // the 412 was not caused by a race; Ceph, for example, rejects quoted ETags
 			mismatches++
 			unquoted, conditional = !unquoted, conditional && mismatches < maxMismatches
 		} else {
@@ -246,7 +249,7 @@ func (b *bucket) List(ctx context.Context, prefix, after string) iter.Seq2[Info,
 					return obj.Err
 				}
 				name := strings.TrimPrefix(obj.Key, b.prefix)
-				if name <= after || strings.HasPrefix(name, ".") || strings.HasSuffix(name, "/") { // a folder of some consoles
+				if name <= after || strings.HasPrefix(name, ".") || strings.HasSuffix(name, "/") { // some web consoles create directory markers that end in a slash
 					continue
 				}
 				if !yield(Info{Name: name, Size: obj.Size, Modified: obj.LastModified}, nil) {

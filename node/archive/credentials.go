@@ -13,18 +13,18 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 )
 
-// roleTime is how long what knows the role of a machine, container or service account may take.
+// credentialsTimeout limits getting credentials from a profile or for a role.
 const credentialsTimeout = 10 * time.Second
 
-// sources finds credentials in the environment, the AWS profile, or the role of the service account,
-// container or machine, in that order. Without any, requests are unsigned, unless the user has named
-// a source. It implements credentials.Provider.
+// credentialChain finds credentials in the environment, the AWS profile, or the role of the service
+// account, container or machine, in that order. Without any, requests are unsigned, unless the user
+// has configured a source explicitly. It implements credentials.Provider.
 type credentialChain struct {
 	env     credentials.EnvAWS
 	profile profile
-	role    *credentials.IAM // nil = disabled
-	roleEnv string           // the variable that names the role; "" = none does
-	expired func() bool      // of the source in use
+	role    *credentials.IAM // nil if disabled
+	roleEnv string           // the environment variable that configures the role, or ""
+	expired func() bool      // reports whether the current credentials have expired
 }
 
 func newCredentialChain(store *url.URL, transport *http.Transport) *credentialChain {
@@ -43,8 +43,9 @@ func newCredentialChain(store *url.URL, transport *http.Transport) *credentialCh
 	return s
 }
 
-// exchange returns where a service account gets credentials for its token: at the store itself, but for Amazon's; "" =
-// at Amazon's service for that.
+// stsEndpoint returns the endpoint at which a service account exchanges its token for credentials:
+// AWS_ENDPOINT_URL_STS, or else the store itself. For Amazon S3 the default is "", which selects
+// Amazon STS.
 func stsEndpoint(store *url.URL) string {
 	endpoint := os.Getenv("AWS_ENDPOINT_URL_STS")
 	if endpoint == "" && !strings.Contains(store.Hostname(), ".amazonaws.com") {
@@ -66,8 +67,8 @@ func (s *credentialChain) RetrieveWithCredContext(cc *credentials.CredContext) (
 		s.expired = s.profile.expired
 		return value, nil
 	}
-	if name != "" || !errors.Is(err, errNoSource) { // any other source would be another identity
-		return value, fmt.Errorf("no credentials from AWS profile %q: %v", cmp.Or(name, "default"), err) //nolint:errorlint // an address in it is not the store's
+	if name != "" || !errors.Is(err, errNoSource) { // falling back would silently switch to another identity
+		return value, fmt.Errorf("no credentials from AWS profile %q: %v", cmp.Or(name, "default"), err) //nolint:errorlint // bucket.failure would mistake a wrapped URL for the store's
 	}
 	if s.role != nil {
 		if value, err = s.role.RetrieveWithCredContext(cc); hasKeys(value) {
@@ -78,7 +79,7 @@ func (s *credentialChain) RetrieveWithCredContext(cc *credentials.CredContext) (
 	if s.roleEnv == "" {
 		return credentials.Value{SignerType: credentials.SignatureAnonymous}, nil
 	}
-	return credentials.Value{}, fmt.Errorf("no credentials from %s: %v", s.roleEnv, cmp.Or(err, errNoKeys)) //nolint:errorlint // see above
+	return credentials.Value{}, fmt.Errorf("no credentials from %s: %v", s.roleEnv, cmp.Or(err, errNoKeys)) //nolint:errorlint // bucket.failure would mistake a wrapped URL for the store's
 }
 
 func hasKeys(v credentials.Value) bool { return v.AccessKeyID != "" && v.SecretAccessKey != "" }

@@ -17,7 +17,7 @@ import (
 	"github.com/ringmod/ringmod/node/archive/archivetest"
 )
 
-// believe has the server refuse all keys but one, as stores do with those that were renewed.
+// acceptOnlyKey makes the server reject all other access keys as expired.
 func acceptOnlyKey(t *testing.T, key string) {
 	t.Helper()
 	t.Cleanup(func() { server.Trouble(nil) })
@@ -34,7 +34,7 @@ func writeFile(t *testing.T, file, text string) {
 	}
 }
 
-// Stores of one's own exchange the tokens of service accounts themselves.
+// A self-hosted store exchanges service account tokens itself, unless AWS_ENDPOINT_URL_STS is set.
 func TestServiceAccountGetsCredentialsFromTheStore(t *testing.T) {
 	token := filepath.Join(t.TempDir(), "token")
 	writeFile(t, token, "who I am")

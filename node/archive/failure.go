@@ -11,7 +11,7 @@ import (
 	"github.com/minio/minio-go/v7"
 )
 
-// cures are what to do about codes that no later attempt mends.
+// fixes maps S3 error codes that retries cannot resolve to advice for the operator.
 var fixes = map[string]string{ //nolint:gochecknoglobals // constant
 	minio.AccessDenied:             checkCredentials + ", and allow s3:GetObject, s3:PutObject, s3:DeleteObject and s3:ListBucket on the bucket",
 	"InvalidAccessKeyId":           checkCredentials,
@@ -24,7 +24,8 @@ var fixes = map[string]string{ //nolint:gochecknoglobals // constant
 
 const checkCredentials = "check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or the AWS profile"
 
-// failure describes a failed request: where, why, and what to do.
+// failure adds the bucket, the endpoint and any known fix to the error of a request. It returns nil
+// if err is nil.
 func (b *bucket) failure(err error) error {
 	if err == nil {
 		return nil
@@ -49,7 +50,7 @@ func (b *bucket) failure(err error) error {
 	return &responseError{text: text, cause: err}
 }
 
-// cure returns the fix for an error response, or "".
+// fix returns advice for an error response, or "".
 func (b *bucket) fix(err error) string {
 	resp := responseOf(err)
 	if resp.StatusCode == http.StatusForbidden {
@@ -73,7 +74,7 @@ func (b *bucket) fix(err error) string {
 	return fixes[resp.Code]
 }
 
-// responseError is an error response of the server, with its description.
+// responseError wraps an S3 error response with a message for the operator.
 type responseError struct {
 	text  string
 	cause error

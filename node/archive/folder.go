@@ -22,14 +22,14 @@ import (
 	"github.com/ringmod/ringmod/internal/sysfile"
 )
 
-// folder is a Store in a folder, which several machines may have mounted. Files are written
-// beside it and linked to their names.
+// dirStore is a Store in a directory, which several machines may share. It writes each file to a
+// temporary name and then links or renames it into place.
 type dirStore struct {
 	root      string
-	cleanOnce func() // removes what writers have left behind that died
+	cleanOnce func() // calls removeStaleTemps the first time
 }
 
-// leftover is how old a file of a writer is that no longer lives.
+// staleTempAge is the age at which a temporary file is assumed to belong to a crashed writer.
 const staleTempAge = 24 * time.Hour
 
 func openDir(root string) Store {
@@ -66,7 +66,8 @@ func infoOf(name string, info fs.FileInfo) Info {
 	return Info{Name: name, Size: info.Size(), Modified: info.ModTime()}
 }
 
-// failure says of a folder that is missing as a whole that it is, which is no absence of a file.
+// failure adds advice to err. If the whole archive directory is missing, the result does not match
+// fs.ErrNotExist, so it is not mistaken for an absent file.
 func (f *dirStore) failure(err error) error {
 	if errors.Is(err, syscall.EROFS) {
 		return fmt.Errorf("%w: mount it read-write; under systemd, add ReadWritePaths=%s to the unit", err, f.root)
@@ -75,7 +76,7 @@ func (f *dirStore) failure(err error) error {
 		return err
 	}
 	if _, statErr := os.Stat(f.root); statErr != nil {
-		return fmt.Errorf("the archive directory does not exist; create or mount it: %v", statErr) //nolint:errorlint // it is no ErrNotExist
+		return fmt.Errorf("the archive directory does not exist; create or mount it: %v", statErr) //nolint:errorlint // must not match fs.ErrNotExist
 	}
 	return err
 }
@@ -93,16 +94,16 @@ func (f *dirStore) Create(ctx context.Context, name string, content *io.SectionR
 	if err != nil {
 		return nil, err
 	}
-	defer sysfile.Remove(temp) //nolint:errcheck // else it is a leftover
+	defer sysfile.Remove(temp) //nolint:errcheck // removeStaleTemps removes it later
 	if err := mkdirAll(filepath.Dir(path)); err != nil {
 		return nil, err
 	}
 	err = os.Link(temp, path)
-	if err != nil && !errors.Is(err, fs.ErrExist) { // a file system without links, or a lost answer
+	if err != nil && !errors.Is(err, fs.ErrExist) { // the file system has no hard links, or its response was lost
 		err = f.renameNew(ctx, temp, path)
 	}
 	pathInfo, statErr := os.Stat(path)
-	tempInfo, _ := os.Stat(temp) // gone when it was renamed
+	tempInfo, _ := os.Stat(temp) // nil if it was renamed
 	switch {
 	case err == nil, statErr == nil && tempInfo != nil && os.SameFile(pathInfo, tempInfo):
 		return nil, syncDir(filepath.Dir(path))
@@ -114,7 +115,7 @@ func (f *dirStore) Create(ctx context.Context, name string, content *io.SectionR
 	}
 }
 
-// renameNew renames a file to a name that no other has.
+// renameNew renames temp to path unless path exists.
 func (f *dirStore) renameNew(ctx context.Context, temp, path string) error {
 	unlock, err := f.lock(ctx)
 	if err != nil {
@@ -127,14 +128,14 @@ func (f *dirStore) renameNew(ctx context.Context, temp, path string) error {
 	return sysfile.Rename(temp, path)
 }
 
-// write puts content into a new file among the aids, durably.
+// writeTemp writes content to a new file in auxDir and syncs it.
 func (f *dirStore) writeTemp(content io.Reader) (temp string, err error) {
 	if err := f.makeAuxDir(); err != nil {
 		return "", err
 	}
 	f.cleanOnce()
 	temp = filepath.Join(f.root, auxDir, "new-"+rand.Text())
-	file, err := sysfile.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o666) // by the umask: a web server may read it
+	file, err := sysfile.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o666) // leave permissions to the umask, so a web server can serve the archive
 	if err != nil {
 		return "", f.failure(err)
 	}
@@ -145,8 +146,8 @@ func (f *dirStore) writeTemp(content io.Reader) (temp string, err error) {
 	return temp, nil
 }
 
-// makeAids creates the folder of aids, but not the one of the archive: where a disk is not
-// mounted, files would lie in its place.
+// makeAuxDir creates auxDir but never the archive's root. A missing root may be an unmounted
+// volume, and files would end up on the wrong disk.
 func (f *dirStore) makeAuxDir() error {
 	if err := os.Mkdir(filepath.Join(f.root, auxDir), 0o777); err != nil && !errors.Is(err, fs.ErrExist) {
 		return f.failure(err)
@@ -163,7 +164,7 @@ func (f *dirStore) removeStaleTemps() {
 	}
 }
 
-// makeFolders is os.MkdirAll, durably.
+// mkdirAll is like os.MkdirAll, but syncs the parent of each new directory.
 func mkdirAll(dir string) error {
 	err := os.Mkdir(dir, 0o777)
 	switch {
@@ -180,20 +181,21 @@ func mkdirAll(dir string) error {
 	return syncDir(filepath.Dir(dir))
 }
 
-// syncFolder makes the names in a folder durable.
+// syncDir makes a directory's entries durable.
 func syncDir(name string) error {
-	if err := sysfile.SyncFolder(name); !errors.Is(err, syscall.EINVAL) { // which some network file systems answer
+	if err := sysfile.SyncFolder(name); !errors.Is(err, syscall.EINVAL) { // some network file systems cannot sync directories
 		return err
 	}
 	return nil
 }
 
 const (
-	lockName         = "lock" // of the file that is locked for updates
+	lockName         = "lock" // the lock file in auxDir
 	lockPollInterval = 2 * time.Millisecond
 )
 
-// lock keeps all others from updating, on other machines, too, where the file system has locks.
+// lock acquires the archive-wide update lock. It also excludes other machines if the file system
+// supports locks.
 func (f *dirStore) lock(ctx context.Context) (unlock func(), err error) {
 	if err := f.makeAuxDir(); err != nil {
 		return nil, err
@@ -273,16 +275,16 @@ func (f *dirStore) List(ctx context.Context, prefix, after string) iter.Seq2[Inf
 	}
 }
 
-// walk is one listing of a folder.
+// walk is the state of one List call.
 type walk struct {
-	ctx           context.Context //nolint:containedctx // of the one call
+	ctx           context.Context //nolint:containedctx // lives for one List call
 	root          string
 	prefix, after string
 	yield         func(Info, error) bool
 }
 
-// folder visits what is below a folder, whose name is "" or ends in a slash. It reports whether
-// to go on.
+// dir recursively visits a directory, whose name is "" or ends in a slash. It reports whether to
+// continue.
 func (w *walk) dir(name string) bool {
 	entries, err := os.ReadDir(filepath.Join(w.root, filepath.FromSlash(name)))
 	if err == nil {
@@ -294,7 +296,7 @@ func (w *walk) dir(name string) bool {
 	names := make([]string, len(entries))
 	for i, e := range entries {
 		names[i] = path.Join(name, e.Name())
-		if e.IsDir() { // as it stands in the names of its files, which gives their order
+		if e.IsDir() { // with the slash, a directory sorts like the names of its files
 			names[i] += "/"
 		}
 	}
@@ -324,7 +326,7 @@ func (w *walk) visit(name string) bool {
 	}
 	info, err := os.Stat(filepath.Join(w.root, filepath.FromSlash(name)))
 	if errors.Is(err, fs.ErrNotExist) || err == nil && !info.Mode().IsRegular() {
-		return true // removed since
+		return true // removed meanwhile, or not a regular file
 	}
 	if err != nil {
 		return w.fail(err)

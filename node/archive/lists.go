@@ -14,7 +14,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// maxText limits any file except a zip.
+// maxText is the size limit of any file except a zip.
 const maxText = 16 << 20
 
 // AddVersion updates the list and @latest of a module for a version whose three files are archived. info is
@@ -34,15 +34,16 @@ type rebuild struct {
 	store  Store
 	path   string
 	added  string // a complete version, or ""
-	info   []byte // of added
+	info   []byte // content of the added version's .info
 	isGone func(version string) bool
 
-	prefix string   // of the module's files
-	listed []string // known to be complete
+	prefix string   // name prefix of the module's files
+	listed []string // versions known to be complete
 	err    error    // the first failed read; nothing is written after one
 }
 
-// run resolves inside each update, so that a writer that loses a race repeats it with the winner's files.
+// run updates the list, then @latest. It resolves the versions inside each Update, so that a writer
+// that loses a race retries with the winner's files.
 func (r *rebuild) run(ctx context.Context) error {
 	escaped, err := module.EscapePath(r.path)
 	if err != nil {
@@ -57,7 +58,7 @@ func (r *rebuild) run(ctx context.Context) error {
 		if r.err != nil || old == nil && len(r.listed) == 0 && latest == "" {
 			return old
 		}
-		return resolve.FormatList(r.listed) // even if empty: the go command requests @latest only after it
+		return resolve.FormatList(r.listed) // write even an empty list: the go command requests @latest only after reading it
 	})
 	if err := cmp.Or(r.err, err); err != nil {
 		return err
@@ -81,7 +82,7 @@ func (r *rebuild) run(ctx context.Context) error {
 	return r.store.Remove(ctx, escaped+"/@latest")
 }
 
-// module lists the archived files of the module.
+// module lists the module's archived files and returns a resolver for them.
 func (r *rebuild) module(ctx context.Context) *resolve.Module {
 	files := resolve.Inventory{}
 	for file, err := range r.store.List(ctx, r.prefix, "") {

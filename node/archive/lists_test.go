@@ -18,12 +18,12 @@ func info(version string) []byte {
 	return fmt.Appendf(nil, `{"Version":%q,"Time":"2026-01-02T03:04:05Z"}`, version)
 }
 
-// add stores the files of versions and names them.
+// addVersions stores the files of versions and adds them to the list.
 func addVersions(t *testing.T, s archive.Store, versions ...string) {
 	t.Helper()
 	for _, v := range versions {
 		mod := "module example.com/Lib\n\ngo 1.20\n"
-		if v == "v1.9.0" { // has none of its own
+		if v == "v1.9.0" { // the go.mod that is synthesized for a version without one
 			mod = "module example.com/Lib\n"
 		}
 		for name, text := range map[string]string{".info": string(info(v)), ".mod": mod, ".zip": "zip"} {

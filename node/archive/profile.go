@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	// refreshAhead is how long before their expiry credentials are refreshed.
+	// refreshAhead is how early credentials are refreshed before they expire.
 	refreshAhead = 5 * time.Minute
 	// processLifetime is how long the output of a credential_process is used if it has no expiry.
 	processLifetime = 5 * time.Minute
@@ -33,7 +33,7 @@ var errNoSource = errors.New("the profile has neither aws_access_key_id nor role
 // profile gets credentials from a profile of the aws command, through the AWS SDK.
 // Each refresh reads the files again, so rotated keys need no restart.
 type profile struct {
-	tls *tls.Config // for STS and SSO; nil = the system's CAs
+	tls *tls.Config // for STS and SSO; if nil, the system's CAs are trusted
 
 	current aws.Credentials
 	refresh time.Time
@@ -49,7 +49,7 @@ func (p *profile) retrieve(name string) (credentials.Value, error) {
 	switch {
 	case err == nil:
 		p.current = fresh
-	case !p.current.CanExpire || p.current.Expired(): // otherwise use them while they last
+	case !p.current.CanExpire || p.current.Expired(): // otherwise keep the current credentials until they expire
 		return credentials.Value{}, withoutOutput(err)
 	}
 	p.refresh = time.Now()

@@ -47,7 +47,8 @@ func (b *bucket) get(ctx context.Context, key string) (body io.ReadCloser, info 
 	return body, info, err
 }
 
-// stat returns an object's metadata. It uses GET, because a 404 to HEAD does not say what is missing.
+// stat returns an object's metadata. It uses GET, because a 404 to HEAD has no body to distinguish
+// a missing key from a missing bucket.
 func (b *bucket) stat(ctx context.Context, key string) (minio.ObjectInfo, error) {
 	body, info, err := b.get(ctx, key)
 	if err == nil {
@@ -68,7 +69,7 @@ func (b *bucket) put(ctx context.Context, key string, content *io.SectionReader,
 		return err
 	}
 	size := content.Size()
-	opts.DisableContentSha256 = size == 0 // its signed end would be left over, and taken for the next request
+	opts.DisableContentSha256 = size == 0 // the server would leave an empty body's final signed chunk unread and parse it as the next request
 	opts.ContentType = contentType(key)
 	opts.ServerSideEncryption = b.encryption
 	return b.inRegion(func(c minio.Core) error {
@@ -85,7 +86,7 @@ func (b *bucket) put(ctx context.Context, key string, content *io.SectionReader,
 
 func contentMD5(content *io.SectionReader) (string, error) {
 	var source io.ReaderAt = content
-	if outer, _, _ := content.Outer(); isStalling(outer) { // it must halt during the request, not before
+	if outer, _, _ := content.Outer(); isStalling(outer) { // hashing must not trigger the stall, which has to occur during the request
 		source = zeros{}
 	}
 	sum := md5.New()
@@ -93,7 +94,7 @@ func contentMD5(content *io.SectionReader) (string, error) {
 	return base64.StdEncoding.EncodeToString(sum.Sum(nil)), err
 }
 
-// typeOf returns what the GOPROXY protocol has for a file of that name.
+// contentType returns the GOPROXY protocol's media type for the named file.
 func contentType(name string) string {
 	switch path.Ext(name) {
 	case ".zip":
@@ -120,12 +121,12 @@ func isAbsent(err error) bool {
 	return statusOf(err) == http.StatusNotFound && responseOf(err).Code == minio.NoSuchKey
 }
 
-// isConflict reports whether a condition did not hold, or another request came between.
+// isConflict reports whether a write's condition failed or the write raced with another request.
 func isConflict(err error) bool {
 	return statusOf(err) == http.StatusPreconditionFailed || statusOf(err) == http.StatusConflict
 }
 
-// isUnknown reports whether the server does not implement a header of the request.
+// isNotImplemented reports whether the server does not implement a header of the request.
 func isNotImplemented(err error) bool { return statusOf(err) == http.StatusNotImplemented }
 
 func isThrottled(err error) bool { return statusOf(err) == http.StatusTooManyRequests }

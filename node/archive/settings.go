@@ -20,15 +20,16 @@ import (
 	"github.com/ringmod/ringmod/internal/config/textfile"
 )
 
-// settings are those that users of the aws command have: variables come before files.
+// settings is the S3 configuration, read as by the aws command: environment variables override
+// files.
 type settings struct {
 	endpoint *url.URL
-	region   string // "" = the store is asked
+	region   string // if empty, it is requested from the store
 	lookup   minio.BucketLookupType
 	creds    *credentials.Credentials
 
 	dualStack bool            // use Amazon's IPv4 and IPv6 endpoints
-	transport *http.Transport // to the store, and to what has credentials
+	transport *http.Transport // for the store and the credential endpoints
 }
 
 func readSettings(tlsConfig *tls.Config) (*settings, error) {
@@ -77,8 +78,8 @@ func checkFileSizes() error {
 	return nil
 }
 
-// readProfile returns what the aws command's configuration says for AWS_PROFILE.
-// The AWS SDK does not expose the settings nested under "s3".
+// readProfile returns the settings of AWS_PROFILE from the AWS configuration file. The AWS SDK does
+// not expose the settings nested under "s3".
 func readProfile() map[string]string {
 	file := os.Getenv("AWS_CONFIG_FILE")
 	if home, err := os.UserHomeDir(); file == "" && err == nil {
@@ -86,7 +87,7 @@ func readProfile() map[string]string {
 	}
 	config, err := ini.LoadSources(ini.LoadOptions{AllowNestedValues: true}, file)
 	if err != nil {
-		return nil // most machines have none
+		return nil // the file is optional
 	}
 	name := cmp.Or(os.Getenv("AWS_PROFILE"), "default")
 	section, err := config.GetSection("profile " + name)
@@ -94,7 +95,7 @@ func readProfile() map[string]string {
 		section = config.Section(name)
 	}
 	values := section.KeysHash()
-	for _, sec := range []*ini.Section{section, config.Section("services " + values["services"])} { // what is said of S3 alone
+	for _, sec := range []*ini.Section{section, config.Section("services " + values["services"])} { // S3-specific settings take precedence
 		for _, line := range sec.Key("s3").NestedValues() {
 			name, value, _ := strings.Cut(line, "=")
 			if name = strings.TrimSpace(name); name == "endpoint_url" || name == "addressing_style" || name == "use_dualstack_endpoint" {
@@ -108,7 +109,7 @@ func readProfile() map[string]string {
 func (s *settings) client() (*minio.Client, error) {
 	client, err := minio.New(s.endpoint.Host, &minio.Options{
 		Creds: s.creds, Secure: s.endpoint.Scheme == "https", Region: s.region, BucketLookup: s.lookup, Transport: s3Transport{s.transport},
-		MaxRetries: 1, // callers know better when to come back
+		MaxRetries: 1, // callers implement their own retries
 	})
 	if err != nil {
 		return nil, fmt.Errorf("AWS_ENDPOINT_URL: %w", err)
@@ -140,7 +141,8 @@ func parseEncryption(mode, keyID string) (encrypt.ServerSide, error) {
 	return nil, errors.New("--archive-kms-key-id requires --archive-encryption sse-kms")
 }
 
-// trust adds the authorities of a file.
+// withCABundle returns a copy of tlsConfig that also trusts the CAs in file. If file is "", it
+// returns tlsConfig itself.
 func withCABundle(tlsConfig *tls.Config, file string) (*tls.Config, error) {
 	if file == "" {
 		return tlsConfig, nil

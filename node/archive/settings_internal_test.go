@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// The endpoint is where the aws command has it, in each of the ways that its files have.
+// The endpoint can be set in the profile, in its nested s3 settings or in a services section.
 func TestEndpointIsReadFromTheAWSConfigFile(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "config")
 	err := os.WriteFile(file, []byte(`[default]

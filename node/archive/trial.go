@@ -16,26 +16,28 @@ import (
 )
 
 const (
-	// aids is where a store keeps what is none of its files.
+	// auxDir holds temporary files, the lock file and probe objects.
 	auxDir = ".ringmod/"
-	// trialName is the name, or name prefix, of the objects that TryCreate races for.
+	// probeName is the name, or name prefix, of the objects that TryCreate races for.
 	probeName = auxDir + "trial"
 	// deleteCheck is deleted before each probe, to find out whether the store allows deletes.
 	deleteCheck = auxDir + "delete-check"
-	// trialSize is more than lies in buffers on the way to a store.
+	// probeSize is the size of the first writer's object. It is meant to exceed the network buffers
+	// between the node and the store.
 	probeSize = 256 << 10
-	// overtaken is how long a writer waits for another to come before it: some stores have that one wait.
+	// maxStall limits how long the first writer waits for the second, because some stores block the
+	// second until the first is done.
 	maxStall = time.Second + headStart
 	// headStart lets a bucket begin the first writer's request, which may still be in network buffers.
 	headStart = 250 * time.Millisecond
 )
 
-// ErrOverwrites says that a store lets a second writer replace what the first has created.
+// ErrOverwrites means that a store lets a second writer replace a file that the first created.
 var ErrOverwrites = errors.New("the store ignores If-None-Match and overwrites existing files")
 
-// TryCreate finds out whether a store keeps the promise of Create: ErrOverwrites if it does
-// not. Any other error says nothing about that. A store need not allow deletes: the probe then
-// reuses one object.
+// TryCreate probes whether a store lets exactly one Create of a name succeed, and returns
+// ErrOverwrites if it does not. Any other error is inconclusive. If the store denies deletes, the
+// probe reuses one object.
 func TryCreate(ctx context.Context, s Store) error {
 	var err error
 	if s.Remove(ctx, deleteCheck) == nil {
@@ -88,7 +90,7 @@ func race(ctx context.Context, s Store, name string) error {
 	failed := make(chan error, 1)
 	go func() {
 		err := create(io.NewSectionReader(first, 0, probeSize))
-		first.once.Do(func() { close(first.stalled) }) // it has failed before
+		first.once.Do(func() { close(first.stalled) }) // unblock race if Create returned before the stall
 		failed <- err
 	}()
 	<-first.stalled
@@ -107,7 +109,8 @@ func race(ctx context.Context, s Store, name string) error {
 	return err
 }
 
-// halting is content of which the second half comes late.
+// stallingReader returns zeros, but blocks in the second half until it is resumed or maxStall
+// passes.
 type stallingReader struct {
 	once             sync.Once
 	stalled, resumed chan struct{}
@@ -129,7 +132,7 @@ func isStalling(r io.ReaderAt) bool {
 	return ok
 }
 
-// zeros has the bytes of halting, without the delay.
+// zeros has the same content as stallingReader, without the delay.
 type zeros struct{}
 
 func (zeros) ReadAt(p []byte, _ int64) (int, error) {

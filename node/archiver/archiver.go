@@ -35,15 +35,15 @@ import (
 )
 
 const (
-	writers             = 8                      // jobs at once
-	batchDelay          = 6 * time.Second        // the files of a version come one after the other; small ones are stored 5 s late
-	takeoverDelay       = 15 * time.Minute       // after it was stored, at what another node should have written
-	sweepInterval       = 10 * time.Minute       // through the index
+	writers             = 8                      // concurrent write jobs
+	batchDelay          = 6 * time.Second        // lets all files of a version arrive; small ones reach the disk 5 s late
+	takeoverDelay       = 15 * time.Minute       // age at which a node archives a file that another node should have written
+	sweepInterval       = 10 * time.Minute       // between scans of the disk index
 	knownCacheSize      = 1 << 14                // names in each cache of files known to be archived
 	urgentSweepInterval = 250 * time.Millisecond // between sweeps while the disk is waiting for space
 )
 
-// Disk is what the node holds; *store.Disk is one.
+// Disk is the node's store, including its archive marks. *store.Disk implements it.
 type Disk interface {
 	Open(ctx context.Context, name string) (*store.Object, error)
 	Unarchived(from string, limit int) (all []store.Entry, next string, err error)
@@ -51,7 +51,7 @@ type Disk interface {
 	Archived(all ...store.Entry) error
 }
 
-// Node brings what is missing of a version; *node.Node does.
+// Node fetches a version's missing files and proofs. *node.Node implements it.
 type Node interface {
 	Get(ctx context.Context, req cache.Request) (*cache.Object, error)
 }
@@ -61,27 +61,28 @@ type Config struct {
 	Archive archive.Store
 	Disk    Disk
 	Purges  *purge.Set
-	// Mine tells whether this node is the one to write t at once.
+	// Mine reports whether this node has primary responsibility for archiving t.
 	Mine    func(t target.Target) bool
-	Metrics prometheus.Registerer // nil = none
-	Logger  *slog.Logger          // nil = silent
+	Metrics prometheus.Registerer // optional
+	Logger  *slog.Logger          // if nil, logs are discarded
 
-	URL      string // of Archive. For a file: URL, the Keeper detects a missing mount.
+	URL      string // location of Archive; for a file: URL, the Keeper detects a missing mount
 	ReadOnly bool
 	Catalog  string           // path of the catalog file; "" keeps it in memory
-	Verifier *verify.Verifier // nil = a new one
-	// Tables stores the table of archived versions. nil disables it.
+	Verifier *verify.Verifier // if nil, a new one is created
+	// Tables stores the table of archived versions. If nil, the table is disabled.
 	Tables table.DB
 	// Private lists the patterns of the modules that may have been published.
 	Private string
-	// Peers returns what the catalog of each other node says about a name, with
-	// ARCHIVE_PRESENCE_UNSPECIFIED for a node that does not answer. nil = there are none.
+	// Peers, if not nil, looks up name in the catalog of each other node. It returns
+	// ARCHIVE_PRESENCE_UNSPECIFIED for a node that does not respond.
 	Peers func(ctx context.Context, name string) []ringmodv1.ArchivePresence
-	// Ready returns when the node knows the current purges. nil = immediately.
+	// Ready, if not nil, blocks until the node has learned the current purges.
 	Ready func(ctx context.Context) error
 }
 
-// Keeper writes and reads for one node. Its methods may be called concurrently.
+// Keeper manages one node's archive reads, writes and deletions. Its methods are safe for
+// concurrent use.
 type Keeper struct {
 	cfg  Config
 	log  *slog.Logger
@@ -136,8 +137,8 @@ func New(cfg Config) *Keeper {
 	return k
 }
 
-// Use sets the node, which is made with Store, and what tells by which checksum database it verifies a
-// module. It must be called before Run.
+// Use sets the node and the function that returns a module's checksum database. They are not in
+// Config because the node is built from the result of k.Store. Use must be called before Run.
 func (k *Keeper) Use(n Node, database func(path string) Database) { k.node, k.database = n, database }
 
 // Archive returns the store through which other writers on this node must access the archive.
@@ -174,7 +175,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	return nil
 }
 
-// Hurry asks for all pending files to be archived now, because the disk needs their space. It
+// Hurry requests that all pending files be archived now, because the disk needs their space. It
 // reports whether the archive is accepting writes, and does not block.
 func (k *Keeper) Hurry() bool {
 	if why, _ := k.reading.status(); why != "" || k.writePause() > 0 {
@@ -208,19 +209,19 @@ func (k *Keeper) sweep(ctx context.Context, urgent bool) (complete bool) {
 	return true
 }
 
-// State tells how far behind the archive is.
+// State describes the archive's write backlog and failures.
 type State struct {
 	Objects, Bytes int64
-	Oldest         time.Duration // since when the one waits that has waited longest; 0: none does
-	Trouble        string        // what fails; "" = nothing
-	Since          time.Duration // it does
-	BadFiles       int           // damaged, unreadable or in conflict with a cached copy
-	BadFile        string        // name and error of one of them
+	Oldest         time.Duration // age of the oldest pending file, or 0 if there is none
+	Trouble        string        // the current error, or "" if the archive is healthy
+	Since          time.Duration // how long the archive has been failing
+	BadFiles       int           // number of files that are damaged, unreadable or in conflict with a cached copy
+	BadFile        string        // name and error of one bad file
 	ForeignFile    string        // a file in another proxy's layout
 	ID             string        // from the marker of a directory archive
 }
 
-// State returns how far behind the archive is.
+// State returns the current backlog and failures.
 func (k *Keeper) State() State {
 	s := k.queue.state()
 	s.BadFiles, s.BadFile = k.problems.summary()
@@ -233,11 +234,11 @@ func (k *Keeper) State() State {
 	return s
 }
 
-// Store returns s, of which the Keeper hears what is committed.
+// Store wraps s so that the Keeper is notified of each committed object.
 func (k *Keeper) Store(s store.Store) store.Store { return store.Watch(s, k.onCommit) }
 
-// stored has e written, if that is up to this node. The next sweeps see to the rest. Proofs are
-// written with the versions that they are for.
+// onCommit queues e if this node is responsible for it or the archived copy is damaged. Sweeps pick
+// up other files. Proofs are not queued, because they are written with their versions.
 func (k *Keeper) onCommit(e store.Entry) {
 	if t, err := target.Parse(e.Name); err == nil && !t.Kind.Sumdb() && !k.cfg.ReadOnly && (k.cfg.Mine(t) || k.problems.isDamaged(e.Name)) {
 		k.queue.add(e, time.Now().Add(batchDelay), false)

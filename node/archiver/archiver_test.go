@@ -24,7 +24,7 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// world is a node's disk beside an archive.
+// fixture is a running Keeper with a real disk and a directory archive.
 type fixture struct {
 	t       *testing.T
 	disk    *store.Disk
@@ -49,7 +49,7 @@ func newFixture(t *testing.T) *fixture {
 	return w
 }
 
-// start starts a keeper, as a process does.
+// start starts a new Keeper, as after a process restart.
 func (w *fixture) start() {
 	ctx, cancel := context.WithCancel(context.Background())
 	w.keeper = New(Config{Archive: w.archive, Disk: w.disk, Purges: w.purges, Mine: func(target.Target) bool { return w.mine }})
@@ -64,7 +64,7 @@ func (w *fixture) close() {
 	w.disk.Close()
 }
 
-// upstream has the small files of any version.
+// stubNode serves a .mod and an .info for any version.
 type stubNode struct{}
 
 func (stubNode) Get(_ context.Context, req cache.Request) (*cache.Object, error) {
@@ -223,7 +223,7 @@ func TestQuickReadsFailFastWhileTheArchiveHangs(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for i, limit := range []time.Duration{quickTimeout, 0} { // once the probe has failed, it is skipped
+		for i, limit := range []time.Duration{quickTimeout, 0} { // after the probe fails, quick reads skip the archive
 			start := time.Now()
 			_, err := w.keeper.Open(t.Context(), zip, false)
 			if took := time.Since(start); err == nil || errors.Is(err, fs.ErrNotExist) || took > limit {
@@ -268,7 +268,6 @@ func TestVersionsListsArchivedVersionsOrTimesOut(t *testing.T) {
 	})
 }
 
-// Operators are told of an archive that cannot be read, and of its end, though no client asks for anything.
 func TestOutageAndRecoveryAreDetectedWithoutClientRequests(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -301,7 +300,7 @@ func TestStalledBodyFailsAfterTheStallTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, w := io.Pipe()
 		defer w.Close()
-		go w.Write([]byte("begin")) //nolint:errcheck // of a test
+		go w.Write([]byte("begin")) //nolint:errcheck // the read below checks the result
 		s := newStallReader(r, func() { r.Close() })
 		defer s.Close()
 		start := time.Now()

@@ -43,7 +43,8 @@ type catalog struct {
 	rewrite bool // the file must be replaced, not appended to
 }
 
-// loadCatalog reads the catalog of the archive at url. That of another archive is discarded.
+// loadCatalog reads the catalog of the archive at url from path. It discards the catalog of a
+// different archive.
 func loadCatalog(path, url string, log *slog.Logger) *catalog {
 	c := &catalog{path: path, header: []byte(catalogHeader + url + "\n"), log: log, dirty: work.NewSignal(), entries: map[uint64]struct{}{}}
 	data, err := sysfile.ReadFile(path)
@@ -88,7 +89,8 @@ func (c *catalog) addFile(name string) {
 	}
 }
 
-// presence reports whether the archive may contain t. Any file of a module stands for its list and @latest.
+// presence reports whether the archive may contain t. A module's list and @latest may be present if
+// any of its files is.
 func (c *catalog) presence(t target.Target) ringmodv1.ArchivePresence {
 	key := t.String()
 	if !t.Kind.Immutable() {
@@ -104,7 +106,8 @@ func (c *catalog) presence(t target.Target) ringmodv1.ArchivePresence {
 	}
 }
 
-// persist saves new entries until ctx is done. It runs apart from readers, which must not wait for the disk.
+// persist saves new entries until ctx is done. It runs in its own goroutine so that archive reads
+// never wait for the local disk.
 func (c *catalog) persist(ctx context.Context) {
 	for c.path != "" && ctx.Err() == nil {
 		select {
@@ -145,7 +148,7 @@ func (c *catalog) save() error {
 }
 
 // Presence reports whether the archive may contain t, without contacting it. A node's catalog lacks
-// what the others wrote since its last listing, so absence needs the confirmation of every node.
+// the files that other nodes wrote since its last listing, so every node must confirm absence.
 func (k *Keeper) Presence(ctx context.Context, t target.Target) ringmodv1.ArchivePresence {
 	result := k.catalog.presence(t)
 	if result == ringmodv1.ArchivePresence_ARCHIVE_PRESENCE_POSSIBLE || k.cfg.Peers == nil {
@@ -162,7 +165,7 @@ func (k *Keeper) Presence(ctx context.Context, t target.Target) ringmodv1.Archiv
 	return result
 }
 
-// Annotate adds to h what this node knows about t in the archive.
+// Annotate adds the archive status of t to h, without contacting the archive.
 func (k *Keeper) Annotate(t target.Target, h *ringmodv1.Holding) {
 	h.Archive = k.catalog.presence(t)
 	h.Unarchived = h.GetCopy() != nil && !k.cfg.ReadOnly && t.Kind.Immutable() && !t.Kind.Sumdb() && !k.cfg.Disk.IsArchived(t.String())

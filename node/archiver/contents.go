@@ -41,7 +41,8 @@ const (
 
 var errContentsFull = fmt.Errorf("the archive has more than %d versions", maxContents)
 
-// provenance is what a version's .info file says about its source. A higher value replaces a lower one.
+// provenance is the origin of a version according to its .info file. A higher value replaces a
+// lower one.
 type provenance int64
 
 const (
@@ -77,7 +78,7 @@ func (r contentsRow) merge(o contentsRow) contentsRow {
 // own writes fill it, so that the inventory never has to list the archive.
 type Contents struct {
 	cfg    Config
-	id     int64 // of the archive, so that rows of another one are ignored
+	id     int64 // identifies the archive, so that rows of another one are ignored
 	dirty  work.Signal
 	listed atomic.Bool
 

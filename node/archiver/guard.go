@@ -13,7 +13,7 @@ import (
 	"github.com/ringmod/ringmod/node/archive"
 )
 
-// marker is a file at the top of a directory archive. It contains a random ID, or nothing.
+// marker is a file in the root of a directory archive. It contains a random ID or is empty.
 const (
 	marker    = ".ringmod-archive"
 	maxMarker = 1 << 10
@@ -26,9 +26,9 @@ var (
 	errReadOnly = errors.New("the archive is read-only (--archive-read-only)")
 )
 
-// guard wraps the archive for all of a node's access. It enters names in the catalog, enforces
-// read-only mode, and fails while a directory is not mounted: the empty mount point would
-// otherwise confirm the absence of every file and accept a second content for it.
+// guard wraps all of a node's access to the archive. It records names in the catalog, enforces
+// read-only mode, and fails while a directory is not mounted. The empty mount point would otherwise
+// report every file as absent and accept different content for it.
 type guard struct {
 	store     archive.Store
 	catalog   *catalog

@@ -11,13 +11,13 @@ import (
 	"github.com/ringmod/ringmod/node/archive"
 )
 
-// Listings are used for a moment: what is looked for comes in the order of its names.
+// A small, short-lived cache suffices, because sweeps look files up in name order.
 const (
 	listingTTL       = 30 * time.Second
 	listingCacheSize = 16
 )
 
-// listings know which files the archive has, a request for each folder.
+// listings caches directory listings, so that checking a directory's files takes one request.
 type listings struct {
 	store archive.Store
 

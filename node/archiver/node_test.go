@@ -89,7 +89,7 @@ func TestCatalogsConfirmAbsenceDuringAnOutage(t *testing.T) {
 		s.upstream.texts.Store("corp.test/new", "private")
 		s.outage()
 		s.stop()
-		s.start() // the catalog survives
+		s.start() // the catalog survives the restart
 		time.Sleep(probeInterval)
 		start := time.Now()
 		s.wantText("example.com/m/@v/v1.0.0.zip", "public")
@@ -106,7 +106,7 @@ func TestCatalogsConfirmAbsenceDuringAnOutage(t *testing.T) {
 			s.wantUnknown(fmt.Sprintf("example.com/other%d/@v/list", i))
 		}
 		s.peers = nil
-		s.replaceDisk() // it has never listed the archive
+		s.replaceDisk() // the new catalog has no complete listing
 		s.wantUnknown("example.com/m/pkg/@v/list")
 		s.wantUnknown("corp.test/new/@v/v1.0.0.zip")
 		s.wantText("example.com/m/@v/v1.0.0.zip", "public")
@@ -246,7 +246,7 @@ func TestLiftDoesNotRestorePurgedFilesAndAllowsRepublishing(t *testing.T) {
 	t.Parallel()
 	withTestNode(t, func(s *testNode) {
 		s.archiveOnly()
-		s.wantText(libFiles+".mod", "archived") // it waits in memory for the disk
+		s.wantText(libFiles+".mod", "archived") // the node buffers it in memory and has not written it to disk yet
 		tombstones := s.writeTombstones(false)
 		s.must(errors.Join(s.keeper.Purge(s.t.Context(), tombstones), s.keeper.Lift(s.t.Context(), tombstones)))
 		s.writeTombstones(true)
@@ -258,7 +258,7 @@ func TestLiftDoesNotRestorePurgedFilesAndAllowsRepublishing(t *testing.T) {
 			t.Errorf("publishing again: %v, %v", outcome, err)
 		}
 
-		// A node that knows the purge but not its lift must leave the new content alone.
+		// A node that has seen the purge but not its lift must not delete the new content.
 		lagging := purge.NewSet()
 		_, err := lagging.Merge(tombstones...)
 		s.must(err)

@@ -16,13 +16,13 @@ import (
 	"github.com/ringmod/ringmod/node/archive"
 )
 
-// Database is the checksum database that covers a module. The zero value: none does.
+// Database identifies the checksum database that covers a module. The zero value means that none
+// does.
 type Database struct{ Name, Key string }
 
-// prove writes all to the archive that a go command reads of the checksum database to verify the file
-// of that name, by letting its own client read it: once as if it knew nothing before, and once after all that was
-// archived before, whose newest tree head the archive keeps. So the archive proves its versions in
-// whatever order they are asked for.
+// archiveProofs archives every checksum database file that the go command needs to verify t. It
+// finds them by running the go command's sumdb client twice: with no prior state, and from the
+// archive's newest tree head. Clients can then verify archived versions in any order.
 func (k *Keeper) archiveProofs(ctx context.Context, t target.Target) error {
 	db, m := k.database(t.Path), t.Module()
 	if db.Name == "" {
@@ -31,7 +31,7 @@ func (k *Keeper) archiveProofs(ctx context.Context, t target.Target) error {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 	r := &proofOps{ctx: ctx, keeper: k, db: db}
-	if err := r.save("supported", nil); err != nil { //nolint:contextcheck // it has the one of this lookup
+	if err := r.save("supported", nil); err != nil { //nolint:contextcheck // r carries ctx
 		return err
 	}
 	for _, r.fromArchivedHead = range []bool{false, true} {
@@ -39,7 +39,7 @@ func (k *Keeper) archiveProofs(ctx context.Context, t target.Target) error {
 		if failed := r.failed.Load(); failed != nil {
 			return *failed
 		}
-		if err != nil { // the node has verified m: the version counts, and whoever reads it asks the database
+		if err != nil { // the node has verified m, so archive it anyway; readers can query the database
 			k.log.DebugContext(ctx, "version archived without its proof", "key", m.String(), "err", err)
 			return nil
 		}
@@ -47,12 +47,12 @@ func (k *Keeper) archiveProofs(ctx context.Context, t target.Target) error {
 	return nil
 }
 
-// reading is what one client of a checksum database reads. It implements sumdb.ClientOps.
+// proofOps is a sumdb.ClientOps that archives every file that the client reads.
 type proofOps struct {
-	ctx              context.Context //nolint:containedctx // of one lookup
+	ctx              context.Context //nolint:containedctx // sumdb.ClientOps methods take no context
 	keeper           *Keeper
 	db               Database
-	fromArchivedHead bool                  // it goes on from the tree head in the archive
+	fromArchivedHead bool                  // start from the archive's tree head instead of an empty tree
 	failed           atomic.Pointer[error] // what the archive has failed with
 }
 
@@ -60,7 +60,7 @@ func (r *proofOps) name(file string) string {
 	return "sumdb/" + r.db.Name + "/" + strings.TrimPrefix(file, "/")
 }
 
-// keep writes a file of the database, unless it is known to be there.
+// save archives a checksum database file, unless it is known to be archived.
 func (r *proofOps) save(file string, data []byte) error {
 	name := r.name(file)
 	if r.keeper.proofs.Contains(name) {
@@ -135,7 +135,7 @@ func (r *proofOps) WriteConfig(_ string, old, head []byte) error {
 	return nil
 }
 
-// ReadCache implements sumdb.ClientOps: all is read anew, so that all is written.
+// ReadCache always misses, so that every file passes through ReadRemote and is archived.
 func (r *proofOps) ReadCache(string) ([]byte, error) { return nil, fs.ErrNotExist }
 
 func (r *proofOps) WriteCache(string, []byte) {}

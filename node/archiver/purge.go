@@ -20,8 +20,9 @@ import (
 )
 
 const (
-	// purgeCheckDelay is when the other nodes look for files that the node that took the order left
-	// behind. If they deleted at once too, a slow delete could hit a version published after a lift.
+	// purgeCheckDelay is how long other nodes wait before they delete files that the node that
+	// received a purge left behind. If they also deleted immediately, a slow delete could remove a
+	// version published after a lift.
 	purgeCheckDelay = 30 * time.Second
 	purgeTimeout    = 10 * time.Minute
 )
@@ -31,7 +32,7 @@ type deletion struct {
 	tombstone purge.Tombstone
 	due       time.Time
 	failures  int
-	local     bool // on this node
+	local     bool // this node received the purge command
 }
 
 // deletions holds the pending deletions by name.
@@ -79,8 +80,8 @@ func (k *Keeper) Purge(ctx context.Context, tombstones []purge.Tombstone) error 
 	return err
 }
 
-// Lift prepares the lift of tombstones that are in force. It deletes any remaining files, then
-// writes a fence that stops nodes unaware of the lift from deleting files published after it.
+// Lift prepares to lift active tombstones. It deletes any remaining files, then writes a fence that
+// stops nodes unaware of the lift from deleting files published after it.
 func (k *Keeper) Lift(ctx context.Context, tombstones []purge.Tombstone) error {
 	if k.cfg.ReadOnly {
 		return nil
@@ -109,7 +110,8 @@ func (k *Keeper) deleteNow(ctx context.Context, tombstones []purge.Tombstone, th
 	return err
 }
 
-// watchPurges schedules a check of the archive for each purge, and after a restart for all in force.
+// watchPurges schedules a check of the archive for each new purge and, after a restart, for all
+// active ones.
 func (k *Keeper) watchPurges(ctx context.Context) {
 	for seq := uint64(0); ctx.Err() == nil; {
 		changed := k.cfg.Purges.Changed()
@@ -155,14 +157,15 @@ func (k *Keeper) isActive(t purge.Tombstone) bool {
 	return !current.Lifted && k.cfg.Purges.Purged(t.Name.Name)
 }
 
-// delete removes the files that t covers and takes their versions out of the module's list.
-// ordered says that an operator gave the order on this node, so any fence is from an earlier purge.
+// delete removes the files that t covers and takes their versions out of the module's list. If
+// local is true, this node received the purge command, so any fence is from an earlier purge.
 func (k *Keeper) delete(ctx context.Context, t purge.Tombstone, local bool) error {
 	names, err := k.covered(ctx, t.Name)
 	if err != nil || k.cfg.ReadOnly && len(names) == 0 {
 		return err
 	}
-	// The fence is read after the listing: a file published after the lift implies the fence.
+	// Read the fence after the listing. The fence is written before any file is republished, so it
+	// is visible if such a file was listed.
 	lifted, err := k.fence(ctx, t.Name)
 	switch {
 	case err != nil:
@@ -201,7 +204,8 @@ func (k *Keeper) rebuildList(ctx context.Context, path string) error {
 	})
 }
 
-// covered returns the archived files that n covers, including one of which only the hash record is left.
+// covered returns the archived files that n covers, including a file that has only its hash record
+// left.
 func (k *Keeper) covered(ctx context.Context, n purge.Name) (names []string, err error) {
 	for file, err := range k.store.List(ctx, n.Name, "") {
 		if err != nil {

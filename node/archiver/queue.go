@@ -11,23 +11,24 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// maxJobs is how many wait in memory. The next sweep finds what had no room.
+// maxJobs limits the queued jobs. The next sweep finds the files that did not fit.
 const maxJobs = 50_000
 
-// job is a version with its files that are to be written.
+// job is the pending files of one version.
 type job struct {
-	key   string // what the names of its files begin with
+	key   string // the files' name without the extension
 	files map[string]store.Entry
 	due   time.Time
 	tries int
-	// unsure: the archive may have them, from another node or from before a restart.
+	// maybeArchived is set if the archive may already have the files, from another node or an
+	// earlier attempt.
 	maybeArchived bool
 }
 
 // keyOf returns the key of a file's job.
 func keyOf(name string) string { return strings.TrimSuffix(name, path.Ext(name)) }
 
-// queue is what is to be written, by when.
+// queue holds write jobs, ordered by due time.
 type queue struct {
 	wake work.Signal
 
@@ -41,14 +42,15 @@ func newQueue() *queue {
 	return &queue{wake: work.NewSignal(), byKey: map[string]*job{}, running: map[*job]bool{}}
 }
 
-// isFull reports whether more than half of the room is taken.
+// isHalfFull reports whether the queue has more than half of maxJobs.
 func (q *queue) isHalfFull() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return len(q.byKey) > maxJobs/2
 }
 
-// add has a file written, unless there is no room. One that is being written is left as it is.
+// add queues a file and reports false if the queue is full. It does nothing if the same content is
+// already being written.
 func (q *queue) add(e store.Entry, due time.Time, maybeArchived bool) (ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -82,7 +84,7 @@ func (q *queue) remove(name string) {
 	}
 }
 
-// expedite makes all jobs due that have not failed.
+// expedite makes all jobs due immediately, except those waiting for a retry.
 func (q *queue) expedite() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -95,7 +97,7 @@ func (q *queue) expedite() {
 	q.wake.Notify()
 }
 
-// take returns the next job that is due; else how long until there is one.
+// take removes and returns the next due job. If there is none, it returns how long to wait.
 func (q *queue) take() (next *job, pause time.Duration) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -105,13 +107,13 @@ func (q *queue) take() (next *job, pause time.Duration) {
 	if pause = time.Until(q.waiting[0].due); pause > 0 {
 		return nil, pause
 	}
-	next = heap.Pop(&q.waiting).(*job) //nolint:errcheck,forcetypeassert // nothing else is in there
+	next = heap.Pop(&q.waiting).(*job) //nolint:errcheck,forcetypeassert // the heap contains only *job
 	delete(q.byKey, next.key)
 	q.running[next] = true
 	return next, 0
 }
 
-// done ends a job. One that has failed comes back after a pause.
+// done finishes a running job. If retryAfter is nonzero, the job failed and is queued again.
 func (q *queue) done(j *job, retryAfter time.Duration) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -119,7 +121,7 @@ func (q *queue) done(j *job, retryAfter time.Duration) {
 	if retryAfter == 0 {
 		return
 	}
-	if newer := q.byKey[j.key]; newer != nil { // more of it has come meanwhile
+	if newer := q.byKey[j.key]; newer != nil { // more files of the version were queued meanwhile
 		for name, e := range j.files {
 			if _, ok := newer.files[name]; !ok {
 				newer.files[name] = e
@@ -153,14 +155,14 @@ func (q *queue) state() State {
 	return s
 }
 
-// jobs is a heap, the one that is due first in front.
+// jobHeap is a min-heap of jobs by due time.
 type jobHeap []*job
 
 func (h *jobHeap) Len() int           { return len(*h) }
 func (h *jobHeap) Less(a, b int) bool { return (*h)[a].due.Before((*h)[b].due) }
 func (h *jobHeap) Swap(a, b int)      { (*h)[a], (*h)[b] = (*h)[b], (*h)[a] }
 
-func (h *jobHeap) Push(x any) { *h = append(*h, x.(*job)) } //nolint:errcheck,forcetypeassert // see take
+func (h *jobHeap) Push(x any) { *h = append(*h, x.(*job)) } //nolint:errcheck,forcetypeassert // only *job is pushed
 
 func (h *jobHeap) Pop() any {
 	last := len(*h) - 1

@@ -19,8 +19,8 @@ import (
 
 // Time limits of a read, including retries.
 const (
-	quickTimeout = time.Second      // until the first byte, while another source remains
-	slowTimeout  = 10 * time.Second // until the first byte, when the answer depends on the archive
+	quickTimeout = time.Second      // until the first byte, if another source can supply the file
+	slowTimeout  = 10 * time.Second // until the first byte, if the response depends on the archive
 	stallTimeout = 10 * time.Second // between later bytes
 
 	quickAttempts = 3
@@ -32,8 +32,9 @@ var (
 	readBackoff = work.Backoff{Min: 50 * time.Millisecond, Max: time.Second}
 )
 
-// Open returns an immutable object that is still to be verified, with its recorded hash in H1.
-// fs.ErrNotExist confirms absence. While the archive is down, only patient calls contact it.
+// Open returns an unverified immutable object, with its recorded hash, if any, in H1. The error
+// matches fs.ErrNotExist only if absence is confirmed. If required is true, the caller depends on
+// the result, so Open waits longer and contacts the archive even while it is down.
 func (k *Keeper) Open(ctx context.Context, t target.Target, required bool) (*cache.Object, error) {
 	type result struct {
 		file *archive.Object // nil if absent
@@ -72,8 +73,7 @@ func (k *Keeper) Refuse(ctx context.Context, t target.Target, cause error) {
 	k.problems.add(t.String(), fmt.Errorf("%w: %w", archivefile.ErrDamaged, cause))
 }
 
-// Hash returns the hash that the archive has fixed for a go.mod or zip. It returns "" if the file
-// is absent.
+// Hash returns the hash of an archived go.mod or zip, or "" if the file is absent.
 func (k *Keeper) Hash(ctx context.Context, t target.Target) (string, error) {
 	h1, err := within(ctx, k, fetchTimeout, func(ctx context.Context) (string, error) { return k.files.Hash(ctx, t) })
 	if errors.Is(err, archivefile.ErrDamaged) {
@@ -86,7 +86,7 @@ func (k *Keeper) Hash(ctx context.Context, t target.Target) (string, error) {
 	return h1, nil
 }
 
-// unavailable returns the answer for an archive failure. It never matches fs.ErrNotExist.
+// unavailable converts an archive failure to a *cache.Error that never matches fs.ErrNotExist.
 func unavailable(err error) error {
 	e := &cache.Error{Reason: cache.Broken, Source: "archive", Text: err.Error()}
 	if errors.Is(err, errSlow) {
@@ -98,7 +98,8 @@ func unavailable(err error) error {
 	return e
 }
 
-// read runs do for a client. A failure does not mark the archive down; it only triggers the probe.
+// read runs do with retries for a client request; see Open for required. A failure does not mark
+// the archive down but only triggers the probe.
 func read[T any](ctx context.Context, k *Keeper, name string, required bool, do func(context.Context) (T, error), late func(T)) (value T, err error) {
 	reason, downFor := k.reading.status()
 	limit, attempts := quickTimeout, quickAttempts
@@ -186,8 +187,8 @@ const (
 	probeInterval = 15 * time.Second
 )
 
-// probe alone decides whether the archive is down. It runs periodically, and early when a read
-// contradicts the current state.
+// probe is the only place that marks the archive up or down for reads. It runs periodically, and
+// early when a read contradicts the current state.
 func (k *Keeper) probe(ctx context.Context) {
 	for ctx.Err() == nil {
 		_, err := retry(ctx, k, slowTimeout, quickAttempts+2, func(ctx context.Context) ([]byte, error) {
@@ -206,7 +207,8 @@ func (k *Keeper) probe(ctx context.Context) {
 	}
 }
 
-// mark creates the marker of a new directory archive, so that it is protected before the first write.
+// createMarker creates the marker of a new directory archive, so that it is protected before the
+// first write.
 func (k *Keeper) createMarker(ctx context.Context) {
 	if k.cfg.ReadOnly || !k.store.mountable || k.catalog.contains(factMarked) {
 		return

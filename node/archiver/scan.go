@@ -19,7 +19,7 @@ const (
 	scanTimeout         = 2 * time.Hour
 )
 
-// scans lists the whole archive into the catalog, at startup and then periodically.
+// scanLoop lists the whole archive into the catalog, at startup and then periodically.
 func (k *Keeper) scanLoop(ctx context.Context) {
 	for failures := 0; ctx.Err() == nil; {
 		files, err := k.scan(ctx)

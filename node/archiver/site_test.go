@@ -29,10 +29,11 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// site is a real node with a directory archive that can fail. Modules below corp.test are private.
+// testNode is a real node with a directory archive that can fail. Modules below corp.test are
+// private.
 type testNode struct {
 	t         *testing.T
-	dir, data string // of the archive and the node
+	dir, data string // the archive directory and the node's data directory
 	archive   *archivetest.Moody
 	upstream  *fakeUpstream
 	purges    *purge.Set
@@ -46,7 +47,7 @@ type testNode struct {
 	stop      func()
 }
 
-// withSite runs test in a synctest bubble.
+// withTestNode runs test with a new testNode in a synctest bubble.
 func withTestNode(t *testing.T, test func(s *testNode)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -99,7 +100,7 @@ func (s *testNode) replaceDisk() {
 	s.start()
 }
 
-// fakeUpstream serves the same text for every version of the modules that were set.
+// fakeUpstream serves every version of the modules in texts, with the module's text in its go.mod.
 type fakeUpstream struct {
 	texts   sync.Map // by module path
 	offline bool

@@ -10,14 +10,14 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 )
 
-// steady reads on a goroutine of its own, so that a reader is told when an archive hangs: a
-// folder of another machine cannot be interrupted.
+// stallReader fails a Read that gets no data for stallTimeout. It reads ahead on its own goroutine,
+// because a read from a hung network file system cannot be interrupted.
 type stallReader struct {
 	free, full chan []byte
-	closed     chan struct{} // by Close
+	closed     chan struct{} // closed by Close
 	cancel     func()
-	err        error  // why there is no more in full, once that is closed
-	buf, rest  []byte // what is being read
+	err        error  // the final error; valid once full is closed
+	buf, rest  []byte // the current buffer and its unread part
 }
 
 const (
@@ -42,7 +42,7 @@ func (s *stallReader) pump(body io.ReadCloser) {
 		select {
 		case buf := <-s.free:
 			n, err := body.Read(buf[:readaheadBufferSize])
-			s.full <- buf[:n] // there are no more buffers than that has room for
+			s.full <- buf[:n] // never blocks: the channel has room for all buffers
 			if err != nil {
 				s.err = err
 				return

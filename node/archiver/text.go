@@ -14,18 +14,18 @@ import (
 	"github.com/ringmod/ringmod/node/archive"
 )
 
-// What the archive says of lists and the like is remembered for a moment, that it has none too:
-// a go command asks for all that a path may mean.
+// Lists and @latest are cached briefly. So is their absence, because the go command tries every
+// prefix of an import path as a module.
 const (
 	textTTL       = 30 * time.Second
 	textCacheSize = 4096
 )
 
-// texts are lists and @latest as they were read last.
+// textCache holds recently read lists, @latest files and module listings.
 type textCache struct{ *lru.Cache[string, textEntry] }
 
 type textEntry struct {
-	data   []byte // nil = there is none
+	data   []byte // nil if the file is absent
 	readAt time.Time
 }
 
@@ -34,8 +34,8 @@ func newTextCache() *textCache {
 	return &textCache{c}
 }
 
-// load returns the text remembered under name if it is recent and was read at since or later. Otherwise it
-// calls read and remembers the result.
+// load returns the cached entry for name if it has not expired and was read at since or later.
+// Otherwise it calls read and caches the result.
 func (t *textCache) load(name string, since time.Time, read func() ([]byte, error)) ([]byte, error) {
 	now := time.Now()
 	if entry, ok := t.Get(name); ok && now.Sub(entry.readAt) < textTTL && !entry.readAt.Before(since) {
@@ -49,7 +49,7 @@ func (t *textCache) load(name string, since time.Time, read func() ([]byte, erro
 	return data, nil
 }
 
-// forget is for a module of which there is something new.
+// forget drops the cached entries of a module that has changed.
 func (t *textCache) forget(path string) {
 	for _, kind := range []target.Kind{target.List, target.Latest} {
 		if name, err := target.ForModule(path, kind); err == nil {
@@ -59,21 +59,21 @@ func (t *textCache) forget(path string) {
 	}
 }
 
-// Text is ReadText without patience. It returns nil for any error.
+// Text is like ReadText with required set to false, but returns nil for any error.
 func (k *Keeper) Text(ctx context.Context, t target.Target, since time.Time) []byte {
 	data, _ := k.ReadText(ctx, t, since, false)
 	return data
 }
 
-// ReadText returns a list, an @latest or another small file, as archived at since or later. Its
-// errors are those of Open.
+// ReadText returns a list, an @latest or another small file, as archived at since or later. The
+// required parameter and the errors are as for Open.
 func (k *Keeper) ReadText(ctx context.Context, t target.Target, since time.Time, required bool) ([]byte, error) {
 	if t.Kind != target.List && t.Kind != target.Latest {
 		return k.readSmall(ctx, t.String(), required)
 	}
 	data, err := k.texts.load(t.String(), since, func() ([]byte, error) {
 		data, err := k.readSmall(ctx, t.String(), required)
-		if errors.Is(err, fs.ErrNotExist) { // absence is remembered too
+		if errors.Is(err, fs.ErrNotExist) { // cache the absence too
 			return nil, nil
 		}
 		return data, err
@@ -105,8 +105,9 @@ func (k *Keeper) readSmall(ctx context.Context, name string, required bool) ([]b
 	return read(ctx, k, name, required, func(ctx context.Context) ([]byte, error) { return archive.Read(ctx, k.store, name, maxText) }, nil)
 }
 
-// Wider returns the first bytes of a hash tile out of one that is wider, of those of a checksum
-// database that the archive has; nil without any. Trees grow while tiles are archived.
+// Wider returns the first size bytes of an archived partial tile that has the same position as the
+// partial tile t and is at least that large, or nil. The tree grows between writes, so the archive
+// may lack the exact width.
 func (k *Keeper) Wider(ctx context.Context, t target.Target, size int) []byte {
 	tile, _, partial := strings.Cut(t.String(), ".p/")
 	if !partial {

@@ -25,7 +25,7 @@ var backoff = work.Backoff{Min: minBackoff, Max: maxBackoff}
 
 func errDown(reason string) error { return fmt.Errorf("%w: %s", route.ErrArchiveDown, reason) }
 
-// troubles tracks whether one kind of operation is failing, and when to retry it.
+// failureTracker tracks whether one kind of operation is failing, and when to retry it.
 type failureTracker struct {
 	log *slog.Logger
 
@@ -54,7 +54,7 @@ func (t *failureTracker) status() (reason string, since time.Duration) {
 
 func (t *failureTracker) failed(ctx context.Context, err error) {
 	if ctx.Err() != nil {
-		return // the caller has left
+		return // a canceled call is not an archive failure
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -81,7 +81,8 @@ func (t *failureTracker) succeeded(ctx context.Context) {
 
 const (
 	maxProblems = 1024
-	// How long a problem is reported without recurring. Another node may have repaired the file.
+	// A problem is no longer reported if it does not recur for this long, because another node may
+	// have repaired the file.
 	damageExpiry  = 24 * time.Hour
 	failureExpiry = 10 * time.Minute
 )

@@ -18,7 +18,8 @@ import (
 // maxVersions limits the results of Versions and Matching.
 const maxVersions = 1000
 
-// Versions returns the archived versions of n as MODULE@VERSION, or nil if the archive does not answer quickly.
+// Versions returns the archived versions of n as MODULE@VERSION, or nil if the archive does not
+// respond quickly.
 func (k *Keeper) Versions(ctx context.Context, n modname.Name) []string {
 	prefix := n.Escaped() + "/"
 	if !n.Below {
@@ -34,7 +35,8 @@ func (k *Keeper) Matching(ctx context.Context, name string, prefix bool) (versio
 	return k.matching(ctx, name, func(t target.Target) bool { return prefix || t.String() == name })
 }
 
-// Published returns the versions of Matching that were published to the archive and so have no other source.
+// Published returns the results of Matching that were published to the archive and so have no other
+// source.
 func (k *Keeper) Published(ctx context.Context, name string, prefix bool) (published []string) {
 	versions, _, _ := k.Matching(ctx, name, prefix)
 	ctx, cancel := context.WithTimeout(ctx, 3*quickTimeout)

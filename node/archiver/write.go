@@ -20,9 +20,10 @@ import (
 )
 
 const (
-	// bringTime limits fetching the files of a version that no client has requested.
+	// fetchTimeout limits a step that may fetch or hash files, such as a version's missing files or
+	// proofs.
 	fetchTimeout = 5 * time.Minute
-	maxText      = 16 << 20 // size of any file except a zip
+	maxText      = 16 << 20 // size limit of any file except a zip
 )
 
 var (
@@ -30,7 +31,7 @@ var (
 	jobBackoff  = work.Backoff{Min: minBackoff, Max: sweepInterval}
 )
 
-// write runs queued jobs until ctx is done.
+// writeLoop runs queued jobs until ctx is done.
 func (k *Keeper) writeLoop(ctx context.Context) {
 	for ctx.Err() == nil {
 		if pause := k.writePause(); pause > 0 {
@@ -57,7 +58,7 @@ func (k *Keeper) writeLoop(ctx context.Context) {
 	}
 }
 
-// wrote records the outcome of a write for the version with the given key.
+// recordWrite records the outcome of a write for the version with the given key.
 func (k *Keeper) recordWrite(ctx context.Context, key string, err error) {
 	if err == nil {
 		k.failedJob.Store(nil)
@@ -80,7 +81,7 @@ func (k *Keeper) writePause() time.Duration {
 	return k.writing.pause()
 }
 
-// do writes the files of j and their proofs, then adds the version to the list of its module.
+// runJob writes the files of j and their proofs, then adds the version to the list of its module.
 func (k *Keeper) runJob(ctx context.Context, j *job) error {
 	var done []store.Entry
 	var version target.Target
@@ -139,7 +140,7 @@ func (k *Keeper) hasSame(ctx context.Context, t target.Target, e store.Entry) (b
 	return h1 != "" && h1 == e.H1, err
 }
 
-// timed bounds a transfer of size bytes.
+// withTransferTimeout returns a context with the timeout for transferring size bytes.
 func withTransferTimeout(ctx context.Context, size int64) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(ctx, archive.Patience(size))
 }
@@ -160,8 +161,9 @@ func (k *Keeper) putCached(ctx context.Context, t target.Target) (store.Entry, e
 	return obj.Entry, k.put(ctx, t, obj.Entry, obj.File, lastPurge)
 }
 
-// put archives the content of e. If the archive has other content, that replaces the node's copy and
-// the error is errConflict. ordered is the time of the version's last purge or lift before the content was opened.
+// put archives the content of e. If the archive has different content, that replaces the node's
+// copy and the error is errConflict. lastPurge is the time of the version's last purge or lift
+// before content was opened; if it changes during the write, the file is removed again.
 func (k *Keeper) put(ctx context.Context, t target.Target, e store.Entry, content io.ReaderAt, lastPurge time.Time) error {
 	ctx, cancel := withTransferTimeout(ctx, 2*e.Size)
 	defer cancel()
@@ -192,7 +194,7 @@ type replacer interface {
 	Replace(ctx context.Context, t target.Target, obj *cache.Object) error
 }
 
-// yield replaces the node's copy of t with the archived one and returns conflict.
+// replaceCached replaces the node's copy of t with the archived one and returns conflict.
 func (k *Keeper) replaceCached(ctx context.Context, t target.Target, conflict error) error {
 	k.log.ErrorContext(ctx, "cached file differs from the archive, replacing the cached copy", "key", t.String(), "err", conflict)
 	if node, ok := k.node.(replacer); ok {
@@ -328,7 +330,8 @@ func (k *Keeper) has(ctx context.Context, t target.Target, done []store.Entry) (
 	return false, nil
 }
 
-// bring archives a .mod or .info, from wherever the node gets it. It reports false if no source has it.
+// ensureArchived archives a .mod or .info from the cache, fetching it if necessary. It reports
+// false if no source has it.
 func (k *Keeper) ensureArchived(ctx context.Context, t target.Target) (bool, error) {
 	_, err := k.putCached(ctx, t)
 	if errors.Is(err, errNotCached) {

@@ -47,24 +47,24 @@ import (
 )
 
 const (
-	// Period is within how long each version is looked at again.
+	// Period is the interval at which each version is checked.
 	Period = 14 * 24 * time.Hour
-	// DefaultRest is how long the auditor rests after each request, in the background.
+	// DefaultRest is the default delay after each request of a background audit.
 	DefaultRest = 5 * time.Second
 
-	recheckPeriod    = 24 * time.Hour      // the same for what there is a finding about, and after a failure
-	findingRetention = 30 * 24 * time.Hour // findings that are closed, or about what is not held
+	recheckPeriod    = 24 * time.Hour      // replaces Period for open findings and after a failed check
+	findingRetention = 30 * 24 * time.Hour // for findings that are closed or whose version is no longer cached
 	manualDelay      = 100 * time.Millisecond
-	startupDelay     = 10 * time.Minute // leaves a process alone that has just begun
-	idleInterval     = time.Hour        // choosing reads the index
-	batchSize        = 1024             // versions of a round
-	maxManual        = 1 << 16          // versions that are looked at for an operator at once
-	maxFindings      = 10_000           // that are kept
-	maxFailures      = 5                // in a row, that end a round
-	checkTimeout     = 3 * time.Minute  // for one version
+	startupDelay     = 10 * time.Minute // minimum delay before the first round
+	idleInterval     = time.Hour        // long, because selecting due versions scans the whole index
+	batchSize        = 1024             // versions per background round
+	maxManual        = 1 << 16          // versions per call to AuditNow
+	maxFindings      = 10_000           // stored findings
+	maxFailures      = 5                // consecutive failures that end a round
+	checkTimeout     = 3 * time.Minute  // per version
 )
 
-// Disk is what is audited; *store.Disk is one.
+// Disk is the store that is audited. It is implemented by *store.Disk.
 type Disk interface {
 	Versions
 	Findings
@@ -72,14 +72,14 @@ type Disk interface {
 	ReadOnly() error
 }
 
-// Versions knows what is held, and when it was looked at.
+// Versions provides the cached versions and the times of their last checks.
 type Versions interface {
 	Open(ctx context.Context, name string) (*store.Object, error)
 	Unaudited(ctx context.Context, before time.Time, limit int, wanted func(name string) bool) (store.Backlog, error)
 	Audited(at time.Time, names ...string) error
 }
 
-// Findings keeps what was found.
+// Findings stores findings.
 type Findings interface {
 	Finding(name string) (store.Finding, error)
 	Findings(from string, limit int) (all []store.Finding, next string, err error)
@@ -87,46 +87,48 @@ type Findings interface {
 	DropFinding(name string) error
 }
 
-// Upstream is the list of sources; *upstream.Client is one. Errors are *cache.Error.
+// Upstream queries the configured sources. It is implemented by *upstream.Client. Errors are of
+// type *cache.Error.
 type Upstream interface {
-	// FetchListed asks all but version control; vcs says that this has the last word.
+	// FetchListed tries every source except version control. vcs reports that version control is
+	// next in the list; err is then the error of the earlier sources, if any.
 	FetchListed(ctx context.Context, t target.Target) (resp *upstream.Response, vcs bool, err error)
-	// Refs asks version control for the commits of a repository's tags, by ref. path is a
-	// module that is said to be in it.
+	// Refs returns the commits of a repository's tags, by ref. path is a module whose cached origin
+	// is that repository.
 	Refs(ctx context.Context, path, url string) (map[string]string, error)
 	Offline() bool
 }
 
-// Config says what is audited, and how.
+// Config configures an Auditor.
 type Config struct {
 	Disk     Disk
 	Upstream Upstream
-	// Mine tells whether this node is the one to look at a version now.
+	// Mine reports whether this node is currently responsible for auditing a version.
 	Mine    func(t target.Target) bool
-	Rest    time.Duration         // 0 = DefaultRest
-	Metrics prometheus.Registerer // nil = none
-	Logger  *slog.Logger          // nil = silent
+	Rest    time.Duration         // delay after each background request; if zero, DefaultRest
+	Metrics prometheus.Registerer // optional
+	Logger  *slog.Logger          // optional
 }
 
-// Auditor audits one node's versions. Its methods may be called concurrently.
+// Auditor audits one node's versions. It is safe for concurrent use.
 type Auditor struct {
 	cfg     Config
 	log     *slog.Logger
 	metrics *metrics
-	busy    chan struct{} // holds a value while an operator's audit runs
+	busy    chan struct{} // semaphore held while AuditNow runs
 
-	mu          sync.Mutex // held to change a finding
-	numFindings int        // findings, closed ones included
+	mu          sync.Mutex // guards numFindings and serializes changes to findings
+	numFindings int        // including closed ones
 }
 
-// New returns an Auditor. It does no I/O. It panics when the metrics are registered already.
+// New returns an Auditor without doing any I/O. It panics if the metrics are already registered.
 func New(cfg Config) *Auditor {
 	cfg.Rest = cmp.Or(cfg.Rest, DefaultRest)
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	return &Auditor{cfg: cfg, log: cfg.Logger, metrics: newMetrics(cfg.Metrics), busy: make(chan struct{}, 1)}
 }
 
-// Run audits until ctx is done.
+// Run audits in the background until ctx is done.
 func (a *Auditor) Run(ctx context.Context) error {
 	a.deleteExpired(ctx, time.Now())
 	pause := startupDelay + rand.N(startupDelay)
@@ -144,7 +146,7 @@ func (a *Auditor) Run(ctx context.Context) error {
 	return nil
 }
 
-// auditDue looks at some of what is due, and returns how much that was.
+// auditDue checks one batch of due versions and returns how many it attempted.
 func (a *Auditor) auditDue(ctx context.Context, now time.Time) (done int) {
 	ctx = polite.WithBackground(ctx)
 	names, err := a.due(ctx, now.Add(-Period), batchSize, nil, now.Add(-recheckPeriod))
@@ -174,9 +176,9 @@ func (a *Auditor) auditDue(ctx context.Context, now time.Time) (done int) {
 	return done
 }
 
-// due returns the versions of modules that are this node's to look at and were not since before, at
-// most most of them, and those with an open finding that was not looked at since open. Those of a
-// repository stand together.
+// due returns the .info targets to check among modules: up to limit of this node's versions that
+// were last checked earlier than before, plus those with an open finding that has not been checked
+// since openBefore. They are sorted by name, so that the versions in a repository are adjacent.
 func (a *Auditor) due(ctx context.Context, before time.Time, limit int, modules []string, openBefore time.Time) ([]string, error) {
 	b, err := a.cfg.Disk.Unaudited(ctx, before, limit, func(name string) bool {
 		t, err := target.Parse(name)

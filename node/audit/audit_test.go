@@ -24,23 +24,23 @@ import (
 	"github.com/ringmod/ringmod/node/upstream"
 )
 
-// world is a disk and an upstream, which tells of versions by a proxy or by version
-// control.
+// fakeEnv implements both audit.Disk and audit.Upstream. Upstream acts as a proxy, or as version
+// control if vcs is set.
 type fakeEnv struct {
 	t *testing.T
 
 	mu       sync.Mutex
-	cached   map[string]string // .info by name
+	cached   map[string]string // cached .info content by target
 	stored   time.Time
 	audited  map[string]time.Time
 	findings map[string]store.Finding
-	upstream map[string]string // .info by name; not there: 404
-	fetchErr error             // of upstream
+	upstream map[string]string // upstream .info content by target; missing means 404
+	fetchErr error             // returned by FetchListed
 	vcs      bool
 	tags     map[string]string // commits by ref
 	vcsErr   error
-	requests []string // of upstream, and repositories
-	notMine  bool     // nothing is ours to look at
+	requests []string // proxy and repository requests
+	notMine  bool     // Config.Mine returns false
 	log      strings.Builder
 }
 
@@ -67,13 +67,13 @@ func info(version, commit string) string {
 	return fmt.Sprintf(`{"Version":%q,"Time":"2024-01-02T03:04:05Z","Origin":{"VCS":"git","URL":"https://example.com/m","Ref":"refs/tags/%[1]s","Hash":%q}}`, version, commit)
 }
 
-// hold stores a version, which is upstream, too.
+// addVersion adds a version to both the cache and upstream.
 func (w *fakeEnv) addVersion(version, commit string) {
 	text := info(version, commit)
 	w.cached[name(version)], w.upstream[name(version)], w.tags["refs/tags/"+version] = text, text, commit
 }
 
-// auditor starts an auditor of this world.
+// auditor returns an Auditor that uses w.
 func (w *fakeEnv) auditor() *audit.Auditor {
 	a := audit.New(audit.Config{
 		Disk: w, Upstream: w, Mine: func(target.Target) bool { return !w.notMine },
@@ -82,7 +82,7 @@ func (w *fakeEnv) auditor() *audit.Auditor {
 	return a
 }
 
-// now has everything audited.
+// auditNow runs AuditNow and returns the final progress.
 func (w *fakeEnv) auditNow(a *audit.Auditor, modules ...string) audit.Progress {
 	w.t.Helper()
 	time.Sleep(time.Second)
@@ -93,7 +93,7 @@ func (w *fakeEnv) auditNow(a *audit.Auditor, modules ...string) audit.Progress {
 	return last
 }
 
-// finds wants these findings, in words.
+// wantFindings checks the findings, each formatted as "VERSION OLD>NEW" with an optional " closed".
 func (w *fakeEnv) wantFindings(a *audit.Auditor, when string, want ...string) {
 	w.t.Helper()
 	var got []string
@@ -213,8 +213,6 @@ func (w *fakeEnv) Refs(_ context.Context, path, url string) (map[string]string, 
 
 var errUnreachable = &cache.Error{Reason: cache.Broken, Source: "proxy.test", Text: "connection refused"}
 
-// TestMovedAndVanished goes through what can become of versions, by a proxy and by version
-// control.
 func TestMovedAndVanishedVersionsAreFindingsUntilRestored(t *testing.T) {
 	t.Parallel()
 	for _, vcs := range []bool{false, true} {
@@ -269,7 +267,6 @@ func TestMovedAndVanishedVersionsAreFindingsUntilRestored(t *testing.T) {
 	}
 }
 
-// TestRepositoryIsAskedOnce has 60 tags of one repository.
 func TestOneRequestCoversAllTagsOfARepository(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -293,7 +290,6 @@ func TestOneRequestCoversAllTagsOfARepository(t *testing.T) {
 	})
 }
 
-// TestSourcesThatSayLess must not make findings of what they do not tell.
 func TestInconclusiveOrSkippedChecksCreateNoFindings(t *testing.T) {
 	t.Parallel()
 	for what, set := range map[string]func(*fakeEnv){
@@ -327,8 +323,8 @@ func TestInconclusiveOrSkippedChecksCreateNoFindings(t *testing.T) {
 	}
 }
 
-// TestBackground looks at everything within the period, and no more, at its rate, and
-// goes on behind what cannot be asked.
+// Open findings are rechecked daily. During an outage, each round stops after a few failures, and
+// the next one tries other versions.
 func TestBackgroundAuditChecksEachVersionOncePerPeriod(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -381,7 +377,6 @@ func TestBackgroundAuditChecksEachVersionOncePerPeriod(t *testing.T) {
 	})
 }
 
-// TestAuditNowEnds ends with its caller, and only one runs.
 func TestAuditNowIsExclusiveAndStopsOnAReportError(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -1,4 +1,4 @@
 package audit
 
-// AuditDue is one round in the background.
+// AuditDue runs one background round.
 var AuditDue = (*Auditor).auditDue

@@ -12,11 +12,11 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// page is how many findings are read at a time.
+// pageSize is the number of findings read at a time.
 const pageSize = 256
 
-// List returns the findings about modules, those that are closed, too, sorted by name.
-// Without modules it is all. An index that cannot be read ends it early.
+// List returns the open and closed findings for modules (see Match), sorted by name. If the index
+// cannot be read, it logs the error and returns a partial list.
 func (a *Auditor) List(ctx context.Context, modules []string) (all []store.Finding) {
 	for from, more := "", true; more; more = from != "" {
 		page, next, err := a.cfg.Disk.Findings(from, pageSize)
@@ -34,8 +34,8 @@ func (a *Auditor) List(ctx context.Context, modules []string) (all []store.Findi
 	return all
 }
 
-// Match reports whether a module is among those that are named: by their paths, or by
-// DIR/... for all below a path. No names stand for all modules.
+// Match reports whether path matches an element of modules: a module path, or DIR/... for DIR and
+// all modules below it. An empty list matches every module.
 func Match(modules []string, path string) bool {
 	return len(modules) == 0 || slices.ContainsFunc(modules, func(m string) bool {
 		dir, below := strings.CutSuffix(m, "/...")
@@ -43,7 +43,7 @@ func Match(modules []string, path string) bool {
 	})
 }
 
-// record keeps what a look has shown, and logs what is new of it.
+// record opens, updates or closes t's finding according to a check, and logs any change.
 func (a *Auditor) record(ctx context.Context, t target.Target, v verdict, cached origin, reply upstreamReply) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -75,7 +75,7 @@ func (a *Auditor) record(ctx context.Context, t target.Target, v verdict, cached
 		a.log.InfoContext(ctx, "upstream version matches the cached copy again", "module", t.Path, "version", t.Version,
 			"commit", old.Old, "first_seen", old.First, "upstream", reply.source)
 	}
-	if err := a.cfg.Disk.PutFinding(f); err != nil { // it is found again
+	if err := a.cfg.Disk.PutFinding(f); err != nil { // the next check detects the change again
 		a.log.WarnContext(ctx, "failed to save audit finding", "key", f.Name, "err", err)
 	}
 	if event != "" {
@@ -84,7 +84,8 @@ func (a *Auditor) record(ctx context.Context, t target.Target, v verdict, cached
 	}
 }
 
-// tidy forgets what is closed, or about what is not held, for long.
+// deleteExpired deletes findings that have not been updated for findingRetention, except open
+// findings for versions that are still cached.
 func (a *Auditor) deleteExpired(ctx context.Context, now time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -102,7 +103,7 @@ func (a *Auditor) deleteExpired(ctx context.Context, now time.Time) {
 	a.recount(ctx)
 }
 
-// count counts the findings. a.mu is held.
+// recount updates numFindings and the gauge of open findings. a.mu must be held.
 func (a *Auditor) recount(ctx context.Context) {
 	all := a.List(ctx, nil)
 	a.numFindings = len(all)

@@ -18,32 +18,32 @@ import (
 )
 
 const (
-	maxInfoSize   = 1 << 20          // bytes of a .info that are read
-	refsCacheSize = 8                // repositories whose tags a round remembers
-	refsTTL       = 10 * time.Minute // for which it believes them
+	maxInfoSize   = 1 << 20          // bytes read from a .info file
+	refsCacheSize = 8                // repositories whose tags a round caches
+	refsTTL       = 10 * time.Minute // how long cached tags are used
 )
 
-// verdict is what a look has shown.
+// verdict is the result of checking a version. Its values are metric labels.
 type verdict string
 
 const (
 	same         verdict = "same"
-	exists       verdict = "there"    // it has the version, and does not say which commit that is
-	inconclusive verdict = "untold"   // no source could say anything of this version
-	moved        verdict = "moved"    // it is another commit
-	vanished     verdict = "vanished" // there is no such version
-	notCached    verdict = "gone"     // it is not held any more
-	failed       verdict = "trouble"  // upstream could not be asked
-	restored     verdict = "restored" // of a finding: upstream says what it said before
+	exists       verdict = "there"    // the version exists, but the cached or the upstream commit is unknown
+	inconclusive verdict = "untold"   // no source has information about the version
+	moved        verdict = "moved"    // the version resolves to a different commit
+	vanished     verdict = "vanished" // the version no longer exists upstream
+	notCached    verdict = "gone"     // the version is no longer cached
+	failed       verdict = "trouble"  // upstream or the cached .info could not be read
+	restored     verdict = "restored" // an event rather than a check result: a finding was closed
 )
 
-// origin is where a version comes from, as the go command writes it into .info.
+// origin is the Origin field that the go command writes to a .info file.
 type origin struct{ VCS, URL, Ref, Hash string }
 
-// said is what upstream says of a version.
+// upstreamReply is the upstream state of a version. source is empty if no source had information.
 type upstreamReply struct {
 	absent       bool
-	hash         string // of its commit; "" = not told
+	hash         string // commit hash; empty if not reported
 	source, text string
 }
 
@@ -51,11 +51,11 @@ type round struct {
 	*Auditor
 
 	pause     time.Duration
-	noRequest bool // the last look has made no request
+	noRequest bool // the last check made no upstream request
 	refs      map[string]refs
 }
 
-// refs are the tags of a repository, or why they could not be had.
+// refs is a cached result of Upstream.Refs.
 type refs struct {
 	commits map[string]string
 	err     error
@@ -72,7 +72,8 @@ func (r *round) throttle(ctx context.Context) {
 	}
 }
 
-// look looks at one version and keeps what it finds. The error is that of trouble.
+// check audits one version and records the result. The error is non-nil only if the verdict is
+// failed.
 func (r *round) check(ctx context.Context, name string) (verdict, error) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
@@ -88,7 +89,7 @@ func (r *round) check(ctx context.Context, name string) (verdict, error) {
 	return v, err
 }
 
-// mark keeps when a version was looked at.
+// markChecked records the time of a version's last check.
 func (r *round) markChecked(at time.Time, name string) {
 	if err := r.cfg.Disk.Audited(at, name); err != nil {
 		r.log.Warn("failed to save audit time", "key", name, "err", err)
@@ -98,13 +99,13 @@ func (r *round) markChecked(at time.Time, name string) {
 func (r *round) compare(ctx context.Context, name string) (verdict, error) {
 	t, err := target.Parse(name)
 	if err != nil {
-		return notCached, nil //nolint:nilerr // of another program
+		return notCached, nil //nolint:nilerr // not a file that ringmod stored
 	}
 	cached, err := r.cachedOrigin(ctx, name)
 	if err != nil {
 		return failed, err
 	}
-	if cached.VCS == verify.Published { // upstream never had it
+	if cached.VCS == verify.Published { // published to this cache, so upstream never had it
 		return same, nil
 	}
 	reply, err := r.queryUpstream(ctx, t, cached)
@@ -131,7 +132,7 @@ func verdictOf(cached origin, reply upstreamReply) verdict {
 	}
 }
 
-// held reads what upstream said when the version came.
+// cachedOrigin returns the origin in a cached .info file, without counting as a use.
 func (a *Auditor) cachedOrigin(ctx context.Context, name string) (origin, error) {
 	obj, err := a.cfg.Disk.Open(store.Unused(ctx), name)
 	if err != nil {
@@ -169,8 +170,8 @@ func (r *round) queryUpstream(ctx context.Context, t target.Target, cached origi
 	return upstreamReply{hash: current.Hash, source: resp.Source}, err
 }
 
-// askRepository asks version control, which the list has come to after before, what was
-// said by then.
+// queryRepository looks up a version's tag in its Git repository. proxyErr is the error of the
+// sources that precede version control in the list, if any.
 func (r *round) queryRepository(ctx context.Context, t target.Target, cached origin, proxyErr error) (upstreamReply, error) {
 	if proxyErr != nil && !isAbsent(proxyErr) {
 		return upstreamReply{}, proxyErr
@@ -182,7 +183,7 @@ func (r *round) queryRepository(ctx context.Context, t target.Target, cached ori
 	switch hash, ok := tags.commits[cached.Ref]; {
 	case isAbsent(tags.err):
 		return absentReply(tags.err), nil
-	case errors.Is(tags.err, polite.ErrDisallowed): // and will be tomorrow
+	case errors.Is(tags.err, polite.ErrDisallowed): // robots.txt forbids the request, so an early retry is pointless
 		return upstreamReply{}, nil
 	case tags.err != nil:
 		return upstreamReply{}, tags.err
@@ -193,7 +194,7 @@ func (r *round) queryRepository(ctx context.Context, t target.Target, cached ori
 	}
 }
 
-// tagsOf asks a repository for its tags, once for all of its versions.
+// tagsOf returns a repository's tags, cached so that one request covers all its versions.
 func (r *round) tagsOf(ctx context.Context, path, url string) refs {
 	known, ok := r.refs[url]
 	if ok && time.Since(known.at) < refsTTL {
@@ -211,7 +212,7 @@ func (r *round) tagsOf(ctx context.Context, path, url string) refs {
 	return known
 }
 
-// isAbsent reports whether upstream has said that there is no such thing.
+// isAbsent reports whether err is a definitive "not found" from upstream.
 func isAbsent(err error) bool { return cache.ReasonOf(err).Missing() }
 
 func absentReply(err error) upstreamReply {

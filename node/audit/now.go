@@ -6,26 +6,26 @@ import (
 	"time"
 )
 
-// reportPause is how often progress is reported.
+// reportInterval is how often AuditNow reports progress.
 const reportInterval = time.Second
 
-// Progress is how far an operator's audit has come.
+// Progress is the progress of AuditNow.
 type Progress struct {
-	Looked, Total int    // versions
-	Troubled      int    // of those looked at, that upstream could not be asked about
-	Trouble       string // why, of the last of them
+	Looked, Total int    // versions checked so far, and to be checked in all
+	Troubled      int    // checks that failed
+	Trouble       string // error text of the last failed check
 }
 
 var (
-	// ErrBusy says that another operator's audit runs here.
+	// ErrBusy is returned by AuditNow if another call is running on this node.
 	ErrBusy = errors.New("an audit is already running on this node")
-	// ErrOffline says that there is no upstream to ask.
+	// ErrOffline is returned by AuditNow if upstream is disabled.
 	ErrOffline = errors.New("cannot audit: upstream is disabled (--offline or --upstream off)")
 )
 
-// AuditNow looks at once at the versions of modules that are this node's to look at, all of
-// them without modules, and at what it has findings about. See Match. It calls
-// report every second while it works and at the end; an error of report ends it, as ctx does.
+// AuditNow immediately checks the versions of modules (see Match) that this node is responsible for
+// or has open findings about. It calls report every second and at the end, and stops if report
+// returns an error or ctx is done.
 func (a *Auditor) AuditNow(ctx context.Context, modules []string, report func(Progress) error) error {
 	select {
 	case a.busy <- struct{}{}:

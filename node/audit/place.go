@@ -10,9 +10,10 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// Leads takes what a fetch has seen: the host in the paths of the modules below root leads to the
-// repository now, or nowhere ("" for now), and has led to before. That is a finding about the list of root, which
-// is closed when the host leads back, and forgotten after 30 days.
+// Leads records a repository change that a fetch observed: the module path root used to resolve to
+// the repository before and resolves to now, or to nothing if now is empty. The finding is stored
+// under root's list target. It is closed when the path resolves to the original repository again,
+// and expires after 30 days.
 func (a *Auditor) Leads(ctx context.Context, root, before, now string) {
 	list, err := target.ForModule(root, target.List)
 	if err != nil {
@@ -53,5 +54,6 @@ func (a *Auditor) Leads(ctx context.Context, root, before, now string) {
 	a.recount(ctx)
 }
 
-// isPlace reports whether a finding is one of Leads, which no look at a version can close.
+// isRepositoryChange reports whether f was created by Leads. Checking a version cannot close such a
+// finding.
 func isRepositoryChange(f store.Finding) bool { return strings.HasSuffix(f.Name, "/@v/list") }

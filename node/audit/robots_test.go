@@ -18,7 +18,7 @@ import (
 	"github.com/ringmod/ringmod/test/harness/gitserver"
 )
 
-// outside reaches a code host as a node does.
+// newUpstream returns a real upstream client that fetches directly from s.
 func newUpstream(t *testing.T, s *gitserver.Server) *upstream.Client {
 	t.Helper()
 	ca, err := os.ReadFile(s.CAFile)
@@ -44,7 +44,6 @@ func newUpstream(t *testing.T, s *gitserver.Server) *upstream.Client {
 	return client
 }
 
-// TestBackgroundAuditHeedsRobotsTxt counts the visits to a code host.
 func TestOnlyBackgroundAuditsObeyRobotsTxt(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {

@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	announceTimeout  = 5 * time.Second // for one call
-	downPollInterval = time.Second     // before a look whether a member is up again
-	maxCallBytes     = 1 << 20         // of a request, about; a message may have four times that
+	announceTimeout  = 5 * time.Second // per Announce call
+	downPollInterval = time.Second     // between checks of whether a member is up again
+	maxCallBytes     = 1 << 20         // approximate request size limit; gRPC allows four times as much
 
 	// membershipWait is how long hints for an unknown member are kept while the view has no other node.
 	membershipWait = time.Minute
@@ -24,8 +24,8 @@ const (
 // callBackoff delays the next announcement after a failed call.
 var callBackoff = work.Backoff{Min: time.Second, Max: 15 * time.Second}
 
-// deliver starts telling b's member, unless that is done already. k.mu is held; ctx is the
-// life of the Keeper.
+// deliver starts the goroutine that announces b to its member, unless it is already running. ctx is
+// the context of Run. k.mu must be held.
 func (k *Keeper) deliver(ctx context.Context, b *backlog) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -65,15 +65,15 @@ func (k *Keeper) deliver(ctx context.Context, b *backlog) {
 }
 
 // isRemoved reports whether b's member was forgotten or has left. A node that has just started may
-// know only itself, which says nothing about the others.
+// have only itself in its view, so absence from that view is not conclusive.
 func (k *Keeper) isRemoved(b *backlog) bool {
 	view := k.cfg.View()
 	_, in := view.Find(b.id)
 	return view != nil && !in && (b.wasMember || len(view.Members()) > 1 || time.Since(k.started) > membershipWait)
 }
 
-// announce tells b's member of a batch and does what its answer asks for. An error
-// says that the member has not heard of it.
+// announce sends a batch to b's member and handles the outcomes. After an error, the whole batch
+// must be treated as undelivered.
 func (k *Keeper) announce(ctx context.Context, b *backlog, batch []string) (err error) {
 	defer work.Recover(ctx, b.log, "announcing copies", &err)
 	req := k.buildRequest(ctx, b, batch)
@@ -104,8 +104,9 @@ func (k *Keeper) announce(ctx context.Context, b *backlog, batch []string) (err 
 	return nil
 }
 
-// request describes what of a batch is still here and the member should still hold.
-// The rest is dropped, or goes with the next call.
+// buildRequest returns an announcement of the objects in batch that are still stored here and of
+// which the member is still a replica. Other objects are dropped from b, except that those that
+// cannot be looked up or do not fit in the request are left for a later call.
 func (k *Keeper) buildRequest(ctx context.Context, b *backlog, batch []string) *ringmodv1.AnnounceRequest {
 	view := k.cfg.View()
 	req := &ringmodv1.AnnounceRequest{Holder: k.cfg.Self, ViewDigest: view.Digest(), ViewSeq: view.Seq()}
@@ -130,8 +131,9 @@ func (k *Keeper) buildRequest(ctx context.Context, b *backlog, batch []string) *
 	return req
 }
 
-// answered does what a member's outcome for an object asks for. Where the views of the
-// two differ, a no may be a yes soon.
+// handleOutcome drops an object from b or schedules a retry, depending on the member's response. A
+// declined object is retried if the two views differ, because the member may accept it once they
+// converge.
 func (k *Keeper) handleOutcome(b *backlog, name string, outcome ringmodv1.Outcome, sameView bool, retries retryTimes) {
 	t, err := target.Parse(name)
 	bestEffort := err != nil || !t.Kind.Immutable()
@@ -146,7 +148,7 @@ func (k *Keeper) handleOutcome(b *backlog, name string, outcome ringmodv1.Outcom
 	}
 }
 
-// compare calls OnView if the view of a member differs from ours.
+// compareViews calls OnView if a member's view differs from this node's.
 func (k *Keeper) compareViews(id string, digest, seq uint64) {
 	if k.cfg.OnView != nil && seq > 0 && digest != k.cfg.View().Digest() {
 		k.cfg.OnView(id, digest, seq)

@@ -26,7 +26,6 @@ const (
 	conflict = ringmodv1.Outcome_OUTCOME_CONFLICT
 )
 
-// What comes together goes together, once, and no call has too much.
 func TestAnnouncementsAreBatchedWithinTheCallLimits(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -57,7 +56,6 @@ func TestAnnouncementsAreBatchedWithinTheCallLimits(t *testing.T) {
 	})
 }
 
-// What does not belong to other nodes is not told to anybody.
 func TestNothingIsAnnouncedAcrossRegionsOrForUnreplicatedKinds(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -75,7 +73,6 @@ func TestNothingIsAnnouncedAcrossRegionsOrForUnreplicatedKinds(t *testing.T) {
 	})
 }
 
-// The replicas of the region are told, whatever rank has stored the object.
 func TestObjectIsAnnouncedOncePerOtherReplicaInTheRegion(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -97,7 +94,6 @@ func TestObjectIsAnnouncedOncePerOtherReplicaInTheRegion(t *testing.T) {
 	})
 }
 
-// What each answer is followed by, in a minute.
 func TestAnnouncementIsRetriedOnlyIfWantedOrViewsDiffer(t *testing.T) {
 	t.Parallel()
 	name := modName(1)
@@ -109,9 +105,9 @@ func TestAnnouncementIsRetriedOnlyIfWantedOrViewsDiffer(t *testing.T) {
 	}{
 		{held, 0, 1, false},
 		{declined, 0, 1, false},
-		{declined, 12345, 16, true}, // it may not know yet that it is to hold it
+		{declined, 12345, 16, true}, // the peer's view differs, so it may yet become a replica
 		{conflict, 0, 1, false},
-		{wanted, 0, 16, true}, // each second at first, then after 2, 4, 8, 16 s
+		{wanted, 0, 16, true}, // every second at first, then after 2, 4, 8 and 16 s
 		{99, 0, 1, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -122,7 +118,7 @@ func TestAnnouncementIsRetriedOnlyIfWantedOrViewsDiffer(t *testing.T) {
 			})
 			r.put(name)
 			time.Sleep(time.Minute)
-			if got := r.peers.names(); len(got) != test.announcements && (!test.lag || len(got) != test.announcements+1) { // jitter
+			if got := r.peers.names(); len(got) != test.announcements && (!test.lag || len(got) != test.announcements+1) { // jitter can add one retry
 				t.Errorf("%v: announced %d times, want %d", test.outcome, len(got), test.announcements)
 			}
 			if got := r.Lag(); got > 0 != test.lag {
@@ -156,7 +152,6 @@ func TestRetriesOfABatchStayTogether(t *testing.T) {
 	})
 }
 
-// An object that is here no more is not announced, and a list only once.
 func TestRemovedObjectIsNotAnnouncedAndListIsNotRetried(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -185,8 +180,6 @@ func TestRemovedObjectIsNotAnnouncedAndListIsNotRetried(t *testing.T) {
 	})
 }
 
-// A member that is down, or whose calls fail, is told when it can be, and not asked
-// all the time until then.
 func TestHintsAreDeliveredWhenTheMemberRecovers(t *testing.T) {
 	t.Parallel()
 	for _, down := range []bool{true, false} {
@@ -232,8 +225,7 @@ func gauge(t *testing.T, reg *prometheus.Registry, name string) float64 {
 	return 0
 }
 
-// Hints outlive the process, as does what was not confirmed when it ended, and lines
-// that are no hints, or cut short, harm nothing.
+// Announcements that are unconfirmed at shutdown are saved as hints too.
 func TestHintsSurviveRestartsAndMalformedLines(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -243,7 +235,7 @@ func TestHintsSurviveRestartsAndMalformedLines(t *testing.T) {
 		r.peers.set(func() { r.peers.outcome = func(string) ringmodv1.Outcome { return wanted } })
 		r.put(modName(1))
 		time.Sleep(500 * time.Millisecond)
-		r.put(modName(2)) // not told yet
+		r.put(modName(2)) // not yet announced
 		r.stop()
 		path := filepath.Join(dir, "a2.hints")
 		data, err := os.ReadFile(path)
@@ -266,7 +258,7 @@ func TestHintsSurviveRestartsAndMalformedLines(t *testing.T) {
 		o.set(func() { o.down, o.outcome = true, func(string) ringmodv1.Outcome { return held } })
 		r = newRigOn(t, view, copies.Config{Dir: dir}, o, r.node.mem)
 		time.Sleep(time.Second)
-		r.put(modName(4)) // goes into the file behind a line that was cut short
+		r.put(modName(4)) // added to a hint file that ends with a truncated line
 		time.Sleep(3 * time.Second)
 		r.stop()
 		o.set(func() { o.down = false })
@@ -282,7 +274,6 @@ func TestHintsSurviveRestartsAndMalformedLines(t *testing.T) {
 	})
 }
 
-// Too many hints are dropped, which is remembered.
 func TestOverflowingBacklogIsDroppedAndMarkedUnsynced(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -340,10 +331,10 @@ func TestHintsOfARemovedMemberAreDroppedAtStart(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		members []string
-		kept    bool // for the first seconds
+		kept    bool // the hint file still exists after 5 s
 	}{
 		{[]string{"a1", "a2"}, false},
-		{[]string{"a1"}, true}, // the node may not have met the others yet
+		{[]string{"a1"}, true}, // the node may not have discovered the others yet
 	} {
 		dir := t.TempDir()
 		path := filepath.Join(dir, "a9.hints")
@@ -386,8 +377,7 @@ func TestHintsAreDroppedWhenTheirMemberIsRemoved(t *testing.T) {
 	})
 }
 
-// What a replica has pulled waits no longer than it must: the lag is that of the copy
-// and not of the news.
+// The lag must measure the pull, not the delay until the next announcement.
 func TestLagDropsToZeroSoonAfterThePullEnds(t *testing.T) {
 	t.Parallel()
 	for _, pullTime := range []time.Duration{time.Second, 2500 * time.Millisecond, 3500 * time.Millisecond, 4700 * time.Millisecond} {

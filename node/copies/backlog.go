@@ -20,48 +20,49 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Times of announcements.
+// Batching and retries of announcements.
 const (
-	batchDelay = 100 * time.Millisecond // what comes together goes together
-	maxBatch   = 1024                   // objects in a call (peer.proto)
+	batchDelay = 100 * time.Millisecond // time to collect objects into one call
+	maxBatch   = 1024                   // objects per call, see peer.proto
 
 	maxRetryDelay = time.Minute
-	quickRetries  = 10 // before the delay grows, so that a pull of up to 6 s is confirmed within a second
+	quickRetries  = 10 // retries before the delay grows, so that a pull of up to 6 s is confirmed within a second
 	maxRetries    = 28 // per object and reachable member: about 10 minutes
 )
 
-// Limits of what waits for one member.
+// Limits of one member's backlog.
 const (
 	maxBacklog      = 100_000
-	maxBacklogBytes = 64 << 20 // of names, as in the file
+	maxBacklogBytes = 64 << 20 // measured as the size of the hint file
 )
 
-// backlog is what waits for one member to confirm it, and its file of hints. One goroutine
-// at a time delivers it; that one alone writes the file.
+// backlog holds the objects that one member has not yet confirmed, and manages their hint file. At
+// most one goroutine delivers a backlog at a time, and only that goroutine writes the file while
+// the Keeper is running.
 type backlog struct {
 	id   string
 	log  *slog.Logger
-	path string // of the file; "" = none
+	path string // hint file; if empty, hints are not saved
 	wake work.Signal
 
 	wasMember bool // id has been in the view; used only by the delivering goroutine
 
-	mu         sync.Mutex // guards what follows
-	delivering bool       // a goroutine delivers it
+	mu         sync.Mutex // guards the fields below
+	delivering bool       // a delivery goroutine is running
 	entries    map[string]*backlogEntry
 	bytes      int64
-	unsynced   bool      // something was dropped
-	dirty      bool      // the file is not what waits
-	hinted     int       // objects in the file
-	fileExists bool      // the file does
-	nextSave   time.Time // until when the file is not written again
+	unsynced   bool // the backlog overflowed and was dropped
+	dirty      bool // the hint file is out of date
+	hinted     int  // number of objects in the hint file
+	fileExists bool
+	nextSave   time.Time // earliest time at which persistThrottled writes again
 }
 
 type backlogEntry struct {
-	since      time.Time // when it was stored here
-	due        time.Time // when to tell, or tell again
-	attempts   int       // so far
-	bestEffort bool      // it is no hint when the member is down
+	since      time.Time // when the object was stored on this node
+	due        time.Time // time of the next announcement
+	attempts   int       // announcements so far
+	bestEffort bool      // dropped, rather than saved as a hint, if the member is down
 }
 
 func (k *Keeper) newBacklog(id string) *backlog {
@@ -74,8 +75,8 @@ func (b *backlog) add(name string, bestEffort bool) {
 	b.wake.Notify()
 }
 
-// put adds w, or tells again of what waits already. When there is too much, all is dropped
-// and left to the comparison.
+// put adds an entry, or restarts the announcements of an existing one. If the backlog exceeds its
+// limits, all entries are dropped and left to anti-entropy.
 func (b *backlog) put(name string, w backlogEntry) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -91,8 +92,8 @@ func (b *backlog) put(name string, w backlogEntry) {
 	}
 }
 
-// due returns what is to be told now, at most maxBatch, and how long until there is
-// more to tell. When nothing waits the caller ends delivering.
+// due returns up to maxBatch objects to announce now, and the time until the next later one is due.
+// If the backlog is empty, it marks delivery as stopped, and the calling goroutine must exit.
 func (b *backlog) due() (batch []string, pause time.Duration, empty bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -118,7 +119,7 @@ func (b *backlog) drop(name string) {
 	b.dropLocked(name)
 }
 
-// remove is drop with mu held.
+// dropLocked is like drop, but b.mu must be held.
 func (b *backlog) dropLocked(name string) {
 	if b.entries[name] != nil {
 		b.bytes -= lineSize(name)
@@ -138,7 +139,8 @@ func (r retryTimes) after(earlier int) time.Time {
 	return r[earlier]
 }
 
-// again schedules another announcement of an object, or drops it and returns true after maxRetries.
+// scheduleRetry schedules another announcement of an object. After maxRetries, it drops the object
+// and returns true.
 func (b *backlog) scheduleRetry(name string, retries retryTimes) (gaveUp bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -154,7 +156,7 @@ func (b *backlog) scheduleRetry(name string, retries retryTimes) (gaveUp bool) {
 	return false
 }
 
-// postpone says that nothing can be told of an object now.
+// postpone delays an object's announcement by maxRetryDelay without counting an attempt.
 func (b *backlog) postpone(name string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -163,7 +165,8 @@ func (b *backlog) postpone(name string) {
 	}
 }
 
-// oldest returns since when the object waits that waits longest.
+// oldest returns the time at which the oldest unconfirmed object was stored, ignoring best-effort
+// entries.
 func (b *backlog) oldest() (since time.Time, ok bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -193,7 +196,7 @@ func (b *backlog) markSynced() {
 	b.unsynced, b.dirty = false, true
 }
 
-// forget drops everything, as the member is gone for good.
+// discard empties the backlog of a member that has been removed from the cluster.
 func (b *backlog) discard() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -201,8 +204,8 @@ func (b *backlog) discard() {
 	b.bytes, b.unsynced, b.dirty = 0, false, true
 }
 
-// hint is persist while a member is down: it leaves the disk twenty times as long alone as
-// the last time took.
+// persistThrottled calls persist, but spends at most a twentieth of the time writing. It is called
+// repeatedly while a member is down.
 func (b *backlog) persistThrottled() {
 	if start := time.Now(); start.After(b.nextSave) {
 		b.persist()
@@ -210,7 +213,7 @@ func (b *backlog) persistThrottled() {
 	}
 }
 
-// settle clears the file when nothing waits.
+// persistIfEmpty removes delivered hints from disk once the backlog is empty.
 func (b *backlog) persistIfEmpty() {
 	b.mu.Lock()
 	empty := len(b.entries) == 0
@@ -220,7 +223,7 @@ func (b *backlog) persistIfEmpty() {
 	}
 }
 
-// persist makes the file hold all that waits, durably, and drops what need not be kept.
+// persist durably writes the backlog to the hint file. Best-effort entries are dropped instead.
 func (b *backlog) persist() {
 	b.mu.Lock()
 	if !b.dirty {
@@ -248,7 +251,7 @@ func (b *backlog) persist() {
 	}
 }
 
-// write replaces the file, or removes it if it is to be empty.
+// write replaces the hint file with text, or removes the file if text is empty.
 func (b *backlog) write(text []byte) error {
 	switch {
 	case b.path == "", len(text) == 0 && !b.fileExists:
@@ -267,10 +270,9 @@ func (b *backlog) write(text []byte) error {
 	return nil
 }
 
-// A file of hints has a line for each object: when it was stored, in seconds since
-// 1970, a space, the target. Lines of what was delivered since stay until the file
-// is written anew or there is nothing left. The line unsyncedMark says that more was
-// dropped.
+// A hint file has one line per object: the time it was stored in Unix seconds, a space, and the
+// target. Lines of delivered objects remain until the file is rewritten or the backlog is empty. A
+// line consisting of unsyncedMark records that the backlog overflowed.
 const (
 	hintSuffix   = ".hints"
 	unsyncedMark = "unsynced"
@@ -285,7 +287,7 @@ func (k *Keeper) hintPath(id string) string {
 	return filepath.Join(k.cfg.Dir, id+hintSuffix)
 }
 
-// recall reads what an earlier process has left.
+// loadHints restores the backlogs from the hint files of a previous process.
 func (k *Keeper) loadHints(ctx context.Context) {
 	if k.cfg.Dir == "" {
 		return
@@ -310,7 +312,7 @@ func (k *Keeper) loadHintFile(id string) error {
 	if err != nil {
 		return err
 	}
-	defer f.Close() //nolint:errcheck // only read
+	defer f.Close() //nolint:errcheck // read-only file
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	b, unsynced := k.backlog(id), false

@@ -32,51 +32,52 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Nodes connects to the other nodes; *conns.Set does.
+// Nodes provides access to the other nodes. It is implemented by *conns.Set.
 type Nodes interface {
 	Get(ctx context.Context, id string, req cache.Request, o wire.Options) (*cache.Object, error)
 	Conn(id string) (grpc.ClientConnInterface, error)
 	Usable(id string) bool
-	// Answers reports whether a node says at once that it is well.
+	// Answers reports whether a node promptly passes a health check.
 	Answers(ctx context.Context, id string) bool
 }
 
-// Node is the node whose copies these are; *node.Node is one.
+// Node is the local node, whose objects are replicated. It is implemented by *node.Node.
 type Node interface {
-	// Holding tells what is here or on its way, without reading it.
+	// Holding reports whether an object is stored or being filled, without reading it.
 	Holding(ctx context.Context, t target.Target) (*ringmodv1.Holding, error)
-	// Take verifies and stores an object of another node, and closes it.
+	// Take verifies and stores an object received from another node, and closes its body.
 	Take(ctx context.Context, t target.Target, obj *cache.Object) error
-	// Fills returns how many fills run.
+	// Fills returns the number of running fills.
 	Fills() int
 }
 
 // Config configures a Keeper.
 type Config struct {
-	Self, Region string            // of this node
-	View         func() *ring.View // the placement as it is known now; may return nil
+	Self, Region string            // this node's ID and region
+	View         func() *ring.View // returns the current placement, or nil
 	Nodes        Nodes
 	Store        store.Store
 	Documents    store.Documents
-	Dir          string // for hints, made when missing; "" = they end with the process
-	Rate         int64  // of pulls, in bytes per second; 0 = DefaultRate
-	// Declines reports whether an announced object that is missing is not to be pulled; nil =
-	// none. OnConflict is called with one of which other bytes are here; nil = not called.
-	// Neither may block.
+	Dir          string // hint directory, created on demand; if empty, hints are not saved
+	Rate         int64  // pull limit in bytes per second; if zero, DefaultRate
+	// Declines reports whether to reject an announced object that this node lacks. OnConflict is
+	// called when an announced object differs from the local copy. Both are optional and must not
+	// block.
 	Declines   func(t target.Target, theirs *ringmodv1.Copy) bool
 	OnConflict func(t target.Target, holder string, theirs *ringmodv1.Copy)
-	// OnView is called with members that have another view than ours; Caller returns the
-	// id of the member that makes a call. See node.ServiceConfig; nil = not known.
+	// OnView is called when a member's view differs from this node's. Caller returns the ID of the
+	// member that made an RPC. Both are optional; see node.ServiceConfig.
 	OnView  func(id string, digest, seq uint64)
 	Caller  func(ctx context.Context) string
-	Metrics prometheus.Registerer // nil = none
-	Logger  *slog.Logger          // nil = silent
+	Metrics prometheus.Registerer // optional
+	Logger  *slog.Logger          // optional
 }
 
-// DefaultRate is how much is pulled per second.
+// DefaultRate is the default limit for pulls, in bytes per second.
 const DefaultRate = 50 << 20
 
-// Keeper announces and pulls for one node. Its methods may be called concurrently.
+// Keeper announces one node's objects to other replicas and pulls the objects that they announce.
+// It is safe for concurrent use.
 type Keeper struct {
 	cfg     Config
 	log     *slog.Logger
@@ -85,15 +86,14 @@ type Keeper struct {
 	pulls   *pulls
 	started time.Time
 
-	mu             sync.Mutex           // guards what follows
-	backlogs       map[string]*backlog  // by member
-	unresponsiveAt map[string]time.Time // when members did not answer
-	runCtx         context.Context      //nolint:containedctx // of Run; nil before it
-	running        sync.WaitGroup       // of deliver; grows under mu, while life lasts
+	mu             sync.Mutex           // guards the fields below
+	backlogs       map[string]*backlog  // by member ID
+	unresponsiveAt map[string]time.Time // when each member was last found unresponsive
+	runCtx         context.Context      //nolint:containedctx // the context of Run; nil until Run is called
+	running        sync.WaitGroup       // delivery goroutines; started only under mu and while runCtx is not done
 }
 
-// New returns a Keeper. It does no I/O. It panics when the metrics are registered
-// already.
+// New returns a Keeper without doing any I/O. It panics if the metrics are already registered.
 func New(cfg Config) *Keeper {
 	cfg.Rate = cmp.Or(cfg.Rate, DefaultRate)
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
@@ -108,12 +108,12 @@ func New(cfg Config) *Keeper {
 	return k
 }
 
-// Use sets the node whose copies these are, which is made with Store and Documents.
-// It must be called before Run and Announce.
+// Use sets the local node, which cannot be part of Config because it is built from k.Store and
+// k.Documents. Use must be called before Run and Announce.
 func (k *Keeper) Use(n Node) { k.node = n }
 
-// Run announces and pulls until ctx is done, and keeps what is not delivered by then
-// as hints.
+// Run announces and pulls objects until ctx is done, and then saves undelivered announcements as
+// hints.
 func (k *Keeper) Run(ctx context.Context) error {
 	k.loadHints(ctx)
 	k.mu.Lock()
@@ -131,7 +131,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	}
 	<-ctx.Done()
 	pulling.Wait()
-	k.mu.Lock() // from here on nothing is delivered
+	k.mu.Lock() // ctx is done, so no delivery starts after this
 	defer k.mu.Unlock()
 	k.running.Wait()
 	for _, b := range k.backlogs {
@@ -140,8 +140,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	return nil
 }
 
-// stored announces what was stored under that name to the replicas that should have
-// it, too.
+// onStored announces a newly stored object to its other replicas, unless it was pulled from a peer.
 func (k *Keeper) onStored(name string) {
 	t, err := target.Parse(name)
 	if err == nil && isReplicated(t.Kind) && !k.pulls.isStoring(name) {
@@ -149,7 +148,7 @@ func (k *Keeper) onStored(name string) {
 	}
 }
 
-// spread announces what is stored here to its replicas.
+// announceToReplicas queues an announcement of t for each other replica in the region.
 func (k *Keeper) announceToReplicas(t target.Target) {
 	view := k.cfg.View()
 	for _, i := range view.Next().Replicas(k.cfg.Region, ring.OfTarget(t)) {
@@ -159,12 +158,12 @@ func (k *Keeper) announceToReplicas(t target.Target) {
 	}
 }
 
-// travels reports whether objects of that kind are copied to other nodes.
+// isReplicated reports whether objects of kind k are copied to other nodes.
 func isReplicated(k target.Kind) bool {
 	return k.Immutable() || k == target.List || k == target.Latest || k == target.Query
 }
 
-// Tell announces an object that is stored here to one member. It does not block.
+// Tell queues an announcement of a locally stored object for one member. It does not block.
 func (k *Keeper) Tell(member, name string) { k.enqueue(member, name, false) }
 
 func (k *Keeper) enqueue(id, name string, bestEffort bool) {
@@ -177,7 +176,7 @@ func (k *Keeper) enqueue(id, name string, bestEffort bool) {
 	}
 }
 
-// backlog returns that of a member. k.mu is held.
+// backlog returns a member's backlog, creating it if necessary. k.mu must be held.
 func (k *Keeper) backlog(id string) *backlog {
 	b := k.backlogs[id]
 	if b == nil {
@@ -187,8 +186,8 @@ func (k *Keeper) backlog(id string) *backlog {
 	return b
 }
 
-// Lag returns how long the object has waited that has waited longest for a replica
-// to confirm it, 0 where none does. Members that are not in do not count.
+// Lag returns the age of the oldest object that a replica has not confirmed, or 0 if there is none.
+// Members that are not in the view are ignored.
 func (k *Keeper) Lag() time.Duration {
 	var lag time.Duration
 	for _, b := range k.allBacklogs() {
@@ -204,7 +203,7 @@ func (k *Keeper) inView(id string) bool {
 	return in
 }
 
-// Hints returns how many objects wait for members that were down. Removed members do not count.
+// Hints returns the number of hints for members that are or were down. Removed members are ignored.
 func (k *Keeper) Hints() int {
 	n := 0
 	for _, b := range k.allBacklogs() {
@@ -218,7 +217,7 @@ func (k *Keeper) Hints() int {
 // Receiving reports whether a fill or a pull is about to store an object.
 func (k *Keeper) Receiving() bool { return k.node.Fills() > 0 || !k.pulls.hasRoom(maxPulls) }
 
-// Unsynced reports whether more waited for a member than was kept.
+// Unsynced reports whether a member's backlog overflowed, so that it missed announcements.
 func (k *Keeper) Unsynced(id string) bool {
 	k.mu.Lock()
 	b := k.backlogs[id]
@@ -226,14 +225,15 @@ func (k *Keeper) Unsynced(id string) bool {
 	return b != nil && b.isUnsynced()
 }
 
-// Synced says that a member compares what it holds, so that nothing is lost any more.
+// Synced clears a member's Unsynced mark. It is called once the member has been asked to run
+// anti-entropy.
 func (k *Keeper) Synced(id string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if b := k.backlogs[id]; b != nil {
 		b.markSynced()
 		if k.runCtx != nil {
-			k.deliver(k.runCtx, b) // which has the file
+			k.deliver(k.runCtx, b) // only the delivery goroutine may update the hint file
 		}
 	}
 }

@@ -27,10 +27,10 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// modName is the name of a go.mod.
+// modName returns the target of the go.mod file of test module i.
 func modName(i int) string { return fmt.Sprintf("example.com/m%d/@v/v1.0.0.mod", i) }
 
-// viewOf places nodes; an id begins with its region, which is one letter.
+// viewOf returns a view of the given nodes. The first letter of an ID is its region.
 func viewOf(t testing.TB, ids ...string) *ring.View {
 	t.Helper()
 	var members []ring.Member
@@ -40,25 +40,25 @@ func viewOf(t testing.TB, ids ...string) *ring.View {
 	return ringtest.View(t, members...)
 }
 
-// others are the nodes of a test that are no Keepers: they note what they are told.
+// fakePeers simulates all other nodes. It records announcements and serves pulls.
 type fakePeers struct {
 	t *testing.T
 
 	mu           sync.Mutex
 	down         bool
 	callErr      error
-	view         uint64 // digest of theirs, 0 = that of the caller
+	view         uint64 // view digest in responses; if zero, the caller's
 	outcome      func(name string) ringmodv1.Outcome
 	requests     []*ringmodv1.AnnounceRequest
-	lastPeer     string            // node that was told last
-	objects      map[string][]byte // what can be pulled
-	unresponsive bool              // nodes that are told of something
-	downOnly     string            // the one that is down
-	getDelay     time.Duration     // until something is there to be pulled
-	panics       bool              // a pull does
+	lastPeer     string            // recipient of the last announcement
+	objects      map[string][]byte // objects available for pulling
+	unresponsive bool              // health checks fail and announcements hang
+	downOnly     string            // ID of a single node that is down
+	getDelay     time.Duration
+	panics       bool // Get panics
 	gets         int
-	from         []string // which ones, in this order
-	maxInFlight  int      // asked at the same time
+	from         []string // node ID of each Get, in order
+	maxInFlight  int      // peak number of concurrent pulls
 	inFlight     int
 }
 
@@ -164,7 +164,7 @@ func (o *fakePeers) calls() int {
 	return len(o.requests)
 }
 
-// names returns what was told, sorted, with repetitions.
+// names returns the announced targets, sorted and with duplicates.
 func (o *fakePeers) names() []string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -178,7 +178,7 @@ func (o *fakePeers) names() []string {
 	return names
 }
 
-// pulls returns how often it was pulled from, and how many did so at a time.
+// pulls returns the number of pulls and their peak concurrency.
 func (o *fakePeers) pulls() (total, peak int) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -191,7 +191,7 @@ func (o *fakePeers) set(change func()) {
 	change()
 }
 
-// holder is the node of a Keeper: it takes what comes.
+// fakeNode is an in-memory copies.Node that stores objects without verifying them.
 type fakeNode struct {
 	mem    *store.Mem
 	keeper *copies.Keeper
@@ -256,7 +256,7 @@ func put(s store.Store, name, data string) error {
 	return err
 }
 
-// rig is a Keeper named a1 among others.
+// rig is a Keeper for node a1, with fake peers.
 type rig struct {
 	*copies.Keeper
 
@@ -267,7 +267,8 @@ type rig struct {
 	stop  func()
 }
 
-// newRig makes a Keeper of a view with a1 and runs it unless cfg is incomplete.
+// newRig starts a Keeper for node a1 with an empty store. Its peers confirm every announcement by
+// default.
 func newRig(t *testing.T, view *ring.View, cfg copies.Config) *rig {
 	t.Helper()
 	o := &fakePeers{t: t, objects: map[string][]byte{}, outcome: func(string) ringmodv1.Outcome { return ringmodv1.Outcome_OUTCOME_HELD }}
@@ -298,7 +299,7 @@ func newRigOn(t *testing.T, view *ring.View, cfg copies.Config, o *fakePeers, me
 	return r
 }
 
-// put stores an object as the node does.
+// put stores an object through the Keeper's store, so that it is announced.
 func (r *rig) put(name string) {
 	r.t.Helper()
 	if err := put(r.Store(), name, "data of "+name); err != nil {
@@ -311,7 +312,7 @@ func (r *rig) pullCount() int {
 	return total
 }
 
-// announce calls the service of the Keeper as another node does.
+// announce calls the Keeper's Announce RPC handler, as a peer would.
 func (r *rig) announce(ctx context.Context, req *ringmodv1.AnnounceRequest) (*ringmodv1.AnnounceResponse, error) {
 	return r.Announce(ctx, req)
 }

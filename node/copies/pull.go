@@ -19,32 +19,32 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// Limits of pulls.
 const (
 	pullWorkers   = 4
-	urgentWorkers = 8       // beside them, for what a holder waits for
-	maxPulls      = 1 << 14 // that wait
+	urgentWorkers = 8       // additional workers for pulls that a holder is waiting for
+	maxPulls      = 1 << 14 // queued or running
 	pullTimeout   = 10 * time.Minute
-	pullChunkSize = 64 << 10 // bytes at a time, so that the rate is kept finely
+	pullChunkSize = 64 << 10 // bytes per read, small enough to keep the rate smooth
 
-	// While more than busyFills run, a pull waits for them, at most yieldLimit.
+	// While more than busyFills fills are running, a non-urgent pull waits for up to maxYield.
 	busyFills         = 16
 	maxYield          = 5 * time.Second
 	yieldPollInterval = 100 * time.Millisecond
 )
 
-// pull is an object that was announced, or that Pull is to get.
+// pull is a request to copy one object from another node. It results from an announcement or a call
+// to Pull.
 type pull struct {
 	target target.Target
-	digest [32]byte // as announced
+	digest [32]byte // expected SHA-256
 	holder string
-	done   chan pullResult // of one; nil = not of Pull
+	done   chan pullResult // receives the result, with a buffer of one; nil unless created by Pull
 
 	// Guarded by pulls.mu.
-	urgent    bool // the holder waits for it
+	urgent    bool // the holder is waiting for the copy
 	started   bool
-	storing   bool    // it is being stored
-	followUps []*pull // of a document that was announced meanwhile, one of each holder
+	storing   bool    // the object is being stored
+	followUps []*pull // pulls of the same document announced in the meantime, at most one per holder
 }
 
 type pullResult struct {
@@ -52,15 +52,15 @@ type pullResult struct {
 	err    error
 }
 
-// pulls are those that wait or run.
+// pulls tracks the queued and running pulls.
 type pulls struct {
 	rate        *rate.Limiter
-	queue       chan *pull // announced
-	urgentQueue chan *pull // the urgent ones, which may be in queue, too
-	lowPriority chan *pull // of Pull
+	queue       chan *pull // announced objects
+	urgentQueue chan *pull // urgent pulls, which may also be in queue
+	lowPriority chan *pull // requests from Pull
 
 	mu     sync.Mutex
-	active map[string]*pull // by target
+	active map[string]*pull // queued or running, by target
 }
 
 func newPulls(bytesPerSecond int64) *pulls {
@@ -96,19 +96,20 @@ func (p *pulls) add(item *pull, urgent bool) {
 	select {
 	case queue <- item:
 		p.active[name], item.urgent = item, urgent
-	default: // it waits, if it did; urgent ones are still in queue, too
+	default: // the channel is full; an existing pull stays in p.queue
 	}
 }
 
-// later has a document pulled once more, or from another holder, which may have another one. pulls.mu is held.
+// addFollowUp schedules another pull of the same document after p, because the holder may have
+// newer or different content. pulls.mu must be held.
 func (p *pull) addFollowUp(next *pull) {
 	if !slices.ContainsFunc(p.followUps, func(item *pull) bool { return item.holder == next.holder }) {
 		p.followUps = append(p.followUps, next)
 	}
 }
 
-// begin reports whether a pull is to be made: no other one of its object is known, and it
-// was not made already.
+// begin marks item as started and returns true, unless it has already been started or another pull
+// of its object is queued or running.
 func (p *pulls) begin(item *pull) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -132,7 +133,7 @@ func (p *pulls) end(item *pull) {
 	select {
 	case p.queue <- next:
 		p.active[next.target.String()] = next
-	default: // the next refresh brings it
+	default: // the queue is full; the document is announced again after its next refresh
 	}
 }
 
@@ -142,7 +143,8 @@ func (p *pulls) has(name string) bool {
 	return p.active[name] != nil
 }
 
-// take notes that an object is being stored, which isTaking reports until the pull ends.
+// markStoring records that item's object is being stored. isStoring reports this until the pull
+// ends, so that the object is not announced again.
 func (p *pulls) markStoring(item *pull) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -156,7 +158,8 @@ func (p *pulls) isStoring(name string) bool {
 	return existing != nil && existing.storing
 }
 
-// pullAll pulls one object after the other, those of Pull last.
+// runPulls runs one pull at a time until ctx is done. Announced objects take priority over requests
+// from Pull.
 func (k *Keeper) runPulls(ctx context.Context) {
 	for {
 		select {
@@ -187,8 +190,8 @@ func (k *Keeper) runUrgentPulls(ctx context.Context) {
 	}
 }
 
-// Pull gets an object from a holder and stores it, when its turn has come, unless it is
-// here by then, or comes because it was announced.
+// Pull copies an object from holder at low priority and waits for the result. It returns false and
+// no error if the object is already stored or is arriving through a fill or another pull.
 func (k *Keeper) Pull(ctx context.Context, t target.Target, sha256 [32]byte, holder string) (pulled bool, err error) {
 	p := &pull{target: t, digest: sha256, holder: holder, done: make(chan pullResult, 1)}
 	select {
@@ -212,7 +215,7 @@ func (k *Keeper) pullOne(ctx context.Context, p *pull) {
 			waited += yieldPollInterval
 		}
 		o.result, o.err = k.pull(ctx, p)
-		k.metrics.pulls.WithLabelValues(cmp.Or(o.result, pulledFailed)).Inc() // after a panic there is none
+		k.metrics.pulls.WithLabelValues(cmp.Or(o.result, pulledFailed)).Inc() // the result is empty after a panic
 		if o.err != nil && ctx.Err() == nil {
 			k.log.DebugContext(ctx, "replication pull failed", "key", p.target.String(), "peer", p.holder, "err", o.err)
 		}
@@ -222,17 +225,17 @@ func (k *Keeper) pullOne(ctx context.Context, p *pull) {
 	}
 }
 
-// Results of pulls, for metrics.
+// Values of the result label of the pull metric.
 const (
 	pulledOK      = "ok"
-	pulledSkipped = "held"    // it had come meanwhile
-	pulledChanged = "changed" // the holder has other bytes than were announced
+	pulledSkipped = "held"    // the object was already stored or being filled
+	pulledChanged = "changed" // the holder's content differs from the announced hash
 	pulledFailed  = "failed"
 )
 
 var errChanged = errors.New("content differs from the announced hash")
 
-// pull gets an object and hands it to the node.
+// pull downloads an object from its holder and stores it on the local node.
 func (k *Keeper) pull(ctx context.Context, p *pull) (result string, err error) {
 	defer work.Recover(ctx, k.log, "pulling a copy", &err, "peer", p.holder)
 	if k.isStoredOrFilling(ctx, p.target) || k.isIntact(ctx, p.target) {
@@ -255,13 +258,14 @@ func (k *Keeper) pull(ctx context.Context, p *pull) (result string, err error) {
 	}
 	if p.target.Kind == target.List {
 		if doc, err := k.cfg.Documents.Document(p.target.String()); err == nil && sha256.Sum256(doc.Body) != p.digest {
-			k.announceToReplicas(p.target) // it has versions that the holder's lacks
+			k.announceToReplicas(p.target) // the merged list has versions that the holder's list lacks
 		}
 	}
 	return pulledOK, nil
 }
 
-// isHere reports whether an object has come, or comes, by another way.
+// isStoredOrFilling reports whether t is an immutable object that is already stored or being
+// filled.
 func (k *Keeper) isStoredOrFilling(ctx context.Context, t target.Target) bool {
 	if !t.Kind.Immutable() {
 		return false
@@ -284,17 +288,17 @@ func (k *Keeper) isIntact(ctx context.Context, t target.Target) bool {
 	return true
 }
 
-// fixed reports whether two copies of a target must have the same bytes. The answer to
-// a lookup holds the tree head of its time.
+// hasFixedContent reports whether all copies of a target must be identical. Checksum lookups are
+// immutable, but include the tree head that was current when they were fetched.
 func hasFixedContent(kind target.Kind) bool { return kind.Immutable() && kind != target.SumdbLookup }
 
-// paced is a body that is read no faster than the rate allows.
+// throttledBody counts the bytes of a pull and applies the rate limit to them.
 type throttledBody struct {
 	io.ReadCloser
 
-	ctx       context.Context //nolint:containedctx // of the pull
+	ctx       context.Context //nolint:containedctx // the context of the pull
 	keeper    *Keeper
-	unlimited bool // of the rate
+	unlimited bool // exempt from the rate limit
 }
 
 // Read implements io.Reader.

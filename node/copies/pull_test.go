@@ -32,7 +32,6 @@ func replicas(t testing.TB, view *ring.View, name string) []string {
 	return ids
 }
 
-// What is announced is pulled, and not announced again.
 func TestAnnouncedObjectsArePulledAndNotAnnouncedAgain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -65,7 +64,6 @@ func TestAnnouncedObjectsArePulledAndNotAnnouncedAgain(t *testing.T) {
 	})
 }
 
-// How announcements are judged.
 func TestAnnounceClassifiesCopiesAndRejectsInvalidRequests(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -132,8 +130,6 @@ func TestAnnounceClassifiesCopiesAndRejectsInvalidRequests(t *testing.T) {
 	})
 }
 
-// What the node does not want is declined, unless it is held anyway, and of what differs
-// OnConflict hears.
 func TestDeclinesAppliesToMissingObjectsAndConflictsAreReported(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -166,7 +162,6 @@ func TestDeclinesAppliesToMissingObjectsAndConflictsAreReported(t *testing.T) {
 	})
 }
 
-// Pull shares the limits of announced pulls, and does not get what is here.
 func TestPullLimitsConcurrencyAndSkipsStoredObjects(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -200,7 +195,6 @@ func TestPullLimitsConcurrencyAndSkipsStoredObjects(t *testing.T) {
 	})
 }
 
-// A younger document is pulled, an older one is not, unless it is a list with other versions.
 func TestDocumentIsWantedIfNewerOrADifferentList(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -233,8 +227,8 @@ func TestDocumentIsWantedIfNewerOrADifferentList(t *testing.T) {
 	})
 }
 
-// A list that is announced while it is pulled may have more: it is pulled once more, from each holder.
-// Other files are the same everywhere.
+// A list that is announced during its pull may have more versions, so it is pulled once more from
+// each holder. Immutable objects are pulled only once.
 func TestListAnnouncedDuringItsPullIsPulledAgain(t *testing.T) {
 	t.Parallel()
 	for name, want := range map[string][]string{"example.com/m/@v/list": {"a2", "a3", "a2"}, modName(1): {"a2"}} {
@@ -259,7 +253,6 @@ func TestListAnnouncedDuringItsPullIsPulledAgain(t *testing.T) {
 	}
 }
 
-// A caller that waits is told what has come in the end.
 func TestWaitingAnnounceReturnsOutcomesAfterThePulls(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -288,8 +281,8 @@ func TestWaitingAnnounceReturnsOutcomesAfterThePulls(t *testing.T) {
 	})
 }
 
-// Pulls wait while many fills run, but not for ever; those that fail are left to
-// the next announcement; other bytes than announced are not taken.
+// A pull yields to running fills for a limited time. If it fails, or its content differs from the
+// announced hash, nothing is stored until the next announcement.
 func TestPullsYieldToFillsAndRetryOnlyWhenAnnouncedAgain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -329,12 +322,11 @@ func TestPullsYieldToFillsAndRetryOnlyWhenAnnouncedAgain(t *testing.T) {
 	})
 }
 
-// No more waits than there is room for.
 func TestAnnounceIsRejectedWhenThePullQueueIsFull(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, viewOf(t, "a1", "a2"), copies.Config{})
-		r.node.set(100, nil) // nothing moves
+		r.node.set(100, nil) // many fills, so that pulls stay queued
 		full := false
 		for call := 0; call < 20 && !full; call++ {
 			req := &ringmodv1.AnnounceRequest{Holder: "a2"}
@@ -357,7 +349,8 @@ func TestAnnounceIsRejectedWhenThePullQueueIsFull(t *testing.T) {
 	})
 }
 
-// Whatever comes, it is answered or refused.
+// FuzzAnnounce checks that Announce either rejects a request as invalid or returns one outcome per
+// copy, and wants only objects of which the node is a replica.
 func FuzzAnnounce(f *testing.F) {
 	for _, req := range []*ringmodv1.AnnounceRequest{
 		{Holder: "a2", Copies: []*ringmodv1.Copy{copyOf(modName(1), "x")}, ViewDigest: 1, ViewSeq: 2},
@@ -395,7 +388,6 @@ func FuzzAnnounce(f *testing.F) {
 	})
 }
 
-// A panic over what a holder sends ends that pull and nothing else.
 func TestPanicInAPullDoesNotStopLaterPulls(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -403,7 +395,7 @@ func TestPanicInAPullDoesNotStopLaterPulls(t *testing.T) {
 		r.peers.objects[modName(0)] = []byte("mod 0")
 		req := &ringmodv1.AnnounceRequest{Holder: "a2", Copies: []*ringmodv1.Copy{copyOf(modName(0), "mod 0")}}
 		r.peers.panics = true
-		for range 10 { // more than pull at a time
+		for range 10 { // more than the number of pull workers
 			if _, err := r.announce(t.Context(), req); err != nil {
 				t.Fatal(err)
 			}

@@ -18,15 +18,15 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// How long Secure waits for one replica.
+// Time limits of Secure.
 const (
-	secureTimeout       = 5 * time.Second  // and for its bytes
-	secureRate          = 20 << 20         // of bytes per second, at least
-	skipUnresponsiveFor = 10 * time.Second // for which a member is left out that has not answered
+	secureTimeout       = 5 * time.Second // plus the transfer time at secureRate
+	secureRate          = 20 << 20        // lowest expected transfer rate, in bytes per second
+	skipUnresponsiveFor = 10 * time.Second
 	healthCheckInterval = 250 * time.Millisecond
 )
 
-// ErrAlone is returned when there is no node to ask for a second copy.
+// ErrAlone is returned by Secure when no other node is available to store a second copy.
 var ErrAlone = errors.New("no other node is reachable")
 
 var (
@@ -34,11 +34,12 @@ var (
 	errUnresponsive = errors.New("the node is unresponsive")
 )
 
-// Secure returns nil when another node has t durably, which is stored here: another
-// replica, or where none takes it a spare rank, which hands it over in time. It gives
-// all of them 5 s, and what the bytes take at 20 MiB/s; one that has not answered is left
-// out for 10 s. The error may be ErrAlone. What is not secured waits, as everything that is
-// stored here, until all replicas have it.
+// Secure replicates the locally stored object t synchronously. It returns nil once another replica
+// has a durable copy. If no replica accepts t, it tries the spare ranks, which hand it over later.
+//
+// The overall timeout is 5 s plus the transfer time at 20 MiB/s. An unresponsive node is skipped
+// for the next 10 s, and the error is ErrAlone if there is no node to try. Whatever the result, t
+// is still announced to all replicas in the background.
 func (k *Keeper) Secure(ctx context.Context, t target.Target) error {
 	err := k.secure(ctx, t)
 	k.metrics.secured(err)
@@ -48,7 +49,7 @@ func (k *Keeper) Secure(ctx context.Context, t target.Target) error {
 func (k *Keeper) secure(ctx context.Context, t target.Target) error {
 	ids := k.candidates(t)
 	if len(ids) == 0 {
-		return ErrAlone // before anything is read
+		return ErrAlone // checked first, to avoid reading the index
 	}
 	h, err := k.node.Holding(ctx, t)
 	if err != nil {
@@ -68,7 +69,7 @@ func (k *Keeper) secure(ctx context.Context, t target.Target) error {
 	return err
 }
 
-// secureAtAny returns nil when one of those nodes has a copy.
+// secureAtAny asks the given nodes concurrently to store c, and returns nil as soon as one has.
 func (k *Keeper) secureAtAny(ctx context.Context, ids []string, c *ringmodv1.Copy) error {
 	call := fanout.Call[struct{}]{Conns: k.cfg.Nodes, Logger: k.log, Remote: func(ctx context.Context, conn grpc.ClientConnInterface, id string) (struct{}, error) {
 		return struct{}{}, k.secureAt(ctx, conn, id, c)
@@ -83,8 +84,8 @@ func (k *Keeper) secureAtAny(ctx context.Context, ids []string, c *ringmodv1.Cop
 	return errors.Join(errs...)
 }
 
-// present returns the other replicas of t that can be asked, else a spare rank, but for
-// those that were.
+// candidates returns the other replicas of t that are usable, responsive and not in exclude. If
+// there are none, it returns the first such spare rank.
 func (k *Keeper) candidates(t target.Target, exclude ...string) []string {
 	view := k.cfg.View()
 	var ids []string
@@ -101,10 +102,10 @@ func (k *Keeper) candidates(t target.Target, exclude ...string) []string {
 	return ids
 }
 
-// secureAt asks a member to hold a copy, and waits until it does.
+// secureAt asks a member to store c and waits until it has.
 func (k *Keeper) secureAt(ctx context.Context, conn grpc.ClientConnInterface, id string, c *ringmodv1.Copy) (err error) {
 	defer work.Recover(ctx, k.log, "replicating synchronously", &err, "peer", id)
-	if !k.cfg.Nodes.Answers(ctx, id) { // one that is away must not cost what the bytes may
+	if !k.cfg.Nodes.Answers(ctx, id) { // fail fast rather than wait for the whole transfer timeout
 		if errors.Is(ctx.Err(), context.Canceled) { // not the node's fault
 			return ctx.Err()
 		}
@@ -117,7 +118,7 @@ func (k *Keeper) secureAt(ctx context.Context, conn grpc.ClientConnInterface, id
 	go k.watchHealth(callCtx, id, cancel)
 	resp, err := ringmodv1.NewPeerServiceClient(conn).Announce(callCtx, req)
 	switch {
-	case err != nil && context.Cause(callCtx) == errUnresponsive, status.Code(err) == codes.Unavailable && ctx.Err() == nil: //nolint:errorlint // the cause itself
+	case err != nil && context.Cause(callCtx) == errUnresponsive, status.Code(err) == codes.Unavailable && ctx.Err() == nil: //nolint:errorlint // the cause is never wrapped
 		return k.markUnresponsive(id)
 	case err != nil:
 		return err
@@ -128,7 +129,7 @@ func (k *Keeper) secureAt(ctx context.Context, conn grpc.ClientConnInterface, id
 	}
 }
 
-// attend ends the wait for a member that stops meanwhile.
+// watchHealth cancels a call to a member if the member stops passing health checks.
 func (k *Keeper) watchHealth(ctx context.Context, id string, cancel context.CancelCauseFunc) {
 	defer work.Recover(ctx, k.log, "monitoring a replica", nil, "peer", id)
 	for work.Sleep(ctx, healthCheckInterval) == nil {
@@ -138,7 +139,7 @@ func (k *Keeper) watchHealth(ctx context.Context, id string, cancel context.Canc
 	}
 }
 
-// isMute reports whether a member has not answered lately.
+// isUnresponsive reports whether a member was found unresponsive within skipUnresponsiveFor.
 func (k *Keeper) isUnresponsive(id string) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()

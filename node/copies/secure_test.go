@@ -16,7 +16,6 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// TestSecure has another replica take a copy, or not.
 func TestSecureSucceedsOnlyIfAnotherReplicaConfirms(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
@@ -62,8 +61,7 @@ func TestSecureSucceedsOnlyIfAnotherReplicaConfirms(t *testing.T) {
 	}
 }
 
-// A node that has not answered is not waited for again at once, and what was not secured is
-// told as ever.
+// The object must also be replicated in the background as usual.
 func TestSecureTemporarilySkipsAnUnresponsiveReplica(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -109,7 +107,6 @@ func TestCanceledSecureDoesNotExcludeTheReplica(t *testing.T) {
 	})
 }
 
-// What a holder waits for goes before all else, however much that is.
 func TestUrgentPullsBypassTheQueueAndTheRateLimit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -145,7 +142,6 @@ func TestUrgentPullsBypassTheQueueAndTheRateLimit(t *testing.T) {
 	})
 }
 
-// Where no replica takes a copy, a spare rank does.
 func TestSecureFallsBackToASpareRank(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
@@ -182,7 +178,6 @@ func TestSecureFallsBackToASpareRank(t *testing.T) {
 	}
 }
 
-// A spare rank takes what a holder waits for, and nothing else that is not its own.
 func TestSpareRankAcceptsOnlyWaitingAnnouncements(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

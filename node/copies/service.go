@@ -26,7 +26,7 @@ import (
 // pollBackoff paces the checks for an object that a caller is waiting for.
 var pollBackoff = work.Backoff{Min: 2 * time.Millisecond, Max: 50 * time.Millisecond}
 
-// Announce is that of PeerService.
+// Announce implements PeerService.Announce.
 func (k *Keeper) Announce(ctx context.Context, req *ringmodv1.AnnounceRequest) (_ *ringmodv1.AnnounceResponse, err error) {
 	defer work.Recover(ctx, k.log, "handling Announce", &err)
 	n := len(req.GetCopies())
@@ -53,7 +53,8 @@ func (k *Keeper) Announce(ctx context.Context, req *ringmodv1.AnnounceRequest) (
 	return resp, nil
 }
 
-// consider decides about an announced object, and queues it where it is wanted.
+// handleCopy returns the outcome for one announced object, and queues a pull if the object is
+// wanted.
 func (k *Keeper) handleCopy(ctx context.Context, c *ringmodv1.Copy, req *ringmodv1.AnnounceRequest) ringmodv1.Outcome {
 	holder := req.GetHolder()
 	t, err := target.Parse(c.GetTarget())
@@ -93,7 +94,8 @@ func (k *Keeper) takeDocument(ctx context.Context, t target.Target, c *ringmodv1
 		k.log.WarnContext(ctx, "rejected a document from a draining node", "key", t.String(), "err", err)
 		return ringmodv1.Outcome_OUTCOME_DECLINED
 	}
-	// Take does not report disk errors. The second allows for rounding in the index.
+	// Take does not report disk errors, so read the document back. Allow one second for rounding in
+	// the index.
 	if doc, err := k.cfg.Documents.Document(t.String()); err != nil || doc.Fetched.Before(fetched.Add(-time.Second)) {
 		return ringmodv1.Outcome_OUTCOME_WANTED
 	}
@@ -103,7 +105,7 @@ func (k *Keeper) takeDocument(ctx context.Context, t target.Target, c *ringmodv1
 func (k *Keeper) outcome(t target.Target, c *ringmodv1.Copy, digest [32]byte) ringmodv1.Outcome {
 	if !t.Kind.Immutable() {
 		doc, err := k.cfg.Documents.Document(t.String())
-		// An older list may have versions that ours lacks.
+		// Even an older list may have versions that the local one lacks.
 		if err == nil && time.Since(doc.Fetched) <= c.GetAge().AsDuration() && (t.Kind != target.List || sha256.Sum256(doc.Body) == digest) {
 			return ringmodv1.Outcome_OUTCOME_HELD
 		}
@@ -115,7 +117,7 @@ func (k *Keeper) outcome(t target.Target, c *ringmodv1.Copy, digest [32]byte) ri
 		return ringmodv1.Outcome_OUTCOME_WANTED
 	case err != nil:
 		k.log.Error("failed to read index entry", "key", t.String(), "err", err)
-		return ringmodv1.Outcome_OUTCOME_WANTED // nothing can be said of it now
+		return ringmodv1.Outcome_OUTCOME_WANTED // the local copy cannot be confirmed
 	case entry.SHA256 == digest || !hasFixedContent(t.Kind):
 		return ringmodv1.Outcome_OUTCOME_HELD
 	default:
@@ -123,7 +125,8 @@ func (k *Keeper) outcome(t target.Target, c *ringmodv1.Copy, digest [32]byte) ri
 	}
 }
 
-// await waits until nothing more comes of what is wanted, and says what has come.
+// await waits until each wanted object is stored or is no longer being pulled or filled, and
+// updates outcomes.
 func (k *Keeper) await(ctx context.Context, req *ringmodv1.AnnounceRequest, outcomes []ringmodv1.Outcome) error {
 	for i, c := range req.GetCopies() {
 		t, err := target.Parse(c.GetTarget())
@@ -143,15 +146,16 @@ func (k *Keeper) await(ctx context.Context, req *ringmodv1.AnnounceRequest, outc
 	return nil
 }
 
-// mayHold reports whether this node takes t: as a replica, or as a spare rank from a holder
-// that finds no other place for a second copy.
+// mayHold reports whether this node accepts t. Replicas always do. Spare ranks do only for urgent
+// announcements, which a holder sends them if no replica can store a second copy.
 func (k *Keeper) mayHold(t target.Target, urgent bool) bool {
 	view := k.cfg.View()
 	i, in := view.Find(k.cfg.Self)
 	return k.isReplica(t, k.cfg.Self) || urgent && in && slices.Contains(view.Next().Ranks(k.cfg.Region, ring.OfTarget(t)), i)
 }
 
-// isReplica reports whether a member of this region should hold t, now or soon.
+// isReplica reports whether a member is one of this region's replicas of t, in the current or the
+// next placement.
 func (k *Keeper) isReplica(t target.Target, id string) bool {
 	view, p := k.cfg.View(), ring.OfTarget(t)
 	i, in := view.Find(id)

@@ -2,12 +2,12 @@ package copies
 
 import "github.com/ringmod/ringmod/node/store"
 
-// Store returns Config.Store, of which the Keeper hears what is committed.
+// Store returns a wrapper of Config.Store that announces each committed object.
 func (k *Keeper) Store() store.Store {
 	return store.Watch(k.cfg.Store, func(e store.Entry) { k.onStored(e.Name) })
 }
 
-// Documents returns Config.Documents, of which the Keeper hears what is put.
+// Documents returns a wrapper of Config.Documents that announces each stored document.
 func (k *Keeper) Documents() store.Documents { return watchedDocuments{k.cfg.Documents, k} }
 
 type watchedDocuments struct {

@@ -44,35 +44,37 @@ import (
 	"github.com/ringmod/ringmod/internal/config/reload"
 )
 
-// Config says where to look.
+// Config names the files to load.
 type Config struct {
-	File      string // the file of patterns; "" = none
-	GitConfig string // what git is configured by; "" = nothing
-	Private   string // GOPRIVATE: for what else there are no credentials
+	File      string // the pattern file; optional
+	GitConfig string // the git configuration file; optional
+	Private   string // GOPRIVATE patterns; other modules get no credentials
 	Logger    *slog.Logger
 }
 
-// Entry is what is to be shown for the modules of a pattern.
+// Entry holds the credentials for the modules that match a pattern.
 type Entry struct {
 	Pattern string
-	// Login and Password are for Hosts, over https; Password "" = none.
+	// Login and Password are sent to Hosts over HTTPS. They are empty if the entry has only an SSH
+	// key.
 	Login, Password string
 	Hosts           []string // host or host:port
-	// SSHKey is a private key in PEM, by which to reach SSHHost in place of Hosts; "" = none.
+	// SSHKey is an optional PEM private key. If it is set, repositories are fetched from SSHHost
+	// instead of Hosts.
 	SSHKey           string
 	SSHUser, SSHHost string // SSHHost is host or host:port
-	KnownHosts       string // content of a known_hosts file; "" = those of the account and the machine
+	KnownHosts       string // content of a known_hosts file; if empty, the user's and the system's files apply
 }
 
-// Credentials are what the files say now. Methods may be called at any time from any
-// goroutine, also on nil, which knows nothing.
+// Credentials provides the current content of the files. It is safe for concurrent use. A nil
+// *Credentials has no entries.
 type Credentials struct {
 	private string
-	entries *reload.File[[]Entry] // nil: there is none
-	git     *reload.File[[]byte]  // likewise
+	entries *reload.File[[]Entry] // nil if not configured
+	git     *reload.File[[]byte]  // nil if not configured
 }
 
-// Open reads the files. Its errors name the file, and a line where they can.
+// Open loads the files. Its errors name the file and, if possible, the line.
 func Open(cfg Config) (_ *Credentials, err error) {
 	log := cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	c := &Credentials{private: cfg.Private}
@@ -87,7 +89,7 @@ func Open(cfg Config) (_ *Credentials, err error) {
 	return c, err
 }
 
-// For returns what is to be shown for a module.
+// For returns the most specific entry that matches the module path, if the module is private.
 func (c *Credentials) For(ctx context.Context, path string) (Entry, bool) {
 	if c == nil || !module.MatchPrefixPatterns(c.private, path) {
 		return Entry{}, false
@@ -101,7 +103,7 @@ func (c *Credentials) For(ctx context.Context, path string) (Entry, bool) {
 	return best, best.Pattern != ""
 }
 
-// GitConfig returns the text of a git configuration, empty where there is none.
+// GitConfig returns the content of the git configuration file, or nil if there is none.
 func (c *Credentials) GitConfig(ctx context.Context) []byte {
 	if c == nil {
 		return nil
@@ -109,16 +111,16 @@ func (c *Credentials) GitConfig(ctx context.Context) []byte {
 	return c.git.Current(ctx)
 }
 
-// checkGit has git read a configuration.
+// checkGit runs git to validate a configuration.
 func checkGit(file string, data []byte) error {
 	git, err := exec.LookPath("git")
 	if err != nil {
-		return nil //nolint:nilerr // the go command says what is missing
+		return nil //nolint:nilerr // a missing git is reported when a module is fetched
 	}
-	cmd := exec.Command(git, "config", "--file", "-", "--list") //nolint:noctx // local and instant
+	cmd := exec.Command(git, "config", "--file", "-", "--list") //nolint:noctx // a short local command
 	cmd.Stdin, cmd.Dir = bytes.NewReader(data), filepath.Dir(file)
 	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "HOME=" + os.DevNull, "GIT_CONFIG_NOSYSTEM=1", "LC_ALL=C"}
-	if cmd.Run() != nil { // what it prints may hold a secret
+	if cmd.Run() != nil { // do not report its output, which may contain a secret
 		return errors.New("invalid git configuration; check it with 'git config --file " + file + " --list'")
 	}
 	return nil

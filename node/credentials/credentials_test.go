@@ -30,7 +30,6 @@ func open(t *testing.T, text string) (*credentials.Credentials, error) {
 	return credentials.Open(credentials.Config{File: write(t, filepath.Join(t.TempDir(), "c.yaml"), text), Private: private})
 }
 
-// The most specific pattern decides alone, and only for what is private.
 func TestMostSpecificPatternAppliesToPrivateModules(t *testing.T) {
 	t.Parallel()
 	c, err := open(t, `
@@ -106,7 +105,7 @@ git.example.com/d: {ssh-key: "file:key", ssh-user: gogs, ssh-host: "src.example.
 	}
 }
 
-// What is wrong is one line that names the file and never cites it.
+// The error must be a single line that names the file.
 func TestInvalidFileIsRejectedWithoutRevealingSecrets(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct{ text, want string }{
@@ -164,7 +163,6 @@ func TestInvalidFileIsRejectedWithoutRevealingSecrets(t *testing.T) {
 	}
 }
 
-// However a key of the file is written, it is for the same modules.
 func TestEquivalentPatternSpellingsMatchTheSameModule(t *testing.T) {
 	t.Parallel()
 	for _, key := range []string{
@@ -181,7 +179,6 @@ func TestEquivalentPatternSpellingsMatchTheSameModule(t *testing.T) {
 	}
 }
 
-// The URL of a repository names its module without .git, too, unless that has its own key.
 func TestGitPatternCoversThePlainPathUnlessItHasItsOwnKey(t *testing.T) {
 	t.Parallel()
 	c, err := open(t, "git.example.com/a.git: {token: a}\ngit.example.com/b.git: {token: b.git}\ngit.example.com/b: {token: b}\n---\n")
@@ -197,10 +194,11 @@ func TestGitPatternCoversThePlainPathUnlessItHasItsOwnKey(t *testing.T) {
 	}
 }
 
-// What a secret's file says holds however it was saved, and nothing else may be there.
+// A secret file may use any common encoding and line ending. A token file must contain only the
+// token.
 func TestSecretFilesAreNormalizedOrRejected(t *testing.T) {
 	t.Parallel()
-	for _, tt := range []struct{ key, text, want string }{ // want "": it is refused
+	for _, tt := range []struct{ key, text, want string }{ // an empty want means that the file is rejected
 		{"token", "hunter2", "hunter2"},
 		{"token", "\ufeffhunter2\r\n", "hunter2"},
 		{"token", "\xff\xfeh\x00u\x00n\x00t\x00e\x00r\x002\x00\r\x00\n\x00", "hunter2"},
@@ -230,8 +228,8 @@ func TestSecretFilesAreNormalizedOrRejected(t *testing.T) {
 	}
 }
 
-// A file that everybody may read is refused when it holds a secret, and warned of when
-// it is one.
+// A world-readable pattern file with an inline secret is rejected. A world-readable file:PATH
+// target causes one warning.
 func TestWorldReadableSecretsCauseAnErrorOrAWarning(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -257,7 +255,7 @@ func TestWorldReadableSecretsCauseAnErrorOrAWarning(t *testing.T) {
 	}
 }
 
-// A change counts at once; what is broken does not, and is told once.
+// Each invalid change is logged once.
 func TestValidChangesApplyImmediatelyAndInvalidOnesAreIgnored(t *testing.T) {
 	t.Parallel()
 	if _, err := exec.LookPath("git"); err != nil {

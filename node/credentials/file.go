@@ -21,19 +21,18 @@ import (
 )
 
 const (
-	maxFileSize = 1 << 20 // bytes of any of our files
-	// tokenLogin is what hosts that want a token accept for a login, as far as they
-	// look at it.
+	maxFileSize = 1 << 20 // size limit for each file, in bytes
+	// tokenLogin is the default login for a token. Hosts either accept or ignore it.
 	tokenLogin = "x-access-token"
 )
 
-// reader reads the file of patterns. It is asked by one goroutine at a time.
+// reader parses the pattern file. It is not safe for concurrent use.
 type reader struct {
 	file, private string
 	log           *slog.Logger
-	warned        map[string]bool // files that everybody may read
+	warned        map[string]bool // world-readable secret files that were already logged
 
-	inline bool // the file holds a secret
+	inline bool // the pattern file contains an inline secret
 }
 
 func (r *reader) parse(data []byte) ([]Entry, error) {
@@ -42,7 +41,7 @@ func (r *reader) parse(data []byte) ([]Entry, error) {
 	if err != nil {
 		return nil, err
 	}
-	var entries, aliases []Entry // others have a second spelling, for which a key of its own counts first
+	var entries, aliases []Entry // aliases come last, so that an explicit key for the same pattern wins
 	seen := make(map[string]bool)
 	for i := 0; i+1 < len(nodes); i += 2 {
 		key := nodes[i]
@@ -71,11 +70,12 @@ func (r *reader) parse(data []byte) ([]Entry, error) {
 
 func lineError(node *yaml.Node, text string) error { return fmt.Errorf("line %d: %s", node.Line, text) }
 
-// pattern returns the spellings of a key, the one that the key has first.
+// pattern validates a key and returns its equivalent patterns, starting with the one that was
+// written.
 func (r *reader) pattern(key *yaml.Node) ([]string, error) {
 	spellings, err := patterns.ParseOne(key.Value)
 	switch {
-	case key.Kind != yaml.ScalarNode, err != nil && !strings.Contains(key.Value, "."): // which may be a secret that has lost its key
+	case key.Kind != yaml.ScalarNode, err != nil && !strings.Contains(key.Value, "."): // do not quote the key, which may be a misplaced secret
 		return nil, lineError(key, "expected a single GOPRIVATE pattern, such as git.example.com/team")
 	case err != nil:
 		return nil, lineError(key, "expected a single GOPRIVATE pattern: "+err.Error())
@@ -85,7 +85,7 @@ func (r *reader) pattern(key *yaml.Node) ([]string, error) {
 	return spellings, nil
 }
 
-// entry reads what is to be shown for a pattern.
+// entry parses the fields of a pattern into e.
 func (r *reader) entry(e *Entry, key, fields *yaml.Node) error {
 	if fields.Kind != yaml.MappingNode {
 		return lineError(fields, "expected login and password, token or ssh-key for "+e.Pattern)
@@ -107,7 +107,7 @@ func (r *reader) entry(e *Entry, key, fields *yaml.Node) error {
 			*text, err = r.text(value)
 		} else if name.Value == "host" {
 			e.Hosts, err = r.hosts(value)
-		} else { // the key may be a secret that has lost its key
+		} else { // do not quote the key, which may be a misplaced secret
 			err = lineError(name, "unknown key; expected login, password, token, host, ssh-key, ssh-user, ssh-host or known-hosts")
 		}
 		if err != nil {
@@ -124,7 +124,7 @@ func (r *reader) entry(e *Entry, key, fields *yaml.Node) error {
 	return r.complete(e, key)
 }
 
-// complete fills in what follows from the pattern, and finds what is missing.
+// complete applies the defaults derived from the pattern, and validates e.
 func (r *reader) complete(e *Entry, key *yaml.Node) error {
 	host, _, _ := strings.Cut(e.Pattern, "/")
 	literal := !strings.ContainsAny(host, `*?[\`)
@@ -172,12 +172,13 @@ func (r *reader) hosts(value *yaml.Node) ([]string, error) {
 	return hosts, nil
 }
 
-// moreSpecific reports whether a pattern says more of a module's path than another one.
+// moreSpecific reports whether pattern has more path elements than other or, if they have equally
+// many, more literal characters.
 func moreSpecific(pattern, other string) bool {
 	return cmp.Or(strings.Count(pattern, "/")-strings.Count(other, "/"), literals(pattern)-literals(other)) > 0
 }
 
-// literals counts the characters of a pattern that stand for themselves.
+// literals counts the characters of a pattern outside wildcards and character classes.
 func literals(pattern string) (n int) {
 	class := false
 	for _, c := range pattern {
@@ -193,14 +194,15 @@ func literals(pattern string) (n int) {
 	return n
 }
 
-// elsewhere matches what is written in place of a secret and says where one is. A token
-// that does begin like that can be given in a file; a password may, unless it is all path.
+// looksLikeReference matches inline secrets that are probably file paths or variables. A token
+// matches by its first characters, and a password only as a whole. A real secret that matches can
+// be given with file:PATH.
 var looksLikeReference = map[string]*regexp.Regexp{
 	"token":    regexp.MustCompile(`^(/|~/|\$)`),
 	"password": regexp.MustCompile(`^(~?/[\w.-]+/[\w./-]+|~/[\w.-]+|\$[A-Z_]+|\$\{\w+\})$`),
 }
 
-// unusable reports what a netrc file cannot hold, and what no editor shows.
+// isInvalidChar reports whether c is whitespace, which a netrc value cannot contain, or invisible.
 func isInvalidChar(c rune) bool { return unicode.IsSpace(c) || !unicode.IsGraphic(c) }
 
 func (r *reader) text(value *yaml.Node) (string, error) {
@@ -210,7 +212,7 @@ func (r *reader) text(value *yaml.Node) (string, error) {
 	return value.Value, nil
 }
 
-// secret returns a value that may be in a file of its own.
+// secret returns the value of the field name, which is either inline or a file:PATH reference.
 func (r *reader) secret(name string, value *yaml.Node) (string, error) {
 	text, err := r.text(value)
 	if err != nil {
@@ -234,7 +236,8 @@ func (r *reader) secret(name string, value *yaml.Node) (string, error) {
 	return text, nil
 }
 
-// usable returns a secret in the form that git and ssh take, or what is wrong with it.
+// normalizeSecret returns a secret in the form that git and ssh accept, or a description of why it
+// is invalid.
 func normalizeSecret(name, text string) (secret, problem string) {
 	switch name {
 	case "password", "token":
@@ -252,7 +255,7 @@ func normalizeSecret(name, text string) (secret, problem string) {
 	return text, ""
 }
 
-// secretFile returns what a file has, and its path.
+// secretFile reads the file of a file:PATH reference, and returns its content and resolved path.
 func (r *reader) secretFile(name, file string, value *yaml.Node) (text, path string, err error) {
 	if home, err := os.UserHomeDir(); err == nil && strings.HasPrefix(file, "~/") {
 		file = home + file[1:]

@@ -8,7 +8,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// What parse takes opens something private, and what it refuses it does not cite.
+// Every accepted entry must have usable credentials, and errors must not quote values.
 func FuzzParse(f *testing.F) {
 	for _, seed := range []string{
 		"git.example.com: {token: hunter2}\ngithub.com/acme/x.git: {ssh-key: hunter2}\n",

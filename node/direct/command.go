@@ -25,23 +25,22 @@ import (
 )
 
 const (
-	maxOutput = 16 << 20 // bytes of what a command prints; the longest list of versions has 400 KiB
-	maxStderr = 64 << 10 // bytes of what it complains about
+	maxOutput = 16 << 20 // bytes of stdout; the longest known version list has 400 KiB
+	maxStderr = 64 << 10 // bytes of stderr that are kept
 
-	// afterKill is how long the pipes of a killed command may stay open.
+	// killWaitDelay is how long the pipes of a killed command may stay open.
 	killWaitDelay = 2 * time.Second
 )
 
-// handedOn are the variables of our own environment that the go command needs to
-// reach the world as its operator has set it up (Environ).
+// inheritedEnv lists the environment variables that Environ passes on to the go command.
 var inheritedEnv = []string{ //nolint:gochecknoglobals // never written
 	"PATH", "TMPDIR", "TMP", "TEMP", "LANG", "SSL_CERT_FILE", "SSL_CERT_DIR",
 	"HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "http_proxy", "https_proxy", "no_proxy",
 	"GOVCS", "GOINSECURE", "SSH_AUTH_SOCK", "GIT_SSH", "GIT_SSH_COMMAND",
 }
 
-// Environ returns what of our own environment Config.Env should have: how to reach
-// the network, keys of an ssh agent, GOVCS and GOINSECURE.
+// Environ returns the part of this process's environment that Config.Env should contain: PATH,
+// temporary directories, network, TLS and SSH settings, GOVCS and GOINSECURE.
 func Environ() []string {
 	var env []string
 	for _, name := range inheritedEnv {
@@ -52,18 +51,18 @@ func Environ() []string {
 	return env
 }
 
-// prepare makes the sandbox.
+// prepare creates the sandbox on first use.
 func (d *Direct) prepare() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.prepared {
 		return nil
 	}
-	// Without this file the go command leaves a child behind that counts
-	// (golang.org/x/telemetry).
+	// Turn off telemetry (golang.org/x/telemetry), or the go command leaves a child process
+	// running.
 	telemetry := filepath.Join(d.home(), ".config", "go", "telemetry")
-	err := os.RemoveAll(d.visitsDir())                                                // of a process that was killed
-	if _, statErr := os.Stat(d.privateCaches()); errors.Is(statErr, fs.ErrNotExist) { // or the folder is of a version that kept all clones in one place
+	err := os.RemoveAll(d.visitsDir())                                                // left by a process that was killed
+	if _, statErr := os.Stat(d.privateCaches()); errors.Is(statErr, fs.ErrNotExist) { // older releases kept private and public clones together
 		err = errors.Join(err, os.RemoveAll(filepath.Join(d.publicCache(), "cache")))
 	}
 	for _, dir := range []string{telemetry, d.publicCache(), d.privateCaches(), d.workDir()} {
@@ -77,8 +76,8 @@ func (d *Direct) prepare() error {
 	return err
 }
 
-// linkNetrc shows git the netrc file, which it looks for in HOME alone. On Windows, where links take a
-// privilege, decodeNetrc does.
+// linkNetrc links the netrc file into HOME, the only place where git looks for it. On Windows,
+// where symbolic links require a privilege, decodeNetrc copies the file instead.
 func (d *Direct) linkNetrc() error {
 	link := filepath.Join(d.home(), ".netrc")
 	if err := os.Remove(link); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -92,10 +91,11 @@ func (d *Direct) linkNetrc() error {
 
 func (d *Direct) home() string { return filepath.Join(d.cfg.Dir, "home") }
 
-// work is where commands run: a module that requires nothing, as the data folder may be below one that does.
+// workDir returns the working directory of commands. It contains an empty module, so that the go
+// command ignores any go.mod file above the data directory.
 func (d *Direct) workDir() string { return filepath.Join(d.cfg.Dir, "work") }
 
-// environ is the environment of a command; the last of a name wins.
+// environ returns the environment of a command. For duplicate names, the last value wins.
 func (d *Direct) environ(v *visit) []string {
 	env := append([]string{}, d.cfg.Env...)
 	if d.cfg.Agent != "" {
@@ -119,7 +119,7 @@ var errTimeout = errors.New("the go command timed out")
 
 var errOutputTooLarge = &cache.Error{Reason: cache.Broken, Source: source, Text: "go command output exceeds the size limit"}
 
-// run runs the go command for t and reads the one JSON document that it prints.
+// run runs the go command for t and parses the single JSON document that it prints.
 func (d *Direct) run(ctx context.Context, t target.Target, args ...string) (*moduleInfo, error) {
 	v, err := d.startVisit(ctx, t)
 	if err != nil {
@@ -139,7 +139,7 @@ func (d *Direct) run(ctx context.Context, t target.Target, args ...string) (*mod
 	if decodeErr := json.Unmarshal(out, &f); err == nil && decodeErr != nil {
 		return nil, internalError("parsing go command output", decodeErr)
 	}
-	if err == nil && f.Error == "" || f.Zip != "" { // of go mod download, which may then fail to unpack it
+	if err == nil && f.Error == "" || f.Zip != "" { // go mod download may create the zip and then fail to extract it
 		d.origins.record(t.Path, f.origin().URL)
 		d.storeImport(ctx, t.Path, tag, f.Version != "" || len(f.Versions) > 0)
 		return &f, nil
@@ -147,7 +147,7 @@ func (d *Direct) run(ctx context.Context, t target.Target, args ...string) (*mod
 	if _, failed := errors.AsType[*exec.ExitError](err); !failed && err != nil {
 		return nil, internalError("running the go command", err)
 	}
-	if f.Error != "" { // of go mod download
+	if f.Error != "" { // go mod download reports errors in its JSON output
 		text = f.Error
 	}
 	if strings.Contains(text, noProtocol) {
@@ -160,27 +160,27 @@ func (d *Direct) run(ctx context.Context, t target.Target, args ...string) (*mod
 	return nil, err
 }
 
-// execute runs a program in the sandbox, with what v gives it, and returns what it prints
-// and the beginning of its complaints. Errors are those of pipe.
+// execute runs a program in the sandbox with the environment of v, and returns its stdout and the
+// beginning of its stderr. Errors are as for pipe.
 func (d *Direct) execute(ctx context.Context, t target.Target, v *visit, program string, args ...string) (out []byte, stderr string, err error) {
 	var stdout bytes.Buffer
 	stderr, err = d.pipe(ctx, t, command{program: program, args: args, env: d.environ(v), stdout: &stdout, limit: maxOutput, limitErr: errOutputTooLarge})
 	return stdout.Bytes(), stderr, err
 }
 
-// command is a program that runs in the sandbox.
+// command describes a program to run in the sandbox.
 type command struct {
 	program  string
 	args     []string
 	env      []string
-	stdin    io.Reader // what it reads; nil = nothing
-	stdout   io.Writer // gets what it prints
-	limit    int64     // bytes of that
-	limitErr error     // what it means that there is more; a *cache.Error
+	stdin    io.Reader // optional
+	stdout   io.Writer
+	limit    int64 // maximum size of stdout, in bytes
+	limitErr error // the *cache.Error to return if limit is exceeded
 }
 
-// pipe runs c for t and returns the beginning of its complaints. The error is a
-// *cache.Error where ctx ended the command, with all its children, or it printed too much.
+// pipe runs c for t and returns the beginning of its stderr. If ctx ends or the output exceeds
+// c.limit, the command and its children are killed and the error is a *cache.Error.
 func (d *Direct) pipe(ctx context.Context, t target.Target, c command) (stderr string, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -201,8 +201,9 @@ func (d *Direct) pipe(ctx context.Context, t target.Target, c command) (stderr s
 	return errBuf.String(), err
 }
 
-// whyNot asks git what stands in the way where the go command has tried one protocol after
-// the other, and says of each attempt nothing.
+// diagnose runs git ls-remote with the given scheme for a module path that contains .git, and
+// returns its stderr if it fails. For such paths, the go command tries several protocols and does
+// not report why they failed.
 func (d *Direct) diagnose(ctx context.Context, t target.Target, v *visit, scheme string) string {
 	root, _, ok := strings.Cut(t.Path+"/", ".git/")
 	if !ok {
@@ -215,7 +216,7 @@ func (d *Direct) diagnose(ctx context.Context, t target.Target, v *visit, scheme
 	return stderr
 }
 
-// ended is the error of a command that ctx has ended.
+// contextError returns the error for a command that was stopped because ctx is done.
 func (d *Direct) contextError(ctx context.Context) error {
 	cause := context.Cause(ctx)
 	if e, ok := errors.AsType[*cache.Error](cause); ok {
@@ -228,8 +229,8 @@ func (d *Direct) contextError(ctx context.Context) error {
 	return &cache.Error{Reason: cache.Slow, Source: source, Text: "request canceled before a response arrived", Err: ctx.Err()}
 }
 
-// bounded passes on the first bytes that are written to it. More of them are no failure, so
-// that a command is not held up.
+// limitWriter passes on a limited number of bytes. It discards the rest and calls exceeded instead
+// of failing, so that the command never blocks on its output.
 type limitWriter struct {
 	w         io.Writer
 	remaining int64
@@ -259,9 +260,9 @@ func asError(err error) error {
 	return internalError("reading the downloaded file", err)
 }
 
-// modCache returns the module cache for a module. Clones that were opened with the credentials
-// of a pattern are for the modules of that pattern: the host of any other may say that it is
-// in the same repository, and the go command does not ask for one again that it has.
+// modCache returns the module cache for a module. Each credentials pattern has its own cache.
+// Otherwise the host of any other module could point to a private repository, and the go command
+// would serve it from the existing clone without authenticating.
 func (d *Direct) modCache(ctx context.Context, path string) string {
 	if e, ok := d.cfg.Credentials.For(ctx, path); ok {
 		return d.cacheOf(&e)
@@ -273,15 +274,16 @@ func (d *Direct) cacheOf(e *credentials.Entry) string {
 	return filepath.Join(d.privateCaches(), fmt.Sprintf("%x", sha256.Sum256([]byte(e.Pattern)))[:16])
 }
 
-// open is the module cache for what has no credentials of its own.
+// publicCache returns the module cache for modules without a credentials entry.
 func (d *Direct) publicCache() string { return filepath.Join(d.cfg.Dir, "mod") }
 
-// private has the other module caches.
+// privateCaches returns the directory that contains the module cache of each credentials pattern.
 func (d *Direct) privateCaches() string { return filepath.Join(d.cfg.Dir, "private") }
 
 const cloneKey = "git3:"
 
-// clone is where the go command has its clone of the git repository at url, for the module at path.
+// cloneDir returns the directory of the go command's clone of the git repository at url, in the
+// module cache for path.
 func (d *Direct) cloneDir(ctx context.Context, path, url string) string {
 	return filepath.Join(d.modCache(ctx, path), "cache", "vcs", fmt.Sprintf("%x", sha256.Sum256([]byte(cloneKey+url))))
 }

@@ -59,66 +59,72 @@ import (
 )
 
 const (
-	// DefaultKeep is how much clones may take, in bytes.
+	// DefaultKeep is the default limit on the total size of clones, in bytes.
 	DefaultKeep = 10 << 30
-	// DefaultAtOnce is how many go commands run at the same time.
+	// DefaultAtOnce is the default limit on concurrent go commands.
 	DefaultAtOnce = 8
-	// DefaultSilence is half of what a host has to say where a repository is.
+	// DefaultSilence is the default for Config.Silence.
 	DefaultSilence = 10 * time.Second
 
-	queryTimeout = 2 * time.Minute  // for a command that fetches no zip; the first clone of a repository is in it
-	zipTimeout   = 10 * time.Minute // for one that does
+	queryTimeout = 2 * time.Minute // for all requests except zips; includes the first clone of a repository
+	zipTimeout   = 10 * time.Minute
 )
 
-// Config says how to run the go command.
+// Config configures a Direct.
 type Config struct {
-	Dir string // absolute; for clones and all that the go command writes; made when missing
-	Go  string // the go command; "" = "go" in PATH
-	// Env is what the go command gets beside its sandbox, "NAME=value"; see Environ.
+	Dir string // absolute path of the sandbox, which holds the clones; created if missing
+	Go  string // the go command; if empty, "go" in PATH
+	// Env holds extra "NAME=value" variables for commands. See Environ.
 	Env     []string
-	Private string // GOPRIVATE, which GOVCS tells private modules by
-	Netrc   string // absolute path of a netrc file, which may be missing; "" = none
-	// Credentials are shown for private modules, in place of what Netrc has; nil = none.
+	Private string // GOPRIVATE patterns, which also define "private" for GOVCS
+	Netrc   string // optional absolute path of a netrc file, which need not exist
+	// Credentials, if not nil, provides credentials for private modules. They take precedence over
+	// Netrc.
 	Credentials *credentials.Credentials
-	CAFile      string // PEM, the authorities that git trusts; "" = those of the machine
-	AtOnce      int    // 0 = DefaultAtOnce
-	Keep        int64  // bytes; 0 = DefaultKeep
-	// LookupHost asks DNS; nil = net.DefaultResolver's.
+	CAFile      string // PEM file of the CAs that git trusts; if empty, the system's
+	AtOnce      int    // limit on concurrent commands; if zero, DefaultAtOnce
+	Keep        int64  // limit on the total size of clones, in bytes; if zero, DefaultKeep
+	// LookupHost resolves host names. If nil, net.DefaultResolver is used.
 	LookupHost func(ctx context.Context, host string) ([]string, error)
-	// Status gets the page at an https URL, without credentials; nil = as the go command would.
+	// Status returns the status code of an unauthenticated GET request for an https URL. If nil,
+	// net/http is used with the proxy settings of the process environment.
 	Status func(ctx context.Context, url string) (status int, err error)
-	// Silence is how long a command may take before the page of its module is looked for; 0 = DefaultSilence.
+	// Silence is how long a command may run before the module's go-import page is probed. If the
+	// probe gets no response within the same time, the command is canceled. If zero,
+	// DefaultSilence.
 	Silence time.Duration
-	// Hosts say when a host may be asked; nil = for this Direct alone.
+	// Hosts enforces per-host limits and backoff. If nil, the Direct creates its own.
 	Hosts *polite.Hosts
-	// Agent is the User-Agent of git; "" = its own. The go command's own requests, for
-	// go-import, cannot have another one.
+	// Agent is the User-Agent for git; if empty, git's default. The User-Agent of the go command's
+	// own go-import requests cannot be changed.
 	Agent string
-	// Via is a Via header for the go command's own requests to the host of a module, by which a
-	// gateway that stands in for that host knows us; "" = none. It takes Go 1.24 or newer.
+	// Via is an optional Via header for the go command's go-import requests. A gateway that serves
+	// the vanity host uses it to detect loops. It requires Go 1.24 or later.
 	Via    string
 	Logger *slog.Logger
-	// Moved is told when the host in a module's path leads to another repository than before, to none (""), or to the
-	// same again; nil = no one is. root is the beginning of the paths of all modules in it.
+	// Moved, if not nil, is called when a vanity host points to a different repository than before,
+	// stops pointing to one (now is ""), or points to the same one again after that. root is the
+	// path prefix of the repository's modules.
 	Moved func(ctx context.Context, root, before, now string)
-	// Others are the other nodes, which may know where a repository is; nil = there are none.
+	// Others, if not nil, returns connections to the other nodes, whose go-import records are used
+	// while a vanity host is down.
 	Others func() []grpc.ClientConnInterface
 }
 
-// Direct runs go commands. Its methods may be called at any time from any goroutine.
+// Direct fetches modules by running the go command. It is safe for concurrent use.
 type Direct struct {
 	cfg   Config
 	log   *slog.Logger
-	slots chan struct{} // taken by each command
+	slots chan struct{} // semaphore that limits concurrent commands
 
 	sweeping sync.Mutex // two sweeps that each took some of the slots would deadlock
 
 	mu        sync.Mutex
-	prepared  bool      // the sandbox
-	lastSweep time.Time // when the size of the clones was looked at last
+	prepared  bool      // the sandbox has been created
+	lastSweep time.Time // when the size of the clones was last checked
 
 	origins   origins
-	confirmed sync.Map // module paths and the guessed places that contain them
+	confirmed sync.Map // set of (module path, guessed location) pairs that confirm has accepted
 }
 
 // New returns a Direct. It does no I/O.
@@ -143,7 +149,7 @@ func New(cfg Config) *Direct {
 	return d
 }
 
-// Fetch gets t, which is no target of a checksum database. Errors are *cache.Error.
+// Fetch fetches the module file t from version control. Errors are *cache.Error values.
 func (d *Direct) Fetch(ctx context.Context, t target.Target) (*upstream.Response, error) {
 	if err := checkTarget(t); err != nil {
 		return nil, err
@@ -157,7 +163,7 @@ func (d *Direct) Fetch(ctx context.Context, t target.Target) (*upstream.Response
 	needsDiscovery := !staticPath.MatchString(t.Path)
 	resp, err := d.withHostLimits(ctx, t, needsDiscovery, func() (*upstream.Response, error) {
 		cmdCtx, done := ctx, func() {}
-		if needsDiscovery && !d.isInsecure(t.Path) { // which may be by http alone
+		if needsDiscovery && !d.isInsecure(t.Path) { // an insecure host may not serve HTTPS, which the probe uses
 			cmdCtx, done = d.watchDiscovery(ctx, t)
 		}
 		defer done()
@@ -172,7 +178,7 @@ func (d *Direct) Fetch(ctx context.Context, t target.Target) (*upstream.Response
 	return resp, err
 }
 
-// ask runs the commands for t.
+// fetch runs the commands that produce t.
 func (d *Direct) fetch(ctx context.Context, t target.Target) (*upstream.Response, error) {
 	defer d.maybeSweep(ctx)
 	switch t.Kind {
@@ -185,7 +191,7 @@ func (d *Direct) fetch(ctx context.Context, t target.Target) (*upstream.Response
 	}
 }
 
-// take runs a command in the sandbox when there is a place for it.
+// withSlot waits for a free slot, prepares the sandbox and calls fn.
 func (d *Direct) withSlot(ctx context.Context, fn func() (*upstream.Response, error)) (*upstream.Response, error) {
 	select {
 	case d.slots <- struct{}{}:
@@ -199,7 +205,8 @@ func (d *Direct) withSlot(ctx context.Context, fn func() (*upstream.Response, er
 	return fn()
 }
 
-// check refuses what the go command would take for something else than a name.
+// checkTarget rejects targets that are not module files, and queries that the go command would
+// interpret as something other than a revision name.
 func checkTarget(t target.Target) error {
 	if t.Path == "" || t.Kind.Sumdb() {
 		return &cache.Error{Reason: cache.Malformed, Text: "not a module file: " + t.String()}
@@ -212,33 +219,33 @@ func checkTarget(t target.Target) error {
 	return nil
 }
 
-// source is what errors and answers call us.
+// source is the Source field of this package's errors and responses.
 const source = "direct"
 
-// found is what the go command prints of a module version.
+// moduleInfo is the JSON output of go list -m and go mod download.
 type moduleInfo struct {
 	Version  string
 	Time     *time.Time
 	Origin   json.RawMessage
-	GoMod    string // path
-	Zip      string // path
-	Dir      string // path
+	GoMod    string // file path
+	Zip      string // file path
+	Dir      string // directory of the extracted zip
 	Versions []string
-	Error    string // of go mod download
+	Error    string // set by go mod download
 }
 
-// isOther is the error when a version that has to be canonical is not f's.
+// nonCanonicalError returns the error for a requested version that resolved to a different one.
 func (f *moduleInfo) nonCanonicalError() error {
 	return &cache.Error{Reason: cache.NotFound, Source: source, Text: "the canonical version is " + f.Version}
 }
 
-// list gets the tagged versions, retracted ones too, as the protocol wants it.
+// list returns the tagged versions, including retracted ones, as the GOPROXY protocol requires.
 func (d *Direct) list(ctx context.Context, t target.Target) (*upstream.Response, error) {
 	f, err := d.goList(ctx, t, "-versions", "-retracted", t.Path)
 	if err != nil {
 		return nil, err
 	}
-	if len(f.Versions) == 0 { // which the go command says of any folder of a repository, too
+	if len(f.Versions) == 0 { // any directory of a repository has an empty list, so check that this is a module
 		if _, err := d.goList(ctx, t, t.Path+"@latest"); err != nil {
 			return nil, err
 		}
@@ -246,7 +253,7 @@ func (d *Direct) list(ctx context.Context, t target.Target) (*upstream.Response,
 	return bytesResponse([]byte(strings.Join(append(f.Versions, ""), "\n"))), nil
 }
 
-// describe gets what needs no zip: .info, .mod, latest and queries.
+// describe returns the files that need no zip: .info, .mod, @latest and queries.
 func (d *Direct) describe(ctx context.Context, t target.Target) (*upstream.Response, error) {
 	query := t.Version
 	if t.Kind == target.Latest {
@@ -281,13 +288,13 @@ func bytesResponse(data []byte) *upstream.Response {
 	return &upstream.Response{Body: io.NopCloser(bytes.NewReader(data)), Size: int64(len(data)), Source: source}
 }
 
-// below reports whether name is a path in the sandbox.
+// inSandbox reports whether name is a path below the sandbox directory.
 func (d *Direct) inSandbox(name string) bool {
 	rel, err := filepath.Rel(d.cfg.Dir, name)
 	return err == nil && filepath.IsLocal(rel) && rel != "."
 }
 
-// goList runs go list -m with those arguments. With -v it logs the go-import tag.
+// goList runs go list -m with the given arguments. The -v flag makes it log the go-import tag.
 func (d *Direct) goList(ctx context.Context, t target.Target, args ...string) (*moduleInfo, error) {
 	return d.run(ctx, t, append([]string{"list", "-m", "-json", "-v"}, args...)...)
 }

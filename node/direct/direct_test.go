@@ -24,11 +24,11 @@ import (
 	"github.com/ringmod/ringmod/test/harness/gitserver"
 )
 
-// repository is a git repository that https://example.com/repo stands for.
+// repository is a local git repository that stands in for https://example.com/repo.
 type repository struct {
 	t    *testing.T
 	dir  string
-	home string // of the committer; its .gitconfig leads the go command here
+	home string // HOME for git; its .gitconfig redirects that URL to dir
 }
 
 func newRepository(t *testing.T) *repository {
@@ -78,7 +78,8 @@ func (r *repository) commit(files map[string]string, tags ...string) {
 	}
 }
 
-// newDirect asks the repository, if there is one, and no network.
+// newDirect returns a Direct that fetches from r, if r is not nil, and its sandbox directory. The
+// optional change function adjusts the configuration.
 func newDirect(t *testing.T, r *repository, change func(*direct.Config)) (d *direct.Direct, dir string) {
 	t.Helper()
 	var configured *credentials.Credentials
@@ -128,7 +129,7 @@ const (
 	mod1 = "module example.com/repo.git\n\ngo 1.20\n\nretract v1.0.1\n"
 )
 
-// zips returns the zips and unpacked modules that are in a sandbox.
+// zips returns the zips and extracted modules in the sandbox dir.
 func zips(t *testing.T, dir string) (found []string) {
 	t.Helper()
 	err := filepath.WalkDir(filepath.Join(dir, "mod"), func(path string, e fs.DirEntry, err error) error {
@@ -143,8 +144,7 @@ func zips(t *testing.T, dir string) (found []string) {
 	return found
 }
 
-// A repository with tags, a module in a folder, a commit without a tag: everything
-// that the protocol can ask for, and a zip only where a zip is asked for.
+// The repository has tags, a module in a subdirectory and a commit with a pseudo-version.
 func TestFetchServesEveryKindAndLeavesNoZipsBehind(t *testing.T) {
 	t.Parallel()
 	r := newRepository(t)
@@ -217,7 +217,7 @@ func TestMissingVersionsAreNotFoundButFailuresAreNot(t *testing.T) {
 		name string
 		want cache.Reason
 	}{
-		{repo + "/@v/v9.0.0.info", cache.NotFound}, // of a /v9
+		{repo + "/@v/v9.0.0.info", cache.NotFound}, // would need the path suffix /v9
 		{repo + "/@v/v1.9.0.info", cache.NotFound},
 		{repo + "/@v/v1.9.0.mod", cache.NotFound},
 		{repo + "/@v/v1.9.0.zip", cache.NotFound},
@@ -225,7 +225,7 @@ func TestMissingVersionsAreNotFoundButFailuresAreNot(t *testing.T) {
 		{repo + "/@v/upgrade.info", cache.NotFound},
 		{repo + "/none/@latest", cache.NotFound},
 		{repo + "/@v/v1.0.1-0.20200101000000-0123456789ab.info", cache.NotFound},
-		{"example.com/none.git/@v/list", cache.Broken}, // no protocol leads there
+		{"example.com/none.git/@v/list", cache.Broken}, // unreachable by any protocol
 		{"sumdb/sum.example.com/latest", cache.Malformed},
 	} {
 		if _, err := fetch(t, d, test.name); cache.ReasonOf(err) != test.want {
@@ -234,8 +234,8 @@ func TestMissingVersionsAreNotFoundButFailuresAreNot(t *testing.T) {
 	}
 }
 
-// A module without tags has an empty list. The go command says the same of a folder that is
-// no module.
+// A module without tags has an empty list. The go command also reports one for a directory that is
+// not a module.
 func TestListOfANonModuleDirectoryIsNotFound(t *testing.T) {
 	t.Parallel()
 	r := newRepository(t)
@@ -253,7 +253,7 @@ func TestListOfANonModuleDirectoryIsNotFound(t *testing.T) {
 	}
 }
 
-// script makes a program that stands for the go command.
+// script returns an option that replaces the go command with a shell script.
 func script(t *testing.T, text string) func(*direct.Config) {
 	t.Helper()
 	name := writeScript(t, text)
@@ -267,8 +267,7 @@ func writeScript(t *testing.T, text string) string {
 	return name
 }
 
-// TestDataFolderWithinAModule has the folder where developers mostly try things: below a go.mod, whose requirements
-// are none of ours.
+// Developers often try ringmod inside a module, whose requirements must not affect the go command.
 func TestFetchWorksWithTheDataDirectoryInsideAModule(t *testing.T) {
 	t.Parallel()
 	r := newRepository(t)
@@ -285,7 +284,6 @@ func TestFetchWorksWithTheDataDirectoryInsideAModule(t *testing.T) {
 	}
 }
 
-// The sandbox has nothing of ours.
 func TestGoCommandDoesNotInheritTheProcessEnvironment(t *testing.T) {
 	t.Setenv("GOFLAGS", "-mod=vendor")
 	t.Setenv("SECRET_TOKEN", "hunter2")
@@ -310,7 +308,6 @@ func TestGoCommandDoesNotInheritTheProcessEnvironment(t *testing.T) {
 	}
 }
 
-// A caller that leaves ends the command and what it has started.
 func TestCancellationKillsTheCommandAndItsChildren(t *testing.T) {
 	t.Parallel()
 	pid := filepath.Join(t.TempDir(), "pid")
@@ -333,7 +330,7 @@ func TestCancellationKillsTheCommandAndItsChildren(t *testing.T) {
 	eventually(t, "the child is gone", func() bool { return !alive(strings.TrimSpace(string(child))) })
 }
 
-// alive reports whether a process runs; a zombie does not.
+// alive reports whether a process exists and is not a zombie.
 func alive(pid string) bool {
 	data, err := os.ReadFile("/proc/" + pid + "/stat")
 	_, state, _ := strings.Cut(string(data), ") ")
@@ -350,7 +347,6 @@ func eventually(t *testing.T, what string, check func() bool) {
 	}
 }
 
-// A go command that is missing, mad or endless.
 func TestMissingOrMisbehavingGoCommandIsReported(t *testing.T) {
 	t.Parallel()
 	missing, _ := newDirect(t, nil, func(cfg *direct.Config) { cfg.Go = "there-is-no-such-go" })
@@ -374,7 +370,6 @@ func TestMissingOrMisbehavingGoCommandIsReported(t *testing.T) {
 	}
 }
 
-// Clones that take too much go, those with nothing new for long first.
 func TestClonesOverTheSizeLimitAreRemoved(t *testing.T) {
 	t.Parallel()
 	r := newRepository(t)

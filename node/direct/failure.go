@@ -24,10 +24,11 @@ import (
 )
 
 const (
-	// noProtocol is what the go command says of a path with .git in it, whatever the reason.
+	// noProtocol is the go command's error for any failure to reach a repository whose module path
+	// contains .git.
 	noProtocol = "no secure protocol found for repository"
-	// unrecognized begins each complaint of https://<module>?go-get=1, which tells the go
-	// command where a repository is.
+	// unrecognized starts every error from go-import discovery, the request for
+	// https://<module>?go-get=1 by which the go command locates a repository.
 	unrecognized = "unrecognized import path"
 )
 
@@ -36,12 +37,12 @@ var (
 	errDiscovery   = errors.New("go-import discovery failed")
 )
 
-// classify makes an error of what a go command for t complains about.
+// classify converts the error output of a command for t into a *cache.Error.
 func (d *Direct) classify(ctx context.Context, t target.Target, v *visit, text string) error {
 	text = v.scrub(text)
-	a := d.assess(ctx, t, v, strings.ReplaceAll(text, t.Path+"@"+t.Version, "")) // which may be words that a developer has typed
+	a := d.assess(ctx, t, v, strings.ReplaceAll(text, t.Path+"@"+t.Version, "")) // remove the client-chosen query, which could resemble an error message
 	e := &cache.Error{Reason: a.reason, Source: source, Text: d.summarize(t, text), Err: d.cause(ctx, a)}
-	if a.hint != "" && a.reason == cache.Broken { // which is the fault of no host
+	if a.hint != "" && a.reason == cache.Broken { // the problem is on this node, not on a host
 		e.Source = ""
 	}
 	if advice := a.advice(); advice != "" {
@@ -50,8 +51,9 @@ func (d *Direct) classify(ctx context.Context, t target.Target, v *visit, text s
 	return e
 }
 
-// assess judges a complaint. Where the words leave it open whether a repository exists, the
-// answer is "denied" if the host may hide it from this node, as it is final otherwise.
+// assess classifies error output. If the output does not show whether the repository exists, the
+// result is Denied when the host may be hiding it from this node, because clients treat NotFound as
+// final.
 func (d *Direct) assess(ctx context.Context, t target.Target, v *visit, output string) assessment {
 	if remote := d.remote(ctx, t, output); remote != "" {
 		d.origins.record(t.Path, remote)
@@ -63,14 +65,15 @@ func (d *Direct) assess(ctx context.Context, t target.Target, v *visit, output s
 	case a.ambiguous && a.reason == cache.NotFound && a.private && a.authenticated():
 		a.reason = cache.Denied
 	case a.unreachable && strings.Contains(output, noProtocol):
-		if sshOutput := d.diagnose(ctx, t, v, "ssh"); !matchVerdict(sshOutput).unreachable { // so the host is there
+		if sshOutput := d.diagnose(ctx, t, v, "ssh"); !matchVerdict(sshOutput).unreachable { // the host is reachable over SSH
 			a.unreachable, a.hint = false, "the host is unreachable over HTTPS, and SSH failed with: "+d.summarize(t, v.scrub(sshOutput))
 		}
 	}
 	return a
 }
 
-// cause tells what a failure says of the hosts that were asked.
+// cause returns the underlying error for a, which shows whether a host was unreachable or
+// nonexistent, and whether go-import discovery failed.
 func (d *Direct) cause(ctx context.Context, a assessment) error {
 	err := errors.New("go command failed")
 	if a.unreachable {
@@ -94,7 +97,7 @@ var (
 	cloneHash = regexp.MustCompile(`cache/vcs/([0-9a-f]{64})`)
 )
 
-// remote returns the URL of the repository that a complaint is about, "" where it names none.
+// remote returns the URL of the repository to which the error output refers, or "" if unknown.
 func (d *Direct) remote(ctx context.Context, t target.Target, output string) string {
 	if root, _, ok := strings.Cut(t.Path+"/", ".git/"); ok && strings.Contains(output, noProtocol) {
 		return "https://" + root
@@ -103,33 +106,33 @@ func (d *Direct) remote(ctx context.Context, t target.Target, output string) str
 	if clone == nil {
 		return ""
 	}
-	key, _ := os.ReadFile(filepath.Join(d.modCache(ctx, t.Path), "cache", "vcs", clone[1]+".info")) // it may have gone
+	key, _ := os.ReadFile(filepath.Join(d.modCache(ctx, t.Path), "cache", "vcs", clone[1]+".info")) // the file may have been removed
 	_, url, _ := strings.Cut(string(key), ":")
 	return strings.TrimSpace(url)
 }
 
-// assessment is a complaint with what is known of its circumstances.
+// assessment is a verdict together with the context of the failed command.
 type assessment struct {
 	verdict
 
-	path    string // of the module
+	path    string // module path
 	output  string
 	private bool
 	visit   *visit
 }
 
-// known reports whether the host was shown some credentials. One that tells a
-// stranger that there is no repository hides none.
+// authenticated reports whether credentials were sent to the host. If none were and the host still
+// reports a missing repository instead of demanding them, the repository does not exist.
 func (a assessment) authenticated() bool {
-	return a.visit.entry != nil || a.visit.hasLogin || strings.Contains(a.output, "Could not read from remote repository") // by ssh
+	return a.visit.entry != nil || a.visit.hasLogin || strings.Contains(a.output, "Could not read from remote repository") // git's message for SSH, which always authenticates
 }
 
-// advice says what whoever runs this node can do about it.
+// advice returns a hint on how the node's operator can fix the problem, or "".
 func (a assessment) advice() string {
 	const file = " in the --credentials file"
 	e := a.visit.entry
 	parts := strings.SplitN(a.path, "/", 3)
-	pattern := strings.Join(parts[:min(2, len(parts))], "/") // the host and what mostly is a team
+	pattern := strings.Join(parts[:min(2, len(parts))], "/") // the host and the first path element, usually a team
 	switch {
 	case a.hint != "":
 		return a.hint
@@ -160,18 +163,20 @@ func (a assessment) advice() string {
 	}
 }
 
-const maxLine = 300 // bytes of a complaint that developers see
+const maxLine = 300 // limits the command output in an error message, in bytes
 
 var (
-	// login is user and password in a URL.
+	// urlCredentials matches the user name and password in a URL.
 	urlCredentials = regexp.MustCompile(`://[^/\s]*@`)
-	// inClone is what the go command says of a command that has failed in a clone.
+	// inClone matches the go command's report of a VCS command that failed in a clone.
 	inClone = regexp.MustCompile(`\b(git|hg|svn|bzr|fossil) [^\n]* in \S*/vcs/[0-9a-f]{64}: exit status \d+`)
-	// idle are lines of no use here: frames, and what git and the go command say after each failure.
+	// boilerplate matches uninformative lines: separators, progress messages, and the generic
+	// advice of git and the go command.
 	boilerplate = regexp.MustCompile(`^(remote: *)?=*$|^downloading |^Please make sure you have the correct|^and the repository exists|^Confirm the import path|^If this is a private repo`)
 )
 
-// line is what a command for t complains about in one line, without what is ours alone.
+// summarize reduces the error output of a command for t to one line, without local paths or
+// credentials in URLs.
 func (d *Direct) summarize(t target.Target, text string) string {
 	text = strings.ReplaceAll(inClone.ReplaceAllString(text, "$1"), d.cfg.Dir, "…")
 	var parts []string
@@ -187,9 +192,9 @@ func (d *Direct) summarize(t target.Target, text string) string {
 
 const pageTimeout = 20 * time.Second
 
-// isMissing reports whether page does not exist for a client without a login, by which the go
-// command decides where git was asked for one (codehost, loadRefs): hosts that hide
-// private repositories ask the same for those that do not exist.
+// isMissing reports whether an unauthenticated request for a repository's web page returns 404 or
+// 410. The go command makes the same check when git is prompted for credentials (codehost,
+// loadRefs), because hosts that hide private repositories also prompt for nonexistent ones.
 func (d *Direct) isMissing(ctx context.Context, page *url.URL) bool {
 	if page == nil || page.Scheme != "https" {
 		return false
@@ -198,7 +203,7 @@ func (d *Direct) isMissing(ctx context.Context, page *url.URL) bool {
 	return err == nil && (status == http.StatusNotFound || status == http.StatusGone)
 }
 
-// status gets the page at url.
+// status is the default for Config.Status.
 func (d *Direct) status(ctx context.Context, url string) (int, error) {
 	ctx, cancel := context.WithTimeout(ctx, pageTimeout)
 	defer cancel()

@@ -17,7 +17,8 @@ import (
 	"github.com/ringmod/ringmod/internal/sysfile"
 )
 
-// maxImports is the number of records above which only modules are added. Clients can request any number of other paths.
+// maxImports limits the stored go-import records. Beyond it, records are added only for paths that
+// are modules, because clients can request any number of other paths.
 const maxImports = 20000
 
 // goImport is the content of a go-import meta tag.
@@ -41,7 +42,8 @@ var (
 	foundTag = regexp.MustCompile(`(?m)^get ` + quoted + `: found meta tag \w+\.metaImport\{Prefix:` + quoted + `, VCS:` + quoted +
 		`, RepoRoot:` + quoted + `(?:, SubDir:` + quoted + `)?\} at `)
 	discoveryLog = regexp.MustCompile(`(?m)^get ` + quoted + `: (found meta tag|verifying non-authoritative meta tag).*\n?`)
-	// probeLog is how it logs failed attempts to find the scheme of a repository, up to its own error.
+	// probeLog matches the go command's log of failed attempts to detect a repository's scheme, up
+	// to the start of its error message.
 	probeLog = regexp.MustCompile(`(?ms)^# cd .*?^(go: )`)
 )
 
@@ -98,8 +100,9 @@ func (d *Direct) loadImport(path string) (r importRecord, ok bool) {
 	return r, ok
 }
 
-// remember stores the tag that the go command accepted for path. The go command has checked that the page of the
-// prefix serves the same tag, so it is stored for the prefix too.
+// storeImport stores the tag that the go command accepted for path, unless the tag was replayed.
+// The go command has checked that the prefix's page serves the same tag, so it is stored for the
+// prefix too.
 func (d *Direct) storeImport(ctx context.Context, path string, tag goImport, isModule bool) {
 	if tag.Prefix == "" || replayFrom(ctx) != nil {
 		return

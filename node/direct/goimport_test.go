@@ -106,7 +106,7 @@ func TestChangedTagIsNotReplayed(t *testing.T) {
 	}
 }
 
-// olderNode answers every Place request with a guessed root.
+// olderNode fakes an older release, which responds to every Place request with a guessed root.
 type olderNode struct{ peerConn }
 
 func (olderNode) Invoke(_ context.Context, _ string, _, reply any, _ ...grpc.CallOption) error {

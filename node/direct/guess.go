@@ -17,8 +17,9 @@ import (
 	"github.com/ringmod/ringmod/node/upstream"
 )
 
-// guessesDir has the places that older releases derived from module paths. They do not say for which module they
-// were written, and their root may be shorter than the prefix of the tag.
+// guessesDir holds repository locations that older releases guessed from module paths. They do not
+// record the module for which they were written, and their root may be shorter than the tag's
+// prefix.
 const guessesDir = "places"
 
 func (d *Direct) loadGuess(root string) (p location, ok bool) {
@@ -26,7 +27,8 @@ func (d *Direct) loadGuess(root string) (p location, ok bool) {
 	return p, ok
 }
 
-// confirm returns nil if the repository of a guessed place, which is the way of ctx, contains the module of t.
+// confirm returns nil if the guessed repository to which the replay proxy in ctx points contains
+// the module of t.
 func (d *Direct) confirm(ctx context.Context, t target.Target) error {
 	w := *replayFrom(ctx)
 	key := [2]any{t.Path, w.location}
@@ -34,7 +36,8 @@ func (d *Direct) confirm(ctx context.Context, t target.Target) error {
 		return nil
 	}
 	_, err := d.withHostLimits(ctx, t, false, func() (_ *upstream.Response, err error) {
-		// The go command caches versions by module path, so a wrong repository must not reach the shared module cache.
+		// The go command caches versions by module path, so data from a wrong repository must not
+		// enter the shared module cache.
 		if w.modCache, err = os.MkdirTemp(d.visitsDir(), ""); err != nil {
 			return nil, internalError("creating a temporary module cache", err)
 		}
@@ -60,7 +63,8 @@ func (d *Direct) checkDeclared(ctx context.Context, t target.Target) error {
 	if _, major, _ := module.SplitPathVersion(t.Path); major != "" && major[0] == '/' {
 		return nil // the go command requires a go.mod file for these
 	}
-	// For other paths it synthesizes one in any directory.
+	// For other paths, the go command synthesizes a go.mod for any directory, so check that the
+	// file exists.
 	o := f.origin()
 	clone := filepath.Join(replayFrom(ctx).modCache, "cache", "vcs", fmt.Sprintf("%x", sha256.Sum256([]byte(cloneKey+o.URL))))
 	if _, _, err := d.execute(ctx, t, &visit{}, "git", "--git-dir", clone, "cat-file", "-e", o.Hash+":"+path.Join(o.Subdir, "go.mod")); err != nil {

@@ -19,16 +19,18 @@ import (
 )
 
 const (
-	maxHostWait = 10 * time.Second // for a host that wants to be left alone
-	maxOrigins  = 4096             // modules whose host is remembered
+	maxHostWait = 10 * time.Second // longest wait for a host's throttling or rate limit
+	maxOrigins  = 4096             // limits the size of the origins map
 )
 
-// errNotAsked is of a host that is left alone for now.
+// errNotSent marks an error for which no command was run, usually because of a host's backoff or
+// rate limit.
 var errNotSent = errors.New("no request was sent to the host")
 
-// politely runs a command for t when the hosts that it asks may be asked, and tells how that
-// went. One of them says by HTTPS where the repository is, if discovers is true. It has a
-// state of its own: many hosts have git by SSH only.
+// withHostLimits calls fn once the hosts involved in fetching t may be contacted, and reports the
+// outcome to them. If needsDiscovery is set, they include the HTTPS server that serves the
+// go-import tag. It is tracked separately from the repository host, because many hosts offer git
+// only over SSH.
 func (d *Direct) withHostLimits(ctx context.Context, t target.Target, needsDiscovery bool, fn func() (*upstream.Response, error)) (*upstream.Response, error) {
 	if err := d.checkRobots(ctx, t.Path, needsDiscovery); err != nil {
 		return nil, d.waitError(ctx, err)
@@ -52,7 +54,7 @@ func (d *Direct) withHostLimits(ctx context.Context, t target.Target, needsDisco
 	if needsDiscovery {
 		report(ctx, t, hosts[0], began, err, discoveryFailed)
 	}
-	if actual := d.host(t.Path); actual != host { // the command has found the repository elsewhere
+	if actual := d.host(t.Path); actual != host { // the command found the repository on another host
 		host.Dropped()
 		host = actual
 	}
@@ -60,8 +62,8 @@ func (d *Direct) withHostLimits(ctx context.Context, t target.Target, needsDisco
 	return resp, err
 }
 
-// crawl returns nil when robots.txt allows what a command for a module asks by HTTPS: the page
-// that says where the repository is, and the repository as far as its place is known.
+// checkRobots returns nil if robots.txt allows the HTTP requests of a command for module: the
+// go-import page and, if its URL is known, the repository.
 func (d *Direct) checkRobots(ctx context.Context, module string, needsDiscovery bool) error {
 	remote := d.origins.find(module)
 	if needsDiscovery || remote == nil {
@@ -88,8 +90,8 @@ func (d *Direct) host(module string) *polite.Host {
 	return d.cfg.Hosts.Host(name, polite.Repository)
 }
 
-// enter waits until all hosts may be asked. It is one request, which goes by the rate of the
-// last of them.
+// acquire takes a slot on each of the hosts and waits until all may be contacted. The command
+// counts as one request, against the rate limit of the last host.
 func (d *Direct) acquire(ctx context.Context, hosts []*polite.Host, large bool) (release func(), err error) {
 	deadline := time.Now().Add(maxHostWait)
 	release = func() {}
@@ -123,8 +125,9 @@ var errDiscoveryTimeout = &cache.Error{
 	Text: "timed out looking up the module's repository (go-import discovery)",
 }
 
-// mind ends a command for t when the host in t's path hangs, for which the go command waits as long as it takes: after a
-// while that host is asked for the same page. done ends the watch.
+// watchDiscovery returns a context that is canceled if the vanity host of t hangs, because the go
+// command would wait for it indefinitely. After Config.Silence it requests the go-import page
+// itself, and cancels the context if that times out too. The caller must call done.
 func (d *Direct) watchDiscovery(ctx context.Context, t target.Target) (cmdCtx context.Context, done func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	timer := time.AfterFunc(d.cfg.Silence, func() {
@@ -154,9 +157,9 @@ func (d *Direct) waitError(ctx context.Context, err error) error {
 	return asError(err)
 }
 
-// report tells a host's state by the end of a command; guilty says that trouble was its own. A
-// host that does not exist is none that is down, nor is one whose repository is too large
-// to be had in time.
+// report updates the state of host with the outcome of a command. responsible is whether a failure
+// is attributed to this host. A nonexistent host is not marked down, nor is one whose repository is
+// too large to fetch before the timeout.
 func report(ctx context.Context, t target.Target, host *polite.Host, began time.Time, err error, responsible bool) {
 	e, ok := errors.AsType[*cache.Error](err)
 	switch {
@@ -177,17 +180,17 @@ func report(ctx context.Context, t target.Target, host *polite.Host, began time.
 	}
 }
 
-// static are the module paths whose repository the go command finds without asking for it
-// (cmd/go/internal/vcs, vcsPaths).
+// staticPath matches the module paths whose repository the go command locates without go-import
+// discovery (cmd/go/internal/vcs, vcsPaths).
 var staticPath = regexp.MustCompile(`^(github\.com|bitbucket\.org)(/|$)|\.(bzr|fossil|git|hg|svn)(/|$)`)
 
-// origins are where the repositories of modules are.
+// origins caches the repository URLs of modules.
 type origins struct {
 	mu   sync.Mutex
 	urls map[string]*url.URL // by module path
 }
 
-// learn notes where the repository of a module is.
+// record stores the repository URL of a module.
 func (o *origins) record(module, remote string) {
 	u, err := url.Parse(remote)
 	if err != nil || u.Hostname() == "" {
@@ -196,12 +199,12 @@ func (o *origins) record(module, remote string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.urls == nil || len(o.urls) >= maxOrigins {
-		o.urls = make(map[string]*url.URL) // they are learned again
+		o.urls = make(map[string]*url.URL) // later commands repopulate it
 	}
 	o.urls[module] = u
 }
 
-// find returns where the repository of a module is, nil where that is not known.
+// find returns the repository URL of a module, or nil if it is unknown.
 func (o *origins) find(module string) *url.URL {
 	o.mu.Lock()
 	defer o.mu.Unlock()

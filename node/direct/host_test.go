@@ -13,8 +13,8 @@ import (
 	"github.com/ringmod/ringmod/test/harness/gitserver"
 )
 
-// finding is a go command that finds the repositories of paths with those words, and says of
-// others why it does not.
+// discoveryScript returns a fake go command that succeeds if its arguments contain match, and
+// otherwise fails go-import discovery with message.
 func discoveryScript(match, message string) string {
 	return fmt.Sprintf(`case "$*" in *%s*) echo '{"Version":"v1.0.0","Origin":{"VCS":"git","URL":"https://github.com/a/b"}}';; `+
 		`*) echo 'go: unrecognized import path "x": %s' >&2; exit 1;; esac`, match, message)
@@ -24,7 +24,7 @@ func TestDiscoveryBackoffDoesNotBlockGitPathsOnTheHost(t *testing.T) {
 	t.Parallel()
 	d, _ := newDirect(t, nil, script(t, discoveryScript(".git",
 		`https fetch: Get "https://git.example.com/x?go-get=1": dial tcp 192.0.2.1:443: connect: connection refused`)))
-	for i := range 5 { // go get asks for each parent of a path
+	for i := range 5 { // go get tries each parent of a path
 		_, err := fetch(t, d, fmt.Sprintf("git.example.com/team%d/@v/list", i))
 		if cache.ReasonOf(err) != cache.Broken || !strings.Contains(err.Error(), "connection refused") {
 			t.Errorf("a parent: got %v", err)
@@ -36,7 +36,7 @@ func TestDiscoveryBackoffDoesNotBlockGitPathsOnTheHost(t *testing.T) {
 	mustFetch(t, d, "git.example.com/team/x.git/@v/v1.0.0.info")
 }
 
-// The go command says nothing of what it has tried for a path with .git in it.
+// For a path that contains .git, the go command does not report why each protocol failed.
 func TestHostReachableOnlyOverSSHIsNotMarkedDown(t *testing.T) {
 	programs, path := t.TempDir(), os.Getenv("PATH")
 	t.Setenv("PATH", programs+":"+path)
@@ -63,7 +63,7 @@ func TestHostReachableOnlyOverSSHIsNotMarkedDown(t *testing.T) {
 func TestThrottledVanityHostDoesNotThrottleTheCodeHost(t *testing.T) {
 	t.Parallel()
 	d, _ := newDirect(t, nil, script(t, discoveryScript("@v1.0.0", "reading https://vanity.example.com/x?go-get=1: 429 Too Many Requests")))
-	mustFetch(t, d, "vanity.example.com/x/@v/v1.0.0.info") // which is at github.com
+	mustFetch(t, d, "vanity.example.com/x/@v/v1.0.0.info") // its repository is on github.com
 	if _, err := fetch(t, d, "vanity.example.com/x/@v/v1.0.1.info"); cache.ReasonOf(err) != cache.Busy || !strings.Contains(err.Error(), "vanity.example.com") {
 		t.Errorf("got %v", err)
 	}

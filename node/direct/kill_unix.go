@@ -7,7 +7,7 @@ import (
 	"syscall"
 )
 
-// killTogether lets the end of cmd's context end all that it has started.
+// killTogether arranges for cmd and all its descendants to be killed when its context ends.
 func killTogether(cmd *exec.Cmd) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }

@@ -6,10 +6,10 @@ import (
 	"strconv"
 )
 
-// killTogether lets the end of cmd's context end all that it has started.
+// killTogether arranges for cmd and all its descendants to be killed when its context ends.
 func killTogether(cmd *exec.Cmd) {
 	cmd.Cancel = func() error {
-		err := exec.Command("taskkill", "/t", "/f", "/pid", strconv.Itoa(cmd.Process.Pid)).Run() //nolint:noctx // local and instant
+		err := exec.Command("taskkill", "/t", "/f", "/pid", strconv.Itoa(cmd.Process.Pid)).Run() //nolint:noctx // a short local command
 		if err != nil {
 			err = errors.Join(err, cmd.Process.Kill())
 		}

@@ -18,13 +18,14 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// fillLimit is how long a credential helper may take.
+// helperTimeout limits the run time of git credential helpers.
 const helperTimeout = 10 * time.Second
 
-// logins writes the netrc file of a command for a module that has no entry in the file of
-// --credentials: what the operator's has and, for a private module, what a credential helper knows of
-// its host. The go command would ask helpers only where it is refused; but GitLab names the
-// wrong repository to strangers for what is in a subgroup, and refuses nothing.
+// writeLogins writes the netrc file for a module that has no --credentials entry. It contains the
+// operator's netrc entries and, for a private module, any login that a git credential helper has
+// for its host. The go command would consult helpers only after being denied access, but for a
+// module in a subgroup, GitLab gives unauthenticated clients the wrong repository instead of an
+// error.
 func (d *Direct) writeLogins(ctx context.Context, t target.Target, v *visit, useHelpers bool) error {
 	data, _ := textfile.Netrc.ReadFile(d.cfg.Netrc) // it may be missing
 	machines := netrc.Parse(data)
@@ -38,7 +39,7 @@ func (d *Direct) writeLogins(ctx context.Context, t target.Target, v *visit, use
 	}
 	var text strings.Builder
 	for _, m := range machines {
-		if !strings.ContainsAny(m.Login+m.Password, " \t") { // which the go command cannot read
+		if !strings.ContainsAny(m.Login+m.Password, " \t") { // the go command cannot parse values with whitespace
 			fmt.Fprintf(&text, "machine %s login %s password %s\n", m.Name, m.Login, m.Password)
 		}
 		v.addSecret(m.Login, m.Password)
@@ -50,7 +51,7 @@ func (d *Direct) writeLogins(ctx context.Context, t target.Target, v *visit, use
 	return v.write("netrc", text.String())
 }
 
-// fill asks git's credential helpers for the login at a host.
+// credentialFill gets the login for host from git's credential helpers.
 func (d *Direct) credentialFill(ctx context.Context, t target.Target, v *visit, host string) (m netrc.Machine, ok bool) {
 	ctx, cancel := context.WithTimeout(ctx, helperTimeout)
 	defer cancel()
@@ -72,8 +73,8 @@ func (d *Direct) credentialFill(ctx context.Context, t target.Target, v *visit, 
 	return m, err == nil && m.Login != "" && m.Password != ""
 }
 
-// decodeNetrc gives git, which reads the netrc file itself, a copy of one that was saved with
-// a byte-order mark or as UTF-16, and of any on Windows.
+// decodeNetrc gives git a normalized copy of the netrc file if the file needs decoding, for example
+// because of a byte-order mark or UTF-16, which git cannot read. On Windows it always makes a copy.
 func (v *visit) decodeNetrc(file string) error {
 	data, err := textfile.Netrc.ReadFile(file)
 	if file == "" || errors.Is(err, fs.ErrNotExist) {

@@ -34,7 +34,8 @@ func (d *Direct) Place(_ context.Context, req *ringmodv1.PlaceRequest) (*ringmod
 	return resp, nil
 }
 
-// askOthers stores the records that other nodes have for path and its parents, where they are newer than the local ones.
+// syncRecords stores the records that other nodes have for path and its parents, if they are newer
+// than the local ones.
 func (d *Direct) syncRecords(ctx context.Context, path string) {
 	if d.cfg.Others == nil {
 		return

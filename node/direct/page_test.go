@@ -15,7 +15,7 @@ import (
 	"github.com/ringmod/ringmod/test/harness/gitserver"
 )
 
-// page answers ?go-get=1 as a host does that has one page for all paths.
+// page returns a handler that serves the same page for every path.
 func page(status int, contentType, body string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", contentType)
@@ -30,7 +30,8 @@ func redirectTo(url string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) { http.Redirect(w, r, url, http.StatusFound) }
 }
 
-// found returns what a go command says of a version, nil where it finds none.
+// goListOrigin returns the Origin that the real go command reports for path@version, or nil if the
+// command fails.
 func goListOrigin(t *testing.T, s *gitserver.Server, version string) json.RawMessage {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), "go", "list", "-m", "-json", version)
@@ -53,8 +54,9 @@ func originOf(t *testing.T, data []byte) json.RawMessage {
 	return origin
 }
 
-// TestPagesMeanWhatTheyMeanToAGoCommand has pages as generators, hosts and gateways write them. What a go command takes
-// for the absence of a module must not be trouble: 'go get' looks for the module of a package at the longest path first.
+// The pages are typical of site generators, code hosts and gateways. A page that the go command
+// treats as a missing module must not become a failure, because 'go get' tries the longest path
+// first when it looks for a package's module.
 func TestGoImportPagesAreInterpretedLikeTheGoCommand(t *testing.T) {
 	t.Parallel()
 	const (

@@ -13,15 +13,15 @@ import (
 	"github.com/ringmod/ringmod/node/upstream"
 )
 
-// place is the git repository that is used for a module while its vanity host is down.
+// location identifies the git repository to use for a module while its vanity host is down.
 type location struct {
-	Root   string // of the modules in the repository
-	URL    string // of the repository, which is one of git
-	Subdir string // of Root in the repository
-	Lost   bool   `json:",omitempty"` // the host answers, and names no repository any more
+	Root   string // path prefix of the repository's modules
+	URL    string
+	Subdir string // directory in the repository that corresponds to Root
+	Lost   bool   `json:",omitempty"` // the host responds, but no longer with a tag
 }
 
-// isRemote reports whether we could tell a go command the URL of a repository.
+// isRemote reports whether text is an HTTPS or SSH URL that can safely be put in a go-import tag.
 func isRemote(text string) bool {
 	u, err := url.Parse(text)
 	return err == nil && (u.Scheme == "https" || u.Scheme == "ssh") && !strings.ContainsAny(text, " \t\n\"<>&")
@@ -33,8 +33,10 @@ func (d *Direct) moved(ctx context.Context, root, before, now string) {
 	}
 }
 
-// watch notes by the end of a fetch of t, err, whether the host of a module that it has led to a repository still
-// does. Only lists show it: for a version that it knows the go command asks no host, and one node has them all.
+// detectLostTag calls Config.Moved if err, the result of fetching t, shows that the vanity host no
+// longer serves a previously recorded tag. Only list requests are checked: the go command does not
+// contact the host for a version that it has cached, and a single node fetches all of a module's
+// lists.
 func (d *Direct) detectLostTag(ctx context.Context, t target.Target, err error) {
 	if t.Kind != target.List || !errors.Is(err, errDiscovery) || !cache.ReasonOf(err).Absent() {
 		return
@@ -53,7 +55,7 @@ func (d *Direct) detectLostTag(ctx context.Context, t target.Target, err error) 
 	}
 }
 
-// longestGuess returns the guessed place with the longest root that covers path.
+// longestGuess returns the guessed location with the longest root that covers path.
 func (d *Direct) longestGuess(path string) location {
 	for root := range prefixes(path) {
 		if p, ok := d.loadGuess(root); ok {
@@ -63,11 +65,12 @@ func (d *Direct) longestGuess(path string) location {
 	return location{}
 }
 
-// locate returns the repository for path, or the zero value if it is uncertain. A guessed place must be confirmed.
+// locate returns the repository for path, or the zero value if it is uncertain. A guessed location
+// must be confirmed before use.
 func (d *Direct) locate(path string) (p location, guessed bool) {
 	own, known := d.loadImport(path)
-	// The tag of the nearest parent covers its packages. A prefix that is a whole host does not: the
-	// paths of such a host commonly have tags of their own.
+	// Without a record for path, use that of the nearest parent, unless its prefix is a whole host:
+	// the paths of such a host commonly have their own tags.
 	for parent := range prefixes(path) {
 		if r, ok := d.loadImport(parent); ok && !known && strings.Contains(r.Prefix, "/") {
 			own, known = r, true
@@ -92,8 +95,9 @@ func (d *Direct) locate(path string) (p location, guessed bool) {
 	return p, !known
 }
 
-// throughPlace asks the repository of t where it was, after err: the host that would say where it
-// is does not answer. Trouble there leaves err as it is.
+// fetchFromLastLocation fetches t from its last known repository after go-import discovery failed
+// with err. If no repository is known, or it fails for any reason other than a missing file, err is
+// returned.
 func (d *Direct) fetchFromLastLocation(ctx context.Context, t target.Target, err error) (*upstream.Response, error) {
 	site, _, _ := strings.Cut(t.Path, "/")
 	d.syncRecords(ctx, t.Path)

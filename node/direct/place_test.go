@@ -22,8 +22,8 @@ import (
 
 const vanityLib = "go.example.com/lib"
 
-// vanityHost has the module go.example.com/lib in the repository code.example.com/lib, with one in a folder and
-// a second major version.
+// vanityHost serves the module go.example.com/lib from the repository code.example.com/lib, which
+// also contains a nested module and a second major version.
 func vanityHost(t *testing.T) (*gitserver.Server, *gitserver.Repo) {
 	t.Helper()
 	s := gitserver.New(t)
@@ -35,7 +35,8 @@ func vanityHost(t *testing.T) (*gitserver.Server, *gitserver.Repo) {
 	return s, r
 }
 
-// at runs go commands that reach s, and no other host.
+// withServer returns an option that connects commands to s instead of the network, then applies
+// more.
 func withServer(s *gitserver.Server, more func(*direct.Config)) func(*direct.Config) {
 	return func(cfg *direct.Config) {
 		cfg.Env, cfg.CAFile, cfg.Credentials = append(s.Env(), "PATH="+os.Getenv("PATH")), s.CAFile, nil
@@ -90,7 +91,7 @@ func TestLastKnownRepositoryIsUsedWhileTheVanityHostHangs(t *testing.T) {
 	}
 }
 
-// toNode is a connection to the node of a Direct.
+// peerConn is a fake gRPC connection that calls Place on a Direct.
 type peerConn struct{ *direct.Direct }
 
 func (n peerConn) Invoke(ctx context.Context, _ string, args, reply any, _ ...grpc.CallOption) error {
@@ -132,7 +133,7 @@ func TestMovedIsCalledWhenTheRepositoryChanges(t *testing.T) {
 	}
 	s.Repo("code.example.com/fork").Commit(map[string]string{"go.mod": "module " + vanityLib + "\n"}, "v1.9.0")
 	s.Name(vanityLib, "code.example.com/fork")
-	mustFetch(t, d, vanityLib+"/@v/v1.0.0.info") // which the go command has noted
+	mustFetch(t, d, vanityLib+"/@v/v1.0.0.info") // cached by the go command, so the move is not seen yet
 	mustFetch(t, d, vanityLib+"/@latest")
 	if want := []string{vanityLib + " https://code.example.com/lib.git https://code.example.com/fork.git"}; !slices.Equal(moves, want) {
 		t.Errorf("got %q, want %q", moves, want)

@@ -12,11 +12,12 @@ import (
 	"github.com/ringmod/ringmod/node/upstream"
 )
 
-// Refs returns what the tags of the git repository at url point to: commits by ref, such as
-// "refs/tags/v1.0.0". It fetches none of them. path is a module that url is said to be
-// of. A url that our go command has never come to by itself is not asked:
-// the go command is made to look for the repository of path first, and when that is another
-// one, the reason is Broken. Absence is that of the whole repository.
+// Refs maps each tag ref of the git repository at url, such as "refs/tags/v1.0.0", to its commit
+// hash, without fetching the commits. path is the module that url is claimed to contain.
+//
+// Refs contacts only URLs that this node's go command has discovered itself. For an unknown URL it
+// first has the go command locate the repository of path, and returns a Broken error if that is a
+// different one. NotFound and Gone refer to the whole repository.
 func (d *Direct) Refs(ctx context.Context, path, url string) (map[string]string, error) {
 	list, err := target.ForModule(path, target.List)
 	if err != nil {
@@ -27,7 +28,7 @@ func (d *Direct) Refs(ctx context.Context, path, url string) (map[string]string,
 		if err != nil {
 			return nil, err
 		}
-		_ = resp.Body.Close() // from memory
+		_ = resp.Body.Close() // the body is in memory
 	}
 	if !d.isDiscovered(ctx, path, url) {
 		return nil, &cache.Error{Reason: cache.Broken, Source: source, Text: "the module has moved to another repository or is not in a git repository"}
@@ -43,15 +44,16 @@ func (d *Direct) Refs(ctx context.Context, path, url string) (map[string]string,
 	return refs, err
 }
 
-// knows reports whether our go command has found the repository at url for some module: it
-// keeps its name beside the clone (cmd/go/internal/modfetch/codehost, WorkDir). A proxy
-// could name any other, also one that only this node can reach.
+// isDiscovered reports whether this node's go command has found the repository at url for some
+// module, in which case the URL is stored next to the clone (cmd/go/internal/modfetch/codehost,
+// WorkDir). A URL from a proxy is otherwise untrusted: it could name a host that only this node can
+// reach.
 func (d *Direct) isDiscovered(ctx context.Context, path, url string) bool {
 	data, err := os.ReadFile(d.cloneDir(ctx, path, url) + ".info")
 	return err == nil && strings.TrimSpace(string(data)) == cloneKey+url
 }
 
-// lsRemote asks for the tags of a repository.
+// lsRemote lists the tags of the repository at url.
 func (d *Direct) lsRemote(ctx context.Context, t target.Target, url string) (map[string]string, error) {
 	v, err := d.startVisit(ctx, t)
 	if err != nil {
@@ -68,8 +70,8 @@ func (d *Direct) lsRemote(ctx context.Context, t target.Target, url string) (map
 	return parseRefs(out), nil
 }
 
-// refsOf reads lines of a hash and a ref. For an annotated tag there is a second one with
-// the commit, whose ref ends in "^{}", and it is the commit that counts.
+// parseRefs parses the output of git ls-remote. An annotated tag has a second line whose ref ends
+// in "^{}"; that line has the commit hash and takes precedence.
 func parseRefs(out []byte) map[string]string {
 	refs := make(map[string]string)
 	for line := range bytes.Lines(out) {

@@ -11,11 +11,11 @@ import (
 	"time"
 )
 
-// sweepEvery is how often the size of what the go command keeps is looked at.
+// sweepInterval is the minimum time between checks of the module caches' size.
 const sweepInterval = 10 * time.Minute
 
-// sweepSometimes keeps the clones below the limit. Where it removes any, it waits
-// for the commands that run, and others for it. The caller has a place.
+// maybeSweep starts a sweep if one is due. The sweep runs in the background because it may need
+// every slot, including the caller's.
 func (d *Direct) maybeSweep(ctx context.Context) {
 	d.mu.Lock()
 	due := time.Since(d.lastSweep) > sweepInterval
@@ -28,15 +28,16 @@ func (d *Direct) maybeSweep(ctx context.Context) {
 	}
 }
 
-// kept is a clone, or all files of a module.
+// cacheDir is a directory that a sweep can remove: a clone, or the downloaded files of one host.
 type cacheDir struct {
 	path     string
 	size     int64
 	modified time.Time
 }
 
-// sweep removes what was not written to for the longest time until the rest takes less
-// than seven eighths of the limit.
+// sweep enforces Config.Keep. If the limit is exceeded, it takes every slot so that no command is
+// running, and removes the least recently modified directories until at most 7/8 of the limit is
+// used.
 func (d *Direct) sweep(ctx context.Context) {
 	all, total := d.cacheDirs()
 	if total <= d.cfg.Keep || !d.sweeping.TryLock() {
@@ -67,12 +68,12 @@ func (d *Direct) sweep(ctx context.Context) {
 	}
 }
 
-// keeps returns the clones (cache/vcs/<hash> in each module cache, and what is beside them) and the
-// go.mod and .info files of hosts, with the time at which each was written to last.
+// cacheDirs returns the removable directories of all module caches, and their total size. These are
+// the clones (cache/vcs/<hash>) and the .info and .mod files of each host (cache/download/<host>).
 func (d *Direct) cacheDirs() (all []cacheDir, total int64) {
 	dirs, _ := filepath.Glob(filepath.Join(d.privateCaches(), "*", "cache", "*"))
 	for _, dir := range append(dirs, filepath.Join(d.publicCache(), "cache", "vcs"), filepath.Join(d.publicCache(), "cache", "download")) {
-		entries, _ := os.ReadDir(dir) // not there: nothing is kept
+		entries, _ := os.ReadDir(dir) // it may not exist
 		for _, e := range entries {
 			if e.IsDir() {
 				k := measure(filepath.Join(dir, e.Name()))
@@ -84,12 +85,12 @@ func (d *Direct) cacheDirs() (all []cacheDir, total int64) {
 	return all, total
 }
 
-// measure adds up a folder.
+// measure returns the total size and the latest modification time of the files under path.
 func measure(path string) cacheDir {
 	k := cacheDir{path: path}
 	_ = filepath.WalkDir(path, func(_ string, e fs.DirEntry, err error) error {
 		if err != nil {
-			return nil //nolint:nilerr // what has just gone takes no room
+			return nil //nolint:nilerr // a file that was just removed uses no space
 		}
 		if info, err := e.Info(); err == nil && !e.IsDir() {
 			k.size += info.Size()

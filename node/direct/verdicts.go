@@ -7,24 +7,25 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 )
 
-// verdict is what a complaint means: what is to blame, and so whether the answer is final.
+// verdict classifies the error output that matches pattern.
 type verdict struct {
 	reason  cache.Reason
 	pattern *regexp.Regexp
-	// unsure is of what hosts say of a repository that is not there as of one that they hide.
+	// ambiguous marks messages that hosts use both for missing repositories and for hidden ones.
 	ambiguous bool
-	// away is of a host that cannot be reached at all.
+	// unreachable marks failures to connect to the host.
 	unreachable bool
-	// cure is for whoever runs this node, where that is where the trouble is. $1 is from words.
+	// hint, if set, tells the operator how to fix a problem on this node. $1 and so on refer to
+	// submatches of pattern.
 	hint string
 }
 
-// verdicts has all complaints that are known: of the go command (1.26, cmd/go/internal/modfetch
-// and vcs), git (2.47), hg (7), OpenSSH and the hosts of repositories. The first that fits
-// counts, so what is cited in another complaint comes after it: a name that a developer has typed or an author has
-// chosen must not pass for a host's trouble, nor that for absence.
+// verdicts lists the known error messages of the go command (1.26, cmd/go/internal/modfetch and
+// vcs), git (2.47), hg (7), OpenSSH and code hosts. The first match wins, so a message must come
+// before any that it may quote. A name chosen by a client or module author must not be mistaken for
+// a host failure, nor a host failure for a missing module.
 var verdicts = []verdict{
-	// The author's, or a name that nothing has. No trouble on the way ends in these words.
+	// Invalid modules and nonexistent versions. Network failures never produce these messages.
 	{reason: cache.NotFound, pattern: anyOf(
 		`unknown revision `, `ambiguous revision `, `no matching versions for query`, `: no commits`,
 		`invalid module version`, `version "[^"]*" invalid`, `version \S+ is not canonical`, `resolves to version `,
@@ -38,7 +39,7 @@ var verdicts = []verdict{
 		`redirected from secure URL `,
 	)},
 
-	// This node's.
+	// Problems on this node.
 	{reason: cache.Broken, pattern: anyOf(`No user exists for uid (\d+)`), hint: "ssh requires a user name for UID $1 on this node: " +
 		"ask the proxy operator to add it to /etc/passwd or to use a token instead of the SSH key"},
 	{reason: cache.Broken, pattern: anyOf(
@@ -53,12 +54,12 @@ var verdicts = []verdict{
 		`CONNECT tunnel failed`, `from proxy after CONNECT`, `Could not resolve proxy`, `proxyconnect tcp`, `Proxy Authentication Required`,
 	), hint: "this node cannot reach the host through its forward proxy (HTTPS_PROXY)"},
 
-	// A missing right.
+	// Denied access and rate limiting.
 	{reason: cache.Denied, pattern: anyOf(notAllowed)},
 	{reason: cache.Denied, pattern: anyOf(hostUnknown), hint: "unknown SSH host key; ask the proxy operator to verify the output of 'ssh-keyscan HOST' " +
 		"against the host's published keys and add it to known-hosts in the --credentials file or to ~/.ssh/known_hosts"},
 	{reason: cache.Denied, ambiguous: true, pattern: anyOf(
-		`could not read (Username|Password)`, `terminal prompts disabled`, // nothing was shown: GitHub asks so for what is not there
+		`could not read (Username|Password)`, `terminal prompts disabled`, // no credentials were sent; GitHub also prompts for nonexistent repositories
 		`could not be found or you don't have permission`, `GitLab: The project you were looking for could not be found`, // GitLab
 		`TF401019`, `TF200016`, `do not have permissions? `, // Azure DevOps, Bitbucket Data Center
 		`not have access to this repository`, `either does not exist or you do not have access`, // Bitbucket
@@ -71,7 +72,7 @@ var verdicts = []verdict{
 		`returned error: 40[13]`, `401 Unauthorized`, `403 Forbidden`, `HTTP Error 40[13]`, `authorization failed`, `http authorization required`,
 	)},
 
-	// Trouble.
+	// Network and server failures.
 	{reason: cache.Slow, unreachable: true, pattern: anyOf(`i/o timeout`, `onnection timed out`, `Timeout was reached`, `TLS handshake timeout`, `Operation timed out`)},
 	{reason: cache.Slow, pattern: anyOf(`timed out`, `deadline exceeded`, `Operation too slow`)},
 	{reason: cache.Broken, unreachable: true, pattern: anyOf(
@@ -83,33 +84,33 @@ var verdicts = []verdict{
 		`unexpected EOF`, `SSL_(ERROR|connect)`, `returned error: 5`, `HTTP Error 5`, `50\d (Internal Server Error|Bad Gateway|Gateway Time-?out)`,
 	)},
 
-	// Nobody's.
+	// Missing repositories and modules.
 	{reason: cache.Gone, pattern: anyOf(`410 Gone`, `returned error: 410`)},
 	{reason: cache.NotFound, pattern: anyOf(
 		`404 Not Found`, `no go-import meta tag`, `XML syntax error`, `can't decode XML`, `go-get=1: (400|451) `, `returned error: 451`, `invalid pseudo-version`, `create zip: `, `zip file too large`,
 	)},
 	{reason: cache.NotFound, ambiguous: true, pattern: anyOf(`' not found`, `epository not found`, `returned error: 404`, `HTTP Error 404`, `does not appear to be a git repository`)},
-	{reason: cache.Denied, ambiguous: true, pattern: anyOf(`correct access rights`)}, // ssh has said no more
+	{reason: cache.Denied, ambiguous: true, pattern: anyOf(`correct access rights`)}, // git's generic SSH error, with no further detail
 }
 
 const (
-	// notAllowed is what the go command says when GOVCS forbids a version control system.
+	// notAllowed is the go command's error when GOVCS forbids a version control system.
 	notAllowed = "GOVCS disallows using"
-	// hostUnknown is what ssh says when known_hosts does not have the key of a host.
+	// hostUnknown is the error from ssh when a host's key is not in known_hosts.
 	hostUnknown = "Host key verification failed"
 )
 
 func anyOf(patterns ...string) *regexp.Regexp { return regexp.MustCompile(strings.Join(patterns, "|")) }
 
-// byHost are the lines of a complaint in which git passes on what the host has said.
+// remoteLines matches the lines in which git relays messages from the host.
 var remoteLines = regexp.MustCompile(`(?m)^\s*remote: .*$`)
 
-// judge returns what a complaint means. Nothing known is trouble.
+// matchVerdict returns the first verdict that matches output. Unrecognized output is Broken.
 func matchVerdict(output string) verdict {
 	local := remoteLines.ReplaceAllString(output, "")
 	for _, v := range verdicts {
 		text := output
-		if v.hint != "" { // a host may have such troubles, too
+		if v.hint != "" { // the host's own problems, such as a full disk, must not be attributed to this node
 			text = local
 		}
 		if match := v.pattern.FindStringSubmatchIndex(text); match != nil {

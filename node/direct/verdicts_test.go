@@ -16,9 +16,9 @@ import (
 	"github.com/ringmod/ringmod/node/upstream"
 )
 
-// Who is to blame for what the go command, git, ssh and the hosts of repositories say. Each text
-// is judged for a public module, whose repository strangers are told not to exist, and for a
-// private one, for which this node has credentials.
+// The messages come from the go command, git, ssh and code hosts. Each is classified for a public
+// module whose repository page returns 404, and for a private module for which the node has
+// credentials.
 func TestErrorOutputIsClassifiedForPublicAndPrivateModules(t *testing.T) {
 	t.Parallel()
 	const (
@@ -98,7 +98,7 @@ func TestErrorOutputIsClassifiedForPublicAndPrivateModules(t *testing.T) {
 		{git + "No ED25519 host key is known for x and you have requested strict checking.\n\tHost key verification failed." + ssh, denied, denied},
 		{"GOVCS disallows using svn for public git.example.com/team/x; see 'go help vcs'", denied, denied},
 
-		// The way and the host
+		// Network and host failures
 		{"unknown words", broken, broken},
 		{"x509: certificate signed by unknown authority", broken, broken},
 		{discovery + "https fetch: Get \"https://git.example.com/team/x?go-get=1\": dial tcp: lookup git.example.com: i/o timeout", slow, slow},
@@ -135,8 +135,8 @@ func TestErrorOutputIsClassifiedForPublicAndPrivateModules(t *testing.T) {
 	}
 }
 
-// A host that asks a stranger for a login may have the repository; one that tells a stranger that
-// there is none hides none.
+// If a host demands credentials, the repository may exist. If it reports a missing repository to an
+// unauthenticated client, the repository does not exist.
 func TestDenialAndAbsenceAreDistinguishedWithoutCredentials(t *testing.T) {
 	t.Parallel()
 	const login, absent = "fatal: could not read Username for 'https://git.example.com'", "fatal: repository 'https://git.example.com/team/x/' not found"
@@ -168,7 +168,7 @@ func TestDenialAndAbsenceAreDistinguishedWithoutCredentials(t *testing.T) {
 	}
 }
 
-// Fills go on to another source where DNS knows no such host. Logins and our folders are not told.
+// Only a nonexistent host yields ErrNoHost. The errors must not reveal credentials or local paths.
 func TestNonexistentHostIsDistinguishedFromAnUnreachableOne(t *testing.T) {
 	t.Parallel()
 	for output, unknown := range map[string]bool{
@@ -184,10 +184,11 @@ func TestNonexistentHostIsDistinguishedFromAnUnreachableOne(t *testing.T) {
 	}
 }
 
-// inClone is how the go command says that git has failed.
+// inClone is the go command's prefix for an error from git.
 const inClone = "invalid version: git ls-remote -q --end-of-options origin in DIR/mod/cache/vcs/KEY: exit status 128:\n\t"
 
-// complaining returns a Direct whose go command says that of https://git.example.com/team/x.
+// failingDirect returns a Direct whose go command fails with the given output, in which DIR and KEY
+// are replaced to refer to a clone of https://git.example.com/team/x.
 func failingDirect(t *testing.T, output string, change func(*direct.Config)) *direct.Direct {
 	t.Helper()
 	const remote = "https://git.example.com/team/x"
@@ -205,7 +206,7 @@ func failingDirect(t *testing.T, output string, change func(*direct.Config)) *di
 	return d
 }
 
-// token returns credentials for a pattern; "": none.
+// token returns credentials with a token for pattern, or nil if pattern is empty.
 func token(t *testing.T, pattern string) *credentials.Credentials {
 	t.Helper()
 	if pattern == "" {

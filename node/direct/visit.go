@@ -18,22 +18,22 @@ import (
 	"github.com/ringmod/ringmod/node/credentials"
 )
 
-// visit is what one command is given beside the sandbox: files in a folder of its own,
-// with the credentials for one module and no others, which end with the command. They
-// are not in the environment nor on a command line, which others can read.
+// visit is the private environment of one command: a temporary directory with the configuration and
+// credentials for one module, which is removed when the command exits. Credentials are passed in
+// files because other users can read environments and command lines.
 type visit struct {
 	dir      string
 	env      []string
 	modCache string
-	entry    *credentials.Entry // nil: there is none
-	hasLogin bool               // the host is shown another one
-	secrets  []string           // that must not be told
+	entry    *credentials.Entry // the module's --credentials entry, or nil
+	hasLogin bool               // the netrc file or a credential helper has a login for the host
+	secrets  []string           // strings to remove from error messages
 }
 
-// visits is where visits have their folders.
+// visitsDir returns the parent of the commands' temporary directories.
 func (d *Direct) visitsDir() string { return filepath.Join(d.cfg.Dir, "visits") }
 
-// equip makes a visit for t. The caller ends it.
+// startVisit prepares the environment of a command for t. The caller must call endVisit.
 func (d *Direct) startVisit(ctx context.Context, t target.Target) (*visit, error) {
 	dir, err := os.MkdirTemp(d.visitsDir(), "")
 	if err != nil {
@@ -71,7 +71,7 @@ func (d *Direct) startVisit(ctx context.Context, t target.Target) (*visit, error
 	return v, nil
 }
 
-// printer is the command that prints a file.
+// catCommand returns the platform's command for printing a file.
 func catCommand() string {
 	if runtime.GOOS == "windows" {
 		return "cmd /c type"
@@ -79,11 +79,11 @@ func catCommand() string {
 	return "cat"
 }
 
-// unreadable is what the go command cannot read in a path in GOAUTH.
+// unsafeInGOAUTH lists the characters that the go command cannot parse in a path in GOAUTH.
 const unsafeInGOAUTH = " \t\n;'\""
 
-// introduce writes what the go command adds to its requests to the host of a module: a Via header,
-// and the login for the host, which it would leave out then.
+// writeVia writes the GOAUTH response that adds a Via header to the go command's requests to the
+// module's host. It includes the host's login, because the response replaces the netrc entry.
 func (v *visit) writeVia(t target.Target, via string) error {
 	site, _, _ := strings.Cut(t.Path, "/")
 	text := "https://" + site + "\n\nVia: " + via + "\n"
@@ -94,7 +94,7 @@ func (v *visit) writeVia(t target.Target, via string) error {
 	return v.write("via", text+"\n")
 }
 
-// leave ends a visit.
+// endVisit removes the directory of v.
 func (d *Direct) endVisit(ctx context.Context, v *visit) {
 	if err := os.RemoveAll(v.dir); err != nil {
 		d.log.ErrorContext(ctx, "failed to remove temporary credential files", "err", err)
@@ -107,9 +107,9 @@ func (v *visit) write(name, content string) error {
 	return os.WriteFile(v.file(name), []byte(content), 0o600)
 }
 
-// gitConfig is the configuration of git: what the operator has configured may overrule what is
-// before it. With an entry, git goes to the host that takes its key, and asks no credential
-// helpers of the operator, which would keep what they are told.
+// gitConfig returns the git configuration: defaults, then the operator's configuration, then the
+// settings for the credentials entry. An entry with an SSH key rewrites HTTPS URLs to its SSH host.
+// Any entry disables the operator's credential helpers, which would store its password.
 func (v *visit) gitConfig(caFile, operatorConfig string) string {
 	text := "[core]\n\tsshCommand = ssh -o BatchMode=yes -o ControlMaster=no\n"
 	if caFile != "" {
@@ -133,9 +133,9 @@ func (v *visit) gitConfig(caFile, operatorConfig string) string {
 	return text
 }
 
-// basic makes the files for login and password: a netrc file for the go command, and for
-// git, which would send what that says by http, too, and to any port, one of its own.
-// The go command's home is the folder of the visit then, where no other netrc file is.
+// writePassword writes the entry's login and password to a netrc file for the go command, and to a
+// credential store for git. Git must not read a netrc file, because it would also send those logins
+// over HTTP and to any port. HOME is therefore set to v.dir, which has no .netrc.
 func (v *visit) writePassword() error {
 	e := v.entry
 	if e.Password == "" {
@@ -152,13 +152,13 @@ func (v *visit) writePassword() error {
 	return errors.Join(v.write("netrc", netrc.String()), v.write("store", store.String()))
 }
 
-// hide keeps a password out of what is told, in each form that it may take.
+// addSecret makes scrub remove a password in each encoding in which it may appear.
 func (v *visit) addSecret(login, password string) {
 	_, escaped, _ := strings.Cut(url.UserPassword(login, password).String(), ":")
 	v.secrets = append(v.secrets, password, escaped, url.QueryEscape(password), base64.StdEncoding.EncodeToString([]byte(login+":"+password)))
 }
 
-// ssh makes the files for an SSH key, which is offered to its host only.
+// writeSSH writes the entry's SSH key, and a configuration that offers it only to its host.
 func (v *visit) writeSSH() error {
 	e := v.entry
 	if e.SSHKey == "" {
@@ -180,7 +180,7 @@ func (v *visit) writeSSH() error {
 		v.write("ssh_config", config))
 }
 
-// scrub removes from a text what must not be told.
+// scrub removes the secrets of v from text.
 func (v *visit) scrub(text string) string {
 	for _, secret := range v.secrets {
 		text = strings.ReplaceAll(text, secret, "…")
@@ -190,12 +190,12 @@ func (v *visit) scrub(text string) string {
 
 func quoteShell(text string) string { return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'" }
 
-// quoteGit makes a value of a git configuration.
+// quoteGit quotes a value for a git configuration file.
 func quoteGit(text string) string {
 	return `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace(text) + `"`
 }
 
-// quoteSSH makes a value of an ssh configuration that is the name of a file.
+// quoteSSH quotes a file name for an SSH configuration file.
 func quoteSSH(text string) string {
 	return `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`, `%`, `%%`).Replace(text) + `"`
 }

@@ -15,11 +15,11 @@ import (
 const (
 	team   = "git.example.com/team/x"
 	key    = "-----BEGIN OPENSSH PRIVATE KEY-----\naHVudGVyMg==\n-----END OPENSSH PRIVATE KEY-----\n"
-	secret = "hunter2%/@:\"'" // all that a form may have to escape
+	secret = "hunter2%/@:\"'" // contains characters that need escaping in URLs and shells
 )
 
-// guarded has credentials for two patterns, a netrc file and a git configuration whose
-// helper knows every host.
+// directWithCredentials returns a Direct that runs goScript as its go command. It has credentials
+// for two patterns, a netrc file, and a git credential helper that responds for every host.
 func directWithCredentials(t *testing.T, goScript string) (*direct.Direct, string) {
 	t.Helper()
 	dir := t.TempDir()
@@ -48,7 +48,8 @@ func directWithCredentials(t *testing.T, goScript string) (*direct.Direct, strin
 	})
 }
 
-// ask has a go command run that does what the script says, and returns what it printed.
+// runScript runs script in place of the go command for module and returns its output. It checks
+// that no temporary files remain.
 func runScript(t *testing.T, script, module string) string {
 	t.Helper()
 	out := filepath.Join(t.TempDir(), "out")
@@ -64,7 +65,7 @@ func runScript(t *testing.T, script, module string) string {
 	return string(data)
 }
 
-// What git gets to know, asked as it asks itself.
+// The test uses 'git credential fill', which looks up credentials as git does for a fetch.
 func TestGitGetsCredentialsOnlyForTheirPatternAndHosts(t *testing.T) {
 	t.Parallel()
 	const own, operators, nothing = "username=me\npassword=" + secret + "\n", "password=operators\n", "terminal prompts disabled"
@@ -87,8 +88,6 @@ func TestGitGetsCredentialsOnlyForTheirPatternAndHosts(t *testing.T) {
 	}
 }
 
-// What git and the go command read, and that none of it is in an environment or a
-// command line.
 func TestSecretsArePassedOnlyInOwnerOnlyFiles(t *testing.T) {
 	t.Parallel()
 	environment := runScript(t, "env; ls -ld \"$HOME\"; ls -l \"$HOME\"; git config http.sslCAInfo; cat /proc/$$/cmdline", team)
@@ -120,7 +119,7 @@ func TestSecretsArePassedOnlyInOwnerOnlyFiles(t *testing.T) {
 	}
 }
 
-// git reads the netrc file in HOME, which an editor may have saved in its own way.
+// Git reads the netrc file itself and does not handle the byte-order mark that some editors add.
 func TestGitReadsANetrcFileWithAByteOrderMark(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -139,8 +138,8 @@ func TestGitReadsANetrcFileWithAByteOrderMark(t *testing.T) {
 	}
 }
 
-// A host may tell a stranger something else than it tells after a login, so the go command signs
-// in at its first request, also by the operator's credential helper.
+// A host may give an unauthenticated client a different go-import tag, so the go command must
+// authenticate on its first request, even if the login comes from a credential helper.
 func TestGoCommandGetsTheLoginFromACredentialHelper(t *testing.T) {
 	t.Parallel()
 	r := &repository{t: t, home: t.TempDir()}
@@ -171,7 +170,6 @@ func TestGoCommandGetsTheLoginFromACredentialHelper(t *testing.T) {
 	}
 }
 
-// What a command says of credentials, and that it says none.
 func TestAuthenticationErrorsGiveAdviceWithoutSecrets(t *testing.T) {
 	t.Parallel()
 	const refused = "fatal: could not read Username for 'https://git.example.com': terminal prompts disabled"
@@ -196,12 +194,12 @@ func TestAuthenticationErrorsGiveAdviceWithoutSecrets(t *testing.T) {
 	}
 }
 
-// Earlier versions had one folder of clones for all, whatever had opened them.
+// Older releases kept all clones in one cache, regardless of the credentials used to fetch them.
 func TestSharedClonesFromOlderReleasesAreRemoved(t *testing.T) {
 	t.Parallel()
 	d, dir := directWithCredentials(t, "echo '{\"Version\":\"v1.0.0\"}'")
 	clone := filepath.Join(dir, "mod", "cache", "vcs", "0a")
-	for _, want := range []bool{false, true} { // not those of this version
+	for _, want := range []bool{false, true} { // removed on the first start, kept on the second
 		if err := os.MkdirAll(clone, 0o700); err != nil {
 			t.Fatal(err)
 		}
@@ -213,7 +211,6 @@ func TestSharedClonesFromOlderReleasesAreRemoved(t *testing.T) {
 	}
 }
 
-// What a killed process has left goes before anything else is done.
 func TestCredentialsLeftByAKilledProcessAreRemoved(t *testing.T) {
 	t.Parallel()
 	d, dir := directWithCredentials(t, "echo '{\"Version\":\"v1.0.0\"}'")

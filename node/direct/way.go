@@ -16,15 +16,16 @@ import (
 	"golang.org/x/net/http/httpproxy"
 )
 
-// way leads a go command to a place without the host that would name it. It is a forward proxy
-// on loopback: it answers ?go-get=1 in place of that host, which GOINSECURE has the go command ask by
-// http, and takes git to the repository, but not from a public module to the inner network.
+// replayProxy lets the go command reach a repository while its vanity host is down. It is a forward
+// proxy on loopback that responds to ?go-get=1 requests for that host, which GOINSECURE makes the
+// go command send over HTTP. It also tunnels git's connections to the repository, but blocks
+// internal addresses for public modules.
 type replayProxy struct {
 	location
 
-	private       bool // the module is: its operator says where it may lead
+	private       bool // the module is private, so internal addresses are allowed
 	lookup        func(ctx context.Context, host string) ([]string, error)
-	operatorProxy *url.URL // the operator's own proxy to the repository; nil: there is none
+	operatorProxy *url.URL // the operator's forward proxy for the repository, or nil
 	server        *http.Server
 	addr          string
 
@@ -37,7 +38,7 @@ func withReplay(ctx context.Context, w *replayProxy) context.Context {
 	return context.WithValue(ctx, replayKey{}, w)
 }
 
-// wayOf returns the way that commands under ctx go, nil for that of the go command itself.
+// replayFrom returns the proxy that commands under ctx must use, or nil for normal discovery.
 func replayFrom(ctx context.Context) *replayProxy {
 	w, _ := ctx.Value(replayKey{}).(*replayProxy)
 	return w
@@ -52,24 +53,24 @@ func (d *Direct) startReplay(ctx context.Context, p location, private bool) (*re
 	if w.operatorProxy, err = proxyFromEnv(d.cfg.Env)(remote); err != nil {
 		return nil, err
 	}
-	if remote.Scheme == "ssh" { // which knows no proxy
+	if remote.Scheme == "ssh" { // SSH bypasses the proxy, so check the address now
 		if _, err := w.resolve(ctx, remote.Hostname()); err != nil {
 			return nil, err
 		}
 	}
-	l, err := net.Listen("tcp", "127.0.0.1:0") //nolint:noctx // local and instant
+	l, err := net.Listen("tcp", "127.0.0.1:0") //nolint:noctx // listening on loopback does not block
 	if err != nil {
 		return nil, err
 	}
 	w.addr = "http://" + l.Addr().String()
 	w.server = &http.Server{Handler: w, ReadHeaderTimeout: 10 * time.Second}
-	go func() { _ = w.server.Serve(l) }() // until close
+	go func() { _ = w.server.Serve(l) }() // returns when w is closed
 	return w, nil
 }
 
 func (w *replayProxy) close() { _ = w.server.Close() }
 
-// proxyIn returns the function that chooses a forward proxy by the variables of an environment.
+// proxyFromEnv is like http.ProxyFromEnvironment, but reads the variables from env.
 func proxyFromEnv(env []string) func(*url.URL) (*url.URL, error) {
 	values := map[string]string{}
 	for _, kv := range env {
@@ -82,7 +83,7 @@ func proxyFromEnv(env []string) func(*url.URL) (*url.URL, error) {
 	return cfg.ProxyFunc()
 }
 
-// environ is what the go command and git need to go this way.
+// environ returns the variables that make the go command and git use w.
 func (w *replayProxy) environ() []string {
 	env := []string{"GOINSECURE=" + w.Root, "NO_PROXY=", "no_proxy="}
 	for _, name := range []string{"HTTP_PROXY", "HTTPS_PROXY", "http_proxy", "https_proxy"} {
@@ -91,7 +92,8 @@ func (w *replayProxy) environ() []string {
 	return env
 }
 
-// gitConfig has git keep to the operator's proxy.
+// gitConfig returns the configuration that makes git use the operator's proxy, if any, instead of
+// w.
 func (w *replayProxy) gitConfig() string {
 	if w.operatorProxy == nil {
 		return ""
@@ -111,7 +113,7 @@ func (w *replayProxy) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// connect joins git to the host of a repository.
+// connect handles git's CONNECT request by tunneling it to the repository host.
 func (w *replayProxy) connect(rw http.ResponseWriter, r *http.Request) {
 	addr, err := w.resolve(r.Context(), r.URL.Hostname())
 	var remote net.Conn
@@ -138,7 +140,8 @@ func (w *replayProxy) connect(rw http.ResponseWriter, r *http.Request) {
 
 var errInternalAddress = errors.New("refusing to connect to a private address for a public module: if the module is private, add it to --private")
 
-// reach returns an address of a host that the module may lead to.
+// resolve returns the first address of host that the module may use: any address for a private
+// module, and a public one otherwise.
 func (w *replayProxy) resolve(ctx context.Context, host string) (string, error) {
 	addrs, err := w.lookup(ctx, host)
 	if err != nil {
@@ -152,7 +155,7 @@ func (w *replayProxy) resolve(ctx context.Context, host string) (string, error) 
 	return "", errInternalAddress
 }
 
-// shared is the network of carriers (RFC 6598), which some companies use within.
+// sharedRange is the carrier-grade NAT range (RFC 6598), which some companies use internally.
 var sharedRange = netip.MustParsePrefix("100.64.0.0/10") //nolint:gochecknoglobals // never written
 
 func isPublic(ip netip.Addr) bool {

@@ -25,9 +25,9 @@ import (
 	"github.com/ringmod/ringmod/node/upstream"
 )
 
-// zip gets a zip. Those of git repositories are made here, from the clone that the go
-// command keeps: it would refuse a module that wants a newer Go, and git would apply the
-// operator's filters.
+// zip returns the module zip for t. For git repositories it builds the zip itself from the go
+// command's clone, because the go command would reject a module that requires a newer Go, and git
+// would apply the operator's filters.
 func (d *Direct) zip(ctx context.Context, t target.Target) (*upstream.Response, error) {
 	for range 2 {
 		f, err := d.goList(ctx, t, t.Path+"@"+t.Version)
@@ -47,7 +47,8 @@ func (d *Direct) zip(ctx context.Context, t target.Target) (*upstream.Response, 
 		if !errors.Is(err, errNoCommit) {
 			return nil, asError(err)
 		}
-		// The clone was removed, and the go command answers from what it has noted. Without that it fetches.
+		// The clone was removed, but the go command used its cached .info file. Remove the file to
+		// force a fetch.
 		if err := os.Remove(strings.TrimSuffix(f.GoMod, ".mod") + ".info"); err != nil {
 			break
 		}
@@ -55,16 +56,16 @@ func (d *Direct) zip(ctx context.Context, t target.Target) (*upstream.Response, 
 	return d.download(ctx, t)
 }
 
-// origin is where a version comes from, as the go command says it.
+// origin is the Origin field of the go command's output.
 type origin struct{ VCS, URL, Subdir, Hash string }
 
 func (f *moduleInfo) origin() (o origin) {
-	_ = json.Unmarshal(f.Origin, &o) // older go commands say nothing
+	_ = json.Unmarshal(f.Origin, &o) // older go commands omit it
 	return o
 }
 
-// download lets the go command make the zip: for other version control systems than git. It unpacks
-// the zip as well, which is of no use.
+// download has the go command build the zip, for version control systems other than git. The go
+// command also extracts the zip, and those files are discarded.
 func (d *Direct) download(ctx context.Context, t target.Target) (*upstream.Response, error) {
 	f, err := d.run(ctx, t, "mod", "download", "-json", t.Path+"@"+t.Version)
 	if err != nil {
@@ -81,8 +82,8 @@ func (d *Direct) download(ctx context.Context, t target.Target) (*upstream.Respo
 	return zipResponse(file)
 }
 
-// discard removes the zip, which stays readable where it is open, and what was
-// unpacked of it.
+// discard removes the downloaded zip and its extracted files. The zip remains readable through open
+// file descriptors.
 func (d *Direct) discard(ctx context.Context, f *moduleInfo) {
 	for _, name := range []string{f.Zip, strings.TrimSuffix(f.Zip, ".zip") + ".ziphash", f.Dir} {
 		if !d.inSandbox(name) {
@@ -94,8 +95,8 @@ func (d *Direct) discard(ctx context.Context, f *moduleInfo) {
 	}
 }
 
-// archive makes the zip of a module from a clone, with the files that the go command would
-// pack (cmd/go/internal/modfetch, codeRepo.Zip), or returns errNoCommit.
+// archive builds the module zip from a clone, with the files that the go command would include
+// (cmd/go/internal/modfetch, codeRepo.Zip). It returns errNoCommit if the clone lacks the commit.
 func (d *Direct) archive(ctx context.Context, t target.Target, f *moduleInfo) (*upstream.Response, error) {
 	c, err := d.commit(ctx, t, f.origin())
 	if err != nil {
@@ -110,7 +111,7 @@ func (d *Direct) archive(ctx context.Context, t target.Target, f *moduleInfo) (*
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = archive.Close() }() // it has been read
+	defer func() { _ = archive.Close() }() // a scratch file, so the error does not matter
 	files, err := c.files(ctx, archive, dir)
 	if err != nil {
 		return nil, err
@@ -121,8 +122,8 @@ func (d *Direct) archive(ctx context.Context, t target.Target, f *moduleInfo) (*
 	return c.pack(ctx, files)
 }
 
-// moduleDir returns the folder of the module in the repository. That of a major version may
-// be a folder of that name (v2) where the go.mod is not in the folder before it.
+// moduleDir returns the module's directory in the repository. A module with a major version suffix
+// is in a subdirectory such as v2, unless the parent directory has its go.mod.
 func (c *commit) moduleDir(ctx context.Context, f *moduleInfo) (string, error) {
 	dir := f.origin().Subdir
 	_, major, _ := module.SplitPathVersion(c.t.Path)
@@ -140,7 +141,7 @@ func (c *commit) moduleDir(ctx context.Context, f *moduleInfo) (string, error) {
 	return dir, err
 }
 
-// entry is a file for a module's zip.
+// entry implements modzip.File.
 type entry struct {
 	name string
 	info fs.FileInfo
@@ -151,8 +152,8 @@ func (e entry) Path() string                 { return e.name }
 func (e entry) Lstat() (fs.FileInfo, error)  { return e.info, nil }
 func (e entry) Open() (io.ReadCloser, error) { return e.open() }
 
-// files returns what git packs of a folder, for which it needs archive, an empty file. Where the
-// folder has no LICENSE, it gets that of the repository.
+// files returns the files that git archive exports from dir, using the empty file archive as
+// scratch space. If dir has no LICENSE, the one at the repository root is added.
 func (c *commit) files(ctx context.Context, archive *os.File, dir string) ([]modzip.File, error) {
 	args := []string{"archive", "--format=zip", c.hash}
 	if dir != "" {
@@ -199,7 +200,7 @@ func (c *commit) addLicense(ctx context.Context, files []modzip.File) ([]modzip.
 	return append(files, entry{license, info, func() (io.ReadCloser, error) { return os.Open(c.file(license)) }}), err
 }
 
-// pack makes the zip.
+// pack creates the module zip from files.
 func (c *commit) pack(ctx context.Context, files []modzip.File) (*upstream.Response, error) {
 	file, err := os.Create(c.file("module.zip"))
 	if err != nil {
@@ -219,9 +220,9 @@ func (c *commit) pack(ctx context.Context, files []modzip.File) (*upstream.Respo
 	return zipResponse(file)
 }
 
-// writer writes until ctx is done.
+// contextWriter fails all writes once ctx is done.
 type contextWriter struct {
-	ctx context.Context //nolint:containedctx // x/mod/zip knows none
+	ctx context.Context //nolint:containedctx // x/mod/zip takes no context
 	io.Writer
 }
 
@@ -232,7 +233,8 @@ func (w contextWriter) Write(p []byte) (int, error) {
 	return w.Writer.Write(p)
 }
 
-// zipped is the answer with a zip, which it closes where that is too large.
+// zipResponse returns a response that reads from file. On error, for example if the zip is too
+// large, it closes file.
 func zipResponse(file *os.File) (*upstream.Response, error) {
 	info, err := file.Stat()
 	if err == nil && info.Size() > upstream.Limit(target.Zip) {
@@ -245,23 +247,23 @@ func zipResponse(file *os.File) (*upstream.Response, error) {
 	return &upstream.Response{Body: file, Size: info.Size(), Source: source}, nil
 }
 
-// commit is a commit of a git repository, read from the go command's clone by way of a
-// repository that borrows the clone's objects and has nothing else. So git sees no
-// configuration (filters such as git-lfs and git-crypt, core.autocrlf), no attributes but
-// those in the commit, and no replaced objects: each node reads the same bytes, which are
-// those of 'go mod download' where git is not configured.
+// commit reads a git commit through a temporary bare repository that contains nothing but a
+// reference to the objects of the go command's clone. Git therefore sees no configuration (such as
+// git-lfs or git-crypt filters, or core.autocrlf), no replacement objects, and no attributes from
+// outside the commit. Every node reads the same bytes as 'go mod download' would with an
+// unconfigured git.
 type commit struct {
 	d    *Direct
 	t    target.Target
 	hash string
-	dir  string // the repository; there is room for more files
+	dir  string // the temporary repository, which also holds scratch files
 	env  []string
 }
 
-// attributes are those that the go command overrules (codehost, ensureGitAttributes).
+// attributes disables the same git attributes as the go command (codehost, ensureGitAttributes).
 const attributes = "* -export-subst -export-ignore\n"
 
-// commit returns the commit that o names, or errNoCommit. The caller closes it.
+// commit opens the commit named by o, or returns errNoCommit. The caller must close it.
 func (d *Direct) commit(ctx context.Context, t target.Target, o origin) (*commit, error) {
 	if !commitHash.MatchString(o.Hash) {
 		return nil, errNoCommit
@@ -290,15 +292,15 @@ func (d *Direct) commit(ctx context.Context, t target.Target, o origin) (*commit
 	return c, nil
 }
 
-// hash is a commit's, as git writes it.
+// commitHash matches a full SHA-1 or SHA-256 commit hash.
 var commitHash = regexp.MustCompile(`^[0-9a-f]{40}([0-9a-f]{24})?$`)
 
 var errNoCommit = errors.New("commit not found in any clone")
 
-// errTooLarge is of a repository of which no go command makes a module.
+// errTooLarge has reason NotFound because no go command could download such a module.
 var errTooLarge = &cache.Error{Reason: cache.NotFound, Source: source, Text: "the module exceeds the go command's size limit of 500 MiB"}
 
-// close removes all files. Those that are open stay readable.
+// close removes the temporary repository. Open files remain readable.
 func (c *commit) close() { _ = os.RemoveAll(c.dir) }
 
 func (c *commit) file(name string) string { return filepath.Join(c.dir, name) }
@@ -307,7 +309,8 @@ func (c *commit) write(name, content string) error {
 	return os.WriteFile(c.file(name), []byte(content), 0o600)
 }
 
-// git runs git. What it prints goes to a writer, and is too large a module beyond limit.
+// git runs git in the temporary repository. It returns errTooLarge if the output exceeds limit
+// bytes.
 func (c *commit) git(ctx context.Context, stdout io.Writer, limit int64, args ...string) error {
 	stderr, err := c.d.pipe(ctx, c.t, command{program: "git", args: args, env: c.env, stdout: stdout, limit: limit, limitErr: errTooLarge})
 	if _, failed := errors.AsType[*exec.ExitError](err); failed {
@@ -316,7 +319,7 @@ func (c *commit) git(ctx context.Context, stdout io.Writer, limit int64, args ..
 	return err
 }
 
-// read returns what a file of the repository holds, nil where there is none.
+// read returns the content of a file in the commit, or nil if the file does not exist.
 func (c *commit) read(ctx context.Context, name string) ([]byte, error) {
 	var data bytes.Buffer
 	err := c.git(ctx, &data, modzip.MaxGoMod+1, "cat-file", "blob", c.hash+":"+name)

@@ -19,8 +19,8 @@ import (
 	"github.com/ringmod/ringmod/node/direct"
 )
 
-// varied is a repository with all that git can change on the way to an archive, and each
-// place in which a module can be. It returns those.
+// commitVariedModules fills r with files that git can transform during archiving, and with modules
+// in every supported layout. It returns the modules as path@version.
 func commitVariedModules(r *repository) (modules []string) {
 	for name, target := range map[string]string{"link": "a.bin", "sub/link": "../a.bin"} {
 		if err := errors.Join(os.MkdirAll(filepath.Dir(filepath.Join(r.dir, name)), 0o755), os.Symlink(target, filepath.Join(r.dir, name))); err != nil {
@@ -48,10 +48,10 @@ func commitVariedModules(r *repository) (modules []string) {
 	}
 }
 
-// zipped is a module with the hash of its zip.
+// moduleSum is a module version and the hash of its zip.
 type moduleSum struct{ Path, Version, Sum string }
 
-// plain has the go command download modules by itself.
+// goModDownload returns the hashes that the real go command computes for modules.
 func (r *repository) goModDownload(modules []string) (all []moduleSum) {
 	r.t.Helper()
 	cmd := exec.CommandContext(r.t.Context(), "go", append([]string{"mod", "download", "-json"}, modules...)...)
@@ -73,7 +73,7 @@ func (r *repository) goModDownload(modules []string) (all []moduleSum) {
 	return all
 }
 
-// h1 returns the hash of a module's zip as go.sum has it.
+// h1 fetches a module's zip and returns its go.sum hash.
 func h1(t *testing.T, d *direct.Direct, module, version string) string {
 	t.Helper()
 	name := filepath.Join(t.TempDir(), "zip")
@@ -87,7 +87,7 @@ func h1(t *testing.T, d *direct.Direct, module, version string) string {
 	return sum
 }
 
-// configured adds a text to the git configuration of a Direct.
+// withGitConfig returns an option that appends text to the git configuration of a Direct.
 func (r *repository) withGitConfig(text string) func(*direct.Config) {
 	r.t.Helper()
 	base, err := os.ReadFile(r.config())
@@ -180,8 +180,8 @@ func TestModuleThatNeedsANewerGoHasAZip(t *testing.T) {
 	}
 }
 
-// Other version control systems, and hosts that name a module proxy, are left to the go command. It
-// fails to unpack what is newer than itself.
+// For other version control systems, and for hosts that point to a module proxy, the go command
+// builds the zip. It then fails to extract a module that requires a newer Go version.
 func TestZipThatTheGoCommandCannotUnpackIsServed(t *testing.T) {
 	t.Parallel()
 	d, dir := newDirect(t, nil, script(t, `case $1 in

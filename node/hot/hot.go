@@ -32,46 +32,48 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// When a version is hot.
+// A version is hot if it exceeds maxRate, or if it exceeds maxShare while reaching both minBytes
+// and minRate.
 const (
 	maxRate  = 50.0    // requests per second
-	maxShare = 0.20    // of the bytes that the node sends,
-	minBytes = 8 << 20 // if these are at least so many per second
-	minRate  = 2.0     // in so many requests
+	maxShare = 0.20    // fraction of all bytes that the node sends
+	minBytes = 8 << 20 // bytes per second
+	minRate  = 2.0     // requests per second
 
-	coolBelow = 0.5 // of what makes it hot
-	maxHot    = 256 // versions at a time
+	coolBelow = 0.5 // fraction of the replicas' combined limit below which a version is no longer hot
+	maxHot    = 256 // hot versions at a time
 
-	// settled is how long it takes to see what spreading over more ranks has brought.
+	// widenDelay is the time needed to measure the effect of a fanout before increasing it.
 	widenDelay = 2 * period
-	// forgotten is how long a version may not be asked for and still be hot: callers
-	// remember it for a minute.
+	// idleTimeout is how long a version stays hot without requests. It exceeds the minute for which
+	// callers remember the fanout.
 	idleTimeout = 2 * time.Minute
 )
 
-// Nodes connects to the other nodes; *conns.Set does.
+// Nodes provides access to the other nodes. It is implemented by *conns.Set.
 type Nodes interface {
 	Get(ctx context.Context, id string, req cache.Request, o wire.Options) (*cache.Object, error)
 	Usable(id string) bool
 }
 
-// Node is the node that is asked; *node.Node is one.
+// Node is the local node. It is implemented by *node.Node.
 type Node interface {
-	// TakeHot verifies an object of another node, keeps it in the hot area, and
-	// closes it.
+	// TakeHot verifies an object received from another node, stores it in the hot area and closes
+	// its body.
 	TakeHot(ctx context.Context, t target.Target, obj *cache.Object) error
 }
 
 // Config configures Keys.
 type Config struct {
-	Self, Region string            // of this node
-	View         func() *ring.View // the placement as it is known now; may return nil
+	Self, Region string            // this node's ID and region
+	View         func() *ring.View // returns the current placement, or nil
 	Nodes        Nodes
-	Metrics      prometheus.Registerer // nil = none
-	Logger       *slog.Logger          // nil = silent
+	Metrics      prometheus.Registerer // optional
+	Logger       *slog.Logger          // optional
 }
 
-// Keys watches what one node is asked for. Its methods may be called concurrently.
+// Keys tracks the hot versions of one node and pulls hot objects for which the node is a spare
+// rank. It is safe for concurrent use.
 type Keys struct {
 	cfg    Config
 	log    *slog.Logger
@@ -80,20 +82,19 @@ type Keys struct {
 	sketch *sketch
 	pulls  pulls
 
-	mu    sync.Mutex // guards changes of hot
+	mu    sync.Mutex // guards swept and serializes updates of hot
 	swept time.Time
 	hot   atomic.Pointer[map[module.Version]*hotVersion]
 }
 
-// spread is a hot version.
+// hotVersion is the state of a version that is hot.
 type hotVersion struct {
-	ranks int          // callers may spread it over
-	since time.Time    // when that was decided
-	last  atomic.Int64 // when it was asked for, in nanoseconds since 1970
+	ranks int          // number of ranks over which callers may spread requests
+	since time.Time    // when ranks was set
+	last  atomic.Int64 // time of the last request, in Unix nanoseconds
 }
 
-// New returns Keys that have seen nothing. It panics when the metrics are registered
-// already.
+// New returns a Keys with no hot versions. It panics if the metrics are already registered.
 func New(cfg Config) *Keys {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	to := counts.To(cfg.Metrics)
@@ -107,16 +108,16 @@ func New(cfg Config) *Keys {
 	return k
 }
 
-// Use sets the node that these keys are of. It must be called before Run.
+// Use sets the local node. It must be called before Run.
 func (k *Keys) Use(n Node) { k.node = n }
 
-// Spreads reports whether objects of that kind may be hot.
+// Spreads reports whether objects of the given kind can become hot.
 func Spreads(kind target.Kind) bool {
 	return kind == target.Info || kind == target.Mod || kind == target.Zip
 }
 
-// Sent notes that size bytes of t are sent to a caller. It returns over how many ranks
-// callers may spread t; 0: over its replicas.
+// Sent records a response of size bytes for t. It returns the number of ranks over which callers
+// may spread requests for t, or 0 if they should use only its replicas.
 func (k *Keys) Sent(t target.Target, size int64) int {
 	if !Spreads(t.Kind) {
 		return 0
@@ -133,7 +134,8 @@ func (k *Keys) Sent(t target.Target, size int64) int {
 	return k.updateRanks(t, current, load, now)
 }
 
-// judge decides about a version that is hot or is to be.
+// updateRanks decides and returns the fanout of a version that is hot or has just become hot, in
+// which case current is nil.
 func (k *Keys) updateRanks(t target.Target, current *hotVersion, load float64, now time.Time) int {
 	next := k.cfg.View().Next()
 	replicas, maxRanks := next.ReplicaCount(k.cfg.Region), len(next.Ranks(k.cfg.Region, ring.OfTarget(t)))
@@ -144,7 +146,7 @@ func (k *Keys) updateRanks(t target.Target, current *hotVersion, load float64, n
 		ranks := min(int(math.Ceil(load*float64(replicas))), maxRanks)
 		return k.set(t.Module(), max(ranks, replicas+1), now)
 	}
-	total := load * float64(current.ranks) // what one node would have to do
+	total := load * float64(current.ranks) // estimated load across all ranks
 	switch wanted := min(int(math.Ceil(total)), maxRanks); {
 	case total < coolBelow*float64(replicas):
 		return k.set(t.Module(), 0, now)
@@ -155,7 +157,8 @@ func (k *Keys) updateRanks(t target.Target, current *hotVersion, load float64, n
 	}
 }
 
-// set says over how many ranks a version is to be spread, 0 for no longer hot.
+// set records a version's fanout, where 0 means not hot, and drops idle versions. It returns ranks,
+// or 0 if too many versions are hot.
 func (k *Keys) set(key module.Version, ranks int, now time.Time) int {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -182,7 +185,7 @@ func (k *Keys) set(key module.Version, ranks int, now time.Time) int {
 	return ranks
 }
 
-// count returns how many versions are hot.
+// count returns the number of hot versions.
 func (k *Keys) count() int {
 	n := 0
 	for _, v := range *k.hot.Load() {

@@ -22,7 +22,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// viewOf makes a view of n nodes of region eu with 2 replicas.
+// viewOf returns a view of n nodes in region eu, with 2 replicas.
 func viewOf(t testing.TB, n int) *ring.View {
 	t.Helper()
 	var members []ring.Member
@@ -36,8 +36,8 @@ func newKeys(v *ring.View) *hot.Keys {
 	return hot.New(hot.Config{Self: "n0", Region: "eu", View: func() *ring.View { return v }})
 }
 
-// send asks for name at that rate per second, for a while, less what callers spread
-// to others, and returns what was said last.
+// send simulates requests for name for the given duration and returns the last fanout. rate is the
+// number of requests per second without spreading, and drops as callers use more ranks.
 func send(k *hot.Keys, name target.Target, rate float64, size int64, duration time.Duration) (fanout int) {
 	for end := time.Now().Add(duration); time.Now().Before(end); {
 		localRate := rate * 2 / float64(max(2, fanout))
@@ -54,7 +54,7 @@ func TestFanoutFollowsTheRate(t *testing.T) {
 		nodes     int
 		rate      float64
 		size      int64
-		otherRate float64 // requests for another object, of 1 MiB
+		otherRate float64 // requests per second for another object of 1 MiB
 		want      int
 	}{
 		{"seldom", 6, 40, 1000, 0, 0},
@@ -95,8 +95,7 @@ func TestFanoutFollowsTheRate(t *testing.T) {
 	}
 }
 
-// When others help there is less to do here, which must not end the help; when fewer
-// ask, it ends.
+// Spreading lowers this node's load, and that alone must not end the spreading.
 func TestFanoutPersistsUntilTheTotalLoadDrops(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -112,7 +111,6 @@ func TestFanoutPersistsUntilTheTotalLoadDrops(t *testing.T) {
 	})
 }
 
-// The files of a version are spread together, those of another one are not.
 func TestFilesOfAVersionBecomeHotTogetherWithoutAffectingOthers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -133,10 +131,10 @@ func TestFilesOfAVersionBecomeHotTogetherWithoutAffectingOthers(t *testing.T) {
 	})
 }
 
-// fakeNodes hold what holds says, and are asked by TakeHot's owner.
+// fakeNodes implements both hot.Nodes and hot.Node.
 type fakeNodes struct {
 	t       *testing.T
-	holders []string // ids
+	holders []string // IDs of the nodes that have the object
 	gate    chan struct{}
 
 	mu        sync.Mutex
@@ -205,7 +203,7 @@ func TestOnlySpareRanksWithinTheFanoutPullFromReplicas(t *testing.T) {
 				ctx, cancel := context.WithCancel(t.Context())
 				done := make(chan error)
 				go func() { done <- k.Run(ctx) }()
-				for range 100 { // one flight
+				for range 100 { // must be coalesced into one pull
 					k.Lacks(name, test.ranks)
 				}
 				synctest.Wait()
@@ -228,7 +226,6 @@ func TestOnlySpareRanksWithinTheFanoutPullFromReplicas(t *testing.T) {
 	}
 }
 
-// What a node sends ends no more than the copy, which is not tried again at once.
 func TestPanickingPullIsRetriedOnlyAfterADelay(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -265,7 +262,7 @@ func BenchmarkSent(b *testing.B) {
 	random := func() target.Target { return names[rand.IntN(len(names))] }
 	for _, bench := range []struct {
 		name string
-		view *ring.View // nil: nothing is hot
+		view *ring.View // if nil, no version becomes hot
 		pick func() target.Target
 	}{
 		{"many", nil, random},

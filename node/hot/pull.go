@@ -19,27 +19,27 @@ import (
 
 const (
 	pullWorkers = 2
-	maxPulls    = 256 // that wait
+	maxPulls    = 256 // objects that are queued, running or waiting for a retry
 	pullTimeout = 5 * time.Minute
-	retryDelay  = 5 * time.Second // after one that failed
+	retryDelay  = 5 * time.Second // after a failed pull
 )
 
-// pulls are the objects that are to be pulled, and those that failed lately.
+// pulls tracks the objects that are queued, are being pulled or have failed recently.
 type pulls struct {
 	queue chan target.Target
 
 	mu    sync.Mutex
-	known map[string]time.Time // until when an object is not queued again; zero: it waits or runs
+	known map[string]time.Time // earliest retry time by target; zero while queued or running
 }
 
-// add queues t, unless it is queued, has just failed, or too many are.
+// add queues t, unless it is already queued, has just failed, or the queue is full.
 func (p *pulls) add(t target.Target) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	maps.DeleteFunc(p.known, func(_ string, until time.Time) bool { return !until.IsZero() && !time.Now().Before(until) })
 	if _, known := p.known[t.String()]; !known && len(p.known) < maxPulls {
 		p.known[t.String()] = time.Time{}
-		p.queue <- t // has room for all that are known
+		p.queue <- t // cannot block: the buffer holds maxPulls
 	}
 }
 
@@ -51,8 +51,8 @@ func (p *pulls) end(t target.Target, err error) {
 	}
 }
 
-// Lacks says that a caller that spreads t over that many ranks was told that it is not
-// here. It does not block.
+// Lacks records a cache miss for t from a caller that spreads it over the given number of ranks. If
+// this node is a spare rank among those, it queues a pull. Lacks does not block.
 func (k *Keys) Lacks(t target.Target, ranks int) {
 	view := k.cfg.View()
 	self, in := view.Find(k.cfg.Self)
@@ -65,7 +65,7 @@ func (k *Keys) Lacks(t target.Target, ranks int) {
 	}
 }
 
-// Run pulls what is lacking until ctx is done.
+// Run pulls the objects queued by Lacks until ctx is done.
 func (k *Keys) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	for range pullWorkers {

@@ -9,42 +9,43 @@ import (
 )
 
 const (
-	period = 2 * time.Second // over which is counted
-	rows   = 3               // places of a version
-	width  = 1 << 12         // places in a row; a power of two
+	period = 2 * time.Second // length of a counting window
+	rows   = 3               // counters per version
+	width  = 1 << 12         // counters per row; must be a power of two
 )
 
-// A place counts requests in its upper bits and bytes in the lower ones, so that
-// both cost one addition.
+// A counter holds requests in its upper bits and bytes in its lower bits, so that one atomic
+// addition updates both.
 const (
 	requestShift = 44
 	bytesMask    = 1<<requestShift - 1
 )
 
-// sketch counts requests and bytes of versions, of which it knows none by name: the
-// least of a version's places is what it has, or a little more.
+// sketch is a count-min sketch of the requests and bytes per version. The smallest of a version's
+// counters is its estimate, which collisions can only inflate.
 type sketch struct {
 	start   time.Time
 	seed    maphash.Seed
-	current atomic.Int64 // number of the window that counts
-	// windows are this one, the one before and the next one, which is empty.
+	current atomic.Int64 // number of the current window
+	// windows holds the previous, the current and the empty next window, indexed by number modulo
+	// 3.
 	windows [3]window
 }
 
 type window struct {
 	counts [rows][width]atomic.Uint64
-	sent   atomic.Int64 // bytes of all, once the window is over
+	sent   atomic.Int64 // total bytes, set when the window closes
 }
 
 func newSketch(now time.Time) *sketch { return &sketch{start: now, seed: maphash.MakeSeed()} }
 
-// use is how much a version was asked for within a period.
+// usage is the estimated traffic of one version.
 type usage struct {
-	requests, bytes float64 // within the last period
-	share           float64 // of all bytes of the period before
+	requests, bytes float64 // over the last period, as a sliding window
+	share           float64 // fraction of all bytes sent in the previous window
 }
 
-// load returns how much that is of what makes a version hot.
+// load returns u relative to the thresholds. A version with a load above 1 is hot.
 func (u usage) load() float64 {
 	seconds := period.Seconds()
 	load := u.requests / seconds / maxRate
@@ -54,7 +55,7 @@ func (u usage) load() float64 {
 	return load
 }
 
-// add counts a request for a version, of size bytes.
+// add counts a response of size bytes and returns the version's usage.
 func (s *sketch) add(key module.Version, size int64, at time.Time) usage {
 	elapsed := at.Sub(s.start)
 	number := int64(elapsed / period)
@@ -70,7 +71,7 @@ func (s *sketch) add(key module.Version, size int64, at time.Time) usage {
 		prevMin = min(prevMin, prev.counts[row][col].Load())
 		pos += step
 	}
-	prevWeight := 1 - float64(elapsed%period)/float64(period) // of the window before that still counts
+	prevWeight := 1 - float64(elapsed%period)/float64(period) // fraction of the previous window that lies within the last period
 	u := usage{
 		requests: float64(curMin>>requestShift) + prevWeight*float64(prevMin>>requestShift),
 		bytes:    float64(curMin&bytesMask) + prevWeight*float64(prevMin&bytesMask),
@@ -81,7 +82,7 @@ func (s *sketch) add(key module.Version, size int64, at time.Time) usage {
 	return u
 }
 
-// roll begins the window of that number, if it has not begun.
+// roll advances to the given window, unless it has already started.
 func (s *sketch) roll(number int64) {
 	for prev := s.current.Load(); prev < number; prev = s.current.Load() {
 		if !s.current.CompareAndSwap(prev, number) {
@@ -89,7 +90,7 @@ func (s *sketch) roll(number int64) {
 		}
 		if number == prev+1 {
 			s.windows[prev%3].close()
-		} else { // nothing was asked for a whole period
+		} else { // no requests for a whole period
 			s.windows[number%3].clear()
 			s.windows[(number+2)%3].clear()
 		}
@@ -97,7 +98,7 @@ func (s *sketch) roll(number int64) {
 	}
 }
 
-// close sums up a window that is over. What is counted meanwhile may be missing.
+// close computes the total of a finished window. It may miss concurrent additions.
 func (w *window) close() {
 	var sum int64
 	for i := range w.counts[0] {

@@ -21,43 +21,44 @@ import (
 )
 
 const (
-	// Most is how many versions are listed.
+	// Most is the maximum number of versions in a list.
 	Most = 1000
-	// MostNear is how many names are.
+	// MostNear is the maximum number of names that Near returns.
 	MostNear = 5
 )
 
-// Disk is what is looked through; *store.Disk is one.
+// Disk is the store that an Inventory lists. It is implemented by *store.Disk.
 type Disk interface {
 	Walk(ctx context.Context, prefix string, visit func(store.Entry) bool) error
 	Modules(ctx context.Context, visit func(path string) bool) error
-	// Used returns when the version of an object was last asked for; zero: never.
+	// Used returns when the object's version was last requested, or the zero time if it never was.
 	Used(name string) (last time.Time, recent float64)
 }
 
-// Inventory looks through a disk. Its methods may be called concurrently.
+// Inventory lists the versions on a Disk. It is safe for concurrent use.
 type Inventory struct {
 	disk    Disk
 	pending func(prefix string) []string
-	reading chan struct{} // holds a value while Near reads all modules
+	reading chan struct{} // semaphore held while Near scans all modules
 }
 
-// New returns the inventory of a disk.
+// New returns an Inventory of disk.
 func New(disk Disk) *Inventory {
 	return &Inventory{disk, func(string) []string { return nil }, make(chan struct{}, 1)}
 }
 
-// Use adds the names of objects that are on their way to the disk. It is called before any other
-// method.
+// Use sets a function that lists the objects with a given prefix that are waiting to be written to
+// disk, so that results include them. It must be called before any other method.
 func (i *Inventory) Use(pending func(prefix string) []string) { i.pending = pending }
 
-// Matching returns the versions that have an object whose name is that, or begins with it, as
-// MODULE@VERSION and sorted. more says that there are others.
+// Matching returns the versions that have an object with the given name or, if prefix is true, with
+// a name that starts with it. They are sorted and have the form MODULE@VERSION. more reports
+// whether the list is truncated.
 func (i *Inventory) Matching(ctx context.Context, name string, prefix bool) (versions []string, more bool, err error) {
 	return i.versions(ctx, name, func(t target.Target) bool { return prefix || t.String() == name })
 }
 
-// Versions returns what is held of n, which must be canonical, in the same way.
+// Versions is like Matching, but returns the cached versions that match n, which must be canonical.
 func (i *Inventory) Versions(ctx context.Context, n modname.Name) (versions []string, more bool, err error) {
 	prefix := n.Escaped() + "/"
 	if !n.Below {
@@ -90,16 +91,16 @@ func (i *Inventory) versions(ctx context.Context, prefix string, wanted func(tar
 	return versions, more || truncated, err
 }
 
-// Version is what is held of a version.
+// Version describes the cached files of a module version.
 type Version struct {
-	Size int64     // bytes of its files; 0 = they are on their way to the disk
-	Zip  bool      // it has more than its go.mod and .info
-	Used time.Time // when it was last asked for; zero = never
+	Size int64     // bytes on disk, excluding files that are waiting to be written
+	Zip  bool      // its zip is cached
+	Used time.Time // time of the last request; zero if there was none
 	Mod  bool      // its go.mod is cached
 	Info bool      // its .info is cached
 }
 
-// Describe returns all versions of a module of which a file is held.
+// Describe returns all versions of a module that have at least one cached file.
 func (i *Inventory) Describe(ctx context.Context, path string) (map[string]Version, error) {
 	prefix := modname.Name{Path: path}.Escaped() + "/@v/"
 	versions := make(map[string]Version)
@@ -126,8 +127,8 @@ func (i *Inventory) Describe(ctx context.Context, path string) (map[string]Versi
 	return versions, err
 }
 
-// Merge makes one of several lists of versions: sorted, each once, at most Most. more says
-// that there were others.
+// Merge combines lists of versions into one sorted list without duplicates, truncated to Most
+// entries. more reports whether it was truncated.
 func Merge(lists ...[]string) (versions []string, more bool) {
 	versions = slices.Concat(lists...)
 	slices.SortFunc(versions, func(a, b string) int {
@@ -139,7 +140,7 @@ func Merge(lists ...[]string) (versions []string, more bool) {
 	return versions[:min(len(versions), Most)], len(versions) > Most
 }
 
-// Near returns names of what is held that are like n, the likeliest first.
+// Near returns cached modules and versions whose names resemble n, best match first.
 func (i *Inventory) Near(ctx context.Context, n modname.Name) ([]modname.Name, error) {
 	select {
 	case i.reading <- struct{}{}:

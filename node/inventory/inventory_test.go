@@ -11,7 +11,7 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// newInventory returns that of a disk with objects of these names.
+// newInventory returns an Inventory of a disk that has empty objects with the given names.
 func newInventory(t *testing.T, names ...string) *inventory.Inventory {
 	t.Helper()
 	d, err := store.OpenDisk(store.DiskConfig{Dir: t.TempDir()})
@@ -82,7 +82,6 @@ func TestInventoryListsCachedVersionsAndSuggestsSimilarNames(t *testing.T) {
 	}
 }
 
-// What was just fetched is held, though it may not be on the disk yet.
 func TestVersionsIncludesPendingWrites(t *testing.T) {
 	t.Parallel()
 	i := newInventory(t, "example.com/m/@v/v1.0.0.mod")

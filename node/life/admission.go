@@ -9,7 +9,8 @@ import (
 )
 
 // Anti-entropy ignores unreachable partners once the process has run for 15 s, so a node that was
-// blocked for longer than lateAdmission may seem to lack nothing. It waits recompare for a new round.
+// blocked for longer than lateAdmission may wrongly appear to have all its data. It waits
+// recompareDelay for a new round.
 const (
 	lateAdmission  = 10 * time.Second
 	recompareDelay = 2 * compareInterval
@@ -17,9 +18,9 @@ const (
 
 // admission tracks whether a Joining node can reach the cluster.
 type admission struct {
-	blockedFor time.Duration // from the start until the node was last blocked; used only by Run
+	blockedFor time.Duration // time from the start until the node was last blocked; used only by Run
 	reached    bool          // a node with data has responded over gRPC; used only by Run
-	err        error         // why none has; guarded by Life.mu
+	err        error         // why reached is still false; guarded by Life.mu
 }
 
 // JoinError returns the reason why the node cannot reach its cluster, or nil.
@@ -58,8 +59,8 @@ func (l *Life) sources() (ids []string) {
 	return ids
 }
 
-// reachSource reports whether one of the sources has responded over gRPC, or there is none. Gossip
-// uses another port and no certificates, so it proves nothing about replication.
+// reachSource reports whether one of the sources has responded over gRPC, or there are none. Gossip
+// uses another port and no certificates, so it does not prove that replication works.
 func (l *Life) reachSource(ctx context.Context) bool {
 	if l.admission.reached {
 		return true

@@ -24,16 +24,16 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// world is a cluster of memberships in one bubble, each with a life.
+// world is a simulated cluster in a synctest bubble.
 type world struct {
 	t   *testing.T
 	net *membertest.Network
-	all map[string]*proc // of the test's goroutine
+	all map[string]*proc // by ID; used only by the test's goroutine
 
-	byID sync.Map // of *proc, for those that call each other
+	byID sync.Map // ID to *proc; for concurrent calls between nodes
 }
 
-// proc is a process: its data are what its copies say.
+// proc is a simulated node. It stores no data; copies reports its replication progress.
 type proc struct {
 	*member.Membership
 	*life.Life
@@ -45,7 +45,7 @@ type proc struct {
 	done   chan struct{}
 }
 
-// inBubble runs f in virtual time and ends all that it started.
+// inBubble runs f in virtual time and then stops all nodes.
 func inBubble(t *testing.T, f func(w *world)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -54,13 +54,13 @@ func inBubble(t *testing.T, f func(w *world)) {
 			for _, p := range w.all {
 				p.stop()
 			}
-			time.Sleep(time.Minute) // for the timers of memberlist
+			time.Sleep(time.Minute) // let memberlist's timers expire
 		}()
 		f(w)
 	})
 }
 
-// start runs node n at its address; all know the first.
+// start runs node n with empty saved state. Node 1 is the seed of all others.
 func (w *world) start(n int, c *fakeCopies) *proc { return w.startSaved(n, c, &memState{}) }
 
 func (w *world) startSaved(n int, c *fakeCopies, saved *memState) *proc {
@@ -102,18 +102,19 @@ func (w *world) startSaved(n int, c *fakeCopies, saved *memState) *proc {
 	return p
 }
 
-// copies say what a test wants of a node's data.
+// fakeCopies implements life.Copies with values set by the test. It also provides the Streams and
+// OnReady callbacks.
 type fakeCopies struct {
 	view   func() *ring.View
-	region string // of the node; "" means eu
+	region string // the node's region; "" means eu
 
 	mu         sync.Mutex
 	known      bool
-	missing    int64 // of 1000 bytes
+	missing    int64 // missing bytes, out of 1000
 	left       int64
 	streams    int
 	wakes      int
-	readyCalls []bool // whether the node is ready
+	readyCalls []bool // arguments of the OnReady calls so far
 }
 
 func (c *fakeCopies) set(change func(c *fakeCopies)) {
@@ -146,12 +147,11 @@ func (c *fakeCopies) running() int {
 	return c.streams
 }
 
-// ready is told whether the node is ready.
 func (c *fakeCopies) onReady(ready bool) {
 	c.set(func(c *fakeCopies) { c.readyCalls = append(c.readyCalls, ready) })
 }
 
-// want checks what was told so far.
+// checkReadyCalls checks the arguments of the OnReady calls so far.
 func (c *fakeCopies) checkReadyCalls(t *testing.T, want ...bool) {
 	t.Helper()
 	c.mu.Lock()
@@ -163,7 +163,7 @@ func (c *fakeCopies) checkReadyCalls(t *testing.T, want ...bool) {
 
 func fullyReplicated() *fakeCopies { return &fakeCopies{known: true} }
 
-// state keeps what a data folder would.
+// memState is an in-memory member.State.
 type memState struct {
 	mu    sync.Mutex
 	saved member.Saved
@@ -182,7 +182,7 @@ func (s *memState) Save(saved member.Saved) error {
 	return nil
 }
 
-// conns answers GetView out of the other process.
+// conns implements life.Conns by serving GetView directly from the target node's table.
 type conns struct{ w *world }
 
 func (c conns) Conn(id string) (grpc.ClientConnInterface, error) {
@@ -206,7 +206,8 @@ func (c conn) Invoke(_ context.Context, method string, _, reply any, _ ...grpc.C
 	return nil
 }
 
-// is waits until every process that runs sees the node in that state.
+// awaitState waits until all running nodes see node id in state want, and returns the elapsed time.
+// At least one must do so within limit; the others get another gossipRepair.
 func (w *world) awaitState(id string, want ring.State, limit time.Duration) time.Duration {
 	w.t.Helper()
 	start := time.Now()

@@ -10,10 +10,10 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Drain begins to take the node out for good. It does not wait, and repeating it
-// changes nothing but how long streams that run may take to finish once
-// everything has been handed over; 0 means 30 s. The error matches ErrLast, or says
-// that the state could not be written.
+// Drain starts removing the node from the cluster permanently and returns without waiting. After
+// the handover, running streams get up to timeout to finish; 0 keeps the current value, 30 s by
+// default. Calling Drain again only updates the timeout. It returns ErrLast if no other active node
+// is up, or an error if the state cannot be changed.
 func (l *Life) Drain(ctx context.Context, timeout time.Duration) error {
 	l.mu.Lock()
 	if timeout > 0 {
@@ -43,7 +43,8 @@ func (l *Life) isLeaving() bool {
 	return state == ring.Leaving || state == ring.Left
 }
 
-// Handover tells how far leaving is. The error matches ErrEnded.
+// Handover returns the progress of the drain. It returns ErrEnded if Run returned before the node
+// left.
 func (l *Life) Handover() (Handover, error) {
 	l.mu.Lock()
 	h := l.handover
@@ -66,7 +67,7 @@ func (l *Life) Handover() (Handover, error) {
 	return h, ErrEnded
 }
 
-// leave goes when everything has been handed over, and tells whether it has.
+// tryLeave leaves the cluster if the handover is complete, and reports whether it did.
 func (l *Life) tryLeave(ctx context.Context) bool {
 	before, _ := l.Handover()
 	done := l.handedOver()
@@ -123,7 +124,7 @@ func (l *Life) handedOver() bool {
 	return known && objects == 0
 }
 
-// finishStreams waits until no stream runs, but not for ever.
+// finishStreams waits until no stream is running, or at most streamTimeout.
 func (l *Life) finishStreams(ctx context.Context) {
 	l.mu.Lock()
 	limit := l.streamTimeout

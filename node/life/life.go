@@ -44,45 +44,46 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Times and shares.
+// Timeouts, thresholds and intervals.
 const (
-	bootstrapDelay       = 3 * time.Second  // without an answer of a seed, before a node that joins is on its own
-	seedTimeout          = 15 * time.Second // and before it is ready: the first of a cluster has no other to meet
-	joinTimeout          = 15 * time.Minute // of joining
-	readyTimeout         = 15 * time.Minute // until a node is ready whatever is missing
-	joinMissingPerMille  = 50               // of 1000 bytes that may be missing when joining ends
-	readyMissingPerMille = 10               // of 1000 partitions that may lack something when the node is ready
-	defaultStreamTimeout = 30 * time.Second // for those that run when handover complete
+	bootstrapDelay       = 3 * time.Second  // before an admitted node that has met no member starts a new cluster
+	seedTimeout          = 15 * time.Second // before an Active node that has met no member reports ready
+	joinTimeout          = 15 * time.Minute // before a Joining node becomes Active despite missing data
+	readyTimeout         = 15 * time.Minute // before a node reports ready despite failing checks
+	joinMissingPerMille  = 50               // share of bytes that may be missing when a join ends
+	readyMissingPerMille = 10               // share of partitions that may be incomplete on a ready node
+	defaultStreamTimeout = 30 * time.Second // for streams still running after the handover
 
-	pollInterval     = time.Second            // between looks at how far things are
-	fastPollInterval = 100 * time.Millisecond // while the node joins: mostly there is nothing to wait for
-	compareInterval  = 5 * time.Second        // between requests to compare, while the state waits for it
+	pollInterval     = time.Second            // between progress checks
+	fastPollInterval = 100 * time.Millisecond // for joins and running streams, where the wait is usually short
+	compareInterval  = 5 * time.Second        // between requests for an anti-entropy round
 )
 
-// Conns leads to the other members; *conns.Set is one.
+// Conns provides connections to other members. *conns.Set implements it.
 type Conns interface {
 	Conn(id string) (grpc.ClientConnInterface, error)
 }
 
-// Copies tells what is where; *antientropy.Comparer does.
+// Copies reports the progress of replication. *antientropy.Comparer implements it.
 type Copies interface {
-	// Progress tells how much of what this node should hold and was used lately is here.
+	// Progress reports how much of this node's share of recently used objects it has.
 	Progress() (p antientropy.Progress, known bool)
-	// Left tells how much of what is here some successor has not confirmed.
+	// Left returns the number and size of the local objects that some successor has not yet
+	// confirmed.
 	Left() (objects, bytes int64, known bool)
-	// Wake asks for a comparison soon.
+	// Wake requests an anti-entropy round soon.
 	Wake()
 }
 
-// Config says which node it is.
+// Config configures a Life.
 type Config struct {
 	Membership *member.Membership
 	Conns      Conns
-	Copies     Copies                // nil: there is nothing to move
-	Streams    func() int            // that the node is answering; nil: none
-	OnReady    func(ready bool)      // called when the node becomes ready, and when it is no more; nil: none
-	Metrics    prometheus.Registerer // nil: none
-	Logger     *slog.Logger          // nil: silent
+	Copies     Copies                // if nil, there is no data to transfer
+	Streams    func() int            // returns the number of streams being served; optional
+	OnReady    func(ready bool)      // called when readiness changes; optional
+	Metrics    prometheus.Registerer // optional
+	Logger     *slog.Logger          // optional
 
 	// Obstacles returns Handover.Waiting and Handover.Declined. It may be nil.
 	Obstacles func() (waiting string, declined int64)
@@ -90,7 +91,7 @@ type Config struct {
 	Lost func() int64
 }
 
-// Life is that of one process of a node.
+// Life is the lifecycle state machine of a node process.
 type Life struct {
 	cfg     Config
 	log     *slog.Logger
@@ -98,48 +99,48 @@ type Life struct {
 	region  string
 	started time.Time
 	wake    work.Signal
-	gone    chan struct{} // closed when the node has left for good
+	gone    chan struct{} // closed when the node has left the cluster
 	ended   chan struct{} // closed when Run has returned
 
-	digest      uint64    // of the view when a comparison was asked for last; of Run alone
-	lastCompare time.Time // when that was; of Run alone
-	confirmedAt time.Time // since when other nodes have this one as active; zero: they have not; of Run alone
+	digest      uint64    // view digest at the last anti-entropy request; used only by Run
+	lastCompare time.Time // time of that request; used only by Run
+	confirmedAt time.Time // since when enough nodes list this one as active, or zero; used only by Run
 
 	admission admission
 
-	stateMu sync.Mutex // held to change the state
+	stateMu sync.Mutex // serializes state changes
 
-	mu            sync.Mutex // guards what follows
-	notReady      error      // why the node is not ready; nil: it is, once it is Active
+	mu            sync.Mutex // guards the fields below
+	notReady      error      // why an Active node is not ready; nil once it is
 	streamTimeout time.Duration
 	handover      Handover
-	peakBytes     int64 // bytes that were left when they were counted first
+	peakBytes     int64 // highest value of handover.Bytes; the total for Moved
 }
 
-// Handover is how far a node is that leaves.
+// Handover is the progress of a drain.
 type Handover struct {
-	Known   bool  // what is left has been counted
-	Objects int64 // that some successor has not confirmed
-	Bytes   int64 // of them
-	Streams int   // that the node is still answering
-	Gone    bool  // it has left, and its process ends
+	Known   bool  // Objects and Bytes have been counted
+	Objects int64 // objects that some successor has not confirmed
+	Bytes   int64 // total size of those objects
+	Streams int   // streams that the node is still serving
+	Gone    bool  // the node has left, and its process is exiting
 
 	Waiting  string // what blocks the drain and how to fix it; empty if nothing does
 	Declined int64  // objects that a successor will not store; they do not block the drain
 	Lost     int64  // objects that were corrupt here and have not been repaired
 }
 
-// ErrLast says that no node could take over what this one holds.
+// ErrLast is returned by Drain if no other node can take over the data.
 var ErrLast = errors.New("no other active node in the cluster is up to take over its data")
 
-// ErrEnded says that the process ends before the node has left. It goes on with it
-// when it is started again.
+// ErrEnded is returned by Life.Handover if the process is stopping before the node has left. The
+// drain resumes after a restart.
 var ErrEnded = errors.New("the node is shutting down; the drain resumes when it restarts")
 
 var errStarting = errors.New("starting")
 
-// New returns the life of a node that has not begun. It panics when the metrics are
-// registered already.
+// New returns a Life, which does nothing until Run is called. It panics if its metrics are already
+// registered.
 func New(cfg Config) *Life {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	if cfg.Streams == nil {
@@ -179,10 +180,12 @@ func (l *Life) register() {
 	})
 }
 
-// Gone returns a channel that is closed when the node has left for good.
+// Gone returns a channel that is closed when the node has left the cluster and its streams have
+// finished or timed out.
 func (l *Life) Gone() <-chan struct{} { return l.gone }
 
-// Run goes from state to state until ctx is done or the node has left. Call it once.
+// Run advances the node's state until ctx is done or the node has left. It must be called only
+// once.
 func (l *Life) Run(ctx context.Context) error {
 	defer close(l.ended)
 	for ctx.Err() == nil {
@@ -203,8 +206,8 @@ func (l *Life) Run(ctx context.Context) error {
 	return nil
 }
 
-// step does what the state asks for, and returns how long to wait before the next
-// look, 0 when there is nothing more to do.
+// step does the work of the current state and returns the delay until the next step, or 0 if there
+// is nothing more to do.
 func (l *Life) step(ctx context.Context) time.Duration {
 	switch l.cfg.Membership.Entry().State {
 	case ring.Joining:
@@ -223,7 +226,7 @@ func (l *Life) step(ctx context.Context) time.Duration {
 	}
 }
 
-// join ends joining when its time has come.
+// tryActivate makes a Joining node Active if its join is complete.
 func (l *Life) tryActivate(ctx context.Context) {
 	if !l.admitted(ctx) {
 		return
@@ -245,7 +248,7 @@ func (l *Life) tryActivate(ctx context.Context) {
 	l.log.InfoContext(ctx, "node has joined", "reason", reason, "duration_ms", time.Since(l.started).Milliseconds())
 }
 
-// joined tells whether joining is over, and why.
+// joinComplete reports whether the node may become Active, and the reason to log.
 func (l *Life) joinComplete() (reason string, done bool) {
 	switch {
 	case !l.metCluster():
@@ -273,8 +276,8 @@ func (l *Life) metCluster() bool {
 	}
 }
 
-// current tells whether the view, which is built a moment later, has the nodes as they are
-// known.
+// viewIsCurrent reports whether the view, which is built asynchronously, matches the nodes in the
+// member table.
 func (l *Life) viewIsCurrent() bool {
 	view := l.cfg.Membership.View()
 	for _, s := range l.cfg.Membership.Members() {
@@ -286,8 +289,8 @@ func (l *Life) viewIsCurrent() bool {
 	return true
 }
 
-// others counts the other nodes of the region that place as we do, are up, and are in
-// one of these states.
+// countOthers returns the number of other nodes in the region that are up, have a compatible spec
+// and are in one of the given states.
 func (l *Life) countOthers(states ...ring.State) int {
 	n, spec := 0, l.cfg.Membership.View().Spec()
 	for _, s := range l.cfg.Membership.Members() {
@@ -299,8 +302,8 @@ func (l *Life) countOthers(states ...ring.State) int {
 	return n
 }
 
-// compare asks for a comparison, at once where the placement is another one than the
-// last time, else from time to time.
+// requestCompare requests an anti-entropy round if the placement has changed or compareInterval has
+// passed since the last request.
 func (l *Life) requestCompare() {
 	if l.cfg.Copies == nil || !l.viewIsCurrent() {
 		return
@@ -312,8 +315,8 @@ func (l *Life) requestCompare() {
 	}
 }
 
-// Moved returns how much of what is to be moved has moved, in thousandths of its bytes.
-// ok: the node joins or leaves.
+// Moved returns the progress of a join or drain, in thousandths of the bytes to transfer. ok is
+// false if the node is neither joining nor leaving.
 func (l *Life) Moved() (perMille int, ok bool) {
 	var remaining, total int64
 	switch l.cfg.Membership.Entry().State {
@@ -335,7 +338,7 @@ func (l *Life) Moved() (perMille int, ok bool) {
 	return int(max(0, total-remaining) * 1000 / total), true
 }
 
-// why says how far a state is that is not Active.
+// progressError describes the state and progress of a node that is not Active.
 func (l *Life) progressError(state ring.State) error {
 	moved, _ := l.Moved()
 	return fmt.Errorf("the node is %s, %d%% done", state, moved/10)

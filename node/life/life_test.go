@@ -11,8 +11,8 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// The first node is active at once, and so are those that start with it: none of them
-// holds anything. They know that as soon as they meet.
+// The first node becomes active immediately. Nodes that start with it follow within seconds,
+// because there is no data to copy.
 func TestNodesOfANewClusterBecomeActiveAndReady(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
@@ -51,8 +51,6 @@ func TestMemberThatRestartsAloneBecomesReady(t *testing.T) {
 	})
 }
 
-// A node that joins others is active when it has most of what it is to hold, or after a
-// quarter of an hour.
 func TestJoinEndsAt95PercentOfTheDataOrAfter15Minutes(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
@@ -90,7 +88,6 @@ func TestJoinEndsAt95PercentOfTheDataOrAfter15Minutes(t *testing.T) {
 	}
 }
 
-// A node that joins while the only one that holds data goes down has none to wait for.
 func TestJoinEndsWhenTheOnlyNodeWithDataGoesDown(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
@@ -107,7 +104,8 @@ func TestJoinEndsWhenTheOnlyNodeWithDataGoesDown(t *testing.T) {
 	})
 }
 
-// What a restart is ready for, and when.
+// A ready node stays ready even if it later lacks data. After a restart, it waits for replication,
+// but at most 15 min.
 func TestRestartedNodeIsReadyOnceReplicatedOrAfter15Minutes(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
@@ -127,7 +125,7 @@ func TestRestartedNodeIsReadyOnceReplicatedOrAfter15Minutes(t *testing.T) {
 		for _, step := range []struct {
 			change func(c *fakeCopies)
 			after  time.Duration
-			want   string // of the reason; "": ready
+			want   string // substring of the error; "" means ready
 		}{
 			{func(*fakeCopies) {}, 10 * time.Second, "anti-entropy"},
 			{func(c *fakeCopies) { c.known = true }, 10 * time.Second, "not yet replicated"},
@@ -152,7 +150,6 @@ func TestRestartedNodeIsReadyOnceReplicatedOrAfter15Minutes(t *testing.T) {
 	})
 }
 
-// A node leaves when others hold what it holds, and not before; its streams may finish.
 func TestDrainWaitsForTheHandoverAndRunningStreams(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
@@ -206,7 +203,6 @@ func TestDrainWaitsForTheHandoverAndRunningStreams(t *testing.T) {
 	})
 }
 
-// The streams of a node that leaves may not take for ever.
 func TestDrainStopsWaitingForStreamsAfterTheTimeout(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
@@ -224,7 +220,6 @@ func TestDrainStopsWaitingForStreamsAfterTheTimeout(t *testing.T) {
 	})
 }
 
-// A node that is ended while it leaves goes on with that.
 func TestInterruptedDrainResumesAfterARestart(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
@@ -250,7 +245,7 @@ func TestInterruptedDrainResumesAfterARestart(t *testing.T) {
 		c.set(func(c *fakeCopies) { c.left = 0 })
 		<-p.Gone()
 		p.stop()
-		back := w.startSaved(2, fullyReplicated(), p.saved) // which is a join
+		back := w.startSaved(2, fullyReplicated(), p.saved) // a node that has left joins again
 		w.awaitState("n2", ring.Active, 10*time.Second)
 		if back.saved.saved.State != ring.Active {
 			t.Errorf("saved as %s", back.saved.saved.State)
@@ -258,7 +253,7 @@ func TestInterruptedDrainResumesAfterARestart(t *testing.T) {
 	})
 }
 
-// Who is the last cannot leave, nor one whose successors all go while it leaves.
+// The last active node refuses to drain, and a drain stalls if all successors go down.
 func TestNodeCannotLeaveWithoutAnActiveSuccessor(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {

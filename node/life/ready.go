@@ -21,7 +21,7 @@ const (
 	maxQueried       = 8 // nodes queried to find them
 	queryTimeout     = time.Second
 
-	// spread is the time that gossip needs to reach the other members, especially gateways,
+	// gossipDelay is the time that gossip needs to reach the other members, especially gateways,
 	// which cannot be queried.
 	gossipDelay = 2 * time.Second
 )
@@ -39,7 +39,7 @@ func (l *Life) Ready() error {
 	return l.notReady
 }
 
-// watch updates the readiness of a node that is not ready yet.
+// updateReadiness reruns the readiness checks, unless the node is already ready.
 func (l *Life) updateReadiness(ctx context.Context) {
 	l.mu.Lock()
 	prev := l.notReady
@@ -100,7 +100,8 @@ func (l *Life) check(ctx context.Context) error {
 	return nil
 }
 
-// partitions returns how many this node should hold.
+// partitions returns the number of partitions of which this node is a replica in the next
+// placement.
 func (l *Life) partitions() int {
 	view, n := l.cfg.Membership.View(), 0
 	self, _ := view.Find(l.self)
@@ -112,7 +113,7 @@ func (l *Life) partitions() int {
 	return n
 }
 
-// seen returns how many other nodes list this one as active, and how many must.
+// confirmations returns how many other nodes list this one as active, and how many must.
 func (l *Life) confirmations(ctx context.Context) (seen, wanted int) {
 	own := l.cfg.Membership.Entry()
 	var ids []string
@@ -135,7 +136,7 @@ func (l *Life) confirmations(ctx context.Context) (seen, wanted int) {
 	return seen, wanted
 }
 
-// views requests the member tables of a random sample of the nodes. It reorders ids.
+// views requests the member tables of a random sample of the given nodes. It reorders ids.
 func (l *Life) views(ctx context.Context, ids []string) iter.Seq[fanout.Result[*ringmodv1.GetViewResponse]] {
 	rand.Shuffle(len(ids), func(i, j int) { ids[i], ids[j] = ids[j], ids[i] })
 	return fanout.Stream(ctx, ids[:min(maxQueried, len(ids))], fanout.Call[*ringmodv1.GetViewResponse]{
@@ -146,7 +147,7 @@ func (l *Life) views(ctx context.Context, ids []string) iter.Seq[fanout.Result[*
 	})
 }
 
-// isActiveIn reports whether view lists this start of the node as active.
+// isActiveIn reports whether view lists the node as active with its current boot ID.
 func isActiveIn(view *ringmodv1.View, own ring.Member) bool {
 	return slices.ContainsFunc(view.GetMembers(), func(m *ringmodv1.Member) bool {
 		return m.GetId() == own.ID && fmt.Sprintf("%016x", m.GetBootId()) == own.Boot && m.GetState() == ringmodv1.MemberState_MEMBER_STATE_ACTIVE

@@ -10,7 +10,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-const maxListedFailures = 3 // in a JoinError
+const maxListedFailures = 3 // failures listed in the text of JoinError
 
 // outcome is the result of the attempts to join one address.
 type outcome int
@@ -28,13 +28,13 @@ type seedReport struct {
 	resolved bool                       // the seeds have been looked up
 	self     bool                       // the seeds include this process
 	first    bool                       // the first seed names only this process
-	addrs    []netip.AddrPort           // the addresses of the seeds
-	outcomes map[netip.AddrPort]outcome // of the seeds that are not up
-	failures []string                   // of all addresses, with their causes
+	addrs    []netip.AddrPort           // the resolved addresses of the seeds
+	outcomes map[netip.AddrPort]outcome // for the seeds that are not known to be up
+	failures []string                   // every failed address and lookup, with its cause
 	blocked  bool                       // some address is unreachable or has rejected this process
 }
 
-// err lists the failures.
+// err returns an error that lists the failures.
 func (s *seedReport) err() error {
 	if len(s.failures) == 0 {
 		return errors.New("no node in --join has responded yet")
@@ -46,7 +46,7 @@ func (s *seedReport) err() error {
 	return errors.New(text)
 }
 
-// publish reports the state of the attempts to join the wanted addresses.
+// publish stores a new seedReport with the results of the attempts to join the wanted addresses.
 func (r *rejoiner) publish(wanted []netip.AddrPort) {
 	isOwn := func(a netip.AddrPort) bool { return slices.Contains(r.own, a) }
 	s := &seedReport{resolved: true, addrs: r.seedAddrs, outcomes: make(map[netip.AddrPort]outcome), self: slices.ContainsFunc(r.seedAddrs, isOwn)}
@@ -80,7 +80,7 @@ func (r *rejoiner) publish(wanted []netip.AddrPort) {
 // or may start a new one. In other states, the error only reports that the process knows no other
 // member, and that a seed is unreachable or rejects it.
 func (m *Membership) JoinError() error {
-	// The report comes first: if it shows a successful attempt, the table has the result.
+	// Load the report first: if it shows a successful attempt, the table already has the result.
 	seeds := m.rejoin.report.Load()
 	members := m.Members()
 	if m.Entry().State != ring.Joining {
@@ -95,13 +95,15 @@ func (m *Membership) JoinError() error {
 	return seeds.err()
 }
 
-// admitted reports whether a Joining node has met an existing cluster, or may start one.
+// admitted reports whether a Joining node has met an existing cluster or may start a new one.
 //
-// Seeds that are not running look like seeds that are lost, so a node starts a cluster only if it is
-// a seed itself or one of its seeds is another new node. Meeting a gateway that knows no active node,
-// or the new nodes that it introduces, is enough only if no seed has failed to respond. The new nodes must also outnumber the
-// seeds that may belong to an existing cluster. A host that is off looks like one behind a firewall,
-// so the first seed alone disregards those.
+// A seed that is not running may still belong to an existing cluster. A node with seeds therefore
+// starts a cluster only if it is a seed itself, if a seed is another new node, or if it has met
+// another member (such as a gateway) and every seed has responded.
+//
+// The new nodes must also outnumber the seeds that are untried, unreachable or reject this node. A
+// host that is off looks like one behind a firewall, so only the first seed ignores unreachable
+// seeds.
 func (m *Membership) admitted(seeds *seedReport, members []Status) bool {
 	select {
 	case <-m.Joined():

@@ -25,7 +25,7 @@ func (w *world) startNew(n int, seeds ...int) *proc {
 
 func TestNewNodeStartsAClusterOnlyIfNoneSeemsToExist(t *testing.T) {
 	t.Parallel()
-	// Seeds 1 and 2 are as described. Nodes 3 and 4 are new.
+	// Seeds 1 and 2 are in the given state. Nodes 3 and 4 are new.
 	for _, test := range []struct {
 		name       string
 		state      outcome
@@ -177,7 +177,7 @@ func TestRemovedSeedCausesOneWarning(t *testing.T) {
 		inBubble(t, func(w *world) {
 			all := w.startAll(2, func(c *Config) { c.Seeds = append(c.Seeds, gossipAddr(3).String()) })
 			w.runUntilState(3, state)
-			all = append(all, w.startNew(4, 1, 3)) // it has never met the seed
+			all = append(all, w.startNew(4, 1, 3)) // n4 never reaches seed 3
 			time.Sleep(20 * time.Minute)
 			for _, p := range all {
 				if got := p.logs.count("delete it from --join and --view-from on all members"); got != 1 {

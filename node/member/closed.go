@@ -16,47 +16,47 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 )
 
-// The ports of gossip, as operators read them.
+// Names of the gossip ports, as shown to operators.
 const (
 	GossipTCP = "gossip-tcp"
 	GossipUDP = "gossip-udp"
 )
 
 const (
-	portProbeTick       = 5 * time.Second        // between looks at what is due; ports that fail are at each
-	portProbeInterval   = 15 * time.Second       // that each member is tried, or more seldom where there are many
-	portProbeSpacing    = 500 * time.Millisecond // between members, on average
+	portProbeTick       = 5 * time.Second        // how often due probes start; a failing port is probed on every tick
+	portProbeInterval   = 15 * time.Second       // minimum time between probes of a working port
+	portProbeSpacing    = 500 * time.Millisecond // times the number of members, the interval in large clusters
 	maxConcurrentProbes = 16
-	closedMinFailures   = 4                // in a row: fewer may be chance
-	closedAfter         = 20 * time.Second // by then a member that has died is known to be down
+	closedMinFailures   = 4                // consecutive failures before a port counts as closed
+	closedAfter         = 20 * time.Second // minimum time of failure; long enough to detect a dead member
 )
 
-// ClosedPort is one of another member that cannot be reached though the member is up.
+// ClosedPort is a gossip port that is unreachable although its member is up.
 type ClosedPort struct {
 	Member, Port, Addr string
-	Since              time.Time // when it could be reached last, or was tried first
-	Err                error     // nil: nothing came back
+	Since              time.Time // time of the last successful probe, or else of the first probe
+	Err                error     // nil if the probe timed out
 }
 
-// portWatch knows the ports of the other members. Gossip gets along with UDP or TCP alone, and tells
-// neither: it only becomes slow.
+// portMonitor tracks the reachability of other members' gossip ports. If only one of UDP and TCP is
+// blocked, gossip merely slows down, so the problem would otherwise go unnoticed.
 type portMonitor struct {
 	mu  sync.Mutex
 	all map[portKey]*portState
 }
 
-type portKey struct{ name, kind string } // name is that in gossip
+type portKey struct{ name, kind string } // name is the member's gossip name
 
 type portState struct {
 	member, addr string
-	lastProbe    time.Time // when it was tried
-	lastOK       time.Time // when it could be reached last, or was tried first
-	failures     int       // since then
-	failingSince time.Time // when the first of them was
+	lastProbe    time.Time
+	lastOK       time.Time // time of the last successful probe, or else of the first probe
+	failures     int       // consecutive failed probes
+	failingSince time.Time // time of the first of those failures
 	err          error
 }
 
-// Closed returns the ports that cannot be reached, sorted by member.
+// Closed returns the unreachable gossip ports of members that are up, sorted by member.
 func (m *Membership) Closed() []ClosedPort {
 	m.ports.mu.Lock()
 	defer m.ports.mu.Unlock()
@@ -70,7 +70,7 @@ func (m *Membership) Closed() []ClosedPort {
 	return closed
 }
 
-// tryPorts tries the ports of all members that are alive, again and again until ctx is done.
+// probePorts periodically probes the gossip ports of all live members until ctx is done.
 func (m *Membership) probePorts(ctx context.Context, list *memberlist.Memberlist) {
 	for work.Sleep(ctx, portProbeTick) == nil {
 		var probes errgroup.Group
@@ -84,7 +84,8 @@ func (m *Membership) probePorts(ctx context.Context, list *memberlist.Memberlist
 					_, err := list.Ping(to, net.UDPAddrFromAddrPort(in.gossip))
 					return err
 				},
-				// A claim to the id of another member means nothing to that one, of whatever version.
+				// The probe is a claim to this process's ID, which other members of any version
+				// ignore.
 				GossipTCP: func() error {
 					return list.SendReliable(&memberlist.Node{Name: to, Addr: in.gossip.Addr().AsSlice(), Port: in.gossip.Port()},
 						claim{m.id, bootNumber(m.boot), bootNumber(in.boot), time.Since(m.started)}.encode())
@@ -102,7 +103,7 @@ func (m *Membership) probePorts(ctx context.Context, list *memberlist.Memberlist
 	}
 }
 
-// forget leaves what is known of these.
+// retain deletes the state of all ports that do not belong to one of others.
 func (ps *portMonitor) retain(others []instance) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
@@ -118,7 +119,7 @@ func (ps *portMonitor) due(p portKey, interval time.Duration) bool {
 	return t == nil || t.failures > 0 || time.Since(t.lastProbe) >= interval
 }
 
-// note keeps what came of a try.
+// record stores the result of a probe.
 func (ps *portMonitor) record(p portKey, in instance, err error) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
@@ -144,7 +145,7 @@ func (ps *portMonitor) record(p portKey, in instance, err error) {
 	}
 }
 
-// isSilence tells of an error that says only that nothing came back.
+// isTimeout reports whether err means only that no response arrived.
 func isTimeout(err error) bool {
 	_, unanswered := errors.AsType[memberlist.NoPingResponseError](err)
 	timeout, ok := errors.AsType[net.Error](err)

@@ -14,7 +14,7 @@ func TestClosedReportsBlockedPortsOfLiveMembersOnly(t *testing.T) {
 	for _, tt := range []struct {
 		name string
 		cut  func(n *membertest.Network, a, b netip.AddrPort)
-		want string // of the first member
+		want string // result of Closed on the first member
 	}{
 		{"UDP blocked", func(n *membertest.Network, a, b netip.AddrPort) {
 			n.Split([]netip.AddrPort{a}, []netip.AddrPort{b}, membertest.Packets)

@@ -107,7 +107,7 @@ func TestDeadMemberIsMarkedDownThenForgottenAndCanRejoin(t *testing.T) {
 				if got := rest[0].status(dead.id).Entry.State; got != ring.Forgotten {
 					t.Errorf("state is %s, want forgotten", got)
 				}
-				// It returns, sees what was written, and outranks it.
+				// After a restart, the node overrides its tombstone with a higher epoch.
 				w.net.Join(gossipAddr(n))
 				back := w.start(w.config(n), gossipAddr(n))
 				took = within(t, convergeTimeout, func() bool { return converged(append(rest, back)...) })
@@ -232,7 +232,7 @@ func TestEntryAndLoadChangesReachAllMembers(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		t := w.t
-		version := "v1.2.3-0.20261122034240-0123456789ab" // the longest that a build has
+		version := "v1.2.3-0.20261122034240-0123456789ab" // a pseudo-version, the longest form that a build has
 		all := w.startAll(8, func(c *Config) { c.Entry.State, c.Version = ring.Joining, version+strings.Repeat(" ", maxVersionLen) })
 		if err := all[7].SetState(t.Context(), ring.Active); err != nil {
 			t.Fatal(err)
@@ -275,7 +275,7 @@ func TestForgetRemovesALiveMemberOnlyWithForce(t *testing.T) {
 			}
 		}
 		digest := rest[0].View().Digest()
-		for range 2 { // the second time changes nothing
+		for range 2 { // the second call is a no-op
 			if err := rest[0].Forget(t.Context(), "n4", false); err != nil {
 				t.Fatal(err)
 			}
@@ -294,7 +294,7 @@ func TestForgetRemovesALiveMemberOnlyWithForce(t *testing.T) {
 		if rest[0].View().Digest() != digest {
 			t.Error("after rejoining, the placement differs from the original one")
 		}
-		w.net.Isolate(back.addr) // still up for all others
+		w.net.Isolate(back.addr) // the others have not detected this yet
 		if err := rest[0].Forget(t.Context(), "n4", true); err != nil || rest[0].status("n4").Entry.State != ring.Forgotten {
 			t.Errorf("by force: %v, state %s", err, rest[0].status("n4").Entry.State)
 		}

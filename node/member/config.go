@@ -13,8 +13,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// complete checks the configuration, fills in the entry, and returns the address
-// to advertise.
+// complete validates the configuration, fills in the entry and returns the address to advertise.
 func (c *Config) complete() (netip.AddrPort, error) {
 	var zero netip.AddrPort
 	if n := len(c.Cluster); n < 1 || n > memberlist.LabelMaxSize {
@@ -58,11 +57,11 @@ func (c *Config) advertise() (netip.AddrPort, error) {
 	return netip.AddrPortFrom(addr, listen.Port()), nil
 }
 
-// maxVersion bounds the version in gossip, in bytes (NodeMeta).
+// maxVersionLen limits the length in bytes of the version in the gossip metadata.
 const maxVersionLen = 48
 
-// checkMetaSize refuses an entry that could outgrow memberlist's metadata:
-// memberlist would panic.
+// checkMetaSize returns an error if the entry could grow beyond memberlist's metadata limit, which
+// would make memberlist panic.
 func checkMetaSize(e ring.Member, version string) error {
 	e.Epoch, e.ReadOnly, e.State = ring.MaxEpoch, true, ring.Forgotten
 	e.Replicas = ring.ReplicaSetting{Count: ring.MaxReplicas, Generation: ring.MaxEpoch}

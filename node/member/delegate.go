@@ -11,8 +11,8 @@ import (
 
 const msgRejectedTable = "rejected member table"
 
-// delegate is called by memberlist, mostly with its lock held: nothing here calls
-// memberlist or keeps what it was given.
+// delegate implements memberlist's callbacks. Most of them run with memberlist's lock held, so they
+// must not call memberlist. They must not retain their arguments either.
 type delegate struct{ m *Membership }
 
 var (
@@ -22,7 +22,7 @@ var (
 	_ memberlist.PingDelegate  = delegate{}
 )
 
-// NodeMeta returns the own entry. New has checked that it fits the limit.
+// NodeMeta returns the encoded local entry. New has checked that it fits the size limit.
 func (d delegate) NodeMeta(int) []byte { return d.encode(d.m.ownMeta().encode()) }
 
 func (d delegate) encode(m proto.Message) []byte {
@@ -33,7 +33,7 @@ func (d delegate) encode(m proto.Message) []byte {
 	return b
 }
 
-// NotifyAlive refuses a node whose metadata is not that of a member.
+// NotifyAlive rejects a node with an invalid address or metadata.
 func (d delegate) NotifyAlive(n *memberlist.Node) error {
 	_, _, err := decodeNode(n)
 	if err != nil {
@@ -47,7 +47,7 @@ func (d delegate) NotifyJoin(n *memberlist.Node) { d.NotifyUpdate(n) }
 func (d delegate) NotifyUpdate(n *memberlist.Node) {
 	addr, md, err := decodeNode(n)
 	if err != nil {
-		return // NotifyAlive has counted it
+		return // already counted by NotifyAlive
 	}
 	if err := d.m.join(n.Name, addr, md); err != nil {
 		d.m.reject("rejected member entry", err)
@@ -56,7 +56,7 @@ func (d delegate) NotifyUpdate(n *memberlist.Node) {
 
 func (d delegate) NotifyLeave(n *memberlist.Node) { d.m.leave(n.Name) }
 
-// NotifyMsg takes claims to the own node id.
+// NotifyMsg handles a claim from another process that may use this node ID.
 func (d delegate) NotifyMsg(b []byte) {
 	c, ok := decodeClaim(b)
 	if !ok {
@@ -76,7 +76,7 @@ func (d delegate) GetBroadcasts(int, int) [][]byte { return nil }
 // LocalState returns the whole table.
 func (d delegate) LocalState(bool) []byte { return d.encode(d.m.Snapshot()) }
 
-// MergeRemoteState takes in the table of another member.
+// MergeRemoteState merges the table of another member.
 func (d delegate) MergeRemoteState(b []byte, _ bool) {
 	v, err := decodeView(b)
 	if err != nil {
@@ -94,7 +94,7 @@ func (d delegate) NotifyPingComplete(n *memberlist.Node, rtt time.Duration, _ []
 	d.m.setRTT(n.Name, rtt)
 }
 
-// decodeNode returns where a node gossips, and what it says of itself.
+// decodeNode returns a node's gossip address and decoded metadata.
 func decodeNode(n *memberlist.Node) (netip.AddrPort, meta, error) {
 	ip, ok := netip.AddrFromSlice(n.Addr)
 	ip = ip.Unmap()

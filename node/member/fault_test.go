@@ -20,7 +20,7 @@ func TestClusterConvergesWithin30sAfterAPartitionHeals(t *testing.T) {
 	t.Parallel()
 	durations := []time.Duration{20 * time.Second, time.Minute, 5 * time.Minute, 20 * time.Minute}
 	if testing.Short() {
-		durations = durations[:3] // TestMinorityForgetsNobody has one of the longest kind
+		durations = durations[:3] // TestOnlyTheMajoritySideOfAPartitionForgetsNodes covers 20 min
 	}
 	for _, duration := range durations {
 		t.Run(duration.String(), func(t *testing.T) {
@@ -60,7 +60,7 @@ func TestIsolatedMemberRejoinsAfterTheNetworkHeals(t *testing.T) {
 	})
 }
 
-// What one direction or one kind of traffic loses, the rest carries.
+// If one direction or one protocol is blocked, gossip gets through on the remaining paths.
 func TestPartialNetworkFailuresMarkNoMemberDown(t *testing.T) {
 	t.Parallel()
 	a, b := gossipAddr(1), gossipAddr(2)
@@ -137,7 +137,7 @@ func TestProcessWithAnotherClusterNameOrKeyIsRejected(t *testing.T) {
 	for _, tt := range []struct {
 		name                   string
 		edit                   func(*Config)
-		memberLog, outsiderLog string // say once
+		memberLog, outsiderLog string // text that each side must log once
 	}{
 		{"another cluster", func(c *Config) { c.Cluster = "other" }, "the peer belongs to another cluster", hintPeerClosed},
 		{"another key", func(c *Config) { c.KeyFile = key("theirs", 2) }, "the peer has a different gossip key", "the peer has a different gossip key"},
@@ -174,7 +174,8 @@ func TestProcessWithAnotherClusterNameOrKeyIsRejected(t *testing.T) {
 	}
 }
 
-// One of the seeds belongs to others. What it says about itself is not believed.
+// One seed belongs to another cluster and one is unreachable. The clusters stay separate, and each
+// bad seed is logged once.
 func TestSeedOfAnotherClusterDoesNotMergeTheClusters(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
@@ -298,7 +299,7 @@ func TestRestartedNodeRejoinsWithSavedOrCorruptState(t *testing.T) {
 		if err != nil || saved.Epoch < epoch || len(saved.Seeds) != 3 {
 			t.Fatalf("saved %+v, %v; want at least epoch %d", saved, err, epoch)
 		}
-		// Without its seeds it finds the others by what it has saved.
+		// Without seeds, the node finds the others through its saved addresses.
 		cfg.Seeds = nil
 		p = w.start(cfg, gossipAddr(5))
 		within(t, convergeTimeout, func() bool { return converged(append(all, p)...) })

@@ -23,7 +23,7 @@ import (
 const (
 	firstMessageTimeout = 10 * time.Second
 	messageTimeout      = 25 * time.Second       // two missed heartbeats
-	attemptDelay        = 500 * time.Millisecond // before the next address is tried as well
+	attemptDelay        = 500 * time.Millisecond // delay before the next address is tried concurrently
 )
 
 var followBackoff = work.Backoff{Min: 500 * time.Millisecond, Max: 5 * time.Second}
@@ -33,8 +33,8 @@ var (
 	errLostRace    = errors.New("another member responded first")
 )
 
-// Watch subscribes to WatchView on conn and calls hear with each message, until the member stops
-// responding, hear fails or ctx is done. self is the caller's ID.
+// Watch subscribes to WatchView on conn and calls handle with each message, until the member stops
+// responding, handle fails or ctx is done. self is the caller's ID.
 func Watch(ctx context.Context, conn grpc.ClientConnInterface, self string, handle func(*ringmodv1.WatchViewResponse) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -59,21 +59,21 @@ func Watch(ctx context.Context, conn grpc.ClientConnInterface, self string, hand
 	}
 }
 
-// try is what is known of an address.
+// followAttempt is the most recent attempt to follow an address.
 type followAttempt struct {
 	last time.Time
-	err  string // of the last attempt, logged once
+	err  string // kept so that a repeated error is logged only once
 }
 
-// lead is a member that may be followed.
+// candidate is a member that could be followed.
 type candidate struct {
 	addr string
-	id   string    // empty: not known
-	role ring.Role // 0: not known
-	down bool      // by what the last one said
+	id   string    // empty if unknown
+	role ring.Role // 0 if unknown
+	down bool      // according to the member that was last followed
 }
 
-// Run follows one member after the other until ctx is done.
+// Run follows a member, switching to another whenever the connection fails, until ctx is done.
 func (f *Follower) Run(ctx context.Context) error {
 	var loops sync.WaitGroup
 	defer loops.Wait()
@@ -87,7 +87,7 @@ func (f *Follower) Run(ctx context.Context) error {
 	return nil
 }
 
-// followText adds to why a member could not be asked what is wrong with its address.
+// explainFollowError appends advice to the text of a connection error if it recognizes the cause.
 func explainFollowError(text string) string {
 	switch {
 	case strings.Contains(text, "server preface"), strings.Contains(text, "HTTP/1"):
@@ -140,7 +140,7 @@ func (r *race) isOver() bool {
 	}
 }
 
-// claim calls accept unless another attempt has won. The caller wins if the result is nil.
+// tryWin calls accept unless another attempt has won. The caller wins if the result is nil.
 func (r *race) tryWin(accept func() error) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -154,7 +154,7 @@ func (r *race) tryWin(accept func() error) error {
 	return nil
 }
 
-// attempt follows l if it responds first, and logs the outcome.
+// attempt follows c if it responds first, and logs the outcome.
 func (f *Follower) attempt(ctx context.Context, r *race, c candidate, t *followAttempt) {
 	followed, err := f.follow(ctx, r, c)
 	switch {
@@ -171,8 +171,9 @@ func (f *Follower) attempt(ctx context.Context, r *race, c candidate, t *followA
 	}
 }
 
-// leads returns the nodes that are in and the seeds: those last that are down, and those
-// first whose last try is the longest ago.
+// candidates returns the seeds and the known nodes, or the saved addresses if no member is known
+// yet. The least recently tried come first, and nodes that are down come last. It also prunes
+// f.history to these addresses.
 func (f *Follower) candidates(ctx context.Context) []candidate {
 	var all []candidate
 	for _, a := range f.seeds.resolve(ctx) {
@@ -208,14 +209,14 @@ func (f *Follower) candidates(ctx context.Context) []candidate {
 	return all
 }
 
-// follow listens to one member until it falls silent, and reports whether it has said
-// anything of use.
+// follow applies the messages of one member until the watch fails. followed reports whether the
+// member won the race and at least one message was applied.
 func (f *Follower) follow(ctx context.Context, r *race, c candidate) (followed bool, err error) {
 	conn, err := f.dial(c)
 	if err != nil {
 		return false, err
 	}
-	defer func() { _ = conn.Close() }() // it says only that it was closed already
+	defer func() { _ = conn.Close() }() // Close fails only if the connection is already closed
 	ws := watchState{started: time.Now()}
 	err = Watch(ctx, conn, f.cfg.Self, func(msg *ringmodv1.WatchViewResponse) error {
 		apply := func() error { return f.applyMessage(&ws, msg) }
@@ -239,7 +240,8 @@ func (f *Follower) follow(ctx context.Context, r *race, c candidate) (followed b
 	return followed, err
 }
 
-// begin publishes the first view before Joined says that there is one.
+// markJoined publishes the first view and then closes the Joined channel, so that waiters see that
+// view.
 func (f *Follower) markJoined(ctx context.Context) {
 	select {
 	case <-f.joined.Opened():
@@ -249,7 +251,7 @@ func (f *Follower) markJoined(ctx context.Context) {
 	}
 }
 
-// dial prepares a connection.
+// dial returns a client for c, which connects on first use.
 func (f *Follower) dial(c candidate) (*grpc.ClientConn, error) {
 	options := wire.DialOptions(&wire.Pool{}, wire.Near)
 	creds := insecure.NewCredentials()

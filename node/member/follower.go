@@ -21,53 +21,54 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// believeAfter is how long a member has to be followed before it is believed alone.
+// authoritativeAfter is how long a member must be followed before its table replaces the local one
+// instead of being merged into it.
 const authoritativeAfter = 5 * time.Minute
 
 // FollowerConfig configures a Follower.
 type FollowerConfig struct {
-	// Cluster is the name of the cluster: members of another one are not followed.
-	// Required.
+	// Cluster is the cluster's name. Members of other clusters are not followed. Required.
 	Cluster string
-	// From is host:port of the gRPC services of members to start from. Required.
+	// From lists the gRPC addresses (host:port) of the members to contact first. Required.
 	From []string
 	// Saved are the gRPC addresses of nodes known before a restart. They are tried after From, until
 	// any member has responded.
 	Saved []string
-	// Credentials are those for a connection to this member. The id is empty and
-	// the role zero where only an address is known. nil: nothing is encrypted.
+	// Credentials returns the transport credentials for a connection to a member. id and role are
+	// zero if only the address is known. If Credentials is nil, connections are not encrypted.
 	Credentials func(id string, role ring.Role) credentials.TransportCredentials
-	// Dial connects to an address; nil means TCP.
+	// Dial connects to an address. If nil, TCP is used.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
-	// Resolver resolves the hosts of From; nil means net.DefaultResolver.
+	// Resolver resolves the host names in From. If nil, net.DefaultResolver is used.
 	Resolver Resolver
-	// Self is the own id, which Membership.Watchers shows; "" is not shown.
+	// Self is this process's ID, which the followed member lists in Membership.Watchers unless it
+	// is empty.
 	Self string
-	// OnTombstones is called with what the followed member tells of purges; nil: not called.
+	// OnTombstones, if set, receives the purge tombstones that the followed member sends.
 	OnTombstones func(ctx context.Context, tombstones []*ringmodv1.Tombstone)
-	// Refreshes take in the orders that the followed member sends; nil: these are ignored.
+	// Refreshes, if set, receives the refresh commands that the followed member sends.
 	Refreshes *refresh.Orders
-	// OnPrivate is called, again and again, with what is private to the followed member; nil:
-	// not called.
+	// OnPrivate, if set, is called repeatedly with the followed member's private module patterns
+	// (GOPRIVATE).
 	OnPrivate func(patterns string)
-	// OnArchive is called likewise with whether the followed member has an archive.
+	// OnArchive, if set, is called repeatedly with whether the followed member has an archive.
 	OnArchive func(exists bool)
 	// OnMessage, if set, receives each message in place of the four fields above.
 	OnMessage func(ctx context.Context, msg *ringmodv1.WatchViewResponse)
-	// NewView builds views; nil means ring.NewView.
+	// NewView builds views. If nil, ring.NewView is used.
 	NewView func(ring.Spec, *ring.Members) (*ring.View, error)
-	// Logger takes what an operator should know; nil discards it.
+	// Logger is optional.
 	Logger *slog.Logger
 }
 
-// Follower knows the cluster from one of its members, by WatchView, and is
-// none itself: for gateways that must not hold the gossip key. When that member falls
-// silent it takes another one, of those it was given or has learnt of; while there is none
-// it keeps what it knew last. All methods may be called concurrently.
+// Follower tracks the cluster through one member's WatchView stream, without being a member itself.
+// It is for gateways that must not have the gossip key. If the followed member stops responding,
+// the Follower switches to another configured or discovered one, and keeps its last view until it
+// finds one. It is safe for concurrent use.
 //
-// A member that has just begun knows little. So what it says is added to what was
-// known, by epoch, and replaces it only after 5 min: that ends what remained of a
-// cluster that was made anew under the old name.
+// A member that has just started may have an incomplete table. Its entries are therefore merged by
+// epoch at first, and replace the local table only after 5 min. Replacing removes stale entries if
+// the cluster was recreated under the same name.
 type Follower struct {
 	*roster
 
@@ -75,13 +76,13 @@ type Follower struct {
 	joined   *work.Latch
 	seeds    *seeds
 	attempts atomic.Uint64
-	failed   atomic.Uint64             // attempts
+	failed   atomic.Uint64             // number of failed attempts
 	spec     ring.Spec                 // guarded by mu
-	history  map[string]*followAttempt // by address; of Run alone
+	history  map[string]*followAttempt // by address; used only by Run
 }
 
-// NewFollower checks cfg. It sends nothing before Run; until then, and
-// until a member has answered, no member is in.
+// NewFollower validates cfg and returns a Follower. It makes no connections before Run, and its
+// view is empty until a member responds.
 func NewFollower(cfg FollowerConfig) (*Follower, error) {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	if cfg.NewView == nil {
@@ -112,13 +113,13 @@ func NewFollower(cfg FollowerConfig) (*Follower, error) {
 	return f, f.build(context.Background())
 }
 
-// Joined returns a channel that is closed once a member has told its view.
+// Joined returns a channel that is closed once the first view from a member has been published.
 func (f *Follower) Joined() <-chan struct{} { return f.joined.Opened() }
 
-// Stats returns what was counted; Joins are attempts to follow a member.
+// Stats returns the counters. Stats.Joins counts the attempts to follow a member.
 func (f *Follower) Stats() Stats { return f.stats(f.attempts.Load(), f.failed.Load()) }
 
-// Merge takes in a table that was fetched over GetView, as Membership does.
+// Merge merges a table that was fetched with GetView, like [Membership.Merge].
 func (f *Follower) Merge(v *ringmodv1.View) error {
 	if err := f.checkCluster(v); err != nil {
 		return err
@@ -131,15 +132,15 @@ func (f *Follower) Merge(v *ringmodv1.View) error {
 	return nil
 }
 
-// telling is what one member has told in one watch.
+// watchState accumulates the messages of one WatchView stream.
 type watchState struct {
 	started     time.Time
-	initialized bool // the first message was taken
+	initialized bool // the first message has been applied
 	spec        ring.Spec
 	members     ring.Members
 }
 
-// take takes in one message. An error means that its sender cannot be followed.
+// applyMessage applies one WatchView message. An error means that the sender must not be followed.
 func (f *Follower) applyMessage(ws *watchState, msg *ringmodv1.WatchViewResponse) error {
 	v := msg.GetView()
 	if err := f.checkCluster(v); err != nil {
@@ -174,7 +175,8 @@ func (f *Follower) checkCluster(v *ringmodv1.View) error {
 	return fmt.Errorf("the member belongs to cluster %q, not %q", v.GetCluster(), f.cfg.Cluster)
 }
 
-// decode adds the entries of v to what was told, but for what is wrong with them.
+// addEntries adds the entries of v to ws. It skips and counts those that are invalid or exceed
+// maxEntries.
 func (f *Follower) addEntries(ws *watchState, v *ringmodv1.View) {
 	for _, p := range v.GetMembers() {
 		e, err := decodeMember(p)
@@ -191,9 +193,9 @@ func (f *Follower) addEntries(ws *watchState, v *ringmodv1.View) {
 	ws.members.Observe(v.GetViewSeq())
 }
 
-// respec takes the spec of the cluster, of which the first message must have one. A
-// member that places otherwise than most others sees itself as the only owner, and is not
-// followed.
+// updateSpec sets the placement spec from p, which is required in the first message and optional
+// later. It rejects a spec that fewer than half of the nodes share, because a view built from it
+// would exclude most of the cluster.
 func (ws *watchState) updateSpec(p *ringmodv1.RingSpec, known *ring.Members) error {
 	if ws.initialized && p == nil {
 		return nil
@@ -220,8 +222,9 @@ func (ws *watchState) updateSpec(p *ringmodv1.RingSpec, known *ring.Members) err
 	return nil
 }
 
-// adopt makes what was told known. up tells of members whether they are up; the others stay
-// as they were, and are up if they are new. The caller holds mu.
+// commit applies ws to the roster. up has the reported liveness by member ID. Members missing from
+// it keep their status or, if they are new and not tombstones, count as up. The caller must hold
+// mu.
 func (f *Follower) commit(ws *watchState, up map[string]bool) {
 	before := f.members.All()
 	specChanged := f.spec.Hash() != ws.spec.Hash()

@@ -21,7 +21,6 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// A follower knows what the member it follows knows.
 func TestFollowerTracksMembershipChanges(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
@@ -68,7 +67,6 @@ func TestFollowerTracksMembershipChanges(t *testing.T) {
 	})
 }
 
-// One after the other is lost; what was known stays.
 func TestFollowerFailsOverAndKeepsItsViewWhileAllAreDown(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
@@ -109,12 +107,12 @@ func TestFollowerFailsOverAndKeepsItsViewWhileAllAreDown(t *testing.T) {
 	})
 }
 
-// teller is a member that says what a test wants.
+// scriptedMember is a ClusterService that sends a fixed list of WatchView messages.
 type scriptedMember struct {
 	ringmodv1.UnimplementedClusterServiceServer
 
 	messages []*ringmodv1.WatchViewResponse
-	err      error // after that; nil: messageTimeout
+	err      error // returned after the messages; if nil, the stream stays open
 }
 
 func (s *scriptedMember) WatchView(_ *ringmodv1.WatchViewRequest, stream grpc.ServerStreamingServer[ringmodv1.WatchViewResponse]) error {
@@ -135,7 +133,7 @@ func (p *grpcNetwork) serveMessages(addr string, messages ...*ringmodv1.WatchVie
 	})
 }
 
-// wholeView is what a member says first, whose table holds these entries.
+// fullView returns the first WatchView message of a member whose table has these entries.
 func fullView(entries ...ring.Member) *ringmodv1.WatchViewResponse {
 	var members ring.Members
 	for _, e := range entries {
@@ -146,13 +144,12 @@ func fullView(entries ...ring.Member) *ringmodv1.WatchViewResponse {
 	return &ringmodv1.WatchViewResponse{View: encodeView("test", ring.DefaultSpec(), &members)}
 }
 
-// A member that stands still is left.
 func TestFollowerDisconnectsFromMembersWithoutHeartbeats(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		servers := newGRPCNetwork(t)
-		servers.serveMessages("10.0.0.8:1")                                           // accepts and says nothing
-		servers.serveMessages("10.0.0.9:1", fullView(entry("n1", 5), entry("n2", 6))) // falls silent
+		servers.serveMessages("10.0.0.8:1")                                           // accepts the stream but sends nothing
+		servers.serveMessages("10.0.0.9:1", fullView(entry("n1", 5), entry("n2", 6))) // sends only one message
 		f := servers.follow(nil, "10.0.0.8:1", "10.0.0.9:1")
 		start := time.Now()
 		<-f.Joined()
@@ -214,8 +211,8 @@ func TestFollowerRejectsAnInvalidViewAndTriesAnotherMember(t *testing.T) {
 	}
 }
 
-// Members that begin know no others, and those of a cluster made anew know nothing
-// of the one before.
+// A member that has just started may have an incomplete table, so it must not replace the
+// follower's table immediately. It must do so eventually, in case the cluster was recreated.
 func TestFollowerReplacesItsTableOnlyAfterFiveMinutes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -226,7 +223,7 @@ func TestFollowerReplacesItsTableOnlyAfterFiveMinutes(t *testing.T) {
 		stop()
 		recreated := entry("n1", 2)
 		recreated.Addr = "10.0.0.77:8082"
-		// Signs of life, or else it would be left.
+		// Heartbeats keep the follower connected.
 		stop = servers.serve(firstAddr, func(r grpc.ServiceRegistrar) {
 			ringmodv1.RegisterClusterServiceServer(r, &heartbeatMember{first: fullView(recreated)})
 		})
@@ -242,7 +239,7 @@ func TestFollowerReplacesItsTableOnlyAfterFiveMinutes(t *testing.T) {
 	})
 }
 
-// ticker says one thing first and then that it is there.
+// heartbeatMember is a ClusterService that sends one message and then only heartbeats.
 type heartbeatMember struct {
 	ringmodv1.UnimplementedClusterServiceServer
 
@@ -261,7 +258,7 @@ func (s *heartbeatMember) WatchView(_ *ringmodv1.WatchViewRequest, stream grpc.S
 	return nil
 }
 
-// directory resolves what it was told.
+// mapResolver resolves host names from a map.
 type mapResolver struct {
 	mu  sync.Mutex
 	ips map[string]string
@@ -276,7 +273,6 @@ func (n *mapResolver) LookupNetIP(_ context.Context, _, host string) ([]netip.Ad
 	return nil, errors.New("lookup " + host + ": no such host")
 }
 
-// Names are looked up at each attempt.
 func TestFollowerResolvesNamesOnEachAttempt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -326,7 +322,8 @@ func TestNewFollowerRejectsInvalidConfig(t *testing.T) {
 	}
 }
 
-// certified returns the credentials of a member, from files as a process has them.
+// issueCredentials issues a certificate for a member and loads it from files, as a real process
+// does.
 func issueCredentials(t *testing.T, ca *identity.CA, role identity.Role, id string) *identity.Credentials {
 	t.Helper()
 	cert, key, err := ca.Issue(identity.Identity{Cluster: "test", Role: role, ID: id})
@@ -351,7 +348,6 @@ func issueCredentials(t *testing.T, ca *identity.CA, role identity.Role, id stri
 	return c
 }
 
-// With certificates it follows only a member that proves its id.
 func TestFollowerRejectsAMemberWithTheWrongCertificate(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -380,7 +376,8 @@ func TestFollowerRejectsAMemberWithTheWrongCertificate(t *testing.T) {
 	})
 }
 
-// Nothing that a member sends breaks a follower.
+// FuzzFollowerTakes checks that no WatchView message makes a Follower panic or store an invalid
+// entry.
 func FuzzFollowerTakes(f *testing.F) {
 	good := fullView(entry("n1", 5), entry("n2", 6))
 	good.Down = []string{"n2", "n9"}
@@ -413,12 +410,11 @@ func FuzzFollowerTakes(f *testing.F) {
 			}
 		}
 		if err := follower.build(t.Context()); err != nil && len(follower.Members()) < 100 {
-			t.Error(err) // so few can be placed always
+			t.Error(err) // a table this small should always be placeable
 		}
 	})
 }
 
-// A table that is too large is cut.
 func TestFollowerKeepsAtMostMaxEntries(t *testing.T) {
 	t.Parallel()
 	f, err := NewFollower(FollowerConfig{Cluster: "test", From: []string{"h:1"}})

@@ -20,18 +20,18 @@ import (
 )
 
 const (
-	gatewayReportTTL = time.Minute // that a report is passed on for
+	gatewayReportTTL = time.Minute
 	maxGateways      = 1024
-	maxCertificates  = 8 // in a report
+	maxCertificates  = 8 // per report
 )
 
-// reports are those of gateways that have told this member how they do.
+// gatewayReports holds the latest status report of each gateway that reports to this member.
 type gatewayReports struct {
 	mu  sync.Mutex
 	all map[gatewayKey]receivedReport
 }
 
-// gateway tells gateways apart.
+// gatewayKey identifies a gateway. The ID is not enough, because gateways may share a certificate.
 type gatewayKey struct{ id, host, address string }
 
 type receivedReport struct {
@@ -39,7 +39,8 @@ type receivedReport struct {
 	at     time.Time
 }
 
-// ReportGateway implements ClusterService. A gateway speaks for itself alone.
+// ReportGateway implements ClusterService. An authenticated caller may report only under its own
+// ID.
 func (s *service) ReportGateway(ctx context.Context, req *ringmodv1.ReportGatewayRequest) (*ringmodv1.ReportGatewayResponse, error) {
 	r := req.GetReport()
 	if err := ring.CheckName("gateway id", r.GetId(), 1, ring.MaxIDLen); err != nil {
@@ -54,7 +55,8 @@ func (s *service) ReportGateway(ctx context.Context, req *ringmodv1.ReportGatewa
 	return &ringmodv1.ReportGatewayResponse{}, nil
 }
 
-// hear keeps a report, unless there are too many.
+// add stores a sanitized copy of r. It returns false if r is from a new gateway and maxGateways is
+// reached.
 func (g *gatewayReports) add(r *ringmodv1.GatewayReport) bool {
 	r = proto.CloneOf(r)
 	for _, text := range []*string{&r.Region, &r.Version, &r.LastError, &r.Host, &r.Address} {
@@ -78,12 +80,13 @@ func (g *gatewayReports) add(r *ringmodv1.GatewayReport) bool {
 	return true
 }
 
-// expire forgets what is too old to be passed on. The caller holds mu.
+// expire deletes reports older than gatewayReportTTL. The caller must hold mu.
 func (g *gatewayReports) expire() {
 	maps.DeleteFunc(g.all, func(_ gatewayKey, h receivedReport) bool { return time.Since(h.at) >= gatewayReportTTL })
 }
 
-// Gateways returns what gateways have told this member of themselves within a minute.
+// Gateways returns the latest report of each gateway that has reported to this member in the last
+// minute.
 func (m *Membership) Gateways() []*ringmodv1.GatewayReport {
 	m.gateways.mu.Lock()
 	defer m.gateways.mu.Unlock()

@@ -16,21 +16,22 @@ import (
 
 const (
 	guardTick          = time.Second
-	duplicateGrace     = 3 * time.Second  // within which a rival that lives has sent a claim
-	claimRetryInterval = 15 * time.Second // once it had its chance
-	ageMargin          = 5 * time.Second  // ages closer than this are equal, the smaller boot id stays
+	duplicateGrace     = 3 * time.Second  // time for a running duplicate to send its claim
+	claimRetryInterval = 15 * time.Second // between claims once duplicateGrace has passed
+	ageMargin          = 5 * time.Second  // closer ages are a tie, which the smaller boot ID wins
 	claimKind          = 1
-	claimHeaderLen     = 25 // bytes before the id
+	claimHeaderLen     = 25 // bytes before the node ID
 )
 
-// rival is what is known of an instance that bears the own node id.
+// duplicate tracks the conflict with another instance that uses this process's node ID.
 type duplicate struct {
-	lastClaim time.Time // when the last claim was sent
-	lost      bool      // it has shown to be younger
+	lastClaim time.Time // when the last claim was sent to it
+	lost      bool      // its claim showed that it is the process that must stop
 }
 
-// claim is what a process says to another one with its node id: 0x01, three big-endian uint64
-// (boot id of the sender, boot id of the receiver, age of the sender in ms) and the node id.
+// claim is the message by which two processes with the same node ID decide which one keeps running.
+// It is encoded as 0x01, three big-endian uint64 values (sender's boot ID, receiver's boot ID,
+// sender's age in ms) and the node ID.
 type claim struct {
 	id       string
 	from, to uint64 // boot ids
@@ -57,7 +58,8 @@ func decodeClaim(b []byte) (claim, bool) {
 	}, true
 }
 
-// judge answers a claim: an error if this process is the one to stop.
+// handleClaim compares a received claim with age, the uptime of this process. It returns an error
+// matching ErrDuplicate if this process must stop, and ignores claims that are not meant for it.
 func (t *table) handleClaim(c claim, age time.Duration) error {
 	own := bootNumber(t.boot)
 	if c.id != t.id || c.to != own || c.from == own {
@@ -87,7 +89,8 @@ func (t *table) handleClaim(c claim, age time.Duration) error {
 	return nil
 }
 
-// rivals returns the instances that are due for a claim, each with the boot id in it.
+// dueDuplicates returns the other instances with this node ID that are due for a claim, by boot ID,
+// and records the claims as sent.
 func (t *table) dueDuplicates(ctx context.Context) map[uint64]memberlist.Node {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -102,7 +105,7 @@ func (t *table) dueDuplicates(ctx context.Context) map[uint64]memberlist.Node {
 		}
 		if in.dup.lastClaim.IsZero() {
 			level := slog.LevelWarn
-			if time.Since(t.started) < time.Minute { // it may be what is left of the last life
+			if time.Since(t.started) < time.Minute { // it may be a stale record of the previous run
 				level = slog.LevelInfo
 			}
 			t.log.Log(ctx, level, "another process with this node ID appears to be running", "member", t.id, "gossip", in.gossip.String())
@@ -113,9 +116,10 @@ func (t *table) dueDuplicates(ctx context.Context) map[uint64]memberlist.Node {
 	return due
 }
 
-// mustRewrite reports whether the table holds something else than the own entry and
-// this process should say so. A rival that is alive gets time to show itself first, so
-// that two processes do not write the entry in turns.
+// mustRewrite reports whether the local entry needs a new epoch, because the table has lost or
+// replaced it, or because it must adopt a replica setting or an inherited state. If a live
+// duplicate replaced it, the conflict first gets duplicateGrace to resolve, so that the two
+// processes do not keep overwriting each other.
 func (t *table) mustRewrite() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -134,7 +138,8 @@ func (t *table) mustRewrite() bool {
 	return !alive || in.dup.lost || time.Since(in.since) >= duplicateGrace
 }
 
-// guardOwn keeps the own entry standing, and others informed of it.
+// maintainLocalEntry runs until ctx is done. It broadcasts metadata changes, sends claims to
+// duplicates, rewrites the local entry when necessary, and closes Joined after the first merge.
 func (m *Membership) maintainLocalEntry(ctx context.Context, list *memberlist.Memberlist) {
 	var claims sync.WaitGroup
 	defer claims.Wait()
@@ -152,7 +157,7 @@ func (m *Membership) maintainLocalEntry(ctx context.Context, list *memberlist.Me
 		}
 		for boot, to := range m.dueDuplicates(ctx) {
 			msg := claim{m.id, bootNumber(m.boot), boot, time.Since(m.started)}.encode()
-			claims.Go(func() { // either way may be cut; it is repeated while both are alive
+			claims.Go(func() { // UDP or TCP may be blocked; claims repeat while both processes run
 				_ = list.SendBestEffort(&to, msg)
 				_ = list.SendReliable(&to, msg)
 			})
@@ -161,7 +166,7 @@ func (m *Membership) maintainLocalEntry(ctx context.Context, list *memberlist.Me
 		if m.mustRewrite() {
 			m.rewrite(ctx)
 		}
-		if merged && alone { // and the state of an earlier life is the own one
+		if merged && alone { // any state inherited from a previous run has been applied by now
 			alone = false
 			m.joined.Open()
 			m.firstMerge.Notify()
@@ -179,8 +184,9 @@ func (m *Membership) rewrite(ctx context.Context) {
 	m.log.InfoContext(ctx, "local member entry updated", "state", own.State.String(), "epoch", own.Epoch, "epoch_before", oldEpoch)
 }
 
-// update gives memberlist the metadata of now. Waiting longer than a moment is of
-// use only to a process that stops afterwards.
+// broadcastMeta makes memberlist broadcast the current metadata and waits up to wait for it to be
+// sent. Only a process that is about to stop needs to wait; others pass 1 ns, because 0 means no
+// limit.
 func (m *Membership) broadcastMeta(ctx context.Context, list *memberlist.Memberlist, wait time.Duration) {
 	m.updating.lock()
 	defer m.updating.unlock()

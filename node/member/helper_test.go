@@ -18,18 +18,18 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// repaired is when all know what was gossiped: mostly that takes half a second,
-// but gossip may pass a member by, and one of the next full exchanges has to tell it.
+// convergeTimeout is how long a change may take to reach all members. It usually takes half a
+// second, but gossip can miss a member, which then needs a later push/pull.
 const convergeTimeout = time.Minute
 
-// world is a cluster in one bubble.
+// world is a simulated cluster in a synctest bubble.
 type world struct {
 	t   *testing.T
 	net *membertest.Network
 	all []*proc
 }
 
-// proc is one process of it.
+// proc is a running member of a world.
 type proc struct {
 	*Membership
 	t         *testing.T
@@ -39,7 +39,7 @@ type proc struct {
 	logs      *logBuffer
 	cancel    context.CancelFunc
 	done      chan struct{}
-	err       error // of Run, once done is closed
+	err       error // result of Run; valid once done is closed
 }
 
 type logBuffer struct {
@@ -59,7 +59,7 @@ func (l *logBuffer) count(text string) int {
 	return strings.Count(l.b.String(), text)
 }
 
-// inBubble runs f in virtual time, and ends all processes after it.
+// inBubble runs f in virtual time and then stops all processes.
 func inBubble(t *testing.T, f func(w *world)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -71,7 +71,7 @@ func inBubble(t *testing.T, f func(w *world)) {
 			for _, p := range w.all {
 				<-p.done
 			}
-			time.Sleep(time.Minute) // for the timers of memberlist
+			time.Sleep(time.Minute) // let memberlist's timers expire
 			if t.Failed() {
 				for _, p := range w.all {
 					p.logs.mu.Lock()
@@ -88,7 +88,8 @@ func gossipAddr(n int) netip.AddrPort {
 	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, byte(n >> 8), byte(n)}), 8083)
 }
 
-// config describes the node n1 at the address at(1), and so on. All know at(1).
+// config returns the configuration of node number n, whose ID is "n1", "n2" and so on. Its seed is
+// gossipAddr(1).
 func (w *world) config(n int) Config {
 	return Config{
 		Cluster: "test",
@@ -110,7 +111,7 @@ func (w *world) open(addr netip.AddrPort) *membertest.Transport {
 	return tr
 }
 
-// start runs cfg at an address.
+// start runs a member with cfg at addr.
 func (w *world) start(cfg Config, addr netip.AddrPort) *proc {
 	w.t.Helper()
 	p := &proc{t: w.t, id: cfg.Entry.ID, addr: addr, logs: &logBuffer{}, done: make(chan struct{})}
@@ -134,7 +135,7 @@ func (w *world) start(cfg Config, addr netip.AddrPort) *proc {
 	return p
 }
 
-// startAll starts n1 to nN, and waits until all see all.
+// startAll starts nodes 1 to n and waits until they converge.
 func (w *world) startAll(n int, edit ...func(*Config)) []*proc {
 	w.t.Helper()
 	var all []*proc
@@ -149,7 +150,7 @@ func (w *world) startAll(n int, edit ...func(*Config)) []*proc {
 	return all
 }
 
-// kill ends a process as kill -9 does.
+// kill stops the process without notifying other members, like kill -9.
 func (p *proc) kill() {
 	if err := p.transport.Shutdown(); err != nil {
 		p.t.Error(err)
@@ -162,7 +163,7 @@ func (p *proc) stop() {
 	<-p.done
 }
 
-// sees returns the ids that p holds for up.
+// upIDs returns the IDs of the members that p considers up.
 func (p *proc) upIDs() []string {
 	var ids []string
 	for _, s := range p.Members() {
@@ -187,7 +188,8 @@ func (p *proc) inView(id string) bool {
 	return ok
 }
 
-// converged reports whether all see all, and place alike.
+// converged reports whether each process considers exactly the given ones up, and all have the same
+// placement.
 func converged(all ...*proc) bool {
 	var ids []string
 	for _, p := range all {
@@ -202,7 +204,7 @@ func converged(all ...*proc) bool {
 	return true
 }
 
-// within waits for ok and returns how long it took.
+// within waits until ok returns true and returns the elapsed time. It fails the test after limit.
 func within(t *testing.T, limit time.Duration, ok func() bool) time.Duration {
 	t.Helper()
 	start := time.Now()
@@ -215,13 +217,13 @@ func within(t *testing.T, limit time.Duration, ok func() bool) time.Duration {
 	return time.Since(start)
 }
 
-// memState keeps a Saved, and counts.
+// memState is an in-memory State that counts saves and rejects decreasing epochs.
 type memState struct {
 	mu    sync.Mutex
 	saved Saved
 	saves int
 	err   error
-	block chan struct{} // Save waits for its end; nil: not
+	block chan struct{} // if not nil, Save blocks until it is closed
 }
 
 func (s *memState) Load() (Saved, error) {

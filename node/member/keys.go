@@ -17,15 +17,15 @@ import (
 	"github.com/ringmod/ringmod/internal/config/textfile"
 )
 
-// keyring is memberlist's, kept equal to a file.
+// keyring keeps a memberlist.Keyring in sync with a key file.
 type keyring struct {
 	path string
 	log  *slog.Logger
 	ring *memberlist.Keyring
 
-	mu      sync.Mutex // guards what follows, and held to change ring
-	text    []byte     // of the file, as applied last
-	lastErr string     // what went wrong last, logged once; of refresh alone
+	mu      sync.Mutex // guards text and serializes changes to ring
+	text    []byte     // the file content that was last applied
+	lastErr string     // kept so that an error is logged only once; used only by refresh
 }
 
 func openKeyring(path string, log *slog.Logger) (*keyring, error) {
@@ -37,7 +37,7 @@ func openKeyring(path string, log *slog.Logger) (*keyring, error) {
 	return k, k.reload()
 }
 
-// refresh reloads and logs what is new.
+// refresh reloads the file and logs a new primary key or a new error.
 func (k *keyring) refresh(ctx context.Context) {
 	before := k.primary()
 	err := k.reload()
@@ -55,7 +55,7 @@ func (k *keyring) refresh(ctx context.Context) {
 
 func (k *keyring) primary() []byte { return k.ring.GetPrimaryKey() }
 
-// reload makes the ring hold what the file holds.
+// reload reads the file and applies its keys if it has changed.
 func (k *keyring) reload() error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -77,8 +77,9 @@ func (k *keyring) reload() error {
 	return nil
 }
 
-// apply removes only ever the last key: memberlist removes in place, which a concurrent
-// decryption would see as keys out of order.
+// apply sets the ring's keys to want, with want[0] as the primary key. It always removes the last
+// key, because memberlist removes keys in place and a concurrent decryption would otherwise see
+// them shift.
 func (k *keyring) apply(want [][]byte) error {
 	err := k.addAll(want)
 	if err == nil {
@@ -90,7 +91,7 @@ func (k *keyring) apply(want [][]byte) error {
 	for keys := k.ring.GetKeys(); err == nil && slices.ContainsFunc(keys, unwanted); keys = k.ring.GetKeys() {
 		err = k.ring.RemoveKey(keys[len(keys)-1])
 	}
-	return errors.Join(err, k.addAll(want)) // those that were in the way
+	return errors.Join(err, k.addAll(want)) // restore wanted keys that were removed to reach unwanted ones
 }
 
 func (k *keyring) addAll(keys [][]byte) error {
@@ -102,13 +103,13 @@ func (k *keyring) addAll(keys [][]byte) error {
 	return nil
 }
 
-// parseKeys reads a key per line; empty lines and those that begin with # are comments.
+// parseKeys parses one key per line. It skips empty lines and lines that start with #.
 func parseKeys(text string) ([][]byte, error) {
 	var keys [][]byte
 	n := 0
 	for line := range strings.Lines(text) {
 		n++
-		line = strings.Trim(line, "[], \t\n") // a keyring of Consul or Serf is a list in JSON
+		line = strings.Trim(line, "[], \t\n") // also accept the JSON lists of Consul and Serf keyrings
 		if line == "" || strings.HasPrefix(line, "#") {
 			continue
 		}
@@ -124,7 +125,7 @@ func parseKeys(text string) ([][]byte, error) {
 	return keys, nil
 }
 
-// parseKey reads base64 with or without its final =, in either alphabet, else hex.
+// parseKey decodes a key in standard or URL-safe base64, with optional padding, or else in hex.
 func parseKey(text string) ([]byte, error) {
 	digits := strings.NewReplacer("-", "+", "_", "/").Replace(strings.TrimRight(text, "="))
 	key, base64Err := base64.RawStdEncoding.DecodeString(digits)

@@ -43,7 +43,7 @@ func TestGossipKeyFileAcceptsCommonFormats(t *testing.T) {
 	}
 }
 
-// A new key would fit no other member.
+// The error must not suggest generating a key, which would not match that of the other members.
 func TestInvalidKeyErrorAdvisesCopyingFromAnotherMember(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
@@ -59,7 +59,8 @@ func TestInvalidKeyErrorAdvisesCopyingFromAnotherMember(t *testing.T) {
 	}
 }
 
-// Keys are of a length that gossip can use, and the base64 of one is that key.
+// FuzzParseKeys checks that parsed keys have a valid length, and that a valid key in standard
+// base64 is parsed correctly.
 func FuzzParseKeys(f *testing.F) {
 	for _, seed := range []string{"", "QUJDREVGR0hJSktMTU5PUA==", "#\n\"QUJDREVGR0hJSktMTU5PUA\", # a", "[a=b]", strings.Repeat("0f", 32)} {
 		f.Add(seed)

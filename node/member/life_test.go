@@ -8,13 +8,14 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// goesOn makes a configuration that lets the node go on as what it was.
+// resumeFrom configures a node to resume the lifecycle state of its previous run, with state as its
+// storage.
 func resumeFrom(state State) func(*Config) {
 	return func(c *Config) { c.Entry.State, c.State = ring.Joining, state }
 }
 
-// What a node begins as, by what its data folder says, and what it becomes when it hears
-// what the others know of an earlier life.
+// A node starts in the state saved in its data directory, and corrects it once it receives the
+// other members' entry for its previous run.
 func TestRestartedNodeCombinesSavedAndGossipedState(t *testing.T) {
 	t.Parallel()
 	const none = ring.State(0)
@@ -23,7 +24,7 @@ func TestRestartedNodeCombinesSavedAndGossipedState(t *testing.T) {
 		initial, final ring.State
 	}{
 		{none, none, ring.Joining, ring.Joining},
-		{none, ring.Active, ring.Joining, ring.Active}, // has lost its disk
+		{none, ring.Active, ring.Joining, ring.Active}, // the data directory was lost
 		{none, ring.Leaving, ring.Joining, ring.Leaving},
 		{none, ring.Joining, ring.Joining, ring.Joining},
 		{none, ring.Left, ring.Joining, ring.Joining},
@@ -70,7 +71,7 @@ func TestRestartedNodeCombinesSavedAndGossipedState(t *testing.T) {
 	}
 }
 
-// live runs node n, which ends in a state.
+// runUntilState starts node n and stops it again, leaving its entry in the state last.
 func (w *world) runUntilState(n int, last ring.State) {
 	w.t.Helper()
 	p := w.start(w.config(n), gossipAddr(n))
@@ -91,8 +92,8 @@ func (w *world) runUntilState(n int, last ring.State) {
 	}
 }
 
-// The first node of a cluster has no member to join, and is of use at once. So is one whose
-// data folder is of a version that knew no states.
+// This holds for the first node of a new cluster, and for a node whose data directory was written
+// by a release that did not save the state.
 func TestNodeWithoutSeedsOrSavedLifecycleStateStartsActive(t *testing.T) {
 	t.Parallel()
 	for _, saved := range []Saved{{}, {Epoch: 7, Seeds: []string{gossipAddr(9).String()}}} {
@@ -109,7 +110,7 @@ func TestNodeWithoutSeedsOrSavedLifecycleStateStartsActive(t *testing.T) {
 	}
 }
 
-// A node that was forgotten while it ran, in a cut, has its data and is back as it was.
+// The node still has its data, so it does not need to join again.
 func TestNodeForgottenDuringAPartitionReturnsAsActive(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {

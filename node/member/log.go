@@ -15,13 +15,14 @@ import (
 
 const (
 	logLineMax        = 400 // bytes; memberlist prints metadata as lists of numbers
-	logBurst          = 20  // lines at once
+	logBurst          = 20  // lines per logWindow
 	logWindow         = 10 * time.Second
-	logRepeatInterval = time.Hour // between two lines that say the same
-	maxLogHistory     = 256       // lines that are remembered
+	logRepeatInterval = time.Hour // minimum time between identical lines
+	maxLogHistory     = 256       // lines remembered to detect repeats
 )
 
-// hints are what memberlist's words mean to an operator. It has no error values for them.
+// hints maps substrings of memberlist's messages to explanations for operators. memberlist exports
+// no error values for these conditions.
 var hints = [...]struct{ substr, hint string }{
 	{"with unacceptable label", "the peer belongs to another cluster"},
 	{"received invalid msgType", "not a gossip port: --join needs the port of a member's --gossip-addr, 8083 by default"},
@@ -59,15 +60,15 @@ func joinFailure(err error, addr string) (outcome, string) {
 	switch explained := explain(text); {
 	case explained != text:
 		return rejected, explained
-	case strings.Contains(text, "refused"): // Windows says "actively refused it"
+	case strings.Contains(text, "refused"): // on Windows, the text is "actively refused it"
 		return absent, text + ": check that the member is running and that this is its --gossip-addr"
 	default:
 		return unreachable, text + ": check that the machine is up and that firewalls allow this port for TCP and UDP"
 	}
 }
 
-// logWriter takes memberlist's lines. What remotes send makes it write most of
-// them, so warnings and errors are limited to 20 in 10 s, and each comes once in an hour.
+// logWriter forwards memberlist's log lines to slog. Remote input triggers most of them, so lines
+// above debug level are limited to 20 per 10 s, and identical warnings and errors to one per hour.
 type logWriter struct {
 	log   *slog.Logger
 	limit logLimiter
@@ -101,15 +102,17 @@ func (w *logWriter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// isUsual reports whether memberlist complains of what happens whenever a process stops, or is
-// back before the others have missed it: they still ping the one before. A stream without a
-// label is of no member, which all have one: a probe, or a client at the wrong port.
+// isBenign reports whether a memberlist message is expected in normal operation. That covers errors
+// caused by a process stopping, pings for the previous instance of a process that restarted
+// quickly, and streams without a label, which come from health probes or misdirected clients and
+// never from members.
 func isBenign(text string) bool {
 	return strings.Contains(text, net.ErrClosed.Error()) || strings.Contains(text, "Got ping for unexpected node") ||
 		strings.HasSuffix(text, "Failed fallback TCP ping: EOF") || strings.Contains(text, `unacceptable label ""`)
 }
 
-// withoutPort cuts a line before the port of the remote end, which is another one each time.
+// withoutPort truncates a line before the remote port, which differs for each connection and would
+// hide repeats.
 func withoutPort(text string) string {
 	if i := strings.Index(text, "from="); i >= 0 {
 		return text[:max(i, strings.LastIndexByte(text, ':'))]
@@ -117,7 +120,7 @@ func withoutPort(text string) string {
 	return text
 }
 
-// limiter lets 20 lines in 10 s pass, and no text twice in an hour. The zero value is ready
+// logLimiter allows 20 lines per 10 s and suppresses repeats for an hour. The zero value is ready
 // for use.
 type logLimiter struct {
 	mu          sync.Mutex
@@ -127,8 +130,9 @@ type logLimiter struct {
 	dropped     int
 }
 
-// allow reports whether another line may be written, and how many were not before it. The
-// empty text may be repeated.
+// allow reports whether a line may be logged. For the first line of a window, it also returns the
+// number of lines that the rate limit dropped in the previous one. An empty text is never treated
+// as a repeat.
 func (l *logLimiter) allow(text string) (dropped int, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -156,7 +160,8 @@ func (l *logLimiter) allow(text string) (dropped int, ok bool) {
 
 var logLine = regexp.MustCompile(`^[^\[]*\[(DEBUG|INFO|WARN|ERR)(?:OR)?\] (?:memberlist: )?(.*)$`)
 
-// parseLine splits a line of memberlist. A line without a level is a warning.
+// parseLine returns the level and text of a memberlist log line. A line without a level is a
+// warning.
 func parseLine(line string) (level slog.Level, text string) {
 	level, text = slog.LevelWarn, plain.Line(line, logLineMax)
 	if m := logLine.FindStringSubmatch(text); m != nil {

@@ -48,8 +48,7 @@ const (
 	discoveryWindow = 5 * time.Second
 )
 
-// ErrDuplicate is returned by Run when another process that has run for longer
-// uses the same node id.
+// ErrDuplicate is returned by Run if an older process uses the same node ID.
 var ErrDuplicate = errors.New("node id is in use by another process")
 
 // Errors of Forget.
@@ -59,94 +58,99 @@ var (
 	ErrSelf    = errors.New("a member cannot forget itself")
 )
 
-// Transport carries gossip: Listen opens a real one, membertest simulates.
+// Transport carries gossip. Listen opens a real one, and package membertest provides a simulated
+// one.
 type Transport interface {
 	memberlist.NodeAwareTransport
-	// Addr is where the transport listens.
+	// Addr returns the listening address.
 	Addr() netip.AddrPort
 }
 
-// Tombstones are what operators have purged; *purge.Set is one.
+// Tombstones is the source of purge records. *purge.Set implements it.
 type Tombstones interface {
-	// Changed returns a channel that is closed when there are more.
+	// Changed returns a channel that is closed when tombstones are added.
 	Changed() <-chan struct{}
-	// News returns what was learnt after a call that has returned seq, all where that is 0.
+	// News returns the tombstones added since the call that returned seq, or all of them if seq is
+	// 0, and the seq for the next call.
 	News(seq uint64) (all []*ringmodv1.Tombstone, now uint64)
 }
 
-// Config describes a member, and where it finds others.
+// Config configures a Membership.
 type Config struct {
-	// Cluster is the name of the cluster, 1 to 255 bytes: packets with another one
-	// are dropped. Required.
+	// Cluster is the cluster's name, 1 to 255 bytes. Packets with a different name are dropped.
+	// Required.
 	Cluster string
-	// Entry is what the member says about itself at start: ID, State, Role, Region
-	// and Addr are required of a node, ID, State, Role and Region of a gateway. Weight 0
-	// means 1. Boot, Epoch and Spec are filled in. State Joining stands for the one that
-	// the node was in, see above.
+	// Entry is the initial local entry. ID, State, Role and Region are required, and a node also
+	// needs Addr. A zero Weight means 1. New sets Boot, Epoch and Spec.
+	//
+	// With State Joining, a node resumes the state of its previous run, as saved in State or known
+	// to other members. A new node without Seeds starts as Active.
 	Entry ring.Member
-	// Version of the program, of which others are told the first 48 bytes.
+	// Version is the binary's version. Its first 48 bytes are sent to other members.
 	Version string
-	// Spec is how objects are placed, but for the number of replicas, which the nodes
-	// agree on. Required, see ring.DefaultSpec.
+	// Spec holds the placement parameters; see ring.DefaultSpec. Its Replicas is only this node's
+	// vote (see ring.Spec.Agree). Required.
 	Spec ring.Spec
 	// Transport is closed when Run returns. Required.
 	Transport Transport
-	// Advertise is the IP that others reach the transport at. The zero value means
-	// the one that it listens on, which then must be a single one.
+	// Advertise is the IP address at which other members reach Transport. If zero, the listening
+	// address is used, which must not be a wildcard.
 	Advertise netip.Addr
-	// KeyFile names a file of AES keys for gossip: base64 of 16, 24 or 32 bytes per
-	// line, the first one encrypts, all decrypt. It is read again when it changes.
-	// Empty: gossip is neither encrypted nor authenticated.
+	// KeyFile is the path of a file with the AES keys for gossip, one per line, each 16, 24 or 32
+	// bytes in base64. The first key encrypts, and all of them decrypt. The file is reloaded when
+	// it changes. If empty, gossip is neither encrypted nor authenticated.
 	KeyFile string
-	// Seeds are host:port of members to start from. Empty: wait for others.
+	// Seeds are the gossip addresses (host:port) of members to join. If empty, the process waits
+	// for others to join it.
 	Seeds []string
-	// Resolver resolves the hosts of seeds; nil means net.DefaultResolver.
+	// Resolver resolves the host names in Seeds. If nil, net.DefaultResolver is used.
 	Resolver Resolver
-	// State keeps epoch and last known members across restarts; nil keeps nothing,
-	// which suits gateways.
+	// State persists the epoch, the lifecycle state and the last known members across restarts. If
+	// nil, as for gateways, nothing is saved.
 	State State
-	// OutAfter is how long a member stays in while it is down; 0 means 10 min.
+	// OutAfter is how long a member may be down before it is marked Forgotten. The default is 10
+	// min.
 	OutAfter time.Duration
-	// Tombstones are sent to all that watch the view; nil means that there are none.
+	// Tombstones, if set, are sent to all WatchView clients.
 	Tombstones Tombstones
-	// Refreshes are sent likewise; nil means that there are none.
+	// Refreshes, if set, holds the refresh commands that are sent to all WatchView clients.
 	Refreshes *refresh.Orders
-	// Private are the patterns (GOPRIVATE) that are sent likewise.
+	// Private holds the private module patterns (GOPRIVATE) that are sent to all WatchView clients.
 	Private string
-	// Archive is sent likewise. It reports whether this member has an archive.
+	// Archive reports to WatchView clients whether this member has an archive.
 	Archive bool
-	// NewView builds views; nil means ring.NewView. A simulation builds once what many
-	// processes build alike.
+	// NewView builds views. If nil, ring.NewView is used. The simulator sets it to share identical
+	// views between processes.
 	NewView func(ring.Spec, *ring.Members) (*ring.View, error)
-	// Logger takes what an operator should know; nil discards it.
+	// Logger is optional.
 	Logger *slog.Logger
 }
 
-// Status is what this process knows about one member.
+// Status is a member's entry together with its locally observed condition.
 type Status struct {
 	Entry  ring.Member
 	Up     bool
-	Since  time.Time      // of the last change of Up, or when it was first heard of
-	Gossip netip.AddrPort // where it gossips or did last; invalid: never met
-	Disk   int            // how full its disk is, in eighths of the limit
-	Load   int            // how busy it is, in eighths of its limit on fills
-	// Version of its program; "": not told.
+	Since  time.Time      // when Up last changed, or when the member was first seen
+	Gossip netip.AddrPort // last known gossip address; invalid if never seen
+	Disk   int            // disk usage, in eighths of the limit
+	Load   int            // load, in eighths of the limit on concurrent fills
+	// Version is the version of the member's binary, or "" if unknown.
 	Version string
-	RTT     time.Duration // of the last probe by gossip, 0 if there was none
+	RTT     time.Duration // smoothed round-trip time of gossip probes; 0 if never probed
 }
 
-// Stats counts since the start.
+// Stats holds counters since the start of the process, and the current health score.
 type Stats struct {
-	ViewChanges  uint64 // of the view's digest
-	ViewErrors   uint64 // views that could not be built; the one before stayed
-	Refused      uint64 // entries and states from others that were refused
-	Joins        uint64 // attempts of the rejoin loop
-	JoinFailures uint64 // those that failed
-	Health       int    // memberlist's health score: 0 is well, more means late
+	ViewChanges  uint64 // changes of the view's digest
+	ViewErrors   uint64 // failures to build a view; the previous view stayed in use
+	Refused      uint64 // entries, tables and messages from other members that were rejected
+	Joins        uint64 // attempts to join seeds and members that are down
+	JoinFailures uint64 // failed join attempts
+	Health       int    // memberlist's health score; 0 is healthy, higher means missed probe deadlines
 }
 
-// Membership is this process in the cluster. All methods may be called concurrently; those
-// that change the own entry work before Run, too.
+// Membership is this process's participation in the cluster. It is safe for concurrent use. Methods
+// that change the local entry may also be called before Run.
 type Membership struct {
 	*table
 
@@ -154,33 +158,32 @@ type Membership struct {
 	advertise netip.AddrPort
 	keys      *keyring // nil without KeyFile
 	rejoin    *rejoiner
-	fatal     chan error  // of one error, which ends Run
-	announce  work.Signal // metadata has changed
-	joined    *work.Latch // another member was met
-	stopped   *work.Latch // Run comes to its end
+	fatal     chan error  // capacity 1; an error makes Run return
+	announce  work.Signal // the metadata has changed and must be broadcast
+	joined    *work.Latch // see Joined
+	stopped   *work.Latch // opened when Run begins to shut down
 	list      atomic.Pointer[memberlist.Memberlist]
 	watchers  watchers
 	gateways  gatewayReports
 	ports     portMonitor
 
-	writing   sync.Mutex // held to write the own entry
+	writing   sync.Mutex // serializes writes of the local entry
 	persister persister
 
-	updating   chanMutex // held to change memberlist's metadata
-	leaving    chanMutex // held to leave memberlist, which panics once it is shut down
-	listClosed bool      // it is; guarded by leaving
+	updating   chanMutex // serializes updates of memberlist's metadata
+	leaving    chanMutex // serializes memberlist's Leave and Shutdown; Leave panics after Shutdown
+	listClosed bool      // memberlist has been shut down; guarded by leaving
 }
 
-// lock is a mutex that may be held while time passes: in a synctest, waiting for
-// a sync.Mutex stops the clock.
+// chanMutex is a mutex that may be held while sleeping. Under testing/synctest, a goroutine that
+// waits for a sync.Mutex would keep the clock from advancing.
 type chanMutex chan struct{}
 
 func (l chanMutex) lock()   { l <- struct{}{} }
 func (l chanMutex) unlock() { <-l }
 
-// New checks cfg and builds the first view, in which this process is alone. It
-// reads the key file and nothing else, and sends nothing before Run.
-// Its errors are made for the author of the configuration.
+// New validates cfg and builds the initial view, in which this process is the only member. Its only
+// I/O is reading the key file; nothing is sent before Run. Errors are worded for the operator.
 func New(cfg Config) (*Membership, error) {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	cfg.OutAfter = cmp.Or(cfg.OutAfter, defaultOutAfter)
@@ -210,13 +213,13 @@ func New(cfg Config) (*Membership, error) {
 	return m, err
 }
 
-// Joined returns a channel that is closed once another member was met, or when Run has
-// begun if there is none to meet: no seeds, and no data of a node that was joining or
-// leaving among others.
+// Joined returns a channel that is closed once the first table from another member has been merged.
+// If Config.Seeds is empty, it is closed as soon as Run starts, unless the node resumes a join or
+// drain and has saved addresses of other members.
 func (m *Membership) Joined() <-chan struct{} { return m.joined.Opened() }
 
-// Seeks reports whether this process looks for other members that it was told of or has met
-// before, and has not had the time to meet them: for 5 s at most its view lacks them.
+// Seeks reports whether this process is still discovering its cluster: it started less than 5 s
+// ago, its view has at most one node, and it has seeds or may have saved member addresses.
 func (m *Membership) Seeks() bool {
 	if len(m.View().Members()) > 1 || time.Since(m.started) >= discoveryWindow {
 		return false
@@ -225,18 +228,18 @@ func (m *Membership) Seeks() bool {
 	return len(m.cfg.Seeds) > 0 || saved == nil || len(saved.Seeds) > 0
 }
 
-// GossipAddr returns where others reach this member's gossip.
+// GossipAddr returns the advertised gossip address.
 func (m *Membership) GossipAddr() netip.AddrPort { return m.advertise }
 
-// SetState writes the own entry with another state and tells the others. It does
-// not wait for them.
+// SetState changes the state of the local entry and announces it. It does not wait for other
+// members to receive it.
 func (m *Membership) SetState(ctx context.Context, state ring.State) error {
 	m.disableInherit()
 	return m.write(ctx, func(e *ring.Member) { e.State = state })
 }
 
-// SetReadOnly says whether this member stores anything new. The entry is written
-// only if that is news.
+// SetReadOnly sets whether this member has stopped storing new objects. The entry is rewritten only
+// if the value changes.
 func (m *Membership) SetReadOnly(ctx context.Context, readOnly bool) error {
 	if m.Entry().ReadOnly == readOnly {
 		return nil
@@ -244,10 +247,9 @@ func (m *Membership) SetReadOnly(ctx context.Context, readOnly bool) error {
 	return m.write(ctx, func(e *ring.Member) { e.ReadOnly = readOnly })
 }
 
-// Forget takes a member that is down out of the cluster for good, as happens by itself
-// after Config.OutAfter where most of its region is reached. Others hear of it within
-// seconds. With force it takes out one that seems up, too, which stays out if it does not
-// hear of that. It is no harm if the member comes back: it is in again. The error matches
+// Forget marks a member that is down as Forgotten without waiting for Config.OutAfter. The change
+// reaches the other members within seconds. With force, it also accepts a member that appears to be
+// up. A forgotten member that is still running, or starts again, simply rejoins. The error matches
 // ErrUp, ErrUnknown or ErrSelf.
 func (m *Membership) Forget(ctx context.Context, id string, force bool) error {
 	if err := m.forgetByOperator(ctx, id, force); err != nil {
@@ -256,26 +258,26 @@ func (m *Membership) Forget(ctx context.Context, id string, force bool) error {
 	return nil
 }
 
-// SetLoad says how full the disk and how busy the member is, each in eighths of
-// its limit, 0 to 8. It is a hint and changes no epoch.
+// SetLoad advertises the member's disk usage and load, each in eighths of its limit (0 to 8). They
+// are only hints and do not change the epoch.
 func (m *Membership) SetLoad(disk, load int) {
 	if m.setLoad(min(max(disk, 0), maxClass), min(max(load, 0), maxClass)) {
 		m.announce.Notify()
 	}
 }
 
-// Snapshot returns the table as others get it, for GetView and WatchView.
+// Snapshot returns the member table in its wire format.
 func (m *Membership) Snapshot() *ringmodv1.View {
 	v := encodeView(m.cfg.Cluster, m.cfg.Spec, m.clone())
 	v.ViewDigest = m.View().Digest()
 	return v
 }
 
-// Merge takes in a table that was fetched over GetView. Entries that are out of
-// bounds are left out and counted; a table of another cluster is an error.
+// Merge merges a table that was fetched with GetView. Invalid entries are skipped and counted. It
+// returns an error if the table belongs to another cluster.
 func (m *Membership) Merge(v *ringmodv1.View) error { return m.merge(m.cfg.Cluster, v) }
 
-// Stats returns what was counted.
+// Stats returns the current counters.
 func (m *Membership) Stats() Stats {
 	s := m.stats(m.rejoin.joins.Load(), m.rejoin.failures.Load())
 	if list := m.list.Load(); list != nil {
@@ -284,8 +286,8 @@ func (m *Membership) Stats() Stats {
 	return s
 }
 
-// ReloadKeys reads the key file again, which happens by itself within 5 s of a
-// change. On an error the keys stay as they are.
+// ReloadKeys reloads the key file, which also happens automatically every 5 s. If the file is
+// invalid, the current keys remain in use.
 func (m *Membership) ReloadKeys() error {
 	if m.keys == nil {
 		return errors.New("no gossip key file is configured")
@@ -293,8 +295,8 @@ func (m *Membership) ReloadKeys() error {
 	return m.keys.reload()
 }
 
-// write gives the own entry a new epoch, with whatever change does to it. Epoch and
-// state are on disk before the others hear of them.
+// write applies change to the local entry and gives it a new epoch. The epoch and state are saved
+// before the entry is announced.
 func (m *Membership) write(ctx context.Context, change func(*ring.Member)) error {
 	m.writing.Lock()
 	defer m.writing.Unlock()

@@ -9,20 +9,20 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Observed is what a collector reads; *Membership and *Follower are ones.
+// Observed is the source of the membership metrics. *Membership and *Follower implement it.
 type Observed interface {
 	Members() []Status
 	Stats() Stats
 	View() *ring.View
 }
 
-// NewCollector returns the metrics of a process's view of its cluster, read at each
-// collection.
+// NewCollector returns a collector for the membership metrics of o, which are read on each scrape.
 func NewCollector(o Observed) prometheus.Collector {
 	return counts.Live(func(emit counts.Emit) { collectMembers(o, emit) })
 }
 
-// tellMembers tells of states and roles without members, too, so that their end is seen.
+// collectMembers emits the metrics. It includes zero counts for states and roles without members,
+// so that a series drops to 0 instead of disappearing.
 func collectMembers(o Observed, emit counts.Emit) {
 	type group struct {
 		state ring.State

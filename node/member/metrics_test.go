@@ -12,7 +12,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// observed is a cluster as a process might see it.
+// fakeObserved is an Observed with fixed members and counters.
 type fakeObserved struct{ view *ring.View }
 
 func (fakeObserved) Members() []Status {
@@ -89,7 +89,7 @@ ringmod_view_replicas 2
 	}
 }
 
-// exposed returns what Prometheus gets, without the words.
+// scrape returns the Prometheus text output for o, without the HELP and TYPE lines.
 func scrape(t *testing.T, o Observed) string {
 	t.Helper()
 	reg := prometheus.NewPedanticRegistry()

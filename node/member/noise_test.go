@@ -21,8 +21,8 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Whatever arrives, nothing ends and the table stays as it is. Half of what arrives
-// are damaged copies of what members say.
+// A member receives random bytes and corrupted copies of real messages. It must keep running, keep
+// only valid entries and limit its logging.
 func TestMalformedGossipDoesNotDisruptTheCluster(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
@@ -31,7 +31,7 @@ func TestMalformedGossipDoesNotDisruptTheCluster(t *testing.T) {
 		noise := w.open(gossipAddr(66))
 		defer func() { _ = noise.Shutdown() }()
 		rnd := rand.New(rand.NewPCG(1, 2))
-		label := append([]byte{244, byte(len("test"))}, "test"...) // hasLabelMsg
+		label := append([]byte{244, byte(len("test"))}, "test"...) // 244 is memberlist's hasLabelMsg
 		meta := delegate{all[0].Membership}.NodeMeta(512)
 		state := delegate{all[0].Membership}.LocalState(false)
 		for range 3000 {
@@ -52,7 +52,7 @@ func TestMalformedGossipDoesNotDisruptTheCluster(t *testing.T) {
 					b[rnd.IntN(len(b))] = byte(rnd.Uint32())
 				}
 			}
-			b = append([]byte{byte(rnd.IntN(16))}, b...) // every type of message
+			b = append([]byte{byte(rnd.IntN(16))}, b...) // a random message type
 			if rnd.IntN(2) == 0 {
 				b = append(bytes.Clone(label), b...)
 			}
@@ -86,7 +86,7 @@ func TestMalformedGossipDoesNotDisruptTheCluster(t *testing.T) {
 	})
 }
 
-// says is what a member that is not ours says of itself.
+// rawDelegate is a memberlist.Delegate that sends fixed bytes as both its metadata and its table.
 type rawDelegate []byte
 
 func (s rawDelegate) NodeMeta(int) []byte             { return s }
@@ -95,7 +95,6 @@ func (s rawDelegate) GetBroadcasts(int, int) [][]byte { return nil }
 func (s rawDelegate) LocalState(bool) []byte          { return s }
 func (s rawDelegate) MergeRemoteState([]byte, bool)   {}
 
-// A member with wrong metadata does not get in, and is logged once.
 func TestMemberWithInvalidMetadataIsRejected(t *testing.T) {
 	t.Parallel()
 	encode := func(edit func(*ringmodv1.Member)) []byte {
@@ -139,7 +138,7 @@ func TestMemberWithInvalidMetadataIsRejected(t *testing.T) {
 				if !converged(all...) || len(all[0].Members()) != 2 || all[0].Stats().Refused == 0 {
 					t.Errorf("n1 sees %v, counted %+v", all[0].upIDs(), all[0].Stats())
 				}
-				if got := all[0].logs.count(tt.want); got < 1 || got > 2 { // the entry, and the table
+				if got := all[0].logs.count(tt.want); got < 1 || got > 2 { // once for the entry and possibly once for the table
 					t.Errorf("logged the cause %d times, want once or twice", got)
 				}
 				if err := bad.Shutdown(); err != nil {
@@ -150,7 +149,7 @@ func TestMemberWithInvalidMetadataIsRejected(t *testing.T) {
 	}
 }
 
-// names is a DNS whose answers change.
+// fakeResolver returns the same settable result for every host.
 type fakeResolver struct {
 	mu      sync.Mutex
 	addrs   []netip.Addr
@@ -183,7 +182,7 @@ func TestSeedsAreResolvedEachTime(t *testing.T) {
 		if got := p.logs.count("failed to resolve seed"); got != 1 {
 			t.Errorf("logged the failed lookup %d times, want once", got)
 		}
-		dns.set(nil, gossipAddr(1).Addr()) // itself
+		dns.set(nil, gossipAddr(1).Addr()) // the node's own address
 		time.Sleep(5 * time.Minute)
 		if got := p.Stats(); got.Joins != 0 {
 			t.Errorf("joined itself: %+v", got)
@@ -202,7 +201,6 @@ func TestSeedsAreResolvedEachTime(t *testing.T) {
 	})
 }
 
-// A dead address is tried ever less often.
 func TestOnlyDeadMemberIsRetriedOncePerRejoinRound(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
@@ -211,14 +209,14 @@ func TestOnlyDeadMemberIsRetriedOncePerRejoinRound(t *testing.T) {
 		all[2].kill()
 		before := all[0].Stats().Joins
 		time.Sleep(9 * time.Minute)
-		// Alone it is the one of each round.
+		// Every round tries at least one address, so the backoff does not apply to a single dead
+		// member.
 		if got := all[0].Stats().Joins - before; got < 20 || got > 75 {
 			t.Errorf("%d attempts in 9 minutes", got)
 		}
 	})
 }
 
-// An instance that has lost its epochs outranks what the others remember.
 func TestRestartWithoutSavedEpochOverridesTheOldEntry(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
@@ -242,8 +240,8 @@ func TestRestartWithoutSavedEpochOverridesTheOldEntry(t *testing.T) {
 	})
 }
 
-// A disk that hangs while the addresses of members are written to it does not keep a node from
-// saying that it can store nothing.
+// A node must be able to announce that it is read-only while a save of member addresses is blocked
+// on its disk.
 func TestSetReadOnlyDoesNotBlockOnAHungDisk(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
@@ -257,11 +255,11 @@ func TestSetReadOnlyDoesNotBlockOnAHungDisk(t *testing.T) {
 		state.mu.Lock()
 		state.block = make(chan struct{})
 		state.mu.Unlock()
-		all = append(all, w.start(w.config(3), gossipAddr(3))) // there is a new address to be saved
+		all = append(all, w.start(w.config(3), gossipAddr(3))) // its address triggers a save
 		time.Sleep(2 * saveInterval)
 		result := make(chan error, 1)
 		go func() { result <- all[0].SetReadOnly(t.Context(), true) }()
-		for range 1_000_000 { // without time, which stands still while a goroutine waits for a lock
+		for range 1_000_000 { // spin, because virtual time stops while a goroutine waits for a mutex
 			if len(result) == 0 {
 				runtime.Gosched()
 			}

@@ -16,10 +16,10 @@ import (
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 )
 
-// ports are the gRPC services of a bubble, in memory.
+// grpcNetwork is an in-memory network of gRPC servers.
 type grpcNetwork struct {
 	t         *testing.T
-	mu        sync.Mutex // guards what follows
+	mu        sync.Mutex // guards listeners
 	listeners map[string]*memconn.Listener
 }
 
@@ -28,7 +28,7 @@ func newGRPCNetwork(t *testing.T) *grpcNetwork {
 	return &grpcNetwork{t: t, listeners: make(map[string]*memconn.Listener)}
 }
 
-// serve offers services at addr until the returned function is called.
+// serve runs a gRPC server at addr until stop is called or the test ends.
 func (p *grpcNetwork) serve(addr string, register func(grpc.ServiceRegistrar), options ...grpc.ServerOption) (stop func()) {
 	l := memconn.Listen(1 << 16)
 	p.mu.Lock()
@@ -49,7 +49,7 @@ func (p *grpcNetwork) serve(addr string, register func(grpc.ServiceRegistrar), o
 	return stop
 }
 
-// member offers a process's ClusterService at its address.
+// serveMember serves the ClusterService of m at its gRPC address.
 func (p *grpcNetwork) serveMember(m *proc) (stop func()) {
 	return p.serve(m.Entry().Addr, func(r grpc.ServiceRegistrar) { Register(r, m.Membership) })
 }
@@ -64,7 +64,7 @@ func (p *grpcNetwork) dial(ctx context.Context, addr string) (net.Conn, error) {
 	return l.DialContext(ctx)
 }
 
-// follower is one that runs.
+// follower is a running Follower with its log.
 type follower struct {
 	*Follower
 	logs *logBuffer
@@ -98,7 +98,7 @@ func (p *grpcNetwork) follow(edit func(*FollowerConfig), from ...string) *follow
 	return f
 }
 
-// up returns the ids that are up.
+// up returns the space-separated IDs of the members that are up.
 func (f *follower) up() string {
 	var ids []string
 	for _, s := range f.Members() {

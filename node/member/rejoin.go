@@ -13,14 +13,14 @@ import (
 )
 
 const (
-	rejoinInterval      = 15 * time.Second // give or take half
-	initialJoinMinDelay = time.Second      // after the first attempt, while no member was met
-	initialJoinMaxDelay = 5 * time.Second  // at most, while no member was met: it may have been started before them
+	rejoinInterval      = 15 * time.Second // with 50% jitter
+	initialJoinMinDelay = time.Second      // first retry delay until a member has been reached
+	initialJoinMaxDelay = 5 * time.Second  // longest such delay; the other members may start at any moment
 	rejoinMaxBackoff    = 2 * time.Minute
-	seedWarnFailures    = 3 // failures in a row before a warning about a seed
+	seedWarnFailures    = 3 // consecutive failures before a seed causes a warning
 )
 
-// rejoiner joins what should be there and is not.
+// rejoiner periodically joins the seeds and known members that memberlist does not consider alive.
 type rejoiner struct {
 	table    *table
 	seeds    *seeds
@@ -29,9 +29,9 @@ type rejoiner struct {
 	failures atomic.Uint64
 	report   atomic.Pointer[seedReport] // never nil
 
-	// Of run alone.
-	seedAddrs  []netip.AddrPort // what the seeds were resolved to last
-	savedAddrs []netip.AddrPort // from the last life, until a member is met
+	// The remaining fields are used only by run.
+	seedAddrs  []netip.AddrPort // the latest resolved addresses of the seeds
+	savedAddrs []netip.AddrPort // from the previous run; cleared once a member has been reached
 	attempts   map[netip.AddrPort]attempt
 }
 
@@ -39,7 +39,7 @@ type attempt struct {
 	last          time.Time
 	failures      int // since the last success
 	outcome       outcome
-	cause         string // of the failure; empty after a success
+	cause         string // reason for the failure; empty after a success
 	warnedRemoved bool   // the warning about a removed seed has been logged
 }
 
@@ -63,8 +63,9 @@ func (r *rejoiner) run(ctx context.Context, join func(addr string) error) {
 	}
 }
 
-// round tries each address whose backoff is over, and one at least: a cut that has lasted
-// for long must not need another two minutes to heal.
+// round tries to join each wanted address whose backoff has expired. It always tries the least
+// recently attempted one, so that a long network partition does not take another rejoinMaxBackoff
+// to heal.
 func (r *rejoiner) round(ctx context.Context, join func(addr string) error) {
 	wanted := r.wanted(ctx)
 	maps.DeleteFunc(r.attempts, func(a netip.AddrPort, _ attempt) bool { return !slices.Contains(wanted, a) })
@@ -102,7 +103,7 @@ func (r *rejoiner) fail(ctx context.Context, addr netip.AddrPort, a *attempt, er
 	r.failures.Add(1)
 	a.failures++
 	result, cause := joinFailure(err, addr.String())
-	if a.outcome != rejected || result == rejected { // a seed that restarts is still another cluster's
+	if a.outcome != rejected || result == rejected { // a rejection stands even if the seed is later down or unreachable
 		a.outcome, a.cause = result, cause
 	}
 	level := slog.LevelDebug
@@ -140,7 +141,8 @@ func removedAt(members []Status, addr netip.AddrPort) (id string) {
 	return id
 }
 
-// wanted returns the addresses that should be alive and are not, each once.
+// wanted resolves the seeds and returns the distinct addresses to join: seeds, members that are
+// down and saved members, except those that are alive or belong to this process.
 func (r *rejoiner) wanted(ctx context.Context) []netip.AddrPort {
 	r.seedAddrs = r.seeds.resolve(ctx)
 	if r.table.hasMerged() {

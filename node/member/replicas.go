@@ -8,8 +8,8 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// SetReplicas creates a cluster-wide replication factor that replaces all earlier ones that this
-// node knows. It does not wait for the other nodes, which adopt it through gossip.
+// SetReplicas sets the cluster-wide replication factor, superseding all settings known to this
+// node. It does not wait for the other nodes, which adopt it through gossip.
 func (m *Membership) SetReplicas(ctx context.Context, count int) error {
 	if count < 1 || count > ring.MaxReplicas {
 		return fmt.Errorf("the replication factor must be between 1 and %d, not %d", ring.MaxReplicas, count)
@@ -39,7 +39,8 @@ func (m *Membership) logReplicas(ctx context.Context, setting ring.ReplicaSettin
 		"replicas", setting.Count, "generation", setting.Generation, "flag", flag)
 }
 
-// noteReplicas remembers a valid setting if it is the newest. The caller holds mu.
+// noteReplicas records a validated setting if it is the newest. It does nothing on a gateway. The
+// caller must hold mu.
 func (t *table) noteReplicas(setting ring.ReplicaSetting) {
 	if t.own.Role == ring.Node && setting.Compare(t.replicas) > 0 {
 		t.replicas = setting
@@ -47,7 +48,7 @@ func (t *table) noteReplicas(setting ring.ReplicaSetting) {
 	}
 }
 
-// restoreReplicas takes the setting that was saved before a restart, unless it is invalid.
+// restoreReplicas restores the setting that was saved before a restart, unless it is invalid.
 func (t *table) restoreReplicas(setting ring.ReplicaSetting) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

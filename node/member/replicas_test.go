@@ -8,8 +8,8 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Nodes are started again one by one with another number of replicas. All members and
-// followers go over to it together, and at no time is a node left out.
+// Nodes restart one by one with a different replica count. All members and followers switch at the
+// same step, and no node drops out of the placement.
 func TestRollingReplicaChangeKeepsAllNodesInThePlacement(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
@@ -50,8 +50,8 @@ func TestRollingReplicaChangeKeepsAllNodesInThePlacement(t *testing.T) {
 	})
 }
 
-// watchReplicas returns a channel that always has the number of replicas that a member has told
-// last, as followers take it that do not count themselves.
+// watchReplicas returns a channel that always yields the replica count last sent by the member at
+// addr. Older followers rely on that value instead of computing it.
 func watchReplicas(t *testing.T, servers *grpcNetwork, addr string) <-chan int {
 	t.Helper()
 	servers.listeners[firstAddr] = servers.listeners[addr]
@@ -85,7 +85,7 @@ func watchReplicas(t *testing.T, servers *grpcNetwork, addr string) <-chan int {
 	return last
 }
 
-// Older members relay entries without their setting, and never adopt one.
+// Older members strip the replica setting from the entries that they relay, and never adopt one.
 func TestReplicaSettingSurvivesRelayByOlderMembers(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {

@@ -12,50 +12,51 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-const debounce = 250 * time.Millisecond // joins come in bursts
+const debounce = 250 * time.Millisecond // delays view builds, because joins come in bursts
 
-// roster is what a process knows of its cluster, and the view that follows from it.
+// roster holds the member table, the members' liveness and the view built from the table.
+// Membership and Follower both embed it.
 type roster struct {
 	log     *slog.Logger
-	newView func() (*ring.View, error) // of now
+	newView func() (*ring.View, error) // builds a view from the current table
 	refused atomic.Uint64
 	limit   logLimiter
 
-	entriesChanged  work.Signal // an entry has changed
-	firstMerge      work.Signal // the first table of another member was taken in, and has the own entry
-	livenessChanged work.Signal // a member has come up or gone down
-	building        sync.Mutex  // held to replace view
+	entriesChanged  work.Signal
+	firstMerge      work.Signal // the first remote table was merged and the local entry is up to date
+	livenessChanged work.Signal
+	building        sync.Mutex // serializes view builds
 	view            atomic.Pointer[ring.View]
 	changed         work.Broadcast
-	changes         atomic.Uint64 // of the digest
-	failures        atomic.Uint64 // of builds
+	changes         atomic.Uint64 // number of digest changes
+	failures        atomic.Uint64 // number of failed builds
 
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the fields below
 	members ring.Members
-	records map[string]*record // by id, one for each entry
+	records map[string]*record // by ID; one for each entry in members
 }
 
-// record is what is known of a member beside its entry.
+// record is the locally observed state of a member.
 type record struct {
-	Status // without Entry
+	Status // Status.Entry is unused
 
-	downFor      time.Duration // for which this process has watched it being down
-	tombstonedAt time.Time     // when the entry became a tombstone
+	downFor      time.Duration // how long this process has observed the member to be down
+	tombstonedAt time.Time     // zero unless the entry is a tombstone
 }
 
 func newRoster(log *slog.Logger) *roster {
 	return &roster{log: log, entriesChanged: work.NewSignal(), firstMerge: work.NewSignal(), livenessChanged: work.NewSignal(), records: make(map[string]*record)}
 }
 
-// View returns the placement as it is known now: never nil, never waits.
+// View returns the current placement. It never blocks and never returns nil.
 func (k *roster) View() *ring.View { return k.view.Load() }
 
-// Changed returns a channel that is closed when a new view is published or a
-// member has come up or gone down. To miss nothing, call it before you look.
+// Changed returns a channel that is closed when a new view is published or a member goes up or
+// down. To avoid missing a change, call it before reading the state.
 func (k *roster) Changed() <-chan struct{} { return k.changed.Wait() }
 
-// Up reports whether a member seems alive, by the boot id of its entry. It is seconds
-// behind the truth: callers have their own experience as well.
+// Up reports whether the process with the boot ID in the member's entry appears to be alive. The
+// result lags by seconds, so callers also need their own failure detection.
 func (k *roster) Up(id string) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -63,7 +64,7 @@ func (k *roster) Up(id string) bool {
 	return r != nil && r.Up
 }
 
-// Member returns the entry of a member that is in.
+// Member returns a member's entry. It reports false if the member is unknown or a tombstone.
 func (k *roster) Member(id string) (ring.Member, bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -71,14 +72,15 @@ func (k *roster) Member(id string) (ring.Member, bool) {
 	return e, ok && !e.State.IsTombstone()
 }
 
-// Addr returns the gRPC address of a member that is in.
+// Addr returns a member's gRPC address. It reports false if the member is unknown, is a tombstone
+// or has no address.
 func (k *roster) Addr(id string) (string, bool) {
 	e, ok := k.Member(id)
 	return e.Addr, ok && e.Addr != ""
 }
 
-// Members returns all entries, tombstones included, sorted by id. A Follower does not know
-// what only gossip tells.
+// Members returns the status of all members, including tombstones, sorted by ID. On a Follower,
+// only Entry, Up and Since are set, because the other fields come from gossip.
 func (k *roster) Members() []Status {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -101,8 +103,8 @@ func (k *roster) clone() *ring.Members {
 	return k.members.Clone()
 }
 
-// setUp notes whether a member is up, and reports whether that has changed. The caller
-// holds mu.
+// setUp records whether a member is up and reports whether that is a change. The caller must hold
+// mu.
 func (k *roster) setUp(id string, up bool) bool {
 	r := k.records[id]
 	if r.Up == up {
@@ -113,7 +115,7 @@ func (k *roster) setUp(id string, up bool) bool {
 	return true
 }
 
-// refuse counts what a remote did wrong, and logs it once.
+// reject counts invalid input from another member and logs it, subject to rate limiting.
 func (k *roster) reject(msg string, err error) {
 	k.refused.Add(1)
 	k.warnLimited(msg, err)
@@ -121,11 +123,11 @@ func (k *roster) reject(msg string, err error) {
 
 func (k *roster) warnLimited(msg string, err error) {
 	if _, ok := k.limit.allow(err.Error()); ok {
-		k.log.Warn(msg, "err", err) //nolint:sloglint // constants of the callers
+		k.log.Warn(msg, "err", err) //nolint:sloglint // all callers pass a constant message
 	}
 }
 
-// publish publishes views until ctx is done.
+// publish rebuilds the view and notifies waiters of changes until ctx is done.
 func (k *roster) publish(ctx context.Context) {
 	var due <-chan time.Time
 	for {
@@ -138,7 +140,7 @@ func (k *roster) publish(ctx context.Context) {
 			if due == nil {
 				due = time.After(debounce)
 			}
-		case <-k.firstMerge: // requests wait for it
+		case <-k.firstMerge: // skip the debounce, because requests are waiting for this view
 			k.rebuild(ctx)
 		case <-due:
 			due = nil
@@ -147,7 +149,8 @@ func (k *roster) publish(ctx context.Context) {
 	}
 }
 
-// replace publishes the view of now, or keeps the one before.
+// rebuild builds and publishes a view from the current table. On failure, it keeps the previous
+// view.
 func (k *roster) rebuild(ctx context.Context) {
 	k.building.Lock()
 	defer k.building.Unlock()
@@ -175,7 +178,7 @@ func (k *roster) build(ctx context.Context) (err error) {
 	return nil
 }
 
-// missing returns the ids that are in one view and not in another.
+// diffIDs returns the IDs of the members that are in a but not in b.
 func diffIDs(a, b *ring.View) (ids []string) {
 	for _, m := range a.Members() {
 		if _, ok := b.Find(m.ID); !ok {

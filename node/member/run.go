@@ -15,15 +15,15 @@ import (
 
 const (
 	sweepInterval         = 5 * time.Second
-	saveInterval          = 10 * time.Second // looks whether other members live than were saved last; a node may be killed and move soon after its start
-	shutdownNoticeTimeout = time.Second      // for telling the others that this process goes down
-	leaveTimeout          = 5 * time.Second  // for telling them that it leaves for good
-	leaveLinger           = 2 * time.Second  // afterwards, for the probes under way
+	saveInterval          = 10 * time.Second // for member addresses; short, because a node may be killed and moved soon after it starts
+	shutdownNoticeTimeout = time.Second      // for announcing that this process is stopping
+	leaveTimeout          = 5 * time.Second  // for announcing that it is leaving permanently
+	leaveLinger           = 2 * time.Second  // wait after leaving, to respond to probes in flight
 )
 
-// Run is in the cluster until ctx is done: then it tells the others that it is
-// down, closes the transport and returns nil. It stays in; see Leave. An error says
-// why it could not begin, or matches ErrDuplicate. Call it once.
+// Run takes part in gossip until ctx is done. It then announces that the process is down, closes
+// the transport and returns nil. The member keeps its place in the cluster; see Leave. Run returns
+// an error if it cannot start, or one matching ErrDuplicate. It must be called only once.
 func (m *Membership) Run(ctx context.Context) error {
 	saved := m.persister.load(ctx)
 	m.rejoin.addSaved(saved.Seeds)
@@ -69,12 +69,12 @@ func (m *Membership) Run(ctx context.Context) error {
 	return err
 }
 
-// resume returns the state to begin in.
+// initialState returns the state to start in, based on the configuration and the saved state.
 func (m *Membership) initialState(saved Saved) ring.State {
 	switch {
 	case m.cfg.Entry.State != ring.Joining:
 		return m.cfg.Entry.State
-	case saved.State == 0 && saved.Epoch > 0: // of a version without states
+	case saved.State == 0 && saved.Epoch > 0: // saved by a release that did not record the state
 		return ring.Active
 	case saved.State == 0 && len(m.cfg.Seeds) == 0:
 		return ring.Active
@@ -85,7 +85,8 @@ func (m *Membership) initialState(saved Saved) ring.State {
 	}
 }
 
-// goDown says goodbye, so that others need not find out, and shuts gossip down.
+// shutdown announces that this process is stopping, so that the others need not wait for failure
+// detection, and shuts down memberlist.
 func (m *Membership) shutdown(list *memberlist.Memberlist) {
 	m.leaving.lock()
 	defer m.leaving.unlock()
@@ -98,9 +99,9 @@ func (m *Membership) shutdown(list *memberlist.Memberlist) {
 	}
 }
 
-// Leave takes this member out of the cluster for good: its entry becomes Left, the
-// others are told, and the probes under way are answered for 2 s more. Run goes on
-// until its context is done. Moving the data away comes before.
+// Leave permanently removes this member from the cluster. It sets the state to Left, announces it,
+// and waits 2 s to respond to probes in flight. The caller must have handed over the data first.
+// Run continues until its context is done.
 func (m *Membership) Leave(ctx context.Context) error {
 	if err := m.SetState(ctx, ring.Left); err != nil {
 		return err
@@ -125,11 +126,13 @@ func (m *Membership) announceLeave(ctx context.Context, list *memberlist.Memberl
 	return list.Leave(leaveTimeout)
 }
 
-// housekeep does what time alone demands.
+// housekeep periodically sweeps the table, reloads the gossip keys and saves the addresses of live
+// members, until ctx is done.
 func (m *Membership) housekeep(ctx context.Context) {
 	last, saved := time.Now(), time.Now()
 	for work.Sleep(ctx, sweepInterval) == nil {
-		// A process that was stopped has not watched the others meanwhile.
+		// Time during which this process was suspended must not count as observed downtime of
+		// others.
 		dt := min(time.Since(last), 2*sweepInterval)
 		last = time.Now()
 		m.sweep(ctx, dt, m.cfg.OutAfter)
@@ -143,8 +146,9 @@ func (m *Membership) housekeep(ctx context.Context) {
 	}
 }
 
-// gossipConfig returns settings that were measured: a dead member is noticed in 9 to
-// 12 s, and 300 ms of round trip with a fifth of the packets lost is no death.
+// gossipConfig returns the memberlist configuration. The values were chosen by measurement: a dead
+// member is detected in 9 to 12 s, and a 300 ms round trip with 20% packet loss causes no false
+// positives.
 func (m *Membership) gossipConfig() *memberlist.Config {
 	c := memberlist.DefaultLANConfig()
 	c.Name = gossipName(m.id, m.boot)
@@ -155,7 +159,7 @@ func (m *Membership) gossipConfig() *memberlist.Config {
 	c.BindAddr, c.BindPort = c.AdvertiseAddr, c.AdvertisePort
 	c.ProbeInterval, c.ProbeTimeout = 1500*time.Millisecond, 800*time.Millisecond
 	c.SuspicionMult = 4
-	c.RetransmitMult = 8 // with 4, 7 of 40 starts of 8 members needed a full exchange for all to see all; with 6 none
+	c.RetransmitMult = 8 // with 4, 7 of 40 starts of 8 members needed a push/pull to converge; with 6, none did
 	c.PushPullInterval = 15 * time.Second
 	c.GossipToTheDeadTime = time.Minute
 	c.TCPTimeout = 5 * time.Second

@@ -12,13 +12,14 @@ import (
 
 const resolveTimeout = 5 * time.Second
 
-// Resolver resolves names of hosts; net.Resolver does.
+// Resolver resolves host names. *net.Resolver implements it.
 type Resolver interface {
 	// LookupNetIP returns the addresses of host; network is "ip".
 	LookupNetIP(ctx context.Context, network, host string) ([]netip.Addr, error)
 }
 
-// seeds are addresses by name, looked up each time. They belong to one goroutine.
+// seeds is a list of seed addresses whose names are resolved on every use. It is not safe for
+// concurrent use.
 type seeds struct {
 	log      *slog.Logger
 	resolver Resolver
@@ -34,7 +35,7 @@ type seed struct {
 	err   error
 }
 
-// newSeeds takes host:port each. A nil resolver means net.DefaultResolver.
+// newSeeds parses a list of host:port addresses. If resolver is nil, net.DefaultResolver is used.
 func newSeeds(names []string, resolver Resolver, log *slog.Logger) (*seeds, error) {
 	s := &seeds{log: log, resolver: resolver}
 	if resolver == nil {

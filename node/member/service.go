@@ -19,17 +19,16 @@ import (
 
 const (
 	maxWatchers       = 1024
-	heartbeatInterval = 10 * time.Second // between messages of a watch, at most
-	maxBatch          = 256              // tombstones, and orders, in a message
+	heartbeatInterval = 10 * time.Second // maximum time between two WatchView messages
+	maxBatch          = 256              // limit per message on tombstones, and on refresh commands
 )
 
-// Register offers ClusterService on server, answered from m. Watches end when m
-// stops.
+// Register registers ClusterService, backed by m, on server. WatchView streams end when m stops.
 func Register(server grpc.ServiceRegistrar, m *Membership) {
 	ringmodv1.RegisterClusterServiceServer(server, &service{m: m})
 }
 
-// service is ClusterService.
+// service implements ClusterService.
 type service struct {
 	ringmodv1.UnimplementedClusterServiceServer
 
@@ -37,8 +36,8 @@ type service struct {
 	watchers atomic.Int64
 }
 
-// GetView implements ClusterService. A caller that has this very table gets none: the
-// digest does not cover addresses, but a newer one has a higher sequence number.
+// GetView implements ClusterService. It omits the table if the caller's digest and sequence number
+// both match. The digest alone is not enough, because it does not cover addresses.
 func (s *service) GetView(_ context.Context, req *ringmodv1.GetViewRequest) (*ringmodv1.GetViewResponse, error) {
 	v := s.m.Snapshot()
 	if req.GetViewSeq() == v.GetViewSeq() && req.GetViewDigest() == v.GetViewDigest() {
@@ -47,8 +46,8 @@ func (s *service) GetView(_ context.Context, req *ringmodv1.GetViewRequest) (*ri
 	return &ringmodv1.GetViewResponse{View: v}, nil
 }
 
-// WatchView implements ClusterService. A watcher that reads slowly gets fewer
-// messages that say more.
+// WatchView implements ClusterService. Changes are coalesced, so a slow client receives fewer,
+// larger messages.
 func (s *service) WatchView(req *ringmodv1.WatchViewRequest, stream grpc.ServerStreamingServer[ringmodv1.WatchViewResponse]) error {
 	defer s.watchers.Add(-1)
 	if s.watchers.Add(1) > maxWatchers {
@@ -84,13 +83,14 @@ func (s *service) WatchView(req *ringmodv1.WatchViewRequest, stream grpc.ServerS
 	}
 }
 
-// news returns what a watcher does not know that was told this table, nil for none, and the
-// ids of the members that are in and down.
+// delta returns the changes since the table sent, or the whole table if sent is nil. It also
+// returns the IDs of the members that are down, excluding tombstones, and the table to pass as sent
+// next time.
 func (m *Membership) delta(sent *ring.Members) (v *ringmodv1.View, down []string, current *ring.Members) {
 	current = m.clone()
 	v = &ringmodv1.View{Cluster: m.cfg.Cluster, ViewDigest: m.View().Digest(), ViewSeq: current.Seq()}
 	spec := m.cfg.Spec.Agree(current)
-	if sent == nil || m.cfg.Spec.Agree(sent).Replicas != spec.Replicas { // followers of older versions do not count
+	if sent == nil || m.cfg.Spec.Agree(sent).Replicas != spec.Replicas { // older followers do not compute the replica count themselves
 		v.Spec = encodeSpec(spec)
 	}
 	sent = cmp.Or(sent, &ring.Members{})
@@ -105,17 +105,18 @@ func (m *Membership) delta(sent *ring.Members) (v *ringmodv1.View, down []string
 	return v, down, current
 }
 
-// feed passes facts on to a watcher as they are learnt.
+// feed queues the new items of a source for one WatchView client.
 type feed[T any] struct {
 	source interface {
 		Changed() <-chan struct{}
 		News(seq uint64) (all []T, now uint64)
-	} // nil: there are none
-	seq     uint64 // of those that were loaded
+	} // may be nil
+	seq     uint64 // source position of the last load
 	pending []T
 }
 
-// changed returns a channel that is closed when there is more to tell.
+// changed returns a channel that is closed when the source has new items, or nil if there is no
+// source.
 func (f *feed[T]) changed() <-chan struct{} {
 	if f.source == nil {
 		return nil
@@ -130,7 +131,7 @@ func (f *feed[T]) load() {
 	}
 }
 
-// next returns some of what the watcher was not told.
+// next loads new items, then dequeues and returns up to maxBatch of the pending ones.
 func (f *feed[T]) next() []T {
 	f.load()
 	n := min(maxBatch, len(f.pending))
@@ -139,14 +140,13 @@ func (f *feed[T]) next() []T {
 	return batch
 }
 
-// watchers are the ids of the processes that watch the view, and how often each does.
+// watchers counts the open WatchView streams by client ID.
 type watchers struct {
 	mu  sync.Mutex
 	ids map[string]int
 }
 
-// add notes a watcher until the returned func is called. An id that no member could have is
-// ignored.
+// add registers a watcher until remove is called. It ignores invalid IDs.
 func (ws *watchers) add(id string) (remove func()) {
 	if ring.CheckName("node id", id, 1, ring.MaxIDLen) != nil {
 		return func() {}
@@ -166,7 +166,7 @@ func (ws *watchers) add(id string) (remove func()) {
 	}
 }
 
-// Watchers returns the ids of the processes that follow this member by WatchView, sorted.
+// Watchers returns the sorted IDs of the processes that follow this member through WatchView.
 func (m *Membership) Watchers() []string {
 	m.watchers.mu.Lock()
 	defer m.watchers.mu.Unlock()

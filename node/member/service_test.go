@@ -62,7 +62,7 @@ func TestGetViewOmitsTheTableOnlyIfTheCallerIsCurrent(t *testing.T) {
 	})
 }
 
-// gateways returns a table of 300 that own nothing.
+// gatewayTable returns a table of 300 gateways, which do not affect the placement.
 func gatewayTable(epoch uint64) *ringmodv1.View {
 	v := &ringmodv1.View{Cluster: "test"}
 	for i := range 300 {
@@ -73,8 +73,8 @@ func gatewayTable(epoch uint64) *ringmodv1.View {
 	return v
 }
 
-// Each watcher gets the whole once and then what is new; one that does not read holds
-// up no other.
+// Each client first receives the whole table and then only changes. A client that does not read
+// delays no other client.
 func TestWatchViewSendsDeltasDespiteASlowClient(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
@@ -108,7 +108,7 @@ func TestWatchViewSendsDeltasDespiteASlowClient(t *testing.T) {
 		if msg := next(one); len(msg.GetView().GetMembers()) != 0 || msg.GetView().GetViewSeq() == 0 || time.Since(start) > heartbeatInterval {
 			t.Errorf("heartbeat after %s is %v", time.Since(start), msg)
 		}
-		const rounds = 20 // more bytes than the windows of a stream hold
+		const rounds = 20 // enough data to fill a stream's flow-control window
 		for round := range uint64(rounds) {
 			if err := p.Merge(gatewayTable(round + 10)); err != nil {
 				t.Fatal(err)

@@ -13,7 +13,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Three members over real sockets, encrypted: join, change, goodbye, restart.
+// Three members use real sockets to join, change an entry, stop and restart.
 func TestMembersJoinStopAndRestartOverLoopback(t *testing.T) {
 	t.Parallel()
 	runOverLoopback(t, convergeTimeout, time.Minute) // these limits only detect hangs
@@ -131,7 +131,6 @@ func TestListenReportsItsAddressAndRejectsUnusableOnes(t *testing.T) {
 	}
 }
 
-// A dial to an address that does not answer must not outlive the transport.
 func TestShutdownClosesDialedConnectionsAndFailsNewDials(t *testing.T) {
 	t.Parallel()
 	tr := listen(t)
@@ -145,7 +144,7 @@ func TestShutdownClosesDialedConnectionsAndFailsNewDials(t *testing.T) {
 		_, err := conn.Read(make([]byte, 1))
 		read <- err
 	}()
-	go func() { // takes the connection, as memberlist would
+	go func() { // accept the connection, as memberlist would
 		<-peer.StreamCh()
 	}()
 	if err := tr.Shutdown(); err != nil {

@@ -18,15 +18,15 @@ import (
 )
 
 const (
-	epochReserve = 1024 // epochs per write to disk
-	maxSaved     = 64   // addresses
+	epochReserve = 1024 // epochs reserved by each write to disk
+	maxSaved     = 64   // limit on saved member addresses
 )
 
-// Saved is what a process keeps of the cluster across restarts.
+// Saved is the membership state that persists across restarts.
 type Saved struct {
-	Epoch uint64     `json:"epoch"`          // not below any that this process has written
-	State ring.State `json:"state,omitzero"` // of the own entry; 0: not known
-	Seeds []string   `json:"seeds"`          // ip:port of the members known last
+	Epoch uint64     `json:"epoch"`          // upper bound on the epochs that this process has used
+	State ring.State `json:"state,omitzero"` // state of the local entry; 0 if unknown
+	Seeds []string   `json:"seeds"`          // gossip addresses (ip:port) of the last known live members
 
 	// Replicas is the cluster-wide replication factor that the node has adopted.
 	Replicas ring.ReplicaSetting `json:"replicas,omitzero"`
@@ -35,18 +35,18 @@ type Saved struct {
 	ReplicasFlag int `json:"replicas_flag,omitzero"`
 }
 
-// State keeps a Saved. Methods are called one at a time.
+// State is the storage for a Saved value. Its methods are never called concurrently.
 type State interface {
-	// Load returns what was saved last; the zero value if nothing ever was.
+	// Load returns the last saved value, or the zero value if there is none.
 	Load() (Saved, error)
-	// Save replaces it, durably.
+	// Save durably replaces the saved value.
 	Save(s Saved) error
 }
 
-// FileState keeps a Saved as JSON in the file of this name.
+// FileState is a State that stores JSON in the named file.
 type FileState string
 
-// Load reads the file; absence is the zero value.
+// Load reads the file. It returns the zero value if the file does not exist.
 func (f FileState) Load() (Saved, error) {
 	b, err := os.ReadFile(string(f))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -62,7 +62,7 @@ func (f FileState) Load() (Saved, error) {
 	return s, nil
 }
 
-// Save replaces the file.
+// Save atomically replaces the file.
 func (f FileState) Save(s Saved) error {
 	b, err := json.Marshal(s)
 	if err != nil {
@@ -71,10 +71,10 @@ func (f FileState) Save(s Saved) error {
 	return sysfile.WriteAtomic(string(f), append(b, '\n'), 0o600)
 }
 
-// keeper saves before it is needed. A caller that only has to know that something is saved
-// does not wait for a disk that hangs.
+// persister saves the membership state. It reserves epochs in advance and caches the saved value,
+// so most entry updates need no write and do not block on a hung disk.
 type persister struct {
-	state State // nil keeps nothing
+	state State // if nil, nothing is saved
 	log   *slog.Logger
 
 	replicasFlag int // the configured replication factor
@@ -83,8 +83,8 @@ type persister struct {
 	saved  atomic.Pointer[Saved]
 }
 
-// load returns the last life's state. A damaged one costs little: the others know
-// the epochs.
+// load returns the state saved by the previous run. Unreadable state is logged and ignored, because
+// the other members know the epochs.
 func (p *persister) load(ctx context.Context) (s Saved) {
 	if p.state != nil {
 		var err error
@@ -97,8 +97,8 @@ func (p *persister) load(ctx context.Context) (s Saved) {
 	return s
 }
 
-// reserve makes sure that a restart begins above the epoch of own, with its state and replica
-// setting.
+// reserve saves the state and replica setting of own and an epoch at least as high as its epoch,
+// unless they are saved already. A restart then begins above that epoch.
 func (p *persister) reserve(ctx context.Context, own ring.Member) {
 	if last := p.saved.Load(); last != nil && own.Epoch <= last.Epoch && own.State == last.State && !p.replicasChanged(last, own) {
 		return
@@ -133,7 +133,8 @@ func (p *persister) saveSeeds(ctx context.Context, live []netip.AddrPort) {
 	})
 }
 
-// update saves what change makes of what was saved last, if it returns true.
+// update calls change with a copy of the saved state and saves the result if change returns true. A
+// failure to save is only logged.
 func (p *persister) update(ctx context.Context, change func(*Saved) bool) {
 	if p.state == nil {
 		return

@@ -15,21 +15,21 @@ import (
 )
 
 const (
-	syncMinInterval    = time.Second // minimum between two fetches from one member
-	syncMaxInterval    = time.Minute // while it goes on to differ in the same way
+	syncMinInterval    = time.Second // minimum time between fetches from one member
+	syncMaxInterval    = time.Minute // backoff limit while the member keeps reporting the same digest
 	syncTimeout        = 5 * time.Second
 	maxConcurrentSyncs = 8
 )
 
-// Table is what a Syncer keeps up to date; *Membership and *Follower are ones.
+// Table is the member table that a Syncer updates. *Membership and *Follower implement it.
 type Table interface {
 	View() *ring.View
-	// Merge takes in what another member knows.
+	// Merge merges another member's table.
 	Merge(v *ringmodv1.View) error
 }
 
-// Syncer fetches the tables of members that are ahead. Gossip would bring them, too,
-// but a request that was answered from another view is worth a look at once.
+// Syncer fetches the tables of members whose responses show a different view that is not older than
+// the local one. This is faster than waiting for gossip.
 type Syncer struct {
 	table Table
 	conn  func(id string) (grpc.ClientConnInterface, error)
@@ -37,28 +37,28 @@ type Syncer struct {
 	limit logLimiter
 	wake  work.Signal
 
-	mu    sync.Mutex // guards what follows
+	mu    sync.Mutex // guards the fields below
 	peers map[string]*syncPeer
-	busy  int // of them
+	busy  int // number of fetches in progress
 }
 
-// other is a member that has answered from another view.
+// syncPeer is the fetch state of a member that has reported a different view.
 type syncPeer struct {
 	digest  uint64
-	wanted  bool // its table is to be fetched
-	busy    bool // it is being fetched
-	fetches int  // of the table with this digest
+	wanted  bool // a fetch is pending
+	busy    bool // a fetch is in progress
+	fetches int  // fetches since digest last changed; determines the backoff
 	due     time.Time
 }
 
-// NewSyncer returns one that reaches members by conn.
+// NewSyncer returns a Syncer that updates table and uses conn to connect to members.
 func NewSyncer(table Table, conn func(id string) (grpc.ClientConnInterface, error), log *slog.Logger) *Syncer {
 	log = cmp.Or(log, slog.New(slog.DiscardHandler))
 	return &Syncer{table: table, conn: conn, log: log, wake: work.NewSignal(), peers: make(map[string]*syncPeer)}
 }
 
-// Observe takes the digest and the sequence number of a member's view. It never
-// waits for anything.
+// Observe records the digest and sequence number of a member's view, and schedules a fetch if that
+// view is different and not older. It does not block.
 func (s *Syncer) Observe(id string, digest, seq uint64) {
 	if own := s.table.View(); seq == 0 || digest == own.Digest() || seq < own.Seq() {
 		return
@@ -82,7 +82,7 @@ func (s *Syncer) Observe(id string, digest, seq uint64) {
 	}
 }
 
-// Run fetches until ctx is done.
+// Run performs the scheduled fetches until ctx is done.
 func (s *Syncer) Run(ctx context.Context) error {
 	var fetches sync.WaitGroup
 	defer fetches.Wait()
@@ -107,7 +107,8 @@ func (s *Syncer) Run(ctx context.Context) error {
 	return nil
 }
 
-// next takes those that are due, and returns how long it is until others are.
+// next marks the members that are due for a fetch as busy and returns them, along with the time
+// until the next one is due.
 func (s *Syncer) next() (ids []string, wait time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -17,14 +17,14 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// asked is a connection that notes when GetView is called, and holds every caller to
-// one call at a time.
+// fakeViewConn is a connection that records the times of GetView calls. It fails the test if calls
+// overlap.
 type fakeViewConn struct {
 	t       *testing.T
 	latency time.Duration
 	view    *ringmodv1.View
 
-	mu    sync.Mutex // guards what follows
+	mu    sync.Mutex // guards the fields below
 	calls []time.Duration
 	start time.Time
 	busy  bool
@@ -62,7 +62,7 @@ func (a *fakeViewConn) count() int {
 	return len(a.calls)
 }
 
-// fixed is a table that never learns.
+// staticTable is a Table whose view never changes. It counts and rejects all merges.
 type staticTable struct {
 	view   *ring.View
 	merges int
@@ -76,7 +76,7 @@ func newStaticTable(t *testing.T) *staticTable {
 	return &staticTable{view: ringtest.View(t, entry("n1", 10))}
 }
 
-// syncing runs a Syncer until the test ends.
+// startSyncer runs a Syncer until the test ends.
 func startSyncer(t *testing.T, table Table, conn func(string) (grpc.ClientConnInterface, error)) *Syncer {
 	t.Helper()
 	s := NewSyncer(table, conn, nil)
@@ -96,7 +96,7 @@ func TestSyncerFetchesOnlyDifferentViewsThatAreNotOlder(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		name        string
-		digest, seq uint64 // 0: the own digest
+		digest, seq uint64 // digest 0 stands for the local digest
 		want        int
 	}{
 		{"the same view", 0, 10, 0},
@@ -125,8 +125,8 @@ func TestSyncerFetchesOnlyDifferentViewsThatAreNotOlder(t *testing.T) {
 	}
 }
 
-// However often it is told, it asks each member once at a time, at growing distances
-// while nothing changes.
+// However often Observe is called, there is at most one fetch per member at a time, and the
+// interval grows while the digest stays the same.
 func TestSyncerBacksOffWhileTheDigestIsUnchanged(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -150,7 +150,8 @@ func TestSyncerBacksOffWhileTheDigestIsUnchanged(t *testing.T) {
 			}
 		}
 		observeFor(9*time.Second, 1)
-		// At 0 s and no earlier than 1, 3 and 7 s; the dead one takes 5 s each time.
+		// Fetches start at 0 s and no earlier than 1, 3 and 7 s. Each fetch from the dead member
+		// times out after 5 s.
 		if got := slow.count(); got < 3 || got > 4 {
 			t.Errorf("asked the slow one at %v, want 3 or 4 times", slow.calls)
 		}
@@ -158,7 +159,7 @@ func TestSyncerBacksOffWhileTheDigestIsUnchanged(t *testing.T) {
 			t.Errorf("asked the dead one at %v, want twice", dead.calls)
 		}
 		observeFor(10*time.Minute, 1)
-		if got := slow.count(); got > 25 { // at least 30 s apart from the sixth on
+		if got := slow.count(); got > 25 { // from the sixth fetch on, they are at least 30 s apart
 			t.Errorf("asked the slow one %d times in 10m", got)
 		}
 		before := slow.count()
@@ -187,7 +188,6 @@ func TestSyncerTracksAtMostMaxEntriesMembers(t *testing.T) {
 	}
 }
 
-// What gossip cannot bring, a request's answer does.
 func TestSyncerUpdatesTheViewWhileGossipIsBlocked(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {

@@ -18,44 +18,45 @@ import (
 
 const (
 	maxEntries   = 4096
-	maxEpochJump = 1 << 32 // above the highest epoch seen
+	maxEpochJump = 1 << 32 // how far an epoch may exceed the highest one seen
 	tombstoneTTL = 24 * time.Hour
 )
 
 var errFull = fmt.Errorf("the member table is full (%d entries)", maxEntries)
 
-// table is the roster of a process that gossips. It is changed from within memberlist's
-// callbacks, so no method may call memberlist.
+// table is the roster of a process that gossips. memberlist's callbacks call its methods, so they
+// must not call memberlist.
 type table struct {
 	*roster
 
-	id, boot string // the own ones
+	id, boot string // node ID and boot ID of this process
 	spec     ring.Spec
 	started  time.Time
-	guard    work.Signal // the own entry or a rival needs attention
+	guard    work.Signal // the local entry or a duplicate may need attention
 
-	// What follows is guarded by mu.
+	// The remaining fields are guarded by mu.
 
-	own         ring.Member // as written last; members may hold what others made of it
-	provisional bool        // own was written before the others' epochs were known
-	mayInherit  bool        // own may still be given the state of an earlier life
-	// ancestor is the last entry of an earlier life that others have told of, also if own
-	// has outranked it from the start.
+	own         ring.Member // the local entry as last written; a merge may have replaced it in members
+	provisional bool        // own still has the initial epoch set by New
+	mayInherit  bool        // own may still inherit the state of a previous run
+	// previous is the newest entry with this ID and another boot ID that was received from other
+	// members. It is recorded even if own takes precedence over it.
 	previous ring.Member
 	replicas ring.ReplicaSetting         // the newest seen in any entry; zero on a gateway
-	merged   bool                        // a table was merged
-	alive    map[string]*instance        // by gossip name, what memberlist takes for alive
-	dropped  map[string]droppedTombstone // by id
+	merged   bool                        // a table from another member has been merged
+	alive    map[string]*instance        // instances that memberlist considers alive, by gossip name
+	dropped  map[string]droppedTombstone // by ID
 }
 
+// instance is one run of a member, as seen by memberlist.
 type instance struct {
 	id, boot string
 	gossip   netip.AddrPort
 	since    time.Time
-	dup      duplicate // used if it bears the own id
+	dup      duplicate // used only if the instance has this process's node ID
 }
 
-// tombstone is what is left of a dropped one.
+// droppedTombstone records the epoch of a tombstone that was removed from the table, and when.
 type droppedTombstone struct {
 	epoch uint64
 	at    time.Time
@@ -68,12 +69,12 @@ func newTable(log *slog.Logger, own ring.Member, spec ring.Spec, version string)
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	_ = t.put(own) // has passed Check
+	_ = t.put(own) // the caller has validated own
 	t.records[own.ID].Version = version
 	return t
 }
 
-// put merges one entry. The caller holds mu.
+// put merges one entry. The caller must hold mu.
 func (t *table) put(m ring.Member) error {
 	old, known := t.members.Get(m.ID)
 	switch {
@@ -118,8 +119,9 @@ func (t *table) put(m ring.Member) error {
 	return nil
 }
 
-// plausible keeps others from using up the epochs. A process that knows no other has nothing
-// to compare with, but must keep room for its own.
+// plausible reports whether an epoch is acceptable, which keeps other members from exhausting the
+// epochs. Before the first merge there is no reference, so it only requires that half of the range
+// remains.
 func (t *table) plausible(epoch uint64) bool {
 	if !t.merged {
 		return epoch <= ring.MaxEpoch/2
@@ -127,7 +129,7 @@ func (t *table) plausible(epoch uint64) bool {
 	return epoch <= t.members.Seq()+maxEpochJump
 }
 
-// refresh works out anew whether a member is up. The caller holds mu.
+// updateLiveness recomputes whether a member is up and logs any change. The caller must hold mu.
 func (t *table) updateLiveness(id string) {
 	e, known := t.members.Get(id)
 	if !known {
@@ -145,7 +147,7 @@ func (t *table) updateLiveness(id string) {
 	if r.Up {
 		msg = "member is up"
 	}
-	t.log.Info(msg, "member", id, "state", e.State.String(), "gossip", r.Gossip.String()) //nolint:sloglint // two constants
+	t.log.Info(msg, "member", id, "state", e.State.String(), "gossip", r.Gossip.String()) //nolint:sloglint // msg is one of two constants
 }
 
 func (t *table) join(name string, gossip netip.AddrPort, m meta) error {
@@ -180,7 +182,7 @@ func (t *table) leave(name string) {
 	}
 }
 
-// merge takes in a whole table, but for what is wrong with it.
+// merge merges another member's table, skipping invalid entries.
 func (t *table) merge(cluster string, v *ringmodv1.View) error {
 	if v.GetCluster() != cluster {
 		t.refused.Add(1)
@@ -205,7 +207,7 @@ func (t *table) merge(cluster string, v *ringmodv1.View) error {
 	return nil
 }
 
-// observe notes an epoch that was written in an earlier life.
+// observe raises the sequence number to an epoch saved by the previous run, if it is plausible.
 func (t *table) observe(epoch uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -223,8 +225,7 @@ func (t *table) next() ring.Member {
 	return own
 }
 
-// writeOwn replaces the own entry and puts it above all others, with the epoch it has
-// if that is high enough still.
+// writeOwn replaces the local entry, raising its epoch if necessary so that it exceeds all others.
 func (t *table) writeOwn(own ring.Member) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -239,7 +240,7 @@ func (t *table) writeOwn(own ring.Member) error {
 	return nil
 }
 
-// Entry returns the own entry.
+// Entry returns the local entry.
 func (t *table) Entry() ring.Member {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -253,8 +254,8 @@ func (t *table) ownMeta() meta {
 	return meta{t.own, uint32(r.Disk), uint32(r.Load), r.Version}
 }
 
-// inherit gives e the state in which it goes on, once, when others have told of an
-// earlier life.
+// inherit sets the state of e with inheritedState if other members have reported a previous run.
+// The state is inherited at most once.
 func (t *table) inherit(e *ring.Member) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -264,16 +265,17 @@ func (t *table) inherit(e *ring.Member) {
 	}
 }
 
-// settle says that the state is no longer that of an earlier life.
+// disableInherit prevents the state of a previous run from overriding the local state.
 func (t *table) disableInherit() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.mayInherit = false
 }
 
-// legacy returns the state in which a member goes on that has begun in state: one that was
-// forgotten joins anew, one that has lost its data folder is what it was. The caller holds
-// mu.
+// inheritedState returns the state in which a member that started in state should continue, given
+// the entry of its previous run. An Active node that had left or was forgotten must join again. A
+// Joining node that was Active or Leaving has lost its data directory and resumes that state. The
+// caller must hold mu.
 func (t *table) inheritedState(state ring.State) ring.State {
 	prevState := t.previous.State
 	switch {
@@ -295,7 +297,7 @@ func (t *table) setLoad(disk, load int) (changed bool) {
 	return changed
 }
 
-// setRTT smooths the times of probes, an eighth at a time.
+// setRTT adds a probe's round-trip time to the member's moving average, with a weight of 1/8.
 func (t *table) setRTT(name string, rtt time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -306,8 +308,8 @@ func (t *table) setRTT(name string, rtt time.Duration) {
 	}
 }
 
-// RTT returns the round trip of the last probe of a member by gossip, 0 if there
-// was none.
+// RTT returns the smoothed round-trip time of gossip probes to a member, or 0 if it was never
+// probed.
 func (t *table) RTT(id string) time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -317,8 +319,9 @@ func (t *table) RTT(id string) time.Duration {
 	return 0
 }
 
-// sweep ages what it has watched for dt since the last sweep: members that are
-// down for too long are forgotten, unless most of their region is, and old tombstones dropped.
+// sweep adds dt to the downtime of members that are down, forgets those that reach outAfter, and
+// drops expired tombstones. While most nodes of a region are down, the downtime of its members is
+// reset, because the cause is probably a network partition.
 func (t *table) sweep(ctx context.Context, dt, outAfter time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -331,24 +334,24 @@ func (t *table) sweep(ctx context.Context, dt, outAfter time.Duration) {
 			r.downFor = 0
 		default:
 			if r.downFor += dt; r.downFor >= outAfter {
-				_ = t.forget(ctx, e, "member forgotten after being down too long") // or at the next sweep
+				_ = t.forget(ctx, e, "member forgotten after being down too long") // on failure, the next sweep retries
 			}
 		}
 	}
 	maps.DeleteFunc(t.dropped, func(_ string, d droppedTombstone) bool { return time.Since(d.at) >= tombstoneTTL })
 }
 
-// forget writes that a member is gone. The caller holds mu.
+// forget marks a member as Forgotten and logs msg. The caller must hold mu.
 func (t *table) forget(ctx context.Context, e ring.Member, msg string) error {
 	e.State = ring.Forgotten
 	if err := t.put(e); err != nil {
 		return err
 	}
-	identity.LogOf(t.log, identity.OperatorOf(ctx)).WarnContext(ctx, msg, "member", e.ID, "epoch", e.Epoch) //nolint:sloglint // constants of the callers
+	identity.LogOf(t.log, identity.OperatorOf(ctx)).WarnContext(ctx, msg, "member", e.ID, "epoch", e.Epoch) //nolint:sloglint // all callers pass a constant message
 	return nil
 }
 
-// forgetByOrder forgets a member because an operator says so.
+// forgetByOperator implements Membership.Forget.
 func (t *table) forgetByOperator(ctx context.Context, id string, force bool) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -366,8 +369,8 @@ func (t *table) forgetByOperator(ctx context.Context, id string, force bool) err
 	return t.forget(ctx, e, "member forgotten by operator")
 }
 
-// drop ends a tombstone. Its epoch stays known for as long again, or else others
-// that drop it a little later would bring it back.
+// drop removes a tombstone that is older than tombstoneTTL. Its epoch is remembered for another
+// tombstoneTTL, so that members that drop it later cannot bring it back. The caller must hold mu.
 func (t *table) drop(e ring.Member, r *record) {
 	if e.ID == t.id || time.Since(r.tombstonedAt) < tombstoneTTL || !t.members.Drop(e.ID, e.Epoch) {
 		return
@@ -377,7 +380,8 @@ func (t *table) drop(e ring.Member, r *record) {
 	t.entriesChanged.Notify()
 }
 
-// cutOff returns by region how many more of the nodes that are in are down than up.
+// downMinusUp returns, by region, the number of nodes that are down minus the number that are up,
+// ignoring tombstones. The caller must hold mu.
 func (t *table) downMinusUp() map[string]int {
 	diff := make(map[string]int)
 	for _, e := range t.members.All() {
@@ -398,7 +402,7 @@ func (t *table) hasMerged() bool {
 	return t.merged
 }
 
-// others returns the instances that are alive, but for this one.
+// others returns all live instances except this process.
 func (t *table) others() []instance {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -411,7 +415,7 @@ func (t *table) others() []instance {
 	return all
 }
 
-// living returns where others that are alive gossip.
+// liveAddrs returns the sorted gossip addresses of all other live instances.
 func (t *table) liveAddrs() []netip.AddrPort {
 	var addrs []netip.AddrPort
 	for _, in := range t.others() {
@@ -421,9 +425,9 @@ func (t *table) liveAddrs() []netip.AddrPort {
 	return addrs
 }
 
-// missing returns where members that are down gossiped last: those that are in, and
-// those that were forgotten in the last day, or else two halves of a cluster that have
-// forgotten each other would depend on their seeds.
+// downAddrs returns the last gossip addresses of the members that are down and have not left. It
+// includes forgotten members, so that two halves of a cluster that have forgotten each other can
+// reconnect without their seeds.
 func (t *table) downAddrs() []netip.AddrPort {
 	var addrs []netip.AddrPort
 	for _, s := range t.Members() {

@@ -29,7 +29,7 @@ func newTestTable(id string) *table {
 
 func (t *table) view() *ringmodv1.View { return encodeView("test", ring.DefaultSpec(), t.clone()) }
 
-// Tombstones go after a day, and do not come back from members that drop them later.
+// A tombstone is dropped after a day, and a member that drops it later must not bring it back.
 func TestTombstonesExpireAfterADayAndDoNotReturn(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -150,7 +150,7 @@ func TestNewRejectsInvalidConfig(t *testing.T) {
 	for _, tt := range []struct {
 		name string
 		edit func(*Config)
-		want string // in the error; empty: fine
+		want string // substring of the error; empty if the config is valid
 	}{
 		{"valid", func(*Config) {}, ""},
 		{"all at their limits", func(c *Config) {

@@ -10,7 +10,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// graves are purges that are learnt one after the other.
+// fakeTombstones is an append-only implementation of Tombstones.
 type fakeTombstones struct {
 	mu      sync.Mutex
 	all     []*ringmodv1.Tombstone
@@ -41,8 +41,8 @@ func (g *fakeTombstones) News(seq uint64) ([]*ringmodv1.Tombstone, uint64) {
 	return g.all[seq:], uint64(len(g.all))
 }
 
-// A follower hears of all purges at the beginning, in pieces, and of each later one at once,
-// also of those with a lower epoch.
+// A follower receives the existing tombstones in batches, and each later one immediately, even if
+// its epoch is lower.
 func TestFollowerReceivesEachTombstoneOnce(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
@@ -99,7 +99,6 @@ func TestFollowerReceivesEachTombstoneOnce(t *testing.T) {
 	})
 }
 
-// A watcher that says which purges it has applied is told of later ones only.
 func TestWatchViewSkipsTombstonesUpToTheRequestedEpoch(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {

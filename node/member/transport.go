@@ -12,19 +12,19 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-const listenAttempts = 10 // at a port that is free for TCP and UDP alike
+const listenAttempts = 10 // attempts to find a port that is free for both TCP and UDP
 
 // NetTransport carries gossip over UDP and TCP on one port.
 type NetTransport struct {
 	*memberlist.NetTransport
 
 	addr   netip.AddrPort
-	ctx    context.Context //nolint:containedctx // of the connections that t has dialled
+	ctx    context.Context //nolint:containedctx // canceled by Shutdown to close dialed connections
 	cancel context.CancelFunc
 }
 
-// Listen opens addr, host:port, for gossip. Port 0 picks one. A caller that does not
-// hand the transport to a Membership that runs must call Shutdown.
+// Listen opens addr (host:port) for gossip. Port 0 selects a free port. The caller must call
+// Shutdown unless it passes the transport to a Membership and runs it.
 func Listen(addr string, log *slog.Logger) (*NetTransport, error) {
 	log = cmp.Or(log, slog.New(slog.DiscardHandler))
 	tcpAddr, err := net.ResolveTCPAddr("tcp", addr)
@@ -58,11 +58,11 @@ func Listen(addr string, log *slog.Logger) (*NetTransport, error) {
 	return t, nil
 }
 
-// Addr returns where t listens, with the port that it got.
+// Addr returns the listening address, including the actual port.
 func (t *NetTransport) Addr() netip.AddrPort { return t.addr }
 
-// DialAddressTimeout dials, until t is shut down: memberlist alone would hold a
-// process that stops for as long as a dead address takes.
+// DialAddressTimeout opens a TCP connection. Unlike in memberlist's transport, Shutdown aborts the
+// dial and closes the connection, so an unresponsive address cannot delay process exit.
 func (t *NetTransport) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(t.ctx, timeout)
 	defer cancel()
@@ -73,18 +73,18 @@ func (t *NetTransport) DialAddressTimeout(a memberlist.Address, timeout time.Dur
 	return &dialedConn{conn, context.AfterFunc(t.ctx, func() { _ = conn.Close() })}, nil
 }
 
-// DialTimeout is DialAddressTimeout.
+// DialTimeout is like DialAddressTimeout, but takes a host:port string.
 func (t *NetTransport) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
 	return t.DialAddressTimeout(memberlist.Address{Addr: addr}, timeout)
 }
 
-// Shutdown closes the port and all connections that t has dialled.
+// Shutdown closes the listeners and all connections that t has dialed.
 func (t *NetTransport) Shutdown() error {
 	t.cancel()
 	return t.NetTransport.Shutdown()
 }
 
-// dialled is a connection that ends with its transport.
+// dialedConn is a connection that is closed when its transport shuts down.
 type dialedConn struct {
 	net.Conn
 

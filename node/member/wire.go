@@ -16,15 +16,15 @@ import (
 )
 
 const (
-	protocolVersion = 1       // the only version there is
-	maxClass        = 8       // disk and load classes are eighths
-	maxStateSize    = 4 << 20 // bytes of a whole table, more than maxEntries can take
+	protocolVersion = 1
+	maxClass        = 8       // disk usage and load are reported in eighths
+	maxStateSize    = 4 << 20 // limit in bytes on an encoded table; enough for maxEntries
 )
 
-// bootString is how a boot id is written in names and in ring.Member.
+// bootString formats a boot ID for gossip names and ring.Member.Boot.
 func bootString(boot uint64) string { return fmt.Sprintf("%016x", boot) }
 
-// bootNumber returns what bootString was made of.
+// bootNumber is the inverse of bootString.
 func bootNumber(boot string) uint64 {
 	n, _ := strconv.ParseUint(boot, 16, 64)
 	return n
@@ -46,7 +46,7 @@ func encodeMember(m ring.Member) *ringmodv1.Member {
 	}
 }
 
-// decodeMember returns an entry that has passed ring.Member.Check.
+// decodeMember converts an entry from its wire format and validates it with ring.Member.Check.
 func decodeMember(p *ringmodv1.Member) (ring.Member, error) {
 	var zero ring.Member
 	switch {
@@ -80,7 +80,7 @@ func (m meta) encode() *ringmodv1.NodeMeta {
 	return &ringmodv1.NodeMeta{Member: encodeMember(m.entry), DiskClass: m.disk, LoadClass: m.load, Version: m.version}
 }
 
-// decodeMeta returns what the bearer of a gossip name says about itself.
+// decodeMeta decodes and validates a node's gossip metadata, which must match its gossip name.
 func decodeMeta(name string, b []byte) (meta, error) {
 	var zero meta
 	if len(b) > memberlist.MetaMaxSize {
@@ -106,7 +106,8 @@ func decodeMeta(name string, b []byte) (meta, error) {
 
 func gossipName(id, boot string) string { return id + "~" + boot }
 
-// encodeView leaves the digest out: it takes a built view.
+// encodeView converts a member table to its wire format. It leaves the digest unset, because that
+// requires a built view.
 func encodeView(cluster string, spec ring.Spec, members *ring.Members) *ringmodv1.View {
 	v := &ringmodv1.View{Cluster: cluster, Spec: encodeSpec(spec.Agree(members)), ViewSeq: members.Seq()}
 	for _, m := range members.All() {
@@ -126,7 +127,7 @@ func encodeSpec(s ring.Spec) *ringmodv1.RingSpec {
 	return p
 }
 
-// decodeSpec returns a spec that has passed ring.Spec.Validate.
+// decodeSpec converts a spec from its wire format and validates it.
 func decodeSpec(p *ringmodv1.RingSpec) (ring.Spec, error) {
 	if p == nil {
 		return ring.Spec{}, errors.New("placement settings are missing")

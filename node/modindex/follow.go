@@ -20,7 +20,7 @@ import (
 
 const (
 	reconnectDelay = time.Second
-	streamLifetime = time.Hour // ± a quarter: then the two nodes compare again
+	streamLifetime = time.Hour // ±25%; reconnecting makes the two nodes compare their indexes again
 )
 
 // followAll streams the index from every usable node.
@@ -40,7 +40,8 @@ func (k *Keeper) followAll(ctx context.Context) {
 	}})
 }
 
-// follow takes in what another node has, until one of them falls silent.
+// follow merges another node's index and its later additions, until an error occurs or
+// streamLifetime ends.
 func (k *Keeper) follow(ctx context.Context, id string) (err error) {
 	defer work.Recover(ctx, k.log, "following the module index", &err, "peer", id)
 	ctx, cancel := context.WithTimeout(ctx, work.Jitter(streamLifetime, 0.25))
@@ -68,7 +69,7 @@ func (k *Keeper) follow(ctx context.Context, id string) (err error) {
 	return err
 }
 
-// decode leaves out what is no version, or has no time.
+// decode converts entries from their wire form, dropping those with an invalid version or time.
 func decode(all []*ringmodv1.IndexedVersion) (entries []store.First) {
 	for _, v := range all {
 		if _, err := target.ForVersion(parse(v.GetVersion()), target.Zip); err == nil && v.GetTime() > 0 && v.GetTime() < maxTime {
@@ -88,7 +89,7 @@ func encode(all []store.First) []*ringmodv1.IndexedVersion {
 
 var errBehind = status.Error(codes.Aborted, "the follower is too far behind: resynchronize")
 
-// FollowModuleIndex is that of PeerService.
+// FollowModuleIndex implements PeerService.FollowModuleIndex.
 func (k *Keeper) FollowModuleIndex(req *ringmodv1.FollowModuleIndexRequest, stream grpc.ServerStreamingServer[ringmodv1.FollowModuleIndexResponse]) (err error) {
 	ctx := stream.Context()
 	defer work.Recover(ctx, k.log, "handling FollowModuleIndex", &err)
@@ -106,7 +107,7 @@ func (k *Keeper) FollowModuleIndex(req *ringmodv1.FollowModuleIndexRequest, stre
 			delete(hours, at)
 		}
 	}
-	for batch := range slices.Chunk(unsaved, pageSize) { // first: the disk may have older times of them
+	for batch := range slices.Chunk(unsaved, pageSize) { // send these first, because the disk may have older times for them
 		if err := stream.Send(&ringmodv1.FollowModuleIndexResponse{Versions: encode(batch)}); err != nil {
 			return err
 		}
@@ -117,7 +118,8 @@ func (k *Keeper) FollowModuleIndex(req *ringmodv1.FollowModuleIndexRequest, stre
 	return k.streamFeed(seq, stream)
 }
 
-// sendNews sends what has come after the first fed versions, and what comes.
+// streamFeed sends the entries added after sequence number seq, and then new ones as they arrive.
+// Its first message marks the end of the initial sync.
 func (k *Keeper) streamFeed(seq int, stream grpc.ServerStreamingServer[ringmodv1.FollowModuleIndexResponse]) error {
 	for complete := true; ; complete = false {
 		entries, more, ok := k.index.since(seq)
@@ -141,7 +143,7 @@ func (k *Keeper) streamFeed(seq int, stream grpc.ServerStreamingServer[ringmodv1
 	}
 }
 
-// sendHours sends the versions of some hours, in the order of their times.
+// sendHours sends the saved entries of the given hours in time order.
 func (k *Keeper) sendHours(hours map[uint32]hourSum, stream grpc.ServerStreamingServer[ringmodv1.FollowModuleIndexResponse]) error {
 	for _, at := range slices.Sorted(maps.Keys(hours)) {
 		for from, end := startOf(at), startOf(at+1); from != 0; {

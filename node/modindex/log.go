@@ -15,31 +15,31 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// Versions are shown once they have been here for a while, so that what other nodes had before them has come
-// as well. What comes later still gets a new time. Both are counted in ticks of the process: one that was
-// stopped has missed what came meanwhile.
+// An entry becomes visible only after a delay, so that earlier entries from other nodes can arrive
+// first. Entries that arrive too late get a new time. The delays are counted in ticks rather than
+// clock time, because a frozen process receives nothing.
 const (
 	tickInterval = 500 * time.Millisecond
-	closeAfter   = 10 // ticks: from then on nothing is put in front of a version
-	showAfter    = 20 // ticks: readers see it
+	closeAfter   = 10 // ticks after which no new version may be inserted before an entry
+	showAfter    = 20 // ticks after which readers see an entry
 )
 
 const (
-	pageSize        = 1024    // versions that are read or sent at once
-	maxFeed         = 1 << 16 // versions that followers may be behind
+	pageSize        = 1024    // entries per disk read, disk write or message
+	maxFeed         = 1 << 16 // entries by which a follower may lag
 	startupHoldback = 10 * time.Second
 
-	addTimeout = 100 * time.Millisecond // a client waits for it
+	addTimeout = 100 * time.Millisecond // short, because a client is waiting
 )
 
-// Disk keeps the times of versions; *store.Disk is one.
+// Disk persists the index entries. It is implemented by *store.Disk.
 type Disk interface {
 	FirstTimes(versions ...string) ([]int64, error)
 	Firsts(from int64, limit int) (all []store.First, next int64, err error)
 	PutFirsts(all ...store.First) error
 }
 
-// span is the first and the last time of some versions; zero without any.
+// span is the earliest and latest time of a group of entries. It is zero for an empty group.
 type span struct{ from, to int64 }
 
 func (s *span) add(t int64) {
@@ -49,23 +49,23 @@ func (s *span) add(t int64) {
 	s.to = max(s.to, t)
 }
 
-// index is the order of versions as one node has it.
+// index is one node's copy of the module index.
 type index struct {
 	disk      Disk
 	lastPurge func(m module.Version) time.Time
 	changed   work.Broadcast
-	saves     work.Signal   // there is something to save
-	writing   chan struct{} // of one: held while versions are added
-	saving    chan struct{} // of one: held while they are saved
+	saves     work.Signal   // signals unsaved entries
+	writing   chan struct{} // semaphore held while adding entries or loading the index
+	saving    chan struct{} // semaphore held while saving entries
 
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the fields below
 	latest  int64
-	closed  int64           // nothing new is put before it
-	ages    [showAfter]span // of what came in each of the last ticks, the youngest first
+	closed  int64           // new versions may not be inserted at or before this time
+	ages    [showAfter]span // entries added in each recent tick, newest tick first
 	hours   map[uint32]hourSum
-	unsaved map[string]int64 // times that the disk lacks
-	feed    []store.First    // what came last
-	seq     int              // how many have come in all
+	unsaved map[string]int64 // times not yet written to disk, by version
+	feed    []store.First    // the most recently added entries
+	seq     int              // total number of entries ever added to feed
 }
 
 func newIndex(disk Disk, lastPurge func(m module.Version) time.Time) *index {
@@ -77,7 +77,7 @@ func newIndex(disk Disk, lastPurge func(m module.Version) time.Time) *index {
 
 var errUnsaved = errors.New("too many module index entries are waiting to be saved")
 
-// hour sums up the versions of an hour, so that two nodes can compare them.
+// hourSum summarizes the entries of one hour, so that two nodes can compare them.
 type hourSum struct {
 	versions int
 	sum      uint64
@@ -87,8 +87,9 @@ func hourOf(t int64) uint32 { return uint32(t / time.Hour.Microseconds()) }
 
 func startOf(hour uint32) int64 { return max(1, int64(hour)*time.Hour.Microseconds()) }
 
-// load reads what the disk has. The last versions are shown when others have had time to tell what this node
-// has missed.
+// load recomputes the hourly sums from disk. The first load also hides the entries within
+// startupHoldback of the newest one as if they had just arrived, so that peers can send entries
+// that this node missed.
 func (x *index) load() error {
 	x.writing <- struct{}{}
 	defer func() { <-x.writing }()
@@ -117,7 +118,7 @@ func (x *index) load() error {
 	return nil
 }
 
-// countIn adds a version to its hour, or takes it out by -1.
+// countIn adds an entry to the sum of its hour if delta is 1, or removes it if delta is -1.
 func countIn(hours map[uint32]hourSum, f store.First, delta int) {
 	h := hours[hourOf(f.Time)]
 	h.versions += delta
@@ -127,7 +128,7 @@ func countIn(hours map[uint32]hourSum, f store.First, delta int) {
 	}
 }
 
-// age says that a tick is over.
+// advanceTick ages the recent entries by one tick.
 func (x *index) advanceTick() {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -136,13 +137,15 @@ func (x *index) advanceTick() {
 	x.ages[0] = span{}
 }
 
-// add puts versions that this node has stored behind all that it knows, in their order, with the time at which they came
-// where that is later.
+// add appends locally stored versions to the index in the given order. See localTime for the times
+// they get.
 func (x *index) add(all []store.First) error {
 	return x.put(all, x.localTime)
 }
 
-// behind returns the time of a version that has come to this node: a new one where it was purged since. x.mu is held.
+// localTime returns the time for a locally stored version: f.Time if that follows all entries, and
+// otherwise a new time. It returns 0 if the version is already indexed, at time known, and has not
+// been purged since. x.mu must be held.
 func (x *index) localTime(f store.First, known int64) int64 {
 	switch {
 	case known != 0 && known >= x.lastPurge(parse(f.Version)).UnixMicro():
@@ -154,7 +157,8 @@ func (x *index) localTime(f store.First, known int64) int64 {
 	}
 }
 
-// tryAdd is add for one version, which does not wait for long for others that are added.
+// tryAdd is like add for one version, but waits at most addTimeout for other writers. It reports
+// whether it succeeded.
 func (x *index) tryAdd(f store.First) bool {
 	timer := time.NewTimer(addTimeout)
 	defer timer.Stop()
@@ -167,8 +171,8 @@ func (x *index) tryAdd(f store.First) bool {
 	}
 }
 
-// merge takes in what another node has. The later time of a version counts. One that would come where readers may have been
-// gets a new time.
+// merge adds entries from another node. For an indexed version, the later time wins. A new version
+// that would be inserted where readers may already have passed gets a new time.
 func (x *index) merge(all []store.First) error {
 	return x.put(all, func(f store.First, known int64) int64 {
 		switch {
@@ -182,17 +186,20 @@ func (x *index) merge(all []store.First) error {
 	})
 }
 
-// next returns the time for a version that comes now. x.mu is held.
+// next returns the current time, or a later one if necessary to follow all entries. x.mu must be
+// held.
 func (x *index) next() int64 { return max(time.Now().UnixMicro(), x.latest+1) }
 
-// put keeps versions at the times that decide returns, called with x.mu held; 0: it is known.
+// put adds entries at the times that decide returns, and skips those for which it returns 0. decide
+// is called with x.mu held and with the version's indexed time, or 0 if it has none.
 func (x *index) put(all []store.First, decide func(f store.First, known int64) int64) error {
 	x.writing <- struct{}{}
 	defer func() { <-x.writing }()
 	return x.putLocked(newest(all), decide)
 }
 
-// putNow is put for the holder of x.writing, and versions that are there once.
+// putLocked is like put, but the caller must hold x.writing, and all must not contain a version
+// twice.
 func (x *index) putLocked(all []store.First, decide func(f store.First, known int64) int64) error {
 	names := make([]string, len(all))
 	for i, f := range all {
@@ -222,10 +229,10 @@ func (x *index) putLocked(all []store.First, decide func(f store.First, known in
 	return nil
 }
 
-// times returns the times of versions, 0 for those that are not known.
+// times returns the indexed time of each version, or 0 if it has none.
 func (x *index) times(versions []string) ([]int64, error) {
 	unsaved := make([]int64, len(versions))
-	x.mu.Lock() // before the disk is read, where they go
+	x.mu.Lock() // read unsaved before the disk, so that a concurrent save cannot hide an entry
 	for i, v := range versions {
 		unsaved[i] = x.unsaved[v]
 	}
@@ -237,7 +244,7 @@ func (x *index) times(versions []string) ([]int64, error) {
 	return times, err
 }
 
-// save writes what the disk lacks.
+// save writes the unsaved entries to disk.
 func (x *index) save() error {
 	x.saving <- struct{}{}
 	defer func() { <-x.saving }()
@@ -266,7 +273,7 @@ func (x *index) save() error {
 	}
 }
 
-// newest returns each version once, with its latest time.
+// newest removes duplicate versions, keeping the latest time of each.
 func newest(all []store.First) []store.First {
 	times := make(map[string]int64, len(all))
 	for _, f := range all {
@@ -281,7 +288,8 @@ func newest(all []store.First) []store.First {
 	})
 }
 
-// note has what has come, in place of old, saved, and tells followers, which need not wait for this disk. x.mu is held.
+// commit records added entries, which replace those in old, and schedules a save. Followers are
+// notified immediately, without waiting for the disk. x.mu must be held.
 func (x *index) commit(added, old []store.First) {
 	if len(added) == 0 {
 		return
@@ -302,8 +310,8 @@ func (x *index) commit(added, old []store.First) {
 	x.changed.Notify()
 }
 
-// since returns what has come after the first n versions, and a channel that is closed when more comes. It reports
-// false when that is no longer known.
+// since returns the entries added after sequence number n, and a channel that is closed when more
+// are added. ok is false if the feed no longer reaches back to n.
 func (x *index) since(n int) (added []store.First, more <-chan struct{}, ok bool) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -314,7 +322,8 @@ func (x *index) since(n int) (added []store.First, more <-chan struct{}, ok bool
 	return x.feed[len(x.feed)-behind:], x.changed.Wait(), true
 }
 
-// sums returns how many versions have come, a copy of the sums of all hours, and what the disk lacks of these.
+// sums returns a consistent snapshot of the sequence number, the hourly sums and the unsaved
+// entries.
 func (x *index) sums() (seq int, hours map[uint32]hourSum, unsaved []store.First) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -324,7 +333,8 @@ func (x *index) sums() (seq int, hours map[uint32]hourSum, unsaved []store.First
 	return x.seq, maps.Clone(x.hours), unsaved
 }
 
-// end returns the time at which what readers may see ends.
+// visibleEnd returns the time of the earliest entry that is too recent or not yet saved. Readers
+// may see only entries before it.
 func (x *index) visibleEnd() int64 {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -340,7 +350,7 @@ func (x *index) visibleEnd() int64 {
 	return end
 }
 
-// count returns how many versions there are.
+// count returns the number of indexed versions.
 func (x *index) count() (n int) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -350,7 +360,8 @@ func (x *index) count() (n int) {
 	return n
 }
 
-// read returns the next versions from a time on that are older than end, and the time to go on from; 0 = there are no more.
+// read returns a page of saved entries with times in [from, end), and the time at which to
+// continue, or 0 if there are no more.
 func (x *index) read(from, end int64) (batch []store.First, next int64, err error) {
 	batch, next, err = x.disk.Firsts(from, pageSize)
 	if i := slices.IndexFunc(batch, func(f store.First) bool { return f.Time >= end }); i >= 0 {

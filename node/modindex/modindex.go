@@ -27,18 +27,19 @@ import (
 )
 
 const (
-	rescanInterval = time.Hour   // at what the disk has
-	retryDelay     = time.Minute // when that has failed
-	maxQueued      = 1 << 16     // versions that wait to be written
+	rescanInterval = time.Hour   // between reconciliations of the index with the stored zips
+	retryDelay     = time.Minute // after a disk error
+	maxQueued      = 1 << 16     // versions waiting to be added
 )
 
-// Nodes connects to the other nodes; *conns.Set does.
+// Nodes provides access to the other nodes. It is implemented by *conns.Set.
 type Nodes interface {
 	Conn(id string) (grpc.ClientConnInterface, error)
 	Usable(id string) bool
 }
 
-// Objects are what the node holds; *store.Disk has them.
+// Objects is the node's store, which holds both the index and the cached objects. It is implemented
+// by *store.Disk.
 type Objects interface {
 	Disk
 	Walk(ctx context.Context, prefix string, visit func(store.Entry) bool) error
@@ -46,41 +47,41 @@ type Objects interface {
 
 // Config configures a Keeper.
 type Config struct {
-	Self string // id of this node
+	Self string // this node's ID
 	Disk Objects
-	// View returns the placement as it is known now; Changed a channel that is closed when it changes or a member
-	// comes up.
+	// View returns the current placement. Changed returns a channel that is closed when the
+	// placement changes or a member comes up.
 	View    func() *ring.View
 	Changed func() <-chan struct{}
 	Nodes   Nodes
-	Seeded  bool                         // there should be other nodes, though none may be known yet
+	Seeded  bool                         // other nodes are expected, even if the view has none yet
 	Private string                       // GOPRIVATE patterns
-	Purged  func(m module.Version) error // tells of what is never shown
-	// Ordered returns when a version was purged, or that was lifted, the last time; zero: never. What comes again after that may
-	// be something else. nil = nothing is ever purged.
+	Purged  func(m module.Version) error // returns an error for purged versions, which ModuleIndex omits
+	// Ordered, if set, returns the time of a version's last purge or lift, or the zero time. A
+	// version that is stored again after that gets a new entry, because its content may differ.
 	Ordered func(m module.Version) time.Time
-	Ending  <-chan struct{}       // closed when this member stops, so that streams end; nil = never
-	Metrics prometheus.Registerer // nil = none
-	Logger  *slog.Logger          // nil = silent
+	Ending  <-chan struct{}       // optional; closed at shutdown to end streams
+	Metrics prometheus.Registerer // optional
+	Logger  *slog.Logger          // optional
 }
 
-// Keeper keeps the index of one node. Its methods may be called concurrently.
+// Keeper maintains one node's copy of the module index. It is safe for concurrent use.
 type Keeper struct {
 	cfg      Config
 	peers    peersync.Cluster
 	log      *slog.Logger
 	index    *index
-	loaded   *work.Latch // open when the index on the disk was read
-	ready    *work.Latch // open when the index is that of the cluster
-	received work.Signal // another node has told something
-	wake     work.Signal // something waits, or was lost
+	loaded   *work.Latch // opened when the index has been loaded from disk
+	ready    *work.Latch // opened when the initial sync has completed or timed out
+	received work.Signal // signals a message from another node
+	wake     work.Signal // signals a change of queued or overflowed
 
 	mu         sync.Mutex
-	queued     []store.First // stored here
-	overflowed bool          // there was no room for all of them
+	queued     []store.First // local versions not yet added to the index
+	overflowed bool          // queued was full, so the disk must be rescanned
 }
 
-// New returns a Keeper. It does no I/O. It panics when the metrics are registered already.
+// New returns a Keeper without doing any I/O. It panics if the metrics are already registered.
 func New(cfg Config) *Keeper {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
@@ -95,8 +96,9 @@ func New(cfg Config) *Keeper {
 	return k
 }
 
-// Add puts a version into the index that the cluster has now, though no node may have stored it yet.
-// Others are told before it returns, unless the disk is busy, so that the index outlives this node.
+// Add indexes a version that the cluster has just acquired, even if no node has stored it yet. So
+// that the entry survives the loss of this node, Add releases it to followers before returning. If
+// the index is busy or not ready, the version is queued instead.
 func (k *Keeper) Add(m module.Version) {
 	f := store.First{Version: m.String(), Time: time.Now().UnixMicro()}
 	if !k.ready.IsOpen() || !k.index.tryAdd(f) {
@@ -115,13 +117,13 @@ func (k *Keeper) enqueue(f store.First) {
 	k.wake.Notify()
 }
 
-// firstOf returns the version whose zip e is.
+// firstOf returns the index entry for e, and reports whether e is a module zip.
 func firstOf(e store.Entry) (store.First, bool) {
 	t, err := target.Parse(e.Name)
 	return store.First{Version: t.Module().String(), Time: e.Stored.UnixMicro()}, err == nil && t.Kind == target.Zip
 }
 
-// Run keeps the index until ctx is done.
+// Run maintains the index until ctx is done.
 func (k *Keeper) Run(ctx context.Context) error {
 	for k.load(ctx) != nil {
 		if work.Sleep(ctx, retryDelay) != nil {
@@ -141,7 +143,8 @@ func (k *Keeper) Run(ctx context.Context) error {
 	return nil
 }
 
-// await returns when this node has heard all that another one knows, or there is none that tells.
+// awaitSync waits until a peer has sent its whole index, or until no message has arrived for
+// startupTimeout. A node that expects no peers does not wait.
 func (k *Keeper) awaitSync(ctx context.Context) {
 	if len(k.peers.Others()) == 0 && !k.cfg.Seeded {
 		k.ready.Open()
@@ -171,7 +174,7 @@ func (k *Keeper) tickLoop(ctx context.Context) {
 	}
 }
 
-// save writes what comes, and tries again what has failed.
+// saveLoop writes new entries to disk, retrying after failures, until ctx is done.
 func (k *Keeper) saveLoop(ctx context.Context) {
 	for ctx.Err() == nil {
 		select {
@@ -185,8 +188,8 @@ func (k *Keeper) saveLoop(ctx context.Context) {
 	}
 }
 
-// round adds what the disk has and the index does not, then what is stored from now on, until it is time to look
-// at all again.
+// round indexes the stored zips that the index lacks, and then adds queued versions. It returns
+// when a rescan is needed: after rescanInterval, a queue overflow or an error.
 func (k *Keeper) round(ctx context.Context) {
 	rescan := time.After(rescanInterval)
 	err := k.addAll(ctx)
@@ -216,11 +219,11 @@ func (k *Keeper) round(ctx context.Context) {
 	}
 	k.log.WarnContext(ctx, "failed to add versions to module index, retrying", "err", err)
 	if work.Sleep(ctx, retryDelay) == nil {
-		_ = k.load(ctx) // it logs what fails
+		_ = k.load(ctx) // load logs its errors
 	}
 }
 
-// addAll adds the versions that the disk has, in the order in which they came.
+// addAll indexes all stored zips, in the order in which they were stored.
 func (k *Keeper) addAll(ctx context.Context) error {
 	var all []store.First
 	err := k.cfg.Disk.Walk(ctx, "", func(e store.Entry) bool {

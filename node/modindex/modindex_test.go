@@ -15,7 +15,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// TestReaderSeesEachVersionOnceWhileNodesDieAndComeBack reads in pages of 10 at nodes that are drawn at random.
+// Each page of 10 is read from a random node.
 func TestReaderSeesEachVersionOnceWhileNodesRestart(t *testing.T) {
 	t.Parallel()
 	seeds := uint64(2)
@@ -38,7 +38,7 @@ func TestReaderSeesEachVersionOnceWhileNodesRestart(t *testing.T) {
 				r := reader{seen: map[string]int64{}}
 				const versions = 300
 				for i := range versions {
-					for _, id := range []string{randomID(), randomID()} { // one fetches it, the other one gets a copy, or is the same
+					for _, id := range []string{randomID(), randomID()} { // the fetching node and a replica, which may be the same node
 						nodes[id].fetch(t, fmt.Sprintf("example.com/m@v1.0.%d", i))
 					}
 					if i%50 == 25 {
@@ -100,7 +100,7 @@ func TestInitialIndexUsesTheTimesAtWhichZipsWereStored(t *testing.T) {
 		for i := range 30 {
 			v := fmt.Sprintf("example.com/m%d@v1.0.0", 30-i)
 			want = append(want, v)
-			storeZip(t, d.Mem, v) // as a node without an index does
+			storeZip(t, d.Mem, v) // stored before the node had an index
 			time.Sleep(time.Hour)
 		}
 		k := w.start("a", d)

@@ -12,15 +12,16 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// MaxPage is how many versions are returned at once.
+// MaxPage is the highest limit that ModuleIndex accepts. A page exceeds its limit only to include
+// all entries with the same time.
 const MaxPage = 2000
 
 const (
 	maxTime      = math.MaxInt64 / 2
-	maxDiskPages = 64 // pages of the disk for one answer
+	maxDiskPages = 64 // read for one response
 )
 
-// ModuleIndex is that of CacheService. Errors are *cache.Error.
+// ModuleIndex implements CacheService.ModuleIndex. Disk errors are returned as *cache.Error.
 func (k *Keeper) ModuleIndex(ctx context.Context, req *ringmodv1.ModuleIndexRequest) (*ringmodv1.ModuleIndexResponse, error) {
 	end := int64(maxTime)
 	if len(k.peers.Others()) > 0 {
@@ -54,7 +55,7 @@ func (k *Keeper) isShown(f store.First, private bool) bool {
 	return (private || !module.MatchPrefixPatterns(k.cfg.Private, m.Path)) && k.cfg.Purged(m) == nil
 }
 
-// parse reads MODULE@VERSION.
+// parse splits MODULE@VERSION without validating it.
 func parse(text string) module.Version {
 	path, version, _ := strings.Cut(text, "@")
 	return module.Version{Path: path, Version: version}

@@ -15,7 +15,7 @@ func (k *Keeper) Versions(path string) (versions []string, ok bool) {
 	if !ok || !k.ready.IsOpen() {
 		return nil, false
 	}
-	k.index.mu.Lock() // before the disk, to which these entries move
+	k.index.mu.Lock() // read unsaved before the disk, so that a concurrent save cannot hide an entry
 	for entry := range k.index.unsaved {
 		if rest, ok := strings.CutPrefix(entry, path); ok && strings.HasPrefix(rest, "@") {
 			versions = append(versions, rest[1:])

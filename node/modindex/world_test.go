@@ -21,14 +21,14 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// world is a cluster of Keepers, in a bubble of virtual time.
+// cluster is a set of Keepers for use in a synctest bubble.
 type cluster struct {
 	*clustertest.Cluster
 
 	t *testing.T
 }
 
-// keeper is one life of a node.
+// keeper is one run of a node, from start to stop.
 type keeper struct {
 	*modindex.Keeper
 
@@ -41,7 +41,7 @@ func newCluster(t *testing.T, ids ...string) *cluster {
 	return &cluster{clustertest.New(t, ids...), t}
 }
 
-// start begins a life of a node on a disk.
+// start starts a node on the given disk.
 func (w *cluster) start(id string, disk *disk, options ...func(*modindex.Config)) *keeper {
 	w.t.Helper()
 	cfg := modindex.Config{
@@ -58,7 +58,7 @@ func (w *cluster) start(id string, disk *disk, options ...func(*modindex.Config)
 	return k
 }
 
-// disk outlives the processes of a node.
+// disk is an in-memory modindex.Objects that survives node restarts.
 type disk struct {
 	*store.Mem
 
@@ -94,7 +94,7 @@ func (d *disk) Firsts(from int64, limit int) (all []store.First, next int64, err
 	return all, 0, nil
 }
 
-// PutFirsts takes its time, so that nodes lag behind each other.
+// PutFirsts sleeps for a random time, so that nodes lag behind each other.
 func (d *disk) PutFirsts(all ...store.First) error {
 	time.Sleep(rand.N(300 * time.Millisecond))
 	d.mu.Lock()
@@ -105,7 +105,7 @@ func (d *disk) PutFirsts(all ...store.First) error {
 	return nil
 }
 
-// fetch has a node tell of a version and store it, as fills do.
+// fetch indexes a version and stores its zip, like a fill.
 func (k *keeper) fetch(t *testing.T, version string) {
 	t.Helper()
 	path, v, _ := strings.Cut(version, "@")
@@ -113,7 +113,6 @@ func (k *keeper) fetch(t *testing.T, version string) {
 	storeZip(t, k.disk, version)
 }
 
-// keep stores the zip of a version.
 func storeZip(t *testing.T, s store.Store, version string) {
 	t.Helper()
 	path, v, _ := strings.Cut(version, "@")
@@ -129,14 +128,14 @@ func storeZip(t *testing.T, s store.Store, version string) {
 	}
 }
 
-// reader reads the index from its beginning, in pages, as pkgsite does.
+// reader pages through the index from the beginning, as pkgsite does.
 type reader struct {
 	since    int64
-	seen     map[string]int64 // when
-	repeated []string         // seen before, with another time
+	seen     map[string]int64 // entry time by version
+	repeated []string         // versions seen again with a different time
 }
 
-// read reads a page of 10 at a node, and reports whether it went on from the last one.
+// read reads a page of 10 entries from k, and reports whether the position advanced.
 func (r *reader) read(t *testing.T, k *keeper) bool {
 	t.Helper()
 	resp, err := k.ModuleIndex(t.Context(), &ringmodv1.ModuleIndexRequest{Since: r.since, Limit: 10})

@@ -31,13 +31,13 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// world is an upstream and the nodes of a cluster, each with gRPC over memory and
-// the view that a test gives it.
+// world is a simulated upstream and cluster. The nodes communicate over in-memory gRPC, and each
+// has a fixed view set by the test.
 type world struct {
 	t  testing.TB
 	up *origin
 
-	copies *copies.Config // what keepers of copies have in common; nil = there are none
+	copies *copies.Config // base configuration for replication; if nil, nodes do not replicate
 
 	mu    sync.Mutex
 	nodes map[string]*process
@@ -49,7 +49,7 @@ type process struct {
 	*node.Node
 
 	keeper     *copies.Keeper
-	stopKeeper func() // ends the keeper
+	stopKeeper func()
 
 	mem      *store.Mem
 	listener *memconn.Listener
@@ -61,7 +61,7 @@ func newWorld(t testing.TB, files map[string][]byte) *world {
 	return &world{t: t, up: &origin{files: files, fetched: map[string]int{}}, nodes: map[string]*process{}, disks: map[string]*store.Mem{}}
 }
 
-// set returns connections for a member that sees view.
+// connect returns the connections of member self, which uses view.
 func (w *world) connect(self string, view *ring.View) *conns.Set {
 	region, _, _ := strings.Cut(self, "-")
 	set := conns.New(conns.Config{Self: self, Region: region, View: ringtest.Static(view), Dial: w.dial})
@@ -79,8 +79,8 @@ func (w *world) dial(ctx context.Context, addr string) (net.Conn, error) {
 	return m.listener.DialContext(ctx)
 }
 
-// start runs a node that sees view, on the disk that it has had before. change
-// completes its configuration; nil for nothing.
+// start runs a node with the given view, reusing its disk if it ran before. change, if not nil,
+// edits its configuration.
 func (w *world) start(id string, view *ring.View, change func(*node.Config)) {
 	w.t.Helper()
 	region, _, _ := strings.Cut(id, "-")
@@ -124,7 +124,7 @@ func (w *world) start(id string, view *ring.View, change func(*node.Config)) {
 	w.nodes[id] = m
 }
 
-// disk returns what outlives the processes of a node.
+// disk returns a node's store, which survives restarts.
 func (w *world) disk(id string) *store.Mem {
 	if w.disks[id] == nil {
 		w.disks[id] = store.NewMem()
@@ -132,7 +132,7 @@ func (w *world) disk(id string) *store.Mem {
 	return w.disks[id]
 }
 
-// background runs a task until the function that it returns is called.
+// background runs a task in a goroutine. stop cancels the task and waits for it.
 func (w *world) background(run func(context.Context) error) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
@@ -153,7 +153,7 @@ func (w *world) stop(m *process) {
 	m.stopKeeper()
 }
 
-// kill ends a node as kill -9 does: what it has begun with upstream ends, too.
+// kill stops a node abruptly, like kill -9. Its upstream fetches are aborted too.
 func (w *world) kill(id string) {
 	w.mu.Lock()
 	m := w.nodes[id]
@@ -164,7 +164,8 @@ func (w *world) kill(id string) {
 	w.stop(m)
 }
 
-// ask asks a node with leave to fill, over the wire, and compares.
+// checkFetch requests name from node id over gRPC, allowing a fill, and checks that the content
+// matches upstream's.
 func (w *world) checkFetch(set *conns.Set, id, name string) {
 	w.t.Helper()
 	got, err := fetch(w.t.Context(), set, id, target.MustParse(name))
@@ -182,7 +183,8 @@ func fetch(ctx context.Context, set *conns.Set, id string, t target.Target) ([]b
 	return io.ReadAll(obj.Body)
 }
 
-// origin is an upstream that counts. It sends 64 KiB in each pause.
+// origin is a fake upstream that counts requests. It waits for pause before the response and before
+// each read, which returns at most 64 KiB.
 type origin struct {
 	files map[string][]byte
 	pause time.Duration
@@ -218,7 +220,7 @@ func (o *origin) count(name string) int {
 }
 
 type slowReader struct {
-	ctx   context.Context //nolint:containedctx // of the fetch
+	ctx   context.Context //nolint:containedctx // context of the fetch
 	pause time.Duration
 	data  io.Reader
 }
@@ -230,13 +232,12 @@ func (d *slowReader) Read(p []byte) (int, error) {
 	return d.data.Read(p[:min(len(p), 64<<10)])
 }
 
-// offline is an upstream that there is not.
+// offline is an upstream in offline mode.
 type offline struct{ *origin }
 
 func (offline) Offline() bool { return true }
 
-// filesOf returns the files of n modules, whose zips are larger than pad, by
-// target.
+// filesOf returns the files of n modules, by target. Each zip is larger than pad bytes.
 func filesOf(t testing.TB, n int, pad int64) map[string][]byte {
 	t.Helper()
 	files := map[string][]byte{}

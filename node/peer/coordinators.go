@@ -10,11 +10,11 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// perRegion is the number of coordinators in each region.
+// coordinatorsPerRegion is the maximum number of coordinators of an object in each region.
 const coordinatorsPerRegion = 2
 
-// preference is the order in which nodes are asked to fetch. Equal ones keep the home order of
-// their regions, and their rank within each.
+// preference ranks the candidates for fetching from upstream; lower is better. Candidates with
+// equal preference stay in the home order of their regions, and in rank order within a region.
 type preference uint8
 
 const (
@@ -61,7 +61,7 @@ func (p *Peers) Coordinators(t target.Target) []route.Coordinator {
 			nodes = append(nodes, candidate{node, p.preference(node, t)})
 		}
 		if len(nodes) > 0 && !slices.ContainsFunc(nodes, func(c candidate) bool { return c.preference != routeFailing }) {
-			for _, node := range view.Members() { // any node of the region is better than none
+			for _, node := range view.Members() { // no ranked node reaches upstream, so add the region's other nodes
 				if node.Region == region && p.mayCoordinate(node) && p.preference(node, t) < routeFailing {
 					nodes = append(nodes, candidate{node, p.preference(node, t)})
 				}
@@ -108,7 +108,8 @@ func (p *Peers) ranked(view *ring.View, region string, partition ring.Partition)
 	return append(writable, readOnly...)
 }
 
-// leaders returns the nodes of a region that coordinate a partition while upstream is reachable.
+// regionCoordinators returns the nodes of a region that coordinate a partition while upstream is
+// reachable.
 func (p *Peers) regionCoordinators(view *ring.View, region string, partition ring.Partition) []ring.Member {
 	nodes := p.ranked(view, region, partition)
 	return nodes[:min(len(nodes), coordinatorsPerRegion)]

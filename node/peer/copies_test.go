@@ -23,7 +23,7 @@ import (
 
 const firstZip = "example.com/m0/@v/v1.0.0.zip"
 
-// replicasOf returns which nodes should hold a target in region a, and which need not.
+// replicasOf returns the IDs of a target's replicas and spare ranks in region a.
 func replicasOf(t *testing.T, view *ring.View, name string) (replicas, spare []string) {
 	t.Helper()
 	p := ring.OfTarget(target.MustParse(name))
@@ -37,7 +37,7 @@ func replicasOf(t *testing.T, view *ring.View, name string) (replicas, spare []s
 	return replicas, spare
 }
 
-// holds tells whether a node has the bytes of upstream on its disk.
+// hasStored reports whether a node's disk has name with the same content as upstream.
 func (w *world) hasStored(id, name string) bool {
 	w.t.Helper()
 	if !target.MustParse(name).Kind.Immutable() {
@@ -64,11 +64,11 @@ func (w *world) await(limit time.Duration, what string, ok func() bool) {
 	}
 }
 
-// What one node has fetched, whichever it is, is at both replicas within 5 s (small
-// files are written behind up to 5 s later), and survives the death of either.
+// Whichever node fetches an object, both replicas have it within 6 s (small files are written up to
+// 5 s late). It is then served without upstream after one replica dies.
 func TestFetchedObjectsReachBothReplicasAndSurviveAFailure(t *testing.T) {
 	t.Parallel()
-	for from := range 4 { // the coordinator, the other replica, spare ranks
+	for from := range 4 { // the rank that is queried: the coordinator, the other replica, the spares
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t, filesOf(t, 1, 300<<10))
 			w.copies = &copies.Config{}
@@ -109,7 +109,6 @@ func TestFetchedObjectsReachBothReplicasAndSurviveAFailure(t *testing.T) {
 	}
 }
 
-// What a pulled copy is known to be goes with it, and a zip is there within 5 s.
 func TestZipIsReplicatedWithItsProofWithinASecond(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -134,8 +133,8 @@ func TestZipIsReplicatedWithItsProofWithinASecond(t *testing.T) {
 	})
 }
 
-// A replica that is away is told when it is back, also by a node that was started
-// anew meanwhile.
+// A replica that was down receives the objects that it missed, even if the node with the hints
+// restarted in the meantime.
 func TestHintsSurviveARestartAndReachTheReturningReplica(t *testing.T) {
 	t.Parallel()
 	for _, restart := range []bool{false, true} {
@@ -194,7 +193,6 @@ func TestHintsSurviveARestartAndReachTheReturningReplica(t *testing.T) {
 	}
 }
 
-// Two copies that differ stay where they are.
 func TestConflictingCopiesAreLoggedAndNotOverwritten(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -205,7 +203,7 @@ func TestConflictingCopiesAreLoggedAndNotOverwritten(t *testing.T) {
 		view := ringtest.View(t, all...)
 		storetest.Put(t, w.disk("a-2"), firstZip, "something else", "h1:x")
 		for _, m := range all {
-			// Alone, so that it does not find the other copy before it fills.
+			// Without peers, the node fills from upstream instead of finding the other copy.
 			w.start(m.ID, view, func(cfg *node.Config) { cfg.Peers = nil })
 		}
 		w.checkFetch(w.connect("a-gw", view), "a-1", firstZip)
@@ -216,7 +214,7 @@ func TestConflictingCopiesAreLoggedAndNotOverwritten(t *testing.T) {
 		if lag := w.nodes["a-1"].keeper.Lag(); lag != 0 {
 			t.Errorf("lag of %v, though there is nothing to wait for", lag)
 		}
-		if got := strings.Count(log.String(), "level=ERROR"); got != 2 { // one at each end
+		if got := strings.Count(log.String(), "level=ERROR"); got != 2 { // one on each node
 			t.Errorf("%d errors in the log, want 2:\n%s", got, log)
 		}
 	})
@@ -239,7 +237,6 @@ func (l *logBuffer) String() string {
 	return l.b.String()
 }
 
-// Pulls keep to the rate together, and all arrive.
 func TestPullsShareTheRateLimitAndAllComplete(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -20,8 +20,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// However many ask however many nodes, for clients or ahead of them, upstream is asked once for each
-// object.
+// Client requests and prefetches arrive concurrently at all nodes of three regions.
 func TestClusterFetchesEachObjectFromUpstreamOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -72,8 +71,8 @@ func TestClusterFetchesEachObjectFromUpstreamOnce(t *testing.T) {
 	})
 }
 
-// The home coordinator dies at any moment of a fill: those that wait at other nodes
-// do not notice, and upstream is asked once more.
+// The home coordinator is killed at various points of a fill. Requests on other nodes still
+// succeed, with at most one more upstream request.
 func TestRequestsSurviveAHomeCoordinatorCrashDuringAFill(t *testing.T) {
 	t.Parallel()
 	const zip = "example.com/m0/@v/v1.0.0.zip"
@@ -109,8 +108,8 @@ func TestRequestsSurviveAHomeCoordinatorCrashDuringAFill(t *testing.T) {
 	}
 }
 
-// taking returns views of two regions with one node each, in which each region
-// takes the other for the home of everything.
+// conflictingViews returns a view for each of two single-node regions, in which the other region is
+// the home of every partition.
 func conflictingViews(t *testing.T) map[string]*ring.View {
 	t.Helper()
 	views := map[string]*ring.View{}
@@ -122,8 +121,7 @@ func conflictingViews(t *testing.T) map[string]*ring.View {
 	return views
 }
 
-// Two nodes that take each other for the coordinator ask upstream each, and do not
-// wait for each other.
+// Each node fetches from upstream itself instead of waiting for the other.
 func TestNodesThatPickEachOtherAsCoordinatorDoNotDeadlock(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -155,8 +153,8 @@ func TestNodesThatPickEachOtherAsCoordinatorDoNotDeadlock(t *testing.T) {
 	})
 }
 
-// Fills that wait for other nodes do not take the places of those that the others
-// wait for.
+// A fill that waits for another node must not occupy a slot needed by the upstream fills that other
+// nodes are waiting for.
 func TestForwardedFillsDoNotStarveUpstreamFillsOfSlots(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -182,8 +180,8 @@ func TestForwardedFillsDoNotStarveUpstreamFillsOfSlots(t *testing.T) {
 	})
 }
 
-// Whatever each node believes of the cluster, all requests are answered, and none
-// is passed on twice.
+// Each node has a different random view. All requests succeed, with at most as many upstream
+// requests per object as there are nodes.
 func TestRequestsSucceedWhenNodesHaveDifferentViews(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(2) {
@@ -224,7 +222,6 @@ func TestRequestsSucceedWhenNodesHaveDifferentViews(t *testing.T) {
 	}
 }
 
-// A copy at any rank of the region is found, and upstream is not asked.
 func TestCopyOnASpareRankAvoidsAnUpstreamRequest(t *testing.T) {
 	t.Parallel()
 	const zip = "example.com/m0/@v/v1.0.0.zip"
@@ -250,8 +247,8 @@ func TestCopyOnASpareRankAvoidsAnUpstreamRequest(t *testing.T) {
 	})
 }
 
-// A region without an upstream is served by one that has it; cut off from that, it
-// has what it has, at whichever node.
+// An offline region fetches through an online one. When that is down, any of its nodes can still
+// serve the objects cached in the region.
 func TestOfflineRegionFetchesThroughAnotherAndKeepsServing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -284,8 +281,8 @@ func TestOfflineRegionFetchesThroughAnotherAndKeepsServing(t *testing.T) {
 	})
 }
 
-// However long the home coordinator waits for upstream, a caller that waits by way of
-// another node does not take either for dead.
+// While the home coordinator waits for a slow upstream, callers must not treat it or a forwarding
+// node as dead.
 func TestSlowUpstreamDoesNotTriggerFailover(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -312,7 +309,6 @@ func TestSlowUpstreamDoesNotTriggerFailover(t *testing.T) {
 	})
 }
 
-// A list goes round the cluster with its age.
 func TestVersionListKeepsItsAgeAcrossNodes(t *testing.T) {
 	t.Parallel()
 	const list = "example.com/m0/@v/list"
@@ -343,16 +339,16 @@ func TestVersionListKeepsItsAgeAcrossNodes(t *testing.T) {
 			stale bool
 			up    int
 		}{
-			{0, ids[1], 0, false, 1},                                     // by way of home
-			{50 * time.Second, ids[2], 0, false, 2},                      // home does not hand on what is soon to be asked for anew
-			{20 * time.Second, ids[2], 20 * time.Second, false, 2},       // its own
-			{2 * time.Second, ids[1], 22 * time.Second, false, 2},        // its own is too old, and home's is not
-			{20 * time.Minute, ids[1], 0, false, 3},                      // home's is, too
-			{30 * time.Second, ids[0], 30 * time.Second, false, 3},       // home itself
-			{30*time.Second + 500*time.Millisecond, ids[2], 0, false, 4}, // home is asked and asks
-			{time.Second, ids[1], time.Second, false, 4},                 // home has just asked
-			{49 * time.Second, ids[0], 50 * time.Second, false, 5},       // home's own, while it asks anew
-			{time.Second, ids[0], time.Second, false, 5},                 // done
+			{0, ids[1], 0, false, 1},                                     // fetched through the home node
+			{50 * time.Second, ids[2], 0, false, 2},                      // the home node refreshes its nearly expired copy first
+			{20 * time.Second, ids[2], 20 * time.Second, false, 2},       // local copy
+			{2 * time.Second, ids[1], 22 * time.Second, false, 2},        // the local copy has expired, but the home node's has not
+			{20 * time.Minute, ids[1], 0, false, 3},                      // both copies have expired
+			{30 * time.Second, ids[0], 30 * time.Second, false, 3},       // the home node's own copy
+			{30*time.Second + 500*time.Millisecond, ids[2], 0, false, 4}, // forwarded to the home node, which refreshes
+			{time.Second, ids[1], time.Second, false, 4},                 // the home node has just refreshed
+			{49 * time.Second, ids[0], 50 * time.Second, false, 5},       // the home node's copy, refreshed in the background
+			{time.Second, ids[0], time.Second, false, 5},                 // the background refresh has finished
 		} {
 			time.Sleep(step.after)
 			body, age, stale := get(step.id)

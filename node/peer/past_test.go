@@ -32,8 +32,8 @@ func ids(view *ring.View, ranks []ring.Index) []string {
 	return all
 }
 
-// moved returns an object that has no rank in the new view at the node that held it in the old
-// one.
+// findMovedObject returns an object for which some replicas in before have no rank in after, and
+// the IDs of those replicas. Node a-01 has no rank for it in after.
 func findMovedObject(t *testing.T, before, after *ring.View) (_ target.Target, former []string) {
 	t.Helper()
 	for i := range 100_000 {
@@ -49,8 +49,8 @@ func findMovedObject(t *testing.T, before, after *ring.View) (_ target.Target, f
 	return target.Target{}, nil
 }
 
-// Who was a replica is looked at for half an hour after it is none any more. A young
-// process does not know them, and looks at more.
+// A process that has just started does not know the former replicas, so it queries more nodes
+// instead.
 func TestPeekQueriesFormerReplicasFor30Minutes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -94,7 +94,8 @@ func TestPeekQueriesFormerReplicasFor30Minutes(t *testing.T) {
 	})
 }
 
-// Where all ranks that are coming still join, those of now coordinate.
+// If all ranks of the next placement are still joining, the active ranks of the current placement
+// coordinate.
 func TestOnlyActiveNodesCoordinateWhileManyJoin(t *testing.T) {
 	t.Parallel()
 	members := nodesOf(2)

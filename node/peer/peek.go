@@ -22,14 +22,15 @@ func (p *Peers) Peek(ctx context.Context, t target.Target) (*cache.Object, error
 
 func anyCopy(*cache.Object) bool { return true }
 
-// PeekFormerHomes is Peek in the other regions that may have fetched t before this node became its
-// coordinator.
+// PeekFormerHomes is like Peek, but searches the other regions that may have fetched t before this
+// node became its coordinator.
 func (p *Peers) PeekFormerHomes(ctx context.Context, t target.Target) (*cache.Object, error) {
 	return p.peekAt(ctx, t, nil, p.formerHomes(t, route.Searched(ctx)), anyCopy)
 }
 
-// formerHomes returns the nodes to ask in PeekFormerHomes. Each of them delays a fetch by a round
-// trip, so regions that have had equal, working routes from the start do not ask each other.
+// formerHomes returns the nodes that PeekFormerHomes queries, skipping the region searched.
+// Querying them delays a fetch by a round trip, so regions that have always had equally good,
+// working routes do not query each other.
 func (p *Peers) formerHomes(t target.Target, searched string) []string {
 	view, partition := p.cfg.View(), ring.OfTarget(t)
 	self, ok := p.self(view)
@@ -53,7 +54,7 @@ func (p *Peers) formerHomes(t target.Target, searched string) []string {
 	return ids
 }
 
-// PeekSame is Peek for the bytes of that SHA-256.
+// PeekSame is like Peek, but accepts only a copy whose SHA-256 is sum.
 func (p *Peers) PeekSame(ctx context.Context, t target.Target, sum [32]byte) (*cache.Object, error) {
 	return p.peek(ctx, t, func(obj *cache.Object) bool { return obj.SHA256 == sum })
 }
@@ -62,7 +63,8 @@ func (p *Peers) peek(ctx context.Context, t target.Target, accept func(*cache.Ob
 	return p.peekAt(ctx, t, p.holders(ctx, t), p.remoteHolders(t), accept)
 }
 
-// peekAt asks nodes of this region and of others concurrently.
+// peekAt concurrently queries the nodes near, in this region, and far, in other regions. It returns
+// the first acceptable copy of an immutable object, or the most recent copy of a document.
 func (p *Peers) peekAt(ctx context.Context, t target.Target, near, far []string, accept func(*cache.Object) bool) (*cache.Object, error) {
 	start, ids := time.Now(), slices.Concat(near, far)
 	maxTimeout := peekTimeout
@@ -109,14 +111,14 @@ func (p *Peers) peekAt(ctx context.Context, t target.Target, near, far []string,
 	return best.obj, nil
 }
 
-// answer is that of one node.
+// peekResult is the result of querying one node.
 type peekResult struct {
 	cancel context.CancelFunc
 	obj    *cache.Object
 	err    error
 }
 
-// drop ends what is not wanted, if there is something.
+// discard closes the result's body, if any, and cancels its call. It does nothing if a is nil.
 func (a *peekResult) discard() {
 	if a == nil {
 		return
@@ -127,15 +129,16 @@ func (a *peekResult) discard() {
 	a.cancel()
 }
 
-// look peeks at one node. A panic over what it sends is its answer.
+// peekNode queries one node. A panic while handling the response is returned as an error.
 func (p *Peers) peekNode(ctx context.Context, id string, t target.Target, timeout time.Duration) (obj *cache.Object, err error) {
 	defer work.Recover(ctx, p.cfg.Logger, "peeking at a node", &err, "key", t.String(), "peer", id)
 	return p.cfg.Nodes.Get(ctx, id, cache.Request{Target: t, Mode: cache.Peek, Hops: 1}, wire.Options{First: timeout})
 }
 
-// holders returns the ids of the other usable nodes of the region that may have t: its
-// ranks, those that were its replicas lately, and any while this process has not
-// seen for itself which were. The tiles that prove a forwarded lookup are also at its coordinators.
+// holders returns the IDs of the other usable nodes in the region that may have t. These are its
+// ranks, its recent replicas and, for a tile that proves a forwarded lookup, the lookup's
+// coordinators. A process that started too recently to know the earlier replicas adds other nodes,
+// up to a total of maxPeeksAfterStart.
 func (p *Peers) holders(ctx context.Context, t target.Target) []string {
 	view := p.cfg.View()
 	if view == nil {
@@ -172,9 +175,9 @@ func (p *Peers) holders(ctx context.Context, t target.Target) []string {
 	return ids
 }
 
-// elsewhere returns the coordinators of t in those other regions that may have what this one
-// lacks: all while this node can store nothing, else those that are back from being out of
-// reach.
+// remoteHolders returns the coordinators of t in the other regions that may have objects missing
+// from this one: all regions if this node is read-only, and otherwise those that were recently
+// unreachable.
 func (p *Peers) remoteHolders(t target.Target) []string {
 	view := p.cfg.View()
 	if view == nil {
@@ -193,7 +196,7 @@ func (p *Peers) remoteHolders(t target.Target) []string {
 	return ids
 }
 
-// body ends the call with the body.
+// cancelOnClose is a response body that cancels its call when it is closed.
 type cancelOnClose struct {
 	io.ReadCloser
 

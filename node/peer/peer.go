@@ -31,49 +31,49 @@ import (
 )
 
 const (
-	peekTimeout        = 500 * time.Millisecond // for the first message of a node that is peeked at
-	farPeekTimeout     = 2 * time.Second        // the same in another region
-	suspendThreshold   = time.Second            // by which a look takes longer only in a process that was stopped
-	watchInterval      = time.Second            // for regions that are out of reach
-	historyWindow      = 30 * time.Minute       // for which they may hold what others do not
-	maxPeeksAfterStart = 16                     // nodes that are peeked at by a process that does not know the replicas of before
-	maxPastViews       = 16                     // views that are kept
+	peekTimeout        = 500 * time.Millisecond // for the first response message from a node in this region
+	farPeekTimeout     = 2 * time.Second        // likewise for a node in another region
+	suspendThreshold   = time.Second            // exceeding a peek timeout by this much means the process was suspended
+	watchInterval      = time.Second            // between checks for unreachable regions and view changes
+	historyWindow      = 30 * time.Minute       // how long former replicas and recovered regions are still searched
+	maxPeeksAfterStart = 16                     // nodes searched by a process younger than historyWindow
+	maxPastViews       = 16
 )
 
-// Nodes is the way to the other nodes; *conns.Set is one.
+// Nodes sends requests to other nodes. *conns.Set implements it.
 type Nodes interface {
-	// Get asks the node with this id, as wire.Get does.
+	// Get sends req to the node with this ID, like wire.Get.
 	Get(ctx context.Context, id string, req cache.Request, o wire.Options) (*cache.Object, error)
-	// Usable tells whether it makes sense to ask it.
+	// Usable reports whether the node is up and its circuit breaker is not open.
 	Usable(id string) bool
-	// Answers tells whether it says at once that it is well.
+	// Answers reports whether the node promptly passes a health check.
 	Answers(ctx context.Context, id string) bool
 }
 
-// Config says which node asks, and how.
+// Config configures Peers.
 type Config struct {
-	Self   string            // id of this node
-	Region string            // of this node
-	View   func() *ring.View // the placement as it is known now; may return nil
+	Self   string            // this node's ID
+	Region string            // this node's region
+	View   func() *ring.View // returns the current placement, or nil if there is none
 	Nodes  Nodes
 	// Upstreams are the hosts of this node's proxies and checksum databases. It may be empty.
 	Upstreams []string
 	Egress    *egress.Monitor // nil means that all routes to upstream are healthy
-	Logger    *slog.Logger    // nil = silent
+	Logger    *slog.Logger    // optional
 }
 
-// Peers are the other nodes.
+// Peers selects and queries the other nodes on behalf of one node.
 type Peers struct {
 	cfg     Config
 	started time.Time
 
-	mu            sync.Mutex           // guards what follows
-	unreachableAt map[string]time.Time // regions of which no node could be asked, and when last
-	view          *ring.View           // the last one that was seen
-	old           []pastView           // the ones before it, the latest last
+	mu            sync.Mutex           // guards the fields below
+	unreachableAt map[string]time.Time // by region, the last time that none of its nodes was usable
+	view          *ring.View           // the most recently seen view
+	old           []pastView           // earlier views, oldest first
 }
 
-// past is a view that holds no more.
+// pastView is a replaced view and the time when the replacement was noticed.
 type pastView struct {
 	view  *ring.View
 	ended time.Time
@@ -81,13 +81,13 @@ type pastView struct {
 
 var _ route.Peers = (*Peers)(nil)
 
-// New returns the peers of a node.
+// New returns the Peers for a node.
 func New(cfg Config) *Peers {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	return &Peers{cfg: cfg, started: time.Now(), unreachableAt: make(map[string]time.Time)}
 }
 
-// Run watches for regions that are out of reach, until ctx is done.
+// Run tracks unreachable regions and view changes until ctx is done.
 func (p *Peers) Run(ctx context.Context) error {
 	for work.Sleep(ctx, watchInterval) == nil {
 		p.trackUnreachable(time.Now())
@@ -111,8 +111,9 @@ func (p *Peers) trackUnreachable(now time.Time) {
 	maps.DeleteFunc(p.unreachableAt, func(_ string, at time.Time) bool { return now.Sub(at) > historyWindow })
 }
 
-// past returns the views that held in the last 30 min, the latest first, and whether
-// there may have been others that this process has not seen.
+// recentViews records any change of the view and returns the views replaced within historyWindow,
+// newest first. incomplete reports whether the process is younger than historyWindow and so may
+// have missed some.
 func (p *Peers) recentViews(now time.Time) (views []*ring.View, incomplete bool) {
 	view := p.cfg.View()
 	p.mu.Lock()
@@ -129,7 +130,7 @@ func (p *Peers) recentViews(now time.Time) (views []*ring.View, incomplete bool)
 	return views, now.Sub(p.started) <= historyWindow
 }
 
-// returned tells whether a region was out of reach lately.
+// wasUnreachable reports whether a region was unreachable within the last historyWindow.
 func (p *Peers) wasUnreachable(region string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -28,7 +28,7 @@ const (
 	listName = "example.com/m/@v/list"
 )
 
-// member returns an entry; the id begins with its region and a dash.
+// member returns a node's entry. The region is the part of id before the first dash.
 func member(id string, state ring.State) ring.Member {
 	region, _, _ := strings.Cut(id, "-")
 	return ring.Member{
@@ -36,8 +36,8 @@ func member(id string, state ring.State) ring.Member {
 	}
 }
 
-// fakeNodes answer as a test says. They check how they are asked, and that what
-// they gave is closed.
+// fakeNodes implements peer.Nodes with a response function set by the test. It checks that every
+// request is a valid peek and that all bodies are closed.
 type fakeNodes struct {
 	t       *testing.T
 	respond func(ctx context.Context, id string) (*cache.Object, error)
@@ -78,7 +78,7 @@ func (f *fakeNodes) Get(ctx context.Context, id string, req cache.Request, o wir
 	f.queried = append(f.queried, id)
 	f.mu.Unlock()
 	limit := 500 * time.Millisecond
-	if !strings.HasPrefix(id, "a-") { // all tests ask from region a
+	if !strings.HasPrefix(id, "a-") { // the caller is in region a in all tests
 		limit = 2 * time.Second
 	}
 	if req.Mode != cache.Peek || req.Hops != 1 || o.First != limit {
@@ -95,11 +95,12 @@ func (f *fakeNodes) Get(ctx context.Context, id string, req cache.Request, o wir
 	return obj, nil
 }
 
-// counted fails when its call was given up, as a stream does.
+// trackedBody counts as open until it is closed. Like a gRPC stream, it fails once its call is
+// canceled.
 type trackedBody struct {
 	io.ReadCloser
 
-	ctx   context.Context //nolint:containedctx // of the call
+	ctx   context.Context //nolint:containedctx // context of the call
 	nodes *fakeNodes
 }
 
@@ -130,7 +131,6 @@ func wait(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// Who cannot store what it fills comes last, though it be the first rank.
 func TestReadOnlyNodesComeLastAmongCoordinators(t *testing.T) {
 	t.Parallel()
 	name := target.MustParse(zipName)
@@ -230,7 +230,7 @@ func TestPeekReturnsTheFirstCopyOrTheNewestList(t *testing.T) {
 	for _, test := range []struct {
 		name, target string
 		responses    map[string]response
-		want         string // "" is an error
+		want         string // "" means NotCached
 		took         time.Duration
 	}{
 		{"no copy", zipName, map[string]response{"a-2": {0, nil, absent}, "a-3": {0, nil, absent}, "a-4": {0, nil, absent}}, "", 0},
@@ -283,8 +283,7 @@ func TestPeekReturnsTheFirstCopyOrTheNewestList(t *testing.T) {
 	}
 }
 
-// TestPeekAtRegionThatIsBack has a region come back that may have filled by itself
-// meanwhile.
+// A region that was unreachable may have fetched objects on its own in the meantime.
 func TestPeekQueriesARecoveredRegionFor30Minutes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -309,7 +308,7 @@ func TestPeekQueriesARecoveredRegionFor30Minutes(t *testing.T) {
 			}
 		}
 		checkQueried("at first", "a-2")
-		nodes.setDown("b-1", "c-1") // c has another node
+		nodes.setDown("b-1", "c-1") // region c stays reachable through c-2
 		time.Sleep(2 * time.Second)
 		checkQueried("while b is down", "a-2")
 		nodes.setDown()
@@ -325,8 +324,8 @@ func TestPeekQueriesARecoveredRegionFor30Minutes(t *testing.T) {
 	})
 }
 
-// Who can store nothing has nothing: what his region wants has been got before, and may
-// lie in another.
+// A read-only node cannot keep the objects that it fetches, so another region may have the only
+// copy.
 func TestReadOnlyNodePeeksAtOtherRegions(t *testing.T) {
 	t.Parallel()
 	self := member("a-1", ring.Active)
@@ -350,7 +349,6 @@ func TestReadOnlyNodePeeksAtOtherRegions(t *testing.T) {
 	}
 }
 
-// A panic over what one node sends is that node's answer; the others count.
 func TestPeekSucceedsDespiteAPanicInOneCall(t *testing.T) {
 	t.Parallel()
 	nodes := newNodes(t)

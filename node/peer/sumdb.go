@@ -14,8 +14,8 @@ import (
 )
 
 // Lookups returns a source of checksum database lookups that uses the region's copies and the
-// coordinators, so that the cluster sends each lookup upstream once. It returns NotCached when it
-// is this node's turn to ask the database.
+// coordinators, so that the cluster sends each lookup upstream once. It returns NotCached when this
+// node should query the database itself.
 func (p *Peers) Lookups() sumdb.Remote { return lookups{p} }
 
 type lookups struct{ peers *Peers }
@@ -60,7 +60,7 @@ func (l lookups) forward(ctx context.Context, id string, t target.Target) ([]byt
 	defer cancel()
 	if gate.IsPrefetch(ctx) {
 		data, err := send(prefetchCtx, true)
-		unsupported := cache.ReasonOf(err) == cache.NotCached // by older releases
+		unsupported := cache.ReasonOf(err) == cache.NotCached // older releases reject prefetched lookups
 		if err == nil || gate.IsPrefetch(ctx) && !unsupported {
 			return data, err
 		}
@@ -106,7 +106,7 @@ func (r copies) Fetch(ctx context.Context, t target.Target) (data []byte, err er
 	return data, err
 }
 
-// copyOf returns what another node of the region has of t.
+// copyOf returns the content of t from a copy on another node, if Peek finds one.
 func (p *Peers) copyOf(ctx context.Context, t target.Target) ([]byte, bool) {
 	obj, err := p.Peek(ctx, t)
 	if err != nil {
@@ -116,7 +116,8 @@ func (p *Peers) copyOf(ctx context.Context, t target.Target) ([]byte, bool) {
 	return data, err == nil
 }
 
-// readAll reads what is not larger than its kind may be; the client verifies it.
+// readAll reads and closes the body of obj, truncating it at the size limit for the kind of t. The
+// checksum database client verifies the content.
 func readAll(obj *cache.Object, t target.Target) ([]byte, error) {
 	defer obj.Body.Close()
 	return io.ReadAll(io.LimitReader(obj.Body, upstream.Limit(t.Kind)))

@@ -26,7 +26,8 @@ import (
 // roundTrip is how long database takes to respond.
 const roundTrip = time.Second
 
-// forwarded is a lookup, its coordinator and another node.
+// forwardedLookup is a module version, the coordinator of its lookup, and another node that
+// forwards the lookup there.
 type forwardedLookup struct {
 	module      module.Version
 	coordinator string
@@ -52,8 +53,8 @@ func (w *world) startWithDatabase(t *testing.T, view *ring.View, d *database) ma
 	return clients
 }
 
-// The node that forwards a lookup gets the tiles from the coordinator, also if the cluster is so large
-// that the coordinator is not among the ranks of the tiles.
+// The node that forwards a lookup gets the tiles from the coordinator, even if the cluster is so
+// large that the coordinator is not among the ranks of the tiles.
 func TestForwardedLookupTakesTwoRoundTrips(t *testing.T) {
 	t.Parallel()
 	for _, nodes := range []int{3, 24} {
@@ -109,7 +110,7 @@ func TestForwardedLookupKeepsItsPriority(t *testing.T) {
 	})
 }
 
-// A coordinator of an older release rejects low-priority lookups, and gets a normal one.
+// A coordinator from an older release rejects low-priority lookups.
 func TestPrefetchLookupRetriesAtNormalPriorityOnOlderNodes(t *testing.T) {
 	t.Parallel()
 	view := ringtest.View(t, members(3, "a")...)

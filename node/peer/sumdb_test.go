@@ -26,7 +26,7 @@ import (
 
 const dbName = "sum.example.com"
 
-// database is a checksum database in memory that counts what it is asked.
+// database is an in-memory checksum database that counts requests.
 type database struct {
 	server  *xsumdb.Server
 	spec    sumdb.Spec
@@ -82,7 +82,7 @@ func (d *database) count(prefix string) (n int) {
 	return n
 }
 
-// client completes the configuration of a node with a client of the database.
+// client returns a function that adds a client of d to a node's configuration.
 func (d *database) client(t *testing.T) func(*node.Config) {
 	t.Helper()
 	return func(cfg *node.Config) {
@@ -97,7 +97,6 @@ func (d *database) client(t *testing.T) func(*node.Config) {
 	}
 }
 
-// A lookup crosses upstream once for the cluster, whoever asks for it.
 func TestClusterSendsEachLookupUpstreamOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -128,8 +127,6 @@ func TestClusterSendsEachLookupUpstreamOnce(t *testing.T) {
 	})
 }
 
-// Two nodes that take each other for the coordinator of a lookup do not wait for
-// each other.
 func TestNodesForwardingALookupToEachOtherDoNotDeadlock(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -160,7 +157,7 @@ func TestNodesForwardingALookupToEachOtherDoNotDeadlock(t *testing.T) {
 	})
 }
 
-// Tiles are looked for in the region, and are to be had when no node has them.
+// A tile is fetched from the database once, and other nodes of the region then use that copy.
 func TestTileIsFetchedOncePerRegion(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -198,8 +195,8 @@ func TestTileIsFetchedOncePerRegion(t *testing.T) {
 	})
 }
 
-// A lookup is looked for in the region first: a node of it may have stood in for the
-// coordinator, which then does not know.
+// Another node of the region may have stood in for the coordinator, so the coordinator searches the
+// region before it sends a lookup upstream.
 func TestLookupUsesACopyInTheRegionBeforeUpstream(t *testing.T) {
 	t.Parallel()
 	name := target.MustParse("sumdb/" + dbName + "/lookup/example.com/m@v1.0.0")
@@ -213,7 +210,7 @@ func TestLookupUsesACopyInTheRegionBeforeUpstream(t *testing.T) {
 				return view.Member(view.Next().Ranks(region, partition)[rank]).ID
 			}
 			home := view.Next().Homes(partition)[0]
-			other := regions[len(regions)-1] // also the home region, where there is one only
+			other := regions[len(regions)-1] // the home region if there is only one region
 			if other == home {
 				other = regions[0]
 			}
@@ -222,7 +219,7 @@ func TestLookupUsesACopyInTheRegionBeforeUpstream(t *testing.T) {
 				if _, err := fetch(t.Context(), gateway, id, name); err != nil {
 					t.Fatal(err)
 				}
-				time.Sleep(time.Minute) // until it is stored
+				time.Sleep(time.Minute) // wait until the record is stored
 			}
 			w.start(id(other, 1), view, d.client(t))
 			lookUp(id(other, 1))

@@ -10,7 +10,7 @@ import (
 	"github.com/ringmod/ringmod/node/internal/gate"
 )
 
-// TestAheadIsLeftOut has a host that is held for a moment, which a client waits for, and one that is down.
+// The throttling is short enough that a client request would wait for it.
 func TestPrefetchIsRejectedWhileAHostIsThrottledOrDown(t *testing.T) {
 	t.Parallel()
 	for name, setup := range map[string]func(*Host){
@@ -38,7 +38,7 @@ func TestPrefetchIsRejectedWhileAHostIsThrottledOrDown(t *testing.T) {
 	}
 }
 
-// TestAheadLeavesClientsHalfOfASecond spends what there is on requests that no client waits for.
+// A waiting prefetch may also use the clients' half as soon as a client needs its result.
 func TestPrefetchLeavesHalfOfTheBurstForClients(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

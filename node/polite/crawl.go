@@ -18,40 +18,43 @@ import (
 
 const (
 	robotsTTL   = 24 * time.Hour // RFC 9309, 2.4
-	robotsRetry = time.Hour      // before a robots.txt that could not be read is asked for again
+	robotsRetry = time.Hour      // delay before retrying a robots.txt that could not be read
 )
 
-// ErrDisallowed is wrapped by the error of a visit that a robots.txt does not allow.
+// ErrDisallowed is wrapped by the error for a request that robots.txt forbids.
 var ErrDisallowed = errors.New("disallowed by robots.txt")
 
 type backgroundKey struct{}
 
-// WithBackground marks work of our own that no client waits for, to which robots.txt applies.
+// WithBackground marks ctx as background work, for which no client is waiting and to which
+// robots.txt applies.
 func WithBackground(ctx context.Context) context.Context {
 	return context.WithValue(ctx, backgroundKey{}, true)
 }
 
-// GetRobots gets the robots.txt of a host over https: the status behind all redirects, and the body. An
-// error means that there was no answer.
+// GetRobots fetches a host's robots.txt over HTTPS, and returns the status after redirects and the
+// body. An error means that no complete response was received.
 type GetRobots func(ctx context.Context, host string) (status int, body []byte, err error)
 
-// UseRobots sets how a robots.txt is got, before hosts are used. Without it nothing
-// that is marked WithBackground is done.
+// UseRobots sets the function that fetches robots.txt. It must be called before s is used. Without
+// it, Host.Crawl rejects all requests marked by WithBackground.
 func (s *Hosts) UseRobots(get GetRobots) { s.robots = get }
 
-// crawl is what a host says to robots.
+// robotsState caches a host's robots.txt and tracks its Crawl-delay.
 type robotsState struct {
-	lock    chan struct{} // held to use the rest
-	rules   *Rules        // nil: unknown
-	expires time.Time     // when robots.txt is asked for again
-	next    time.Time     // the earliest next visit
+	lock    chan struct{} // guards the other fields
+	rules   *Rules        // nil if robots.txt has not been read successfully
+	expires time.Time     // when to fetch robots.txt again
+	next    time.Time     // earliest time of the next background request
 }
 
-// Crawl returns nil when path may be visited: at once for what a client waits for, which is
-// no robot's visit. What is marked WithBackground needs a robots.txt that allows it, or none
-// at all (4xx), and waits for its Crawl-delay, which the whole cluster keeps. Errors are those of
-// ctx or *cache.Error: Denied, which wraps ErrDisallowed, or Busy while robots.txt cannot be
-// read (5xx, no answer) or when ctx ends before the delay does.
+// Crawl returns nil when path may be requested. Client requests are always allowed immediately. A
+// request marked by WithBackground needs a robots.txt that allows it or does not exist (4xx), and
+// waits for the Crawl-delay, which applies to the cluster as a whole.
+//
+// The error is that of ctx or a *cache.Error. Its reason is Denied, wrapping ErrDisallowed, if the
+// path is forbidden. It is Busy if robots.txt cannot be read (429, 5xx or no response), or if the
+// delay would outlast the deadline of ctx.
 func (h *Host) Crawl(ctx context.Context, path string) error {
 	if ctx.Value(backgroundKey{}) == nil {
 		return nil
@@ -83,7 +86,7 @@ func (h *Host) Crawl(ctx context.Context, path string) error {
 	return nil
 }
 
-// readRobots asks the host for its robots.txt. The turn of h.crawl is held.
+// readRobots fetches the host's robots.txt. h.robots.lock must be held.
 func (h *Host) readRobots(ctx context.Context) {
 	c := &h.robots
 	c.rules, c.expires = nil, time.Now().Add(robotsRetry)
@@ -110,16 +113,16 @@ func (h *Host) readRobots(ctx context.Context) {
 }
 
 const (
-	// Agent is what robots.txt calls us.
+	// Agent is ringmod's user agent name in robots.txt.
 	Agent = "ringmod"
-	// MaxRobots is how much of a robots.txt is read, in bytes (RFC 9309, 2.5).
+	// MaxRobots is the number of bytes read from a robots.txt (RFC 9309, 2.5).
 	MaxRobots = 500 << 10
-	maxDelay  = 24 * time.Hour // of a crawl-delay that is believed
+	maxDelay  = 24 * time.Hour // caps Crawl-delay
 )
 
-// Rules are what a robots.txt says to us. The zero Rules allow everything.
+// Rules holds the robots.txt rules that apply to ringmod. The zero value allows everything.
 type Rules struct {
-	Delay time.Duration // between visits; 0 = none is asked for
+	Delay time.Duration // the Crawl-delay between requests, or zero
 	rules []rule
 }
 
@@ -128,17 +131,17 @@ type rule struct {
 	pattern string
 }
 
-// product is the product token at the beginning of a User-agent line.
+// product matches the product token at the start of a User-agent value.
 var product = regexp.MustCompile(`^(\*$|[a-z_-]+)`)
 
-// ParseRobots reads a robots.txt by RFC 9309, with Crawl-delay, which is older than that: the
-// groups for Agent, or else those for all. What makes no sense is skipped, as is
-// all beyond 500 KiB.
+// ParseRobots parses a robots.txt according to RFC 9309, plus the Crawl-delay extension. It returns
+// the rules for Agent or, if no group names it, those for "*". Invalid lines and everything after
+// MaxRobots bytes are ignored.
 func ParseRobots(data []byte) Rules {
 	text := strings.TrimPrefix(string(data[:min(len(data), MaxRobots)]), "\ufeff")
 	groups := map[string]*Rules{"*": {}}
-	var current []*Rules // that the next rule belongs to
-	inAgents := false    // the line before was a User-agent, too: they share what follows
+	var current []*Rules // the groups to which the next rule belongs
+	inAgents := false    // within a run of User-agent lines, which share the following rules
 	for line := range strings.FieldsFuncSeq(text, func(c rune) bool { return c == '\r' || c == '\n' }) {
 		line, _, _ = strings.Cut(line, "#")
 		key, value, ok := strings.Cut(line, ":")
@@ -174,7 +177,7 @@ func (r *Rules) add(key, value string) {
 		if seconds, err := strconv.ParseFloat(value, 64); err == nil && seconds > 0 {
 			r.Delay = max(r.Delay, time.Duration(min(seconds, maxDelay.Seconds())*float64(time.Second)))
 		}
-	case value == "": // allows all, which is how it is anyway
+	case value == "": // an empty pattern has no effect
 	case key == "allow", key == "disallow":
 		r.rules = append(r.rules, rule{key == "allow", normalize(value)})
 	}
@@ -185,8 +188,8 @@ var (
 	unreserved = regexp.MustCompile(`^[\w.~-]$`)
 )
 
-// normal spells a path or pattern in one way: no needless percent-encoding, and what is
-// not ASCII encoded.
+// normalize returns the canonical form of a path or pattern: unreserved characters are decoded, and
+// anything but printable ASCII is percent-encoded.
 func normalize(path string) string {
 	return encoded.ReplaceAllStringFunc(path, func(s string) string {
 		if s[0] != '%' {
@@ -199,8 +202,8 @@ func normalize(path string) string {
 	})
 }
 
-// Allow reports whether a path, which begins with a slash, may be visited: the longest
-// pattern that matches decides, Allow between equals.
+// Allow reports whether path, which begins with a slash, may be requested. The longest matching
+// pattern decides, and Allow wins a tie.
 func (r *Rules) Allow(path string) bool {
 	path = normalize(path)
 	longest, allow := -1, true
@@ -212,8 +215,8 @@ func (r *Rules) Allow(path string) bool {
 	return allow
 }
 
-// matches reports whether a pattern, in which * is anything and $ at its end is the end,
-// matches the beginning of a path.
+// matches reports whether pattern matches a prefix of path. In the pattern, * matches any
+// characters and a final $ matches the end of the path.
 func matches(pattern, path string) bool {
 	pattern, whole := strings.CutSuffix(pattern, "$")
 	if !whole {

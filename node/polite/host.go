@@ -16,14 +16,14 @@ import (
 	"github.com/ringmod/ringmod/node/internal/gate"
 )
 
-// State is how a host does.
+// State is the availability of a host.
 type State uint8
 
 // The states.
 const (
-	OK   State = iota // it may be asked
-	Held              // it has asked to be left alone
-	Down              // it cannot be reached
+	OK   State = iota // requests may be sent
+	Held              // throttled: the host is rate limiting requests
+	Down              // unreachable
 )
 
 var stateNames = [...]string{OK: "ok", Held: "held", Down: "down"} //nolint:gochecknoglobals // never written
@@ -35,22 +35,22 @@ func (s State) String() string {
 	return "unknown"
 }
 
-// ErrLeftAlone is wrapped by the error of a request that was not sent, as the host is held or
-// down, which was logged when it began.
+// ErrLeftAlone is wrapped by the error for a request that was not sent because the host is
+// throttled or down. The state change itself has already been logged.
 var ErrLeftAlone = errors.New("backing off from the host")
 
-// Hold is what processes tell each other of a host.
+// Hold is the state of a host, as exchanged between processes.
 type Hold struct {
 	Host  string
 	State State
-	Left  time.Duration // for which it is not asked; 0 = it may be tried
-	Error *cache.Error  // that requests get: Busy for a host that is held; nil with OK
+	Left  time.Duration // remaining backoff; if zero, the host may be tried
+	Error *cache.Error  // returned for requests; reason Busy if throttled, nil if State is OK
 }
 
-// Host is what all requests of a process to one host share.
+// Host holds the limits and state that a process's requests to one host share.
 //
-// A request enters, waits for its turn, is sent, and is then followed by one of Answered,
-// Refused, Failed and Dropped; that repeats with each attempt.
+// A request calls Enter once to take a slot. Each attempt calls Turn before it is sent, and the
+// outcome is reported with Answered, Refused, Failed or Dropped.
 type Host struct {
 	set  *Hosts
 	name string
@@ -58,36 +58,36 @@ type Host struct {
 
 	robots robotsState
 
-	lastUsed time.Time // guarded by the lock of set
+	lastUsed time.Time // guarded by set.mu
 
 	mu           sync.Mutex
 	kind         Kind
 	limiter      *rate.Limiter // nil before the first request
-	drainTokens  bool          // it begins without anything saved up
+	drainTokens  bool          // restart limiter without tokens, to avoid a burst after throttling
 	state        State
-	until        time.Time // not asked before; of a state other than OK
+	until        time.Time // end of the backoff, if state is not OK
 	err          *cache.Error
-	fails        int  // how often in a row a hold or a failure followed another
-	probing      bool // a request is trying a host that is down
+	fails        int  // consecutive throttlings or failed probes; determines the backoff
+	probing      bool // a request is probing a host that is down
 	lastResponse time.Time
-	failed       []string // requests since then that have failed, at most several
-	unconnected  []string // those of them that got no connection, likewise
-	labelled     bool     // it has metrics of its own
+	failed       []string // distinct requests that failed since lastResponse, up to failureThreshold
+	unconnected  []string // those in failed that could not connect, since the last connection
+	labelled     bool     // the host has its own metric label
 
 	requests      uint64
-	rate          float64 // a second, as of last
+	rate          float64 // requests per second, as of lastRequest
 	lastRequest   time.Time
-	lastError     string // the latest
+	lastError     string
 	lastErrorTime time.Time
 }
 
-// Name returns the name, in lower case.
+// Name returns the host name in lower case.
 func (h *Host) Name() string { return h.name }
 
-// share is this process's part of what the cluster may.
+// share returns this process's fraction of the cluster's limits.
 func (h *Host) share() float64 { return min(max(h.set.cfg.Share(), 0.001), 1) }
 
-// limit is how many requests this process may have at once.
+// limit returns this process's limit on concurrent requests to the host.
 func (h *Host) limit() int {
 	h.mu.Lock()
 	_, concurrency := h.set.limits(h.kind)
@@ -95,10 +95,10 @@ func (h *Host) limit() int {
 	return max(int(float64(concurrency)*h.share()), 1)
 }
 
-// Enter waits for one of the places for requests at once, unless the host is not to be asked before
-// deadline; then the error is as that of Turn. The caller calls leave when the body is
-// done; calling it again does nothing. What no client waits for (gate.Ahead) is refused while
-// the host is held or down at all.
+// Enter waits for a concurrency slot. If the host's backoff lasts past deadline, or the host is
+// down and not due for a probe, it fails immediately like Turn. A prefetch (gate.Ahead) fails
+// whenever the host is throttled or down. The caller must call leave when it has finished with the
+// body; further calls have no effect.
 func (h *Host) Enter(ctx context.Context, large bool, deadline time.Time) (leave func(), err error) {
 	select {
 	case <-h.set.ready:
@@ -121,16 +121,15 @@ func (h *Host) Enter(ctx context.Context, large bool, deadline time.Time) (leave
 	return sync.OnceFunc(leave), nil
 }
 
-// Turn waits until a request may be sent, no longer than to the deadline. A host that is not to be
-// asked before that is a *cache.Error at once: Busy, or what was wrong with it when it
-// was last tried. Other errors are those of ctx.
+// Turn waits until throttling and the rate limit allow a request. It returns a *cache.Error
+// immediately if that would take until after deadline (reason Busy), or if the host is down and not
+// due for a probe (the last connection error). Other errors come from ctx.
 func (h *Host) Turn(ctx context.Context, deadline time.Time) error {
 	return h.wait(ctx, deadline, true)
 }
 
-// Pass is Turn for a request that another host has led here, such as a module proxy that
-// redirects to an object store. It went by the rate of that one, and need not be followed
-// by anything.
+// Pass is like Turn for a request that was already counted against another host's rate limit, such
+// as a redirect from a module proxy to an object store. The caller need not report the outcome.
 func (h *Host) Pass(ctx context.Context, deadline time.Time) error {
 	return h.wait(ctx, deadline, false)
 }
@@ -150,8 +149,8 @@ func (h *Host) wait(ctx context.Context, deadline time.Time, paced bool) error {
 	}
 }
 
-// turn returns how long to wait before the next look; 0: it is the caller's turn. ahead says
-// that no client waits for it.
+// tryTurn returns zero if the request may be sent now, or else how long to wait before trying
+// again. paced applies the rate limit.
 func (h *Host) tryTurn(deadline time.Time, paced, prefetch bool) (time.Duration, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -174,12 +173,12 @@ func (h *Host) tryTurn(deadline time.Time, paced, prefetch bool) (time.Duration,
 	return 0, nil
 }
 
-// pace takes one request off the rate, or returns how long to wait for one. What is ahead
-// leaves clients half of what a second brings. The lock is held.
+// pace takes a token from the rate limiter, or returns how long to wait for one. A prefetch must
+// leave half of the burst for client requests. h.mu must be held.
 func (h *Host) pace(now, deadline time.Time, prefetch bool) (time.Duration, error) {
 	clusterRate, _ := h.set.limits(h.kind)
 	perSecond := rate.Limit(clusterRate * h.share())
-	burst := max(int(math.Ceil(float64(perSecond))), 1) // what a second brings
+	burst := max(int(math.Ceil(float64(perSecond))), 1) // one second's worth of requests
 	switch {
 	case h.limiter == nil || h.drainTokens:
 		h.limiter = rate.NewLimiter(perSecond, burst)
@@ -212,13 +211,13 @@ func (h *Host) pace(now, deadline time.Time, prefetch bool) (time.Duration, erro
 	return wait, nil
 }
 
-// noSpare is the error for what no client waits for where there is never room for it.
+// prefetchLimitError returns the error for a prefetch that this process's limits can never admit.
 func (h *Host) prefetchLimitError() error {
 	return &cache.Error{Reason: cache.Busy, Source: h.name, Text: "this node's share of the host's limits is too small for prefetching (--host-rate, --host-requests)"}
 }
 
-// refuse returns an error when the host is not to be asked before deadline, and for what is ahead
-// when it is held or down. The lock is held.
+// backoffError returns an error if the host is throttled past deadline, or is down and not due for
+// a probe. For a prefetch, any throttling or outage is an error. h.mu must be held.
 func (h *Host) backoffError(now, deadline time.Time, prefetch bool) error {
 	left := h.until.Sub(now)
 	switch {
@@ -238,34 +237,34 @@ func (h *Host) backoffError(now, deadline time.Time, prefetch bool) error {
 	return nil
 }
 
-// Patient reports whether trying again is worth the wait: a host that is down, or has
-// failed several requests since it answered last, is tried once.
+// Patient reports whether failed requests should be retried. It returns false if the host is down,
+// or if three different requests have failed since its last response.
 func (h *Host) Patient() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.state != Down && len(h.failed) < failureThreshold
 }
 
-// IsDown reports whether it cannot be reached, as far as is known.
+// IsDown reports whether the host is considered unreachable.
 func (h *Host) IsDown() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.state == Down
 }
 
-// Answered notes an answer that was no refusal.
+// Answered records a response other than a throttling one.
 func (h *Host) Answered() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	now := time.Now()
 	h.lastResponse, h.probing = now, false
 	if h.state == Held && h.until.After(now) {
-		return // a request that was under way
+		return // a response to a request that was sent before the throttling began
 	}
 	h.markHealthy(now)
 }
 
-// recover ends what was wrong. The lock is held.
+// markHealthy clears the failure counts and returns the host to OK. h.mu must be held.
 func (h *Host) markHealthy(now time.Time) {
 	h.fails, h.failed, h.unconnected = 0, nil, nil
 	if h.state == OK {
@@ -276,8 +275,8 @@ func (h *Host) markHealthy(now time.Time) {
 	h.set.markChanged(h.name)
 }
 
-// Refused notes an answer that asks to be left alone: for d, or for how long told is
-// false. It returns the time that was made of that. text is what the host said.
+// Refused records a throttling response with the message text, and returns the resulting delay. If
+// hasDelay is set, the delay is d, capped at one hour; otherwise it follows an exponential backoff.
 func (h *Host) Refused(d time.Duration, hasDelay bool, text string) time.Duration {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -301,10 +300,10 @@ func (h *Host) Refused(d time.Duration, hasDelay bool, text string) time.Duratio
 	return d
 }
 
-// Failed notes that a request has failed for good, with all its attempts, the last of which
-// began at that time. met tells that there was a connection: then the failure says something
-// of the request alone. The host is down when several different requests have got none, and
-// no other was answered meanwhile.
+// Failed records that a request has failed after all its attempts, the last of which started at
+// began. If connected is set, a connection was established, so the failure does not count toward
+// marking the host down. The host is marked down when three different requests fail to connect with
+// no response in between.
 func (h *Host) Failed(request string, began time.Time, connected bool, err *cache.Error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -312,7 +311,7 @@ func (h *Host) Failed(request string, began time.Time, connected bool, err *cach
 	h.probing = false
 	h.recordError(now, err.Error())
 	if h.lastResponse.After(began) || h.until.After(now) {
-		return // it answers others; or this is known
+		return // the host has responded since, or is already in backoff
 	}
 	if connected {
 		if h.state == Down {
@@ -334,7 +333,7 @@ func (h *Host) Failed(request string, began time.Time, connected bool, err *cach
 	h.set.markChanged(h.name)
 }
 
-// include adds a request to those that have failed.
+// addFailure adds request to failed, unless it is already there or the list is full.
 func addFailure(failed []string, request string) []string {
 	if len(failed) == failureThreshold || slices.Contains(failed, request) {
 		return failed
@@ -342,19 +341,19 @@ func addFailure(failed []string, request string) []string {
 	return append(failed, request)
 }
 
-// Unreachable is Failed for a request that has no name and got no connection.
+// Unreachable is like Failed for an unnamed request that could not connect.
 func (h *Host) Unreachable(began time.Time, err *cache.Error) {
 	h.Failed(began.String(), began, false, err)
 }
 
-// Dropped notes that nothing was learned of the host by a request.
+// Dropped records that a request ended without revealing anything about the host's state.
 func (h *Host) Dropped() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.probing = false
 }
 
-// become goes into a state. The lock is held.
+// backOff puts the host in the Held or Down state until the given time. h.mu must be held.
 func (h *Host) backOff(state State, until time.Time, err *cache.Error) {
 	if h.state != state {
 		h.set.log.Warn("backing off from upstream host", "upstream", h.name, "state", state.String(),
@@ -364,7 +363,7 @@ func (h *Host) backOff(state State, until time.Time, err *cache.Error) {
 	h.drainTokens = h.drainTokens || state == Held
 }
 
-// learn takes over what another process knew at that time.
+// learn merges the state that another process reported at the given time.
 func (h *Host) learn(at time.Time, hold Hold) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -372,7 +371,7 @@ func (h *Host) learn(at time.Time, hold Hold) {
 	until := at.Add(min(hold.Left, maxRetryAfter))
 	switch {
 	case hold.State == OK && h.state == Down:
-		h.until = now // by one request
+		h.until = now // end the backoff, so that the next request probes the host
 	case hold.Error == nil:
 	case hold.State == Held && until.After(now) && (h.state != Held || until.After(h.until)):
 		h.recordError(now, hold.Error.Text)
@@ -383,7 +382,7 @@ func (h *Host) learn(at time.Time, hold Hold) {
 	}
 }
 
-// current returns what other processes are told.
+// current returns the state to report to other processes.
 func (h *Host) current() Hold {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -394,17 +393,18 @@ func (h *Host) current() Hold {
 	return Hold{Host: h.name, State: h.state, Left: left, Error: h.err}
 }
 
-// isIdle reports whether nothing would be lost with it.
+// isIdle reports whether h can be evicted: it is not a proxy, and has no backoff or requests in
+// progress.
 func (h *Host) isIdle() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.kind != Proxy && !h.until.After(time.Now()) && h.gate.Idle()
 }
 
-// note keeps what was wrong. The lock is held.
+// recordError stores the most recent error. h.mu must be held.
 func (h *Host) recordError(now time.Time, text string) { h.lastError, h.lastErrorTime = text, now }
 
-// fading returns the rate now. The lock is held.
+// decayedRate returns the exponentially decaying request rate at now. h.mu must be held.
 func (h *Host) decayedRate(now time.Time) float64 {
 	return h.rate * math.Exp(-now.Sub(h.lastRequest).Seconds()/rateWindow.Seconds())
 }

@@ -20,37 +20,38 @@ import (
 )
 
 const (
-	exchangeTimeout = 2 * time.Second // for one node
-	maxExchanges    = 64              // nodes that are told at the same time
+	exchangeTimeout = 2 * time.Second // per peer
+	maxExchanges    = 64              // concurrent exchanges
 	syncInterval    = 15 * time.Second
 	retryDelay      = 5 * time.Second // after a failed exchange
-	maxHolds        = 1024            // in a message
-	maxName         = 255             // bytes of a host's name
+	maxHolds        = 1024            // per message
+	maxName         = 255             // length of a host name, in bytes
 )
 
-// Nodes is the way to the other nodes; *conns.Set is one.
+// Nodes provides connections to the other nodes. *conns.Set implements it.
 type Nodes interface {
 	Conn(id string) (grpc.ClientConnInterface, error)
 	Usable(id string) bool
 }
 
-// KeeperConfig says which nodes to tell.
+// KeeperConfig configures a Keeper.
 type KeeperConfig struct {
-	Self, Region string // of this node
+	Self, Region string // this node's ID and region
 	Hosts        *Hosts
-	// View returns the placement as it is known now, which may be nil; Changed a channel that is closed
-	// when it changes or a member comes up. See member.Membership.
+	// View returns the current placement, or nil. Changed returns a channel that is closed when the
+	// placement changes or a member comes up. See member.Membership.
 	View    func() *ring.View
 	Changed func() <-chan struct{}
 	Nodes   Nodes
-	// Seeded says that there should be others: no host is asked before one of them was, or
-	// 5 s have passed.
+	// Seeded indicates that other nodes are expected. Upstream requests then wait until the first
+	// exchange with a peer completes, for at most 5 seconds.
 	Seeded bool
-	Logger *slog.Logger // nil = silent
+	Logger *slog.Logger // optional
 }
 
-// Keeper keeps what the nodes of a cluster know of hosts the same: it sends changes at once,
-// exchanges all with a node that comes up, and with a random one every 15 s, as messages get lost.
+// Keeper synchronizes host states between the nodes of a cluster. It sends changes immediately. It
+// also fetches all states from each node that starts, and from a random node every 15 seconds in
+// case messages were lost.
 type Keeper struct {
 	cfg   KeeperConfig
 	log   *slog.Logger
@@ -58,7 +59,7 @@ type Keeper struct {
 	ready *work.Latch // open when requests to hosts may start
 }
 
-// NewKeeper returns a Keeper, before Hosts are used. It does no I/O.
+// NewKeeper returns a Keeper. It must be called before cfg.Hosts is used. It does no I/O.
 func NewKeeper(cfg KeeperConfig) *Keeper {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	k := &Keeper{
@@ -92,7 +93,8 @@ func (k *Keeper) Run(ctx context.Context) error {
 	}
 }
 
-// tell sends what is new to the nodes that it concerns.
+// broadcast sends the changed host states to the nodes in this region. Other regions receive only
+// those of throttled hosts.
 func (k *Keeper) broadcast(ctx context.Context, running *errgroup.Group) {
 	changes := k.cfg.Hosts.takeChanges()
 	if len(changes) == 0 {
@@ -127,7 +129,7 @@ func (k *Keeper) exchange(ctx context.Context, m ring.Member, holds []*ringmodv1
 	if err != nil {
 		return err
 	}
-	before := time.Now() // counted from here a hold never grows by being passed on
+	before := time.Now() // measuring from before the call ensures that relaying never extends a backoff
 	resp, err := ringmodv1.NewPeerServiceClient(conn).Hosts(ctx, &ringmodv1.HostsRequest{Holds: holds})
 	if err != nil {
 		k.log.DebugContext(ctx, "failed to exchange upstream host states with peer", "peer", m.ID, "err", err)
@@ -138,7 +140,9 @@ func (k *Keeper) exchange(ctx context.Context, m ring.Member, holds []*ringmodv1
 	return nil
 }
 
-// Exchange answers another node, which has told the others what it tells here.
+// Exchange implements PeerService.Hosts. It merges the caller's states and returns the hosts that
+// are throttled or down. It does not forward the states, because the caller notifies every node
+// itself.
 func (k *Keeper) Exchange(_ context.Context, req *ringmodv1.HostsRequest) (*ringmodv1.HostsResponse, error) {
 	k.cfg.Hosts.Learn(time.Now(), decode(req.GetHolds(), true))
 	resp := &ringmodv1.HostsResponse{}
@@ -154,7 +158,7 @@ var states = map[State]ringmodv1.HostState{ //nolint:gochecknoglobals // never w
 	OK: ringmodv1.HostState_HOST_STATE_OK, Held: ringmodv1.HostState_HOST_STATE_HELD, Down: ringmodv1.HostState_HOST_STATE_DOWN,
 }
 
-// WireState is a state in messages.
+// WireState converts s to its protobuf representation.
 func WireState(s State) ringmodv1.HostState { return states[s] }
 
 func encode(hold Hold) *ringmodv1.HostHold {
@@ -165,7 +169,8 @@ func encode(hold Hold) *ringmodv1.HostHold {
 	return p
 }
 
-// decode leaves out what cannot be read, and what does not concern another region.
+// decode converts received states, skipping invalid host names. From another region, it accepts
+// only throttled hosts.
 func decode(all []*ringmodv1.HostHold, sameRegion bool) []Hold {
 	var holds []Hold
 	for _, p := range all[:min(len(all), maxHolds)] {
@@ -186,8 +191,8 @@ func decode(all []*ringmodv1.HostHold, sameRegion bool) []Hold {
 	return holds
 }
 
-// failure returns the error for requests to such a host: never that something does not exist,
-// whatever another node says.
+// holdError returns the error for requests to the host of hold. Its reason is never NotFound or
+// Gone, whatever the peer sent.
 func holdError(hold Hold, detail *ringmodv1.ErrorDetail) *cache.Error {
 	e := &cache.Error{Reason: cache.Broken, Source: hold.Host, Text: wire.Line(detail.GetText())}
 	switch {
@@ -199,8 +204,8 @@ func holdError(hold Hold, detail *ringmodv1.ErrorDetail) *cache.Error {
 	return e
 }
 
-// remoteShare is the part of the limits for all regions with --fetch remote together. They need it
-// only while they are cut off.
+// remoteShare is the combined fraction of the limits for all regions with --fetch remote. They need
+// it only during a network partition.
 const remoteShare = 0.1
 
 // Share returns a node's part of the cluster's limits. Regions get equal parts, except for those
@@ -227,8 +232,9 @@ func Share(view *ring.View, self string) float64 {
 	return regionShare * float64(own.Weight) / float64(weights[own.Region])
 }
 
-// ShareOfGateway is what a gateway, which asks upstream when it reaches no node, takes: as a node
-// more of equal weight would.
+// ShareOfGateway returns the fraction of the cluster's limits for a gateway that fetches from
+// upstream because it cannot reach any node. It is the share of one additional node of equal
+// weight.
 func ShareOfGateway(view *ring.View) float64 {
 	if view == nil {
 		return 1

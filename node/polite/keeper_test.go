@@ -18,7 +18,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// village is a cluster in memory: each message takes 10 ms.
+// testCluster is an in-memory cluster in which each call takes 10 ms.
 type testCluster struct {
 	t    *testing.T
 	view *ring.View
@@ -26,7 +26,7 @@ type testCluster struct {
 	mu       sync.Mutex
 	nodes    map[string]*testNode
 	changed  chan struct{}
-	isolated map[string]bool // unreachable
+	isolated map[string]bool // partitioned nodes
 }
 
 type testNode struct {
@@ -34,7 +34,7 @@ type testNode struct {
 	keeper *Keeper
 }
 
-// newVillage starts nodes a1, a2, a3 in region a and b1 in region b.
+// newTestCluster starts nodes a1, a2 and a3 in region a, and b1 in region b.
 func newTestCluster(t *testing.T) *testCluster {
 	t.Helper()
 	var members []ring.Member
@@ -66,7 +66,7 @@ func (v *testCluster) wait() <-chan struct{} {
 	return v.changed
 }
 
-// setCut cuts a node off or brings it back.
+// setIsolated disconnects a node from the others, or reconnects it.
 func (v *testCluster) setIsolated(id string, isolated bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -81,7 +81,7 @@ func (v *testCluster) isIsolated(id string) bool {
 	return v.isolated[id]
 }
 
-// states tells how each node thinks that host x does.
+// states returns each node's state and remaining backoff for the host "x".
 func (v *testCluster) states() string {
 	text := ""
 	for _, m := range v.view.Members() {
@@ -91,7 +91,7 @@ func (v *testCluster) states() string {
 	return text
 }
 
-// villageOf is the village as one of its nodes reaches it.
+// testNodes implements Nodes for the node self.
 type testNodes struct {
 	*testCluster
 
@@ -165,7 +165,7 @@ func TestDownStateSpreadsOnlyWithinTheRegion(t *testing.T) {
 	})
 }
 
-// TestNobodyInventsAbsence has a node say that a host is down as what does not exist is.
+// decode must also drop invalid host names, and Down states from other regions.
 func TestPeerReportNeverBecomesANotFoundError(t *testing.T) {
 	t.Parallel()
 	for _, state := range []ringmodv1.HostState{ringmodv1.HostState_HOST_STATE_DOWN, ringmodv1.HostState_HOST_STATE_HELD} {

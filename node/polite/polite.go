@@ -45,69 +45,71 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 )
 
-// What a host gets from the whole cluster, unless Config says something else.
+// Default limits per host, for the whole cluster.
 const (
-	// DefaultRate is how many requests a second a module proxy gets. Public ones bear
-	// that without a word; 'go mod download' of 100 modules is 500 requests.
+	// DefaultRate is the default limit on requests per second to a module proxy. Public proxies
+	// tolerate this rate; 'go mod download' of 100 modules makes 500 requests.
 	DefaultRate = 500
-	// DefaultAtOnce is how many requests, bodies included, a module proxy gets at once. The
-	// go command has no limit; public mirrors bear some dozens without a word.
+	// DefaultAtOnce is the default limit on concurrent requests to a module proxy, including those
+	// whose body is being read. The go command has no limit, and public proxies tolerate a few
+	// dozen.
 	DefaultAtOnce = 48
 
-	// A host of repositories works harder: each request is a go command with all that git asks.
+	// Repository hosts have lower limits, because each request is a go command that runs several
+	// git operations.
 	repositoryRate        = 20
 	repositoryConcurrency = 16
 )
 
 const (
-	failureThreshold   = 3 // different requests that fail before that says something of their host
+	failureThreshold   = 3 // distinct failed requests that indicate a problem with the host
 	minDownBackoff     = time.Second
 	maxDownBackoff     = 30 * time.Second
-	minThrottleBackoff = 10 * time.Second // after a 429 without a time
+	minThrottleBackoff = 10 * time.Second // after a 429 without Retry-After
 	maxThrottleBackoff = 10 * time.Minute
-	maxRetryAfter      = time.Hour // of a hold, whatever a host says
+	maxRetryAfter      = time.Hour // caps the delay that a host or peer can request
 	peerDownTTL        = 5 * time.Second
-	recentResponse     = 10 * time.Second // in which an answer outweighs what a neighbour says
+	recentResponse     = 10 * time.Second // a response this recent overrides a peer's Down report
 	maxHosts           = 4096
-	rateWindow         = 10 * time.Second // that a Report's rate is of
+	rateWindow         = 10 * time.Second // time constant of Report.Rate
 )
 
-// Kind is what a host is asked for.
+// Kind is the type of an upstream host, which determines its limits.
 type Kind uint8
 
 // The kinds.
 const (
-	Proxy      Kind = iota // files, by HTTP: a module proxy, a checksum database
-	Repository             // version control, by commands
+	Proxy      Kind = iota // a module proxy or checksum database
+	Repository             // a version control host
 )
 
-// Config says how polite to be.
+// Config sets the limits for upstream hosts.
 type Config struct {
-	Rate   float64 // requests a second to one module proxy, of the whole cluster; 0 = DefaultRate
-	AtOnce int     // requests at once to one module proxy, of the whole cluster; 0 = DefaultAtOnce
-	// Share returns which part of that is this process's, above 0 and at most 1. nil = all.
+	Rate   float64 // cluster-wide requests per second to each proxy; if zero, DefaultRate
+	AtOnce int     // cluster-wide concurrent requests to each proxy; if zero, DefaultAtOnce
+	// Share returns this process's fraction of the limits, in (0, 1]. If nil, the share is 1.
 	Share  func() float64
-	Logger *slog.Logger // nil = silent
+	Logger *slog.Logger // optional
 }
 
-// Hosts are the hosts that one process fetches from. Its methods may be called concurrently.
+// Hosts tracks the upstream hosts of one process. It is safe for concurrent use.
 type Hosts struct {
 	cfg    Config
 	log    *slog.Logger
-	wake   work.Signal // there is news
+	wake   work.Signal // signaled when a host is added to changed
 	robots GetRobots
 	ready  <-chan struct{} // closed when hosts may be asked
 
-	labels atomic.Int32 // how many Hosts of repositories wanted one
+	labels atomic.Int32 // counts attempts to give a repository host its own metric label
 
-	mu    sync.Mutex // taken before the lock of a Host
+	mu    sync.Mutex // acquired before Host.mu
 	hosts map[string]*Host
 
-	changedMu sync.Mutex      // taken after all others
-	changed   map[string]bool // hosts whose state others are to be told
+	changedMu sync.Mutex      // guards changed; acquired after all other locks
+	changed   map[string]bool // hosts whose state has yet to be sent to other nodes
 }
 
-// New returns Hosts that know of none.
+// New returns an empty set of hosts.
 func New(cfg Config) *Hosts {
 	if cfg.Rate <= 0 {
 		cfg.Rate = DefaultRate
@@ -128,7 +130,8 @@ func New(cfg Config) *Hosts {
 	return s
 }
 
-// Host returns the host of that name, with its port where it has one. A Proxy stays one.
+// Host returns the host with the given name, which may include a port, creating it if necessary.
+// Once a host has been requested as a Proxy, it keeps that kind.
 func (s *Hosts) Host(name string, kind Kind) *Host {
 	name = strings.ToLower(name)
 	s.mu.Lock()
@@ -149,7 +152,7 @@ func (s *Hosts) Host(name string, kind Kind) *Host {
 	return h
 }
 
-// limits returns how many requests a host gets from the whole cluster, a second and at once.
+// limits returns the cluster-wide requests per second and concurrent requests for a kind of host.
 func (s *Hosts) limits(kind Kind) (rate float64, concurrency int) {
 	if kind == Repository {
 		return min(s.cfg.Rate, repositoryRate), min(s.cfg.AtOnce, repositoryConcurrency)
@@ -157,8 +160,8 @@ func (s *Hosts) limits(kind Kind) (rate float64, concurrency int) {
 	return s.cfg.Rate, s.cfg.AtOnce
 }
 
-// makeRoom forgets a quarter of the hosts, unused for the longest time, where there are too many.
-// The lock is held.
+// evict removes up to maxHosts/4 of the least recently used idle hosts if the set is full. s.mu
+// must be held.
 func (s *Hosts) evict() {
 	if len(s.hosts) < maxHosts {
 		return
@@ -170,14 +173,14 @@ func (s *Hosts) evict() {
 	}
 }
 
-// all returns the hosts, in no order.
+// all returns the hosts in unspecified order.
 func (s *Hosts) all() []*Host {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Collect(maps.Values(s.hosts))
 }
 
-// tell notes that the others should hear of a host.
+// markChanged queues a host's state to be sent to the other nodes.
 func (s *Hosts) markChanged(name string) {
 	s.changedMu.Lock()
 	s.changed[name] = true
@@ -185,7 +188,7 @@ func (s *Hosts) markChanged(name string) {
 	s.wake.Notify()
 }
 
-// takeNews returns what others should hear, once.
+// takeChanges returns the states queued by markChanged and clears the queue.
 func (s *Hosts) takeChanges() (holds []Hold) {
 	s.changedMu.Lock()
 	changed := s.changed
@@ -199,7 +202,7 @@ func (s *Hosts) takeChanges() (holds []Hold) {
 	return holds
 }
 
-// Holds returns the hosts that are held or down, in no order.
+// Holds returns the hosts that are throttled or down, in unspecified order.
 func (s *Hosts) Holds() []Hold {
 	var holds []Hold
 	for _, h := range s.all() {
@@ -210,15 +213,16 @@ func (s *Hosts) Holds() []Hold {
 	return holds
 }
 
-// Learn takes over what another process knew at a time.
+// Learn merges the host states that another process reported at the given time.
 func (s *Hosts) Learn(at time.Time, holds []Hold) {
 	for _, hold := range holds {
 		s.Host(hold.Host, Repository).learn(at, hold)
 	}
 }
 
-// Heed takes over what a node has said of a host that this process may ask itself: a gateway
-// is told of nothing by other ways.
+// Heed throttles the source of e, an error from a node, if e is Busy with a retry delay and s
+// already tracks that host. This is the only way in which a gateway learns of throttling from
+// nodes.
 func (s *Hosts) Heed(e *cache.Error) {
 	if e.Reason != cache.Busy || e.RetryAfter <= 0 {
 		return

@@ -17,10 +17,10 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// soon is a budget as requests have it.
+// soon returns a deadline that matches the default retry budget.
 func soon() time.Time { return time.Now().Add(10 * time.Second) }
 
-// wantTurn fails unless the host may be asked at once.
+// wantTurn fails the test unless a request to h is allowed immediately.
 func wantTurn(t *testing.T, h *Host) {
 	t.Helper()
 	start := time.Now()
@@ -29,7 +29,8 @@ func wantTurn(t *testing.T, h *Host) {
 	}
 }
 
-// wantRefusal fails unless a request is refused at once.
+// wantRefusal fails the test unless a request to h is rejected immediately with the given reason,
+// text and retry delay.
 func wantRefusal(t *testing.T, h *Host, reason cache.Reason, text string, left time.Duration) {
 	t.Helper()
 	start := time.Now()
@@ -50,14 +51,14 @@ func TestThrottledHostGetsNoRequestsAndThenNoBurst(t *testing.T) {
 		if got := h.Refused(30*time.Second, true, "429 Too Many Requests"); got != 30*time.Second {
 			t.Errorf("throttled for %v, want 30s", got)
 		}
-		h.Answered() // a request that was under way
+		h.Answered() // a response to a request that was already in flight
 		wantRefusal(t, h, cache.Busy, "429 Too Many Requests", 30*time.Second)
 		if _, err := h.Enter(t.Context(), false, soon()); cache.ReasonOf(err) != cache.Busy {
 			t.Errorf("Enter on a throttled host returned %v", err)
 		}
 		time.Sleep(25 * time.Second)
 		start := time.Now()
-		for i := range 11 { // a request that can wait does; nothing was saved up meanwhile
+		for i := range 11 { // the remaining 5 s fit the deadline, and no tokens have accumulated
 			if err := h.Turn(t.Context(), soon()); err != nil {
 				t.Fatal(err)
 			}
@@ -86,7 +87,6 @@ func TestShorterRetryAfterDoesNotShortenThrottling(t *testing.T) {
 	})
 }
 
-// TestTooManyWithoutATime has a host say 429 and not for how long, again and again.
 func TestThrottlingWithoutRetryAfterBacksOffExponentially(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -99,7 +99,7 @@ func TestThrottlingWithoutRetryAfterBacksOffExponentially(t *testing.T) {
 			if got := h.Refused(0, false, "429"); got != want {
 				t.Errorf("throttled for %v, want %v", got, want)
 			}
-			h.Refused(0, false, "429") // of a request beside it
+			h.Refused(0, false, "429") // a concurrent request must not advance the backoff
 			time.Sleep(2 * maxThrottleBackoff)
 		}
 		h.Answered()
@@ -109,14 +109,13 @@ func TestThrottlingWithoutRetryAfterBacksOffExponentially(t *testing.T) {
 	})
 }
 
-// fell has several requests find no connection to h.
+// markDown reports enough connection failures to mark h down.
 func markDown(h *Host, err *cache.Error) {
 	for _, request := range []string{"a", "b", "c"} {
 		h.Failed(request, time.Now(), false, err)
 	}
 }
 
-// One bad answer is not taken for a bad host.
 func TestHostIsDownAfterThreeDifferentRequestsFailToConnect(t *testing.T) {
 	t.Parallel()
 	connErr := &cache.Error{Reason: cache.Broken, Source: "a", Text: "connection refused"}
@@ -152,7 +151,7 @@ func TestHostIsDownAfterThreeDifferentRequestsFailToConnect(t *testing.T) {
 func pause(*Host)     { time.Sleep(time.Minute) }
 func unnamed(h *Host) { h.Unreachable(time.Now(), &cache.Error{Reason: cache.Broken}) }
 
-// A request that a proxy has led to its object store went by the rate of the proxy.
+// A redirect to an object store has already been counted against the proxy's rate limit.
 func TestPassIgnoresTheRateLimitButRespectsBackoff(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -167,7 +166,7 @@ func TestPassIgnoresTheRateLimitButRespectsBackoff(t *testing.T) {
 			t.Errorf("Pass on a host that is down returned %v", err)
 		}
 		time.Sleep(minDownBackoff)
-		for range 3 { // as none of them need tell how it went
+		for range 3 { // callers of Pass need not report an outcome, so none becomes the only probe
 			if err := h.Pass(t.Context(), soon()); err != nil {
 				t.Error(err)
 			}
@@ -185,7 +184,7 @@ func TestDownHostIsProbedByOneRequestAtATime(t *testing.T) {
 		connErr := &cache.Error{Reason: cache.Broken, Source: "a", Text: "connection refused"}
 		wantTurn(t, h)
 		markDown(h, connErr)
-		h.Failed("d", time.Now(), false, connErr) // of a request beside them
+		h.Failed("d", time.Now(), false, connErr) // a concurrent request must not advance the backoff
 		for _, seconds := range []int{1, 2, 4, 8, 16, 30, 30} {
 			left := time.Duration(seconds) * time.Second
 			wantRefusal(t, h, cache.Broken, "connection refused", left)
@@ -194,13 +193,13 @@ func TestDownHostIsProbedByOneRequestAtATime(t *testing.T) {
 			if h.Patient() {
 				t.Error("requests to a host that is down are retried")
 			}
-			wantRefusal(t, h, cache.Broken, "connection refused", minDownBackoff) // while that one tries
+			wantRefusal(t, h, cache.Broken, "connection refused", minDownBackoff) // while the probe is in flight
 			time.Sleep(3 * time.Second)
 			h.Failed("a", time.Now().Add(-3*time.Second), false, connErr)
 		}
 		time.Sleep(maxDownBackoff)
 		wantTurn(t, h)
-		h.Dropped() // its client has left: the next one tries
+		h.Dropped() // the probe was canceled, so the next request probes
 		wantTurn(t, h)
 		h.Answered()
 		wantTurn(t, h)
@@ -225,13 +224,12 @@ func TestFailuresDoNotMarkAHostDownIfItRespondedMeanwhile(t *testing.T) {
 	})
 }
 
-// TestRate has more asked than is allowed, of a cluster and of one of its nodes.
 func TestRateIsLimitedByHostKindAndShare(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		kind  Kind
 		share float64
-		want  int // in 10 s, with what a second had saved up
+		want  int // requests in 10 s, including the initial burst
 	}{{Proxy, 1, 1100}, {Proxy, 0.2, 220}, {Repository, 1, 220}, {Repository, 0.02, 5}} {
 		synctest.Test(t, func(t *testing.T) {
 			h := New(Config{Rate: 100, Share: func() float64 { return test.share }}).Host("a", test.kind)
@@ -259,7 +257,7 @@ func TestRateIsLimitedByHostKindAndShare(t *testing.T) {
 func TestConcurrencyIsLimitedByShareAndRequestSize(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var shareDivisor atomic.Int32 // one of so many
+		var shareDivisor atomic.Int32 // the share is 1/shareDivisor
 		shareDivisor.Store(2)
 		h := New(Config{AtOnce: 16, Share: func() float64 { return 1 / float64(shareDivisor.Load()) }}).Host("a", Proxy)
 		var mu sync.Mutex
@@ -362,7 +360,6 @@ func TestPeerReportsAreMergedWithTheLocalState(t *testing.T) {
 	}
 }
 
-// TestHostsAreBounded has names made up.
 func TestEvictionBoundsHostsButKeepsProxiesAndThrottledHosts(t *testing.T) {
 	t.Parallel()
 	s := New(Config{})

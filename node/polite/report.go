@@ -10,18 +10,19 @@ import (
 	"github.com/ringmod/ringmod/internal/telemetry/counts"
 )
 
-// Report is how a host does, as one process has seen it.
+// Report is the status of a host as observed by one process.
 type Report struct {
 	Host     string
 	State    State
-	Left     time.Duration // for which it is not asked
-	Requests uint64        // sent
-	Rate     float64       // of those, a second, over the last 10 s or so
-	Trouble  string        // the latest, one line; "" = none
-	Troubled time.Time     // when that was
+	Left     time.Duration // remaining backoff
+	Requests uint64        // total requests sent
+	Rate     float64       // requests per second, over roughly the last 10 seconds
+	Trouble  string        // the most recent error as one line, or ""
+	Troubled time.Time     // time of that error
 }
 
-// Reports tells of at most so many hosts: those in trouble first, then those asked most.
+// Reports returns the status of at most limit hosts: first those that are throttled or down, then
+// those with the most requests.
 func (s *Hosts) Reports(limit int) []Report {
 	var all []Report
 	for _, h := range s.all() {
@@ -44,14 +45,14 @@ func (h *Host) report() Report {
 	}
 }
 
-// maxLabels is how many hosts have metrics of their own, as their names come from clients:
-// the first that have answered, and never less than all proxies. The others are one.
+// Clients choose repository host names, so only the first maxLabels such hosts that respond get
+// their own metric label, and the rest share otherHost. Proxies always get their own.
 const (
 	maxLabels = 64
 	otherHost = "other"
 )
 
-// label is what metrics call a host.
+// label returns the host's metric label.
 func (h *Host) label() string {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -75,7 +75,7 @@ func FuzzRobots(f *testing.F) {
 	})
 }
 
-// site is a host with a robots.txt.
+// site fakes a host's robots.txt and counts the requests for it.
 type site struct {
 	status  int
 	body    string

@@ -16,13 +16,14 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-const maxLine = 400 // bytes of what a publisher is told
+const maxLine = 400 // bytes of an error message for the client
 
 func malformed(format string, args ...any) error {
 	return &cache.Error{Reason: cache.Malformed, Text: plain.Line(fmt.Sprintf(format, args...), maxLine)}
 }
 
-// Check returns why m cannot be published, whatever its zip has. Errors are *cache.Error, or that of ctx.
+// Check returns an error if m cannot be published, regardless of its content. Errors are
+// *cache.Error or the context's error.
 func (p *Publisher) Check(ctx context.Context, m module.Version) error {
 	if err := p.checkEnabled(ctx); err != nil {
 		return err
@@ -36,19 +37,20 @@ func (p *Publisher) Check(ctx context.Context, m module.Version) error {
 	return p.cfg.Purges.CheckVersion(m)
 }
 
-// version is one that is being published.
+// version is a validated upload.
 type version struct {
 	module.Version
 
 	zip     target.Target
 	content *io.SectionReader
-	release func() // when content is not needed any more
+	release func() // must be called when content is no longer needed
 	h1      string
 	mod     []byte
-	report  ringmodv1.PublishResponse // only the lists of files
+	report  ringmodv1.PublishResponse // only the file lists are set
 }
 
-// read holds a zip to the rules of golang.org/x/mod, and to what go commands accept.
+// prepare normalizes an uploaded zip and validates it against the go command's rules and the
+// checksum database.
 func (p *Publisher) prepare(ctx context.Context, m module.Version, content io.ReaderAt, size int64) (*version, error) {
 	t, err := target.ForVersion(m, target.Zip)
 	if err != nil {
@@ -75,7 +77,8 @@ func (p *Publisher) prepare(ctx context.Context, m module.Version, content io.Re
 	return v, nil
 }
 
-// vet refuses what no go command would accept, as its checksum database does not know it.
+// checkSumDB rejects a version that is covered by a checksum database but not confirmed by it,
+// because the go command would reject it too.
 func (p *Publisher) checkSumDB(ctx context.Context, v *version) error {
 	_, err := p.cfg.Node.Vet(ctx, v.zip, v.h1)
 	if err == nil || ctx.Err() != nil {

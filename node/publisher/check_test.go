@@ -23,7 +23,7 @@ func TestInvalidModuleZipIsRejected(t *testing.T) {
 	t.Parallel()
 	large := strings.Repeat("/", 16<<20+1)
 	broken := moduleZip(t, lib, map[string]string{"go.mod": goModOfLib})
-	broken[30+len(lib.String()+"/go.mod")+5] ^= 1 // behind the header of its file
+	broken[30+len(lib.String()+"/go.mod")+5] ^= 1 // corrupt the file's data, which follows its header
 	for name, tt := range map[string]struct {
 		zip  []byte
 		want string
@@ -57,7 +57,7 @@ func TestInvalidModuleZipIsRejected(t *testing.T) {
 	}
 }
 
-// zipped returns a zip of these names, each with its text behind it.
+// makeZip returns a zip of files, which alternates between names and contents.
 func makeZip(t *testing.T, files ...string) []byte {
 	t.Helper()
 	var b bytes.Buffer
@@ -77,7 +77,7 @@ func makeZip(t *testing.T, files ...string) []byte {
 	return b.Bytes()
 }
 
-// What the zip of another program has beside the module fails 'go mod verify', or was not meant for others.
+// Extra entries that other tools add would fail 'go mod verify' or leak private files.
 func TestZipsFromOtherToolsAreNormalized(t *testing.T) {
 	t.Parallel()
 	const root = "example.com/lib@v1.0.0/"
@@ -141,7 +141,7 @@ func TestPublishingRequiresAnArchiveWithConditionalWrites(t *testing.T) {
 	overwriting := &archivetest.Moody{Store: w.store}
 	overwriting.Is(func(op, name string) error {
 		if op == "created" {
-			return w.store.Remove(t.Context(), name) // so that the next one creates it, too
+			return w.store.Remove(t.Context(), name) // so that the next Create succeeds too
 		}
 		return nil
 	})

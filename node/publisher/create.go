@@ -26,8 +26,8 @@ type attempt struct {
 	*Publisher
 	*version
 
-	purgedAt     time.Time // of the version's last purge or lift at the start
-	refresh      uint64    // makes nodes ignore a remembered absence
+	purgedAt     time.Time // the version's last purge or lift when the attempt began
+	refresh      uint64    // invalidation number that makes nodes ignore a cached 404
 	writeStarted bool      // an earlier write of the zip may have succeeded although it returned an error
 	created      bool
 }
@@ -63,7 +63,8 @@ func (a *attempt) run(ctx context.Context) (*ringmodv1.PublishResponse, error) {
 	return resp, nil
 }
 
-// create lets the archive decide on the content, completes that version and returns its hash.
+// create writes the zip unless the version already exists, completes whichever content won, and
+// returns that content's hash.
 func (a *attempt) create(ctx context.Context) (h1 string, err error) {
 	h1, err = a.files.Hash(ctx, a.zip)
 	damaged := errors.Is(err, archivefile.ErrDamaged)
@@ -100,7 +101,8 @@ func (a *attempt) create(ctx context.Context) (h1 string, err error) {
 	return h1, a.complete(ctx, h1, existing, published)
 }
 
-// known returns the files of the version that the cluster, the archive or upstream has, with their hashes.
+// existingFiles returns the files of the version that the cluster, the archive or upstream has,
+// with their hashes.
 func (a *attempt) existingFiles(ctx context.Context) map[target.Kind]string {
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
@@ -120,7 +122,7 @@ func (a *attempt) existingFiles(ctx context.Context) map[target.Kind]string {
 var kinds = []target.Kind{target.Zip, target.Mod, target.Info}
 
 func (a *attempt) file(kind target.Kind) target.Target {
-	t, _ := a.zip.Sibling(kind) // valid, because the zip's name is
+	t, _ := a.zip.Sibling(kind) // cannot fail, because a.zip is valid
 	return t
 }
 
@@ -146,7 +148,7 @@ func (a *attempt) adopt(ctx context.Context) (h1 string, err error) {
 
 var errAbsent = errors.New("no source has the file")
 
-// secure archives the file that the cluster serves and returns its hash.
+// archiveExisting archives the file that the cluster serves and returns its hash.
 func (a *attempt) archiveExisting(ctx context.Context, kind target.Kind) (h1 string, err error) {
 	obj, err := a.get(ctx, kind)
 	if err != nil && cache.ReasonOf(err).Absent() {
@@ -159,7 +161,7 @@ func (a *attempt) archiveExisting(ctx context.Context, kind target.Kind) (h1 str
 		}
 	}
 	if err != nil {
-		return "", fmt.Errorf("reading the existing version: %v", err) //nolint:errorlint // without its reason, so that it is retried
+		return "", fmt.Errorf("reading the existing version: %v", err) //nolint:errorlint // a wrapped *cache.Error would not be retried
 	}
 	return h1, nil
 }
@@ -179,7 +181,7 @@ func (a *attempt) complete(ctx context.Context, h1 string, existing map[target.K
 			if data = a.goModOf(ctx, h1); data == nil {
 				return nil // the winner's zip is unreadable or has no go.mod; the conflict stands
 			}
-			file.H1, _ = verify.Mod(file.Target, data) // goMod has checked it
+			file.H1, _ = verify.Mod(file.Target, data) // goMod has already validated it
 		}
 		file.Content = archive.Bytes(data)
 		if _, err := a.files.Put(ctx, file); err != nil {
@@ -211,7 +213,7 @@ func (a *attempt) goModOf(ctx context.Context, h1 string) []byte {
 	return mod
 }
 
-// lastOrder returns when m was last purged or lifted.
+// lastPurge returns when m was last purged or its purge was lifted.
 func (p *Publisher) lastPurge(m module.Version) time.Time {
 	if history, ok := p.cfg.Purges.(interface {
 		Ordered(m module.Version) time.Time
@@ -221,7 +223,8 @@ func (p *Publisher) lastPurge(m module.Version) time.Time {
 	return time.Time{}
 }
 
-// purged returns an error if the version was purged since the attempt began, even if that purge has been lifted.
+// checkPurged returns an error if the version is purged or was purged since the attempt began, even
+// if that purge has been lifted.
 func (a *attempt) checkPurged() error {
 	err := a.cfg.Purges.CheckVersion(a.Version)
 	if err == nil && !a.lastPurge(a.Version).Equal(a.purgedAt) {
@@ -230,8 +233,8 @@ func (a *attempt) checkPurged() error {
 	return err
 }
 
-// remove deletes a version that was purged while it was being written. Other content, published
-// after a lift, stays.
+// remove deletes a version that was purged while it was being written. It keeps different content
+// that was published after a lift.
 func (a *attempt) remove(ctx context.Context) error {
 	if a.cfg.Purges.CheckVersion(a.Version) == nil {
 		h1, err := a.files.Hash(ctx, a.zip)

@@ -5,7 +5,7 @@
 // if a publisher crashes, the next one completes the version, even if its own content is rejected.
 //
 // A version that a node or upstream already has counts as existing, and is archived before Publish
-// returns. An upstream that does not respond within upstreamLimit is assumed not to have it.
+// returns. An upstream that does not respond within lookupTimeout is assumed not to have it.
 package publisher
 
 import (
@@ -31,54 +31,55 @@ import (
 )
 
 const (
-	lookupTimeout   = 5 * time.Second  // for whether a version is there already
-	probeTimeout    = 10 * time.Second // for whether the archive can decide
-	retryWindow     = 15 * time.Second // with an archive that fails, from the first failure on
-	maxText         = 16 << 20         // bytes of any file but a zip
-	maxPrefetches   = 1024             // versions that wait to be held by nodes
-	prefetchTimeout = 5 * time.Minute  // for one of them
+	lookupTimeout   = 5 * time.Second  // for checking whether a version already exists
+	probeTimeout    = 10 * time.Second // for probing the archive's conditional writes
+	retryWindow     = 15 * time.Second // how long to retry after the archive's first failure
+	maxText         = 16 << 20         // size limit of any file except a zip
+	maxPrefetches   = 1024             // published versions waiting to be cached
+	prefetchTimeout = 5 * time.Minute  // for caching one version
 )
 
-// Node is the one that the publisher belongs to; *node.Node is one.
+// Node is the node on which the publisher runs. *node.Node implements it.
 type Node interface {
 	Get(ctx context.Context, req cache.Request) (*cache.Object, error)
-	// Vet shows a hash to the checksum database that covers t, if one does.
+	// Vet checks h1 against the checksum database that covers t, if there is one.
 	Vet(ctx context.Context, t target.Target, h1 string) (confirmed bool, err error)
 }
 
-// Purges tell what operators have removed; *purge.Set does.
+// Purges reports whether a version is purged. *purge.Set implements it.
 type Purges interface {
 	CheckVersion(m module.Version) error
 }
 
-// Config says what a Publisher works with.
+// Config configures a Publisher.
 type Config struct {
-	Archive  archive.Store // nil = there is none, and nothing can be published
+	Archive  archive.Store // if nil, publishing is disabled
 	Node     Node
 	Purges   Purges
 	Verifier *verify.Verifier
 	Logger   *slog.Logger
 
-	// Guarded is Archive as archiver.Keeper.Archive returns it; nil = Archive.
+	// Guarded is Archive wrapped by archiver.Keeper.Archive. If nil, Archive is used directly.
 	Guarded archive.Store
-	// Secure archives a cached file, see archiver.Keeper.Secure; nil = that is left to the archiver.
+	// Secure archives a cached file; see archiver.Keeper.Secure. If nil, such files are left to the
+	// archiver.
 	Secure   func(ctx context.Context, t target.Target, obj *cache.Object) error
 	ReadOnly bool // the archive must not be written
 }
 
-// Publisher publishes for one node. Its methods may be called concurrently.
+// Publisher publishes versions on one node. Its methods are safe for concurrent use.
 type Publisher struct {
 	cfg   Config
 	files archivefile.Files
-	locks work.KeyLock // by zip, so that those who lose need not write all of it first
+	locks work.KeyLock // by zip name, so that losing publishers in this process do not upload their zips
 
-	prefetches chan target.Target // zips that nodes are still to hold
+	prefetches chan target.Target // zips of published versions that are waiting to be cached
 
 	probes  singleflight.Group
-	verdict atomic.Pointer[verdict] // nil: the archive is still to be tried
+	verdict atomic.Pointer[verdict] // nil until a probe is conclusive
 }
 
-// verdict is what the trial of the archive has shown.
+// verdict records whether the archive supports publishing. If it does, err is nil.
 type verdict struct{ err error }
 
 // New returns a Publisher. It does no I/O.
@@ -90,8 +91,8 @@ func New(cfg Config) *Publisher {
 	return p
 }
 
-// Run finds out whether the archive can decide between two publishers, however long it is down. Then it
-// has nodes hold what is created.
+// Run probes the archive for conditional writes, retrying until the result is conclusive. If
+// publishing is possible, it then prefetches published versions until ctx is done.
 func (p *Publisher) Run(ctx context.Context) error {
 	backoff := work.Backoff{Min: time.Second, Max: time.Minute}
 	for failures := 0; p.cfg.Archive != nil && p.verdict.Load() == nil && ctx.Err() == nil; failures++ {
@@ -110,7 +111,8 @@ func (p *Publisher) Run(ctx context.Context) error {
 	return nil
 }
 
-// hold fetches a version from the archive, to the nodes that it belongs to: operators ask them what there is.
+// prefetch caches a published version on the nodes that own it, so that it appears in admin
+// commands.
 func (p *Publisher) prefetch(ctx context.Context, zip target.Target) {
 	ctx, cancel := context.WithTimeout(ctx, prefetchTimeout)
 	defer cancel()
@@ -128,7 +130,8 @@ func (p *Publisher) prefetch(ctx context.Context, zip target.Target) {
 	}
 }
 
-// able returns why nothing can be published.
+// checkEnabled returns an error if publishing is not possible. It probes the archive if there is no
+// verdict yet.
 func (p *Publisher) checkEnabled(ctx context.Context) error {
 	if p.cfg.Archive == nil {
 		return &cache.Error{Reason: cache.Denied, Text: "publishing is disabled: the nodes have no archive (--archive)"}
@@ -164,8 +167,8 @@ func archiveUnavailable(err error) error {
 	return &cache.Error{Reason: cache.Busy, Source: "archive", Text: err.Error(), RetryAfter: 5 * time.Second, Err: err}
 }
 
-// Publish creates m with the first size bytes of zip. Errors are *cache.Error, Malformed for a zip
-// that is none of m, or that of ctx.
+// Publish publishes the first size bytes of zip as m. Errors are *cache.Error or the context's
+// error. The reason is Malformed if zip is not a valid module zip for m.
 func (p *Publisher) Publish(ctx context.Context, m module.Version, zip io.ReaderAt, size int64) (*ringmodv1.PublishResponse, error) {
 	if err := p.Check(ctx, m); err != nil {
 		return nil, err
@@ -181,13 +184,13 @@ func (p *Publisher) Publish(ctx context.Context, m module.Version, zip io.Reader
 	}
 	select {
 	case p.prefetches <- v.zip:
-	default: // a client will ask for it
+	default: // the first download will cache it
 	}
 	resp.Omitted, resp.Included, resp.Unlisted = v.report.GetOmitted(), v.report.GetIncluded(), v.report.GetUnlisted()
 	return resp, nil
 }
 
-// persist creates v, and goes on for a while where the archive fails.
+// createWithRetries creates v, retrying archive failures for up to retryWindow.
 func (p *Publisher) createWithRetries(ctx context.Context, v *version) (*ringmodv1.PublishResponse, error) {
 	a := &attempt{Publisher: p, version: v, purgedAt: p.lastPurge(v.Version)}
 	for firstFailure := (time.Time{}); ; {
@@ -202,7 +205,7 @@ func (p *Publisher) createWithRetries(ctx context.Context, v *version) (*ringmod
 			return nil, archiveUnavailable(err)
 		}
 		if work.Sleep(ctx, time.Second) != nil {
-			return nil, ctx.Err() // its cause would be taken for the archive's word
+			return nil, ctx.Err() // not context.Cause, which could be mistaken for an archive error
 		}
 	}
 }

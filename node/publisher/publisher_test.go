@@ -33,7 +33,7 @@ var lib = module.Version{Path: "example.com/lib", Version: "v1.0.0"}
 
 const files = "example.com/lib/@v/"
 
-// packed returns a zip with these files below the folder of m.
+// moduleZip returns a zip with files under the prefix MODULE@VERSION/.
 func moduleZip(t *testing.T, m module.Version, files map[string]string) []byte {
 	t.Helper()
 	var names []string
@@ -43,7 +43,7 @@ func moduleZip(t *testing.T, m module.Version, files map[string]string) []byte {
 	return makeZip(t, names...)
 }
 
-// source returns a zip of m whose go.mod and package have text in them.
+// sampleZip returns a valid zip of m whose files contain text.
 func sampleZip(t *testing.T, m module.Version, text string) []byte {
 	t.Helper()
 	return moduleZip(t, m, map[string]string{"go.mod": "module " + m.Path + " // " + text + "\n", "lib.go": "package lib // " + text + "\n"})
@@ -58,7 +58,7 @@ func hash(t *testing.T, m module.Version, content []byte) string {
 	return h1
 }
 
-// world is an archive, what upstream has, and what operators have purged.
+// fixture holds the archive, upstream files and purges that a test's publishers share.
 type fixture struct {
 	t      *testing.T
 	store  archive.Store
@@ -67,8 +67,8 @@ type fixture struct {
 
 	mu       sync.Mutex
 	upstream map[string][]byte // by target
-	absent   map[string]bool   // what nodes remember to be
-	served   []string          // by nodes, from the archive or upstream
+	absent   map[string]bool   // targets with a cached 404
+	served   []string          // targets that nodes have served, in order
 }
 
 func newFixture(t *testing.T) *fixture {
@@ -80,7 +80,7 @@ func newFixture(t *testing.T) *fixture {
 	return &fixture{t: t, store: store, purges: purge.NewSet(), upstream: map[string][]byte{}, absent: map[string]bool{}}
 }
 
-// has gives upstream a version with that content.
+// addUpstream adds the .zip and .info of m to upstream.
 func (w *fixture) addUpstream(m module.Version, content []byte) {
 	w.t.Helper()
 	for kind, data := range map[target.Kind][]byte{target.Zip: content, target.Info: fmt.Appendf(nil, `{"Version":%q}`, m.Version)} {
@@ -92,7 +92,7 @@ func (w *fixture) addUpstream(m module.Version, content []byte) {
 	}
 }
 
-// node answers as a *node.Node does: from the archive, else from upstream.
+// fakeNode serves files from the archive or else from upstream, like *node.Node.
 type fakeNode struct {
 	*fixture
 
@@ -123,7 +123,7 @@ func (n *fakeNode) Get(ctx context.Context, req cache.Request) (*cache.Object, e
 		io.ReadCloser
 	}{bytes.NewReader(data), io.NopCloser(bytes.NewReader(data))}}
 	if req.Target.Kind == target.Zip {
-		obj.H1 = hash(n.t, req.Target.Module(), data) //nolint:contextcheck // it has that of the test
+		obj.H1 = hash(n.t, req.Target.Module(), data) //nolint:contextcheck // hash uses the test's context
 	}
 	return obj, nil
 }
@@ -135,7 +135,8 @@ func (n *fakeNode) Vet(context.Context, target.Target, string) (bool, error) {
 	return false, n.vet()
 }
 
-// publisher returns one of a process of its own, with the mood of its archive.
+// publisher returns a new Publisher, as if in a separate process, and its archive for fault
+// injection.
 func (w *fixture) publisher() (*Publisher, *archivetest.Moody) {
 	w.t.Helper()
 	faulty := &archivetest.Moody{Store: w.store}
@@ -156,7 +157,8 @@ func publish(ctx context.Context, p *Publisher, m module.Version, content []byte
 	return p.Publish(ctx, m, bytes.NewReader(content), int64(len(content)))
 }
 
-// want publishes content, and wants that outcome with the hash of theirs.
+// wantPublish publishes content and checks the outcome and that the returned hash is that of
+// winner.
 func (w *fixture) wantPublish(p *Publisher, m module.Version, content []byte, outcome ringmodv1.PublishOutcome, winner []byte) {
 	w.t.Helper()
 	resp, err := publish(w.t.Context(), p, m, content)
@@ -165,7 +167,7 @@ func (w *fixture) wantPublish(p *Publisher, m module.Version, content []byte, ou
 	}
 }
 
-// wantArchived wants these versions of lib in the archive, each whole and named, and nothing else.
+// wantArchived checks that the archive has exactly these versions of lib, complete and listed.
 func (w *fixture) wantArchived(contents map[string][]byte) {
 	w.t.Helper()
 	var want []string
@@ -245,7 +247,7 @@ func TestPublishedVersionIsPrefetched(t *testing.T) {
 		p, _ := w.publisher()
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		go p.Run(ctx) //nolint:errcheck // it has none
+		go p.Run(ctx) //nolint:errcheck // Run always returns nil
 		first := sampleZip(t, lib, "first")
 		w.wantPublish(p, lib, first, created, first)
 		synctest.Wait()
@@ -283,7 +285,7 @@ func TestLosingPublishersDoNotWriteTheirZips(t *testing.T) {
 	}
 }
 
-// moments are all at which the publisher of a new version can die.
+// faultPoints lists the operation and file name before and after each write of a publication.
 var faultPoints = [][2]string{
 	{"create", files + "v1.0.0.zip"},
 	{"created", files + "v1.0.0.zip"},
@@ -297,8 +299,8 @@ var faultPoints = [][2]string{
 	{"updated", lib.Path + "/@latest"},
 }
 
-// eachMoment runs a test for each moment, with a second publisher that brings the same content as
-// the first, and with one that has other content.
+// forEachFaultPoint runs test twice for each fault point: with identical and with different content
+// for the two publishers.
 func forEachFaultPoint(t *testing.T, test func(t *testing.T, w *fixture, point [2]string, first, second []byte)) {
 	t.Helper()
 	for _, point := range faultPoints {
@@ -313,7 +315,7 @@ func forEachFaultPoint(t *testing.T, test func(t *testing.T, w *fixture, point [
 	}
 }
 
-// at returns a mood that does something when a moment comes for the first time, and fails with what that returns.
+// onceAt returns a hook that calls do the first time point is reached and returns its error.
 func onceAt(point [2]string, do func() error) archivetest.Mood {
 	var once sync.Once
 	return func(op, name string) (err error) {
@@ -324,7 +326,7 @@ func onceAt(point [2]string, do func() error) archivetest.Mood {
 	}
 }
 
-// outcomeOf is what becomes of a second publisher.
+// secondOutcome returns the expected outcome for the publisher that loses.
 func secondOutcome(first, second []byte) ringmodv1.PublishOutcome {
 	if bytes.Equal(first, second) {
 		return unchanged
@@ -422,7 +424,7 @@ func TestPublishTimesOutIfTheArchiveHangs(t *testing.T) {
 			t.Errorf("got %v, %v after %v, want a Busy error within a minute", resp, err, took)
 		}
 		close(wake)
-		synctest.Wait() // what was left behind ends
+		synctest.Wait() // let the abandoned goroutine finish
 	})
 }
 
@@ -451,7 +453,7 @@ func TestHungProbeTimesOutAndIsRetried(t *testing.T) {
 		if err := p.Check(t.Context(), lib); err != nil {
 			t.Errorf("when it works again: %v", err)
 		}
-		synctest.Wait() // what was left behind ends
+		synctest.Wait() // let the abandoned goroutine finish
 	})
 }
 

@@ -15,8 +15,8 @@ import (
 // maxReport limits the bytes of file names and reasons in a response.
 const maxReport = 512 << 10
 
-// tidy sets v.content to the zip that the go command would build from the files in an upload, and
-// v.report to the differences. If it succeeds, the caller must call v.done.
+// normalize sets v.content to the zip that the go command would build from the files in an upload,
+// and v.report to the differences. If it succeeds, the caller must call v.release.
 func (v *version) normalize(ctx context.Context, upload io.ReaderAt, size int64) error {
 	z, err := verify.Directory(upload, size)
 	if errors.Is(err, zip.ErrFormat) {

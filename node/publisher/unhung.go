@@ -10,8 +10,9 @@ import (
 
 var errTimeout = errors.New("the archive did not respond in time")
 
-// unhung returns what do returns. An archive may hang, and heed no context: do is left behind after
-// limit, or when the caller leaves. It goes on then as far as it can, as what has begun should be completed.
+// runDetached calls do on its own goroutine, because a hung archive may ignore the context. It
+// stops waiting after limit or when ctx is done. Canceling ctx does not cancel do, so that a write
+// that has started can complete.
 func runDetached[T any](ctx context.Context, p *Publisher, limit time.Duration, do func(ctx context.Context) (T, error)) (T, error) {
 	type result struct {
 		value T

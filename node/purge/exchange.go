@@ -18,9 +18,9 @@ import (
 const (
 	applyTimeout       = 5 * time.Second // for a node to apply a purge that it receives
 	exchangeTimeout    = 10 * time.Second
-	exchangeInterval   = time.Minute // ± a quarter
+	exchangeInterval   = time.Minute // ±25%
 	exchangeRetryDelay = 5 * time.Second
-	maxExchanges       = 8 // exchanges
+	maxExchanges       = 8 // running concurrently
 	cleanupInterval    = time.Minute
 )
 
@@ -37,11 +37,11 @@ func (k *Keeper) Run(ctx context.Context) error {
 	return running.Wait()
 }
 
-// tidy ends old purges, and tries again what has not succeeded.
+// cleanupLoop periodically expires old purges and retries failed saves and deletions.
 func (k *Keeper) cleanupLoop(ctx context.Context) error {
 	for ctx.Err() == nil {
 		k.cfg.Set.expire()
-		_ = k.flush(ctx) // it logs what fails
+		_ = k.flush(ctx) // flush logs its errors
 		select {
 		case <-ctx.Done():
 		case <-time.After(cleanupInterval):
@@ -74,10 +74,10 @@ func (k *Keeper) exchange(ctx context.Context, peer ring.Member) error {
 	return err
 }
 
-// answer is what another node says of purges.
+// peerReply is the result of a Tombstones call.
 type peerReply struct {
-	known []Tombstone             // that it knows, if they are not the same as ours
-	held  *ringmodv1.HeldVersions // of those that it was told of; nil: not known
+	known []Tombstone             // the peer's tombstones, if its set differs from the local one
+	held  *ringmodv1.HeldVersions // versions that the peer had of the tombstones sent to it; nil if unknown
 }
 
 func (k *Keeper) callPeer(ctx context.Context, conn grpc.ClientConnInterface, id string, send []Tombstone) (a peerReply, err error) {

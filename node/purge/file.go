@@ -16,26 +16,27 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// The file has a line that names its format, then a line for each record: the CRC-32C of
-// what follows the space, in 8 hex digits, and JSON.
+// The file starts with the line fileHeader. Each further line is one record: the CRC-32C of its
+// JSON encoding as 8 hex digits, a space, and the JSON.
 const (
 	fileHeader  = "ringmod tombstones 1"
-	maxFileSize = 256 << 20 // bytes; MaxTombstones of the longest names take a third
+	maxFileSize = 256 << 20 // bytes; MaxTombstones with the longest names need a third of this
 )
 
 func checksum(line []byte) string {
 	return fmt.Sprintf("%08x", crc32.Checksum(line, crc32.MakeTable(crc32.Castagnoli)))
 }
 
-// State is what a node keeps of purges.
+// State is the purge state that a node persists.
 type State struct {
 	Tombstones []Tombstone
-	Epoch      uint64    // the highest ever seen
-	Forgotten  time.Time // not used: no purge is forgotten
-	Heard      time.Time // when another node was first heard of; zero: never
+	Epoch      uint64    // highest epoch ever seen
+	Forgotten  time.Time // unused: expired purges are retained
+	Heard      time.Time // time of the first sync with another node; zero if there has been none
 }
 
-// record is a line of the file: with a name that of a tombstone, else what holds for all.
+// record is one line of the file: a tombstone if Name is set, and otherwise the Epoch and Heard
+// fields of the State.
 type record struct {
 	Name   string    `json:"name,omitempty"`
 	Prefix bool      `json:"prefix,omitempty"`
@@ -43,13 +44,13 @@ type record struct {
 	Lifted bool      `json:"lifted,omitempty"`
 	Made   time.Time `json:"made,omitzero"`
 	Text   string    `json:"text,omitempty"`
-	// Versions that do not know it leave it out when they write the file.
+	// Older releases drop this field when they rewrite the file.
 	Operator string `json:"operator,omitempty"`
 
 	Heard time.Time `json:"heard,omitzero"`
 }
 
-// EncodeState returns the file of s.
+// EncodeState returns s in the format of the tombstone file.
 func EncodeState(s State) ([]byte, error) {
 	records := []record{{Epoch: s.Epoch, Heard: s.Heard.UTC()}}
 	for _, t := range s.Tombstones {
@@ -68,8 +69,8 @@ func EncodeState(s State) ([]byte, error) {
 
 var errFormat = errors.New("not a tombstone file, or written by a newer version of ringmod")
 
-// DecodeState reads a file and returns how many lines are damaged and so left out. The error
-// says that it is no such file.
+// DecodeState parses a tombstone file. It skips corrupt lines and returns their number. It fails
+// only if the header is wrong or the file is too large.
 func DecodeState(b []byte) (s State, damaged int, err error) {
 	head, rest, _ := bytes.Cut(b, []byte("\n"))
 	if string(head) != fileHeader || len(b) > maxFileSize {
@@ -102,7 +103,7 @@ func parseRecord(line []byte) (r record, err error) {
 		return r, err
 	}
 	for _, at := range []time.Time{r.Made, r.Heard} {
-		if year := at.UTC().Year(); year < 1 || year > 9999 { // JSON has no others
+		if year := at.UTC().Year(); year < 1 || year > 9999 { // JSON cannot encode other years
 			return r, errDamaged
 		}
 	}
@@ -116,11 +117,11 @@ func (r record) tombstone() Tombstone {
 	return Tombstone{Name: Name{r.Name, r.Prefix}, Epoch: r.Epoch, Lifted: r.Lifted, Text: CleanText(r.Text), Made: r.Made, Operator: clean(r.Operator, maxOperator)}
 }
 
-// File keeps a State under this name; "" keeps nothing.
+// File is the path of a tombstone file. If it is empty, nothing is saved.
 type File string
 
-// Load reads the file; absence is the zero State. Damaged lines are left out, logged, and
-// the file is kept under another name.
+// Load reads the file, and returns the zero State if it does not exist. If it has corrupt lines,
+// Load skips them, logs an error and keeps a copy of the file with the suffix ".damaged".
 func (f File) Load(log *slog.Logger) (State, error) {
 	if f == "" {
 		return State{}, nil
@@ -143,7 +144,7 @@ func (f File) Load(log *slog.Logger) (State, error) {
 			log.Error("failed to keep a copy of the corrupt file", "path", aside, "err", err)
 		}
 	}
-	// Times from the future come from a clock that was set back.
+	// Times in the future mean that the clock was set back.
 	now := time.Now()
 	for i, t := range s.Tombstones {
 		if t.Made.After(now) {
@@ -156,7 +157,7 @@ func (f File) Load(log *slog.Logger) (State, error) {
 	return s, nil
 }
 
-// Save replaces the file, durably.
+// Save durably replaces the file with s.
 func (f File) Save(s State) error {
 	if f == "" {
 		return nil
@@ -168,15 +169,15 @@ func (f File) Save(s State) error {
 	return store.ReplaceFile(string(f), b)
 }
 
-// Restore returns a Set with what a State has.
+// Restore returns a Set with the tombstones and epoch of s.
 func Restore(s State) *Set {
 	set := NewSet()
-	_, _ = set.Merge(s.Tombstones...) // a State has no more than fit
+	_, _ = set.Merge(s.Tombstones...) // a State has at most MaxTombstones
 	set.epoch = max(set.epoch, s.Epoch)
 	return set
 }
 
-// state returns what is to be kept of s.
+// state returns a snapshot of s for saving.
 func (s *Set) state() State {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -43,7 +43,7 @@ func TestStateSurvivesEncodingAndDecoding(t *testing.T) {
 	}
 }
 
-// No change of a byte is taken for something else: its line is left out, the others stay.
+// Corruption of any single byte must be detected.
 func TestDecodeStateSkipsCorruptAndTruncatedLines(t *testing.T) {
 	t.Parallel()
 	good := encode(t, sampleState())
@@ -107,7 +107,6 @@ func TestLoadHandlesMissingCorruptAndNewerFiles(t *testing.T) {
 	}
 }
 
-// What comes from the future was made now, by a clock that was set back.
 func TestLoadClampsFutureTimesToNow(t *testing.T) {
 	t.Parallel()
 	file := purge.File(filepath.Join(t.TempDir(), "tombstones"))
@@ -122,8 +121,7 @@ func TestLoadClampsFutureTimesToNow(t *testing.T) {
 	}
 }
 
-// FuzzDecodeState reads any file: nothing panics, and what is read can be written and read
-// again.
+// FuzzDecodeState checks that DecodeState never panics and that its result survives a round trip.
 func FuzzDecodeState(f *testing.F) {
 	f.Add(encode(f, sampleState()))
 	f.Add([]byte("ringmod tombstones 1\n00000000 {}\n"))

@@ -21,19 +21,20 @@ const reconnectDelay = time.Second
 // does not gossip receives them through its member.Follower, which calls Take.
 type Follower struct {
 	Set     *Set
-	View    func() *ring.View // as Config.View and Changed
+	View    func() *ring.View // View and Changed are as in Config
 	Changed func() <-chan struct{}
-	Region  string // whose nodes are preferred
+	Region  string // nodes in this region are preferred
 	Nodes   Nodes
-	// Told is as Config.Told.
+	// Told has the same meaning as Config.Told.
 	Told func(purged func(name string) bool)
-	// Self is the own id, and Refreshes take in the orders to refresh that nodes send on the
-	// same way; nil: these are ignored.
+	// Self is this gateway's ID. Refreshes, if set, receives the refresh commands that nodes send
+	// on the same stream.
 	Self      string
 	Refreshes *refresh.Orders
-	// OnPrivate is called with what is private to the node, before Heard; nil: not called.
+	// OnPrivate, if set, is called with the node's private module patterns, before Heard becomes
+	// true.
 	OnPrivate func(patterns string)
-	// OnArchive is called likewise with whether the node has an archive.
+	// OnArchive, if set, is called with whether the node has an archive.
 	OnArchive func(exists bool)
 	// OnMessage, if set, receives each message in place of Refreshes, OnPrivate and OnArchive.
 	// It must pass the tombstones to Take.
@@ -44,17 +45,17 @@ type Follower struct {
 	received atomic.Bool
 }
 
-// Heard reports whether a node has sent its purges.
+// Heard reports whether tombstones, even an empty set, have been received from a node.
 func (f *Follower) Heard() bool { return f.received.Load() }
 
-// Run follows until ctx is done.
+// Run follows a node until ctx is done, choosing again whenever the stream ends.
 func (f *Follower) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
 		changed := f.Changed()
 		if id := f.choose(); id != "" {
 			err := f.follow(ctx, id)
 			f.Logger.DebugContext(ctx, "stopped following node", "peer", id, "err", err)
-			changed = nil // there may be many at once
+			changed = nil // always wait for the delay, because changes can come in bursts
 		}
 		select {
 		case <-ctx.Done():
@@ -65,8 +66,7 @@ func (f *Follower) Run(ctx context.Context) error {
 	return nil
 }
 
-// choose returns any node that can be asked, one of the own region if there is one, "" where
-// there is none.
+// choose returns a random usable node, preferably in f.Region, or "" if there is none.
 func (f *Follower) choose() (id string) {
 	sameRegion, members := false, f.View().Members()
 	for _, i := range rand.Perm(len(members)) {

@@ -19,7 +19,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// watched is nodes that tell a gateway of purges.
+// fakeNode streams scripted WatchView messages to a gateway.
 type fakeNode struct {
 	ringmodv1.UnimplementedClusterServiceServer
 
@@ -74,7 +74,7 @@ func (w *fakeNode) Conn(id string) (grpc.ClientConnInterface, error) {
 	return conn, err
 }
 
-// A gateway applies what a node tells, and asks again when the stream ends or falls silent.
+// The Follower must reconnect both when the stream fails and when it stalls.
 func TestFollowerAppliesTombstonesAndReconnects(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -113,7 +113,7 @@ func TestFollowerAppliesTombstonesAndReconnects(t *testing.T) {
 			t.Errorf("notified %d times of a known purge, purged: %v", len(notified), f.Set.Purged(bad))
 		}
 		start := time.Now()
-		<-w.watches // the node falls silent
+		<-w.watches // the stream stalls, so the Follower reconnects
 		if took := time.Since(start); took < 20*time.Second || took > 30*time.Second {
 			t.Errorf("the stalled stream was detected after %v", took)
 		}

@@ -14,7 +14,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// counting has a node tell what its disk holds, as an inventory does.
+// withCounter sets Config.Held to list the versions on d, like an inventory.
 func withCounter(d *disk) func(*purge.Config) {
 	return func(cfg *purge.Config) {
 		cfg.Held = func(_ context.Context, name string, prefix bool) (versions []string, more bool, err error) {
@@ -32,8 +32,8 @@ func TestPurgeReportsTheVersionsThatWereCached(t *testing.T) {
 	t.Parallel()
 	const version = "example.com/m@v1.0.0"
 	for name, row := range map[string]struct {
-		onA, onB               []string // on the disks of a and b
-		noCounter, unreachable bool     // b does not count, or cannot be reached
+		onA, onB               []string // objects on each node's disk
+		noCounter, unreachable bool     // conditions of node b
 		lift                   bool
 		versions               []string
 		unknown                []string
@@ -73,7 +73,6 @@ func TestPurgeReportsTheVersionsThatWereCached(t *testing.T) {
 	}
 }
 
-// What a node holds is counted by that node alone: one that hangs holds up no other.
 func TestHungCountDoesNotDelayThePurgeOnOtherNodes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -103,8 +102,8 @@ func TestHungCountDoesNotDelayThePurgeOnOtherNodes(t *testing.T) {
 	})
 }
 
-// What the archive alone has is counted, though it is removed there as soon as a node hears of the purge; where it
-// does not answer, that is said.
+// Nodes delete from the archive as soon as they receive a purge, so it must be counted first. An
+// unreachable archive is reported as unknown.
 func TestPurgeCountsArchivedVersionsBeforeDeletingThem(t *testing.T) {
 	t.Parallel()
 	for _, down := range []bool{false, true} {

@@ -22,16 +22,16 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Nodes connects to the other nodes; *conns.Set does.
+// Nodes provides access to the other nodes. It is implemented by *conns.Set.
 type Nodes interface {
 	Conn(id string) (grpc.ClientConnInterface, error)
 	Usable(id string) bool
 }
 
-// Disk is where objects are removed; *store.Disk is one. Its DiskConfig.Purged must be
-// that of the Set.
+// Disk is the store from which purged objects are deleted. It is implemented by *store.Disk, whose
+// DiskConfig.Purged must be the Purged method of Config.Set.
 type Disk interface {
-	// Purge removes what begins with prefix and matches.
+	// Purge deletes the objects and documents whose names start with prefix and satisfy match.
 	Purge(ctx context.Context, prefix string, match func(name string) bool) (store.Purged, error)
 	// PurgeObject removes one object or document.
 	PurgeObject(ctx context.Context, name string) (store.Purged, error)
@@ -40,58 +40,61 @@ type Disk interface {
 
 // Config configures a Keeper.
 type Config struct {
-	Self  string // id of this node
-	Set   *Set   // what is known already
-	State State  // what was kept, of which Set was made
-	File  File   // where it is kept
-	// View returns the placement as it is known now; Changed a channel that is closed when
-	// it changes or a member comes up. See member.Membership.
+	Self  string // this node's ID
+	Set   *Set   // the node's tombstones, restored from State
+	State State  // the state loaded from File
+	File  File   // where the state is saved
+	// View returns the current placement. Changed returns a channel that is closed when the
+	// placement changes or a member comes up. See member.Membership.
 	View    func() *ring.View
 	Changed func() <-chan struct{}
 	Nodes   Nodes
 	Disk    Disk
-	// Seeded says that there should be others, though none was ever heard of.
+	// Seeded reports that other nodes are expected, so the node waits for an initial sync even if
+	// it has never had one.
 	Seeded bool
-	// Told is called with what begins to be kept away, before it is removed, so that
-	// copies in memory are dropped. It must not block. nil = not called.
+	// Told, if set, is called with a predicate that matches newly purged names, before they are
+	// deleted from disk, so that copies in memory can be dropped. It must not block.
 	Told func(purged func(name string) bool)
-	// Held returns the versions that are held of objects of that name, or whose names begin
-	// with it, and whether there are more; *inventory.Inventory does. nil = not known.
+	// Held lists the versions cached on this node, as inventory.Inventory.Matching does. If nil,
+	// the versions that a purge deletes here are reported as unknown.
 	Held Counter
-	// Archived is the same for the archive, which is one for all nodes. nil = there is none.
+	// Archived is like Held for the archive, which all nodes share. It is nil if there is no
+	// archive.
 	Archived Counter
-	// DeleteArchived deletes what new purges cover from the archive, and LiftArchived prepares the
-	// archive for their lift; see archiver.Keeper. nil = there is no archive.
+	// DeleteArchived deletes the files covered by new purges from the archive, and LiftArchived
+	// prepares the archive for lifting purges; see archiver.Keeper. Both are nil if there is no
+	// archive.
 	DeleteArchived, LiftArchived func(ctx context.Context, purges []Tombstone) error
-	// Stat describes a stored object. With it, a node that missed a purge and learns only of its lift
-	// removes the unverified copies that it stored before. nil = they stay.
+	// Stat describes a stored object. If it is set, a node that missed a purge and receives only
+	// its lift deletes its older unverified copies.
 	Stat    func(name string) (store.Entry, error)
-	Metrics prometheus.Registerer // nil = none
-	Logger  *slog.Logger          // nil = silent
+	Metrics prometheus.Registerer // optional
+	Logger  *slog.Logger          // optional
 }
 
-// Counter returns versions of which there is an object of that name, or whose name begins with it.
+// Counter returns the versions that have an object with the given name or, if prefix is true, with
+// a name that starts with it. more reports whether the list is truncated.
 type Counter func(ctx context.Context, name string, prefix bool) (versions []string, more bool, err error)
 
-// Keeper keeps one node's purges: it applies them, and exchanges them with the other
-// nodes. Its methods may be called concurrently.
+// Keeper applies purges on one node and exchanges them with the other nodes. It is safe for
+// concurrent use.
 type Keeper struct {
 	cfg      Config
 	peers    peersync.Cluster
 	log      *slog.Logger
 	metrics  *metrics
-	ready    *work.Latch   // open when the node may serve
-	diskLock chan struct{} // of one: held to save and to remove
-	wake     work.Signal   // there is something left to do
+	ready    *work.Latch   // opened when the node may serve requests
+	diskLock chan struct{} // semaphore held while saving the file or deleting objects
+	wake     work.Signal   // wakes cleanupLoop to finish pending work
 
-	mu        sync.Mutex         // guards what follows
-	firstSync time.Time          // when another node was first heard of
-	unsaved   bool               // the file is not what the Set is
-	pending   map[Name]Tombstone // to be carried out
+	mu        sync.Mutex         // guards the fields below
+	firstSync time.Time          // see State.Heard
+	unsaved   bool               // the file is out of date
+	pending   map[Name]Tombstone // tombstones whose objects have not been deleted yet
 }
 
-// New returns a Keeper. It does no I/O. It panics when the metrics are registered
-// already.
+// New returns a Keeper without doing any I/O. It panics if the metrics are already registered.
 func New(cfg Config) *Keeper {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	if cfg.Told == nil {
@@ -103,7 +106,7 @@ func New(cfg Config) *Keeper {
 		// A node that has synchronized before expects peers even without seeds.
 		peers: peersync.Cluster{Self: cfg.Self, View: cfg.View, Changed: cfg.Changed, Nodes: cfg.Nodes, Seeded: cfg.Seeded || !cfg.State.Heard.IsZero()},
 	}
-	// What a crash has left is removed; until then it is kept away all the same.
+	// Delete any objects that a crash left behind. The tombstones block them in the meantime.
 	all, _ := cfg.Set.Since(0)
 	for _, t := range all {
 		if !t.hasExpired() {
@@ -113,8 +116,8 @@ func New(cfg Config) *Keeper {
 	return k
 }
 
-// Wait returns when the node has heard what must be known before it serves anything, or
-// with the error of ctx.
+// Wait blocks until the node may serve requests; see Run. If ctx is done first, it returns the
+// cause.
 func (k *Keeper) Wait(ctx context.Context) error {
 	select {
 	case <-k.ready.Opened():
@@ -129,14 +132,14 @@ func (k *Keeper) Wait(ctx context.Context) error {
 	}
 }
 
-// learn makes tombstones known here and returns those that are new.
+// learn merges tombstones into the Set and returns those that are new.
 func (k *Keeper) learn(ctx context.Context, all []Tombstone) (added []Tombstone, err error) {
 	added, err = k.cfg.Set.learn(k.cfg.Told, all)
 	k.recordAdded(ctx, added)
 	return added, err
 }
 
-// note logs and passes on tombstones that were learnt, and has them saved.
+// recordAdded logs new tombstones, marks the file as out of date and calls Config.Told.
 func (k *Keeper) recordAdded(ctx context.Context, added []Tombstone) {
 	if len(added) == 0 {
 		return
@@ -150,8 +153,8 @@ func (k *Keeper) recordAdded(ctx context.Context, added []Tombstone) {
 	notifyPurged(k.cfg.Told, added)
 }
 
-// learn is Merge. It also calls told for lifts of purges that were not in force here: copies in
-// memory may date from before the purge.
+// learn is like Merge, but also calls notify for lifts of purges that were not in force here,
+// because copies in memory may predate the missed purge.
 func (s *Set) learn(notify func(purged func(name string) bool), all []Tombstone) (added []Tombstone, err error) {
 	before := s.rules.Load()
 	added, err = s.Merge(all...)
@@ -165,7 +168,8 @@ func (s *Set) learn(notify func(purged func(name string) bool), all []Tombstone)
 	return added, err
 }
 
-// tellPurged calls told with the names that are purged by news, if there are any.
+// notifyPurged calls notify with a predicate that matches the names that added purges. It does
+// nothing if added has only lifts.
 func notifyPurged(notify func(purged func(name string) bool), added []Tombstone) {
 	var purged []*Tombstone
 	for _, t := range added {
@@ -178,8 +182,8 @@ func notifyPurged(notify func(purged func(name string) bool), added []Tombstone)
 	}
 }
 
-// carryOut saves what is known, and removes what news name. An error says that not all of
-// that was done within patience; it goes on, or is tried again.
+// apply saves the Set and deletes the objects that added covers. It returns an error if that fails
+// or takes longer than purgeTimeout; cleanupLoop then finishes the work.
 func (k *Keeper) apply(ctx context.Context, added []Tombstone) error {
 	k.queue(added)
 	ctx, cancel := context.WithTimeout(ctx, applyTimeout)
@@ -191,7 +195,7 @@ func (k *Keeper) apply(ctx context.Context, added []Tombstone) error {
 	return err
 }
 
-// queue has the next settle remove what news name, unless a later tombstone has come.
+// queue schedules the deletions for added for the next flush, skipping superseded tombstones.
 func (k *Keeper) queue(added []Tombstone) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -202,7 +206,7 @@ func (k *Keeper) queue(added []Tombstone) {
 	}
 }
 
-// settle saves what is not saved, and removes what is purged and still here.
+// flush saves the file if necessary and performs the pending deletions.
 func (k *Keeper) flush(ctx context.Context) error {
 	select {
 	case k.diskLock <- struct{}{}:
@@ -210,11 +214,13 @@ func (k *Keeper) flush(ctx context.Context) error {
 		return context.Cause(ctx)
 	}
 	defer func() { <-k.diskLock }()
-	// Nothing keeps away what has ended: it goes before the file says that it is known.
+	// An expired tombstone does not block its objects and is not applied again after a restart, so
+	// its objects must be deleted before it is saved.
 	return errors.Join(k.removeAll(ctx, true), k.save(ctx), k.removeAll(ctx, false))
 }
 
-// undone returns the tombstones to carry out that have ended, or those in force.
+// pendingTombstones returns the pending tombstones that have expired or, if expired is false, those
+// that have not.
 func (k *Keeper) pendingTombstones(expired bool) (all []Tombstone) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -226,7 +232,7 @@ func (k *Keeper) pendingTombstones(expired bool) (all []Tombstone) {
 	return all
 }
 
-// save writes the file, if it is not what it should be. The caller holds working.
+// save writes the file if it is out of date. The caller must hold diskLock.
 func (k *Keeper) save(ctx context.Context) error {
 	k.mu.Lock()
 	unsaved, firstSync := k.unsaved, k.firstSync
@@ -248,7 +254,8 @@ func (k *Keeper) save(ctx context.Context) error {
 	return nil
 }
 
-// removeAll removes from the disk what undone tombstones name. The caller holds working.
+// removeAll deletes the objects covered by pendingTombstones(expired), and removes their versions
+// from cached lists. The caller must hold diskLock.
 func (k *Keeper) removeAll(ctx context.Context, expired bool) (err error) {
 	lists := map[string]bool{}
 	for _, t := range k.pendingTombstones(expired) {
@@ -304,8 +311,8 @@ func (k *Keeper) predates(name string, t Tombstone) bool {
 	return err == nil && !e.Verified && e.Stored.Before(t.Made)
 }
 
-// shorten takes what is purged out of a list on the disk, for programs that read the folder
-// without this one.
+// filterStoredList removes purged versions from a list on disk, for the benefit of programs that
+// read the data directory directly.
 func (k *Keeper) filterStoredList(name string) error {
 	doc, err := k.cfg.Disk.Document(name)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -318,7 +325,8 @@ func (k *Keeper) filterStoredList(name string) error {
 	if len(body) == len(doc.Body) {
 		return nil
 	}
-	// Upstream must not confirm by its validators what it has not said.
+	// The body no longer matches upstream's, so it must not be revalidated with upstream's
+	// validators.
 	doc.Body, doc.ETag, doc.LastModified = body, "", ""
 	if err = k.cfg.Disk.PutDocument(name, doc); errors.Is(err, store.ErrPurged) {
 		return nil
@@ -326,7 +334,7 @@ func (k *Keeper) filterStoredList(name string) error {
 	return err
 }
 
-// decodeAll returns what of a page can be read.
+// decodeAll decodes a page of tombstones, logging and skipping invalid ones.
 func decodeAll(ctx context.Context, log *slog.Logger, page []*ringmodv1.Tombstone) []Tombstone {
 	var all []Tombstone
 	for _, p := range page {

@@ -26,7 +26,8 @@ const (
 	good = dir + "v1.1.0.zip"
 )
 
-// purged purges a version through one node and returns the nodes that have confirmed it, and the others.
+// purgeVersion purges or lifts example.com/m@v1.0.0 through k, and returns the space-separated IDs
+// of the nodes that did and did not confirm.
 func purgeVersion(t *testing.T, k *keeper, lift bool) (confirmed, unconfirmed string) {
 	t.Helper()
 	resp, err := k.Purge(t.Context(), names(t, "example.com/m", "v1.0.0"), lift, "because")
@@ -77,8 +78,8 @@ func TestPurgeAndLiftReachAllNodes(t *testing.T) {
 	})
 }
 
-// A node that is cut off is named after 5 s, keeps its copy, and has neither a moment after it
-// can be reached; the other side's purges of the time reach all as well.
+// The isolated node is reported as unconfirmed and keeps its copy until the network partition
+// heals.
 func TestPurgesFromBothSidesMergeAfterANetworkPartition(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -107,8 +108,7 @@ func TestPurgesFromBothSidesMergeAfterANetworkPartition(t *testing.T) {
 	})
 }
 
-// A node that was away hears of the purge before it may serve, and has it from then on by
-// its own file.
+// After that, the node must enforce the purge from its own file, even without peers.
 func TestRestartedNodeSyncsPurgesBeforeItServes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -139,7 +139,6 @@ func TestRestartedNodeSyncsPurgesBeforeItServes(t *testing.T) {
 	})
 }
 
-// A node that has never had company does not wait at all.
 func TestStartupWaits5sOnlyIfPeersAreExpected(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
@@ -177,13 +176,12 @@ func TestStartupWaits5sOnlyIfPeersAreExpected(t *testing.T) {
 	}
 }
 
-// A node that knows less than others has the last word all the same.
 func TestNewPurgeSupersedesHigherEpochsOnOtherNodes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newCluster(t, "a", "b")
 		w.Split(1, "b")
-		noChanges := func(cfg *purge.Config) { cfg.Changed = func() <-chan struct{} { return nil } } // so that it asks no other node at once
+		noChanges := func(cfg *purge.Config) { cfg.Changed = func() <-chan struct{} { return nil } } // prevents an immediate sync when the link returns
 		a, b := w.start("a", newDisk(t), noChanges), w.start("b", newDisk(t, bad), noChanges)
 		time.Sleep(time.Second)
 		for range 3 {
@@ -200,7 +198,7 @@ func TestNewPurgeSupersedesHigherEpochsOnOtherNodes(t *testing.T) {
 	})
 }
 
-// What cannot be kept or removed is not confirmed, kept away all the same, and tried again.
+// The node must block the version in the meantime, and retry.
 func TestPurgeIsUnconfirmedIfSavingOrDeletingFails(t *testing.T) {
 	t.Parallel()
 	for _, failing := range []string{"the file", "the disk"} {
@@ -240,7 +238,6 @@ func TestPurgeIsUnconfirmedIfSavingOrDeletingFails(t *testing.T) {
 	}
 }
 
-// A node that needs long to remove is not waited for, and goes on.
 func TestSlowDeletionIsUnconfirmedAndFinishesInTheBackground(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -259,12 +256,11 @@ func TestSlowDeletionIsUnconfirmedAndFinishesInTheBackground(t *testing.T) {
 	})
 }
 
-// A node that was away for longer than a purge is in force removes what was purged, and
-// nothing else; what is stored after that stays.
+// The node must delete only the purged objects, and only once: copies stored afterwards are kept.
 func TestExpiredPurgeStillDeletesCopiesOnAReturningNode(t *testing.T) {
 	t.Parallel()
 	const day = 24 * time.Hour
-	for _, hadPeers := range []bool{true, false} { // b has been with a before
+	for _, hadPeers := range []bool{true, false} { // whether b has synced with a before
 		synctest.Test(t, func(t *testing.T) {
 			w := newCluster(t, "a", "b")
 			a := w.start("a", newDisk(t, good))
@@ -277,7 +273,7 @@ func TestExpiredPurgeStillDeletesCopiesOnAReturningNode(t *testing.T) {
 			w.Split(1, "b")
 			b.stop()
 			purgeVersion(t, a, false)
-			a.stop() // nothing that takes time happens for days
+			a.stop() // avoids simulating a month of background work
 			time.Sleep(32 * day)
 			a = w.start("a", a.disk)
 			w.Split(0, "b")
@@ -285,7 +281,7 @@ func TestExpiredPurgeStillDeletesCopiesOnAReturningNode(t *testing.T) {
 			if err := b.Wait(t.Context()); err != nil {
 				t.Fatal(err)
 			}
-			if !hadPeers { // then it does not wait before it serves
+			if !hadPeers { // b does not wait for the initial sync
 				time.Sleep(time.Second)
 			}
 			wantStored(t, b, good, "sumdb/sum.golang.org/latest")
@@ -305,8 +301,6 @@ func TestExpiredPurgeStillDeletesCopiesOnAReturningNode(t *testing.T) {
 	}
 }
 
-// The list on the disk is shortened, and what upstream has said to tell its versions apart
-// is forgotten with it.
 func TestPurgeFiltersTheStoredListAndClearsItsValidators(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -368,7 +362,6 @@ func TestInvalidTombstonesAndPurgeRequestsAreRejected(t *testing.T) {
 	})
 }
 
-// Many tombstones travel in pages.
 func TestSyncTransfersSeveralPagesOfTombstones(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

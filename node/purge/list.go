@@ -12,9 +12,8 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// List returns the purges, the latest order first, those that have ended included, and those
-// that were lifted within 30 days. The tombstones that an order about a module or a version has
-// written are one record.
+// List returns the purges, newest first, including expired ones and those lifted in the last 30
+// days. The tombstones that one command wrote for a module or version are combined into one record.
 func (k *Keeper) List() []*ringmodv1.PurgeRecord {
 	all, _ := k.cfg.Set.Since(0)
 	byName := make(map[Name]Tombstone, len(all))
@@ -24,7 +23,7 @@ func (k *Keeper) List() []*ringmodv1.PurgeRecord {
 	var records []*ringmodv1.PurgeRecord
 	for _, t := range slices.Backward(all) {
 		if t.Lifted && t.hasExpired() {
-			continue // it says nothing any more
+			continue // an expired lift has no effect
 		}
 		m, first := t.Name.module()
 		switch {
@@ -37,7 +36,8 @@ func (k *Keeper) List() []*ringmodv1.PurgeRecord {
 	return records
 }
 
-// isWhole tells whether one order has written t and all other tombstones that a purge of m has.
+// coversWhole reports whether t is one of the tombstones of a purge of m, and the same command
+// wrote all the others.
 func (t Tombstone) coversWhole(m module.Version, all map[Name]Tombstone) bool {
 	names, err := Names(m)
 	return err == nil && slices.Contains(names, t.Name) && !slices.ContainsFunc(names, func(n Name) bool {
@@ -54,8 +54,8 @@ func (t Tombstone) record(name string) *ringmodv1.PurgeRecord {
 	return r
 }
 
-// module returns the module, or the version, whose purge has a tombstone of that name, and whether
-// that is the first of them; nothing where there is none.
+// module returns the module or version whose purge would include n, and whether n is the first of
+// the names that Names returns for it. The result is meaningless for other names.
 func (n Name) module() (m module.Version, first bool) {
 	if dir, ok := strings.CutSuffix(n.Name, "/@v/"); ok && n.Prefix {
 		m.Path, _ = module.UnescapePath(dir)
@@ -65,7 +65,7 @@ func (n Name) module() (m module.Version, first bool) {
 	return t.Module(), t.Kind == target.Info
 }
 
-// spelled returns n as PurgeRecord has names of what is neither a module nor a version.
+// displayName formats n for a PurgeRecord that covers neither a whole module nor a whole version.
 func (n Name) displayName() string {
 	if !n.Prefix {
 		return n.Name

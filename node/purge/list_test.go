@@ -11,7 +11,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// What one order has written is one line, in the spelling that the command line takes.
+// Names must be in the syntax that the command line accepts.
 func TestListCombinesTheTombstonesOfOneCommand(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

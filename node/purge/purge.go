@@ -33,33 +33,33 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Limits.
+// Limits of tombstones.
 const (
 	MaxTombstones = 16384
-	MaxText       = 512 // bytes
+	MaxText       = 512 // bytes of a reason
 
 	tombstoneTTL = 30 * 24 * time.Hour
-	maxName      = 2048 // bytes (cluster.proto)
-	maxOperator  = 64   // bytes of the name of an operator (cluster.proto)
+	maxName      = 2048 // bytes, see cluster.proto
+	maxOperator  = 64   // bytes of an operator's name, see cluster.proto
 )
 
-// Name is what a tombstone stands for.
+// Name identifies the targets that a tombstone covers.
 type Name struct {
-	Name   string // an escaped target
-	Prefix bool   // all targets that begin with it
+	Name   string // an escaped target or target prefix
+	Prefix bool   // covers all targets that start with Name
 }
 
-// Tombstone is a purge, or the end of one.
+// Tombstone records a purge or, if Lifted is set, its cancellation.
 type Tombstone struct {
 	Name
 
 	Epoch  uint64
 	Lifted bool
 	Text   string    // the reason that the operator gave
-	Made   time.Time // local clock; only good for an age
+	Made   time.Time // by the local clock; only meaningful as an age
 
-	// Operator is the name of who gave the order; "" = not known, also where it came by way of a
-	// node of an older version.
+	// Operator is the name of the operator who ran the command. It is empty if unknown, which
+	// includes tombstones relayed by a node that runs an older release.
 	Operator string
 }
 
@@ -70,7 +70,7 @@ var (
 	errQuery  = errors.New("only a canonical version can be purged, such as v1.2.3; use 'ringmod explain' to resolve a branch or tag")
 )
 
-// Check returns what is wrong with a name, in words for the operator.
+// Check reports whether n can be purged. The error text is intended for the operator.
 func (n Name) Check() error {
 	switch {
 	case strings.HasPrefix(n.Name, "sumdb/"):
@@ -94,7 +94,7 @@ func (n Name) matches(name string) bool {
 	return n.Name == name || n.Prefix && strings.HasPrefix(name, n.Name)
 }
 
-// beats reports whether t wins over another tombstone of the same name.
+// supersedes reports whether t wins over o, which has the same name.
 func (t Tombstone) supersedes(o Tombstone) bool {
 	switch {
 	case t.Epoch != o.Epoch:
@@ -108,7 +108,7 @@ func (t Tombstone) supersedes(o Tombstone) bool {
 	}
 }
 
-// compare orders tombstones by age, the oldest first.
+// compare orders tombstones by ascending epoch, then by name.
 func (t Tombstone) compare(o Tombstone) int {
 	order := cmp.Or(cmp.Compare(t.Epoch, o.Epoch), strings.Compare(t.Name.Name, o.Name.Name))
 	if order == 0 && t.Prefix != o.Prefix {
@@ -122,7 +122,7 @@ func (t Tombstone) compare(o Tombstone) int {
 
 func (t Tombstone) hasExpired() bool { return ageOf(t.Made) >= tombstoneTTL }
 
-// err returns the answer to a request for what t names.
+// err returns the error for a request that t blocks.
 func (t Tombstone) err() *cache.Error {
 	text := "purged by an operator of this cache"
 	if t.Text != "" {
@@ -131,7 +131,8 @@ func (t Tombstone) err() *cache.Error {
 	return &cache.Error{Reason: cache.Purged, Text: text}
 }
 
-// CleanText returns a reason as tombstones hold it: one line that can be printed.
+// CleanText sanitizes the reason for a purge: the result is one line of printable text of at most
+// MaxText bytes.
 func CleanText(text string) string { return clean(text, MaxText) }
 
 func clean(text string, limit int) string {
@@ -144,14 +145,14 @@ func clean(text string, limit int) string {
 	return strings.ToValidUTF8(text[:min(len(text), limit)], "")
 }
 
-// Encode returns t as members tell it to each other.
+// Encode converts t to its wire form, which has an age instead of a time.
 func Encode(t Tombstone) *ringmodv1.Tombstone {
 	return &ringmodv1.Tombstone{
 		Name: t.Name.Name, Prefix: t.Prefix, Epoch: t.Epoch, Lifted: t.Lifted, Text: t.Text, Age: durationpb.New(ageOf(t.Made)), Operator: t.Operator,
 	}
 }
 
-// Decode reads what another member tells.
+// Decode converts a tombstone from its wire form and validates it.
 func Decode(p *ringmodv1.Tombstone) (Tombstone, error) {
 	t := Tombstone{
 		Name:  Name{p.GetName(), p.GetPrefix()},

@@ -12,13 +12,12 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// rules are tombstones made for looking up; those that were lifted are left out. They never
-// change.
+// rules is an immutable lookup index of tombstones, excluding lifted ones.
 type rules struct {
 	exact map[string]*Tombstone
-	names []string // of exact, sorted
-	// Sorted by name. None begins with another one, so that the only one that a name can
-	// begin with is the last that is not greater.
+	names []string // sorted keys of exact
+	// prefixes is sorted by name, and no entry is a prefix of another. The only entry that can
+	// match a name is therefore the last one that is not greater than it.
 	prefixes []*Tombstone
 }
 
@@ -45,7 +44,6 @@ func newRules(all []*Tombstone) *rules {
 	return r
 }
 
-// haveEnded reports whether any of the tombstones is no longer in force.
 func (r *rules) anyExpired() bool {
 	for _, t := range r.exact {
 		if t.hasExpired() {
@@ -55,7 +53,7 @@ func (r *rules) anyExpired() bool {
 	return slices.ContainsFunc(r.prefixes, (*Tombstone).hasExpired)
 }
 
-// find returns the tombstone that keeps a target away, nil where there is none.
+// find returns the tombstone that blocks a target, or nil.
 func (r *rules) find(name string) *Tombstone {
 	if t := r.exact[name]; t != nil {
 		return t
@@ -67,7 +65,7 @@ func (r *rules) find(name string) *Tombstone {
 	return nil
 }
 
-// touches reports whether any target that begins with prefix may be purged.
+// touches reports whether any target that starts with prefix may be purged.
 func (r *rules) touches(prefix string) bool {
 	if i := sort.SearchStrings(r.names, prefix); i < len(r.names) && strings.HasPrefix(r.names[i], prefix) {
 		return true
@@ -78,11 +76,10 @@ func (r *rules) touches(prefix string) bool {
 
 func (r *rules) purged(name string) bool { return r.find(name) != nil }
 
-// Purged reports whether a target must not be here.
+// Purged reports whether a target is blocked by a purge.
 func (s *Set) Purged(name string) bool { return s.rules.Load().purged(name) }
 
-// Check returns the *cache.Error to answer with in place of a target that is purged, else
-// nil.
+// Check returns a *cache.Error with the reason Purged if a target is purged, and nil otherwise.
 func (s *Set) Check(name string) error {
 	if t := s.rules.Load().find(name); t != nil {
 		return t.err()
@@ -90,7 +87,7 @@ func (s *Set) Check(name string) error {
 	return nil
 }
 
-// Find returns the tombstone that keeps a target away.
+// Find returns the tombstone that blocks a target, if any.
 func (s *Set) Find(name string) (Tombstone, bool) {
 	if t := s.rules.Load().find(name); t != nil {
 		return *t, true
@@ -98,7 +95,7 @@ func (s *Set) Find(name string) (Tombstone, bool) {
 	return Tombstone{}, false
 }
 
-// CheckVersion is Check for a version: it is purged if any of its files is.
+// CheckVersion is like Check for a version, which is purged if any of its files is.
 func (s *Set) CheckVersion(m module.Version) error {
 	r := s.rules.Load()
 	dir, ok := versionPrefix(m.Path)
@@ -111,8 +108,8 @@ func (s *Set) CheckVersion(m module.Version) error {
 	return nil
 }
 
-// List returns the lines of a list that are of no purged version. It is list where
-// nothing is purged.
+// List removes the purged versions from the version list of a module. If there are none, it returns
+// list itself.
 func (s *Set) List(path string, list []byte) []byte {
 	dir, ok := versionPrefix(path)
 	if !ok {
@@ -138,7 +135,7 @@ func (s *Set) filterList(dir string, list []byte) []byte {
 	return kept
 }
 
-// folder returns what the targets of versions of a module begin with.
+// versionPrefix returns the common prefix of a module's version targets, which ends in "/@v/".
 func versionPrefix(path string) (dir string, ok bool) {
 	escaped, err := module.EscapePath(path)
 	return escaped + "/@v/", err == nil
@@ -157,8 +154,8 @@ func (r *rules) version(dir, version string) *Tombstone {
 	return nil
 }
 
-// Names returns the names that a module, or one version of it, is purged by. The version
-// must be canonical.
+// Names returns the tombstone names that purge m: the whole module if m.Version is empty, and
+// otherwise that version, which must be canonical.
 func Names(m module.Version) ([]Name, error) {
 	if m.Version == "" {
 		latest, err := target.ForModule(m.Path, target.Latest)

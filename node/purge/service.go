@@ -22,21 +22,21 @@ import (
 )
 
 const (
-	maxPerRequest = 1024 // tombstones of a request (peer.proto)
-	pageSize      = 256  // of a message, so that it stays well below a megabyte
+	maxPerRequest = 1024 // tombstones, see peer.proto
+	pageSize      = 256  // tombstones per response message, to stay well below 1 MiB
 
-	responseMargin = time.Second // for the way of an answer that took its time
-	countTimeout   = time.Second // for counting what a purge covers
+	responseMargin = time.Second // time reserved for delivering a response before a deadline
+	countTimeout   = time.Second // for listing the versions that a purge covers
 
 	archiveTimeout = 30 * time.Second // for deleting from the archive; the rest continues in the background
-	archiveName    = "the archive"    // in lists of node IDs
+	archiveName    = "the archive"    // stands for the archive in lists of node IDs
 
-	// maxWrites is how often a purge is written anew because another node knows of a later
-	// one of the same name.
+	// maxWrites limits how many times a purge is written, each time with a higher epoch, if other
+	// nodes have tombstones that supersede it.
 	maxWrites = 3
 )
 
-// Tombstones implements that method of PeerService.
+// Tombstones implements PeerService.Tombstones.
 func (k *Keeper) Tombstones(req *ringmodv1.TombstonesRequest, stream grpc.ServerStreamingServer[ringmodv1.TombstonesResponse]) (err error) {
 	ctx := stream.Context()
 	defer work.Recover(ctx, k.log, "serving Tombstones", &err)
@@ -78,17 +78,17 @@ type outcome struct {
 	err  error
 }
 
-// take carries out what another node tells of.
+// applyReceived merges and applies tombstones sent by another node.
 func (k *Keeper) applyReceived(ctx context.Context, received []Tombstone) outcome {
 	added, err := k.learn(ctx, received)
 	var held *ringmodv1.HeldVersions
-	if len(added) == len(received) { // else some of it may have been removed already
+	if len(added) == len(received) { // otherwise some objects may already be deleted, and the count would be too low
 		held = k.count(ctx, k.cfg.Held, purgedNames(added))
 	}
 	return outcome{held, errors.Join(err, k.apply(ctx, added))}
 }
 
-// inForce returns what tombstones keep away.
+// purgedNames returns the names of the tombstones that are not lifts.
 func purgedNames(all []Tombstone) (names []Name) {
 	for _, t := range all {
 		if !t.Lifted {
@@ -98,7 +98,8 @@ func purgedNames(all []Tombstone) (names []Name) {
 	return names
 }
 
-// count returns what there is of purges that are not carried out yet; nil where that is not known.
+// count returns the versions that counter finds under names, or nil if counter is nil or fails. It
+// must be called before the objects are deleted.
 func (k *Keeper) count(ctx context.Context, counter Counter, names []Name) *ringmodv1.HeldVersions {
 	if counter == nil {
 		return nil
@@ -122,9 +123,11 @@ func union(a, b *ringmodv1.HeldVersions) *ringmodv1.HeldVersions {
 	return &ringmodv1.HeldVersions{Versions: versions, More: more || a.GetMore() || b.GetMore()}
 }
 
-// Purge writes purges of names, or lifts them, and tells all nodes that are in. It returns
-// when each has confirmed or had its time. ctx tells who has ordered it. Errors are *cache.Error, made for an
-// operator: nothing was written then.
+// Purge purges names, or lifts their purges, and sends the tombstones to all nodes in the view. It
+// returns when each node has confirmed, failed or timed out. The operator's identity is taken from
+// ctx.
+//
+// Errors are of type *cache.Error, are worded for the operator, and mean that nothing was written.
 func (k *Keeper) Purge(ctx context.Context, names []Name, lift bool, text string) (*ringmodv1.PurgeResponse, error) {
 	if err := k.check(names, lift); err != nil {
 		return nil, err
@@ -133,7 +136,7 @@ func (k *Keeper) Purge(ctx context.Context, names []Name, lift bool, text string
 	if callerDeadline, ok := ctx.Deadline(); ok && callerDeadline.Add(-responseMargin).Before(deadline) {
 		deadline = callerDeadline.Add(-responseMargin)
 	}
-	ctx = context.WithoutCancel(ctx) // half a purge is of no use
+	ctx = context.WithoutCancel(ctx) // finish the purge even if the caller disconnects
 	archiveCtx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	if lift {
@@ -142,7 +145,7 @@ func (k *Keeper) Purge(ctx context.Context, names []Name, lift bool, text string
 		}
 	}
 	var archived *ringmodv1.HeldVersions
-	if k.cfg.Archived != nil && !lift { // before any node hears of the purge, and removes something there
+	if k.cfg.Archived != nil && !lift { // count before any node receives the purge and deletes from the archive
 		archived = k.count(ctx, k.cfg.Archived, names)
 	}
 	var all []Tombstone
@@ -176,7 +179,7 @@ type forceKey struct{}
 // WithForce returns a context in which Purge lifts a purge even if its files may remain in the archive.
 func WithForce(ctx context.Context) context.Context { return context.WithValue(ctx, forceKey{}, true) }
 
-// liftArchived makes sure that the lift of names brings no purged files back from the archive.
+// liftArchived ensures that lifting names does not bring purged files back from the archive.
 func (k *Keeper) liftArchived(ctx context.Context, names []Name) error {
 	if k.cfg.LiftArchived == nil {
 		return nil
@@ -194,7 +197,7 @@ func (k *Keeper) liftArchived(ctx context.Context, names []Name) error {
 	return nil
 }
 
-// withArchive adds to what nodes held what the archive had; nil: that is not known.
+// withArchive adds the archived versions to h. If archived is nil, it lists the archive as unknown.
 func withArchive(h *ringmodv1.HeldResponse, archived *ringmodv1.HeldVersions) *ringmodv1.HeldResponse {
 	if archived == nil {
 		h.Unknown = append(h.GetUnknown(), archiveName)
@@ -205,13 +208,13 @@ func withArchive(h *ringmodv1.HeldResponse, archived *ringmodv1.HeldVersions) *r
 	return h
 }
 
-// isBeaten reports whether another node has shown a tombstone that wins over t.
+// isSuperseded reports whether the Set has a tombstone that wins over t.
 func (k *Keeper) isSuperseded(t Tombstone) bool {
 	current, _ := k.cfg.Set.Get(t.Name)
 	return current.supersedes(t)
 }
 
-// report returns what the operator is told of a purge.
+// report combines the nodes' outcomes into the response to the operator.
 func (k *Keeper) report(ctx context.Context, all []Tombstone, outcomes map[string]outcome, lift bool) *ringmodv1.PurgeResponse {
 	resp := &ringmodv1.PurgeResponse{}
 	for _, t := range all {
@@ -238,7 +241,8 @@ func (k *Keeper) report(ctx context.Context, all []Tombstone, outcomes map[strin
 	return resp
 }
 
-// check returns what is wrong with an operator's request.
+// check validates an operator's request. A lift requires a purge in force under at least one of the
+// names.
 func (k *Keeper) check(names []Name, lift bool) error {
 	inForce := false
 	for _, n := range names {
@@ -290,7 +294,7 @@ func (k *Keeper) broadcast(ctx context.Context, all []Tombstone, before map[stri
 	return outcomes
 }
 
-// Explain returns the tombstone that keeps a target away, nil where there is none.
+// Explain returns the tombstone that blocks a target, or nil.
 func (k *Keeper) Explain(name string) *ringmodv1.Tombstone {
 	if t, ok := k.cfg.Set.Find(name); ok {
 		return Encode(t)

@@ -18,23 +18,23 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// ErrFull is returned when MaxTombstones are in force.
+// ErrFull is returned when a Set already has MaxTombstones unexpired tombstones.
 var ErrFull = errors.New("too many purges; each is kept for 30 days: purge a common prefix instead")
 
-// Set is what has been purged. Its methods may be called concurrently; those that look
-// something up take no lock.
+// Set is a set of tombstones. It is safe for concurrent use, and checking whether something is
+// purged takes no lock.
 type Set struct {
 	rules   atomic.Pointer[rules]
 	changed work.Broadcast
 
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the fields below
 	all     map[Name]*setEntry
-	seq     uint64    // of what was learnt last
-	epoch   uint64    // the highest ever seen
-	dropped Tombstone // the latest that had to make room
+	seq     uint64    // sequence number of the last tombstone added
+	epoch   uint64    // highest epoch ever seen
+	dropped Tombstone // newest expired tombstone that was evicted; older ones are not accepted again
 }
 
-// known is a tombstone and when it was learnt.
+// setEntry is a tombstone with the sequence number at which it was added.
 type setEntry struct {
 	Tombstone
 
@@ -48,8 +48,8 @@ func NewSet() *Set {
 	return s
 }
 
-// Merge adds the tombstones that win over what is known, and returns them. The error is
-// ErrFull.
+// Merge adds the tombstones that are new or supersede existing ones, and returns them. If some do
+// not fit, it also returns ErrFull.
 func (s *Set) Merge(all ...Tombstone) (added []Tombstone, err error) {
 	if len(all) == 0 {
 		return nil, nil
@@ -80,7 +80,7 @@ func (s *Set) Merge(all ...Tombstone) (added []Tombstone, err error) {
 	return added, err
 }
 
-// room returns how many more tombstones can be in force. s.mu is held.
+// room returns how many more unexpired tombstones fit. s.mu must be held.
 func (s *Set) room() int {
 	room := MaxTombstones
 	for _, k := range s.all {
@@ -91,7 +91,8 @@ func (s *Set) room() int {
 	return room
 }
 
-// shrink drops the oldest tombstones that have ended while there are too many. s.mu is held.
+// shrink evicts the oldest expired tombstones until at most MaxTombstones remain. s.mu must be
+// held.
 func (s *Set) shrink() {
 	excess := len(s.all) - MaxTombstones
 	if excess <= 0 {
@@ -110,13 +111,13 @@ func (s *Set) shrink() {
 	}
 }
 
-// Write adds tombstones for names, with an epoch above all others, and returns them. What is
-// lifted without a reason keeps the one that it was purged for.
+// Write adds tombstones for names with a new highest epoch, and returns them. A lift without a
+// reason keeps the reason of the purge.
 func (s *Set) Write(names []Name, lifted bool, text string) ([]Tombstone, error) {
 	return s.WriteFor("", names, lifted, text)
 }
 
-// WriteFor is Write by order of the operator with this name, "" where that is not known.
+// WriteFor is like Write, but records the operator's name, which may be empty.
 func (s *Set) WriteFor(operator string, names []Name, lifted bool, text string) ([]Tombstone, error) {
 	all := make([]Tombstone, len(names))
 	s.mu.Lock()
@@ -142,7 +143,7 @@ func (s *Set) WriteFor(operator string, names []Name, lifted bool, text string) 
 	return all, err
 }
 
-// expire ends the purges that have been in force for long enough.
+// expire stops enforcing the purges that have expired.
 func (s *Set) expire() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -151,7 +152,7 @@ func (s *Set) expire() {
 	}
 }
 
-// publish makes changes visible. s.mu is held.
+// publish rebuilds the lookup rules and notifies Changed. s.mu must be held.
 func (s *Set) publish() {
 	var inForce []*Tombstone
 	for _, k := range s.all {
@@ -163,12 +164,12 @@ func (s *Set) publish() {
 	s.changed.Notify()
 }
 
-// Changed returns a channel that is closed when something is learnt. To miss nothing,
-// call it before you look.
+// Changed returns a channel that is closed at the next change. To avoid missing a change, call it
+// before reading the Set.
 func (s *Set) Changed() <-chan struct{} { return s.changed.Wait() }
 
-// Since returns what was learnt after a call that has returned seq, by epoch; all of it
-// where seq is 0.
+// Since returns the tombstones added after sequence number seq, sorted by epoch, and the current
+// sequence number. Since(0) returns all tombstones.
 func (s *Set) Since(seq uint64) (all []Tombstone, current uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -181,8 +182,8 @@ func (s *Set) Since(seq uint64) (all []Tombstone, current uint64) {
 	return all, s.seq
 }
 
-// WatchLifted calls back after each purge that is learnt to be lifted, until ctx is done: others may have stored
-// meanwhile what was still refused here.
+// WatchLifted calls lifted whenever lifts are added, until ctx is done. Other nodes may have
+// received a lift earlier and stored objects that this node still rejected.
 func (s *Set) WatchLifted(ctx context.Context, lifted func()) error {
 	_, seq := s.Since(0)
 	for {
@@ -199,7 +200,7 @@ func (s *Set) WatchLifted(ctx context.Context, lifted func()) error {
 	}
 }
 
-// News is Since as members tell it to each other.
+// News is like Since, but returns the tombstones in wire form.
 func (s *Set) News(seq uint64) (all []*ringmodv1.Tombstone, current uint64) {
 	since, current := s.Since(seq)
 	for _, t := range since {
@@ -208,7 +209,7 @@ func (s *Set) News(seq uint64) (all []*ringmodv1.Tombstone, current uint64) {
 	return all, current
 }
 
-// Get returns the tombstone of a name.
+// Get returns the tombstone for exactly n, even if it is lifted or has expired.
 func (s *Set) Get(n Name) (Tombstone, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -218,7 +219,8 @@ func (s *Set) Get(n Name) (Tombstone, bool) {
 	return Tombstone{}, false
 }
 
-// Ordered returns when an operator has purged a version, or lifted that, the last time; zero: never, as far as is known.
+// Ordered returns the time of the last purge or lift that covers m's zip, or the zero time if there
+// is none. Only prefixes that end in a slash are considered.
 func (s *Set) Ordered(m module.Version) (last time.Time) {
 	zip, err := target.ForVersion(m, target.Zip)
 	if err != nil {
@@ -241,14 +243,14 @@ func (s *Set) Ordered(m module.Version) (last time.Time) {
 	return last
 }
 
-// Len returns how many tombstones there are, those included that were lifted or have ended.
+// Len returns the number of tombstones, including lifted and expired ones.
 func (s *Set) Len() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.all)
 }
 
-// Digest is the same for sets that know the same, but for chance.
+// Digest returns an order-independent hash of the tombstones, for comparing sets.
 func (s *Set) Digest() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -259,7 +261,7 @@ func (s *Set) Digest() uint64 {
 	return sum
 }
 
-// hash covers what is merged.
+// hash omits Made and Operator, which can differ between nodes.
 func (t Tombstone) hash() uint64 {
 	var flags byte
 	if t.Prefix {

@@ -21,7 +21,7 @@ import (
 
 const dir = "example.com/m/@v/"
 
-// draw returns a tombstone of a small world, so that many are of one name.
+// randomTombstone draws from few names and epochs, so that collisions are common.
 func randomTombstone(r *rand.Rand, made time.Time) purge.Tombstone {
 	names := []purge.Name{
 		{Name: dir + "v1.0.0.zip"},
@@ -36,8 +36,6 @@ func randomTombstone(r *rand.Rand, made time.Time) purge.Tombstone {
 	}
 }
 
-// Merging is commutative, associative and idempotent: whatever the order and however often
-// and in whatever groups tombstones are learnt, all end with the same.
 func TestMergeIsCommutativeAssociativeAndIdempotent(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(300) {
@@ -52,7 +50,7 @@ func TestMergeIsCommutativeAssociativeAndIdempotent(t *testing.T) {
 			sets[i] = purge.NewSet()
 			mine := slices.Clone(all)
 			r.Shuffle(len(mine), func(a, b int) { mine[a], mine[b] = mine[b], mine[a] })
-			if i > 1 { // by way of another set, and twice
+			if i > 1 { // merge through another set, and twice
 				other := purge.NewSet()
 				k := r.IntN(len(mine) + 1)
 				merge(t, other, mine[k:]...)
@@ -82,7 +80,6 @@ func merge(t *testing.T, s *purge.Set, all ...purge.Tombstone) []purge.Tombstone
 	return news
 }
 
-// What is looked up is what a look at each tombstone says.
 func TestLookupsAgreeWithALinearScan(t *testing.T) {
 	t.Parallel()
 	alphabet := []string{"a", "b", "/", "/@v/", ".x"}
@@ -162,7 +159,7 @@ func TestListOmitsExactlyThePurgedVersions(t *testing.T) {
 	}
 	check(list)
 	write(t, s, "example.com/M", "v1.0.0-rc", false)
-	check("v1.0.0-rc.1\nv1.0.0\nv1.1.0\n") // and not what begins with the same letters
+	check("v1.0.0-rc.1\nv1.0.0\nv1.1.0\n") // v1.0.0-rc.1 stays despite the common prefix
 	for version, want := range map[string]bool{"v1.0.0-rc": true, "v1.0.0-rc.1": false, "master": false, "": false} {
 		if got := s.CheckVersion(module.Version{Path: "example.com/M", Version: version}); (got != nil) != want {
 			t.Errorf("CheckVersion(%s) = %v", version, got)
@@ -171,7 +168,7 @@ func TestListOmitsExactlyThePurgedVersions(t *testing.T) {
 	if _, err := s.Write([]purge.Name{{Name: "example.com/!m/@v/v1.1.0.zip"}}, false, ""); err != nil {
 		t.Fatal(err)
 	}
-	check("v1.0.0-rc.1\nv1.0.0\n") // what has no zip is no version
+	check("v1.0.0-rc.1\nv1.0.0\n") // purging only the zip hides the version
 	write(t, s, "example.com/M", "v1.0.0-rc", true)
 	check("v1.0.0-rc\nv1.0.0-rc.1\nv1.0.0\n")
 	write(t, s, "example.com/M", "", false)
@@ -228,7 +225,7 @@ func TestPurgeExpiresAfter30DaysButIsRetained(t *testing.T) {
 		if news := merge(t, fresh, decode(t, old...)...); len(news) != 0 {
 			t.Errorf("known tombstones were added again: %v", news)
 		}
-		write(t, s, "example.com/other", "v1.0.0", false) // makes anew what is looked up
+		write(t, s, "example.com/other", "v1.0.0", false) // rebuilds the lookup rules
 		if s.Purged(dir + "v1.0.0.zip") {
 			t.Error("it is purged after 31 days")
 		}
@@ -242,8 +239,7 @@ func TestPurgeExpiresAfter30DaysButIsRetained(t *testing.T) {
 	})
 }
 
-// The oldest purges that have ended make room for new ones, and do not come back from nodes
-// that drop them later.
+// Evicted tombstones must not return from nodes that still have them.
 func TestFullSetEvictsTheOldestExpiredTombstones(t *testing.T) {
 	t.Parallel()
 	s := purge.NewSet()
@@ -318,8 +314,8 @@ func TestInvalidModulesAndNamesAreRejected(t *testing.T) {
 	}
 }
 
-// FuzzDecode reads what another member may send: nothing of it may panic, and what is taken
-// is within bounds and comes back as it was.
+// FuzzDecode checks that Decode never panics, and that an accepted tombstone is within the limits
+// and survives a round trip.
 func FuzzDecode(f *testing.F) {
 	s := purge.NewSet()
 	if _, err := s.Write([]purge.Name{{Name: "a.b/c/@v/", Prefix: true}, {Name: "a.b/c/@latest"}}, false, "words"); err != nil {

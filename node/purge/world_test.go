@@ -18,7 +18,7 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// world is a cluster of Keepers, in a bubble of virtual time.
+// cluster is a set of Keepers for use in a synctest bubble.
 type cluster struct {
 	*clustertest.Cluster
 
@@ -26,7 +26,7 @@ type cluster struct {
 	dir string
 }
 
-// keeper is one life of a node.
+// keeper is one run of a node, from start to stop.
 type keeper struct {
 	*purge.Keeper
 
@@ -41,7 +41,7 @@ func newCluster(t *testing.T, ids ...string) *cluster {
 	return &cluster{Cluster: clustertest.New(t, ids...), t: t, dir: t.TempDir()}
 }
 
-// start begins a life of a node on a disk, with what its file has.
+// start starts a node on disk d, restoring its tombstones from its file.
 func (w *cluster) start(id string, d *disk, options ...func(*purge.Config)) *keeper {
 	w.t.Helper()
 	log := slog.New(slog.NewTextHandler(w.t.Output(), nil)).With("node", id)
@@ -63,7 +63,8 @@ func (w *cluster) start(id string, d *disk, options ...func(*purge.Config)) *kee
 	return k
 }
 
-// disk outlives the processes of a node. It holds its users to what the real one demands.
+// disk is a fake purge.Disk that survives node restarts. It checks that objects are blocked before
+// they are deleted, as the real store requires.
 type disk struct {
 	*store.Mem
 
@@ -126,7 +127,8 @@ func (d *disk) PurgeObject(_ context.Context, name string) (store.Purged, error)
 	return store.Purged{}, d.err
 }
 
-// mayRemove demands that what is removed is kept away, unless its purge has ended.
+// checkBlocked fails the test if example is deleted without being blocked, unless the tombstone for
+// n has expired.
 func (d *disk) checkBlocked(n purge.Name, example string) {
 	if known, _ := d.set.Get(n); !d.set.Purged(example) && time.Since(known.Made) < 30*24*time.Hour {
 		d.t.Errorf("%q was deleted before it was blocked", n.Name)

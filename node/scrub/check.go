@@ -17,20 +17,20 @@ import (
 )
 
 const (
-	// An object is due between earliest and latest of the Period after its last check.
+	// An object is due between minAge and maxAge after its last check, depending on its name.
 	minAge, maxAge = Period * 6 / 10, Period * 8 / 10
-	// startPause leaves a process alone that has just begun.
+	// startDelay is the minimum time from startup to the first background pass.
 	startDelay    = 5 * time.Minute
-	idleInterval  = time.Hour // when little is due: choosing reads the index
-	batchSize     = 4096      // objects chosen at a time
-	saveBatchSize = 256       // checks that are kept at a time
+	idleInterval  = time.Hour // between passes when few objects are due; each pass scans the index
+	batchSize     = 4096      // objects selected per index scan
+	saveBatchSize = 256       // check times saved together
 
-	maxSuspects = 1 << 10 // that wait
+	maxSuspects = 1 << 10 // capacity of the Suspect queue
 
-	// How long a scrub rests for each second that it works.
+	// Seconds of sleep per second of work, for background and on-demand scrubs.
 	backgroundSleepRatio, onDemandSleepRatio = 4, 1
-	minSleep                                 = 20 * time.Millisecond // shorter ones are added up
-	maxChunk                                 = 1 << 20               // bytes that the disk reads at a time
+	minSleep                                 = 20 * time.Millisecond // shorter sleeps are accumulated
+	maxChunk                                 = 1 << 20               // upper bound on the bytes per call to pace; the rate limiter's burst
 )
 
 func (s *Scrubber) scrubLoop(ctx context.Context) {
@@ -43,7 +43,7 @@ func (s *Scrubber) scrubLoop(ctx context.Context) {
 	}
 }
 
-// checkDue checks some of what is due, and returns how much was.
+// checkDue checks up to batchSize due objects and returns how many it could check.
 func (s *Scrubber) checkDue(ctx context.Context) (done int) {
 	now := time.Now()
 	b, err := s.cfg.Disk.Unchecked(ctx, now.Add(-minAge), batchSize)
@@ -80,33 +80,34 @@ func isDue(o store.Stale, now time.Time) bool {
 	return now.Sub(o.Checked) >= minAge+time.Duration(spread*float64(maxAge-minAge))
 }
 
-// verdict is what a check has shown.
+// checkResult is the outcome of checking one object, as a metric label.
 type checkResult string
 
 const (
 	resultGood    checkResult = "good"
 	resultCorrupt checkResult = "bad"
-	resultMissing checkResult = "gone"       // there is no such object any more
-	resultSkipped checkResult = "unreadable" // it could not be checked
+	resultMissing checkResult = "gone"       // the object no longer exists
+	resultSkipped checkResult = "unreadable" // the object could not be checked
 )
 
+// pass checks a series of objects at a throttled rate.
 type pass struct {
 	*Scrubber
 
-	limit      *rate.Limiter // of bytes
-	sleepRatio float64       // per time worked
-	workStart  time.Time     // up to here, rests are accounted for
-	sleepDebt  time.Duration // rest not yet taken
-	bytes      int64         // read so far of the present object
+	limit      *rate.Limiter // in bytes per second
+	sleepRatio float64       // sleep time per unit of work time
+	workStart  time.Time     // end of the last sleep
+	sleepDebt  time.Duration // accumulated sleep that has not been taken yet
+	bytes      int64         // bytes read so far from the current object
 	progress   func()        // called after each chunk
-	passed     []string      // found good and not kept yet
+	passed     []string      // names of good objects whose check time is not saved yet
 }
 
 func (s *Scrubber) newPass(limit int64, sleepRatio float64) *pass {
 	return &pass{Scrubber: s, limit: rate.NewLimiter(rate.Limit(limit), maxChunk), sleepRatio: sleepRatio, workStart: time.Now(), progress: func() {}}
 }
 
-// check checks one object. why is what was wrong with a bad one.
+// check checks one object. For resultCorrupt, cause describes the corruption.
 func (p *pass) check(ctx context.Context, o store.Stale) (v checkResult, cause error) {
 	p.bytes = 0
 	err := p.cfg.Disk.Check(ctx, o.Name, func(n int, _ time.Duration) error { return p.pace(ctx, n) })
@@ -116,7 +117,7 @@ func (p *pass) check(ctx context.Context, o store.Stale) (v checkResult, cause e
 	corrupt, isCorrupt := errors.AsType[*store.CorruptError](err)
 	switch {
 	case ctx.Err() != nil:
-		return resultSkipped, nil //nolint:nilerr // the caller sees it, too
+		return resultSkipped, nil //nolint:nilerr // the caller checks ctx itself
 	case err == nil:
 		v = resultGood
 		if p.passed = append(p.passed, o.Name); len(p.passed) >= saveBatchSize {
@@ -134,7 +135,8 @@ func (p *pass) check(ctx context.Context, o store.Stale) (v checkResult, cause e
 	return v, cause
 }
 
-// pace rests after n bytes, for the time that has passed since the last rest.
+// pace sleeps after n bytes were read, long enough to satisfy both the sleep ratio and the rate
+// limit.
 func (p *pass) pace(ctx context.Context, n int) error {
 	p.bytes += int64(n)
 	p.metrics.bytes.Add(float64(n))
@@ -151,12 +153,13 @@ func (p *pass) pace(ctx context.Context, n int) error {
 	return err
 }
 
-// vet shows a hash that is not confirmed to the checksum database: a file may have been
-// put here by hand. It says no more than that about the file when it cannot be asked.
+// checkSumdb looks up an unverified hash in the checksum database, because the file may have been
+// added manually, and quarantines the object on a mismatch. If the database is unavailable, the
+// object passes.
 func (p *pass) checkSumdb(ctx context.Context, o store.Stale) error {
 	t, err := target.Parse(o.Name)
 	if err != nil || o.Verified {
-		return nil //nolint:nilerr // nothing can be said of it
+		return nil //nolint:nilerr // a name that is not a target has no record to look up
 	}
 	_, err = p.cfg.Node.Vet(ctx, t, o.H1)
 	if cache.ReasonOf(err) != cache.Mismatch {
@@ -168,7 +171,7 @@ func (p *pass) checkSumdb(ctx context.Context, o store.Stale) error {
 	return &store.CorruptError{Name: o.Name, Err: err}
 }
 
-// keep remembers what was found good.
+// saveCheckTimes records the check time of the objects that have passed since the last call.
 func (p *pass) saveCheckTimes() {
 	if err := p.cfg.Disk.Checked(time.Now(), p.passed...); err != nil {
 		p.log.Warn("failed to save scrub times", "err", err)
@@ -176,11 +179,11 @@ func (p *pass) saveCheckTimes() {
 	p.passed = p.passed[:0]
 }
 
-// Suspect has an object checked soon, as reading it has failed. It never blocks.
+// Suspect queues a check of an object after a read of it has failed. It never blocks.
 func (s *Scrubber) Suspect(name string) {
 	select {
 	case s.suspects <- name:
-	default: // its turn will come
+	default: // the queue is full; the background scrub will reach the object
 	}
 }
 

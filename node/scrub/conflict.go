@@ -16,33 +16,34 @@ import (
 )
 
 const (
-	maxConflicts          = 1 << 10 // that wait
+	maxConflicts          = 1 << 10 // capacity of the conflict queue
 	conflictRetryInterval = 10 * time.Minute
 	conflictTimeout       = 10 * time.Minute
-	// sameAge is how much the ages of two copies may differ by without one being the
-	// older: two nodes must not come to different ends.
+	// ageTolerance is the difference below which two copies count as equally old. It keeps timing
+	// errors from leading the two nodes to different decisions.
 	ageTolerance = time.Minute
 )
 
-// Ends of conflicts, for metrics.
+// Outcomes of conflicts, as metric labels.
 const (
-	kept      = "kept"      // our copy stays
-	replaced  = "replaced"  // by the other
-	undecided = "undecided" // both stay where they are
-	refused   = "refused"   // upstream has other bytes than were recorded
+	kept      = "kept"      // the local copy won
+	replaced  = "replaced"  // the peer's copy replaced the local one
+	undecided = "undecided" // neither copy was replaced
+	refused   = "refused"   // upstream's content differs from the recorded hash
 )
 
-// conflict is a copy at another node that has other bytes than ours.
+// conflict describes a peer's copy whose content differs from the local one.
 type conflict struct {
 	target target.Target
 	holder string
 	sum    [32]byte
 	h1     string
-	stored int64 // when, in milliseconds since 1970 by our clock
+	stored int64 // when the peer stored it, in Unix milliseconds by the local clock
 }
 
-// Conflict says that another node holds other bytes than this one under the same name.
-// It never blocks: where too much waits, the nodes will compare again.
+// Conflict reports that the node holder has different content for t than this node, and queues a
+// resolution. It never blocks. If the queue is full, the report is dropped, and anti-entropy will
+// find the conflict again.
 func (s *Scrubber) Conflict(t target.Target, holder string, theirs *ringmodv1.Copy) {
 	if len(theirs.GetSha256()) != sha256.Size || !t.Kind.Immutable() || !hasFixedContent(t) {
 		return
@@ -62,7 +63,7 @@ func (s *Scrubber) Conflict(t target.Target, holder string, theirs *ringmodv1.Co
 	}
 }
 
-// resolve ends a conflict and logs how.
+// resolve resolves a conflict, and counts and logs the outcome.
 func (s *Scrubber) resolve(ctx context.Context, c conflict) {
 	limited, cancel := context.WithTimeout(ctx, conflictTimeout)
 	defer cancel()
@@ -74,13 +75,14 @@ func (s *Scrubber) resolve(ctx context.Context, c conflict) {
 	s.log.ErrorContext(ctx, "conflicting replicas compared", "key", c.target.String(), "peer", c.holder, "theirs", fmt.Sprintf("%x", c.sum), "outcome", end, "err", err)
 }
 
-// decide does what a conflict asks for. No end: there is none any more.
+// decide picks the winning copy and acts on the decision. An empty outcome means that the conflict
+// no longer exists.
 func (s *Scrubber) decide(ctx context.Context, c conflict) (end string, err error) {
 	t, name := c.target, c.target.String()
 	err = s.cfg.Disk.Check(ctx, name, func(int, time.Duration) error { return nil })
 	ours, statErr := s.cfg.Disk.Stat(name)
 	switch err = errors.Join(err, statErr); {
-	case errors.Is(err, fs.ErrNotExist), err == nil && ours.SHA256 == c.sum: // what was bad is being repaired
+	case errors.Is(err, fs.ErrNotExist), err == nil && ours.SHA256 == c.sum: // a corrupt local copy is left to the repair queue
 		return "", nil
 	case err != nil:
 		return undecided, err
@@ -99,8 +101,8 @@ func (s *Scrubber) decide(ctx context.Context, c conflict) (end string, err erro
 	return replaced, nil
 }
 
-// yields reports whether theirs is to be preferred to ours. Both nodes must come to the
-// same end, each from its own side.
+// peerWins reports whether the peer's copy should replace the local one. The rule must be
+// symmetric, so that both nodes choose the same copy.
 func (s *Scrubber) peerWins(ctx context.Context, t target.Target, ours store.Entry, c conflict) (bool, error) {
 	var confirmed [2]bool
 	for i, h1 := range []string{ours.H1, c.h1} {
@@ -112,7 +114,7 @@ func (s *Scrubber) peerWins(ctx context.Context, t target.Target, ours store.Ent
 	if confirmed[0] != confirmed[1] {
 		return confirmed[1], nil
 	}
-	older := ours.Stored.Sub(time.UnixMilli(c.stored)) // how much theirs is
+	older := ours.Stored.Sub(time.UnixMilli(c.stored)) // positive if the peer's copy is older
 	if older.Abs() < ageTolerance {
 		return string(c.sum[:]) < string(ours.SHA256[:]), nil
 	}

@@ -18,7 +18,7 @@ import (
 
 func name(i int) string { return fmt.Sprintf("example.com/m%03d/@v/v1.0.0.zip", i) }
 
-// disk is a store whose bytes can be harmed. It reads a MiB in readTime.
+// fakeDisk is an in-memory scrub.Disk whose objects can be corrupted. Reading a MiB takes readTime.
 type fakeDisk struct {
 	t         *testing.T
 	lossFound chan struct{}
@@ -31,11 +31,11 @@ type fakeDisk struct {
 	lost          map[string]store.Loss
 	quarantined   map[string][]byte
 	readOnly      error
-	reads         []string        // names in the order of their checks
-	checks        int             // that run
-	maxChecks     int             // how many may
-	totalReadTime time.Duration   // by checks
-	failing       map[string]bool // cannot be opened
+	reads         []string // names in the order in which they were checked
+	checks        int      // number of running checks
+	maxChecks     int      // more concurrent checks than this fail the test
+	totalReadTime time.Duration
+	failing       map[string]bool // objects that cannot be opened
 }
 
 func newFakeDisk(t *testing.T) *fakeDisk {
@@ -48,7 +48,7 @@ func newFakeDisk(t *testing.T) *fakeDisk {
 
 const chunk = 1 << 20
 
-// put stores any bytes under that name, unless others were lost.
+// put stores data. Like store.Disk, it refuses to replace a lost object with different content.
 func (d *fakeDisk) put(name string, data []byte, p store.Proof) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -68,7 +68,7 @@ func (d *fakeDisk) put(name string, data []byte, p store.Proof) error {
 	return nil
 }
 
-// rot flips a byte.
+// corrupt flips one bit of an object.
 func (d *fakeDisk) corrupt(name string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -76,7 +76,8 @@ func (d *fakeDisk) corrupt(name string) {
 	d.bytes[name][len(d.bytes[name])/2] ^= 1
 }
 
-// fails makes writing fail, nil = not, and the opening of these objects.
+// setFaults sets the error that ReadOnly returns, which may be nil, and makes the named objects
+// fail to open.
 func (d *fakeDisk) setFaults(readOnly error, names ...string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -86,14 +87,13 @@ func (d *fakeDisk) setFaults(readOnly error, names ...string) {
 	}
 }
 
-// read returns what was checked so far.
+// checkedNames returns the names passed to Check so far.
 func (d *fakeDisk) checkedNames() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return slices.Clone(d.reads)
 }
 
-// work is how long checks have read so far.
 func (d *fakeDisk) timeSpentReading() time.Duration {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -12,31 +12,33 @@ import (
 )
 
 const (
-	recentCheckAge = 24 * time.Hour // what was checked since is left out
+	recentCheckAge = 24 * time.Hour // by default, ScrubNow skips objects checked more recently than this
 	reportInterval = time.Second
 )
 
-// Progress is how far a scrub has come.
+// Progress is a progress report from ScrubNow.
 type Progress struct {
 	Objects, Bytes           int64     // checked so far
-	TotalObjects, TotalBytes int64     // to be checked in all, as it looks now
-	Findings                 []Finding // since the last report
+	TotalObjects, TotalBytes int64     // current estimate for the whole scrub
+	Findings                 []Finding // new since the last report
 }
 
-// Finding is an object whose copy was bad.
+// Finding describes a corrupt object.
 type Finding struct {
 	Name     string
-	Text     string // what was wrong with it, and why it is not back
+	Text     string // the corruption and, if it was not repaired, the reason
 	Repaired bool
 }
 
-// ErrBusy says that another operator's scrub runs here.
+// ErrBusy means that another call to ScrubNow is running.
 var ErrBusy = errors.New("a scrub is already running on this node")
 
-// ScrubNow checks at once what was not checked within a day, with all everything, and
-// waits for the repair of what is bad, also of what readers have found. It reads at most rate bytes a second, 0 =
-// Config.Rate. It calls report every second while it works and at the end; an error
-// of report ends it, as ctx does. It needs Run.
+// ScrubNow immediately checks the objects that were not checked in the last day, or every object if
+// all is set. It then waits for a repair attempt on each corrupt object, including those found by
+// reads. rate limits the bytes read per second; 0 means Config.Rate.
+//
+// ScrubNow calls report about once a second and at the end. It stops if report returns an error or
+// ctx is done. Repairs require Run to be running.
 func (s *Scrubber) ScrubNow(ctx context.Context, rate int64, all bool, report func(Progress) error) error {
 	select {
 	case s.busy <- struct{}{}:
@@ -68,7 +70,7 @@ func (s *Scrubber) ScrubNow(ctx context.Context, rate int64, all bool, report fu
 	return err
 }
 
-// now is an operator's scrub.
+// onDemandScrub is the state of one call to ScrubNow.
 type onDemandScrub struct {
 	*pass
 
@@ -78,11 +80,11 @@ type onDemandScrub struct {
 	unreported []*finding
 }
 
-// finding is one that was not reported yet.
+// finding is a Finding that has not been reported yet.
 type finding struct {
 	Finding
 
-	repair *repair // nil: there is none
+	repair *repair // nil if no repair was queued
 }
 
 func (n *onDemandScrub) run(ctx context.Context, before time.Time) error {
@@ -97,7 +99,7 @@ func (n *onDemandScrub) run(ctx context.Context, before time.Time) error {
 		switch {
 		case remaining == 0:
 			return nil
-		case readOnly != nil: // what is checked is not remembered
+		case readOnly != nil: // check times cannot be saved, so the next batch would be the same
 			return fmt.Errorf("%d objects were not checked: %w", remaining, readOnly)
 		case int64(len(b.Oldest)) == b.Objects || done == 0:
 			return fmt.Errorf("%d objects were not checked: %w", remaining, errUnreadable)
@@ -108,7 +110,7 @@ func (n *onDemandScrub) run(ctx context.Context, before time.Time) error {
 
 var errUnreadable = errors.New("they cannot be opened; see the node's log")
 
-// checkAll returns how many it could check.
+// checkAll checks objects and returns how many of them it could check.
 func (n *onDemandScrub) checkAll(ctx context.Context, objects []store.Stale) (done int64) {
 	defer n.saveCheckTimes()
 	for _, o := range objects {
@@ -133,7 +135,7 @@ func (n *onDemandScrub) addFinding(name string, cause error) {
 	f := &finding{Finding: Finding{Name: name, Text: cause.Error()}}
 	if l, err := n.cfg.Disk.Lost(name); err == nil {
 		f.repair = n.enqueueRepair(l)
-	} else if _, err := n.cfg.Disk.Stat(name); err == nil { // a request had it fetched already
+	} else if _, err := n.cfg.Disk.Stat(name); err == nil { // a client request has already fetched it again
 		f.Repaired = true
 	} else {
 		f.Text += "; it will be fetched again on the next request"
@@ -141,7 +143,7 @@ func (n *onDemandScrub) addFinding(name string, cause error) {
 	n.unreported = append(n.unreported, f)
 }
 
-// addLosses has repaired, too, what readers have found bad.
+// addLosses queues repairs and adds findings for the losses that this scrub did not find itself.
 func (n *onDemandScrub) addLosses(ctx context.Context) error {
 	known := make(map[string]bool, len(n.unreported))
 	for _, f := range n.unreported {
@@ -154,14 +156,14 @@ func (n *onDemandScrub) addLosses(ctx context.Context) error {
 	})
 }
 
-// tell reports, when it is time to.
+// maybeReport sends a report if reportInterval has passed since the last one.
 func (n *onDemandScrub) maybeReport() {
 	if time.Since(n.reported) >= reportInterval {
 		n.sendReport()
 	}
 }
 
-// tellNow reports, with the findings whose repair has ended.
+// sendReport reports the progress and the findings whose repair has finished.
 func (n *onDemandScrub) sendReport() {
 	p := n.progress
 	p.Bytes += n.bytes
@@ -177,7 +179,8 @@ func (n *onDemandScrub) sendReport() {
 	n.report(p)
 }
 
-// ended reports whether nothing more becomes of f, and notes what has.
+// finalize reports whether f is ready to be reported. If its repair has finished, it adds the
+// outcome to f, so it must not be called again after returning true.
 func (f *finding) finalize() bool {
 	if f.repair == nil {
 		return true
@@ -198,7 +201,7 @@ func (f *finding) finalize() bool {
 	return true
 }
 
-// finish waits for repairs and reports for the last time.
+// finish keeps reporting until all repairs have finished or ctx is done.
 func (n *onDemandScrub) finish(ctx context.Context) {
 	for ctx.Err() == nil {
 		if n.sendReport(); len(n.unreported) == 0 {

@@ -17,28 +17,28 @@ import (
 
 const (
 	repairWorkers      = 4
-	maxRepairs         = 1 << 14 // that wait; the store knows of more
+	maxRepairs         = 1 << 14 // capacity of the repair queue; further losses wait in the store
 	repairTimeout      = 10 * time.Minute
 	lossPageSize       = 256
-	lossPollInterval   = time.Minute // between looks at what is due again
-	repairDelay        = time.Second // the request that found it bad has it fetched, most of the time
+	lossPollInterval   = time.Minute // how often to look for repairs that are due for a retry
+	repairDelay        = time.Second // the request that found the corruption usually fetches the object first
 	minRetryDelay      = time.Minute
 	maxRetryDelay      = 6 * time.Hour
-	giveUpAfter        = Period           // after the loss
-	commitTimeout      = 15 * time.Second // for what is written behind its readers
+	giveUpAfter        = Period           // measured from the time of the loss
+	commitTimeout      = 15 * time.Second // how long to wait for an asynchronous commit
 	commitPollInterval = 100 * time.Millisecond
 )
 
-// repair is an object that is being got again.
+// repair is one queued or running attempt to restore a lost object.
 type repair struct {
 	loss store.Loss
 	done chan struct{}
-	err  error // once done is closed: why it is not back
+	err  error // the result; valid once done is closed
 }
 
 var errQueueFull = errors.New("the repair queue is full; the repair will run later")
 
-// want has an object repaired, unless it is at it.
+// enqueueRepair queues a repair of l, or returns the one that is already queued or running.
 func (s *Scrubber) enqueueRepair(l store.Loss) *repair {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -52,11 +52,11 @@ func (s *Scrubber) enqueueRepair(l store.Loss) *repair {
 		return r
 	}
 	s.repairs[l.Name] = r
-	s.queue <- r // has room for all that are known
+	s.queue <- r // never blocks, because s.repairs is limited to the channel's capacity
 	return r
 }
 
-// watchLosses has everything repaired that is lost.
+// watchLosses queues repairs periodically and after each new loss, until ctx is done.
 func (s *Scrubber) watchLosses(ctx context.Context) {
 	tick := time.NewTicker(lossPollInterval)
 	defer tick.Stop()
@@ -75,7 +75,7 @@ func (s *Scrubber) watchLosses(ctx context.Context) {
 
 func (s *Scrubber) enqueueDueRepairs(ctx context.Context) error {
 	if s.cfg.Disk.ReadOnly() != nil {
-		return nil //nolint:nilerr // nothing would stay
+		return nil //nolint:nilerr // repaired objects could not be stored
 	}
 	lost := 0
 	err := s.forEachLoss(ctx, func(l store.Loss) {
@@ -114,16 +114,16 @@ func (s *Scrubber) forEachLoss(ctx context.Context, visit func(store.Loss)) erro
 	return context.Cause(ctx)
 }
 
-// Origins of repairs, for metrics.
+// Sources of repairs, as metric labels.
 const (
-	fromClient   = "request" // a request had it fetched meanwhile
+	fromClient   = "request" // a client request fetched the object first
 	fromPeer     = "peer"
-	fromOther    = "peer_other" // other bytes than were recorded
+	fromOther    = "peer_other" // a peer's copy that differs from the recorded hash
 	fromUpstream = "upstream"
 	fromNone     = "failed"
 )
 
-// repair gets an object again, or notes when that is to be tried again.
+// repair makes one attempt to restore an object, and schedules a retry if it fails.
 func (s *Scrubber) repair(ctx context.Context, r *repair) {
 	defer close(r.done)
 	name := r.loss.Name
@@ -142,7 +142,7 @@ func (s *Scrubber) repair(ctx context.Context, r *repair) {
 		s.log.InfoContext(ctx, "repaired", "key", name, "from", origin)
 		return
 	}
-	if len(s.retryAt) < maxRepairs { // after as long again as it is lost
+	if len(s.retryAt) < maxRepairs { // the delay is the age of the loss, so it doubles with each retry
 		s.retryAt[name] = time.Now().Add(min(maxRetryDelay, max(minRetryDelay, time.Since(r.loss.Found))))
 	}
 	if ctx.Err() == nil {
@@ -158,7 +158,7 @@ func (s *Scrubber) restore(ctx context.Context, l store.Loss) (origin string, er
 	if _, err := s.cfg.Disk.Lost(l.Name); errors.Is(err, fs.ErrNotExist) {
 		return fromClient, nil
 	}
-	if err := s.cfg.Disk.ReadOnly(); err != nil { // nothing would stay
+	if err := s.cfg.Disk.ReadOnly(); err != nil { // the object could not be stored
 		return "", err
 	}
 	if s.restoreFromPeer(ctx, t, l) {
@@ -170,11 +170,12 @@ func (s *Scrubber) restore(ctx context.Context, l store.Loss) (origin string, er
 	return fromUpstream, s.fetch(ctx, t, l)
 }
 
-// fixed tells whether an object always has the same bytes. The answer to a lookup holds
-// the tree head of its time.
+// hasFixedContent reports whether all copies of t must be identical. A checksum database lookup is
+// the exception, because it includes the tree head at the time of the request.
 func hasFixedContent(t target.Target) bool { return t.Kind != target.SumdbLookup }
 
-// takeSame takes the recorded bytes from another node, or tells that none has them.
+// restoreFromPeer stores a peer's copy that has the recorded content, or any copy if the content is
+// not fixed. It reports whether it succeeded.
 func (s *Scrubber) restoreFromPeer(ctx context.Context, t target.Target, l store.Loss) bool {
 	var obj *cache.Object
 	var err error
@@ -195,7 +196,8 @@ func (s *Scrubber) restoreFromPeer(ctx context.Context, t target.Target, l store
 	return err == nil
 }
 
-// takeOther takes what another node holds under that name, if nothing speaks against it.
+// adoptDifferentCopy stores a peer's copy that differs from the recorded content, unless the
+// checksum database contradicts it or is unavailable. It reports whether it succeeded.
 func (s *Scrubber) adoptDifferentCopy(ctx context.Context, t target.Target, l store.Loss) bool {
 	if !hasFixedContent(t) {
 		return false
@@ -204,7 +206,7 @@ func (s *Scrubber) adoptDifferentCopy(ctx context.Context, t target.Target, l st
 	if err != nil {
 		return false
 	}
-	if obj.SHA256 == l.SHA256 { // it was no good just now
+	if obj.SHA256 == l.SHA256 { // restoreFromPeer has just failed with this content
 		_ = obj.Body.Close()
 		return false
 	}
@@ -228,8 +230,9 @@ func (s *Scrubber) adoptDifferentCopy(ctx context.Context, t target.Target, l st
 	return err == nil
 }
 
-// fetch gets an object from upstream, by way of the coordinators as any fill: other nodes
-// may have lost their copies of it, too. The store refuses what was not recorded.
+// fetch restores an object from upstream. It goes through the coordinators like any fill, because
+// other nodes may be fetching their lost copies too. The store rejects content that differs from
+// the recorded hash.
 func (s *Scrubber) fetch(ctx context.Context, t target.Target, l store.Loss) error {
 	obj, err := s.cfg.Node.Get(ctx, cache.Request{Target: t, Mode: cache.AllowFill})
 	if err != nil {
@@ -247,7 +250,8 @@ func (s *Scrubber) fetch(ctx context.Context, t target.Target, l store.Loss) err
 	return s.awaitStored(ctx, l.Name)
 }
 
-// awaitStored waits for what is stored behind its readers.
+// awaitStored waits up to commitTimeout for an object to appear in the store. A fill can serve an
+// object before committing it.
 func (s *Scrubber) awaitStored(ctx context.Context, name string) error {
 	for start := time.Now(); ; {
 		_, err := s.cfg.Disk.Stat(name)

@@ -19,7 +19,6 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// TestRepair loses an object to a reader, in each situation of the region.
 func TestRepairPrefersPeersAndFallsBackToUpstream(t *testing.T) {
 	t.Parallel()
 	const object = "example.com/m001/@v/v1.0.0.zip"
@@ -68,8 +67,7 @@ func TestRepairPrefersPeersAndFallsBackToUpstream(t *testing.T) {
 	}
 }
 
-// TestRepairOnAFullDisk says why nothing is repaired, asks no source in vain, and makes up for
-// it when there is room.
+// While the disk is full, the finding must give the reason, and nothing may be fetched.
 func TestRepairIsDeferredWhileTheDiskIsFull(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -92,7 +90,6 @@ func TestRepairIsDeferredWhileTheDiskIsFull(t *testing.T) {
 	})
 }
 
-// TestLostIsTriedAgain repairs at last what no node had, and gives up after 30 days.
 func TestFailedRepairIsRetriedWithBackoffFor30Days(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -118,7 +115,6 @@ func TestFailedRepairIsRetriedWithBackoffFor30Days(t *testing.T) {
 	})
 }
 
-// TestConflict lets another node hold other bytes.
 func TestConflictPrefersTheConfirmedCopyThenTheOlderOne(t *testing.T) {
 	t.Parallel()
 	const object = "example.com/m001/@v/v1.0.0.zip"
@@ -129,7 +125,7 @@ func TestConflictPrefersTheConfirmedCopyThenTheOlderOne(t *testing.T) {
 		confirmed map[string]bool
 		sumdbErr  error
 		theirs    []byte
-		age       time.Duration // of theirs; ours is an hour old
+		age       time.Duration // age of the peer's copy; the local one is an hour old
 		want      string
 	}{
 		{name: "ours is confirmed", confirmed: map[string]bool{hash(ours): true}, age: 2 * time.Hour, want: "kept"},
@@ -153,7 +149,7 @@ func TestConflictPrefersTheConfirmedCopyThenTheOlderOne(t *testing.T) {
 				s := w.run(reg)
 				time.Sleep(time.Hour)
 				sum := sha256.Sum256(data)
-				for range 3 { // it is heard of more than once
+				for range 3 { // duplicate reports must count once
 					s.Conflict(target.MustParse(object), "n2", &ringmodv1.Copy{Target: object, Sha256: sum[:], H1: hash(data), StoredAge: durationpb.New(tt.age)})
 				}
 				settle()
@@ -176,12 +172,11 @@ func TestConflictPrefersTheConfirmedCopyThenTheOlderOne(t *testing.T) {
 	}
 }
 
-// TestConflictsAreBounded floods a scrubber.
 func TestFloodOfConflictsAndSuspectsDoesNotBlockOrFanOut(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
-		w.disk.maxChecks = 2 // of a conflict and of a suspect, one each
+		w.disk.maxChecks = 2 // one check each for the conflict and suspect workers
 		s := w.run(nil)
 		for i := range 5000 {
 			s.Conflict(target.MustParse(name(i)), "n2", &ringmodv1.Copy{Target: name(i), Sha256: make([]byte, 32)})

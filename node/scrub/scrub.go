@@ -52,7 +52,7 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// Disk is what is scrubbed; *store.Disk is one.
+// Disk is the store to scrub. *store.Disk implements it.
 type Disk interface {
 	Checker
 	Losses
@@ -62,14 +62,14 @@ type Disk interface {
 	SetAside(ctx context.Context, name string, cause error) error
 }
 
-// Checker knows what was checked when.
+// Checker verifies objects and tracks when they were last checked.
 type Checker interface {
 	Unchecked(ctx context.Context, before time.Time, limit int) (store.Backlog, error)
 	Check(ctx context.Context, name string, pace func(n int, took time.Duration) error) error
 	Checked(at time.Time, names ...string) error
 }
 
-// Losses knows what was bad and is not back yet.
+// Losses tracks the corrupt objects that await repair.
 type Losses interface {
 	Lost(name string) (store.Loss, error)
 	Losses(from string, limit int) (all []store.Loss, next string, err error)
@@ -77,7 +77,7 @@ type Losses interface {
 	Forget(name string) error
 }
 
-// Node takes what is got again; *node.Node is one.
+// Node fetches, verifies and stores replacement objects. *node.Node implements it.
 type Node interface {
 	Taker
 
@@ -85,40 +85,41 @@ type Node interface {
 	Vet(ctx context.Context, t target.Target, h1 string) (confirmed bool, err error)
 }
 
-// Taker stores objects of other nodes. It closes them.
+// Taker stores objects received from other nodes. Its methods close the object's body.
 type Taker interface {
 	Take(ctx context.Context, t target.Target, obj *cache.Object) error
 	Replace(ctx context.Context, t target.Target, obj *cache.Object) error
 }
 
-// Copies finds copies of the region; *peer.Peers does.
+// Copies finds copies on other nodes in the region. *peer.Peers implements it.
 type Copies interface {
 	Peek(ctx context.Context, t target.Target) (*cache.Object, error)
 	PeekSame(ctx context.Context, t target.Target, sum [32]byte) (*cache.Object, error)
 }
 
-// Nodes is the way to the other nodes; *conns.Set is one.
+// Nodes requests an object from a specific node. *conns.Set implements it.
 type Nodes interface {
 	Get(ctx context.Context, id string, req cache.Request, o wire.Options) (*cache.Object, error)
 }
 
-// Config says what is scrubbed.
+// Config configures a Scrubber.
 type Config struct {
 	Disk   Disk
 	Node   Node
 	Copies Copies
 	Nodes  Nodes
-	// Announce tells a member of an object that is stored here. It must not block.
+	// Announce optionally notifies a member of an object that is stored on this node. It must not
+	// block.
 	Announce func(member, name string)
-	Rate     int64                 // bytes a second; 0 = DefaultRate
-	Metrics  prometheus.Registerer // nil = none
-	Logger   *slog.Logger          // nil = silent
+	Rate     int64                 // read limit in bytes per second; 0 means DefaultRate
+	Metrics  prometheus.Registerer // optional
+	Logger   *slog.Logger          // optional
 }
 
-// DefaultRate is how much may be read per second.
+// DefaultRate is the default read limit in bytes per second.
 const DefaultRate = 50 << 20
 
-// Period is within how long everything is read.
+// Period is the time within which every object is checked.
 const Period = 30 * 24 * time.Hour
 
 // Scrubber scrubs one node. Its methods may be called concurrently.
@@ -127,19 +128,18 @@ type Scrubber struct {
 	log     *slog.Logger
 	metrics *metrics
 
-	busy      chan struct{} // holds a value while an operator's scrub runs
+	busy      chan struct{} // holds a value while ScrubNow runs
 	queue     chan *repair
 	conflicts chan conflict
 	suspects  chan string
 
 	mu         sync.Mutex
-	repairs    map[string]*repair              // that wait or run
-	retryAt    map[string]time.Time            // when a repair that has failed is tried next
-	lastQueued *lru.Cache[conflict, time.Time] // when a conflict was last looked at
+	repairs    map[string]*repair              // queued and running repairs by name
+	retryAt    map[string]time.Time            // when to retry each failed repair
+	lastQueued *lru.Cache[conflict, time.Time] // when each conflict was last queued
 }
 
-// New returns a Scrubber. It does no I/O. It panics when the metrics are registered
-// already.
+// New returns a Scrubber without doing any I/O. It panics if its metrics are already registered.
 func New(cfg Config) *Scrubber {
 	cfg.Rate = cmp.Or(cfg.Rate, DefaultRate)
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
@@ -169,7 +169,7 @@ func (s *Scrubber) Run(ctx context.Context) error {
 	return nil
 }
 
-// serve calls do for each value of queue, until ctx ends.
+// consume calls do for each value received from queue, until ctx is done.
 func consume[T any](ctx context.Context, queue <-chan T, do func(context.Context, T)) {
 	for {
 		select {
@@ -187,7 +187,7 @@ type metrics struct {
 	repairs   *prometheus.CounterVec
 	conflicts *prometheus.CounterVec
 	losses    prometheus.Gauge
-	oldest    atomic.Int64 // unix seconds of the oldest check; 0 = nothing waits
+	oldest    atomic.Int64 // Unix time of the oldest check; 0 if no object has gone unchecked for minAge
 }
 
 func newMetrics(reg prometheus.Registerer) *metrics {

@@ -19,8 +19,8 @@ import (
 
 const day = 24 * time.Hour
 
-// TestEverythingIsReadInTime lets two months pass. Everything is read every 30 days
-// and not much more often; a scrub takes a fifth of the disk's time at most.
+// Over 65 days, each object must be checked every 18 to 30 days, and objects stored together must
+// not all be checked on the same day.
 func TestBackgroundScrubChecksEveryObjectOncePerPeriod(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -60,12 +60,11 @@ func TestBackgroundScrubChecksEveryObjectOncePerPeriod(t *testing.T) {
 	})
 }
 
-// TestScrubRests measures how much of the time a scrub reads.
 func TestScrubNowSleepsAsLongAsItReadsAndObeysTheRate(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		name     string
-		readTime time.Duration // of a MiB
+		readTime time.Duration // per MiB
 		rate     int64
 		want     time.Duration
 	}{
@@ -95,7 +94,7 @@ func TestScrubNowSleepsAsLongAsItReadsAndObeysTheRate(t *testing.T) {
 	}
 }
 
-// TestScrubNowRepairs flips a byte in every other object.
+// Every other object is corrupt, and peers have copies of all but one.
 func TestScrubNowReportsCorruptObjectsAndRepairsThemFromPeers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -155,7 +154,7 @@ func TestScrubNowReportsCorruptObjectsAndRepairsThemFromPeers(t *testing.T) {
 	})
 }
 
-// counted returns the counter with that value of its label.
+// counterValue returns the value of the named counter whose first label has the given value.
 func counterValue(t *testing.T, reg *prometheus.Registry, name, label string) float64 {
 	t.Helper()
 	all, err := reg.Gather()
@@ -204,8 +203,8 @@ func TestScrubNowFailsOnReportErrorTimeoutOrConcurrentScrub(t *testing.T) {
 	})
 }
 
-// TestScrubNowSaysWhatItCouldNotCheck has more objects than are chosen at a time, and a
-// disk that takes no notes.
+// The test stores more than one batch of objects. First the disk cannot save check times, and then
+// one object cannot be opened.
 func TestScrubNowFailsIfObjectsRemainUnchecked(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -229,7 +228,6 @@ func TestScrubNowFailsIfObjectsRemainUnchecked(t *testing.T) {
 	})
 }
 
-// TestUnreadableIsTriedAgain has an object that cannot be opened.
 func TestUnreadableObjectDoesNotCauseABusyRetryLoop(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -244,7 +242,7 @@ func TestUnreadableObjectDoesNotCauseABusyRetryLoop(t *testing.T) {
 	})
 }
 
-// TestUnconfirmedHashIsShown lets a file be put into the folder by hand.
+// A file that was added manually has a hash that the checksum database has not confirmed.
 func TestScrubChecksOnlyUnverifiedHashesAgainstTheSumdb(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -266,7 +264,6 @@ func TestScrubChecksOnlyUnverifiedHashesAgainstTheSumdb(t *testing.T) {
 	})
 }
 
-// TestSuspectIsChecked reports an object whose reading has failed.
 func TestSuspectObjectIsCheckedAndRepairedPromptly(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -22,18 +22,18 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// world is everything around a scrubber: its disk, a node that stores there, other
-// nodes, an upstream, a checksum database.
+// testEnv fakes a scrubber's dependencies: its disk and node, the peers, upstream and the checksum
+// database.
 type testEnv struct {
 	t    *testing.T
 	disk *fakeDisk
 
 	mu        sync.Mutex
-	peers     map[string]map[string][]byte // by node, by name
-	upstream  map[string][]byte            // nil: none
-	confirmed map[string]bool              // hashes; others are wrong
-	sumdbErr  error                        // why it cannot be asked
-	fetched   []string                     // from upstream
+	peers     map[string]map[string][]byte // content by node ID and object name
+	upstream  map[string][]byte            // content by object name
+	confirmed map[string]bool              // hashes that the database confirms; unless nil, it contradicts all others
+	sumdbErr  error                        // if set, the database is unavailable
+	fetched   []string                     // names requested from upstream
 	announced []string
 }
 
@@ -42,7 +42,7 @@ func newTestEnv(t *testing.T) *testEnv {
 	return &testEnv{t: t, disk: newFakeDisk(t), peers: map[string]map[string][]byte{}}
 }
 
-// hash is the h1 of some bytes: those that begin alike have the same.
+// hash returns a fake h1 hash that depends only on the first four bytes of data.
 func hash(data []byte) string { return fmt.Sprintf("h1:%.4s", data) }
 
 func (w *testEnv) putOnPeer(node, name string, data []byte) {
@@ -60,7 +60,7 @@ func object(data []byte) *cache.Object {
 	}
 }
 
-// peek is what other nodes give.
+// peek returns the first peer's copy of t that satisfies match.
 func (w *testEnv) peek(t target.Target, match func([]byte) bool) (*cache.Object, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -80,7 +80,7 @@ func (w *testEnv) PeekSame(_ context.Context, t target.Target, sum [32]byte) (*c
 	return w.peek(t, func(data []byte) bool { return sha256.Sum256(data) == sum })
 }
 
-// Take stores, as a node does. What is held stays.
+// Take stores obj unless the object already exists, as a real node does.
 func (w *testEnv) Take(_ context.Context, t target.Target, obj *cache.Object) error {
 	data, err := io.ReadAll(obj.Body)
 	if _, statErr := w.disk.Stat(t.String()); statErr == nil || err != nil {
@@ -116,7 +116,7 @@ func (w *testEnv) Vet(_ context.Context, _ target.Target, h1 string) (bool, erro
 	}
 }
 
-// nodes are the others by their ids.
+// nodes implements scrub.Nodes with the fake peers.
 type nodes struct{ *testEnv }
 
 func (n nodes) Get(ctx context.Context, id string, req cache.Request, _ wire.Options) (*cache.Object, error) {
@@ -135,7 +135,7 @@ func (n nodes) Get(ctx context.Context, id string, req cache.Request, _ wire.Opt
 	return nil, &cache.Error{Reason: cache.NotCached}
 }
 
-// Get is a fill: from upstream, though a node has it, is what must not be.
+// Get simulates a fill from upstream. It fails the test if a peer has the recorded content.
 func (w *testEnv) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	name := req.Target.String()
 	if obj, err := w.Peek(ctx, req.Target); err == nil {
@@ -150,11 +150,11 @@ func (w *testEnv) Get(ctx context.Context, req cache.Request) (*cache.Object, er
 	if !ok {
 		return nil, &cache.Error{Reason: cache.NotCached, Text: "offline"}
 	}
-	_ = w.disk.put(name, data, store.Proof{H1: hash(data)}) // the caller has its bytes all the same
+	_ = w.disk.put(name, data, store.Proof{H1: hash(data)}) // a fill serves the content even if the store rejects it
 	return object(data), nil
 }
 
-// requests returns what was fetched from upstream.
+// requests returns the names that were requested from upstream.
 func (w *testEnv) requests() []string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -167,7 +167,7 @@ func (w *testEnv) announce(member, name string) {
 	w.announced = append(w.announced, member+" "+name)
 }
 
-// run starts a scrubber, until the test of a bubble ends.
+// run starts a scrubber that runs until the end of the test.
 func (w *testEnv) run(reg prometheus.Registerer) *scrub.Scrubber {
 	s := scrub.New(scrub.Config{
 		Disk: w.disk, Node: w, Copies: w, Nodes: nodes{w}, Announce: w.announce, Metrics: reg, Logger: slog.New(slog.NewTextHandler(w.t.Output(), nil)),
@@ -196,7 +196,8 @@ func (w *testEnv) wantStored(name string, want []byte) {
 	}
 }
 
-// soon waits for what has begun, but not for what is due in days.
+// settle advances the fake clock by a minute, which lets queued work finish without starting a
+// background scrub.
 func settle() {
 	time.Sleep(time.Minute)
 	synctest.Wait()

@@ -10,24 +10,24 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// An object that is in the archive is marked so by
+// An archived object has a mark in the index:
 //
-//	mark = 2 place(4 bytes) sha256(its first 8 bytes) day(4 bytes, since 1970)
+//	mark = 2 urlHash(4 bytes) sha256(first 8 bytes) day(4 bytes, since 1970)
 //
-// so that what is in another archive, or has other bytes, is still to be written, and what somebody
-// has deleted there is missed one day.
+// The mark stops matching when the archive URL or the object's content changes. It also expires, so
+// that an object deleted from the archive is eventually written again.
 const archivedVersion = 2
 
-// A mark counts for 28 to 35 days, so that not all end together.
+// A mark is valid for 28 to 35 days. The jitter keeps marks from expiring together.
 const (
 	markMinDays    = 28
 	markJitterDays = 8
 )
 
-// marks are those of one archive.
+// archiveMarker builds the marks for one archive.
 type archiveMarker struct{ urlHash uint32 }
 
-// newMarks returns the marks of the archive at a URL; nil without one.
+// newArchiveMarker returns nil if url is empty.
 func newArchiveMarker(url string) *archiveMarker {
 	if url == "" {
 		return nil
@@ -37,12 +37,12 @@ func newArchiveMarker(url string) *archiveMarker {
 
 func today() uint32 { return uint32(time.Now().Unix() / (24 * 60 * 60)) }
 
-// of returns the mark of e but for its day.
+// prefix returns the mark for e without the day.
 func (m *archiveMarker) prefix(e *Entry) []byte {
 	return append(binary.LittleEndian.AppendUint32([]byte{archivedVersion}, m.urlHash), e.SHA256[:8]...)
 }
 
-// isArchived reports whether the archive has the bytes of e.
+// isArchived reports whether e has a matching mark that has not expired.
 func (s *snapshot) isArchived(m *archiveMarker, e *Entry) bool {
 	day, ok := bytes.CutPrefix(s.get(bucketArchived, e.Name), m.prefix(e))
 	if !ok || len(day) != 4 {
@@ -53,8 +53,9 @@ func (s *snapshot) isArchived(m *archiveMarker, e *Entry) bool {
 
 var errArchived = errors.New("already archived")
 
-// Unarchived returns, in the order of their names, the objects of module versions that are not known
-// to be in the archive among the next most from a name on, and the name to go on from, "" at the end.
+// Unarchived examines up to limit index entries in name order, starting at from, and returns the
+// module files among them that are not known to be archived. next is the name at which to continue,
+// or "" at the end.
 func (d *Disk) Unarchived(from string, limit int) (entries []Entry, next string, err error) {
 	if d.archive == nil {
 		return nil, "", nil
@@ -69,9 +70,9 @@ func (d *Disk) Unarchived(from string, limit int) (entries []Entry, next string,
 	return slices.DeleteFunc(entries, func(e Entry) bool { return d.purged(e.Name) }), next, err
 }
 
-// IsArchived reports whether an object is held, and known to be in the archive.
+// IsArchived reports whether an object is stored and known to be in the archive.
 func (d *Disk) IsArchived(name string) (archived bool) {
-	_ = d.index.view(func(s *snapshot) error { // what cannot be read is not known
+	_ = d.index.view(func(s *snapshot) error { // an unreadable index counts as not archived
 		e, err := decodeEntry(name, s.get(bucketObjects, name))
 		archived = err == nil && d.archive != nil && s.isArchived(d.archive, &e)
 		return nil
@@ -79,7 +80,7 @@ func (d *Disk) IsArchived(name string) (archived bool) {
 	return archived
 }
 
-// Archived keeps that the archive has these objects. A disk that takes nothing forgets it.
+// Archived records that the given objects are in the archive. It does nothing on a read-only disk.
 func (d *Disk) Archived(entries ...Entry) error {
 	if d.archive == nil || d.ReadOnly() != nil {
 		return nil

@@ -69,8 +69,8 @@ func TestUnarchivedObjectsAreKnownAfterARestart(t *testing.T) {
 	}
 }
 
-// TestWhatTheArchiveLacksIsEvictedLast fills a disk with what is archived and what is not: the
-// latter goes only when a writer has no other room, and never where it may be had nowhere else.
+// Unarchived versions are evicted only when a writer has no other space, and private ones never
+// are.
 func TestUnarchivedVersionsAreEvictedLast(t *testing.T) {
 	t.Parallel()
 	const limit, size = 20 << 20, 1 << 20
@@ -98,7 +98,7 @@ func TestUnarchivedVersionsAreEvictedLast(t *testing.T) {
 			t.Errorf("%s was evicted before the archived versions", version("lacks.example", i))
 		}
 	}
-	for i := range 30 { // more than there is room for: clients come first
+	for i := range 30 { // exceeds the limit, but the writes must still succeed
 		commitVersion(t, d, version("more.example", i), size)
 	}
 	if countObjects(t, d, version("corp.example", 0)) != 3 {
@@ -106,7 +106,7 @@ func TestUnarchivedVersionsAreEvictedLast(t *testing.T) {
 	}
 }
 
-// TestMarksEnd has marks of different days: what somebody has deleted in the archive is to be missed.
+// Marks expire so that objects deleted from the archive are eventually written again.
 func TestArchiveMarksExpire(t *testing.T) {
 	t.Parallel()
 	d, err := OpenDisk(DiskConfig{Dir: t.TempDir(), Inspect: inspectContent, Archive: "s3://one"})

@@ -6,26 +6,25 @@ import (
 	"time"
 )
 
-// Unaudited returns the objects that are wanted and whose last Audited, or when they were
-// stored, lies before a time: at most most of them, the longest ago first. It reads the
-// whole index, in pages.
+// Unaudited returns the matching objects that were last audited, or else stored, before the given
+// time. It lists up to limit of them, oldest first, and scans the whole index.
 func (d *Disk) Unaudited(ctx context.Context, before time.Time, limit int, match func(name string) bool) (Backlog, error) {
 	return d.backlog(ctx, bucketAudits, before, limit, match)
 }
 
-// Audited keeps when upstream was asked about these objects. A disk that takes nothing
-// forgets it.
+// Audited records when the named objects were compared with upstream. It does nothing on a
+// read-only disk.
 func (d *Disk) Audited(at time.Time, names ...string) error {
 	return d.saveTimes(bucketAudits, at, names)
 }
 
-// Used returns when the version of an object was last asked for here, zero for never, and
-// about how often: each use counts half for every day that it lies back.
+// Used returns when the object's module version was last read on this node, or the zero time if it
+// never was. recent is the number of uses, with the weight of each use halving every day.
 func (d *Disk) Used(name string) (last time.Time, recent float64) {
 	version := versionOf(name)
 	unsaved, _ := d.uses.get(version)
 	saved := noUses()
-	_ = d.index.view(func(s *snapshot) error { // one that cannot be read knows of no use
+	_ = d.index.view(func(s *snapshot) error { // an unreadable index counts as no saved uses
 		saved = s.savedUses(version)
 		return nil
 	})

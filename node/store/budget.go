@@ -10,55 +10,58 @@ import (
 )
 
 var (
-	// ErrFull says that an object has no room within the limit.
+	// ErrFull means that an object does not fit within the disk limit.
 	ErrFull = errors.New("disk limit reached")
-	// ErrReadOnly says that the disk takes nothing new for now: it is full or failing.
+	// ErrReadOnly means that the disk is full or failing and currently refuses writes.
 	ErrReadOnly = errors.New("the disk is not writable")
 )
 
 const (
-	// Eviction begins above highMark of the limit and goes on until lowMark.
+	// Eviction starts above highWatermark and stops at lowWatermark. Both are fractions of the
+	// limit.
 	highWatermark = 0.90
 	lowWatermark  = 0.85
-	// spareMark is how far what no client has asked for may fill the disk. It lies below highMark, as more is
-	// written at the same time.
+	// spareWatermark is how far prefetching may fill the disk. It is below highWatermark to leave
+	// space for concurrent writes.
 	spareWatermark = 0.88
-	// overhead is what an object takes beyond its bytes: the rest of its last block
-	// and its entry.
+	// overhead estimates the space an object needs beyond its content: the rest of its last block
+	// and its index entry.
 	overhead = 4 << 10
-	// reserveStep is how much is reserved at a time for what has no known length.
+	// reserveStep is the reservation increment for objects of unknown length.
 	reserveStep = 4 << 20
-	// roomWait is how long a writer waits for eviction to make room.
+	// reserveTimeout is how long a writer waits for eviction to free space.
 	reserveTimeout = 5 * time.Second
-	// crowdedPart of a file system is the least that others should leave.
+	// crowdedDivisor defines a crowded file system: other files leave less than 1/crowdedDivisor of
+	// it.
 	crowdedDivisor = 10
 )
 
-// charge is what an object of size bytes counts as.
+// charge returns the number of bytes that an object of the given size counts against the limit.
 func charge(size int64) int64 { return size + overhead }
 
-// budget holds the disk to its limit: what will be written is reserved before,
-// so that the sum of what is there and what is reserved never exceeds it.
+// budget enforces the disk limit. Writers reserve space before they write, and a reservation is
+// granted only if used plus reserved bytes stay within the limit.
 type budget struct {
 	limit Limit
-	used  func() int64          // bytes on the disk without what is reserved
-	space func() (space, error) // of the file system
-	evict func()                // asks for eviction; must not block
+	used  func() int64          // returns the bytes in use, excluding reservations
+	space func() (space, error) // returns the file system's used and free space
+	evict func()                // requests an eviction pass; must not block
 
 	mu             sync.Mutex
-	reserved       int64          // for objects being written
-	written        int64          // of these bytes, what is on the disk already
-	committing     int64          // of the reserved bytes, those that held may already include
-	requested      int64          // by writers that wait for room
-	nothingToEvict bool           // nothing could be evicted when there was need
-	changed        work.Broadcast // there may be more room
+	reserved       int64          // bytes reserved for writes in progress
+	written        int64          // reserved bytes that are already on disk
+	committing     int64          // reserved bytes that used may already include
+	requested      int64          // bytes that blocked writers are waiting for
+	nothingToEvict bool           // the last eviction pass needed space but freed none
+	changed        work.Broadcast // notified when space may have become available
 }
 
 func newBudget(limit Limit, used func() int64, space func() (space, error), evict func()) *budget {
 	return &budget{limit: limit, used: used, space: space, evict: evict}
 }
 
-// capacity is how much of the file system may be ours at the moment.
+// capacity returns the current limit in bytes, or math.MaxInt64 if there is none. A percentage
+// limit depends on how much space other files use.
 func (b *budget) capacity() int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -74,12 +77,13 @@ func (b *budget) capacityLocked(used int64) int64 {
 	}
 	s, err := b.space()
 	if err != nil {
-		return math.MaxInt64 // the system does not tell what the share would be of
+		return math.MaxInt64 // the file system's size is unknown
 	}
 	return int64(b.limit.Percent / 100 * float64(s.available(used+b.written)))
 }
 
-// crowded tells, for a share, whether others have taken most of the file system.
+// crowded reports whether a percentage limit is set and other files use most of the file system.
+// left is the space that they do not use.
 func (b *budget) crowded() (s space, left int64, crowded bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -91,7 +95,7 @@ func (b *budget) crowded() (s space, left int64, crowded bool) {
 	return s, left, left < s.total()/crowdedDivisor
 }
 
-// share is the limit whatever others use.
+// configuredLimit returns the limit in bytes that applies if no other files use the file system.
 func (b *budget) configuredLimit() int64 {
 	s, err := b.space()
 	if b.limit.Percent == 0 || err != nil {
@@ -100,15 +104,15 @@ func (b *budget) configuredLimit() int64 {
 	return int64(b.limit.Percent / 100 * float64(s.total()))
 }
 
-// taken returns what counts against the limit.
+// taken returns the bytes that count against the limit, and how many of them are reservations.
 func (b *budget) taken() (taken, reserved int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.used() + b.reserved, b.reserved
 }
 
-// reserve takes n bytes, and waits for them while eviction may make room. Else it
-// returns ErrFull.
+// reserve reserves n bytes, waiting up to reserveTimeout for space to be freed. It returns ErrFull
+// if they do not fit.
 func (b *budget) reserve(n int64) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -136,7 +140,8 @@ func (b *budget) reserve(n int64) error {
 	}
 }
 
-// reserveSpare takes n bytes if nothing has to be evicted for them.
+// reserveSpare reserves n bytes only if that would not trigger eviction, and reports whether it
+// did.
 func (b *budget) reserveSpare(n int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -148,11 +153,12 @@ func (b *budget) reserveSpare(n int64) bool {
 	return spare
 }
 
-// waitLocked waits for a change, and reports whether one came before the deadline.
+// waitLocked releases b.mu, waits for space to change and reports whether it did before the
+// deadline.
 func (b *budget) waitLocked(n int64, deadline <-chan time.Time) bool {
 	b.requested += n
 	changed := b.changed.Wait()
-	if !b.nothingToEvict { // else eviction and we would wake each other until the deadline
+	if !b.nothingToEvict { // otherwise this writer and the evictor would wake each other until the deadline
 		b.evict()
 	}
 	b.mu.Unlock()
@@ -168,26 +174,26 @@ func (b *budget) waitLocked(n int64, deadline <-chan time.Time) bool {
 	}
 }
 
-// wrote notes that n reserved bytes are on the disk.
+// wrote records that n reserved bytes have been written to disk.
 func (b *budget) wrote(n int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.written += n
 }
 
-// release gives back what was reserved, of which written bytes are on the disk:
-// they are an object by now, or gone.
+// release ends a reservation whose data has been committed or deleted. written is the total that
+// was passed to wrote for it.
 func (b *budget) release(reserved, written int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.reserved -= reserved
 	b.written -= written
-	b.nothingToEvict = false // what was being written may be an object by now
+	b.nothingToEvict = false // a newly committed object may be evictable
 	b.changed.Notify()
 }
 
-// commit marks n reserved bytes as being committed, until done is called after their release. They
-// count twice for a moment, which must not start an eviction.
+// beginCommit marks n reserved bytes as being committed. They briefly count as both used and
+// reserved, which must not trigger eviction. Call done after releasing them.
 func (b *budget) beginCommit(n int64) (done func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -202,7 +208,7 @@ func (b *budget) beginCommit(n int64) (done func()) {
 	}
 }
 
-// evicted says that something was, or that nothing is left to be.
+// evicted wakes blocked writers after an eviction pass. freed is false if nothing could be evicted.
 func (b *budget) evicted(freed bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -210,8 +216,9 @@ func (b *budget) evicted(freed bool) {
 	b.changed.Notify()
 }
 
-// short returns how many bytes must be evicted for the limit to be kept, or for writers that
-// wait, and a little more, so that not each of them has to; 0 where there is room.
+// shortfall returns how many bytes must be evicted to stay within the limit and satisfy blocked
+// writers, or 0 if there is enough space. It adds 1% of the limit so that the next writers do not
+// block too.
 func (b *budget) shortfall() int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -223,7 +230,8 @@ func (b *budget) shortfall() int64 {
 	return 0
 }
 
-// excess returns how many bytes should be evicted.
+// excess returns how many bytes to evict, or 0 if usage is within highWatermark and blocked writers
+// fit.
 func (b *budget) excess() int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// fakeDisk is what a budget sees of a disk.
+// fakeDisk supplies the callbacks of a budget.
 type fakeDisk struct {
 	used          int64
 	space         space
@@ -50,8 +50,8 @@ func TestPercentageLimitExcludesSpaceUsedByOtherFiles(t *testing.T) {
 	}
 }
 
-// What is reserved and written is the file system's already: it must not be taken for
-// others'.
+// The file system reports a partly written reservation as used space, which must not be attributed
+// to other files.
 func TestPartialWritesDoNotShrinkAPercentageLimit(t *testing.T) {
 	t.Parallel()
 	f := &fakeDisk{used: 100, space: space{used: 100, free: 900}}
@@ -89,7 +89,7 @@ func TestReserveWaitsForRoom(t *testing.T) {
 			t.Error("eviction was not requested")
 		}
 
-		start = time.Now() // another writer holds what is left and keeps it
+		start = time.Now() // the first reservation still holds the remaining space
 		if err := b.reserve(400); !errors.Is(err, ErrFull) || time.Since(start) != reserveTimeout {
 			t.Errorf("got %v after %v, want %v after %v", err, time.Since(start), ErrFull, reserveTimeout)
 		}
@@ -99,19 +99,19 @@ func TestReserveWaitsForRoom(t *testing.T) {
 
 		b.release(200, 0)
 		time.AfterFunc(time.Second, func() { b.evicted(false) })
-		start = time.Now() // nothing is left that could go
+		start = time.Now() // nothing is left to evict
 		if err := b.reserve(600); !errors.Is(err, ErrFull) || time.Since(start) != time.Second {
 			t.Errorf("got %v after %v, want %v after 1 s", err, time.Since(start), ErrFull)
 		}
-		start = time.Now() // it can never fit
+		start = time.Now() // larger than the limit
 		if err := b.reserve(1001); !errors.Is(err, ErrFull) || time.Since(start) != 0 {
 			t.Errorf("got %v after %v, want %v at once", err, time.Since(start), ErrFull)
 		}
 	})
 }
 
-// A writer that waits for another one, while nothing can be evicted, has eviction
-// tried once and again when the other is done.
+// While nothing can be evicted, a writer that waits for another writer's reservation must not
+// request eviction in a loop.
 func TestReserveDoesNotSpin(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

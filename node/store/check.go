@@ -16,26 +16,26 @@ import (
 	"github.com/ringmod/ringmod/internal/table/codec"
 )
 
-// Stale is an object and when it was last compared with its entry in full: by Check, or
-// as it was stored.
+// Stale is an object that is due for a check or an audit. Checked is the time of the last one, or
+// else the time at which the object was stored.
 type Stale struct {
 	Entry
 	Checked time.Time
 }
 
-// Backlog is what waits to be checked.
+// Backlog describes the objects that are due for a check or an audit.
 type Backlog struct {
-	Oldest         []Stale // those that were checked longest ago, that one first
-	Objects, Bytes int64   // of all that wait
+	Oldest         []Stale // the most overdue objects, oldest first
+	Objects, Bytes int64   // totals for all due objects, not only those in Oldest
 }
 
-// Unchecked returns what was not checked since before, at most most objects of it by
-// name. It reads the whole index, in pages.
+// Unchecked returns the objects that were last checked, or else stored, before the given time. It
+// lists up to limit of them, oldest first, and scans the whole index.
 func (d *Disk) Unchecked(ctx context.Context, before time.Time, limit int) (Backlog, error) {
 	return d.backlog(ctx, bucketChecks, before, limit, func(string) bool { return true })
 }
 
-// backlog returns what is wanted of that and was not in a bucket of times since before.
+// backlog implements Unchecked and Unaudited. bucket holds the timestamps.
 func (d *Disk) backlog(ctx context.Context, bucket string, before time.Time, limit int, match func(name string) bool) (Backlog, error) {
 	var b Backlog
 	trim := func() {
@@ -69,15 +69,14 @@ func (d *Disk) backlog(ctx context.Context, bucket string, before time.Time, lim
 	return b, nil
 }
 
-// Checked keeps that Check has found these objects good at a time. A disk that takes
-// nothing forgets it.
+// Checked records when the named objects passed Check. It does nothing on a read-only disk.
 func (d *Disk) Checked(at time.Time, names ...string) error {
 	return d.saveTimes(bucketChecks, at, names)
 }
 
 func (d *Disk) saveTimes(bucket string, at time.Time, names []string) error {
 	if d.ReadOnly() != nil {
-		return nil //nolint:nilerr // as said above
+		return nil //nolint:nilerr // a read-only disk drops the timestamps
 	}
 	value := binary.AppendVarint(nil, at.Unix())
 	writes := make([]*indexWrite, len(names))
@@ -87,13 +86,13 @@ func (d *Disk) saveTimes(bucket string, at time.Time, names []string) error {
 	return d.checkWriteError(d.index.submit(writes...))
 }
 
-// Check reads an object and compares all of it with its entry: size, the CRC-32C of
-// each chunk, SHA-256. After each chunk it calls pace with the bytes and how long they took; an
-// error of pace ends it. The object can be read, replaced and evicted meanwhile.
+// Check reads a whole object and compares it with its index entry: size, CRC-32C of each chunk, and
+// SHA-256. After each chunk, it calls pace with the chunk's size and read time; an error from pace
+// stops the check. The object can be read, replaced and evicted concurrently.
 //
-// A bad copy is looked at a second time, with its name locked, and set aside: a
-// *CorruptError. What is not there is fs.ErrNotExist, and its entry is dropped; neither says
-// anything about when Check ran.
+// After a mismatch, Check locks the name and reads the object again. If it is still corrupt, Check
+// quarantines it and returns a *CorruptError. If the file is missing, Check drops its entry and
+// returns fs.ErrNotExist. Check does not record the check time; see Checked.
 func (d *Disk) Check(ctx context.Context, name string, pace func(n int, took time.Duration) error) error {
 	path, err := d.path("check", name)
 	if err != nil {
@@ -118,7 +117,7 @@ func (d *Disk) Check(ctx context.Context, name string, pace func(n int, took tim
 	return d.handleVerifyError(ctx, name, path, err)
 }
 
-// compare returns a *badCopyError for a file that is not what its entry says.
+// verifyFile returns a *badCopyError if the file does not match its index entry.
 func (d *Disk) verifyFile(ctx context.Context, name, path string, pace func(int, time.Duration) error) error {
 	r, err := d.record(name)
 	if err != nil {
@@ -131,7 +130,7 @@ func (d *Disk) verifyFile(ctx context.Context, name, path string, pace func(int,
 	if err != nil {
 		return d.checkReadError(err)
 	}
-	defer f.Close() //nolint:errcheck // only read
+	defer f.Close() //nolint:errcheck // read-only file
 	readOnce(f)
 	sum, start := sha256.New(), time.Now()
 	err = d.buffers.check(ctx, f, r, func(chunk []byte) error {
@@ -146,9 +145,9 @@ func (d *Disk) verifyFile(ctx context.Context, name, path string, pace func(int,
 	return err
 }
 
-// SetAside puts the copy of an object into the quarantine whose bytes are those of its
-// entry, and whose entry has proven wrong. Nothing is remembered of it. An absent one is
-// no error.
+// SetAside quarantines an object that matches its index entry but whose content has been proven
+// wrong. No Loss is recorded, so different content can replace it. A missing object is not an
+// error.
 func (d *Disk) SetAside(ctx context.Context, name string, cause error) error {
 	path, release, err := d.lockPath(ctx, "check", name)
 	if err != nil {
@@ -158,6 +157,6 @@ func (d *Disk) SetAside(ctx context.Context, name string, cause error) error {
 	if _, err := os.Lstat(path); isMissing(err) {
 		return nil
 	}
-	_ = d.quarantineObject(ctx, name, path, cause) // a *CorruptError always
+	_ = d.quarantineObject(ctx, name, path, cause) // always returns a *CorruptError
 	return d.Forget(name)
 }

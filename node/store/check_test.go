@@ -14,8 +14,8 @@ import (
 
 func noPace(int, time.Duration) error { return nil }
 
-// TestCheckFindsEachFlippedByte flips a byte anywhere in an object that counts as checked,
-// and lets its SHA-256 be another one.
+// The test flips bytes at the start, the end and a chunk boundary, and then changes the SHA-256 in
+// the index.
 func TestCheckDetectsCorruptionAndRecordsALoss(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/a/@v/v1.0.0.zip"
@@ -61,7 +61,6 @@ func TestCheckDetectsCorruptionAndRecordsALoss(t *testing.T) {
 	}
 }
 
-// TestCheckStandsInNobodysWay reads, replaces and removes an object while it is checked.
 func TestCheckDoesNotBlockReadsCommitsOrRemovals(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/a/@v/v1.0.0.zip"
@@ -88,7 +87,7 @@ func TestCheckDoesNotBlockReadsCommitsOrRemovals(t *testing.T) {
 	if err := d.Check(t.Context(), name, noPace); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("an absent one: %v", err)
 	}
-	if got := d.Usage().Quarantined; got != 1 { // the replaced one
+	if got := d.Usage().Quarantined; got != 1 { // the replaced copy
 		t.Errorf("%d copies in quarantine, want 1", got)
 	}
 }
@@ -109,8 +108,7 @@ func TestCheckStopsOnPaceErrorOrCancellation(t *testing.T) {
 	}
 }
 
-// TestUncheckedIsOldestFirst checks objects in pages and asks what is left, also after a
-// restart, and forgets what is gone.
+// Check times must also survive a restart and be deleted with their object.
 func TestUncheckedListsOldestChecksFirst(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
@@ -124,7 +122,7 @@ func TestUncheckedListsOldestChecksFirst(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := d.Checked(day(-5), "a/0"); err != nil { // older than the object
+	if err := d.Checked(day(-5), "a/0"); err != nil { // earlier than the commit, so it is ignored
 		t.Fatal(err)
 	}
 	d.Close()
@@ -153,8 +151,6 @@ func TestUncheckedListsOldestChecksFirst(t *testing.T) {
 	}
 }
 
-// TestLostTakesBackItsOwnBytes wants nothing else in place of a copy that was bad, until
-// told to.
 func TestLostModuleFileRejectsDifferentContentUntilForgotten(t *testing.T) {
 	t.Parallel()
 	const name, record = "example.com/a/@v/v1.0.0.zip", "sumdb/sum.example.com/lookup/example.com/a@v1.0.0"
@@ -183,7 +179,6 @@ func TestLostModuleFileRejectsDifferentContentUntilForgotten(t *testing.T) {
 	}
 }
 
-// TestPurgeForgetsWhatWasLost takes any bytes once an operator has removed the old ones.
 func TestPurgeAllowsNewContentForALostObject(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
@@ -203,7 +198,6 @@ func TestPurgeAllowsNewContentForALostObject(t *testing.T) {
 	}
 }
 
-// TestReplacedIsKept wants the older of two copies in quarantine.
 func TestCommitOfDifferentContentQuarantinesTheOldCopy(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/a/@v/v1.0.0.zip"

@@ -9,16 +9,17 @@ import (
 	"github.com/ringmod/ringmod/internal/table/codec"
 )
 
-// The values of the index. Each is sealed: the payload is followed by the
-// CRC-32C (4 bytes, little endian) of bucket, 0, name, 0 and payload, so that a
-// damaged value, key or page structure never passes for an entry.
+// Index values are sealed: the payload is followed by the CRC-32C (4 bytes, little endian) of
+// bucket, 0, name, 0 and payload. A damaged value, key or page is therefore never mistaken for an
+// entry. The payloads are:
 //
 //	object   = 2 size(uvarint) stored h1(string) verified(1 byte) sha256(32 bytes) crc32c(4 bytes each)
 //	key      = 1 digest(8 bytes, little endian) size(uvarint) stored
 //	document = 1 fetched etag(string) last_modified(string) source(string) body(rest)
 //
-// Package codec defines times and strings. An object has one crc32c, little endian, for each begun chunk of chunkSize bytes;
-// verified is 0 or 1. Objects of version 1 have no such byte.
+// Package codec defines the encoding of times and strings. An object has one little-endian crc32c
+// per chunk of chunkSize bytes, including a final partial chunk. verified is 0 or 1, and is absent
+// in version 1.
 const (
 	documentVersion = 1
 	keyVersion      = 1
@@ -31,7 +32,7 @@ var errCodec = errors.New("invalid index entry")
 
 func castagnoli() *crc32.Table { return crc32.MakeTable(crc32.Castagnoli) }
 
-// record is what the index knows of an object.
+// record is an object's full index entry.
 type record struct {
 	Entry
 	sums []uint32 // CRC-32C of each chunk
@@ -74,12 +75,12 @@ func (r *record) encode() []byte {
 	return b
 }
 
-// write returns what puts r into the index.
+// write returns the index write that stores r.
 func (r *record) write() *indexWrite {
 	return &indexWrite{bucket: bucketObjects, name: r.Name, value: seal(bucketObjects, r.Name, r.encode())}
 }
 
-// decodeRecord copies what it keeps of b.
+// decodeRecord decodes an object payload. The result does not alias b.
 func decodeRecord(name string, b []byte) (*record, error) {
 	d := codec.Decoder{Rest: b}
 	r := &record{Entry: readEntry(&d, name, d.Version(objectVersion) > 1)}
@@ -93,7 +94,7 @@ func decodeRecord(name string, b []byte) (*record, error) {
 	return r, nil
 }
 
-// decodeEntry is decodeRecord without the sums.
+// decodeEntry is like decodeRecord but skips the chunk checksums.
 func decodeEntry(name string, b []byte) (Entry, error) {
 	d := codec.Decoder{Rest: b}
 	e := readEntry(&d, name, d.Version(objectVersion) > 1)
@@ -112,7 +113,7 @@ func encodeDocument(doc Document) []byte {
 	return append(b, doc.Body...)
 }
 
-// decodeDocument copies what it keeps of b.
+// decodeDocument decodes a document payload. The result does not alias b.
 func decodeDocument(b []byte) (Document, error) {
 	d := codec.Decoder{Rest: b}
 	d.Version(documentVersion)

@@ -22,12 +22,11 @@ func TestRecordRoundTripsAndRejectsTruncation(t *testing.T) {
 	}
 }
 
-// What an older version has written stays readable.
 func TestDecodeRecordAcceptsVersion1ButNotFutureVersions(t *testing.T) {
 	t.Parallel()
 	r := &record{Entry: Entry{Name: "a", Size: 3, Proof: Proof{H1: "h1:x"}, Stored: time.Unix(5, 6).UTC(), SHA256: [32]byte{1}}, sums: []uint32{7}}
 	b := r.encode()
-	at := bytes.Index(b, []byte("h1:x")) + len("h1:x") // of the byte that version 1 lacks
+	at := bytes.Index(b, []byte("h1:x")) + len("h1:x") // offset of the verified byte, which version 1 lacks
 	old := append(append([]byte{1}, b[1:at]...), b[at+1:]...)
 	if got, err := decodeRecord("a", old); err != nil || !reflect.DeepEqual(got, r) {
 		t.Errorf("got %+v, %v, want %+v", got, err, r)
@@ -58,8 +57,7 @@ func TestUnsealRejectsAChangedValueOrKey(t *testing.T) {
 	}
 }
 
-// FuzzRecord: whatever decodes is understood completely, so that it survives a
-// second trip.
+// FuzzRecord checks that any record that decodes is consistent and survives a round trip.
 func FuzzRecord(f *testing.F) {
 	f.Add((&record{Entry: Entry{Size: 3, Proof: Proof{H1: "h1:x"}, Stored: time.Unix(5, 6)}, sums: []uint32{7}}).encode())
 	f.Add((&record{}).encode())
@@ -93,10 +91,10 @@ func FuzzDocument(f *testing.F) {
 	})
 }
 
-// FuzzBranchPage: the walks past bbolt end and stay inside the page.
+// FuzzBranchPage checks that tree validation terminates and does not crash on arbitrary pages.
 func FuzzBranchPage(f *testing.F) {
 	pages := make([]byte, 3*256)
-	for _, at := range []int{256, 512} { // each is the other's child
+	for _, at := range []int{256, 512} { // two pages that point to each other
 		binary.LittleEndian.PutUint16(pages[at+8:], branchFlag)
 		binary.LittleEndian.PutUint16(pages[at+10:], 1)
 		binary.LittleEndian.PutUint64(pages[at+pageHeaderSize+8:], uint64(3-at/256))

@@ -15,8 +15,8 @@ import (
 	"testing"
 )
 
-// TestFlippedFile flips one byte of an object's file: first byte, around chunks,
-// last byte; while the store is open and has just served it, and between two runs.
+// The test flips one byte at various offsets of a file that was just served, with and without a
+// restart before the next Open.
 func TestOpenQuarantinesAFileWithAFlippedByte(t *testing.T) {
 	t.Parallel()
 	for _, ext := range []string{"zip", "mod", "info"} {
@@ -55,7 +55,6 @@ func TestOpenQuarantinesAFileWithAFlippedByte(t *testing.T) {
 	}
 }
 
-// TestFlippedWhenSettled flips a byte of a file whose check is being remembered.
 func TestOpenDetectsCorruptionDespiteACachedVerification(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/a/@v/v1.0.0.zip"
@@ -85,7 +84,6 @@ func TestOpenReportsAFileOfTheWrongSizeAsCorrupt(t *testing.T) {
 	}
 }
 
-// TestCheckIsShared opens a file that is not known to be right many times at once.
 func TestConcurrentOpensShareOneVerification(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/a/@v/v1.0.0.zip"
@@ -115,7 +113,7 @@ func TestConcurrentOpensShareOneVerification(t *testing.T) {
 	}
 }
 
-// fill commits n small objects and returns them by name.
+// fill commits n small objects and returns their content by name.
 func fill(t testing.TB, d *Disk, n int) map[string]string {
 	t.Helper()
 	objects := make(map[string]string)
@@ -167,7 +165,7 @@ func TestMissingOrCorruptIndexIsRebuiltFromTheFiles(t *testing.T) {
 			}
 			d = openTest(t, d.dir)
 			for name, data := range objects {
-				want(t, d, name, data) // at once
+				want(t, d, name, data) // readable without waiting for the rebuild
 				break
 			}
 			eventually(t, "the walk is complete", func() bool { return len(walkNames(t, d)) == len(objects) && d.complete() })
@@ -189,7 +187,7 @@ func TestMissingOrCorruptIndexIsRebuiltFromTheFiles(t *testing.T) {
 func TestOpenAdoptsUnindexedFilesOnlyIfInspectAcceptsThem(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
-	eventually(t, "the initial index rebuild is complete", d.complete) // it adopts, too
+	eventually(t, "the initial index rebuild is complete", d.complete) // the rebuild would adopt the files too
 	good, bad := "example.com/a/@v/v1.0.0.mod", "example.com/a/@v/v1.0.1.mod"
 	if err := os.MkdirAll(filepath.Dir(file(d, good)), 0o777); err != nil {
 		t.Fatal(err)
@@ -211,8 +209,8 @@ func TestOpenAdoptsUnindexedFilesOnlyIfInspectAcceptsThem(t *testing.T) {
 	wantCorrupt(t, d, bad)
 }
 
-// TestFlippedIndex flips bytes all over the index, with the store closed and with
-// it open. Whatever it hits, right bytes come back and new objects can be stored.
+// The test flips bits throughout the index, with the store closed and open. Objects must stay
+// readable, and commits must still succeed.
 func TestStoreSurvivesBitFlipsInTheIndex(t *testing.T) {
 	t.Parallel()
 	seed, err := OpenDisk(DiskConfig{Dir: t.TempDir(), Inspect: inspectContent, Place: placeAll})
@@ -287,8 +285,7 @@ func flipIndex(t *testing.T, from string, open bool, off int64, mask byte, objec
 	}
 }
 
-// TestIndexCutWhileOpen takes the mapped file away under bbolt, so that reading it
-// is a memory fault.
+// Truncating bbolt's memory-mapped file turns reads into memory faults.
 func TestIndexTruncatedWhileOpenIsRebuilt(t *testing.T) {
 	t.Parallel()
 	if runtime.GOOS == "windows" {
@@ -309,7 +306,7 @@ func TestIndexTruncatedWhileOpenIsRebuilt(t *testing.T) {
 	}
 }
 
-// TestCycleInIndex points a branch page at itself, which would end the process.
+// A branch page that points to itself would overflow the stack in bbolt.
 func TestIndexWithAPageCycleIsRebuilt(t *testing.T) {
 	t.Parallel()
 	for _, open := range []bool{false, true} {

@@ -16,16 +16,15 @@ import (
 	"time"
 )
 
-// TestCrashPoints ends a commit after each of its steps and looks at what the next
-// process finds.
+// The test stops a commit after each step and checks the store after a restart.
 func TestCrashDuringCommitLeavesACompleteObjectOrNone(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/a/@v/v1.0.0.zip"
 	older, newer := content("old", 300_000), content("new", 200_000)
 	tests := []struct {
 		step     string
-		fresh    string // what a commit of a new name leaves, "" for nothing
-		replaced string // what a commit over older leaves
+		fresh    string // expected content if the name was new; "" means absent
+		replaced string // expected content if the commit was replacing older
 	}{
 		{"written", "", older},
 		{"synced", "", older},
@@ -73,7 +72,6 @@ func TestCrashDuringCommitLeavesACompleteObjectOrNone(t *testing.T) {
 	}
 }
 
-// TestFailedSteps lets each step of a commit fail: the older object stays.
 func TestCommitThatFailsBeforeIndexingKeepsTheOldObject(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
@@ -97,7 +95,7 @@ func TestCommitThatFailsBeforeIndexingKeepsTheOldObject(t *testing.T) {
 	}
 }
 
-// TestRenameFails puts a folder where the object should go.
+// A directory at the object's path makes the rename fail.
 func TestFailedRenameRollsBackTheIndexEntry(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
@@ -115,8 +113,8 @@ func TestFailedRenameRollsBackTheIndexEntry(t *testing.T) {
 
 const killDirEnv = "STORE_TEST_KILL_DIR"
 
-// TestKilledChild is the process that TestKill kills: it commits and removes
-// until it is dead, and prints what is done.
+// TestKilledChild is the child process for runAndKill. It commits objects and prints their names
+// until it is killed.
 func TestKilledChild(t *testing.T) {
 	t.Parallel()
 	dir := os.Getenv(killDirEnv)
@@ -148,8 +146,8 @@ func TestKilledChild(t *testing.T) {
 	wg.Wait()
 }
 
-// TestKill kills a busy process at random moments: what was reported as
-// committed is there, everything else is whole or absent.
+// The test kills a busy process at random times. Every object reported as committed must be
+// present, and every other object must be complete or absent.
 func TestCommittedObjectsSurviveAKill(t *testing.T) {
 	t.Parallel()
 	rounds := 300
@@ -159,7 +157,7 @@ func TestCommittedObjectsSurviveAKill(t *testing.T) {
 	dir := t.TempDir()
 	total := 0
 	for round := range rounds {
-		trigger := []string{"ready", "done"}[round%2] // the first commit is long in coming on a busy machine
+		trigger := []string{"ready", "done"}[round%2] // on a busy machine, a kill timed from "ready" may precede every commit
 		done := runAndKill(t, dir, trigger, time.Duration(rand.IntN(60))*time.Millisecond)
 		total += len(done)
 		d := openTest(t, dir)
@@ -183,8 +181,8 @@ func TestCommittedObjectsSurviveAKill(t *testing.T) {
 	}
 }
 
-// runAndKill kills the process some time after a line that begins with from, and returns the
-// names that were committed.
+// runAndKill starts a child process and kills it the given time after it prints a line that starts
+// with trigger. It returns the names that the child committed.
 func runAndKill(t *testing.T, dir, trigger string, after time.Duration) []string {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestKilledChild$")
@@ -204,9 +202,9 @@ func runAndKill(t *testing.T, dir, trigger string, after time.Duration) []string
 			t.Errorf("child: %s", reason)
 		}
 		if strings.HasPrefix(line, trigger) {
-			trigger = "\n" // is in no line
+			trigger = "\n" // matches no further line
 
-			time.AfterFunc(after, func() { cmd.Process.Kill() }) //nolint:errcheck // it may have ended by itself
+			time.AfterFunc(after, func() { cmd.Process.Kill() }) //nolint:errcheck // it may already have exited
 		}
 		if name, ok := strings.CutPrefix(line, "done "); ok {
 			done = append(done, name)
@@ -216,8 +214,8 @@ func runAndKill(t *testing.T, dir, trigger string, after time.Duration) []string
 	return done
 }
 
-// checkAllFiles checks that each file below objects is whole, without the help of
-// the store, and that nothing had to be set aside.
+// checkAllFiles reads the object files directly to check that each is complete, and checks that the
+// quarantine is empty.
 func checkAllFiles(t *testing.T, d *Disk) {
 	t.Helper()
 	err := filepath.WalkDir(d.dirs.root, func(path string, e fs.DirEntry, err error) error {
@@ -238,8 +236,8 @@ func checkAllFiles(t *testing.T, d *Disk) {
 	}
 }
 
-// TestWhatIsWholeSurvivesAKill ends a commit after each of its steps, when readers may have had all of the
-// object. The next process has it, unless its bytes have suffered.
+// The test calls Survive and then stops the commit after each step. The next process must recover
+// the object, unless the temporary file is corrupt.
 func TestSurviveRecoversAnInterruptedCommit(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/a/@v/v1.0.0.zip"

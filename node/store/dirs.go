@@ -10,14 +10,14 @@ import (
 	"github.com/ringmod/ringmod/internal/sysfile"
 )
 
-// dirs makes folders that outlive a power cut.
+// dirs creates directories that survive a power failure.
 //
-// A folder that exists is not yet a durable one: it may have been made without syncing
-// its parent, also by a process that was killed before. So each is synced into its
-// parent once in the life of the process, or twice by commits at the same time.
+// An existing directory is not necessarily durable: it may have been created without syncing its
+// parent, possibly by a process that was then killed. Each process therefore syncs the parent of
+// every directory that it commits to, and caches the result.
 type dirs struct {
-	root    string                       // exists and is durable
-	durable *lru.Cache[string, struct{}] // forgetting costs fsyncs only
+	root    string                       // assumed to exist and be durable
+	durable *lru.Cache[string, struct{}] // a cache miss only costs extra fsyncs
 }
 
 func newDirs(root string) *dirs {
@@ -25,13 +25,13 @@ func newDirs(root string) *dirs {
 	return &dirs{root: root, durable: durable}
 }
 
-// ensure makes dir, which is root or below it, and makes it durable.
+// ensure creates dir if necessary and makes it durable. dir must be root or a descendant of it.
 func (d *dirs) ensure(dir string) error {
 	if dir == d.root {
 		return nil
 	}
 	if d.durable.Contains(dir) {
-		if _, err := os.Lstat(dir); err == nil { // else it was removed by hand
+		if _, err := os.Lstat(dir); err == nil { // it may have been deleted externally
 			return nil
 		}
 	}
@@ -39,7 +39,7 @@ func (d *dirs) ensure(dir string) error {
 	if err := d.ensure(parent); err != nil {
 		return err
 	}
-	if err := os.MkdirAll(dir, 0o777); err != nil { // all: even root may have been removed
+	if err := os.MkdirAll(dir, 0o777); err != nil { // even root may have been deleted
 		return err
 	}
 	if err := sysfile.SyncFolder(parent); err != nil {

@@ -22,83 +22,80 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 )
 
-// format is the number of the layout below the data directory. Raise it when
-// an older ringmod would harm what is there.
+// format is the version of the data directory layout. Increment it when an older ringmod would
+// damage the new layout.
 const format = 1
 
-// DiskConfig says where a Disk is and how it judges files.
+// DiskConfig configures a Disk.
 type DiskConfig struct {
-	// Dir is the data directory; made when missing. Required.
+	// Dir is the data directory, which is created if necessary. It is required.
 	Dir string
-	// Inspect checks the content of a file that has no index entry (index lost,
-	// file restored by hand) and returns what is known of it then. An error
-	// means that the content is wrong: the file is set aside. It may move f's
-	// offset and must not close it. nil accepts nothing.
+	// Inspect verifies a file that has no index entry, because the index was lost or the file was
+	// restored manually, and returns its Proof. If it returns an error, the file is quarantined. It
+	// may seek in f but must not close it. If nil, all such files are quarantined.
 	Inspect func(name string, f *os.File) (Proof, error)
-	// Limit is how much the folder may take; none where it is zero.
+	// Limit bounds the size of the data directory. The zero value means no limit.
 	Limit Limit
-	// Purged tells which objects and documents must not be here; nil: there are none.
-	// They are absent, whatever is on the disk, and are not stored (ErrPurged). It is
-	// asked very often, also with locks held, and must not use the Disk.
+	// Purged optionally reports whether an object or document is purged. A purged name is treated
+	// as absent even if it is on disk, and storing it fails with ErrPurged. Purged is called very
+	// often, sometimes with locks held, and must not call the Disk.
 	Purged func(name string) bool
-	// Class says what an object of a module version is worth when room is needed; nil:
-	// all are Public.
+	// Class returns the eviction class of a module file. If nil, all module files are Public.
 	Class func(name string) Class
-	// Archive is the URL of the archive; "": there is none. What it does not have yet (Archived)
-	// is evicted last, when nothing could be written else, and never if it is Private.
+	// Archive is the URL of the archive, or "" if there is none. Objects not yet reported to
+	// Archived are evicted last, only if writes would otherwise fail, and never if they are
+	// Private.
 	Archive string
-	// Archiving is called when unarchived files are in the way of eviction. It asks for them to be
-	// archived now and reports whether that is worth waiting for. It must not block. nil: never.
+	// Archiving is optionally called when unarchived files hold up eviction. It should request that
+	// they be archived now, and report whether eviction should wait for that. It must not block.
 	Archiving func() bool
-	// Place tells where objects belong, for Sums and Keys; nil: nowhere. It must always
-	// say the same of a name.
+	// Place assigns objects to partitions for Sums and Keys. It must always return the same result
+	// for a name. If nil, no object is in a partition.
 	Place Place
-	// Fault is asked before each step of writing, and before a read ("open", "check", "pulse"):
-	// what it returns is as if the operating system had. For simulations; nil: none.
+	// Fault optionally injects errors in simulations. It is called before each write step and
+	// before the read steps "open", "check" and "pulse". Its error is handled like one from the
+	// operating system.
 	Fault func(step string) error
-	// Logger takes what an operator should know; nil = silent.
+	// Logger is optional.
 	Logger *slog.Logger
 }
 
-// Disk keeps objects as plain files and everything else in one bbolt file:
+// Disk stores objects as plain files and their metadata in one bbolt file:
 //
-//	<dir>/objects/<name>  the objects, in the layout of the go command's download cache:
-//	                      GOPROXY=file://<dir>/objects works, lists included
-//	<dir>/index.db        entries of the objects, their number and bytes, their keys by
-//	                      partition, when their versions were used and they were checked, what
-//	                      was lost, the documents, and the tables of features
-//	<dir>/quarantine/     bad copies, at most 1 GiB, a 20th of the limit or 1000 files, the
-//	                      oldest go first
-//	<dir>/tmp/            objects being written, emptied at start, when those that are whole are stored
-//	<dir>/journal/        small objects that wait to be stored
-//	<dir>/hot/            the HotArea, emptied at start
-//	<dir>/format          number of this layout
+//	<dir>/objects/<name>  objects and version lists, laid out like the go command's download
+//	                      cache, so that GOPROXY=file://<dir>/objects works
+//	<dir>/index.db        object entries, totals, keys by partition, use and check times,
+//	                      losses, documents and feature tables
+//	<dir>/quarantine/     corrupt files, up to 1 GiB, 5% of the limit or 1000 files;
+//	                      the oldest are deleted first
+//	<dir>/tmp/            objects being written; emptied at startup, after complete ones are committed
+//	<dir>/journal/        small objects waiting to be committed
+//	<dir>/hot/            the HotArea; emptied at startup
+//	<dir>/format          the layout version
 //	<dir>/lock            locked by the process that uses the directory
 //
-// The files are what counts. An index that is missing or damaged is replaced by an
-// empty one, and the objects come back into it as they are asked for or
-// found by a walk in the background, after DiskConfig.Inspect has passed them. Its
-// documents and tables are lost.
+// The object files are the source of truth. A missing or corrupt index is replaced by an empty one.
+// Each file is then verified with DiskConfig.Inspect and indexed again, either when it is opened or
+// by a background walk. Documents and tables are lost.
 //
-// What is made outside ringmod below objects is left alone until its name is asked
-// for or the index is rebuilt. Empty folders stay, and count for nothing.
+// Files that other programs add under objects are ignored until they are opened or the index is
+// rebuilt. Empty directories are neither removed nor counted.
 //
 // # Size
 //
-// What is about to be written is reserved within DiskConfig.Limit; what has no room
-// is an ErrFull. Above 90 % of the limit module versions are evicted, all objects of one
-// together, until 85 % are left: by class, and in a class those that were used least, a
-// use counting half for each day that it lies back. Uses are kept in memory and written
-// once a minute. What is being written is never evicted; a reader keeps the file that it has open.
+// Writers reserve space within DiskConfig.Limit and get ErrFull if there is none. Above 90% of the
+// limit, whole module versions are evicted until usage is down to 85%: by Class, and within a class
+// the least used first. The weight of a use halves every day. Uses are counted in memory and saved
+// once a minute. A version that is being written is never evicted, and open files stay readable.
 //
-// A disk that is full or failing takes nothing more (ErrReadOnly) but goes on serving. One
-// that cannot be read is asked for nothing until it can (ErrDead).
+// A full or failing disk refuses writes with ErrReadOnly but still serves reads. An unreadable disk
+// fails reads with ErrDead until it recovers.
 type Disk struct {
 	dir        string
 	inspect    func(name string, f *os.File) (Proof, error)
 	purged     func(name string) bool
 	class      func(name string) Class
-	archive    *archiveMarker // nil: there is none
+	archive    *archiveMarker // nil if there is no archive
 	archiving  func() bool
 	logger     *slog.Logger
 	lock       *os.File
@@ -109,40 +106,40 @@ type Disk struct {
 	buffers    buffers
 	quarantine quarantine
 	hot        *HotArea
-	temps      atomic.Uint64                           // number of temporary files made
-	fault      atomic.Pointer[func(step string) error] // tests stop a commit here, and count checks
+	temps      atomic.Uint64                           // counter for naming temporary files
+	fault      atomic.Pointer[func(step string) error] // DiskConfig.Fault or a test hook; see step
 
 	budget          *budget
 	uses            useTracker
 	health          health
-	unindexed       atomic.Int64 // bytes of objects that a lost index does not know yet
+	unindexed       atomic.Int64 // bytes of files that an index rebuild has not reached yet
 	evicted         [numClasses]evictedCount
-	lastEviction    atomic.Pointer[evictionRecord] // of what was evicted last; nil: nothing was
+	lastEviction    atomic.Pointer[evictionRecord] // nil before the first eviction
 	recentlyEvicted evictedNames
 
 	unarchived     atomic.Int64              // objects evicted before they were archived
-	lastUnarchived atomic.Pointer[time.Time] // when that last happened
-	awaitingSince  time.Time                 // since when writers have waited for the archive; used by evictions only
+	lastUnarchived atomic.Pointer[time.Time] // time of the last such eviction
+	awaitingSince  time.Time                 // when writers started waiting for the archive; used only by evictLoop
 
-	names    work.KeyLock // by name: held while its file and entry may disagree
+	names    work.KeyLock // per object name; held while the file and its index entry may disagree
 	removing sync.Mutex   // held while several names are locked
 
-	// Requests to the goroutines below.
-	rebuild   work.Signal // a walk through the objects
-	evictNow  work.Signal // eviction
-	flush     work.Signal // uses to be written
-	recovered work.Signal // the disk takes new objects again
+	// Signals for the background goroutines and for LossNews.
+	rebuild   work.Signal // requests an index rebuild
+	evictNow  work.Signal // requests an eviction pass
+	flush     work.Signal // requests that uses be saved
+	recovered work.Signal // the disk has become writable again
 
-	lossFound work.Signal // a copy was bad
+	lossFound work.Signal // a Loss was recorded
 
 	cancel  context.CancelFunc
 	running sync.WaitGroup
 	closing sync.Once
 }
 
-// OpenDisk opens the data directory, or makes it. Its errors are made for the
-// terminal: the directory cannot be written, is used by another process or was
-// written by a newer ringmod.
+// OpenDisk opens the data directory, creating it if necessary. It fails if the directory is not
+// writable, is in use by another process or was written by a newer ringmod. The errors are suitable
+// for showing to users.
 func OpenDisk(cfg DiskConfig) (*Disk, error) {
 	d := &Disk{
 		dir: cfg.Dir, inspect: cfg.Inspect, purged: cfg.Purged, logger: cfg.Logger, class: cfg.Class, archive: newArchiveMarker(cfg.Archive), archiving: cfg.Archiving,
@@ -183,8 +180,8 @@ func OpenDisk(cfg DiskConfig) (*Disk, error) {
 	return d, nil
 }
 
-// Close stops the work in the background, waits for writes to the index and lets the directory go.
-// Files that were handed out stay open; commits under way fail with fs.ErrClosed.
+// Close stops background work, waits for index writes and unlocks the directory. Open files stay
+// readable; commits in progress fail with fs.ErrClosed.
 func (d *Disk) Close() error {
 	var err error
 	d.closing.Do(func() {
@@ -225,7 +222,7 @@ func (d *Disk) open(partition Place) error {
 		d.rebuild.Notify()
 	}
 	d.recoverTempFiles()
-	for _, name := range []string{"tmp", "hot"} { // what an earlier process has left
+	for _, name := range []string{"tmp", "hot"} { // delete the previous process's leftovers
 		path := filepath.Join(d.dir, name)
 		if err := errors.Join(os.RemoveAll(path), os.MkdirAll(path, 0o777)); err != nil {
 			return err
@@ -242,7 +239,7 @@ var (
 	errNoDir       = errors.New("not a directory")
 )
 
-// explain puts the usual reasons in words and keeps the cause.
+// explain translates common failures of OpenDisk into clearer errors.
 func explain(err error) error {
 	switch {
 	case errors.Is(err, bolterrors.ErrTimeout):
@@ -295,8 +292,8 @@ func (d *Disk) checkFormat() error {
 	}
 }
 
-// ReplaceFile makes data the content of the file at path, durably: after a crash it has
-// this content or the one before.
+// ReplaceFile atomically and durably writes data to path. After a crash, the file has either the
+// old or the new content.
 func ReplaceFile(path string, data []byte) error {
 	if err := sysfile.WriteAtomic(path, data, 0o644); err != nil {
 		return err
@@ -304,7 +301,7 @@ func ReplaceFile(path string, data []byte) error {
 	return sysfile.SyncFolder(filepath.Dir(path))
 }
 
-// step is called before each thing that can fail.
+// step calls the fault injection hook, if there is one, before the named I/O step.
 func (d *Disk) step(name string) error {
 	if hook := d.fault.Load(); hook != nil {
 		return (*hook)(name)
@@ -312,19 +309,20 @@ func (d *Disk) step(name string) error {
 	return nil
 }
 
-// createTemp makes a file in a folder of the data directory. Its mode lets others read the object later.
+// createTemp creates a file in a subdirectory of the data directory. Unlike os.CreateTemp, it uses
+// a mode that lets other users read the committed object.
 func (d *Disk) createTemp(subdir string) (*os.File, error) {
 	if err := d.step("create"); err != nil {
 		return nil, err
 	}
 	path := filepath.Join(d.dir, subdir, strconv.FormatUint(d.temps.Add(1), 10))
-	if err := os.MkdirAll(filepath.Dir(path), 0o777); err != nil { // the data directory may have been emptied by hand
+	if err := os.MkdirAll(filepath.Dir(path), 0o777); err != nil { // the data directory may have been emptied externally
 		return nil, err
 	}
 	return sysfile.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o666)
 }
 
-// path returns the file of an object.
+// path validates an object name and returns the path of its file.
 func (d *Disk) path(op, name string) (string, error) {
 	if err := checkName(op, name); err != nil {
 		return "", err

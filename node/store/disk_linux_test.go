@@ -11,8 +11,8 @@ import (
 	"testing"
 )
 
-// TestNotWritable opens a read-only folder as a user other than root: on Linux
-// the user that counts for files belongs to the thread.
+// Root ignores permissions, so the test switches to an unprivileged file system user ID, which on
+// Linux is per thread.
 func TestOpenDiskReportsAnUnwritableDirectory(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "data")
@@ -23,7 +23,7 @@ func TestOpenDiskReportsAnUnwritableDirectory(t *testing.T) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		runtime.LockOSThread() // never unlocked: the thread ends with the goroutine
+		runtime.LockOSThread() // never unlocked, so the thread exits with the goroutine
 		for parent := dir; os.Getuid() == 0 && strings.HasPrefix(parent, os.TempDir()+"/"); parent = filepath.Dir(parent) {
 			if err := os.Chmod(parent, 0o555); err != nil {
 				t.Error(err)
@@ -43,8 +43,6 @@ func TestOpenDiskReportsAnUnwritableDirectory(t *testing.T) {
 	}
 }
 
-// TestDiskFull fills a small file system: writes fail with ENOSPC, what is there is
-// served, and after space is freed writes succeed.
 func TestFullFileSystemServesReadsAndRecoversWhenSpaceIsFreed(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

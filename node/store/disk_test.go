@@ -17,7 +17,7 @@ func TestOpenDiskExplainsAnUnusableDirectory(t *testing.T) {
 	tests := []struct {
 		name    string
 		prepare func(dir string) error
-		subpath string // what is opened below dir
+		subpath string // path to open, relative to dir
 		want    string
 	}{
 		{"a file", func(dir string) error { return os.WriteFile(dir+"/f", nil, 0o666) }, "f", "not a directory"},
@@ -90,7 +90,7 @@ func TestOpenDiskDeletesLeftoverTemporaryFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	d.Close()
-	p.(*pending).file.Close() // as the end of a process does
+	p.(*pending).file.Close() // simulate process exit
 	tmp := filepath.Join(d.dir, "tmp")
 	if err := os.MkdirAll(filepath.Join(tmp, "x/y"), 0o777); err != nil {
 		t.Fatal(err)
@@ -107,7 +107,7 @@ func TestExternallyDeletedObjectIsAbsentAndCanBeStoredAgain(t *testing.T) {
 	d := openTest(t, t.TempDir())
 	mustCommit(t, d, "a/b/1", "x")
 	want(t, d, "a/b/1", "x")
-	// Windows refuses to remove a folder while a walk in the background reads it.
+	// Windows refuses to remove a directory while the background walk is reading it.
 	eventually(t, "the directory is removed", func() bool { return os.RemoveAll(file(d, "a")) == nil })
 	wantAbsent(t, d, "a/b/1")
 	if got := walkNames(t, d); len(got) != 0 {
@@ -201,7 +201,7 @@ func BenchmarkOpenHit(b *testing.B) {
 	benchmarkOpen(b, d, func() {})
 }
 
-// BenchmarkOpenUnchecked reads entry and file each time.
+// BenchmarkOpenUnchecked measures Open without a cached verification.
 func BenchmarkOpenUnchecked(b *testing.B) {
 	d := openTest(b, b.TempDir())
 	fill(b, d, 500)

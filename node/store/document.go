@@ -29,8 +29,8 @@ func (d *Disk) Document(name string) (Document, error) {
 	return doc, err
 }
 
-// PutDocument implements Documents. The body of a list is written to its place
-// below objects too, for users of that folder as a GOPROXY.
+// PutDocument implements Documents. A version list is also written to a file under objects, so that
+// the directory works as a GOPROXY.
 func (d *Disk) PutDocument(name string, doc Document) error {
 	path, err := d.path("create", name)
 	if err != nil {
@@ -55,13 +55,13 @@ func (d *Disk) PutDocument(name string, doc Document) error {
 			d.logger.Warn("failed to write version list file", "key", name, "err", err)
 		}
 	}
-	if d.purged(name) { // meanwhile
+	if d.purged(name) { // purged during the write
 		return fmt.Errorf("storing %s: %w", name, d.removePurged(name))
 	}
 	return nil
 }
 
-// derive replaces a file that nothing of ours reads; it may be lost in a crash.
+// writeListFile replaces a version list file. The store never reads it, so it is not synced.
 func (d *Disk) writeListFile(path string, body []byte) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o777); err != nil {
 		return err
@@ -75,7 +75,7 @@ func (d *Disk) writeListFile(path string, body []byte) error {
 		err = d.place(f.Name(), path)
 	}
 	if err != nil {
-		sysfile.Remove(f.Name()) //nolint:errcheck // else the next start does it
+		sysfile.Remove(f.Name()) //nolint:errcheck // leftovers are deleted at startup
 	}
 	return err
 }

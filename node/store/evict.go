@@ -13,17 +13,16 @@ import (
 	lru "github.com/hashicorp/golang-lru/v2"
 )
 
-// Class is what an object is worth: those of a class are evicted only where none of
-// a lower one is left.
+// Class is an object's eviction priority. Lower classes are evicted first.
 type Class uint8
 
-// The classes. What belongs to no module version, such as the records of a checksum
-// database, is Lasting.
+// The classes, in eviction order. Objects that are not part of a module version, such as checksum
+// database records, are Lasting.
 const (
-	Orphaned Class = iota // it should be elsewhere by now
+	Orphaned Class = iota // now belongs to other nodes
 	Public
-	Private // it may be had nowhere else
-	Lasting // small, and the proof for all the rest
+	Private // may not be available anywhere else
+	Lasting // small, and needed to verify other objects
 	numClasses
 )
 
@@ -31,23 +30,23 @@ func (c Class) String() string {
 	return [numClasses]string{"orphaned", "public", "private", "lasting"}[c]
 }
 
-// evictionCheck is how often the disk is looked at without any write: other programs may
-// take what is our share.
+// evictionInterval is how often usage is checked even without writes, because other programs can
+// shrink a percentage limit by filling the file system.
 const evictionInterval = 15 * time.Second
 
-// evictBatch is how many versions are removed in one transaction, and how long their
-// readers may have to wait for it.
+// evictBatch is how many versions are removed together. Their names stay locked for the whole
+// batch, so it also bounds how long readers wait.
 const evictBatch = 64
 
-// version is what is evicted at once.
+// version is the unit of eviction: all objects of one module version, or one other object.
 type version struct {
-	name       string // of versionOf
+	name       string // as returned by versionOf
 	objects    []Entry
 	class      Class
 	score      float64
-	used       time.Time // last, or when it was stored
-	bytes      int64     // charged
-	unarchived bool      // the archive is still to get it
+	used       time.Time // time of the last use or commit
+	bytes      int64     // including overhead
+	unarchived bool      // at least one of its objects is waiting to be archived
 }
 
 func (v *version) compare(w *version) int {
@@ -60,8 +59,8 @@ func (v *version) compare(w *version) int {
 	return cmp.Or(cmp.Compare(v.class, w.class), cmp.Compare(v.score, w.score))
 }
 
-// evictions runs until ctx ends: it keeps the disk within its budget, and what was
-// used in the index.
+// evictLoop keeps the disk within its limit and periodically saves uses to the index, until ctx is
+// done.
 func (d *Disk) evictLoop(ctx context.Context) {
 	check, flush := time.NewTicker(evictionInterval), time.NewTicker(useFlushInterval)
 	defer check.Stop()
@@ -104,7 +103,7 @@ func (d *Disk) evict(ctx context.Context) {
 		if need == 0 {
 			return
 		}
-		if d.hot.shed(need) > 0 { // which may be enough: a commit counts twice for a moment
+		if d.hot.shed(need) > 0 { // recompute the excess, which may be gone now
 			d.budget.evicted(true)
 			continue
 		}
@@ -112,7 +111,7 @@ func (d *Disk) evict(ctx context.Context) {
 		if ctx.Err() != nil || errors.Is(err, errAwaitingArchive) {
 			return
 		}
-		for _, v := range stuck { // others go in their place
+		for _, v := range stuck { // pin them so that the next round picks other versions
 			pinned = append(pinned, v.name)
 			d.uses.pin(v.name)
 		}
@@ -129,8 +128,8 @@ func (d *Disk) evict(ctx context.Context) {
 	}
 }
 
-// evictColdest removes the versions that are worth least, need bytes of them if there are as many,
-// but for those that are used meanwhile, and those that stay.
+// evictColdest evicts the least valuable versions to free need bytes, skipping those that were used
+// after they were selected. stuck lists the versions that could not be removed.
 func (d *Disk) evictColdest(ctx context.Context, need int64) (bytes int64, stuck []*version, err error) {
 	selectedAt := time.Now()
 	candidates, blocked, err := d.coldest(ctx, need)
@@ -167,8 +166,8 @@ func (d *Disk) evictColdest(ctx context.Context, need int64) (bytes int64, stuck
 	return bytes, stuck, err
 }
 
-// evictVersions removes versions. Those stay of which a file cannot be removed though the disk is well: Windows has
-// that while another program reads it.
+// evictVersions removes a batch of versions. stuck lists those with a file that cannot be removed
+// although the disk is healthy, which happens on Windows while another program has the file open.
 func (d *Disk) evictVersions(ctx context.Context, batch []*version) (stuck []*version, err error) {
 	var names []string
 	for _, v := range batch {
@@ -193,7 +192,7 @@ func (d *Disk) evictVersions(ctx context.Context, batch []*version) (stuck []*ve
 	return stuck, err
 }
 
-// evictAll removes files with all that is known of them. What is found missing from then on counts as evicted.
+// evictAll removes the named objects and their index records, and remembers the names for Evicted.
 func (d *Disk) evictAll(ctx context.Context, names []string) error {
 	release, err := d.lockAll(ctx, names)
 	if err != nil {
@@ -213,12 +212,13 @@ func (d *Disk) evictAll(ctx context.Context, names []string) error {
 }
 
 // archiveWait is how long writers wait for the archiver before unarchived public files are evicted.
-// It is shorter than roomWait.
+// It is shorter than reserveTimeout.
 const archiveWait = 3 * time.Second
 
 var errAwaitingArchive = errors.New("waiting for files to be archived")
 
-// awaitsArchive asks for pending files to be archived, and reports whether eviction should wait for that.
+// awaitsArchive requests that pending files be archived, and reports whether eviction should wait
+// for that.
 func (d *Disk) awaitsArchive() bool {
 	if d.archiving == nil || !d.archiving() {
 		return false
@@ -234,8 +234,8 @@ func (d *Disk) awaitsArchive() bool {
 	return time.Since(d.awaitingSince) < archiveWait
 }
 
-// withoutOwed removes unarchived versions from the candidates for eviction. Unless await is set, it
-// keeps as many as waiting writers need.
+// filterUnarchived removes unarchived versions from the eviction candidates. Unless await is set,
+// it leaves in enough of them to cover the budget's shortfall.
 func (d *Disk) filterUnarchived(ctx context.Context, candidates []*version, await bool) []*version {
 	shortfall, objects := d.budget.shortfall(), 0
 	if await {
@@ -255,9 +255,9 @@ func (d *Disk) filterUnarchived(ctx context.Context, candidates []*version, awai
 	return candidates
 }
 
-// coldest returns versions to evict, the one that is worth least first: need bytes of them, if there
-// are as many. It reads the index, in pages, and remembers little more than it returns.
-// blocked reports that there are unarchived versions, and that the others do not free enough.
+// coldest returns enough eviction candidates to free need bytes, if possible, least valuable first.
+// It scans the whole index but keeps little more than the result in memory. blocked reports that
+// there are unarchived versions and that evicting all others would not be enough.
 func (d *Disk) coldest(ctx context.Context, need int64) (candidates []*version, blocked bool, err error) {
 	trim := func() {
 		slices.SortFunc(candidates, (*version).compare)
@@ -292,7 +292,7 @@ func (d *Disk) coldest(ctx context.Context, need int64) (candidates []*version, 
 
 // eachVersion visits the versions in the index, one page at a time.
 func (d *Disk) eachVersion(ctx context.Context, visit func(*version)) error {
-	var last *version // more of it may be on the next page
+	var last *version // its remaining objects may be on the next page
 	for page, err := range scan(ctx, d.index, bucketObjects, "", d.readVersion) {
 		if err != nil {
 			return err
@@ -314,8 +314,8 @@ func (d *Disk) eachVersion(ctx context.Context, visit func(*version)) error {
 	return nil
 }
 
-// Room returns how many bytes the disk can take without evicting a private version or one that was
-// stored or used within about a day. Each object also takes the overhead that is returned.
+// Room returns how many bytes the disk can store without evicting a private version or one that was
+// stored or used within about a day. Each object needs perObject bytes in addition to its size.
 func (d *Disk) Room(ctx context.Context) (bytes, perObject int64, err error) {
 	capacity := d.budget.capacity()
 	if capacity == math.MaxInt64 {
@@ -329,11 +329,11 @@ func (d *Disk) Room(ctx context.Context) (bytes, perObject int64, err error) {
 	})
 	taken, _ := d.budget.taken()
 	_, hot := d.hot.Usage()
-	// Staying below lowMark leaves space for the index to grow.
+	// Staying below lowWatermark leaves space for the index to grow.
 	return int64(lowWatermark*float64(capacity)) + idle - taken + hot, overhead, err
 }
 
-// readVersion returns an object as a version for itself.
+// readVersion decodes an index entry as a version with a single object.
 func (d *Disk) readVersion(s *snapshot, name string, payload []byte) (*version, error) {
 	e, err := decodeEntry(name, payload)
 	unarchived := false
@@ -358,10 +358,11 @@ func (v *version) add(other *version) {
 	}
 }
 
-// mayGo reports whether v is not being written, nor had nowhere else, and adds what only the memory knows of it.
+// isEvictable reports whether v is neither pinned nor both private and unarchived. As a side
+// effect, it sets v's class and adds its unsaved uses.
 func (d *Disk) isEvictable(v *version) bool {
 	unsaved, pinned := d.uses.get(v.name)
-	// A clock that was ahead for a while must not make anything last for ever.
+	// Cap the score, so that uses recorded while the clock was ahead do not protect v forever.
 	u := useStats{v.used, v.score}.merge(unsaved)
 	v.score, v.used = min(u.score, scoreAt(time.Now())+maxScore), u.last
 	if v.class = Lasting; v.name != v.objects[0].Name {
@@ -370,19 +371,19 @@ func (d *Disk) isEvictable(v *version) bool {
 	return !pinned && !(v.unarchived && v.class == Private)
 }
 
-// maxHeat is that of a million uses at this moment.
+// maxScore caps a score, relative to scoreAt(now), at about a million (2^20) uses.
 const maxScore = 20
 
 type evictedCount struct{ objects, bytes atomic.Int64 }
 
-// unusedTime is how long something evicted had not been used, and when that was.
+// evictionRecord holds when a version was evicted and how long it had been unused.
 type evictionRecord struct {
 	at     time.Time
 	unused time.Duration
 }
 
-// noteUnused remembers how long ago v, which is evicted, was of use. A copy that belongs
-// elsewhere says nothing of the room that there is.
+// recordEviction records v as the latest eviction. It ignores orphaned versions, because their idle
+// time does not indicate whether the disk is too small.
 func (d *Disk) recordEviction(v *version) {
 	if v.class != Orphaned {
 		d.lastEviction.Store(&evictionRecord{time.Now(), max(0, time.Since(v.used))})
@@ -390,11 +391,12 @@ func (d *Disk) recordEviction(v *version) {
 }
 
 const (
-	evictedNameTTL  = 24 * time.Hour // what was evicted is remembered that long
-	maxEvictedNames = 1 << 16        // that are remembered, the last ones
+	evictedNameTTL  = 24 * time.Hour // how long an evicted name is remembered
+	maxEvictedNames = 1 << 16        // the oldest names are dropped first
 )
 
-// evictedNames are what was evicted lately, by hash, so that it is not brought back at once.
+// evictedNames maps the name hashes of recently evicted objects to their eviction times, so that
+// replication does not immediately restore them.
 type evictedNames struct{ *lru.Cache[uint64, time.Time] }
 
 func newEvictedNames() evictedNames {
@@ -406,8 +408,9 @@ func (n evictedNames) add(name string) { n.Add(xxhash.Sum64String(name), time.No
 
 func (n evictedNames) forget(name string) { n.Remove(xxhash.Sum64String(name)) }
 
-// Evicted returns when the object of that name was evicted, if that was lately and it
-// was not stored since; else the zero time. A restart forgets.
+// Evicted returns when the named object was evicted, if that was within the last day and it has not
+// been stored since. Otherwise it returns the zero time. The record is bounded and does not survive
+// a restart.
 func (d *Disk) Evicted(name string) time.Time {
 	if at, ok := d.recentlyEvicted.Peek(xxhash.Sum64String(name)); ok && time.Since(at) < evictedNameTTL {
 		return at

@@ -40,7 +40,7 @@ func commitVersion(t testing.TB, d *Disk, version string, size int) {
 	}
 }
 
-// holds returns how many objects of a version are there, by the index.
+// countObjects returns how many of a version's three files Stat finds.
 func countObjects(t testing.TB, d *Disk, version string) int {
 	t.Helper()
 	n := 0
@@ -52,19 +52,19 @@ func countObjects(t testing.TB, d *Disk, version string) int {
 	return n
 }
 
-// settled waits until the worker has nothing left to do.
+// waitForEviction waits until nothing more needs to be evicted.
 func waitForEviction(t testing.TB, d *Disk) {
 	t.Helper()
 	eventually(t, "eviction has finished", func() bool { return d.budget.excess() == 0 })
 }
 
-// bytesBelow returns what files take, as far as their sizes tell.
+// diskUsage returns the space allocated to the files under dir.
 func diskUsage(t testing.TB, dir string) (sum int64) {
 	t.Helper()
 	sizes := map[string]int64{}
 	_ = filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
-		if err != nil || e.IsDir() || strings.HasPrefix(e.Name(), "gone-") { // on Windows, what was removed and is still read
-			return nil //nolint:nilerr // it goes while we look
+		if err != nil || e.IsDir() || strings.HasPrefix(e.Name(), "gone-") { // Windows keeps deleted files under this prefix while they are open
+			return nil //nolint:nilerr // files may be deleted during the walk
 		}
 		if info, err := e.Info(); err == nil {
 			sizes[path] = allocated(info)
@@ -81,8 +81,8 @@ func diskUsage(t testing.TB, dir string) (sum int64) {
 	return sum
 }
 
-// TestNeverAboveTheLimit fills from many sides, with and without lengths, while
-// the files are measured.
+// Writers run concurrently, with and without Reserve, while the test measures the directory. It
+// tolerates an overshoot of one object.
 func TestConcurrentWritesStayWithinTheLimit(t *testing.T) {
 	t.Parallel()
 	const limit, largest = 6 << 20, 700_000
@@ -152,8 +152,7 @@ func fillRandom(t *testing.T, d *Disk, name string, largest int) {
 	}
 }
 
-// TestHotTenthStays fills the disk with twice what it takes while a tenth is
-// read now and then: a scan of what is cold must not push that out.
+// The test writes twice the disk's capacity while regularly reading a tenth of the versions.
 func TestFrequentlyReadVersionsSurviveEviction(t *testing.T) {
 	t.Parallel()
 	const versions, hot, size = 200, 20, 40_000
@@ -217,7 +216,7 @@ func TestEvictionTakesPublicThenPrivateAndSparesSumdbTiles(t *testing.T) {
 			t.Errorf("%d objects of a private version are left while public ones are", n)
 		}
 	}
-	for i := range 60 { // now private ones have to go, too
+	for i := range 60 { // force the eviction of private versions
 		commitVersion(t, d, fmt.Sprintf("corp.example/more%d/@v/v1.0.0", i), size)
 	}
 	waitForEviction(t, d)
@@ -234,7 +233,6 @@ func TestEvictionTakesPublicThenPrivateAndSparesSumdbTiles(t *testing.T) {
 	}
 }
 
-// TestUnusedTimeOfWhatGoes fills a disk a second time hours after the first.
 func TestUsageReportsIdleTimeOfTheLastEvictedVersion(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -266,8 +264,8 @@ func TestUsageReportsIdleTimeOfTheLastEvictedVersion(t *testing.T) {
 	})
 }
 
-// TestUsesOutliveTheProcess reads half of the versions, and sees the other half go
-// in the next process.
+// The test reads half of the versions and restarts with a smaller limit. Only the other half may be
+// evicted.
 func TestUseCountsSurviveARestart(t *testing.T) {
 	t.Parallel()
 	const size, versions = 100_000, 20
@@ -330,7 +328,6 @@ func TestVersionWithAPendingWriteIsNotEvicted(t *testing.T) {
 	want(t, d, "example.com/a/@v/v1.0.0.mod", "x")
 }
 
-// What can never fit is refused at once and costs no other object its place.
 func TestObjectLargerThanTheLimitIsRefusedWithoutEviction(t *testing.T) {
 	t.Parallel()
 	d := openLimited(t, t.TempDir(), 1<<20)
@@ -369,8 +366,6 @@ func TestVersionOfStripsOnlyModuleFileExtensions(t *testing.T) {
 	}
 }
 
-// Heat is a sum, whatever the order, and what is younger by a half-life counts
-// twice.
 func TestUseScoresAddInAnyOrderAndDecayByHalfLife(t *testing.T) {
 	t.Parallel()
 	at := time.Unix(1_800_000_000, 0)
@@ -390,7 +385,8 @@ func TestUseScoresAddInAnyOrderAndDecayByHalfLife(t *testing.T) {
 	}
 }
 
-// Windows has files that cannot be removed while another program reads them; a folder in place of one cannot be anywhere.
+// On Windows, a file cannot be removed while another program has it open. The test simulates that
+// on every platform by replacing a file with a non-empty directory.
 func TestUndeletableFileDoesNotBlockEviction(t *testing.T) {
 	t.Parallel()
 	d := openLimited(t, t.TempDir(), 1<<20)

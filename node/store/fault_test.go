@@ -15,8 +15,8 @@ import (
 	"time"
 )
 
-// TestFaultAtEachStep lets the disk fail at each step of writing: what is there is
-// served, nothing stays reserved or half-written, and a probe ends it.
+// The test injects a disk error at each write step before indexing. Existing objects must still be
+// served, and no reservation or temporary file may be left behind.
 func TestWriteErrorMakesTheDiskReadOnlyUntilAProbeSucceeds(t *testing.T) {
 	t.Parallel()
 	const name, other = "example.com/a/@v/v1.0.0.zip", "example.com/b/@v/v1.0.0.zip"
@@ -25,7 +25,7 @@ func TestWriteErrorMakesTheDiskReadOnlyUntilAProbeSucceeds(t *testing.T) {
 		for _, failing := range []string{"create", "write", "written", "synced", "folders"} {
 			t.Run(fmt.Sprintf("%s %v", failing, errno), func(t *testing.T) {
 				t.Parallel()
-				d := openLimited(t, t.TempDir(), 2<<20) // less than what a full disk must have free
+				d := openLimited(t, t.TempDir(), 2<<20) // smaller than the free space that a full disk needs to recover, which must not prevent recovery
 				mustCommit(t, d, name, older)
 				var broken atomic.Bool
 				broken.Store(true)
@@ -64,18 +64,17 @@ func TestWriteErrorMakesTheDiskReadOnlyUntilAProbeSucceeds(t *testing.T) {
 	}
 }
 
-// syscallError is how package os wraps an errno.
+// syscallError wraps an errno, as the errors of package os do.
 type syscallError struct{ errno syscall.Errno }
 
 func (e *syscallError) Error() string { return "write: " + e.errno.Error() }
 func (e *syscallError) Unwrap() error { return e.errno }
 
-// What is wrong with one object says nothing about the disk.
 func TestErrorSpecificToOneObjectLeavesTheDiskWritable(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
 	mustCommit(t, d, "a/b", "x")
-	for _, name := range []string{"a/b/c", "a"} { // a file and a folder are in the way
+	for _, name := range []string{"a/b/c", "a"} { // these conflict with an existing file and directory
 		if err := commit(t, d, name, "x"); err == nil {
 			t.Errorf("%s was committed", name)
 		}
@@ -109,7 +108,7 @@ func TestWatchHealthReportsEachStateChangeOnce(t *testing.T) {
 	})
 }
 
-// ill is a disk whose steps can be made to fail or hang.
+// faultyDisk is a Disk whose I/O steps can be made to fail or hang.
 type faultyDisk struct {
 	*Disk
 
@@ -132,7 +131,7 @@ func newFaultyDisk(t *testing.T) *faultyDisk {
 	return d
 }
 
-// at makes a step do something, nil nothing.
+// inject runs do at the given step. A nil do removes the fault.
 func (d *faultyDisk) inject(step string, do func() error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -152,7 +151,6 @@ func (d *faultyDisk) wantState(t *testing.T, readOnly, dead bool) {
 	}
 }
 
-// TestDeadDisk lets reading and writing fail or hang, one, the other or both, and end.
 func TestProbesDetectFailingOrHungDisksAndTheirRecovery(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/a/@v/v1.0.0.zip"
@@ -212,8 +210,8 @@ func TestProbesDetectFailingOrHungDisksAndTheirRecovery(t *testing.T) {
 	}
 }
 
-// TestOpenWaitsForACommit has a commit that takes its time: Open of the object meanwhile
-// waits and hears that it goes on, until the disk is found dead.
+// The test holds the name's lock, as a slow commit would. Open must wait and report progress,
+// unless the disk is found dead.
 func TestOpenReportsProgressWhileWaitingForACommit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -253,7 +251,6 @@ func TestOpenReportsProgressWhileWaitingForACommit(t *testing.T) {
 	})
 }
 
-// TestDeadDiskLosesNothing has a disk die under a reader: its copies are not to blame.
 func TestReadErrorQuarantinesAFileOnlyIfTheDiskIsAlive(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/a/@v/v1.0.0.zip"
@@ -269,7 +266,7 @@ func TestReadErrorQuarantinesAFileOnlyIfTheDiskIsAlive(t *testing.T) {
 	if got := files(t, d.quarantine.dir); len(got) != 0 {
 		t.Errorf("quarantine holds %q", got)
 	}
-	d.inject("pulse", nil) // this file alone cannot be read
+	d.inject("pulse", nil) // now only this file is unreadable
 	d.checkReadable(t.Context())
 	wantCorrupt(t, d.Disk, name)
 	d.inject("check", nil)
@@ -278,8 +275,8 @@ func TestReadErrorQuarantinesAFileOnlyIfTheDiskIsAlive(t *testing.T) {
 	}
 }
 
-// TestOthersTakeOurShare lets others fill the file system: what is there is served, and
-// some of what they leave is taken.
+// As other files fill the file system, the disk first reports a problem, then becomes read-only,
+// and recovers once space is freed.
 func TestDiskIsReadOnlyWhileOtherFilesFillTheFileSystem(t *testing.T) {
 	t.Parallel()
 	d, err := OpenDisk(DiskConfig{Dir: t.TempDir(), Limit: Limit{Percent: 50}})
@@ -318,15 +315,15 @@ func TestDiskIsReadOnlyWhileOtherFilesFillTheFileSystem(t *testing.T) {
 	mustCommit(t, d, "a/3", "x")
 }
 
-// TestNewNamesDoNotWaitForTheDisk has a disk hang: what it has is waited for, and of what it hardly has callers learn
-// within a second that the disk does not answer, later ones at once.
+// On a hung disk, the first Open of an unindexed name fails after Patience, and later ones fail
+// immediately. Open of an indexed object waits for the disk.
 func TestOpenOfAnUnindexedNameFailsFastOnAHungDisk(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const name = "example.com/a/@v/v1.0.0.zip"
 		d := newFaultyDisk(t)
 		defer d.Close()
-		time.Sleep(time.Second) // the index is complete
+		time.Sleep(time.Second) // let the initial index rebuild finish
 		mustCommit(t, d.Disk, name, "x")
 		d.checked.Remove(name)
 		recovered := make(chan struct{})
@@ -350,7 +347,7 @@ func TestOpenOfAnUnindexedNameFailsFastOnAHungDisk(t *testing.T) {
 		if took, err := timeOpen(name); took != 5*time.Second || err != nil {
 			t.Errorf("indexed object: %v after %v", err, took)
 		}
-		synctest.Wait() // for what was late
+		synctest.Wait() // let the overdue open finish
 		if took, err := timeOpen("example.com/new/@v/v1.0.0.zip"); took != 0 || !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("after recovery: %v after %v", err, took)
 		}

@@ -18,8 +18,8 @@ func (d *Disk) FirstTimes(versions ...string) (times []int64, err error) {
 	return indexorder.Times(d.Tables(), versions...)
 }
 
-// Firsts returns up to most versions in time order, and the time at which to continue, or 0 at the
-// end. most must exceed the number of versions that share a time.
+// Firsts returns up to limit versions in time order, and the time at which to continue, or 0 at the
+// end. limit must exceed the number of versions that share a time.
 func (d *Disk) Firsts(from int64, limit int) (all []First, next int64, err error) {
 	return indexorder.Scan(d.Tables(), from, limit)
 }
@@ -27,7 +27,7 @@ func (d *Disk) Firsts(from int64, limit int) (all []First, next int64, err error
 // PutFirsts stores or replaces the times of distinct versions. Calls must not overlap.
 func (d *Disk) PutFirsts(all ...First) error { return indexorder.Put(d.Tables(), all...) }
 
-// Finding records that upstream's answer for a cached object has changed.
+// Finding records that upstream's response for a cached object has changed.
 type Finding = findings.Finding
 
 // Finding returns the finding for an object, or fs.ErrNotExist.
@@ -49,7 +49,8 @@ func (d *Disk) DropFinding(name string) error {
 	return findings.Delete(tables{disk: d, ignoreReadOnly: true}, name)
 }
 
-// Findings returns up to most findings in name order, and the name at which to continue, or "" at the end.
+// Findings returns up to limit findings in name order, and the name at which to continue, or "" at
+// the end.
 func (d *Disk) Findings(from string, limit int) (all []Finding, next string, err error) {
 	all, next, err = findings.Scan(d.Tables(), from, limit)
 	return slices.DeleteFunc(all, func(f Finding) bool { return d.purged(f.Name) }), next, err

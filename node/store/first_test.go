@@ -12,7 +12,7 @@ func TestFirstsPagesByTimeAfterARestart(t *testing.T) {
 	d := openTest(t, dir)
 	var all []First
 	for i := range 500 {
-		all = append(all, First{Version: fmt.Sprintf("example.com/m@v1.0.%d", i), Time: int64(1000 + i/2)}) // two at each time
+		all = append(all, First{Version: fmt.Sprintf("example.com/m@v1.0.%d", i), Time: int64(1000 + i/2)}) // two versions share each time
 	}
 	if err := d.PutFirsts(all...); err != nil {
 		t.Fatal(err)

@@ -7,8 +7,7 @@ import (
 	"testing"
 )
 
-// TestFolderEmptiedWhileRunning does what people do to a cache that they want
-// to be rid of.
+// Users sometimes clear a cache by deleting its directories while the process is running.
 func TestWritesSucceedAfterDirectoriesAreDeleted(t *testing.T) {
 	t.Parallel()
 	for _, deleted := range []string{".", "objects", "tmp", "quarantine"} {
@@ -24,7 +23,7 @@ func TestWritesSucceedAfterDirectoriesAreDeleted(t *testing.T) {
 			}
 			t.Cleanup(func() { _ = d.Close() })
 			put(t, d, "example.com/m/@v/v1.0.0.info")
-			// Windows refuses to remove a folder in the moments in which another thread has it open.
+			// Windows refuses to remove a directory while another thread has it open.
 			eventually(t, "the directory is removed", func() bool { return os.RemoveAll(filepath.Join(dir, deleted)) == nil })
 			const name = "example.com/m/@v/v1.1.0.info"
 			put(t, d, name)

@@ -11,17 +11,16 @@ import (
 	"sort"
 )
 
-// brokenError says that the index cannot be used any more.
+// brokenError means that the index file is corrupt and must be replaced.
 type brokenError struct{ cause any }
 
 func (e *brokenError) Error() string { return fmt.Sprintf("index is corrupt: %v", e.cause) }
 
 var errTree = errors.New("invalid B-tree page")
 
-// guard runs fn, which uses bbolt. bbolt trusts its file, which is mapped into
-// memory: with a damaged one it panics or makes the program fault. Both come
-// back as a *brokenError. fn must not call foreign code, whose panics would be
-// swallowed.
+// guard runs fn, which uses bbolt, and converts panics and memory faults to a *brokenError. bbolt
+// trusts its memory-mapped file, so a corrupt file can cause either. fn must not call unrelated
+// code, whose panics would be mistaken for corruption.
 func guard(fn func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
@@ -32,19 +31,21 @@ func guard(fn func() error) (err error) {
 	return fn()
 }
 
-// tree reads the branch pages of one bucket past bbolt, below guard: it panics where one is
-// damaged. A branch page that points at one above it sends bbolt into an endless recursion, and Go
-// ends a process that is out of stack; so the way down is walked here first. bbolt's own Tx.Check
-// runs into the same recursion, on a goroutine that guard does not reach.
+// tree validates the branch pages of one bucket by reading the file directly. Its methods panic on
+// a corrupt page and must run under guard.
 //
-// Page (bbolt's internal/common/page.go), little endian:
+// A branch page that points to an ancestor sends bbolt into infinite recursion, and a stack
+// overflow cannot be recovered, so each path is checked here before bbolt follows it. bbolt's
+// Tx.Check does not help: it recurses the same way, on a goroutine that guard does not cover.
 //
-//	id(8) flags(2) count(2) overflow(4), then for a branch page per child
-//	key offset from here(4) key size(4) child(8)
+// The page layout (bbolt's internal/common/page.go) is little endian:
+//
+//	header:            id(8) flags(2) count(2) overflow(4)
+//	each branch child: key offset from this element(4) key size(4) child(8)
 type tree struct {
 	file     io.ReaderAt
 	pageSize int
-	root     uint64 // 0 where the bucket is stored in its parent's page
+	root     uint64 // 0 if the bucket is stored inline in its parent's page
 	buf      []byte // holds the page that was read last
 }
 
@@ -52,11 +53,11 @@ const (
 	pageHeaderSize    = 16
 	branchFlag        = 1
 	branchElementSize = 16
-	maxDepth          = 32      // 4 KiB pages with keys of maxName bytes reach 2^31 objects
-	maxPages          = 1 << 10 // that one branch page spans
+	maxDepth          = 32      // enough for 2^31 objects with 4 KiB pages and keys of maxName bytes
+	maxPages          = 1 << 10 // limits the pages that one branch node spans, including overflow
 )
 
-// checkPath panics unless the search for key ends.
+// checkPath panics if a search for key would not terminate.
 func (t *tree) checkPath(key []byte) {
 	for id, depth := t.root, 0; id != 0; depth++ {
 		p := t.branch(id)
@@ -70,9 +71,9 @@ func (t *tree) checkPath(key []byte) {
 	}
 }
 
-// check panics unless a walk that begins at key from and ends behind key to ends: no
-// branch page is the child of more than its parent. nil is either end. It reads the branch
-// pages in between, about one page in a hundred.
+// check panics if a cursor moving through the keys between from and to could reach a page twice or
+// exceed maxDepth. A nil key leaves that end unbounded. It reads the branch pages in the range,
+// about 1% of the pages.
 func (t *tree) check(from, to []byte) {
 	if t.root == 0 {
 		return
@@ -84,7 +85,7 @@ func (t *tree) check(from, to []byte) {
 		for _, id := range level {
 			p := t.branch(id)
 			if p == nil {
-				break // the leaves of a tree are all at one level
+				break // all leaves are at the same depth
 			}
 			first, last := p.span(from, to)
 			for i := first; i <= last; i++ {
@@ -99,7 +100,8 @@ func (t *tree) check(from, to []byte) {
 	}
 }
 
-// branch reads a branch page, which is valid until the next read. A page of another kind is nil.
+// branch reads a branch page, which is valid until the next read. It returns nil for other page
+// types.
 func (t *tree) branch(id uint64) branchPage {
 	p := t.read(id, 1)
 	if binary.LittleEndian.Uint16(p[8:])&branchFlag == 0 {
@@ -135,7 +137,7 @@ func (p branchPage) element(i int) []byte { return p[pageHeaderSize+branchElemen
 
 func (p branchPage) child(i int) uint64 { return binary.LittleEndian.Uint64(p.element(i)[8:]) }
 
-// key returns the first key below child i, nil where it lies outside the page.
+// key returns the first key under child i, or nil if the key's offset is outside the page.
 func (p branchPage) key(i int) []byte {
 	e := p.element(i)
 	from := uint64(binary.LittleEndian.Uint32(e))
@@ -146,8 +148,8 @@ func (p branchPage) key(i int) []byte {
 	return e[from:to]
 }
 
-// span returns the children that a walk between two keys comes by; it may look at the
-// one behind the last.
+// span returns the range of children that a cursor visits between two keys, including one extra
+// child at the end, into which the cursor may step.
 func (p branchPage) span(from, to []byte) (first, last int) {
 	last = p.count() - 1
 	if from != nil {
@@ -159,7 +161,7 @@ func (p branchPage) span(from, to []byte) (first, last int) {
 	return first, last
 }
 
-// search returns the child that bbolt looks for key in.
+// search returns the index of the child in which bbolt would look for key.
 func (p branchPage) search(key []byte) int {
 	i := sort.Search(p.count(), func(i int) bool { return bytes.Compare(p.key(i), key) >= 0 })
 	if i > 0 && (i == p.count() || !bytes.Equal(p.key(i), key)) {

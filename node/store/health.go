@@ -20,7 +20,7 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 )
 
-// ErrDead says that the disk cannot be read for now: it fails, or does not answer.
+// ErrDead means that the disk is currently unreadable, because reads fail or hang.
 var ErrDead = errors.New("the disk cannot be read")
 
 const (
@@ -37,14 +37,15 @@ var errReadBack = errors.New("data read back differs from the data written")
 
 type health struct {
 	mu       sync.Mutex
-	writeErr error          // why it takes nothing new; nil: it does
-	readErr  error          // why it cannot be read; nil: it can
-	changed  work.Broadcast // one of them has appeared or disappeared
+	writeErr error          // why the disk is read-only, or nil
+	readErr  error          // why the disk is unreadable, or nil
+	changed  work.Broadcast // notified when either error is set or cleared
 
-	overdue atomic.Int32 // how many callers have gone on without an answer that has not come yet
+	overdue atomic.Int32 // number of opens that timed out and are still running
 }
 
-// set changes one of the two, and reports whether it has appeared or disappeared.
+// set sets or clears field, which is &h.writeErr or &h.readErr, and reports whether the state
+// changed. An error that is already set is not replaced by another.
 func (h *health) set(field *error, cause error) (changed bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -61,10 +62,10 @@ func (h *health) state() (writeErr, readErr error) {
 	return h.writeErr, h.readErr
 }
 
-// ReadOnly returns why the disk takes nothing new, an ErrReadOnly; nil when it does.
-// It is so from the first write that fails because the disk is full or failing, or from a
-// probe that was not written within 10 s, until a probe can be written and read again. There
-// is one every 15 s.
+// ReadOnly returns an error wrapping ErrReadOnly if the disk refuses writes, and nil otherwise. The
+// disk becomes read-only when a write fails because it is full or failing, when a write probe takes
+// more than 10 s, or while it is Dead. It is probed every 15 s and becomes writable again when the
+// probes succeed.
 func (d *Disk) ReadOnly() error {
 	if cause := cmp.Or(d.health.state()); cause != nil {
 		return fmt.Errorf("%w: %w", ErrReadOnly, cause)
@@ -72,9 +73,9 @@ func (d *Disk) ReadOnly() error {
 	return nil
 }
 
-// Dead returns why the disk cannot be read, an ErrDead; nil when it can. It is so while
-// not even a small file of our own can be read from it within 10 s, which is tried every
-// 15 s. Meanwhile all methods return that error at once.
+// Dead returns an error wrapping ErrDead if the disk is unreadable, and nil otherwise. The disk is
+// dead while a probe, run every 15 s, cannot read a small file within 10 s. During that time, Open,
+// Stat and most other reads immediately return this error.
 func (d *Disk) Dead() error {
 	if _, dead := d.health.state(); dead != nil {
 		return fmt.Errorf("%w: %w", ErrDead, dead)
@@ -82,8 +83,8 @@ func (d *Disk) Dead() error {
 	return nil
 }
 
-// WatchHealth calls tell with what ReadOnly and Dead return, at once and after each change,
-// until ctx ends.
+// WatchHealth calls notify with the results of ReadOnly and Dead, immediately and after each
+// change, until ctx is done.
 func (d *Disk) WatchHealth(ctx context.Context, notify func(readOnly, dead error)) {
 	for ctx.Err() == nil {
 		changed := d.health.changed.Wait()
@@ -98,7 +99,8 @@ func (d *Disk) WatchHealth(ctx context.Context, notify func(readOnly, dead error
 // Trouble describes a problem with the disk and its fix for an operator, or returns "".
 func (d *Disk) Trouble() string { return joinProblem(d.problem()) }
 
-// joinProblem returns the form that older peers split at the first colon.
+// joinProblem joins a problem and its fix into one line, which older peers split at the first
+// colon.
 func joinProblem(problem, fix string) string {
 	if problem == "" {
 		return ""
@@ -128,7 +130,7 @@ func (d *Disk) problem() (problem, fix string) {
 		"free space there, choose another --data-dir or set --disk-limit in bytes"
 }
 
-// inShort leaves out of an error which file it was about.
+// stripPath reduces err to its errno, if it has one, which omits the file name.
 func stripPath(err error) error {
 	if errno, ok := errors.AsType[syscall.Errno](err); ok {
 		return errno
@@ -136,7 +138,8 @@ func stripPath(err error) error {
 	return err
 }
 
-// isTrouble reports whether err is the disk's and not that of one object.
+// isDiskError reports whether err indicates a problem with the whole disk rather than with one
+// object.
 func isDiskError(err error) bool {
 	return isFull(err) || isOneOf(err, append(failing(), errProbeTimeout, errReadBack, fs.ErrPermission))
 }
@@ -147,8 +150,7 @@ func isOneOf(err error, targets []error) bool {
 	return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
 }
 
-// trouble makes the disk take nothing more if err says that it cannot, and returns
-// err.
+// checkWriteError marks the disk read-only if err is a disk error. It returns err unchanged.
 func (d *Disk) checkWriteError(err error) error {
 	if isDiskError(err) && d.health.set(&d.health.writeErr, err) {
 		d.logger.Error("disk is not writable, serving new objects without caching them", "path", d.dir, "err", err)
@@ -156,7 +158,8 @@ func (d *Disk) checkWriteError(err error) error {
 	return err
 }
 
-// unreadable returns err, or that the disk is dead when that is why a file could not be read.
+// checkReadError probes the disk if err is a disk error. If the probe fails, it marks the disk dead
+// and returns an ErrDead. Otherwise it returns err unchanged.
 func (d *Disk) checkReadError(err error) error {
 	if isDiskError(err) {
 		if dead := d.probeRead(); dead != nil {
@@ -173,11 +176,11 @@ func (d *Disk) markDead(cause error) {
 	}
 }
 
-// errCrowdedOut is the trouble of a disk of which others have taken everything.
+// errCrowdedOut is the cause of read-only mode when other files leave no space for the cache.
 var errCrowdedOut = fmt.Errorf("other files fill the file system: %w", syscall.ENOSPC)
 
-// probes tries from time to time what the disk can do, until ctx ends. A probe that hangs
-// is waited for, but not by Close.
+// probeLoop periodically tests writing and reading until ctx is done. A hung probe delays the next
+// round, but does not block Close.
 func (d *Disk) probeLoop(ctx context.Context) {
 	for work.Sleep(ctx, probeInterval) == nil {
 		var wg sync.WaitGroup
@@ -187,7 +190,7 @@ func (d *Disk) probeLoop(ctx context.Context) {
 	}
 }
 
-// recover ends the state of taking nothing if a probe succeeds in time, or begins it.
+// checkWritable runs the write probe and enters or leaves read-only mode accordingly.
 func (d *Disk) checkWritable(ctx context.Context) {
 	runProbe(ctx, d.probeWrite, func(err error) {
 		if err != nil {
@@ -199,7 +202,7 @@ func (d *Disk) checkWritable(ctx context.Context) {
 	})
 }
 
-// revive does the same for reading.
+// checkReadable runs the read probe and marks the disk dead or alive accordingly.
 func (d *Disk) checkReadable(ctx context.Context) {
 	runProbe(ctx, d.probeRead, func(err error) {
 		if err != nil {
@@ -210,8 +213,9 @@ func (d *Disk) checkReadable(ctx context.Context) {
 	})
 }
 
-// attempt calls ended with what try returns within probeLimit, or else with errSilent, and waits
-// for its end, which then says nothing.
+// runProbe passes the result of probe to report, or errProbeTimeout if it takes longer than
+// probeTimeout. After a timeout, it still waits until probe returns or ctx is done, and discards
+// the result.
 func runProbe(ctx context.Context, probe func() error, report func(error)) {
 	done := make(chan error, 1)
 	go func() { done <- probe() }()
@@ -224,20 +228,20 @@ func runProbe(ctx context.Context, probe func() error, report func(error)) {
 	case <-ctx.Done():
 	}
 	select {
-	case <-done: //nolint:errcheck // it came too late to count
+	case <-done: //nolint:errcheck // the timeout was already reported
 	case <-ctx.Done():
 	}
 }
 
-// pulse reads a small file from the disk, not from memory, and returns an error when the
-// disk is to blame.
+// probeRead reads a small file, bypassing the page cache where possible. It returns only disk
+// errors.
 func (d *Disk) probeRead() error {
 	if err := d.step("pulse"); err != nil {
 		return err
 	}
 	f, err := sysfile.Open(filepath.Join(d.dir, "format"))
 	if err == nil {
-		defer f.Close() //nolint:errcheck // only read
+		defer f.Close() //nolint:errcheck // read-only file
 		uncache(f)
 		_, err = io.Copy(io.Discard, f)
 	}
@@ -247,8 +251,8 @@ func (d *Disk) probeRead() error {
 	return nil
 }
 
-// probe writes a file and reads it again. While the disk takes nothing it also writes an
-// entry.
+// probeWrite writes a file and reads it back. If the disk is read-only, it also tests an index
+// write.
 func (d *Disk) probeWrite() error {
 	if err := d.step("probe"); err != nil {
 		return err
@@ -260,10 +264,10 @@ func (d *Disk) probeWrite() error {
 	data, got := make([]byte, probeSize), []byte(nil)
 	rand.Read(data)
 	path := filepath.Join(d.dir, "tmp", "probe")
-	defer sysfile.Remove(path) //nolint:errcheck // else the next start does it
+	defer sysfile.Remove(path) //nolint:errcheck // leftovers are deleted at startup
 	err := cmp.Or(sysfile.WriteAtomic(path, data, 0o600), d.step("read back"))
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil // the data directory was emptied by hand; createTemp makes it anew
+		return nil // the data directory was emptied externally; createTemp recreates it
 	}
 	if err == nil {
 		got, err = sysfile.ReadFile(path)
@@ -277,15 +281,15 @@ func (d *Disk) probeWrite() error {
 	return d.index.put(bucketState, "probe", nil)
 }
 
-// hasRoom returns an error while so little is free that a disk that was full would be
-// so again at once.
+// checkFreeSpace returns ENOSPC if cause means that the disk was full, and so little space is free
+// that it would immediately fill up again.
 func (d *Disk) checkFreeSpace(cause error) error {
 	if !isFull(cause) {
 		return nil
 	}
 	s, err := d.space()
 	if err != nil {
-		return nil //nolint:nilerr // writing will tell
+		return nil //nolint:nilerr // the test write will detect a full disk
 	}
 	minFree := min(64<<20, s.total()/20)
 	if s.free < minFree || d.budget.limit.Percent > 0 && d.budget.capacity() <= minFree {

@@ -15,8 +15,8 @@ import (
 	"time"
 )
 
-// content returns an object's bytes, which inspectContent recognises: filler of
-// the given size and a line with its SHA-256.
+// content returns size bytes of filler followed by a line with their SHA-256, which inspectContent
+// verifies.
 func content(name string, size int) string {
 	filler := strings.Repeat(name+"\n", size/(len(name)+1)+1)[:size]
 	return fmt.Sprintf("%s\n%x", filler, sha256.Sum256([]byte(filler)))
@@ -64,7 +64,7 @@ func commit(t testing.TB, d *Disk, name, data string) error {
 	}
 	_, err = p.Commit(Proof{H1: "h1:x"})
 	if _, crashed := errors.AsType[*crash](err); crashed && p.(*pending).file != nil {
-		p.(*pending).file.Close() // as the end of a process does
+		p.(*pending).file.Close() // simulate process exit
 	}
 	return err
 }
@@ -120,7 +120,7 @@ func file(d *Disk, name string) string {
 	return filepath.Join(d.dir, "objects", filepath.FromSlash(name))
 }
 
-// flip changes one byte in place.
+// flip XORs the byte at off with mask, in place.
 func flip(t testing.TB, path string, off int64, mask byte) {
 	t.Helper()
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
@@ -151,7 +151,7 @@ func files(t testing.TB, dir string) []string {
 	return names
 }
 
-// eventually polls until ok.
+// eventually polls until ok returns true, and fails the test after 20 s.
 func eventually(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(20 * time.Second); !ok(); {
@@ -171,5 +171,5 @@ func walkNames(t testing.TB, d *Disk) []string {
 	return names
 }
 
-// setStep has stop called before each thing that can fail.
+// setStep installs a fault injection hook, like DiskConfig.Fault.
 func (d *Disk) setStep(hook func(step string) error) { d.fault.Store(&hook) }

@@ -11,39 +11,38 @@ import (
 	"github.com/ringmod/ringmod/internal/sysfile"
 )
 
-// Bounds of the hot area: an eighth of the limit, and what is remembered of each.
+// The hot area is limited to 1/hotShare of the disk limit and to maxHot objects.
 const (
 	hotShare = 8
-	maxHot   = 4096 // objects
+	maxHot   = 4096
 )
 
-// HotArea keeps copies of objects that other nodes own, while many clients ask for them. They
-// count against the limit of the Disk, take an eighth of it at most, and make room for
-// each other and for anything else: what was used longest ago goes first. A new one
-// has its place only where nothing else has to be evicted for it.
+// HotArea holds temporary copies of frequently requested objects that other nodes own. The copies
+// count against the Disk's limit and use at most an eighth of it. They are evicted before regular
+// objects, least recently used first, and a new copy never causes a regular object to be evicted.
 //
-// They are files in <dir>/hot and nothing else: no entry, no sync, gone at the next
-// start. Their bytes are checked as those of other objects are.
+// The copies are plain files in <dir>/hot. They are not indexed or synced, and are deleted at the
+// next startup. Reads are verified as for other objects.
 type HotArea struct {
 	disk *Disk
 
 	mu      sync.Mutex
 	objects *simplelru.LRU[string, *hotObject]
-	bytes   int64 // charged for them
+	bytes   int64 // total size of objects, including overhead
 }
 
 type hotObject struct {
 	record *record
 	path   string
 	id     identity
-	at     time.Time // of the writing
+	at     time.Time // commit time
 }
 
 func newHotArea(d *Disk) *HotArea {
 	h := &HotArea{disk: d}
 	h.objects, _ = simplelru.NewLRU(maxHot, func(_ string, o *hotObject) {
 		h.bytes -= charge(o.record.Size)
-		sysfile.Remove(o.path) //nolint:errcheck // else the next start does it
+		sysfile.Remove(o.path) //nolint:errcheck // leftovers are deleted at startup
 	})
 	return h
 }
@@ -51,14 +50,14 @@ func newHotArea(d *Disk) *HotArea {
 // Hot returns the hot area of the disk.
 func (d *Disk) Hot() *HotArea { return d.hot }
 
-// Usage returns how many objects there are, and what they take.
+// Usage returns the number of hot copies and their size, including overhead.
 func (h *HotArea) Usage() (objects, bytes int64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return int64(h.objects.Len()), h.bytes
 }
 
-// Open is Store.Open for this area.
+// Open opens a hot copy, like Store.Open.
 func (h *HotArea) Open(ctx context.Context, name string) (*Object, error) {
 	h.mu.Lock()
 	o, ok := h.objects.Get(name)
@@ -78,7 +77,7 @@ func (h *HotArea) Open(ctx context.Context, name string) (*Object, error) {
 	if err = h.check(ctx, f, o); err == nil {
 		return &Object{Entry: o.record.Entry, File: &verifiedFile{file: f, want: o.record, buffers: &h.disk.buffers, corrupt: corrupt}}, nil
 	}
-	f.Close() //nolint:errcheck // only read
+	f.Close() //nolint:errcheck // read-only file
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
@@ -95,8 +94,8 @@ func (h *HotArea) drop(name string, o *hotObject) {
 	}
 }
 
-// check compares the file with its checksums, unless it is as it was. That is not remembered:
-// nothing writes to these files, and they do not last for a day.
+// check verifies the whole file unless it is unchanged since its commit and younger than checkTTL.
+// The result is not cached, because hot copies are not modified and rarely last a day.
 func (h *HotArea) check(ctx context.Context, f *os.File, o *hotObject) error {
 	if id, err := stat(f); err != nil || id == o.id && time.Since(o.at) < checkTTL {
 		return err
@@ -121,7 +120,7 @@ func (h *HotArea) purge(match func(name string) bool) {
 	}
 }
 
-// shed drops what was used longest ago until that many bytes are free.
+// shed removes the least recently used copies until need bytes are freed or none are left.
 func (h *HotArea) shed(need int64) (freed int64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -132,7 +131,7 @@ func (h *HotArea) shed(need int64) (freed int64) {
 	return before - h.bytes
 }
 
-// makeRoom drops others until size more bytes fit, and reports whether they do.
+// makeRoom removes copies until size more bytes fit in the hot area, and reports whether they do.
 func (h *HotArea) makeRoom(size int64) bool {
 	limit := max(0, h.disk.budget.capacity()) / hotShare
 	if size > limit {
@@ -144,8 +143,8 @@ func (h *HotArea) makeRoom(size int64) bool {
 	return bytes+size <= limit
 }
 
-// Create begins a copy. It is a Pending whose room is an eighth of the limit, and that
-// waits for none. Commit makes it last until the next start.
+// Create starts writing a hot copy. If the copy does not fit, writes fail with ErrFull instead of
+// waiting for eviction. A committed copy does not survive a restart.
 func (h *HotArea) Create(name string) (Pending, error) {
 	if err := checkName("create", name); err != nil {
 		return nil, err
@@ -153,7 +152,7 @@ func (h *HotArea) Create(name string) (Pending, error) {
 	return h.disk.begin(&pending{hot: true, name: name}, "hot")
 }
 
-// commitHot makes a temporary file the hot copy of its name.
+// commitHot registers the temporary file as the hot copy of p.name.
 func (p *pending) commitHot(f *os.File, r *record) error {
 	id, err := stat(f)
 	if err == nil && id.size != r.Size {
@@ -172,7 +171,7 @@ func (p *pending) commitHot(f *os.File, r *record) error {
 	h.objects.Remove(p.name)
 	h.objects.Add(p.name, &hotObject{record: r, path: p.path, id: id, at: time.Now()})
 	h.bytes += charge(r.Size)
-	if p.disk.purged(p.name) { // meanwhile
+	if p.disk.purged(p.name) { // purged during the write
 		h.objects.Remove(p.name)
 	}
 	return nil

@@ -52,7 +52,6 @@ func checkHotFiles(t testing.TB, d *Disk, want int) {
 	}
 }
 
-// A hot copy is no object of the store, but counts.
 func TestHotCopyCountsTowardUsageButIsNotAStoredObject(t *testing.T) {
 	t.Parallel()
 	d := openLimited(t, t.TempDir(), 8<<20)
@@ -96,8 +95,7 @@ func TestHotAreaIsEmptyAfterARestart(t *testing.T) {
 	}
 }
 
-// The area takes an eighth of the limit, whatever is put there; what was used longest
-// ago goes.
+// The hot area uses at most an eighth of the limit, and evicts its least recently used copies.
 func TestHotAreaIsBounded(t *testing.T) {
 	t.Parallel()
 	d := openLimited(t, t.TempDir(), 8<<20)
@@ -120,10 +118,9 @@ func TestHotAreaIsBounded(t *testing.T) {
 	if err := commitHot(d, "m/@v/huge.zip", strings.Repeat("x", 2<<20)); !errors.Is(err, ErrFull) {
 		t.Errorf("more than an eighth: %v, want %v", err, ErrFull)
 	}
-	checkHotFiles(t, d, 5) // and nothing made way for it
+	checkHotFiles(t, d, 5) // nothing was evicted for the rejected copy
 }
 
-// Objects that are this node's own never make way for hot copies; these do for them.
 func TestStoredObjectsDisplaceHotCopiesButNotViceVersa(t *testing.T) {
 	t.Parallel()
 	d := openLimited(t, t.TempDir(), 8<<20)
@@ -144,7 +141,6 @@ func TestStoredObjectsDisplaceHotCopiesButNotViceVersa(t *testing.T) {
 	}
 }
 
-// What was changed by another program is not handed out.
 func TestExternallyModifiedHotCopyIsNotServed(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
@@ -170,7 +166,6 @@ func TestExternallyModifiedHotCopyIsNotServed(t *testing.T) {
 	}
 }
 
-// What is purged leaves the hot area too, and stays away.
 func TestPurgedHotCopiesAreRemovedAndRefused(t *testing.T) {
 	t.Parallel()
 	var b purgeList

@@ -22,7 +22,7 @@ const (
 	bucketUses      = "uses"
 	bucketKeys      = "keys"
 	bucketChecks    = "checks"   // when objects were last scrubbed
-	bucketLost      = "lost"     // objects whose copy was corrupt
+	bucketLost      = "lost"     // objects that were quarantined and await repair
 	bucketAudits    = "audits"   // when objects were last compared with upstream
 	bucketArchived  = "archived" // objects that are in the archive
 	bucketState     = "state"
@@ -32,12 +32,12 @@ const (
 // ownBuckets exist in every intact index. Any other bucket is a table, created by its first write.
 var ownBuckets = []string{bucketObjects, bucketDocuments, bucketUses, bucketKeys, bucketChecks, bucketLost, bucketAudits, bucketArchived, bucketState}
 
-// index keeps sealed values by bucket and name, in one bbolt file. A broken file
-// is put aside and replaced by an empty one, whatever was in it.
+// index stores sealed values by bucket and name in one bbolt file. A corrupt file is renamed and
+// replaced by an empty one, which loses all of its contents.
 //
-// bbolt's own Batch is not used: it commits on a goroutine of its own, where a
-// panic over a damaged page would end the process. One writer goroutine takes
-// all writes that wait while the last transaction is synced as the next one.
+// A single writer goroutine combines the writes that queue up during one transaction into the next.
+// bbolt's Batch is not used, because it commits on its own goroutine, where a panic caused by a
+// corrupt page would crash the process.
 type index struct {
 	path      string
 	partition Place
@@ -46,17 +46,17 @@ type index struct {
 
 	writes  chan *indexBatch
 	stop    chan struct{}
-	stopped chan struct{} // closed when the writer has ended
+	stopped chan struct{} // closed when writeLoop has exited
 
 	mu     sync.RWMutex
-	file   *indexFile // nil while none can be opened
+	file   *indexFile // nil if the file could not be reopened
 	closed bool
 }
 
 type indexWrite struct {
 	bucket, name string
-	value        []byte // sealed; nil deletes
-	keyOnly      bool   // what is there is written again, so that its key is
+	value        []byte // sealed; nil deletes the key
+	keyOnly      bool   // leave the object's entry unchanged and only rewrite its row in bucketKeys
 }
 
 type indexBatch struct {
@@ -64,10 +64,10 @@ type indexBatch struct {
 	done   []chan<- error
 }
 
-// maxBatch bounds the writes of one transaction.
+// maxBatch is the number of writes at which a transaction stops accepting more.
 const maxBatch = 512
 
-// openIndex opens or makes the index at path. A broken one is no error.
+// openIndex opens or creates the index at path, replacing it if it is corrupt.
 func openIndex(path string, partition Place, logger *slog.Logger, replaced func()) (*index, error) {
 	ix := &index{
 		path: path, partition: partition, logger: logger, replaced: replaced,
@@ -80,7 +80,8 @@ func openIndex(path string, partition Place, logger *slog.Logger, replaced func(
 	return ix, nil
 }
 
-// close waits for the transactions that run. Later calls return fs.ErrClosed.
+// close waits for running transactions and closes the file. Later reads and writes return
+// fs.ErrClosed.
 func (ix *index) close() error {
 	close(ix.stop)
 	<-ix.stopped
@@ -93,8 +94,8 @@ func (ix *index) close() error {
 	return guard(ix.file.bolt.Close)
 }
 
-// readOne returns a value, made by decode out of bytes that are only valid during the call. Absent or
-// damaged ones are fs.ErrNotExist.
+// readOne reads and decodes one value. The payload is valid only during the call to decode. A
+// missing or corrupt value yields fs.ErrNotExist.
 func readOne[T any](ix *index, bucket, name string, decode func(name string, payload []byte) (T, error)) (value T, err error) {
 	err = ix.view(func(s *snapshot) (err error) {
 		payload := s.get(bucket, name)
@@ -109,12 +110,12 @@ func readOne[T any](ix *index, bucket, name string, decode func(name string, pay
 	return value, err
 }
 
-// put keeps payload durably.
+// put seals payload and stores it durably.
 func (ix *index) put(bucket, name string, payload []byte) error {
 	return ix.submit(&indexWrite{bucket: bucket, name: name, value: seal(bucket, name, payload)})
 }
 
-// remove drops durably what some buckets have of an object.
+// remove durably deletes an object's records from the given buckets.
 func (ix *index) remove(name string, buckets ...string) error {
 	return ix.submit(deleteWrites(name, buckets)...)
 }
@@ -130,7 +131,7 @@ func deleteWrites(name string, buckets []string) (writes []*indexWrite) {
 	return writes
 }
 
-// submit makes writes durable, at most maxBatch of them at once.
+// submit applies writes durably, in chunks of maxBatch. It is not atomic across chunks.
 func (ix *index) submit(writes ...*indexWrite) error {
 	for chunk := range slices.Chunk(writes, maxBatch) {
 		if err := ix.transact(chunk); err != nil {
@@ -140,7 +141,7 @@ func (ix *index) submit(writes ...*indexWrite) error {
 	return nil
 }
 
-// transact makes writes durable in one transaction, which other writers may share.
+// transact applies writes durably in one transaction, which other writers may share.
 func (ix *index) transact(writes []*indexWrite) error {
 	done := make(chan error, 1)
 	select {
@@ -151,12 +152,14 @@ func (ix *index) transact(writes []*indexWrite) error {
 	}
 }
 
-// view runs fn in a read transaction. fn may run again on a new file when the
-// first one turns out to be broken.
+// view runs fn in a read transaction. If the file turns out to be corrupt, fn runs again on its
+// replacement.
 func (ix *index) view(fn func(*snapshot) error) error {
 	return ix.withFile(func(f *indexFile) error { return f.view(fn) })
 }
 
+// withFile runs fn under guard on the current file. If the file is corrupt or was closed, it
+// retries on the replacement, for up to three attempts.
 func (ix *index) withFile(fn func(*indexFile) error) error {
 	var err error
 	for range 3 {
@@ -168,7 +171,7 @@ func (ix *index) withFile(fn func(*indexFile) error) error {
 		switch {
 		case isBroken(err):
 			ix.replace(f, err)
-		case errors.Is(err, bolterrors.ErrDatabaseNotOpen): // replaced or closed meanwhile
+		case errors.Is(err, bolterrors.ErrDatabaseNotOpen): // replaced or closed concurrently
 		default:
 			return err
 		}
@@ -197,7 +200,7 @@ func (ix *index) current() (*indexFile, error) {
 	return ix.file, nil
 }
 
-// openLocked opens the file, or an empty one in place of a broken one.
+// openLocked opens the file, replacing it with an empty one if it is corrupt.
 func (ix *index) openLocked() (err error) {
 	ix.file, err = openIndexFile(ix.path, ix.partition)
 	if isBroken(err) {
@@ -208,7 +211,7 @@ func (ix *index) openLocked() (err error) {
 	return err
 }
 
-// replace puts the broken file f aside, unless that has been done.
+// replace swaps the corrupt file f for an empty one, unless another goroutine already has.
 func (ix *index) replace(f *indexFile, cause error) {
 	ix.mu.Lock()
 	defer ix.mu.Unlock()
@@ -216,9 +219,9 @@ func (ix *index) replace(f *indexFile, cause error) {
 		return
 	}
 	ix.file = nil
-	// A panic in the middle of bbolt may have left its locks held, so that Close
-	// waits for ever; readers may be using the mapped memory, so that it must wait.
-	go guard(f.bolt.Close) //nolint:errcheck // the file is not used any more
+	// Close in the background: it waits for readers of the mapped memory, and blocks forever if a
+	// panic inside bbolt left a lock held.
+	go guard(f.bolt.Close) //nolint:errcheck // the file is no longer used
 	err := ix.renameCorrupt(cause)
 	if err == nil {
 		err = ix.openLocked()
@@ -238,7 +241,6 @@ func (ix *index) renameCorrupt(cause error) error {
 	return nil
 }
 
-// write is the writer goroutine.
 func (ix *index) writeLoop() {
 	defer close(ix.stopped)
 	for {
@@ -275,24 +277,25 @@ func isBroken(err error) bool {
 type snapshot struct {
 	file      *indexFile
 	tx        *bolt.Tx
-	validated map[string]*bolt.Bucket // those that can be walked
+	validated map[string]*bolt.Bucket // buckets whose branch pages have all been checked
 }
 
 // has reports false for a table that has not been created.
 func (s *snapshot) has(bucket string) bool { return !isNewTable(s.tx, bucket) }
 
-// get returns the payload of a value, valid as long as the snapshot; nil where it is absent
-// or damaged.
+// get returns a value's payload, or nil if it is missing or corrupt. The payload is valid only
+// during the transaction.
 func (s *snapshot) get(bucket, name string) []byte {
 	b := s.validated[bucket]
 	if b == nil {
 		b = s.file.bucket(s.tx, bucket, name)
 	}
-	payload, _ := unseal(bucket, name, b.Get([]byte(name))) // nil then
+	payload, _ := unseal(bucket, name, b.Get([]byte(name))) // nil if corrupt
 	return payload
 }
 
-// all returns a bucket that can be walked. It costs a look at all of its branch pages, once.
+// all returns a bucket that is safe to iterate over. The first call checks all of its branch pages,
+// after which get skips its per-key check.
 func (s *snapshot) all(bucket string) *bolt.Bucket {
 	b := s.validated[bucket]
 	if b == nil {

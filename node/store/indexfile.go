@@ -15,16 +15,16 @@ import (
 	"github.com/ringmod/ringmod/internal/sysfile"
 )
 
-// indexFile is one bbolt file in use.
+// indexFile is an open bbolt file.
 type indexFile struct {
 	bolt       *bolt.DB
-	file       *os.File              // bolt's own
-	total      atomic.Pointer[total] // of bucketObjects
+	file       *os.File              // opened and closed by bolt
+	total      atomic.Pointer[total] // totals of bucketObjects
 	partitions partitionSums
-	size       atomic.Int64 // bytes that the file takes
+	size       atomic.Int64 // allocated size of the file in bytes
 }
 
-// lockWait is how long another process that closes the index is waited for.
+// lockTimeout is how long to wait for another process to release the index.
 const lockTimeout = time.Second
 
 func openIndexFile(path string, partition Place) (*indexFile, error) {
@@ -50,13 +50,13 @@ func openIndexFile(path string, partition Place) (*indexFile, error) {
 	if f.bolt != nil {
 		go guard(f.bolt.Close) //nolint:errcheck // the file is not used
 	} else if f.file != nil {
-		f.file.Close() // also after a panic, so that the lock is gone
+		f.file.Close() // release the file lock, even after a panic in bolt.Open
 	}
 	return nil, indexError(err)
 }
 
-// indexError tells what the file's content causes from what the system says. A
-// file that cannot be read is as good as broken.
+// indexError classifies a failure to open the index. Lock timeouts and system errors other than EIO
+// are returned unchanged. Anything else, including an unreadable file, counts as corruption.
 func indexError(err error) error {
 	errno, ok := errors.AsType[syscall.Errno](err)
 	if isBroken(err) || errors.Is(err, bolterrors.ErrTimeout) || (ok && errno != syscall.EIO) {
@@ -65,7 +65,7 @@ func indexError(err error) error {
 	return &brokenError{err}
 }
 
-// prepare makes what is missing, and checks that walks over the buckets end.
+// prepare checks the branch pages of ownBuckets, creates missing buckets and loads the totals.
 func (f *indexFile) prepare() error {
 	complete := true
 	err := f.bolt.View(func(tx *bolt.Tx) error {
@@ -93,7 +93,7 @@ func (f *indexFile) prepare() error {
 	})
 }
 
-// measure notes the size, so that asking for it need not wait for a disk that hangs.
+// updateSize caches the file's size, so that reporting usage never blocks on a hung disk.
 func (f *indexFile) updateSize() {
 	if info, err := f.file.Stat(); err == nil {
 		f.size.Store(allocated(info))
@@ -104,14 +104,15 @@ func (f *indexFile) view(fn func(*snapshot) error) error {
 	return f.bolt.View(func(tx *bolt.Tx) error { return fn(&snapshot{file: f, tx: tx}) })
 }
 
-// bucket returns a bucket in which name can be searched.
+// bucket returns a bucket after checking that it is safe to look up name in it.
 func (f *indexFile) bucket(tx *bolt.Tx, bucket, name string) *bolt.Bucket {
 	b, tree := f.tree(tx, bucket)
 	tree.checkPath([]byte(name))
 	return b
 }
 
-// span returns a bucket that can be walked from one key to another; nil is either end.
+// span returns a bucket after checking that it is safe to iterate between two keys. A nil key
+// leaves that end unbounded.
 func (f *indexFile) span(tx *bolt.Tx, bucket string, from, to []byte) *bolt.Bucket {
 	b, tree := f.tree(tx, bucket)
 	tree.check(from, to)
@@ -126,8 +127,8 @@ func (f *indexFile) tree(tx *bolt.Tx, bucket string) (*bolt.Bucket, *tree) {
 	return b, &tree{file: f.file, pageSize: f.bolt.Info().PageSize, root: uint64(b.Root())}
 }
 
-// apply makes all writes in one transaction and looks whether they can be found
-// again: in a tree with a damaged page they may not be.
+// apply performs all writes in one transaction and then reads them back, because a write to a tree
+// with a corrupt page can succeed and still be unreachable.
 func (f *indexFile) apply(batch []*indexWrite) error {
 	if !f.partitions.counted.Load() {
 		f.partitions.countMu.Lock()
@@ -199,7 +200,7 @@ func createTables(tx *bolt.Tx, batch []*indexWrite) error {
 	return nil
 }
 
-// replace puts a value into a bucket, or deletes the one there where it is nil.
+// putOrDelete stores value under key, or deletes the key if value is nil.
 func putOrDelete(b *bolt.Bucket, key, value []byte) error {
 	if value == nil {
 		return b.Delete(key)
@@ -207,11 +208,11 @@ func putOrDelete(b *bolt.Bucket, key, value []byte) error {
 	return b.Put(key, value)
 }
 
-// manyWrites is from when on a look at all branch pages of a bucket costs less than
-// the ways to each of its names.
+// fullCheckThreshold is the number of keys from which checking all branch pages of a bucket is
+// cheaper than checking the path to each key.
 const fullCheckThreshold = 64
 
-// checkSearches panics unless each name of batch can be searched in its bucket.
+// checkSearches panics unless it is safe to look up every name in batch.
 func (f *indexFile) checkSearches(tx *bolt.Tx, batch []*indexWrite) {
 	checked := map[string]bool{}
 	for _, w := range batch {

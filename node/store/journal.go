@@ -9,14 +9,14 @@ import (
 	"github.com/ringmod/ringmod/internal/table/codec"
 )
 
-// Draft is a small object that waits to be stored.
+// Draft is a small object that is waiting to be committed.
 type Draft struct {
 	Name string
 	Data []byte
 	Proof
 }
 
-// journalDir is where a data directory keeps drafts. Each file holds some of them:
+// journalDir is the subdirectory for journal files. Each file is a sequence of drafts:
 //
 //	draft = length(uvarint) 1 name(string) h1(string) verified(1 byte) data crc32c(4 bytes)
 const (
@@ -24,9 +24,9 @@ const (
 	journalVersion = 1
 )
 
-// Journal keeps drafts on the disk until they are stored, so that a process that is killed has them
-// when it starts again. As nothing is synced, a power cut may take them. They wait for no room: on a
-// disk that is full or fails there are none.
+// Journal keeps drafts on disk until they are committed, so that they can be recovered after the
+// process is killed. It is not synced, so a power failure may lose them. It never waits for space:
+// on a full or failing disk, drafts are not journaled.
 type Journal struct {
 	disk     *Disk
 	files    []string
@@ -34,10 +34,11 @@ type Journal struct {
 	reserved int64
 }
 
-// Journal returns an empty one.
+// Journal returns a new, empty journal.
 func (d *Disk) Journal() *Journal { return &Journal{disk: d} }
 
-// Drafts returns what the last process had not stored, in a journal that has it.
+// Drafts returns the drafts that the previous process did not commit, and a journal that owns their
+// files. The caller should End the journal after committing them.
 func (d *Disk) Drafts() ([]Draft, *Journal) {
 	j := d.Journal()
 	var drafts []Draft
@@ -68,7 +69,7 @@ func (j *Journal) reserve(n int64) bool {
 	return true
 }
 
-// Write adds a draft, if the disk takes it. A nil Journal takes none.
+// Write appends a draft, on a best-effort basis. It does nothing if j is nil.
 func (j *Journal) Write(o Draft) {
 	if j == nil || j.disk.ReadOnly() != nil {
 		return
@@ -87,7 +88,7 @@ func (j *Journal) Write(o Draft) {
 	_ = j.disk.checkWriteError(err)
 }
 
-// open makes the file.
+// open creates the journal file on first use.
 func (j *Journal) open() error {
 	if j.last != nil {
 		return nil
@@ -103,7 +104,8 @@ func (j *Journal) open() error {
 	return err
 }
 
-// End removes the journal: its drafts are stored, or cannot be.
+// End deletes the journal's files and releases their space. Call it once the drafts have been
+// committed or given up.
 func (j *Journal) End() {
 	if j == nil {
 		return
@@ -140,7 +142,7 @@ func decodeDraft(b []byte) (Draft, error) {
 	return o, nil
 }
 
-// decodeDrafts returns those before the first that is torn or damaged. They share b.
+// decodeDrafts returns the drafts before the first truncated or corrupt one. Their Data aliases b.
 func decodeDrafts(b []byte) (drafts []Draft) {
 	for d := (codec.Decoder{Rest: b}); len(d.Rest) > 0; {
 		o, err := decodeDraft(d.Bytes(int(d.Uvarint())))

@@ -18,7 +18,7 @@ func journalFiles(t *testing.T, d *Disk) []string {
 	return files
 }
 
-// leave has a process end with these drafts in its journal, and returns the disk of the next one.
+// restartWithDrafts journals drafts, closes the disk without committing them and reopens it.
 func restartWithDrafts(t *testing.T, dir string, drafts ...Draft) *Disk {
 	t.Helper()
 	d := openPartitioned(t, dir)
@@ -57,7 +57,7 @@ func TestUncommittedDraftsSurviveARestart(t *testing.T) {
 	}
 }
 
-// A power cut or a full disk leaves half a draft, or other bytes.
+// A power failure or a full disk can leave a draft truncated or corrupt.
 func TestCorruptDraftsAreSkipped(t *testing.T) {
 	t.Parallel()
 	for name, damage := range map[string]func([]byte) []byte{
@@ -84,7 +84,7 @@ func TestCorruptDraftsAreSkipped(t *testing.T) {
 	}
 }
 
-// FuzzDrafts: what is read of a file is what a journal of it has.
+// FuzzDrafts checks that the drafts decoded from any input survive a round trip.
 func FuzzDrafts(f *testing.F) {
 	f.Add(append(Draft{Name: "a", Data: []byte("b"), Proof: Proof{H1: "h1:x", Verified: true}}.encode(), 9))
 	f.Add([]byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1})

@@ -9,19 +9,18 @@ import (
 	"strings"
 )
 
-// Limit is how much a Disk may take: so many bytes, or a share of what others leave of
-// its file system, which is what is free there and what the Disk has already. The zero
-// Limit is none.
+// Limit bounds the size of a Disk, either in bytes or as a percentage of the space that other files
+// do not use (the Disk's own size plus the free space). The zero Limit means no limit.
 type Limit struct {
 	Bytes   int64
-	Percent float64 // more than 0, at most 100; only where Bytes is 0
+	Percent float64 // in (0, 100]; set only if Bytes is 0
 }
 
-// minLimit is what the index and a few objects take.
+// minLimit is enough for the index and a few objects.
 const minLimit = 1 << 20
 
-// units are those of bytes, also as Kubernetes writes them. The letters alone are missing:
-// people disagree on whether G is GB or GiB.
+// units maps size suffixes, including those of Kubernetes, to bytes. Single letters are omitted
+// because they are ambiguous: G could mean GB or GiB.
 var units = map[string]float64{ //nolint:gochecknoglobals // constant
 	"": 1, "b": 1,
 	"kb": 1e3, "mb": 1e6, "gb": 1e9, "tb": 1e12,
@@ -29,7 +28,8 @@ var units = map[string]float64{ //nolint:gochecknoglobals // constant
 	"ki": 1 << 10, "mi": 1 << 20, "gi": 1 << 30, "ti": 1 << 40,
 }
 
-// A comma is a decimal point where no group of three digits is behind it.
+// A comma is a decimal separator unless exactly three digits follow it. Underscores may separate
+// groups of three digits.
 var (
 	decimalComma = regexp.MustCompile(`^(\d+),(\d{1,2}|\d{4,})(\D|$)`)
 	digitGroups  = regexp.MustCompile(`^\d{1,3}(_\d{3})+(\D|$)`)
@@ -37,8 +37,8 @@ var (
 
 var errLimit = errors.New("must be a size such as 20GiB or 500MB, or a percentage of the file system such as 90%")
 
-// ParseLimit reads bytes, with or without a unit, or a percentage. Its errors are
-// made for the terminal.
+// ParseLimit parses a size in bytes, with an optional unit, or a percentage. The errors are
+// suitable for showing to users.
 func ParseLimit(text string) (Limit, error) {
 	number, unit := decimalComma.ReplaceAllString(strings.TrimSpace(text), "$1.$2$3"), ""
 	if digitGroups.MatchString(number) {
@@ -72,11 +72,12 @@ func ParseLimit(text string) (Limit, error) {
 	}
 }
 
-// space is what a file system has, in bytes, as df shows it: what is only for the
-// superuser counts for nothing.
+// space is a file system's usage in bytes, as df reports it. Blocks reserved for the superuser
+// count as neither used nor free.
 type space struct{ used, free int64 }
 
 func (s space) total() int64 { return s.used + s.free }
 
-// leftOf is what others leave to a store that has taken that much.
+// available returns the space that other files do not use, given that the store occupies taken
+// bytes.
 func (s space) available(taken int64) int64 { return min(s.total(), s.free+taken) }

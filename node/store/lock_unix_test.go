@@ -7,8 +7,7 @@ import (
 	"testing"
 )
 
-// TestCloseUnlocks closes while a copy of the lock's descriptor is open, as a
-// child process has one between fork and exec.
+// A child process holds a copy of the lock's descriptor between fork and exec.
 func TestCloseUnlocksDespiteADuplicatedDescriptor(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

@@ -9,17 +9,17 @@ import (
 	"github.com/ringmod/ringmod/internal/table/codec"
 )
 
-// ErrDiffers says that an object is not taken in place of a copy that was bad, as it has
-// other bytes than that one had when it was good.
+// ErrDiffers means that a commit was refused because its content differs from the recorded content
+// of the lost object that it would replace.
 var ErrDiffers = errors.New("content differs from the recorded hash of the quarantined copy")
 
-// Loss is an object whose copy was bad, and which has not come back since.
+// Loss is an object that was quarantined as corrupt and has not been stored again.
 type Loss struct {
-	Entry           // as it was recorded
-	Found time.Time // when the copy was set aside
+	Entry           // the index entry that the object had
+	Found time.Time // when the object was quarantined
 }
 
-// A loss is kept as
+// A Loss is encoded as:
 //
 //	loss = 1 size(uvarint) stored h1(string) verified(1 byte) sha256(32 bytes) found
 const lossVersion = 1
@@ -41,8 +41,8 @@ func decodeLoss(name string, b []byte) (Loss, error) {
 	return l, nil
 }
 
-// Lost returns what was recorded of an object whose copy was bad, until it is stored
-// again; fs.ErrNotExist of any other, and of what is purged.
+// Lost returns the Loss recorded for an object. It returns fs.ErrNotExist if there is none or the
+// object is purged. Storing the object again deletes the Loss.
 func (d *Disk) Lost(name string) (Loss, error) {
 	if d.purged(name) {
 		return Loss{}, notExist(name)
@@ -50,17 +50,17 @@ func (d *Disk) Lost(name string) (Loss, error) {
 	return readOne(d.index, bucketLost, name, decodeLoss)
 }
 
-// Losses returns, in the order of their names, the objects that Lost knows among the next
-// most from a name on, and the name to go on from, "" at the end.
+// Losses returns up to limit losses in name order, starting at from, and the name at which to
+// continue, or "" at the end.
 func (d *Disk) Losses(from string, limit int) (losses []Loss, next string, err error) {
 	losses, next, err = readPage(d.index, bucketLost, "", from, limit, valueOnly(decodeLoss))
 	return slices.DeleteFunc(losses, func(l Loss) bool { return d.purged(l.Name) }), next, err
 }
 
-// LossNews receives a value after something was lost.
+// LossNews returns a channel that is signaled when a Loss is recorded.
 func (d *Disk) LossNews() <-chan struct{} { return d.lossFound }
 
-// Forget makes Lost know nothing of an object, so that any bytes are taken.
+// Forget deletes an object's Loss, so that different content can be stored under its name.
 func (d *Disk) Forget(name string) error {
 	if _, err := d.Lost(name); errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -68,15 +68,14 @@ func (d *Disk) Forget(name string) error {
 	return d.index.remove(name, bucketLost)
 }
 
-// lose returns what to write when the copy of an object is gone against our will. The
-// caller says so on lossNews.
+// lossWrite returns the index write that records r as lost. The caller must signal lossFound.
 func lossWrite(r *record) *indexWrite {
 	l := Loss{Entry: r.Entry, Found: time.Now().UTC()}
 	return &indexWrite{bucket: bucketLost, name: r.Name, value: seal(bucketLost, r.Name, l.encode())}
 }
 
-// mayReplace returns ErrDiffers for bytes that must not take the place of a lost
-// object. The record of a checksum database may come with another tree head.
+// checkReplacement returns ErrDiffers if r would replace a lost module file with different content.
+// Other objects are exempt, because a checksum database record may come with a newer tree head.
 func (d *Disk) checkReplacement(r *record) error {
 	if versionOf(r.Name) == r.Name {
 		return nil

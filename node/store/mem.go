@@ -13,9 +13,9 @@ import (
 	"time"
 )
 
-// Mem keeps everything in memory, without bound, for tests and simulations.
+// Mem is an unbounded in-memory store for tests and simulations.
 type Mem struct {
-	Place Place // as DiskConfig.Place; not to be changed once Mem is in use
+	Place Place // like DiskConfig.Place; must not change after first use
 
 	mu        sync.RWMutex
 	objects   map[string]memObject
@@ -33,15 +33,15 @@ func NewMem() *Mem {
 	return &Mem{objects: make(map[string]memObject), documents: make(map[string]Document), purged: func(string) bool { return false }}
 }
 
-// Refuse makes what purged tells absent, and refuses to store it, as DiskConfig.Purged
-// does. A process that has m anew calls it again.
+// Refuse sets the equivalent of DiskConfig.Purged: matching names are treated as absent and cannot
+// be stored. A simulated process that takes over m after a restart calls it again.
 func (m *Mem) Refuse(purged func(name string) bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.purged = purged
 }
 
-// find returns an object that may be opened.
+// find returns the named object unless it is purged.
 func (m *Mem) find(op, name string) (memObject, error) {
 	if err := checkName(op, name); err != nil {
 		return memObject{}, err
@@ -100,7 +100,7 @@ func (m *Mem) Remove(name string) error {
 	return nil
 }
 
-// Purge is that of a Disk.
+// Purge is like Disk.Purge.
 func (m *Mem) Purge(ctx context.Context, prefix string, match func(name string) bool) (p Purged, err error) {
 	if ctx.Err() != nil {
 		return p, context.Cause(ctx)
@@ -119,7 +119,7 @@ func (m *Mem) Purge(ctx context.Context, prefix string, match func(name string) 
 	return p, nil
 }
 
-// PurgeObject is that of a Disk.
+// PurgeObject is like Disk.PurgeObject.
 func (m *Mem) PurgeObject(ctx context.Context, name string) (Purged, error) {
 	return m.Purge(ctx, name, func(other string) bool { return other == name })
 }
@@ -140,14 +140,14 @@ func (m *Mem) Walk(ctx context.Context, prefix string, visit func(Entry) bool) e
 	return ctx.Err()
 }
 
-// Sums is as that of Disk.
+// Sums is like Disk.Sums.
 func (m *Mem) Sums(ctx context.Context) ([]Sum, error) {
 	var s partitionSums
 	m.forEachPlaced(func(p int, _ Key, sum Sum) { *s.sum(p) = s.sum(p).plus(sum) })
 	return s.sums, ctx.Err()
 }
 
-// Keys is as that of Disk. Being opened is no use.
+// Keys is like Disk.Keys, except that opening an object does not update Key.Used.
 func (m *Mem) Keys(ctx context.Context, partition int, after Key, limit int) ([]Key, error) {
 	var keys []Key
 	m.forEachPlaced(func(p int, key Key, _ Sum) {
@@ -159,7 +159,7 @@ func (m *Mem) Keys(ctx context.Context, partition int, after Key, limit int) ([]
 	return keys[:min(limit, len(keys))], ctx.Err()
 }
 
-// each visits the objects that belong to a partition.
+// forEachPlaced visits the objects that belong to a partition.
 func (m *Mem) forEachPlaced(visit func(partition int, key Key, sum Sum)) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -174,7 +174,7 @@ func (m *Mem) forEachPlaced(visit func(partition int, key Key, sum Sum)) {
 	}
 }
 
-// Backdate is as that of Disk.
+// Backdate is like Disk.Backdate.
 func (m *Mem) Backdate(name string, used time.Time) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -189,10 +189,10 @@ func (m *Mem) Backdate(name string, used time.Time) error {
 	return nil
 }
 
-// HasRoom is as that of Disk: memory has no limit.
+// HasRoom always reports true, because Mem has no limit.
 func (m *Mem) HasRoom() bool { return true }
 
-// Usage returns how much is kept. It looks at each object.
+// Usage returns the number and size of the objects. It iterates over all of them.
 func (m *Mem) Usage() Usage {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -237,15 +237,15 @@ func (m *Mem) PutDocument(name string, doc Document) error {
 type memPending struct {
 	mem  *Mem
 	name string
-	sum  *hasher // the writer's
+	sum  *hasher // used only by the writer
 	data *memData
 
-	// ended is why the bytes cannot be opened after the end, unless they are an object; nil before.
-	// Under mem.mu.
+	// closedErr is nil until Commit or Abort. After that, Open returns it unless data is still the
+	// stored object. It is guarded by mem.mu.
 	closedErr error
 }
 
-// Reserve implements Pending: memory has no limit.
+// Reserve implements Pending. Mem has no limit, so it fails only after Commit or Abort.
 func (p *memPending) Reserve(int64) error {
 	_, err := p.Write(nil)
 	return err
@@ -295,13 +295,13 @@ func (p *memPending) Abort() {
 	p.closedErr = cmp.Or(p.closedErr, fs.ErrClosed)
 }
 
-// memData is bytes that grow.
+// memData is an append-only buffer shared by a writer and its readers.
 type memData struct {
 	mu    sync.RWMutex
 	bytes []byte
 }
 
-// memFile reads memData as an *os.File reads a file.
+// memFile is a File that reads from a memData.
 type memFile struct {
 	data *memData
 
@@ -310,7 +310,8 @@ type memFile struct {
 	closed bool
 }
 
-// use calls fn with a reader of what there is by now, and keeps its offset.
+// withReader calls fn with a reader of the data written so far, positioned at f's offset, and saves
+// the new offset.
 func (f *memFile) withReader(fn func(r *bytes.Reader) error) error {
 	f.data.mu.RLock()
 	r := bytes.NewReader(f.data.bytes)

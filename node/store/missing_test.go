@@ -10,15 +10,13 @@ import (
 	"time"
 )
 
-// indexed tells whether the index has an entry, whatever the disk has.
+// indexed reports whether name has an index entry, whether or not its file exists.
 func indexed(d *Disk, name string) bool {
 	_, err := d.record(name)
 	return err == nil
 }
 
-// TestEntryWithoutAFile has a file vanish between entry and rename, as a crash, a failing
-// disk or a removal by hand leaves it. Its entry must not outlive the next start, the
-// recovery of the disk, or the next check.
+// A crash, a failing disk or an external deletion can leave an index entry without a file.
 func TestEntryWithoutAFileIsDroppedByStartupRecoveryOrCheck(t *testing.T) {
 	t.Parallel()
 	const name, other = "example.com/a/@v/v1.0.0.info", "example.com/a/@v/v1.0.0.mod"

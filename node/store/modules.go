@@ -54,8 +54,8 @@ func (d *Disk) ModulesFrom(from string, limit int) (paths []string, err error) {
 // Version summarizes the stored files of a module version.
 type Version struct {
 	Version   string    // escaped
-	Stored    time.Time // of its oldest file
-	Used      time.Time // of the last request for any file; zero if there was none
+	Stored    time.Time // when its oldest file was stored
+	Used      time.Time // last request for any of its files; zero if there was none
 	ZipSize   int64
 	ZipStored time.Time // zero without a zip
 }
@@ -110,11 +110,11 @@ func (d *Disk) versionsIn(s *snapshot, c *bolt.Cursor, dir string) (all []Versio
 	return all
 }
 
-// moduleOf returns the module that an object belongs to, "" for none, and the least name
-// behind all objects that belong to the same.
+// moduleOf returns the escaped path of an object's module, or "" if it has none. next is the name
+// to seek to in order to skip the rest of that module, or else of that top-level directory.
 func moduleOf(name string) (path, next string) {
 	if path, _, ok := strings.Cut(name, "/@v/"); ok {
-		return path, path + "/@v0" // 0 follows the slash
+		return path, path + "/@v0" // '0' is the byte after '/'
 	}
 	first, _, _ := strings.Cut(name, "/") // sumdb
 	return "", first + "0"

@@ -19,9 +19,10 @@ import (
 
 var errNoEntry = errors.New("no index entry, and the content cannot be verified")
 
-// Open implements Store. A file that was checked lately costs an open and a stat, a
-// small one that was read lately the stat; any other is read once, and other callers wait for
-// that. Errors of the disk are *CorruptError where only the copy cannot be read.
+// Open implements Store. For a recently verified file, it costs an open and a stat, or only a stat
+// if the file is small and cached in memory. Any other file is first verified in full, while
+// concurrent callers wait for the result. An I/O error that affects only this file is reported as a
+// *CorruptError.
 func (d *Disk) Open(ctx context.Context, name string) (*Object, error) {
 	path, err := d.path("open", name)
 	if err != nil {
@@ -45,8 +46,9 @@ func (d *Disk) Open(ctx context.Context, name string) (*Object, error) {
 	return o, nil
 }
 
-// openLocked opens a file that has to be looked at more closely, or is not there. That is likely where the index has
-// no such name, which is not worth much waiting.
+// openSlow locks the name and opens a file that is missing or needs verification. If a complete
+// index has no entry for it, the file is probably missing, so the caller waits only briefly for a
+// slow disk.
 func (d *Disk) openSlow(ctx context.Context, name, path string) (*Object, error) {
 	_, err := d.record(name)
 	likelyMiss := errors.Is(err, fs.ErrNotExist) && d.complete()
@@ -67,7 +69,9 @@ func (d *Disk) openSlow(ctx context.Context, name, path string) (*Object, error)
 	return open()
 }
 
-// await locks a name while the disk answers. A commit may take its time over fsync: the wait counts as progress.
+// lockForOpen locks name, giving up if the disk is dead or, for a likely miss, if earlier opens are
+// overdue. It reports progress while it waits, because a commit may hold the lock during a slow
+// fsync.
 func (d *Disk) lockForOpen(ctx context.Context, name string, likelyMiss bool) (release func(), err error) {
 	checkDisk := func() error {
 		if likelyMiss && d.health.overdue.Load() > 0 {
@@ -84,10 +88,11 @@ func (d *Disk) lockForOpen(ctx context.Context, name string, likelyMiss bool) (r
 	})
 }
 
-// Patience is how long to wait for the disk where there is another way.
+// Patience is the timeout for disk operations whose callers have a fallback.
 const Patience = time.Second
 
-// soon returns what open returns, or an ErrDead after Patience. Until open has returned, the disk counts as late.
+// openWithTimeout returns the result of open, or an ErrDead if it takes longer than Patience. In
+// that case, it counts in health.overdue until open returns.
 func (d *Disk) openWithTimeout(ctx context.Context, name string, open func() (*Object, error)) (*Object, error) {
 	o, err := work.Within(Patience, func() (o *Object, err error) {
 		defer work.Recover(ctx, d.logger, "opening "+name, &err, "key", name)
@@ -105,8 +110,8 @@ func (d *Disk) openWithTimeout(ctx context.Context, name string, open func() (*O
 	return o, err
 }
 
-// busySign is how often Open tells of progress while it waits for a commit: much more often than
-// any caller's limit for a disk.
+// progressInterval is how often Open reports progress while it waits for a commit. It must be much
+// shorter than any caller's disk timeout.
 const progressInterval = 500 * time.Millisecond
 
 // lockPath locks a name and returns its path.
@@ -117,9 +122,9 @@ func (d *Disk) lockPath(ctx context.Context, op, name string) (path string, rele
 	return path, release, err
 }
 
-// openChecked opens a file whose check still counts, nil for any other. It takes no lock: entry
-// and identity were remembered together, so a commit or removal under way can
-// only make it return nil or what was there before.
+// openChecked opens a file that has a valid cached verification, and otherwise returns nil. It
+// needs no lock: the entry and the file's identity were cached together, so a concurrent commit or
+// removal yields either nil or the previous object.
 func (d *Disk) openChecked(name, path string) *Object {
 	c, ok := d.checked.lookup(name)
 	if !ok {
@@ -133,14 +138,14 @@ func (d *Disk) openChecked(name, path string) *Object {
 		return nil
 	}
 	if info, err := f.Stat(); err != nil || identityOf(info) != c.id {
-		f.Close() //nolint:errcheck // only read
+		f.Close() //nolint:errcheck // read-only file
 		return nil
 	}
 	return &Object{Entry: c.Entry, File: d.verified(name, f, c.record)}
 }
 
-// openSmall is openChecked for a small file: it comes from memory while the one on
-// the disk is the same. Bytes that are not the entry's are not handed out.
+// openSmall is openChecked for small files, which are served from memory while the file on disk is
+// unchanged. It returns nil if the content does not match the entry's SHA-256.
 func (d *Disk) openSmall(c checkedFile, path string) *Object {
 	info, err := os.Stat(path)
 	if err != nil || identityOf(info) != c.id {
@@ -161,10 +166,10 @@ type smallReader struct{ *bytes.Reader }
 
 func (smallReader) Close() error { return nil }
 
-// openUnchecked reads the file and compares it with its entry, or adopts it. The
-// caller has locked the name.
+// openUnchecked opens a file and verifies it against its index entry, or adopts it if it has none.
+// The caller must have locked the name.
 func (d *Disk) openUnchecked(ctx context.Context, name, path string) (*Object, error) {
-	if d.purged(name) { // found by a walk
+	if d.purged(name) { // an index rebuild can find purged files
 		return nil, errors.Join(notExist(name), d.removePurged(name))
 	}
 	if err := d.step("open"); err != nil {
@@ -181,29 +186,30 @@ func (d *Disk) openUnchecked(ctx context.Context, name, path string) (*Object, e
 	if err == nil {
 		return &Object{Entry: r.Entry, File: d.verified(name, f, r)}, nil
 	}
-	defer f.Close() //nolint:errcheck // only read
+	defer f.Close() //nolint:errcheck // read-only file
 	return nil, d.handleVerifyError(ctx, name, path, err)
 }
 
-// judged sets a copy aside that is bad, unless the disk is to blame for all.
+// handleVerifyError quarantines the file if err is a *badCopyError, unless the whole disk is
+// unreadable. Other errors are returned unchanged.
 func (d *Disk) handleVerifyError(ctx context.Context, name, path string, err error) error {
 	bad, ok := errors.AsType[*badCopyError](err)
 	if !ok {
 		return err
 	}
-	if err := d.checkReadError(bad.err); err != bad.err { //nolint:errorlint // the same one
+	if err := d.checkReadError(bad.err); err != bad.err { //nolint:errorlint // tests whether the error was returned unchanged
 		return err
 	}
 	return d.quarantineObject(ctx, name, path, bad.err)
 }
 
-// absent reports whether err says that there is no such file.
+// isMissing reports whether err means that the file does not exist.
 func isMissing(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) || errors.Is(err, syscall.ENAMETOOLONG)
 }
 
-// dropEntry forgets an entry that has no file. The file was removed by hand, or a
-// commit ended between entry and rename.
+// dropEntry deletes an index entry whose file is missing, because it was deleted externally or a
+// commit stopped before the rename. On success, it returns fs.ErrNotExist.
 func (d *Disk) dropEntry(name string) error {
 	d.checked.Remove(name)
 	if _, err := d.record(name); err == nil {
@@ -214,13 +220,13 @@ func (d *Disk) dropEntry(name string) error {
 	return notExist(name)
 }
 
-// record reads the entry of an object; fs.ErrNotExist when it has none.
+// record returns an object's index entry, or fs.ErrNotExist.
 func (d *Disk) record(name string) (*record, error) {
 	return readOne(d.index, bucketObjects, name, decodeRecord)
 }
 
-// judge returns the record of what f holds, or an error. It tries again when
-// the file changes meanwhile.
+// verifyOrAdopt verifies or adopts f, caches the result and returns its record. It retries if the
+// file changes during the check.
 func (d *Disk) verifyOrAdopt(ctx context.Context, name string, f *os.File) (*record, error) {
 	for range 3 {
 		start := time.Now()
@@ -265,12 +271,12 @@ func (d *Disk) verifyOrAdoptOnce(ctx context.Context, name string, f *os.File, i
 		return r, d.buffers.check(ctx, f, r, nil)
 	case !errors.Is(err, fs.ErrNotExist) && (d.inspect == nil || errors.Is(err, fs.ErrClosed)):
 		return nil, fmt.Errorf("reading the entry of %s: %w", name, err)
-	default: // also where no index is to be had: the content has to speak for itself
+	default: // no entry, or the index is unavailable: verify the content itself
 		return d.adopt(ctx, name, f, id)
 	}
 }
 
-// adopt makes an entry for a file that has none.
+// adopt inspects a file that has no index entry and creates one.
 func (d *Disk) adopt(ctx context.Context, name string, f *os.File, id identity) (*record, error) {
 	if d.inspect == nil {
 		return nil, &badCopyError{errNoEntry}
@@ -291,24 +297,24 @@ func (d *Disk) adopt(ctx context.Context, name string, f *os.File, id identity) 
 		return nil, &badCopyError{err}
 	}
 	if now, err := stat(f); err != nil || now != id {
-		return nil, errChanging // judge sees it too and begins again
+		return nil, errChanging // verifyOrAdopt also sees the change and retries
 	}
 	r := sum.record(name, proof)
-	// The file was put there by another program and may not be synced.
+	// Another program may have written the file without syncing it.
 	err = errors.Join(sysfile.Sync(f), sysfile.SyncFolder(filepath.Dir(f.Name())))
 	if err == nil {
 		err = d.index.put(bucketObjects, name, r.encode())
 	}
 	if err != nil {
-		// The content is right, so a full disk is no reason to withhold it.
+		// The content is valid, so serve it even if it cannot be indexed.
 		d.logger.WarnContext(ctx, "failed to index object", "key", name, "err", err)
 	}
 	return r, nil
 }
 
-// setAside moves a bad copy to the quarantine. The caller has locked the name, so
-// that the file at path is the one that was read, unless another program
-// replaces it.
+// quarantineObject moves a corrupt file to the quarantine, records a Loss if it had an index entry,
+// and returns a *CorruptError. The caller must have locked the name, so that no commit can replace
+// the file that was verified.
 func (d *Disk) quarantineObject(ctx context.Context, name, path string, cause error) error {
 	d.checked.Remove(name)
 	d.logger.ErrorContext(ctx, "quarantined corrupt object", "key", name, "err", cause)
@@ -322,7 +328,7 @@ func (d *Disk) quarantineObject(ctx context.Context, name, path string, cause er
 		err = d.index.submit(writes...)
 	}
 	if err != nil {
-		// It is not served either way: each Open checks it again.
+		// The file is still not served, because every Open verifies it again.
 		d.logger.ErrorContext(ctx, "failed to quarantine corrupt object", "key", name, "err", err)
 	}
 	return &CorruptError{Name: name, Err: cause}
@@ -343,7 +349,7 @@ func (d *Disk) Walk(ctx context.Context, prefix string, visit func(Entry) bool) 
 	return nil
 }
 
-// Stat implements Store. It compares the entry with the file's size alone.
+// Stat implements Store. It checks only that the file's size matches the entry.
 func (d *Disk) Stat(name string) (Entry, error) {
 	path, err := d.path("stat", name)
 	if err != nil {

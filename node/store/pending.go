@@ -19,19 +19,19 @@ type pending struct {
 	disk *Disk
 	hot  bool
 	name string
-	path string // of the object; "" = that of the temporary file
+	path string // final path; for a hot copy, empty until the commit
 
-	// The writer's.
+	// Owned by the writer, except as noted for sumMu.
 	sum      *hasher
-	failed   error       // what the first bad Write met
-	reserved int64       // bytes of the budget; 0 after the end
-	written  int64       // of these
+	failed   error       // first error from Write or Reserve
+	reserved int64       // bytes reserved in the budget; 0 once released
+	written  int64       // reserved bytes that have been written
 	survives atomic.Bool // see Survive
 
-	sumMu sync.Mutex // locked to change sum, and by readers
+	sumMu sync.Mutex // held to modify sum, and by readers to access it
 
 	mu        sync.Mutex
-	file      *os.File // nil after the end
+	file      *os.File // nil after Commit or Abort
 	committed fs.FileInfo
 }
 
@@ -47,7 +47,7 @@ func (d *Disk) Create(name string) (Pending, error) {
 	return d.begin(&pending{name: name, path: path}, "tmp")
 }
 
-// begin creates the temporary file of p in a folder of the data directory.
+// begin creates p's temporary file in a subdirectory of the data directory and pins its version.
 func (d *Disk) begin(p *pending, subdir string) (Pending, error) {
 	err := d.ReadOnly()
 	if d.purged(p.name) {
@@ -75,8 +75,8 @@ func (p *pending) Reserve(size int64) error {
 	return p.failed
 }
 
-// reserve sees to it that total bytes are reserved. Those of a hot copy, and ahead of what is
-// needed, are only if nothing has to be evicted for them.
+// reserve grows the reservation to total bytes. For hot copies and speculative reservations, it
+// fails with ErrFull instead of triggering eviction.
 func (p *pending) reserve(total int64, speculative bool) (err error) {
 	extra := total - p.reserved
 	switch {
@@ -123,13 +123,12 @@ func (p *pending) Write(b []byte) (int, error) {
 	return n, p.failed
 }
 
-// giveBack ends what was reserved.
 func (p *pending) releaseSpace() {
 	p.disk.budget.release(p.reserved, p.written)
 	p.reserved, p.written = 0, 0
 }
 
-// release is for a file that is an object or gone.
+// release frees the reservation and unpins the version, once the file is committed or deleted.
 func (p *pending) release() {
 	p.releaseSpace()
 	p.disk.uses.unpin(p.name)
@@ -162,8 +161,8 @@ func (p *pending) open() (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	if info, err := f.Stat(); err != nil || !os.SameFile(info, p.committed) { // replaced since
-		f.Close() //nolint:errcheck // only read
+	if info, err := f.Stat(); err != nil || !os.SameFile(info, p.committed) { // replaced by a later commit
+		f.Close() //nolint:errcheck // read-only file
 		return nil, notExist(p.name)
 	}
 	return f, nil
@@ -175,31 +174,30 @@ func (p *pending) Abort() {
 	}
 }
 
-// drop removes the file unless it is an object or was removed before.
+// drop deletes the temporary file, if there still is one, and reports whether there was.
 func (p *pending) drop() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.file == nil {
 		return false
 	}
-	p.file.Close()                //nolint:errcheck // the bytes are not wanted
-	sysfile.Remove(p.file.Name()) //nolint:errcheck // else the next start does it
+	p.file.Close()                //nolint:errcheck // the content is being discarded
+	sysfile.Remove(p.file.Name()) //nolint:errcheck // leftovers are deleted at startup
 	p.clearTemp()
 	return true
 }
 
-// Commit makes the object durable, in this order:
+// Commit makes the object durable in these steps:
 //
-//	fsync(temporary file)
-//	mkdir and fsync(parent) for each new folder
-//	put entry, with a transaction's fsync, shared by commits at the same time
-//	rename(temporary file, object)
-//	fsync(folder)
+//  1. Sync the temporary file.
+//  2. Create each missing directory and sync its parent.
+//  3. Write the index entry, in a transaction shared with concurrent commits.
+//  4. Rename the temporary file to its final path.
+//  5. Sync the directory.
 //
-// A crash leaves, up to the second fsync, a temporary file, which the next start
-// removes; then an entry without a file, which counts as absent; and after the
-// rename an object. When it replaces another one, a crash between entry and
-// rename leaves a file that does not fit its entry: it is set aside.
+// A crash before step 3 leaves a temporary file, which the next startup deletes unless Survive was
+// called. A crash between steps 3 and 4 leaves an entry without a file, which counts as absent. If
+// the commit was replacing an object, the old file no longer matches the entry and is quarantined.
 func (p *pending) Commit(proof Proof) (Entry, error) {
 	f := p.current()
 	if f == nil {
@@ -226,7 +224,7 @@ func (p *pending) Commit(proof Proof) (Entry, error) {
 	return Entry{}, fmt.Errorf("committing %s: %w", p.name, p.disk.checkWriteError(err))
 }
 
-// crash is how tests end a commit without any tidying up.
+// crash is the error with which tests stop a commit without cleanup.
 type crash struct{}
 
 func (*crash) Error() string { return "crash" }
@@ -258,7 +256,8 @@ func (p *pending) commit(f *os.File, r *record) error {
 	return p.publish(f, r)
 }
 
-// publish puts entry and file in place. The caller has locked the name.
+// publish writes the index entry and renames the file into place. The caller must have locked the
+// name.
 func (p *pending) publish(f *os.File, r *record) error {
 	d := p.disk
 	if d.purged(p.name) {
@@ -272,7 +271,7 @@ func (p *pending) publish(f *os.File, r *record) error {
 		return fmt.Errorf("indexing: %w", err)
 	}
 	d.recentlyEvicted.forget(p.name)
-	p.releaseSpace() // the entry counts from now on
+	p.releaseSpace() // the index totals include the object from now on
 	err := d.step("indexed")
 	if _, crashed := errors.AsType[*crash](err); crashed {
 		return err
@@ -290,21 +289,21 @@ func (p *pending) publish(f *os.File, r *record) error {
 	if err := d.step("renamed"); err != nil {
 		return err
 	}
-	if d.purged(p.name) { // since then: its removal may have looked before it was here
+	if d.purged(p.name) { // a concurrent purge may have missed the new file
 		return d.removePurged(p.name)
 	}
 	if err := sysfile.SyncFolder(filepath.Dir(p.path)); err != nil {
 		return err
 	}
-	// Not by the handle that has written: the name must lead to the object.
+	// Stat the path rather than the handle, to confirm that the path still refers to this file.
 	if info, err := os.Stat(p.path); err == nil && os.SameFile(info, p.committed) {
 		d.checked.remember(checkedFile{record: r, id: identityOf(info), at: time.Now()})
 	}
 	return nil
 }
 
-// keepOlder puts what has other bytes than r, and is about to be replaced by it, into
-// the quarantine.
+// quarantineReplaced keeps a link to a module file in the quarantine if r is about to replace it
+// with different content.
 func (d *Disk) quarantineReplaced(path string, old, r *record) error {
 	if old == nil || old.SHA256 == r.SHA256 || versionOf(r.Name) == r.Name {
 		return nil
@@ -317,7 +316,8 @@ func (d *Disk) quarantineReplaced(path string, old, r *record) error {
 	return nil
 }
 
-// rename ends the writing: from here on Open reads the object.
+// rename moves the temporary file to p.path and closes it. From then on, Open reads the committed
+// object.
 func (p *pending) rename(f *os.File) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -333,16 +333,16 @@ func (p *pending) rename(f *os.File) error {
 	return f.Close()
 }
 
-// end says that there is no temporary file any more. p.mu is held.
+// clearTemp forgets the temporary file and deletes its Survive marker. p.mu must be held.
 func (p *pending) clearTemp() {
 	if p.survives.Load() {
-		sysfile.Remove(p.file.Name() + markerSuffix) //nolint:errcheck // else the next start does it
+		sysfile.Remove(p.file.Name() + markerSuffix) //nolint:errcheck // leftovers are deleted at startup
 	}
 	p.file = nil
 }
 
-// restore undoes the entry of a commit whose rename has failed. Where that fails, too, dropOrphans
-// or the next Open does it.
+// rollBackEntry restores the previous index entry after a commit failed to rename its file. If that
+// fails too, dropOrphans or the next Open cleans up.
 func (d *Disk) rollBackEntry(name string, old *record) {
 	var err error
 	if old == nil {

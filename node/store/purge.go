@@ -14,22 +14,22 @@ import (
 	"github.com/ringmod/ringmod/node/internal/findings"
 )
 
-// ErrPurged says that what was to be stored is in DiskConfig.Purged.
+// ErrPurged means that an object or document was not stored because DiskConfig.Purged matches its
+// name.
 var ErrPurged = errors.New("purged by an operator")
 
-// Purged is what was removed.
+// Purged counts the objects that a purge removed.
 type Purged struct {
 	Objects int
 	Bytes   int64
 }
 
-// purgeBatch is how many names share the fsyncs of their removal.
+// purgeBatch is how many names are removed together, to share fsyncs.
 const purgeBatch = 256
 
-// Purge removes the objects and documents whose names begin with prefix and that match
-// names, also files that the index does not know, and bad copies of them. To keep them
-// away, they must be in DiskConfig.Purged before. When it has returned nil, the removal
-// is durable.
+// Purge durably removes the objects and documents whose names start with prefix and satisfy match,
+// including unindexed files and hot and quarantined copies. To keep them from being stored again,
+// DiskConfig.Purged must match them before the call.
 func (d *Disk) Purge(ctx context.Context, prefix string, match func(name string) bool) (removed Purged, err error) {
 	path := d.dirs.root
 	if dir := prefix[:strings.LastIndexByte(prefix, '/')+1]; dir != "" {
@@ -64,7 +64,7 @@ func (d *Disk) Purge(ctx context.Context, prefix string, match func(name string)
 	return removed, d.purge(ctx, slices.Compact(names), matches)
 }
 
-// PurgeObject is Purge of one name, without looking for others.
+// PurgeObject is like Purge for a single name, but does not walk the objects or the index.
 func (d *Disk) PurgeObject(ctx context.Context, name string) (removed Purged, err error) {
 	path, err := d.path("purge", name)
 	if err != nil {
@@ -76,7 +76,8 @@ func (d *Disk) PurgeObject(ctx context.Context, name string) (removed Purged, er
 	return removed, d.purge(ctx, []string{name}, func(other string) bool { return other == name })
 }
 
-// purge removes all that there is of names, and other copies of what is wanted.
+// purge removes the files and index records of names, and the hot and quarantined copies that
+// satisfy match.
 func (d *Disk) purge(ctx context.Context, names []string, match func(name string) bool) error {
 	d.hot.purge(match)
 	for batch := range slices.Chunk(names, purgeBatch) {
@@ -97,8 +98,7 @@ func (d *Disk) Remove(name string) error {
 	return d.removeAll(context.Background(), []string{name}, bucketObjects, bucketLost, bucketChecks, bucketAudits, bucketArchived)
 }
 
-// removeAll removes files and what some buckets have of them. They can be neither opened nor
-// stored meanwhile.
+// removeAll locks names and removes their files and their records in the given buckets.
 func (d *Disk) removeAll(ctx context.Context, names []string, buckets ...string) error {
 	release, err := d.lockAll(ctx, names)
 	if err != nil {
@@ -108,12 +108,12 @@ func (d *Disk) removeAll(ctx context.Context, names []string, buckets ...string)
 	return d.removeLocked(names, buckets...)
 }
 
-// lockAll locks names, until release is called.
+// lockAll locks all names until release is called.
 func (d *Disk) lockAll(ctx context.Context, names []string) (release func(), err error) {
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
-	d.removing.Lock() // two that lock names in different orders would wait for each other
+	d.removing.Lock() // prevents deadlock between callers that lock names in different orders
 	locked := []func(){d.removing.Unlock}
 	release = func() {
 		for _, unlock := range slices.Backward(locked) {
@@ -131,8 +131,8 @@ func (d *Disk) lockAll(ctx context.Context, names []string) (release func(), err
 	return release, nil
 }
 
-// erase is removeAll for a caller that has locked the names. The files go before their entries: the
-// other way round a crash in between would bring the objects back.
+// removeLocked is removeAll for a caller that has locked the names. It deletes files before
+// entries, because a file that a crash left without an entry would be adopted again.
 func (d *Disk) removeLocked(names []string, buckets ...string) error {
 	dirs := map[string]bool{}
 	var writes []*indexWrite
@@ -160,19 +160,19 @@ func (d *Disk) removeLocked(names []string, buckets ...string) error {
 	return nil
 }
 
-// refuse is for what came to name while it was purged, or before its files could be
-// removed: neither file nor entry stays. The caller has locked the name.
+// removePurged deletes the file and index records of a purged name that a purge missed or has not
+// reached yet, and returns an ErrPurged. The caller must have locked the name.
 func (d *Disk) removePurged(name string) error {
 	return errors.Join(ErrPurged, d.removeLocked([]string{name}, bucketObjects, bucketDocuments))
 }
 
-// walkFiles visits the files below a folder of objects.
+// walkFiles visits the regular files under path, which must be within the objects directory.
 func (d *Disk) walkFiles(ctx context.Context, path string, visit func(name string, size int64) error) error {
 	return filepath.WalkDir(path, func(path string, e fs.DirEntry, err error) error {
 		switch {
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
-		case isMissing(err): // removed meanwhile
+		case isMissing(err): // removed concurrently
 			return nil
 		case err != nil:
 			return err
@@ -185,7 +185,7 @@ func (d *Disk) walkFiles(ctx context.Context, path string, visit func(name strin
 		}
 		info, err := e.Info()
 		if err != nil {
-			return nil //nolint:nilerr // removed meanwhile
+			return nil //nolint:nilerr // removed concurrently
 		}
 		return visit(filepath.ToSlash(local), info.Size())
 	})

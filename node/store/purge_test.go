@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// banned is what DiskConfig.Purged asks in tests.
+// purgeList implements DiskConfig.Purged for a single name prefix.
 type purgeList struct{ prefix atomic.Pointer[string] }
 
 func (b *purgeList) setPrefix(prefix string) { b.prefix.Store(&prefix) }
@@ -38,7 +38,7 @@ func matchAll(string) bool { return true }
 func TestPurgeRemovesEverythingWithThePrefix(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
-	eventually(t, "the initial index rebuild is complete", d.complete) // it adopts what has no entry
+	eventually(t, "the initial index rebuild is complete", d.complete) // the rebuild would adopt the unindexed file
 	names := []string{"a.b/c/@v/v1.0.0.mod", "a.b/c/@v/v1.0.0.zip", "a.b/c/@v/v2.0.0.zip", "a.b/cc/@v/v1.0.0.zip"}
 	for _, name := range names {
 		mustCommit(t, d, name, content(name, 100))
@@ -54,7 +54,7 @@ func TestPurgeRemovesEverythingWithThePrefix(t *testing.T) {
 	}
 	flip(t, file(d, names[1]), 3, 1)
 	d.checked.Remove(names[1])
-	wantCorrupt(t, d, names[1]) // it is in quarantine
+	wantCorrupt(t, d, names[1]) // moves it to the quarantine
 	got, err := d.Purge(t.Context(), "a.b/c/@v/", matchAll)
 	if err != nil || got.Objects != 3 {
 		t.Fatalf("Purge() = %+v, %v, want 3 objects", got, err)
@@ -185,8 +185,8 @@ func testPurged(t *testing.T, d purgeable, b *purgeList) {
 	put()
 }
 
-// A purge that comes when a commit has looked already, and whose removal has looked
-// before the file was there, leaves nothing all the same.
+// The purge starts after the commit's first check, so its removal could miss the new file. The
+// commit itself must clean up.
 func TestPurgeDuringCommitLeavesNoFileOrEntry(t *testing.T) {
 	t.Parallel()
 	const name = "a.b/c/@v/v1.0.0.zip"
@@ -211,7 +211,6 @@ func TestPurgeDuringCommitLeavesNoFileOrEntry(t *testing.T) {
 	}
 }
 
-// An index that is lost is rebuilt without what was purged, and the files go.
 func TestIndexRebuildDeletesPurgedFiles(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -262,7 +261,6 @@ func TestPurgeRemovesMoreThanOneBatch(t *testing.T) {
 	}
 }
 
-// Hot copies of others are purged as well.
 func TestPurgeCoversCommittedAndPendingHotCopies(t *testing.T) {
 	t.Parallel()
 	const name = "a.b/c/@v/v1.0.0.zip"

@@ -13,26 +13,25 @@ import (
 	"github.com/ringmod/ringmod/internal/sysfile"
 )
 
-// Bounds of the quarantine.
 const (
 	maxQuarantineFiles = 1000
 	maxQuarantineBytes = 1 << 30
 )
 
-// quarantine keeps bad copies, so that it can be found out what happened to them.
-// File names begin with the time, so that their order is their age, and end with the
-// object's name as far as it fits.
+// quarantine keeps corrupt files for diagnosis. Each file name starts with a timestamp, so that
+// names sort by age, and ends with as much of the object's name as fits.
 type quarantine struct {
 	dir      string
-	maxBytes int64        // bytes, at most maxQuarantineBytes
-	files    atomic.Int64 // that are kept
-	bytes    atomic.Int64 // of these
+	maxBytes int64        // at most maxQuarantineBytes
+	files    atomic.Int64 // number of quarantined files
+	bytes    atomic.Int64 // total size of quarantined files
 
 	mu   sync.Mutex
-	last int64 // time in the newest file's name, nanoseconds
+	last int64 // timestamp in the newest file's name, in Unix nanoseconds
 }
 
-// add puts the file at path in: by sysfile.Rename, or by os.Link where it stays, too.
+// add quarantines the file at path. transfer is sysfile.Rename to move the file, or os.Link to
+// leave it in place as well.
 func (q *quarantine) add(path, name string, transfer func(from, to string) error) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -46,8 +45,8 @@ func (q *quarantine) add(path, name string, transfer func(from, to string) error
 	return q.trimLocked(func(string) bool { return false })
 }
 
-// remove removes bad copies of what is wanted, and the oldest ones beyond the bounds. One whose name
-// was too long to be kept whole stays until it makes room.
+// remove deletes the files whose object names satisfy match, and the oldest files beyond the
+// limits. A file whose name was truncated may not match, in which case it stays until it ages out.
 func (q *quarantine) remove(match func(name string) bool) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()

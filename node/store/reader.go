@@ -41,13 +41,13 @@ type verifiedFile struct {
 	want    checksums
 	buffers *buffers
 	corrupt func(cause error) // called before a read fails with cache.ErrCorrupt
-	offset  int64             // of Read and Seek
+	offset  int64             // position for Read and Seek
 
 	mu    sync.Mutex
 	buf   *[chunkSize]byte // nil until needed
 	start int64            // offset of the chunk in buf
 	valid int              // number of verified bytes in buf
-	sum   uint32           // of those bytes
+	sum   uint32           // CRC-32C of those bytes
 }
 
 // verified wraps f, an open file of the named object.
@@ -118,7 +118,8 @@ func (f *verifiedFile) ReadAt(p []byte, off int64) (n int, err error) {
 		return n, err
 	}
 	f.corrupt(err)
-	// Not a *CorruptError: callers in the middle of a read must not take it for an absent object.
+	// Do not return a *CorruptError: a caller in the middle of a read must not treat this as a
+	// missing object.
 	return n, &fs.PathError{Op: "read", Path: f.Name(), Err: fmt.Errorf("%w: %w", cache.ErrCorrupt, err)}
 }
 
@@ -155,7 +156,7 @@ func (f *verifiedFile) readChunk(p []byte, off int64) (int, error) {
 	return copy(p, f.buf[skip:f.valid]), nil
 }
 
-// load fills p from off and checks that p extends the checksum prefix to want.
+// load fills p from off and checks that updating the CRC-32C prefix with p yields want.
 func (f *verifiedFile) load(p []byte, off int64, prefix, want uint32) error {
 	_, err := f.file.ReadAt(p, off)
 	switch {

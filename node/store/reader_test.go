@@ -14,7 +14,7 @@ import (
 
 const readerName = "example.com/a/@v/v1.0.0.zip"
 
-// openers store data and return an open file of it, and its path.
+// openers are the ways to store and open an object. Each returns the open file and its path.
 var openers = map[string]func(t *testing.T, d *Disk, data string) (File, string){
 	"stored": func(t *testing.T, d *Disk, data string) (File, string) {
 		t.Helper()

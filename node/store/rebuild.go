@@ -14,16 +14,17 @@ import (
 // maxPause bounds the pause after each adopted object.
 const maxPause = time.Second
 
-// complete reports whether the index knows every object.
+// complete reports whether the index is marked as having an entry for every object.
 func (d *Disk) complete() (complete bool) {
-	_ = d.index.view(func(s *snapshot) error { // one that cannot be read does not
+	_ = d.index.view(func(s *snapshot) error { // an unreadable index counts as incomplete
 		complete = s.get(bucketState, keyComplete) != nil
 		return nil
 	})
 	return complete
 }
 
-// rebuilds brings objects back into an index that was lost, until ctx ends.
+// rebuildLoop indexes the existing files each time the index is replaced or found incomplete, until
+// ctx is done.
 func (d *Disk) rebuildLoop(ctx context.Context) {
 	for {
 		select {
@@ -35,7 +36,7 @@ func (d *Disk) rebuildLoop(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		if err == nil && len(d.rebuild) == 0 { // else the index was lost again
+		if err == nil && len(d.rebuild) == 0 { // a pending signal means that the index was replaced again
 			err = d.index.put(bucketState, keyComplete, nil)
 		}
 		if err != nil {
@@ -46,9 +47,9 @@ func (d *Disk) rebuildLoop(ctx context.Context) {
 	}
 }
 
-// adoptAll opens each object that has no entry, which adopts it or sets it aside.
-// It rests as long as it works, so that readers get their share of the disk. What is
-// still to come counts against the limit.
+// adoptAll adopts or quarantines every file that has no index entry. It sleeps about as long as it
+// works, to leave disk bandwidth for readers. Files that it has not reached yet count against the
+// limit.
 func (d *Disk) adoptAll(ctx context.Context) (adopted int, err error) {
 	defer d.unindexed.Store(0)
 	var remaining int64
@@ -71,7 +72,7 @@ func (d *Disk) adoptAll(ctx context.Context) (adopted int, err error) {
 	return adopted, err
 }
 
-// walkUnindexed visits the files below objects that have no entry.
+// walkUnindexed visits the object files that have no index entry.
 func (d *Disk) walkUnindexed(ctx context.Context, visit func(name string, size int64) error) error {
 	return d.walkFiles(ctx, d.dirs.root, func(name string, size int64) error {
 		if _, err := d.record(name); err == nil || isListFile(name) {
@@ -81,8 +82,8 @@ func (d *Disk) walkUnindexed(ctx context.Context, visit func(name string, size i
 	})
 }
 
-// adoptOne does what Open does, but never contents itself with an earlier check:
-// that would leave the object without an entry.
+// adoptOne opens an object and reports whether that succeeded. Unlike Open, it ignores a cached
+// verification, which would leave the object without an index entry.
 func (d *Disk) adoptOne(ctx context.Context, name string) bool {
 	path, release, err := d.lockPath(ctx, "open", name)
 	if err != nil {
@@ -98,12 +99,12 @@ func (d *Disk) adoptOne(ctx context.Context, name string) bool {
 	return err == nil
 }
 
-// recently is how long before the last commit others may have been under way.
+// commitWindow is how long before the newest commit other commits may still have been in progress.
 const commitWindow = time.Minute
 
-// dropOrphans drops the entries that a crash has left without a file between entry and rename and,
-// each time the disk takes new objects again, those that failing commits have, until ctx ends. An object that
-// looks held would not be brought back by other nodes. Check finds what is left.
+// dropOrphans deletes recent index entries that have no file, at startup and whenever the disk
+// becomes writable again, until ctx is done. A crash or a failed commit can leave such entries, and
+// they would keep replication from restoring the object. Check finds any older ones.
 func (d *Disk) dropOrphans(ctx context.Context) {
 	for ctx.Err() == nil {
 		recent, err := d.recentEntries(ctx)
@@ -122,7 +123,7 @@ func (d *Disk) dropOrphans(ctx context.Context) {
 	}
 }
 
-// recent returns what was committed last.
+// recentEntries returns the entries stored within commitWindow of the newest one.
 func (d *Disk) recentEntries(ctx context.Context) (entries []Entry, err error) {
 	var last time.Time
 	tooOld := func(e Entry) bool { return last.Sub(e.Stored) > commitWindow }
@@ -139,7 +140,7 @@ func (d *Disk) recentEntries(ctx context.Context) (entries []Entry, err error) {
 	return entries, err
 }
 
-// dropMissing drops the entry of name if there is no file.
+// dropMissing deletes the index entry for name if its file is missing.
 func (d *Disk) dropMissing(ctx context.Context, name string) error {
 	path, release, err := d.lockPath(ctx, "open", name)
 	if err != nil {

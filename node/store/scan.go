@@ -9,12 +9,12 @@ import (
 // scanPage is how many values a scan reads in one transaction.
 const scanPage = 2048
 
-// reader reads a value of the index; payload is valid during the call, and nil for a damaged value.
-// What it returns an error for is left out.
+// rowDecoder decodes an index value. payload is valid only during the call, and is nil for a
+// corrupt value. Rows for which it returns an error are skipped.
 type rowDecoder[T any] func(s *snapshot, name string, payload []byte) (T, error)
 
-// scan yields what read makes of the values of a bucket whose names begin with prefix, in the order
-// of their bytes and in pages. No transaction is open meanwhile. An error is the last.
+// scan yields pages of the decoded values whose names start with prefix, in byte order of the
+// names. No transaction is open while the caller handles a page. The sequence ends after an error.
 func scan[T any](ctx context.Context, ix *index, bucket, prefix string, read rowDecoder[T]) iter.Seq2[[]T, error] {
 	return func(yield func([]T, error) bool) {
 		for next, more := prefix, true; more; more = next != "" {
@@ -32,8 +32,8 @@ func scan[T any](ctx context.Context, ix *index, bucket, prefix string, read row
 	}
 }
 
-// readPage returns at most most values of a bucket from a name on, and the name to go on from, ""
-// at the end.
+// readPage reads up to limit rows, starting at from, and returns their values and the name at which
+// to continue, or "" at the end.
 func readPage[T any](ix *index, bucket, prefix, from string, limit int, read rowDecoder[T]) (page []T, next string, err error) {
 	err = ix.view(func(s *snapshot) error {
 		page, next = pageOf(s, bucket, prefix, from, limit, read)
@@ -62,7 +62,7 @@ func pageOf[T any](s *snapshot, bucket, prefix, from string, limit int, read row
 	return page, ""
 }
 
-// valueOnly makes a reader of a function that needs no other value.
+// valueOnly adapts a decode function that does not need the snapshot.
 func valueOnly[T any](decode func(name string, payload []byte) (T, error)) rowDecoder[T] {
 	return func(_ *snapshot, name string, payload []byte) (T, error) { return decode(name, payload) }
 }

@@ -18,18 +18,18 @@ import (
 	"github.com/ringmod/ringmod/internal/table/codec"
 )
 
-// Place returns where the object of that name belongs: in a partition from 0 to 65535,
-// or nowhere (-1). fixed says that all copies of it must have the same bytes.
+// Place returns an object's partition, from 0 to 65535, or -1 if it has none. fixed reports whether
+// all copies of the object must have identical content.
 type Place func(name string) (partition int, fixed bool)
 
-// Sum sums up what a store holds of a partition. Two stores hold the same if their
-// sums are equal.
+// Sum is an order-independent digest of a store's objects in one partition. Two stores with equal
+// sums have the same objects.
 type Sum struct {
 	Objects int64
-	Bytes   int64 // of those that are fixed
-	// High and Low are the halves of a sum modulo 2^128: of the first 16 bytes, big
-	// endian, of SHA-256(name | 0 | SHA-256 of the object) for each object. One that is
-	// not fixed counts with 32 zero bytes for its hash.
+	Bytes   int64 // total size of the objects with fixed content
+	// High and Low are the halves of a sum modulo 2^128. Each object adds the first 16 bytes, big
+	// endian, of SHA-256(name | 0 | SHA-256 of the content). If the content is not fixed, 32 zero
+	// bytes replace its hash.
 	High, Low uint64
 }
 
@@ -45,20 +45,20 @@ func (s Sum) minus(o Sum) Sum {
 	return Sum{s.Objects - o.Objects, s.Bytes - o.Bytes, high, low}
 }
 
-// Key is an object in short, for comparison.
+// Key is a compact description of an object, used to compare replicas.
 type Key struct {
 	Hash   uint64 // xxHash64 of the name
 	Name   string
-	Digest uint64    // first 8 bytes of the SHA-256, big endian; 0 where the bytes are not fixed
-	Size   int64     // bytes; 0 likewise
-	Used   time.Time // when it was last opened, or else stored
+	Digest uint64    // first 8 bytes of the SHA-256, big endian; 0 if the content is not fixed
+	Size   int64     // in bytes; 0 if the content is not fixed
+	Used   time.Time // when its version was last opened, or else when it was stored
 }
 
 func (k Key) compare(o Key) int {
 	return cmp.Or(cmp.Compare(k.Hash, o.Hash), cmp.Compare(k.Name, o.Name))
 }
 
-// weigh returns the key of an object and what it adds to the sum of its partition.
+// keyAndSum returns an object's Key and its contribution to its partition's Sum.
 func keyAndSum(e Entry, fixed bool) (Key, Sum) {
 	if !fixed {
 		e.Size, e.SHA256 = 0, [32]byte{}
@@ -69,36 +69,36 @@ func keyAndSum(e Entry, fixed bool) (Key, Sum) {
 	return key, Sum{1, e.Size, binary.BigEndian.Uint64(hash[:]), binary.BigEndian.Uint64(hash[8:])}
 }
 
-// shares are the sums of all partitions. They are not kept in the index but counted at
-// the first call of Sums or Keys: that costs 0.2 s of a processor for 100,000 objects, in
-// the background, and cannot be wrong for longer than the process lives; kept, each
-// commit would write one page more.
+// partitionSums holds the Sum of every partition. The sums are computed in memory on the first call
+// to Sums or Keys, which takes 0.2 s of CPU time per 100,000 objects, and are then updated
+// incrementally. Persisting them would cost an extra page write per commit, and an error would
+// outlive the process.
 //
-// The keys, which have to be found by partition, do stand in the index, in a bucket of
-// their own that is written with that of the objects. An older index may have none; what
-// is missing is put there while counting.
+// Keys must be listed by partition, so they are persisted in bucketKeys, in the same transaction as
+// the object's entry. An older index may lack keys; the initial count adds them.
 type partitionSums struct {
-	partition Place       // nil = objects belong nowhere
-	counted   atomic.Bool // all are
+	partition Place       // if nil, no object is in a partition
+	counted   atomic.Bool // the initial count is complete
 
-	// order is held over each transaction that writes and over each page that is
-	// counted, until all are.
+	// countMu serializes write transactions with the pages of the initial count, until counted is
+	// set.
 	countMu sync.Mutex
-	next    []byte // names from here on are to be counted
+	next    []byte // first name that has not been counted yet
 
-	mu   sync.Mutex // may be taken under order
+	mu   sync.Mutex // guards sums; may be acquired while countMu is held
 	sums []Sum
 }
 
-// move is what a write does to a partition.
+// sumDelta is the effect of one write on a partition's Sum.
 type sumDelta struct {
 	name      string
-	partition int // -1 = none
+	partition int // -1 if the object has no partition
 	add, sub  Sum
 }
 
-// move puts or removes the key of an object that is written, and returns what that
-// does to its partition. old and value are sealed; nil is none.
+// updateKey writes or deletes an object's row in bucketKeys and returns the change to its
+// partition's Sum. old and value are the sealed entries before and after the write, or nil if there
+// is none.
 func (s *partitionSums) updateKey(f *indexFile, tx *bolt.Tx, name string, old, value []byte) (m sumDelta, err error) {
 	if m = (sumDelta{name: name, partition: -1}); s.partition == nil {
 		return m, nil
@@ -119,7 +119,8 @@ func (s *partitionSums) updateKey(f *indexFile, tx *bolt.Tx, name string, old, v
 	return m, putOrDelete(f.bucket(tx, bucketKeys, string(at)), at, sealed)
 }
 
-// apply makes moves that are durable count. s.order is held unless all are counted.
+// apply adds committed deltas to the sums, skipping names that the initial count has yet to reach.
+// s.countMu must be held unless s.counted is set.
 func (s *partitionSums) apply(deltas []sumDelta) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -145,13 +146,13 @@ func unsealEntry(name string, value []byte) (Entry, error) {
 	return decodeEntry(name, payload)
 }
 
-// keyAt is where a key lies in its bucket: partition, hash, name.
+// keyAt returns the bucketKeys key for k: partition, hash and name.
 func keyAt(partition int, k Key) []byte {
 	at := binary.BigEndian.AppendUint16(nil, uint16(partition))
 	return append(binary.BigEndian.AppendUint64(at, k.Hash), k.Name...)
 }
 
-const keyPrefixSize = 2 + 8 // bytes before the name
+const keyPrefixSize = 2 + 8 // partition and hash, which precede the name
 
 func (k Key) encode() []byte {
 	b := binary.LittleEndian.AppendUint64([]byte{keyVersion}, k.Digest)
@@ -176,8 +177,8 @@ func decodeKey(at, value []byte) (Key, error) {
 	return k, nil
 }
 
-// Sums returns the sum of each partition from 0 on; those that are missing at the end
-// are empty. The first call counts, which reads the whole index.
+// Sums returns the sums indexed by partition. Trailing empty partitions may be omitted. The first
+// call scans the whole index.
 func (d *Disk) Sums(ctx context.Context) ([]Sum, error) {
 	s, err := d.ensureCounted(ctx)
 	if err != nil {
@@ -188,7 +189,7 @@ func (d *Disk) Sums(ctx context.Context) ([]Sum, error) {
 	return slices.Clone(s.sums), nil
 }
 
-// counted returns the shares when all objects are counted.
+// ensureCounted completes the initial count, if necessary, and returns the sums.
 func (d *Disk) ensureCounted(ctx context.Context) (s *partitionSums, err error) {
 	for ctx.Err() == nil {
 		var missing []*indexWrite
@@ -211,8 +212,8 @@ func (d *Disk) ensureCounted(ctx context.Context) (s *partitionSums, err error) 
 	return nil, context.Cause(ctx)
 }
 
-// countPage counts some more objects, and returns what puts the keys in place that are
-// missing. f.shares.order is held.
+// countPage counts the next page of objects and returns writes that add their missing keys.
+// f.partitions.countMu must be held.
 func (f *indexFile) countPage() (missing []*indexWrite, err error) {
 	s := &f.partitions
 	if s.partition == nil || s.counted.Load() {
@@ -237,7 +238,8 @@ func (f *indexFile) countPage() (missing []*indexWrite, err error) {
 	return missing, err
 }
 
-// count adds an object to its partition and returns where its key should be, nil for nowhere.
+// count adds an object to its partition's Sum and returns its bucketKeys key, or nil if it has no
+// partition or its entry is corrupt.
 func (s *partitionSums) count(name string, value []byte) (at []byte) {
 	p, fixed := s.partition(name)
 	e, err := unsealEntry(name, value)
@@ -251,8 +253,8 @@ func (s *partitionSums) count(name string, value []byte) (at []byte) {
 	return keyAt(p, key)
 }
 
-// Keys returns keys of a partition, at most most, in the order of hash and name, from
-// behind after on; no key is before the zero Key.
+// Keys returns up to limit keys of a partition that sort after the given key, ordered by hash and
+// then name. Pass the zero Key to start at the beginning.
 func (d *Disk) Keys(ctx context.Context, partition int, after Key, limit int) ([]Key, error) {
 	if _, err := d.ensureCounted(ctx); err != nil {
 		return nil, err
@@ -264,7 +266,7 @@ func (d *Disk) Keys(ctx context.Context, partition int, after Key, limit int) ([
 		c := s.file.span(s.tx, bucketKeys, from, end).Cursor()
 		for at, value := c.Seek(from); at != nil && len(page) < limit && bytes.HasPrefix(at, from[:2]); at, value = c.Next() {
 			k, err := decodeKey(at, value)
-			if err != nil || bytes.Equal(at, from) || s.get(bucketObjects, k.Name) == nil { // an older ringmod has removed the object
+			if err != nil || bytes.Equal(at, from) || s.get(bucketObjects, k.Name) == nil { // older ringmod versions leave the key of a removed object behind
 				continue
 			}
 			k.Used = s.savedUses(versionOf(k.Name)).merge(usedAt(k.Used)).last
@@ -280,8 +282,9 @@ func (d *Disk) Keys(ctx context.Context, partition int, after Key, limit int) ([
 	return page, err
 }
 
-// Backdate says that the object of that name, which was stored just now, has not been
-// used since then but elsewhere, at a time before. fs.ErrNotExist: there is none.
+// Backdate moves an object's Stored time back to used, so that a new replica keeps the time of its
+// last use on another node. It does nothing if used is not earlier, and returns fs.ErrNotExist for
+// a missing object.
 func (d *Disk) Backdate(name string, used time.Time) error {
 	release, err := d.names.Lock(context.Background(), name)
 	if err != nil {
@@ -293,14 +296,14 @@ func (d *Disk) Backdate(name string, used time.Time) error {
 		return err
 	}
 	r.Stored = used.UTC()
-	d.checked.Remove(name) // it has the entry, too
+	d.checked.Remove(name) // the cached verification contains the old entry
 	return d.index.put(bucketObjects, name, r.encode())
 }
 
-// HasRoom reports whether what is not needed at once may be stored: the disk takes
-// new objects, and what is there is less than eviction leaves.
+// HasRoom reports whether there is space for objects that are not urgently needed: the disk is
+// writable, and usage is below the level at which eviction stops.
 func (d *Disk) HasRoom() bool {
 	taken, _ := d.budget.taken()
-	_, hot := d.hot.Usage() // goes first
+	_, hot := d.hot.Usage() // hot copies are evicted first, so they count as free space
 	return d.ReadOnly() == nil && float64(taken-hot) < lowWatermark*float64(d.budget.capacity())
 }

@@ -18,7 +18,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// placeTest puts names into 8 partitions by their last digit.
+// placeTest assigns names that end in 0 to 7 to that partition.
 func placeTest(name string) (int, bool) {
 	last := name[len(name)-1]
 	if last < '0' || last > '7' {
@@ -55,8 +55,7 @@ func mustKeys(t testing.TB, d *Disk, p int) []Key {
 	return keys
 }
 
-// Sums and keys are the same after a start, with an index made without keys, and with
-// one that was lost.
+// The test also restarts with an index that lacks some or all keys, and without an index.
 func TestSumsAndKeysAreUnchangedAfterARestart(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
@@ -126,7 +125,7 @@ func changeIndex(t *testing.T, path string, change func(*bolt.Tx) error) {
 	}
 }
 
-// An older ringmod that has removed an object has left its key.
+// Older ringmod versions remove an object without removing its key.
 func TestKeysSkipsAKeyWhoseObjectWasRemoved(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -144,7 +143,6 @@ func TestKeysSkipsAKeyWhoseObjectWasRemoved(t *testing.T) {
 	}
 }
 
-// What is written while the first call counts is counted once.
 func TestWritesDuringTheInitialCountAreCountedOnce(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -177,8 +175,8 @@ func TestWritesDuringTheInitialCountAreCountedOnce(t *testing.T) {
 	}
 }
 
-// fillIndex puts n objects into the index that have no files, and one that has: the others
-// were not stored just before it, or the next start would look for them.
+// fillIndex adds n index entries without files. It also commits one real object and dates the
+// others an hour earlier, so that dropOrphans ignores them at the next startup.
 func fillIndex(t testing.TB, d *Disk, n int) {
 	t.Helper()
 	mustCommit(t, d, fmt.Sprintf("m%06d/0", n), "x")
@@ -193,7 +191,7 @@ func fillIndex(t testing.TB, d *Disk, n int) {
 	}
 }
 
-// BenchmarkCount is the first Sums of a disk with 100,000 objects.
+// BenchmarkCount measures the first call to Sums on a disk with 100,000 objects.
 func BenchmarkCount(b *testing.B) {
 	dir := b.TempDir()
 	d := openPartitioned(b, dir)
@@ -210,7 +208,6 @@ func BenchmarkCount(b *testing.B) {
 	}
 }
 
-// What was evicted lately is known until it is stored again, for a day.
 func TestEvictedNamesAreRememberedUpToALimit(t *testing.T) {
 	t.Parallel()
 	d := &Disk{recentlyEvicted: newEvictedNames()}
@@ -230,7 +227,6 @@ func TestEvictedNamesAreRememberedUpToALimit(t *testing.T) {
 	}
 }
 
-// A key tells when its object was last opened, but for looks that are no use.
 func TestKeyUsedAdvancesOnOpenExceptWithAnUnusedContext(t *testing.T) {
 	t.Parallel()
 	d := openPartitioned(t, t.TempDir())
@@ -269,8 +265,7 @@ func TestKeyUsedAdvancesOnOpenExceptWithAnUnusedContext(t *testing.T) {
 	}
 }
 
-// A disk that is as full as eviction leaves it has no room for what is not needed,
-// and knows what it has evicted.
+// The test also checks that Evicted reports exactly the objects that were evicted.
 func TestHasRoomIsFalseOnAFullOrReadOnlyDisk(t *testing.T) {
 	t.Parallel()
 	d := openLimited(t, t.TempDir(), 2<<20)
@@ -281,7 +276,7 @@ func TestHasRoomIsFalseOnAFullOrReadOnlyDisk(t *testing.T) {
 		commitVersion(t, d, fmt.Sprintf("example.com/m%d/@v/v1.0.0", i), 100_000)
 	}
 	waitForEviction(t, d)
-	for i := 40; d.HasRoom(); i++ { // eviction may have gone a little below
+	for i := 40; d.HasRoom(); i++ { // eviction may have overshot lowWatermark
 		commitVersion(t, d, fmt.Sprintf("example.com/m%d/@v/v1.0.0", i), 100_000)
 	}
 	waitForEviction(t, d)

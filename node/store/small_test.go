@@ -5,7 +5,6 @@ import (
 	"testing"
 )
 
-// A small file comes from memory only while the one on the disk is the same.
 func TestSmallFileIsCachedUntilItChangesOnDisk(t *testing.T) {
 	t.Parallel()
 	d := openPartitioned(t, t.TempDir())
@@ -24,7 +23,7 @@ func TestSmallFileIsCachedUntilItChangesOnDisk(t *testing.T) {
 	wantCorrupt(t, d, name)
 }
 
-// Bytes that changed without a trace in the file's identity are not handed out.
+// This covers corruption that does not change the file's identity.
 func TestSmallFileWithTheWrongSHA256IsNotServed(t *testing.T) {
 	t.Parallel()
 	d := openPartitioned(t, t.TempDir())

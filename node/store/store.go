@@ -33,8 +33,8 @@ import (
 	"time"
 )
 
-// File is what readers get. A read from a Disk's file fails if the content is corrupt.
-// Only ReadAt and Close may be called concurrently with other methods.
+// File is an open object. Reading a Disk's file fails if the content is corrupt. Only ReadAt and
+// Close may be called concurrently with other methods.
 type File interface {
 	io.Reader
 	io.ReaderAt
@@ -44,19 +44,19 @@ type File interface {
 
 type unusedKey struct{}
 
-// Unused returns a context in which Open does not count as a use of the object: for copies
-// to other nodes, and to see whether it is here.
+// Unused returns a context in which Open does not count as a use of the object, for replication and
+// existence checks.
 func Unused(ctx context.Context) context.Context { return context.WithValue(ctx, unusedKey{}, true) }
 
 type progressKey struct{}
 
-// WithProgress returns a context in which Open, where it has to read an object before it
-// can return it, calls tell again and again while the disk gives its bytes.
+// WithProgress returns a context in which Open calls notify repeatedly while it verifies an object
+// or waits for a commit, so that callers can distinguish a slow Open from a hung disk.
 func WithProgress(ctx context.Context, notify func()) context.Context {
 	return context.WithValue(ctx, progressKey{}, notify)
 }
 
-// Progress returns what Open is to call when it has read something.
+// Progress returns the callback set by WithProgress, or a no-op function.
 func Progress(ctx context.Context) (notify func()) {
 	if notify, ok := ctx.Value(progressKey{}).(func()); ok {
 		return notify
@@ -64,111 +64,106 @@ func Progress(ctx context.Context) (notify func()) {
 	return func() {}
 }
 
-// Proof is what is known of the content when it is committed.
+// Proof records how an object's content was verified before its commit.
 type Proof struct {
-	H1       string // "h1:" dirhash of a zip or go.mod; "" where there is none
-	Verified bool   // a checksum database has confirmed it
+	H1       string // "h1:" dirhash of a zip or go.mod; empty for other objects
+	Verified bool   // confirmed by a checksum database
 }
 
 // Entry describes an object.
 type Entry struct {
 	Name   string
-	Size   int64 // bytes
+	Size   int64 // in bytes
 	SHA256 [32]byte
 	Proof
-	Stored time.Time // when it was committed or adopted, local clock
+	Stored time.Time // when it was committed or adopted, by the local clock; see also Disk.Backdate
 }
 
-// Object is an opened object. File stands at its start; the caller closes it.
+// Object is an open object. File is positioned at the start, and the caller must close it.
 type Object struct {
 	Entry
 	File File
 }
 
-// Store keeps objects.
+// Store stores immutable objects by name.
 type Store interface {
-	// Open returns the object of that name. An absent one is fs.ErrNotExist; so
-	// is a *CorruptError, which says that a copy was there and was bad. Any
-	// other error says nothing about the object.
+	// Open opens the named object. It returns fs.ErrNotExist if the object is missing, or a
+	// *CorruptError, which also matches fs.ErrNotExist, if it was corrupt. After any other error,
+	// the object may or may not exist.
 	Open(ctx context.Context, name string) (*Object, error)
-	// Stat returns the entry of an object without reading the object, so that its
-	// bytes may still turn out to be bad. An absent one is fs.ErrNotExist; so is
-	// a file that Open would adopt.
+	// Stat returns an object's entry without verifying its content. It returns fs.ErrNotExist for a
+	// missing object, and also for an unindexed file that Open would adopt.
 	Stat(name string) (Entry, error)
-	// Create begins an object. It becomes visible by Commit only; several may be
-	// pending for one name, and the last Commit stays.
+	// Create starts writing an object, which becomes visible on Commit. Several writes may be
+	// pending for one name; the last Commit wins.
 	Create(name string) (Pending, error)
-	// Remove removes an object. Removing what is not there is no error.
+	// Remove removes an object. It is not an error if the object is missing.
 	Remove(name string) error
-	// Walk visits the entries whose name begins with prefix in the order of their
-	// bytes, until visit returns false. No lock is held meanwhile: visit may use
-	// the store, and changes made during the walk may or may not be seen. While a
-	// Disk rebuilds a lost index, the walk is incomplete.
+	// Walk visits the entries whose names start with prefix, in byte order, until visit returns
+	// false. No lock is held while visit runs, so it may use the store. Concurrent changes may or
+	// may not be seen. The walk is incomplete while a Disk rebuilds its index.
 	Walk(ctx context.Context, prefix string, visit func(Entry) bool) error
 }
 
-// Pending is an object being written, by one writer. Any number of readers may
-// follow it.
+// Pending is an object being written. It has one writer and any number of concurrent readers.
 //
-// The writer must end it with Commit or Abort. A Write that fails dooms it:
-// Commit then returns the same error. Calls after the end return fs.ErrClosed.
-// A wrapper needs an Unwrap method; see Survive.
+// The writer must finish with Commit or Abort. After that, Write, Reserve and Commit return
+// fs.ErrClosed. If a Write fails, Commit returns the same error. A type that wraps a Pending needs
+// an Unwrap method; see Survive.
 type Pending interface {
 	io.Writer
-	// Reserve says that the object will have size bytes. Without it, room for them is
-	// looked for as they come. An ErrFull dooms the object as a Write that fails does.
+	// Reserve reserves space for an object of the given size. Without it, space is reserved as data
+	// is written. If it fails with ErrFull, so do Write and Commit.
 	Reserve(size int64) error
-	// Open returns a reader of what has been written so far. It meets io.EOF at
-	// that end and may go on once more is written; readers know by other means how
-	// much is valid. It may be called by other goroutines, also after Commit while
-	// the object is still in place (else fs.ErrNotExist), not after Abort.
+	// Open returns a reader of the data written so far. The reader returns io.EOF at the current
+	// end and can continue after further writes; callers must track separately how much of the data
+	// is valid. Open may be called from any goroutine. It works after Commit until the object is
+	// replaced or removed, and then returns fs.ErrNotExist. It fails after Abort.
 	Open() (File, error)
-	// Commit makes the object visible and durable, in place of an older one of
-	// the name. After an error the pending object is gone and an older one may
-	// be gone too.
+	// Commit makes the object visible and durable, replacing any object of the same name. After an
+	// error, the pending object is discarded, and the previous object may be lost too.
 	Commit(p Proof) (Entry, error)
-	// Abort drops the object. It does nothing after Commit or another Abort.
+	// Abort discards the object. It does nothing after Commit or another Abort.
 	Abort()
 }
 
-// Document is a small mutable answer (list, latest, query, the head of a
-// checksum database's tree) together with when and how it was got.
+// Document is a small mutable response, such as a version list, @latest, a version query or a
+// checksum database tree head, with the time and source of its fetch.
 type Document struct {
 	Body         []byte
-	Fetched      time.Time // local clock; only good for an age
-	ETag         string    // upstream's validator
-	LastModified string    // upstream's validator
-	Source       string    // where it came from
+	Fetched      time.Time // by the local clock; use only to compute an age
+	ETag         string    // upstream's cache validator
+	LastModified string    // upstream's cache validator
+	Source       string    // where it was fetched from
 }
 
-// Documents keeps documents. Both implementations of Store are Documents too;
-// the names of objects and documents do not collide.
+// Documents stores documents by name. Disk and Mem both implement it. Documents and objects have
+// separate namespaces.
 type Documents interface {
-	// Document returns the document of that name, fs.ErrNotExist when absent. The
-	// caller owns its Body.
+	// Document returns the named document, or fs.ErrNotExist. The caller owns its Body.
 	Document(name string) (Document, error)
-	// PutDocument keeps d durably, in place of an older one of the name.
+	// PutDocument stores d durably, replacing any document of the same name.
 	PutDocument(name string, d Document) error
 }
 
-// CorruptError says that the copy of an object was bad and has been set aside.
-// It is also fs.ErrNotExist: the object has to be got again.
+// CorruptError reports that an object was corrupt and has been taken out of the store. It matches
+// fs.ErrNotExist, because the object must be fetched again.
 type CorruptError struct {
 	Name string
-	Err  error // what was wrong with it
+	Err  error // why verification failed
 }
 
 func (e *CorruptError) Error() string {
 	return fmt.Sprintf("corrupt copy of %s quarantined: %v", e.Name, e.Err)
 }
 
-// Unwrap returns what was wrong with the copy.
+// Unwrap returns the verification error.
 func (e *CorruptError) Unwrap() error { return e.Err }
 
-// Is makes a bad copy count as none.
+// Is reports whether err is fs.ErrNotExist, so that a corrupt object counts as missing.
 func (e *CorruptError) Is(err error) bool { return err == fs.ErrNotExist }
 
-// maxName is in bytes and well below bbolt's limit of a key.
+// maxName limits the length of a name in bytes. It is well below bbolt's key size limit.
 const maxName = 4096
 
 func checkName(op, name string) error {
@@ -178,8 +173,8 @@ func checkName(op, name string) error {
 	return nil
 }
 
-// derived reports whether the file of that name is derived from a document, so
-// that it cannot be an object's.
+// isListFile reports whether name is a version list. Its file is written from a document, so it
+// cannot be an object.
 func isListFile(name string) bool { return strings.HasSuffix(name, "/@v/list") }
 
 func notExist(name string) error {

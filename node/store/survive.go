@@ -12,8 +12,8 @@ import (
 	"github.com/ringmod/ringmod/internal/sysfile"
 )
 
-// wholeSuffix marks the file that describes a complete temporary file. It contains the object's name,
-// a newline and the object's index value.
+// markerSuffix names the marker file next to a complete temporary file. The marker contains the
+// object's name, a newline and the object's index value.
 const markerSuffix = ".whole"
 
 // Survive lets the next process commit p, which must be complete and verified, if this process is
@@ -53,7 +53,7 @@ func (p *pending) survive(proof Proof) error {
 	return os.WriteFile(f.Name()+markerSuffix, append([]byte(p.name+"\n"), p.sum.record(p.name, proof).write().value...), 0o666)
 }
 
-// finish commits the complete temporary files of a process that was killed.
+// recoverTempFiles commits the complete temporary files of a process that was killed.
 func (d *Disk) recoverTempFiles() {
 	entries, _ := os.ReadDir(filepath.Join(d.dir, "tmp"))
 	for _, e := range entries {

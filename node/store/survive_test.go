@@ -9,7 +9,7 @@ import (
 // opaque wraps a Pending without exposing it.
 type opaque struct{ Pending }
 
-// transparent is a wrapper that this package does not know.
+// transparent is a third-party wrapper that has an Unwrap method.
 type transparent struct{ Pending }
 
 func (p transparent) Unwrap() Pending { return p.Pending }

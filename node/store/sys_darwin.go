@@ -7,9 +7,8 @@ import (
 	"time"
 )
 
-// identityOf returns what changes whenever the bytes of the file do.
 func identityOf(info fs.FileInfo) identity {
-	st := info.Sys().(*syscall.Stat_t) //nolint:errcheck // package os has nothing else here
+	st := info.Sys().(*syscall.Stat_t) //nolint:errcheck // package os always returns this type here
 	return identity{inode: st.Ino, size: st.Size, changed: time.Unix(st.Ctimespec.Unix())}
 }
 
@@ -17,5 +16,5 @@ func readOnce(*os.File) {}
 
 func uncache(*os.File) {}
 
-// blockSize returns the size that st counts in.
+// blockSize returns the unit of st's block counts.
 func blockSize(st *syscall.Statfs_t) uint64 { return uint64(st.Bsize) }

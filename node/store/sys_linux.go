@@ -9,21 +9,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// readOnce says that f is read once, so that what it holds need not push out what
-// readers have in memory. Kernels before 6.3 do not care.
+// readOnce advises the kernel that f will be read only once, so that it does not displace other
+// files from the page cache. Kernels before 6.3 ignore the advice.
 func readOnce(f *os.File) { _ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_NOREUSE) }
 
-// uncache makes the next read of f, which was not written to, go to the disk.
+// uncache drops f's clean pages from the page cache, so that the next read goes to the disk.
 func uncache(f *os.File) { _ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) }
 
-// identityOf returns what changes whenever the bytes of the file do.
 func identityOf(info fs.FileInfo) identity {
-	st := info.Sys().(*syscall.Stat_t) //nolint:errcheck // package os has nothing else here
+	st := info.Sys().(*syscall.Stat_t) //nolint:errcheck // package os always returns this type here
 	return identity{inode: st.Ino, size: st.Size, changed: time.Unix(st.Ctim.Unix())}
 }
 
-// blockSize returns the size that st counts in. Where there is an f_frsize, f_bsize is what
-// transfers should have: virtiofs in Docker Desktop has 4 KiB and 1 MiB.
+// blockSize returns the unit of st's block counts. If f_frsize is set, f_bsize is only the
+// preferred transfer size: virtiofs in Docker Desktop reports 4 KiB and 1 MiB, respectively.
 func blockSize(st *syscall.Statfs_t) uint64 {
 	if st.Frsize != 0 {
 		return uint64(st.Frsize)

@@ -8,7 +8,7 @@ import (
 	"os"
 )
 
-// identityOf returns what changes whenever the bytes of the file do.
+// identityOf uses only the size and modification time, which are portable.
 func identityOf(info fs.FileInfo) identity {
 	return identity{size: info.Size(), changed: info.ModTime()}
 }

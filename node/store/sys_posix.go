@@ -7,15 +7,15 @@ import (
 	"syscall"
 )
 
-// full are the errors of a disk that has no room.
+// full returns the errors that indicate a full disk.
 func full() []error { return []error{syscall.ENOSPC, syscall.EDQUOT} }
 
-// failing are those of one that cannot write, or not even be read.
+// failing returns the errors that indicate an unwritable or unreadable disk.
 func failing() []error {
 	return []error{syscall.EIO, syscall.EROFS, syscall.ENODEV, syscall.ENXIO}
 }
 
-// place gives a file its name, in place of another one. Both may be open.
+// place renames a file, replacing any existing one. Both may be open.
 func (*Disk) place(from, to string) error { return os.Rename(from, to) }
 
 // discard removes a file, which may be open.

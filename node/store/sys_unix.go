@@ -7,7 +7,7 @@ import (
 	"syscall"
 )
 
-// spaceOf returns the space of the file system that dir is on.
+// spaceOf returns the usage of the file system that contains dir.
 func spaceOf(dir string) (space, error) {
 	var st syscall.Statfs_t
 	if err := syscall.Statfs(dir, &st); err != nil {
@@ -21,9 +21,10 @@ func spaceIn(st *syscall.Statfs_t) space {
 	return space{used: int64((st.Blocks - st.Bfree) * size), free: int64(st.Bavail * size)}
 }
 
-// allocated returns what a file takes, which is less than its size when it has holes.
+// allocated returns the disk space that a file occupies, which is less than its size if it is
+// sparse.
 func allocated(info fs.FileInfo) int64 {
 	const block = 512
-	st := info.Sys().(*syscall.Stat_t) //nolint:errcheck // package os has nothing else here
+	st := info.Sys().(*syscall.Stat_t) //nolint:errcheck // package os always returns this type here
 	return st.Blocks * block
 }

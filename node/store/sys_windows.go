@@ -12,12 +12,13 @@ import (
 	"github.com/ringmod/ringmod/internal/sysfile"
 )
 
-// full are the errors of a disk that has no room. Those of syscall are never Windows' own.
+// full returns the errors that indicate a full disk. Windows itself never returns the syscall
+// constants.
 func full() []error {
 	return []error{syscall.ENOSPC, syscall.EDQUOT, windows.ERROR_DISK_FULL, windows.ERROR_HANDLE_DISK_FULL, windows.ERROR_DISK_QUOTA_EXCEEDED}
 }
 
-// failing are those of one that cannot write, or not even be read.
+// failing returns the errors that indicate an unwritable or unreadable disk.
 func failing() []error {
 	return []error{
 		syscall.EIO, syscall.EROFS, windows.ERROR_WRITE_PROTECT, windows.ERROR_NOT_READY, windows.ERROR_CRC, windows.ERROR_SEEK, windows.ERROR_SECTOR_NOT_FOUND,
@@ -25,7 +26,8 @@ func failing() []error {
 	}
 }
 
-// identityOf returns what changes whenever the bytes of the file do, unless a program sets both times back.
+// identityOf uses the creation and modification times in place of the inode and ctime. It misses a
+// change if a program restores both times.
 func identityOf(info fs.FileInfo) identity {
 	created := int64(0)
 	if data, ok := info.Sys().(*syscall.Win32FileAttributeData); ok {
@@ -34,13 +36,13 @@ func identityOf(info fs.FileInfo) identity {
 	return identity{inode: uint64(created), size: info.Size(), changed: info.ModTime()}
 }
 
-// readOnce does nothing: Windows wants to know it when the file is opened.
+// readOnce does nothing, because Windows accepts this hint only when a file is opened.
 func readOnce(*os.File) {}
 
-// uncache does nothing: only a file of whole sectors can be read past the cache.
+// uncache does nothing, because Windows bypasses the cache only for reads of whole sectors.
 func uncache(*os.File) {}
 
-// spaceOf returns the space of the file system that dir is on.
+// spaceOf returns the usage of the file system that contains dir.
 func spaceOf(dir string) (space, error) {
 	name, err := windows.UTF16PtrFromString(dir)
 	if err != nil {
@@ -53,7 +55,7 @@ func spaceOf(dir string) (space, error) {
 	return space{used: int64(total - free), free: int64(mine)}, nil
 }
 
-// place gives a file its name, in place of another one. Both may be open.
+// place renames a file, replacing any existing one. Both may be open.
 func (d *Disk) place(from, to string) error {
 	if isFile(to) {
 		if err := d.discard(to); err != nil {
@@ -63,14 +65,14 @@ func (d *Disk) place(from, to string) error {
 	return sysfile.Rename(from, to)
 }
 
-// discard removes a file, which may be open. Some file systems keep its name until it is closed, so that
-// gets another one first: the next start removes what is left of it.
+// discard removes a file, which may be open. Some file systems keep a deleted file's name in use
+// until it is closed, so the file is first moved to tmp.
 func (d *Disk) discard(path string) error {
 	gone := filepath.Join(d.dir, "tmp", "gone-"+strconv.FormatUint(d.temps.Add(1), 10))
-	if !isFile(path) || sysfile.Rename(path, gone) != nil { // the folder may have been removed by hand
+	if !isFile(path) || sysfile.Rename(path, gone) != nil { // tmp may have been deleted externally
 		return sysfile.Remove(path)
 	}
-	sysfile.Remove(gone) //nolint:errcheck // as said above
+	sysfile.Remove(gone) //nolint:errcheck // leftovers are deleted at startup
 	return nil
 }
 

@@ -9,22 +9,22 @@ import (
 	"github.com/ringmod/ringmod/internal/table/codec"
 )
 
-// Usage is how full a store is.
+// Usage describes a store's size and health.
 type Usage struct {
-	Objects     int64 // that have an entry
-	Bytes       int64 // of these objects together
-	Free        int64 // bytes that the file system has left for us; 0 where the system does not tell
-	Quarantined int64 // bad copies that are kept
-	Limit       int64 // bytes that may be taken as things are; 0 = any
-	Configured  int64 // bytes that may be taken when no others use the file system; 0 = any
-	Taken       int64 // bytes that count against Limit, with the index and what is reserved
-	Reserved    int64 // bytes for objects that are being written
+	Objects     int64 // number of indexed objects
+	Bytes       int64 // total size of indexed objects
+	Free        int64 // free bytes on the file system; 0 if unknown
+	Quarantined int64 // number of quarantined files
+	Limit       int64 // current limit in bytes; 0 if unlimited or unknown
+	Configured  int64 // limit in bytes if no other files used the file system; 0 if unlimited or unknown
+	Taken       int64 // bytes that count against Limit, including the index and reservations
+	Reserved    int64 // bytes reserved for writes in progress
 	Evicted     [numClasses]Eviction
-	LastEvicted time.Time     // when a version was evicted for want of room; zero = none was
-	Unused      time.Duration // for which that one had not been used
-	ReadOnly    bool          // nothing new is taken
-	Hot         int64         // of Taken, copies of what others own, while many ask for them
-	Dead        bool          // it cannot be read
+	LastEvicted time.Time     // when a version was last evicted, ignoring Orphaned ones; zero if none was
+	Unused      time.Duration // how long that version had been unused
+	ReadOnly    bool          // the disk refuses writes
+	Hot         int64         // bytes of Taken that hot copies use
+	Dead        bool          // the disk is unreadable
 	Trouble     string        // Problem and Fix in one line; empty if the disk is healthy
 	Problem     string        // what is wrong with the disk
 	Fix         string        // what the operator should do
@@ -33,16 +33,17 @@ type Usage struct {
 	LastEvictedUnarchived time.Time // zero if there were none
 }
 
-// Eviction counts what was evicted of a class.
+// Eviction counts the objects and bytes evicted from one class.
 type Eviction struct{ Objects, Bytes int64 }
 
-// EvictedLately reports whether a version was evicted for want of room within an hour.
+// EvictedLately reports whether LastEvicted is within the last hour.
 func (u Usage) EvictedLately() bool {
 	return !u.LastEvicted.IsZero() && time.Since(u.LastEvicted) < time.Hour
 }
 
-// Spare tells why the disk should not take size bytes that no client has asked for: an ErrFull where
-// something would have to go for them that was used within a day, an ErrReadOnly, an ErrDead.
+// Spare returns nil if the disk can prefetch size bytes. Otherwise it returns ErrDead, ErrReadOnly
+// or ErrFull. A nearly full disk yields ErrFull unless the last evicted version had been unused for
+// at least a day.
 func (u Usage) Spare(size int64) error {
 	const day = 24 * time.Hour
 	switch {
@@ -57,7 +58,7 @@ func (u Usage) Spare(size int64) error {
 	}
 }
 
-// Usage returns how full the disk is. It costs a few system calls.
+// Usage returns the disk's current usage. It costs a few system calls.
 func (d *Disk) Usage() Usage {
 	u := Usage{Quarantined: d.quarantine.files.Load(), ReadOnly: d.ReadOnly() != nil, Dead: d.Dead() != nil}
 	u.Problem, u.Fix = d.problem()
@@ -70,7 +71,7 @@ func (d *Disk) Usage() Usage {
 		u.Objects, u.Bytes = t.objects, t.bytes
 	}
 	if d.budget.limit != (Limit{}) && d.Dead() == nil {
-		u.Limit = max(1, d.budget.capacity()) // 0 would look like no limit
+		u.Limit = max(1, d.budget.capacity()) // 0 would mean unlimited
 		u.Configured = d.budget.configuredLimit()
 	}
 	if last := d.lastEviction.Load(); last != nil {
@@ -87,7 +88,8 @@ func (d *Disk) Usage() Usage {
 	return u
 }
 
-// space returns the space of the file system, unless asking may hang.
+// space returns the file system's usage. On a dead disk, it fails without making the system call,
+// which could hang.
 func (d *Disk) space() (space, error) {
 	if err := d.Dead(); err != nil {
 		return space{}, err
@@ -95,7 +97,7 @@ func (d *Disk) space() (space, error) {
 	return spaceOf(d.dir)
 }
 
-// held returns what the disk has to count against its limit.
+// usedBytes returns the bytes that count against the limit, excluding reservations.
 func (d *Disk) usedBytes() int64 {
 	_, hot := d.hot.Usage()
 	used := d.quarantine.bytes.Load() + d.unindexed.Load() + hot
@@ -106,17 +108,18 @@ func (d *Disk) usedBytes() int64 {
 	return used
 }
 
-// total counts the entries of objects. It is kept in the index too, in the same
-// transactions as they, so that a start need not read them all.
+// total is the number and size of the indexed objects. It is saved in the same transaction as the
+// entries, so that startup does not have to scan them.
 //
 //	total = objects(uvarint) bytes(uvarint)
 type total struct{ objects, bytes int64 }
 
 const keyTotal = "tally" // in bucketState
 
-// loadTotal reads the total, or counts where there is none.
+// loadTotal loads the saved total and reports whether it was valid. If it was not, it recounts the
+// entries.
 func (f *indexFile) loadTotal(tx *bolt.Tx) (found bool) {
-	payload, _ := unseal(bucketState, keyTotal, tx.Bucket([]byte(bucketState)).Get([]byte(keyTotal))) // nil then
+	payload, _ := unseal(bucketState, keyTotal, tx.Bucket([]byte(bucketState)).Get([]byte(keyTotal))) // nil if missing or corrupt
 	d := codec.Decoder{Rest: payload}
 	t := total{int64(d.Uvarint()), int64(d.Uvarint())}
 	if d.Bad {
@@ -135,7 +138,7 @@ func (f *indexFile) saveTotal(tx *bolt.Tx, t total) error {
 	return f.bucket(tx, bucketState, keyTotal).Put([]byte(keyTotal), seal(bucketState, keyTotal, payload))
 }
 
-// replace returns the total after a write that replaces old; nil is none, on either side.
+// replace returns the total after the sealed entry old is replaced by value. Either may be nil.
 func (t total) replace(old, value []byte) total {
 	if old != nil {
 		t.objects, t.bytes = t.objects-1, t.bytes-sizeIn(old)
@@ -146,8 +149,8 @@ func (t total) replace(old, value []byte) total {
 	return total{max(0, t.objects), max(0, t.bytes)}
 }
 
-// sizeIn returns the size in the value of an object. It does not check the value:
-// what was counted must be taken off again when the value has been damaged.
+// sizeIn returns the size in a sealed object entry. It skips the checksum, because an entry that
+// was counted must be subtracted even if it has since been corrupted.
 func sizeIn(value []byte) int64 {
 	d := codec.Decoder{Rest: value}
 	d.Version(objectVersion)

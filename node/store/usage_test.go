@@ -24,8 +24,7 @@ func wantUsage(t *testing.T, d *Disk, what string, want Usage) {
 	}
 }
 
-// TestUsageOutlivesTheProcess also takes away what an index of an earlier version
-// does not have.
+// The test also deletes the saved total, which an index from an older version lacks.
 func TestUsageTotalsSurviveARestart(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

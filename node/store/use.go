@@ -12,13 +12,13 @@ import (
 	"github.com/ringmod/ringmod/internal/table/codec"
 )
 
-// use is how a version was used: what it is worth when room is needed.
+// useStats summarizes the uses of a version, to rank it for eviction.
 //
-// Each use at time t adds 2^(t/halfLife), so that one counts half as much as one
-// that is a halfLife younger. heat is the logarithm of the sum: the order of two
-// heats never changes by time alone, and needs no rewriting.
+// A use at time t has the weight 2^(t/halfLife), so it counts half as much as a use one halfLife
+// later. score is the base-2 logarithm of the total weight. The passage of time does not change the
+// order of two scores, so decay needs no writes. The encoding is:
 //
-//	use = 1 last(varint, seconds) heat(8 bytes, little endian)
+//	use = 1 last(varint, seconds) score(8 bytes, little endian)
 type useStats struct {
 	last  time.Time
 	score float64
@@ -33,7 +33,7 @@ func scoreAt(t time.Time) float64 { return float64(t.UnixMilli()) / float64(half
 
 func usedAt(t time.Time) useStats { return useStats{t, scoreAt(t)} }
 
-// and returns what u and v are together.
+// merge returns the combined uses of u and v.
 func (u useStats) merge(v useStats) useStats {
 	if v.last.After(u.last) {
 		u.last = v.last
@@ -46,7 +46,7 @@ func (u useStats) merge(v useStats) useStats {
 	return u
 }
 
-// unused is the use that adds nothing.
+// noUses returns the stats of a version that was never used. It is the identity for merge.
 func noUses() useStats { return useStats{score: math.Inf(-1)} }
 
 func (u useStats) encode() []byte {
@@ -68,8 +68,8 @@ func decodeUse(b []byte) (useStats, error) {
 	return u, nil
 }
 
-// versionOf returns what the objects of one module version have in common: their name
-// up to the dot before its kind. Anything else is for itself.
+// versionOf returns the prefix shared by the files of a module version: the name up to and
+// including the dot before info, mod or zip. Any other name is returned unchanged.
 func versionOf(name string) string {
 	dot := strings.LastIndexByte(name, '.')
 	if dot < 0 || !strings.Contains(name[:dot], "/@v/") {
@@ -83,20 +83,21 @@ func versionOf(name string) string {
 }
 
 const (
-	maxUses          = 1 << 16 // of versions, in memory
+	maxUses          = 1 << 16 // limits the versions with unsaved uses
 	useFlushInterval = time.Minute
 )
 
-// uses are those that are not in the index yet.
+// useTracker holds the uses that are not yet saved in the index, and the versions that are pinned
+// against eviction.
 type useTracker struct {
-	flush func() // asks for it; must not block
+	flush func() // requests that the uses be saved; must not block
 
 	mu      sync.Mutex
 	unsaved map[string]useStats // by version
-	pinned  map[string]int      // versions being written, and how often
+	pinned  map[string]int      // pin count by version
 }
 
-// mark notes a use of name.
+// record counts a use of name's version.
 func (u *useTracker) record(name string) {
 	version := versionOf(name)
 	now := usedAt(time.Now())
@@ -112,7 +113,7 @@ func (u *useTracker) addLocked(version string, stats useStats) {
 	}
 	if len(u.unsaved) >= maxUses {
 		u.flush()
-		return // a disk that takes nothing keeps no uses either
+		return // drop the use, so that memory stays bounded while the disk is read-only
 	}
 	if u.unsaved == nil {
 		u.unsaved = make(map[string]useStats)
@@ -123,7 +124,7 @@ func (u *useTracker) addLocked(version string, stats useStats) {
 	}
 }
 
-// take returns all and forgets them.
+// take returns and clears the unsaved uses.
 func (u *useTracker) take() map[string]useStats {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -140,7 +141,7 @@ func (u *useTracker) restore(unsaved map[string]useStats) {
 	}
 }
 
-// begin keeps the version of name from being evicted until end.
+// pin protects name's version from eviction until the matching call to unpin.
 func (u *useTracker) pin(name string) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -159,8 +160,7 @@ func (u *useTracker) unpin(name string) {
 	}
 }
 
-// look returns what is not in the index yet of a version, and whether it is being
-// written.
+// get returns a version's unsaved uses and whether it is pinned.
 func (u *useTracker) get(version string) (unsaved useStats, pinned bool) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -171,13 +171,12 @@ func (u *useTracker) get(version string) (unsaved useStats, pinned bool) {
 	return unsaved, u.pinned[version] > 0
 }
 
-// use returns the use of a version that is in the index.
 func (s *snapshot) savedUses(version string) useStats {
 	u, _ := decodeUse(s.get(bucketUses, version))
 	return u
 }
 
-// flushUses writes what was used to the index. Only one goroutine does it.
+// flushUses adds the unsaved uses to the index. It must not be called concurrently.
 func (d *Disk) flushUses() error {
 	unsaved := d.uses.take()
 	if len(unsaved) == 0 {
@@ -193,13 +192,14 @@ func (d *Disk) flushUses() error {
 	return err
 }
 
-// mergeUses adds what the index has, and leaves out what it has no object of.
+// mergeUses returns the writes that add unsaved to the saved uses. It skips versions that are no
+// longer stored.
 func (d *Disk) mergeUses(unsaved map[string]useStats) (writes []*indexWrite, err error) {
 	err = d.index.view(func(s *snapshot) error {
 		writes = nil
 		s.all(bucketUses)
 		c := s.all(bucketObjects).Cursor()
-		for _, version := range slices.Sorted(maps.Keys(unsaved)) { // neighbours share a page
+		for _, version := range slices.Sorted(maps.Keys(unsaved)) { // sorted for page locality
 			if k, _ := c.Seek([]byte(version)); k != nil && versionOf(string(k)) == version {
 				value := seal(bucketUses, version, s.savedUses(version).merge(unsaved[version]).encode())
 				writes = append(writes, &indexWrite{bucket: bucketUses, name: version, value: value})

@@ -16,7 +16,7 @@ import (
 	"github.com/hashicorp/golang-lru/v2/simplelru"
 )
 
-// badCopyError says that a file is not the object it should be.
+// badCopyError means that a file failed verification or could not be read.
 type badCopyError struct{ err error }
 
 func (e *badCopyError) Error() string { return e.err.Error() }
@@ -28,7 +28,7 @@ var (
 	errSum      = errors.New("wrong checksum")
 )
 
-// summer computes size, SHA-256 and chunk sums of what is added to it.
+// hasher computes the size, SHA-256 and per-chunk CRC-32Cs of the data added to it.
 type hasher struct {
 	size   int64
 	sha256 hash.Hash
@@ -52,14 +52,14 @@ func (s *hasher) add(p []byte) {
 	}
 }
 
-// record describes what has been added, stored now.
+// record returns an index record for the data added so far, with the current time as Stored.
 func (s *hasher) record(name string, proof Proof) *record {
 	r := &record{Entry: Entry{Name: name, Size: s.size, Proof: proof, Stored: time.Now().UTC()}, sums: s.sums}
 	s.sha256.Sum(r.SHA256[:0])
 	return r
 }
 
-// buffers holds *[chunkSize]byte.
+// buffers is a pool of *[chunkSize]byte.
 type buffers struct{ pool sync.Pool }
 
 func (b *buffers) get() *[chunkSize]byte {
@@ -69,8 +69,8 @@ func (b *buffers) get() *[chunkSize]byte {
 	return new([chunkSize]byte)
 }
 
-// read hands the file to visit, chunk by chunk. A file that cannot be read is a
-// bad copy.
+// read calls visit for each chunk in the first size bytes of f. It reports read errors as a
+// *badCopyError.
 func (b *buffers) read(ctx context.Context, f *os.File, size int64, visit func(i int, chunk []byte) error) error {
 	buf := b.get()
 	defer b.pool.Put(buf)
@@ -95,8 +95,8 @@ func (b *buffers) read(ctx context.Context, f *os.File, size int64, visit func(i
 	return nil
 }
 
-// check reads the file and compares it with its record. visit is called with each good chunk; nil =
-// nothing is.
+// check verifies f's size and chunk checksums against r. If visit is not nil, it is called with
+// each verified chunk.
 func (b *buffers) check(ctx context.Context, f *os.File, r *record, visit func(chunk []byte) error) error {
 	id, err := stat(f)
 	if err == nil && id.size != r.Size {
@@ -116,18 +116,18 @@ func (b *buffers) check(ctx context.Context, f *os.File, r *record, visit func(c
 	})
 }
 
-// identity changes whenever the bytes of a file do.
+// identity is the file metadata that changes whenever the file is modified or replaced.
 type identity struct {
 	inode   uint64
 	size    int64
 	changed time.Time // the file's ctime
 }
 
-// clockStep is longer than the steps of a file system's clock. A file that was
-// changed within clockStep of its check may be changed again without a new ctime.
+// ctimeGranularity exceeds the tick of a file system's clock. A file verified within this time of
+// its last change could change again without getting a new ctime.
 const ctimeGranularity = 25 * time.Millisecond
 
-// checkedFile is a file whose content was found to be its record's.
+// checkedFile is a cached verification: the file with identity id matched record at the given time.
 type checkedFile struct {
 	*record
 
@@ -136,11 +136,11 @@ type checkedFile struct {
 }
 
 const (
-	checkTTL   = 24 * time.Hour // a check counts that long
-	maxChecked = 1 << 16        // about 300 bytes each, plus 4 per chunk
+	checkTTL   = 24 * time.Hour // how long a cached verification is valid
+	maxChecked = 1 << 16        // entries take about 300 bytes each, plus 4 per chunk
 )
 
-// checkedFiles remembers by name which files were checked, the most recently used ones.
+// checkedFiles is an LRU cache of verifications by object name.
 type checkedFiles struct {
 	*lru.Cache[string, checkedFile]
 }
@@ -150,7 +150,8 @@ func newCheckedFiles() checkedFiles {
 	return checkedFiles{c}
 }
 
-// remember keeps a check that began or, for a new file, whose writing ended at c.at.
+// remember caches c, unless the file changed too shortly before c.at for its ctime to be reliable.
+// c.at is when the verification started or, for a new file, when it was committed.
 func (f checkedFiles) remember(c checkedFile) {
 	if c.at.Sub(c.id.changed) < ctimeGranularity {
 		f.Remove(c.Name)
@@ -159,20 +160,19 @@ func (f checkedFiles) remember(c checkedFile) {
 	}
 }
 
-// lookup returns the check of that name if it still counts.
+// lookup returns the cached verification for name. ok is false if there is none or it has expired.
 func (f checkedFiles) lookup(name string) (c checkedFile, ok bool) {
 	c, ok = f.Get(name)
 	return c, ok && time.Since(c.at) < checkTTL
 }
 
 const (
-	maxSmall      = 16 << 10 // bytes of a small file: nearly every .info and .mod
-	maxSmallBytes = 32 << 20 // of all that are kept, beside about 300 bytes for each
+	maxSmall      = 16 << 10 // size limit of a small file; covers nearly every .info and .mod
+	maxSmallBytes = 32 << 20 // limits the cached content; each file adds about 300 bytes of overhead
 )
 
-// smallFiles holds the bytes of small files, those read last: reading one again costs a
-// stat. Bytes count for the very file that they were read from, so that changes and
-// removals need not be told.
+// smallFiles is an LRU cache of the content of small files, so that rereading one costs only a
+// stat. Entries are tied to the file's identity, so changes and removals need no invalidation.
 type smallFiles struct {
 	mu    sync.Mutex
 	files *simplelru.LRU[string, smallFile]
@@ -190,7 +190,7 @@ func newSmallFiles() *smallFiles {
 	return s
 }
 
-// get returns the bytes of that file, nil when they are not held.
+// get returns the cached content of the file with the given identity, or nil.
 func (s *smallFiles) get(name string, id identity) []byte {
 	s.mu.Lock()
 	defer s.mu.Unlock()

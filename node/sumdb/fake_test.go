@@ -25,7 +25,7 @@ import (
 
 const dbName = "sum.example.com/db"
 
-// database is a real checksum database in memory.
+// database is an in-memory checksum database, using the server from golang.org/x/mod.
 type database struct {
 	skey, vkey string
 	ops        *xsumdb.TestServer
@@ -41,8 +41,8 @@ func newDatabase(t testing.TB) *database {
 	return newDatabaseWithKey(skey, vkey, "h1:")
 }
 
-// newDatabaseWithKey returns another database under the same key: a fork, when
-// prefix differs.
+// newDatabaseWithKey returns a database that signs with the given key. Databases with the same key
+// and different zip hash prefixes are forks of each other.
 func newDatabaseWithKey(skey, vkey, prefix string) *database {
 	ops := xsumdb.NewTestServer(skey, func(path, version string) ([]byte, error) {
 		if strings.HasPrefix(path, "private.org/") {
@@ -57,7 +57,7 @@ func mod(i int) module.Version {
 	return module.Version{Path: fmt.Sprintf("example.com/m%d", i), Version: "v1.0.0"}
 }
 
-// grow adds records for mod(from) up to and without mod(to).
+// grow adds the records for mod(from) through mod(to-1).
 func (db *database) grow(t testing.TB, from, to int) {
 	t.Helper()
 	for i := from; i < to; i++ {
@@ -68,7 +68,7 @@ func (db *database) grow(t testing.TB, from, to int) {
 }
 
 func (db *database) get(rest string) (data []byte, err error) {
-	defer func() { // the test server indexes a slice with whatever tile is asked for
+	defer func() { // the test server panics on tiles outside the tree
 		if e := recover(); e != nil {
 			err = &cache.Error{Reason: cache.Broken, Source: "fake", Text: fmt.Sprint(e)}
 		}
@@ -85,12 +85,12 @@ func (db *database) get(rest string) (data []byte, err error) {
 	}
 }
 
-// remote is the way to a database: it counts and can be made to lie.
+// remote is a sumdb.Remote that counts requests and can tamper with responses.
 type remote struct {
 	mu     sync.Mutex
 	db     *database
 	counts map[string]int
-	// answer, when set, replaces the database's answer.
+	// intercept, if set, replaces the database's response.
 	intercept func(rest string, data []byte, err error) ([]byte, error)
 }
 
@@ -132,8 +132,8 @@ var errDown = &cache.Error{Reason: cache.Broken, Source: "fake", Text: "connecti
 
 func down(string, []byte, error) ([]byte, error) { return nil, errDown }
 
-// storage keeps files in memory. It does not let a file change, except one that
-// the test damaged.
+// storage is an in-memory sumdb.Storage. It fails the test if a file's content changes, unless the
+// test corrupted that file.
 type storage struct {
 	t testing.TB
 
@@ -142,7 +142,7 @@ type storage struct {
 	damaged map[string]bool
 	writes  int
 
-	onRead func(name string) // called before a read, unless nil
+	onRead func(name string) // if set, called before each read
 }
 
 func (s *storage) ReadFile(_ context.Context, name string) ([]byte, error) {
@@ -179,7 +179,8 @@ func (s *storage) snapshot() map[string][]byte {
 	return maps.Clone(s.files)
 }
 
-// damage changes each file whose name holds part.
+// damage applies change to each file whose name contains part, and returns the number of such
+// files.
 func (s *storage) damage(part string, change func([]byte) []byte) (n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -193,7 +194,7 @@ func (s *storage) damage(part string, change func([]byte) []byte) (n int) {
 	return n
 }
 
-// heads keeps tree heads in memory.
+// heads is an in-memory sumdb.Heads.
 type heads struct {
 	mu   sync.Mutex
 	msgs map[string][]byte
@@ -219,7 +220,7 @@ func (h *heads) SetHead(db string, msg []byte) error {
 	return h.err
 }
 
-// rig is a DB with all that it hangs on.
+// rig is a DB with fake dependencies.
 type rig struct {
 	*sumdb.DB
 	t       testing.TB
@@ -227,7 +228,7 @@ type rig struct {
 	remote  *remote
 	storage *storage
 	heads   *heads
-	members sumdb.Remote // for the next restart
+	members sumdb.Remote // Config.Members after the next restart
 }
 
 func newRig(t testing.TB) *rig {
@@ -243,7 +244,7 @@ func newRig(t testing.TB) *rig {
 	return r
 }
 
-// restart replaces the DB by a new one over the same storage and heads.
+// restart replaces the DB with a new one that has the same storage and heads.
 func (r *rig) restart() {
 	r.t.Helper()
 	spec, err := sumdb.ParseSpec(r.db.vkey)
@@ -277,7 +278,7 @@ func (r *rig) tile(rest string) ([]byte, error) {
 	return r.Tile(r.t.Context(), t)
 }
 
-// checkStored wants every stored tile to be the database's own.
+// checkStored checks that every stored tile matches the database's.
 func (r *rig) checkStored() {
 	r.t.Helper()
 	for name, data := range r.storage.snapshot() {
@@ -289,7 +290,8 @@ func (r *rig) checkStored() {
 	}
 }
 
-// client is the go command's own client on top of a rig.
+// client implements xsumdb.ClientOps on top of a rig, for testing with the go command's own
+// checksum client.
 type client struct {
 	*rig
 	mu     sync.Mutex

@@ -21,8 +21,7 @@ func TestPanicInLookupIsReturnedAsAnInternalError(t *testing.T) {
 	}
 }
 
-// TestFloodOfNames has callers come with made-up names and leave at once, while
-// the database answers no request.
+// Callers request made-up names and cancel immediately, while the database does not respond.
 func TestLookupIsBusyWhileTooManyAbandonedLookupsRun(t *testing.T) {
 	t.Parallel()
 	const limit = 4096

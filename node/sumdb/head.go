@@ -13,19 +13,18 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 )
 
-// maxRecords keeps the arithmetic on trees far from overflow. The public
-// database has 10^8 records.
+// maxRecords keeps tree arithmetic far from overflow. The public database has about 10^8 records.
 const maxRecords = 1 << 48
 
-// head is a tree head whose signature has been checked.
+// head is a tree head whose signature has been verified.
 type head struct {
 	tlog.Tree
-	msg []byte // as signed; nil for the empty tree to start with
+	msg []byte // the signed note; nil for the initial empty tree
 }
 
-// Latest returns the newest signed tree head known, as the database sent it.
-// It asks the database when the last answer is older than a minute; when that
-// fails, the stored head is returned, unless the database contradicts it.
+// Latest returns the newest known signed tree head, exactly as the database sent it. It queries the
+// database if the last response is more than a minute old. If that fails, it returns the stored
+// head, unless there is none or the database's response was inconsistent.
 func (d *DB) Latest(ctx context.Context) ([]byte, error) {
 	refreshErr := d.refresh(ctx, latestMaxAge)
 	if cause := context.Cause(ctx); cause != nil {
@@ -49,14 +48,14 @@ func (d *DB) Size(ctx context.Context) (int64, error) {
 	return d.head.Load().N, nil
 }
 
-// refresh asks for the head, unless it did within maxAge with success or within
-// latestPause at all.
+// refresh fetches and merges the latest head, unless the last attempt succeeded within maxAge or
+// was made within minRefreshInterval.
 func (d *DB) refresh(ctx context.Context, maxAge time.Duration) error {
 	_, err := d.shared(ctx, "latest", func(ctx context.Context) ([]byte, error) {
 		if ok, err := d.beginRefresh(maxAge); !ok {
 			return nil, err
 		}
-		known, _ := d.current(ctx) // a record may bring a newer one while we wait
+		known, _ := d.current(ctx) // read before the request, during which a lookup may advance the head
 		msg, err := d.fetch(ctx, d.cfg.Remote, "latest")
 		var h *head
 		if err == nil {
@@ -80,8 +79,8 @@ func (d *DB) refresh(ctx context.Context, maxAge time.Duration) error {
 	return err
 }
 
-// mayAsk reports whether the head may be asked for now, else what came of the
-// last request.
+// beginRefresh reports whether to request the head now, and records the attempt if so. Otherwise it
+// also returns the result of the last request.
 func (d *DB) beginRefresh(maxAge time.Duration) (bool, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -95,10 +94,11 @@ func (d *DB) beginRefresh(maxAge time.Duration) (bool, error) {
 	return true, nil
 }
 
-// step is two trees of which the newer begins with the older.
+// treePair is two trees of which older is a prefix of newer.
 type treePair struct{ newer, older tlog.Tree }
 
-// open checks the signature of msg, once: records come with few heads.
+// open verifies and parses a signed tree head. Results are cached, because many records share a
+// head.
 func (d *DB) open(msg []byte) (*head, error) {
 	if h, ok := d.signedHeads.Get(string(msg)); ok {
 		return h, nil
@@ -121,7 +121,8 @@ func (d *DB) open(msg []byte) (*head, error) {
 	return h, nil
 }
 
-// current returns the newest head, the empty tree when there is none yet.
+// current returns the newest head, loading it from Config.Heads on first use. If there is none, it
+// returns the empty tree.
 func (d *DB) current(ctx context.Context) (*head, error) {
 	if h := d.head.Load(); h != nil {
 		return h, nil
@@ -136,7 +137,7 @@ func (d *DB) current(ctx context.Context) (*head, error) {
 		return nil, &cache.Error{Reason: cache.Internal, Text: "failed to read the stored tree head of " + d.name, Err: err}
 	}
 	h := &head{}
-	h.Hash, _ = tlog.TreeHash(0, nil) // which cannot fail for the empty tree
+	h.Hash, _ = tlog.TreeHash(0, nil) // cannot fail for the empty tree
 	if err == nil && len(msg) > 0 {
 		if stored, err := d.open(msg); err == nil {
 			h = stored
@@ -148,8 +149,7 @@ func (d *DB) current(ctx context.Context) (*head, error) {
 	return h, nil
 }
 
-// merge checks that h is on one timeline with the newest head, and makes it the
-// newest when it is newer.
+// merge verifies that h is consistent with the newest head, and makes h the newest if it is larger.
 func (d *DB) merge(ctx context.Context, h *head) error {
 	for {
 		newest, err := d.current(ctx)
@@ -168,7 +168,8 @@ func (d *DB) merge(ctx context.Context, h *head) error {
 	}
 }
 
-// advance replaces the head unless another has in the meantime.
+// advance replaces the head from with to and stores it. It returns false if from is no longer the
+// newest head.
 func (d *DB) advance(ctx context.Context, from, to *head) bool {
 	d.headMu.Lock()
 	defer d.headMu.Unlock()
@@ -185,9 +186,9 @@ func (d *DB) advance(ctx context.Context, from, to *head) bool {
 	return true
 }
 
-// checkContains proves that the tree of newer begins with the one of older. On
-// the way the tiles at the right edge of older are kept at their width in newer,
-// which is what the package promises for replays.
+// checkContains proves that older's tree is a prefix of newer's. As a side effect, it stores the
+// tiles at the right edge of older at their width in newer, on which the package's replay guarantee
+// depends.
 func (d *DB) checkContains(ctx context.Context, newer, older *head) error {
 	if newer.Tree == older.Tree {
 		return nil
@@ -205,7 +206,7 @@ func (d *DB) checkContains(ctx context.Context, newer, older *head) error {
 	}
 	r.finish(found == older.Hash)
 	if found != older.Hash {
-		// The two signed notes are the evidence that people outside can check.
+		// Log both signed notes, so that third parties can verify the fork.
 		d.log.ErrorContext(ctx, "checksum database forked", "old_head", string(older.msg), "new_head", string(newer.msg))
 		return d.mismatch(fmt.Sprintf("signed trees of %d and %d records are inconsistent: the database or the connection to it may be compromised", older.N, newer.N), errForked)
 	}

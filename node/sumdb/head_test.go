@@ -57,8 +57,7 @@ func TestLatestRefreshesOnceAMinuteAndKeepsTheNewestHead(t *testing.T) {
 	})
 }
 
-// TestHeadPassedByARecordIsNotOlder has a record come, with a newer head, between the database's
-// answer and our reading it.
+// A lookup advances the head while the response for the latest head is in transit.
 func TestHeadOvertakenByALookupIsNotReportedAsOutdated(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)

@@ -14,19 +14,19 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// remoteFunc is a way to a database that is a function.
+// remoteFunc adapts a function to sumdb.Remote.
 type remoteFunc func(ctx context.Context, t target.Target) ([]byte, error)
 
 func (f remoteFunc) Fetch(ctx context.Context, t target.Target) ([]byte, error) { return f(ctx, t) }
 
-// What members answer is proven as if it came from the database, and only their
-// "no" is believed.
+// Responses from members are verified like those from the database. "Not found" is final, and the
+// other failures fall back to the database.
 func TestLookupTriesMembersBeforeTheDatabase(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name    string
 		members func(db *database, rest string) ([]byte, error)
-		lookups int // of the database
+		lookups int // expected lookups at the database
 		reason  cache.Reason
 	}{
 		{"good", func(db *database, rest string) ([]byte, error) { return db.get(rest) }, 0, 0},
@@ -62,8 +62,7 @@ func TestLookupTriesMembersBeforeTheDatabase(t *testing.T) {
 	}
 }
 
-// Two members that ask each other at the same time do not wait for each other,
-// and neither asks the database twice.
+// Neither member may query the database more than once.
 func TestMembersThatQueryEachOtherDoNotDeadlock(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -7,18 +7,19 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 )
 
-// recheck is how often the head of a database is asked for that cannot be reached.
+// probeInterval is how often Run requests the head while the database is unreachable.
 const probeInterval = 15 * time.Second
 
-// reach is whether the database can be reached, by the requests for its head.
+// reachability tracks whether requests for the head reach the database.
 type reachability struct {
-	lastSuccess  time.Time // when it could
-	firstFailure time.Time // when it could first not; zero: it can, or nothing is known
+	lastSuccess  time.Time
+	firstFailure time.Time // zero if the database is reachable or has not been tried
 	lastError    string
 }
 
-// Unreachable returns since when the database cannot be reached, and why; zero: it can, or was
-// not asked.
+// Unreachable returns since when the database has been unreachable, and the last error. since is
+// the time of the last successful request for the head or, without one, of the first failure. It is
+// zero if the database is reachable or has not been tried.
 func (d *DB) Unreachable() (since time.Time, why string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -28,8 +29,8 @@ func (d *DB) Unreachable() (since time.Time, why string) {
 	return d.reach.lastSuccess, d.reach.lastError
 }
 
-// Run asks for the head when a lookup has failed, and while the database cannot be reached, so
-// that Unreachable tells of neither too late. It ends with ctx.
+// Run keeps Unreachable up to date until ctx is done. It requests the head after a failed lookup,
+// and periodically while the database is unreachable.
 func (d *DB) Run(ctx context.Context) error {
 	tick := time.NewTicker(probeInterval)
 	defer tick.Stop()
@@ -43,19 +44,19 @@ func (d *DB) Run(ctx context.Context) error {
 				continue
 			}
 		}
-		_ = d.refresh(ctx, 0) // which notes what comes of it
+		_ = d.refresh(ctx, 0) // refresh records the result
 	}
 }
 
-// doubts has Run look whether the database can be reached, after a request that failed.
+// triggerProbe makes Run check whether the database is reachable, if err suggests that it is not.
 func (d *DB) triggerProbe(err error) {
 	if reason := cache.ReasonOf(err); reason == cache.Broken || reason == cache.Slow {
 		d.probe.Notify()
 	}
 }
 
-// note keeps what came of a request for the head. A pause that a host has asked for, and
-// an answer that is refused, are other kinds of trouble. The caller holds mu.
+// record updates r with the result of a request for the head. An inconsistent response counts as
+// reachable. Rate limiting, offline mode and local errors leave r unchanged. DB.mu must be held.
 func (r *reachability) record(err error) {
 	switch reason := cache.ReasonOf(err); {
 	case err == nil || reason == cache.Mismatch:

@@ -18,30 +18,29 @@ import (
 	"github.com/ringmod/ringmod/node/internal/route"
 )
 
-// record is a parsed answer to a lookup.
+// record is a parsed lookup response.
 type record struct {
 	id   int64
-	text []byte // lines of go.sum
+	text []byte // go.sum lines
 	head *head
 }
 
-// Lookup returns the database's record of m exactly as the database sent it:
-// id, go.sum lines, blank line, signed tree head. It comes from storage, else from
-// the database, proven and stored.
+// Lookup returns the record of m exactly as the database sent it: the ID, the go.sum lines, a blank
+// line and a signed tree head. A record that is not in storage is fetched, verified and stored.
 //
-// A stored record is checked against the newest head once in the life of a DB, in
-// case the head or the tiles were lost or it came from elsewhere; when the
-// database cannot be reached for that, it is returned all the same.
+// A stored record is verified against the newest head on first use, in case the head or tiles were
+// lost or the record came from elsewhere. If the database cannot be reached for that, the record is
+// returned anyway.
 //
-// For a version that is not stored, Config.Members is asked first: what it
-// returns is proven as what the database returns. "Not found" and rate limiting are
-// final. Any other failure leads to the database, and back to Config.Members if that is unreachable.
+// A missing record is first requested from Config.Members, whose response is verified like the
+// database's. "Not found" and rate limiting are final. After any other failure, Lookup tries the
+// database, and then Config.Members again if the database is unreachable.
 func (d *DB) Lookup(ctx context.Context, m module.Version) ([]byte, error) {
 	return d.lookupBy(ctx, m, d.cfg.Members)
 }
 
-// LookupDirect is Lookup for a member that asks this one: it never waits for Members,
-// which may be waiting for it.
+// LookupDirect is like Lookup, but never uses Config.Members. It serves requests from other
+// members, which might otherwise wait for each other.
 func (d *DB) LookupDirect(ctx context.Context, m module.Version) ([]byte, error) {
 	return d.lookupBy(ctx, m, nil)
 }
@@ -77,7 +76,7 @@ func (d *DB) lookupBy(ctx context.Context, m module.Version, members Remote) ([]
 		}
 		d.log.DebugContext(ctx, "checksum lookup failed on all peers", "key", d.file(rest), "err", err)
 		data, err = d.LookupDirect(ctx, m)
-		if cache.IsUnreachable(err) { // this node now comes last
+		if cache.IsUnreachable(err) { // this node now comes last in the order of coordinators
 			if data, err := d.lookup(route.WithLookup(ctx, t), members, m, rest); isFinal(err) {
 				return data, err
 			}
@@ -92,7 +91,7 @@ func (d *DB) Relay(ctx context.Context, t target.Target) ([]byte, error) {
 	return d.cfg.Remote.Fetch(route.WithRelay(ctx), t)
 }
 
-// storedRecord returns the record of m from storage, if it is there undamaged.
+// storedRecord returns the record of m from storage, if it exists and parses.
 func (d *DB) storedRecord(ctx context.Context, m module.Version, rest string) ([]byte, record, bool) {
 	data := d.load(ctx, rest)
 	if data == nil {
@@ -105,7 +104,7 @@ func (d *DB) storedRecord(ctx context.Context, m module.Version, rest string) ([
 	return data, rec, err == nil
 }
 
-// lookup fetches, proves and stores a record.
+// lookup fetches, verifies and stores a record.
 func (d *DB) lookup(ctx context.Context, from Remote, m module.Version, rest string) ([]byte, error) {
 	data, err := d.fetch(ctx, from, rest)
 	if err != nil {
@@ -124,8 +123,8 @@ func (d *DB) lookup(ctx context.Context, from Remote, m module.Version, rest str
 	return data, nil
 }
 
-// parse reads the answer to a lookup of m and checks the signature of its head,
-// which is all that can be known without the tree.
+// parse parses a lookup response for m and verifies the signature of its head. It does not check
+// that the record is in the tree.
 func (d *DB) parse(m module.Version, data []byte) (record, error) {
 	id, text, msg, err := tlog.ParseRecord(data)
 	if err != nil || id < 0 {
@@ -144,7 +143,7 @@ func (d *DB) parse(m module.Version, data []byte) (record, error) {
 	return record{id, text, h}, nil
 }
 
-// Position reads a result of Lookup. It returns the number of the record, the size of the signed
+// Position parses a result of Lookup. It returns the number of the record, the size of the signed
 // tree that came with it, and the hash of the zip, if the record has one.
 func (d *DB) Position(m module.Version, lookup []byte) (id, size int64, zipH1 string, err error) {
 	rec, err := d.parse(m, lookup)
@@ -183,7 +182,7 @@ func (d *DB) verify(ctx context.Context, rec record) error {
 	if err := cmp.Or(mergeErr, err); err != nil { // a fork also fails the other proof, and is the cause
 		return err
 	}
-	// Not before: the edge of the newest tree is fetched by the first proof in it.
+	// This must follow the proofs, which fetch the tiles at the edge of the newest tree.
 	d.keepEdge(ctx, rec.head)
 	if found[0] != tlog.RecordHash(rec.text) {
 		return d.mismatch(fmt.Sprintf("record %d does not match the signed tree", rec.id), nil)
@@ -191,8 +190,9 @@ func (d *DB) verify(ctx context.Context, rec record) error {
 	return nil
 }
 
-// vouch reports whether a stored record may be answered. Only proof against it
-// makes it unusable; then it is fetched anew.
+// recheckStored reports whether a stored record may be served. It returns false, so that the record
+// is fetched again, only if verification finds a mismatch. Other failures suspend these checks for
+// recheckBackoff.
 func (d *DB) recheckStored(ctx context.Context, rest string, rec record) bool {
 	if _, ok := d.verified.Get(rest); ok {
 		return true
@@ -220,8 +220,8 @@ func (d *DB) recheckStored(ctx context.Context, rest string, rec record) bool {
 	return true
 }
 
-// Hashes returns the h1: hashes of the zip and the go.mod of m, empty where the
-// record has none. Errors are those of Lookup.
+// Hashes returns the h1: hashes of m's zip and go.mod file. A hash that the record lacks is empty.
+// It returns the same errors as Lookup.
 func (d *DB) Hashes(ctx context.Context, m module.Version) (zipH1, modH1 string, err error) {
 	text, err := d.text(ctx, m)
 	if err != nil {
@@ -235,11 +235,12 @@ func (d *DB) Hashes(ctx context.Context, m module.Version) (zipH1, modH1 string,
 // Older clients match it; newer ones read ErrorDetail.missing_proof.
 const IfPrivate = "; if the module is private, list it with --private"
 
-// Check compares h1, computed from the zip or go.mod (kind) of m, with what the
-// database says. A difference or a missing line is cache.Mismatch. A version that
-// the database does not know is cache.Broken and not an absence: the bytes exist,
-// they only cannot be trusted. Of a .info, which has no hash there, the version has to be
-// known. Other errors are those of Lookup.
+// Check compares h1, the hash of m's zip or go.mod file as selected by kind, with the database's
+// record. A different or missing hash is cache.Mismatch. A .info file has no hash, so it only
+// requires that the record exists.
+//
+// A version without a record is cache.Broken rather than "not found", because the content exists
+// but cannot be trusted. Other errors are those of Lookup.
 func (d *DB) Check(ctx context.Context, m module.Version, kind target.Kind, h1 string) error {
 	version := m.Version
 	switch kind {
@@ -280,8 +281,8 @@ func (d *DB) text(ctx context.Context, m module.Version) ([]byte, error) {
 	return text, err
 }
 
-// hashes returns the h1: hashes of version ("v1.2.3" or "v1.2.3/go.mod") in
-// lines of go.sum.
+// hashes returns the h1: hashes that the go.sum lines in text list for version, which has the form
+// "v1.2.3" or "v1.2.3/go.mod".
 func hashes(text []byte, path, version string) []string {
 	var found []string
 	prefix := []byte(path + " " + version + " h1:")

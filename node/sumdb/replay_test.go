@@ -9,9 +9,8 @@ import (
 	xsumdb "golang.org/x/mod/sumdb"
 )
 
-// TestReplay wants what go mod download needs later, without a network: after
-// lookups between which the database grew, the go command's own client gets the
-// same lookups in any order, with all tiles, without one request to the remote.
+// The database grows between the original lookups. The go command's own client must still be able
+// to verify them later without any request to the remote.
 func TestStoredLookupsReplayOfflineInAnyOrder(t *testing.T) {
 	t.Parallel()
 	for _, start := range []int{0, 1, 255, 65100} {
@@ -36,8 +35,8 @@ func TestStoredLookupsReplayOfflineInAnyOrder(t *testing.T) {
 	}
 }
 
-// warm looks modules up while the database grows by hundreds of records, some
-// of them with answers that were given long before and so have an older head.
+// warm looks up modules while the database grows by hundreds of records at a time, and returns
+// their indexes. Some responses are delayed, so that they carry an outdated head.
 func (r *rig) warm(rnd *rand.Rand, size int) (known []int) {
 	r.db.grow(r.t, 0, size)
 	late := make(map[string][]byte)
@@ -51,7 +50,7 @@ func (r *rig) warm(rnd *rand.Rand, size int) (known []int) {
 	})
 	for range 40 {
 		i := rnd.IntN(size + 1)
-		if rnd.IntN(3) == 0 { // keep an answer for later
+		if rnd.IntN(3) == 0 { // save the response for later
 			rest := "lookup/" + mod(i).String()
 			data, err := r.db.get(rest)
 			if err != nil {
@@ -77,7 +76,8 @@ func (r *rig) warm(rnd *rand.Rand, size int) (known []int) {
 	return known
 }
 
-// replay asks for known in a random order, some of them at once.
+// replay verifies a random subset of known with a new go command client, in random order and partly
+// concurrently.
 func (r *rig) replay(rnd *rand.Rand, known []int) {
 	r.t.Helper()
 	c := xsumdb.NewClient(&client{rig: r})
@@ -101,7 +101,6 @@ func (r *rig) replay(rnd *rand.Rand, known []int) {
 	group.Wait()
 }
 
-// TestReplayWithoutHead wants the same after the index with the head was lost.
 func TestLookupsReplayOfflineAfterRecoveringFromALostHead(t *testing.T) {
 	t.Parallel()
 	rnd := rand.New(rand.NewPCG(7, 7))
@@ -112,7 +111,7 @@ func TestLookupsReplayOfflineAfterRecoveringFromALostHead(t *testing.T) {
 	r.remote.set(nil)
 	r.db.grow(t, 20000, 21000)
 	known = append(known, 20500)
-	r.lookup(20500) // the head is a new one that nothing stored is linked to
+	r.lookup(20500) // no stored record has been verified against this new head
 	for _, i := range known {
 		r.lookup(i)
 	}
@@ -122,10 +121,8 @@ func TestLookupsReplayOfflineAfterRecoveringFromALostHead(t *testing.T) {
 	}
 }
 
-// TestEdgeWhenTheHeadMovesMeanwhile has the database grow, and its new head
-// found, while the first lookup with the head before is being verified. A go
-// command that reads the stored files themselves asks for the tiles at the edge
-// of that tree by the width that they have there.
+// A go command that reads the stored files directly needs the edge tiles at their width in the
+// record's tree, even if the head advanced during verification.
 func TestEdgeTilesAreStoredIfTheHeadAdvancesDuringALookup(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)

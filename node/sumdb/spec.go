@@ -11,8 +11,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// The databases that cmd/go knows by name: key and alias are those of
-// cmd/go/internal/modfetch/key.go and sumdb.go.
+// Special GOSUMDB values. The key and alias match cmd/go/internal/modfetch/key.go and sumdb.go.
 const (
 	publicName  = "sum.golang.org"
 	publicKey   = "sum.golang.org+033de0ae+Ac4zctda0e5eza+HJyk9SxEdh+s3Ux18htTTAD8OuAn8"
@@ -20,25 +19,22 @@ const (
 	disabledAll = "off"
 )
 
-// Spec says which checksum database to use and how to reach it. The zero Spec
-// means none.
+// Spec identifies a checksum database and how to reach it. The zero Spec means no database.
 type Spec struct {
 	Name string // host, or host/path
-	Key  string // verifier key, as golang.org/x/mod/sumdb/note reads it
-	// URL is the address that was given for direct access; nil means https://Name.
+	Key  string // verifier key in the format of golang.org/x/mod/sumdb/note
+	// URL is the explicitly configured address. If nil, the address is https://Name.
 	URL *url.URL
-	// Direct is set when URL was given: then upstream proxies are not asked,
-	// as in cmd/go.
+	// Direct is set if URL is. As in cmd/go, upstream proxies are then bypassed.
 	Direct bool
 }
 
 // Off reports whether s names no database.
 func (s Spec) Off() bool { return s.Name == "" }
 
-// ParseSpec reads the syntax of GOSUMDB (cmd/go/internal/modfetch/sumdb.go):
-// "off", a name that the go command knows, or a verifier key, each of the
-// latter two perhaps followed by a space and the address to use. Errors say
-// what to write instead and never repeat an address, which may hold a password.
+// ParseSpec parses a GOSUMDB value (see cmd/go/internal/modfetch/sumdb.go): either "off", or a
+// well-known database name or a verifier key, optionally followed by a space and a URL. Errors
+// never include the URL, which may contain a password.
 func ParseSpec(s string) (Spec, error) {
 	if strings.EqualFold(s, disabledAll) {
 		return Spec{}, nil
@@ -71,7 +67,7 @@ func parseKey(key string) (Spec, error) {
 	}
 	verifier, err := note.NewVerifier(key)
 	if err != nil {
-		name, _, _ := strings.Cut(key, "://") // what follows may hold a password
+		name, _, _ := strings.Cut(key, "://") // the rest may contain a password
 		return Spec{}, fmt.Errorf("unknown checksum database %q: specify its key as NAME+HASH+KEY", name)
 	}
 	name := verifier.Name()
@@ -81,8 +77,8 @@ func parseKey(key string) (Spec, error) {
 	return Spec{Name: name, Key: key}, nil
 }
 
-// checkName accepts host[/path] as cmd/go does, as far as it can be part of a
-// target: "/lookup/" within a name would end it early.
+// checkName accepts host[/path] as cmd/go does, provided that the name is unambiguous within a
+// target. For example, it must not contain "/lookup/".
 func checkName(name string) error {
 	errName := errors.New("the name must be HOST or HOST/PATH")
 	u, err := url.Parse("https://" + name)

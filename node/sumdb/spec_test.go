@@ -83,7 +83,7 @@ func FuzzParseSpec(f *testing.F) {
 	})
 }
 
-// FuzzLookup wants that no answer but the true record passes.
+// FuzzLookup checks that Lookup accepts only the genuine record.
 func FuzzLookup(f *testing.F) {
 	r := newRig(f)
 	r.db.grow(f, 0, 300)
@@ -115,7 +115,7 @@ func FuzzLookup(f *testing.F) {
 	})
 }
 
-// FuzzDataTile wants that nothing but the true records pass.
+// FuzzDataTile checks that Tile accepts only the genuine records.
 func FuzzDataTile(f *testing.F) {
 	r := newRig(f)
 	r.db.grow(f, 0, 3)

@@ -14,7 +14,7 @@
 // Stored data is still served when the network is down. Corrupt stored data is treated as missing.
 // An inconsistent response (a fork, a bad signature, or a record that is not in the tree) is logged
 // and returned as cache.Mismatch. An outdated tree head is ignored without an error. Neither
-// changes the stored state, and Trouble reports both.
+// changes the stored state, and DB.State reports both.
 //
 // Unlike golang.org/x/mod/sumdb.Client, a DB does not cache errors, preserves their identity and
 // supports cancellation. The caller must avoid looking up private modules.
@@ -43,66 +43,69 @@ import (
 )
 
 const (
-	workTimeout        = 2 * time.Minute  // for work that callers share, whoever leaves; a lookup of a new version takes 40 s
-	maxWork            = 4096             // names that are worked on at once
-	busyRetryAfter     = 5 * time.Second  // after which it makes sense to ask a busy one again
-	recheckTimeout     = 2 * time.Second  // for checking anew what is stored already
-	recheckBackoff     = 30 * time.Second // after that check could not reach the database
-	latestMaxAge       = time.Minute      // of the head, when asked for the latest
-	minRefreshInterval = time.Second      // between two requests for the head
-	tileCacheSize      = 1024             // in memory, of at most 8 KiB
-	pendingCacheSize   = 256              // in memory, of at most 8 KiB
-	verifiedCacheSize  = 8192             // names of records, in memory
-	headCacheSize      = 256              // signed tree heads, in memory
+	workTimeout        = 2 * time.Minute  // for shared work, which outlives its callers; a lookup of a new version can take 40 s
+	maxWork            = 4096             // concurrent lookups and tile proofs
+	busyRetryAfter     = 5 * time.Second  // suggested to callers when maxWork is exceeded
+	recheckTimeout     = 2 * time.Second  // for verifying a stored record again
+	recheckBackoff     = 30 * time.Second // after such a check could not reach the database
+	latestMaxAge       = time.Minute      // age at which Latest and Size refresh the head
+	minRefreshInterval = time.Second      // between requests for the head
+	tileCacheSize      = 1024             // tiles of up to 8 KiB each
+	pendingCacheSize   = 256              // tiles of up to 8 KiB each
+	verifiedCacheSize  = 8192             // record names
+	headCacheSize      = 256              // signed tree heads
 )
 
-// Remote reaches the database, through an upstream proxy or directly.
+// Remote fetches from the database, through an upstream proxy or directly.
 type Remote interface {
-	// Fetch returns the body of t, one of the sumdb kinds. It bounds size and
-	// time. Errors are *cache.Error.
+	// Fetch returns the body of t, which has one of the sumdb kinds. It must limit the size and
+	// duration of the response. Errors are of type *cache.Error.
 	Fetch(ctx context.Context, t target.Target) ([]byte, error)
 }
 
-// Storage keeps verified bodies by the name of their target, for example
-// "sumdb/sum.golang.org/tile/8/0/001". The same name is only ever written with
-// other bytes when what was read under it had proven damaged, or when a record
-// came on two ways at the same time, with different heads behind it.
+// Storage stores verified responses under their target names, such as
+// "sumdb/sum.golang.org/tile/8/0/001". A name is rewritten with different content only if the
+// stored file was corrupt, or if a record arrived concurrently by two routes with different tree
+// heads.
 type Storage interface {
-	// ReadFile returns what was written; absence matches fs.ErrNotExist.
+	// ReadFile returns a stored file, or an error that matches fs.ErrNotExist.
 	ReadFile(ctx context.Context, name string) ([]byte, error)
-	// WriteFile keeps data, atomically.
+	// WriteFile stores data atomically.
 	WriteFile(ctx context.Context, name string, data []byte) error
 }
 
-// Heads keeps the latest signed tree head of each database across restarts.
+// Heads persists the latest signed tree head of each database.
 type Heads interface {
-	// Head returns the head of db; absence is no bytes or matches fs.ErrNotExist.
+	// Head returns the head of db. If there is none, it returns no data or an error that matches
+	// fs.ErrNotExist.
 	Head(db string) ([]byte, error)
 	SetHead(db string, msg []byte) error
 }
 
-// Config is what a DB is made of.
+// Config configures a DB.
 type Config struct {
-	Spec    Spec    // which database; needed
-	Remote  Remote  // needed
-	Members Remote  // asked for lookups first, see DB.Lookup; nil = none
-	Storage Storage // needed
-	Heads   Heads   // needed
-	// Refused is called for each answer that was refused, with why: Forked, Altered or
-	// Older; nil = none. It must not block.
+	Spec    Spec    // required
+	Remote  Remote  // required
+	Members Remote  // optional; tried first for lookups, see DB.Lookup
+	Storage Storage // required
+	Heads   Heads   // required
+	// Refused, if set, is called for each rejected response with the reason: Forked, Altered or
+	// Older. It must not block.
 	Refused func(why string)
-	// Advanced is called with the size of each new verified tree head; nil = none. It must not block.
+	// Advanced, if set, is called with the size of each new verified tree head. It must not block.
 	Advanced func(size int64)
-	// Brought reports whether Remote answers a call from files that an operator brought along; nil = never.
-	// Other calls share no work with these, and their faults are not those of the database.
+	// Brought, if set, reports whether Remote serves the call with this context from a bundle that
+	// an operator is importing. Such calls share no work with other calls, and their
+	// inconsistencies are not attributed to the database.
 	Brought func(ctx context.Context) bool
-	Logger  *slog.Logger // nil discards
+	Logger  *slog.Logger // optional
 }
 
-// DB is a client of one checksum database. All methods may be called
-// concurrently. Slices that they return are shared: callers do not change them.
+// DB is a client of one checksum database. It is safe for concurrent use. Returned slices are
+// shared and must not be modified.
 //
-// Concurrent calls for one name share the work, which goes on when the first of them is cancelled.
+// Concurrent calls for the same name share one operation, which continues even if the first caller
+// is canceled.
 type DB struct {
 	cfg       Config
 	name      string
@@ -110,31 +113,31 @@ type DB struct {
 	log       *slog.Logger
 
 	flights     singleflight.Group
-	inFlight    atomic.Int64                   // names that callers asked for and that are worked on
-	tiles       *lru.Cache[tilePos, []byte]    // verified or stored hash tiles, the widest known
-	pending     *lru.Cache[tlog.Tile, []byte]  // fetched hash tiles whose proof is under way
-	verified    *lru.Cache[string, struct{}]   // records that are proven to fit the head
+	inFlight    atomic.Int64                   // operations counted against maxWork
+	tiles       *lru.Cache[tilePos, []byte]    // verified or stored hash tiles, at their greatest known width
+	pending     *lru.Cache[tlog.Tile, []byte]  // fetched hash tiles whose proof is in progress
+	verified    *lru.Cache[string, struct{}]   // records verified against the head
 	edges       *lru.Cache[int64, struct{}]    // tree sizes whose right edge is stored
-	signedHeads *lru.Cache[string, *head]      // heads whose signature was checked, by message
-	consistent  *lru.Cache[treePair, struct{}] // proven steps on the timeline
+	signedHeads *lru.Cache[string, *head]      // heads with a verified signature, by note
+	consistent  *lru.Cache[treePair, struct{}] // pairs of trees that are proven consistent
 
-	probe  work.Signal          // a lookup has failed
+	probe  work.Signal          // wakes Run after a failed lookup
 	head   atomic.Pointer[head] // nil until loaded
 	headMu sync.Mutex           // held to load or replace head
-	joint  gate.SharedWork      // whether a client waits for what is shared
+	joint  gate.SharedWork      // tracks whether a client is waiting for each shared operation
 
-	mu           sync.Mutex // guards what follows: when the database was asked for what
+	mu           sync.Mutex // guards the fields below
 	lastRefresh  time.Time  // last request for the head
-	refreshed    time.Time  // last one that succeeded
-	refreshErr   error      // outcome of the last one
+	refreshed    time.Time  // last successful request for the head
+	refreshErr   error      // result of the last request for the head
 	reach        reachability
-	recheckAfter time.Time // no check of stored records before
-	lastMismatch Trouble   // the last contradiction
-	olderSince   time.Time // it answers with older heads since; zero: it does not
-	olderN       int64     // records of the last one
+	recheckAfter time.Time // stored records are not verified before this time
+	lastMismatch Trouble
+	olderSince   time.Time // since when the database has returned outdated heads; zero if it does not
+	olderN       int64     // size of the last head that it returned
 }
 
-// New returns a client of the database that cfg.Spec names. It reads nothing yet.
+// New returns a client of the database in cfg.Spec. It does no I/O.
 func New(cfg Config) (*DB, error) {
 	if cfg.Spec.Off() {
 		return nil, errors.New("no checksum database is configured")
@@ -171,7 +174,7 @@ func New(cfg Config) (*DB, error) {
 func newLRU[K comparable, V any](size int) *lru.Cache[K, V] {
 	c, err := lru.New[K, V](size)
 	if err != nil {
-		panic(err) // no size is 0
+		panic(err) // only fails for a non-positive size
 	}
 	return c
 }
@@ -179,12 +182,12 @@ func newLRU[K comparable, V any](size int) *lru.Cache[K, V] {
 // Name returns the database's name, as in sumdb/<name>/supported.
 func (d *DB) Name() string { return d.name }
 
-// Key returns the verifier key that the database is checked by.
+// Key returns the verifier key for the database's signatures.
 func (d *DB) Key() string { return d.cfg.Spec.Key }
 
-// shared does work once for all callers with the same key, which is what stands
-// behind the database's name, perhaps with a word in front. The work does not end
-// with the caller that began it, only after workTimeout.
+// shared runs do once for all concurrent callers with the same key, which is a path within the
+// database, optionally prefixed with the kind of operation. Canceling ctx ends only the caller's
+// wait; do is limited by workTimeout.
 func (d *DB) shared(ctx context.Context, key string, do func(context.Context) ([]byte, error)) ([]byte, error) {
 	if d.cfg.Brought(ctx) {
 		key = "brought " + key
@@ -192,11 +195,11 @@ func (d *DB) shared(ctx context.Context, key string, do func(context.Context) ([
 	ctx, leave := d.joint.Join(ctx, key)
 	defer leave()
 	done := d.flights.DoChan(key, func() (_ any, err error) {
-		ctx, leave := d.joint.Join(ctx, key) // also when no caller is left
+		ctx, leave := d.joint.Join(ctx, key) // keep the entry even if all callers leave
 		defer leave()
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), workTimeout)
 		defer cancel()
-		defer work.Recover(ctx, d.log, "asking "+d.name, &err, "work", key) // singleflight would end the process
+		defer work.Recover(ctx, d.log, "asking "+d.name, &err, "work", key) // a panic in singleflight would crash the process
 		data, err := do(ctx)
 		if _, known := errors.AsType[*cache.Error](err); err != nil && !known && ctx.Err() != nil {
 			err = &cache.Error{Reason: cache.Slow, Source: d.name, Text: "no response within " + workTimeout.String(), Err: err}
@@ -215,8 +218,8 @@ func (d *DB) shared(ctx context.Context, key string, do func(context.Context) ([
 	}
 }
 
-// admit is shared for the names that callers choose. Their work outlives them, so
-// a flood of made-up names must meet a bound.
+// sharedLimited is like shared, for keys that clients choose. The work outlives its callers, so it
+// is limited to maxWork to withstand a flood of made-up names.
 func (d *DB) sharedLimited(ctx context.Context, key string, do func(context.Context) ([]byte, error)) ([]byte, error) {
 	return d.shared(ctx, key, func(ctx context.Context) ([]byte, error) {
 		defer d.inFlight.Add(-1)
@@ -227,7 +230,7 @@ func (d *DB) sharedLimited(ctx context.Context, key string, do func(context.Cont
 	})
 }
 
-// fetch asks for what stands behind the database's name in a target.
+// fetch requests rest, a path within the database such as "latest", from r.
 func (d *DB) fetch(ctx context.Context, r Remote, rest string) ([]byte, error) {
 	t, err := target.ForSumdb(d.name, rest)
 	if err != nil {
@@ -236,10 +239,10 @@ func (d *DB) fetch(ctx context.Context, r Remote, rest string) ([]byte, error) {
 	return r.Fetch(ctx, t)
 }
 
-// file returns the name in storage of what stands behind the database's name.
+// file returns the storage name of a path within the database.
 func (d *DB) file(rest string) string { return "sumdb/" + d.name + "/" + rest }
 
-// load returns a stored body, nil when there is none.
+// load returns a stored file, or nil if it is missing or unreadable.
 func (d *DB) load(ctx context.Context, rest string) []byte {
 	data, err := d.cfg.Storage.ReadFile(ctx, d.file(rest))
 	if err == nil {
@@ -251,8 +254,8 @@ func (d *DB) load(ctx context.Context, rest string) []byte {
 	return nil
 }
 
-// save stores a verified body. Without it the answer is still right, so a
-// failure is only logged. The same body is written once at a time.
+// save stores a verified file, coalescing concurrent writes of the same name. A failure is only
+// logged, because the response is still valid.
 func (d *DB) save(ctx context.Context, rest string, data []byte) {
 	_, err, _ := d.flights.Do("save "+rest, func() (any, error) {
 		return nil, d.cfg.Storage.WriteFile(ctx, d.file(rest), data)
@@ -262,12 +265,12 @@ func (d *DB) save(ctx context.Context, rest string, data []byte) {
 	}
 }
 
-// broken is an answer that cannot be read.
+// broken returns the error for a malformed response.
 func (d *DB) broken(format string, args ...any) error {
 	return &cache.Error{Reason: cache.Broken, Source: d.name, Text: fmt.Sprintf(format, args...)}
 }
 
-// mismatch is an answer that contradicts what the database committed to.
+// mismatch returns the error for a response that contradicts the database's signed state.
 func (d *DB) mismatch(text string, err error) error {
 	return &cache.Error{Reason: cache.Mismatch, Source: d.name, Text: text, Err: err}
 }

@@ -113,8 +113,8 @@ func TestCheckAcceptsOnlyRecordedVersionsAndHashes(t *testing.T) {
 	}
 }
 
-// TestLies wants each lie told apart, nothing stored of it, and the truth
-// answered once the remote tells it again.
+// Each case must fail with the right reason, and the lookup must succeed once the remote responds
+// correctly.
 func TestTamperedResponsesAreRejectedAndNotStored(t *testing.T) {
 	t.Parallel()
 	honest := newRig(t)
@@ -184,11 +184,9 @@ func TestTamperedResponsesAreRejectedAndNotStored(t *testing.T) {
 	}
 }
 
-// TestFork wants a database that signs two histories to be caught, and nothing
-// of the second one to stay.
 func TestForkIsDetectedAndLeavesStorageUnchanged(t *testing.T) {
 	t.Parallel()
-	for _, size := range []int{300, 500, 2000} { // older, equal and newer than what is known
+	for _, size := range []int{300, 500, 2000} { // smaller than, equal to and larger than the known tree
 		r := newRig(t)
 		r.db.grow(t, 0, 500)
 		r.lookup(3)
@@ -246,13 +244,13 @@ func TestLookupErrorsArePreservedAndNotCached(t *testing.T) {
 	r.lookup(1)
 	r.remote.set(down)
 	_, err = r.Lookup(t.Context(), mod(2))
-	if err != errDown { //nolint:errorlint // itself, not something around it
+	if err != errDown { //nolint:errorlint // the error must not be wrapped
 		t.Errorf("Lookup = %v, want the remote's own %v", err, errDown)
 	}
 	r.restart()
 	r.lookup(1)
 	r.remote.set(nil)
-	r.lookup(2) // errors are not remembered
+	r.lookup(2) // errors are not cached
 	r.heads.err = errors.New("disk gone")
 	r.restart()
 	r.lookup(1)
@@ -260,7 +258,6 @@ func TestLookupErrorsArePreservedAndNotCached(t *testing.T) {
 	checkReason(t, "heads unreadable", err, cache.Internal)
 }
 
-// TestDamagedStorage wants damage in storage to cost a request and nothing else.
 func TestLookupRecoversFromCorruptRecordsAndTiles(t *testing.T) {
 	t.Parallel()
 	damages := map[string]func([]byte) []byte{

@@ -15,12 +15,12 @@ import (
 )
 
 const (
-	tileHeight = 8 // what databases serve and the go command asks for
+	tileHeight = 8 // the height that databases serve and the go command requests
 	fullWidth  = 1 << tileHeight
 	maxLevel   = 64/tileHeight - 1
 )
 
-// place is where a tile stands, whatever its width.
+// tilePos is the position of a tile, regardless of its width.
 type tilePos struct {
 	level int
 	n     int64
@@ -31,17 +31,18 @@ func posOf(t tlog.Tile) tilePos { return tilePos{t.L, t.N} }
 // at returns the tile at p that is w hashes wide.
 func (p tilePos) at(w int) tlog.Tile { return tlog.Tile{H: tileHeight, L: p.level, N: p.n, W: w} }
 
-// width returns how wide the tile at p is in a tree of size records; 0 when
-// there is none. A data tile is as wide as the hash tile of its records.
+// width returns the width of the tile at p in a tree of size records, or 0 if the tile is outside
+// that tree. A data tile is as wide as the hash tile of its records.
 func (p tilePos) width(size int64) int {
 	return int(min(max(size>>(tileHeight*max(p.level, 0))-p.n<<tileHeight, 0), fullWidth))
 }
 
-// Tile returns a hash tile or a data tile. It is cut from what is stored, else
-// fetched, proven and stored. Of a tile that reaches beyond the newest head, the
-// head is asked for first, and once more a second later: the caller has a newer one
-// from another node. If the tile still does, the reason is Broken when the tree may
-// soon have grown to it and NotFound when it is far away.
+// Tile returns a hash or data tile. It is cut from a stored tile if possible, and otherwise
+// fetched, verified and stored.
+//
+// If the tile extends beyond the newest head, the caller may have a newer head from another node,
+// so Tile refreshes the head, and does so again a second later. If that does not help, the error
+// reason is Broken for a tile at the edge of the tree and NotFound for one far beyond it.
 func (d *DB) Tile(ctx context.Context, t target.Target) ([]byte, error) {
 	tile, err := tlog.ParseTilePath(t.Rest)
 	if err != nil || t.Kind != target.SumdbTile || t.DB != d.name {
@@ -58,14 +59,14 @@ func (d *DB) Tile(ctx context.Context, t target.Target) ([]byte, error) {
 		return data, nil
 	}
 	return d.sharedLimited(ctx, "prove "+t.Rest, func(ctx context.Context) ([]byte, error) {
-		if data := stored(ctx, tile); data != nil { // since we looked
+		if data := stored(ctx, tile); data != nil { // it may have been stored since the first check
 			return data, nil
 		}
 		return proven(ctx, tile)
 	})
 }
 
-// proven returns a hash tile, proven against the newest head.
+// proven returns a hash tile that is verified against the newest head.
 func (d *DB) proven(ctx context.Context, tile tlog.Tile) ([]byte, error) {
 	tree, err := d.covering(ctx, tile)
 	if err != nil {
@@ -83,7 +84,8 @@ func (d *DB) proven(ctx context.Context, tile tlog.Tile) ([]byte, error) {
 	return r.proven[posOf(tile)][:size:size], nil
 }
 
-// covering returns the newest tree, which holds the whole tile.
+// covering returns the newest tree once it contains the whole tile, refreshing the head up to
+// twice.
 func (d *DB) covering(ctx context.Context, tile tlog.Tile) (_ tlog.Tree, err error) {
 	for try := range 3 {
 		if try == 2 {
@@ -113,8 +115,8 @@ func (d *DB) tooFar(tile tlog.Tile) error {
 	return &cache.Error{Reason: cache.NotFound, Source: d.name, Text: tile.Path() + " is outside the tree"}
 }
 
-// stored returns a hash tile from memory or storage, cut from a wider one if
-// need be, or nil.
+// stored returns a hash tile from memory or storage, cutting it from a wider one if necessary. It
+// returns nil if there is none.
 func (d *DB) stored(ctx context.Context, tile tlog.Tile) []byte {
 	size := tile.W * tlog.HashSize
 	if data, ok := d.tiles.Get(posOf(tile)); ok && len(data) >= size {
@@ -130,9 +132,9 @@ func (d *DB) stored(ctx context.Context, tile tlog.Tile) []byte {
 	return nil
 }
 
-// widths returns those under which a tile as wide as asked may be stored, in
-// the order to try them. All that is partial in the tree of the newest head is
-// stored as wide as there, so no others need be tried.
+// widths returns the widths at which tile or a wider version of it may be stored, in the order to
+// try them. Partial tiles are always stored at their width in the newest tree, so no other widths
+// are needed.
 func (d *DB) widths(ctx context.Context, tile tlog.Tile) []int {
 	widths := []int{tile.W}
 	if newest, err := d.current(ctx); err == nil {
@@ -146,9 +148,9 @@ func (d *DB) widths(ctx context.Context, tile tlog.Tile) []int {
 	return widths
 }
 
-// prove runs read on the hashes of tree, which come from tiles that are proven
-// to be in it. When stored tiles turn out damaged, all are fetched anew. Unless
-// there is an error the caller calls finish.
+// prove calls read with a reader of tree's hashes, whose tiles are verified against tree. If stored
+// tiles turn out to be corrupt, it retries with freshly fetched ones. On success, the caller must
+// call finish on the result.
 func (d *DB) prove(ctx context.Context, tree tlog.Tree, read func(tlog.HashReader) error) (*tileReader, error) {
 	r := &tileReader{ctx: ctx, db: d}
 	err := read(tlog.TileHashReader(tree, r))
@@ -168,18 +170,18 @@ func (d *DB) prove(ctx context.Context, tree tlog.Tree, read func(tlog.HashReade
 	return nil, d.mismatch("tiles do not match the signed tree head", err)
 }
 
-// tileReader is the tlog.TileReader of one proof. That interface passes no
-// context, so the reader holds the one of the call that it lives in.
+// tileReader is the tlog.TileReader for one proof. It stores a context because that interface
+// passes none.
 type tileReader struct {
-	ctx     context.Context //nolint:containedctx // of one call, see above
+	ctx     context.Context //nolint:containedctx // see above
 	db      *DB
-	refetch bool // read nothing from the store
+	refetch bool // ignore stored and cached tiles
 	proven  map[tilePos][]byte
 
-	mu        sync.Mutex // guards what follows while tiles are read in parallel
+	mu        sync.Mutex // guards the fields below while tiles are read concurrently
 	fetched   []tlog.Tile
 	fromStore bool
-	err       error // why reading failed, as opposed to proving
+	err       error // first fetch error, as opposed to a verification failure
 }
 
 // Height implements tlog.TileReader.
@@ -215,7 +217,7 @@ func (r *tileReader) readTile(tile tlog.Tile) []byte {
 	return data
 }
 
-// SaveTiles implements tlog.TileReader: it is told of the tiles that are proven.
+// SaveTiles implements tlog.TileReader. It only remembers the verified tiles; finish stores them.
 func (r *tileReader) SaveTiles(tiles []tlog.Tile, data [][]byte) {
 	r.proven = make(map[tilePos][]byte, len(tiles))
 	for i, tile := range tiles {
@@ -223,8 +225,7 @@ func (r *tileReader) SaveTiles(tiles []tlog.Tile, data [][]byte) {
 	}
 }
 
-// finish ends the proof. With keep, the tree is known to be ours, and the tiles
-// that had to be fetched are stored.
+// finish ends the proof. If keep is true, the tree is trusted and the fetched tiles are stored.
 func (r *tileReader) finish(keep bool) {
 	var group sync.WaitGroup
 	for _, tile := range r.fetched {
@@ -247,8 +248,8 @@ func (r *tileReader) keep(tile tlog.Tile) {
 	r.db.tiles.Add(posOf(tile), data)
 }
 
-// fetchTile fetches a hash tile, yet to be proven, unless it came while the caller was looking
-// elsewhere.
+// fetchTile fetches a hash tile without verifying it. Unless refetch is set, it first checks
+// whether a concurrent proof has already fetched the tile.
 func (d *DB) fetchTile(ctx context.Context, tile tlog.Tile, refetch bool) ([]byte, error) {
 	size := tile.W * tlog.HashSize
 	fromBundle := d.cfg.Brought(ctx)
@@ -271,8 +272,8 @@ func (d *DB) fetchTile(ctx context.Context, tile tlog.Tile, refetch bool) ([]byt
 	return data[:size], nil
 }
 
-// fetchWide fetches a tile, or the full one in place of a partial one that is
-// no longer served.
+// fetchWide fetches a tile, falling back to the full tile if a partial one is no longer served. It
+// also returns which tile it fetched.
 func (d *DB) fetchWide(ctx context.Context, tile tlog.Tile) ([]byte, tlog.Tile, error) {
 	data, err := d.fetch(ctx, d.cfg.Remote, tile.Path())
 	full := posOf(tile).at(fullWidth)
@@ -295,7 +296,7 @@ func (d *DB) storedRecords(ctx context.Context, tile tlog.Tile) []byte {
 	return nil
 }
 
-// provenRecords fetches a data tile and compares it with the proven hash tile.
+// provenRecords fetches a data tile, checks it against the verified hash tile and stores it.
 func (d *DB) provenRecords(ctx context.Context, tile tlog.Tile) ([]byte, error) {
 	hashes, err := d.proven(ctx, tilePos{0, tile.N}.at(tile.W))
 	if err != nil {
@@ -316,8 +317,8 @@ func (d *DB) provenRecords(ctx context.Context, tile tlog.Tile) ([]byte, error) 
 	return data, nil
 }
 
-// cutRecords returns the first n of have records in a data tile, which are
-// texts with a blank line behind each.
+// cutRecords returns the first n records of a data tile, in which each record ends with a blank
+// line. ok is false unless the tile has exactly total records.
 func cutRecords(data []byte, total, n int) (prefix []byte, ok bool) {
 	if bytes.Count(data, blankLine) != total || !bytes.HasSuffix(data, blankLine) {
 		return nil, false
@@ -334,7 +335,7 @@ var (
 	errRecordHash = errors.New("record hash mismatch")
 )
 
-// hashRecords returns the tile of the hashes of a data tile's records.
+// hashRecords returns the hash tile for the records of a data tile.
 func hashRecords(data []byte) (hashes []byte) {
 	for record := range bytes.SplitSeq(bytes.TrimSuffix(data, blankLine), blankLine) {
 		hash := tlog.RecordHash(append(bytes.Clone(record), '\n'))
@@ -343,9 +344,9 @@ func hashRecords(data []byte) (hashes []byte) {
 	return hashes
 }
 
-// keepEdge stores the tiles at the right edge of the tree of h at the width that
-// they have there. We cut them from wider ones when asked, but a go command that
-// reads the stored files themselves (GOPROXY=file://) asks for exactly these.
+// keepEdge stores the tiles at the right edge of h's tree at their exact width in that tree. Tile
+// can cut them from wider ones, but a go command that reads the files directly (GOPROXY=file://)
+// needs these exact names.
 func (d *DB) keepEdge(ctx context.Context, h *head) {
 	if _, ok := d.edges.Get(h.N); ok {
 		return

@@ -39,8 +39,6 @@ func TestTilesMatchTheDatabaseColdWarmAndAfterARestart(t *testing.T) {
 	r.checkStored()
 }
 
-// TestTileCutFromStored wants narrower tiles without a request, also first
-// thing after a restart.
 func TestNarrowerTilesAreCutFromStoredOnesAfterARestart(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
@@ -65,8 +63,7 @@ func TestNarrowerTilesAreCutFromStoredOnesAfterARestart(t *testing.T) {
 	}
 }
 
-// TestTileFullInPlaceOfPartial serves as databases on plain storage do, which
-// drop a partial tile when the full one is there.
+// Databases on static storage delete a partial tile once the full one exists.
 func TestMissingPartialTileIsCutFromTheFullTile(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
@@ -109,7 +106,7 @@ func TestTileBeyondTheHeadRefreshesItAtMostOncePerSecond(t *testing.T) {
 		if got := r.remote.requests("latest"); got != 1 {
 			t.Errorf("%d requests for the head, want 1", got)
 		}
-		r.db.grow(t, 600, 601) // in the same second: another node has told a go command
+		r.db.grow(t, 600, 601) // within the same second, as if a client got a newer head from another node
 		if _, err := r.tile("tile/8/0/002.p/89"); err != nil {
 			t.Errorf("the tree has grown again: %v", err)
 		}
@@ -142,7 +139,7 @@ func TestTileBeyondTheHeadRefreshesItAtMostOncePerSecond(t *testing.T) {
 		checkReason(t, "another database", err, cache.Malformed)
 		time.Sleep(time.Minute)
 		r.remote.set(down)
-		if _, err := r.tile("tile/8/0/002.p/90"); err != errDown { //nolint:errorlint // itself, not something around it
+		if _, err := r.tile("tile/8/0/002.p/90"); err != errDown { //nolint:errorlint // the error must not be wrapped
 			t.Errorf("remote down: %v, want its own error", err)
 		}
 	})

@@ -7,27 +7,27 @@ import (
 	"time"
 )
 
-// Why answers are refused.
+// Reasons for rejecting a response.
 const (
-	Forked  = "forked"  // a signed head whose tree contradicts the one known
-	Altered = "altered" // a signature, tile or record that does not fit the signed head
-	Older   = "older"   // a head that is older than the one known
+	Forked  = "forked"  // a signed head is inconsistent with the known tree
+	Altered = "altered" // a signature, tile or record failed verification
+	Older   = "older"   // a head is older than the known one
 )
 
-// Trouble is what is wrong with a database, or the way to it.
+// Trouble describes a problem with the responses of a database, or of an intermediary.
 type Trouble struct {
-	Why  string    // Forked, Altered or Older; "" = nothing is wrong
-	Text string    // for an operator
-	At   time.Time // of the last contradiction; since when heads are older
+	Why  string    // Forked, Altered or Older; empty if there is no problem
+	Text string    // description for the operator
+	At   time.Time // time of the last inconsistency or, for Older, of the first outdated head
 }
 
-// troubleKept is how long a contradiction is told of.
+// mismatchTTL is how long State reports an inconsistent response.
 const mismatchTTL = 24 * time.Hour
 
 var errForked = errors.New("signed tree heads are inconsistent")
 
-// State returns how many records the newest head known has, and what is wrong: a
-// contradiction of the last day, or heads that are older than that one.
+// State returns the size of the newest known tree and the current problem, if any: an inconsistent
+// response in the last day, or else that the database is returning outdated heads.
 func (d *DB) State(ctx context.Context) (records int64, t Trouble) {
 	newest, err := d.current(ctx)
 	if err != nil {
@@ -48,7 +48,7 @@ func (d *DB) State(ctx context.Context) (records int64, t Trouble) {
 	}
 }
 
-// contradicted notes an answer that contradicts what the database has committed to.
+// recordMismatch logs an inconsistent response and records it for State.
 func (d *DB) recordMismatch(ctx context.Context, work string, err error) {
 	d.log.ErrorContext(ctx, "checksum database returned inconsistent data", "work", work, "err", err)
 	t := Trouble{Why: Altered, Text: err.Error(), At: time.Now()}
@@ -61,9 +61,9 @@ func (d *DB) recordMismatch(ctx context.Context, work string, err error) {
 	d.lastMismatch = t
 }
 
-// noteAge notes whether h, which the database gives for its newest head, is older than the
-// one that was known when it was asked. A cache on the way may be behind for a moment: one
-// line in the log for as long as it lasts.
+// recordHeadAge records whether h, which the database returned as its latest head, is older than
+// known, the newest head before the request. An intermediate cache may lag briefly, so only the
+// start of each such period is logged.
 func (d *DB) recordHeadAge(ctx context.Context, h, known *head) {
 	older := known != nil && h.N < known.N
 	if older {

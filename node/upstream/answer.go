@@ -21,9 +21,9 @@ import (
 	"github.com/ringmod/ringmod/node/verify"
 )
 
-// check makes sure that an answer can be what t is, and no login page, before the rest of the
-// list is given up for it. What is small is read whole, and a list loses the lines that the go
-// command would skip. It closes the body of what it refuses.
+// checkContent verifies that resp is plausible content for t, and not a login page for example, so
+// that a bad response counts as a failure of its entry. Small files are read into memory, and a
+// version list loses the lines that the go command would skip. On error, the body is closed.
 func checkContent(t target.Target, resp *Response) (*Response, *cache.Error) {
 	var err error
 	switch {
@@ -44,7 +44,7 @@ func checkContent(t target.Target, resp *Response) (*Response, *cache.Error) {
 }
 
 func checkSmall(t target.Target, resp *Response) error {
-	data, err := io.ReadAll(resp.Body) // which is bounded
+	data, err := io.ReadAll(resp.Body) // the body enforces a size limit
 	if err != nil {
 		return err
 	}
@@ -74,9 +74,10 @@ func checkForm(t target.Target, data []byte) (err error) {
 	return nil
 }
 
-// versionLines returns the lines of a list that begin with a version that the module can
-// have. Some proxies list all majors of a repository under each path, others names of tags
-// that are no versions. A text in which no word looks like one is no list and stays.
+// versionLines returns the lines of a list that begin with a valid version for the module path.
+// Some proxies list every major version of a repository under each path, or tags that are not
+// versions. If no line resembles a version, data is returned unchanged so that checkForm rejects
+// it.
 func versionLines(path string, data []byte) []byte {
 	_, major, _ := module.SplitPathVersion(path)
 	var lines []byte
@@ -97,7 +98,7 @@ func versionLines(path string, data []byte) []byte {
 	return lines
 }
 
-// checkZip looks at the first bytes, and leaves them to be read.
+// checkZip checks the zip signature without consuming it.
 func checkZip(resp *Response) error {
 	head := make([]byte, 4)
 	n, err := io.ReadFull(resp.Body, head)
@@ -111,7 +112,7 @@ func checkZip(resp *Response) error {
 	return nil
 }
 
-// headed is a body of which the first bytes were read already.
+// prefixedBody replays the bytes in head before the rest of the body.
 type prefixedBody struct {
 	io.ReadCloser
 
@@ -132,8 +133,8 @@ func (h *prefixedBody) Close() error {
 	return h.ReadCloser.Close()
 }
 
-// decode undoes a compression that was not asked for, as some CDNs do it all the same, and
-// refuses any other encoding.
+// decode decompresses a gzip body, which some CDNs send even if it was not requested, and rejects
+// any other content encoding.
 func decode(source string, resp *http.Response) *cache.Error {
 	encoding := strings.ToLower(strings.TrimSpace(resp.Header.Get("Content-Encoding")))
 	switch encoding {
@@ -158,14 +159,12 @@ func decode(source string, resp *http.Response) *cache.Error {
 	return nil
 }
 
-// decoded is a body without its compression.
 type decodedBody struct {
 	io.Reader
 	io.Closer
 }
 
-// notCompressed returns the error for a body that is not what its Content-Encoding says; nil
-// when err is about something else.
+// encodingError returns an error if err shows that the body is not valid gzip, and nil otherwise.
 func encodingError(source string, err error) *cache.Error {
 	_, corrupt := errors.AsType[flate.CorruptInputError](err)
 	if !corrupt && !errors.Is(err, gzip.ErrHeader) && !errors.Is(err, gzip.ErrChecksum) {
@@ -174,8 +173,9 @@ func encodingError(source string, err error) *cache.Error {
 	return broken(source, err, "response body does not match its Content-Encoding")
 }
 
-// latest answers @latest for a source that has none, which is optional: by the version of
-// its list that the go command would choose. Without one the answer is said.
+// latestFromList resolves @latest, an optional endpoint, for a source that lacks it, by selecting
+// from the version list as the go command would. If no version can be selected, it returns
+// fetchErr, the error of the @latest request.
 func (c *Client) latestFromList(ctx context.Context, e entry, path string, fetchErr *cache.Error) (*Response, *cache.Error) {
 	list, ok := c.readFile(ctx, e, path, "", target.List)
 	if !ok {
@@ -194,12 +194,12 @@ func (c *Client) latestFromList(ctx context.Context, e entry, path string, fetch
 	}
 	resp, fetchErr := c.fetchEntry(ctx, e, t, Validators{})
 	if fetchErr == nil {
-		resp.Validators = Validators{} // which are not those of @latest
+		resp.Validators = Validators{} // they describe the .info file, not @latest
 	}
 	return resp, fetchErr
 }
 
-// file returns what a source has of a module; version is "" for its list.
+// readFile reads one file of a module from e. The version is empty for the version list.
 func (c *Client) readFile(ctx context.Context, e entry, path, version string, kind target.Kind) ([]byte, bool) {
 	t, err := target.ForModule(path, kind)
 	if version != "" {

@@ -12,8 +12,7 @@ import (
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
 
-// An answer of 200 that cannot be what was asked for is trouble, behind which the list goes on
-// by its rules.
+// A 200 response with implausible content is a failure, so it falls through only after "|".
 func TestImplausibleContentIsAFailureOfTheEntry(t *testing.T) {
 	t.Parallel()
 	const login = "<!doctype html><title>Sign in</title>"
@@ -27,7 +26,7 @@ func TestImplausibleContentIsAFailureOfTheEntry(t *testing.T) {
 	} {
 		for _, target := range []string{list, mod, zip, "example.com/a/@latest", "example.com/a/@v/v1.0.0.info", "example.com/a/@v/main.info"} {
 			if name == "nothing" && target == list {
-				continue // a module without versions
+				continue // an empty list is valid
 			}
 			s := upstreamtest.New(t, mods...)
 			s.Fault("", fault)
@@ -36,7 +35,7 @@ func TestImplausibleContentIsAFailureOfTheEntry(t *testing.T) {
 				t.Errorf("%s for %s: source %q, want %q", name, target, e.Source, hostOf(t, s.URL))
 			}
 			if target == "example.com/a/@v/main.info" {
-				continue // which good has not
+				continue // the good upstream does not resolve this query
 			}
 			if _, err := read(t, client(t, upstream.Config{List: s.URL + "|" + good.URL}), target); err != nil {
 				t.Errorf("%s for %s, with a fallback after |: %v", name, target, err)
@@ -45,7 +44,6 @@ func TestImplausibleContentIsAFailureOfTheEntry(t *testing.T) {
 	}
 }
 
-// What a proxy says in place of a checksum database is its own fault.
 func TestInvalidSumdbDataIsAttributedToTheProxy(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)
@@ -58,7 +56,6 @@ func TestInvalidSumdbDataIsAttributedToTheProxy(t *testing.T) {
 	}
 }
 
-// Lines that the go command would skip are left out.
 func TestListKeepsOnlyValidVersionsOfTheModule(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct{ path, body, want string }{
@@ -80,7 +77,7 @@ func TestListKeepsOnlyValidVersionsOfTheModule(t *testing.T) {
 	}
 }
 
-// tree is an upstream of static files below example.com/a/.
+// serveFiles starts an upstream that serves static files under example.com/a/.
 func serveFiles(t *testing.T, files map[string]string) (base string) {
 	t.Helper()
 	return serve(t, func(w http.ResponseWriter, r *http.Request) {
@@ -152,7 +149,6 @@ func TestLatestInADirectoryComesFromTheVersionList(t *testing.T) {
 	}
 }
 
-// A 404 is no absence when its text tells that the source could not find out.
 func TestNotFoundWhoseBodyReportsAFailureIsNotAbsence(t *testing.T) {
 	t.Parallel()
 	const unable = "\tfatal: unable to access 'https://github.com/a/b/': "

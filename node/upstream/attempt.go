@@ -25,18 +25,18 @@ import (
 )
 
 const (
-	maxAttempts = 4                // of a request, the first time included
-	pingAfter   = 15 * time.Second // without a frame of HTTP/2, and how long its answer may take
+	maxAttempts = 4                // per request, including the first
+	pingAfter   = 15 * time.Second // idle time before an HTTP/2 ping, and the ping's timeout
 )
 
-// source is an http(s) place to fetch from: an entry or a checksum database.
+// source is an HTTP or HTTPS endpoint: a module proxy or a checksum database.
 type source struct {
 	base *url.URL // without credentials
 	auth string   // value of the Authorization header, from the URL; may be empty
 	host *polite.Host
 }
 
-// newSource prepares base, with the credentials that it has.
+// newSource returns the source at base, moving any credentials from the URL to source.auth.
 func (c *Client) newSource(base *url.URL) *source {
 	clean := *base
 	clean.User = nil
@@ -60,7 +60,6 @@ func (s *source) url(name string) string {
 	return u.String()
 }
 
-// connect makes the HTTP client.
 func (c *Client) initHTTPClient() {
 	d := newDialer(c.cfg)
 	proxy := c.cfg.Proxy
@@ -77,13 +76,13 @@ func (c *Client) initHTTPClient() {
 		ForceAttemptHTTP2:      true,
 		MaxIdleConnsPerHost:    cmp.Or(max(c.cfg.PerHost, 0), polite.DefaultAtOnce),
 		IdleConnTimeout:        90 * time.Second,
-		// A connection that died silently must not swallow request after request.
+		// Pings detect a dead connection, on which every request would otherwise time out.
 		HTTP2: &http.HTTP2Config{SendPingTimeout: pingAfter, PingTimeout: pingAfter},
 	}}
 	c.http = &http.Client{CheckRedirect: checkRedirect, Transport: c.transport}
 }
 
-// checkRedirect allows what the go command allows (cmd/go/internal/web/http.go).
+// checkRedirect applies the go command's redirect rules (cmd/go/internal/web/http.go).
 func checkRedirect(req *http.Request, via []*http.Request) error {
 	if len(via) >= 10 {
 		return redirectError("stopped after 10 redirects")
@@ -91,30 +90,31 @@ func checkRedirect(req *http.Request, via []*http.Request) error {
 	if req.URL.Scheme == "http" && via[len(via)-1].URL.Scheme == "https" {
 		return redirectError("refusing to follow a redirect from https to http")
 	}
-	req.Header.Del("Referer") // a base URL may hold a token in its query
+	req.Header.Del("Referer") // the query of a base URL may contain a token
 	return nil
 }
 
-// request is what is asked of a source.
+// request identifies a file at a source.
 type request struct {
 	src  *source
 	kind target.Kind
-	name string // below src.base
+	name string // relative to src.base
 }
 
 // failure is a failed attempt.
 type failure struct {
 	err           *cache.Error
-	retry         bool         // another attempt may help
-	unavailable   bool         // there was no answer at all, or 503
-	connected     bool         // there was a connection
-	hasRetryAfter bool         // RetryAfter is what the host has said
-	host          *polite.Host // that has failed
+	retry         bool         // another attempt may succeed
+	unavailable   bool         // no response, or a 503 without Retry-After
+	connected     bool         // a connection was established
+	hasRetryAfter bool         // the response had a valid Retry-After header
+	host          *polite.Host // the host that failed, which may be a redirect target or forward proxy
 }
 
-// send asks for r with more header fields, again while that may help and the
-// budget lasts. The answer has status 200, or 206 or 304 where header asked for
-// it; its body is watched, its errors are raw. An error is a *cache.Error.
+// send requests r with the extra fields in header, retrying transient failures within the retry
+// budget. The response has status 200, or 206 or 304 if header makes a range or conditional
+// request. Its body has a stall timeout and returns unclassified errors. An error from send itself
+// is a *cache.Error.
 func (c *Client) send(ctx context.Context, r request, header http.Header) (*http.Response, error) {
 	h := r.src.host
 	deadline := time.Now()
@@ -151,7 +151,7 @@ func (c *Client) send(ctx context.Context, r request, header http.Header) (*http
 	}
 }
 
-// noTurn returns the error of a request that a host may not be sent.
+// waitError converts an error from waiting for permission to send to h into a *cache.Error.
 func waitError(ctx context.Context, h *polite.Host, err error) error {
 	if ctx.Err() != nil {
 		return contextError(ctx, h.Name())
@@ -166,12 +166,12 @@ func (c *Client) backoff(n int) time.Duration {
 	return work.Backoff{Min: budget / 25, Max: budget / 2}.Delay(n - 1)
 }
 
-// attempt asks once.
+// attempt sends the request once.
 func (c *Client) attempt(ctx context.Context, r request, header http.Header) (*http.Response, *failure) {
 	name := r.src.host.Name()
 	ctx, span := spans.Start(ctx, trace.SpanKindClient, "upstream GET", spans.Key.String(r.name), semconv.ServerAddress(name))
 	ctx, stop := context.WithCancelCause(ctx)
-	cancel := func(cause error) { // also when the body has been read
+	cancel := func(cause error) { // also called when the body is closed
 		stop(cause)
 		spans.End(span, cause)
 	}
@@ -203,8 +203,8 @@ func (c *Client) attempt(ctx context.Context, r request, header http.Header) (*h
 	return resp, nil
 }
 
-// judge returns the failure that an answer stands for, nil for a good one, and tells the host
-// that has given it.
+// classify returns the failure that resp represents, or nil for a success, and updates the state of
+// the host that sent it.
 func (c *Client) classify(ctx context.Context, r request, resp *http.Response, header http.Header, auth string) *failure {
 	hop, _ := c.transport.hop(resp.Request)
 	f := checkResponse(r, hop, resp, header)
@@ -234,7 +234,8 @@ func (c *Client) setHeader(req *http.Request, r request, auth string, header htt
 	maps.Copy(req.Header, header)
 }
 
-// checkAnswer returns a failure for an answer that is no success.
+// checkResponse returns a failure if the status, encoding, type or length of resp is unacceptable.
+// It throttles a host that is rate limiting requests, and decodes a compressed body.
 func checkResponse(r request, last *hop, resp *http.Response, header http.Header) *failure {
 	name := last.host.Name()
 	switch {
@@ -263,10 +264,10 @@ func checkResponse(r request, last *hop, resp *http.Response, header http.Header
 	return nil
 }
 
-// watched is the body of one attempt. A read that brings nothing for the stall
-// timeout ends the attempt with a *silence.
+// stallReader wraps the body of one attempt. A read that blocks for longer than limit cancels the
+// attempt and returns a *timeoutError.
 type stallReader struct {
-	ctx    context.Context //nolint:containedctx // of the attempt, which lasts as long as its body
+	ctx    context.Context //nolint:containedctx // the attempt's context lives as long as its body
 	rc     io.ReadCloser
 	limit  time.Duration
 	timer  *time.Timer
@@ -297,8 +298,8 @@ func (w *stallReader) Close() error {
 	return w.rc.Close()
 }
 
-// login returns the Authorization header for s, "" for none: what its URL says, else what
-// the netrc file says now.
+// authorization returns the Authorization header for s, or "" if there is none. Credentials in the
+// URL take precedence over the current netrc file.
 func (c *Client) authorization(ctx context.Context, s *source) string {
 	if s.auth != "" || !maySendCredentials(s.base) {
 		return s.auth
@@ -313,8 +314,8 @@ func basicAuth(login, password string) string {
 	return "Basic " + base64.StdEncoding.EncodeToString([]byte(login+":"+password))
 }
 
-// refused adds to a refusal with which login it was answered. When the netrc file has
-// changed meanwhile, the new login is tried.
+// explainDenial adds to the error of f which credentials were sent. It makes f retryable if the
+// netrc entry has changed since the request was sent.
 func (c *Client) explainDenial(ctx context.Context, f *failure, s *source, status int, sent string) {
 	f.retry = c.authorization(ctx, s) != sent
 	switch {
@@ -322,7 +323,7 @@ func (c *Client) explainDenial(ctx context.Context, f *failure, s *source, statu
 		f.err.Text += " (using the credentials in the upstream URL)"
 	case sent != "":
 		f.err.Text += " (using the credentials in the netrc file)"
-	case status != http.StatusUnauthorized: // which is mostly a policy
+	case status != http.StatusUnauthorized: // usually caused by a policy, not by missing credentials
 	case !maySendCredentials(s.base):
 		f.err.Text += " (credentials are sent only over https)"
 	default:

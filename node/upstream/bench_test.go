@@ -12,8 +12,8 @@ import (
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
 
-// BenchmarkBesideTrouble asks for a file of a host, alone and while another answer of that
-// host does not come and a third request fails by its connection again and again.
+// BenchmarkBesideTrouble measures the latency of fetching a file, first alone and then while one
+// request to the same host hangs and another repeatedly has its connection reset.
 func BenchmarkBesideTrouble(b *testing.B) {
 	for _, withFailures := range []bool{false, true} {
 		b.Run(map[bool]string{false: "alone", true: "beside trouble"}[withFailures], func(b *testing.B) {

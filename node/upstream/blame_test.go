@@ -22,10 +22,10 @@ import (
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
 
-// dead is a port on loopback without a listener. One that was free may be another test's by now.
+// closedAddr is a loopback address without a listener. The port is fixed because a released
+// ephemeral port could be reused by another test.
 const closedAddr = "127.0.0.1:1"
 
-// One bad answer says something of that request, and nothing of the host.
 func TestFailuresOfOneModuleDoNotBlockOthersOnTheHost(t *testing.T) {
 	t.Parallel()
 	timeouts := testTimeouts
@@ -61,8 +61,8 @@ func slowDown(w http.ResponseWriter, _ *http.Request) {
 	http.Error(w, "slow down", http.StatusServiceUnavailable)
 }
 
-// While one answer takes its time, and another request fails by its connection, the others
-// of that host come as ever: none is refused, tried twice or kept waiting.
+// While one request hangs and another has its connection reset repeatedly, other requests to the
+// host succeed on their first attempt.
 func TestSlowAndResetRequestsDoNotAffectOthers(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)
@@ -115,7 +115,6 @@ func TestErrorNamesTheRedirectTarget(t *testing.T) {
 	}
 }
 
-// A redirect within a host is nothing to tell of, and takes the login along.
 func TestRedirectWithinAHostIsNotMentionedInTheError(t *testing.T) {
 	t.Parallel()
 	base := serve(t, func(w http.ResponseWriter, r *http.Request) {
@@ -140,8 +139,8 @@ func hostOf(t *testing.T, base string) string {
 	return u.Host
 }
 
-// TestMuteAddress gives a host two addresses, of which the first takes connections and
-// says nothing, as load balancers without a backend do.
+// The host has two addresses. The first accepts connections but never responds, like a load
+// balancer without a backend.
 func TestUnresponsiveAddressIsTriedOnce(t *testing.T) {
 	t.Parallel()
 	certServer := httptest.NewTLSServer(http.NotFoundHandler()) // only its certificate is used
@@ -184,7 +183,7 @@ func TestUnresponsiveAddressIsTriedOnce(t *testing.T) {
 				if _, err := read(t, c, name); err != nil {
 					t.Errorf("%s: %v", scheme, err)
 				}
-				c.Close() // no connection is left for the next one
+				c.Close() // force a new connection for the next request
 			}
 			if got := hungDials.Load(); got != 1 {
 				t.Errorf("%s: the unresponsive address was tried %d times, want once", scheme, got)
@@ -208,7 +207,7 @@ func TestErrorNamesTheAddress(t *testing.T) {
 	}
 }
 
-// elsewhere is a connection that leads to another address than it says.
+// fakeRemoteConn is a connection that reports addr as its remote address.
 type fakeRemoteConn struct {
 	net.Conn
 
@@ -222,7 +221,6 @@ type addr string
 func (addr) Network() string  { return "tcp" }
 func (a addr) String() string { return string(a) }
 
-// TestForwardProxy has one on the way to an upstream, which is not to blame for it.
 func TestForwardProxyFailuresAreAttributedToTheProxy(t *testing.T) {
 	t.Setenv("HTTPS_PROXY", "what http.ProxyFromEnvironment would read")
 	t.Setenv("HTTP_PROXY", "likewise")
@@ -263,7 +261,6 @@ func TestForwardProxyFailuresAreAttributedToTheProxy(t *testing.T) {
 	}
 }
 
-// A forward proxy that works is not noticed.
 func TestWorkingForwardProxyIsTransparent(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)

@@ -16,15 +16,15 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 )
 
-// A body that breaks is asked for again at most maxResumes times, not counting
-// those after which at least resumeProgress bytes were new.
+// An interrupted body is resumed at most maxResumes times. If range requests are possible, the
+// count is reset whenever an attempt delivers at least resumeProgress new bytes.
 const (
 	maxResumes     = 8
 	resumeProgress = 1 << 20
 )
 
-// Limit returns how large a file of a kind may be, in bytes: for zip and mod as the go
-// command and x/mod/zip have it (protocol.md A16, B5), for the rest our own.
+// Limit returns the maximum size in bytes of a file of the given kind. The limits for zip and
+// go.mod files are those of the go command (golang.org/x/mod/zip).
 func Limit(kind target.Kind) int64 {
 	switch kind {
 	case target.Zip:
@@ -40,29 +40,29 @@ func tooLarge(source string, kind target.Kind) *cache.Error {
 	return broken(source, nil, "response exceeds the %d MiB limit for %v files", Limit(kind)>>20, kind)
 }
 
-// body yields one file, over as many requests as it takes.
+// body streams one file, and resumes with a new request if the connection breaks.
 type body struct {
 	request
 
 	c       *Client
-	ctx     context.Context //nolint:containedctx // of the caller, which reads the body
-	release func()          // gives the host's slot back
+	ctx     context.Context //nolint:containedctx // resuming in Read needs the caller's context
+	release func()          // releases the host's concurrency slot
 
 	rc        io.ReadCloser
 	size      int64 // -1 while unknown
 	validator string
 	off       int64
-	sum       maphash.Hash // of the bytes up to off
-	err       error        // of all further reads
+	sum       maphash.Hash // hash of the first off bytes
+	err       error        // if set, returned by all further reads
 
 	resumes  int
 	resumeAt int64     // offset of the last resumption
-	deadline time.Time // no resumption after it; zero while bytes come
+	deadline time.Time // for resuming; reset to zero whenever data arrives
 }
 
-// rangeValidator returns what If-Range may hold (RFC 9110, 13.1.5): a strong
-// ETag, else a Last-Modified that is old enough to be a strong one. Without it
-// parts of two states of a file could be put together, so no range is asked for.
+// rangeValidator returns a value for If-Range (RFC 9110, 13.1.5): a strong ETag, or else a
+// Last-Modified time old enough to be a strong validator. If it returns "", no range may be
+// requested, because parts of different revisions of the file could be joined.
 func rangeValidator(resp *http.Response) string {
 	if resp.Uncompressed {
 		return "" // offsets count decoded bytes
@@ -78,7 +78,7 @@ func rangeValidator(resp *http.Response) string {
 	return resp.Header.Get("Last-Modified")
 }
 
-// Read implements io.Reader. Errors other than io.EOF are *cache.Error and final.
+// Read implements io.Reader. Errors other than io.EOF are *cache.Error values and are permanent.
 func (b *body) Read(p []byte) (int, error) {
 	for b.err == nil {
 		n, err := b.rc.Read(p)
@@ -95,7 +95,7 @@ func (b *body) Read(p []byte) (int, error) {
 	return 0, b.err
 }
 
-// take accounts for bytes that are handed out.
+// advance records that p is being returned to the caller, and enforces the size limits.
 func (b *body) advance(p []byte) {
 	b.off += int64(len(p))
 	b.sum.Write(p)
@@ -108,7 +108,7 @@ func (b *body) advance(p []byte) {
 	}
 }
 
-// ended handles the end of an attempt's body, which may be followed by another attempt.
+// handleEnd handles the error that ended an attempt's body. It resumes the download or sets b.err.
 func (b *body) handleEnd(err error) {
 	if errors.Is(err, io.EOF) && b.size < 0 || b.off == b.size {
 		b.fail(io.EOF)
@@ -137,7 +137,7 @@ func (b *body) handleEnd(err error) {
 	}
 }
 
-// cut describes the broken body for its reader.
+// interruptedError returns the error for a download that can no longer be resumed.
 func (b *body) interruptedError(err error) error {
 	if b.ctx.Err() != nil {
 		return contextError(b.ctx, b.src.host.Name())
@@ -159,7 +159,7 @@ func (b *body) fail(err error) {
 	b.release()
 }
 
-// again asks for what is missing, if the file is still the same.
+// requestRest requests the remaining range if there is a validator, or else the whole file.
 func (b *body) requestRest(err error) (*http.Response, error) {
 	b.c.cfg.Logger.DebugContext(b.ctx, "upstream download interrupted, resuming", "upstream", b.src.host.Name(), "key", b.name, "bytes", b.off, "err", err)
 	if b.resumes > 1 && work.Sleep(b.ctx, b.c.backoff(b.resumes-1)) != nil {
@@ -173,13 +173,13 @@ func (b *body) requestRest(err error) (*http.Response, error) {
 	return b.c.send(b.ctx, b.request, header)
 }
 
-// resume asks for the rest. When it returns nil, b.rc goes on at b.off or b.err
-// is set for good; an error means that another try makes sense.
+// resume restarts the download after err. If it returns nil, either b.rc continues at b.off or
+// b.err is set. If it returns an error, the caller may try again.
 func (b *body) resume(err error) error {
 	_ = b.rc.Close()
 	resp, err := b.requestRest(err) //nolint:bodyclose // becomes b.rc, which fail closes
 	if err != nil {
-		if e := asError(err); e.Reason.Absent() || e.Reason == cache.Denied { // the first part was there
+		if e := asError(err); e.Reason.Absent() || e.Reason == cache.Denied { // the file was available a moment ago
 			err = broken(e.Source, e, "file changed during the download: %s", e.Text)
 		}
 		b.fail(err)
@@ -197,7 +197,7 @@ func (b *body) failChanged() error {
 	return nil
 }
 
-// goOn takes a 206 whose range is what was asked for.
+// acceptRange checks that a 206 response continues the same file at b.off.
 func (b *body) acceptRange(resp *http.Response) error {
 	start, total, ok := parseContentRange(resp.Header.Get("Content-Range"))
 	etag := resp.Header.Get("ETag")
@@ -211,8 +211,8 @@ func (b *body) acceptRange(resp *http.Response) error {
 	return nil
 }
 
-// skip takes a 200 by reading what was handed out already and comparing it. The
-// seed of the hash is random, so no upstream can make two states of a file look alike.
+// skipPrefix handles a 200 response by discarding the bytes that were already returned, after
+// comparing their hash. The hash seed is random, so an upstream cannot construct a collision.
 func (b *body) skipPrefix(resp *http.Response) error {
 	if resp.ContentLength >= 0 && b.size >= 0 && resp.ContentLength != b.size {
 		return b.failChanged()
@@ -235,7 +235,7 @@ func (b *body) skipPrefix(resp *http.Response) error {
 	return nil
 }
 
-// parseContentRange reads "bytes <start>-<end>/<total>"; total is -1 for "*".
+// parseContentRange parses "bytes <start>-<end>/<total>". For a total of "*" it returns -1.
 func parseContentRange(value string) (start, total int64, ok bool) {
 	var end int64
 	var size string
@@ -249,7 +249,7 @@ func parseContentRange(value string) (start, total int64, ok bool) {
 	return start, total, err == nil && total > end
 }
 
-// Close implements io.Closer. It may be called at any time, not during a Read.
+// Close implements io.Closer. It must not be called concurrently with Read.
 func (b *body) Close() error {
 	if b.err == nil {
 		b.fail(broken(b.src.host.Name(), nil, "read after close"))

@@ -19,7 +19,7 @@ import (
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
 
-// Ways in which a first answer can break at an offset.
+// interruptions are the ways in which the first response can break off after n bytes.
 var interruptions = map[string]func(n int64) upstreamtest.Fault{
 	"cut":          func(n int64) upstreamtest.Fault { return upstreamtest.Fault{CutAfter: n} },
 	"cut, chunked": func(n int64) upstreamtest.Fault { return upstreamtest.Fault{CutAfter: n, Chunked: true} },
@@ -106,7 +106,7 @@ func TestResumeFailsIfTheFileChangedOrIsUnavailable(t *testing.T) {
 	}
 }
 
-// TestBodySurvivesManyCuts has each answer cut after 2 MiB.
+// Every response is cut off after 2 MiB, so the download needs more than maxResumes resumptions.
 func TestDownloadKeepsResumingWhileItMakesProgress(t *testing.T) {
 	t.Parallel()
 	big := upstreamtest.Module{Path: "example.com/big", Version: "v1.0.0", Pad: 24 << 20}
@@ -159,7 +159,7 @@ func TestCompressedListResumesWithoutARangeRequest(t *testing.T) {
 	}
 }
 
-// CDNs compress zips though none asks for it, and break off as any upstream does.
+// Some CDNs compress zips even if the request does not allow it. Such a download must also resume.
 func TestCompressedZipIsDecoded(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)
@@ -223,8 +223,7 @@ func TestReadAfterCloseFails(t *testing.T) {
 	checkError(t, err, cache.Broken, "read after close")
 }
 
-// TestSmallReads reads byte by byte over two cuts, so that the prefix digest is
-// fed in odd pieces.
+// The first resumption gets the whole file again and must skip its prefix. The second gets a range.
 func TestSingleByteReadsSurviveTwoInterruptions(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)

@@ -16,14 +16,14 @@ import (
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
 
-// TestChain is the table of cmd/go's TryProxies. In a list, A, B and C stand for
-// upstreams of which a status is given, F for a folder without the module.
+// The cases follow TryProxies in cmd/go. In a list, A, B and C are upstreams with the given
+// statuses, F is an empty directory, and M is a missing directory.
 func TestListFallsThroughLikeTheGoCommand(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		list, statuses string // statuses of A, B, C
 		requested      string
-		reason         cache.Reason // of the error; ignored with text ""
+		reason         cache.Reason // ignored if text is empty, which means success
 		text           string
 	}{
 		{"A,B", "200 200", "A", 0, ""},
@@ -167,13 +167,12 @@ func TestPrivateModulePathsAreNotSentToProxies(t *testing.T) {
 	}
 }
 
-// A company's own proxy may have private modules: it alone hears of them.
 func TestOnlyPrivateModulesUseThePrivateList(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		private string
 		fault   int
-		vcs     bool // is asked
+		vcs     bool // whether version control is used
 		reason  cache.Reason
 	}{
 		{"P", 0, false, 0},
@@ -301,7 +300,7 @@ func TestMatchingValidatorsReturnNotModified(t *testing.T) {
 	}
 	for _, test := range tests {
 		c := client(t, upstream.Config{List: test.list, PerHost: 1})
-		for range 3 { // a slot that is not given back would show
+		for range 3 { // with PerHost 1, a leaked slot would block the next request
 			resp, err := c.Fetch(t.Context(), target.MustParse(list), test.v)
 			if err != nil || resp.NotModified != test.want {
 				t.Fatalf("%s: %+v, %v, want NotModified %v", test.name, resp, err, test.want)
@@ -317,6 +316,6 @@ func TestFetchAndFetchSumdbRejectEachOthersTargets(t *testing.T) {
 	c := client(t, upstream.Config{List: s.URL})
 	_, err := c.Fetch(t.Context(), target.MustParse("sumdb/x.test/latest"), upstream.Validators{})
 	checkError(t, err, cache.Malformed, "not a module file")
-	_, err = c.FetchSumdb(context.Background(), target.MustParse(mod), nil) //nolint:usetesting // nothing is sent
+	_, err = c.FetchSumdb(context.Background(), target.MustParse(mod), nil) //nolint:usetesting // no request is sent
 	checkError(t, err, cache.Malformed, "not a checksum database request")
 }

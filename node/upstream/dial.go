@@ -12,18 +12,17 @@ import (
 )
 
 const (
-	// spareShare is the part of a limit that an address gets while its host has others. They are
-	// tried one after the other, as some of them may drop what is sent there, or take
-	// connections and say nothing.
+	// fallbackDivisor shortens the timeouts for an address while its host has more addresses to
+	// try. Addresses are tried in sequence, and some may drop packets or accept connections and
+	// never respond.
 	fallbackDivisor = 3
-	maxKnown        = 4096 // addresses that are remembered
+	maxKnown        = 4096 // limits the size of dialer.known
 )
 
-// dialer connects to hosts. It remembers which addresses have failed and tries the others of
-// their host first.
+// dialer connects to hosts. It remembers which addresses have failed and tries them last.
 type dialer struct {
 	dial     func(ctx context.Context, network, addr string) (net.Conn, error)
-	lookup   func(ctx context.Context, host string) ([]string, error) // nil: dial does it
+	lookup   func(ctx context.Context, host string) ([]string, error) // if nil, dial resolves names
 	tls      *tls.Config
 	timeouts Timeouts
 
@@ -31,11 +30,11 @@ type dialer struct {
 	known map[string]*addressState
 }
 
-// address is what is known of one.
+// addressState records the results of connecting to one address.
 type addressState struct {
-	failed    time.Time // zero: never, or it has answered since
-	responded bool      // it has answered
-	siblings  []string  // all addresses of its host
+	failed    time.Time // time of the last failure; zero if none since the last response
+	responded bool      // the last result was a response
+	siblings  []string  // all addresses of the same host, including this one
 }
 
 func newDialer(cfg Config) *dialer {
@@ -47,7 +46,7 @@ func newDialer(cfg Config) *dialer {
 		d.tls.NextProtos = []string{"h2", "http/1.1"}
 	}
 	if d.dial == nil {
-		// That the other end is gone is found out within half a minute, as an answer may be silent for longer.
+		// Detect a dead peer within 30 seconds, because the response timeouts are longer than that.
 		keepAlive := net.KeepAliveConfig{Enable: true, Idle: 10 * time.Second, Interval: 5 * time.Second, Count: 3}
 		d.dial = (&net.Dialer{KeepAliveConfig: keepAlive}).DialContext
 		if d.lookup == nil {
@@ -57,15 +56,14 @@ func newDialer(cfg Config) *dialer {
 	return d
 }
 
-// plain makes a connection.
 func (d *dialer) dialPlain(ctx context.Context, network, addr string) (net.Conn, error) {
 	return d.tryAddresses(ctx, addr, func(to string, hasFallback bool) (net.Conn, error) {
 		return d.connect(ctx, network, to, hasFallback)
 	})
 }
 
-// secure makes a connection with TLS. An address that takes connections and never ends a
-// handshake is as good as none.
+// dialTLS opens a TLS connection. An address that accepts connections but does not complete the
+// handshake counts as failed, and the next one is tried.
 func (d *dialer) dialTLS(ctx context.Context, network, addr string) (net.Conn, error) {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -102,7 +100,8 @@ func (d *dialer) handshake(ctx context.Context, conn net.Conn, host string, hasF
 	return tlsConn, causeOf(ctx, tlsConn.HandshakeContext(ctx))
 }
 
-// within is context.WithTimeout with a *silence as the cause. A spare address gets a part of limit.
+// withTimeout is like context.WithTimeout, with a *timeoutError as the cause. If hasFallback is
+// set, the limit is divided by fallbackDivisor.
 func withTimeout(ctx context.Context, limit time.Duration, hasFallback bool, what string) (context.Context, context.CancelFunc) {
 	if hasFallback {
 		limit /= fallbackDivisor
@@ -110,7 +109,7 @@ func withTimeout(ctx context.Context, limit time.Duration, hasFallback bool, wha
 	return context.WithTimeoutCause(ctx, limit, &timeoutError{text: fmt.Sprintf("%s within %v", what, limit), retry: true})
 }
 
-// causeOf returns why ctx has ended in place of an error that came of it.
+// causeOf replaces a non-nil err with the cause of ctx if ctx is done.
 func causeOf(ctx context.Context, err error) error {
 	if err != nil && ctx.Err() != nil {
 		return context.Cause(ctx)
@@ -118,10 +117,10 @@ func causeOf(ctx context.Context, err error) error {
 	return err
 }
 
-// dialError tells which address has failed.
+// dialError adds the address that failed to an error.
 type dialError struct {
 	addr  string
-	tried int // addresses of the host
+	tried int // number of addresses tried
 	err   error
 }
 
@@ -135,7 +134,8 @@ func (e *dialError) where() string {
 	return e.addr
 }
 
-// each calls open with the addresses of a host, the most likely first, until one answers.
+// tryAddresses calls open with each address of a host, previously failed ones last, until a call
+// succeeds.
 func (d *dialer) tryAddresses(ctx context.Context, addr string, open func(addr string, hasFallback bool) (net.Conn, error)) (net.Conn, error) {
 	all, err := d.resolve(ctx, addr)
 	if err != nil {
@@ -147,7 +147,7 @@ func (d *dialer) tryAddresses(ctx context.Context, addr string, open func(addr s
 		if err == nil {
 			return conn, nil
 		}
-		if ctx.Err() != nil { // which says nothing of the address
+		if ctx.Err() != nil { // cancellation is not a failure of the address
 			return nil, err
 		}
 		d.markFailed(to)
@@ -158,7 +158,7 @@ func (d *dialer) tryAddresses(ctx context.Context, addr string, open func(addr s
 	return nil, &net.DNSError{Err: "no address", Name: addr, IsNotFound: true}
 }
 
-// resolve returns the addresses that addr stands for, with its port.
+// resolve looks up the host in addr and returns its addresses, each with the port of addr.
 func (d *dialer) resolve(ctx context.Context, addr string) ([]string, error) {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil || d.lookup == nil {
@@ -174,7 +174,8 @@ func (d *dialer) resolve(ctx context.Context, addr string) ([]string, error) {
 	return all, causeOf(ctx, err)
 }
 
-// order sorts the addresses of a host: those that have failed come last, the latest at the end.
+// order registers the addresses of a host and sorts them so that failed ones come last, ending with
+// the most recent failure.
 func (d *dialer) order(all []string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -190,8 +191,8 @@ func (d *dialer) order(all []string) {
 	slices.SortStableFunc(all, func(a, b string) int { return d.known[a].failed.Compare(d.known[b].failed) })
 }
 
-// isDoubtful reports whether an address has taken a connection without ever having answered
-// anything, while its host has others that have not failed.
+// isUnproven reports whether addr is not known to respond while its host has another address that
+// has not failed.
 func (d *dialer) isUnproven(addr string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

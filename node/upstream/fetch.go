@@ -19,12 +19,12 @@ import (
 	"github.com/ringmod/ringmod/node/polite"
 )
 
-// Fetch asks the entries of the list, in its order, for a target of a module. v
-// is what an earlier answer to t said, or zero.
+// Fetch requests the module file t from the entries of the list, in order. v holds the validators
+// of an earlier response for t, or is zero.
 //
-// When each entry that was asked says 404 or 410 the reason is NotFound or, with a
-// 410 among them, Gone. NotCached means that the list ended without a request, or that the rest is for
-// version control, which is not asked for what no client waits for (gate.Ahead).
+// If every entry that was tried returns 404 or 410, the error's reason is NotFound, or Gone if any
+// returned 410. NotCached means that the list ended before any request was sent, or that a prefetch
+// (gate.Ahead) reached "direct": version control is not used for prefetching.
 func (c *Client) Fetch(ctx context.Context, t target.Target, v Validators) (*Response, error) {
 	if t.Kind.Sumdb() || t.Path == "" {
 		return nil, &cache.Error{Reason: cache.Malformed, Text: "not a module file: " + t.String()}
@@ -51,8 +51,8 @@ func (c *Client) Fetch(ctx context.Context, t target.Target, v Validators) (*Res
 	return resp, nil
 }
 
-// FetchListed is Fetch without version control: vcs reports that this has the last word, err is
-// what the entries before it have said, nil where none was asked.
+// FetchListed is like Fetch, but stops before version control. If it gets that far, vcs is true and
+// err is the error from the preceding entries, or nil if there were none.
 func (c *Client) FetchListed(ctx context.Context, t target.Target) (resp *Response, vcs bool, err error) {
 	if c.Offline() {
 		return nil, false, offError()
@@ -64,8 +64,8 @@ func (c *Client) FetchListed(ctx context.Context, t target.Target) (resp *Respon
 	return resp, vcs, err
 }
 
-// Refs asks version control what the tags of the repository at url point to, as
-// *direct.Direct does.
+// Refs returns the commit of each tag in the repository at url. It delegates to Config.Direct,
+// which must have a Refs method like that of *direct.Direct.
 func (c *Client) Refs(ctx context.Context, path, url string) (map[string]string, error) {
 	vcs, ok := c.cfg.Direct.(interface {
 		Refs(ctx context.Context, path, url string) (map[string]string, error)
@@ -80,7 +80,7 @@ func (c *Client) Refs(ctx context.Context, path, url string) (map[string]string,
 	}
 }
 
-// listFor returns the entries that may be asked for a module.
+// listFor returns the entries to try for a module.
 func (c *Client) listFor(path string) []entry {
 	switch {
 	case path == egress.PublicProbe:
@@ -94,7 +94,7 @@ func (c *Client) listFor(path string) []entry {
 	}
 }
 
-// SourceOf returns the first source on the network that is asked for a module.
+// SourceOf returns the first network source that a fetch of the module would use.
 func (c *Client) SourceOf(path string) egress.Source {
 	entries := c.listFor(path)
 	i := slices.IndexFunc(entries, func(e entry) bool { return e.kind != fileEntry })
@@ -115,12 +115,12 @@ func (c *Client) isUnproxied(path string) bool {
 	return module.MatchPrefixPatterns(c.cfg.Private, path)
 }
 
-// walk asks the entries until one answers, or vcs is to be asked. Without an answer best is
-// what they have said.
+// walk tries the entries in order until one returns the file or the list stops. vcs reports that it
+// reached "direct". If there is no response, best is the most relevant error so far.
 func (c *Client) walk(ctx context.Context, t target.Target, v Validators) (resp *Response, vcs bool, best *cache.Error) {
 	entries := c.listFor(t.Path)
 	if v.ETag != "" || len(entries) > 1 && entries[1].kind != directEntry {
-		v.LastModified = "" // which the answer of another entry could match by accident: an ETag names content
+		v.LastModified = "" // another entry could match a time by accident; an ETag identifies content
 	}
 	for _, e := range entries {
 		if e.kind == offEntry {
@@ -140,12 +140,13 @@ func (c *Client) walk(ctx context.Context, t target.Target, v Validators) (resp 
 	return nil, false, best
 }
 
-// isNo reports whether err is a 404 or 410, whatever it tells.
+// isNotFoundStatus reports whether err is a 404 or 410, including one whose body reports a failure.
 func isNotFoundStatus(err *cache.Error) bool {
 	return err.Reason.Absent() || errors.Is(err, errFalseNotFound)
 }
 
-// ask asks one entry. What it returns can be what t is.
+// fetchEntry fetches t from one entry. Unless the entry is a checksum database itself, it rejects
+// implausible content.
 func (c *Client) fetchEntry(ctx context.Context, e entry, t target.Target, v Validators) (*Response, *cache.Error) {
 	var resp *Response
 	var err *cache.Error
@@ -163,18 +164,18 @@ func (c *Client) fetchEntry(ctx context.Context, e entry, t target.Target, v Val
 	if err == nil || t.Kind != target.Latest || ctx.Err() != nil {
 		return resp, err
 	}
-	// Some proxies name the latest of all majors of a repository.
+	// Also use the version list if @latest named another major version, as some proxies do.
 	if _, wrongMajor := errors.AsType[*module.ModuleError](err); !wrongMajor && !isNotFoundStatus(err) {
 		return nil, err
 	}
 	return c.latestFromList(ctx, e, t.Path, err)
 }
 
-// get fetches r. The Response's body holds a slot of the host until
-// it has ended or is closed.
+// get fetches r. The response body occupies one of the host's concurrency slots until it ends or is
+// closed.
 func (c *Client) get(ctx context.Context, r request, v Validators) (*Response, *cache.Error) {
 	release := func() {}
-	if !egress.IsProbe(ctx) { // stalled requests may hold every slot
+	if !egress.IsProbe(ctx) { // probes take no slot, because stalled requests may hold them all
 		var err error
 		if release, err = r.src.host.Enter(ctx, r.kind == target.Zip, time.Now().Add(c.cfg.Timeouts.Retry)); err != nil {
 			return nil, asError(waitError(ctx, r.src.host, err))
@@ -207,7 +208,7 @@ func (c *Client) get(ctx context.Context, r request, v Validators) (*Response, *
 	return result, nil
 }
 
-// Robots gets a host's robots.txt, as polite.GetRobots says.
+// Robots fetches a host's robots.txt. It implements polite.GetRobots.
 func (c *Client) Robots(ctx context.Context, host string) (status int, body []byte, err error) {
 	h := c.cfg.Hosts.Host(host, polite.Repository)
 	if err := h.Turn(ctx, time.Now().Add(c.cfg.Timeouts.Retry)); err != nil {
@@ -230,8 +231,8 @@ func (c *Client) Robots(ctx context.Context, host string) (status int, body []by
 	return resp.StatusCode, body, err
 }
 
-// worse returns the error to report of two: trouble outranks absence, Gone
-// outranks NotFound, the later wins otherwise.
+// worse returns the error to report of the two. A failure outranks Gone, which outranks NotFound.
+// Between two failures or two NotFound errors, it returns the later one, err.
 func worse(best, err *cache.Error) *cache.Error {
 	switch {
 	case best == nil, !err.Reason.Absent():
@@ -245,7 +246,7 @@ func worse(best, err *cache.Error) *cache.Error {
 
 func offError() *cache.Error { return &cache.Error{Reason: cache.NotCached, Text: "upstream is off"} }
 
-// fromVCS is the end of the list: version control. best is what went before.
+// fromVCS fetches t from version control. best is the error from the preceding entries, or nil.
 func (c *Client) fromVCS(ctx context.Context, best *cache.Error, t target.Target) (*Response, error) {
 	if c.cfg.Direct == nil {
 		return nil, noDirectError(best, t)
@@ -261,7 +262,7 @@ func (c *Client) fromVCS(ctx context.Context, best *cache.Error, t target.Target
 	}
 }
 
-// notDirect returns the error at "direct" of a client without version control.
+// noDirectError returns the error for reaching "direct" when Config.Direct is nil.
 func noDirectError(best *cache.Error, t target.Target) *cache.Error {
 	switch {
 	case best == nil:
@@ -276,9 +277,9 @@ func noDirectError(best *cache.Error, t target.Target) *cache.Error {
 	}
 }
 
-// asError gives err its type back.
+// asError returns err as a *cache.Error. Any other type of error is wrapped with reason Internal.
 func asError(err error) *cache.Error {
-	if e, ok := err.(*cache.Error); ok { //nolint:errorlint // only our own errors come here
+	if e, ok := err.(*cache.Error); ok { //nolint:errorlint // this package never wraps a *cache.Error
 		return e
 	}
 	return &cache.Error{Reason: cache.Internal, Err: err}
@@ -286,41 +287,41 @@ func asError(err error) *cache.Error {
 
 type bundleKey struct{}
 
-// WithBundle returns a context in which a Client asks b, the files of a bundle, in place of the
-// list and of the checksum databases, also where the list is "off".
+// WithBundle returns a context in which a Client reads from the bundle b instead of the list and
+// the checksum databases, even if the list is "off".
 func WithBundle(ctx context.Context, b Source) context.Context {
 	return context.WithValue(ctx, bundleKey{}, b)
 }
 
-// WithoutBundle returns a context that is not one of WithBundle.
+// WithoutBundle returns a context that undoes WithBundle.
 func WithoutBundle(ctx context.Context) context.Context {
 	return context.WithValue(ctx, bundleKey{}, nil)
 }
 
-// HasBundle reports whether a context is one of WithBundle.
+// HasBundle reports whether ctx has a bundle set by WithBundle.
 func HasBundle(ctx context.Context) bool { return bundleOf(ctx) != nil }
 
-// HasProofs reports whether files of checksum databases come from the bundle of a context. One may say that they do
-// not (HasProofs).
+// HasProofs reports whether ctx has a bundle that supplies checksum database files. A bundle is
+// assumed to supply them unless it has a HasProofs method that returns false.
 func HasProofs(ctx context.Context) bool {
 	b := bundleOf(ctx)
 	prover, ok := b.(interface{ HasProofs() bool })
 	return b != nil && (!ok || prover.HasProofs())
 }
 
-// ErrNotBrought is among the causes of what a bundle answers when a checksum database, where it can
-// be asked, is to be asked in its place.
+// ErrNotBrought is wrapped by a bundle's error for a checksum database file that it does not
+// contain. A Client that is not offline then requests the file from the database.
 var ErrNotBrought = errors.New("not included in the bundle")
 
-// Checker is a bundle that knows hashes of its files.
+// Checker is a bundle that has the expected hashes of its files.
 type Checker interface {
 	Source
-	// Check returns why a file with this h1: hash is not the one that was meant.
+	// Check returns an error if h1 is not the expected hash of t.
 	Check(t target.Target, h1 string) error
 }
 
-// CheckBrought has the bundle of a context, if there is one, check a hash that no checksum database
-// covers.
+// CheckBrought checks the hash of an imported file that no checksum database covers against the
+// bundle in ctx. It returns nil if there is no bundle or the bundle is not a Checker.
 func CheckBrought(ctx context.Context, t target.Target, h1 string) error {
 	if b, ok := bundleOf(ctx).(Checker); ok {
 		return b.Check(t, h1)

@@ -14,8 +14,8 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// openFile reads t from a folder. A missing file is NotFound only while the
-// folder is there: one that is not mounted says nothing about its content.
+// openFile opens t in the directory of a file:// entry. A missing file is NotFound only if the
+// directory exists, because an unmounted directory does not prove that the file is absent.
 func openFile(e entry, t target.Target, v Validators) (*Response, *cache.Error) {
 	name, dir := e.name, sysfile.FromURL(e.base.Path)
 	path := filepath.Join(dir, filepath.FromSlash(t.String()))
@@ -43,7 +43,7 @@ func openFile(e entry, t target.Target, v Validators) (*Response, *cache.Error) 
 func fileError(name, dir string, t target.Target, err error) *cache.Error {
 	reason := err
 	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
-		reason = pathErr.Err // the path is named by the source
+		reason = pathErr.Err // omit the path: the error's source already names the directory
 	}
 	if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR) {
 		return broken(name, err, "failed to read %s: %v", t, reason)
@@ -54,7 +54,7 @@ func fileError(name, dir string, t target.Target, err error) *cache.Error {
 	return &cache.Error{Reason: cache.NotFound, Source: name, Text: "not found: " + t.String(), Err: err}
 }
 
-// fileBody yields exactly the bytes that the file had when it was opened.
+// fileBody reads as many bytes as the file had when it was opened, and fails if it has fewer.
 type fileBody struct {
 	f         *os.File
 	remaining int64

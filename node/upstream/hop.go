@@ -17,9 +17,9 @@ import (
 	"github.com/ringmod/ringmod/node/polite"
 )
 
-// hops sends what an attempt consists of: its first request and those that redirects lead
-// to. Each host on the way answers for itself: one that a module proxy redirects to, and a
-// forward proxy, is waited for, left alone and named in its own right.
+// hopTransport sends the requests of one attempt: the initial request and any redirects. A redirect
+// target or forward proxy has its own backoff state, and errors name it rather than the original
+// host.
 type hopTransport struct {
 	*http.Transport
 
@@ -27,19 +27,19 @@ type hopTransport struct {
 	dialer *dialer
 }
 
-// hop is one request on the way.
+// hop describes one request in a redirect chain.
 type hop struct {
-	host      *polite.Host // that is asked
-	hostname  string       // its name, without a port
-	from      string       // the first host that redirected here; "" = no other one did
-	proxy     *polite.Host // the forward proxy; nil = none
-	proxyURL  *url.URL     // that one's URL
-	proxyEnv  string       // that has it
-	cleartext bool         // it reads the request and may answer it itself
-	addr      atomic.Value // string; that the connection leads to
+	host      *polite.Host // the destination
+	hostname  string       // the destination's name without the port
+	from      string       // the first other host in the redirect chain, or ""
+	proxy     *polite.Host // the forward proxy, or nil
+	proxyURL  *url.URL
+	proxyEnv  string       // environment variable that configured the proxy, if any
+	cleartext bool         // plain HTTP, so a response may come from the proxy itself
+	addr      atomic.Value // string; the remote address, once connected
 }
 
-// hopError is a request without an answer.
+// hopError is the error of a request that got no response.
 type hopError struct {
 	*hop
 
@@ -77,8 +77,9 @@ func (h *hopTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	return nil, &hopError{hp, err}
 }
 
-// watch ends a request of which nothing is heard: by a forward proxy, or by an address of a
-// plain connection, which proves nothing, while the host has others.
+// startTimer cancels a request early in two cases: it cannot connect through its forward proxy in
+// time, or it has connected to an unproven address that does not respond while the host has others.
+// Without TLS, an accepted connection does not show that the server works.
 func (h *hopTransport) startTimer(hp *hop, cancel context.CancelCauseFunc) *time.Timer {
 	limit := h.dialer.timeouts.Connect
 	if hp.proxy != nil {
@@ -95,13 +96,13 @@ func (h *hopTransport) startTimer(hp *hop, cancel context.CancelCauseFunc) *time
 	})
 }
 
-// connection returns the address that the connection leads to, if there is one.
+// connection returns the remote address, and whether a connection was established.
 func (hp *hop) connection() (addr string, ok bool) {
 	addr, ok = hp.addr.Load().(string)
 	return addr, ok
 }
 
-// hop describes a request.
+// hop returns the description of req.
 func (h *hopTransport) hop(req *http.Request) (*hop, error) {
 	hp := &hop{host: h.hosts.Host(req.URL.Host, polite.Repository), hostname: req.URL.Hostname()}
 	for r := req.Response; r != nil; r = r.Request.Response {
@@ -117,7 +118,8 @@ func (h *hopTransport) hop(req *http.Request) (*hop, error) {
 	return hp, err
 }
 
-// pass waits for the hosts that the caller has not waited for.
+// waitForHosts waits until the redirect target and the forward proxy, if any, may be contacted. The
+// caller has waited only for the original host.
 func (h *hopTransport) waitForHosts(ctx context.Context, hp *hop) error {
 	deadline := time.Now().Add(h.dialer.timeouts.Retry)
 	if hp.from != "" {
@@ -132,7 +134,7 @@ func (h *hopTransport) waitForHosts(ctx context.Context, hp *hop) error {
 	return nil
 }
 
-// place adds to a failure which host has failed, and how the request came there.
+// attribute assigns f to the destination host, and mentions any redirect in its message.
 func (hp *hop) attribute(f *failure) *failure {
 	f.host = hp.host
 	if hp.from != "" {
@@ -141,7 +143,7 @@ func (hp *hop) attribute(f *failure) *failure {
 	return f
 }
 
-// answered is place for an answer that is no success.
+// attributeResponse is like attribute for an error response, which may come from the forward proxy.
 func (hp *hop) attributeResponse(f *failure, status int) *failure {
 	f.connected = true
 	switch {
@@ -156,7 +158,8 @@ func (hp *hop) attributeResponse(f *failure, status int) *failure {
 	return hp.attribute(f)
 }
 
-// lost returns the failure of a request that was not answered.
+// failure classifies e and assigns it to the forward proxy or the destination. cause is the cause
+// of the attempt's context, if it is done.
 func (e *hopError) failure(cause error) *failure {
 	f := transportError(e.host.Name(), e.err, cause)
 	addr, connected := e.connection()
@@ -179,7 +182,7 @@ func (e *hopError) failure(cause error) *failure {
 	return e.attribute(f)
 }
 
-// proxyVariable names the variable that http.ProxyFromEnvironment has read for u.
+// proxyVariable returns the environment variable that http.ProxyFromEnvironment uses for u, or "".
 func proxyVariable(u *url.URL) string {
 	name := u.Scheme + "_proxy"
 	if upper := strings.ToUpper(name); os.Getenv(upper) != "" {
@@ -191,7 +194,7 @@ func proxyVariable(u *url.URL) string {
 	return ""
 }
 
-// forwardProxy names the forward proxy for people.
+// forwardProxy describes the forward proxy for error messages.
 func (hp *hop) forwardProxy() string {
 	name := "forward proxy " + hp.proxy.Name()
 	if hp.proxyEnv != "" {
@@ -200,7 +203,7 @@ func (hp *hop) forwardProxy() string {
 	return name
 }
 
-// tunnelError is a forward proxy that refuses to connect.
+// tunnelError is a forward proxy's rejection of a CONNECT request.
 type tunnelError struct {
 	status int
 	hint   string
@@ -222,7 +225,7 @@ func checkTunnel(_ context.Context, proxy *url.URL, _ *http.Request, resp *http.
 	return e
 }
 
-// wantsUser tells how to name a user to a forward proxy, or that the one named is no good.
+// proxyAuthHint explains a 407 response: the proxy's credentials are missing or were rejected.
 func proxyAuthHint(proxy *url.URL) string {
 	if proxy.User != nil {
 		return ": the proxy rejected the credentials in its URL"

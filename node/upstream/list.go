@@ -24,19 +24,19 @@ const (
 	fileEntry
 	directEntry
 	offEntry
-	sumdbEntry // a checksum database itself, which is in no list
+	sumdbEntry // a checksum database contacted directly; never part of a list
 )
 
-// entry is one place of a GOPROXY list.
+// entry is one element of a GOPROXY list.
 type entry struct {
 	kind    entryKind
-	base    *url.URL // of a proxyEntry and a fileEntry
-	source  *source  // of a proxyEntry and a sumdbEntry
-	onError bool     // followed by "|": trouble goes on to the next entry
-	name    string   // for people
+	base    *url.URL // set for proxyEntry and fileEntry
+	source  *source  // set for proxyEntry and sumdbEntry
+	onError bool     // followed by "|": any error falls through to the next entry
+	name    string   // for display; contains no credentials
 }
 
-// isPublic reports whether e is a proxy of the Go project.
+// isPublic reports whether e is a proxy run by the Go project.
 func (e entry) isPublic() bool {
 	return e.kind == proxyEntry && strings.HasSuffix(strings.ToLower(strings.TrimSuffix(e.base.Hostname(), ".")), ".golang.org")
 }
@@ -63,8 +63,8 @@ func parseList(list string) ([]entry, error) {
 	return entries, nil
 }
 
-// several matches entries with something else than , or | between them. A path may well
-// hold a semicolon, and that of a folder a space.
+// badSeparator matches entries separated by whitespace or a semicolon. It requires the start of
+// another entry to follow, because a URL path may contain a semicolon and a directory name a space.
 var badSeparator = regexp.MustCompile(`[\s;](\w+://|(?i:direct|off)$)`)
 
 var errBadSeparator = errors.New("multiple entries must be separated by , or |")
@@ -81,7 +81,7 @@ func parseEntry(text string) (entry, error) {
 	}
 	base, err := url.Parse(goenv.WithScheme(sysfile.URL(text)))
 	if err != nil {
-		return entry{}, fmt.Errorf("not a valid URL") // the parser's words may quote a password
+		return entry{}, fmt.Errorf("not a valid URL") // the parser's error may quote a password
 	}
 	e := entry{base: base, name: redact(base.String())}
 	switch base.Scheme {
@@ -115,7 +115,7 @@ func checkProxyURL(base *url.URL) error {
 	return nil
 }
 
-// maySendCredentials reports whether a password sent to u cannot be read on the way.
+// maySendCredentials reports whether credentials sent to u are safe from eavesdropping.
 func maySendCredentials(u *url.URL) bool {
 	return u.Scheme == "https" || isLoopback(u.Hostname())
 }
@@ -129,8 +129,8 @@ func isLoopback(hostname string) bool {
 	return err == nil && ip.Unmap().IsLoopback()
 }
 
-// redact returns scheme and host of an entry. It
-// does not rely on the entry being a valid URL: all before the last "@" goes.
+// redact reduces an entry to its scheme and host. The entry need not be a valid URL: everything
+// between the scheme and the last "@" is removed.
 func redact(text string) string {
 	scheme := ""
 	if name, rest, ok := strings.Cut(text, "://"); ok && !strings.Contains(name, "@") {
@@ -143,17 +143,17 @@ func redact(text string) string {
 	return scheme + strings.TrimSuffix(rest, "/")
 }
 
-// DropSelf removes the entries of a GOPROXY list that lead to one of the
-// addresses that this process listens on, and returns the rest of the list, with
-// the separators that belong to what is left, and what was dropped, redacted. An
-// address with an unspecified IP stands for all addresses of this machine.
+// DropSelf removes from a GOPROXY list the entries that point to one of the addresses in self, on
+// which this process listens. It returns the remaining entries with their separators, and the
+// dropped entries in redacted form. An unspecified IP address stands for all addresses of this
+// machine.
 //
-// It resolves a name only if the entry has the port of a listener. A loop through
-// a proxy is left to the Via header.
+// It resolves a host name only if the entry has the port of a listener. Loops through another proxy
+// are detected by the Via header instead.
 func DropSelf(list string, self []netip.AddrPort) (kept string, dropped []string) {
 	ownName, _ := os.Hostname()
 	var ownIPs []netip.Addr
-	addrs, _ := net.InterfaceAddrs() // without them only loopback is recognised
+	addrs, _ := net.InterfaceAddrs() // on error, only loopback addresses are recognized
 	for _, a := range addrs {
 		if prefix, err := netip.ParsePrefix(a.String()); err == nil {
 			ownIPs = append(ownIPs, prefix.Addr().Unmap())
@@ -162,14 +162,14 @@ func DropSelf(list string, self []netip.AddrPort) (kept string, dropped []string
 	return dropSelf(list, machine{ownName, ownIPs, lookupHost}, self)
 }
 
-// machine is what names this machine.
+// machine holds the local host name and IP addresses.
 type machine struct {
 	name   string
 	ips    []netip.Addr
-	lookup func(host string) []netip.Addr // nil: names are not resolved
+	lookup func(host string) []netip.Addr // if nil, names are not resolved
 }
 
-// lookupHost returns the addresses of a host, or none if they are not known within a second.
+// lookupHost returns the addresses of a host, or nil if the lookup fails or takes over a second.
 func lookupHost(host string) []netip.Addr {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
@@ -192,7 +192,7 @@ func dropSelf(list string, m machine, self []netip.AddrPort) (kept string, dropp
 	return goenv.Join(items), dropped
 }
 
-// leadsTo reports whether an entry is the URL of one of the listeners.
+// pointsTo reports whether the entry text is the URL of one of the listeners in self.
 func (m machine) pointsTo(text string, self []netip.AddrPort) bool {
 	u, err := url.Parse(goenv.WithScheme(text))
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" {

@@ -5,7 +5,6 @@ import (
 	"testing"
 )
 
-// What people put between proxies is a separator or is refused, never a part of a URL.
 func TestEntriesSeparatedBySpacesOrSemicolonsAreRejected(t *testing.T) {
 	t.Parallel()
 	for _, list := range []string{

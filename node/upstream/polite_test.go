@@ -70,8 +70,8 @@ func TestTransientFailuresAreRetried(t *testing.T) {
 	}
 }
 
-// TestHostThatIsAwayIsLeftAlone waits for the host with several requests; the next one is
-// told at once, and one request now and then finds out when it is back.
+// After three requests fail to connect, further requests fail immediately, except for an occasional
+// one that probes the host.
 func TestClientBacksOffFromADownHostUntilItRecovers(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)
@@ -105,7 +105,7 @@ func TestClientBacksOffFromADownHostUntilItRecovers(t *testing.T) {
 	}
 }
 
-// waitFor polls until ok or fails after a while.
+// waitFor polls until ok returns true, and fails the test after 20 seconds.
 func waitFor(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	ticker := time.NewTicker(time.Millisecond)
@@ -143,7 +143,7 @@ func TestConcurrentRequestsPerHostAreLimited(t *testing.T) {
 		})
 	}
 	waitFor(t, "three zips", func() bool { return active.Load() == 3 })
-	if _, err := read(t, c, mod); err != nil { // zips leave room for it
+	if _, err := read(t, c, mod); err != nil { // zips may not occupy every slot
 		t.Error(err)
 	}
 	if got := peak.Load(); got != 4 {

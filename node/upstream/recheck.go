@@ -9,13 +9,14 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 )
 
-// recheck is how often proxies that are down are looked for; package polite may let it be more seldom.
+// recheckInterval is how often proxies that are down are probed. Backoff in package polite may skip
+// some of the probes.
 const recheckInterval = 5 * time.Second
 
-// Run asks the proxies that are down whether they are back, so that nothing tells of an outage
-// that is over where no client asks. It ends with ctx.
+// Run probes the proxies that are down until ctx is done, so that their recovery is noticed even
+// without client requests.
 func (c *Client) Run(ctx context.Context) error {
-	probe := target.MustParse("sumdb/sum.golang.org/supported") // a small one, to which all proxies have an answer
+	probe := target.MustParse("sumdb/sum.golang.org/supported") // small, and any proxy can respond to it
 	for work.Sleep(ctx, recheckInterval) == nil {
 		for _, e := range slices.Concat(c.entries, c.private) {
 			if e.kind != proxyEntry || !e.source.host.IsDown() {

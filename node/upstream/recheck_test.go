@@ -15,7 +15,6 @@ import (
 	"github.com/ringmod/ringmod/node/upstream"
 )
 
-// TestReturnIsSeenWithoutRequests has an outage end at night, after the last developer has given up.
 func TestRecoveryIsDetectedWithoutClientRequests(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

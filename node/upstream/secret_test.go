@@ -19,7 +19,7 @@ import (
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
 
-// guarded answers 401 without me:secret.
+// requireAuth wraps s to return 401 unless the request has the credentials me:secret.
 func requireAuth(s http.Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if user, password, _ := r.BasicAuth(); user != "me" || password != "secret" {
@@ -77,7 +77,7 @@ func TestCredentialsComeFromTheURLOrTheNetrcFile(t *testing.T) {
 	}
 }
 
-// Tools write new tokens into the netrc file while the process runs, and not in one piece.
+// Tools rotate tokens in the netrc file while the process runs, even during a request.
 func TestNetrcChangesApplyWithoutARestart(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "netrc")
@@ -106,8 +106,6 @@ func TestNetrcChangesApplyWithoutARestart(t *testing.T) {
 	}
 }
 
-// TestSecretsStayInside drives a client with credentials into many kinds of
-// trouble and looks for them in errors, their causes and logs.
 func TestErrorsAndLogsContainNoCredentials(t *testing.T) {
 	t.Parallel()
 	var log syncBuffer
@@ -176,7 +174,7 @@ func TestRedirectsAreLimitedAndDoNotLeakCredentials(t *testing.T) {
 	checkError(t, err, cache.Broken, "stopped after 10 redirects")
 }
 
-// tlsConfig trusts a client's server.
+// tlsConfig returns a configuration that trusts the same CAs as c.
 func tlsConfig(t *testing.T, c *http.Client) *tls.Config {
 	t.Helper()
 	tr, ok := c.Transport.(*http.Transport)
@@ -210,7 +208,6 @@ func TestHTTPSResumesAndRejectsDowngradesAndUnknownCAs(t *testing.T) {
 	checkError(t, err, cache.Broken, "certificate is signed by")
 }
 
-// TestConnectionsAreReused looks at the connections that an upstream sees.
 func TestConnectionsAreReused(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)

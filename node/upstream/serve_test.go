@@ -59,8 +59,8 @@ func inMemory(t *testing.T) (*upstreamtest.Server, dialFunc) {
 	return s, func(ctx context.Context, _, _ string) (net.Conn, error) { return l.DialContext(ctx) }
 }
 
-// withUpstream runs test against a fake upstream with fault for paths that contain match. A fault
-// that only a timeout ends runs in virtual time; the others use real sockets.
+// withUpstream runs test against a fake upstream that applies fault to paths containing match.
+// Faults that need a timeout to expire run in virtual time; the others use real sockets.
 func withUpstream(t *testing.T, match string, fault upstreamtest.Fault, test func(*testing.T, *upstreamtest.Server, dialFunc)) {
 	t.Helper()
 	if fault.DelayHeader == 0 && fault.StallAfter == 0 {
@@ -89,7 +89,7 @@ func gzipped(t *testing.T, text string) []byte {
 	return buf.Bytes()
 }
 
-// listenAndHold accepts connections and says nothing until block is closed.
+// listenAndHold accepts connections and never responds. It closes them when block is closed.
 func listenAndHold(t *testing.T, block <-chan struct{}) (addr string) {
 	t.Helper()
 	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
@@ -112,7 +112,7 @@ func listenAndHold(t *testing.T, block <-chan struct{}) (addr string) {
 	return l.Addr().String()
 }
 
-// syncBuffer is a strings.Builder for several goroutines.
+// syncBuffer is a strings.Builder that is safe for concurrent use.
 type syncBuffer struct {
 	mu  sync.Mutex
 	buf strings.Builder

@@ -13,29 +13,29 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// decisionTTL is how long the way to a checksum database is kept.
+// decisionTTL is how long the route to a checksum database is cached.
 const decisionTTL = 10 * time.Minute
 
-// database is the way to a checksum database, once it was found.
+// sumdbRoute caches the route to a checksum database.
 type sumdbRoute struct {
-	lock    chan struct{} // held to use the rest: one caller looks for the way and the others wait
-	via     entry         // through an entry of the list, or to the database itself
+	lock    chan struct{} // guards the other fields: one caller finds the route while the others wait
+	via     entry         // a list entry, or the database itself
 	expires time.Time
 }
 
-// directly returns the checksum database at base as an entry.
+// databaseEntry returns an entry that contacts the checksum database at base directly.
 func (c *Client) databaseEntry(base *url.URL) entry {
 	s := c.newSource(base)
 	return entry{kind: sumdbEntry, source: s, name: s.host.Name()}
 }
 
-// FetchSumdb asks for a target of a checksum database. As in the go command
-// (go/modfetch/sumdb.go, initBase) all requests go through the first entry that
-// answers 200 to "supported", or when all say 404 or 410 to direct, the database's
-// own base URL; nil means https://<t.DB>. What was found is kept for 10 minutes;
-// trouble on the way is an error, or skipped behind a "|", and never kept.
+// FetchSumdb fetches the checksum database file t. As in the go command (go/modfetch/sumdb.go,
+// initBase), requests go through the first entry that returns 200 for "supported". If all return
+// 404 or 410, they go to direct, the database's own base URL; nil means https://<t.DB>. The route
+// is cached for 10 minutes. A failure while finding it is returned, or skipped if the entry is
+// followed by "|"; in both cases nothing is cached.
 //
-// SumdbSupported finds the way only: its answer is empty.
+// For SumdbSupported, FetchSumdb only finds the route, and the response is empty.
 func (c *Client) FetchSumdb(ctx context.Context, t target.Target, direct *url.URL) (*Response, error) {
 	if direct == nil {
 		direct = &url.URL{Scheme: "https", Host: t.DB}
@@ -43,7 +43,7 @@ func (c *Client) FetchSumdb(ctx context.Context, t target.Target, direct *url.UR
 	return c.fetchSumdb(ctx, t, func() (entry, *cache.Error) { return c.routeTo(ctx, t.DB, direct) })
 }
 
-// FetchSumdbFrom asks the checksum database at base itself and no entry, as the
+// FetchSumdbFrom fetches t directly from the checksum database at base, bypassing the list, as the
 // go command does with GOSUMDB="KEY URL" (go/modfetch/sumdb.go, initBase).
 func (c *Client) FetchSumdbFrom(ctx context.Context, t target.Target, base *url.URL) (*Response, error) {
 	return c.fetchSumdb(ctx, t, func() (entry, *cache.Error) { return c.databaseEntry(base), nil })
@@ -71,7 +71,7 @@ func (c *Client) fetchSumdb(ctx context.Context, t target.Target, find func() (e
 	if err == nil {
 		resp, err = c.fetchEntry(ctx, route, t, Validators{})
 	}
-	if err != nil { // whose source is often the proxy that was asked for the database
+	if err != nil { // name the database, because the error's source is often a proxy
 		e := *err
 		e.Text = "checksum database " + t.DB + ": " + e.Text
 		return nil, &e
@@ -79,7 +79,7 @@ func (c *Client) fetchSumdb(ctx context.Context, t target.Target, find func() (e
 	return resp, nil
 }
 
-// wayTo returns the way to db, looking for it when it is not known.
+// routeTo returns the cached route to db, or finds it if none is cached.
 func (c *Client) routeTo(ctx context.Context, db string, direct *url.URL) (route entry, routeErr *cache.Error) {
 	c.mu.Lock()
 	d := c.dbs[db]
@@ -104,7 +104,8 @@ func (c *Client) routeTo(ctx context.Context, db string, direct *url.URL) (route
 	return route, routeErr
 }
 
-// findWay asks the entries. sure is false when trouble was skipped.
+// findRoute returns the first entry that supports db, or else an entry for direct. cacheable is
+// false if an entry failed.
 func (c *Client) findRoute(ctx context.Context, db string, direct *url.URL) (route entry, cacheable bool, routeErr *cache.Error) {
 	supported, err := target.ForSumdb(db, "supported")
 	if err != nil {

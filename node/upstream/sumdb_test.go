@@ -20,13 +20,13 @@ const (
 	lookup    = "sumdb/sum.upstream.test/lookup/example.com/!big@v1.0.0-!r!c1"
 )
 
-// TestWayToSumdb is the table of cmd/go's initBase: A and B are entries whose
-// answer to "supported" is given, D is the database itself.
+// The cases follow initBase in cmd/go. A and B are proxies that respond to "supported" with the
+// given statuses, and F is a directory.
 func TestSumdbRouteIsChosenLikeTheGoCommand(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		list, statuses string
-		requests       string // of two lookups: A, B for supported, a, b, d for the lookup
+		requests       string // requests for two lookups: A, B for "supported"; a, b, d (the database itself) for the lookup
 		reason         cache.Reason
 		text           string
 	}{
@@ -118,7 +118,7 @@ func TestFetchSumdbSupportsEveryEndpoint(t *testing.T) {
 	}
 }
 
-// TestSumdbIsHTTPSByDefault has no server: the error tells where it went.
+// There is no server; the dial error shows which port was used.
 func TestSumdbIsHTTPSByDefault(t *testing.T) {
 	t.Parallel()
 	c := client(t, upstream.Config{List: "direct", Timeouts: upstream.Timeouts{Retry: time.Millisecond}})

@@ -26,26 +26,26 @@ import (
 )
 
 const (
-	maxErrorBody = 4 << 10 // bytes of an error body that are read
-	maxText      = 400     // bytes of it that are passed on
+	maxErrorBody = 4 << 10 // bytes read from an error response
+	maxText      = 400     // bytes of it included in an error message
 
-	maxRetryAfter = time.Hour // of a Retry-After that is believed
+	maxRetryAfter = time.Hour // caps the Retry-After header
 )
 
-// silence is the cause of a request that we ended because a source took too long.
+// timeoutError is the cause with which a request is canceled when a source takes too long.
 type timeoutError struct {
 	text  string
-	retry bool // trying again may help
+	retry bool // another attempt may succeed
 }
 
 func (s *timeoutError) Error() string { return s.text }
 
-// redirectError is a redirect that we do not follow.
+// redirectError describes a redirect that is not followed.
 type redirectError string
 
 func (e redirectError) Error() string { return string(e) }
 
-// givenUp is the error when the caller's ctx has ended.
+// contextError returns the error to report when the caller's context is done.
 func contextError(ctx context.Context, source string) *cache.Error {
 	text := "request canceled before a response arrived"
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
@@ -54,8 +54,8 @@ func contextError(ctx context.Context, source string) *cache.Error {
 	return slow(source, ctx.Err(), text)
 }
 
-// broken makes an error of that reason. A broken connection must not match
-// io.EOF, which would end a copy as if all was well.
+// broken returns an error with reason Broken. It replaces io.EOF with io.ErrUnexpectedEOF so that a
+// lost connection cannot be mistaken for the end of the body.
 func broken(source string, err error, format string, args ...any) *cache.Error {
 	if errors.Is(err, io.EOF) {
 		err = io.ErrUnexpectedEOF
@@ -67,13 +67,13 @@ func slow(source string, err error, text string) *cache.Error {
 	return &cache.Error{Reason: cache.Slow, Source: source, Text: text, Err: err}
 }
 
-// lost returns the failure of an attempt at host that had no answer; cause is why its own
-// context ended, if it did.
+// requestFailure classifies an error from http.Client.Do for an attempt at host. cause is the cause
+// of the attempt's context, if it is done.
 func requestFailure(host *polite.Host, err, cause error) *failure {
 	if e, ok := errors.AsType[*hopError](err); ok {
 		return e.failure(cause)
 	}
-	if backoffErr, ok := errors.AsType[*cache.Error](err); ok { // a host on the way is left alone
+	if backoffErr, ok := errors.AsType[*cache.Error](err); ok { // backing off from a redirect target or forward proxy
 		return &failure{err: backoffErr, host: host}
 	}
 	f := transportError(host.Name(), err, cause)
@@ -81,13 +81,13 @@ func requestFailure(host *polite.Host, err, cause error) *failure {
 	return f
 }
 
-// transportError puts what went wrong below HTTP into words; cause is why the
-// attempt's own context ended, if it did.
+// transportError classifies and describes an error below the HTTP layer. cause is the cause of the
+// attempt's context, if it is done.
 func transportError(source string, err, cause error) *failure {
 	if u, ok := errors.AsType[*url.Error](err); ok {
-		err = u.Err // its text has the URL, which may be a signed one
+		err = u.Err // drop the URL, which may contain a signature
 	}
-	if strings.HasPrefix(err.Error(), "failed to parse Location header") { // as net/http words it, with the URL
+	if strings.HasPrefix(err.Error(), "failed to parse Location header") { // this net/http message also quotes the URL
 		err = redirectError("redirected to an invalid URL")
 	}
 	for _, err := range []error{cause, err} {
@@ -117,7 +117,7 @@ func transportError(source string, err, cause error) *failure {
 	return &failure{err: broken(source, err, "%s", text), retry: true, unavailable: true}
 }
 
-// phrase returns what the system says, which is a sentence on Windows, as part of one.
+// errnoText returns the message of errno as a phrase. On Windows it is a full sentence.
 func errnoText(errno syscall.Errno) string {
 	text := errno.Error()
 	if short, ok := strings.CutSuffix(text, "."); ok {
@@ -137,7 +137,7 @@ func dnsError(source string, dns *net.DNSError, err error) *failure {
 	}
 }
 
-// tlsError returns nil when err is none of TLS.
+// tlsError describes a TLS error. It returns nil for other errors.
 func tlsError(source string, err error) *cache.Error {
 	if e, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
 		if _, unknown := errors.AsType[x509.UnknownAuthorityError](e.Err); unknown {
@@ -155,7 +155,7 @@ func tlsError(source string, err error) *cache.Error {
 	return nil
 }
 
-// signer names the authority behind the last certificate of a chain.
+// issuerName returns the name of the CA that issued the last certificate in chain.
 func issuerName(chain []*x509.Certificate) string {
 	if len(chain) == 0 {
 		return "?"
@@ -164,8 +164,8 @@ func issuerName(chain []*x509.Certificate) string {
 	return oneLine(cmp.Or(name.CommonName, strings.Join(name.Organization, " "), name.String()))
 }
 
-// statusError turns an answer that is no success into an error, using a line of
-// its body. As the protocol has it, 404 and 410 alone say that there is no such thing.
+// statusError classifies an error response and quotes one line of its body. In the GOPROXY
+// protocol, only 404 and 410 mean that a file does not exist.
 func statusError(source string, resp *http.Response) *failure {
 	body := bodyText(resp)
 	line := oneLine(body)
@@ -192,7 +192,7 @@ func statusError(source string, resp *http.Response) *failure {
 		retry = true
 	case http.StatusProxyAuthRequired:
 	default:
-		if status >= 400 && status < 500 { // it would say the same again
+		if status >= 400 && status < 500 { // a retry would get the same response
 			e.Reason = cache.Denied
 		}
 	}
@@ -200,16 +200,15 @@ func statusError(source string, resp *http.Response) *failure {
 		e.Reason, e.Err, e.Text = cache.Broken, errFalseNotFound, fmt.Sprintf("%d %s: %s", resp.StatusCode, http.StatusText(resp.StatusCode), failed)
 	}
 	if e.Reason.Absent() && line != "" {
-		e.Text = line // it says more than the number, which the reason has
+		e.Text = line // omit the status, which the reason already conveys
 	}
-	if e.Reason.Absent() && strings.Contains(body, "terminal prompts disabled") { // git was to log in
+	if e.Reason.Absent() && strings.Contains(body, "terminal prompts disabled") { // the upstream's git needed credentials
 		e.Text += "; if the module is private, ask the proxy operator to add it to --private"
 	}
 	return &failure{err: e, retry: retry, unavailable: unavailable, hasRetryAfter: hasRetryAfter}
 }
 
-// parseRetryAfter reads seconds or a date (RFC 9110, 10.2.3) and believes at
-// most maxRetryAfter.
+// parseRetryAfter parses a delay in seconds or a date (RFC 9110, 10.2.3), capped at maxRetryAfter.
 func parseRetryAfter(value string, now time.Time) (d time.Duration, ok bool) {
 	if value == "" {
 		return 0, false
@@ -224,17 +223,17 @@ func parseRetryAfter(value string, now time.Time) (d time.Duration, ok bool) {
 	return min(max(t.Sub(now), 0), maxRetryAfter), true
 }
 
-// said matches what an error page and an error document of JSON say, the first of all.
+// messagePattern matches the title of an HTML page or the message of a JSON error document.
 var messagePattern = regexp.MustCompile(`(?is)<title[^>]*>(.*?)</title>|"(?:message|error|detail)"\s*:\s*("(?:[^"\\]|\\.)*")`)
 
-// bodyText returns the beginning of an error body that is plain text, the title of a page, or the
-// message in JSON.
+// bodyText extracts the message from an error body: the beginning of plain text, the title of an
+// HTML page, or the message field of a JSON document.
 func bodyText(resp *http.Response) string {
 	mediaType, params, err := mime.ParseMediaType(resp.Header.Get("Content-Type"))
 	if c := strings.ToLower(params["charset"]); c != "" && c != "utf-8" && c != "us-ascii" {
 		return ""
 	}
-	data, _ := io.ReadAll(io.LimitReader(resp.Body, maxErrorBody)) // what came is enough
+	data, _ := io.ReadAll(io.LimitReader(resp.Body, maxErrorBody)) // a partial body is enough
 	if err != nil {
 		mediaType, _, _ = strings.Cut(http.DetectContentType(data), ";")
 	}
@@ -250,8 +249,8 @@ func bodyText(resp *http.Response) string {
 	return cmp.Or(message, html.UnescapeString(string(found[1])))
 }
 
-// oneLine returns the first line of s that is not blank, with the one that it announces by a
-// colon at its end, cleaned for a terminal and short.
+// oneLine returns the first non-blank line of s, joined with the next for as long as a line ends in
+// a colon. The result is truncated and safe to print on a terminal.
 func oneLine(s string) string {
 	s = strings.TrimSpace(s)
 	end := 0
@@ -263,12 +262,12 @@ func oneLine(s string) string {
 	return plain.Line(strings.ToValidUTF8(s[:end], ""), maxText)
 }
 
-// errDoubtful is wrapped by the error of a 404 or 410 that tells of trouble. The list goes on
-// behind it as behind any absence, but it is none.
+// errFalseNotFound is wrapped by the error for a 404 or 410 whose body reports a failure. It falls
+// through to the next entry like any 404, but does not mean that the file is absent.
 var errFalseNotFound = errors.New("not-found response that reports an upstream failure")
 
-// troubles are what module proxies write into a 404 when they could not find out whether
-// something exists. All have a space or colon, so that no module path can hold one.
+// failurePhrases appear in the 404 responses of module proxies that could not determine whether a
+// file exists. Each contains a space or colon, so that no module path can match one.
 var failurePhrases = []string{ //nolint:gochecknoglobals // never written
 	"timed out", "i/o timeout", "handshake timeout", "gateway timeout", "timeout was reached", "timeout exceeded", "deadline exceeded",
 	"bad upstream", "bad gateway", "service unavailable", "temporarily unavailable", "internal server error", "returned error: 5",
@@ -279,7 +278,7 @@ var failurePhrases = []string{ //nolint:gochecknoglobals // never written
 	"no space left", "out of memory", "cannot allocate memory", "signal: killed",
 }
 
-// troubleIn returns the line of an absence's text that tells of trouble, "" where none does.
+// failureLine returns the first line of text that contains one of failurePhrases, or "".
 func failureLine(text string) string {
 	for line := range strings.Lines(text) {
 		lower := strings.ToLower(line)

@@ -50,75 +50,77 @@ import (
 	"github.com/ringmod/ringmod/node/polite"
 )
 
-// Config says where to fetch from and how patiently.
+// Config configures a Client.
 type Config struct {
-	// List is the GOPROXY list. Entries are separated by "," (on to the next
-	// on 404 and 410) or "|" (on any error). Entries: http, https and file URLs,
-	// "direct" and "off", which end the list; a host without scheme is
-	// https. User and password may be in an https URL, and in an http URL to
-	// loopback. Empty: as "off".
+	// List is the GOPROXY list. Entries are separated by "," (fall through on 404 and 410) or "|"
+	// (on any error). An entry is an http, https or file URL, or one of "direct" and "off", which
+	// end the list. A host without a scheme uses https. Credentials are allowed in https URLs and
+	// in http URLs for loopback. An empty list means "off".
 	List string
-	// Private has the patterns (GOPRIVATE, module.MatchPrefixPatterns) of modules
-	// that no checksum database may hear of, nor by default an http(s) entry of List. Empty: none.
+	// Private holds the GOPRIVATE patterns (see module.MatchPrefixPatterns). Matching paths are
+	// never sent to a checksum database nor, by default, to an HTTP or HTTPS entry of List.
 	Private string
-	// Unproxied reports which modules use PrivateList (GONOPROXY). Nil: the private ones. Other
-	// private modules use List without the Go project's public proxy.
+	// Unproxied reports whether a module uses PrivateList (GONOPROXY). If nil, all private modules
+	// do. Other private modules use List without the Go project's public proxy.
 	Unproxied func(path string) bool
-	// PrivateList is the GOPROXY list for these. Empty: the folders of List, then "direct".
+	// PrivateList is the GOPROXY list for unproxied modules. If empty, it is List without its HTTP
+	// and HTTPS entries, followed by "direct".
 	PrivateList string
-	// Netrc is the path of a netrc file, used for https hosts and for http to
-	// loopback, and read again when it changes. Empty, or no such file: none.
+	// Netrc is the path of an optional netrc file, which need not exist. It is used for https and
+	// for http to loopback, and is reloaded when it changes.
 	Netrc string
-	// Contact is a URL or mail address in the User-Agent, for those who run the upstream. Empty: none.
+	// Contact is an optional URL or email address in the User-Agent, for upstream operators.
 	Contact string
-	// Version is this program's, for the User-Agent. Empty: left out.
+	// Version is the optional ringmod version in the User-Agent.
 	Version string
-	// Via is the Via header of each request, by which a gateway recognises a
-	// loop, for example "1.1 ringmod-7f3a". Empty: none.
+	// Via is an optional Via header for each request, such as "1.1 ringmod-7f3a". Gateways use it
+	// to detect loops.
 	Via string
-	// Hosts say when a host may be asked. Nil: for this client alone, with PerHost
-	// requests at once.
+	// Hosts enforces per-host limits and backoff. If nil, the client creates its own, which allows
+	// PerHost concurrent requests to each host.
 	Hosts   *polite.Hosts
-	PerHost int // 0: polite.DefaultAtOnce
-	// Timeouts bound a request; see there.
+	PerHost int // if zero, polite.DefaultAtOnce
+	// Timeouts limits the phases of a request.
 	Timeouts Timeouts
-	// Dial connects. Nil: a net.Dialer.
+	// Dial opens connections. If nil, a net.Dialer is used.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
-	// LookupHost returns the addresses of a host, which Dial is given then. Nil:
-	// net.DefaultResolver's, and with a Dial of its own that gets the name.
+	// LookupHost resolves a host to the addresses that are passed to Dial. If nil, a custom Dial
+	// receives the host name, and the default one uses net.DefaultResolver.
 	LookupHost func(ctx context.Context, host string) ([]string, error)
-	// Proxy returns the forward proxy for a request. Nil: http.ProxyFromEnvironment.
+	// Proxy returns the forward proxy for a request. If nil, http.ProxyFromEnvironment is used.
 	Proxy func(*http.Request) (*url.URL, error)
-	// TLS is the client's configuration. Nil: TLS 1.2 and the system's roots.
+	// TLS is the TLS client configuration. If nil, the client requires TLS 1.2 or later and trusts
+	// the system roots.
 	TLS *tls.Config
-	// Observer is called once per request with the host of the entry, the
-	// status (0: no answer) and the time to the header. Nil: none.
+	// Observer, if not nil, is called after each attempt with the entry's host, the status code (0
+	// if there was no response) and the time until the response header.
 	Observer func(host string, status int, d time.Duration)
-	// Direct asks version control systems, for the entry "direct" and for what
-	// is private. Nil: such an entry is an error that says so.
+	// Direct fetches from version control, for the "direct" entry and for private modules. If nil,
+	// reaching that entry is an error.
 	Direct Source
-	// Logger gets retries and resumptions at debug level. Nil: none.
+	// Logger, if not nil, logs retries and resumed downloads at debug level.
 	Logger *slog.Logger
 }
 
-// ErrNoHost is wrapped by an error of Config.Direct when the host in a module's path does not
-// exist (NXDOMAIN). Where proxies have said that there is no such module, that is the answer.
+// ErrNoHost is wrapped by an error from Config.Direct if the host in the module path does not exist
+// (NXDOMAIN). If the preceding proxies reported the module missing, Fetch returns their error
+// instead.
 var ErrNoHost = errors.New("the host of the module does not exist")
 
-// Source is a place to get files from beside the entries of a list: version control
+// Source provides files from somewhere other than a proxy or directory: version control
 // (*direct.Direct) or a bundle.
 type Source interface {
-	// Fetch gets a target. Errors are *cache.Error.
+	// Fetch returns the file t. Errors are *cache.Error values.
 	Fetch(ctx context.Context, t target.Target) (*Response, error)
 }
 
-// Timeouts bound a request to a host. Zero values mean the defaults.
+// Timeouts limits the phases of a request. Zero values select the defaults.
 type Timeouts struct {
-	Connect time.Duration // to a connection, name resolution included; 5 s
-	TLS     time.Duration // for the handshake; 10 s
-	Header  time.Duration // to the header of the answer, connecting and redirects included; 70 s
-	Stall   time.Duration // without a byte in a body; 60 s
-	Retry   time.Duration // in which a new attempt may begin; 10 s
+	Connect time.Duration // for name resolution, and for connecting; default 5 s
+	TLS     time.Duration // for the TLS handshake; default 10 s
+	Header  time.Duration // until the response header, including connecting and redirects; default 70 s
+	Stall   time.Duration // without receiving any body data; default 60 s
+	Retry   time.Duration // period in which new attempts may start; default 10 s
 }
 
 func (t Timeouts) withDefaults() Timeouts {
@@ -133,9 +135,9 @@ func (t Timeouts) withDefaults() Timeouts {
 
 // Client fetches from the entries of one list. It is safe for concurrent use.
 type Client struct {
-	cfg       Config // with what is left out filled in
+	cfg       Config // with defaults applied
 	entries   []entry
-	private   []entry // for private modules
+	private   []entry // the list for unproxied modules
 	netrc     *reload.File[netrc.Machines]
 	http      *http.Client
 	transport *hopTransport
@@ -144,8 +146,8 @@ type Client struct {
 	dbs map[string]*sumdbRoute
 }
 
-// New checks cfg and reads the netrc file; it sends nothing. The error of a bad
-// list names the entry, without credentials.
+// New validates cfg, reads the netrc file and returns a Client. It sends no requests. The error for
+// an invalid list names the entry without its credentials.
 func New(cfg Config) (*Client, error) {
 	cfg.Timeouts = cfg.Timeouts.withDefaults()
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
@@ -181,7 +183,7 @@ func New(cfg Config) (*Client, error) {
 	return c, nil
 }
 
-// UserAgent is how this program introduces itself.
+// UserAgent returns ringmod's User-Agent header. The version and contact may be empty.
 func UserAgent(version, contact string) string {
 	agent := "ringmod"
 	if version != "" {
@@ -193,11 +195,12 @@ func UserAgent(version, contact string) string {
 	return agent
 }
 
-// Offline reports whether the list is "off" or empty: nothing is ever sent.
+// Offline reports whether the list is "off" or empty, in which case Fetch and FetchSumdb send no
+// requests.
 func (c *Client) Offline() bool { return len(c.entries) == 0 || c.entries[0].kind == offEntry }
 
-// Entries returns the list for people: scheme and host of each entry, without
-// credentials and, because some hosts put a token there, without the path.
+// Entries returns the list's entries for display. Proxy URLs omit the credentials and the path, in
+// which some hosts put a token.
 func (c *Client) Entries() []string {
 	names := make([]string, len(c.entries))
 	for i, e := range c.entries {
@@ -206,7 +209,7 @@ func (c *Client) Entries() []string {
 	return names
 }
 
-// Hosts returns the names of the proxies in both lists.
+// Hosts returns the host names of the proxies in Config.List and Config.PrivateList.
 func (c *Client) Hosts() []string {
 	var names []string
 	for _, e := range slices.Concat(c.entries, c.private) {
@@ -217,21 +220,20 @@ func (c *Client) Hosts() []string {
 	return names
 }
 
-// Close closes idle connections. Bodies that are being read go on.
+// Close closes idle connections. Downloads in progress continue.
 func (c *Client) Close() { c.http.CloseIdleConnections() }
 
-// Validators are what a source said to recognise a state of a file by.
+// Validators identify one revision of a file, for conditional requests.
 type Validators struct{ ETag, LastModified string }
 
-// Response is a source's answer. The caller closes Body.
+// Response is a file returned by a source. The caller must close Body.
 type Response struct {
-	// Body yields the bytes, never more than the kind's limit. It resumes by
-	// itself; a read fails with an *cache.Error, never with a short io.EOF.
+	// Body is the content. Reading fails if it exceeds Limit for its kind. An interrupted download
+	// resumes automatically or fails with a *cache.Error, never with an early io.EOF.
 	Body   io.ReadCloser
-	Size   int64  // bytes; -1 where the source has not said
-	Source string // host that answered, or file:// and the folder
+	Size   int64  // in bytes; -1 if unknown
+	Source string // the host that responded, or the file:// URL of the directory
 	Validators
-	// NotModified is set when the validators of the request still hold; Body is
-	// empty then.
+	// NotModified reports that the request's validators still match. Body is then empty.
 	NotModified bool
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
 
-// The modules of every test's fake upstream.
+// mods are the default modules of the fake upstream.
 var mods = []upstreamtest.Module{
 	{Path: "example.com/a", Version: "v1.0.0", Pad: 20_000},
 	{Path: "example.com/a", Version: "v1.1.0"},
@@ -30,7 +30,7 @@ const (
 	zip  = "example.com/a/@v/v1.0.0.zip"
 )
 
-// quick has timeouts for tests on loopback, where nothing is slow but the machine. Retry is for all attempts.
+// testTimeouts are long enough not to expire on a busy machine. Retry leaves time for all attempts.
 var testTimeouts = upstream.Timeouts{Connect: 30 * time.Second, TLS: 30 * time.Second, Header: 30 * time.Second, Stall: 30 * time.Second, Retry: 5 * time.Second}
 
 func client(t *testing.T, cfg upstream.Config) *upstream.Client {
@@ -52,7 +52,7 @@ func client(t *testing.T, cfg upstream.Config) *upstream.Client {
 	return c
 }
 
-// read fetches name and reads it all.
+// read fetches the named target and returns its content.
 func read(t *testing.T, c *upstream.Client, name string) (string, error) {
 	t.Helper()
 	return readCtx(t.Context(), t, c, name)
@@ -79,7 +79,8 @@ func readCtx(ctx context.Context, t testing.TB, c *upstream.Client, name string)
 	return string(data), err
 }
 
-// checkError compares reason and a part of the text, and the rules for all texts.
+// checkError checks that err is a *cache.Error with the given reason and a message that contains
+// text. The message must also be one short line without secrets, and err must not match io.EOF.
 func checkError(t *testing.T, err error, reason cache.Reason, text string) *cache.Error {
 	t.Helper()
 	e, ok := errors.AsType[*cache.Error](err)
@@ -142,7 +143,7 @@ func TestRequestsHaveEscapedPathsAndExpectedHeaders(t *testing.T) {
 	}
 }
 
-// record serves s below any first path element and tells what came.
+// record serves s, with or without the path prefix /base, and sends a copy of each request on seen.
 func record(t *testing.T, s http.Handler) (base string, seen <-chan *http.Request) {
 	t.Helper()
 	requests := make(chan *http.Request, 100)
@@ -223,7 +224,7 @@ func TestUpstreamFaultsDetermineTheErrorAndRetryCount(t *testing.T) {
 				if test.fault.StallAfter > 0 {
 					timeouts.Stall = 300 * time.Millisecond
 				}
-				if test.requests == 0 { // as many as there is time for
+				if test.requests == 0 { // the number of requests depends on the retry budget
 					timeouts.Retry = 400 * time.Millisecond
 				}
 				c := client(t, upstream.Config{List: s.URL, Dial: dial, Timeouts: timeouts})

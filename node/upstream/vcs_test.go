@@ -13,7 +13,7 @@ import (
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
 
-// vcs stands for version control; nil error = it has everything.
+// fakeVCS fakes version control. It returns err or, if err is nil, a fixed file.
 type fakeVCS struct {
 	err      *cache.Error
 	requests []string
@@ -28,8 +28,8 @@ func (v *fakeVCS) Fetch(_ context.Context, t target.Target) (*upstream.Response,
 	return &upstream.Response{Body: io.NopCloser(strings.NewReader("vcs")), Size: 3, Source: "direct"}, nil
 }
 
-// "direct" is asked where cmd/go would ask it, and what it says counts as what any
-// other entry says, but for a host that does not exist.
+// Errors from version control rank like those of any other entry, except that ErrNoHost does not
+// override a proxy's 404.
 func TestDirectIsTriedWhenTheGoCommandWouldTryIt(t *testing.T) {
 	t.Parallel()
 	const tried = true
@@ -42,7 +42,7 @@ func TestDirectIsTriedWhenTheGoCommandWouldTryIt(t *testing.T) {
 		fault         upstreamtest.Fault
 		vcs           *cache.Error
 		tried         bool
-		reason        cache.Reason // of the error, ignored with text ""
+		reason        cache.Reason // zero, with empty text, means success
 		text          string
 	}{
 		{"direct", "", upstreamtest.Fault{}, nil, tried, 0, ""},
@@ -77,7 +77,7 @@ func TestDirectIsTriedWhenTheGoCommandWouldTryIt(t *testing.T) {
 			}
 			continue
 		}
-		if e, ok := err.(*cache.Error); !ok || e.Reason != test.reason || !strings.Contains(e.Text, test.text) { //nolint:errorlint // as it is given
+		if e, ok := err.(*cache.Error); !ok || e.Reason != test.reason || !strings.Contains(e.Text, test.text) { //nolint:errorlint // the error must not be wrapped
 			t.Errorf("%s: got %v, want %v with %q", name, err, test.reason, test.text)
 		}
 		if test.private != "" && len(s.Requests()) > 0 {

@@ -14,56 +14,56 @@ import (
 )
 
 const (
-	// batch is how many new bytes are worth waking up for.
+	// wakeThreshold is how many new bytes must arrive before the streaming goroutine is woken.
 	wakeThreshold = 64 << 10
-	// maxAhead bounds the memory for what is known ahead, 5 MiB. The largest public
-	// modules have 18,000 files; what comes behind is hashed at the end.
+	// maxStreamedEntries limits the memory for streamed entries to about 5 MiB. The largest public
+	// modules have 18,000 files. Entries beyond the limit are hashed after the download.
 	maxStreamedEntries = 1 << 16
 )
 
-// Download hashes a zip while it arrives, so that little is left to do when its
-// last byte is there. It only saves time: Zip judges by the zip's directory alone
-// and takes a sum from here for those entries whose place, method, lengths and CRC
-// in the directory are what was met there. Everything else it hashes itself.
+// Download hashes a zip's entries while the zip arrives, so that little work remains after its last
+// byte. This is only an optimization. Zip trusts the central directory alone, and reuses a streamed
+// hash only if the entry's offset, method, sizes and CRC match the directory. It hashes all other
+// entries itself.
 //
-// Advance, Zip and Close are for one goroutine.
+// Advance, Zip and Close must be called from a single goroutine.
 type Download struct {
 	v      *Verifier
 	r      io.ReaderAt
-	ctx    context.Context //nolint:containedctx // of Follow, ended by Close
+	ctx    context.Context //nolint:containedctx // derived from Follow's context; canceled by Close
 	cancel context.CancelFunc
 
 	started    bool
-	lastWake   int64         // what was there at the last wake
-	wake       work.Signal   // for the reader
-	done       chan struct{} // closed when the reading ahead has ended
-	panicValue any           // what the reading ahead panicked with; read behind over
+	lastWake   int64         // value of available at the last wakeup
+	wake       work.Signal   // wakes the streaming goroutine
+	done       chan struct{} // closed when streaming has stopped
+	panicValue any           // recovered from the streaming goroutine; valid once done is closed
 
-	available atomic.Int64 // bytes that may be read
-	complete  atomic.Bool  // there is the size
+	available atomic.Int64 // number of bytes that can be read
+	complete  atomic.Bool  // available is the final size
 
-	stopStreaming atomic.Bool     // the entry that is being read ahead is the last
-	entries       []streamedEntry // by offset; read behind over
+	stopStreaming atomic.Bool     // stop after the current entry; Zip hashes the rest in parallel
+	entries       []streamedEntry // sorted by offset; valid once done is closed
 }
 
-// ahead is an entry that was hashed before the directory was there.
+// streamedEntry is an entry that was hashed before the central directory was available.
 type streamedEntry struct {
-	offset               int64 // of its data
+	offset               int64 // offset of the entry's data in the zip
 	compressedSize, size uint64
 	crc                  uint32
 	method               uint16
-	hasDescriptor        bool // a descriptor with this CRC follows
+	hasDescriptor        bool // a data descriptor with a matching CRC follows the data
 	sum                  [sha256.Size]byte
 }
 
-// Follow begins to hash the zip that is being written to r. Advance tells how
-// far r has come. The caller must end it with Close, before it closes r.
+// Follow returns a Download that hashes the zip being written to r. The caller reports progress
+// with Advance, and must close the Download before closing r.
 func (v *Verifier) Follow(ctx context.Context, r io.ReaderAt) *Download {
 	ctx, cancel := context.WithCancel(ctx)
 	return &Download{v: v, r: r, ctx: ctx, cancel: cancel, wake: work.NewSignal(), done: make(chan struct{})}
 }
 
-// Advance says that the first n bytes are there. It never waits.
+// Advance reports that the first n bytes can be read. It never blocks.
 func (d *Download) Advance(n int64) {
 	d.available.Store(n)
 	if n-d.lastWake < wakeThreshold {
@@ -73,7 +73,7 @@ func (d *Download) Advance(n int64) {
 	d.startOrWake()
 }
 
-// Close stops the hashing at once and returns when nothing reads any more.
+// Close cancels hashing and waits until the Download has stopped reading.
 func (d *Download) Close() {
 	d.cancel()
 	if d.started {
@@ -81,7 +81,7 @@ func (d *Download) Close() {
 	}
 }
 
-// rouse starts the reading ahead or tells it of news.
+// startOrWake starts the streaming goroutine, if necessary, and notifies it of new data.
 func (d *Download) startOrWake() {
 	if !d.started {
 		d.started = true
@@ -90,7 +90,7 @@ func (d *Download) startOrWake() {
 	d.wake.Notify()
 }
 
-// finish says that size bytes are all.
+// finish marks the download as complete at size bytes.
 func (d *Download) finish(size int64) {
 	d.available.Store(size)
 	d.complete.Store(true)
@@ -102,10 +102,11 @@ func (d *Download) finish(size int64) {
 	close(d.done)
 }
 
-// run reads ahead until something does not fit or the zip's directory is there.
+// run hashes entries in file order until it reaches the central directory or an entry that it
+// cannot stream.
 func (d *Download) run() {
 	defer close(d.done)
-	defer func() { d.panicValue = recover() }() // for Zip: the caller knows what to do with a panic
+	defer func() { d.panicValue = recover() }() // Zip panics again on the caller's goroutine, where it can be handled
 	release, err := d.v.slots.Enter(d.ctx, false)
 	if err != nil {
 		return
@@ -131,7 +132,7 @@ func (d *Download) run() {
 	}
 }
 
-// known copies the sum of a file if it was hashed ahead.
+// reuseHash sets it.sum from a streamed entry that matches it, and reports whether there was one.
 func (d *Download) reuseHash(it *item) bool {
 	i, ok := slices.BinarySearchFunc(d.entries, it.offset, func(e streamedEntry, offset int64) int { return cmp.Compare(e.offset, offset) })
 	if !ok {

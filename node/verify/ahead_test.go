@@ -23,7 +23,7 @@ import (
 
 var downloadModule = module.Version{Path: "example.com/m", Version: "v1.2.3"}
 
-// file writes data where CheckZip and HashZip can find it.
+// tempFile writes data to a named file, as CheckZip and HashZip require.
 func tempFile(t testing.TB, data []byte) *os.File {
 	t.Helper()
 	f, err := os.Create(filepath.Join(t.TempDir(), "m.zip"))
@@ -37,15 +37,15 @@ func tempFile(t testing.TB, data []byte) *os.File {
 	return f
 }
 
-// atOnce is what Zip says without anything having been hashed ahead.
+// verifyWithoutStreaming calls Zip on a Download that has not streamed any entries.
 func verifyWithoutStreaming(ctx context.Context, v *Verifier, f io.ReaderAt, size int64) (string, error) {
 	d := v.Follow(ctx, f)
 	defer d.Close()
 	return d.Zip(downloadModule, size)
 }
 
-// sequential returns a Download that has hashed ahead, on this goroutine, all that
-// it can of a file that is there.
+// streamAll synchronously streams as many entries of a complete file as possible, and returns the
+// Download.
 func streamAll(ctx context.Context, v *Verifier, f io.ReaderAt, size int64) *Download {
 	d := v.Follow(ctx, f)
 	d.started = true
@@ -55,8 +55,8 @@ func streamAll(ctx context.Context, v *Verifier, f io.ReaderAt, size int64) *Dow
 	return d
 }
 
-// arriving is what Zip says of a file that has come in steps, and how many
-// entries were hashed ahead.
+// verifyInSteps simulates a download that arrives in steps. It returns the result of Zip and the
+// number of streamed entries.
 func verifyInSteps(ctx context.Context, v *Verifier, f io.ReaderAt, size int64, step func() int64) (h1 string, streamed int, err error) {
 	d := v.Follow(ctx, f)
 	defer d.Close()
@@ -69,8 +69,8 @@ func verifyInSteps(ctx context.Context, v *Verifier, f io.ReaderAt, size int64, 
 	return h1, len(d.entries), err
 }
 
-// same wants the hash and the error to be the same whether a zip comes in steps
-// or is there at once, and those of the go command where it passes.
+// checkSameResult checks that Zip returns the same hash and error with and without streaming, and
+// that the hash of a valid zip matches the go command's.
 func checkSameResult(t *testing.T, what string, data []byte, seed uint64) (streamed int, err error) {
 	t.Helper()
 	f := tempFile(t, data)
@@ -104,7 +104,7 @@ func TestStreamingDoesNotChangeTheResultForAnyZipLayout(t *testing.T) {
 	tests := []struct {
 		name     string
 		data     []byte
-		streamed int // entries that can be hashed while they come
+		streamed int // number of entries that can be streamed
 		refused  bool
 	}{
 		{"no entries", assemble(nil, keep, "", ""), 0, false},
@@ -154,7 +154,6 @@ func TestStreamingDoesNotChangeTheResultForAnyZipLayout(t *testing.T) {
 	}
 }
 
-// TestDownloadOfAnything mixes all that may be mixed.
 func TestStreamingDoesNotChangeTheResultForRandomZips(t *testing.T) {
 	t.Parallel()
 	descriptors := []string{"", "", "signed", "bare", "signed64", "bare64"}
@@ -179,14 +178,14 @@ func TestStreamingDoesNotChangeTheResultForRandomZips(t *testing.T) {
 		if _, err := checkSameResult(t, fmt.Sprintf("seed %d", seed), data, seed); err != nil {
 			t.Errorf("seed %d: %v", seed, err)
 		}
-		if len(data) > 0 { // and one wrong bit
+		if len(data) > 0 { // repeat with one flipped bit
 			data[rnd.IntN(len(data))] ^= 1 << rnd.IntN(8)
 			_, _ = checkSameResult(t, fmt.Sprintf("seed %d, flipped", seed), data, seed)
 		}
 	}
 }
 
-// TestDownloadOfRealZips takes what the module cache of this machine has.
+// The test uses up to eight golang.org/x zips from the local module cache, if there are any.
 func TestStreamedHashOfRealZipsMatchesHashZip(t *testing.T) {
 	t.Parallel()
 	home, _ := os.UserHomeDir()
@@ -223,7 +222,7 @@ func noise(n int) string {
 	return string(b)
 }
 
-// large is a zip that begins to be hashed before it is whole.
+// largeZip returns a zip that is large enough for streaming to start.
 func largeZip() []byte {
 	var parts []part
 	for range 40 {
@@ -232,7 +231,7 @@ func largeZip() []byte {
 	return assemble(parts, func([][]byte) {}, "", "")
 }
 
-// watched is a file that tells how far it was read.
+// trackedFile records the highest offset that has been read.
 type trackedFile struct {
 	*os.File
 
@@ -245,8 +244,7 @@ func (w *trackedFile) ReadAt(p []byte, off int64) (int, error) {
 	return n, err
 }
 
-// TestDownloadsWaitWithoutSlots wants zips that do not go on to keep no other from
-// being hashed, and to end when they are closed or cancelled.
+// Stalled downloads must not block other zips, and must stop when they are closed or canceled.
 func TestStalledDownloadsDoNotHoldWorkerSlots(t *testing.T) {
 	t.Parallel()
 	data := largeZip()
@@ -290,7 +288,7 @@ func TestStalledDownloadsDoNotHoldWorkerSlots(t *testing.T) {
 	waitForFreeSlots(t, v, "a slot is lost")
 }
 
-// allFree waits until all slots are free: the last one may not be given back yet.
+// waitForFreeSlots waits until all worker slots are released, and fails with message after 30 s.
 func waitForFreeSlots(t *testing.T, v *Verifier, message string) {
 	t.Helper()
 	for deadline := time.Now().Add(30 * time.Second); !v.slots.Idle(); time.Sleep(time.Millisecond) {
@@ -300,8 +298,6 @@ func waitForFreeSlots(t *testing.T, v *Verifier, message string) {
 	}
 }
 
-// TestDownloadsTogether wants what is hashed ahead and what is hashed in the end to
-// miss nothing.
 func TestConcurrentDownloadsComputeTheCorrectHash(t *testing.T) {
 	t.Parallel()
 	data := largeZip()
@@ -323,8 +319,6 @@ func TestConcurrentDownloadsComputeTheCorrectHash(t *testing.T) {
 	group.Wait()
 }
 
-// TestDownloadBounds wants what unpacks to too much, or holds too many entries, to
-// be left alone.
 func TestStreamingLimitsEntryCountAndUncompressedSize(t *testing.T) {
 	t.Parallel()
 	many := assemble(make([]part, maxStreamedEntries+10), func([][]byte) {}, "", "")
@@ -340,7 +334,6 @@ func TestStreamingLimitsEntryCountAndUncompressedSize(t *testing.T) {
 	}
 }
 
-// TestDownloadPanics wants a panic of the reader ahead where the caller can meet it.
 func TestPanicWhileStreamingPropagatesToZip(t *testing.T) {
 	t.Parallel()
 	data := largeZip()
@@ -372,9 +365,9 @@ func (b *panickingReader) ReadAt(p []byte, off int64) (int, error) {
 	return b.ReaderAt.ReadAt(p, off)
 }
 
-// FuzzDownload wants no panic, and the same answer whether entries are read in
-// sequence or by the directory. It runs on one goroutine at a time, because the
-// fuzzer minimizes for ever what covers other lines each time.
+// FuzzDownload checks that Zip does not panic and returns the same result with and without
+// streaming. It streams synchronously, because nondeterministic coverage makes the fuzzer minimize
+// inputs forever.
 func FuzzDownload(f *testing.F) {
 	keep := func([][]byte) {}
 	f.Add(assemble([]part{{content: text(50), method: zip.Deflate, descriptor: "signed"}, {content: "b"}}, keep, "", ""))

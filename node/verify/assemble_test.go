@@ -11,15 +11,15 @@ import (
 	"strings"
 )
 
-// part is an entry of a zip that is put together by hand.
+// part describes one entry of a zip built by assemble.
 type part struct {
 	content    string
 	before     string // bytes before the local header
 	method     uint16
-	descriptor string // "", or of "signed", "bare", "signed64", "bare64"
-	zip64      bool   // lengths in a zip64 field of the local header
-	padding    string // behind the compressed data, counted in
-	hidden     bool   // not in the directory
+	descriptor string // "" for none, or "signed", "bare", "signed64" or "bare64"
+	zip64      bool   // put the sizes in a zip64 extra field of the local header
+	padding    string // appended to deflated data and included in the compressed size
+	hidden     bool   // omit the entry from the central directory
 }
 
 func (p part) compressed() []byte {
@@ -90,8 +90,9 @@ func (p part) central(name string, crc uint32, compressed, size, at int) []byte 
 	return append(h, name...)
 }
 
-// assemble makes a zip of parts, whose directory has the order that shuffle gives,
-// with bytes before and behind everything. Offsets count from the first part.
+// assemble builds a zip from parts. editDirectory can reorder or modify the central directory
+// records. prefix is prepended without adjusting the offsets, and comment becomes the archive
+// comment.
 func assemble(parts []part, editDirectory func([][]byte), prefix, comment string) []byte {
 	var b []byte
 	var directory [][]byte

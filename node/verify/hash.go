@@ -19,16 +19,16 @@ import (
 	"github.com/ringmod/ringmod/internal/modules/modhash"
 )
 
-// item is one file of a zip on its way to the hash.
+// item is a file from the central directory, with its hash once that is computed.
 type item struct {
 	*zip.File
 
-	offset int64 // of its data; -1 if it cannot be told
+	offset int64 // offset of the file's data in the zip; -1 if its local header is unreadable
 	sum    [sha256.Size]byte
 }
 
-// hash computes the h1: hash: SHA-256 over a line for each entry, in the order
-// of their names.
+// hash stops streaming, hashes the remaining files and returns the h1: hash, which is the SHA-256
+// of one line per file, sorted by name.
 func (d *Download) hash(ctx context.Context, src *source, files []*zip.File) (string, error) {
 	d.stopStreaming.Store(true)
 	select {
@@ -43,7 +43,7 @@ func (d *Download) hash(ctx context.Context, src *source, files []*zip.File) (st
 	for i, file := range files {
 		offset, err := file.DataOffset()
 		if err != nil {
-			offset = -1 // reading it meets the error again
+			offset = -1 // content reports the error later
 		}
 		items[i] = &item{File: file, offset: offset}
 	}
@@ -57,7 +57,7 @@ func (d *Download) hash(ctx context.Context, src *source, files []*zip.File) (st
 	return modhash.Files(sums), nil
 }
 
-// hashAll hashes items, as many neighbours at a time as fit into a window.
+// hashAll hashes items in parallel, in groups of adjacent items that fit in one window.
 func (v *Verifier) hashAll(ctx context.Context, src *source, items []*item) error {
 	slices.SortFunc(items, func(a, b *item) int { return cmp.Compare(a.offset, b.offset) })
 	group, ctx := errgroup.WithContext(ctx)
@@ -74,7 +74,8 @@ func (v *Verifier) hashAll(ctx context.Context, src *source, items []*item) erro
 	return group.Wait()
 }
 
-// hashEntries takes a slot for one window only, so that fills take turns.
+// hashEntries hashes one group of items. It holds a worker slot only for that group, so that
+// concurrent fills take turns.
 func (v *Verifier) hashEntries(ctx context.Context, src *source, items []*item) error {
 	release, err := v.slots.Enter(ctx, false)
 	if err != nil {
@@ -94,8 +95,7 @@ func (v *Verifier) hashEntries(ctx context.Context, src *source, items []*item) 
 	return nil
 }
 
-// digest hashes the content of it and holds it against the length and CRC that
-// the zip declares.
+// digest sets it.sum and checks the content against the declared size and CRC.
 func (s *scratch) digest(ctx context.Context, it *item) error {
 	r, err := s.content(it)
 	if err != nil {
@@ -108,7 +108,7 @@ func (s *scratch) digest(ctx context.Context, it *item) error {
 		return err
 	case w.remaining > 0:
 		return io.ErrUnexpectedEOF
-	case w.crc != it.CRC32 && it.CRC32 != 0: // 0: not said
+	case w.crc != it.CRC32 && it.CRC32 != 0: // 0 means that no CRC is declared
 		return zip.ErrChecksum
 	}
 	s.sum.Sum(it.sum[:0])
@@ -117,15 +117,15 @@ func (s *scratch) digest(ctx context.Context, it *item) error {
 
 var errTooLong = errors.New("content is longer than its declared size")
 
-// sink hashes what is written to it.
+// sink computes the SHA-256 and CRC of the data written to it, and enforces a size limit.
 type sink struct {
-	ctx       context.Context //nolint:containedctx // of one entry
+	ctx       context.Context //nolint:containedctx // a sink lasts for one entry
 	sum       hash.Hash
 	crc       uint32
-	remaining uint64 // bytes that may still come
+	remaining uint64 // bytes allowed before Write fails
 }
 
-// sink returns one for size bytes at most.
+// sink returns a sink that accepts up to size bytes and writes to s.sum, which it resets.
 func (s *scratch) sink(ctx context.Context, size uint64) *sink {
 	s.sum.Reset()
 	return &sink{ctx: ctx, sum: s.sum, remaining: size}
@@ -144,9 +144,8 @@ func (s *sink) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// content returns the inflated content of it. It does what zip.File.Open does,
-// with an inflater that is kept, and out of the window where it is there: an entry in
-// memory inflates in three quarters of the time.
+// content returns a reader of the item's uncompressed content. Unlike zip.File.Open, it reuses the
+// decompressor and reads from the window if possible, which takes about 25% less time.
 func (s *scratch) content(it *item) (io.Reader, error) {
 	if it.offset < 0 {
 		_, err := it.DataOffset()
@@ -157,24 +156,23 @@ func (s *scratch) content(it *item) (io.Reader, error) {
 		s.cached.Reset(data)
 		compressed = s.cached
 	} else {
-		s.raw.Reset(io.NewSectionReader(s.window.src, it.offset, int64(it.CompressedSize64))) //nolint:gosec // as archive/zip does it
+		s.raw.Reset(io.NewSectionReader(s.window.src, it.offset, int64(it.CompressedSize64))) //nolint:gosec // archive/zip makes the same conversion
 	}
 	switch it.Method {
 	case zip.Store:
 		return compressed, nil
 	case zip.Deflate:
-		return s.inflate, s.inflate.(flate.Resetter).Reset(compressed, nil) //nolint:errcheck // flate.NewReader documents that it is one
+		return s.inflate, s.inflate.(flate.Resetter).Reset(compressed, nil) //nolint:errcheck // flate.NewReader documents that its result is a Resetter
 	default:
 		return nil, zip.ErrAlgorithm
 	}
 }
 
-// described is the flag of an entry with a descriptor behind its data
-// (APPNOTE.TXT 4.4.4).
+// descriptorFlag marks an entry whose data is followed by a data descriptor (APPNOTE.TXT 4.4.4).
 const descriptorFlag = 0x8
 
-// checkDescriptor compares the CRC behind the entry's data, where there is one,
-// with that of the directory, as archive/zip does where it unpacks.
+// checkDescriptor compares the CRC in the data descriptor, if there is one, with the CRC in the
+// central directory, as archive/zip does.
 func (it *item) checkDescriptor(src io.ReaderAt) error {
 	if it.Flags&descriptorFlag == 0 {
 		return nil
@@ -189,8 +187,8 @@ func (it *item) checkDescriptor(src io.ReaderAt) error {
 	return nil
 }
 
-// descriptorCRC returns the CRC in the descriptor at the start of b and where it
-// ends there, which depends on an optional signature (APPNOTE.TXT 4.3.9.3).
+// descriptorCRC returns the CRC in the data descriptor at the start of b, and the offset just after
+// it, which depends on an optional signature (APPNOTE.TXT 4.3.9.3).
 func descriptorCRC(b []byte) (crc uint32, end int) {
 	const signature = 0x08074b50
 	if crc := binary.LittleEndian.Uint32(b); crc != signature {

@@ -11,23 +11,23 @@ import (
 	"github.com/klauspost/compress/flate"
 )
 
-// errAside ends the reading ahead and goes no further: what was not hashed ahead is
-// hashed when the zip is there.
+// errStopStreaming stops streaming and is never returned to callers. The remaining entries are
+// hashed after the download.
 var errStopStreaming = errors.New("zip cannot be hashed sequentially")
 
-// sequence reads the entries of a zip in the order in which they come.
+// streamReader hashes the entries of a zip in file order, using their local headers.
 type streamReader struct {
 	d         *Download
 	scratch   *scratch
-	off       int64  // of the next byte that tools.raw will ask for
-	remaining uint64 // unpacked bytes that are still allowed
-	release   func() // gives the slot back; nil where it has none
+	off       int64  // offset of the next byte that scratch.raw will read
+	remaining uint64 // uncompressed bytes still allowed for the whole zip
+	release   func() // releases the worker slot; nil if none is held
 }
 
-// Read yields bytes that have arrived, and waits for them without a slot.
+// Read returns bytes that have arrived. It releases the worker slot while it waits for more.
 func (s *streamReader) Read(p []byte) (int, error) {
 	for {
-		complete := s.d.complete.Load() // before the length: afterwards it does not grow
+		complete := s.d.complete.Load() // must be loaded first, so that true means that available is final
 		n := s.d.available.Load() - s.off
 		if n > 0 {
 			got, err := s.d.r.ReadAt(p[:min(int64(len(p)), n)], s.off)
@@ -46,7 +46,8 @@ func (s *streamReader) Read(p []byte) (int, error) {
 	}
 }
 
-// pause gives the slot back to other fills, until something comes from c if that is not nil.
+// pause releases the worker slot to other fills, waits for c unless it is nil, and acquires a slot
+// again.
 func (s *streamReader) pause(c <-chan struct{}) error {
 	s.release()
 	s.release = nil
@@ -62,10 +63,10 @@ func (s *streamReader) pause(c <-chan struct{}) error {
 	return err
 }
 
-// offset is that of the next byte that was not used yet.
+// offset returns the position of the next unconsumed byte in the zip.
 func (s *streamReader) offset() int64 { return s.off - int64(s.scratch.raw.Buffered()) }
 
-// The local header (APPNOTE.TXT 4.3.7).
+// Constants for the local file header (APPNOTE.TXT 4.3.7).
 const (
 	localSignature = 0x04034b50
 	localSize      = 30
@@ -73,7 +74,7 @@ const (
 	zip64Extra     = 0x0001
 )
 
-// next hashes the entry that begins here.
+// next reads and hashes the entry at the current offset.
 func (s *streamReader) next() (e streamedEntry, err error) {
 	header, err := s.scratch.raw.Peek(localSize)
 	if err != nil {
@@ -106,8 +107,8 @@ func (s *streamReader) next() (e streamedEntry, err error) {
 	return e, s.content(&e)
 }
 
-// widen takes the lengths from the zip64 field (APPNOTE.TXT 4.5.3) where the
-// header has no room for them.
+// readZip64Sizes reads the sizes from the zip64 extra field (APPNOTE.TXT 4.5.3) if the header
+// defers to it.
 func (e *streamedEntry) readZip64Sizes(extra []byte) {
 	const zip64Marker = math.MaxUint32
 	if e.compressedSize != zip64Marker && e.size != zip64Marker {
@@ -133,8 +134,7 @@ func (e *streamedEntry) readZip64Sizes(extra []byte) {
 	}
 }
 
-// content hashes the data of e. Its lengths are those of the header up to here and
-// those that were met afterwards.
+// content hashes e's data and replaces the sizes from the local header with the actual ones.
 func (s *streamReader) content(e *streamedEntry) error {
 	sc := s.scratch
 	var r io.Reader
@@ -142,7 +142,7 @@ func (s *streamReader) content(e *streamedEntry) error {
 	case e.method == zip.Store && e.compressedSize <= s.remaining:
 		r = io.LimitReader(sc.raw, int64(e.compressedSize)) //nolint:gosec // below 500 MiB
 	case e.method == zip.Deflate:
-		if err := sc.inflate.(flate.Resetter).Reset(sc.raw, nil); err != nil { //nolint:errcheck // see New
+		if err := sc.inflate.(flate.Resetter).Reset(sc.raw, nil); err != nil { //nolint:errcheck // flate.NewReader documents that its result is a Resetter
 			return err
 		}
 		r = sc.inflate
@@ -152,14 +152,15 @@ func (s *streamReader) content(e *streamedEntry) error {
 	if err := s.sum(r, e); err != nil {
 		return err
 	}
-	e.compressedSize = uint64(s.offset() - e.offset) //nolint:gosec // forwards
+	e.compressedSize = uint64(s.offset() - e.offset) //nolint:gosec // the offset only increases
 	if e.hasDescriptor {
 		return e.skipDescriptor(sc.raw)
 	}
 	return nil
 }
 
-// sum reads r to its end, unless that is beyond all limits.
+// sum hashes r and sets e's size, CRC and hash. It fails if r exceeds the declared size or the
+// limit for the whole zip.
 func (s *streamReader) sum(r io.Reader, e *streamedEntry) error {
 	limit := s.remaining
 	if !e.hasDescriptor {
@@ -175,11 +176,11 @@ func (s *streamReader) sum(r io.Reader, e *streamedEntry) error {
 	return nil
 }
 
-// skipDescriptor passes over what follows the data of an entry whose header did
-// not know its lengths: an optional signature, the CRC, and two lengths of 4 or
-// of 8 bytes (APPNOTE.TXT 4.3.9).
+// skipDescriptor checks and skips the data descriptor that follows an entry whose header has no
+// sizes. It consists of an optional signature, the CRC and two sizes of 4 or 8 bytes each
+// (APPNOTE.TXT 4.3.9).
 func (e *streamedEntry) skipDescriptor(r *bufio.Reader) error {
-	b, err := r.Peek(24) // the directory behind it is longer than what may lack
+	b, err := r.Peek(24) // the longest form; a shorter one is always followed by enough other bytes
 	if err != nil {
 		return err
 	}
@@ -188,7 +189,7 @@ func (e *streamedEntry) skipDescriptor(r *bufio.Reader) error {
 	switch {
 	case crc != e.crc:
 		return errStopStreaming
-	case le.Uint64(b[n:]) == e.compressedSize && le.Uint64(b[n+8:]) == e.size: // first: an empty file looks like both
+	case le.Uint64(b[n:]) == e.compressedSize && le.Uint64(b[n+8:]) == e.size: // try zip64 first, because its descriptor for an empty file matches both forms
 		n += 16
 	case uint64(le.Uint32(b[n:])) == e.compressedSize && uint64(le.Uint32(b[n+4:])) == e.size:
 		n += 8

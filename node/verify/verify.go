@@ -32,26 +32,26 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// maxText keeps foreign text within what fits a line of a terminal answer, bytes.
+// maxText limits the bytes of untrusted text in an error message, which is shown as one line in a
+// terminal.
 const maxText = 300
 
-// Published stands in the .info of a version that was published to the cluster, in place of the
-// version control system of its Origin.
+// Published is the value of Origin.VCS in the .info file of a version that was published directly
+// to the cluster.
 const Published = "ringmod"
 
-// revision is what the go command decodes from a .info (cmd/go
-// modfetch/repo.go, codehost/codehost.go): a field of another type is an error
-// there, so it is one here. Other fields are ignored.
+// revision has the fields that the go command decodes from a .info file (cmd/go's modfetch/repo.go
+// and codehost/codehost.go), so that a field of the wrong type is an error here too. Other fields
+// are ignored.
 type revision struct {
 	Version string
 	Time    time.Time
 	Origin  *struct{ VCS, URL, Subdir, Hash, TagPrefix, TagSum, Ref, RepoSum string }
 }
 
-// Info checks the JSON that answers a target of kind Info, Query or Latest: an
-// object whose Version is canonical and fits the module path, and for Info is
-// the one that was asked for (cmd/go modfetch/proxy.go). Time may be missing,
-// else it is RFC 3339.
+// Info validates the JSON response for an Info, Query or Latest target. Version must be canonical
+// and valid for the module path; for Info, it must be the requested version (see cmd/go's
+// modfetch/proxy.go). Time is optional, but must be in RFC 3339 format if present.
 func Info(t target.Target, data []byte) error {
 	var rev revision
 	if err := json.Unmarshal(data, &rev); err != nil {
@@ -72,12 +72,11 @@ func Info(t target.Target, data []byte) error {
 	return nil
 }
 
-// Mod checks a go.mod file, at most 16 MiB with a module line, and returns its
-// hash as go.sum has it behind "<version>/go.mod".
+// Mod checks that a go.mod file is at most 16 MiB and has a module directive. It returns the hash
+// that go.sum lists for "<version>/go.mod".
 //
-// The module line may name another path: a fork that is used through a replace
-// directive keeps the path of the original, and the go command fetches its
-// go.mod under the fork's path.
+// The directive may name a different path: a fork used through a replace directive keeps the
+// original's path, but the go command fetches its go.mod under the fork's path.
 func Mod(t target.Target, data []byte) (h1 string, err error) {
 	if len(data) > modzip.MaxGoMod {
 		return "", broken(nil, "go.mod of %s is too large (%d bytes, limit %d)", t.Describe(), len(data), modzip.MaxGoMod)
@@ -88,9 +87,8 @@ func Mod(t target.Target, data []byte) (h1 string, err error) {
 	return modhash.Mod(data), nil
 }
 
-// List checks the answer to a target of kind List: each line that is not blank
-// begins with a semantic version. The go command would read an HTML page as an
-// empty list, which hides every version of the module.
+// List validates a version list: each non-blank line must start with a semantic version. The go
+// command would read an HTML page as an empty list, which hides every version of the module.
 func List(t target.Target, data []byte) error {
 	for line := range bytes.Lines(data) {
 		fields := bytes.Fields(line)
@@ -101,7 +99,7 @@ func List(t target.Target, data []byte) error {
 	return nil
 }
 
-// Form checks data as what its kind is: Info, Mod or List.
+// Form validates data with Mod or List if t has that kind, and otherwise with Info.
 func Form(t target.Target, data []byte) error {
 	switch t.Kind {
 	case target.Mod:
@@ -114,7 +112,7 @@ func Form(t target.Target, data []byte) error {
 	}
 }
 
-// broken says that upstream sent what cannot be used.
+// broken returns a cache.Broken error, which means that upstream sent invalid content.
 func broken(err error, format string, args ...any) error {
 	return &cache.Error{Reason: cache.Broken, Text: plain.Line(fmt.Sprintf(format, args...), maxText), Err: err}
 }

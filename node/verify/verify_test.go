@@ -14,7 +14,8 @@ import (
 	"github.com/ringmod/ringmod/node/verify"
 )
 
-// checkBroken wants err to be nil, or the reason Broken with one line that holds want.
+// checkBroken checks that err is a single-line cache.Broken error that contains want. If want is
+// empty, err must be nil.
 func checkBroken(t *testing.T, what string, err error, want string) {
 	t.Helper()
 	if want == "" {
@@ -73,7 +74,7 @@ func TestModValidatesTheFileAndReturnsItsGoSumHash(t *testing.T) {
 		_, err := verify.Mod(target.MustParse("a.b/c/@v/v1.2.3.mod"), []byte(test.data))
 		checkBroken(t, test.name, err, test.want)
 	}
-	// rsc.io/sampler v1.3.0 and its line in many a go.sum.
+	// The go.mod of rsc.io/sampler v1.3.0, whose go.sum hash is well known.
 	got, err := verify.Mod(target.MustParse("a.b/c/@v/v1.2.3.mod"), []byte("module \"rsc.io/sampler\"\n\nrequire \"golang.org/x/text\" v0.0.0-20170915032832-14c0d48ead0c\n"))
 	if want := "h1:T1hPZKmBbMNahiBKFy5HrXp6adAjACjK9JXDnKaTXpA="; got != want || err != nil {
 		t.Errorf("Mod = %q, %v, want %q", got, err, want)

@@ -7,22 +7,22 @@ import (
 )
 
 const (
-	// windowSize is how much of a zip is read at once: most files of a module
-	// take 3 KB of it.
+	// windowSize is how much of a zip is read in one call. A typical module file takes about 3 KB
+	// compressed.
 	windowSize = 256 << 10
-	// descriptorSize is what checkDescriptor reads behind an entry's data.
+	// descriptorSize is how many bytes checkDescriptor reads after an entry's data.
 	descriptorSize = 8
 )
 
-// window is a part of a zip in memory. It reads elsewhere too, only slower.
+// window caches a range of a zip in memory. Reads outside the range go to src.
 type window struct {
 	src  io.ReaderAt
 	at   int64
-	data []byte // its capacity is kept
+	data []byte // reused across loads
 }
 
-// load reads the part that holds the data of all items, if it is not too large. They
-// are in the order of their places.
+// load caches the range that contains the data of items, which must be sorted by offset. If the
+// range is too large, it leaves the window empty.
 func (w *window) load(src *source, items []*item) error {
 	w.src, w.at, w.data = src, items[0].offset, w.data[:0]
 	last := items[len(items)-1]
@@ -32,17 +32,17 @@ func (w *window) load(src *source, items []*item) error {
 	if w.data == nil {
 		w.data = make([]byte, 0, windowSize)
 	}
-	// Data that overlap may end behind the window's end, and are read elsewhere.
+	// If entries overlap, an earlier one may extend past the window. It is then read from src.
 	end := min(last.end(), src.size)
 	n, err := src.ReadAt(w.data[:max(0, end-w.at)], w.at)
 	w.data = w.data[:n]
-	if errors.Is(err, io.EOF) { // reading more meets it again
+	if errors.Is(err, io.EOF) { // reading the affected entry reports the error later
 		err = nil
 	}
 	return err
 }
 
-// slice returns size bytes from at on, nil if the window does not hold them.
+// slice returns size bytes at offset at, or nil if they are not all in the window.
 func (w *window) slice(at int64, size uint64) []byte {
 	from := at - w.at
 	if from < 0 || from > int64(len(w.data)) || size > uint64(int64(len(w.data))-from) {
@@ -59,15 +59,15 @@ func (w *window) ReadAt(p []byte, off int64) (int, error) {
 	return w.src.ReadAt(p, off)
 }
 
-// end returns the end of the data and descriptor of it, math.MaxInt64 if there can
-// be no such place.
+// end returns the offset after the item's data plus descriptorSize, or math.MaxInt64 if that
+// overflows.
 func (it *item) end() int64 {
 	const maxEnd = math.MaxInt64 - descriptorSize
-	if it.CompressedSize64 > uint64(maxEnd-max(0, it.offset)) { //nolint:gosec // offset is below most
+	if it.CompressedSize64 > uint64(maxEnd-max(0, it.offset)) { //nolint:gosec // offset is below maxEnd
 		return math.MaxInt64
 	}
-	return it.offset + int64(it.CompressedSize64) + descriptorSize //nolint:gosec // see above
+	return it.offset + int64(it.CompressedSize64) + descriptorSize //nolint:gosec // overflow is checked above
 }
 
-// fits reports whether a window that begins at from may hold it.
+// fits reports whether the item ends within a window that starts at from.
 func (it *item) fits(from int64) bool { return from >= 0 && it.end()-from <= windowSize }

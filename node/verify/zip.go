@@ -26,8 +26,8 @@ import (
 )
 
 const (
-	// maxDirectory bounds the zip's own table of contents, bytes, and by that the
-	// memory for it. The largest public modules have 3 MiB for 18,000 files.
+	// maxDirectory limits the size of a zip's central directory in bytes, and thus the memory
+	// needed to parse it. The largest public modules have 3 MiB for 18,000 files.
 	maxDirectory = 32 << 20
 	bufferSize   = 32 << 10
 	rawSize      = 64 << 10
@@ -38,28 +38,28 @@ var (
 	errOffset    = errors.New("offset is outside the zip file")
 )
 
-// Verifier checks module zips. Its calls share a fixed number of workers, so
-// that many fills at once do not take more processors than were granted. Those come first that
-// clients wait for (gate.Ahead). All methods may be called concurrently.
+// Verifier checks module zips. All calls share a fixed number of worker slots, which bounds the CPU
+// use of concurrent fills. Work that a client is waiting for has priority over prefetches (see
+// gate.Ahead). A Verifier is safe for concurrent use.
 type Verifier struct {
 	workers int
-	slots   gate.Gate // being in allows to compute
+	slots   gate.Gate // a slot must be held for CPU-intensive work
 	pool    sync.Pool // of *scratch
 }
 
-// scratch is what one worker needs.
+// scratch holds one worker's reusable buffers and decompressor.
 type scratch struct {
 	buf     [bufferSize]byte
 	sum     hash.Hash
 	window  window
-	cached  *bytes.Reader // of a part of window
+	cached  *bytes.Reader // reads an entry's data from window
 	raw     *bufio.Reader
-	inflate io.Reader // from memory or raw
+	inflate io.Reader // decompresses from cached or raw
 }
 
-// New returns a Verifier that computes on at most workers goroutines at a time,
-// one fewer than GOMAXPROCS when workers is 0 or less: while all are busy one processor
-// still polls the network, so that verifying never slows a hit.
+// New returns a Verifier with the given number of worker slots. If workers is 0 or less, it uses
+// GOMAXPROCS-1, but at least 1. That leaves one CPU to poll the network, so that verification does
+// not slow down cache hits.
 func New(workers int) *Verifier {
 	if workers <= 0 {
 		workers = max(1, runtime.GOMAXPROCS(0)-1)
@@ -72,25 +72,24 @@ func New(workers int) *Verifier {
 	return v
 }
 
-// Zip checks that f, size bytes long, is a zip of m by the rules of
-// golang.org/x/mod/zip, reads every entry to its end (length and CRC) and
-// returns the h1: hash of the content, equal to that of
-// golang.org/x/mod/sumdb/dirhash.HashZip.
+// Zip checks that the first size bytes of f are a valid zip for m by the rules of
+// golang.org/x/mod/zip, and verifies the size and CRC of every entry. It returns the same h1: hash
+// as golang.org/x/mod/sumdb/dirhash.HashZip.
 //
-// An *os.File, or what has a name like one, is read in place while that name leads to
-// it; anything else is copied to a temporary file first, because those rules exist for
-// named files only.
+// If f has Name and Stat methods, like *os.File, and its name still refers to it, the file is
+// checked in place. Otherwise it is first copied to a temporary file, because x/mod/zip checks only
+// named files.
 //
-// Errors: ctx's own, or a *cache.Error with the reason Broken (the zip is bad),
-// Malformed (m names no version) or Internal (f cannot be read).
+// The error is ctx.Err() or a *cache.Error with reason Broken (the zip is invalid), Malformed (m is
+// not a valid module version) or Internal (f cannot be read).
 func (v *Verifier) Zip(ctx context.Context, m module.Version, f io.ReaderAt, size int64) (h1 string, err error) {
 	d := v.Follow(ctx, f)
 	defer d.Close()
 	return d.Zip(m, size)
 }
 
-// Zip does what Verifier.Zip does for the file that was followed, when size bytes
-// are all of it, under the context of Follow. It is called once.
+// Zip is like Verifier.Zip for the completed download of size bytes. It uses the context that was
+// passed to Follow, and must be called at most once.
 func (d *Download) Zip(m module.Version, size int64) (h1 string, err error) {
 	if err := module.Check(m.Path, m.Version); err != nil {
 		return "", &cache.Error{Reason: cache.Malformed, Text: plain.Line(err.Error(), maxText), Err: err}
@@ -120,8 +119,8 @@ func (d *Download) Zip(m module.Version, size int64) (h1 string, err error) {
 	return h1, nil
 }
 
-// open reads the directory of the zip, once for us within a bound and then for
-// CheckZip, which has none. It holds a slot: a directory costs memory.
+// open parses and validates the central directory. It first reads it with a size limit, because
+// modzip.CheckZip has none. It holds a worker slot to bound the memory used for parsing.
 func (v *Verifier) open(ctx context.Context, m module.Version, src *source, name string) ([]*zip.File, error) {
 	release, err := v.slots.Enter(ctx, false)
 	if err != nil {
@@ -139,9 +138,9 @@ func (v *Verifier) open(ctx context.Context, m module.Version, src *source, name
 	return z.File, err
 }
 
-func (v *Verifier) getScratch() *scratch { return v.pool.Get().(*scratch) } //nolint:errcheck // it has nothing else
+func (v *Verifier) getScratch() *scratch { return v.pool.Get().(*scratch) } //nolint:errcheck // the pool has one type
 
-// tidy takes tools back. They keep nothing of the zip alive.
+// putScratch returns s to the pool, after dropping its references to the zip.
 func (v *Verifier) putScratch(s *scratch) {
 	s.raw.Reset(nil)
 	s.cached.Reset(nil)
@@ -149,13 +148,12 @@ func (v *Verifier) putScratch(s *scratch) {
 	v.pool.Put(s)
 }
 
-// source is the zip's bytes. It bounds what is read while limit is set, and
-// remembers that reading failed here, which is not the zip's fault; reading
-// where the zip has no bytes is.
+// source reads a zip, with an optional limit on the bytes read. It records I/O errors, so that they
+// are not blamed on the zip. An offset outside the file does count as an invalid zip.
 type source struct {
 	r      io.ReaderAt
 	size   int64
-	limit  int64 // bytes that may still be read; 0 for no limit. Set while only one goroutine reads
+	limit  int64 // bytes that may still be read, or 0 for no limit; set only while a single goroutine reads
 	failed atomic.Pointer[error]
 }
 
@@ -177,7 +175,7 @@ func (s *source) ReadAt(p []byte, off int64) (int, error) {
 	return n, err
 }
 
-// Directory returns what a zip has, unless its table of contents is larger than any module's.
+// Directory is like zip.NewReader, but fails if the central directory is larger than 32 MiB.
 func Directory(r io.ReaderAt, size int64) (*zip.Reader, error) {
 	return (&source{r: r, size: size}).directory()
 }
@@ -189,7 +187,7 @@ func (s *source) directory() (*zip.Reader, error) {
 	return z, err
 }
 
-// explain turns err into what Zip returns.
+// classify converts err to one of the errors documented for Verifier.Zip.
 func (s *source) classify(ctx context.Context, m module.Version, err error) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
@@ -203,7 +201,8 @@ func (s *source) classify(ctx context.Context, m module.Version, err error) erro
 	return broken(err, "zip for %s is invalid: %v", m, err)
 }
 
-// named returns the name of a file with the first size bytes of r.
+// ensureFile returns the path of a file that contains exactly the first size bytes of r, making a
+// temporary copy if necessary. The caller must call remove.
 func ensureFile(r io.ReaderAt, size int64) (name string, remove func(), err error) {
 	if f, ok := r.(namedFile); ok && isAt(f, f.Name(), size) {
 		return f.Name(), func() {}, nil
@@ -212,7 +211,7 @@ func ensureFile(r io.ReaderAt, size int64) (name string, remove func(), err erro
 	if err != nil {
 		return "", nil, copyError(err)
 	}
-	remove = func() { os.Remove(f.Name()) } //nolint:errcheck // a leftover in the temporary folder does no harm
+	remove = func() { os.Remove(f.Name()) } //nolint:errcheck // a leftover temporary file is harmless
 	_, err = io.Copy(f, io.NewSectionReader(r, 0, size))
 	if err = errors.Join(err, f.Close()); err != nil {
 		remove()
@@ -221,13 +220,13 @@ func ensureFile(r io.ReaderAt, size int64) (name string, remove func(), err erro
 	return f.Name(), remove, nil
 }
 
-// namedFile is an *os.File or leads to one.
+// namedFile is implemented by *os.File and by its wrappers.
 type namedFile interface {
 	Name() string
 	Stat() (fs.FileInfo, error)
 }
 
-// isAt reports whether f is still what name names, size bytes long.
+// isAt reports whether name still refers to f and the file has the given size.
 func isAt(f namedFile, name string, size int64) bool {
 	opened, err := f.Stat()
 	if err != nil || opened.Size() != size {

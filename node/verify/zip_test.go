@@ -25,7 +25,7 @@ import (
 
 const prefix = "example.com/m@v1.2.3/"
 
-// makeZip returns a zip with files in the given order: name, content, ….
+// makeZip returns a zip of files, which alternates names and contents.
 func makeZip(t testing.TB, files ...string) []byte {
 	t.Helper()
 	var b bytes.Buffer
@@ -58,8 +58,8 @@ func writeFile(t testing.TB, data []byte) *os.File {
 	return f
 }
 
-// manyFiles returns a zip of sizes from nothing to several buffers, with
-// directories and names whose order differs from that of the zip.
+// manyFiles returns a zip with n generated files, ranging from empty to several buffers long. It
+// includes directory entries, and its names are not sorted.
 func manyFiles(t testing.TB, n int) []byte {
 	t.Helper()
 	rnd := rand.New(rand.NewPCG(1, 2))
@@ -95,7 +95,8 @@ func TestZipHashMatchesHashZipForAnyReaderAndWorkerCount(t *testing.T) {
 	}
 }
 
-// lie changes the declared size in the directory of the zip's only entry.
+// withDeclaredSize returns a copy of a single-entry zip with a different uncompressed size in its
+// central directory.
 func withDeclaredSize(data []byte, size uint32) []byte {
 	data = bytes.Clone(data)
 	i := bytes.Index(data, []byte("PK\x01\x02"))
@@ -108,7 +109,7 @@ func TestZipRejectsInvalidModuleZips(t *testing.T) {
 	good := makeZip(t, prefix+"go.mod", "module example.com/m\n")
 	large := makeZip(t, prefix+"a", strings.Repeat("a", 1<<20))
 	flipped := bytes.Clone(large)
-	flipped[30+len(prefix+"a")+10] ^= 1 // in the content, behind the local header
+	flipped[30+len(prefix+"a")+10] ^= 1 // in the compressed data, after the local header
 	tests := []struct {
 		name, want string
 		data       []byte
@@ -144,8 +145,7 @@ func TestZipRejectsInvalidModuleZips(t *testing.T) {
 	}
 }
 
-// TestZipLargeDirectory wants the bound on the directory to hold whatever the
-// record at the end of the zip claims.
+// The limit must apply even if the end-of-directory record understates the number of entries.
 func TestZipRejectsAnOversizedCentralDirectory(t *testing.T) {
 	t.Parallel()
 	var b bytes.Buffer
@@ -184,7 +184,7 @@ func TestCanceledZipFailsWithoutLeakingASlot(t *testing.T) {
 	cancel()
 	data := manyFiles(t, 10)
 	v := verify.New(1)
-	for range 3 { // a slot that leaks would block the second call
+	for range 3 { // a leaked slot would block the next call
 		_, err := v.Zip(ctx, testModule, writeFile(t, data), int64(len(data)))
 		if !errors.Is(err, context.Canceled) {
 			t.Errorf("Zip = %v, want %v", err, context.Canceled)
@@ -216,7 +216,8 @@ func TestConcurrentZipCallsComputeTheCorrectHash(t *testing.T) {
 	group.Wait()
 }
 
-// FuzzZip wants: no panic, and what passes has the go command's own hash.
+// FuzzZip checks that Zip does not panic, and that the hash of an accepted zip matches the go
+// command's.
 func FuzzZip(f *testing.F) {
 	f.Add(makeZip(f, prefix+"go.mod", "module example.com/m\n", prefix+"d/", "", prefix+"d/a.go", "package d\n"))
 	f.Add(withDeclaredSize(makeZip(f, prefix+"a", strings.Repeat("a", 1000)), 5))

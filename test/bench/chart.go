@@ -12,7 +12,7 @@ const (
 	panelWidth  = 428
 	panelHeader = 46
 	labelWidth  = 140
-	barLength   = 210 // of a panel's longest bar
+	barLength   = 210 // length of a panel's longest bar
 	barPitch    = 26
 	barHeight   = 18
 )

@@ -16,20 +16,20 @@ import (
 	"time"
 )
 
-// client asks one server over plain HTTP/1.1 and lets the kernel throw the
-// bodies away (MSG_TRUNC, tcp(7)): nothing is copied, so that it is the server
-// one sees and not the client beside it.
+// client is a minimal HTTP/1.1 client for one server. It has the kernel discard response bodies
+// without copying them (MSG_TRUNC, see tcp(7)), so that measurements reflect the server instead of
+// the client.
 type client struct {
 	addr      string
-	localAddr net.Addr // nil: any address of this machine
-	scratch   []byte   // says how much to throw away at once; nothing is written to it
+	localAddr net.Addr // optional
+	scratch   []byte   // never written; its length limits the bytes discarded per call
 }
 
 func newClient(addr string) *client {
 	return &client{addr: addr, scratch: make([]byte, 1<<20)}
 }
 
-// conn is one connection of a client, for one goroutine.
+// conn is a client connection. It is not safe for concurrent use.
 type conn struct {
 	net.Conn
 
@@ -39,7 +39,7 @@ type conn struct {
 	stopWatch    func() bool
 }
 
-// dial connects. The connection breaks when ctx ends.
+// dial opens a connection that is closed when ctx is done.
 func (c *client) dial(ctx context.Context) (*conn, error) {
 	d := net.Dialer{LocalAddr: c.localAddr}
 	nc, err := d.DialContext(ctx, "tcp", c.addr)
@@ -59,11 +59,11 @@ func (c *conn) Close() error {
 	return c.Conn.Close()
 }
 
-// get asks for path and calls seen with the size of each piece of the body, as
-// they come. If seen returns false, get ends early and the connection is good
-// for nothing more. The same is true after last, which tells the server to close
-// the connection; only then may the server leave the length open, in which case
-// total includes the framing of its chunks.
+// get requests path and calls onData with the size of each part of the body as it arrives. If
+// onData returns false, get returns early and the connection cannot be reused.
+//
+// If last is true, the request asks the server to close the connection. Only then may the response
+// omit Content-Length, in which case total includes the chunk framing.
 func (c *conn) get(path string, last bool, onData func(n int) bool) (total int64, err error) {
 	request := "GET " + path + " HTTP/1.1\r\nHost: " + c.client.addr + "\r\n"
 	if last {
@@ -90,9 +90,9 @@ func (c *conn) get(path string, last bool, onData func(n int) bool) (total int64
 	return total, err
 }
 
-// discard reads length bytes, or up to the end if length is negative.
+// discard consumes length bytes, or everything up to EOF if length is negative.
 func (c *conn) discard(length int64, onData func(n int) bool) (total int64, err error) {
-	n := c.headerReader.Buffered() // what came along with the header
+	n := c.headerReader.Buffered() // body bytes that were read with the header
 	for {
 		total += int64(n)
 		if n > 0 && !onData(n) {
@@ -118,7 +118,7 @@ func (c *conn) discard(length int64, onData func(n int) bool) (total int64, err 
 	}
 }
 
-// recv throws away what has arrived, at most limit bytes; 0 means the end.
+// recv discards up to limit received bytes and returns their number, or 0 at EOF.
 func (c *conn) recv(limit int) (n int, err error) {
 	waitErr := c.raw.Read(func(fd uintptr) bool {
 		n, _, err = syscall.Recvfrom(int(fd), c.client.scratch[:limit], syscall.MSG_TRUNC)
@@ -130,12 +130,13 @@ func (c *conn) recv(limit int) (n int, err error) {
 	return max(n, 0), err
 }
 
-// stream keeps clients downloads along t going for d and returns bytes a second.
+// stream downloads the paths of seq on clients connections for at most d, and returns the
+// throughput in bytes per second.
 func stream(ctx context.Context, addr string, seq *pathSeq, clients int, d time.Duration) (float64, error) {
 	return streamLimited(ctx, addr, seq, clients, math.MaxInt64, d)
 }
 
-// trickle is stream at no more than limit bytes a second for each client.
+// streamLimited is like stream, but limits each client to limit bytes per second.
 func streamLimited(ctx context.Context, addr string, seq *pathSeq, clients int, limit int64, d time.Duration) (float64, error) {
 	var total atomic.Int64
 	c, start := newClient(addr), time.Now()
@@ -164,14 +165,14 @@ func streamLimited(ctx context.Context, addr string, seq *pathSeq, clients int, 
 	return float64(total.Load()) / time.Since(start).Seconds(), err
 }
 
-// visit asks for each of paths once, a few at a time.
+// requestAll requests each path once, using clients connections.
 func requestAll(ctx context.Context, addr string, paths []string, clients int) error {
 	_, err := newClient(addr).requestAll(ctx, newSinglePass(paths...), clients)
 	return err
 }
 
-// visit follows t to its end on conns connections and returns the seconds that each
-// answer took.
+// requestAll requests the remaining paths of seq on conns connections, and returns the latency of
+// each in seconds.
 func (c *client) requestAll(ctx context.Context, seq *pathSeq, conns int) ([]float64, error) {
 	times := make([][]float64, conns)
 	err := runConcurrently(ctx, conns, func(ctx context.Context, i int) error {
@@ -190,22 +191,22 @@ func (c *client) requestAll(ctx context.Context, seq *pathSeq, conns int) ([]flo
 	return slices.Concat(times...), err
 }
 
-// newClientAt returns a client whose address is the n-th of 127.1.0.0/16, for servers
-// that tell clients apart.
+// newClientAt returns a client that connects from the nth address in 127.1.0.0/16, so that the
+// server can distinguish clients.
 func newClientAt(addr string, n int) *client {
 	c := newClient(addr)
 	c.localAddr = &net.TCPAddr{IP: net.IPv4(127, 1, byte(n>>8), byte(n))}
 	return c
 }
 
-// herd is what many clients saw that asked for one object at the same time.
+// stampedeResult holds the timings of concurrent requests for one object.
 type stampedeResult struct {
-	wall      time.Duration // until the last had all of it
-	firstByte []float64     // seconds until a client's first byte, one for each
+	wall      time.Duration // until the last client finished
+	firstByte []float64     // each client's time to first byte, in seconds
 }
 
-// stampede lets clients new connections ask for path at once, which must have
-// size bytes.
+// stampede requests path concurrently on clients new connections. It fails if a response has fewer
+// than size bytes.
 func stampede(ctx context.Context, addr, path string, clients int, size int64) (stampedeResult, error) {
 	h := stampedeResult{firstByte: make([]float64, clients)}
 	c, start := newClient(addr), time.Now()
@@ -230,8 +231,8 @@ func stampede(ctx context.Context, addr, path string, clients int, size int64) (
 	return h, err
 }
 
-// together runs n copies of f and returns the first error, which also ends the
-// others.
+// runConcurrently calls f in n goroutines and returns the first error, which also cancels the other
+// calls.
 func runConcurrently(ctx context.Context, n int, f func(ctx context.Context, i int) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -247,7 +248,7 @@ func runConcurrently(ctx context.Context, n int, f func(ctx context.Context, i i
 	return context.Cause(ctx)
 }
 
-// fetch returns the body of path.
+// fetch returns the response body for path. Any status other than 200 is an error.
 func fetch(ctx context.Context, addr, path string) ([]byte, error) {
 	return fetchWith(ctx, http.DefaultClient, addr, path)
 }

@@ -17,7 +17,8 @@ import (
 	modzip "golang.org/x/mod/zip"
 )
 
-// serveBodies answers with bodies of size bytes in the way the path names.
+// serveBodies starts a server whose responses have size bytes. The path selects a plain, chunked or
+// truncated response.
 func serveBodies(t *testing.T, size int) *httptest.Server {
 	t.Helper()
 	body := bytes.Repeat([]byte("x"), size)
@@ -122,7 +123,7 @@ func TestRunConcurrentlyCancelsOtherCallsOnError(t *testing.T) {
 		<-ctx.Done()
 		return ctx.Err()
 	})
-	if err != want { //nolint:errorlint // itself, not something around it
+	if err != want { //nolint:errorlint // the error must not be wrapped
 		t.Errorf("got %v, want %v", err, want)
 	}
 }

@@ -11,11 +11,12 @@ import (
 	"github.com/ringmod/ringmod/internal/modules/modgraph"
 )
 
-// manyClients is how many go.mod files are downloaded for at the same time.
+// manyClients is the number of concurrent clients in the clients row.
 const manyClients = 50
 
-// clientsRow is about many clients at once, each with a go.mod of its own. What
-// readahead is off for is exactly what they want.
+// clientsRow compares readahead on and off for many concurrent clients, each with a different
+// go.mod. Without readahead, upstream serves exactly the files that they need, so that is the
+// baseline.
 func clientsRow(ctx context.Context, b *bench) ([]comparison, error) {
 	return b.withProject(ctx, prom, nearDelay, func(ctx context.Context, pb *projectBench) ([]comparison, error) {
 		plans, err := pb.downloadPlans(ctx, manyClients)
@@ -37,7 +38,8 @@ func clientsRow(ctx context.Context, b *bench) ([]comparison, error) {
 	})
 }
 
-// errands makes go.mod files, each of which lists another part of what the workload does.
+// downloadPlans returns the plans for n go.mod files, each with a random subset of the project's
+// requirements.
 func (pb *projectBench) downloadPlans(ctx context.Context, n int) (plans []downloadPlan, err error) {
 	main, err := modgraph.Parse(pb.main.mod)
 	if err != nil {
@@ -54,7 +56,7 @@ func (pb *projectBench) downloadPlans(ctx context.Context, n int) (plans []downl
 	return plans, nil
 }
 
-// partOf returns a go.mod that requires 10 to 79 of all.
+// randomGoMod returns a go.mod that requires 10 to 79 random modules from all.
 func randomGoMod(random *rand.Rand, all []module.Version) []byte {
 	text := []byte("module bench.example/client\n\ngo 1.26\n\n")
 	for _, i := range random.Perm(len(all))[:min(len(all), 10+random.IntN(70))] {
@@ -63,7 +65,8 @@ func randomGoMod(random *rand.Rand, all []module.Version) []byte {
 	return text
 }
 
-// together runs all errands at once.
+// runClients starts side s, runs all plans against it concurrently, and returns the values of
+// clientsRow's metrics.
 func (pb *projectBench) runClients(ctx context.Context, s side, plans []downloadPlan) ([]float64, error) {
 	servers, err := pb.launch(ctx, s, "off")
 	if err != nil {

@@ -14,26 +14,26 @@ import (
 )
 
 const (
-	manyConns        = 64  // connections that read zips at once
-	slowRate         = 2e6 // bytes a second that a slow one reads
+	manyConns        = 64  // concurrent zip downloads in the memory measurements
+	slowRate         = 2e6 // bytes per second read by a slow connection
 	minMemoryRunTime = 5 * time.Second
-	maxGatewayMB     = 120 // peak RSS of a gateway meanwhile
+	maxGatewayMB     = 120 // goal for the gateway's peak RSS
 )
 
-// Names of sides.
+// Names of the sides in the cluster row.
 const (
 	naivePair   = "default codec"
 	clusterPair = "gateway+node"
 )
 
-// troupe is what the row cluster compares: a gateway and a node as two processes,
-// the naive pair of them, and nginx, all on the same files.
+// clusterBench holds the sides that the cluster row compares: a ringmod gateway and node, the naive
+// gateway and node, and nginx. All serve the same files.
 type clusterBench struct {
 	*bench
 
 	ours, naive, nginx side
 
-	zips, infos []string // paths
+	zips, infos []string // request paths
 }
 
 func (cb *clusterBench) stop() {
@@ -46,9 +46,9 @@ func (cb *clusterBench) stop() {
 	}
 }
 
-// clusterRow measures what crosses gRPC by zips that a new gateway has never seen
-// and by more .info than its memory takes, and makes sure of it by the gateway's
-// own count.
+// clusterRow measures a gateway and a node as separate processes. To force traffic over gRPC, it
+// uses zips that a new gateway has never seen and more .info files than fit in its memory, and it
+// checks the gateway's request counter.
 func clusterRow(ctx context.Context, b *bench) (done []comparison, err error) {
 	cb, err := b.startClusterBench(ctx)
 	defer cb.stop()
@@ -84,8 +84,8 @@ func clusterRow(ctx context.Context, b *bench) (done []comparison, err error) {
 	return done, nil
 }
 
-// setTroupe starts all processes and lets the node look once at the zips that lie in
-// its folder. The caller stops them, also after an error.
+// startClusterBench starts all servers and has the node read each generated zip once. The caller
+// must call stop, even after an error.
 func (b *bench) startClusterBench(ctx context.Context) (cb *clusterBench, err error) {
 	data := filepath.Join(b.dir, "cluster")
 	objects := filepath.Join(data, "objects")
@@ -113,7 +113,7 @@ func (b *bench) startClusterBench(ctx context.Context) (cb *clusterBench, err er
 
 const anyPort = "127.0.0.1:0"
 
-// startMember starts one process of a cluster.
+// startMember starts a ringmod node or gateway.
 func (b *bench) startMember(ctx context.Context, command string, args ...string) (*process, error) {
 	args = append([]string{
 		command, "--gossip-addr", anyPort, "--admin-addr", anyPort, "--log-level", b.logLevel,
@@ -121,7 +121,7 @@ func (b *bench) startMember(ctx context.Context, command string, args ...string)
 	return spawnReady(ctx, b.ringmod, args...)
 }
 
-// newGateway starts a gateway and waits until it knows the node.
+// newGateway starts a gateway that joins the node, and waits until it is ready.
 func (cb *clusterBench) newGateway(ctx context.Context) (*process, error) {
 	p, err := cb.startMember(ctx, "gateway", "--offline", "--sumdb", "off", "--http-addr", anyPort, "--join", cb.ours.node.ready["gossip"])
 	if err != nil {
@@ -135,8 +135,8 @@ func (cb *clusterBench) newGateway(ctx context.Context) (*process, error) {
 	return p, nil
 }
 
-// show lets the node see files for the first time, and makes sure that all answer
-// alike.
+// prime requests paths through the gateway, so that the node's first read of each file is not
+// measured. It also checks that all sides serve the same bytes for the first path.
 func (cb *clusterBench) prime(ctx context.Context, paths []string, clients int) error {
 	if err := requestAll(ctx, cb.ours.proc.addr, paths, clients); err != nil {
 		return fmt.Errorf("%w\n%s\n%s", err, cb.ours.proc.logTail(), cb.ours.node.logTail())
@@ -157,7 +157,8 @@ func (cb *clusterBench) prime(ctx context.Context, paths []string, clients int) 
 	return nil
 }
 
-// withGateway runs f with a gateway of ours that knows nothing; others never do.
+// withFreshGateway calls f with s. For the ringmod side, it substitutes a new gateway with an empty
+// cache. The other sides cache nothing.
 func (cb *clusterBench) withFreshGateway(ctx context.Context, s side, f func(side) error) error {
 	if s.name != clusterPair {
 		return f(s)
@@ -171,7 +172,7 @@ func (cb *clusterBench) withFreshGateway(ctx context.Context, s side, f func(sid
 	return f(s)
 }
 
-// zipMetrics are those of a run of stream, see zipValues.
+// zipMetrics describes the values that zipValues returns.
 func zipMetrics(name string, goal float64) []metric {
 	return []metric{
 		{name: name, unit: "GB/s", atLeast: goal},
@@ -187,8 +188,8 @@ func zipValues(rate float64, took sideUsage) []float64 {
 	return []float64{rate / 1e9, took.gateway.cpu * perGB, took.node.cpu * perGB, took.gateway.rss, took.node.rss}
 }
 
-// freshZips is about bytes that cross gRPC: each run has a new gateway, which reads
-// each zip once.
+// freshZips measures zip throughput over gRPC. Each run uses a new gateway and requests each zip at
+// most once.
 func (cb *clusterBench) freshZips(ctx context.Context, clients int) (comparison, error) {
 	c := comparison{metrics: zipMetrics(fmt.Sprintf("different zips, %d at once", clients), 2)}
 	err := c.run(cb.policy(cb.runs), cb.naive, cb.ours, func(s side, _ int) (values []float64, err error) {
@@ -210,7 +211,8 @@ func (cb *clusterBench) freshZips(ctx context.Context, clients int) (comparison,
 	return c, err
 }
 
-// sameZip is about what later clients get, beside a pair that keeps nothing.
+// sameZip measures the throughput of a zip that the gateway has already read. The naive pair gets
+// it from its node every time.
 func (cb *clusterBench) sameZip(ctx context.Context, clients int) (comparison, error) {
 	c := comparison{metrics: zipMetrics(fmt.Sprintf("a zip again, %d at once", clients), 0)}
 	same := newCycle(cb.zips[0])
@@ -230,7 +232,8 @@ func (cb *clusterBench) sameZip(ctx context.Context, clients int) (comparison, e
 	return c, err
 }
 
-// crowd is about the memory of gateways under many connections, not their speed.
+// memoryUnderLoad measures the gateway's peak memory while manyConns connections each download at
+// up to limit bytes per second.
 func (cb *clusterBench) memoryUnderLoad(ctx context.Context, what string, paths []string, limit int64) (comparison, error) {
 	name := fmt.Sprintf("%d connections, %s", manyConns, what)
 	c := comparison{metrics: zipMetrics(name, 0)}
@@ -251,7 +254,7 @@ func (cb *clusterBench) memoryUnderLoad(ctx context.Context, what string, paths 
 	return c, err
 }
 
-// manyInfos is about small objects that a gateway has not in memory.
+// manyInfos measures .info requests that miss the gateway's memory cache.
 func (cb *clusterBench) manyInfos(ctx context.Context) (comparison, error) {
 	if err := cb.prime(ctx, cb.infos, loadConns); err != nil {
 		return comparison{}, err
@@ -259,7 +262,7 @@ func (cb *clusterBench) manyInfos(ctx context.Context) (comparison, error) {
 	return cb.compareInfos(ctx, ".info, all different", cb.infos, fromNode, 0.22)
 }
 
-// sameInfo is about those that it has.
+// sameInfo measures .info requests that hit the gateway's memory cache.
 func (cb *clusterBench) sameInfo(ctx context.Context) (comparison, error) {
 	return cb.compareInfos(ctx, ".info, the same", cb.infos[:1], fromGateway, 0.80)
 }
@@ -291,7 +294,7 @@ func (cb *clusterBench) compareInfos(ctx context.Context, name string, paths []s
 	return c, err
 }
 
-// traffic is where a gateway of ours is to have its answers from.
+// origin is where a ringmod gateway's responses must come from for a measurement to be valid.
 type origin uint8
 
 const (
@@ -300,14 +303,14 @@ const (
 	fromGateway
 )
 
-// toll is what a run took of a side.
+// sideUsage is the resource usage and duration of one run of a side.
 type sideUsage struct {
 	gateway, node usage
 	seconds       float64
 }
 
-// metered runs f, which follows t with that many requests at a time, and says what
-// the side took. It fails when the answers came another way.
+// metered calls f, which requests paths from seq with the given concurrency, and returns the side's
+// resource usage. For the ringmod side, it fails if the responses did not come from want.
 func (s side) metered(ctx context.Context, seq *pathSeq, want origin, concurrency int, f func() error) (sideUsage, error) {
 	var took sideUsage
 	before, err := s.nodeRequests(ctx)
@@ -330,8 +333,9 @@ func (s side) metered(ctx context.Context, seq *pathSeq, want origin, concurrenc
 	return took, want.check(int(after-before), int(seq.count.Load()-requests), concurrency)
 }
 
-// check compares how often a gateway asked its node with how often it was asked
-// itself. What has just begun or ended may count on one side only.
+// check returns an error if nodeRequests, the number of requests that a gateway sent to its node
+// while serving requests, contradicts o. It allows some slack, because requests in flight may
+// appear in only one count.
 func (o origin) check(nodeRequests, requests, concurrency int) error {
 	slack := concurrency + requests/20
 	if o == fromGateway && nodeRequests > slack || o == fromNode && nodeRequests < requests-slack {
@@ -340,8 +344,8 @@ func (o origin) check(nodeRequests, requests, concurrency int) error {
 	return nil
 }
 
-// asked returns how many objects the gateway of our own pair has asked its node
-// for so far.
+// nodeRequests returns the number of requests that the ringmod gateway has sent to its node, or 0
+// for other sides.
 func (s side) nodeRequests(ctx context.Context) (float64, error) {
 	if s.name != clusterPair {
 		return 0, nil
@@ -353,7 +357,7 @@ func (s side) nodeRequests(ctx context.Context) (float64, error) {
 	return sumMetric(string(text), "ringmod_peer_requests_total")
 }
 
-// sumMetric adds up the samples of a counter in Prometheus' text format.
+// sumMetric returns the sum of the named metric's samples in Prometheus text format.
 func sumMetric(text, name string) (float64, error) {
 	sum := 0.0
 	for _, sample := range regexp.MustCompile(`(?m)^`+name+`(?:\{.*\})? ([^ \n]+)$`).FindAllStringSubmatch(text, -1) {

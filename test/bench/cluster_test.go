@@ -22,11 +22,10 @@ import (
 	modzip "golang.org/x/mod/zip"
 )
 
-// startNaive runs one half of the naive pair in this process and returns its
-// address.
+// startNaive runs the naive node or gateway in this process and returns its address.
 func startNaive(t *testing.T, args ...string) string {
 	t.Helper()
-	ctx, stop := context.WithCancel(context.Background()) //nolint:usetesting // ends in Cleanup, whichever half is first
+	ctx, stop := context.WithCancel(context.Background()) //nolint:usetesting // each server stops in its own Cleanup, not when t.Context is canceled
 	log := newTail()
 	ended := make(chan error, 1)
 	go func() {
@@ -110,7 +109,7 @@ func TestCycleRepeatsAndSinglePassEnds(t *testing.T) {
 	}
 }
 
-// pathLog is a server that notes what it is asked for.
+// pathLog is a server that records request paths.
 type pathLog struct {
 	*httptest.Server
 
@@ -149,7 +148,6 @@ func TestRequestAllRequestsEachPathOnce(t *testing.T) {
 	}
 }
 
-// The tour of wrk goes on where the one before has ended.
 func TestWrkContinuesACycleFromItsCurrentPosition(t *testing.T) {
 	t.Parallel()
 	wrk, err := exec.LookPath("wrk")
@@ -163,7 +161,7 @@ func TestWrkContinuesACycleFromItsCurrentPosition(t *testing.T) {
 		paths = append(paths, fmt.Sprintf("/%06d", i))
 	}
 	seq := newCycle(paths...)
-	const start = 199_990 // so that it comes round
+	const start = 199_990 // near the end, so that the cycle wraps around
 	seq.skip(start)
 	got, err := b.load(t.Context(), l.Listener.Addr().String(), seq, time.Second)
 	if err != nil || got.requests == 0 {
@@ -182,7 +180,7 @@ func TestWrkContinuesACycleFromItsCurrentPosition(t *testing.T) {
 			missing = append(missing, path)
 		}
 	}
-	if len(missing) > loadConns { // each connection may still have one on its way when it ends
+	if len(missing) > loadConns { // each connection may have a request in flight when wrk exits
 		t.Errorf("%d requests did not include %q", got.requests, missing)
 	}
 	if upperBound := got.requests + loadConns; len(seen) > upperBound {
@@ -195,7 +193,7 @@ func TestStreamLimitedStaysWithinItsRate(t *testing.T) {
 	s := serveBodies(t, 64<<20)
 	const limit, clients = 1 << 20, 3
 	rate, err := streamLimited(t.Context(), s.Listener.Addr().String(), newCycle("/plain"), clients, limit, 500*time.Millisecond)
-	// What is received at once, up to 1 MB, may go beyond.
+	// Each client can exceed the limit by one read of up to 1 MiB.
 	if upperBound := float64(clients * (limit + 2<<20)); err != nil || rate > upperBound {
 		t.Errorf("got %v bytes a second, %v; want at most %v", rate, err, upperBound)
 	}
@@ -264,7 +262,7 @@ func TestOriginCheckToleratesOnlySmallDeviations(t *testing.T) {
 func TestMeteredFailsIfResponsesHaveTheWrongOrigin(t *testing.T) {
 	t.Parallel()
 	admin := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		w.Write([]byte("ringmod_peer_requests_total 5\n")) // it never asks
+		w.Write([]byte("ringmod_peer_requests_total 5\n")) // constant, so no request reaches the node
 	}))
 	t.Cleanup(admin.Close)
 	p, err := spawn(t.Context(), "sleep", "60")
@@ -286,7 +284,7 @@ func TestMeteredFailsIfResponsesHaveTheWrongOrigin(t *testing.T) {
 	}
 }
 
-// The node adopts only what is right, so that a mistake here would end the row.
+// A node adopts only valid files, so an invalid one would make the cluster row fail.
 func TestGeneratedZipsAndInfosAreValid(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

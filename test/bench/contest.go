@@ -9,74 +9,72 @@ import (
 	"time"
 )
 
-// metric is one figure that a run yields for each side.
+// metric describes one value that a run measures for each side.
 type metric struct {
 	name string
 	unit string
-	// The ratio of ours to the base that counts as reached: at least atLeast,
-	// at most atMost; zero means there is no such goal.
+	// atLeast and atMost are goals for the ratio of ours to the baseline. Zero means no goal.
 	atLeast, atMost float64
-	strict          bool // every run must reach it, not the median
-	mustBeZero      bool // ours must be 0 in every run
-	// ceiling is what no run of ours may exceed, in unit, whatever the base does;
-	// zero means there is none.
+	strict          bool // every run must meet the goal, not just the median
+	mustBeZero      bool // our value must be 0 in every run
+	// ceiling is an absolute limit, in unit, for each of our runs. Zero means no limit.
 	ceiling float64
 }
 
-// side is one of the two that are compared.
+// side is one of the two configurations in a comparison.
 type side struct {
 	name string
-	proc *process // nil when there is no server of its own to measure
-	node *process // what a gateway has behind it; nil when it has nothing
+	proc *process // the server to measure; may be nil
+	node *process // the node behind proc, if proc is a separate gateway
 
-	flags []string // of ringmod, where it starts anew for each run
+	flags []string // extra flags, if ringmod is started for each run
 }
 
-// contest compares two sides in alternating runs.
+// comparison holds the results of alternating runs of two sides.
 type comparison struct {
 	base, ours string
 	metrics    []metric
 	pairs      []pair
 }
 
-// pair holds two neighbouring runs: the values of each metric, and the larger
-// share of the machine that other work took in one of them, 0 to 1.
+// pair holds the metric values of two adjacent runs, one for each side.
 type pair struct {
 	base, ours []float64
-	otherWork  float64
+	// otherWork is the share of the machine's CPU time, from 0 to 1, that unrelated processes used
+	// in the busier of the two runs.
+	otherWork float64
 }
 
-// quiet is the share of other work up to which a pair counts as undisturbed.
+// maxOtherWork is the largest otherWork at which a pair counts as quiet.
 const maxOtherWork = 0.12
 
-// usage is what a server took during a run; NaN where there was none.
+// usage is a server's resource usage during a run. The fields are NaN if there was no server.
 type usage struct {
 	cpu float64 // seconds, user and system
 	rss float64 // peak resident memory in MB, summed over its processes
 }
 
-// rules say how often a contest is played.
+// runPolicy determines how many pairs a comparison runs.
 type runPolicy struct {
-	runs     int       // quiet pairs wanted
-	attempts int       // pairs at most; below runs it counts as runs
-	until    time.Time // from then on no pair beyond runs begins
+	runs     int       // number of quiet pairs wanted
+	attempts int       // maximum number of pairs; treated as runs if lower
+	until    time.Time // deadline for starting pairs beyond runs
 }
 
-// budget is how long a whole benchmark may go on repeating disturbed pairs.
+// repeatBudget is the time after the start of the benchmark during which noisy pairs are repeated.
 const repeatBudget = 4 * time.Minute
 
-// rules returns the rules for contests of runs pairs.
+// policy returns the policy for a comparison that needs runs quiet pairs.
 func (b *bench) policy(runs int) runPolicy {
 	return runPolicy{runs: runs, attempts: 2 * runs, until: b.start.Add(repeatBudget)}
 }
 
-// play runs once for each side in turn until there are enough quiet pairs or
-// the rules forbid more, and keeps the quietest. Who begins a pair alternates,
-// so that drift of the machine favours none.
+// run measures pairs until enough are quiet or r allows no more, and keeps the quietest. The sides
+// take turns going first, so that drift in the machine's performance favors neither.
 func (c *comparison) run(r runPolicy, base, ours side, measure func(s side, run int) ([]float64, error)) error {
 	c.base, c.ours = base.name, ours.name
 	var pairs []pair
-	defer func() { c.pairs = quietest(pairs, r.runs) }() // also of those before an error
+	defer func() { c.pairs = quietest(pairs, r.runs) }() // keeps the completed pairs after an error
 	for i, quietPairs := 0, 0; quietPairs < r.runs && r.allow(i, time.Now()); i++ {
 		var p pair
 		turns := []func() error{
@@ -95,12 +93,12 @@ func (c *comparison) run(r runPolicy, base, ours side, measure func(s side, run 
 	return nil
 }
 
-// allow says whether one more pair may begin after played ones.
+// allow reports whether another pair may start, given the number of completed pairs.
 func (r runPolicy) allow(completed int, now time.Time) bool {
 	return completed < r.runs || completed < r.attempts && now.Before(r.until)
 }
 
-// quietest returns the n pairs that other work disturbed least.
+// quietest returns the n pairs with the least other work.
 func quietest(pairs []pair, n int) []pair {
 	slices.SortStableFunc(pairs, func(a, b pair) int { return cmp.Compare(a.otherWork, b.otherWork) })
 	return pairs[:min(n, len(pairs))]
@@ -120,7 +118,8 @@ func (p *pair) runSide(s side, run int, measure func(side, int) ([]float64, erro
 	return values, err
 }
 
-// metered runs f and says what the server took meanwhile.
+// metered calls f and returns the resource usage of p and its descendants during the call. p may be
+// nil.
 func metered(p *process, f func() error) (usage, error) {
 	if p == nil {
 		return usage{math.NaN(), math.NaN()}, f()
@@ -137,9 +136,8 @@ func metered(p *process, f func() error) (usage, error) {
 	return usage{cpu: after.cpu - before.cpu, rss: after.rss}, err
 }
 
-// watchOthers starts to look at the whole machine. The function it returns
-// yields the share of the machine's CPU time that went to neither this process
-// nor its descendants.
+// watchOtherWork starts measuring unrelated load. The returned function reports the share of the
+// machine's CPU capacity used since then by processes other than this one and its descendants.
 func watchOtherWork() (func() (float64, error), error) {
 	busy, tree, err := readCPUTimes()
 	if err != nil {

@@ -13,8 +13,8 @@ import (
 	"github.com/ringmod/ringmod/internal/modules/modgraph"
 )
 
-// errand is what "go mod download" asks for on behalf of a go.mod, in its order: first
-// the module graph, then for all that the file lists.
+// downloadPlan lists the paths that "go mod download" requests for a go.mod, in order: the module
+// graph, then the .info and .zip of each listed requirement.
 type downloadPlan struct{ mods, infos, zips []string }
 
 func newDownloadPlan(ctx context.Context, m *mirror, mod []byte) (downloadPlan, error) {
@@ -31,7 +31,7 @@ func newDownloadPlan(ctx context.Context, m *mirror, mod []byte) (downloadPlan, 
 	return plan, err
 }
 
-// graph returns the paths of the go.mod files that are read because of main.
+// graph returns the paths of the go.mod files in the pruned module graph of main.
 func graph(ctx context.Context, m *mirror, main modgraph.Mod) (paths []string, err error) {
 	queue, read, unpruned := main.Require, map[module.Version]bool{}, map[module.Version]bool{}
 	for len(queue) > 0 {
@@ -71,15 +71,15 @@ func readMod(ctx context.Context, m *mirror, v module.Version) (modgraph.Mod, er
 	return modgraph.Parse(text)
 }
 
-// filePath is where a module proxy has a file of v, which is well formed.
+// filePath returns the GOPROXY request path of a file of v, which must be valid.
 func filePath(v module.Version, suffix string) string {
 	path, _ := module.EscapePath(v.Path)
 	version, _ := module.EscapeVersion(v.Version)
 	return "/" + path + "/@v/" + version + suffix
 }
 
-// run asks for all as a go command does on two processors, and throws it away, which
-// takes a client nearly nothing.
+// run requests the plan's files with the concurrency of a go command on two CPUs. It discards the
+// responses, so it uses almost no CPU.
 func (plan downloadPlan) run(ctx context.Context, c *client) error {
 	for _, step := range []struct {
 		paths []string

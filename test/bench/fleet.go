@@ -7,7 +7,7 @@ import (
 	"strconv"
 )
 
-// fleet is the processes of a side; clients ask the first one.
+// fleet is the server processes of a side. Clients connect to the first.
 type fleet []*process
 
 func (f fleet) stop() {
@@ -16,7 +16,7 @@ func (f fleet) stop() {
 	}
 }
 
-// metered is metered for all processes together.
+// metered calls run and returns the total resource usage of all processes during the call.
 func (f fleet) metered(run func() error) (usage, error) {
 	switch len(f) {
 	case 0:
@@ -32,8 +32,8 @@ func (f fleet) metered(run func() error) (usage, error) {
 	return usage{cpu: first.cpu + others.cpu, rss: first.rss + others.rss}, err
 }
 
-// startCluster starts a gateway and nodes below data, and waits until they know
-// each other.
+// startCluster starts a gateway and nodes whose directories are in data, and waits for membership
+// to converge.
 func (b *bench) startCluster(ctx context.Context, data, upstream, sumdb string, nodes int) (f fleet, err error) {
 	defer func() {
 		if err != nil {
@@ -60,10 +60,10 @@ func (b *bench) startCluster(ctx context.Context, data, upstream, sumdb string, 
 	return f, f.awaitConverged(ctx)
 }
 
-// together waits until each member sees all of them, none of which moves.
+// awaitConverged waits until every member sees all members up and no node joining or leaving.
 func (f fleet) awaitConverged(ctx context.Context) error { return f.awaitConvergedVia(ctx, fetch) }
 
-// togetherVia is like together, and reads the members' metrics with get.
+// awaitConvergedVia is like awaitConverged, but reads the members' metrics with get.
 func (f fleet) awaitConvergedVia(ctx context.Context, get func(ctx context.Context, addr, path string) ([]byte, error)) error {
 	for _, p := range f {
 		err := p.await(ctx, func() bool {

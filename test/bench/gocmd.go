@@ -17,7 +17,7 @@ import (
 	"time"
 )
 
-// workload is what go mod download downloads: a module and all it requires.
+// workload is a module version to download with all its dependencies.
 type workload struct{ name, path, version string }
 
 var (
@@ -38,10 +38,10 @@ func findWorkload(name string) (workload, bool) {
 	return workload{}, false
 }
 
-// proxy is a GOPROXY list whose names stay secret.
+// proxy is a GOPROXY list. Its host names and credentials must not be printed; see redact.
 type proxy struct{ list string }
 
-// goProxy asks the go command for the list that holds here.
+// goProxy returns the value of go env GOPROXY.
 func goProxy(ctx context.Context) (proxy, error) {
 	text, err := exec.CommandContext(ctx, "go", "env", "GOPROXY").Output()
 	if err != nil {
@@ -62,7 +62,7 @@ func (p proxy) urls() []*url.URL {
 	return urls
 }
 
-// redact takes the names and passwords of the list out of a text.
+// redact replaces the list's host names and credentials in text.
 func (p proxy) redact(text string) string {
 	for _, u := range p.urls() {
 		for _, secret := range []string{u.User.String(), u.Host, u.Hostname()} {
@@ -74,8 +74,8 @@ func (p proxy) redact(text string) string {
 	return text
 }
 
-// reach makes sure that the first http entry has w, and returns the checksum
-// database that can be had through it, or "off".
+// probe checks that the first HTTP proxy serves w. It returns the name of the checksum database
+// that the proxy supports, or "off".
 func (p proxy) probe(ctx context.Context, w workload) (sumdb string, err error) {
 	urls := p.urls()
 	if len(urls) == 0 {
@@ -92,7 +92,7 @@ func (p proxy) probe(ctx context.Context, w workload) (sumdb string, err error) 
 	return "off", nil
 }
 
-// status returns the status of a GET, and 0 if there is no answer.
+// status returns the status code of a GET request, or 0 if the request fails.
 func status(ctx context.Context, u *url.URL) int {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
 	if err != nil {
@@ -106,15 +106,15 @@ func status(ctx context.Context, u *url.URL) int {
 	return resp.StatusCode
 }
 
-// project is a main module for whose sake a go command downloads.
+// project is the main module in which a download command runs.
 type project struct {
 	mod, sum []byte   // go.mod and go.sum
-	args     []string // of go mod download
+	args     []string // extra arguments for the command
 	source   fs.FS    // the whole module; nil if it has no packages
 }
 
-// project returns a module that requires w alone. It asks for all, for without
-// arguments the go command takes what go.mod lists only.
+// project returns a main module that requires only w. It passes "all", because go mod download
+// otherwise downloads only the modules listed in go.mod.
 func (w workload) project() project {
 	mod := fmt.Appendf(nil, "module bench.example/client\n\ngo 1.26\n\nrequire %s %s\n", w.path, w.version)
 	return project{mod: mod, args: []string{"all"}}
@@ -201,7 +201,8 @@ func downloadMetrics(name string, atMost float64) []metric {
 	}
 }
 
-// meteredDownload is one download through p.
+// meteredDownload runs go mod download and returns the values of downloadMetrics. p is the server
+// to measure and may be nil.
 func (b *bench) meteredDownload(ctx context.Context, p *process, m project, proxyList, sumdb string) ([]float64, error) {
 	var took toolRun
 	u, err := metered(p, func() (err error) {
@@ -211,9 +212,8 @@ func (b *bench) meteredDownload(ctx context.Context, p *process, m project, prox
 	return []float64{took.seconds, u.cpu, u.rss}, err
 }
 
-// downloadRow fills a ringmod through the go command, and then lets nginx and
-// an offline ringmod serve what was stored. The checksum database is off for
-// both.
+// downloadRow fills a ringmod using the go command, and then compares nginx and an offline ringmod
+// that serve the stored files. The checksum database is off for both.
 func downloadRow(ctx context.Context, b *bench) ([]comparison, error) {
 	if _, err := b.proxy.probe(ctx, b.workload); err != nil {
 		return nil, err
@@ -256,8 +256,9 @@ func (b *bench) fill(ctx context.Context, dataDir string) error {
 	return err
 }
 
-// coldRow uses the checksum database on both sides where the upstream proxy
-// passes it on. One download that is not measured warms upstream.
+// coldRow compares a download through an empty ringmod with one directly from upstream. Both use
+// the checksum database if the upstream proxy supports it. An unmeasured download warms upstream
+// first.
 func coldRow(ctx context.Context, b *bench) ([]comparison, error) {
 	sumdb, err := b.proxy.probe(ctx, b.workload)
 	if err != nil {
@@ -277,10 +278,10 @@ func coldRow(ctx context.Context, b *bench) ([]comparison, error) {
 	return []comparison{c}, err
 }
 
-// coldRun downloads through a new ringmod with nothing stored. What it stored
-// stays until the end: an ext4 without a journal does not use inodes again for half a
-// minute after their removal, and looks for others at a cost that makes folders and
-// files in the next run ten times as expensive (ext4/ialloc.c, recently_deleted).
+// coldRun downloads through a new, empty ringmod. Its data is kept until the benchmark ends: ext4
+// without a journal avoids reusing inodes for half a minute after deletion, and the search for
+// others would make file creation in the next run ten times slower (see recently_deleted in
+// ext4/ialloc.c).
 func (b *bench) coldRun(ctx context.Context, sumdb string) ([]float64, error) {
 	data, err := os.MkdirTemp(b.dir, "cold-")
 	if err != nil {

@@ -9,10 +9,10 @@ import (
 	"path/filepath"
 )
 
-// goproxySide is github.com/goproxy/goproxy with its folder as cache.
+// goproxySide is github.com/goproxy/goproxy with a directory as its cache.
 var goproxySide = side{name: "goproxy"}
 
-// goproxyRow compares ringmod with a module proxy of one process.
+// goproxyRow runs the warm and zip measurements with goproxy as the baseline.
 func goproxyRow(ctx context.Context, b *bench) (done []comparison, err error) {
 	for _, compare := range []func() ([]comparison, error){
 		func() ([]comparison, error) { return b.warm(ctx, goproxyBaseline, 1) },
@@ -27,8 +27,8 @@ func goproxyRow(ctx context.Context, b *bench) (done []comparison, err error) {
 	return done, nil
 }
 
-// buildGoproxy builds the program out of a module of its own, so that ringmod's
-// go.mod does not list what it requires.
+// buildGoproxy builds goproxy in a separate module, which keeps its dependencies out of ringmod's
+// go.mod.
 func (b *bench) buildGoproxy(ctx context.Context) error {
 	benchDir, err := exec.CommandContext(ctx, "go", "list", "-f", "{{.Dir}}", "github.com/ringmod/ringmod/test/bench").Output()
 	if err != nil {
@@ -68,7 +68,6 @@ func (b *bench) startGoproxy(ctx context.Context, dir, upstream, sumdb string) (
 	return p, p.await(ctx, func() bool { return isListening(addr) })
 }
 
-// listens says whether a server accepts connections.
 func isListening(addr string) bool {
 	conn, err := net.Dial("tcp", addr)
 	if err != nil {

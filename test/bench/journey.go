@@ -17,14 +17,14 @@ import (
 )
 
 const (
-	farDelay  = 200 * time.Millisecond // another continent
-	nearDelay = 25 * time.Millisecond  // the next large city
+	farDelay  = 200 * time.Millisecond // typical of another continent
+	nearDelay = 25 * time.Millisecond  // typical of a nearby city
 )
 
 // defaultSumDB is the default checksum database of both ringmod and the go command.
 const defaultSumDB = "sum.golang.org"
 
-// journey is a real project and a slow upstream that serves its dependencies.
+// projectBench is a real project and a slow upstream that serves its dependencies.
 type projectBench struct {
 	*bench
 
@@ -33,7 +33,8 @@ type projectBench struct {
 	files    []string // request paths of every file that go.mod and go.sum name
 }
 
-// travel fills the mirror with the dependencies of w and calls f with a journey over it.
+// withProject fills the mirror with the dependencies of w and calls f with an upstream that serves
+// them with the given delay.
 func (b *bench) withProject(ctx context.Context, w workload, delay time.Duration, f func(context.Context, *projectBench) ([]comparison, error)) ([]comparison, error) {
 	m := &mirror{dir: b.mirror, proxy: b.proxy}
 	pb := &projectBench{bench: b, upstream: newRemote(m, delay)}
@@ -48,8 +49,8 @@ func (b *bench) withProject(ctx context.Context, w workload, delay time.Duration
 	return f(ctx, pb)
 }
 
-// stock sets j.files and adds them and their checksum records to the mirror. Tiles are added when a
-// run first requests them.
+// fillMirror sets pb.files and adds the files and their checksum records to the mirror. Tiles are
+// added when a run first requests them.
 func (pb *projectBench) fillMirror(ctx context.Context) error {
 	var lookups []string
 	for line := range strings.Lines(string(pb.main.sum)) {
@@ -70,7 +71,6 @@ func (pb *projectBench) fillMirror(ctx context.Context) error {
 	return pb.addToMirror(ctx, pb.files)
 }
 
-// record adds paths to the mirror.
 func (pb *projectBench) addToMirror(ctx context.Context, paths []string) error {
 	seq := newSinglePass(paths...)
 	return runConcurrently(ctx, 16, func(ctx context.Context, _ int) error {
@@ -119,7 +119,7 @@ func mainModule(ctx context.Context, m *mirror, w workload) (project, error) {
 
 // The servers that launch can start.
 var (
-	directSide  = side{name: "direct"} // none: clients use the upstream
+	directSide  = side{name: "direct"} // no server; clients use the upstream
 	nginxSide   = side{name: "nginx"}  // with proxy_cache
 	ringmodSide = side{name: "ringmod"}
 	clusterSide = side{name: "cluster"} // three nodes and a gateway

@@ -106,7 +106,7 @@ func TestPacedKeepsItsRate(t *testing.T) {
 	})
 }
 
-// The order is that of go 1.26 with a graph of these shapes.
+// The expected order is the one that go 1.26 uses for this graph.
 func TestDownloadPlanFollowsThePrunedGraph(t *testing.T) {
 	t.Parallel()
 	const old, pruning = "module m.example\ngo 1.16\n", "module m.example\ngo 1.17\n"

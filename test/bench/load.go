@@ -14,22 +14,23 @@ import (
 	"time"
 )
 
-// loadConns is how many connections the load of small requests comes over.
+// loadConns is the number of connections used for small requests.
 const loadConns = 64
 
-// load is what many small requests one after the other yielded.
+// load is the result of a load test with small requests.
 type load struct {
 	requests int
-	rate     float64 // requests a second
+	rate     float64 // requests per second
 	p99      float64 // milliseconds
 }
 
-// load goes on with a tour over and over, on kept connections for d.
+// load requests the paths of seq, which must be a cycle, on persistent connections for d. It uses
+// wrk if available.
 func (b *bench) load(ctx context.Context, addr string, seq *pathSeq, d time.Duration) (load, error) {
 	if b.wrk == "" {
 		return builtinLoad(ctx, addr, seq, d)
 	}
-	seconds := max(1, int(d.Seconds())) // wrk knows whole seconds only
+	seconds := max(1, int(d.Seconds())) // wrk accepts only whole seconds
 	args := []string{"-t1", "-c" + strconv.Itoa(loadConns), fmt.Sprintf("-d%ds", seconds), "--latency"}
 	script, err := b.script(seq)
 	if err != nil {
@@ -49,9 +50,9 @@ func (b *bench) load(ctx context.Context, addr string, seq *pathSeq, d time.Dura
 	return l, err
 }
 
-// wrkScript makes wrk ask for the lines of a file in turns, from the one that
-// follows the number of its argument. The requests are made in advance. wrk calls
-// for one more at the start, which it does not send.
+// wrkScript makes wrk cycle through the paths listed in a file, starting at the zero-based index in
+// its argument. It formats the requests in advance. The index is decremented because wrk calls
+// request once at startup without sending the result.
 const wrkScript = `local requests, at = {}, 0
 init = function(args)
 	at = tonumber(args[1]) - 1
@@ -63,8 +64,7 @@ request = function()
 end
 `
 
-// script returns the arguments that make wrk follow t; none are needed for a
-// single path.
+// script returns the wrk arguments for following seq, or nil if seq has a single path.
 func (b *bench) script(seq *pathSeq) ([]string, error) {
 	if len(seq.paths) == 1 {
 		return nil, nil
@@ -86,9 +86,8 @@ func (b *bench) script(seq *pathSeq) ([]string, error) {
 	return []string{"-s", seq.script}, nil
 }
 
-// parseWrk reads what wrk 4 prints with --latency. Answers other than 2xx and
-// 3xx and socket errors are errors: nothing is known about the rate of answers
-// that were wrong.
+// parseWrk parses the output of wrk 4 with --latency. Socket errors and statuses other than 2xx and
+// 3xx are errors, because they make the rate meaningless.
 func parseWrk(text string) (load, error) {
 	var l load
 	if bad := regexp.MustCompile(`(?m)^\s*(Non-2xx or 3xx responses|Socket errors): .*$`).FindString(text); bad != "" {
@@ -111,7 +110,7 @@ func parseWrk(text string) (load, error) {
 	return l, err
 }
 
-// ownLoad is load where there is no wrk.
+// builtinLoad is like bench.load, but always uses the built-in client instead of wrk.
 func builtinLoad(ctx context.Context, addr string, seq *pathSeq, d time.Duration) (load, error) {
 	times := make([][]time.Duration, loadConns)
 	c, start := newClient(addr), time.Now()

@@ -75,7 +75,7 @@ func main() {
 // errSkipped marks a row that this machine cannot measure.
 var errSkipped = errors.New("skipped")
 
-// options are the flags. The defaults are in parse.
+// options holds the command-line flags. parse sets the defaults.
 type options struct {
 	rows     []string
 	runs     int
@@ -91,19 +91,18 @@ type options struct {
 	render   bool
 }
 
-// bench is what the rows share: the options, the tools found and a folder that
-// is removed at the end.
+// bench holds the state that all rows share.
 type bench struct {
 	options
 
 	start   time.Time
-	self    string // path of this program
-	dir     string // temporary, on a disk
-	cache   string // temporary, for module caches: in memory where there is a tmpfs
-	nginx   string // path of the program
-	wrk     string // path of the program; empty means our own client
-	goproxy string // path of the program; empty until a row needs it
-	proxy   proxy  // what go env GOPROXY says
+	self    string // path of this binary
+	dir     string // temporary directory on disk
+	cache   string // temporary directory for module caches, on tmpfs if available
+	nginx   string // path of the binary
+	wrk     string // path of the binary; if empty, builtinLoad is used
+	goproxy string // path of the binary; empty until a row builds it
+	proxy   proxy  // value of go env GOPROXY
 	out     io.Writer
 }
 
@@ -171,7 +170,8 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	return o, err
 }
 
-// defaultMirror is below the user's cache folder, or the temporary one.
+// defaultMirror returns a path in the user's cache directory, or in the temporary directory if
+// there is none.
 func defaultMirror() string {
 	dir, err := os.UserCacheDir()
 	if err != nil {
@@ -199,7 +199,8 @@ func (o options) validate(workloadKnown bool) error {
 	return nil
 }
 
-// prepare makes the folders, finds the tools and builds ringmod.
+// prepare creates the temporary directories, finds the tools, and builds ringmod unless -ringmod is
+// set.
 func (b *bench) prepare(ctx context.Context, stderr io.Writer) error {
 	var err error
 	if b.dir, err = os.MkdirTemp("", "ringmod-bench-"); err != nil {
@@ -241,11 +242,11 @@ func (b *bench) close() {
 	}
 }
 
-// row is one line of the list in the package comment.
+// row is a group of measurements that -rows can select. The package comment describes each.
 type row struct {
 	name string
 	run  func(context.Context, *bench) ([]comparison, error)
-	// extra rows take long and are run only when -rows names them.
+	// extra marks a slow row that runs only if -rows names it.
 	extra bool
 }
 
@@ -265,7 +266,7 @@ func rows() []row {
 	}
 }
 
-// rowNames returns the names of all rows, or without the extra ones.
+// rowNames returns the names of the rows, including the extra ones if extra is true.
 func rowNames(extra bool) []string {
 	var names []string
 	for _, r := range rows() {
@@ -276,8 +277,7 @@ func rowNames(extra bool) []string {
 	return names
 }
 
-// runRows runs what -rows names, in the order of the list, and returns the
-// exit status.
+// runRows runs the rows that -rows selects, in their declared order, and returns the exit status.
 func (b *bench) runRows(ctx context.Context, stderr io.Writer) int {
 	status := 0
 	for _, r := range rows() {

@@ -84,7 +84,7 @@ func writeAtomically(name string, data []byte) error {
 	return os.Rename(f.Name(), name)
 }
 
-// memAnswer is an answer in memory.
+// memBody is a response body in memory.
 type memBody struct{ io.ReadSeeker }
 
 // Close implements io.Closer.

@@ -17,19 +17,17 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// The naive pair is a gateway and a node as one writes them first, by the book:
-// messages of 64 KiB through grpc-go's own codec and settings. They check nothing
-// and keep nothing. Each is a child of this program, started by its name and one
-// argument.
+// The naive pair is a baseline gateway and node with no tuning: they exchange 64 KiB messages using
+// grpc-go's default codec and settings, and they neither verify nor cache. Each runs as a child
+// process of this binary, with one of these command names and one argument.
 const (
-	naiveNodeName    = "naive-node"    // and the folder to serve
-	naiveGatewayName = "naive-gateway" // and the address of the node
+	naiveNodeName    = "naive-node"    // argument: the directory to serve
+	naiveGatewayName = "naive-gateway" // argument: the node's address
 
 	naiveChunk = 64 << 10
 )
 
-// naive runs one half of the pair until ctx ends; ok is false when args are for
-// the benchmark itself.
+// naive runs the naive node or gateway until ctx is done. ok is false if args select neither.
 func naive(ctx context.Context, args []string, stdout io.Writer) (ok bool, err error) {
 	if len(args) != 2 {
 		return false, nil
@@ -83,7 +81,7 @@ func (n naiveNode) Get(req *ringmodv1.GetRequest, stream grpc.ServerStreamingSer
 		return err
 	}
 	for offset := uint64(0); ; {
-		buf := make([]byte, naiveChunk) // what was sent must not be modified, says grpc.ServerStream
+		buf := make([]byte, naiveChunk) // grpc.ServerStream forbids modifying a sent message
 		got, err := io.ReadFull(f, buf)
 		if got > 0 {
 			c := &ringmodv1.Chunk{Offset: offset, Data: buf[:got]}
@@ -101,7 +99,7 @@ func (n naiveNode) Get(req *ringmodv1.GetRequest, stream grpc.ServerStreamingSer
 	}
 }
 
-// naiveGateway answers over HTTP what a node has.
+// naiveGateway serves a node's files over HTTP.
 type naiveGateway struct{ node ringmodv1.CacheServiceClient }
 
 func runNaiveGateway(ctx context.Context, node string, stdout io.Writer) error {
@@ -123,7 +121,7 @@ func runNaiveGateway(ctx context.Context, node string, stdout io.Writer) error {
 	return nil
 }
 
-// ServeHTTP passes the answer of the node on as it comes.
+// ServeHTTP streams the node's response to the client.
 func (g naiveGateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	stream, err := g.node.Get(r.Context(), &ringmodv1.GetRequest{Target: strings.TrimPrefix(r.URL.Path, "/")})
 	var first *ringmodv1.GetResponse

@@ -13,14 +13,14 @@ import (
 )
 
 const (
-	neighbourZips = 400 // so many that the other client has all before
-	neighbourSize = 1e6 // bytes of each
+	neighbourZips = 400 // enough that the other client finishes first
+	neighbourSize = 1e6 // bytes per zip
 )
 
-// neighbourRow is about a client that wants zips of an upstream host, one after the
-// other, while readahead asks the same host on behalf of another client. Nothing can be
-// predicted of its zips. The other client asks for the same in all runs: only the time at
-// which that is fetched differs.
+// neighbourRow measures how readahead for one client affects another client, the neighbour, that
+// uses the same upstream host. The neighbour downloads zips sequentially, and readahead cannot
+// predict them. The first client requests the same files in every run, so only the timing of their
+// fetches differs.
 func neighbourRow(ctx context.Context, b *bench) ([]comparison, error) {
 	return b.withProject(ctx, prom, nearDelay, func(ctx context.Context, pb *projectBench) ([]comparison, error) {
 		zips, err := pb.generateNeighbourModules()
@@ -45,13 +45,14 @@ func neighbourRow(ctx context.Context, b *bench) ([]comparison, error) {
 	})
 }
 
-// Sides that differ by one flag.
+// The sides of the neighbour and clients rows.
 var (
 	readaheadOff = side{name: "readahead off", flags: []string{"--readahead", "off"}}
 	readaheadOn  = side{name: "readahead on", flags: []string{"--readahead", "on"}}
 )
 
-// stockNeighbour writes what the neighbour wants, and what readahead may want of it.
+// generateNeighbourModules creates the neighbour's zips, and the .mod and .info files that
+// readahead may request for them.
 func (pb *projectBench) generateNeighbourModules() (zips []string, err error) {
 	pb.upstream.generatedDir, err = os.MkdirTemp(pb.dir, "neighbour-")
 	if err != nil {
@@ -72,7 +73,8 @@ func (pb *projectBench) generateNeighbourModules() (zips []string, err error) {
 	return zips, err
 }
 
-// neighbours runs both clients.
+// runNeighbours starts side s, runs both clients against it, and returns the values of
+// neighbourRow's metrics.
 func (pb *projectBench) runNeighbours(ctx context.Context, s side, other downloadPlan, zips []string) ([]float64, error) {
 	servers, err := pb.launch(ctx, s, "off")
 	if err != nil {

@@ -10,8 +10,8 @@ import (
 	"strings"
 )
 
-// findTools returns the paths of nginx and wrk, after installing them where
-// that is possible. Without wrk its path is empty.
+// findTools returns the paths of nginx and wrk, installing them first if necessary and possible.
+// wrk is optional, so its path may be empty.
 func findTools(ctx context.Context, stderr io.Writer) (nginx, wrk string, err error) {
 	if nginx, wrk = toolPaths(); nginx != "" && wrk != "" {
 		return nginx, wrk, nil
@@ -30,7 +30,8 @@ func findTools(ctx context.Context, stderr io.Writer) (nginx, wrk string, err er
 	return nginx, wrk, nil
 }
 
-// lookUp also looks where Debian puts nginx, which not every PATH has.
+// toolPaths returns the paths of nginx and wrk, or "" for a missing one. It also tries /usr/sbin,
+// where Debian installs nginx and which may not be in PATH.
 func toolPaths() (nginx, wrk string) {
 	nginx, err := exec.LookPath("nginx")
 	if err != nil {
@@ -40,7 +41,8 @@ func toolPaths() (nginx, wrk string) {
 	return nginx, wrk
 }
 
-// install does what it can; findTools sees what came of it.
+// install tries to install nginx and wrk with apt-get. It only logs errors, because findTools
+// checks the result.
 func install(ctx context.Context, stderr io.Writer) {
 	for _, args := range [][]string{{"update"}, {"install", "-y", "--no-install-recommends", "nginx-light", "wrk"}} {
 		cmd := exec.CommandContext(ctx, "apt-get", args...)
@@ -56,7 +58,7 @@ func lastLine(text []byte) string {
 	return lines[len(lines)-1]
 }
 
-// site yields the part of nginx's configuration that listens on addr.
+// site returns the part of an nginx configuration that defines a server on addr.
 type site func(addr string) string
 
 // staticSite serves the files below root.
@@ -66,8 +68,8 @@ func staticSite(root string) site {
 	}
 }
 
-// cachingSite is nginx as the generic cache in front of upstream (host:port):
-// one request at a time for each object, the others wait for the whole of it.
+// cachingSite configures nginx as a cache in front of upstream (host:port). It sends one upstream
+// request per object, and other requests wait until that response is complete.
 func cachingSite(upstream string) site {
 	return func(addr string) string {
 		return fmt.Sprintf(`proxy_cache_path cache levels=1:2 keys_zone=objects:1m inactive=1h use_temp_path=off;
@@ -88,7 +90,7 @@ func cachingSite(upstream string) site {
 	}
 }
 
-// startNginx runs nginx below dir, which it makes, on a free port of loopback.
+// startNginx creates dir and runs nginx in it, on a free loopback port.
 func (b *bench) startNginx(ctx context.Context, dir string, s site) (*process, error) {
 	if err := os.MkdirAll(filepath.Join(dir, "tmp"), 0o755); err != nil {
 		return nil, fmt.Errorf("making nginx's folder: %w", err)
@@ -109,9 +111,8 @@ func (b *bench) startNginx(ctx context.Context, dir string, s site) (*process, e
 	return p, p.await(ctx, func() bool { return isListening(addr) })
 }
 
-// nginxConf returns a configuration for two workers; paths in it are below the
-// prefix. As root the workers stay root, for our temporary folder is closed to
-// others.
+// nginxConf returns a configuration with two workers and paths relative to nginx's prefix. If root
+// is true, the workers run as root, because other users cannot access the temporary directory.
 func nginxConf(addr string, s site, root bool) string {
 	user := ""
 	if root {

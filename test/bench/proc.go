@@ -10,18 +10,18 @@ import (
 	"time"
 )
 
-// ticks is USER_HZ, the unit of CPU times in /proc: 100 a second wherever Go
-// runs on Linux.
+// ticksPerSecond is USER_HZ, the unit of CPU times in /proc. It is 100 on every Linux platform that
+// Go supports.
 const ticksPerSecond = 100
 
-// stat is what a line of /proc/PID/stat says (proc_pid_stat(5)).
+// stat holds fields of /proc/PID/stat; see proc_pid_stat(5).
 type stat struct {
 	parent int
 	cpu    float64 // seconds, user and system, reaped children included
 }
 
-// parseStat reads a line of /proc/PID/stat. The name in parentheses may hold
-// spaces and parentheses itself: the last one ends it.
+// parseStat parses /proc/PID/stat. The parenthesized command name may contain spaces and
+// parentheses, so it ends at the last ')'.
 func parseStat(line string) (stat, error) {
 	end := strings.LastIndexByte(line, ')')
 	fields := strings.Fields(line[end+1:])
@@ -43,8 +43,8 @@ func parseStat(line string) (stat, error) {
 	return s, nil
 }
 
-// parsePeak returns the VmHWM of a /proc/PID/status in MB; a process without
-// memory (a zombie) has none, which is 0.
+// parsePeak returns VmHWM from /proc/PID/status in MB, or 0 for a process without memory, such as a
+// zombie.
 func parsePeak(status string) (float64, error) {
 	for line := range strings.Lines(status) {
 		rest, ok := strings.CutPrefix(line, "VmHWM:")
@@ -83,14 +83,14 @@ func watchPeak(pid int) func() float64 {
 	return func() float64 { close(stop); return <-last }
 }
 
-// machine is what /proc/stat says about all CPUs together.
+// machine holds the totals for all CPUs from /proc/stat.
 type machine struct {
-	busy float64 // CPU seconds since boot that were not idle
+	busy float64 // non-idle CPU seconds since boot
 	cpus int
 }
 
-// parseMachine reads /proc/stat (proc_stat(5)): idle, iowait and what a
-// hypervisor stole do not count as busy; guest time is within user time.
+// parseMachine parses /proc/stat; see proc_stat(5). Idle, iowait and steal time do not count as
+// busy. Guest time is already included in user time.
 func parseMachine(text string) (machine, error) {
 	var m machine
 	for line := range strings.Lines(text) {
@@ -123,8 +123,7 @@ func readMachine() (machine, error) {
 	return parseMachine(string(text))
 }
 
-// tree returns the live processes that descend from root, root included.
-// Processes that end meanwhile are left out.
+// tree returns root and its descendants, by PID. It omits processes that exit during the scan.
 func tree(root int) map[int]stat {
 	names, _ := filepath.Glob("/proc/[0-9]*/stat") // the pattern is well formed
 	all := map[int]stat{}
@@ -140,8 +139,7 @@ func tree(root int) map[int]stat {
 	}
 	within := map[int]stat{}
 	for pid := range all {
-		// A chain can only be as long as there are processes; while /proc is
-		// read, reused ids could make it a ring.
+		// Bound the walk, because PIDs reused during the scan could form a cycle.
 		for ancestor, left := pid, len(all); left > 0 && ancestor != 0; ancestor, left = all[ancestor].parent, left-1 {
 			if ancestor == root {
 				within[pid] = all[pid]
@@ -152,7 +150,7 @@ func tree(root int) map[int]stat {
 	return within
 }
 
-// readTree sums what the processes under root have taken so far.
+// readTree returns the total CPU time and peak memory of root and its descendants.
 func readTree(root int) (usage, error) {
 	var u usage
 	members := tree(root)
@@ -163,7 +161,7 @@ func readTree(root int) (usage, error) {
 		u.cpu += s.cpu
 		text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 		if err != nil {
-			continue // it has just ended
+			continue // the process has just exited
 		}
 		peak, err := parsePeak(string(text))
 		if err != nil {
@@ -174,9 +172,8 @@ func readTree(root int) (usage, error) {
 	return u, nil
 }
 
-// resetPeaks lets the peak memory of the processes under root start again from
-// what they hold now (proc_pid_clear_refs(5), value 5). Where that is not
-// allowed the peak is that since their start.
+// resetPeaks resets the peak RSS of root and its descendants to their current RSS; see
+// proc_pid_clear_refs(5). If that is not permitted, the peak covers the lifetime of the process.
 func resetPeaks(root int) {
 	for pid := range tree(root) {
 		_ = os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", pid), []byte("5"), 0)

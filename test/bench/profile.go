@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// profiled wraps f, a run of about t.time: where -profile asks for it, what the
-// processes of our own side spend their time on meanwhile is written down.
+// profiled wraps f, which runs for about cb.time, to collect CPU profiles of the ringmod gateway
+// and node. It returns f unchanged for other sides or without -profile.
 func (cb *clusterBench) profiled(ctx context.Context, s side, f func() error) func() error {
 	if cb.profile == "" || s.name != clusterPair {
 		return f
@@ -28,11 +28,11 @@ func (cb *clusterBench) profiled(ctx context.Context, s side, f func() error) fu
 	}
 }
 
-// coldProfile is how much of a cold download is profiled; it takes longer.
+// coldProfileTime is how long a cold download is profiled. The download itself takes longer.
 const coldProfileTime = 8 * time.Second
 
-// profiledCold begins to write down what a ringmod of its own spends its time on during a cold
-// download, where -profile asks for it. The function it returns waits for the end.
+// startColdProfile starts a CPU profile if -profile is set and servers is a single ringmod. The
+// returned function waits for the profile and joins any error into its argument.
 func (pb *projectBench) startColdProfile(ctx context.Context, servers fleet) func(*error) {
 	if pb.profile == "" || len(servers) != 1 || servers[0].ready["admin"] == "" {
 		return func(*error) {}
@@ -42,7 +42,7 @@ func (pb *projectBench) startColdProfile(ctx context.Context, servers fleet) fun
 	return func(err *error) { *err = errors.Join(*err, group.Wait()) }
 }
 
-// saveProfile asks p for a CPU profile of d's whole seconds.
+// saveProfile collects a CPU profile of p for d, rounded down to whole seconds.
 func (b *bench) saveProfile(ctx context.Context, p *process, d time.Duration) error {
 	text, err := fetch(ctx, p.ready["admin"], fmt.Sprintf("/debug/pprof/profile?seconds=%d", d/time.Second))
 	if err != nil {
@@ -59,7 +59,7 @@ func (b *bench) saveProfile(ctx context.Context, p *process, d time.Duration) er
 
 func (b *bench) profiles() string { return filepath.Join(b.dir, "profiles") }
 
-// mergeProfiles makes one profile of all, in the file that -profile names.
+// mergeProfiles merges the collected profiles into the -profile file, if that flag is set.
 func (b *bench) mergeProfiles(ctx context.Context) error {
 	files, err := filepath.Glob(filepath.Join(b.profiles(), "*.pprof"))
 	if err != nil || b.profile == "" {

@@ -13,7 +13,7 @@ type layout struct {
 
 	// The second region. There is none if upstream is zero.
 	upstream time.Duration // latency of its upstream
-	rate     float64       // of its upstream, in bytes per second and response
+	rate     float64       // rate of its upstream, in bytes per second for each response
 	distance time.Duration // round-trip time to the first region
 
 	firstFlags, secondFlags []string
@@ -46,7 +46,7 @@ var (
 // key identifies a measurement in -only and in the results file.
 func (l layout) key() string { return restic.name + "/regions/" + l.name }
 
-// regionContests compares each measured layout with the single region.
+// regionComparisons compares each measured layout with the single region.
 func (all results) regionComparisons() (done []comparison) {
 	base, ok := all[singleRegion.key()]
 	for _, l := range twoRegions {

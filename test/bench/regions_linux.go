@@ -61,7 +61,7 @@ func (pb *projectBench) downloadIn(ctx context.Context, l layout, network *wan.W
 	c := &siteCluster{bench: pb.bench, data: data, transport: network.Sites[0].Transport()}
 	defer c.stop()
 	first, second := network.Sites[0], network.Sites[1]
-	if l.distance == 0 { // spares the CPU time of the simulated link
+	if l.distance == 0 { // avoids the CPU cost of the simulated link
 		second = first
 	}
 	err = c.addRegion(ctx, "first", first, pb.upstream, true, l.firstFlags)

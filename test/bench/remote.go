@@ -15,17 +15,17 @@ import (
 	"github.com/ringmod/ringmod/internal/egress"
 )
 
-// remoteRate is how many bytes a second of an answer arrive from far away.
+// remoteRate is the default transfer rate of each response from a remote, in bytes per second.
 const remoteRate = 25e6
 
-// remote is a module proxy that is far away: it serves a mirror, each answer after
-// delay and at rate, and counts what it is asked for.
+// remote simulates a distant module proxy. It serves a mirror with added latency and a limited
+// rate, and counts requests.
 type remote struct {
 	*httptest.Server
 	mirror       *mirror
-	generatedDir string // folder of modules that are made up; "" = none
+	generatedDir string // optional directory of generated modules
 	delay        time.Duration
-	rate         float64 // bytes per second and response; 0 = remoteRate
+	rate         float64 // bytes per second for each response; if 0, remoteRate
 
 	instant atomic.Bool // suspends the delay
 
@@ -34,8 +34,8 @@ type remote struct {
 	seen   map[string]bool
 	active int
 	late   time.Duration // total delay beyond the configured one
-	last   time.Time     // when the last answer ended
-	err    error         // what it could not answer
+	last   time.Time     // when the last response ended
+	err    error         // first error in serving a request
 }
 
 // tally counts the requests to a remote.
@@ -53,7 +53,7 @@ func newRemote(m *mirror, delay time.Duration) *remote {
 	return u
 }
 
-// ServeHTTP answers what the mirror has; the delay includes the time for this.
+// ServeHTTP serves a file from the mirror. The time to open it counts toward the delay.
 func (u *remote) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	due := time.Now().Add(u.delay)
 	u.begin(r.URL.Path)
@@ -115,7 +115,7 @@ func (u *remote) end(path string, sent int64, late time.Duration) {
 	u.last = time.Now()
 }
 
-// fail keeps the first err that does not come of a client that has left.
+// fail records the first error, ignoring errors of requests that the client canceled.
 func (u *remote) fail(ctx context.Context, err error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -124,7 +124,7 @@ func (u *remote) fail(ctx context.Context, err error) {
 	}
 }
 
-// reset begins a new count.
+// reset clears the counts and the recorded error.
 func (u *remote) reset() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -138,11 +138,11 @@ func (u *remote) lateness() time.Duration {
 	return u.late
 }
 
-// calm is how long a remote is asked for nothing when a run is over for it.
+// idlePeriod is how long a remote must receive no requests before a run is considered over.
 const idlePeriod = time.Second
 
-// settled waits until all is answered and nothing more is asked for, and returns
-// the count.
+// settled waits until the remote has been idle for idlePeriod, and returns the counts and the first
+// error since the last reset.
 func (u *remote) settled(ctx context.Context) (tally, error) {
 	tick := time.NewTicker(idlePeriod / 10)
 	defer tick.Stop()
@@ -164,7 +164,7 @@ func (u *remote) settled(ctx context.Context) (tally, error) {
 // paced sends a body at a fixed rate.
 type paced struct {
 	http.ResponseWriter
-	rate  float64 // bytes per second; 0 = remoteRate
+	rate  float64 // bytes per second; if 0, remoteRate
 	start time.Time
 	sent  int64
 }

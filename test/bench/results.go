@@ -65,7 +65,7 @@ func storeResult(file, name string, r result) error {
 	return writeAtomically(file, append(text, '\n'))
 }
 
-// comparison is the duration of one scenario relative to another.
+// ratioSpec defines a comparison of the durations of two scenarios.
 type ratioSpec struct {
 	label      string
 	ours, base scenario
@@ -89,7 +89,8 @@ const (
 	maxTraffic    = 1.05 // goal for the bytes that a cold go mod download fetches, relative to direct
 )
 
-// contests returns the comparisons for which both sides have a result, and the memory goals.
+// comparisons returns the ratios for which both scenarios have a result, and the memory and traffic
+// goals.
 func (all results) comparisons() []comparison {
 	var done []comparison
 	add := func(m metric, base, ours, other float64) {

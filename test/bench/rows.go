@@ -11,7 +11,7 @@ import (
 	"golang.org/x/mod/module"
 )
 
-// stage is a ringmod and another server that answer alike.
+// serverPair is a baseline server and a ringmod that serve the same files.
 type serverPair struct{ base, ours side }
 
 func (s serverPair) stop() {
@@ -22,8 +22,8 @@ func (s serverPair) stop() {
 	}
 }
 
-// rival starts what ringmod is compared with, when it has stored paths below
-// objects.
+// baselineFunc starts the server that ringmod is compared with, using dir for its files. objects is
+// the directory in which ringmod has stored the requested paths.
 type baselineFunc func(ctx context.Context, b *bench, dir, objects string, u *fakeUpstream) (side, error)
 
 func nginxBaseline(ctx context.Context, b *bench, dir, objects string, _ *fakeUpstream) (side, error) {
@@ -31,8 +31,8 @@ func nginxBaseline(ctx context.Context, b *bench, dir, objects string, _ *fakeUp
 	return side{name: "nginx", proc: p}, err
 }
 
-// setStage lets ringmod fetch paths from upstream, starts its rival then, and makes
-// sure that both answer alike. The caller stops the stage, also after an error.
+// startServerPair has a new ringmod fetch paths from u, then starts the baseline and checks that
+// both serve the same content. The caller must call stop, even after an error.
 func (b *bench) startServerPair(ctx context.Context, start baselineFunc, u *fakeUpstream, paths []string) (s serverPair, err error) {
 	data, err := os.MkdirTemp(b.dir, "stage-")
 	if err != nil {
@@ -75,12 +75,12 @@ func warmRow(ctx context.Context, b *bench) ([]comparison, error) {
 	return b.warm(ctx, nginxBaseline, 0.70)
 }
 
-// warm compares small answers of every kind.
+// warm compares the request rates for .info, .mod and @v/list.
 func (b *bench) warm(ctx context.Context, start baselineFunc, goal float64) ([]comparison, error) {
 	u := newFakeUpstream(0)
 	defer u.Close()
 	const path, base = "bench.example/hot", "/bench.example/hot/@v/"
-	for i := range 240 { // a list of 1.9 KB, a common size
+	for i := range 240 { // yields a list of 1.9 KB, a typical size
 		if err := u.add(module.Version{Path: path, Version: fmt.Sprintf("v1.%d.0", i)}, 1000); err != nil {
 			return nil, err
 		}
@@ -132,7 +132,7 @@ func zipRow(ctx context.Context, b *bench) ([]comparison, error) {
 	return b.zips(ctx, nginxBaseline, 0.90)
 }
 
-// zips compares how a large zip is served.
+// zips compares the throughput for a large zip.
 func (b *bench) zips(ctx context.Context, start baselineFunc, goal float64) ([]comparison, error) {
 	u := newFakeUpstream(0)
 	defer u.Close()
@@ -182,15 +182,15 @@ func (b *bench) compareZip(ctx context.Context, s serverPair, path string, clien
 	return c, err
 }
 
-// herdSize is how many clients a herd has.
+// herdSize is the number of concurrent clients in the herd row.
 const herdSize = 200
 
-// herdRow gives each run a version of its own, so that it is cold; the first
-// one is not measured.
+// herdRow measures concurrent misses for one zip. Each run requests a new version, so that the
+// cache is cold. The first run is an unmeasured warm-up.
 func herdRow(ctx context.Context, b *bench) ([]comparison, error) {
 	u := newFakeUpstream(20 * time.Millisecond)
 	defer u.Close()
-	policy := b.policy(b.runs + 2) // they are short
+	policy := b.policy(b.runs + 2) // extra runs are cheap here
 	for i := range policy.attempts + 1 {
 		if err := u.add(module.Version{Path: "bench.example/herd", Version: herdVersion(i)}, 7e6); err != nil {
 			return nil, err

@@ -15,21 +15,21 @@ import (
 	"time"
 )
 
-// startLimit bounds how long a server may take until it serves.
+// startTimeout limits how long a server may take to become ready.
 const startTimeout = time.Minute
 
-// process is a server that runs as a child until stop.
+// process is a server that runs as a child process.
 type process struct {
-	addr   string            // host:port of its HTTP side
-	ready  map[string]string // the addresses of its ready line, by name
+	addr   string            // host:port of its HTTP listener
+	ready  map[string]string // addresses from its ready line, by name
 	cmd    *exec.Cmd
 	log    *tail
 	cancel context.CancelFunc
-	done   chan struct{} // closed when it has ended
+	done   chan struct{} // closed when the process has exited
 }
 
-// spawn starts a program. It ends by SIGTERM when ctx ends or stop is called,
-// and by SIGKILL if that takes it longer than 10 s.
+// spawn starts a child process. When ctx is done or stop is called, the process gets SIGTERM,
+// followed by SIGKILL after 10 s.
 func spawn(ctx context.Context, name string, args ...string) (*process, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	p := &process{cancel: cancel, log: newTail(), done: make(chan struct{})}
@@ -44,24 +44,24 @@ func spawn(ctx context.Context, name string, args ...string) (*process, error) {
 	}
 	go func() {
 		defer close(p.done)
-		_ = p.cmd.Wait() // a server that we end has a bad status or not, as it likes
+		_ = p.cmd.Wait() // the exit status after SIGTERM varies by server
 	}()
 	return p, nil
 }
 
 func (p *process) pid() int { return p.cmd.Process.Pid }
 
-// stop ends the server and waits until it is gone.
+// stop terminates the server and waits for it to exit.
 func (p *process) stop() {
 	p.cancel()
 	<-p.done
 }
 
-// lastWords returns the end of what the server printed.
+// logTail returns the end of the server's output.
 func (p *process) logTail() string { return p.log.String() }
 
-// await waits until ready yields true. It stops the process and returns its
-// last words if it ends first or takes longer than startLimit.
+// await polls until ready returns true. If the process exits first, ctx is done or startTimeout
+// passes, await stops the process and returns an error with the end of its output.
 func (p *process) await(ctx context.Context, ready func() bool) error {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
@@ -80,13 +80,13 @@ func (p *process) await(ctx context.Context, ready func() bool) error {
 	return nil
 }
 
-// node says how ringmod is started: on which data, with which upstream.
+// serveConfig configures a "ringmod serve" process.
 type serveConfig struct {
 	dataDir  string
 	upstream string // GOPROXY syntax; ignored when offline
 	sumdb    string // "off" or a name
 	offline  bool
-	flags    []string // more of them
+	flags    []string // additional flags
 }
 
 func (b *bench) startRingmod(ctx context.Context, cfg serveConfig) (*process, error) {
@@ -103,8 +103,7 @@ func (b *bench) startRingmod(ctx context.Context, cfg serveConfig) (*process, er
 	return spawnReady(ctx, b.ringmod, append(args, cfg.flags...)...)
 }
 
-// spawnReady starts a program that says with a ready line when it serves, and
-// where.
+// spawnReady starts a server, waits for its ready line, and records the addresses in it.
 func spawnReady(ctx context.Context, name string, args ...string) (*process, error) {
 	p, err := spawn(ctx, name, args...)
 	if err != nil {
@@ -115,7 +114,7 @@ func spawnReady(ctx context.Context, name string, args ...string) (*process, err
 	return p, err
 }
 
-// parseReady returns the addresses of a line "ready http=ADDR grpc=ADDR …", nil
+// parseReady returns the addresses in a line of the form "ready http=ADDR grpc=ADDR ...", or nil
 // for any other line.
 func parseReady(line string) map[string]string {
 	fields := strings.Fields(line)
@@ -133,7 +132,7 @@ func parseReady(line string) map[string]string {
 	return addrs
 }
 
-// freeAddr returns an address on loopback that is free just now.
+// freeAddr returns a loopback address that is currently unused. It does not reserve it.
 func freeAddr() (string, error) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -143,12 +142,12 @@ func freeAddr() (string, error) {
 	return l.Addr().String(), nil
 }
 
-// tail keeps the end of what a child prints, and its ready line.
+// tail is an io.Writer that keeps the end of a child's output and its first ready line.
 type tail struct {
 	mu    sync.Mutex
 	text  []byte
-	line  []byte            // what follows the last newline
-	ready map[string]string // its addresses
+	line  []byte            // incomplete last line
+	ready map[string]string // addresses from the ready line
 }
 
 const tailSize = 4 << 10
@@ -188,8 +187,8 @@ func (t *tail) String() string {
 	return strings.TrimSpace(string(t.text[max(0, len(t.text)-tailSize):]))
 }
 
-// awaitFiles waits until the files of a tree are there, and are not empty: a
-// server may answer a little earlier than it stores.
+// awaitFiles waits until all paths exist under root and are not empty. A server may respond shortly
+// before it stores the file.
 func awaitFiles(ctx context.Context, root string, paths ...string) error {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()

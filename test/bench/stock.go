@@ -10,11 +10,12 @@ import (
 )
 
 const (
-	generatedZips  = 32     // of 69 MB: 2.2 GB, enough for a run of a second and more
-	generatedInfos = 45_000 // more than the memory of a gateway takes
+	generatedZips  = 32     // 69 MB each, or 2.2 GB: enough for a run of over a second
+	generatedInfos = 45_000 // more than fit in a gateway's memory cache
 )
 
-// stock lays modules into a node's folder of objects and returns their paths.
+// generateObjects writes zips and .info files into a node's objects directory and returns their
+// request paths.
 func generateObjects(objects string) (zips, infos []string, err error) {
 	if zips, err = generateZips(objects, generatedZips, 69e6); err != nil {
 		return nil, nil, err
@@ -23,11 +24,12 @@ func generateObjects(objects string) (zips, infos []string, err error) {
 	return zips, infos, err
 }
 
-// stockVersion returns versions of the same length.
+// generatedVersion returns the ith version. All have the same length, so that generateZips can
+// replace one with another.
 func generatedVersion(i int) string { return fmt.Sprintf("v1.%d.0", 100_000+i) }
 
-// stockZipsOf makes n zips of about size bytes. The first one makes the others:
-// what a zip says of its files' content does not cover their names.
+// generateZips writes n zips of about size bytes. It builds one and derives the others by replacing
+// the version in the file names, which a zip's checksums do not cover.
 func generateZips(objects string, n, size int) ([]string, error) {
 	const dir = "/bench.example/large/@v/"
 	m := module.Version{Path: "bench.example/large", Version: generatedVersion(0)}
@@ -40,7 +42,7 @@ func generateZips(objects string, n, size int) ([]string, error) {
 	})
 }
 
-// stockInfosOf makes n .info files as proxies answer them.
+// generateInfos writes n realistic .info files.
 func generateInfos(objects string, n int) ([]string, error) {
 	return writeVersions(objects, "/bench.example/many/@v/", ".info", n, func(version string) []byte {
 		return fmt.Appendf(nil, `{"Version":%q,"Time":"2026-01-02T03:04:05Z","Origin":{"VCS":"git","URL":"https://bench.example/many",`+
@@ -48,7 +50,8 @@ func generateInfos(objects string, n int) ([]string, error) {
 	})
 }
 
-// put writes n files below objects and returns their paths.
+// writeVersions writes one file for each of n versions under objects, and returns their request
+// paths.
 func writeVersions(objects, dir, suffix string, n int, content func(version string) []byte) ([]string, error) {
 	if err := os.MkdirAll(filepath.Join(objects, dir), 0o755); err != nil {
 		return nil, err

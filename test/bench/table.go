@@ -10,11 +10,11 @@ import (
 	"text/tabwriter"
 )
 
-// spread is the min, median and max of some runs.
+// spread is the minimum, median and maximum of a set of runs.
 type spread struct{ min, median, max float64 }
 
-// spreadOf returns the spread of values; of an even number of them the median
-// is the mean of the two in the middle. No values give NaN.
+// spreadOf returns the spread of values, or NaNs if there are none. For an even count, the median
+// is the mean of the two middle values.
 func spreadOf(values []float64) spread {
 	n := len(values)
 	if n == 0 {
@@ -24,8 +24,7 @@ func spreadOf(values []float64) spread {
 	return spread{s[0], (s[(n-1)/2] + s[n/2]) / 2, s[n-1]}
 }
 
-// String returns min/median/max in three significant digits, or a dash where
-// nothing was measured.
+// String returns "min/median/max", rounded for display, or "-" if nothing was measured.
 func (s spread) String() string {
 	if math.IsNaN(s.median) {
 		return "-"
@@ -43,8 +42,7 @@ func number(v float64) string {
 	return strconv.FormatFloat(v, 'g', 3, 64)
 }
 
-// column returns the spreads of the i-th metric: both sides and the ratios of
-// neighbouring runs.
+// column returns the spreads of the ith metric for both sides, and of the ratio within each pair.
 func (c *comparison) column(i int) (base, ours, ratio spread) {
 	var baseValues, ourValues, ratios []float64
 	for _, p := range c.pairs {
@@ -54,7 +52,7 @@ func (c *comparison) column(i int) (base, ours, ratio spread) {
 	return spreadOf(baseValues), spreadOf(ourValues), spreadOf(ratios)
 }
 
-// goal returns the goal in words, and the empty string for none.
+// goal formats the metric's goal, or returns "" if it has none.
 func (m metric) goal() string {
 	switch {
 	case m.atLeast > 0:
@@ -69,8 +67,7 @@ func (m metric) goal() string {
 	return ""
 }
 
-// verdict returns PASS, MISS or, without a goal, the empty string. What could
-// not be computed is a MISS.
+// verdict returns "PASS" or "MISS", or "" if the metric has no goal. A NaN value is a MISS.
 func (m metric) verdict(ours, ratio spread) string {
 	low, high := ratio.median, ratio.median
 	if m.strict {
@@ -85,8 +82,8 @@ func (m metric) verdict(ours, ratio spread) string {
 	return "MISS"
 }
 
-// printContests prints a table, or one for each pair of sides, and says whether a
-// goal was missed. Contests that broke off are left out.
+// printComparisons prints the results as a table, with a new header whenever the sides change, and
+// reports whether a goal was missed. It omits comparisons without a completed pair.
 func printComparisons(w io.Writer, row string, comparisons []comparison) (missed bool) {
 	comparisons = slices.DeleteFunc(comparisons, func(c comparison) bool { return len(c.pairs) == 0 })
 	if len(comparisons) == 0 {
@@ -108,6 +105,6 @@ func printComparisons(w io.Writer, row string, comparisons []comparison) (missed
 			fmt.Fprintf(tw, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%.0f%%\n", m.name, m.unit, base, ours, ratio, m.goal(), verdict, 100*other)
 		}
 	}
-	tw.Flush() //nolint:errcheck // the terminal is gone
+	tw.Flush() //nolint:errcheck // there is nowhere to report a failed write
 	return missed
 }

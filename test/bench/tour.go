@@ -2,21 +2,20 @@ package main
 
 import "sync/atomic"
 
-// tour is paths that are asked for in turns.
+// pathSeq is a sequence of request paths that concurrent clients consume in order.
 type pathSeq struct {
 	paths []string
-	once  bool         // and not over and over
-	count atomic.Int64 // how many were asked for
+	once  bool         // end after the last path instead of repeating
+	count atomic.Int64 // number of paths consumed
 
-	script string // makes wrk follow it; "" = not written yet
+	script string // path of the wrk script for the sequence; empty until it is written
 }
 
-// newTour returns a tour over and over. It goes on from run to run: a cache of
-// fewer objects than there are paths has always dropped the next one by the time
-// it comes.
+// newCycle returns a sequence that repeats paths forever. Its position carries over between runs,
+// so a cache too small for all paths has always evicted the next one.
 func newCycle(paths ...string) *pathSeq { return &pathSeq{paths: paths} }
 
-// newLap returns a tour that ends.
+// newSinglePass returns a sequence that yields each path once.
 func newSinglePass(paths ...string) *pathSeq { return &pathSeq{paths: paths, once: true} }
 
 // next returns the next path, or false at the end.
@@ -29,8 +28,8 @@ func (s *pathSeq) next() (path string, ok bool) {
 	return s.paths[i%int64(len(s.paths))], true
 }
 
-// start is the index of the next path of a tour over and over.
+// nextIndex returns the index of the next path in a cycle.
 func (s *pathSeq) nextIndex() int { return int(s.count.Load() % int64(len(s.paths))) }
 
-// skip counts paths that another client has asked for.
+// skip advances the sequence by n paths that an external client has requested.
 func (s *pathSeq) skip(n int) { s.count.Add(int64(n)) }

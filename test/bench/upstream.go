@@ -16,13 +16,13 @@ import (
 	modzip "golang.org/x/mod/zip"
 )
 
-// fakeUpstream is a module proxy on loopback with modules made up on the spot.
-// Each answer is sent after delay.
+// fakeUpstream is a module proxy on loopback that serves generated modules and delays each
+// response.
 type fakeUpstream struct {
 	*httptest.Server
 	delay time.Duration
 	files map[string][]byte // by request path
-	zips  atomic.Int64      // requests for zips so far
+	zips  atomic.Int64      // number of zip requests
 }
 
 func newFakeUpstream(delay time.Duration) *fakeUpstream {
@@ -31,7 +31,7 @@ func newFakeUpstream(delay time.Duration) *fakeUpstream {
 	return u
 }
 
-// ServeHTTP answers GET and HEAD of what add has made, and 404 to the rest.
+// ServeHTTP serves the files created by add, and 404 for other paths.
 func (u *fakeUpstream) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, ok := u.files[r.URL.Path]
 	if strings.HasSuffix(r.URL.Path, ".zip") {
@@ -45,8 +45,8 @@ func (u *fakeUpstream) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(body))
 }
 
-// add makes a module whose zip has about size bytes, the same ones each time.
-// All calls come before the first request.
+// add generates a module whose zip has about size bytes of deterministic content. It must not be
+// called after the first request.
 func (u *fakeUpstream) add(m module.Version, size int) error {
 	zip, err := makeZip(m, size)
 	if err != nil {
@@ -64,8 +64,8 @@ func goMod(m module.Version) []byte {
 	return fmt.Appendf(nil, "module %s\n\ngo 1.26\n", m.Path)
 }
 
-// makeZip returns a module zip with a go.mod and random files of 1 MB, which
-// do not compress.
+// makeZip returns a module zip with a go.mod and size bytes of incompressible data, in files of 1
+// MiB.
 func makeZip(m module.Version, size int) ([]byte, error) {
 	const part = 1 << 20
 	files := []modzip.File{memFile{name: "go.mod", data: goMod(m)}}
@@ -83,7 +83,7 @@ func makeZip(m module.Version, size int) ([]byte, error) {
 	return buf.Bytes(), err
 }
 
-// memFile is a file in memory, as modzip.Create takes it.
+// memFile is an in-memory modzip.File.
 type memFile struct {
 	name string
 	data []byte

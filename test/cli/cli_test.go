@@ -14,9 +14,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// TestBadCommandLinesAreExplained starts ringmod with what cannot work: one line that says what to
-// do, exit status 2 for a wrong call and 1 for a machine that does not play
-// along, never a stack trace.
+// Each failure must print one line and no stack trace, and exit with status 2 for a usage error or
+// 1 for a system error.
 func TestBadCommandLinesAreExplained(t *testing.T) {
 	t.Parallel()
 	busy, err := net.Listen("tcp", "127.0.0.1:0")
@@ -46,7 +45,7 @@ func TestBadCommandLinesAreExplained(t *testing.T) {
 		env    []string
 		args   []string
 		status int
-		want   string // in the one line on stderr
+		want   string // part of the line on stderr
 	}{
 		{name: "unknown command", args: []string{"sreve"}, status: 2, want: `unknown command "sreve"`},
 		{name: "unknown flag", args: []string{"serve", "--htp-addr", "x"}, status: 2, want: "did you mean --http-addr?"},
@@ -90,7 +89,6 @@ func TestBadCommandLinesAreExplained(t *testing.T) {
 	}
 }
 
-// TestOwnAddressAsUpstreamIsRefused gives a gateway its own address as the only upstream.
 func TestOwnAddressAsUpstreamIsRefused(t *testing.T) {
 	t.Parallel()
 	addr := reserve.Address(t)
@@ -101,8 +99,8 @@ func TestOwnAddressAsUpstreamIsRefused(t *testing.T) {
 	}
 }
 
-// TestOwnAddressInGOPROXYIsNoUpstream starts where the developer's go command points here
-// already: the go command's own default is the upstream then.
+// If the user's GOPROXY already points to this gateway, the go command's default proxy becomes the
+// upstream.
 func TestOwnAddressInGOPROXYFallsBackToTheDefaultUpstream(t *testing.T) {
 	t.Parallel()
 	p := harness.ServeEnv(t, []string{"GOPROXY=http://127.0.0.1:1,direct", "RINGMOD_LOG_FORMAT=json"}, "--data-dir", t.TempDir())
@@ -118,8 +116,6 @@ func TestOwnAddressInGOPROXYFallsBackToTheDefaultUpstream(t *testing.T) {
 	}
 }
 
-// TestCommandLineWinsOverEnvironmentAndFile checks that the command line wins over the environment and the
-// environment over the file.
 func TestFlagOverridesTheConfigFile(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -136,8 +132,7 @@ func TestFlagOverridesTheConfigFile(t *testing.T) {
 	}
 }
 
-// TestNodeTakesAnotherNameUntilItHasMetOthers checks that a cache on one machine can become a member of a cluster, whose
-// certificates have names of their own.
+// This lets a standalone cache join a cluster whose certificates require specific node IDs.
 func TestNodeIDCanChangeUntilTheNodeHasMetAPeer(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -157,8 +152,8 @@ func TestNodeIDCanChangeUntilTheNodeHasMetAPeer(t *testing.T) {
 	}
 }
 
-// TestOneFileServesNodeAndGatewayOfAMachine checks that a gateway learns the members from nodes where the file says for the node
-// beside it which members to join.
+// The file has gossip settings for the node and view-from for the gateway, which must use only the
+// latter.
 func TestNodeAndGatewayCanShareAConfigFile(t *testing.T) {
 	t.Parallel()
 	gossip, grpc, config := reserve.Address(t), reserve.Address(t), filepath.Join(t.TempDir(), "config.yaml")
@@ -171,7 +166,6 @@ func TestNodeAndGatewayCanShareAConfigFile(t *testing.T) {
 	systest.Eventually(t, "the gateway knows the node", func() bool { return gateway.Metric(`ringmod_members_up{role="node"`) == 1 })
 }
 
-// TestStartTellsWhatMatters reads in the log of a start where modules come from and go to.
 func TestStartupLogsTheMainSettings(t *testing.T) {
 	t.Parallel()
 	data, fake := t.TempDir(), upstreamtest.New(t)

@@ -12,8 +12,6 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// TestDevServesAndLeavesNothingBehind runs a cluster in one process: it serves, it knows its members, and it
-// leaves nothing behind.
 func TestDevClusterServesModulesAndRemovesItsTemporaryData(t *testing.T) {
 	t.Parallel()
 	m := upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0", Pad: 1 << 20}

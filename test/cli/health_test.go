@@ -10,18 +10,19 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// TestStatusSaysWhatIsWrong takes the upstream and a node from a cluster: the command, its exit
-// status, the page and the metric say so alike, and what to do about it works.
+// The upstream is unreachable, and then a node dies. The command's output and exit status, the home
+// page and the metrics must reflect that, and the suggested "ringmod forget" must clear the node's
+// failure.
 func TestStatusReportsUpstreamAndNodeFailures(t *testing.T) {
 	t.Parallel()
-	const upstream = "127.0.0.1:1" // nothing listens there; a port that was free may be another test's by now
+	const upstream = "127.0.0.1:1" // always closed, unlike a freed port, which another test may reuse
 	c := harness.NewCluster(t, "--upstream", "http://"+upstream)
 	for _, name := range []string{"n1", "n2", "n3"} {
 		c.StartNode(harness.Spec{Name: name})
 	}
 	gateway := c.StartGateway(harness.Spec{Name: "g1"})
 	wantStatus(t, c, 0, "\nok        4 members are up")
-	systest.Eventually(t, "the page to say so as well", func() bool { // its gateway hears of the last node by itself
+	systest.Eventually(t, "the page to say so as well", func() bool { // the gateway may learn of the last node later than n1
 		return strings.Contains(textOf(t, gateway.URL()+"/"), "<h2>Healthy</h2>")
 	})
 
@@ -55,8 +56,8 @@ func TestStatusReportsUpstreamAndNodeFailures(t *testing.T) {
 	})
 }
 
-// wantStatus waits until 'ringmod status' ends so and says all that, whichever node is asked: the
-// first address leads nowhere.
+// wantStatus waits until "ringmod status" exits with the given status and prints all of texts. The
+// first address in --addr is closed, so the command must fall back to the second.
 func wantStatus(t *testing.T, c *harness.Cluster, exit int, texts ...string) {
 	t.Helper()
 	systest.Eventually(t, strings.Join(texts, " and "), func() bool {

@@ -11,12 +11,12 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// mistake is made at the start. DIR is a folder of the test, and what begins with $ an address of a
-// member that runs.
+// mistake is a misconfigured command line. In args and want, DIR stands for a temporary directory,
+// $FREE for an unused address, and $HTTP, $GRPC and $GOSSIP for the addresses of a running member.
 type mistake struct {
 	name, args string
-	status     int    // 0: it starts, and logs what is wrong
-	want       string // in the one line of a failed start, or in the log
+	status     int    // exit status; 0 means that the process starts and logs the problem
+	want       string // part of the error line, or of the log if status is 0
 }
 
 func mistakes() []mistake {
@@ -51,8 +51,7 @@ func mistakes() []mistake {
 	}
 }
 
-// TestOrdinaryMistakesAreExplained makes them beside a member that runs. What an operator reads
-// names place, cause and cure.
+// Each message should name the setting, the cause and the fix.
 func TestOrdinaryMistakesAreExplained(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

@@ -11,14 +11,13 @@ import (
 	"github.com/ringmod/ringmod/test/wan"
 )
 
-// TestStatusTellsOfClosedPorts closes one protocol between two sites, as firewalls do, and opens
-// it again.
+// The test blocks one protocol between two sites, as a firewall would, and then unblocks it.
 func TestStatusReportsBlockedPortsUntilTheyReopen(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		name string
 		cut  wan.Cut
-		want []string // of each of the two nodes, that the other is not reached by
+		want []string // the peer's ports that each node reports as closed
 	}{{"UDP", wan.UDP, []string{"gossip-udp"}}, {"TCP", wan.TCP, []string{"gossip-tcp", "grpc"}}} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()

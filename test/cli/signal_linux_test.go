@@ -14,11 +14,12 @@ import (
 	"github.com/ringmod/ringmod/test/harness"
 )
 
-// TestHangupStopsUnlessIgnored closes the terminal: a process ends as by SIGTERM, but goes on where nohup has
-// started it.
+// SIGHUP shuts a process down like SIGTERM, unless it was started with the signal ignored, as by
+// nohup.
 func TestHangupStopsUnlessIgnored(t *testing.T) {
 	t.Parallel()
-	// Processes inherit what their parent ignores, as it does behind nohup, but not what it handles.
+	// Children inherit ignored signals but not handled ones. Handle SIGHUP in case the test itself
+	// runs under nohup.
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP)
 	defer signal.Stop(hangups)

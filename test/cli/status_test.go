@@ -20,7 +20,7 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// reportsOf asks a process by 'ringmod status --json', and returns the reports by member.
+// reportsOf runs "ringmod status --json" against p and returns the reports by member ID.
 func reportsOf(t *testing.T, p *harness.Process, flags ...string) map[string]*ringmodv1.MemberReport {
 	t.Helper()
 	code, text := p.Command(t.Context(), append([]string{"status", "--json"}, flags...)...)
@@ -40,7 +40,7 @@ func reportsOf(t *testing.T, p *harness.Process, flags ...string) map[string]*ri
 	return all
 }
 
-// gatewaysOf returns the reports of gateways, those of all members together, by id and address.
+// gatewaysOf returns the gateway reports of all members, keyed by ID and address.
 func gatewaysOf(t *testing.T, p *harness.Process, flags ...string) map[string]*ringmodv1.GatewayReport {
 	t.Helper()
 	all := make(map[string]*ringmodv1.GatewayReport)
@@ -56,9 +56,8 @@ func gatewaysOf(t *testing.T, p *harness.Process, flags ...string) map[string]*r
 	return all
 }
 
-// TestStatusTellsHowGatewaysDo has developers ask gateways that gossip and gateways that follow
-// a node, two of which share an id, while the upstream fails: operators see it, and which one it
-// is.
+// One gateway gossips, and two use --view-from and share an ID. An upstream failure must be
+// attributed only to the gateway that returned it.
 func TestStatusReportsRequestsAndFailuresPerGateway(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t)
@@ -94,7 +93,6 @@ func TestStatusReportsRequestsAndFailuresPerGateway(t *testing.T) {
 	})
 }
 
-// TestStatusTellsOfTheGatewayInANode asks a process that is both.
 func TestStatusReportsTheGatewayOfAServeProcess(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t)
@@ -111,8 +109,6 @@ func TestStatusReportsTheGatewayOfAServeProcess(t *testing.T) {
 	}
 }
 
-// TestStatusTellsWhereModulesComeFrom takes the checksum database away while a developer wants
-// something new, and gives it back.
 func TestStatusReportsChecksumDatabaseOutageAndRecovery(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0"})
@@ -141,7 +137,6 @@ func TestStatusReportsChecksumDatabaseOutageAndRecovery(t *testing.T) {
 	check("the database to recover without a client request", false)
 }
 
-// TestStatusTellsOfACacheThatIsTooSmall reads more than fits.
 func TestStatusReportsEvictionOfRecentlyUsedModules(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t)
@@ -165,7 +160,7 @@ func TestStatusReportsEvictionOfRecentlyUsedModules(t *testing.T) {
 	systest.Within(t, time.Minute, "recently used modules to be evicted", check(true))
 }
 
-// TestStatusTellsWhenCertificatesEnd renews those of a node and of a gateway while they run.
+// The test renews the certificates of a running node and gateway.
 func TestStatusReportsCertificateExpiryAcrossRenewals(t *testing.T) {
 	t.Parallel()
 	ca, err := identity.NewCA("safe")
@@ -227,7 +222,7 @@ func TestStatusReportsCertificateExpiryAcrossRenewals(t *testing.T) {
 		}
 	}
 	check(issue(identity.Node, "n1"), issue(identity.Gateway, "g1"))
-	<-time.After(time.Second) // that they tell
+	<-time.After(time.Second) // so that the new expiry times differ
 	check(issue(identity.Node, "n1"), issue(identity.Gateway, "g1"))
 }
 

@@ -13,9 +13,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// What was warmed is there for a go command when no upstream is left to be asked, with
-// all proofs of the checksum database; a second warm asks upstream for nothing; what
-// cannot be had is named.
+// The go command must be able to download and verify the warmed modules offline. A second warm must
+// fetch nothing, and files that cannot be fetched must be listed.
 func TestWarmedModulesAreAvailableOffline(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t,

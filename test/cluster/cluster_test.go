@@ -10,10 +10,9 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// TestNodesDieUnderLoad kills a node and freezes another while clients read what
-// both ranks hold. No client notices, and nothing is fetched of which a copy is
-// left.
-func TestReadsSucceedWhileNodesAreKilledAndFrozen(t *testing.T) { //nolint:paralleltest // a long one reports latencies
+// The test kills one node and freezes another while clients read fully replicated objects. No
+// request may fail, and only objects that lost both replicas may be fetched again.
+func TestReadsSucceedWhileNodesAreKilledAndFrozen(t *testing.T) { //nolint:paralleltest // long runs report latencies
 	freezeTime, mods := 30*time.Second, 120
 	if testing.Short() {
 		t.Parallel()
@@ -22,7 +21,7 @@ func TestReadsSucceedWhileNodesAreKilledAndFrozen(t *testing.T) { //nolint:paral
 	fake := upstreamtest.New(t)
 	c, gateways := systest.StartCluster(t, fake, 5, 2)
 	objects := systest.Place(t, c, fake, systest.AddModules(t, fake, "m", mods, 300<<10))
-	orphan := func(name string) bool { // of which n2 and n4 have the only copies
+	orphan := func(name string) bool { // n2 and n4 have the only copies
 		return slices.Equal(slices.Sorted(slices.Values(c.Replicas("default", name))), []string{"n2", "n4"})
 	}
 	available := func(name string) bool { return !orphan(name) }

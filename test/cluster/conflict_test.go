@@ -15,8 +15,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// TestTwoCopiesThatDisagree lets two nodes hold different bytes of one .info, for which no
-// checksum database can speak: the older copy wins on both, the other one is kept aside.
+// Two nodes have different content for an .info file, which no checksum database covers. Both must
+// end up with the older copy, and the other copy must be quarantined.
 func TestOlderCopyWinsAReplicaConflict(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/m/@v/v1.0.0.info"
@@ -24,7 +24,7 @@ func TestOlderCopyWinsAReplicaConflict(t *testing.T) {
 	const older, younger = `{"Version":"v1.0.0","Time":"2026-01-01T00:00:00Z"}`, `{"Version":"v1.0.0","Time":"2026-02-05T00:00:00Z"}`
 	fake := upstreamtest.New(t)
 	c := harness.NewCluster(t, "--upstream", fake.URL)
-	synctest.Test(t, func(t *testing.T) { // whose clock starts in 2000, so the copy is recorded as stored then
+	synctest.Test(t, func(t *testing.T) { // the fake clock starts in 2000, which backdates the copy
 		disk, err := store.OpenDisk(store.DiskConfig{Dir: c.DataDir("n1"), Logger: slog.New(slog.DiscardHandler)})
 		if err != nil {
 			t.Fatal(err)

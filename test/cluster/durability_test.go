@@ -13,8 +13,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// TestDurabilityTwoStoresTwiceBeforeTheAnswerEnds kills the node that has fetched a module the moment that its client
-// has it: another node has it by then, and upstream is not asked again.
+// The node that fetched the modules is killed as soon as the client has them. Another node must
+// already have a copy, so that they are not fetched again.
 func TestDurabilityTwoStoresTwoCopiesBeforeTheResponseEnds(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t)
@@ -47,8 +47,8 @@ func TestDurabilityTwoStoresTwoCopiesBeforeTheResponseEnds(t *testing.T) {
 	systest.WantNoRefetch(t, fake.Requests()[before:])
 }
 
-// TestDurabilityTwoWorksWithOneNode fetches while no second node is there: the client gets
-// what it asks for and may see that there is one copy, which gets its second when it can.
+// Without a second node, the client still gets the object, and Cache-Status reports the single
+// copy. The object is replicated when the other node returns.
 func TestDurabilityTwoWorksWithOneNode(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t)
@@ -147,8 +147,8 @@ func replicateBurst(t *testing.T) float64 {
 	return maxLag
 }
 
-// TestDurabilityTwoAtASpareRank fetches while one of three nodes is away: the two others
-// have everything, and the one that comes back gets its copies from either.
+// With one of three nodes down, the other two must store every object. The third must get its
+// copies from them when it returns.
 func TestDurabilityTwoUsesASpareRankWhileAReplicaIsDown(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t)

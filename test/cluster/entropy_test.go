@@ -13,9 +13,9 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// TestCopiesComeBack takes the disk of a node away. When it is back with an empty one,
-// it gets its copies again by itself, from the others and not from upstream.
-func TestCopiesComeBackFromPeersAfterDiskLoss(t *testing.T) { //nolint:paralleltest // a long one reports a time
+// A node restarts with an empty data directory. Anti-entropy must restore its copies without
+// upstream requests.
+func TestCopiesComeBackFromPeersAfterDiskLoss(t *testing.T) { //nolint:paralleltest // long runs report the recovery time
 	mods := 200
 	if testing.Short() {
 		t.Parallel()
@@ -42,10 +42,9 @@ func TestCopiesComeBackFromPeersAfterDiskLoss(t *testing.T) { //nolint:parallelt
 	systest.Eventually(t, "n2 to count an anti-entropy pull", func() bool { return c.Member("n2").Metric("ringmod_antientropy_pulled_objects_total") > 0 })
 }
 
-// TestLostForGood kills a node that does not come back. Once it is forgotten, there are
-// two copies of everything again, by themselves, without upstream, and no reader misses
-// anything.
-func TestCopiesAreRestoredAfterANodeIsForgotten(t *testing.T) { //nolint:paralleltest // a long one reports a time
+// A node is killed and then forgotten. Every object must get a second copy again, without upstream
+// requests or failed reads.
+func TestCopiesAreRestoredAfterANodeIsForgotten(t *testing.T) { //nolint:paralleltest // long runs report the recovery time
 	mods := 200
 	if testing.Short() {
 		t.Parallel()

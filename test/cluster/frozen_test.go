@@ -22,9 +22,10 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// TestFrozenNodes stops one node after the other, as SIGSTOP does, while 32 clients read held files
-// and new ones. All are answered, and upstream is asked once for each file, see checkUpstream. A long run reports how long clients waited, and what that cost.
-func TestFrozenNodesCauseNoFailedRequests(t *testing.T) { //nolint:paralleltest // under load, nodes that run would look frozen too
+// The test freezes nodes in turn with SIGSTOP while 32 clients read cached and uncached files. It
+// logs the clients' latencies and the additional traffic between members. See checkUpstream for the
+// permitted upstream requests.
+func TestFrozenNodesCauseNoFailedRequests(t *testing.T) { //nolint:paralleltest // under load, healthy nodes would look frozen too
 	systest.Alone(t)
 	systest.UseRealFailureDetector(t)
 	sizes, freezes, duration := []int{3, 6}, 10, 4*time.Second
@@ -51,22 +52,23 @@ func TestFrozenNodesCauseNoFailedRequests(t *testing.T) { //nolint:paralleltest 
 	}
 }
 
-// frozen is a cluster with a load, of which nodes are stopped.
+// freezeTest is a cluster under load whose nodes the test freezes.
 type freezeTest struct {
 	cluster *harness.Cluster
-	front   *cluster.Cluster // a gateway without memory, else nodes would be asked for little
+	front   *cluster.Cluster // a gateway without a cache, so that every request reaches a node
 	fake    *upstreamtest.Server
 	load    *systest.Load
 	phases  []phase
 }
 
-// phase is a time of a test.
+// phase is a named period of the test.
 type phase struct {
 	name     string
 	from, to time.Time
 }
 
-// startFrozen starts nodes, a gateway and the load, with so many new versions.
+// startFreezeTest starts a cluster and its clients. versions is the number of uncached versions
+// that they can request.
 func startFreezeTest(t *testing.T, nodes, versions int) *freezeTest {
 	t.Helper()
 	f := &freezeTest{fake: upstreamtest.New(t)}
@@ -74,7 +76,7 @@ func startFreezeTest(t *testing.T, nodes, versions int) *freezeTest {
 	f.front = f.cluster.Fronts(1)[0]
 	cached := systest.Place(t, f.cluster, f.fake, systest.AddModules(t, f.fake, "held", 200, 20<<10))
 	large := onlyZips(systest.Place(t, f.cluster, f.fake, systest.AddModules(t, f.fake, "stream", 20, 2<<20)))
-	for _, objects := range []systest.Objects{cached, large} { // a node looks closely at what it finds
+	for _, objects := range []systest.Objects{cached, large} { // warm up, because a node inspects a placed file on its first read
 		for name, want := range objects {
 			if _, err := f.read(t.Context(), name, want, 0); err != nil {
 				t.Fatal(err)
@@ -100,7 +102,8 @@ func onlyZips(objects systest.Objects) systest.Objects {
 	return objects
 }
 
-// inTurn draws one object after the other, each so many times.
+// roundRobin returns a Chooser that cycles through o in shuffled order, and selects each object
+// repeat times in a row.
 func roundRobin(o systest.Objects, repeat int64) systest.Chooser {
 	names := slices.Sorted(maps.Keys(o))
 	rand.New(rand.NewPCG(1, 0)).Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
@@ -111,7 +114,8 @@ func roundRobin(o systest.Objects, repeat int64) systest.Chooser {
 	}
 }
 
-// clients read objects, with pauses between them and between the parts of each.
+// startClients starts n clients that wait up to 400 ms between objects, and for pause between the
+// chunks of an object.
 func (f *freezeTest) startClients(t *testing.T, n int, next systest.Chooser, pause time.Duration) {
 	t.Helper()
 	for i := range n {
@@ -127,7 +131,8 @@ func (f *freezeTest) startClients(t *testing.T, n int, next systest.Chooser, pau
 	}
 }
 
-// read reads an object whole, with a pause behind each 128 KiB, and returns how long it had to wait.
+// read reads and verifies an object, sleeping for pause after each 128 KiB. It returns the time
+// spent waiting for data.
 func (f *freezeTest) read(ctx context.Context, name string, want [32]byte, pause time.Duration) (took time.Duration, err error) {
 	start := time.Now()
 	parsed, err := target.Parse(name)
@@ -153,7 +158,7 @@ func (f *freezeTest) read(ctx context.Context, name string, want [32]byte, pause
 	return took, fmt.Errorf("wrong bytes or none: %w", err)
 }
 
-// during does something, and lets the load go on for a while.
+// runPhase calls do, lets the load run for duration, and records the period as a phase.
 func (f *freezeTest) runPhase(name string, duration time.Duration, do func()) {
 	from := time.Now()
 	do()
@@ -161,7 +166,8 @@ func (f *freezeTest) runPhase(name string, duration time.Duration, do func()) {
 	f.phases = append(f.phases, phase{name, from, time.Now()})
 }
 
-// cost is what members have asked each other, and what clients have asked.
+// requestCounts counts the requests between members, including probes, and the requests from
+// clients.
 type requestCounts struct{ members, clients float64 }
 
 func (f *freezeTest) counts() requestCounts {
@@ -175,12 +181,12 @@ func (f *freezeTest) counts() requestCounts {
 	return c
 }
 
-// since returns how often members have asked for each request of a client.
+// ratioSince returns the number of member requests per client request since before.
 func (c requestCounts) ratioSince(before requestCounts) float64 {
 	return (c.members - before.members) / (c.clients - before.clients)
 }
 
-// report logs what a user would see, and checks how often upstream was asked.
+// report logs the latencies of each phase and checks the upstream requests.
 func (f *freezeTest) report(t *testing.T) {
 	t.Helper()
 	for _, p := range f.phases {
@@ -191,8 +197,9 @@ func (f *freezeTest) report(t *testing.T) {
 	f.checkUpstream(t)
 }
 
-// checkUpstream allows one more request for what was on its way when a node was stopped, which may
-// have asked already, or went on, when members may differ for a moment about which one asks.
+// checkUpstream checks that upstream received no request for a cached file, and at most one for a
+// new file. It allows a second one if the file was in flight at a freeze or a thaw: the frozen node
+// may already have requested it, and after a thaw members can briefly disagree on the coordinator.
 func (f *freezeTest) checkUpstream(t *testing.T) {
 	t.Helper()
 	requests, repeated := map[string]int{}, 0
@@ -212,7 +219,8 @@ func (f *freezeTest) checkUpstream(t *testing.T) {
 	t.Logf("upstream served %d files, %d of them twice because they were in flight at a freeze or thaw", len(requests), repeated)
 }
 
-// interrupted reports whether a node was stopped or went on while clients waited for an object.
+// interrupted reports whether a request for name was in flight when a node was frozen or thawed, or
+// began shortly after.
 func (f *freezeTest) interrupted(name string) bool {
 	const settling = 100 * time.Millisecond
 	return slices.ContainsFunc(f.load.Requests, func(r systest.Request) bool {

@@ -12,13 +12,13 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// settled is how long a cluster of a test may take to have its copies where they belong.
+// settleTimeout is how long a test cluster may take to move all copies to their replicas.
 const settleTimeout = 3 * time.Minute
 
-// TestGrowAndShrinkKeepsEveryObject changes the nodes of a cluster that can ask no upstream, while
-// clients read at random: one joins, one is drained, one dies for good. No client notices,
-// what moves is what has to, and all copies are there again after each step.
-func TestGrowAndShrinkKeepsEveryObject(t *testing.T) { //nolint:paralleltest // a long one reports latencies
+// While upstream fails and clients read at random, one node joins, one is drained and, in long
+// runs, one is lost. No request may fail, and each step must end fully replicated. Long runs also
+// limit how much data the join moves.
+func TestGrowAndShrinkKeepsEveryObject(t *testing.T) { //nolint:paralleltest // long runs report latencies
 	versions, reads := 1000, 3000
 	if testing.Short() {
 		t.Parallel()
@@ -51,7 +51,9 @@ func TestGrowAndShrinkKeepsEveryObject(t *testing.T) { //nolint:paralleltest // 
 	step("after the loss", func() {})
 }
 
-// join starts a node and waits until it and all copies are where they belong.
+// joinNode starts a node and waits until it is ready and all objects are on their replicas. In long
+// runs, it checks that no node owns, and that the join did not move, more than 1.25 times a fair
+// share.
 func joinNode(t *testing.T, c *harness.Cluster, name string, objects systest.Objects) {
 	t.Helper()
 	moved := -pulledBytes(c)
@@ -76,7 +78,7 @@ func joinNode(t *testing.T, c *harness.Cluster, name string, objects systest.Obj
 	}
 }
 
-// pulled returns how many bytes the nodes that run have got from each other.
+// pulledBytes returns the number of bytes that the running nodes have copied from each other.
 func pulledBytes(c *harness.Cluster) float64 {
 	var n float64
 	for _, p := range c.Running() {
@@ -87,7 +89,8 @@ func pulledBytes(c *harness.Cluster) float64 {
 	return n
 }
 
-// share returns how many bytes each node should hold, and all together.
+// ownedBytes returns the size of the objects that each node is a replica of, and the sum of those
+// sizes.
 func ownedBytes(c *harness.Cluster, objects systest.Objects) (sizes map[string]float64, total float64) {
 	sizes = map[string]float64{}
 	for name := range objects {
@@ -100,7 +103,8 @@ func ownedBytes(c *harness.Cluster, objects systest.Objects) (sizes map[string]f
 	return sizes, total
 }
 
-// drain takes a node out by the command, which ends when it has left.
+// drainNode runs "ringmod drain" for a node, and waits until the node has exited and all objects
+// are on their replicas.
 func drainNode(t *testing.T, c *harness.Cluster, name string, objects systest.Objects) {
 	t.Helper()
 	p, start := c.Member(name), time.Now()
@@ -119,7 +123,8 @@ func drainNode(t *testing.T, c *harness.Cluster, name string, objects systest.Ob
 	t.Logf("all copies were there %v after the beginning of the drain", time.Since(start).Round(10*time.Millisecond))
 }
 
-// lose kills a node and says that it will not come back.
+// killAndForget kills a node, runs "ringmod forget" for it, and waits until its objects are
+// replicated again.
 func killAndForget(t *testing.T, c *harness.Cluster, name string, objects systest.Objects) {
 	t.Helper()
 	forget := func() (int, string) {
@@ -146,9 +151,8 @@ func killAndForget(t *testing.T, c *harness.Cluster, name string, objects systes
 	})
 }
 
-// TestManyMovesAtOnce lets two nodes join while another leaves, and kills one of each
-// kind in the middle of it. They go on when they are started again, and no client
-// notices.
+// Two nodes join while another is drained. One joining node and the draining node are killed
+// midway. Both must resume after a restart, without failed reads or upstream requests.
 func TestConcurrentJoinsAndDrainResumeAfterKills(t *testing.T) {
 	t.Parallel()
 	versions := 300
@@ -181,7 +185,7 @@ func TestConcurrentJoinsAndDrainResumeAfterKills(t *testing.T) {
 	}
 	c.Restart("n5")
 	c.Restart("n1")
-	systest.Eventually(t, "n1 to resume draining", func() bool { // and it may be fast
+	systest.Eventually(t, "n1 to resume draining", func() bool { // it may already have left
 		n2 := c.Member("n2")
 		return n2.Metric(`ringmod_members_up{role="node",state="leaving"}`) == 1 || n2.Metric(`ringmod_members{role="node",state="left"}`) == 1
 	})

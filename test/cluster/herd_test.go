@@ -11,8 +11,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// herd is 200 clients that ask four gateways at once for a version that no node
-// has, while upstream stalls in the middle of each file.
+// herd is 200 concurrent clients that request an uncached version from four gateways, while
+// upstream stalls in the middle of each file.
 type herd struct {
 	fake     *upstreamtest.Server
 	cluster  *harness.Cluster
@@ -60,8 +60,8 @@ func startHerd(t *testing.T) *herd {
 	return h
 }
 
-// finish lets upstream go on and checks what the clients got, and how often
-// upstream was asked: at most so many times for each file, or once by each node after failovers.
+// finish releases upstream and checks the clients' results. Upstream may receive at most limit
+// requests per file, or up to one per node after failovers.
 func (h *herd) finish(t *testing.T, limit int) {
 	t.Helper()
 	done := make(chan struct{})
@@ -101,7 +101,6 @@ func TestConcurrentRequestsToFourGatewaysShareOneFetch(t *testing.T) {
 	startHerd(t).finish(t, 1)
 }
 
-// TestCoordinatorDiesInMidFetch kills the node that fetches for the herd.
 func TestDownloadsCompleteWhenTheCoordinatorDiesMidFetch(t *testing.T) {
 	t.Parallel()
 	h := startHerd(t)
@@ -109,8 +108,7 @@ func TestDownloadsCompleteWhenTheCoordinatorDiesMidFetch(t *testing.T) {
 	h.finish(t, 2)
 }
 
-// TestNodeJoinsInMidFetch lets a node join that may become the coordinator of
-// what is being fetched.
+// The new node may become the coordinator of the files that are being fetched.
 func TestDownloadsCompleteWhenANodeJoinsMidFetch(t *testing.T) {
 	t.Parallel()
 	h := startHerd(t)

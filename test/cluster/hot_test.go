@@ -18,16 +18,17 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// asker asks one of many gateways for an object and compares it.
+// fetchFunc requests an object from a random gateway and checks its hash.
 type fetchFunc func(random *rand.Rand, name string, want [32]byte) error
 
-// TestHotModuleIsServedByMoreNodes has a module that is a fifth of all requests. Gateways with memory and
-// spools would hide it from the nodes, so there are neither: first as many gateways as
-// CI machines have that start one each, which ask for small files; then gateways
-// without a folder for spools, which ask for zips. In both no node does more than twice
-// the mean. The hot zip is six times as large as the others, so that two replicas
-// alone would send 2.2 times the mean.
-func TestHotModuleIsServedByMoreNodes(t *testing.T) { //nolint:paralleltest // wants a share of the machine for itself
+// One module gets a fifth of all requests, and no node may serve more than twice the mean. The hot
+// zip is six times as large as the others, so two replicas alone would each send 2.2 times the
+// mean.
+//
+// Gateway caches would hide the load from the nodes. Small files are therefore requested through
+// many gateways without a memory cache, as if each CI machine started its own, and zips through
+// gateways without a spool.
+func TestHotModuleIsServedByMoreNodes(t *testing.T) { //nolint:paralleltest // needs a steady share of the CPU
 	if testing.Short() {
 		t.Skip("keeps the machine busy for most of a minute; node/hot and gateway/cluster have it in virtual time")
 	}
@@ -80,7 +81,8 @@ func TestHotModuleIsServedByMoreNodes(t *testing.T) { //nolint:paralleltest // w
 	t.Logf("status %d:\n%s", status, text)
 }
 
-// startHotLoad lets clients ask until finish, every fifth time for what is hot.
+// startHotLoad starts clients that request a hot object with a probability of one in five, and
+// otherwise a cold one.
 func startHotLoad(t *testing.T, clients int, hot, cold systest.Chooser, fetch fetchFunc) *systest.Load {
 	t.Helper()
 	l := &systest.Load{}
@@ -119,7 +121,7 @@ func fetchFromFront(ctx context.Context, front *cluster.Cluster, name string, wa
 	return err
 }
 
-// service is what a node has done so far.
+// nodeLoad counts the requests and bytes that a node has served.
 type nodeLoad struct{ requests, bytes float64 }
 
 func nodeLoads(c *harness.Cluster) map[string]nodeLoad {
@@ -132,7 +134,8 @@ func nodeLoads(c *harness.Cluster) map[string]nodeLoad {
 	return all
 }
 
-// checkSpread wants no node to have done more than twice the mean.
+// checkSpread checks that no node served more than twice the mean number of requests or bytes
+// between before and after.
 func checkSpread(t *testing.T, what string, before, after map[string]nodeLoad) {
 	t.Helper()
 	var sum, peak nodeLoad

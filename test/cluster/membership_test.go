@@ -17,9 +17,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// small starts a cluster of two nodes and a gateway around a module that
-// upstream has, and returns a check that it works and that its members know so
-// many nodes.
+// startSmallCluster starts two nodes and a gateway. The returned function checks that the cluster
+// serves modules and that each member sees the given number of nodes.
 func startSmallCluster(t *testing.T, flags ...string) (_ *harness.Cluster, wantWorking func(nodes int)) {
 	t.Helper()
 	fake := upstreamtest.New(t)
@@ -36,7 +35,7 @@ func startSmallCluster(t *testing.T, flags ...string) (_ *harness.Cluster, wantW
 	}
 }
 
-// stays checks for a while that a node knows no member but itself.
+// wantIsolated checks for one second that p sees no node but itself.
 func wantIsolated(t *testing.T, p *harness.Process) {
 	t.Helper()
 	for range 50 {
@@ -72,12 +71,10 @@ func TestNodeWithAWrongOrMissingGossipKeyCannotJoin(t *testing.T) {
 	wantWorking(2)
 }
 
-// TestSecondProcessOfANodeIDEnds starts a second process with the id of another: it goes, and says
-// why.
 func TestSecondProcessWithTheSameNodeIDExits(t *testing.T) {
 	t.Parallel()
 	c, wantWorking := startSmallCluster(t)
-	time.Sleep(6 * time.Second) // processes that start at the same time draw lots
+	time.Sleep(6 * time.Second) // with start times within 5 s, the random boot ID would decide
 	twin := c.StartNode(harness.Spec{Name: "twin", Flags: []string{"--node-id", "n1"}})
 	if err := twin.Wait(); err == nil || !strings.Contains(twin.Log(), "node id is in use by another process: n1 at ") || !strings.Contains(twin.Log(), "use a different --node-id") {
 		t.Errorf("the second process of the id ended with %v, want it to say that the id is in use, and what to do", err)
@@ -88,8 +85,7 @@ func TestSecondProcessWithTheSameNodeIDExits(t *testing.T) {
 	wantWorking(2)
 }
 
-// TestGatewayWaitsForNodes starts a gateway alone: it says that it knows no node,
-// and works when one comes.
+// A gateway without nodes or an upstream must return 503 until a node joins.
 func TestGatewayIsUnavailableUntilANodeJoins(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t)
@@ -116,8 +112,6 @@ func TestGatewayIsUnavailableUntilANodeJoins(t *testing.T) {
 	}
 }
 
-// TestGatewayWithoutNodesFetchesItself takes the only node away from a gateway that has an upstream: it
-// fetches itself, but nothing that is purged.
 func TestGatewayWithoutNodesFallsBackToUpstreamExceptForPurges(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t)
@@ -126,7 +120,7 @@ func TestGatewayWithoutNodesFallsBackToUpstreamExceptForPurges(t *testing.T) {
 	if status, _, stderr := harness.Run(t, nil, "purge", "example.com/leaked0@v1.0.0", "--reason", "leaked", "--addr", c.Member("n1").GRPC); status != 0 {
 		t.Fatalf("purge ended with %d: %s", status, stderr)
 	}
-	// Before a node has told it what is purged, a gateway fetches nothing by itself.
+	// A gateway falls back to upstream only after it has received the purges from a node.
 	systest.Within(t, time.Minute, "the gateway to enforce the purge without the node", func() error {
 		c.Member("n1").Freeze()
 		defer c.Member("n1").Thaw()

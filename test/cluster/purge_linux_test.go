@@ -14,9 +14,9 @@ import (
 	"github.com/ringmod/ringmod/test/wan"
 )
 
-// TestPurgeDuringSplit purges on one side of a split, while the other goes on serving. When
-// it has healed, no node serves what was purged, and no repair brings it back: neither
-// reads that find copies missing, nor announcements, nor comparisons.
+// Versions are purged on one side of a network partition while the other side keeps serving them.
+// After it heals, all copies must be deleted, and neither read repair, announcements nor
+// anti-entropy may restore them.
 func TestPurgeDuringAPartitionSpreadsAfterItHeals(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes a minute; other tests cover purges during partitions in virtual time")
@@ -58,7 +58,7 @@ func TestPurgeDuringAPartitionSpreadsAfterItHeals(t *testing.T) {
 		}
 	}
 	systest.Within(t, systest.Timeout, "the gateway of that side to know", func() error { return checkPurged(gateways[0], "split", names...) })
-	systest.ReadAll(t, gateways[1], purged) // they cannot know
+	systest.ReadAll(t, gateways[1], purged) // this side has not received the purge
 	requestsBefore := len(fake.Requests())
 
 	w.SetBoth(w.Sites[:1], w.Sites[1:], wan.Path{})

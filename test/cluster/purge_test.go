@@ -15,7 +15,7 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// purgedAt returns an error unless a gateway answers that these were purged.
+// checkPurged returns an error unless p responds to each name with 410 and the purge's reason.
 func checkPurged(p *harness.Process, reason string, names ...string) error {
 	for _, name := range names {
 		status, text, err := systest.Get(p, name)
@@ -29,9 +29,9 @@ func checkPurged(p *harness.Process, reason string, names ...string) error {
 	return nil
 }
 
-// TestPurgedVersionIsGoneAndStaysAway purges a version by the command line while a node is stopped: at once no gateway
-// answers it, upstream's copy stays where it is, and the node that was away, which has lost
-// its index too, does not bring it back. Then the purge is lifted.
+// A version is purged while one of its replicas is stopped. All gateways must refuse it, and
+// nothing may fetch it again. The replica must delete its copy when it returns, even without its
+// index. Finally, the purge is lifted.
 func TestPurgeAlsoAppliesToANodeThatWasStopped(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t)
@@ -66,7 +66,7 @@ func TestPurgeAlsoAppliesToANodeThatWasStopped(t *testing.T) {
 		t.Errorf("held by %v, want %v alone", got, stopped)
 	}
 
-	// With its index the node has lost all that it knew but the files.
+	// Without its index, the node has only the files.
 	if err := os.Remove(filepath.Join(c.DataDir(stopped), "index.db")); err != nil {
 		t.Fatal(err)
 	}
@@ -103,7 +103,8 @@ func TestPurgeAlsoAppliesToANodeThatWasStopped(t *testing.T) {
 	}
 }
 
-// wantGone fails the test when a node holds one of these or upstream was asked for it.
+// wantGone fails the test if a node stores one of names, or if upstream received a request for one
+// after its first skip requests.
 func wantGone(t *testing.T, c *harness.Cluster, fake *upstreamtest.Server, skip int, names []string) {
 	t.Helper()
 	for _, name := range names {

@@ -12,13 +12,13 @@ import (
 	"github.com/ringmod/ringmod/test/wan"
 )
 
-// far is how far regions lie apart in one direction.
+// regionDelay is the one-way latency between regions.
 const regionDelay = 80 * time.Millisecond
 
-// world adds the steps of the test to a multi-region cluster.
+// regionTest adds the steps of the test to a multi-region cluster.
 type regionTest struct{ *systest.Regions }
 
-// crossed counts the bytes of the nodes' services that have crossed a border.
+// crossRegionBytes returns the number of bytes sent between regions on the nodes' gRPC ports.
 func (w regionTest) crossRegionBytes() int64 {
 	var sum int64
 	for _, from := range w.Sites {
@@ -35,8 +35,8 @@ func (w regionTest) crossRegionBytes() int64 {
 	return sum
 }
 
-// TestRegionsDoNotWaitForEachOther reads warm, cold, during a cut and after it in a world of
-// three regions.
+// The test reads cached and uncached modules in three regions, and then again during and after a
+// network partition.
 func TestRegionsDoNotWaitForEachOther(t *testing.T) {
 	t.Parallel()
 	w := regionTest{systest.StartRegions(t, 3, wan.Path{Delay: regionDelay})}
@@ -46,13 +46,14 @@ func TestRegionsDoNotWaitForEachOther(t *testing.T) {
 	w.checkPartition(t, warm)
 }
 
-// warm reads what every region holds: no request waits for another region.
+// checkWarmReads checks that objects cached in every region are served without cross-region
+// transfers or upstream requests.
 func (w regionTest) checkWarmReads(t *testing.T, objects systest.Objects) {
 	t.Helper()
 	for i, gateway := range w.Gateways {
 		before := w.crossRegionBytes()
 		systest.ReadAll(t, gateway, objects)
-		// Pings and probes of health may pass, a zip may not.
+		// Allow for pings and health probes, but not for a zip.
 		if got := w.crossRegionBytes() - before; got > 64<<10 {
 			t.Errorf("%d bytes between nodes and gateways crossed borders during warm reads in %s, want none of the objects", got, systest.RegionName(i))
 		}
@@ -79,8 +80,8 @@ func TestDistantRegionsDoNotSlowDownWarmReads(t *testing.T) { //nolint:parallelt
 	}
 }
 
-// measure reads through a new gateway of the first region, which has nothing in
-// memory, and returns the median of the times.
+// medianLatency reads objects through a new gateway in the first region, whose cache is empty, and
+// returns the median latency.
 func (w regionTest) medianLatency(t *testing.T, name string, objects systest.Objects) time.Duration {
 	t.Helper()
 	gateway := w.Cluster.StartGateway(harness.Spec{Name: name, Region: systest.RegionName(0), Host: w.Sites[0]})
@@ -90,7 +91,8 @@ func (w regionTest) medianLatency(t *testing.T, name string, objects systest.Obj
 	return sorted[len(sorted)/2]
 }
 
-// cold reads in all regions at once what no node holds.
+// checkColdReads reads uncached objects in all regions concurrently, and checks that each is
+// fetched from upstream once.
 func (w regionTest) checkColdReads(t *testing.T) {
 	t.Helper()
 	objects := systest.ObjectsOf(w.Fake, systest.AddModules(t, w.Fake, "cold", 10, 300<<10))
@@ -106,12 +108,12 @@ func (w regionTest) checkColdReads(t *testing.T) {
 	}
 }
 
-// cut takes the first region away from the others for a while, in which both
-// sides serve what they have, and fetch what they have not.
+// checkPartition temporarily cuts off the first region. Both sides must keep serving cached objects
+// and fetching new ones.
 func (w regionTest) checkPartition(t *testing.T, warm systest.Objects) {
 	t.Helper()
 	here, there := systest.ObjectsOf(w.Fake, systest.AddModules(t, w.Fake, "here", 5, 300<<10)), systest.ObjectsOf(w.Fake, systest.AddModules(t, w.Fake, "there", 5, 300<<10))
-	fresh := []systest.Objects{here, there, there} // by gateway: what is new there
+	fresh := []systest.Objects{here, there, there} // the uncached objects that each gateway requests
 	both := maps.Clone(here)
 	maps.Copy(both, there)
 	w.Fake.Reset()
@@ -139,7 +141,7 @@ func (w regionTest) checkPartition(t *testing.T, warm systest.Objects) {
 	w.wantFetches(t, "after the partition", both, warm)
 }
 
-// fetched checks that upstream received one request for each fresh object, and none for the warm ones.
+// wantFetches checks that upstream received one request for each fresh object, and none for the warm ones.
 func (w regionTest) wantFetches(t *testing.T, when string, fresh, warm systest.Objects) {
 	t.Helper()
 	for name := range fresh {
@@ -154,7 +156,7 @@ func (w regionTest) wantFetches(t *testing.T, when string, fresh, warm systest.O
 	}
 }
 
-// everywhere reads in all regions what they had and what is new there.
+// readInAllRegions reads warm and fresh[i] through the gateway of each region i, concurrently.
 func (w regionTest) readInAllRegions(t *testing.T, warm systest.Objects, fresh []systest.Objects) {
 	t.Helper()
 	var readers sync.WaitGroup

@@ -14,10 +14,10 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// TestReplicasChangeNodeByNode restarts the nodes of a cluster one by one with --replicas 3, and
-// then with 2 again, while clients read by way of gateways of all kinds what only nodes have, and no
-// upstream can be asked. No client notices, and afterwards all copies are where they belong.
-func TestReplicationFactorChangesWithoutFailedReads(t *testing.T) { //nolint:paralleltest // a long one reports latencies
+// The test restarts the nodes one by one with --replicas 3, and then with 2, while upstream fails
+// and clients read through every kind of gateway. No request may fail, and each round must end
+// fully replicated.
+func TestReplicationFactorChangesWithoutFailedReads(t *testing.T) { //nolint:paralleltest // long runs report latencies
 	versions, reads, nodes := 300, 500, []string{"n1", "n2", "n3", "n4", "n5", "serve"}
 	if testing.Short() {
 		t.Parallel()
@@ -45,7 +45,7 @@ func TestReplicationFactorChangesWithoutFailedReads(t *testing.T) { //nolint:par
 		start := time.Now()
 		for _, name := range nodes {
 			l.More(t, reads)
-			if name == "serve" { // clients go elsewhere while a gateway is down, and are back at once
+			if name == "serve" { // its gateway restarts too, so pause the clients of that gateway
 				serveLoad.Finish(t)
 			}
 			c.Member(name).Stop()
@@ -75,8 +75,8 @@ func TestReplicationFactorChangesWithoutFailedReads(t *testing.T) { //nolint:par
 	}
 }
 
-// mostlyZips draws what a gateway does not have in memory: zips that are too large for it, and now
-// and then a small file that was never asked for.
+// mostlyZips returns a Chooser that avoids a gateway's memory cache. It selects zips that are too
+// large for it, and occasionally a file from fresh, each only once.
 func mostlyZips(large, fresh systest.Objects) systest.Chooser {
 	zips := maps.Clone(large)
 	maps.DeleteFunc(zips, func(name string, _ [32]byte) bool { return !strings.HasSuffix(name, ".zip") })

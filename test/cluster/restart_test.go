@@ -11,8 +11,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// restartableGateway returns a function that starts a gateway with seed as its only seed, and
-// always with the same flags and cache directory.
+// restartableGateway returns a function that starts a gateway, and the cache directory that all its
+// runs share. flag is --join or --view-from, and points to seed.
 func restartableGateway(t *testing.T, flag string, seed *harness.Process, upstream string) (start func(flags ...string) *harness.Process, dir string) {
 	t.Helper()
 	dir = t.TempDir()

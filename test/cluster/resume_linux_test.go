@@ -13,13 +13,13 @@ import (
 	"github.com/ringmod/ringmod/test/wan"
 )
 
-// relay is a gateway and two nodes that hold the same large zip, each at a site of
-// its own, so that what each node sends is known to the byte.
+// resumeTest is a gateway and two nodes that store the same large zip. Each has its own site, so
+// that the bytes sent by each node can be counted.
 type resumeTest struct {
 	*wan.WAN
 
 	cluster     *harness.Cluster
-	gatewaySite *wan.Site // of the gateway
+	gatewaySite *wan.Site
 	nodes       map[string]*wan.Site
 	zip         string
 	size        int64
@@ -42,10 +42,11 @@ func newResumeTest(t *testing.T, size int64, seed uint64) *resumeTest {
 	return r
 }
 
-// sent returns how many bytes a node has sent towards the gateway.
+// sent returns the number of bytes that a node has sent to the gateway.
 func (r *resumeTest) sent(name string) int64 { return r.Stats(r.nodes[name], r.gatewaySite).Bytes }
 
-// killAt kills the node that has sent at bytes more than it had.
+// killAfter kills the first node that sends more than n further bytes, and returns its name. It
+// returns "" if stop is closed first.
 func (r *resumeTest) killAfter(n int64, stop <-chan struct{}) (victim string) {
 	limits := make(map[string]int64)
 	for name := range r.nodes {
@@ -66,10 +67,10 @@ func (r *resumeTest) killAfter(n int64, stop <-chan struct{}) (victim string) {
 	}
 }
 
-// round downloads the zip and kills the node that sends it after at bytes.
+// round downloads the zip, and kills the sending node once it has sent offset bytes.
 func (r *resumeTest) round(t *testing.T, offset int64, env []string) {
 	t.Helper()
-	gateway := r.cluster.StartGateway(harness.Spec{Name: "g1", Host: r.gatewaySite, Env: env}) // a new one knows of no failures
+	gateway := r.cluster.StartGateway(harness.Spec{Name: "g1", Host: r.gatewaySite, Env: env}) // a new gateway has no record of earlier failures
 	defer gateway.Kill()
 	r.cluster.WaitConverged()
 	before := r.sent("n1") + r.sent("n2")
@@ -79,7 +80,7 @@ func (r *resumeTest) round(t *testing.T, offset int64, env []string) {
 		t.Errorf("killed after %d bytes: %v", offset, err)
 	}
 	close(stop)
-	// Headers, gossip and what was in the buffers come on top.
+	// Allow for headers, gossip and buffered data.
 	const slack = 8 << 20
 	if all := r.sent("n1") + r.sent("n2") - before; all > r.size+r.size/20+slack {
 		t.Errorf("killed after %d bytes: the nodes sent %d bytes of a zip of %d, want no byte twice", offset, all, r.size)
@@ -92,10 +93,9 @@ func (r *resumeTest) round(t *testing.T, offset int64, env []string) {
 	}
 }
 
-// TestNodeDiesWhileItSends kills the node that sends a large zip, in a long run at random
-// points: the client gets the file whole, and of the other rank the gateway asks
-// what is missing and no more.
-func TestDownloadResumesFromAnotherReplicaWhenANodeDies(t *testing.T) { //nolint:paralleltest // moves a lot of bytes
+// The node that sends a large zip is killed at a random offset. The client must get the whole file,
+// and the gateway must request only the remainder from the other replica.
+func TestDownloadResumesFromAnotherReplicaWhenANodeDies(t *testing.T) { //nolint:paralleltest // transfers a lot of data
 	rounds, size := 200, int64(50<<20)
 	seed := uint64(time.Now().UnixNano())
 	if testing.Short() {

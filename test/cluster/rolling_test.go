@@ -11,10 +11,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// TestRollingUpgrade restarts all nodes one after the other under load, each on
-// other ports than before and as soon as the one before is ready. No client notices,
-// and no object moves.
-func TestRollingRestartFailsNoRequestsAndMovesNoObjects(t *testing.T) { //nolint:paralleltest // a long one reports latencies
+// Under load, each node is restarted on new ports as soon as the previous one is ready.
+func TestRollingRestartFailsNoRequestsAndMovesNoObjects(t *testing.T) { //nolint:paralleltest // long runs report latencies
 	if testing.Short() {
 		t.Parallel()
 	}
@@ -56,7 +54,7 @@ func rollingRestart(t *testing.T, nodes int) {
 	}
 }
 
-// holders tells where each object lies.
+// holders returns the nodes that store each object.
 func holders(c *harness.Cluster, objects systest.Objects) map[string][]string {
 	all := map[string][]string{}
 	for name := range objects {

@@ -11,8 +11,8 @@ import (
 	"github.com/ringmod/ringmod/test/wan"
 )
 
-// TestCertificates runs a cluster between machines as README says, with a gateway
-// that gossips and one that must not.
+// The members use certificates from "ringmod certs". One gateway gossips, and the other uses
+// --view-from without a gossip key.
 func TestClusterServesModulesWithMutualTLS(t *testing.T) {
 	t.Parallel()
 	certs := makeCerts(t)
@@ -39,7 +39,7 @@ func TestClusterServesModulesWithMutualTLS(t *testing.T) {
 	systest.WantFetchedOnce(t, c, fake, objects)
 }
 
-// makeCerts returns a folder of certificates for the members of a cluster.
+// makeCerts returns a directory with a CA, a gossip key and certificates for n1, n2, g1 and g2.
 func makeCerts(t *testing.T) string {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "certs")
@@ -50,8 +50,6 @@ func makeCerts(t *testing.T) string {
 	return dir
 }
 
-// TestCertificateOfAnother starts members with certificates of another id and
-// another role: they are refused before they serve.
 func TestMemberExitsIfItsCertificateHasAnotherIDOrRole(t *testing.T) {
 	t.Parallel()
 	certs := makeCerts(t)

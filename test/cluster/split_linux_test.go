@@ -11,9 +11,8 @@ import (
 	"github.com/ringmod/ringmod/test/wan"
 )
 
-// TestSplitHeals cuts a region of six nodes into halves for a minute, under
-// load on both sides: no client notices, and afterwards all know each other
-// again.
+// A region of six nodes is split in half for a minute, with load on both sides. No request may
+// fail, and membership must converge afterwards.
 func TestPartitionedRegionKeepsServingAndReconverges(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes two minutes; the simulator splits in virtual time")

@@ -14,18 +14,18 @@ import (
 	"github.com/ringmod/ringmod/test/harness"
 )
 
-// arguments are what each command that asks a cluster needs beside its flags.
-var arguments = map[string][]string{ //nolint:gochecknoglobals // a table
+// arguments holds the required arguments of each command that contacts a cluster.
+var arguments = map[string][]string{ //nolint:gochecknoglobals // never modified
 	"audit": {}, "drain": {"n2"}, "explain": {"example.com/a@v1.0.0"}, "export": {"--output", os.DevNull, "example.com/a@v1.0.0"},
 	"forget": {"n3", "--force"}, "import": {os.DevNull}, "purge": {"example.com/b@v1.0.0"}, "refresh": {"example.com/a"}, "scrub": {}, "status": {},
 	"publish": {os.DevNull, published + "@v1.0.0"}, "warm": {"example.com/a@v1.0.0"},
 	"list": {}, "replicas": {}, "rules": {"check", "example.com/a@v1.0.0"}, "uses": {"example.com/a"}, "vuln": {},
 }
 
-// option is a flag as the help of a command shows it.
+// option is a flag as described in a command's help.
 type option struct {
 	short        string
-	takesValue   bool // takes one
+	takesValue   bool
 	defaultValue string
 }
 
@@ -59,7 +59,7 @@ func optionsOf(help string) map[string]option {
 	return options
 }
 
-// helpOf returns the help of all commands of a program, by name.
+// helpOf returns the flags of each of a binary's commands, by command and flag name.
 func helpOf(t *testing.T, program string) map[string]map[string]option {
 	t.Helper()
 	_, text, _ := harness.RunProgram(t, program, nil, "--help")
@@ -71,8 +71,8 @@ func helpOf(t *testing.T, program string) map[string]map[string]option {
 	return all
 }
 
-// Each command, flag and short form of the release is there, and takes the value that was its
-// default, or any where it had none.
+// Every command, flag and shorthand of the release must still exist. Each flag must accept its old
+// default, or "1" if it had none.
 func TestReleasedCommandsAndFlagsAreStillAccepted(t *testing.T) {
 	t.Parallel()
 	program := released(t)
@@ -105,7 +105,8 @@ func namesIn(help map[string]map[string]option) names {
 	return all
 }
 
-// sample is a value that the release takes, after before; "" for a flag without one.
+// sample returns prefix followed by a value that the release accepts, or "" if the flag takes no
+// value.
 func (o option) sample(prefix string) string {
 	switch {
 	case !o.takesValue:
@@ -117,8 +118,8 @@ func (o option) sample(prefix string) string {
 	}
 }
 
-// Each flag of the release has its key in the configuration file. A key that there cannot be
-// comes last: it is the one that is refused.
+// The configuration file has a key for each flag of the release, followed by an unknown key. The
+// error must name that last key, which shows that the others were accepted.
 func TestReleasedConfigurationKeysAreStillAccepted(t *testing.T) {
 	t.Parallel()
 	for command, options := range helpOf(t, released(t)) {
@@ -145,15 +146,15 @@ func TestReleasedConfigurationKeysAreStillAccepted(t *testing.T) {
 	}
 }
 
-// Each flag of the release has its environment variable. The program names the variable that
-// a misspelt one was to be, so that nothing has to be started for this.
+// The test misspells the variable of each flag of the release and looks for the correct name in the
+// "did you mean" suggestions, so that no server has to start.
 func TestReleasedEnvironmentVariablesAreStillRecognized(t *testing.T) {
 	t.Parallel()
 	unresponsive, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer unresponsive.Close() // nothing is answered there, should a command get so far
+	defer unresponsive.Close() // never responds, in case a command connects
 	for command, options := range helpOf(t, released(t)) {
 		args := append([]string{command}, arguments[command]...)
 		if _, hasAddr := options["addr"]; hasAddr {
@@ -176,7 +177,6 @@ func TestReleasedEnvironmentVariablesAreStillRecognized(t *testing.T) {
 	}
 }
 
-// A flag that is gone or has lost its short form is noticed.
 func TestHelpIsParsedAndMissingNamesAreDetected(t *testing.T) {
 	t.Parallel()
 	const help = `Words.

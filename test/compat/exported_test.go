@@ -20,9 +20,8 @@ import (
 
 const module = "github.com/ringmod/ringmod"
 
-// What programs can import of the release is there: packages, identifiers, fields and methods,
-// with their types. A type may have moved below internal/ behind an alias, for which apidiff
-// would report it.
+// Every exported package, identifier, field and method of the release must still exist with the
+// same type. Unlike apidiff, this test allows a type to move under internal/ behind an alias.
 func TestReleasedGoAPIIsStillExported(t *testing.T) {
 	t.Parallel()
 	source := filepath.Dir(released(t))
@@ -62,7 +61,7 @@ func TestPublicAPIMatchesItsListing(t *testing.T) {
 	}
 }
 
-// exportedBelow describes what the packages of the module in dir export.
+// exportedBelow returns the public API of the module in dir.
 func exportedBelow(t *testing.T, dir string) api {
 	t.Helper()
 	trackTree(t, dir)
@@ -102,11 +101,11 @@ func trackTree(t *testing.T, dir string) {
 
 func isInternal(path string) bool { return slices.Contains(strings.Split(path, "/"), "internal") }
 
-// api is what packages export, a line for each thing that users can rely on.
+// api describes a public API, with one line for each declaration that users can rely on.
 type api struct {
 	lines   names
 	implied names                      // lines that follow from other lines or from dependencies
-	aliases map[*types.TypeName]string // of types that lie below internal/
+	aliases map[*types.TypeName]string // public alias of each type declared under internal/
 }
 
 // listing omits methods promoted from other modules, which vary with the Go version, and the pointer
@@ -145,8 +144,9 @@ func describe(public []*types.Package) api {
 	return a
 }
 
-// addType adds a type with its fields and methods. Another method makes an interface
-// something else for those that implement it, but for the clients that are generated.
+// addType adds a type with its fields and methods. An interface also gets a line for its whole
+// method set, because a new method breaks implementations. Generated interfaces under proto/ are
+// exempt.
 func (a api) addType(name string, t types.Type) {
 	switch under := t.Underlying().(type) {
 	case *types.Struct:
@@ -180,8 +180,8 @@ func (a api) addType(name string, t types.Type) {
 	}
 }
 
-// text writes a type as those who import it see it: without the names of parameters, and
-// without the place of a type that lies below internal/.
+// text formats a type as importers see it, without parameter names or the package path of types
+// under internal/.
 func (a api) text(t types.Type) string {
 	switch t := types.Unalias(t).(type) {
 	case *types.Named:
@@ -236,8 +236,8 @@ func (a api) name(obj *types.TypeName) string {
 	}
 }
 
-// A type that moves below internal/ behind an alias is there; a field, a method or a parameter
-// that changes is noticed, and a method more in an interface.
+// Moving a type under internal/ behind an alias is compatible. Changing a field, method or
+// parameter, or adding an interface method, is not.
 func TestAPIComparisonAllowsAliasesAndDetectsBreakingChanges(t *testing.T) {
 	t.Parallel()
 	check := func(files ...string) names {

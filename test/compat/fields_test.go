@@ -20,14 +20,14 @@ import (
 	"github.com/ringmod/ringmod/test/harness"
 )
 
-// What scripts and dashboards read of a cluster is there: each field of --json and each metric
-// with its labels that the released program has after the same story.
+// Scripts and dashboards rely on --json fields, metrics and labels. The current binary must produce
+// all those that the release produces in the same scenario.
 func TestReleasedJSONFieldsAndMetricsStillExist(t *testing.T) {
 	t.Parallel()
 	program := released(t)
 	oldFields, oldMetrics := runScenario(t, program)
 	fields, metrics := runScenario(t, harness.Binary(t))
-	if len(fields.missing(oldFields))+len(metrics.missing(oldMetrics)) > 0 { // some are told at certain moments alone
+	if len(fields.missing(oldFields))+len(metrics.missing(oldMetrics)) > 0 { // some depend on timing, so try again
 		more, moreMetrics := runScenario(t, harness.Binary(t))
 		maps.Copy(fields, more)
 		maps.Copy(metrics, moreMetrics)
@@ -36,8 +36,9 @@ func TestReleasedJSONFieldsAndMetricsStillExist(t *testing.T) {
 	wantAll(t, "metrics", metrics, oldMetrics)
 }
 
-// story runs a cluster of a program, asks it for modules and runs each command that prints
-// JSON. It returns the fields that those have printed and the metrics of all members.
+// runScenario starts a cluster of program, requests modules, and runs each command that supports
+// --json. It returns the JSON fields that were printed and the metrics of the members still
+// running.
 func runScenario(t *testing.T, program string) (fields, metrics names) {
 	t.Helper()
 	fake := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/a", Version: "v1.0.0", Pad: 100 << 10}, upstreamtest.Module{Path: "example.com/b", Version: "v1.0.0"})
@@ -84,7 +85,7 @@ func runScenario(t *testing.T, program string) (fields, metrics names) {
 			t.Errorf("%s --json printed no JSON: %v, %q, %s", command, err, out, text)
 		}
 		maps.Copy(fields, found)
-		if command == "drain" { // its process ends soon
+		if command == "drain" { // the drained node exits soon
 			_ = c.Member(args[0]).Wait()
 		}
 	}
@@ -104,7 +105,7 @@ func runScenario(t *testing.T, program string) (fields, metrics names) {
 	return fields, metrics
 }
 
-// byHarm sorts commands so that those which need what others take away come first.
+// byRunOrder sorts commands so that export precedes import and destructive commands come last.
 func byRunOrder(a, b string) int {
 	order := []string{"export", "import", "purge", "drain", "forget"}
 	if d := slices.Index(order, a) - slices.Index(order, b); d != 0 {
@@ -113,7 +114,7 @@ func byRunOrder(a, b string) int {
 	return strings.Compare(a, b)
 }
 
-// fieldsOf returns the names of the fields of what a command has printed, each with the way to it.
+// fieldsOf returns the paths of all fields in a command's JSON output.
 func fieldsOf(command, text string) (names, error) {
 	fields := names{}
 	var collect func(path string, value any)
@@ -146,7 +147,8 @@ var (
 	label  = regexp.MustCompile(`(\w+)="(?:[^"\\]|\\.)*"`)
 )
 
-// metricsOf returns the metrics of a page, each with the names of its labels.
+// metricsOf returns the ringmod metrics in Prometheus text format, each with its sorted label
+// names.
 func metricsOf(page string) names {
 	metrics := names{}
 	for _, s := range series.FindAllStringSubmatch(page, -1) {
@@ -160,7 +162,7 @@ func metricsOf(page string) names {
 	return metrics
 }
 
-// get returns status and body of an answer.
+// get requests a target from p and returns the status and body.
 func get(t *testing.T, p *harness.Process, name string) (status int, body string) {
 	t.Helper()
 	client := *p.Client()
@@ -177,7 +179,7 @@ func get(t *testing.T, p *harness.Process, name string) (status int, body string
 	return resp.StatusCode, string(data)
 }
 
-// wantBody fails the test unless an object is answered with these bytes.
+// wantBody checks that p serves want for the target name.
 func wantBody(t *testing.T, p *harness.Process, name, want string) {
 	t.Helper()
 	if status, body := get(t, p, name); status != http.StatusOK || body != want {
@@ -185,7 +187,6 @@ func wantBody(t *testing.T, p *harness.Process, name, want string) {
 	}
 }
 
-// A field or label that is gone is noticed.
 func TestJSONFieldsAndMetricLabelsAreExtracted(t *testing.T) {
 	t.Parallel()
 	fields, err := fieldsOf("status", `{"nodes":[{"id":"n1"},{"up":true}],"well":null} {"more":1}`)

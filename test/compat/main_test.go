@@ -32,7 +32,8 @@ func TestMain(m *testing.M) {
 	os.Exit(status)
 }
 
-// released returns the path of the released program.
+// released returns the path of the latest release's binary. It skips the test if -released is not
+// set.
 func released(t *testing.T) string {
 	t.Helper()
 	if *releasedProgram == "" {
@@ -62,10 +63,10 @@ func eachReleaseFrom(t *testing.T, skip int, test func(t *testing.T, program str
 	}
 }
 
-// names are things that users refer to by name.
+// names is a set of names that users rely on, such as flags or metrics.
 type names map[string]bool
 
-// lacks returns those of the release that n does not have.
+// missing returns the sorted names that are in release but not in n.
 func (n names) missing(release names) []string {
 	var absent []string
 	for name := range release {

@@ -12,7 +12,7 @@ import (
 	"github.com/ringmod/ringmod/test/harness"
 )
 
-// library is what upstream has, and asked is what clients want of it.
+// newUpstream returns a fake upstream and a list of targets of every kind to request from it.
 func newUpstream(t *testing.T) (fake *upstreamtest.Server, targets []string) {
 	t.Helper()
 	fake = upstreamtest.New(t,
@@ -27,7 +27,7 @@ func newUpstream(t *testing.T) (fake *upstreamtest.Server, targets []string) {
 		"sumdb/"+fake.SumdbName()+"/lookup/example.com/a@v1.0.0", "sumdb/"+fake.SumdbName()+"/latest")
 }
 
-// run fails the test unless a command ends well.
+// run runs a command and fails the test unless it exits with status 0.
 func run(t *testing.T, program string, args ...string) {
 	t.Helper()
 	if status, out, text := harness.RunProgram(t, program, nil, args...); status != 0 {
@@ -35,8 +35,8 @@ func run(t *testing.T, program string, args ...string) {
 	}
 }
 
-// A data folder that the release has written is opened whole: each object and each answer
-// that changes is read back without an upstream, and what was purged stays away.
+// Every object and document in a release's data directory must be served without an upstream, and
+// purged versions must stay purged.
 func TestReleasedDataDirectoryIsFullyReadable(t *testing.T) {
 	t.Parallel()
 	eachRelease(t, dataDirectoryIsFullyReadable)
@@ -74,7 +74,6 @@ func dataDirectoryIsFullyReadable(t *testing.T, program string) {
 	}
 }
 
-// A bundle of the release is imported whole where there is no upstream.
 func TestReleasedBundleIsImportedOffline(t *testing.T) {
 	t.Parallel()
 	eachRelease(t, bundleIsImportedOffline)
@@ -97,8 +96,9 @@ func bundleIsImportedOffline(t *testing.T, program string) {
 	}
 }
 
-// files are what an operator of the release has written, by name; $DIR is their folder.
-var operatorFiles = map[string]string{ //nolint:gochecknoglobals // a constant in all but name
+// operatorFiles are configuration files written for a release, by name. $DIR stands for their
+// directory.
+var operatorFiles = map[string]string{ //nolint:gochecknoglobals // never modified
 	"tokens":      "# who may read what\nteam secret-of-the-team example.com/a\nci secret-of-ci-builds *\n",
 	"hooks":       "secret-of-the-hooks\n",
 	"credentials": "git.example.com/team/*:\n  login: bot\n  password: secret-of-the-bot\ngit.example.com/ops:\n  token: secret-of-ops\n  host: [git.example.com]\n",
@@ -120,7 +120,6 @@ log-format: json
 `,
 }
 
-// The files of an operator and of 'ringmod certs' mean what they meant.
 func TestReleasedConfigFilesAndCertificatesStillWork(t *testing.T) {
 	t.Parallel()
 	eachRelease(t, configFilesAndCertificatesStillWork)

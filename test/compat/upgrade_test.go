@@ -15,8 +15,8 @@ import (
 	"github.com/ringmod/ringmod/test/harness"
 )
 
-// balancer sends requests to gateways in turn. One that is taken out gets no new request,
-// and may still be sending what it was asked for.
+// balancer distributes requests to gateways round-robin. A removed gateway gets no new requests,
+// but may still be sending response bodies.
 type balancer struct {
 	mu       sync.RWMutex
 	gateways []*harness.Process
@@ -36,7 +36,7 @@ func (b *balancer) set(gateways ...*harness.Process) {
 	b.gateways = gateways
 }
 
-// traffic is clients that read objects until the test stops them.
+// traffic is a group of clients that read objects until they are stopped.
 type traffic struct {
 	to        balancer
 	want      map[string][]byte
@@ -50,7 +50,7 @@ func (tr *traffic) start(t *testing.T, clients int) {
 	for range clients {
 		tr.clients.Go(func() {
 			for !tr.stopping.Load() {
-				for name, want := range tr.want { // in another order each time
+				for name, want := range tr.want { // in random order
 					if err := tr.to.read(name, want); err != nil {
 						t.Errorf("%s %v", time.Now().Format("15:04:05.000"), err)
 						return
@@ -68,7 +68,7 @@ func (tr *traffic) stop() {
 	tr.clients.Wait()
 }
 
-// more waits until 200 requests more have been answered.
+// more waits for 200 more requests to succeed.
 func (tr *traffic) more(t *testing.T) {
 	t.Helper()
 	const n = 200
@@ -80,7 +80,7 @@ func (tr *traffic) more(t *testing.T) {
 	}
 }
 
-// read returns an error unless an object is answered with these bytes.
+// read requests the target name and returns an error unless the body is want.
 func (b *balancer) read(name string, want []byte) error {
 	resp, err := b.get(name)
 	if err != nil {
@@ -94,8 +94,8 @@ func (b *balancer) read(name string, want []byte) error {
 	return nil
 }
 
-// A cluster of the release is upgraded node by node and gateway by gateway while clients
-// read. No request fails, and upstream is not asked for what the cluster has.
+// The nodes and gateways of a released cluster are upgraded one at a time while clients read. No
+// request may fail or reach upstream.
 func TestClusterIsUpgradedUnderLoad(t *testing.T) {
 	t.Parallel()
 	program := released(t)
@@ -106,7 +106,7 @@ func TestClusterIsUpgradedUnderLoad(t *testing.T) {
 		c.StartNode(harness.Spec{Name: name, Program: program})
 	}
 	for _, name := range gateways {
-		c.StartGateway(harness.Spec{Name: name, Program: program, Env: []string{"TMPDIR=/nonexistent"}}) // no spool: nodes are asked
+		c.StartGateway(harness.Spec{Name: name, Program: program, Env: []string{"TMPDIR=/nonexistent"}}) // disables the spool, so that zip requests reach the nodes
 	}
 	c.WaitConverged()
 	load := &traffic{want: map[string][]byte{}}

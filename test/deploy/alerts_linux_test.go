@@ -21,7 +21,7 @@ import (
 	"github.com/ringmod/ringmod/test/wan"
 )
 
-// TestEachAlertIsBroughtAbout looks for the rules in the tests below.
+// This test searches the source of this file for a call that waits for each alert to fire.
 func TestEveryAlertHasATestThatFiresIt(t *testing.T) {
 	t.Parallel()
 	tests := readText(t, "alerts_linux_test.go")
@@ -32,7 +32,6 @@ func TestEveryAlertHasATestThatFiresIt(t *testing.T) {
 	}
 }
 
-// TestAlertsFire brings about what the alert rules are for, one after the other.
 func TestClusterFailuresFireTheirAlerts(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
@@ -131,7 +130,7 @@ func hasVersionInUse(gateway *harness.Process) error {
 	return errors.New("no version is in use")
 }
 
-// TestAlertOfLostModules lets the only copy of modules rot that upstream does not have any more.
+// The test corrupts the only copy of a module that upstream no longer has.
 func TestAlertFiresWhenModulesCannotBeRepaired(t *testing.T) {
 	t.Parallel()
 	harness.NeedPrometheus(t)
@@ -149,7 +148,7 @@ func TestAlertFiresWhenModulesCannotBeRepaired(t *testing.T) {
 	w.fires("RingmodModulesLost", "instance", "n1")
 }
 
-// TestAlertsOfRegions cuts the line between two regions, one of which has the Prometheus.
+// Prometheus runs in the first of the two regions.
 func TestRegionAlertFiresDuringAPartitionAndClearsAfterward(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {

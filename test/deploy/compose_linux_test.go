@@ -14,7 +14,7 @@ import (
 	"github.com/ringmod/ringmod/test/harness"
 )
 
-// composeService is what the test wants to know of one in deploy/compose.yaml.
+// composeService holds the relevant fields of a service in deploy/compose.yaml.
 type composeService struct {
 	Command     []string
 	Environment map[string]string
@@ -23,8 +23,8 @@ type composeService struct {
 	Grace       time.Duration `yaml:"stop_grace_period"`
 }
 
-// TestComposeRuns starts the services of deploy/compose.yaml. The nodes find each other, a developer builds by way of
-// the port that is open to them, and Prometheus sees all.
+// The test starts the services of deploy/compose.yaml, builds through the gateway's published port,
+// and checks that Prometheus scrapes every member.
 func TestComposeServicesFormAWorkingCluster(t *testing.T) {
 	t.Parallel()
 	harness.NeedPrometheus(t)
@@ -44,7 +44,7 @@ func TestComposeServicesFormAWorkingCluster(t *testing.T) {
 	d.runOn("berlin developer", "go env -w GOPROXY=http://gateway:"+port)
 	d.build("berlin", "first")
 	d.wantFetches("first", 1)
-	// What 'docker compose exec n1 ringmod status' does.
+	// This is the equivalent of 'docker compose exec n1 ringmod status'.
 	d.runOn("n1 node", "RINGMOD_ADDR="+file.Services["n1"].Environment["RINGMOD_ADDR"]+" ringmod status")
 
 	from, to, _ := strings.Cut(strings.TrimSuffix(file.Services["prometheus"].Volumes[0], ":ro"), ":")

@@ -15,38 +15,39 @@ import (
 	"github.com/ringmod/ringmod/test/harness"
 )
 
-// container is a ringmod as a file of deploy/ starts it.
+// container describes a ringmod process that a file in deploy/ defines.
 type container struct {
-	name    string // also of its machine
+	name    string // also its host name
 	addr    string
-	names   []string // more of them that lead to it
+	names   []string // additional host names that resolve to it
 	args    []string
 	env     []string
-	envFrom []string       // sources whose files are variables
-	mounts  []mount        // below /etc and /var/lib
+	envFrom []string       // Secrets whose keys become environment variables
+	mounts  []mount        // under /etc and /var/lib
 	ports   map[string]int // by name
-	probes  []string       // paths at the port admin
+	probes  []string       // paths on the admin port
 	grace   time.Duration  // from SIGTERM to SIGKILL
 }
 
-// mount is a folder with files of a source, or one to write to where it has none.
+// mount is a directory with the files of source, a Secret. If source is empty, it is an empty
+// writable directory.
 type mount struct {
 	path, source string
-	files        [][2]string // names in the source and here; nil: all of them
+	files        [][2]string // pairs of source and destination names; if nil, all files
 }
 
-// machine returns the name of the machine of a container.
+// machine returns the container's key in guide.machines.
 func (c container) machine() string { return c.name + " " + c.args[0] }
 
-// deployment is what a file of deploy/ starts, each process at an address of its own.
+// deployment runs the containers of a file in deploy/, each at its own address.
 type deployment struct {
 	*guide
 
 	containers []container
-	sources    string // a folder with a folder for each source
+	sources    string // directory with a subdirectory for each Secret
 }
 
-// newDeployment makes the machines, and has names lead to them.
+// newDeployment creates a machine for each container and adds their names to every /etc/hosts.
 func newDeployment(t *testing.T, containers []container) *deployment {
 	t.Helper()
 	var members []member
@@ -63,7 +64,8 @@ func newDeployment(t *testing.T, containers []container) *deployment {
 	return d
 }
 
-// run starts all containers and waits until each knows all nodes, and all is well.
+// run starts all containers and waits until their probes succeed and every node reports a healthy,
+// complete cluster.
 func (d *deployment) run() {
 	d.t.Helper()
 	for _, c := range d.containers {
@@ -71,7 +73,8 @@ func (d *deployment) run() {
 			d.t.Errorf("%s is killed %v after SIGTERM, want %v or more", c.name, c.grace, daemon.StopTime)
 		}
 		d.runOn(c.machine(), `install "$PROGRAM" /usr/local/bin/ringmod`+"\n"+d.install(c))
-		// What has no --upstream asks its go command, which is to name the one of the test and no host outside.
+		// Without --upstream, ringmod uses the go command's GOPROXY. Set it so that no external
+		// host is contacted.
 		env := slices.Concat([]string{"GOPROXY=https://mirror.example.com"}, c.env, d.variables(c))
 		p := d.machines[c.machine()].StartContainer(env, c.args...)
 		d.checkPorts(c, p)
@@ -86,7 +89,7 @@ func (d *deployment) run() {
 	}
 }
 
-// install returns the commands that make the folders of a container.
+// install returns a script that creates the container's mounts.
 func (d *deployment) install(c container) (script string) {
 	for _, m := range c.mounts {
 		script += "install -d -o 65534 -g 65534 " + m.path + "\n"
@@ -111,7 +114,7 @@ func (d *deployment) variables(c container) (env []string) {
 	return env
 }
 
-// listens compares the ports of a container with those that its process has open to others.
+// checkPorts checks that p listens on exactly the ports that c declares.
 func (d *deployment) checkPorts(c container, p *harness.Process) {
 	d.t.Helper()
 	for name, addr := range map[string]string{"http": p.HTTP, "grpc": p.GRPC, "gossip": p.Gossip, "admin": p.Admin} {
@@ -121,7 +124,7 @@ func (d *deployment) checkPorts(c container, p *harness.Process) {
 	}
 }
 
-// probe asks a container as a kubelet does.
+// probe sends an HTTP probe to a container, like a kubelet.
 func (d *deployment) probe(c container, path string) error {
 	client := http.Client{Transport: &http.Transport{DialContext: d.machines[c.machine()].Dial, DisableKeepAlives: true}}
 	req, err := http.NewRequestWithContext(d.t.Context(), http.MethodGet, fmt.Sprintf("http://%s:%d%s", c.addr, c.ports["admin"], path), nil)
@@ -139,7 +142,8 @@ func (d *deployment) probe(c container, path string) error {
 	return nil
 }
 
-// knowsAll asks a node by its own certificate.
+// checkStatus runs ringmod status with the node's own certificate. It returns an error unless the
+// status is ok and lists every node.
 func (d *deployment) checkStatus(c container) error {
 	command := fmt.Sprintf("ringmod status --addr %s:%d", c.addr, c.ports["grpc"])
 	for _, arg := range c.args {
@@ -162,7 +166,7 @@ func (d *deployment) checkStatus(c container) error {
 	return nil
 }
 
-// makeSource writes a file of a source.
+// writeSecret writes one file of the Secret named source.
 func (d *deployment) writeSecret(source, name, text string) {
 	d.t.Helper()
 	file := filepath.Join(d.sources, source, name)

@@ -20,25 +20,26 @@ import (
 	"github.com/ringmod/ringmod/test/wan"
 )
 
-// guide is a page of docs/ with all machines that it names at their addresses, a developer in
-// each of two offices, the first of which also operates the cluster, and the upstream.
+// guide runs the commands of a page in docs/ on simulated machines: one for each cluster member,
+// one for the upstream, and a developer's machine in each of two offices. The Berlin developer is
+// also the cluster's operator.
 type guide struct {
 	*wan.WAN
 
 	t        *testing.T
 	fake     *upstreamtest.Server
 	machines map[string]*harness.Machine
-	members  []member // as the page's table has them
+	members  []member // from the page's table, or passed to newGuide
 	page     string
 }
 
-// member is a row of the table of machines.
+// member is a row in a page's table of machines.
 type member struct{ role, name, region, addr string }
 
-// guideUpstream is the upstream of the page, which has an address that no machine of it has.
+// guideUpstream is the address of the fake upstream. No machine in the manual uses it.
 const guideUpstream = "198.18.0.1"
 
-// newGuide makes the machines of a page. members are nil where the page has a table of them.
+// newGuide creates the machines for a page. members may be nil if the page has a table of them.
 func newGuide(t *testing.T, page string, members []member) *guide {
 	t.Helper()
 	if _, err := exec.LookPath("nft"); err != nil && os.Getenv("CI") != "true" {
@@ -81,7 +82,8 @@ func readPage(t *testing.T, name string) string {
 	return string(text)
 }
 
-// serveUpstream serves https://mirror.example.com, and returns its authority.
+// serveUpstream serves https://mirror.example.com and returns the PEM certificate that clients must
+// trust.
 func (g *guide) serveUpstream() string {
 	g.t.Helper()
 	l, err := g.Sites[2].ListenOn(g.t.Context(), 443)
@@ -97,7 +99,8 @@ func (g *guide) serveUpstream() string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))
 }
 
-// follow runs each block of a page where it says.
+// follow runs each shell block of page that has a "run by" marker, on the machines that the marker
+// names.
 func (g *guide) follow(page string) {
 	g.t.Helper()
 	block := regexp.MustCompile("(?ms)^<!-- run by Test\\w+ at (\\w+) -->\n```sh\n(.*?)^```$")
@@ -113,7 +116,7 @@ func (g *guide) follow(page string) {
 	}
 }
 
-// at runs text on a machine.
+// runOn runs a script on the named machine and returns its output. It fails the test on error.
 func (g *guide) runOn(name, text string) string {
 	g.t.Helper()
 	out, err := g.machines[name].Run(text)
@@ -123,8 +126,9 @@ func (g *guide) runOn(name, text string) string {
 	return out
 }
 
-// atMembers runs a block on all machines of a role, or on all. Its first line is that of one of
-// them, which the page has the others change.
+// runOnMembers runs a block on each member with the given role, or on every member if role is
+// "all". It replaces the block's example region, address and certificates with the member's own, as
+// the reader is told to do.
 func (g *guide) runOnMembers(role, text string) {
 	g.t.Helper()
 	for _, m := range g.members {
@@ -146,8 +150,8 @@ func (g *guide) runOnMembers(role, text string) {
 	}
 }
 
-// build builds a program that needs this module, as a developer of an office does whose machine
-// has no modules yet.
+// build builds a program that imports example.com/name on the office's developer machine, with an
+// empty module cache.
 func (g *guide) build(office, name string) {
 	g.t.Helper()
 	g.runOn(office+" developer", fmt.Sprintf(`cd "$(mktemp -d -p .)"
@@ -157,7 +161,7 @@ printf 'package main\n\nimport _ "example.com/%[1]s"\n\nfunc main() {}\n' >main.
 go build -o /dev/null .`, name))
 }
 
-// asked fails the test unless upstream was asked so many times for the zip of a module.
+// wantFetches checks that upstream received exactly want requests for the zip of a module.
 func (g *guide) wantFetches(name string, want int) {
 	g.t.Helper()
 	if got := g.fake.Count("/example.com/" + name + "/@v/v1.0.0.zip"); got != want {
@@ -191,7 +195,7 @@ func (g *guide) failovers() (n int) {
 	return n
 }
 
-// isWell returns an error unless the overall status is ok.
+// checkHealthy returns an error unless the overall status is ok.
 func (g *guide) checkHealthy() error {
 	if out := g.status(); !strings.Contains(out, "\nok ") {
 		return fmt.Errorf("status says %s", out)

@@ -17,8 +17,9 @@ import (
 	"github.com/ringmod/ringmod/node/archive/archivetest"
 )
 
-// TestManifestsRun starts the pods of each manifest with the Secrets that it needs, those of members made as
-// docs/deploy/kubernetes.md says. The pods find each other by the names of the Services, and a developer builds by way of them.
+// The test starts the pods of each manifest with the Secrets that they need, creating the members'
+// certificates as docs/deploy/kubernetes.md describes. Both the pods and a developer's build
+// connect through Service names.
 func TestKubernetesManifestsFormAWorkingCluster(t *testing.T) {
 	t.Parallel()
 	files, err := filepath.Glob("../../deploy/kubernetes/*.yaml")
@@ -43,7 +44,8 @@ func TestKubernetesManifestsFormAWorkingCluster(t *testing.T) {
 	}
 }
 
-// fakeKubectl writes Secrets into folders, as pods find them.
+// fakeKubectl defines a kubectl shell function that writes each Secret to a directory, with one
+// file per key.
 const fakeKubectl = `install -D "$PROGRAM" bin/ringmod; PATH=bin:$PATH
 kubectl() {
 	if [ "$*" = "apply -f -" ]; then return; fi
@@ -55,14 +57,14 @@ kubectl() {
 }
 `
 
-// makeSecrets makes all that the pods of a manifest mount.
+// makeSecrets creates the Secrets that the pods of a manifest use.
 func (d *deployment) makeSecrets(all manifest) {
 	d.t.Helper()
 	script := fakeKubectl
 	for _, line := range regexp.MustCompile(`(?m)^(ringmod certs .* --operator me|secret.*)$`).FindAllString(d.page, -1) {
 		script += line + "\n"
 	}
-	for _, o := range all { // what cert-manager does
+	for _, o := range all { // imitate cert-manager
 		for _, uri := range o.Spec.URIs {
 			id := strings.Split(strings.TrimPrefix(uri, "spiffe://"), "/")
 			script += fmt.Sprintf("ringmod certs certs --cluster %s --%s %s\n", id[0], id[1], id[2])
@@ -80,7 +82,8 @@ func (d *deployment) makeSecrets(all manifest) {
 	}
 }
 
-// bucket serves an S3 server beside the upstream, and returns the variables that lead to it.
+// startBucket starts an S3 server at the upstream's site and returns the environment variables for
+// accessing it.
 func (d *deployment) startBucket() []string {
 	d.t.Helper()
 	l, err := d.Sites[2].ListenOn(d.t.Context(), 9000)
@@ -95,10 +98,10 @@ func (d *deployment) startBucket() []string {
 	return s.Environ()
 }
 
-// manifest is a file of deploy/kubernetes.
+// manifest is a file in deploy/kubernetes.
 type manifest []object
 
-// object is what the tests want to know of anything in it.
+// object holds the relevant fields of any Kubernetes object in a manifest.
 type object struct {
 	Kind     string
 	Metadata struct{ Name string }
@@ -109,7 +112,7 @@ type object struct {
 			Metadata struct{ Labels map[string]string }
 			Spec     podSpec
 		}
-		URIs       []string `yaml:"uris"` // of a Certificate
+		URIs       []string `yaml:"uris"` // set in a cert-manager Certificate
 		SecretName string   `yaml:"secretName"`
 	}
 }
@@ -178,7 +181,8 @@ func readManifest(t *testing.T, file string) (all manifest) {
 	}
 }
 
-// containers returns those of all pods. The names that lead to them are those of the Services that select them.
+// containers returns the container of each pod. Its additional host names are the Services that
+// select it.
 func (all manifest) containers() (containers []container) {
 	for _, o := range all {
 		for i := range o.Spec.Replicas {
@@ -203,7 +207,8 @@ func selects(selector map[string]any, labels map[string]string) bool {
 	return len(selector) > 0
 }
 
-// container returns the one of a pod with this name and address.
+// container returns the first container of o's pod template, for a pod with the given name and
+// address.
 func (o object) container(name, addr string) container {
 	spec := o.Spec.Template.Spec
 	first := spec.Containers[0]
@@ -232,7 +237,7 @@ func (o object) container(name, addr string) container {
 	return c
 }
 
-// mounts returns what a volume brings to a path.
+// mounts returns the mounts that result from mounting the named volume at path.
 func (spec podSpec) mounts(volume, path string) (all []mount) {
 	for _, v := range spec.Volumes {
 		if v.Name != volume {
@@ -250,5 +255,5 @@ func (spec podSpec) mounts(volume, path string) (all []mount) {
 		}
 		return all
 	}
-	return []mount{{path: path}} // a claim
+	return []mount{{path: path}} // a persistent volume claim
 }

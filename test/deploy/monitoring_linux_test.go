@@ -24,25 +24,25 @@ const (
 	dashboardFile = "../../deploy/grafana/ringmod.json"
 )
 
-// watched is a cluster that a Prometheus watches.
+// monitoredCluster is a cluster and the Prometheus that scrapes it.
 type monitoredCluster struct {
 	*harness.Prometheus
 
 	t        *testing.T
 	fake     *upstreamtest.Server
 	gateways []*harness.Process
-	versions int // versions of example.com/used
+	versions int // number of versions of example.com/used added so far
 }
 
-// watch has a Prometheus watch a cluster by the alert rules without their patience: they fire
-// as soon as a cause is seen.
+// watch starts a Prometheus for the cluster. It removes the "for" clauses from the alert rules, so
+// that alerts fire immediately.
 func watch(t *testing.T, c *harness.Cluster, host harness.Host, fake *upstreamtest.Server, gateways ...*harness.Process) *monitoredCluster {
 	t.Helper()
 	rules := regexp.MustCompile(`(?m)^ +for: .*\n`).ReplaceAllString(readText(t, rulesFile), "")
 	return &monitoredCluster{Prometheus: c.StartPrometheus(host, rules), t: t, fake: fake, gateways: gateways}
 }
 
-// use asks each gateway for a new version, and for the one before.
+// sendTraffic publishes a new version and requests it and the previous one from each gateway.
 func (w *monitoredCluster) sendTraffic() (failed error) {
 	w.versions++
 	w.fake.Add(upstreamtest.Module{Path: "example.com/used", Version: fmt.Sprintf("v1.0.%d", w.versions)})
@@ -68,7 +68,7 @@ func getOK(gateway *harness.Process, name string) error {
 	return nil
 }
 
-// yields waits until an expression has results, each a number with these labels.
+// awaitData sends traffic until expr has results, none of which is NaN or lacks one of labels.
 func (w *monitoredCluster) awaitData(what, expr string, labels ...string) {
 	w.t.Helper()
 	w.Eventually(what+" to have data", func() error {
@@ -94,7 +94,6 @@ func (w *monitoredCluster) awaitData(what, expr string, labels ...string) {
 	})
 }
 
-// silent waits until no alert is active.
 func (w *monitoredCluster) awaitNoAlerts(when string) {
 	w.t.Helper()
 	w.Eventually("no alert "+when, func() error {
@@ -106,7 +105,8 @@ func (w *monitoredCluster) awaitNoAlerts(when string) {
 	})
 }
 
-// fires waits until an alert fires that has this label, while developers use the cluster.
+// fires sends traffic until the named alert fires with the given label value.
+// TestEveryAlertHasATestThatFiresIt searches the source for its calls.
 func (w *monitoredCluster) fires(name, label, value string) {
 	w.t.Helper()
 	w.Eventually(name, func() error {
@@ -131,9 +131,9 @@ func readText(t *testing.T, file string) string {
 	return string(text)
 }
 
-// TestMonitoringHasData runs each expression of the dashboard, and what each alert rule reads,
-// on a cluster that is used: a misspelt metric, label or value yields nothing. Then it upgrades
-// the cluster, during which no alert lasts longer than a node is away.
+// The test evaluates every dashboard expression, and every series that an alert rule reads, on a
+// cluster with traffic. A misspelled metric, label or value returns no data. It then restarts each
+// node and checks that all alerts clear.
 func TestDashboardAndAlertQueriesReturnData(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t)
@@ -168,8 +168,8 @@ func TestDashboardAndAlertQueriesReturnData(t *testing.T) {
 	w.awaitNoAlerts("after the upgrade")
 }
 
-// TestPrometheusTakesWhatDocsSay has Prometheus check the configurations in the page, with the
-// rules. Debian's is built without Kubernetes, so that its pods are taken out.
+// The test removes the Kubernetes service discovery settings, because Debian builds Prometheus
+// without support for them.
 func TestDocumentedPrometheusConfigsAreValid(t *testing.T) {
 	t.Parallel()
 	harness.NeedPrometheus(t)
@@ -191,7 +191,7 @@ func TestDocumentedPrometheusConfigsAreValid(t *testing.T) {
 	}
 }
 
-// dashboard is what a test reads of Grafana's.
+// dashboard holds the relevant fields of a Grafana dashboard.
 type dashboard struct {
 	Panels []struct {
 		Title   string
@@ -209,12 +209,12 @@ func readDashboard(t *testing.T) (d dashboard) {
 	return d
 }
 
-// filled is the expression with what Grafana puts in for all regions and nodes.
+// expanded returns the expression with Grafana's variables replaced, selecting all nodes.
 func (p panelTarget) expanded() string {
 	return strings.NewReplacer("$__rate_interval", "1m", "$node", ".+").Replace(p.Expr)
 }
 
-// labels are those that the legend names.
+// labels returns the label names that the legend uses.
 func (p panelTarget) labels() (names []string) {
 	for _, m := range regexp.MustCompile(`\{\{(.*?)\}\}`).FindAllStringSubmatch(p.LegendFormat, -1) {
 		names = append(names, m[1])

@@ -9,8 +9,8 @@ import (
 	"github.com/ringmod/ringmod/test/wan"
 )
 
-// TestOffices does what docs/deploy/multi-region.md says at the places where it says so, and then holds the
-// page to its promises.
+// TestOffices runs the commands of docs/deploy/multi-region.md and then checks the guarantees that
+// the page makes.
 func TestOffices(t *testing.T) {
 	t.Parallel()
 	g := newGuide(t, "deploy/multi-region.md", nil)
@@ -24,7 +24,8 @@ func TestOffices(t *testing.T) {
 	g.closePorts()
 }
 
-// TestOperations does what docs/deploy/systemd.md says of systemd, and builds by way of what it has set up.
+// TestOperations runs the commands of docs/deploy/systemd.md and builds through the resulting
+// cluster.
 func TestOperations(t *testing.T) {
 	t.Parallel()
 	g := newGuide(t, "deploy/systemd.md", []member{
@@ -40,7 +41,7 @@ func TestOperations(t *testing.T) {
 	g.build("berlin", "during")
 }
 
-// installByHand does what docs/deploy/systemd.md says in place of a package.
+// installManually runs the commands in docs/deploy/systemd.md for installing without a package.
 func (g *guide) installManually() {
 	g.t.Helper()
 	block := regexp.MustCompile("(?s)```sh\n(id -u ringmod .*?)```").FindStringSubmatch(readPage(g.t, "deploy/systemd.md"))
@@ -51,7 +52,7 @@ func (g *guide) installManually() {
 	g.runOnMembers("all", block[1])
 }
 
-// addSecrets does what docs/guides/private-modules.md says of systemd.
+// addSecrets runs the systemd instructions in docs/guides/private-modules.md.
 func (g *guide) addSecrets() {
 	g.t.Helper()
 	page := readPage(g.t, "guides/private-modules.md")
@@ -61,15 +62,16 @@ func (g *guide) addSecrets() {
 	g.follow(page)
 }
 
-// newModule has both offices build with what no node holds: it crosses the upstream's line once.
-// It returns the number of upstream requests, which later steps must not increase.
+// buildUncachedModule builds with an uncached module in both offices and checks that it is fetched
+// only once. It returns the number of upstream requests, which later steps must not increase.
 func (g *guide) buildUncachedModule() (fetches int) {
 	g.build("berlin", "first")
 	g.build("lisbon", "first")
 	return g.fetchedOnce("first")
 }
 
-// cutLine has both offices go on alone, with what they had and with what is new.
+// partitionOffices checks that both offices can build with cached and new modules while the link
+// between them is down.
 func (g *guide) partitionOffices(fetches int) {
 	berlin, lisbon := g.office("berlin"), g.office("lisbon")
 	g.SetBoth(berlin, lisbon, wan.Path{Cut: wan.Everything})
@@ -83,18 +85,19 @@ func (g *guide) partitionOffices(fetches int) {
 	g.eventually("a healthy cluster after the partition", g.checkHealthy)
 }
 
-// office returns the places of an office.
+// office returns the WAN sites of an office's machines.
 func (g *guide) office(name string) []*wan.Site {
-	sites := []*wan.Site{g.machines[name+" developer"].Host.(*wan.Site)} //nolint:forcetypeassert // made in newOffices
+	sites := []*wan.Site{g.machines[name+" developer"].Host.(*wan.Site)} //nolint:forcetypeassert // newGuide uses only sites as hosts
 	for _, m := range g.members {
 		if m.region == name {
-			sites = append(sites, g.machines[m.name+" "+m.role].Host.(*wan.Site)) //nolint:forcetypeassert // as above
+			sites = append(sites, g.machines[m.name+" "+m.role].Host.(*wan.Site)) //nolint:forcetypeassert // newGuide uses only sites as hosts
 		}
 	}
 	return sites
 }
 
-// loseNodes stops the nodes of one office, then those of the other one, and starts them again.
+// loseNodes checks that builds succeed after one office's nodes stop, and after all nodes stop. It
+// then restarts them.
 func (g *guide) loseNodes(fetches int) {
 	g.stop("lisbon")
 	g.build("lisbon", "first")
@@ -118,14 +121,16 @@ func (g *guide) stop(region string) {
 	}
 }
 
-// loseGateway has an office go on by way of the other one's gateway.
+// loseGateway checks that an office can build through the other office's gateway when its own is
+// down.
 func (g *guide) loseGateway() {
 	g.machines["berlin gateway"].Units["ringmod-gateway"].Stop()
 	g.build("berlin", "first")
 	g.machines["berlin gateway"].StartUnit("ringmod-gateway")
 }
 
-// closePorts closes each port of one node that others need: status or the log tells.
+// closePorts blocks each cluster port of one node in turn, and checks that the status or a log
+// reports the problem.
 func (g *guide) closePorts() {
 	for _, port := range []string{"tcp dport 8082", "udp dport 8083", "tcp dport 8083"} {
 		g.runOn("l2 node", "nft insert rule inet ringmod input "+port+" drop")
@@ -140,7 +145,7 @@ func (g *guide) closePorts() {
 	}
 }
 
-// logged tells whether a member that has not been restarted has logged it.
+// logged reports whether the log of any member's current process matches pattern.
 func (g *guide) logged(pattern *regexp.Regexp) bool {
 	for _, m := range g.members {
 		for _, unit := range g.machines[m.name+" "+m.role].Units {

@@ -15,17 +15,18 @@ import (
 	"github.com/ringmod/ringmod/test/wan"
 )
 
-// piece is what a CI system or BuildKit makes of a block of docs/clients.md.
+// snippet is the environment and commands that a CI system or BuildKit derives from a code block in
+// docs/clients.md.
 type snippet struct {
 	env    map[string]string
 	script []string
 }
 
-// ciToken opens the gateway, and is the secret of all pieces.
+// ciToken grants access to the gateway. Every snippet uses it as its secret.
 const ciToken = "ci-JX2wq5bTdcqHmS"
 
-// TestPiecesForCIBuild runs the commands of each piece on a machine without modules, by way of a gateway at
-// https://go.example.com that wants a token.
+// The test runs each snippet with an empty module cache, against a gateway at
+// https://go.example.com that requires a token.
 func TestDocumentedCISnippetsBuildThroughAGateway(t *testing.T) {
 	t.Parallel()
 	g := newGuide(t, "clients.md", []member{{"serve", "ringmod", "", "192.0.2.1"}})
@@ -34,7 +35,7 @@ func TestDocumentedCISnippetsBuildThroughAGateway(t *testing.T) {
 		"echo 'ci "+ciToken+" *' >/etc/tokens; chown 65534 /etc/tokens; chmod 600 /etc/tokens")
 	gateway.StartContainer(nil, "serve", "--http-addr=192.0.2.1:8080", "--data-dir=/var/lib/ringmod", "--upstream=https://mirror.example.com",
 		"--auth-file=/etc/tokens", "--public-url=https://go.example.com")
-	terminateTLS(t, gateway.Host.(*wan.Site)) //nolint:forcetypeassert // made in newGuide
+	terminateTLS(t, gateway.Host.(*wan.Site)) //nolint:forcetypeassert // newGuide uses only sites as hosts
 	g.runOn("berlin developer", "echo 192.0.2.1 go.example.com >>/etc/hosts")
 
 	page := strings.NewReplacer("${{ secrets.RINGMOD_TOKEN }}", ciToken).Replace(g.page)
@@ -54,7 +55,7 @@ func TestDocumentedCISnippetsBuildThroughAGateway(t *testing.T) {
 	g.wantFetches("first", 1)
 }
 
-// endTLS stands in for an ingress before the gateway of a place.
+// terminateTLS starts a reverse proxy at site that acts as an ingress for the gateway.
 func terminateTLS(t *testing.T, site *wan.Site) {
 	t.Helper()
 	l, err := site.ListenOn(t.Context(), 443)
@@ -119,7 +120,8 @@ func gitLabSnippet(t *testing.T, page string) snippet {
 	return snippet{file.Test.Variables, file.Test.Script}
 }
 
-// buildKit has the netrc file where the mount of the secret has it, and the arguments of 'docker build'.
+// buildKitSnippet imitates 'docker build': it writes ~/.netrc in place of the secret mount, and
+// sets the build arguments as environment variables.
 func buildKitSnippet(page string) snippet {
 	p := snippet{env: map[string]string{}, script: []string{"echo 'machine go.example.com login token password " + ciToken + "' >~/.netrc"}}
 	for _, m := range regexp.MustCompile(`--build-arg (\w+)=(\S+)`).FindAllStringSubmatch(page, -1) {

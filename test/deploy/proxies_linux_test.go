@@ -15,8 +15,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// TestPiecesForReverseProxiesKeepOldURLs runs the proxies of docs/deploy/migration.md before a gateway, and asks it as
-// jobs asked the proxy that was there.
+// The test runs the reverse proxy configurations of docs/deploy/migration.md in front of a gateway,
+// and downloads using the URL and credentials of the previous module proxy.
 func TestDocumentedReverseProxiesKeepOldURLsWorking(t *testing.T) {
 	t.Parallel()
 	page, err := os.ReadFile("../../docs/deploy/migration.md")
@@ -25,7 +25,7 @@ func TestDocumentedReverseProxiesKeepOldURLsWorking(t *testing.T) {
 	}
 	for _, proxy := range []struct {
 		title, program string
-		config         string // around the piece
+		config         string // complete configuration; PIECE stands for the documented block
 		args           []string
 	}{
 		{"nginx", "nginx", "daemon off; pid DIR/pid; events {}\nhttp {\naccess_log off; client_body_temp_path DIR/body; proxy_temp_path DIR/proxy;\n" +
@@ -62,7 +62,8 @@ func TestDocumentedReverseProxiesKeepOldURLsWorking(t *testing.T) {
 	}
 }
 
-// lookForServer also looks where Debian puts servers, which not every PATH has.
+// lookForServer is like exec.LookPath, but also tries /usr/sbin, where Debian installs servers and
+// which may not be in PATH.
 func lookForServer(name string) (string, error) {
 	if path, err := exec.LookPath(name); err == nil {
 		return path, nil
@@ -70,7 +71,7 @@ func lookForServer(name string) (string, error) {
 	return exec.LookPath("/usr/sbin/" + name)
 }
 
-// joined writes a certificate and its key into one file.
+// combinePEM writes a certificate and its key to one file and returns its path.
 func combinePEM(t *testing.T, cert, key string) string {
 	t.Helper()
 	first, err := os.ReadFile(cert)
@@ -82,7 +83,8 @@ func combinePEM(t *testing.T, cert, key string) string {
 	return name
 }
 
-// startProxy runs a server until the test ends, and returns when it listens.
+// startProxy starts a server and waits until it listens on addr. The server is stopped when the
+// test ends.
 func startProxy(t *testing.T, addr, program string, args ...string) {
 	t.Helper()
 	var out bytes.Buffer

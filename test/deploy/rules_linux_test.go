@@ -9,8 +9,8 @@ import (
 	"github.com/ringmod/ringmod/test/harness"
 )
 
-// TestUpstreamAlertIsOfWhatHurts has an upstream down for an hour beside the host of a repository: it is a page
-// where developers get errors, in the name of the upstream alone, and a ticket in any case.
+// An upstream and a repository host are both down for over an hour. That always opens a ticket. It
+// pages only if clients get errors, and the page names only the upstream.
 func TestUpstreamOutagePagesOnlyIfClientsGetErrors(t *testing.T) {
 	t.Parallel()
 	harness.NeedPrometheus(t)
@@ -31,7 +31,7 @@ tests:
           - {labels: '{alertname="RingmodUpstreamDown",host="mods.example.org"}', value: 1}
           - {labels: '{alertname="RingmodDegraded",reason="upstream-down"}', value: 1}`,
 		"0x90": `
-          - {labels: '{alertname="RingmodDegraded",reason="upstream-down"}', value: 1}`, // another upstream serves
+          - {labels: '{alertname="RingmodDegraded",reason="upstream-down"}', value: 1}`, // a fallback upstream serves the clients
 	} {
 		text := down + `
       - {series: 'ringmod_http_requests_total{instance="g1",kind="zip",status="502"}', values: '` + errorSeries + `'}

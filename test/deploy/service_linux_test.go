@@ -9,7 +9,7 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// TestRestartedServiceRefusesNoClient restarts a service under clients that connect anew for each request.
+// The clients open a new connection for each request.
 func TestRestartedServiceRefusesNoClient(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0"})
@@ -18,7 +18,7 @@ func TestRestartedServiceRefusesNoClient(t *testing.T) {
 		return s.Start(nil, harness.Binary(t), "serve", "--http-addr", addr, "--grpc-addr", "127.0.0.1:0", "--gossip-addr", "127.0.0.1:0",
 			"--admin-addr", "127.0.0.1:0", "--data-dir", data, "--upstream", fake.URL, "--sumdb", "off")
 	}
-	const listenAddr = "127.0.0.77:0" // no other test takes a port there once it is free
+	const listenAddr = "127.0.0.77:0" // no other test uses this IP address, so none can take the port once it is free
 	p := start(listenAddr)
 	addr := p.HTTP
 	clients := harness.AskAnew(t, "http://"+addr+"/example.com/m/@v/v1.0.0.info")

@@ -15,9 +15,9 @@ import (
 const mainPackage = "github.com/ringmod/ringmod/cmd/ringmod"
 
 var (
-	buildOnce sync.Once //nolint:gochecknoglobals // one build for all tests of a binary
-	binary    string    //nolint:gochecknoglobals // as above
-	errBuild  error     //nolint:gochecknoglobals // as above
+	buildOnce sync.Once //nolint:gochecknoglobals // all tests in a package share one build
+	binary    string    //nolint:gochecknoglobals // set by buildOnce
+	errBuild  error     //nolint:gochecknoglobals // set by buildOnce
 )
 
 // Binary returns the path of a ringmod binary built from the current source. Test packages share one build.

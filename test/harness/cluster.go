@@ -14,48 +14,46 @@ import (
 
 // Spec describes a member of a Cluster.
 type Spec struct {
-	Name   string // node id
-	Region string // "": the default one
+	Name   string // node ID
+	Region string // empty means the default region
 	Zone   string
-	Host   Host     // nil: this machine, on loopback
-	Flags  []string // beyond those of the cluster, and over them
-	Env    []string // on top of the environment of the test
-	// Program is the ringmod to run; "": the one of this work tree.
+	Host   Host     // if nil, the member runs on loopback
+	Flags  []string // added to the cluster's flags, which they override
+	Env    []string // added to the test's environment
+	// Program is the ringmod binary to run. If empty, the one built from this work tree is used.
 	Program string
-	// ViewFrom are gRPC addresses of nodes that a gateway learns the members from.
-	// nil: by gossip.
+	// ViewFrom lists the gRPC addresses of nodes from which a gateway gets the member table. If
+	// nil, it uses gossip.
 	ViewFrom []string
 }
 
-// Cluster is a number of nodes and gateways that a test has started, each a
-// process. Its methods may be called by several goroutines, those of one
-// member by one at a time.
+// Cluster is a set of node and gateway processes started by a test. Its methods are safe for
+// concurrent use, as long as concurrent calls concern different members.
 type Cluster struct {
 	t            testing.TB
 	label        string
 	dir          string
 	spec         ring.Spec
 	flags        []string
-	frontMetrics *prometheus.Registry // by Fronts
+	frontMetrics *prometheus.Registry
 
 	mu        sync.Mutex
 	members   map[string]*clusterMember
-	order     []string    // names as they were started first
-	placement *ring.Table // by the nodes of members; nil: to be made
+	order     []string    // member names, in order of first start
+	placement *ring.Table // cached by table; nil if it must be recomputed
 }
 
 type clusterMember struct {
 	spec    Spec
-	command string // node, gateway or serve, which is both
+	command string // "node", "gateway" or "serve" (both roles)
 	process *Process
-	removed bool // is not expected back
+	removed bool // excluded from placement; see Remove
 }
 
 func (m *clusterMember) isNode() bool { return m.command != "gateway" }
 
-// NewCluster returns a cluster without members, of a name that no other has.
-// Flags are given to all members, --sumdb off unless it is among them. Objects have
-// two copies in each region.
+// NewCluster returns an empty cluster with a unique name and two replicas per region. All members
+// get flags, plus "--sumdb off" unless flags include --sumdb.
 func NewCluster(t testing.TB, flags ...string) *Cluster {
 	t.Helper()
 	if !slices.Contains(flags, "--sumdb") {
@@ -68,27 +66,26 @@ func NewCluster(t testing.TB, flags ...string) *Cluster {
 	}
 }
 
-// StartNode starts a node that joins the members which run. Its objects are in
-// DataDir.
+// StartNode starts a node that joins the running members. It stores its data in [Cluster.DataDir].
 func (c *Cluster) StartNode(s Spec) *Process {
 	c.t.Helper()
 	return c.start(&clusterMember{spec: s, command: "node"})
 }
 
-// StartGateway starts a gateway that joins the members which run.
+// StartGateway starts a gateway that joins the running members.
 func (c *Cluster) StartGateway(s Spec) *Process {
 	c.t.Helper()
 	return c.start(&clusterMember{spec: s, command: "gateway"})
 }
 
-// StartServe starts a node that is a gateway, too, and joins the members which run.
+// StartServe starts a combined node and gateway that joins the running members.
 func (c *Cluster) StartServe(s Spec) *Process {
 	c.t.Helper()
 	return c.start(&clusterMember{spec: s, command: "serve"})
 }
 
-// Restart starts a member again that has ended: with the same data, on other
-// ports. Flags come on top of those that it had.
+// Restart starts a member that has exited, with the same data and new ports. flags are appended to
+// its previous flags.
 func (c *Cluster) Restart(name string, flags ...string) *Process {
 	c.t.Helper()
 	c.mu.Lock()
@@ -98,7 +95,8 @@ func (c *Cluster) Restart(name string, flags ...string) *Process {
 	return c.start(&m)
 }
 
-// SetReplicas says how many copies objects are to have in each region from now on.
+// SetReplicas sets the number of replicas per region that [Cluster.Replicas] and [Cluster.Place]
+// assume. It does not reconfigure the members.
 func (c *Cluster) SetReplicas(n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -106,7 +104,7 @@ func (c *Cluster) SetReplicas(n int) {
 	c.placement = nil
 }
 
-// Upgrade is Restart with the ringmod of this work tree.
+// Upgrade is like [Cluster.Restart], but switches to the binary built from this work tree.
 func (c *Cluster) Upgrade(name string) *Process {
 	c.t.Helper()
 	c.mu.Lock()
@@ -135,7 +133,8 @@ func (c *Cluster) start(m *clusterMember) *Process {
 	return p
 }
 
-// Remove says that a node has left, or will not come back: it has no rank any more.
+// Remove excludes a node that has left permanently from the placement that [Cluster.Ranks]
+// computes. It does not stop the process.
 func (c *Cluster) Remove(name string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -143,7 +142,7 @@ func (c *Cluster) Remove(name string) {
 	c.placement = nil
 }
 
-// args is the command line of a member.
+// args returns the command-line arguments for m.
 func (c *Cluster) args(m *clusterMember) []string {
 	ip := "127.0.0.1"
 	if m.spec.Host != nil {
@@ -169,7 +168,7 @@ func (c *Cluster) args(m *clusterMember) []string {
 		args = append(args, "--gossip-addr", ip+":0")
 		args = append(args, c.seeds(m)...)
 	}
-	otherRoleFlag := "--vulndb" // the flag that only the other role has
+	otherRoleFlag := "--vulndb" // dropped below, because m's role does not accept it
 	if m.command == "node" {
 		otherRoleFlag = "--rules"
 	}
@@ -180,7 +179,7 @@ func (c *Cluster) args(m *clusterMember) []string {
 	return slices.Concat(args, shared, m.spec.Flags)
 }
 
-// seeds are the flags that lead a member to those that run.
+// seeds returns a --join flag for each other running member that gossips.
 func (c *Cluster) seeds(m *clusterMember) []string {
 	var flags []string
 	for _, p := range c.Running() {
@@ -194,15 +193,14 @@ func (c *Cluster) seeds(m *clusterMember) []string {
 // DataDir returns the data directory of a node or the cache directory of a gateway, started or not.
 func (c *Cluster) DataDir(name string) string { return filepath.Join(c.dir, name) }
 
-// Member returns the process of this name that was started last.
+// Member returns the most recently started process of the named member.
 func (c *Cluster) Member(name string) *Process {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.members[name].process
 }
 
-// Running returns the members that have not ended, in the order of their first
-// start. Frozen ones run.
+// Running returns the members that have not exited, including frozen ones, in order of first start.
 func (c *Cluster) Running() []*Process {
 	c.mu.Lock()
 	defer c.mu.Unlock()

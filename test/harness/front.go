@@ -14,9 +14,8 @@ import (
 	"github.com/ringmod/ringmod/node/member"
 )
 
-// Fronts makes so many gateways in this process that have neither memory nor spool, so
-// that each request goes to a node: the side of a gateway that chooses nodes, with
-// connections of its own.
+// Fronts returns n in-process cluster clients, the part of a gateway that selects nodes. Each has
+// its own connections and no memory cache or spool, so every request reaches a node.
 func (c *Cluster) Fronts(n int) []*cluster.Cluster {
 	c.t.Helper()
 	var from []string
@@ -52,7 +51,8 @@ func (c *Cluster) Fronts(n int) []*cluster.Cluster {
 	return all
 }
 
-// FrontMetric is Process.Metric for what all Fronts count of the nodes.
+// FrontMetric returns the sum of the counters whose names start with prefix, over all clients
+// created by [Cluster.Fronts].
 func (c *Cluster) FrontMetric(prefix string) (sum float64) {
 	c.t.Helper()
 	families, err := c.frontMetrics.Gather()

@@ -8,24 +8,23 @@ import (
 	"testing"
 )
 
-// Go runs the real go command as a developer would: its own module cache, no
-// settings of the machine but those given in env.
+// Go runs the real go command with its own module cache, isolated from the machine's Go settings.
 type Go struct {
-	Dir      string // working folder
+	Dir      string // working directory
 	ModCache string
 	Env      []string
 
 	t testing.TB
 }
 
-// NewGo returns a go command with an empty module cache and an empty working
-// folder; env is for example "GOPROXY=http://127.0.0.1:8080".
+// NewGo returns a go command with an empty module cache and working directory. env adds variables,
+// such as "GOPROXY=http://127.0.0.1:8080".
 func NewGo(t testing.TB, env ...string) *Go {
 	t.Helper()
 	root := t.TempDir()
 	g := &Go{Dir: filepath.Join(root, "work"), ModCache: filepath.Join(root, "mod"), t: t}
-	// The go command leaves a child behind that counts, and would write here while
-	// the folder is removed; only this file keeps it from that (x/telemetry).
+	// The go command leaves a telemetry child process behind, which could write here while the
+	// directory is being removed. Only the mode file disables it (see x/telemetry).
 	telemetry := filepath.Join(root, ".config", "go", "telemetry")
 	for _, dir := range []string{g.Dir, telemetry} {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
@@ -42,7 +41,8 @@ func NewGo(t testing.TB, env ...string) *Go {
 	return g
 }
 
-// buildCache is shared with the machine's own go command: it holds no modules.
+// buildCache returns the machine's GOCACHE. Sharing it is safe, because it contains no module
+// downloads.
 func buildCache(t testing.TB) string {
 	t.Helper()
 	out, err := exec.Command("go", "env", "GOCACHE").Output()
@@ -52,7 +52,7 @@ func buildCache(t testing.TB) string {
 	return strings.TrimSpace(string(out))
 }
 
-// Write puts a file into the working folder.
+// Write creates a file in the working directory.
 func (g *Go) Write(name, content string) {
 	g.t.Helper()
 	if err := os.WriteFile(filepath.Join(g.Dir, name), []byte(content), 0o600); err != nil {
@@ -60,7 +60,7 @@ func (g *Go) Write(name, content string) {
 	}
 }
 
-// Run executes the go command and returns what it printed, and its error.
+// Run executes the go command and returns its combined output.
 func (g *Go) Run(args ...string) (string, error) {
 	cmd := exec.CommandContext(g.t.Context(), "go", args...)
 	cmd.Dir, cmd.Env = g.Dir, g.Env

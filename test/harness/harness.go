@@ -14,24 +14,24 @@ import (
 	"time"
 )
 
-// startTimeout is how long a process may take to print its ready line. It is a
-// deadline for broken builds, not a measurement.
+// startTimeout limits how long a process may take to print its ready line or to exit. It only
+// detects hangs.
 const startTimeout = 60 * time.Second
 
-// Serve starts "ringmod serve" on free ports and waits for its ready line. The
-// test ends it.
+// Serve starts "ringmod serve" on free ports and waits for its ready line. The process is killed
+// when the test ends.
 func Serve(t testing.TB, flags ...string) *Process {
 	t.Helper()
 	return ServeEnv(t, nil, flags...)
 }
 
-// ServeEnv is Serve with env on top of the environment of the test.
+// ServeEnv is like [Serve], but adds env to the test's environment.
 func ServeEnv(t testing.TB, env []string, flags ...string) *Process {
 	t.Helper()
 	return ServeProgram(t, Binary(t), env, flags...)
 }
 
-// ServeProgram is ServeEnv with a ringmod that was built elsewhere.
+// ServeProgram is like [ServeEnv], but runs the given binary.
 func ServeProgram(t testing.TB, binary string, env []string, flags ...string) *Process {
 	t.Helper()
 	return launch(t, "serve", nil, env, append([]string{binary}, serveArgs(flags)...))
@@ -43,31 +43,31 @@ func serveArgs(flags []string) []string {
 	}, flags...)
 }
 
-// ServeFiles is Serve in a process that may have so many files open.
+// ServeFiles is like [Serve], but limits the number of open files to files.
 func ServeFiles(t testing.TB, files int, flags ...string) *Process {
 	t.Helper()
 	limited := []string{"sh", "-c", `ulimit -n "$0" && exec "$@"`, strconv.Itoa(files), Binary(t)}
 	return launch(t, "serve", nil, nil, append(limited, serveArgs(flags)...))
 }
 
-// Start runs any command that serves, with env on top of the environment of the test, and waits
-// for its ready line. The test ends it.
+// Start runs any ringmod server command, with env added to the test's environment, and waits for
+// its ready line. The process is killed when the test ends.
 func Start(t testing.TB, env []string, args ...string) *Process {
 	t.Helper()
 	return launch(t, args[0], nil, env, append([]string{Binary(t)}, args...))
 }
 
-// Dev starts "ringmod dev" on free ports, waits for its ready line, and ends it with
-// the test. Its temporary data goes below the folder tmp.
+// Dev starts "ringmod dev" on free ports, with tmp as its TMPDIR, and waits for its ready line. The
+// process is killed when the test ends.
 func Dev(t testing.TB, tmp string, flags ...string) *Process {
 	t.Helper()
 	args := append([]string{"dev", "--http-addr", "127.0.0.1:0", "--grpc-addr", "127.0.0.1:0", "--admin-addr", "127.0.0.1:0"}, flags...)
 	return launch(t, "dev", nil, []string{"TMPDIR=" + tmp}, append([]string{Binary(t)}, args...))
 }
 
-// Run executes a ringmod command that is expected to end by itself and returns
-// its exit status and what it printed. A server defaults to free ports and a temporary data
-// directory, so that it fails for the expected reason even while the developer runs one.
+// Run executes a ringmod command that is expected to exit, and returns its exit status and output.
+// Server commands default to free ports and a temporary data directory, so that they fail for the
+// expected reason even if another ringmod is running.
 func Run(t testing.TB, env []string, args ...string) (status int, stdout, stderr string) {
 	t.Helper()
 	if len(args) > 0 && slices.Contains([]string{"serve", "node", "gateway"}, args[0]) {
@@ -79,7 +79,7 @@ func Run(t testing.TB, env []string, args ...string) (status int, stdout, stderr
 	return RunProgram(t, Binary(t), env, args...)
 }
 
-// RunProgram is Run with a ringmod that was built elsewhere.
+// RunProgram is like [Run], but runs the given binary and sets no defaults for server commands.
 func RunProgram(t testing.TB, binary string, env []string, args ...string) (status int, stdout, stderr string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), startTimeout)
@@ -91,9 +91,9 @@ func RunProgram(t testing.TB, binary string, env []string, args ...string) (stat
 	return status, stdout, stderr
 }
 
-// Command executes a ringmod command that asks the process, where the process runs, until
-// ctx is done. It returns the exit status, -1 if it had none, and all that was
-// printed.
+// Command runs a ringmod admin command against p, on p's host, and kills it when ctx is done. It
+// returns the exit status and stdout followed by stderr. The status is -1 if the command was killed
+// or could not start.
 func (p *Process) Command(ctx context.Context, args ...string) (status int, text string) {
 	p.t.Helper()
 	status, stdout, stderr, err := run(ctx, Binary(p.t), p.host, nil, append(args, "--addr", p.GRPC))

@@ -7,10 +7,10 @@ import (
 	"syscall"
 )
 
-// launches are commands on their way to the thread that starts them all. The
-// kernel kills a child of that thread when the thread ends, which is when this
-// process ends, be it by a panic: a test leaves no process behind.
-var launchQueue = sync.OnceValue(func() chan<- launchRequest { //nolint:gochecknoglobals // one thread for all tests of a binary
+// launchQueue feeds the one OS thread that starts all child processes. The kernel sends Pdeathsig
+// when the parent thread exits. This thread lives exactly as long as the test binary, so no child
+// survives it, even after a panic.
+var launchQueue = sync.OnceValue(func() chan<- launchRequest { //nolint:gochecknoglobals // all tests in a package share the thread
 	queue := make(chan launchRequest)
 	go func() {
 		runtime.LockOSThread() // never unlocked
@@ -27,7 +27,8 @@ type launchRequest struct {
 	result chan error
 }
 
-// startCommand starts cmd on host.
+// startCommand starts cmd on host, or locally if host is nil. The child is killed when this process
+// exits.
 func startCommand(cmd *exec.Cmd, host Host) error {
 	if cmd.SysProcAttr == nil {
 		cmd.SysProcAttr = &syscall.SysProcAttr{}
@@ -48,7 +49,7 @@ func (l launchRequest) start() error {
 	}
 	err = l.cmd.Start()
 	if errLeave := leave(); errLeave != nil {
-		panic(errLeave) // all that is started later would be in the wrong place
+		panic(errLeave) // later processes would start on the wrong host
 	}
 	return err
 }

@@ -11,15 +11,15 @@ import (
 	"testing"
 )
 
-// Machine is a Host on which commands run as an operator types them, as root: it has a host
-// name, /etc, /usr/local/bin and /var/lib of its own, and a service manager that knows
-// 'systemctl enable --now' and 'systemctl restart'.
+// Machine is a [Host] that runs an operator's shell commands as root. It has its own host name,
+// /etc, /usr/local/bin and /var/lib, and a fake systemctl that supports "enable --now" and
+// "restart".
 type Machine struct {
 	Host
 
-	// Dir is where the commands run, and what they find there.
+	// Dir is the working directory of the commands.
 	Dir   string
-	Units map[string]*Process // that were started, by name
+	Units map[string]*Process // started units, by name
 
 	t    testing.TB
 	name string
@@ -27,14 +27,15 @@ type Machine struct {
 	env  []string
 }
 
-// machineShell makes the folders of a machine its own, where no other process sees it.
+// machineShell is the preamble of every script. It sets the host name, mounts the machine's
+// directories in the private mount namespace, and defines the fake systemctl.
 const machineShell = `set -eu -o pipefail
 hostname "$MACHINE"
 for dir in /etc /usr/local/bin /var/lib; do mount --bind "$ROOT$dir" "$dir"; done
 systemctl() { case $* in "enable --now "* | "restart "*) echo "${!#}" >>"$ROOT/started";; *) false; esac; }
 `
 
-// unitShell runs the unit $1 as systemd would, as far as settings, user and folders go.
+// unitShell runs unit $1 with the environment, user and directories that systemd would give it.
 const unitShell = `unit=/etc/systemd/system/$1.service
 value() { sed -n "s/^$1=-\?//p" "$unit"; }
 user=$(value User)
@@ -47,8 +48,8 @@ file=$(value EnvironmentFile)
 exec setpriv --pdeathsig KILL --reuid "$user" --regid "$user" --init-groups $(value ExecStart)
 `
 
-// NewMachine returns a machine at host with these files below /etc beside those of this
-// machine. env is on top of the environment of all that runs there.
+// NewMachine returns a machine on host. Its /etc is a copy of the real one, plus files. env is
+// added to the environment of everything that runs on it.
 func NewMachine(t testing.TB, name string, host Host, files map[string]string, env ...string) *Machine {
 	t.Helper()
 	m := &Machine{Host: host, Dir: t.TempDir(), Units: map[string]*Process{}, t: t, name: name, root: t.TempDir()}
@@ -61,7 +62,7 @@ func NewMachine(t testing.TB, name string, host Host, files map[string]string, e
 	}
 	m.write("usr/local/bin/README", "of "+name+"\n")
 	m.write("var/lib/README", "of "+name+"\n")
-	m.write(".config/go/telemetry/mode", "off\n") // as for NewGo
+	m.write(".config/go/telemetry/mode", "off\n") // see NewGo
 	return m
 }
 
@@ -73,8 +74,8 @@ func (m *Machine) write(name, text string) {
 	}
 }
 
-// Run executes commands of a shell and starts the units that they enable. It returns what was
-// printed, and an error where one fails.
+// Run executes a shell script and then starts the units that it enabled or restarted. It returns
+// the combined output, and an error if a command failed.
 func (m *Machine) Run(text string) (string, error) {
 	m.t.Helper()
 	cmd := exec.CommandContext(m.t.Context(), m.shell(text)[0], m.shell(text)[1:]...)
@@ -94,7 +95,7 @@ func (m *Machine) Run(text string) (string, error) {
 	return out.String(), err
 }
 
-// StartUnit starts a unit that is installed, anew if it runs, and waits until it is ready.
+// StartUnit starts or restarts an installed unit and waits until it is ready.
 func (m *Machine) StartUnit(unit string) {
 	m.t.Helper()
 	if p := m.Units[unit]; p != nil && p.Running() {
@@ -107,15 +108,16 @@ func (m *Machine) shell(text string) []string {
 	return []string{"unshare", "--mount", "--uts", "bash", "-c", machineShell + text, m.name}
 }
 
-// StartContainer runs ringmod, which is installed, as an image does: as a user without a name or rights, whose
-// environment is env, and waits until it is ready.
+// StartContainer runs the installed ringmod like a container image does, as the unprivileged user
+// 65534, and waits until it is ready. env is added to its environment.
 func (m *Machine) StartContainer(env []string, args ...string) *Process {
 	m.t.Helper()
 	shell := m.shell(`exec setpriv --pdeathsig KILL --reuid 65534 --regid 65534 --clear-groups ringmod "$@"`)
 	return launch(m.t, m.name, m.Host, slices.Concat(m.env, env), slices.Concat(shell, args))
 }
 
-// StartPrometheus runs a real one as its image does, with the configuration in /etc/prometheus.
+// StartPrometheus runs a real Prometheus with the configuration in /etc/prometheus, like its
+// container image does.
 func (m *Machine) StartPrometheus() *Prometheus {
 	m.t.Helper()
 	shell := m.shell(`exec "$@"`)

@@ -13,9 +13,8 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Ranks returns the names of the nodes that should hold a target in a region,
-// owner first, then those that stand in for them. All nodes count that were ever
-// started and not removed.
+// Ranks returns the region's nodes in preference order for the target name. It includes stopped
+// nodes, unless they were passed to [Cluster.Remove].
 func (c *Cluster) Ranks(region, name string) []string {
 	c.t.Helper()
 	parsed, err := target.Parse(name)
@@ -30,7 +29,7 @@ func (c *Cluster) Ranks(region, name string) []string {
 	return names
 }
 
-// Replicas returns those of Ranks that should have a copy.
+// Replicas returns the region's nodes that should store the target name, in rank order.
 func (c *Cluster) Replicas(region, name string) []string {
 	c.t.Helper()
 	ranks := c.Ranks(region, name)
@@ -63,9 +62,8 @@ func (c *Cluster) table() *ring.Table {
 	return c.placement
 }
 
-// Place puts the files of a version on its replicas in every region, as if they
-// had been fetched and copied there, and returns the escaped targets: .info, .mod
-// and .zip.
+// Place writes a version's .info, .mod and .zip directly to the disks of their replicas in every
+// region, as if they had been fetched and replicated. It returns their targets, sorted.
 func (c *Cluster) Place(fake *upstreamtest.Server, m upstreamtest.Module) []string {
 	c.t.Helper()
 	files := Files(fake, m)
@@ -82,7 +80,7 @@ func (c *Cluster) Place(fake *upstreamtest.Server, m upstreamtest.Module) []stri
 	return names
 }
 
-// Put puts an object on a node's disk, where the node finds it.
+// Put writes an object directly into a node's data directory.
 func (c *Cluster) Put(node, name string, data []byte) {
 	c.t.Helper()
 	file := filepath.Join(c.DataDir(node), "objects", filepath.FromSlash(name))
@@ -94,7 +92,7 @@ func (c *Cluster) Put(node, name string, data []byte) {
 	}
 }
 
-// Size returns the size of an object on a node's disk, 0 where it is not.
+// Size returns the size of an object on a node's disk, or 0 if it is missing.
 func (c *Cluster) Size(node, name string) int64 {
 	info, err := os.Stat(filepath.Join(c.DataDir(node), "objects", filepath.FromSlash(name)))
 	if err != nil {
@@ -137,7 +135,7 @@ func (s Spec) region() string {
 	return s.Region
 }
 
-// Files returns what upstream has of a version: the bytes by escaped target.
+// Files returns the .info, .mod and .zip that fake serves for m, by target.
 func Files(fake *upstreamtest.Server, m upstreamtest.Module) map[string][]byte {
 	path, errPath := module.EscapePath(m.Path)
 	version, errVersion := module.EscapeVersion(m.Version)

@@ -31,43 +31,44 @@ const logTail = 16 << 10
 // processMarker begins a log line of each failed test that started a process. .ci/again retries no other tests.
 const processMarker = "[real process]"
 
-// Host is a place other than this machine for processes to run, such as a
-// network namespace of package wan.
+// Host is a separate network environment in which processes can run, such as a network namespace
+// from package wan.
 type Host interface {
-	// IP is the address that processes there listen on.
+	// IP returns the address that the host's processes listen on.
 	IP() netip.Addr
-	// Enter moves the calling thread, which is locked, there until leave is called.
+	// Enter moves the calling thread to the host until leave is called. The goroutine must be
+	// locked to its thread.
 	Enter() (leave func() error, err error)
-	// Dial connects from there.
+	// Dial opens a connection from the host.
 	Dial(ctx context.Context, network, addr string) (net.Conn, error)
 }
 
-// Process is a running ringmod. What it does not have is empty.
+// Process is a ringmod child process. The addresses of listeners that it does not have are empty.
 type Process struct {
-	Name   string // node id; of a process outside a cluster its command
-	HTTP   string // host:port of the GOPROXY protocol
-	GRPC   string // host:port of the node's services
-	Gossip string // host:port of the gossip
-	Admin  string // host:port of /metrics
+	Name   string // node ID, or a descriptive name outside a Cluster
+	HTTP   string // host:port of the GOPROXY listener
+	GRPC   string // host:port of the node's gRPC listener
+	Gossip string // host:port of the gossip listener
+	Admin  string // host:port of the admin listener (/metrics)
 
 	t      testing.TB
 	host   Host
 	cmd    *exec.Cmd
 	client http.Client
-	done   chan struct{} // closed when the process has ended
+	done   chan struct{} // closed when the process has exited
 
 	mu  sync.Mutex
 	log strings.Builder
-	err error // of Wait
+	err error // result of cmd.Wait
 }
 
-// launch runs a command that becomes ringmod, with these files open from number 3 on, and waits for
-// its ready line.
+// launch starts command, which must be or exec ringmod, and waits for its ready line. The process
+// inherits files as descriptors 3 and up.
 func launch(t testing.TB, name string, host Host, env, command []string, files ...*os.File) *Process {
 	t.Helper()
 	p := &Process{Name: name, t: t, host: host, cmd: exec.Command(command[0], command[1:]...), done: make(chan struct{})}
 	p.client.Transport = &http.Transport{DialContext: p.dial, MaxIdleConnsPerHost: 64}
-	p.cmd.Env = slices.Concat(os.Environ(), []string{"CACHE_DIRECTORY=" + t.TempDir()}, env) // not the developer's
+	p.cmd.Env = slices.Concat(os.Environ(), []string{"CACHE_DIRECTORY=" + t.TempDir()}, env) // protects the developer's cache
 	p.cmd.ExtraFiles = files
 	p.cmd.Stderr = p
 	stdout, err := p.cmd.StdoutPipe()
@@ -91,7 +92,7 @@ func launch(t testing.TB, name string, host Host, env, command []string, files .
 	return p
 }
 
-// watch passes the ready line on and waits for the end.
+// watch sends the ready line to ready, waits for the process to exit, and closes p.done.
 func (p *Process) watch(stdout io.Reader, ready chan<- string) {
 	lines := bufio.NewScanner(stdout)
 	var addrs Process
@@ -143,7 +144,7 @@ func (p *Process) dial(ctx context.Context, network, addr string) (net.Conn, err
 // Client returns an HTTP client that reaches the process, wherever it runs.
 func (p *Process) Client() *http.Client { return &p.client }
 
-// Conn connects to the services of a node. The test closes the connection.
+// Conn returns a gRPC connection to the node. It is closed when the test ends.
 func (p *Process) Conn() *grpc.ClientConn {
 	p.t.Helper()
 	conn, err := grpc.NewClient("passthrough:///"+p.GRPC, append(wire.DialOptions(&wire.Pool{}, wire.Near),
@@ -170,13 +171,13 @@ func (p *Process) Log() string {
 	return p.log.String()
 }
 
-// URL returns the GOPROXY of the process.
+// URL returns the process's base URL, for use as GOPROXY.
 func (p *Process) URL() string { return "http://" + p.HTTP }
 
-// PID returns the process id.
+// PID returns the process ID.
 func (p *Process) PID() int { return p.cmd.Process.Pid }
 
-// Running tells whether the process has not ended.
+// Running reports whether the process has not exited yet.
 func (p *Process) Running() bool {
 	select {
 	case <-p.done:
@@ -186,7 +187,7 @@ func (p *Process) Running() bool {
 	}
 }
 
-// Stop sends SIGTERM and waits; a process that fails or hangs fails the test.
+// Stop sends SIGTERM and waits. It fails the test if the process hangs or exits with an error.
 func (p *Process) Stop() {
 	p.t.Helper()
 	_ = p.cmd.Process.Signal(syscall.SIGTERM)
@@ -195,8 +196,8 @@ func (p *Process) Stop() {
 	}
 }
 
-// Wait waits until the process ends by itself, and returns what os/exec says of
-// its end.
+// Wait waits for the process to exit and returns the result of [exec.Cmd.Wait]. It fails the test
+// after one minute.
 func (p *Process) Wait() error {
 	p.t.Helper()
 	select {
@@ -215,11 +216,10 @@ func (p *Process) Kill() {
 	<-p.done
 }
 
-// Freeze sends SIGSTOP: the process does nothing until Thaw, but its sockets stay
-// open.
+// Freeze suspends the process with SIGSTOP until [Process.Thaw]. Its sockets stay open.
 func (p *Process) Freeze() { _ = p.cmd.Process.Signal(syscall.SIGSTOP) }
 
-// Thaw lets a frozen process go on.
+// Thaw resumes a frozen process.
 func (p *Process) Thaw() { _ = p.cmd.Process.Signal(syscall.SIGCONT) }
 
 // Metric returns the sum of all series of a counter or gauge whose line starts
@@ -253,7 +253,7 @@ func (p *Process) metric(prefix string) (float64, error) {
 	return sum, nil
 }
 
-// admin reads a page of the admin address.
+// admin returns the response body for path from the admin listener.
 func (p *Process) admin(path string, timeout time.Duration) (string, error) {
 	ctx, cancel := context.WithTimeout(p.t.Context(), timeout)
 	defer cancel()

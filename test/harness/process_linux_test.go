@@ -17,11 +17,11 @@ func TestMain(m *testing.M) {
 	os.Exit(status)
 }
 
-// orphans makes the test binary start a process and die.
+// pidFileEnv names the variable that makes the test binary start a process, write its PID to the
+// given file, and panic.
 const pidFileEnv = "RINGMOD_TEST_ORPHANS"
 
-// TestPanicLeavesNoProcess lets a test binary die with a process of its own
-// running, by a panic that no cleanup sees.
+// The child test binary panics in a separate goroutine, so that no cleanup function runs.
 func TestPanicLeavesNoProcess(t *testing.T) {
 	t.Parallel()
 	if file := os.Getenv(pidFileEnv); file != "" {
@@ -33,7 +33,7 @@ func TestPanicLeavesNoProcess(t *testing.T) {
 		select {}
 	}
 	file := t.TempDir() + "/pid"
-	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run", "^TestPanicLeavesNoProcess$") //nolint:gosec // ourselves
+	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run", "^TestPanicLeavesNoProcess$") //nolint:gosec // runs this test binary
 	cmd.Env = append(os.Environ(), pidFileEnv+"="+file, "TMPDIR="+t.TempDir())
 	if out, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(out), "as ordered") {
 		t.Fatalf("the test binary ended with %v, want its panic:\n%s", err, out)
@@ -50,7 +50,7 @@ func TestPanicLeavesNoProcess(t *testing.T) {
 	}
 }
 
-// alive tells whether a process runs; one that was not waited for does not.
+// alive reports whether a process exists and is not a zombie.
 func alive(pid string) bool {
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%s/stat", pid))
 	_, state, _ := strings.Cut(string(stat), ") ")
@@ -69,7 +69,7 @@ func TestFrozenProcessIsUnresponsiveUntilThawed(t *testing.T) {
 		return err
 	}
 	p.Freeze()
-	for deadline := time.Now().Add(startTimeout); healthz(100*time.Millisecond) == nil; { // signals take their time
+	for deadline := time.Now().Add(startTimeout); healthz(100*time.Millisecond) == nil; { // signal delivery is asynchronous
 		if time.Now().After(deadline) {
 			t.Fatal("a frozen process still responds")
 		}

@@ -17,24 +17,23 @@ import (
 	"time"
 )
 
-// Prometheus is a real one that scrapes all members of a cluster twice a second. The label
-// instance is the name of the member.
+// Prometheus is a real Prometheus server. One started by [Cluster.StartPrometheus] scrapes every
+// member twice a second and sets the instance label to the member's name.
 type Prometheus struct {
-	URL string // that other programs on its host reach it at
+	URL string // base URL, reachable from its host
 
 	t       testing.TB
-	cluster *Cluster // nil: it was told otherwise what to scrape
-	targets string   // file that it reads them from, whenever it changes
+	cluster *Cluster // nil if started by Machine.StartPrometheus
+	targets string   // path of the target list, which Prometheus reloads when it changes
 	client  http.Client
 }
 
-// Sample is the value of a series, or of an expression for its labels.
+// Sample is one element of a query result.
 type Sample struct {
 	Labels map[string]string `json:"metric"`
-	Value  [2]any            `json:"value"` // the time, and the value as a text
+	Value  [2]any            `json:"value"` // timestamp, and the value as a string
 }
 
-// scrapePause is the time between two looks at what changes with each scrape.
 const prometheusPollInterval = 200 * time.Millisecond
 
 const prometheusConfig = `
@@ -45,8 +44,8 @@ scrape_configs:
     file_sd_configs: [{files: [targets.json]}]
 `
 
-// NeedPrometheus returns the program. Where it is not installed the test is skipped, and fails
-// in CI.
+// NeedPrometheus returns the path of the prometheus binary. If it is not installed, the test is
+// skipped, or fails in CI.
 func NeedPrometheus(t testing.TB) string {
 	t.Helper()
 	program, err := exec.LookPath("prometheus")
@@ -59,8 +58,9 @@ func NeedPrometheus(t testing.TB) string {
 	return program
 }
 
-// StartPrometheus has a Prometheus on host (nil: this machine) watch the cluster by these alert
-// rules. It needs one, see NeedPrometheus.
+// StartPrometheus starts a Prometheus that scrapes the cluster and evaluates the given alert rules.
+// It runs on host, or on loopback if host is nil. See [NeedPrometheus] for what happens if it is
+// not installed.
 func (c *Cluster) StartPrometheus(host Host, rules string) *Prometheus {
 	c.t.Helper()
 	program := NeedPrometheus(c.t)
@@ -82,7 +82,8 @@ func (c *Cluster) StartPrometheus(host Host, rules string) *Prometheus {
 	return m
 }
 
-// listening starts cmd, which the test ends, and returns the address that its log names.
+// startAndWaitForAddr starts the Prometheus command cmd and returns the listen address from its
+// log. The process is killed when the test ends.
 func startAndWaitForAddr(t testing.TB, host Host, cmd *exec.Cmd) string {
 	t.Helper()
 	log, err := cmd.StderrPipe()
@@ -118,8 +119,8 @@ func startAndWaitForAddr(t testing.TB, host Host, cmd *exec.Cmd) string {
 	return addr
 }
 
-// Scrape has Prometheus scrape the members where they listen now; those that have ended stay
-// among its targets.
+// Scrape updates the scrape targets to the members' current admin addresses. Members that have
+// exited remain targets.
 func (m *Prometheus) Scrape() {
 	m.t.Helper()
 	type group struct {
@@ -144,7 +145,7 @@ func (m *Prometheus) Scrape() {
 	}
 }
 
-// Query returns what an expression yields now.
+// Query evaluates expr as an instant query.
 func (m *Prometheus) Query(expr string) ([]Sample, error) {
 	var data struct {
 		Result []Sample `json:"result"`
@@ -153,14 +154,14 @@ func (m *Prometheus) Query(expr string) ([]Sample, error) {
 	return data.Result, err
 }
 
-// Alert is one that is pending or firing.
+// Alert is a pending or firing alert.
 type Alert struct {
 	Labels      map[string]string `json:"labels"`
 	Annotations map[string]string `json:"annotations"`
 	State       string            `json:"state"`
 }
 
-// Alerts returns all that are pending or firing.
+// Alerts returns the pending and firing alerts.
 func (m *Prometheus) Alerts() ([]Alert, error) {
 	var data struct {
 		Alerts []Alert `json:"alerts"`
@@ -198,7 +199,7 @@ func (m *Prometheus) get(path string, data any) error {
 	return nil
 }
 
-// Eventually waits until check is content.
+// Eventually polls check until it returns nil, and fails the test after one minute.
 func (m *Prometheus) Eventually(what string, check func() error) {
 	m.t.Helper()
 	deadline := time.Now().Add(convergenceTimeout)

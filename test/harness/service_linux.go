@@ -17,8 +17,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Service runs one process after the other as systemd does: a process can have files kept for the next one
-// (FileDescriptorStoreMax=).
+// Service imitates systemd's file descriptor store (FileDescriptorStoreMax=). It runs one process
+// at a time, and passes the descriptors that a process stores to the next one.
 type Service struct {
 	t      testing.TB
 	socket *net.UnixConn
@@ -28,7 +28,7 @@ type Service struct {
 	files []*os.File
 }
 
-// NewService returns a service that does not run yet.
+// NewService returns a Service with no running process.
 func NewService(t testing.TB) *Service {
 	t.Helper()
 	socket, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: "@ringmod-test-" + rand.Text(), Net: "unixgram"})
@@ -49,7 +49,8 @@ func NewService(t testing.TB) *Service {
 	return s
 }
 
-// Start runs a command that becomes ringmod, and waits for its ready line. Processes before it have ended.
+// Start starts command, which must be or exec ringmod, and waits for its ready line. The previous
+// process must have exited.
 func (s *Service) Start(env []string, command ...string) *Process {
 	s.t.Helper()
 	names, files := s.storedFiles()
@@ -62,7 +63,8 @@ func (s *Service) Start(env []string, command ...string) *Process {
 	return launch(s.t, "service", nil, env, append([]string{"sh", "-c", `LISTEN_PID=$$ exec "$0" "$@"`}, command...), files...)
 }
 
-// kept returns copies of the files, as the new process may have one removed while it is being started.
+// storedFiles returns the stored descriptors and their colon-separated names. The descriptors are
+// duplicates, because the new process may remove one from the store while it is being started.
 func (s *Service) storedFiles() (names string, files []*os.File) {
 	s.t.Helper()
 	s.mu.Lock()
@@ -77,7 +79,7 @@ func (s *Service) storedFiles() (names string, files []*os.File) {
 	return strings.Join(s.names, ":"), files
 }
 
-// listen does what processes ask for.
+// listen handles sd_notify messages until the socket is closed.
 func (s *Service) listen() {
 	text, rights := make([]byte, 4096), make([]byte, 4096)
 	for {
@@ -120,7 +122,8 @@ func (s *Service) drop(match func(name string) bool) {
 	}
 }
 
-// Clients ask for one URL again and again, each time by a new connection.
+// Clients is a group of goroutines that request one URL repeatedly, with a new connection for each
+// request.
 type Clients struct {
 	t         testing.TB
 	responses atomic.Int64
@@ -128,7 +131,7 @@ type Clients struct {
 	group     sync.WaitGroup
 }
 
-// AskAnew starts clients. Any answer but 200, or none, fails the test.
+// AskAnew starts [Clients] for url. An error or a status other than 200 fails the test.
 func AskAnew(t testing.TB, url string) *Clients {
 	t.Helper()
 	c := &Clients{t: t, stop: make(chan struct{})}
@@ -162,7 +165,7 @@ func (c *Clients) get(client *http.Client, url string) bool {
 	return true
 }
 
-// More waits for n more answers.
+// More waits for n more successful responses.
 func (c *Clients) More(n int64) {
 	c.t.Helper()
 	want := c.responses.Load() + n
@@ -173,7 +176,7 @@ func (c *Clients) More(n int64) {
 	}
 }
 
-// End waits for the answers that are under way.
+// End stops the clients and waits for their requests to finish.
 func (c *Clients) End() {
 	close(c.stop)
 	c.group.Wait()

@@ -18,20 +18,19 @@ import (
 	"github.com/ringmod/ringmod/node/verify"
 )
 
-// Stack is a gateway and a node in the test's own process, for tests that want
-// the race detector, a dialer of their own or short timeouts.
+// Stack is a gateway and a node that run in the test process, for tests that need the race
+// detector, a custom dialer or short timeouts.
 type Stack struct {
 	URL     string // base URL of the gateway
-	Objects string // folder of the objects
+	Objects string // directory of the stored objects
 	Node    *node.Node
 	Disk    *store.Disk
 
 	stop func()
 }
 
-// NewStack starts a gateway in front of a node with a disk store in dir, whose
-// upstream client is made of cfg. The network is sealed unless cfg.Dial says
-// otherwise.
+// NewStack starts a gateway and a node that stores its data in dir. cfg configures the upstream
+// client. If cfg.Dial is nil, the node can reach only loopback addresses.
 func NewStack(t testing.TB, dir string, cfg upstream.Config) *Stack {
 	t.Helper()
 	if cfg.Dial == nil {
@@ -66,7 +65,7 @@ func NewStack(t testing.TB, dir string, cfg upstream.Config) *Stack {
 	return s
 }
 
-// Stop ends the stack; what was verified is stored when it returns.
+// Stop shuts the stack down. All verified objects are on disk when it returns.
 func (s *Stack) Stop() {
 	if s.stop != nil {
 		s.stop()

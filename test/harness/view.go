@@ -8,19 +8,18 @@ import (
 )
 
 const (
-	// convergence is how long members may take to agree.
+	// convergenceTimeout limits how long members may take to agree.
 	convergenceTimeout = 60 * time.Second
-	// pollPause is the time between two looks at what should happen.
-	pollInterval = 20 * time.Millisecond
-	// pollLimit is how long one look may take: a frozen process answers nothing.
+	pollInterval       = 20 * time.Millisecond
+	// pollTimeout limits one poll, because a frozen process never responds.
 	pollTimeout = 5 * time.Second
 )
 
 // view is the cluster as one member sees it.
 type view struct {
 	digest    string
-	total, up int // nodes, the member itself included
-	moving    int // that join or leave, by the placement in use
+	total, up int // nodes that have not left, and the reachable ones; both include the member itself
+	moving    int // nodes that are joining or leaving in the current placement
 }
 
 func (p *Process) view() (view, error) {
@@ -47,8 +46,7 @@ func (p *Process) view() (view, error) {
 	return v, nil
 }
 
-// Knows returns an error unless the process sees so many nodes up and so many in
-// the cluster, itself included.
+// Knows returns an error unless the process sees up reachable nodes out of total, including itself.
 func (p *Process) Knows(up, total int) error {
 	v, err := p.view()
 	if err == nil && (v.up != up || v.total != total) {
@@ -57,8 +55,8 @@ func (p *Process) Knows(up, total int) error {
 	return err
 }
 
-// WaitReady waits until the process says that a roll-out may go on, and returns how
-// long that took.
+// WaitReady waits until /readyz succeeds and returns the elapsed time. It fails the test after
+// timeout.
 func (p *Process) WaitReady(timeout time.Duration) time.Duration {
 	p.t.Helper()
 	start := time.Now()
@@ -74,8 +72,8 @@ func (p *Process) WaitReady(timeout time.Duration) time.Duration {
 	}
 }
 
-// WaitConverged waits until all members that run see all nodes that run up and
-// place objects alike, and no node joins or leaves.
+// WaitConverged waits until all running members have the same view, in which the running nodes are
+// up and no node is joining or leaving.
 func (c *Cluster) WaitConverged() {
 	c.t.Helper()
 	nodes := 0
@@ -103,8 +101,8 @@ func (c *Cluster) WaitConverged() {
 	})
 }
 
-// Eventually waits until check is content with all members that run, one after
-// the other.
+// Eventually polls until check returns nil for every running member in one pass. It fails the test
+// after timeout.
 func (c *Cluster) Eventually(timeout time.Duration, what string, check func(*Process) error) {
 	c.t.Helper()
 	deadline := time.Now().Add(timeout)

@@ -25,16 +25,17 @@ import (
 	"github.com/ringmod/ringmod/test/harness"
 )
 
-// operator has a shell in a folder where the commands of the page work.
+// operator runs the page's commands in a directory that has the files they need.
 type operator struct {
 	t            *testing.T
 	dir          string
 	page         string
 	fake         *upstreamtest.Server
-	placeholders *strings.Replacer // what the page can only give an example of
+	placeholders *strings.Replacer // replaces the page's example values
 }
 
-// newOperator serves an upstream to the pods, and gives the chart what depends on this machine.
+// newOperator starts an upstream that the pods can reach, and writes the chart values for this
+// machine.
 func newOperator(t *testing.T) *operator {
 	t.Helper()
 	image := regexp.MustCompile(`ringmod_(.+)_image.tar$`).FindStringSubmatch(os.Getenv("IMAGES"))
@@ -47,7 +48,7 @@ func newOperator(t *testing.T) *operator {
 	}
 	o := &operator{t: t, dir: t.TempDir(), page: string(page)}
 	o.fake = upstreamtest.NewUnstarted(t, upstreamtest.Module{Path: "example.com/first", Version: "v1.0.0"})
-	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "10.0.0.1:0") // the address that pods reach
+	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "10.0.0.1:0") // reachable from the pods
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -68,7 +69,8 @@ gateway: {resources: {requests: {cpu: 10m}}}
 	return o
 }
 
-// follow runs a block of the page with the functions that stand above it.
+// follow runs the page's block that is marked with place, after defining the page's secret
+// function.
 func (o *operator) follow(place string) {
 	o.t.Helper()
 	block := regexp.MustCompile("(?s)<!-- run by TestOperator at " + place + " -->\n```sh\n(.*?)```").FindStringSubmatch(o.page)
@@ -94,13 +96,14 @@ func (o *operator) run(script string) string {
 	return string(out)
 }
 
-// ready waits until all pods are what they should be.
+// ready waits until the gateway and node rollouts are complete.
 func (o *operator) ready() {
 	o.t.Helper()
 	o.run("for each in deployment/ringmod-gateway statefulset/ringmod-node; do kubectl rollout status --timeout=5m $each; done")
 }
 
-// during downloads by way of the Service, each time over a new connection, while something happens.
+// during calls action while it repeatedly downloads a zip through the Service, with a new
+// connection each time. A failed download fails the test.
 func (o *operator) during(what string, action func()) {
 	o.t.Helper()
 	url := o.service() + "/example.com/first/@v/v1.0.0.zip"
@@ -121,14 +124,15 @@ func (o *operator) during(what string, action func()) {
 	}
 }
 
-// forward has a port of a pod open on this machine from now on.
+// forward forwards a pod's port to this machine until the test ends, and waits until ringmod status
+// succeeds.
 func (o *operator) forward(pod, port string) {
 	o.t.Helper()
 	cmd := exec.CommandContext(o.t.Context(), "kubectl", "port-forward", pod, port)
 	if err := cmd.Start(); err != nil {
 		o.t.Fatal(err)
 	}
-	o.t.Cleanup(func() { _ = cmd.Wait() }) // which the end of the test has killed
+	o.t.Cleanup(func() { _ = cmd.Wait() }) // canceling the test's context kills it
 	o.run("until ringmod status; do sleep 0.2; done")
 }
 
@@ -150,19 +154,20 @@ func download(ctx context.Context, url string, want []byte) error {
 	return err
 }
 
-// service returns the address that the go command is told inside the cluster.
+// service returns the gateway Service's URL inside the Kubernetes cluster.
 func (o *operator) service() string {
 	o.t.Helper()
 	return "http://" + strings.TrimSpace(o.run("kubectl get service ringmod -o jsonpath='{.spec.clusterIP}'")) + ":8080"
 }
 
-// TestOperator does what the page says, one after the other.
+// TestOperator installs, upgrades, resizes and uninstalls the chart as the page describes. The
+// page's markers use its name.
 func TestOperator(t *testing.T) {
 	t.Parallel()
 	o := newOperator(t)
 	o.follow("install")
 	o.ready()
-	o.run("until curl -fs " + o.service() + "/healthz; do sleep 0.2; done") // kube-proxy is told last
+	o.run("until curl -fs " + o.service() + "/healthz; do sleep 0.2; done") // kube-proxy is updated last
 	g := harness.NewGo(t, "GOPROXY="+o.service(), "GOSUMDB="+o.fake.SumdbKey())
 	g.Must("mod", "download", "example.com/first@v1.0.0")
 

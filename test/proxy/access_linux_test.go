@@ -10,8 +10,7 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// TestTokensOpenWhatTheyMayRead has go commands sign in by what they read from netrc files. SSL_CERT_FILE, by
-// which they trust the gateway, counts on Linux.
+// The go command trusts the gateway through SSL_CERT_FILE, so this test runs only on Linux.
 func TestTokensLimitWhichModulesTheGoCommandCanRead(t *testing.T) {
 	t.Parallel()
 	const team, ci = "payments-8vR3nLk0", "ci-JX2wq5bTdcqHmS"

@@ -12,15 +12,15 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// badDay is one misbehaviour of the upstream and what the developer gets.
+// faultCase is an upstream fault and the response that the client should get.
 type faultCase struct {
 	name   string
 	fault  upstreamtest.Fault
-	target string // default: the zip
-	status int    // 0: the answer is cut
+	target string // defaults to faultZip
+	status int    // if 0, the response must be aborted
 	text   string
 	header map[string]string
-	cached bool // the answer is remembered as absence
+	cached bool // the response is cached as "not found"
 }
 
 const (
@@ -71,7 +71,7 @@ func TestUpstreamFaultsReturnErrorsAndStoreNothing(t *testing.T) {
 	}
 }
 
-// TestUpstreamBelowHTTP takes away the connection, the name or the trust.
+// The cases cover connection, DNS and TLS errors.
 func TestUnreachableUpstreamReturns502(t *testing.T) {
 	t.Parallel()
 	for _, broken := range upstreamtest.Broken(t) {
@@ -90,7 +90,8 @@ func (b faultCase) path() string {
 	return b.target
 }
 
-// check asks and compares status, headers and text; and that nothing stays.
+// check requests the target, checks the status, headers and body of the response, and checks that
+// nothing was stored.
 func (b faultCase) check(t *testing.T, stack *harness.Stack) {
 	t.Helper()
 	got, err := systest.Fetch(t, stack.URL+"/"+b.path())
@@ -122,12 +123,12 @@ func (b faultCase) check(t *testing.T, stack *harness.Stack) {
 	}
 }
 
-// checkAfter asks again when the upstream is well: only absence is remembered, and for
-// seconds that no upstream could be reached.
+// checkRecovered repeats the request after upstream has recovered. It must succeed once the node's
+// backoff ends, unless a "not found" was cached or a Retry-After still applies.
 func (b faultCase) checkRecovered(t *testing.T, stack *harness.Stack) {
 	t.Helper()
 	want := http.StatusOK
-	if b.cached || b.header["Retry-After"] != "" { // the upstream asked us to stay away
+	if b.cached || b.header["Retry-After"] != "" { // the host is still throttled
 		want = b.status
 	}
 	got, err := systest.Fetch(t, stack.URL+"/"+b.path())

@@ -16,25 +16,24 @@ const (
 	versionBase = "example.com/m/@v/v1.0.0"
 )
 
-// distrust is a way in which content is not what it should be.
+// verifyCase is a fault that makes content fail verification, and the expected response.
 type verifyCase struct {
 	name     string
 	prepare  func(*upstreamtest.Server)
-	heal     func(*upstreamtest.Server) // nil: it cannot be mended
+	heal     func(*upstreamtest.Server) // nil if recovery is not tested
 	target   string
 	status   int
 	text     []string
-	mayAbort bool // the answer may have begun: then it must not end cleanly
+	mayAbort bool // the response may be aborted instead of having an error status
 }
 
-// TestContentThatDoesNotVerify checks that such content is told from absence,
-// names the source not to trust, and leaves nothing behind.
+// The error must be distinguishable from "not found", and must name the module version.
 func TestUnverifiedContentIsRejectedAndNotStored(t *testing.T) {
 	t.Parallel()
 	fault := func(match string, f upstreamtest.Fault) func(*upstreamtest.Server) {
 		return func(s *upstreamtest.Server) { s.Fault(match, f) }
 	}
-	// The body of another module under our name.
+	// swap serves another module's file in place of the requested one.
 	swap := func(ext string) func(s *upstreamtest.Server) {
 		return func(s *upstreamtest.Server) {
 			other := map[string][]byte{".zip": s.Zip("example.com/other", "v1.0.0"), ".mod": s.Mod("example.com/other", "v1.0.0")}[ext]
@@ -135,8 +134,8 @@ func (d verifyCase) check(t *testing.T, fake *upstreamtest.Server, url string) {
 	}
 }
 
-// TestPrivateModules checks that no host outside hears of a private module: no
-// http upstream, no checksum database, whatever is asked for.
+// The private module is served from a file:// upstream. No request to the HTTP upstream or the
+// checksum database may contain its name.
 func TestPrivateModuleNamesNeverReachPublicHosts(t *testing.T) {
 	t.Parallel()
 	m := upstreamtest.Module{Path: "corp.example.com/secret", Version: "v1.0.0"}
@@ -176,7 +175,7 @@ func TestPrivateModuleNamesNeverReachPublicHosts(t *testing.T) {
 		{m.Path + "/@v/v1.9.0.info", http.StatusNotFound},
 		{m.Path + "/@v/main.info", http.StatusNotFound},
 		{m.Path + "/v2/@v/list", http.StatusNotFound},
-		{m.Path + "/@latest", http.StatusOK}, // a folder has none, but a list
+		{m.Path + "/@latest", http.StatusOK}, // derived from the list, because a directory has no @latest
 		{"sumdb/" + systest.SumdbName + "/lookup/" + m.Path + "@v1.0.0", http.StatusForbidden},
 	} {
 		got, err := systest.Fetch(t, p.URL()+"/"+test.target)
@@ -205,7 +204,6 @@ func TestPrivateModuleNamesNeverReachPublicHosts(t *testing.T) {
 	}
 }
 
-// TestToolchainModule fetches a toolchain as the go command does.
 func TestToolchainZipIsVerifiedWithoutFetchingItsGoMod(t *testing.T) {
 	t.Parallel()
 	const version = "v0.0.1-go1.99.9.linux-amd64"
@@ -220,8 +218,7 @@ func TestToolchainZipIsVerifiedWithoutFetchingItsGoMod(t *testing.T) {
 	}
 }
 
-// TestChecksumDatabasesServed asks for databases by name: only those of --sumdb
-// are answered, and no other name reaches anybody.
+// A request for a database that is not in --sumdb must fail without an upstream request.
 func TestOnlyConfiguredChecksumDatabasesAreProxied(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0"})
@@ -247,8 +244,7 @@ func TestOnlyConfiguredChecksumDatabasesAreProxied(t *testing.T) {
 	}
 }
 
-// TestChecksumDatabaseByURL gives the address of the database, which is then
-// asked itself and not through a proxy, as the go command does.
+// Like the go command, a node bypasses the proxy if the database setting includes a URL.
 func TestChecksumDatabaseWithAURLIsContactedDirectly(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0"})

@@ -14,8 +14,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// codeHost is a host with the private repository of git.example.com/group/sub/lib, which an
-// operator's credential helper opens.
+// codeHost starts a Git server with privateLib in a private repository. It also returns a Git
+// configuration file whose credential helper grants access to that repository.
 func codeHost(t *testing.T, manner gitserver.Manner) (s *gitserver.Server, gitConfig string) {
 	t.Helper()
 	s = gitserver.New(t)
@@ -32,8 +32,8 @@ func codeHost(t *testing.T, manner gitserver.Manner) (s *gitserver.Server, gitCo
 
 const privateLib = "git.example.com/group/sub/lib"
 
-// TestWhatCodeHostsHide asks for a repository and for one that does not exist, with and
-// without a login. "Not found" lets a go command with "direct" in GOPROXY go around ringmod.
+// Code hosts hide private repositories from anonymous clients. Reporting such a repository as "not
+// found" would let a go command with "direct" in GOPROXY bypass ringmod.
 func TestPrivateRepositoryWithoutCredentialsReturns403Not404(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
@@ -73,8 +73,8 @@ func TestPrivateRepositoryWithoutCredentialsReturns403Not404(t *testing.T) {
 	}
 }
 
-// TestModulesDoNotShareClones gets a private module, and then others whose hosts say that they are in its
-// repository. For those the node has no credentials, or other ones.
+// After a private module has been cloned, other module paths claim to be in the same repository.
+// The node has no valid credentials for those paths, so it must not serve them from the clone.
 func TestModulesDoNotShareClones(t *testing.T) {
 	t.Parallel()
 	s, _ := codeHost(t, gitserver.Plain)

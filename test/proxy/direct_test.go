@@ -20,9 +20,9 @@ import (
 
 const directLib = "git.example.com/lib"
 
-// tagged is a repository with so many tags, a module in a folder, a second major
-// version, a retracted version and a commit without a tag, and 1 MiB that does not
-// compress. It returns that commit.
+// addTaggedRepo creates a repository for directLib with that many v1 tags plus one that retracts
+// v1.1.0. It also has a nested module, a v2 branch, 1 MiB of random text and an untagged commit,
+// whose hash it returns.
 func addTaggedRepo(s *gitserver.Server, tags int) (commit string) {
 	noise := make([]byte, 3<<18)
 	random := rand.New(rand.NewPCG(1, 0))
@@ -47,7 +47,7 @@ func addTaggedRepo(s *gitserver.Server, tags int) (commit string) {
 	return commit
 }
 
-// downloaded is what 'go mod download -json' says of a module.
+// downloaded is one module in the output of "go mod download -json".
 type downloaded struct{ Path, Version, Sum, GoModSum, Error string }
 
 func downloadAll(t *testing.T, g *harness.Go, modules []string) map[string]downloaded {
@@ -67,7 +67,7 @@ func downloadAll(t *testing.T, g *harness.Go, modules []string) map[string]downl
 	}
 }
 
-// cloneSize is what a clone costs the host, in bytes.
+// cloneSize returns the number of bytes that s sends for a full clone of directLib.
 func cloneSize(t *testing.T, s *gitserver.Server) int64 {
 	t.Helper()
 	before := s.Sent()
@@ -79,8 +79,8 @@ func cloneSize(t *testing.T, s *gitserver.Server) int64 {
 	return s.Sent() - before
 }
 
-// TestDirectGetsWhatAGoCommandGets gets all of a repository with a real go command, by way of ringmod and
-// without it: what comes is the same, and the host is asked for little.
+// The go command must get the same versions and hashes through ringmod as with GOPROXY=direct, and
+// ringmod must fetch far less than one clone per version.
 func TestDirectUpstreamMatchesTheGoCommand(t *testing.T) {
 	t.Parallel()
 	tags := 60
@@ -95,7 +95,7 @@ func TestDirectUpstreamMatchesTheGoCommand(t *testing.T) {
 	proxied := harness.NewGo(t, "GOPROXY="+p.URL(), "GOSUMDB=off", "GOVCS=*:off", "HTTPS_PROXY=http://127.0.0.1:1")
 	direct := harness.NewGo(t, append(s.Env(), "GOPROXY=direct", "GOSUMDB=off")...)
 
-	// Versions and queries; the first clone is in here.
+	// Compare version lists and queries. This also makes the initial clone.
 	for _, args := range [][]string{
 		{directLib + "@latest"},
 		{"-versions", directLib},

@@ -84,8 +84,9 @@ func mustDownload(t *testing.T, g *harness.Go) string {
 	return stdout
 }
 
-// wantSound checks that each version that the go command considers complete has exactly the right
-// files, and that the go command can finish the download.
+// wantConsistent checks that each version that the go command considers complete has exactly the
+// right files, and that the go command can finish the download. It returns the number of versions
+// that were complete.
 func (p *downloadProject) wantConsistent(t *testing.T, g *harness.Go) (complete int) {
 	t.Helper()
 	if err := os.MkdirAll(g.ModCache, 0o755); err != nil {
@@ -212,7 +213,8 @@ func TestKilledDownloadLeavesAConsistentCache(t *testing.T) {
 	}
 	for round := range rounds {
 		g := p.newGo(t, p.fake.URL)
-		// The go command never runs while this request is blocked, so there is no orphan to end.
+		// While this request is blocked, ringmod does not start the go command, so the kill leaves
+		// no orphan process.
 		release := make(chan struct{})
 		p.fake.Fault("lib0/@v/v1.0.0.info", upstreamtest.Fault{Block: release, Times: 1})
 		cmd := exec.Command(harness.Binary(t), "download", "--parallel=3", g.Dir)
@@ -220,7 +222,8 @@ func TestKilledDownloadLeavesAConsistentCache(t *testing.T) {
 		if err := cmd.Start(); err != nil {
 			t.Fatal(err)
 		}
-		// Progress, not time, selects the moment: this many versions have been started.
+		// Kill the process once this many versions have been started, regardless of the machine's
+		// speed.
 		started := 1 + random.IntN(modules)
 		for deadline := time.Now().Add(systest.Timeout); time.Now().Before(deadline); time.Sleep(100 * time.Microsecond) {
 			if dirs, _ := filepath.Glob(filepath.Join(g.ModCache, "example.com", "*")); len(dirs) >= started {

@@ -13,8 +13,7 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// Clients keep their connections open, as the go command does, and each wants something
-// that has to come from upstream.
+// Each client keeps its connection open, as the go command does, and requests an uncached module.
 func TestAllClientsAreServedWhenTheyOutnumberTheFileLimit(t *testing.T) {
 	t.Parallel()
 	const clients, files = 300, 128

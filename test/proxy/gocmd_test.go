@@ -12,7 +12,7 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// goCommands are what developers do, and what the go command then says.
+// goCommands lists typical go commands and text that their output must contain.
 var goCommands = []struct { //nolint:gochecknoglobals // a table
 	name string
 	args []string
@@ -32,9 +32,11 @@ var goCommands = []struct { //nolint:gochecknoglobals // a table
 	{"dependencies", []string{"get", "example.com/top@latest"}, "added example.com/old v2.0.0+incompatible"},
 }
 
-// runGoCommands runs each with an empty cache. Whether a package lies in a module
-// is found out by asking for modules that do not exist; their absence is kept
-// for a minute only, so without an upstream that is not for every moment.
+// runGoCommands runs goCommands, each with an empty module cache.
+//
+// To find the module of a package, the go command probes module paths that do not exist. Those 404s
+// are cached for only a minute, so set probing to false to skip that case if upstream is down and
+// they may have been lost.
 func runGoCommands(t *testing.T, fake *upstreamtest.Server, p *harness.Process, probing bool) {
 	t.Helper()
 	for _, command := range goCommands {
@@ -47,8 +49,8 @@ func runGoCommands(t *testing.T, fake *upstreamtest.Server, p *harness.Process, 
 	}
 }
 
-// TestGoCommand uses the real go command through ringmod, with a checksum
-// database; again when the upstream is away; and again after a restart.
+// The commands run with a checksum database three times: with upstream up, with upstream down, and
+// after a restart with upstream still down.
 func TestGoCommandsKeepWorkingWhileUpstreamIsDown(t *testing.T) {
 	t.Parallel()
 	fake := systest.NewSampleUpstream(t)
@@ -77,8 +79,6 @@ func TestGoCommandsKeepWorkingWhileUpstreamIsDown(t *testing.T) {
 	runGoCommands(t, fake, p, false)
 }
 
-// TestGoCommandWithStaleLists waits until lists and the like have outlived their
-// time while the upstream is away.
 func TestGoCommandsUseStaleListsWhileUpstreamIsDown(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
@@ -98,8 +98,7 @@ func TestGoCommandsUseStaleListsWhileUpstreamIsDown(t *testing.T) {
 	}
 }
 
-// TestTroubleInTerminal checks what the developer reads when a module cannot be
-// had, and that trouble does not lead past us: only absence may.
+// Only 404 and 410 may make the go command try the next GOPROXY entry.
 func TestGoCommandShowsUpstreamErrorsAndFallsBackOnlyIfNotFound(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
@@ -107,7 +106,7 @@ func TestGoCommandShowsUpstreamErrorsAndFallsBackOnlyIfNotFound(t *testing.T) {
 		fault     upstreamtest.Fault
 		status    string
 		text      []string
-		fallsBack bool // the next entry of GOPROXY is asked
+		fallsBack bool // the go command tries the next GOPROXY entry
 	}{
 		{name: "404", fault: upstreamtest.Fault{Status: 404, Body: "not found: no tag v1.0.0"}, status: "404 Not Found", text: []string{"not found: example.com/m@v1.0.0", "no tag v1.0.0"}, fallsBack: true},
 		{name: "410", fault: upstreamtest.Fault{Status: 410, Body: "withdrawn by its author"}, status: "410 Gone", text: []string{"not found: example.com/m@v1.0.0", "withdrawn by its author"}, fallsBack: true},
@@ -157,9 +156,7 @@ func TestGoCommandShowsUpstreamErrorsAndFallsBackOnlyIfNotFound(t *testing.T) {
 	}
 }
 
-// TestMismatchInTerminal checks what the developer reads when the checksum
-// database contradicts the upstream: it comes from us, before the go command has
-// stored anything, and leads past us neither.
+// The error must come from ringmod, not from the go command's own verification.
 func TestGoCommandShowsChecksumMismatchAndDoesNotFallBack(t *testing.T) {
 	t.Parallel()
 	fake := systest.NewSampleUpstream(t)

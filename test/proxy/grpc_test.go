@@ -17,8 +17,7 @@ import (
 	"github.com/ringmod/ringmod/test/harness"
 )
 
-// TestServicesAnswerOverGRPC asks a process over gRPC, as another member will: health, a zip
-// that has to be filled, and something that upstream does not have.
+// The test calls a process as another cluster member would.
 func TestGRPCServesHealthZipsAndNotFoundErrors(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0", Pad: 1 << 20})

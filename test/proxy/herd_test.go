@@ -16,7 +16,7 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// inFlight waits until the process is answering so many requests.
+// waitInFlight waits until p is handling exactly want HTTP requests.
 func waitInFlight(t *testing.T, p *harness.Process, want int) {
 	t.Helper()
 	systest.Eventually(t, fmt.Sprintf("%d requests in flight", want), func() bool {
@@ -24,7 +24,6 @@ func waitInFlight(t *testing.T, p *harness.Process, want int) {
 	})
 }
 
-// TestHerdForOneZip has 200 clients ask at once for a zip that is not here.
 func TestConcurrentRequestsForAZipShareOneFetch(t *testing.T) {
 	t.Parallel()
 	const clients = 200
@@ -49,8 +48,6 @@ func TestConcurrentRequestsForAZipShareOneFetch(t *testing.T) {
 	}
 }
 
-// TestHerdForGoMods has 300 clients ask for the go.mod of 10 modules: that
-// fetches each of them once, and neither a zip nor anything else.
 func TestConcurrentRequestsForGoModFilesFetchEachOnce(t *testing.T) {
 	t.Parallel()
 	const modules, clients = 10, 300
@@ -78,8 +75,7 @@ func TestConcurrentRequestsForGoModFilesFetchEachOnce(t *testing.T) {
 	}
 }
 
-// TestFirstOfHerdLeaves takes away the client that started a fill while half of
-// the zip is still to come.
+// The client that started the fill disconnects while half of the zip is still outstanding.
 func TestFillContinuesAfterItsFirstClientDisconnects(t *testing.T) {
 	t.Parallel()
 	const clients = 20
@@ -122,8 +118,8 @@ func TestFillContinuesAfterItsFirstClientDisconnects(t *testing.T) {
 	}
 }
 
-// TestHitsWhileFetchesHang asks for what is held, from memory and from disk,
-// while 200 fetches wait for an upstream that does not answer.
+// The test compares the latency of memory and disk hits with and without 200 requests waiting for
+// an unresponsive upstream. Only long runs enforce the limit.
 func TestHungFetchesDoNotSlowDownCacheHits(t *testing.T) {
 	t.Parallel()
 	p, fake := serveWithHangingUpstream(t)
@@ -150,7 +146,7 @@ func TestHangingFetchesDoNotSlowDownHits(t *testing.T) { //nolint:paralleltest /
 	for attempt := range attempts {
 		var idle, hanging []time.Duration
 		for round := range rounds {
-			measureHits(t, p) // the first after a change pays for what the last one left behind
+			measureHits(t, p) // warm-up, which absorbs leftover work from the previous round
 			idle = append(idle, measureHits(t, p))
 			hanging = append(hanging, measureWhileHanging(t, p, fake, fmt.Sprintf("r%d-%d", attempt, round)))
 		}
@@ -163,8 +159,8 @@ func TestHangingFetchesDoNotSlowDownHits(t *testing.T) { //nolint:paralleltest /
 	t.Errorf("p99 while fetches hang is %.2f times that of idle, want at most %v", ratio, limit)
 }
 
-// whileHanging measures while 200 requests for modules that are not here hang,
-// and lets them go.
+// measureWhileHanging runs measureHits while 200 requests for uncached modules hang, and then
+// releases those requests.
 func measureWhileHanging(t *testing.T, p *harness.Process, fake *upstreamtest.Server, name string) time.Duration {
 	t.Helper()
 	const clients = 200
@@ -180,9 +176,9 @@ func measureWhileHanging(t *testing.T, p *harness.Process, fake *upstreamtest.Se
 	waitInFlight(t, p, clients)
 	measureHits(t, p)
 	took := measureHits(t, p)
-	waitInFlight(t, p, clients) // they hang still
+	waitInFlight(t, p, clients) // the requests must still be hanging
 	released := make(chan struct{})
-	go func() { // more come to the upstream as others leave it
+	go func() { // queued fetches reach upstream as others finish, so Release is called repeatedly
 		defer close(released)
 		group.Wait()
 	}()
@@ -198,8 +194,7 @@ func measureWhileHanging(t *testing.T, p *harness.Process, fake *upstreamtest.Se
 	return took
 }
 
-// measureHits makes 1,000 requests, one after the other, and returns the 99th
-// percentile of their times.
+// measureHits makes 1,000 sequential requests and returns their 99th percentile latency.
 func measureHits(t *testing.T, p *harness.Process) time.Duration {
 	t.Helper()
 	const hits = 1000

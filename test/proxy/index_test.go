@@ -22,10 +22,10 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// indexed is a line of the module index.
+// indexEntry is a line of the module index.
 type indexEntry struct{ Path, Version, Timestamp string }
 
-// readIndex reads a page of it, with a token unless that is empty.
+// readIndex returns a page of the module index. The token is optional.
 func readIndex(t *testing.T, p *harness.Process, token, query string) (all []indexEntry) {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, p.URL()+"/-/index?"+query, nil)
@@ -53,7 +53,7 @@ func readIndex(t *testing.T, p *harness.Process, token, query string) (all []ind
 	return all
 }
 
-// indexReader reads the index page by page at all gateways.
+// indexReader reads the module index page by page, using each gateway in turn.
 type indexReader struct {
 	t        *testing.T
 	gateways []*harness.Process
@@ -62,8 +62,9 @@ type indexReader struct {
 	seen     map[string]int
 }
 
-// read reads a page, which begins with what came at the end of the last one, and reports whether there was more.
-// Two versions may have come to two nodes in the same microsecond.
+// read reads the next page and reports whether it had new entries. A page repeats the entries with
+// the previous page's last timestamp. Those are recognized by name, because two versions can have
+// the same timestamp.
 func (r *indexReader) read() (more bool) {
 	r.pages++
 	for _, v := range readIndex(r.t, r.gateways[r.pages%len(r.gateways)], "", "limit=10&since="+url.QueryEscape(r.since)) {
@@ -80,8 +81,7 @@ func (r *indexReader) read() (more bool) {
 	return more
 }
 
-// TestIndexHasEachVersionOnceWhileNodesJoinAndDie fetches versions through two gateways, and reads the index at
-// both in pages of 10 meanwhile.
+// The test fetches versions through two gateways while it reads the index from both in pages of 10.
 func TestIndexHasEachVersionOnceWhileNodesJoinAndDie(t *testing.T) {
 	t.Parallel()
 	versions := 400
@@ -131,7 +131,7 @@ func TestIndexHasEachVersionOnceWhileNodesJoinAndDie(t *testing.T) {
 		}
 		zip := mods[i].Path + "/@v/v1.0.0.zip"
 		holders := c.Holders(zip)
-		if len(holders) == 0 { // a killed node has taken it along, and the next client brings it back
+		if len(holders) == 0 { // the only copy was lost with a killed node; fetch it again
 			_, _ = systest.Digest(t.Context(), gateways[0].URL()+"/"+zip)
 		}
 		return fmt.Errorf("%d of %d versions; %s is missing, and is stored on %q", len(r.seen), versions, mods[i].Path, holders)
@@ -146,7 +146,6 @@ func TestIndexHasEachVersionOnceWhileNodesJoinAndDie(t *testing.T) {
 	}
 }
 
-// TestTokensDecideWhatIsInTheIndex publishes a public and a private module.
 func TestIndexListsPrivateModulesOnlyOnRequestAndWithAToken(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "tokens")
@@ -184,7 +183,7 @@ func TestIndexListsPrivateModulesOnlyOnRequestAndWithAToken(t *testing.T) {
 	}
 }
 
-// TestPkgsiteShowsAPublishedModule has the site of pkg.go.dev read a private module, which no other source has.
+// pkgsite, the server behind pkg.go.dev, reads a private module that only ringmod has.
 func TestPkgsiteShowsAPublishedModule(t *testing.T) {
 	t.Parallel()
 	binary, err := filepath.Abs("../../.tmp/bin/pkgsite")

@@ -21,44 +21,44 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// secret is the content of files that lie beside the folders in use.
+// secret is the content of the files next to the directories that the process uses.
 const secret = "not for any reader"
 
-// malformed are request targets that name no module, version or database file,
-// as bytes on the wire.
+// malformed lists raw request targets that name no module, version or checksum database file.
 var malformed = []string{ //nolint:gochecknoglobals // a table
-	// Out of the folder, in every spelling.
+	// Path traversal, in various encodings.
 	"/../secret.zip", "/../../../../../../etc/passwd", "/example.com/m/@v/../../../../secret.zip", "/example.com/../../secret/@v/list",
 	"/%2e%2e/%2e%2e/secret.zip", "/%2E%2E/secret/@v/list", "/.%2e/secret/@v/list", "/example.com/%2e%2e/%2e%2e/secret/@v/list",
 	"/..%2fsecret/@v/list", "/%2e%2e%2fsecret/@v/list", "/example.com/m/@v/..%2f..%2f..%2f..%2fsecret.zip", "/example.com/m/@v/...info", "/example.com/m/@v/..%2fsecret.info",
 	"/..%5csecret/@v/list", "/example.com/m/@v/..%5c..%5csecret.zip", `/..\secret/@v/list`, "/%252e%252e/secret/@v/list", "/..%252fsecret/@v/list",
 	"/%c0%ae%c0%ae/secret/@v/list", "/..%c0%afsecret/@v/list", "/%e0%80%ae%e0%80%ae/secret/@v/list", "/..%e0%80%afsecret/@v/list", "/%f0%80%80%af/@v/list",
 	"/\xc0\xae\xc0\xae/secret/@v/list", "/example.com/\xff/@v/list", "/example.com/%ff/@v/list", "/cached-only/../../secret/@v/list", "/cached-only/cached-only/example.com/m/@v/list",
-	// Separators that are hidden or too many.
+	// Encoded or redundant separators.
 	"/example.com%2fm/@v/list", "/example.com%2Fm/@v/v1.0.0.zip", "/example.com/m/@v%2fv1.0.0.zip", "/example.com%5cm/@v/list", `/example.com\m/@v/list`, "/example.com/m/@v/a%2fb.info",
 	"/example.com//m/@v/list", "/example.com/m//@v/list", "/example.com/m/@v//list", "/.", "/./example.com/m/@v/list",
 	"/example.com/./m/@v/list", "/example.com/%2e/m/@v/list", "/example.com/m/./@v/list",
-	// Characters that are in no module path.
+	// Characters that are invalid in a module path.
 	"/example.com/m/@v/v1.0.0.zip%00", "/example.com/%00m/@v/list", "/example.com/m/@v/v1.0.0%00.zip", "/example.com/m%20x/@v/list", "/example.com/m%0d%0aX-Evil:%201/@v/list", "/example.com/m%1b[2J/@v/list",
 	"/example.com/m;x/@v/list", "/example.com/m:x/@v/list", "/example.com/m%3fx/@v/list", "/example.com/m*/@v/list", "/example.com/%", "/%zz/@v/list", "/example.com/m/@v/%e2%80%ae.info%00",
-	// Case.
+	// Invalid case encoding.
 	"/example.com/M/@v/list", "/example.com/!A/@v/list", "/example.com/!!a/@v/list", "/example.com/m!/@v/list", "/example.com/!/@v/list", "/example.com/!1/@v/list", "/example.com/%21A/@v/list", "/example.com/%21%21/@v/list",
 	"/Example.com/m/@v/list", "/example.com/m/@v/V1.0.0.zip", "/example.com/m/@v/v1.0.0-RC1.zip", "/example.com/m/@v/v1.0.0-!!rc.zip", "/example.com/m/@V/list", "/example.com/m/@v/LIST",
-	// Paths.
+	// Invalid paths.
 	"/nodot/m/@v/list", "/-example.com/m/@v/list", "/example.com/m./@v/list", "/example.com/con/@v/list", "/example.com/aux.txt/@v/list", "/example.com/m~1/@v/list", "/example.com/.git/@v/list",
 	"/gopkg.in/m/@v/list", "/example.com/m/v1/@v/list", "/example.com/m/v0/@v/list", "/example.com/m/v02/@v/list", "/@v/list", "/@latest", "/list", "/example.com/m", "/example.com/m/@v", "/example.com/m/@v/",
 	"/example.com/m?/@v/list", "/example.com/m/@v/list/@latest", "/example.com/@v/m/@v/list", "/" + strings.Repeat("a", 300) + ".com/m/@v/list", "/a.com/" + strings.Repeat("m/", 2000) + "@v/list",
-	// Versions.
+	// Invalid versions.
 	"/example.com/m/@v/v1.zip", "/example.com/m/@v/v1.0.zip", "/example.com/m/@v/v1.0.0.0.zip", "/example.com/m/@v/1.0.0.zip", "/example.com/m/@v/v1.0.0+meta.zip", "/example.com/m/@v/v01.0.0.zip", "/example.com/m/@v/v1.0.0-.zip",
 	"/example.com/m/@v/v2.0.0.zip", "/example.com/m/v2/@v/v1.0.0.zip", "/example.com/m/@v/.zip", "/example.com/m/@v/master.zip", "/example.com/m/@v/master.mod",
 	"/example.com/m/@v/v1.0.0.exe", "/example.com/m/@v/v1.0.0", "/example.com/m/@v/v1.0.0.ziphash", "/example.com/m/@v/.info", "/example.com/m/@v/" + strings.Repeat("9", 300) + ".info",
-	// Checksum databases.
+	// Invalid checksum database paths.
 	"/sumdb/" + systest.SumdbName + "/lookup/../../x@v1.0.0", "/sumdb/" + systest.SumdbName + "/lookup/example.com/m@../v1.0.0", "/sumdb/" + systest.SumdbName + "/lookup/example.com/m", "/sumdb/" + systest.SumdbName + "/lookup/example.com/M@v1.0.0", "/sumdb/" + systest.SumdbName + "/lookup/example.com/m@v1",
 	"/sumdb/" + systest.SumdbName + "/tile/8/0/../../0", "/sumdb/" + systest.SumdbName + "/tile/8/0/000.p/257", "/sumdb/" + systest.SumdbName + "/tile/8/0/000.p/0", "/sumdb/" + systest.SumdbName + "/tile/9/0/000", "/sumdb/" + systest.SumdbName + "/tile/8/64/000", "/sumdb/" + systest.SumdbName + "/tile/8/-1/000",
 	"/sumdb/" + systest.SumdbName + "/tile/8/0/0", "/sumdb/" + systest.SumdbName + "/tile/8/0/x000/000", "/sumdb/../@v/list", "/sumdb//supported", "/sumdb/supported", "/sumdb/" + systest.SumdbName, "/sumdb/" + systest.SumdbName + "/etc/passwd", "/sumdb/..%2f..%2fsecret/supported",
 }
 
-// walled is a process whose folders lie beside secrets.
+// guardedServer is a process whose directories have secret files next to them, to detect path
+// traversal.
 type guardedServer struct {
 	*harness.Process
 
@@ -84,7 +84,8 @@ func newGuardedServer(t *testing.T) *guardedServer {
 	return s
 }
 
-// outside returns path, content and times of all beside the data folder.
+// snapshotOutside returns the modification time, mode and content of each file outside the data
+// directory, by path.
 func (s *guardedServer) snapshotOutside(t *testing.T) map[string]string {
 	t.Helper()
 	files := map[string]string{}
@@ -101,8 +102,8 @@ func (s *guardedServer) snapshotOutside(t *testing.T) map[string]string {
 	return files
 }
 
-// intact checks that the process serves, touched nothing outside of its folder,
-// stored nothing and asked no host.
+// wantIntact checks that the process made no upstream request, changed nothing outside its data
+// directory, stored nothing, and still serves a valid request.
 func (s *guardedServer) wantIntact(t *testing.T) {
 	t.Helper()
 	if got := s.fake.Requests(); len(got) > 0 {
@@ -120,7 +121,7 @@ func (s *guardedServer) wantIntact(t *testing.T) {
 	}
 }
 
-// dial connects to the process's front door.
+// dial connects to the process's HTTP port.
 func (s *guardedServer) dial(t *testing.T) net.Conn {
 	t.Helper()
 	conn, err := net.Dial("tcp", s.HTTP)
@@ -134,12 +135,12 @@ func (s *guardedServer) dial(t *testing.T) net.Conn {
 	return conn
 }
 
-// raw sends bytes and reads one answer. No answer at all has status 0.
+// sendRaw sends request verbatim and reads one response. The status is 0 if there is no response.
 func (s *guardedServer) sendRaw(t *testing.T, request string) systest.Response {
 	t.Helper()
 	conn := s.dial(t)
 	sent := make(chan struct{})
-	go func() { // the answer may come before all is sent
+	go func() { // the response may arrive before the whole request is sent
 		defer close(sent)
 		_, _ = io.WriteString(conn, request)
 	}()
@@ -186,7 +187,7 @@ func TestInvalidHTTPRequestsAreRejected(t *testing.T) {
 	}
 	for _, test := range []struct {
 		name, request string
-		status        []int // 0: the connection is closed without an answer
+		status        []int // acceptable statuses; 0 means closed without a response
 	}{
 		{"URL of 8 KiB and more", get("/example.com/"+strings.Repeat("m", 8<<10)+"/@v/list", ""), []int{414, 431}},
 		{"query of 8 KiB and more", get(valid+"?"+strings.Repeat("q", 9<<10), ""), []int{414, 431}},
@@ -227,8 +228,6 @@ func TestInvalidHTTPRequestsAreRejected(t *testing.T) {
 	s.wantIntact(t)
 }
 
-// TestSlowClientsHoldUpNoOther holds connections without ever finishing a request: they are
-// ended, and meanwhile no other client notices.
 func TestSlowClientsAreDisconnectedAndDoNotBlockOthers(t *testing.T) {
 	t.Parallel()
 	s := newGuardedServer(t)
@@ -240,7 +239,7 @@ func TestSlowClientsAreDisconnectedAndDoNotBlockOthers(t *testing.T) {
 			t.Fatal(err)
 		}
 		ended := make(chan struct{})
-		if i%3 == 2 { // goes on with a byte now and then
+		if i%3 == 2 { // keep sending one byte at a time
 			group.Go(func() {
 				for tick := time.Tick(500 * time.Millisecond); ; {
 					select {
@@ -255,7 +254,7 @@ func TestSlowClientsAreDisconnectedAndDoNotBlockOthers(t *testing.T) {
 		group.Go(func() {
 			defer close(ended)
 			began := time.Now()
-			_, err := io.Copy(io.Discard, conn) // until it is closed by the other side
+			_, err := io.Copy(io.Discard, conn) // returns when the server closes the connection
 			if errors.Is(err, os.ErrDeadlineExceeded) || time.Since(began) > systest.Timeout {
 				t.Errorf("a connection that began with %q was still open after %v", start, time.Since(began))
 			}
@@ -268,7 +267,6 @@ func TestSlowClientsAreDisconnectedAndDoNotBlockOthers(t *testing.T) {
 	}
 }
 
-// TestIdleConnectionIsClosed keeps a connection open after an answer.
 func TestIdleConnectionIsClosed(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {

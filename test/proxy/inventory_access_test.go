@@ -49,7 +49,8 @@ var isolationQueries = map[string][]string{
 	"GET /-/api/v1/rules/decisions": {"", "limit=1", "pattern=" + hiddenLib},
 }
 
-// isolationRules record a decision for the downloads of a visible and a hidden module, and refuse none.
+// isolationRules records a decision for downloads of a visible and a hidden module, but denies
+// none.
 const isolationRules = `rules:
   - {modules: "public.example,corp.example/team/hidden", deny: Not reviewed., dry-run: true}
 `
@@ -217,7 +218,7 @@ func TestRestrictedClientsLearnNothingAboutHiddenModules(t *testing.T) {
 				t.Errorf("token %q, %s: the response changed from\n%s\nto\n%s", token, query, want[query], got)
 			}
 			for _, secret := range []string{"reader-", "member-", "127.0.0.1", "hidden"} {
-				// An error may repeat the request.
+				// An error message may repeat the query.
 				if !strings.Contains(query, secret) && strings.Contains(strings.ReplaceAll(got, "readers_hidden", ""), secret) {
 					t.Errorf("token %q, %s: the response contains %q:\n%s", token, query, secret, got)
 				}

@@ -11,9 +11,9 @@ import (
 	"github.com/ringmod/ringmod/test/harness"
 )
 
-// TestMemoryOfManyDownloads measures the peak resident set while 64 clients
-// read one 100 MiB zip, cold and then warm.
-func TestMemoryStaysBoundedDuringConcurrentDownloads(t *testing.T) { //nolint:paralleltest // needs the machine for itself
+// The test measures the peak resident set while 64 clients read one 100 MiB zip, first uncached and
+// then cached.
+func TestMemoryStaysBoundedDuringConcurrentDownloads(t *testing.T) { //nolint:paralleltest // needs exclusive use of the machine
 	if testing.Short() {
 		t.Skip("moves 13 GB; run by make test-long")
 	}

@@ -32,7 +32,8 @@ func TestModulePagesFetchNothingAndDoNotCountAsUse(t *testing.T) {
 	if status, _, err := systest.Get(gateways[0], path+"/@v/list"); status != 200 {
 		t.Fatalf("list: %d, %v", status, err)
 	}
-	// A download would be a use. A node indexes a placed file when it first reads it.
+	// Place the files directly, because a download would count as a use. A node indexes a placed
+	// file when it first reads it.
 	for _, file := range c.Place(fake, m) {
 		for _, node := range nodes {
 			obj, err := wire.Get(t.Context(), node.Conn(), cache.Request{Target: target.MustParse(file), Mode: cache.Peek}, wire.Options{})
@@ -43,7 +44,7 @@ func TestModulePagesFetchNothingAndDoNotCountAsUse(t *testing.T) {
 		}
 	}
 
-	// uses returns the age of each copy's last use in nanoseconds, or 0 without one.
+	// uses returns the time since each copy's last use in nanoseconds, or 0 if it was never used.
 	uses := func() (ages []int64) {
 		for _, node := range nodes {
 			resp, err := ringmodv1.NewCacheServiceClient(node.Conn()).Stat(t.Context(), &ringmodv1.StatRequest{Targets: []string{path + "/@v/v1.0.0.zip", path + "/@v/v1.0.0.mod"}})
@@ -96,7 +97,7 @@ func TestModulePagesFetchNothingAndDoNotCountAsUse(t *testing.T) {
 	if status, out, stderr := harness.Run(t, nil, "audit", "--now", "--addr", nodes[0].GRPC); status != 0 {
 		t.Fatalf("audit: %s%s", out, stderr)
 	}
-	fresh := c.StartGateway(harness.Spec{Name: "g2"}) // the others have cached the findings
+	fresh := c.StartGateway(harness.Spec{Name: "g2"}) // the other gateways have cached the findings
 	systest.Eventually(t, "the moved tag", func() bool { return shows(fresh, name, 200, "bbbbbbbbbbbb") })
 
 	if status, out, stderr := harness.Run(t, nil, "purge", name, "--reason", "marker-purge", "--addr", nodes[0].GRPC); status != 0 {

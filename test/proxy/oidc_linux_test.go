@@ -30,7 +30,8 @@ func writePrivate(t *testing.T, name, text string) string {
 	return file
 }
 
-// withBearer returns the status and body of a response.
+// requestWithBearer sends a request with a bearer token, and returns the response's status and
+// body.
 func requestWithBearer(t *testing.T, method, url, token string) (int, string) {
 	t.Helper()
 	req, _ := http.NewRequestWithContext(t.Context(), method, url, nil)

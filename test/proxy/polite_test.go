@@ -16,18 +16,18 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// touchy is an upstream that has had enough at some time and says for how long. From then on
-// it is well, and notes which clients come.
+// throttlingUpstream blocks all requests until it rejects one of them with 429 and Retry-After. It
+// serves later requests normally, and records when each request arrives.
 type throttlingUpstream struct {
 	*upstreamtest.Server
 
-	retryAfter time.Duration // Retry-After
-	reject     chan struct{} // closed: one of the requests that wait is told to go away
-	release    chan struct{} // closed: the others go on
+	retryAfter time.Duration
+	reject     chan struct{} // close to reject one blocked request
+	release    chan struct{} // close to serve the other blocked requests
 
 	mu         sync.Mutex
 	requests   int
-	rejectedAt time.Time // when it had enough
+	rejectedAt time.Time // when the 429 was sent
 	arrivals   []time.Time
 }
 
@@ -57,8 +57,8 @@ func (u *throttlingUpstream) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	u.Server.ServeHTTP(w, r)
 }
 
-// holdSpread reports whether all nodes have backed off. A stalled node can miss the hold entirely,
-// so once it has expired, one node besides the one that received the 429 is enough.
+// backoffSpread reports whether all nodes have backed off. A stalled node can miss the backoff
+// entirely, so once it has expired, one node besides the one that received the 429 is enough.
 func (u *throttlingUpstream) backoffSpread(c *harness.Cluster, nodes int) bool {
 	informed := 0
 	for _, p := range c.Running() {
@@ -71,7 +71,8 @@ func (u *throttlingUpstream) backoffSpread(c *harness.Cluster, nodes int) bool {
 	return informed == nodes || informed > 1 && time.Since(u.rejectedAt) >= u.retryAfter
 }
 
-// since returns when requests came, counted from the moment it had enough.
+// arrivalsSinceRejection returns the arrival times of the requests after the 429, relative to it
+// and in ascending order.
 func (u *throttlingUpstream) arrivalsSinceRejection() []time.Duration {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -85,9 +86,9 @@ func (u *throttlingUpstream) arrivalsSinceRejection() []time.Duration {
 	return since
 }
 
-// TestClusterKeepsToWhatAHostAllows queues 100 modules at five nodes. Their host tells one of them to go away
-// while it works for the others; no node may come back before its time, and then not faster than
-// the cluster may. Requests that were there already are finished.
+// Five nodes have 100 modules to fetch when upstream rejects one request with 429. Requests in
+// progress complete, but no node may send a new one until Retry-After has passed. The cluster must
+// then stay within --host-rate.
 func TestClusterRespectsRetryAfterAndTheHostRateLimit(t *testing.T) {
 	t.Parallel()
 	// Clients wait for a hold of this length instead of receiving 503.
@@ -102,7 +103,7 @@ func TestLongHoldSpreadsWithinASecondAndSurvivesARestart(t *testing.T) { //nolin
 		t.Skip("needs an idle machine; run by make test-long")
 	}
 	refused := throttleCluster(t, 30*time.Second, func(c *harness.Cluster, host *throttlingUpstream) {
-		<-time.After(time.Second) // the limit for the notification
+		<-time.After(time.Second) // time allowed for notifying the other nodes
 		close(host.release)
 		<-time.After(5 * time.Second)
 		c.Member("n3").Stop()
@@ -163,7 +164,7 @@ func throttleCluster(t *testing.T, after time.Duration, during func(c *harness.C
 		return host.requests == concurrency
 	})
 	close(host.reject)
-	// The pending requests occupy the slots of the other nodes until those know of the hold.
+	// The blocked requests occupy the slots of the other nodes until those learn of the backoff.
 	during(c, host)
 	clients.Wait()
 	close(refusals)
@@ -180,7 +181,8 @@ func throttleCluster(t *testing.T, after time.Duration, during func(c *harness.C
 	return n
 }
 
-// check looks at which clients came since the host had enough.
+// check verifies that no request arrived during Retry-After, and that later requests stayed within
+// rate per second.
 func (u *throttlingUpstream) check(t *testing.T, rate int) {
 	t.Helper()
 	arrivals := u.arrivalsSinceRejection()
@@ -188,10 +190,10 @@ func (u *throttlingUpstream) check(t *testing.T, rate int) {
 		t.Fatalf("Retry-After was %v, but the first requests arrived after %v", u.retryAfter, arrivals[:min(len(arrivals), 5)])
 	}
 	t.Logf("%d requests, the first %v after the answer, the last %v", len(arrivals), arrivals[0], arrivals[len(arrivals)-1])
-	const slack = time.Second // that a busy machine may hold up some, which then come with those behind them
+	const slack = time.Second // a busy machine may delay requests, which then arrive in a burst
 	for i, from := range arrivals {
 		for j, to := range arrivals[i:] {
-			// What is saved up beside that is one request at each node.
+			// The extra 10 cover the burst of one request that each node may have saved up.
 			if n, limit := j+1, int(float64(rate)*(to-from+slack).Seconds())+10; n > limit {
 				t.Fatalf("%d requests within %v, want at most %d", n, to-from, limit)
 			}

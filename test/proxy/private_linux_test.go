@@ -22,11 +22,11 @@ import (
 
 const (
 	teamModule  = "git.example.com/private/team"
-	sshModule   = "git.example.com/ssh/tools.git" // the suffix spares ?go-get=1, which has no login here
+	sshModule   = "git.example.com/ssh/tools.git" // the .git suffix avoids a ?go-get=1 request, which would have no credentials
 	extraModule = "git.example.com/private/more"
 )
 
-// privateHost has three private repositories.
+// privateHost starts a Git server with three repositories that require token.
 func privateHost(t *testing.T, token string) *gitserver.Server {
 	t.Helper()
 	s := gitserver.New(t)
@@ -38,8 +38,7 @@ func privateHost(t *testing.T, token string) *gitserver.Server {
 	return s
 }
 
-// privateCluster is a node and a gateway that reach s alone. What either
-// logs has everything.
+// privateCluster starts a node and a gateway that can reach only s. Both log at debug level.
 func privateCluster(t *testing.T, s *gitserver.Server, flags ...string) (c *harness.Cluster, gateway *harness.Process) {
 	t.Helper()
 	c = harness.NewCluster(t, "--upstream", "direct", "--private", "git.example.com", "--log-level", "debug")
@@ -50,7 +49,8 @@ func privateCluster(t *testing.T, s *gitserver.Server, flags ...string) (c *harn
 	return c, gateway
 }
 
-// privateDeveloper asks the gateway for everything, as GONOPROXY=none has it.
+// privateDeveloper returns a go command that gets all modules from the gateway, as with
+// GONOPROXY=none.
 func privateDeveloper(t *testing.T, gateway *harness.Process) *harness.Go {
 	t.Helper()
 	g := harness.NewGo(t, "GOPROXY="+gateway.URL(), "GOSUMDB=off", "GOVCS=*:off", "HTTPS_PROXY=http://127.0.0.1:1", "HTTP_PROXY=http://127.0.0.1:1")
@@ -58,14 +58,14 @@ func privateDeveloper(t *testing.T, gateway *harness.Process) *harness.Go {
 	return g
 }
 
-// peeper reads the command lines of all processes, over and over.
+// procScanner repeatedly searches the command lines and environments of all processes for secrets.
 type procScanner struct {
 	secrets []string
 	stop    chan struct{}
 	done    sync.WaitGroup
 
 	found []string
-	seen  map[string]bool // names of programs
+	seen  map[string]bool // names of the binaries that were running
 }
 
 func startProcScanner(secrets ...string) *procScanner {
@@ -86,7 +86,7 @@ func startProcScanner(secrets ...string) *procScanner {
 func (p *procScanner) scan() {
 	processes, _ := filepath.Glob("/proc/[0-9]*")
 	for _, process := range processes {
-		line, _ := os.ReadFile(filepath.Join(process, "cmdline")) // it may have ended
+		line, _ := os.ReadFile(filepath.Join(process, "cmdline")) // the process may have exited
 		environ, _ := os.ReadFile(filepath.Join(process, "environ"))
 		for _, secret := range p.secrets {
 			if strings.Contains(string(line)+string(environ), secret) {
@@ -98,19 +98,19 @@ func (p *procScanner) scan() {
 	}
 }
 
-// end returns the command lines that told a secret, or whose environment did.
+// finish stops the scanner and returns the command lines of the processes that exposed a secret.
 func (p *procScanner) finish() []string {
 	close(p.stop)
 	p.done.Wait()
 	return p.found
 }
 
-// below returns the files that hold one of the secrets.
+// filesContaining returns the files below dir that contain one of the secrets.
 func filesContaining(t *testing.T, dir string, secrets ...string) (found []string) {
 	t.Helper()
 	for _, name := range systest.FilesBelow(t, dir) {
 		data, err := os.ReadFile(name)
-		if err != nil && !errors.Is(err, fs.ErrNotExist) { // a link to a netrc file that is not there
+		if err != nil && !errors.Is(err, fs.ErrNotExist) { // a dangling link to a netrc file
 			t.Fatal(err)
 		}
 		if slices.ContainsFunc(secrets, func(secret string) bool { return strings.Contains(string(data), secret) }) {
@@ -120,8 +120,8 @@ func filesContaining(t *testing.T, dir string, secrets ...string) (found []strin
 	return found
 }
 
-// TestPrivateRepositories gets modules of a host that wants a token, and another one by SSH,
-// through a gateway that knows neither; and then looks for the token.
+// The node fetches one module with a token and one over SSH, while the gateway has no credentials.
+// The token must not appear in any command line, environment, log or data file.
 func TestPrivateFetchesNeverLeakTheToken(t *testing.T) {
 	t.Parallel()
 	token := "glpat-" + rand.Text()
@@ -154,7 +154,7 @@ func TestPrivateFetchesNeverLeakTheToken(t *testing.T) {
 	if got := g.Must("run", "."); got != "private private\n" {
 		t.Errorf("the program printed %q", got)
 	}
-	out, err := g.Run("get", extraModule+"@latest") // for which there are no credentials
+	out, err := g.Run("get", extraModule+"@latest") // the node has no credentials for this module
 	for _, want := range []string{"403 Forbidden", "this node has no credentials", "add git.example.com/private", "--credentials"} {
 		if err == nil || !strings.Contains(out, want) {
 			t.Errorf("without credentials: %v, %q, want %q", err, out, want)
@@ -165,7 +165,7 @@ func TestPrivateFetchesNeverLeakTheToken(t *testing.T) {
 	}
 	checkPrivateCacheControl(t, gateway)
 
-	// The token changes at the host, then here.
+	// Rotate the token, first at the host and then on the node.
 	next := "glpat-" + rand.Text()
 	s.Guard("git.example.com/", "bot", next)
 	out, err = g.Run("list", "-m", teamModule+"@v1.2.0")
@@ -198,7 +198,7 @@ func TestPrivateFetchesNeverLeakTheToken(t *testing.T) {
 	}
 }
 
-// checkPrivateAnswers looks at what an HTTP cache in between is told.
+// checkPrivateCacheControl checks that responses about a private module forbid shared caching.
 func checkPrivateCacheControl(t *testing.T, gateway *harness.Process) {
 	t.Helper()
 	for path, status := range map[string]int{
@@ -212,8 +212,7 @@ func checkPrivateCacheControl(t *testing.T, gateway *harness.Process) {
 	}
 }
 
-// TestCredentialsStayAtTheirHost lets the host redirect elsewhere, where no host may see
-// a login; and asks for what the pattern does not cover.
+// The token must not follow a redirect to another host, or be sent for a path outside its pattern.
 func TestCredentialsAreSentOnlyToMatchingHostsAndPaths(t *testing.T) {
 	t.Parallel()
 	token := "glpat-" + rand.Text()
@@ -250,8 +249,8 @@ func TestCredentialsAreSentOnlyToMatchingHostsAndPaths(t *testing.T) {
 	}
 }
 
-// TestCredentialHelperAndSSHOpenRepositories gets a module by what an operator may have besides a file of
-// credentials, and looks at what developers read when SSH goes wrong.
+// The test also checks the errors that clients see for missing credentials and for SSH and TLS
+// failures.
 func TestNetrcAndCredentialHelpersGrantAccess(t *testing.T) {
 	t.Parallel()
 	const token = "hunter2"
@@ -279,7 +278,7 @@ func TestNetrcAndCredentialHelpersGrantAccess(t *testing.T) {
 	for _, test := range []struct {
 		name, module string
 		env, flags   []string
-		want         string // in an error; "" = it works
+		want         string // text of the error; empty if the request must succeed
 	}{
 		{"netrc", teamModule, []string{"NETRC=" + write("netrc", "machine git.example.com login bot password "+token+"\n")}, nil, ""},
 		{"credential helper", teamModule, nil, []string{"--git-config", write("helper", helper("git.example.com"))}, ""},

@@ -22,7 +22,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// zipOf returns a zip of example.com/lib with a package, and other bytes beside it.
+// zipOf returns a zip of example.com/lib with a package that contains text, and a file that
+// contains pad.
 func zipOf(t *testing.T, version, text string, pad []byte) []byte {
 	t.Helper()
 	const path = "example.com/lib"
@@ -32,7 +33,7 @@ func zipOf(t *testing.T, version, text string, pad []byte) []byte {
 		"go.mod": strings.NewReader("module " + path + "\n\ngo 1.21\n"), "lib.go": strings.NewReader("package lib\n\nconst Text = \"" + text + "\"\n"),
 		"pad": bytes.NewReader(pad),
 	} {
-		w, err := z.CreateHeader(&zip.FileHeader{Name: path + "@" + version + "/" + name}) // stored as it is
+		w, err := z.CreateHeader(&zip.FileHeader{Name: path + "@" + version + "/" + name}) // uncompressed
 		if err == nil {
 			_, err = io.Copy(w, content)
 		}
@@ -46,7 +47,8 @@ func zipOf(t *testing.T, version, text string, pad []byte) []byte {
 	return b.Bytes()
 }
 
-// publishes has a gateway publish a version of example.com/lib with that text in it, and wants that status.
+// wantPublish publishes a version of example.com/lib that contains text, and fails the test unless
+// the status is want.
 func wantPublish(t *testing.T, gateway *harness.Process, token, version, text string, want int) {
 	t.Helper()
 	content := zipOf(t, version, text, nil)
@@ -55,7 +57,8 @@ func wantPublish(t *testing.T, gateway *harness.Process, token, version, text st
 	}
 }
 
-// put publishes a version of example.com/lib at a gateway.
+// putZip uploads a version of example.com/lib to a gateway and returns the response. If the request
+// fails, it returns 0 and the error text.
 func putZip(t *testing.T, gateway *harness.Process, token, version string, content io.Reader, size int64) (status int, text string) {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodPut, gateway.URL()+"/-/publish/example.com/lib/@v/"+version+".zip", content)
@@ -73,7 +76,7 @@ func putZip(t *testing.T, gateway *harness.Process, token, version string, conte
 	return resp.StatusCode, string(body)
 }
 
-// TestPublishedVersionIsFoundByGoCommand publishes to a process with a folder, again, and with other content.
+// Publishing a version again must succeed with the same content and fail with different content.
 func TestPublishedVersionIsFoundByGoCommand(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t)
@@ -131,7 +134,7 @@ func TestPublishThroughGatewayReportsFilesAndLogsToken(t *testing.T) {
 	}
 }
 
-// isLatest tells what a gateway has for @latest instead of version.
+// checkLatest returns an error unless g resolves example.com/lib@latest to version.
 func checkLatest(t *testing.T, g *harness.Process, version string) error {
 	t.Helper()
 	resp, err := g.Client().Get(g.URL() + "/example.com/lib/@latest")
@@ -146,7 +149,7 @@ func checkLatest(t *testing.T, g *harness.Process, version string) error {
 	return err
 }
 
-// TestPublishedVersionIsSeenWhileUpstreamHangs, and is gone when it is purged.
+// The test also checks that a purge removes the version from @latest and from the archive.
 func TestPublishedVersionIsSeenWhileUpstreamHangs(t *testing.T) {
 	t.Parallel()
 	fake, store := upstreamtest.New(t), t.TempDir()

@@ -20,14 +20,15 @@ import (
 )
 
 const (
-	publishers = 20 // that race for each version
-	parts      = 4  // of a zip, each of which is a step of the race
+	publishers = 20 // concurrent publishers of each version
+	parts      = 4  // parts of an upload, each of which counts as a step
 )
 
-// race counts the steps of one race: each publisher sends parts, and gets an answer.
+// countdown opens a latch after a number of steps. Each publisher takes one step per part that it
+// sends, and one when it gets a response.
 type countdown struct {
-	left atomic.Int64 // steps until the moment
-	done *work.Latch  // opened then
+	left atomic.Int64 // remaining steps
+	done *work.Latch  // opened when left reaches 0
 }
 
 func newCountdown(steps int) *countdown {
@@ -42,11 +43,11 @@ func (r *countdown) step() {
 	}
 }
 
-// sent is a zip that makes a step with each part.
+// steppingReader reads a zip, and advances a countdown after each part.
 type steppingReader struct {
 	content   *bytes.Reader
 	countdown *countdown
-	left      int // parts
+	left      int // remaining parts
 }
 
 // Read implements io.Reader.
@@ -57,18 +58,18 @@ func (s *steppingReader) Read(p []byte) (int, error) {
 	return s.content.Read(p)
 }
 
-// contest is a cluster of three nodes with an archive, and three gateways.
+// publishCluster is a cluster of three gateways and three nodes that share an archive.
 type publishCluster struct {
 	*harness.Cluster
 
 	t        *testing.T
 	gateways []*harness.Process
 	pad      []byte
-	slowest  time.Duration // until a gateway had a version
+	slowest  time.Duration // longest time until all gateways resolved a new version as @latest
 }
 
-// TestOnePublisherWins has 20 publishers create each version with contents of their own, through
-// three gateways, while a node is killed or stopped: earlier or later in each round.
+// In each round, 20 publishers upload different content for one version through three gateways. A
+// node is killed or stopped at a different point of each round.
 func TestOnePublisherWinsEachRace(t *testing.T) {
 	t.Parallel()
 	rounds, pad := 3, 1<<20
@@ -80,7 +81,7 @@ func TestOnePublisherWinsEachRace(t *testing.T) {
 	}
 	fake, store := upstreamtest.New(t), "file://"+t.TempDir()
 	c := &publishCluster{t: t, Cluster: harness.NewCluster(t, "--upstream", fake.URL, "--sumdb", "off", "--log-level", "error"), pad: make([]byte, pad)}
-	_, _ = rand.Read(c.pad) // it never fails
+	_, _ = rand.Read(c.pad) // never fails
 	for _, name := range []string{"n1", "n2", "n3"} {
 		c.StartNode(harness.Spec{Name: name, Flags: []string{"--archive", store, "--disk-limit", "500MiB"}})
 	}
@@ -96,7 +97,8 @@ func TestOnePublisherWinsEachRace(t *testing.T) {
 	t.Logf("%d versions, each at all gateways within %v", rounds, c.slowest)
 }
 
-// round has all publish a version, and ends a node at that step.
+// round has all publishers race for version, kills or stops victim after stopAt steps, and checks
+// that exactly one publisher wins.
 func (c *publishCluster) round(version, victim string, stopAt int) {
 	c.t.Helper()
 	contents, r := make([][]byte, publishers), newCountdown(stopAt)
@@ -112,7 +114,7 @@ func (c *publishCluster) round(version, victim string, stopAt int) {
 			statuses[i], bodies[i] = putZip(c.t, c.gateways[i%3], systest.PublishToken, version, body, int64(len(content)))
 		})
 	}
-	go func() { // a gateway need not read all of a zip
+	go func() { // stopAt may never be reached, because a gateway need not read a whole zip
 		publishing.Wait()
 		r.done.Open()
 	}()

@@ -24,7 +24,8 @@ const (
 	pushedRepo = "example.com/owner/repo"
 )
 
-// tellPush tells a gateway of a push as GitHub does, and returns what it answers.
+// sendPush sends g a GitHub push webhook signed with key, and returns the response's status and
+// body.
 func sendPush(t *testing.T, g *harness.Process, key, tag string) string {
 	t.Helper()
 	body := []byte(`{"ref":"refs/tags/` + tag + `","repository":{"clone_url":"https://` + pushedRepo + `.git"}}`)
@@ -46,7 +47,7 @@ func sendPush(t *testing.T, g *harness.Process, key, tag string) string {
 	return fmt.Sprintf("%d %s", resp.StatusCode, text)
 }
 
-// hasTag returns an error unless a gateway lists a tag and has its .info.
+// checkTag returns an error unless g lists tag and serves its .info file.
 func checkTag(g *harness.Process, path, tag string) error {
 	status, list, err := systest.Get(g, path+"/@v/list")
 	if err != nil || status != http.StatusOK || !strings.Contains(list, tag+"\n") {
@@ -58,7 +59,7 @@ func checkTag(g *harness.Process, path, tag string) error {
 	return nil
 }
 
-// lacksTag fails the test when a gateway knows of v1.1.0.
+// wantNoNewTag fails the test if g lists v1.1.0 or serves its .info file.
 func wantNoNewTag(t *testing.T, g *harness.Process, path string) {
 	t.Helper()
 	if _, list, err := systest.Get(g, path+"/@v/list"); err != nil || strings.Contains(list, "v1.1.0") {
@@ -69,7 +70,7 @@ func wantNoNewTag(t *testing.T, g *harness.Process, path string) {
 	}
 }
 
-// asked returns how often upstream was asked for what ends so.
+// countRequests returns the number of upstream requests that end in suffix.
 func countRequests(fake *upstreamtest.Server, suffix string) (n int) {
 	for _, r := range fake.Requests() {
 		if strings.HasSuffix(r, suffix) {
@@ -79,9 +80,9 @@ func countRequests(fake *upstreamtest.Server, suffix string) (n int) {
 	return n
 }
 
-// TestPushMakesANewVersionKnown publishes a tag of which all clients have just been told that it does not exist. A signed hook
-// at one gateway makes it known at all of them before their caches expire, for one question to upstream;
-// badly signed and replayed ones change nothing; without any it takes a minute.
+// All gateways have just cached that a tag does not exist. A signed webhook to one gateway must
+// make the tag visible on all of them, with one upstream request for the list. Badly signed and
+// replayed webhooks must have no effect.
 func TestPushWebhookMakesANewTagVisibleOnAllGateways(t *testing.T) {
 	t.Parallel()
 	secrets := filepath.Join(t.TempDir(), "secrets")
@@ -165,7 +166,7 @@ func TestTagWithoutAWebhookIsListedWithinAMinute(t *testing.T) {
 	gateways = append(gateways, c.StartGateway(harness.Spec{Name: "g3", ViewFrom: []string{c.Member("n1").GRPC}}))
 	c.WaitConverged()
 	const path = "example.com/quiet"
-	for i, g := range gateways { // at different times, so that ages would add up
+	for i, g := range gateways { // staggered, to detect node and gateway cache ages that add up
 		if i == 0 {
 			fake.Add(upstreamtest.Module{Path: path, Version: "v1.0.0"})
 		}

@@ -15,7 +15,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// deployments start ringmod with default limits in front of fake, and return the gateways.
+// deployments returns functions that start ringmod with default limits in front of fake and return
+// the gateways.
 func deployments() map[string]func(*testing.T, *upstreamtest.Server) []*harness.Process {
 	return map[string]func(*testing.T, *upstreamtest.Server) []*harness.Process{
 		"serve": func(t *testing.T, fake *upstreamtest.Server) []*harness.Process {
@@ -96,7 +97,8 @@ func TestClientsOfOneFetchEarnNoSpeculativeZips(t *testing.T) {
 	}
 }
 
-// ringmod download sends 32 requests for small files and 32 for zips concurrently.
+// The test imitates "ringmod download", which sends 32 requests for small files and 32 for zips
+// concurrently.
 func TestDownloadClientIsServedWithoutPrefetchesOrShedding(t *testing.T) {
 	t.Parallel()
 	for name, start := range deployments() {

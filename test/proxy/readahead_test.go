@@ -24,19 +24,19 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// away is how long the upstream of a project takes for each answer.
+// upstreamDelay is the latency of a slow upstream.
 const upstreamDelay = 10 * time.Millisecond
 
-// project is a main module and the graph of what it needs, all below example.com/<name>.
+// project is a main module and its dependencies, which are below example.com/<name>.
 type project struct {
 	name          string
-	size          int    // modules, m00, m01 …
-	goMod, source string // of the main module
+	size          int    // number of dependencies, named m00, m01, ...
+	goMod, source string // files of the main module
 }
 
-// newProject makes a graph that is the same each time. Modules require older versions of those
-// behind them than the main module does, which wants the newest of all; a fifth of them is from
-// before go 1.17.
+// newProject adds a deterministic module graph to fake. The main module requires the newest version
+// of each module, and modules require older versions of the ones that follow them. Every fifth
+// module predates Go 1.17, so its requirements are not pruned.
 func newProject(fake *upstreamtest.Server, name string, size int, pad int64) *project {
 	p := &project{name: name, size: size}
 	random := rand.New(rand.NewPCG(uint64(size), 17))
@@ -63,7 +63,7 @@ func newProject(fake *upstreamtest.Server, name string, size int, pad int64) *pr
 
 func (p *project) path(i int) string { return fmt.Sprintf("example.com/%s/m%02d", p.name, i) }
 
-// checkout returns a go command in the folder of a new developer.
+// checkout returns a go command with a new copy of the main module and an empty module cache.
 func (p *project) checkout(t *testing.T, gateway *harness.Process, env ...string) *harness.Go {
 	t.Helper()
 	g := harness.NewGo(t, append([]string{"GOPROXY=" + gateway.URL(), "GOSUMDB=off", "GOFLAGS=-modcacherw -mod=mod"}, env...)...)
@@ -72,7 +72,7 @@ func (p *project) checkout(t *testing.T, gateway *harness.Process, env ...string
 	return g
 }
 
-// twice returns what upstream was asked for more than once.
+// duplicateRequests returns the requests that upstream received more than once.
 func duplicateRequests(fake *upstreamtest.Server) (names []string) {
 	requests := fake.Requests()
 	slices.Sort(requests)
@@ -84,7 +84,7 @@ func duplicateRequests(fake *upstreamtest.Server) (names []string) {
 	return slices.Compact(names)
 }
 
-// farUpstream returns a fake upstream that is slow.
+// slowUpstream returns an upstream that delays each response by upstreamDelay.
 func slowUpstream(t *testing.T) *upstreamtest.Server {
 	t.Helper()
 	fake := upstreamtest.New(t)
@@ -92,7 +92,7 @@ func slowUpstream(t *testing.T) *upstreamtest.Server {
 	return fake
 }
 
-// commands are what developers run in a project, from an empty module cache.
+// commands returns the arguments of typical go commands, by name.
 func commands() map[string][]string {
 	return map[string][]string{
 		"download": {"mod", "download"}, "build": {"build", "-o", "/dev/null", "."}, "get": {"get", "example.com/get/m03@latest"},
@@ -100,8 +100,8 @@ func commands() map[string][]string {
 	}
 }
 
-// However many go commands ask at once, behind one address, and whatever is read ahead for them:
-// upstream is asked for each file once, also by several nodes, and by those of two regions.
+// Concurrent go commands share one client address. Neither they nor their prefetches may cause
+// duplicate upstream requests, even with several nodes or regions.
 func TestReadaheadFetchesEachFileOnce(t *testing.T) {
 	t.Parallel()
 	for name, start := range map[string]func(t *testing.T, fake *upstreamtest.Server) ([]*harness.Process, func() int){
@@ -134,7 +134,7 @@ func TestReadaheadFetchesEachFileOnce(t *testing.T) {
 			var developers sync.WaitGroup
 			for command, args := range commands() {
 				p := newProject(fake, command, 30, 4<<10)
-				for i, procs := range []string{"1", "16"} { // and so many requests at a time
+				for i, procs := range []string{"1", "16"} { // limits the go command's concurrent requests
 					g := p.checkout(t, gateways[i%len(gateways)], "GOMAXPROCS="+procs)
 					developers.Go(func() {
 						if out, err := g.Run(args...); err != nil {
@@ -158,7 +158,6 @@ func TestReadaheadFetchesEachFileOnce(t *testing.T) {
 	}
 }
 
-// What go commands that want no zips cause is not paid for by the upstream.
 func TestReadaheadFetchesNoZipsForModuleGraphs(t *testing.T) {
 	t.Parallel()
 	for _, command := range []string{"graph", "list"} {
@@ -178,7 +177,8 @@ func TestReadaheadFetchesNoZipsForModuleGraphs(t *testing.T) {
 	}
 }
 
-// inventory is a node that holds the go.mod of each module of a project, and nothing else.
+// dataDirWithGoMods returns a data directory that contains only the go.mod file of each module of
+// p.
 func dataDirWithGoMods(t *testing.T, fake *upstreamtest.Server, p *project) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
@@ -193,8 +193,7 @@ func dataDirWithGoMods(t *testing.T, fake *upstreamtest.Server, p *project) (dir
 	return dir
 }
 
-// Whoever does not want anything to be fetched gets that from readahead, too, in the middle of a run
-// that reads ahead otherwise.
+// A client's opt-out must apply even in the middle of a run that would otherwise prefetch.
 func TestReadaheadRespectsClientAndOperatorOptOuts(t *testing.T) {
 	t.Parallel()
 	first := "GET /example.com/first/@v/v1.0.0.mod"
@@ -203,7 +202,7 @@ func TestReadaheadRespectsClientAndOperatorOptOuts(t *testing.T) {
 		flags  []string
 		prefix string
 		header string
-		want   []string // nil: more than what was asked for
+		want   []string // upstream requests; if nil, prefetches are expected
 	}{
 		{name: "nothing forbidden"},
 		{name: "--readahead off", flags: []string{"--readahead", "off"}, want: []string{first}},
@@ -216,7 +215,7 @@ func TestReadaheadRespectsClientAndOperatorOptOuts(t *testing.T) {
 			fake := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/first", Version: "v1.0.0"})
 			p := newProject(fake, "held", 20, 0)
 			node := harness.Serve(t, slices.Concat([]string{"--data-dir", dataDirWithGoMods(t, fake, p), "--upstream", fake.URL, "--sumdb", "off"}, tt.flags)...)
-			_, _ = systest.Fetch(t, node.URL()+"/example.com/first/@v/v1.0.0.mod") // begins a run
+			_, _ = systest.Fetch(t, node.URL()+"/example.com/first/@v/v1.0.0.mod") // starts a readahead run
 			for i := range p.size {
 				req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, node.URL()+tt.prefix+"/"+p.path(i)+"/@v/v1.2.0.mod", nil)
 				if err != nil {
@@ -246,8 +245,8 @@ func TestReadaheadRespectsClientAndOperatorOptOuts(t *testing.T) {
 	}
 }
 
-// What no module proxy has is left to the client, which then gets it from its repository. Of private
-// modules no host hears ahead.
+// A module that no proxy has must be fetched from its repository only when a client requests it. A
+// private module must not be prefetched from the proxy either.
 func TestReadaheadNeverUsesVersionControl(t *testing.T) {
 	t.Parallel()
 	const lib = "git.example.com/lib"
@@ -287,8 +286,8 @@ func TestReadaheadNeverUsesVersionControl(t *testing.T) {
 	}
 }
 
-// An update bot asks for a list, and then for the .info of all versions in it, ten at a time. It
-// causes no request that it does not make itself.
+// An update bot requests a list, and then the .info file of each version, ten at a time. Readahead
+// must not fetch anything else.
 func TestReadaheadPrefetchesInfoFilesForUpdateBots(t *testing.T) {
 	t.Parallel()
 	fake := slowUpstream(t)
@@ -324,7 +323,6 @@ func TestReadaheadPrefetchesInfoFilesForUpdateBots(t *testing.T) {
 	}
 }
 
-// A developer who interrupts a download, and begins again, finds what had come.
 func TestReadaheadFetchesNothingTwiceAfterAClientIsKilled(t *testing.T) {
 	t.Parallel()
 	fake := slowUpstream(t)
@@ -347,14 +345,14 @@ func TestReadaheadFetchesNothingTwiceAfterAClientIsKilled(t *testing.T) {
 	}
 }
 
-// tired is an upstream that once has enough, and tells for how long.
+// throttleOnceUpstream rejects one request with 429 and a Retry-After of one second.
 type throttleOnceUpstream struct {
 	*upstreamtest.Server
 
 	mu     sync.Mutex
-	left   int       // requests until then
-	until  time.Time // it wants to be left alone
-	during int       // requests that came all the same
+	left   int       // requests until the 429
+	until  time.Time // end of the Retry-After period
+	during int       // requests that arrived during that period
 
 	noticed chan struct{} // closed when the node has received the 429
 }
@@ -384,7 +382,7 @@ func (u *throttleOnceUpstream) ServeHTTP(w http.ResponseWriter, r *http.Request)
 	u.Server.ServeHTTP(w, r)
 }
 
-// An upstream that wants a pause gets one from readahead as well: only what was on its way comes.
+// Only requests that were already in flight may arrive during the Retry-After period.
 func TestReadaheadRespectsRetryAfter(t *testing.T) {
 	t.Parallel()
 	const concurrency = 12
@@ -413,7 +411,8 @@ func TestReadaheadRespectsRetryAfter(t *testing.T) {
 	}
 }
 
-// An upstream that goes down in the middle of a download is left alone, and found again.
+// Upstream goes down in the middle of a download. Once it is back, the download must succeed
+// without duplicate fetches.
 func TestReadaheadRecoversAfterAnUpstreamOutage(t *testing.T) {
 	t.Parallel()
 	fake := slowUpstream(t)
@@ -441,7 +440,8 @@ func TestReadaheadRecoversAfterAnUpstreamOutage(t *testing.T) {
 	}
 }
 
-// On a disk that is too small for a project nothing is fetched ahead that has to go before it is wanted.
+// The project does not fit on the disk, so readahead must not fetch zips that would be evicted
+// before they are requested.
 func TestReadaheadFetchesNothingTwiceOnASmallDisk(t *testing.T) {
 	t.Parallel()
 	fake := slowUpstream(t)

@@ -14,8 +14,8 @@ import (
 	"github.com/ringmod/ringmod/test/harness"
 )
 
-// realUpstream returns the machine's own GOPROXY. Without one that answers the
-// test is skipped on a laptop and fails in CI.
+// realUpstream returns the machine's GOPROXY setting. If its first proxy does not respond, the test
+// is skipped, or fails in CI.
 func realUpstream(t *testing.T) string {
 	t.Helper()
 	if testing.Short() {
@@ -69,10 +69,9 @@ func main() {
 }
 `
 
-// TestRealDownloadAndBuild is the main job: a big graph through an empty cache
-// with the checksum database on, again from a cache that is offline, and again
-// from the files alone.
-func TestRealProjectBuildsOnlineOfflineAndFromTheDataDirectory(t *testing.T) { //nolint:paralleltest // needs the machine for itself
+// The test downloads a large module graph with checksum verification three times: through an empty
+// cache, through the same cache offline, and from its objects directory without ringmod.
+func TestRealProjectBuildsOnlineOfflineAndFromTheDataDirectory(t *testing.T) { //nolint:paralleltest // needs exclusive use of the machine
 	upstream := realUpstream(t)
 	dir := t.TempDir()
 
@@ -93,8 +92,8 @@ func TestRealProjectBuildsOnlineOfflineAndFromTheDataDirectory(t *testing.T) { /
 	downloadAndBuild(t, "GOPROXY=file://"+filepath.Join(dir, "objects"))
 }
 
-// download runs go mod download and go build with an empty module cache and
-// the default checksum database.
+// downloadAndBuild runs "go mod download" and "go build" with an empty module cache and the default
+// checksum database.
 func downloadAndBuild(t *testing.T, env ...string) {
 	t.Helper()
 	g := harness.NewGo(t, env...)
@@ -114,9 +113,7 @@ func proxyKind(env string) string {
 	return kind
 }
 
-// TestRealCommands uses the go command as developers do, with the checksum
-// database on.
-func TestRealGoCommandsWorkWithTheDefaultChecksumDatabase(t *testing.T) { //nolint:paralleltest // needs the machine for itself
+func TestRealGoCommandsWorkWithTheDefaultChecksumDatabase(t *testing.T) { //nolint:paralleltest // needs exclusive use of the machine
 	p := harness.Serve(t, "--data-dir", t.TempDir(), "--upstream", realUpstream(t))
 
 	t.Run("install", func(t *testing.T) {
@@ -150,8 +147,7 @@ func TestRealGoCommandsWorkWithTheDefaultChecksumDatabase(t *testing.T) { //noli
 	})
 }
 
-// TestRealServeByDefault starts ringmod as the README says, with no flag but
-// the addresses, and asks it for a module.
+// The test starts ringmod as the README does, except for the listen addresses.
 func TestRealServeWorksWithDefaultSettings(t *testing.T) {
 	realUpstream(t)
 	t.Setenv("XDG_CACHE_HOME", t.TempDir())
@@ -166,9 +162,7 @@ func TestRealServeWorksWithDefaultSettings(t *testing.T) {
 	g.Must("mod", "download", "golang.org/x/mod@v0.20.0")
 }
 
-// TestRealCluster tries a cluster as a new user would: a real download through a
-// gateway, once more from what the nodes hold, and the table of its members.
-func TestRealDevClusterServesBuildsAndReportsHealthyMembers(t *testing.T) { //nolint:paralleltest // needs the machine for itself
+func TestRealDevClusterServesBuildsAndReportsHealthyMembers(t *testing.T) { //nolint:paralleltest // needs exclusive use of the machine
 	p := harness.Dev(t, t.TempDir(), "--nodes", "3", "--gateways", "2", "--upstream", realUpstream(t))
 	for range 2 {
 		downloadAndBuild(t, "GOPROXY="+p.URL())

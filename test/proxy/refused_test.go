@@ -22,8 +22,8 @@ import (
 
 const knownRecord = "sumdb/" + systest.SumdbName + "/lookup/example.com/m@v1.0.0"
 
-// know fetches v1.0.0 with a go command, checksums included, and v1.1.0, so that the tree
-// has two records.
+// cacheTwoVersions downloads v1.0.0 with a go command and then requests v1.1.0, so that the
+// checksum database's tree has two records.
 func cacheTwoVersions(t *testing.T, p *harness.Process, fake *upstreamtest.Server) {
 	t.Helper()
 	wantVerifiedDownload(t, p, fake)
@@ -32,7 +32,8 @@ func cacheTwoVersions(t *testing.T, p *harness.Process, fake *upstreamtest.Serve
 	}
 }
 
-// checkKnown has a developer with an empty cache download what is known, with all checks.
+// wantVerifiedDownload checks that a go command with an empty module cache can download and verify
+// v1.0.0.
 func wantVerifiedDownload(t *testing.T, p *harness.Process, fake *upstreamtest.Server) {
 	t.Helper()
 	g := harness.NewGo(t, "GOPROXY="+p.URL(), "GOSUMDB="+fake.SumdbKey(), "GONOSUMDB=", "GOPRIVATE=", "GONOPROXY=")
@@ -41,7 +42,7 @@ func wantVerifiedDownload(t *testing.T, p *harness.Process, fake *upstreamtest.S
 	}
 }
 
-// storedBelow reads all objects. What was about to be written is not among them.
+// readObjects returns the content of each committed object in a data directory, by file name.
 func readObjects(t *testing.T, dir string) map[string][]byte {
 	t.Helper()
 	stored := map[string][]byte{}
@@ -55,9 +56,9 @@ func readObjects(t *testing.T, dir string) map[string][]byte {
 	return stored
 }
 
-// TestLyingChecksumDatabase plays a database, or the way to it, that lies: a tile is corrupted,
-// its history forks. Both are refused and reported, nothing of them is stored, and a client that wants
-// what is known notices nothing; when it is honest again, so is the answer.
+// The database returns corrupt tiles or a forked history. The node must report that, store none of
+// the data and keep serving cached versions. Fetches must succeed again once the database is
+// consistent.
 func TestInconsistentChecksumDatabaseIsRejectedAndReported(t *testing.T) {
 	t.Parallel()
 	flip := func(b []byte) []byte { b[len(b)/2] ^= 1; return b }
@@ -83,7 +84,7 @@ func TestInconsistentChecksumDatabaseIsRejectedAndReported(t *testing.T) {
 			dir := t.TempDir()
 			p := systest.ServeVerifying(t, fake, dir)
 			cacheTwoVersions(t, p, fake)
-			p.Stop() // all is stored
+			p.Stop() // commits pending writes
 			before := readObjects(t, dir)
 			p = systest.ServeVerifying(t, fake, dir)
 			undo := test.tamper(fake)
@@ -116,8 +117,8 @@ func TestInconsistentChecksumDatabaseIsRejectedAndReported(t *testing.T) {
 	}
 }
 
-// TestOlderTreeHeadIsRefused has the database, or a cache before it, say that an older tree is the
-// newest one: clients get the newer one that is known, and operators are told.
+// The database, or a cache in front of it, returns an outdated tree head. Clients must get the
+// newest known head, and the node must report the problem.
 func TestOlderTreeHeadIsRefused(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, systest.FourVersions()...)
@@ -153,7 +154,8 @@ func TestOlderTreeHeadIsRefused(t *testing.T) {
 	}
 }
 
-// secondDatabase is another checksum database, which knows everything, and the flag for it.
+// secondDatabase starts a checksum database that has a record for every version, and returns its
+// --sumdb value.
 func secondDatabase(t *testing.T) string {
 	t.Helper()
 	signer, verifier, err := note.GenerateKey(rand.Reader, "sum.second.test")
@@ -167,8 +169,8 @@ func secondDatabase(t *testing.T) string {
 	return verifier + " " + server.URL
 }
 
-// TestChecksumDatabaseDown has two databases, of which the first cannot be reached: what is
-// known of it stays to be had, and the other one is as ever.
+// One of two databases is unreachable. Its cached records must still be served, and the other
+// database must be unaffected.
 func TestChecksumDatabaseOutageAffectsOnlyItsUncachedRecords(t *testing.T) {
 	t.Parallel()
 	fake, second := upstreamtest.New(t, systest.FourVersions()...), secondDatabase(t)

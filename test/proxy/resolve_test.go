@@ -55,7 +55,8 @@ const (
 	taggedCommit = "fedcba9876543210fedcba9876543210fedcba98"
 )
 
-// retracting serves example.com/m, whose v1.0.1 retracts itself and v1.0.0.
+// retractingUpstream returns an upstream with example.com/m, whose v1.0.1 retracts itself and
+// v1.0.0.
 func retractingUpstream(t *testing.T) *upstreamtest.Server {
 	t.Helper()
 	fake := upstreamtest.New(t)
@@ -73,7 +74,7 @@ func retractingUpstream(t *testing.T) *upstreamtest.Server {
 	return fake
 }
 
-// With one replica, the versions of a module are on other nodes than its list.
+// With one replica, a module's versions can be on different nodes from its list.
 func TestCachedVersionsResolveWithoutUpstream(t *testing.T) {
 	t.Parallel()
 	fake := retractingUpstream(t)
@@ -130,7 +131,7 @@ func TestArchiveKeepsRetractions(t *testing.T) {
 	t.Cleanup(fileServer.Close)
 	fetchFiles(t, p, "@v/v0.2.0.zip", "@v/v1.0.0.zip")
 	wantResolved(t, fileServer.URL+"/example.com/m", map[string]string{"@v/list": "v0.2.0 v1.0.0"})
-	wantResolved(t, p.URL()+"/example.com/m", map[string]string{"@latest": "v0.3.0"}) // which reads the retractions
+	wantResolved(t, p.URL()+"/example.com/m", map[string]string{"@latest": "v0.3.0"}) // makes the node read the retractions
 	want := map[string]string{"@v/list": "v0.2.0", "@latest": "v0.2.0"}
 	wantResolved(t, fileServer.URL+"/example.com/m", want)
 	p.Stop()

@@ -57,7 +57,7 @@ exceptions:
 // matrixKinds are the rules of the matrix, named by the path element of their modules.
 var matrixKinds = []string{"deny", "allowlist", "minage", "vulnerable", "malware", "expired"}
 
-// The last element of a module path says where its zips are when the rules arrive.
+// The last element of a module path indicates where its zips are cached when the rules take effect.
 const (
 	inMemory  = "Memory"
 	inSpool   = "Spool"
@@ -88,7 +88,7 @@ type zipRoute struct {
 	name, method, prefix, host string
 	header                     []string            // name and value; ETAG stands for the zip's entity tag
 	rewrite                    func(string) string // rewrites the object's name
-	status                     int                 // of an allowed zip; 0 means 200
+	status                     int                 // for an allowed zip; 0 means 200
 }
 
 func zipRoutes() []zipRoute {
@@ -119,7 +119,7 @@ func zipRoutes() []zipRoute {
 		{name: "slashes after the public URL", prefix: "/go/"},
 		{name: "slashes after the age", prefix: "/-/age/0/"},
 		{name: "trailing slash", rewrite: replace(".zip", ".zip/")},
-		// These name no object, whatever the rules.
+		// These paths are invalid regardless of the rules.
 		{name: "inner slashes", rewrite: replace("/@v/", "//@v/"), status: http.StatusBadRequest},
 		{name: "encoded slash", rewrite: replace("/@v/", "%2F@v/"), status: http.StatusBadRequest},
 	}
@@ -133,7 +133,7 @@ type rulesMatrix struct {
 	t          *testing.T
 	fake       *upstreamtest.Server
 	cluster    *harness.Cluster
-	flags      []string // of gateways
+	flags      []string // gateway flags
 	identities []identity
 	// serve is the only node, with its own gateway.
 	serve, gateway *harness.Process
@@ -207,7 +207,7 @@ func newRulesMatrix(t *testing.T) *rulesMatrix {
 	return x
 }
 
-// addIdentities returns the token file.
+// addIdentities sets x.identities and returns the content of their token file.
 func (x *rulesMatrix) addIdentities() string {
 	issuer := oidctest.Start(x.t)
 	file := "anyone - *\n" + issuer.Line("ci", "*")
@@ -385,7 +385,7 @@ func TestAFallbackInGOPROXYDoesNotBypassADenial(t *testing.T) {
 		},
 	}
 	for name, download := range clients {
-		// The upstream is a fallback that would succeed, which direct cannot in a test.
+		// The upstream is a fallback that would succeed; "direct" cannot succeed in a test.
 		for _, goproxy := range []string{x.gateway.URL() + ",direct", x.gateway.URL() + "/-/age/0," + x.fake.URL} {
 			out, ok := download(project(goproxy, deniedVersion))
 			if ok {

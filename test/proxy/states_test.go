@@ -22,13 +22,13 @@ import (
 
 var updateStates = flag.Bool("update-states", false, "write what developers see into testdata/states")
 
-// state is how the upstream does.
+// upstreamState is a condition of the upstream, and its expected effect.
 type upstreamState struct {
 	name   string
 	fault  upstreamtest.Fault
-	broken string // or which of upstreamtest.Broken it is
+	broken string // name of an upstreamtest.Broken server to use instead of fault
 	works  bool
-	absent bool // it says that there is no such thing: the next entry of a list may have it
+	absent bool // upstream reports "not found", so the next GOPROXY entry may be tried
 }
 
 var states = []upstreamState{ //nolint:gochecknoglobals // a table
@@ -48,8 +48,8 @@ var states = []upstreamState{ //nolint:gochecknoglobals // a table
 	{name: "stalled", fault: upstreamtest.Fault{StallAfter: 1}},
 }
 
-// kinds are what a go command begins with. (Looking for the module of a package asks for modules that do not
-// exist anywhere, whatever the state.)
+// requestKinds has a go command for each kind of initial request. Package lookups are omitted,
+// because they probe modules that do not exist in any state.
 var requestKinds = []struct { //nolint:gochecknoglobals // a table
 	name string
 	args []string
@@ -59,8 +59,8 @@ var requestKinds = []struct { //nolint:gochecknoglobals // a table
 	{"download", []string{"mod", "download", "example.com/m@v1.0.0"}},
 }
 
-// origin is the host of the module, behind the proxy of a go command that trusts it without TLS. It
-// has all of it, and notes whether it was asked.
+// origin is the host that the go command reaches for "direct", through HTTP_PROXY and without TLS.
+// It serves the sample modules and records its requests.
 type origin struct {
 	url string
 
@@ -96,17 +96,17 @@ func (o *origin) requests() []string {
 	return o.received
 }
 
-// cell is one go command.
+// stateCase is one go command, run with one upstream state and one GOPROXY list.
 type stateCase struct {
 	state upstreamState
 	kind  string
 	args  []string
-	list  string // of which US stands for us
+	list  string // GOPROXY, with US in place of ringmod's URL
 }
 
-// TestUpstreamStates is a table: how the upstream does, what the go command wants, where else it may look. What developers see
-// is in testdata/states; a module's origin is asked only where the upstream says that there is no such
-// module, or the developer wants it asked whatever is wrong.
+// The test combines upstream states, go commands and GOPROXY lists, and compares the output with
+// testdata/states. The go command may contact the module's origin only after "not found" with
+// ",direct", or after any error with "|direct".
 func TestUpstreamStatesProduceTheExpectedOutputAndFallback(t *testing.T) {
 	t.Parallel()
 	for _, s := range states {
@@ -129,7 +129,7 @@ func TestUpstreamStatesProduceTheExpectedOutputAndFallback(t *testing.T) {
 	}
 }
 
-// compare holds what was seen against the golden file.
+// compare checks seen against the golden file, or rewrites the file with -update-states.
 func (s upstreamState) compare(t *testing.T, seen string) {
 	t.Helper()
 	name := filepath.Join("testdata", "states", strings.ReplaceAll(s.name, " ", "-")+".txt")
@@ -150,7 +150,7 @@ func (s upstreamState) compare(t *testing.T, seen string) {
 	}
 }
 
-// run starts everything anew, runs the command and returns what it printed.
+// run runs the command against new servers and returns its normalized output.
 func (c stateCase) run(t *testing.T) string {
 	t.Helper()
 	env := newStateEnv(t, c)
@@ -170,10 +170,10 @@ func (c stateCase) run(t *testing.T) string {
 	return varyingNumbers.ReplaceAllString(out, "$1 N $2")
 }
 
-// changing is what differs from run to run.
+// varyingNumbers matches the numbers in the output that differ between runs.
 var varyingNumbers = regexp.MustCompile(`\b(in|after) \d+ (s|of)\b`)
 
-// around is what surrounds us.
+// stateEnv holds the servers and the upstream configuration of a stateCase.
 type stateEnv struct {
 	fake     *upstreamtest.Server
 	upstream upstream.Config

@@ -25,9 +25,9 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// TestTraceLeadsFromClientToUpstream follows requests that arrive with a trace of their own: the collector can
-// see each of them from the client through gateway, node and the node of the home region
-// to upstream, and no credentials.
+// Each request carries a trace context. Its spans must form a chain from the client through the
+// gateway, the local node and, if needed, the home region's node to upstream. No span may contain
+// credentials.
 func TestTraceLeadsFromClientToUpstream(t *testing.T) {
 	t.Parallel()
 	collector := newCollector(t)
@@ -74,14 +74,14 @@ func TestTraceLeadsFromClientToUpstream(t *testing.T) {
 	}
 }
 
-// clientSpan is the span of the client in its traces.
+// clientSpan is the ID of the client's span in every trace.
 const clientSpan = "b7ad6b7169203331"
 
 const warmTraceID = "0af7651916cd43dd8448eb211c80319c"
 
 func coldTraceID(i int) string { return fmt.Sprintf("%032x", 0xc01d00+i) }
 
-// traced asks as part of a trace, with credentials that no trace may hold.
+// getTraced requests path as part of a trace, with credentials that must not appear in any span.
 func getTraced(t *testing.T, p *harness.Process, path, trace string) {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, p.URL()+path+"?token=hunter2", nil)
@@ -102,9 +102,8 @@ func getTraced(t *testing.T, p *harness.Process, path, trace string) {
 	}
 }
 
-// TestTraceOfWhoJoins has a second client wait for what a first one makes the node fetch:
-// that is in the first one's trace, to which the second one's leads. A second client that
-// came too late to wait tries again.
+// A fetch belongs to the trace of the client that started it, so the trace of a client that joins
+// it must link to that one. The test retries if the second client arrives too late to join.
 func TestTraceOfACoalescedRequestLinksToTheFirstTrace(t *testing.T) {
 	t.Parallel()
 	collector := newCollector(t)
@@ -129,8 +128,6 @@ func TestTraceOfACoalescedRequestLinksToTheFirstTrace(t *testing.T) {
 	})
 }
 
-// TestTraceTroubleHarmsNoRequest plays variables that make no sense and a collector that is not there:
-// a line in the log says so, and builds go on.
 func TestTracingErrorsAreLoggedAndDoNotFailRequests(t *testing.T) {
 	t.Parallel()
 	closedURL := "http://" + reserve.Address(t)
@@ -156,7 +153,7 @@ func TestTracingErrorsAreLoggedAndDoNotFailRequests(t *testing.T) {
 	}
 }
 
-// collector is what OpenTelemetry sends spans to.
+// collector is a fake OpenTelemetry collector that accepts spans over HTTP and gRPC.
 type collector struct {
 	coltracepb.UnimplementedTraceServiceServer
 
@@ -164,7 +161,7 @@ type collector struct {
 	grpcURL string
 
 	mu    sync.Mutex
-	raw   []byte // all that was sent
+	raw   []byte // all request bodies, concatenated
 	spans []span
 }
 
@@ -197,13 +194,13 @@ func newCollector(t *testing.T) *collector {
 	}
 	overGRPC := grpc.NewServer()
 	coltracepb.RegisterTraceServiceServer(overGRPC, c)
-	go func() { _ = overGRPC.Serve(l) }() // until it is stopped
+	go func() { _ = overGRPC.Serve(l) }() // returns after Stop
 	t.Cleanup(overGRPC.Stop)
 	c.url, c.grpcURL = srv.URL, "http://"+l.Addr().String()
 	return c
 }
 
-// Export implements the service that spans come to over gRPC.
+// Export implements the OTLP trace service.
 func (c *collector) Export(_ context.Context, req *coltracepb.ExportTraceServiceRequest) (*coltracepb.ExportTraceServiceResponse, error) {
 	body, err := proto.Marshal(req)
 	if err == nil {
@@ -212,7 +209,7 @@ func (c *collector) Export(_ context.Context, req *coltracepb.ExportTraceService
 	return &coltracepb.ExportTraceServiceResponse{}, err
 }
 
-// env makes a process send all it has to c, soon.
+// env returns variables that make a process export its spans to c over HTTP, with little delay.
 func (c *collector) env() []string {
 	return []string{"OTEL_EXPORTER_OTLP_ENDPOINT=" + c.url, "OTEL_BSP_SCHEDULE_DELAY=50"}
 }
@@ -246,7 +243,8 @@ func (c *collector) saw(text string) bool {
 	return bytes.Contains(c.raw, []byte(text))
 }
 
-// path waits for the whole way from a span to the one that the client's is the parent of.
+// waitChain waits until a span that satisfies match has a complete chain of parents up to
+// clientSpan. It returns that span and its ancestors, innermost first.
 func (c *collector) waitChain(t *testing.T, trace string, match func(span) bool) (chain []span) {
 	t.Helper()
 	systest.Eventually(t, "trace "+trace+" leads to the client's span", func() bool {
@@ -276,7 +274,7 @@ func (c *collector) ancestors(trace string, match func(span) bool) (way []span) 
 	return way
 }
 
-// visited lists the processes on a way, each once in a row.
+// visited returns the processes along a chain of spans, without consecutive duplicates.
 func visited(chain []span) (names []string) {
 	for _, s := range chain {
 		names = append(names, s.process)

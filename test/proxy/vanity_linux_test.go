@@ -16,11 +16,11 @@ import (
 const (
 	vanityLib     = "go.example.com/lib"
 	vanityRepo    = "code.example.com/lib"
-	vanityHostsIP = "198.18.0.1" // of both names
+	vanityHostsIP = "198.18.0.1" // serves both go.example.com and code.example.com
 	vanityCacheIP = "192.0.2.1"
 	vanityUserIP  = "192.0.2.100"
 
-	// vhUnit is ringmod as a service of its machine.
+	// vanityUnit is the systemd unit that runs ringmod.
 	vanityUnit = `ExecStart=ringmod serve
 User=root
 StateDirectory=ringmod
@@ -37,7 +37,8 @@ RINGMOD_LOG_LEVEL=debug
 `
 )
 
-// vanity is a developer, a cache, and the hosts of a module's name and of its repository.
+// vanity is a simulated network with a developer's machine, a ringmod machine, and a server for a
+// module's vanity host and repository.
 type vanity struct {
 	t           *testing.T
 	s           *gitserver.Server
@@ -100,7 +101,8 @@ func contentOf(t *testing.T, file string) string {
 	return string(data)
 }
 
-// point has the name of the vanity host lead somewhere, on both machines.
+// setVanityIP makes go.example.com resolve to ip on both machines. If ip is empty, the entry is
+// removed.
 func (v *vanity) setVanityIP(ip string) {
 	v.t.Helper()
 	hosts := "127.0.0.1 localhost\n" + vanityHostsIP + " code.example.com\n" + vanityCacheIP + " cache.example.com\n"
@@ -114,15 +116,15 @@ func (v *vanity) setVanityIP(ip string) {
 	}
 }
 
-// develop runs commands of a developer in a new module, with an empty module cache.
+// runScript runs script on the developer's machine, in a new module with an empty module cache.
 func (v *vanity) runScript(proxy, script string) (string, error) {
 	v.t.Helper()
 	return v.user.Run("export GOPROXY=" + proxy + " GOPATH=$(mktemp -d -p $PWD) GOWORK=off\n" +
 		"cd $(mktemp -d -p $PWD) && go mod init example.com/app\n" + script)
 }
 
-// TestBuildsGoOnWhileAVanityHostIsDown fetches modules once, switches DNS over, and then publishes another version
-// in the repository.
+// The test caches the modules, points the vanity host's name at ringmod, and then tags a new
+// version in the repository.
 func TestBuildsSucceedWhenRingmodReplacesAVanityHost(t *testing.T) {
 	t.Parallel()
 	v := newVanity(t)
@@ -158,7 +160,7 @@ $GOPATH/bin/tool
 	}
 }
 
-// missing returns an error that names what a text lacks.
+// checkContains returns an error that lists the parts missing from text.
 func checkContains(text string, parts ...string) error {
 	var errs []error
 	for _, part := range parts {

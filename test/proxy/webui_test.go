@@ -264,7 +264,8 @@ func TestWebUIFetchesNothingAndDoesNotCountAsUse(t *testing.T) {
 		}
 	}
 	before, requests := c.inventory(t), len(c.upstream.Requests())
-	// Uses are recorded by day, so only a version without one today can reveal another.
+	// Uses are recorded by day, so a new use is detectable only for a version that was not used
+	// today.
 	if v := before[unusedLib+"@v1.0.0"]; v == nil || time.Since(v.GetLastUsed().AsTime()) < 24*time.Hour {
 		t.Fatalf("want a stored version without a recent use, got %v", v)
 	}

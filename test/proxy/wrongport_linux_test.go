@@ -8,8 +8,7 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// TestWrongAddressInGOPROXYIsExplained has go commands ask with the wrong scheme, and at ports that are not for
-// them: what they print says what to write.
+// With the wrong scheme or port in GOPROXY, the go command's output must explain the mistake.
 func TestWrongAddressInGOPROXYIsExplained(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0"})

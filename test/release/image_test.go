@@ -17,8 +17,8 @@ import (
 	"github.com/ringmod/ringmod/test/harness/gitserver"
 )
 
-// container is an image whose layers were unpacked. What runs there has a number and no name, as on
-// platforms that draw one for each container.
+// container is an unpacked image. Its process runs under a user ID that has no passwd entry, as on
+// platforms that assign a random ID to each container.
 type container struct {
 	t    *testing.T
 	root string
@@ -28,7 +28,7 @@ type container struct {
 
 const arbitraryUser = "123456:0"
 
-// blob is all that the tests want to know of a document in an image.
+// blob holds the relevant fields of an image's index, manifest or configuration.
 type blob struct {
 	Manifests []struct {
 		Digest   string
@@ -71,16 +71,16 @@ func newContainer(t *testing.T, image string) *container {
 	}
 	run(t, `chmod 755 "$ROOT"; mkdir -p "$ROOT/proc" "$ROOT/dev"; touch "$ROOT/dev/null" "$ROOT/dev/urandom"`, "ROOT="+c.root)
 	mount(t, "proc", filepath.Join(c.root, "proc"), "proc", "")
-	for _, device := range []string{"/dev/null", "/dev/urandom"} { // which every container has
+	for _, device := range []string{"/dev/null", "/dev/urandom"} { // container runtimes provide these
 		mount(t, device, filepath.Join(c.root, device), "", "")
 	}
 	return c
 }
 
-// serve runs the image.
+// serve runs "ringmod serve" from the image.
 func (c *container) serve(env []string, flags ...string) *harness.Process {
 	c.t.Helper()
-	var unset []string // what is in the environment of the test is not there
+	var unset []string // hides the test's environment from the container
 	for _, variable := range os.Environ() {
 		name, _, _ := strings.Cut(variable, "=")
 		unset = append(unset, "--unset="+name)
@@ -91,7 +91,7 @@ func (c *container) serve(env []string, flags ...string) *harness.Process {
 	return harness.NewService(c.t).Start(nil, command...)
 }
 
-// write puts a file where the image can read it.
+// write creates a file in the container, owned by its user, and returns name.
 func (c *container) write(name, text string) string {
 	c.t.Helper()
 	if err := os.WriteFile(filepath.Join(c.root, name), []byte(text), 0o600); err != nil {
@@ -114,7 +114,7 @@ func TestDirectImageServesFromGitOverHTTPSAndSSH(t *testing.T) {
 	t.Parallel()
 	c := newContainer(t, firstArtifact(t, "_image-direct.tar"))
 	s := gitserver.New(t)
-	modules := []string{"git.example.com/https/m", "git.example.com/ssh/m.git"} // the suffix spares ?go-get=1
+	modules := []string{"git.example.com/https/m", "git.example.com/ssh/m.git"} // the .git suffix avoids ?go-get=1 discovery
 	for _, module := range modules {
 		s.Repo(strings.TrimSuffix(module, ".git")).Commit(map[string]string{"go.mod": "module " + module + "\n"}, "v1.0.0")
 	}

@@ -25,13 +25,14 @@ import (
 
 var tool = flag.String("tool", "", "program that makes releases, built from tools/release") //nolint:gochecknoglobals // a flag
 
-// versions that the tests release, one after the other.
+// The versions that the tests release, in order.
 const (
 	firstVersion  = "v0.98.0"
 	secondVersion = "v0.99.0"
 )
 
-// TestMain runs the tests where mounts are seen by no other process, and end with them.
+// TestMain re-executes the test binary in a private mount namespace, so that its mounts are
+// invisible to other processes and disappear when it exits.
 func TestMain(m *testing.M) {
 	flag.Parse()
 	if *tool == "" || os.Getenv("IN_NAMESPACE") != "" {
@@ -48,10 +49,11 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// place is the folder of what all tests share.
-var sharedDir string //nolint:gochecknoglobals // as said
+// sharedDir contains the releases that all tests share.
+var sharedDir string //nolint:gochecknoglobals // set once by firstRelease
 
-// made are the results of the first version.
+// firstRelease builds all artifacts of firstVersion once, and returns the directory that contains
+// dist.
 var firstRelease = sync.OnceValues(func() (string, error) { //nolint:gochecknoglobals // one build for all tests
 	var err error
 	if sharedDir, err = os.MkdirTemp("", "ringmod-release-"); err != nil {
@@ -60,8 +62,8 @@ var firstRelease = sync.OnceValues(func() (string, error) { //nolint:gochecknogl
 	return sharedDir, makeRelease(sharedDir, firstVersion, "archives packages image direct")
 })
 
-// next are the packages of the second version.
-var secondRelease = sync.OnceValues(func() (string, error) { //nolint:gochecknoglobals // as above
+// secondRelease builds the packages of secondVersion once, and returns their directory.
+var secondRelease = sync.OnceValues(func() (string, error) { //nolint:gochecknoglobals // one build for all tests
 	dir, err := firstRelease()
 	if err == nil {
 		dir = filepath.Join(dir, "next")
@@ -87,7 +89,7 @@ func needTool(t *testing.T) {
 	}
 }
 
-// result returns the file of the first version whose name ends like that.
+// firstArtifact returns the path of the artifact of firstVersion whose name ends in suffix.
 func firstArtifact(t *testing.T, suffix string) string {
 	t.Helper()
 	needTool(t)
@@ -107,8 +109,8 @@ func findOne(t *testing.T, dir, suffix string) string {
 	return found[0]
 }
 
-// makeRelease clones the commit that is checked out here into dir, gives it a version, and releases that for
-// this machine into dist.
+// makeRelease clones the current commit into dir, tags a new empty commit as version unless the tag
+// exists, and builds the given parts for this platform into dir/dist.
 func makeRelease(dir, version, parts string) error {
 	script := `set -eu
 from=$PLACE/clone # the checkout may move on meanwhile
@@ -133,8 +135,8 @@ fi
 	return nil
 }
 
-// TestSameCommitGivesTheSameBytes releases it once more in another folder.
-func TestReleaseIsReproducible(t *testing.T) { //nolint:paralleltest // uses all processors
+// The second release is built in a different directory. The SBOM is not compared.
+func TestReleaseIsReproducible(t *testing.T) { //nolint:paralleltest // uses all CPUs
 	want, err := os.ReadFile(firstArtifact(t, "SHA256SUMS"))
 	if err != nil {
 		t.Fatal(err)
@@ -157,7 +159,7 @@ func TestReleaseIsReproducible(t *testing.T) { //nolint:paralleltest // uses all
 	}
 }
 
-// run executes commands of a shell.
+// run runs a bash script and returns its output. It fails the test on error.
 func run(t *testing.T, script string, env ...string) string {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), "bash", "-c", "set -eu -o pipefail\n"+script)
@@ -178,8 +180,8 @@ func TestBinaryInTarballReportsTheReleaseVersion(t *testing.T) {
 	}
 }
 
-// TestGoInstallSaysTheVersion installs the commit as a module, from a folder that stands for a proxy. All else comes
-// from the modules that are here.
+// The test installs ringmod from a file:// proxy. Its dependencies come from the local module
+// cache.
 func TestGoInstalledBinaryReportsTheReleaseVersion(t *testing.T) {
 	t.Parallel()
 	clone := filepath.Join(filepath.Dir(filepath.Dir(firstArtifact(t, "SHA256SUMS"))), "clone")

@@ -14,8 +14,8 @@ import (
 	"github.com/ringmod/ringmod/test/harness"
 )
 
-// machine is this one with changes that are seen below its folder only, and a service manager that writes
-// down what it is told: the test plays its part.
+// machine is a writable overlay of this machine's root file system, for use with chroot. Its fake
+// systemctl only records its arguments, so the test must start and stop the service.
 type machine struct {
 	t    *testing.T
 	root string
@@ -50,24 +50,25 @@ func mount(t *testing.T, source, target, kind, data string) {
 		t.Fatalf("mounting %s: %v", target, err)
 	}
 	t.Cleanup(func() {
-		_ = syscall.Unmount(target, syscall.MNT_DETACH) // it ends with the namespace at the latest
+		_ = syscall.Unmount(target, syscall.MNT_DETACH) // otherwise it is removed with the namespace
 	})
 }
 
-// run executes commands of a shell there, as root.
+// run runs a bash script on the machine, as root.
 func (m *machine) run(script string) string {
 	m.t.Helper()
 	return run(m.t, `chroot "$ROOT" bash -eu -c "$SCRIPT"`, "ROOT="+m.root, "SCRIPT="+script)
 }
 
-// install installs a deb as the page says.
+// install installs a .deb with the commands in docs/deploy/install.md.
 func (m *machine) install(deb string) {
 	m.t.Helper()
 	run(m.t, `rm -rf "$TO"; mkdir "$TO"; cp "$DEB" "$TO/ringmod_0_amd64.deb"`, "DEB="+deb, "TO="+filepath.Join(m.root, "root/dist"))
 	m.follow("machine")
 }
 
-// follow runs what docs/deploy/install.md says at a place, and returns what was printed.
+// follow runs the block of docs/deploy/install.md that is marked with place, and returns its
+// output.
 func (m *machine) follow(place string) string {
 	m.t.Helper()
 	page, err := os.ReadFile("../../docs/deploy/install.md")
@@ -81,13 +82,14 @@ func (m *machine) follow(place string) string {
 	return m.run("cd /root; exec 2>&1 </dev/null\n" + string(block[1]))
 }
 
-// orders returns what the service manager was told since the last call.
+// systemctlCalls returns and clears the recorded systemctl calls.
 func (m *machine) systemctlCalls() string {
 	m.t.Helper()
 	return m.run("cat /run/orders; rm /run/orders")
 }
 
-// unitCommand runs the unit $0 as systemd would, as far as settings, user and folders go.
+// unitCommand runs unit $0 with the environment, user and state directory that systemd would give
+// it.
 const unitCommand = `value() { sed -n "s/^$1=-\?//p" "/usr/lib/systemd/system/$0"; }
 install -d -o ringmod -g ringmod "/var/lib/$(value StateDirectory)"
 while read -r line; do export "$line"; done < <(value Environment)
@@ -142,7 +144,9 @@ setpriv --reuid ringmod --regid ringmod --clear-groups cat /etc/ringmod/node-key
 	m.checkRemoveAndReinstall(old)
 }
 
-// leaves removes the package, and puts it back over a configuration that nobody has changed.
+// checkRemoveAndReinstall removes the package and checks the result. It then reinstalls deb over an
+// empty configuration directory, and again over an unmodified old configuration, which must be
+// replaced.
 func (m *machine) checkRemoveAndReinstall(deb string) {
 	m.t.Helper()
 	files := m.run("dpkg -L ringmod")
@@ -161,7 +165,7 @@ func (m *machine) checkRemoveAndReinstall(deb string) {
 			m.t.Errorf("%s is there after the removal", file)
 		}
 	}
-	m.run("rm -r /etc/ringmod; mkdir /etc/ringmod") // as by hand, for units without a package
+	m.run("rm -r /etc/ringmod; mkdir /etc/ringmod") // as after a manual installation
 	m.install(deb)
 	m.run(readConfig)
 	m.run("echo '# old' | tee /usr/share/ringmod/config.yaml >/etc/ringmod/config.yaml")
@@ -169,7 +173,7 @@ func (m *machine) checkRemoveAndReinstall(deb string) {
 	m.run("cmp /usr/share/ringmod/config.yaml /etc/ringmod/config.yaml && grep http-addr /etc/ringmod/config.yaml")
 }
 
-// readConfig fails where the units could not read their settings.
+// readConfig is a command that fails if the service's user cannot read the configuration.
 const readConfig = "setpriv --reuid ringmod --regid ringmod --clear-groups grep http-addr /etc/ringmod/config.yaml"
 
 func TestRPMInstallsUpgradesAndUninstalls(t *testing.T) {
@@ -177,7 +181,7 @@ func TestRPMInstallsUpgradesAndUninstalls(t *testing.T) {
 	m := newMachine(t)
 	for i, rpm := range []string{firstArtifact(t, ".rpm"), secondArtifact(t, ".rpm")} {
 		run(t, `cp "$RPM" "$ROOT/root/ringmod.rpm"`, "RPM="+rpm, "ROOT="+m.root)
-		m.run("rpm -U --nodeps /root/ringmod.rpm; " + readConfig) // Debian's packages are not in its records
+		m.run("rpm -U --nodeps /root/ringmod.rpm; " + readConfig) // rpm's database does not list Debian's packages
 		if got := m.run("ringmod version"); !strings.HasPrefix(got, "ringmod "+[]string{firstVersion, secondVersion}[i]+" ") {
 			t.Errorf("got version %q", got)
 		}
@@ -189,7 +193,7 @@ func TestRPMInstallsUpgradesAndUninstalls(t *testing.T) {
 	}
 }
 
-// download has a developer's go command get a module.
+// download runs go mod download through p.
 func download(t *testing.T, p *harness.Process) {
 	t.Helper()
 	harness.NewGo(t, "GOPROXY="+p.URL(), "GOSUMDB=off").Must("mod", "download", "example.com/m@v1.0.0")

@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// trial is what happens on a machine that systemd has started: an upgrade under a client that connects anew for
-// each request, and a removal.
+// trialScript runs on a machine booted with systemd. It upgrades the package while a client opens a
+// new connection for each request, and then removes the package.
 const trialScript = `exec >/root/printed 2>&1
 systemctl start ringmod
 until curl -sf http://127.0.0.1:8080/healthz; do sleep 0.1; done
@@ -29,7 +29,7 @@ dpkg --purge ringmod
 echo "then: $(systemctl is-active ringmod)"
 `
 
-// trialUnit runs the trial when all else has started, and ends the machine.
+// trialUnit runs trialScript after boot and then powers the machine off.
 const trialUnit = `[Unit]
 After=multi-user.target
 [Service]
@@ -54,8 +54,8 @@ ln -s ../trial.service /etc/systemd/system/multi-user.target.wants/`)
 			t.Fatal(err)
 		}
 	}
-	run(t, `umount "$ROOT/dev" "$ROOT/run" "$ROOT/proc"`, "ROOT="+m.root) // systemd-nspawn has its own
-	// A machine of its own, with a loopback interface and no other.
+	run(t, `umount "$ROOT/dev" "$ROOT/run" "$ROOT/proc"`, "ROOT="+m.root) // systemd-nspawn mounts its own
+	// Boot a container whose only network interface is loopback.
 	cmd := exec.CommandContext(t.Context(), "systemd-nspawn", "--directory="+m.root, "--boot", "--private-network", "--register=no", "--keep-unit")
 	cmd.WaitDelay = time.Second
 	deadline := time.AfterFunc(5*time.Minute, func() { _ = cmd.Process.Kill() })

@@ -21,14 +21,14 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// archivePlace is an archive for a test.
+// testArchive describes how to reach an archive.
 type testArchive struct {
-	url     string // --archive
+	url     string // value of --archive
 	env     []string
-	goproxy string // GOPROXY that has its files, without ringmod
+	goproxy string // GOPROXY that serves the archive's files without ringmod
 }
 
-// archivePlaces are the kinds of archive to test.
+// archiveKinds are the kinds of archive to test.
 var archiveKinds = map[string]func(t *testing.T) testArchive{ //nolint:gochecknoglobals // a table
 	"directory": func(t *testing.T) testArchive {
 		t.Helper()
@@ -52,7 +52,8 @@ var archiveKinds = map[string]func(t *testing.T) testArchive{ //nolint:gocheckno
 	},
 }
 
-// libraries are n modules, one of which has two versions.
+// libraries returns n versions. The first two belong to one module, and each of the others to its
+// own.
 func libraries(n int) []upstreamtest.Module {
 	mods := []upstreamtest.Module{{Path: "example.com/Lib/m0", Version: "v1.0.0"}}
 	for i := range n - 1 {
@@ -61,7 +62,7 @@ func libraries(n int) []upstreamtest.Module {
 	return mods
 }
 
-// archiving starts three nodes and a gateway that share an archive.
+// startArchiveCluster starts a gateway and three nodes that share an archive.
 func startArchiveCluster(t *testing.T, archive testArchive, flags ...string) (*harness.Cluster, *harness.Process) {
 	t.Helper()
 	c := harness.NewCluster(t, flags...)
@@ -73,7 +74,7 @@ func startArchiveCluster(t *testing.T, archive testArchive, flags ...string) (*h
 	return c, gateway
 }
 
-// sums fetches all files of modules, and returns their hashes.
+// fetchHashes downloads all files of mods and returns their SHA-256 hashes, by name.
 func fetchHashes(t *testing.T, gateway *harness.Process, mods []upstreamtest.Module) map[string][32]byte {
 	t.Helper()
 	all := make(map[string][32]byte)
@@ -98,7 +99,8 @@ func fetchHashes(t *testing.T, gateway *harness.Process, mods []upstreamtest.Mod
 	return all
 }
 
-// waitArchived waits until no node has anything left to write, and something was written.
+// waitArchived waits until the nodes have archived at least the given number of objects and have
+// none pending.
 func waitArchived(t *testing.T, c *harness.Cluster, objects int) {
 	t.Helper()
 	c.Eventually(10*time.Minute, "everything is archived", func(*harness.Process) error {
@@ -116,9 +118,9 @@ func waitArchived(t *testing.T, c *harness.Cluster, objects int) {
 	})
 }
 
-// TestClusterStartsAnewFromItsArchive takes the disks of all nodes away, and upstream and checksum
-// database with them. Everything is served as it was, and go commands that ask the archive itself,
-// without ringmod, get the same.
+// A new cluster starts with empty disks while upstream and the checksum database are down. It must
+// serve the same content as before. The go command must also be able to use the archive without
+// ringmod.
 func TestEmptyClusterServesEverythingFromItsArchive(t *testing.T) {
 	t.Parallel()
 	count := 300
@@ -173,9 +175,8 @@ func TestEmptyClusterServesEverythingFromItsArchive(t *testing.T) {
 	}
 }
 
-// TestArchiveInTroubleCostsNoDownload kills the archive, lets it hang, and has it refuse in every
-// way, while clients fetch. All of them get what they want, and later the archive has everything,
-// written once.
+// While clients download, the archive returns errors, drops connections, hangs and, in long runs,
+// is killed. Afterwards it must contain every file, each written once.
 func TestArchiveFailuresDoNotFailDownloads(t *testing.T) {
 	t.Parallel()
 	troubleArchive(t, nil, 30, 2*time.Second)
@@ -213,12 +214,12 @@ func troubleArchive(t *testing.T, process *archivetest.Real, count int, phase ti
 			}
 			return true
 		},
-		func(s *archivetest.Server, _ http.ResponseWriter, r *http.Request) bool { // the answer is lost
+		func(s *archivetest.Server, _ http.ResponseWriter, r *http.Request) bool { // applies the request, but drops the response
 			s.Apply(httptest.NewRecorder(), r)
 			panic(http.ErrAbortHandler)
 		},
 	}
-	if process != nil { // the real one is killed, too, and hangs itself
+	if process != nil { // two more phases kill and freeze the real server
 		faults = append(faults, nil, nil)
 	}
 	batchSize := (len(mods) + len(faults) - 1) / len(faults)
@@ -269,7 +270,6 @@ func troubleArchive(t *testing.T, process *archivetest.Real, count int, phase ti
 	}
 }
 
-// TestDamagedFileInTheArchiveCostsNoDownload puts other bytes in the place of zips, as people and disks do.
 func TestCorruptZipsInTheArchiveDoNotFailDownloads(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t)

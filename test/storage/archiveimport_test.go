@@ -66,7 +66,7 @@ func TestImportWithoutArchiveFailsInsteadOfEvicting(t *testing.T) {
 	t.Parallel()
 	dir, _ := oldStore(t, 48)
 	p := harness.Serve(t, append(slices.Clone(smallOffline), "--data-dir", t.TempDir(), "--sumdb", "off", "--disk-limit", "8MiB")...)
-	for range 2 { // a repetition must not push out the first part
+	for range 2 { // a second import must not evict the files of the first
 		wantImport(t, p, dir, 1, "--disk-limit")
 	}
 	if evicted := p.Metric("ringmod_disk_evicted_objects_total"); evicted != 0 {

@@ -19,11 +19,12 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// commitOf is a commit that is easy to tell from others.
+// commitOf returns a commit hash that consists of one repeated letter.
 func commitOf(letter string) string { return strings.Repeat(letter, 40) }
 
-// auditNow runs ringmod audit --now until it has asked about so many versions, as what has
-// just been fetched is not on the disk yet. It returns what it has found, in words.
+// auditNow repeats "ringmod audit --now" until it has checked the given number of versions, because
+// newly fetched ones may not be on disk yet. It returns the findings by PATH@VERSION, as "OLD>NEW"
+// commits with an optional " closed".
 func auditNow(t *testing.T, p *harness.Process, versions int, args ...string) (found map[string]string) {
 	t.Helper()
 	systest.Eventually(t, fmt.Sprintf("%d versions to be looked at", versions), func() bool {
@@ -67,7 +68,7 @@ func checkFound(t *testing.T, when string, got, want map[string]string) {
 	}
 }
 
-// filesOf reads all files of versions through a gateway.
+// filesOf downloads the .info, .mod and .zip files of versions, and returns their content by name.
 func filesOf(t *testing.T, gateway *harness.Process, path string, versions ...string) map[string]string {
 	t.Helper()
 	files := map[string]string{}
@@ -93,8 +94,8 @@ func checkFiles(t *testing.T, when string, got, want map[string]string) {
 	}
 }
 
-// TestAuditListsWhatAProxyHasMovedOrRemoved moves a tag and deletes another behind a proxy: "ringmod audit" of a
-// cluster reports both with their commits, and the bytes stay.
+// One tag moves and another is deleted at the upstream proxy. "ringmod audit" must report both with
+// their commits, and the served content must not change.
 func TestAuditReportsTagsMovedOrDeletedAtAProxy(t *testing.T) {
 	t.Parallel()
 	const path = "example.com/m"
@@ -132,7 +133,7 @@ func TestAuditReportsTagsMovedOrDeletedAtAProxy(t *testing.T) {
 	checkFiles(t, "after the audit", filesOf(t, gateways[0], path, versions...), before)
 	for _, node := range []string{"n1", "n2", "n3"} {
 		p := c.Member(node)
-		systest.Within(t, systest.Timeout, "audit by way of "+node, func() error { // it omits nodes that take more than 2 s
+		systest.Within(t, systest.Timeout, "audit by way of "+node, func() error { // audit omits nodes that take more than 2 s
 			status, out, stderr := harness.Run(t, nil, "audit", "--addr", p.GRPC)
 			if status != 0 || !strings.Contains(out, "moved") || !strings.Contains(out, "deleted") || !strings.Contains(out, "2 versions have changed") {
 				return fmt.Errorf("status %d\n%s%s", status, out, stderr)
@@ -163,7 +164,8 @@ func TestAuditReportsTagsMovedOrDeletedAtAProxy(t *testing.T) {
 	}
 }
 
-// explained waits until "ringmod explain", which omits nodes that take more than 2 s, prints all of want.
+// waitExplain waits until "ringmod explain", which omits nodes that take more than 2 s, prints all
+// of want.
 func waitExplain(t *testing.T, p *harness.Process, subject string, want ...string) {
 	t.Helper()
 	systest.Within(t, systest.Timeout, "explain "+subject, func() error {
@@ -177,8 +179,8 @@ func waitExplain(t *testing.T, p *harness.Process, subject string, want ...strin
 	})
 }
 
-// TestAuditListsWhatARepositoryHasMovedOrRemoved is the same with version control: nothing is cloned for it, a tag
-// that comes back is told of, and what was found outlives a restart.
+// The audit must not fetch into the clones. Its findings must survive a restart, and close when a
+// tag is restored.
 func TestAuditReportsTagsMovedOrDeletedInARepository(t *testing.T) {
 	t.Parallel()
 	const path = "git.example.com/repo"
@@ -225,7 +227,7 @@ func TestAuditReportsTagsMovedOrDeletedInARepository(t *testing.T) {
 	}
 }
 
-// objectsBelow counts files.
+// countFiles returns the number of regular files below dir, or 0 if dir does not exist.
 func countFiles(t *testing.T, dir string) int {
 	t.Helper()
 	n := 0

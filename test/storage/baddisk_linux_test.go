@@ -15,8 +15,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// TestDiskFailsToWrite gives a node a disk that answers each write with EIO for a while.
-// Clients see nothing of it; people do.
+// For a while, every write fails with EIO. Downloads must succeed, "ringmod status" must report the
+// failure, and caching must resume when the disk recovers.
 func TestNodeKeepsServingWhileDiskWritesFail(t *testing.T) {
 	t.Parallel()
 	v := newLargeModules(t, 12)
@@ -42,8 +42,8 @@ func TestNodeKeepsServingWhileDiskWritesFail(t *testing.T) {
 	}
 }
 
-// TestDiskDies lets the disk of one node of three fail or hang altogether, under clients
-// that read what the others hold, too. They see nothing of it, nor does upstream.
+// The disk of one of three nodes fails or hangs while clients read replicated objects. No request
+// may fail, and nothing may be fetched again.
 func TestReadsFailOverWhenADiskFailsOrHangs(t *testing.T) {
 	t.Parallel()
 	for name, breakDisk := range map[string]func(*baddisk.Disk){

@@ -15,8 +15,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// rotting is a data folder that was filled from an upstream with a checksum
-// database, and what its objects are.
+// bitrotTest is a populated data directory for tests to corrupt, and the original content of its
+// objects.
 type bitrotTest struct {
 	fake   *upstreamtest.Server
 	dir    string
@@ -32,8 +32,8 @@ const (
 	bitrotList   = "example.com/m/@v/list"
 )
 
-// newRotting fills a folder. The zip is larger than what a gateway keeps in
-// memory, so that each answer comes from the disk.
+// newBitrotTest populates a data directory from an upstream with a checksum database. The zip is
+// too large for a gateway's memory cache, so it is always read from disk.
 func newBitrotTest(t *testing.T) *bitrotTest {
 	t.Helper()
 	seed := uint64(time.Now().UnixNano())
@@ -61,7 +61,7 @@ func newBitrotTest(t *testing.T) *bitrotTest {
 	return r
 }
 
-// serve starts ringmod over dir with an empty memory.
+// serve starts a new process on dir, so its memory caches are empty.
 func (r *bitrotTest) serve(t *testing.T, dir string, offline bool) *harness.Process {
 	t.Helper()
 	flags := []string{"--data-dir", dir, "--sumdb", r.fake.SumdbKey(), "--log-level", "warn", "--upstream", r.fake.URL}
@@ -80,14 +80,14 @@ func (r *bitrotTest) onDisk(name string) string {
 	return string(data)
 }
 
-// flip changes one bit of a file.
+// flip flips a random bit of a file and returns the corrupt content.
 func (r *bitrotTest) flip(t *testing.T, path string) (bad string) {
 	t.Helper()
 	return r.flipWhere(t, path, func(byte) bool { return true })
 }
 
-// flipWhere changes one bit of a byte that suits, in place, and keeps the time
-// of the file's last change as a failing disk does. It returns what the file now holds.
+// flipWhere flips one bit of a random byte that satisfies match, and returns the corrupt content.
+// Like a failing disk, it changes the file in place and preserves its modification time.
 func (r *bitrotTest) flipWhere(t *testing.T, path string, match func(byte) bool) (bad string) {
 	t.Helper()
 	before, err := os.Stat(path)
@@ -118,7 +118,7 @@ func (r *bitrotTest) flipWhere(t *testing.T, path string, match func(byte) bool)
 	return string(data)
 }
 
-// wantRight asks for name and takes nothing but the right bytes.
+// wantCorrect checks that p serves the original content of name.
 func (r *bitrotTest) wantCorrect(t *testing.T, p *harness.Process, name string) {
 	t.Helper()
 	got, err := systest.Fetch(t, p.URL()+"/"+name)
@@ -127,7 +127,8 @@ func (r *bitrotTest) wantCorrect(t *testing.T, p *harness.Process, name string) 
 	}
 }
 
-// wantRightOrNone asks for name of a process that has nowhere to get it from.
+// wantCorrectOrMissing checks that an offline process responds with the original content of name,
+// 404 or 503.
 func (r *bitrotTest) wantCorrectOrMissing(t *testing.T, p *harness.Process, name string) (status int) {
 	t.Helper()
 	got, err := systest.Fetch(t, p.URL()+"/"+name)
@@ -138,7 +139,7 @@ func (r *bitrotTest) wantCorrectOrMissing(t *testing.T, p *harness.Process, name
 	return got.Status
 }
 
-// wantQuarantined checks that the bad copy of name lies in the quarantine.
+// wantQuarantined checks that the corrupt copy of name is in the quarantine directory.
 func (r *bitrotTest) wantQuarantined(t *testing.T, name, bad string) {
 	t.Helper()
 	suffix := strings.ReplaceAll(name, "/", "%2f")
@@ -150,7 +151,8 @@ func (r *bitrotTest) wantQuarantined(t *testing.T, name, bad string) {
 	t.Errorf("the bad copy of %s is not in the quarantine: %v", name, systest.FilesBelow(t, filepath.Join(r.dir, "quarantine")))
 }
 
-// wantHealed checks that name was fetched once and is right on the disk.
+// wantRepaired checks that name was fetched from upstream once, and waits until the file on disk is
+// correct.
 func (r *bitrotTest) wantRepaired(t *testing.T, name string) {
 	t.Helper()
 	if got := r.fake.Count(name); got != 1 {
@@ -159,8 +161,8 @@ func (r *bitrotTest) wantRepaired(t *testing.T, name string) {
 	systest.Eventually(t, "the right bytes of "+name+" on the disk", func() bool { return r.onDisk(name) == r.want[name] })
 }
 
-// TestBitrotAtRest flips a bit of each kind of stored file between two lives of
-// the process: in one without upstream, then in one that can fetch it again.
+// The test flips a bit in each kind of stored file while the process is stopped. An offline process
+// must not serve the file, and an online one must repair it.
 func TestFileCorruptedAtRestIsQuarantinedAndRepaired(t *testing.T) {
 	t.Parallel()
 	rounds := 20
@@ -194,8 +196,7 @@ func TestFileCorruptedAtRestIsQuarantinedAndRepaired(t *testing.T) {
 	}
 }
 
-// TestBitrotAfterServing flips a bit of a zip that the process has sent a moment
-// ago and knows to be good.
+// The test flips a bit in a zip that the process has just verified and served.
 func TestZipCorruptedAfterServingIsQuarantinedAndRepaired(t *testing.T) {
 	t.Parallel()
 	rounds := 100
@@ -223,8 +224,7 @@ func TestZipCorruptedAfterServingIsQuarantinedAndRepaired(t *testing.T) {
 	}
 }
 
-// TestBitrotOfIndex flips a bit of index.db, at rest or under a running
-// process, and reads everything.
+// The test flips a bit in index.db, before startup or while the process runs.
 func TestCorruptIndexNeverCausesWrongContent(t *testing.T) {
 	t.Parallel()
 	rounds := 120
@@ -243,20 +243,20 @@ func TestCorruptIndexNeverCausesWrongContent(t *testing.T) {
 		if running {
 			p = r.serve(t, dir, offline)
 		}
-		r.flipWhere(t, index, func(b byte) bool { return b != 0 || round%3 == 0 }) // most of the file is not in use
+		r.flipWhere(t, index, func(b byte) bool { return b != 0 || round%3 == 0 }) // most of the file is unused and zero
 		if !running {
 			p = r.serve(t, dir, offline)
 		}
 		r.readAll(t, p, offline)
 		p.Stop()
-		p = r.serve(t, dir, offline) // what the first made of it
+		p = r.serve(t, dir, offline) // restart with the index that the first process left
 		r.readAll(t, p, offline)
 		p.Stop()
 	}
 }
 
-// readAll reads everything. Without upstream only what is a file of its own has
-// to outlast the index.
+// readAll checks every object. Offline, only the version's .info, .mod and .zip files must survive
+// a corrupt index.
 func (r *bitrotTest) readAll(t *testing.T, p *harness.Process, offline bool) {
 	t.Helper()
 	for name := range r.want {

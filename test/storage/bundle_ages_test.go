@@ -18,7 +18,8 @@ import (
 	"github.com/ringmod/ringmod/test/harness"
 )
 
-// backdate returns a copy of a bundle without version ages and an unpacked copy, both with old file times.
+// backdate returns two copies of a bundle without its version ages: a tar file and an unpacked
+// directory. The files in both have the modification time to.
 func backdate(t *testing.T, bundle string, to time.Time) (file, dir string) {
 	t.Helper()
 	check := func(errs ...error) {

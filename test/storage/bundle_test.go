@@ -15,8 +15,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// rewrite copies a bundle; change returns the content of a file as it is to be, nil to
-// leave it out.
+// rewriteBundle copies a bundle and returns the copy's file name. change returns the new content of
+// each file, or nil to omit it.
 func rewriteBundle(t *testing.T, from string, change func(name string, content []byte) []byte) string {
 	t.Helper()
 	data, err := os.ReadFile(from)
@@ -60,7 +60,8 @@ func rewriteBundle(t *testing.T, from string, change func(name string, content [
 	return to
 }
 
-// runs has a command that asks p end with that status, and print that text.
+// wantCommand runs a ringmod command against p, and checks its exit status and that its output
+// contains want.
 func wantCommand(t *testing.T, p *harness.Process, status int, want string, args ...string) {
 	t.Helper()
 	if got, out := p.Command(t.Context(), args...); got != status || !strings.Contains(out, want) {
@@ -68,9 +69,9 @@ func wantCommand(t *testing.T, p *harness.Process, status int, want string, args
 	}
 }
 
-// Modules go in a bundle to a cluster without an upstream, whose nodes all come to have
-// them; a go command there checks them against the checksum database. What is
-// not what the database says, or has no proof, is refused, and the rest is stored.
+// The imported modules must reach all replicas, and the go command must be able to verify them.
+// Files that contradict the checksum database or lack a proof are rejected without affecting the
+// others.
 func TestBundleIsVerifiedAndImportedIntoAnOfflineCluster(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t,
@@ -138,15 +139,17 @@ func TestBundleIsVerifiedAndImportedIntoAnOfflineCluster(t *testing.T) {
 	}
 }
 
-// A bundle that builds on another one may come before it in one command. Alone it says which other
-// one it needs, and so does one whose modules have no proofs, or those of another database.
+// Within one command, an incremental bundle may precede its base. Imported alone, it fails and
+// names the base. Bundles without proofs, or with proofs from another database, also fail with a
+// hint.
 func TestBundlesCanBeImportedInAnyOrder(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t,
 		upstreamtest.Module{Path: "example.com/a", Version: "v1.0.0"}, upstreamtest.Module{Path: "example.com/b", Version: "v1.0.0"},
 	)
 	key := fake.SumdbKey()
-	// The database has both records before the cluster asks, so that one tree proves both.
+	// Add both records to the database before the exporting process looks them up, so that one tree
+	// proves both.
 	early := systest.ServeVerifying(t, fake, t.TempDir())
 	wantCommand(t, early, 0, "", "warm", "example.com/a@v1.0.0", "example.com/b@v1.0.0")
 	outside := systest.ServeVerifying(t, fake, t.TempDir())
@@ -156,7 +159,7 @@ func TestBundlesCanBeImportedInAnyOrder(t *testing.T) {
 		return harness.Serve(t, "--data-dir", t.TempDir(), "--offline", "--sumdb", key, "--log-level", "error")
 	}
 	one, two, three := inside(), inside(), inside()
-	other := harness.Serve(t, "--data-dir", t.TempDir(), "--offline", "--log-level", "error") // it verifies by sum.golang.org
+	other := harness.Serve(t, "--data-dir", t.TempDir(), "--offline", "--log-level", "error") // verifies with sum.golang.org
 	wantCommand(t, outside, 0, "", "export", "-o", first, "example.com/a@v1.0.0")
 	wantCommand(t, outside, 0, "", "export", "-o", second, "--since", first, "example.com/a@v1.0.0", "example.com/b@v1.0.0")
 	wantCommand(t, outside, 0, "", "export", "-o", bare, "--sumdb", "off", "example.com/b@v1.0.0")
@@ -172,8 +175,8 @@ func TestBundlesCanBeImportedInAnyOrder(t *testing.T) {
 	wantCommand(t, other, 1, " 0 already present, 5 failed", "import", first)
 }
 
-// A tidy project can be made tidy again where there is no upstream: its go.sum tells which modules
-// the tests of its dependencies import. What go.sum has and upstream no more is left out.
+// The bundle must include the modules that tests of dependencies import, which go.sum lists.
+// Entries of go.sum that upstream no longer has are skipped.
 func TestBundleSupportsGoModTidy(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t,
@@ -216,8 +219,8 @@ func TestBundleSupportsGoModTidy(t *testing.T) {
 	}
 }
 
-// Private modules are packed where that is asked for, and are taken by a cluster to which
-// they are private, too: no checksum database knows them.
+// Exporting a private module requires --with-private. No checksum database covers it, so the
+// importing cluster must treat it as private too.
 func TestPrivateModulesAreImportedOnlyWhereTheyArePrivate(t *testing.T) {
 	t.Parallel()
 	module := upstreamtest.Module{Path: "example.com/secret", Version: "v1.0.0"}

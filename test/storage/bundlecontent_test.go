@@ -66,7 +66,7 @@ func TestBundleSupportsGoInstall(t *testing.T) {
 	}
 }
 
-// One member raises the version of lib, whose package that only the other member imports then needs a
+// Module b raises the version of lib. In that version, a package that only module a imports needs a
 // module that neither go.mod names. Another module is required only by a replacement directory.
 func TestBundleSupportsWorkspace(t *testing.T) {
 	t.Parallel()

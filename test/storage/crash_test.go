@@ -17,10 +17,9 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// TestKillDuringFills kills the process at random moments while it fills, and
-// after each restart reads everything that its disk claims to hold: each object
-// is whole, or it is absent.
-func TestObjectsAreCompleteOrAbsentAfterAKill(t *testing.T) { //nolint:paralleltest // its load would delay the timings of others
+// The process is killed at random moments during fills. After each kill, an offline process reads
+// all objects.
+func TestObjectsAreCompleteOrAbsentAfterAKill(t *testing.T) { //nolint:paralleltest // its load would disturb the timing of other tests
 	rounds, seed := 300, uint64(time.Now().UnixNano())
 	if testing.Short() {
 		rounds, seed = 8, 1
@@ -51,7 +50,7 @@ func TestObjectsAreCompleteOrAbsentAfterAKill(t *testing.T) { //nolint:parallelt
 		killWhileReading(t, p, want, random.IntN(len(want)), time.Duration(random.IntN(5000))*time.Microsecond)
 		w, a := readOffline(t, dir, want)
 		whole, absent = whole+w, absent+a
-		if random.IntN(2) == 0 { // forget some, to be filled again
+		if random.IntN(2) == 0 { // so that later rounds fill them again
 			removeSome(t, dir, want, random)
 		}
 	}
@@ -61,8 +60,8 @@ func TestObjectsAreCompleteOrAbsentAfterAKill(t *testing.T) { //nolint:parallelt
 	}
 }
 
-// killWhileReading asks for everything at once and kills the process a moment
-// after so many answers have come.
+// killWhileReading requests all objects concurrently, waits for the given number of responses and
+// then for delay, and kills p.
 func killWhileReading(t *testing.T, p *harness.Process, want map[string][32]byte, responses int, delay time.Duration) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -86,7 +85,8 @@ func killWhileReading(t *testing.T, p *harness.Process, want map[string][32]byte
 	readers.Wait()
 }
 
-// readOffline restarts without an upstream and reads everything.
+// readOffline starts an offline process on dir, and counts the objects that it serves correctly and
+// those that it lacks. Any other result fails the test.
 func readOffline(t *testing.T, dir string, want map[string][32]byte) (whole, absent int) {
 	t.Helper()
 	p := harness.Serve(t, "--data-dir", dir, "--offline", "--sumdb", "off", "--log-level", "error")

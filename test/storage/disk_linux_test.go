@@ -16,7 +16,7 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// volumes are modules whose zips no gateway keeps in memory.
+// largeModules is an upstream with modules whose zips are too large for a gateway's memory cache.
 type largeModules struct {
 	fake  *upstreamtest.Server
 	count int
@@ -39,7 +39,7 @@ func (*largeModules) file(i int, kind string) string {
 	return fmt.Sprintf("example.com/m%02d/@v/v1.0.0.%s", i, kind)
 }
 
-// read reads version i in full; whatever is not right fails the test.
+// read downloads all files of module i and checks their content.
 func (v *largeModules) read(t *testing.T, p *harness.Process, i int) {
 	t.Helper()
 	for kind, want := range map[string][]byte{
@@ -65,7 +65,7 @@ func (v *largeModules) readAll(t *testing.T, p *harness.Process) {
 	clients.Wait()
 }
 
-// smallDisk mounts a file system of its own.
+// smallDisk mounts a tmpfs of the given size on a temporary directory.
 func smallDisk(t *testing.T, megabytes int) (dir string, resize func(megabytes int)) {
 	t.Helper()
 	dir = t.TempDir()
@@ -77,8 +77,8 @@ func smallDisk(t *testing.T, megabytes int) (dir string, resize func(megabytes i
 	}
 }
 
-// TestDiskRunsFull gives a node a disk that is too small for what it is told to keep.
-// Clients see nothing of it; people do, until there is space.
+// The file system is smaller than --disk-limit. Downloads must succeed, and the node must report
+// itself read-only until space is available.
 func TestNodeKeepsServingWhileItsDiskIsFull(t *testing.T) {
 	t.Parallel()
 	v := newLargeModules(t, 24)
@@ -107,7 +107,7 @@ func wantReadOnly(t *testing.T, p *harness.Process, want bool) {
 	if want {
 		value = 1
 	}
-	// It is tried every 15 s; then others have to hear of it.
+	// The node retests its disk only every 15 s, and the result then has to propagate.
 	deadline := time.Now().Add(time.Minute)
 	for {
 		_, status, _ := harness.Run(t, nil, "status", "--addr", p.GRPC)
@@ -122,8 +122,8 @@ func wantReadOnly(t *testing.T, p *harness.Process, want bool) {
 	}
 }
 
-// TestDiskLimitIsKept fills a node with twice as much as it may take while a tenth of it is
-// read now and then.
+// The test downloads twice as much as the limit, and repeatedly reads a tenth of the modules, which
+// must stay cached.
 func TestEvictionEnforcesTheDiskLimitAndKeepsPopularModules(t *testing.T) {
 	t.Parallel()
 	const limit, hot = 20 << 20, 4
@@ -170,11 +170,11 @@ func TestEvictionEnforcesTheDiskLimitAndKeepsPopularModules(t *testing.T) {
 	}
 }
 
-// takenBelow returns what the files below dir take.
+// diskUsage returns the number of bytes allocated to the files below dir.
 func diskUsage(dir string) (sum int64) {
 	_ = filepath.WalkDir(dir, func(_ string, e fs.DirEntry, err error) error {
 		if err != nil || e.IsDir() {
-			return nil //nolint:nilerr // it goes while we look
+			return nil //nolint:nilerr // files may be deleted during the walk
 		}
 		if info, err := e.Info(); err == nil {
 			sum += info.Sys().(*syscall.Stat_t).Blocks * 512

@@ -20,7 +20,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// imports runs 'ringmod import' and wants that status, and each text in what is printed.
+// wantImport runs "ringmod import" for dir, checks its exit status and that its output contains
+// each of wants, and returns its standard output.
 func wantImport(t *testing.T, node *harness.Process, dir string, status int, wants ...string) string {
 	t.Helper()
 	got, out, stderr := harness.Run(t, nil, "import", "--addr", node.GRPC, dir)
@@ -35,7 +36,7 @@ func wantImport(t *testing.T, node *harness.Process, dir string, status int, wan
 	return out
 }
 
-// body returns what a gateway answers.
+// getBody returns the body of a gateway's response for name.
 func getBody(t *testing.T, gateway *harness.Process, name string) string {
 	t.Helper()
 	got, err := systest.Fetch(t, gateway.URL()+"/"+name)
@@ -45,7 +46,7 @@ func getBody(t *testing.T, gateway *harness.Process, name string) string {
 	return got.Body
 }
 
-// replace writes other content into a file of a module cache, nil removes it.
+// replaceFile replaces a file of a module cache, or removes it if content is nil.
 func replaceFile(t *testing.T, name string, content []byte) {
 	t.Helper()
 	err := os.Remove(name)
@@ -57,7 +58,8 @@ func replaceFile(t *testing.T, name string, content []byte) {
 	}
 }
 
-// others are modules with all that makes names and proofs differ.
+// importModules returns modules that cover the special cases of an import: uppercase letters,
+// +incompatible, superseded versions and a private module.
 func importModules() []upstreamtest.Module {
 	return []upstreamtest.Module{
 		{Path: "example.com/a", Version: "v1.0.0"},
@@ -85,9 +87,9 @@ require (
 )
 `
 
-// A module cache of a go command goes into a cluster of three nodes: what verifies comes to the nodes
-// that it belongs to, also what upstream has lost since, which lists and @latest name; what does not
-// is named. Then no upstream is needed any more, and go commands verify what they get.
+// A module cache is imported into three nodes. Valid files must reach their replicas, and corrupt
+// ones must be reported. Lists and @latest must include the versions that upstream has since lost.
+// Afterwards, the go command must be able to download and verify the modules offline.
 func TestModuleCacheIsImported(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, importModules()...)
@@ -157,7 +159,8 @@ func TestModuleCacheIsImported(t *testing.T) {
 	wantAllDownloadable(t, fake, gateway)
 }
 
-// outsideInfo returns the .info that a module cache has of the version that upstream loses.
+// removedVersionInfo returns the module cache's .info file for example.com/a@v1.1.0, which the test
+// removes from upstream.
 func removedVersionInfo(t *testing.T, download string) []byte {
 	t.Helper()
 	data, err := os.ReadFile(filepath.Join(download, "a", "@v", "v1.1.0.info"))
@@ -167,7 +170,8 @@ func removedVersionInfo(t *testing.T, download string) []byte {
 	return data
 }
 
-// developerHasAll has a go command download what needsOthers says, and verify all but the private module.
+// wantAllDownloadable checks that a go command can download the requirements of importGoMod, and
+// verify all but the private module.
 func wantAllDownloadable(t *testing.T, fake *upstreamtest.Server, gateway *harness.Process) {
 	t.Helper()
 	g := harness.NewGo(t, "GOPROXY="+gateway.URL(), "GOSUMDB="+fake.SumdbKey(), "GONOSUMDB=example.com/secret")
@@ -178,8 +182,9 @@ func wantAllDownloadable(t *testing.T, fake *upstreamtest.Server, gateway *harne
 	}
 }
 
-// takesOver imports the store of another proxy, and then serves it without any upstream. What an import calls stored
-// outlives a crash, with the records that go commands verify it by.
+// checkMigration imports another proxy's store, kills the process and serves the modules offline.
+// Everything that the import reported as stored must survive the kill, including the checksum
+// records.
 func checkMigration(t *testing.T, fake *upstreamtest.Server, store string) {
 	t.Helper()
 	dir := t.TempDir()
@@ -191,7 +196,8 @@ func checkMigration(t *testing.T, fake *upstreamtest.Server, store string) {
 	wantAllDownloadable(t, fake, node)
 }
 
-// lay writes the files of others into a folder, under the names that name returns; "" leaves one out.
+// writeStore writes the files of importModules to a new directory and returns it. name returns the
+// relative path of each file, or "" to omit it.
 func writeStore(t *testing.T, fake *upstreamtest.Server, name func(m upstreamtest.Module, kind string) string) string {
 	t.Helper()
 	top := t.TempDir()
@@ -212,8 +218,8 @@ func writeStore(t *testing.T, fake *upstreamtest.Server, name func(m upstreamtes
 	return top
 }
 
-// Stores of other module proxies are taken as they are: one of Athens in the layout that its
-// documentation tells, and folders with the names of the GOPROXY protocol, whole or not.
+// The cases cover the documented layout of Athens, and complete and partial directories with
+// GOPROXY names.
 func TestStoresOfOtherProxiesAreImported(t *testing.T) {
 	t.Parallel()
 	for store, name := range map[string]func(m upstreamtest.Module, kind string) string{
@@ -244,7 +250,8 @@ func TestStoresOfOtherProxiesAreImported(t *testing.T) {
 	}
 }
 
-// Damaged records in a folder keep nothing away, as the checksum database itself can be asked, which is not blamed.
+// The node gets the proofs from the checksum database instead, and must not report that database as
+// faulty.
 func TestImportSucceedsDespiteCorruptProofsInTheModuleCache(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, importModules()...)
@@ -274,7 +281,7 @@ func TestImportSucceedsDespiteCorruptProofsInTheModuleCache(t *testing.T) {
 	}
 }
 
-// The program itself makes its store.
+// The store is written by a real github.com/goproxy/goproxy server.
 func TestRealGoproxyStoreIsImported(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
@@ -306,8 +313,8 @@ func TestRealGoproxyStoreIsImported(t *testing.T) {
 	checkMigration(t, fake, store)
 }
 
-// TestNodesThatImportAtOnceLoseNoVersion has three nodes import versions of one module at the same time,
-// which upstream has lost: the list names all of them.
+// Three nodes import different versions of one module that upstream no longer has. The list must
+// contain all of them.
 func TestConcurrentImportsLoseNoVersion(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t)
@@ -340,7 +347,7 @@ func TestConcurrentImportsLoseNoVersion(t *testing.T) {
 	importing.Wait()
 	all := strings.Join(want, "\n") + "\n"
 	c.Eventually(systest.Timeout, "the list has all versions", func(*harness.Process) error {
-		if status, out := nodes[0].Command(t.Context(), "refresh", "example.com/lib"); status != 0 { // or the gateway has it for a minute
+		if status, out := nodes[0].Command(t.Context(), "refresh", "example.com/lib"); status != 0 { // otherwise the gateway caches the list for a minute
 			return errors.New(out)
 		}
 		if got := getBody(t, gateway, "example.com/lib/@v/list"); sortVersions(got) != all {
@@ -350,7 +357,7 @@ func TestConcurrentImportsLoseNoVersion(t *testing.T) {
 	})
 }
 
-// sorted returns the lines of a list in their order.
+// sortVersions returns a version list in semantic version order.
 func sortVersions(list string) string {
 	versions := strings.Fields(list)
 	semver.Sort(versions)

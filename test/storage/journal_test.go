@@ -13,7 +13,7 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// TestKillTakesNoSmallFile kills a process before it has stored what it has just answered.
+// The process is killed while the files that it has just served may be only in its journal.
 func TestServedSmallFilesSurviveAKill(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, systest.FourVersions()...)
@@ -43,7 +43,7 @@ func TestServedSmallFilesSurviveAKill(t *testing.T) {
 	}
 }
 
-// onDisk tells whether each name is an object, or in the journal.
+// onDisk reports whether each name is committed or in the journal.
 func onDisk(t *testing.T, dir string, names []string) bool {
 	t.Helper()
 	var journal strings.Builder
@@ -66,7 +66,7 @@ func onDisk(t *testing.T, dir string, names []string) bool {
 	return true
 }
 
-// TestKillAfterDownloadTakesNothing kills a process when a go command has ended, which is before the zip is committed.
+// The process is killed as soon as the go command exits, which can be before the zip is committed.
 func TestDownloadedModuleSurvivesAnImmediateKill(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0", Pad: 1 << 20})

@@ -14,9 +14,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// TestScrubRepairsEverything flips a bit in every object of one node of three, under
-// clients that read everything all the time. They get the right bytes, and after one scrub so
-// does whoever reads the node's disk; upstream hears nothing of it.
+// The test flips a bit in every object of one of three nodes, while clients keep reading. They must
+// get correct content, and one scrub must repair all files without upstream requests.
 func TestScrubRepairsAllCorruptCopiesFromPeers(t *testing.T) {
 	t.Parallel()
 	count, size := 30, int64(300<<10)
@@ -77,8 +76,8 @@ func TestScrubRepairsAllCorruptCopiesFromPeers(t *testing.T) {
 	}
 }
 
-// readAllOf returns how many objects it has read, and fails the test for each that is not
-// right.
+// readAllOf downloads all objects and returns the number that were correct. Each of the others
+// fails the test.
 func readAllOf(t *testing.T, gateway *harness.Process, all systest.Objects) (correct int) {
 	t.Helper()
 	for name, want := range all {
@@ -91,8 +90,8 @@ func readAllOf(t *testing.T, gateway *harness.Process, all systest.Objects) (cor
 	return correct
 }
 
-// TestScrubSaysWhatItCannotRepair has a bad copy of which there is no other, offline and with an
-// upstream that has changed its mind.
+// The only copy of a zip is corrupt. An offline scrub must report it as not repaired. Different
+// content from upstream must not replace it, but the original content must.
 func TestScrubReportsUnrepairedCopyAndAcceptsOnlyTheOriginal(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/m/@v/v1.0.0.zip"

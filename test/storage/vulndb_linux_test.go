@@ -36,7 +36,8 @@ func needGovulncheck(t *testing.T) string {
 	return binary
 }
 
-// findings returns the sorted findings of govulncheck for the project of g. With a site, it runs there.
+// findings returns the sorted findings of govulncheck for the project of g. If site is not nil,
+// govulncheck runs in its network.
 func findings(t *testing.T, g *harness.Go, site *wan.Site, db string) (found []string) {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), needGovulncheck(t), "-db", db, "-format", "json", "./...")

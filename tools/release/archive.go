@@ -12,7 +12,8 @@ import (
 	"path/filepath"
 )
 
-// archives packs the program with what lies beside it: a zip for Windows, a tar.gz for others.
+// archives packs the binary and its supporting files for each platform: a zip for Windows, and a
+// tar.gz for the others.
 func (r *release) archives() error {
 	for _, p := range r.platforms {
 		top := r.name() + "_" + p.String()
@@ -40,7 +41,7 @@ func create(name string, write func(io.Writer) error) error {
 }
 
 func (r *release) writeTarGz(w io.Writer, all []entry) error {
-	z, _ := gzip.NewWriterLevel(w, gzip.BestCompression) // a level that exists
+	z, _ := gzip.NewWriterLevel(w, gzip.BestCompression) // fails only for an invalid level
 	t := tar.NewWriter(z)
 	return errors.Join(writeTar(t, all, r.time), t.Close(), z.Close())
 }

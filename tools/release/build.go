@@ -12,7 +12,8 @@ import (
 	"time"
 )
 
-// build compiles ringmod for all platforms, and has it write what lies beside it.
+// build compiles ringmod for all platforms, determines its version and generates its supporting
+// files.
 func (r *release) build() error {
 	for _, p := range r.platforms {
 		if err := r.compile(p, ".", r.binary(p), "./cmd/ringmod"); err != nil {
@@ -36,8 +37,8 @@ func (p platform) suffix() string {
 	return ""
 }
 
-// compile builds a package of the checkout or of the standard library. Settings of the machine that
-// would change the result do not count.
+// compile builds a package from the checkout or GOROOT. It overrides environment settings that
+// would make the output depend on the build machine.
 func (r *release) compile(p platform, dir, to, pkg string) error {
 	args := append([]string{"build", "-trimpath", "-buildvcs=true", "-ldflags=-s -w", "-o", to}, strings.Fields(r.buildFlags)...)
 	cmd := exec.Command("go", append(args, pkg)...)
@@ -50,7 +51,7 @@ func (r *release) compile(p platform, dir, to, pkg string) error {
 	return nil
 }
 
-// identify takes version and time from what the go command has written into the program.
+// identify sets r.version and r.time from the binary's build information.
 func (r *release) identify(binary string) error {
 	info, err := buildinfo.ReadFile(binary)
 	if err != nil {
@@ -68,7 +69,8 @@ func (r *release) identify(binary string) error {
 	return err
 }
 
-// beside has a program for this machine write the files that lie beside it.
+// beside generates the supporting files, such as manual pages and completions, by running a binary
+// built for this machine. It also collects the licenses.
 func (r *release) generateFiles() error {
 	here := platform{runtime.GOOS, runtime.GOARCH}
 	if _, err := os.Stat(r.binary(here)); err != nil {

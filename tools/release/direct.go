@@ -17,26 +17,27 @@ import (
 	"strings"
 )
 
-// sshScript stands before ssh in the PATH of an image.
+// sshScript is a wrapper that precedes ssh in the image's PATH, so that ssh works under any UID.
 //
 //go:embed package/ssh.sh
 var sshScript []byte
 
-// suite is the release of Debian that the image for direct is made of.
+// The Debian release on which the direct image is based.
 const (
 	suite        = "bookworm"
 	suiteVersion = "12"
 )
 
-// tools are the Debian packages in it, unpacked with what they depend on.
+// tools are the Debian packages that the direct image contains, along with their dependencies.
 var tools = []string{"git", "openssh-client", "dash", "libuid-wrapper"}
 
-// unneeded is what git and ssh fetch modules without.
+// unneeded matches paths that git and ssh do not need to fetch modules.
 var unneeded = regexp.MustCompile(`^(dev|proc|sys|run|boot|home|media|mnt|opt|srv|tmp|var)(/|$)|` +
 	`^usr/(include|games|lib/[^/]*/(perl[^/]*|gconv))(/|$)|` +
 	`^usr/share/(doc|man|locale|info|lintian|bug|perl5?|bash-completion|gitweb|zoneinfo|i18n)(/|$)`)
 
-// directImage makes the one for nodes that fetch from version control: with git, ssh and a go command.
+// directImage builds the image for nodes that fetch from version control. It adds git, ssh and the
+// go command.
 func (r *release) directImage() error {
 	return r.writeImage("-direct", func(p platform) ([][]entry, error) {
 		system, err := r.debian(p)
@@ -52,7 +53,7 @@ func (r *release) directImage() error {
 	})
 }
 
-// debian unpacks the tools for a platform, whichever this machine has.
+// debian extracts the Debian packages for p, which need not be the build machine's platform.
 func (r *release) debian(p platform) ([]entry, error) {
 	var out, stderr bytes.Buffer
 	names := filepath.Join(r.work, p.String(), "debs")
@@ -69,7 +70,8 @@ func (r *release) debian(p platform) ([]entry, error) {
 	return r.unpack(&out)
 }
 
-// noteDebs reads names of packages, such as git_1%3a2.39.5-0+deb12u2_amd64.deb, for the bill of materials.
+// noteDebs records package versions for the SBOM from a list of file names such as
+// git_1%3a2.39.5-0+deb12u2_amd64.deb.
 func (r *release) recordDebs(file string) error {
 	names, err := os.ReadFile(file)
 	for name := range strings.Lines(string(names)) {
@@ -80,7 +82,8 @@ func (r *release) recordDebs(file string) error {
 	return err
 }
 
-// unpack reads a tar of a system and leaves out what is not needed.
+// unpack reads the tar of a root file system, drops unneeded paths, and adds the common files and
+// the ssh wrapper.
 func (r *release) unpack(system io.Reader) ([]entry, error) {
 	all := common()
 	all = append(all, entry{name: "usr/local/bin/ssh", mode: 0o755, data: sshScript})
@@ -110,7 +113,8 @@ func (r *release) unpack(system io.Reader) ([]entry, error) {
 	}
 }
 
-// goCommand returns a go command that downloads modules; it compiles nothing.
+// goCommand returns the files of a minimal Go installation, which can download modules but not
+// compile them.
 func (r *release) goCommand(p platform) ([]entry, error) {
 	out, err := exec.Command("go", "env", "GOROOT").Output()
 	if err != nil {
@@ -126,5 +130,5 @@ func (r *release) goCommand(p platform) ([]entry, error) {
 		sources[to+name] = filepath.Join(goroot, name)
 	}
 	all, err := load(sources)
-	return append(all, entry{name: to + "pkg/tool", mode: fs.ModeDir | 0o755}), err // by which it knows its folder
+	return append(all, entry{name: to + "pkg/tool", mode: fs.ModeDir | 0o755}), err // the go command recognizes GOROOT by this directory
 }

@@ -19,14 +19,14 @@ import (
 	"golang.org/x/crypto/x509roots/fallback/bundle"
 )
 
-// repository is where the images are said to be from.
+// repository is the name under which the images are tagged.
 const repository = "ghcr.io/ringmod/ringmod"
 
-// program is where it is in an image.
+// program is the path of the ringmod binary in an image.
 const program = "usr/local/bin/ringmod"
 
-// image makes the one for gateways and for nodes behind a module proxy: the program, the authorities by
-// which it knows upstreams, and folders to write to.
+// image builds the image for gateways and for nodes that fetch through a module proxy. It contains
+// the binary, root CA certificates and writable directories.
 func (r *release) image() error {
 	return r.writeImage("", func(p platform) ([][]entry, error) {
 		own, err := r.programLayer(p)
@@ -41,11 +41,12 @@ func (r *release) programLayer(p platform) ([]entry, error) {
 	})
 }
 
-// common returns what any image needs. It may run as any user, with a name or without.
+// common returns the files that every image needs. The directories are world-writable so that the
+// image can run under any UID.
 func common() []entry {
 	var rootCAs bytes.Buffer
 	for root := range bundle.Roots() {
-		_ = pem.Encode(&rootCAs, &pem.Block{Type: "CERTIFICATE", Bytes: root.Certificate}) // into memory
+		_ = pem.Encode(&rootCAs, &pem.Block{Type: "CERTIFICATE", Bytes: root.Certificate}) // writing to a buffer cannot fail
 	}
 	worldWritable := fs.ModeDir | fs.ModeSticky | 0o777
 	return []entry{
@@ -57,7 +58,8 @@ func common() []entry {
 	}
 }
 
-// writeImage writes a tar of an OCI layout with an image for each Linux, which are made of layers.
+// writeImage writes a tar of an OCI layout with one image per Linux platform, built from the
+// entries that layers returns.
 func (r *release) writeImage(suffix string, layers func(platform) ([][]entry, error)) error {
 	index := mutate.IndexMediaType(empty.Index, types.OCIImageIndex)
 	for _, p := range r.platforms {
@@ -100,7 +102,7 @@ func (r *release) writeLayout(dir, to string) error {
 	})
 }
 
-// assemble makes the image of one platform.
+// assemble builds the image for one platform.
 func (r *release) assemble(p platform, layers [][]entry) (v1.Image, error) {
 	image := mutate.ConfigMediaType(mutate.MediaType(empty.Image, types.OCIManifestSchema1), types.OCIConfigJSON)
 	for _, entries := range layers {

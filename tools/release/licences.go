@@ -16,7 +16,8 @@ import (
 
 var licence = regexp.MustCompile(`(?i)^(licen[sc]e|copying|notice|patents)`)
 
-// licences writes those of all modules in a program into one file, as they ask for.
+// licences collects the license files of all modules in the binary into one file, because their
+// terms require distributing them.
 func (r *release) licences(binary string) error {
 	info, err := buildinfo.ReadFile(binary)
 	if err != nil {

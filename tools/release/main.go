@@ -32,18 +32,18 @@ func main() {
 	}
 }
 
-// release is what one run makes.
+// release holds the options and state of one release build.
 type release struct {
 	out, since, buildFlags string
 	platforms              []platform
 
-	work    string            // folder for what is no result
-	version string            // as the program says it, such as v0.1.0
-	time    time.Time         // of the commit: of all files
-	debs    map[string]string // Debian packages in an image, with their versions
+	work    string            // temporary directory for intermediate files
+	version string            // from the binary's build information, such as v0.1.0
+	time    time.Time         // the commit time, used as the timestamp of all files
+	debs    map[string]string // versions of the direct image's Debian packages, by name
 }
 
-// platform is what a program is built for.
+// platform is a GOOS and GOARCH pair.
 type platform struct{ os, arch string }
 
 func (p platform) String() string { return p.os + "_" + p.arch }
@@ -77,5 +77,5 @@ func (r *release) run(parts []string) (err error) {
 	return nil
 }
 
-// name begins the names of results: ringmod_0.1.0.
+// name returns the prefix of artifact file names, such as ringmod_0.1.0.
 func (r *release) name() string { return "ringmod_" + strings.TrimPrefix(r.version, "v") }

@@ -11,8 +11,8 @@ import (
 	cdx "github.com/CycloneDX/cyclonedx-go"
 )
 
-// materials writes what the files are made of, as a CycloneDX document: Go modules, the standard library,
-// and the Debian packages of the image that has some.
+// materials writes a CycloneDX SBOM that lists the Go modules, the standard library and the direct
+// image's Debian packages.
 func (r *release) sbom() error {
 	all := map[string]cdx.Component{}
 	add := func(kind, group, name, version string) {
@@ -32,7 +32,7 @@ func (r *release) sbom() error {
 	for name, version := range r.debs {
 		add("deb", "debian/", name, version)
 	}
-	if len(r.debs) > 0 { // scanners know the holes in packages by the system that these are from
+	if len(r.debs) > 0 { // scanners need the distribution to look up its packages' vulnerabilities
 		all["debian"] = cdx.Component{Type: cdx.ComponentTypeOS, BOMRef: "debian", Name: "debian", Version: suiteVersion}
 	}
 	var components []cdx.Component
@@ -46,7 +46,7 @@ func (r *release) sbom() error {
 		Component: &cdx.Component{Type: cdx.ComponentTypeApplication, BOMRef: url, PackageURL: url, Name: "ringmod", Version: r.version},
 	}
 	document.Components = &components
-	// Version 1.7 is refused by scanners such as Trivy and Grype.
+	// Scanners such as Trivy and Grype reject version 1.7.
 	return create(filepath.Join(r.out, r.name()+"_sbom.cdx.json"), func(w io.Writer) error {
 		return cdx.NewBOMEncoder(w, cdx.BOMFileFormatJSON).SetPretty(true).EncodeVersion(document, cdx.SpecVersion1_6)
 	})

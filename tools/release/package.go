@@ -13,7 +13,7 @@ import (
 	_ "github.com/goreleaser/nfpm/v2/rpm" // the same
 )
 
-// packages makes a deb and an rpm for each Linux.
+// packages builds a deb and an rpm for each Linux platform.
 func (r *release) packages() error {
 	for _, p := range r.platforms {
 		for _, format := range []string{"deb", "rpm"} {
@@ -43,7 +43,7 @@ func (r *release) pack(p platform, format string) error {
 		Name: "ringmod", Arch: p.arch, Platform: p.os, Version: packageVersion(r.version), VersionSchema: "none",
 		Section: "net", Priority: "optional", MTime: r.time,
 		Maintainer: "The ringmod authors <ringmod@example.com>", Homepage: "https://github.com/ringmod/ringmod", License: "Apache-2.0",
-		Description: summary + "\n" + description, // as Debian has it
+		Description: summary + "\n" + description, // Debian uses the first line as the summary
 		Overridables: nfpm.Overridables{
 			Contents: contents,
 			Scripts: nfpm.Scripts{
@@ -55,7 +55,7 @@ func (r *release) pack(p platform, format string) error {
 		},
 	})
 	info.Depends = []string{"passwd"}
-	if format == "rpm" { // what the scripts call must be there before them, where a whole system is installed at once
+	if format == "rpm" { // the scripts' tools must be installed first when a whole system is installed in one transaction
 		info.Depends, info.Description = []string{"/bin/sh", "coreutils", "/usr/sbin/useradd"}, description
 	}
 	packager, err := nfpm.Get(format)
@@ -65,7 +65,8 @@ func (r *release) pack(p platform, format string) error {
 	return create(filepath.Join(r.out, packager.ConventionalFileName(info)), func(w io.Writer) error { return packager.Package(info, w) })
 }
 
-// packageVersion returns a module version as both formats order it: v1.0.0-rc.1 comes before v1.0.0.
+// packageVersion converts a module version to a form that deb and rpm sort correctly, with
+// v1.0.0-rc.1 before v1.0.0.
 func packageVersion(version string) string {
 	release, pre, found := strings.Cut(strings.TrimPrefix(version, "v"), "-")
 	if found {
@@ -74,14 +75,14 @@ func packageVersion(version string) string {
 	return release
 }
 
-// contents returns what lies where on a machine.
+// contents returns the files of a package and their install paths.
 func (r *release) contents(p platform, format string) (files.Contents, error) {
 	units, err := filepath.Glob("deploy/systemd/*.service")
 	manuals, err2 := filepath.Glob(filepath.Join(r.files(), "man/*"))
 	if err = errors.Join(err, err2); err != nil {
 		return nil, err
 	}
-	licences, zsh := "/usr/share/doc/ringmod/copyright", "/usr/share/zsh/vendor-completions/" // Debian's names
+	licences, zsh := "/usr/share/doc/ringmod/copyright", "/usr/share/zsh/vendor-completions/" // Debian's paths
 	if format == "rpm" {
 		licences, zsh = "/usr/share/licenses/ringmod/LICENSE", "/usr/share/zsh/site-functions/"
 	}
@@ -110,13 +111,14 @@ func (r *release) contents(p platform, format string) (files.Contents, error) {
 			Source: from, Destination: to, Type: kind(format, to), FileInfo: &files.ContentFileInfo{Mode: mode, MTime: r.time},
 		})
 	}
-	for _, dir := range []string{"/usr/share/ringmod", filepath.Dir(licences)} { // rpm removes those only that a package names
+	for _, dir := range []string{"/usr/share/ringmod", filepath.Dir(licences)} { // rpm removes only the directories that a package lists
 		all = append(all, &files.Content{Destination: dir, Type: files.TypeDir, FileInfo: &files.ContentFileInfo{Mode: 0o755, MTime: r.time}})
 	}
 	return all, nil
 }
 
-// kind returns what a file is to rpm, which can leave out manuals; Debian tells by the folder.
+// kind returns the nfpm type of a file. rpm needs manuals and licenses marked, for example to
+// exclude manuals; Debian identifies them by directory.
 func kind(format, to string) string {
 	switch {
 	case format == "rpm" && strings.HasPrefix(to, "/usr/share/man/"):

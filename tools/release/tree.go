@@ -12,15 +12,16 @@ import (
 	"time"
 )
 
-// entry is a file that is packed.
+// entry is a file, directory or symbolic link in an archive or image layer.
 type entry struct {
-	name string // in the package, with slashes
+	name string // slash-separated path in the archive
 	mode fs.FileMode
 	data []byte
-	link string // it is a symbolic link to this
+	link string // if set, the target of a symbolic link
 }
 
-// load reads files, and all that is in folders, by their names in the package.
+// load reads files and directory trees, and returns their files sorted by name. places maps archive
+// paths to source paths.
 func load(sources map[string]string) (all []entry, err error) {
 	for name, from := range sources {
 		err = errors.Join(err, filepath.WalkDir(from, func(file string, d fs.DirEntry, err error) error {
@@ -45,7 +46,8 @@ func load(sources map[string]string) (all []entry, err error) {
 	return all, err
 }
 
-// writeTar writes entries that look the same wherever they are packed: of root, at one time.
+// writeTar writes the entries reproducibly: all are owned by root and have the modification time
+// at.
 func writeTar(w *tar.Writer, all []entry, at time.Time) error {
 	for _, e := range all {
 		h := &tar.Header{

@@ -10,7 +10,8 @@ import (
 	compose "github.com/compose-spec/compose-go/v2/types"
 )
 
-// TestComposeIsRead has the library of docker compose read deploy/compose.yaml by its schema, which refuses unknown keys.
+// TestComposeIsRead loads deploy/compose.yaml with Docker Compose's library, whose schema rejects
+// unknown keys.
 func TestComposeFileMatchesSchema(t *testing.T) {
 	t.Parallel()
 	read := func(change *strings.Replacer) (*compose.Project, error) {

@@ -1,5 +1,5 @@
-// Package schemas holds the files of deploy/ to the types and schemas of those who read them. It is a module of its
-// own, so that ringmod does not need theirs.
+// Package schemas validates the files in deploy/ against the types and schemas of the tools that
+// read them. It is a separate module, so that ringmod does not depend on those tools.
 package schemas
 
 import (
@@ -21,7 +21,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// types returns an empty object by apiVersion and kind.
+// types returns new empty objects, keyed by apiVersion and kind.
 func types() map[string]any {
 	return map[string]any{
 		"v1 ConfigMap":                            &core.ConfigMap{},
@@ -37,7 +37,8 @@ func types() map[string]any {
 	}
 }
 
-// strict reads a manifest as an API server that refuses unknown and duplicate fields would.
+// strict decodes a manifest like an API server that rejects unknown and duplicate fields, and
+// checks the references between its objects.
 func decodeStrict(t *testing.T, name string, manifest []byte) (objects []any) {
 	t.Helper()
 	for text := range bytes.SplitSeq(manifest, []byte("\n---\n")) {
@@ -46,7 +47,7 @@ func decodeStrict(t *testing.T, name string, manifest []byte) (objects []any) {
 			t.Fatalf("%s: %v\n%s", name, err, text)
 		}
 		if kind.Kind == "" {
-			continue // comments alone
+			continue // the document has only comments
 		}
 		into := types()[kind.APIVersion+" "+kind.Kind]
 		if into == nil {
@@ -81,7 +82,8 @@ func TestManifestsDecodeStrictly(t *testing.T) {
 	}
 }
 
-// TestChart renders the chart with what the examples leave out, and with values that are refused.
+// TestChart checks that options which the example manifests do not use render valid manifests, and
+// that invalid values are rejected.
 func TestChartRendersValidValuesAndRejectsInvalidOnes(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct{ set, errText string }{
@@ -91,7 +93,7 @@ func TestChartRendersValidValuesAndRejectsInvalidOnes(t *testing.T) {
 		{set: "node.volumes[0].name=ca,node.volumes[0].configMap.name=ca,node.volumeMounts[0].name=ca,node.volumeMounts[0].mountPath=/ca"},
 		{set: "gateway.service.type=LoadBalancer,gateway.pod.priorityClassName=high,node.pod.serviceAccountName=bucket"},
 		{set: "enabled=true,gateway.pod.securityContext.runAsNonRoot=true,gateway.podLabels.team=go,gateway.podAnnotations.a=b,gateway.env.Y=1"},
-		{set: "node.podLabels=null,gateway.podAnnotations=null"}, // as an upgrade with --reuse-values has what is new
+		{set: "node.podLabels=null,gateway.podAnnotations=null"}, // helm upgrade --reuse-values leaves newly added values null
 		{set: "replicas=4", errText: "'replicas' not allowed"},
 		{set: "node.replcas=4", errText: "'replcas' not allowed"},
 		{set: "node.replicas=four", errText: "got string, want integer"},
@@ -109,7 +111,8 @@ func TestChartRendersValidValuesAndRejectsInvalidOnes(t *testing.T) {
 	}
 }
 
-// TestChartWritesWhatIsMeant has values that YAML reads as something else.
+// TestChartWritesWhatIsMeant checks that the chart correctly renders values that are easy to
+// mangle, such as off, large numbers and null.
 func TestChartRendersAmbiguousYAMLValuesCorrectly(t *testing.T) {
 	t.Parallel()
 	for values, want := range map[string]string{
@@ -130,7 +133,7 @@ func TestChartRendersAmbiguousYAMLValuesCorrectly(t *testing.T) {
 	}
 }
 
-// render returns the manifest that the chart makes, or why it makes none.
+// render runs helm template, and returns the manifest or the error output.
 func render(t *testing.T, args ...string) (manifest []byte, errText string) {
 	t.Helper()
 	var stderr bytes.Buffer

@@ -11,16 +11,17 @@ import (
 	policy "k8s.io/api/policy/v1"
 )
 
-// pods is a template with what its owner says of it.
+// pods describes the pod template of a Deployment or StatefulSet.
 type pods struct {
 	owner    string
 	selector map[string]string
 	template core.PodTemplateSpec
 	claims   []core.PersistentVolumeClaim
-	service  string // "": none is named
+	service  string // a StatefulSet's serviceName; empty for a Deployment
 }
 
-// astray finds what types do not know and a cluster refuses or never finds: names in one object that lead nowhere.
+// astray returns the problems that decoding cannot detect: dangling references between objects, and
+// fragile pod settings.
 func checkReferences(objects []any) (problems []string) {
 	services := map[string]*core.Service{}
 	var all []pods
@@ -83,10 +84,10 @@ func (p pods) checkReferences(services map[string]*core.Service) (problems []str
 	return problems
 }
 
-// frail finds what loses or ends more pods at once than it must.
+// frail reports settings that can take down more pods at a time than necessary.
 func (p pods) checkResilience() (problems []string) {
 	for _, spread := range p.template.Spec.TopologySpreadConstraints {
-		if spread.WhenUnsatisfiable == core.DoNotSchedule && spread.MinDomains == nil { // a skew of 1 is two where others have one
+		if spread.WhenUnsatisfiable == core.DoNotSchedule && spread.MinDomains == nil { // without minDomains, a skew of 1 allows a second pod once every machine has one
 			problems = append(problems, p.owner+" may have two pods on one machine")
 		}
 	}
@@ -96,7 +97,7 @@ func (p pods) checkResilience() (problems []string) {
 	return problems
 }
 
-// twice finds paths that two sources of a volume have.
+// twice reports paths that occur more than once in a projected volume.
 func duplicatePaths(owner string, sources []core.VolumeProjection) (problems []string) {
 	seen := map[string]bool{}
 	for _, source := range sources {
@@ -110,7 +111,8 @@ func duplicatePaths(owner string, sources []core.VolumeProjection) (problems []s
 	return problems
 }
 
-// selects holds a selector, and the ports of a Service, against the pods.
+// selects checks that a selector matches some pods, and that those pods expose the given Service
+// ports.
 func checkSelector(name string, selector map[string]string, ports []core.ServicePort, all []pods) (problems []string) {
 	matched := false
 	for _, p := range all {
@@ -134,7 +136,7 @@ func checkSelector(name string, selector map[string]string, ports []core.Service
 	return problems
 }
 
-// within tells whether labels have all that a selector asks for.
+// within reports whether selector is non-empty and labels contains all its entries.
 func selectorMatches(selector, labels map[string]string) bool {
 	merged := maps.Clone(labels)
 	maps.Copy(merged, selector)

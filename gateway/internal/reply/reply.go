@@ -6,14 +6,14 @@ import (
 	"net/http"
 )
 
-// Write sends the whole answer to r. No cache may keep it.
+// Write sends line as an uncacheable plain-text response to r.
 func Write(w http.ResponseWriter, r *http.Request, status int, line string) {
 	h := w.Header()
 	h.Set("Content-Type", "text/plain; charset=utf-8")
 	h.Set("X-Content-Type-Options", "nosniff")
 	h.Set("Cache-Control", "no-store")
 	if status >= http.StatusBadRequest && r.ProtoMajor == 1 {
-		h.Set("Connection", "close") // the body may not have been read; HTTP/2 ends its stream alone
+		h.Set("Connection", "close") // the body may be unread; HTTP/2 can end just the stream
 	}
 	if status == http.StatusServiceUnavailable {
 		h.Set("Retry-After", "5")

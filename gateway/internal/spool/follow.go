@@ -14,7 +14,7 @@ import (
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 )
 
-// spool is a zip on its way through a file. All of it is under Spools.mu.
+// spool is one download of a zip and its clients. Its fields are guarded by Spools.mu.
 type spool struct {
 	state
 
@@ -22,25 +22,25 @@ type spool struct {
 	cancel    context.CancelFunc
 	changed   chan struct{} // closed and replaced at each change of state
 	clients   int
-	shared    bool // it may not be passed through: several have asked for it
+	shared    bool // several clients have requested the zip, or it cannot be passed through for another reason
 	reserved  int64
-	idleSince time.Time // when the last client went
+	idleSince time.Time // when the last client left
 }
 
-// state is what a client sees at one moment. It goes from nothing to obj (the header is
-// there) to done.
+// state is a snapshot of a spool. obj is set when the response header arrives, and done when the
+// download ends.
 type state struct {
-	obj     *cache.Object // without a body
-	data    []byte        // a small one, in place of file
-	stream  io.ReadCloser // of what is passed through, in place of file
+	obj     *cache.Object // metadata only; Body is nil
+	data    []byte        // the content of a small zip, instead of file
+	stream  io.ReadCloser // the body of a zip that is passed through, instead of file
 	file    *os.File
 	written int64
-	done    bool  // nothing more comes: it is whole, or err
-	err     error // that of the source, or errSpool
+	done    bool  // the download is complete, has failed or is passed through
+	err     error // the source's error, or errSpool
 }
 
-// readable returns how many bytes of the file may be read: no client may have all of what may
-// not be right.
+// readable returns how many bytes of the file clients may read. The last byte is withheld until the
+// download succeeds, so that no client gets a complete but unverified zip.
 func (st state) readable() int64 {
 	if complete := st.done && st.err == nil; !complete && st.obj != nil && st.written == st.obj.Size {
 		return st.written - 1
@@ -48,18 +48,19 @@ func (st state) readable() int64 {
 	return st.written
 }
 
-// isKept reports whether s, which can be joined, waits for that alone.
+// isIdle reports whether s has finished and has no clients, so it is retained only for later
+// requests.
 func (s *spool) isIdle() bool { return s.done && s.clients == 0 }
 
-// change applies a change of state and wakes all clients.
+// update applies a state change and wakes all clients. Spools.mu must be held.
 func (s *spool) update(apply func()) {
 	apply()
 	close(s.changed)
 	s.changed = make(chan struct{})
 }
 
-// await waits until the state is what the caller wants, or final. An error is that of the
-// state or of ctx.
+// await waits until the state of s satisfies ready or is final. It returns the spool's error, or
+// that of ctx.
 func (ss *Spools) await(ctx context.Context, s *spool, ready func(state) bool) (state, error) {
 	for {
 		ss.mu.Lock()
@@ -76,15 +77,15 @@ func (ss *Spools) await(ctx context.Context, s *spool, ready func(state) bool) (
 	}
 }
 
-// Position is where a body goes on: with Resume where the digest is known, else
-// behind as many bytes with that SHA-256.
+// Position is the point at which a transfer resumes. Resume is set if the object's digest is known.
+// Otherwise Sum is the SHA-256 hash of the first Offset bytes, which the new source must match.
 type Position struct {
 	Offset int64
 	Resume *wire.Resume
 	Sum    [32]byte
 }
 
-// file is a spool's file as one client reads it.
+// file is one client's view of a spool file.
 type file interface {
 	io.ReadSeeker
 	io.Closer
@@ -92,8 +93,8 @@ type file interface {
 
 const maxSize = math.MaxInt64
 
-// reopen returns f, of size bytes, with an offset of its own. Where that can be another
-// *os.File, the kernel can copy from it to a socket.
+// reopen returns a reader of f, which has at most size bytes, with its own offset. If possible it
+// is a new *os.File, which allows sendfile.
 func reopen(f *os.File, size int64) file {
 	if reopened, err := os.Open(fmt.Sprintf("/proc/self/fd/%d", f.Fd())); err == nil {
 		return reopened
@@ -105,19 +106,19 @@ type section struct{ *io.SectionReader }
 
 func (section) Close() error { return nil }
 
-// whole reads a spool that is complete.
+// completeBody reads a spool that is complete.
 type completeBody struct {
 	file
 
 	leave func()
 }
 
-// WriteTo implements io.WriterTo; from a file to a socket the kernel does the copying.
+// WriteTo implements io.WriterTo, and lets w use sendfile.
 func (f *completeBody) WriteTo(w io.Writer) (int64, error) {
 	return io.Copy(w, &io.LimitedReader{R: f.file, N: maxSize})
 }
 
-// Close lets the spool go.
+// Close releases the spool.
 func (f *completeBody) Close() error {
 	defer f.leave()
 	return f.file.Close()
@@ -127,17 +128,17 @@ func (f *completeBody) Close() error {
 type follower struct {
 	ss     *Spools
 	spool  *spool
-	ctx    context.Context //nolint:containedctx // the client's, which bounds the body
+	ctx    context.Context //nolint:containedctx // the client's context, which limits waits in Read and WriteTo
 	file   file
 	rest   func(size int64, at Position) (io.ReadCloser, error)
 	leave  func()
 	offset int64
 
-	direct io.ReadCloser // the rest, once the spool has failed
+	direct io.ReadCloser // the rest of the zip, after the spool file has failed
 }
 
-// wait returns how many bytes can be read, or the error to end with, io.EOF at the end.
-// Once own is set, that has the rest.
+// wait blocks until more of the file is readable and returns the number of bytes, or io.EOF at the
+// end. If it returns with f.direct set, the caller must read from that instead.
 func (f *follower) wait() (int64, error) {
 	if f.direct != nil {
 		return 0, nil
@@ -155,7 +156,8 @@ func (f *follower) wait() (int64, error) {
 	}
 }
 
-// part goes on without the spool, which holds no more than what was read.
+// detach requests the rest of the zip for this client alone, after it has read everything in a
+// failed spool file.
 func (f *follower) detach(obj *cache.Object) (err error) {
 	at := Position{Offset: f.offset}
 	if obj.SHA256 != [32]byte{} {
@@ -174,7 +176,7 @@ func (f *follower) detach(obj *cache.Object) (err error) {
 	return err
 }
 
-// Read implements io.Reader. Its errors are those of the spool's source.
+// Read implements io.Reader. It returns the source's error if the download fails.
 func (f *follower) Read(p []byte) (int, error) {
 	available, err := f.wait()
 	switch {
@@ -188,8 +190,7 @@ func (f *follower) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// WriteTo hands the bytes on as they come; from a file to a socket the kernel
-// does the copying.
+// WriteTo copies bytes to w as they arrive, and lets w use sendfile.
 func (f *follower) WriteTo(w io.Writer) (total int64, err error) {
 	for {
 		available, err := f.wait()
@@ -211,7 +212,7 @@ func (f *follower) WriteTo(w io.Writer) (total int64, err error) {
 	}
 }
 
-// Close lets the spool go.
+// Close releases the spool.
 func (f *follower) Close() error {
 	defer f.leave()
 	if f.direct != nil {
@@ -220,14 +221,14 @@ func (f *follower) Close() error {
 	return f.file.Close()
 }
 
-// Held is an object in memory; it can seek.
+// MemoryBody is a seekable body whose content is in memory.
 type MemoryBody struct {
 	io.ReadSeeker
 
-	Done func() // nil = nothing is left to do
+	Done func() // called by Close, unless nil
 }
 
-// Close lets go of what brought the object.
+// Close calls Done to release the source of the body.
 func (b *MemoryBody) Close() error {
 	if b.Done != nil {
 		b.Done()
@@ -235,7 +236,7 @@ func (b *MemoryBody) Close() error {
 	return nil
 }
 
-// Released is a body with something to do when it is closed.
+// ReleasingBody is a body that calls Done when it is closed.
 type ReleasingBody struct {
 	io.ReadCloser
 
@@ -245,7 +246,7 @@ type ReleasingBody struct {
 // WriteTo implements io.WriterTo.
 func (b *ReleasingBody) WriteTo(w io.Writer) (int64, error) { return io.Copy(w, b.ReadCloser) }
 
-// Close gives up what has not come.
+// Close closes the underlying body and calls Done.
 func (b *ReleasingBody) Close() error {
 	defer b.Done()
 	return b.ReadCloser.Close()

@@ -25,29 +25,30 @@ import (
 
 const (
 	defaultLimit = 1 << 30
-	maxSpools    = 1024             // files at a time
-	reserveStep  = 4 << 20          // bytes reserved at a time where the size is unknown
-	retention    = 10 * time.Second // after the last client has left
-	failurePause = 30 * time.Second // after the folder has failed
+	maxSpools    = 1024             // open spool files
+	reserveStep  = 4 << 20          // bytes reserved at a time if the size is unknown
+	retention    = 10 * time.Second // how long a spool is kept after its last client leaves
+	failurePause = 30 * time.Second // how long spooling is disabled after failing to create a file
 
-	maxPassing = 64   // zips at a time that are passed through
-	maxPassed  = 4096 // zips that are remembered as passed through
+	maxPassing = 64   // zips passed through concurrently
+	maxPassed  = 4096 // size limit of Spools.passed
 )
 
-// errSpool says that there is no file, or none for the rest: each client goes on without.
+// errSpool means that the spool file could not be created or written. Each client then continues
+// without it.
 var errSpool = errors.New("spooling")
 
-// Source is where a spool gets its object from.
+// Source provides the content of a spool.
 type Source struct {
-	// Open asks for the object on behalf of all clients. It may be read slowly, if
-	// there is only one.
+	// Open requests the object on behalf of all clients. slow is set if the body may be passed
+	// through to a single client, which could read it slowly.
 	Open func(ctx context.Context, slow bool) (*cache.Object, error)
-	// Rest asks for what comes behind at, on behalf of one client.
+	// Rest requests the content from position at onward, on behalf of one client.
 	Rest func(size int64, at Position) (io.ReadCloser, error)
 }
 
-// Spools are the zips that are streaming, and those that were a moment ago. Their methods may
-// be called from any goroutine.
+// Spools manages the zips that are being downloaded or were downloaded recently. It is safe for
+// concurrent use.
 type Spools struct {
 	dir   string
 	limit int64
@@ -57,13 +58,13 @@ type Spools struct {
 
 	mu          sync.Mutex
 	closed      bool
-	all         map[key]*spool // those that can be joined; without clients they are kept for a while
+	all         map[key]*spool // spools that can be joined, including idle ones
 	files       int
 	used        int64     // bytes reserved
-	pausedUntil time.Time // until then the folder is left alone
+	pausedUntil time.Time // no spool is started before this time
 
-	// When the zips that were passed through have ended, zero for those that have not,
-	// which are alone many.
+	// passed maps each recently passed-through zip to the end of its transfer, or to the zero time
+	// while it is running. passing counts the running ones.
 	passed  map[string]time.Time
 	passing int
 }
@@ -73,21 +74,22 @@ type key struct {
 	mode cache.Mode
 }
 
-// New returns Spools in the folder dir, "" for the system's, of limit bytes: 0 means 1 GiB,
-// less that nothing is spooled.
+// New returns Spools that use at most limit bytes in dir, or in the default temporary directory if
+// dir is empty. A limit of 0 means 1 GiB, and a negative limit disables spooling.
 func New(dir string, limit int64, log *slog.Logger) *Spools {
 	return &Spools{dir: dir, limit: cmp.Or(limit, defaultLimit), log: log, all: make(map[key]*spool), passed: make(map[string]time.Time)}
 }
 
-// Used returns how many bytes are reserved and how many files there are.
+// Used returns the reserved bytes and the number of spool files.
 func (ss *Spools) Used() (size int64, files int) {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
 	return ss.used, ss.files
 }
 
-// Get answers req from a spool, a new one where there is none: joined tells that there
-// was one. Neither an object nor an error means that there is no room.
+// Get serves req from an existing spool, which it reports as joined, or starts one from src. A nil
+// object without an error means that no spool is available, and the caller must request the zip
+// directly.
 func (ss *Spools) Get(ctx context.Context, req cache.Request, src Source) (obj *cache.Object, joined bool, err error) {
 	s, joined := ss.join(ctx, req, &src)
 	if s == nil {
@@ -101,11 +103,11 @@ func (ss *Spools) Get(ctx context.Context, req cache.Request, src Source) (obj *
 	if _, fromSource := errors.AsType[*cache.Error](err); fromSource {
 		return nil, joined, err
 	}
-	return nil, joined, ctx.Err() // else it is the spool's own trouble
+	return nil, joined, ctx.Err() // nil if the spool itself failed
 }
 
-// Whole answers req from a spool that exists, once it is complete. Neither an
-// object nor an error means that there is none, or that it has failed.
+// Whole waits for an existing spool to complete and serves req from it. A nil object without an
+// error means that there is no spool, or that it failed.
 func (ss *Spools) Whole(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	s, _ := ss.join(ctx, req, nil)
 	if s == nil {
@@ -119,7 +121,7 @@ func (ss *Spools) Whole(ctx context.Context, req cache.Request) (*cache.Object, 
 	return ss.newObject(ctx, s, st, true, Source{}), nil
 }
 
-// answer makes the answer for one client, which leaves when its body is closed.
+// newObject returns the object for one client, which leaves the spool when it closes the body.
 func (ss *Spools) newObject(ctx context.Context, s *spool, st state, joined bool, src Source) *cache.Object {
 	obj := *st.obj
 	leave := sync.OnceFunc(func() { ss.leave(s) })
@@ -145,9 +147,9 @@ func (ss *Spools) newObject(ctx context.Context, s *spool, st state, joined bool
 	return &obj
 }
 
-// join returns the spool of what req asks for, with the caller as a client. Where
-// there is none it starts one from src, nil if src is nil or there is no room. A
-// spool runs until its last client leaves.
+// join adds the caller as a client of the spool for req. If there is none, it starts one from src,
+// or returns nil if src is nil or there is no room. A download continues until its last client
+// leaves.
 func (ss *Spools) join(ctx context.Context, req cache.Request, src *Source) (s *spool, joined bool) {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
@@ -170,7 +172,8 @@ func (ss *Spools) join(ctx context.Context, req cache.Request, src *Source) (s *
 	return s, false
 }
 
-// hasRoom reports whether another spool is worth a try. ss.mu is held.
+// hasRoom reports whether a new spool may be started. Idle spools do not count, because they can be
+// evicted. ss.mu must be held.
 func (ss *Spools) hasRoom() bool {
 	used, files := ss.used, ss.files
 	for _, s := range ss.all {
@@ -182,8 +185,8 @@ func (ss *Spools) hasRoom() bool {
 	return !ss.closed && used < ss.limit && files < maxSpools && time.Now().After(ss.pausedUntil)
 }
 
-// mayPass reports whether a zip may be passed through if only one client asks for
-// it: it was not a moment ago. ss.mu is held.
+// mayPass reports whether a zip with a single client may be passed through without a file. It may
+// not if it was passed through recently, or if too many others were. ss.mu must be held.
 func (ss *Spools) mayPass(name string) bool {
 	recent := func(ended time.Time) bool { return ended.IsZero() || time.Since(ended) < retention }
 	if len(ss.passed) >= maxPassed {
@@ -193,8 +196,8 @@ func (ss *Spools) mayPass(name string) bool {
 	return ss.passing < maxPassing && len(ss.passed) < maxPassed && !(known && recent(ended))
 }
 
-// pass gives s's only client the stream of obj, if it has one client alone. No other can join
-// it then.
+// pass hands stream directly to the only client of s, if that is allowed, and reports whether it
+// did. No other client can join s afterward.
 func (ss *Spools) pass(s *spool, meta *cache.Object, stream io.ReadCloser) bool {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
@@ -208,7 +211,7 @@ func (ss *Spools) pass(s *spool, meta *cache.Object, stream io.ReadCloser) bool 
 	return true
 }
 
-// Close ends what runs, waits for it, and keeps nothing from then on.
+// Close cancels running downloads, waits for them, and stops retaining spools.
 func (ss *Spools) Close() {
 	ss.mu.Lock()
 	ss.closed = true
@@ -217,16 +220,16 @@ func (ss *Spools) Close() {
 	ss.running.Wait()
 }
 
-// Purge ends what streams and drops what is kept of zips that were purged. Clients that
-// follow one are cut.
+// Purge cancels the downloads of purged zips and drops their idle spools. Clients that are
+// following such a download get an error.
 func (ss *Spools) Purge(purged func(name string) bool) {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
 	ss.invalidate(purged)
 }
 
-// end lets no client join the spools of these names, and gives up what they wait for. ss.mu
-// is held, as in what follows.
+// invalidate makes the spools whose names match unjoinable, cancels their downloads, and drops idle
+// ones. ss.mu must be held.
 func (ss *Spools) invalidate(match func(string) bool) {
 	for key, s := range ss.all {
 		switch {
@@ -242,13 +245,14 @@ func (ss *Spools) invalidate(match func(string) bool) {
 	}
 }
 
-// settle ends s, or keeps it for a while, when it has no client.
+// releaseIfUnused cleans up s if it has no clients. A complete spool is retained for later
+// requests. ss.mu must be held.
 func (ss *Spools) releaseIfUnused(s *spool) {
 	switch {
 	case s.clients > 0:
 	case s.stream != nil:
 		s.cancel()
-		_ = s.stream.Close() // the client may have left without it
+		_ = s.stream.Close() // the client may have left before it received the stream
 		ss.passed[s.key.name] = time.Now()
 		ss.passing--
 	case !s.done:
@@ -262,14 +266,14 @@ func (ss *Spools) releaseIfUnused(s *spool) {
 	}
 }
 
-// forget lets no client join s any more.
+// forget prevents further clients from joining s. ss.mu must be held.
 func (ss *Spools) forget(s *spool) {
 	if ss.all[s.key] == s {
 		delete(ss.all, s.key)
 	}
 }
 
-// drop gives back what s has.
+// drop releases the file and reserved space of s. ss.mu must be held.
 func (ss *Spools) drop(s *spool) {
 	ss.forget(s)
 	ss.used -= s.reserved
@@ -288,7 +292,7 @@ func (ss *Spools) expire(s *spool) {
 	}
 }
 
-// leave takes a client away.
+// leave removes a client from s.
 func (ss *Spools) leave(s *spool) {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
@@ -296,8 +300,8 @@ func (ss *Spools) leave(s *spool) {
 	ss.releaseIfUnused(s)
 }
 
-// reserve makes room for s to have size bytes, if need be in place of what is kept, the one
-// that was left first.
+// reserve sets the reservation of s to size bytes and reports whether it succeeded. If necessary,
+// it evicts idle spools, longest idle first.
 func (ss *Spools) reserve(s *spool, size int64) bool {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
@@ -322,8 +326,8 @@ func (ss *Spools) reserve(s *spool, size int64) bool {
 	return true
 }
 
-// create gives s a file without a name: its disk space is free again when it is closed,
-// however this process ends.
+// create gives s an unlinked file, whose disk space is freed when it is closed, even if the process
+// crashes.
 func (ss *Spools) create(s *spool, meta *cache.Object) error {
 	if !ss.reserve(s, max(meta.Size, reserveStep)) {
 		return errSpool
@@ -343,18 +347,18 @@ func (ss *Spools) create(s *spool, meta *cache.Object) error {
 	return nil
 }
 
-// run fills s from src, or passes it on.
+// run downloads src into s, or passes it through, and then finalizes the spool.
 func (ss *Spools) run(ctx context.Context, s *spool, src Source, slow bool) {
-	err := errSpool // of a panic
+	err := errSpool // reported if fill panics
 	defer func() {
 		ss.mu.Lock()
 		defer ss.mu.Unlock()
-		if s.stream != nil { // the client ends it
+		if s.stream != nil { // passed through; cleaned up when the client leaves
 			return
 		}
 		s.cancel()
 		s.update(func() { s.done, s.err = true, err })
-		if err == nil && s.file != nil && !s.obj.Unverified { // what is small, the gateway keeps
+		if err == nil && s.file != nil && !s.obj.Unverified { // zips in memory are left to the gateway's memory cache
 			ss.used += s.written - s.reserved
 			s.reserved = s.written
 		} else {
@@ -409,7 +413,7 @@ var errFull = errors.New("spool space is exhausted")
 type writer struct {
 	ss  *Spools
 	s   *spool
-	err error // of writing, as against that of reading
+	err error // distinguishes write errors from read errors in io.Copy
 }
 
 func (w *writer) Write(p []byte) (n int, err error) {

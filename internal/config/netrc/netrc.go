@@ -18,16 +18,17 @@ import (
 	"github.com/ringmod/ringmod/internal/config/textfile"
 )
 
-// Machine is the login for one host.
+// Machine holds the credentials for one host.
 type Machine struct {
 	Name            string // host, or host:port
 	Login, Password string
 }
 
-// Machines is what a netrc file says. The first that fits a host counts.
+// Machines holds the entries of a netrc file, in file order.
 type Machines []Machine
 
-// InHome returns the name of the file in a home folder, as the go command has it.
+// InHome returns the path at which the go command looks for a netrc file in the given home
+// directory.
 func InHome(home string) string {
 	if runtime.GOOS == "windows" {
 		return filepath.Join(home, "_netrc")
@@ -45,8 +46,8 @@ func Path() string {
 	return name
 }
 
-// Open reads the file at path, and again when it changes: tools that renew tokens write them
-// there. A missing file is no error, nor is an empty path.
+// Open loads the file at path and reloads it when it changes, because tools that renew tokens
+// rewrite it. A missing file or an empty path is not an error.
 func Open(path string, log *slog.Logger) (*reload.File[Machines], error) {
 	f, err := reload.Open(reload.Config[Machines]{
 		File: path, Max: textfile.Netrc.Bytes, Parse: func(data []byte) (Machines, error) { return Parse(data), nil }, Logger: log, Optional: true,
@@ -57,13 +58,13 @@ func Open(path string, log *slog.Logger) (*reload.File[Machines], error) {
 	return f, nil
 }
 
-// Parse follows cmd/go/internal/auth/netrc.go: tokens come in pairs on a line, a machine
-// counts once it has login and password, macros end with an empty line, unknown tokens are
-// skipped with their value. As there, "default" is not used: a login for every host is not
-// meant for a module proxy.
+// Parse parses a netrc file like cmd/go/internal/auth/netrc.go: tokens are key-value pairs within a
+// line, an entry is complete once it has a login and a password, a macro ends at an empty line, and
+// unknown keys are skipped with their values. The "default" entry is ignored too, because
+// credentials for all hosts are not intended for a module proxy.
 //
-// Two forms that the go command misreads are taken as well: values in double quotes, as
-// curl has them, and a URL as the name of a machine.
+// Parse also accepts two forms that the go command misreads: double-quoted values, as in curl, and
+// a URL as the machine name.
 func Parse(data []byte) Machines {
 	var machines Machines
 	var m Machine
@@ -99,13 +100,13 @@ func Parse(data []byte) Machines {
 }
 
 var (
-	// quoted is a token in double quotes, where a backslash stands before a character that is
-	// meant as it is (lib/netrc.c of curl). A quote that does not enclose the whole token belongs to it.
+	// quoted matches a double-quoted token with backslash escapes, as in curl's lib/netrc.c. Quotes
+	// that do not enclose the whole token are part of it.
 	quoted  = regexp.MustCompile(`^"((?:\\.|[^"\\])+)"(?:\s|$)`)
 	escaped = regexp.MustCompile(`\\.`)
 )
 
-// cutToken returns the first token of line and what follows it; "" at the end.
+// cutToken returns the first token of line and the remainder. The token is empty if line is blank.
 func cutToken(line string) (token, rest string) {
 	line = strings.TrimLeftFunc(line, unicode.IsSpace)
 	if m := quoted.FindStringSubmatch(line); m != nil {
@@ -119,7 +120,7 @@ func cutToken(line string) (token, rest string) {
 	return line, ""
 }
 
-// hostOf returns the host, with its port, of a name that may be a URL.
+// hostOf returns the host and port of a machine name, which may be a URL.
 func hostOf(name string) string {
 	if _, rest, ok := strings.Cut(name, "://"); ok {
 		name = rest
@@ -128,7 +129,8 @@ func hostOf(name string) string {
 	return name
 }
 
-// For returns the login for u: that of its host and port, else that of its host.
+// For returns the first entry for u's host and port or, if there is none, the first for its host
+// alone.
 func (ms Machines) For(u *url.URL) (m Machine, ok bool) {
 	port := cmp.Or(u.Port(), map[string]string{"http": "80", "https": "443"}[u.Scheme])
 	for _, name := range []string{net.JoinHostPort(u.Hostname(), port), u.Host, u.Hostname()} {

@@ -73,7 +73,8 @@ machine [::1]:80 login six password pw`))
 	}
 }
 
-// FuzzParse checks that what is written in quotes comes back, whatever stands before it.
+// FuzzParse checks that arbitrary input yields only complete entries, and that a quoted login and
+// password round-trip.
 func FuzzParse(f *testing.F) {
 	f.Add([]byte("machine a.test login me password pw\ndefault login x password y"), "me", "p w")
 	f.Add([]byte("macdef x\n\nmachine a login # password #"), `"`, `\`)

@@ -21,12 +21,12 @@ import (
 	"github.com/ringmod/ringmod/internal/config/textfile"
 )
 
-// none is the word of the go command for a list that matches nothing.
+// none is the go command's keyword for a list that matches nothing.
 const none = "none"
 
-// Parse returns a list for module.MatchPrefixPatterns. White space and ; separate as
-// commas do. Quotes, the scheme, user and port of a URL, a slash or /... at the end and
-// capitals in a host are taken off. Its errors are one line and hold no password.
+// Parse normalizes a pattern list for module.MatchPrefixPatterns. Commas, semicolons and white
+// space separate patterns. It removes quotes, a URL's scheme, user and port, and a trailing / or
+// /..., and it lowercases hosts. Errors are one line and never contain a password.
 func Parse(text string) (string, error) {
 	var list []string
 	for _, word := range split(text) {
@@ -39,9 +39,8 @@ func Parse(text string) (string, error) {
 	return join(list), nil
 }
 
-// Rule reads what a reader may read, a list in which ! takes out what the pattern behind
-// it matches. It is stricter than Parse: what is no pattern, such as a URL, is refused,
-// and so is a comma without a pattern on both sides.
+// ParseRule parses the pattern list of an access rule, in which a leading ! marks an exclusion. It
+// is stricter than Parse: it rejects URLs and empty list elements.
 func ParseRule(text string) (include, exclude string, err error) {
 	if emptyElement.MatchString(textfile.Unquote(text)) {
 		return "", "", errors.New("empty pattern next to a comma")
@@ -66,11 +65,11 @@ func ParseRule(text string) (include, exclude string, err error) {
 	return join(in), join(out), nil
 }
 
-// gap matches a separator at an end of a list or beside another one.
+// emptyElement matches a separator at either end of a list or next to another separator.
 var emptyElement = regexp.MustCompile(`(^|[,;])([,;]|$)`)
 
-// One reads a single pattern that is a key, as strictly as Rule does. It returns each
-// spelling of it.
+// ParseOne parses a single pattern as strictly as ParseRule. It returns the pattern and, if it ends
+// in .git, its variant without that suffix.
 func ParseOne(text string) ([]string, error) {
 	p, ok := normalize(text)
 	if !ok {
@@ -79,7 +78,7 @@ func ParseOne(text string) ([]string, error) {
 	return gitVariants(p), nil
 }
 
-// Strict is like One, but it rejects a pattern that needs normalizing, and the word none.
+// ParseStrict is like ParseOne, but it rejects a pattern that needs normalizing, and the word none.
 func ParseStrict(text string) ([]string, error) {
 	p, ok := normalize(text)
 	switch {
@@ -91,9 +90,9 @@ func ParseStrict(text string) ([]string, error) {
 	return ParseOne(text)
 }
 
-// split returns the patterns of a list as they are written. What lies between two commas
-// and matches something stays whole: its white space is part of a class. Brackets around
-// the whole are those of a JSON list, as a class no path matches them.
+// split splits a list into unnormalized patterns. A comma-separated part that is already valid
+// stays whole, because any white space in it belongs to a character class. Brackets around the
+// whole list are treated as a JSON array: as a character class, they would match no module path.
 func split(list string) (words []string) {
 	list = textfile.Unquote(strings.TrimFunc(list, isSeparator))
 	if inner := strings.TrimPrefix(strings.TrimSuffix(list, "]"), "["); "["+inner+"]" == list && !strings.ContainsAny(inner, "[]") {
@@ -115,11 +114,11 @@ func split(list string) (words []string) {
 
 func isSeparator(c rune) bool { return c == ',' || c == ';' || unicode.IsSpace(c) }
 
-// url has as groups the scheme, the host and the path. Without a scheme, a user has no
-// dot: in example.com@v1.2.3 the host comes first.
+// urlPattern captures the scheme, host and path of a URL. Without a scheme, the user name must not
+// contain a dot, so that example.com@v1.2.3 is not read as user@host.
 var urlPattern = regexp.MustCompile(`^(?:([A-Za-z][A-Za-z0-9+.-]*://)(?:[^/]*@)?|[^/@.]*@)?([^/@:]+)(?::[0-9]+)?(/.*)?$`)
 
-// bare returns the host and path of text, and whether it is a URL.
+// stripURL returns the host and path of text, and whether text has a scheme.
 func stripURL(text string) (path string, isURL bool) {
 	text = strings.TrimRight(text, "/")
 	parts := urlPattern.FindStringSubmatch(text)
@@ -129,8 +128,8 @@ func stripURL(text string) (path string, isURL bool) {
 	return parts[2] + parts[3], parts[1] != ""
 }
 
-// readURL is read for what may have the form of a URL. It takes none of a repository or of
-// a page about one: the module has another path.
+// normalizeURL is like normalize but also accepts URLs. It rejects a clone URL or the URL of a
+// repository's web page if the module path differs from it.
 func normalizeURL(text string) (pattern string, ok bool) {
 	path, isURL := stripURL(text)
 	pattern, ok = normalize(path)
@@ -141,7 +140,8 @@ func normalizeURL(text string) (pattern string, ok bool) {
 	return pattern, ok
 }
 
-// read returns the pattern that text means, and whether it can match a module path.
+// normalize returns text with a lowercase host and without a trailing /..., unless it is already
+// valid. ok reports whether the result is none or can match a module path.
 func normalize(text string) (pattern string, ok bool) {
 	if matchable(text) {
 		return text, true
@@ -152,8 +152,8 @@ func normalize(text string) (pattern string, ok bool) {
 	return text, text == none || matchable(text)
 }
 
-// spellings returns a pattern, and beside the path of a repository with .git the one
-// without: many hosts take both, and the module has either.
+// gitVariants returns pattern and, if it is a repository path ending in .git, the path without that
+// suffix. Many hosts accept both, so the module may use either.
 func gitVariants(pattern string) []string {
 	trimmed, ok := strings.CutSuffix(pattern, ".git")
 	if ok && strings.Contains(trimmed, "/") && !strings.ContainsAny(trimmed, wildcards) && !strings.HasSuffix(trimmed, ".git") && matchable(trimmed) {
@@ -162,7 +162,7 @@ func gitVariants(pattern string) []string {
 	return []string{pattern}
 }
 
-// join returns a list without what it has twice.
+// join joins the patterns with commas, omitting duplicates.
 func join(list []string) string {
 	seen := make(map[string]bool)
 	return strings.Join(slices.DeleteFunc(list, func(p string) bool {
@@ -175,31 +175,32 @@ func join(list []string) string {
 // matchable reports whether a pattern can match a module path.
 func matchable(pattern string) bool { return check(pattern) == nil }
 
-// check returns why a pattern cannot match any module path. It never errs that way; a few
-// patterns that match nothing pass, such as com[1-9], a name that Windows reserves.
+// check returns an error if pattern cannot match any module path. It never rejects a pattern that
+// can match, but accepts a few that cannot, such as com[1-9], a name reserved on Windows.
 func check(pattern string) error { return module.CheckPath(samplePath(pattern)) }
 
-// wildcards are the characters that do not stand for themselves in a pattern.
+// wildcards are the metacharacters of a pattern.
 const wildcards = `*?[\`
 
-// special finds what does not stand for itself in a pattern.
+// special matches an escape, a character class or a wildcard.
 var special = regexp.MustCompile(`(?s)\\.|\[(?:\\.|[^\\\]])*\]|[*?]`)
 
-// single stands for one character, whichever a path may have there.
+// anyChar is samplePath's placeholder for one character that may be either a dot or a letter.
 const anyChar = "?"
 
-// ends finds single at an end of an element.
+// anyCharAtEdge matches anyChar at the start or end of a path element.
 var anyCharAtEdge = regexp.MustCompile(`(^|/)\?|\?(/|$)`)
 
-// sample returns a module path below what a pattern matches, and an invalid one where it
-// matches none. No rule of module paths objects to a q. A wildcard may be the dot that a
-// host needs, though no single character at an end of an element is one.
+// samplePath returns a stand-in for the paths that pattern matches, which is an invalid module path
+// if pattern can match none. Wildcards become the letter q, which is valid anywhere. They may also
+// supply the dot that a host needs, except for a single-character wildcard at the start or end of
+// an element.
 func samplePath(pattern string) string {
 	path := special.ReplaceAllStringFunc(pattern, func(s string) string {
 		switch s[0] {
 		case '\\':
 			if strings.ContainsAny(s[1:], wildcards) {
-				return s // which no path holds
+				return s // an escaped metacharacter is invalid in any path
 			}
 			return s[1:]
 		case '[':
@@ -211,10 +212,10 @@ func samplePath(pattern string) string {
 		}
 	})
 	path = anyCharAtEdge.ReplaceAllString(path, "${1}q$2")
-	return strings.ReplaceAll(path, anyChar, "q.q") + "/q.v1" // the end that gopkg.in wants
+	return strings.ReplaceAll(path, anyChar, "q.q") + "/q.v1" // gopkg.in paths need a .vN suffix
 }
 
-// member returns what stands for the characters of a class.
+// sampleClass returns samplePath's replacement for a character class.
 func sampleClass(class string) string {
 	has := func(chars string) bool {
 		return strings.ContainsFunc(chars, func(c rune) bool {
@@ -224,7 +225,7 @@ func sampleClass(class string) string {
 	}
 	dot, host := has("."), has("abcdefghijklmnopqrstuvwxyz0123456789-")
 	switch {
-	case strings.Contains(class, "/"): // it counts as one between elements
+	case strings.Contains(class, "/"): // MatchPrefixPatterns counts this slash as a separator
 		return "/"
 	case dot && host:
 		return anyChar

@@ -39,7 +39,7 @@ func TestParseNormalizesUnambiguousInput(t *testing.T) {
 		{"git.example.com/team/lib.git", "git.example.com/team/lib.git,git.example.com/team/lib"},
 		{"git.example.com/team/lib.git/", "git.example.com/team/lib.git,git.example.com/team/lib"},
 
-		// GOPRIVATE as it is.
+		// Valid GOPRIVATE values are unchanged.
 		{"*", "*"},
 		{"none", "none"},
 		{"*.corp.example.com,rsc.io/private,github.com/acme/*", "*.corp.example.com,rsc.io/private,github.com/acme/*"},
@@ -148,13 +148,12 @@ func TestParseRuleSplitsExclusionsAndRejectsInvalidLists(t *testing.T) {
 	}
 }
 
-// paths are modules of every form.
+// paths are module paths of various forms.
 var paths = []string{
 	"git.example.com/team/lib", "git.example.com", "a.b-c.example/x/v2", "github.com/Azure/go_sdk.v3/~x", "gopkg.in/yaml.v2",
 	"gopkg.in/acme/x-y.v1", "10.0.0.1/aB", "git.sr.ht/~acme/con-x/lib.git",
 }
 
-// A list that matched something before it was read here matches it afterwards.
 func TestParsePreservesMatchesOfValidPatterns(t *testing.T) {
 	t.Parallel()
 	rng := rand.New(rand.NewPCG(1, 2))
@@ -177,7 +176,7 @@ func TestParsePreservesMatchesOfValidPatterns(t *testing.T) {
 	}
 }
 
-// glob returns a pattern for the beginning of a path.
+// glob returns a random pattern that matches a prefix of p.
 func glob(rng *rand.Rand, p string) string {
 	elems := strings.Split(p, "/")
 	var b strings.Builder
@@ -204,7 +203,6 @@ func glob(rng *rand.Rand, p string) string {
 	return b.String()
 }
 
-// However a list of hosts is written, each name below one of them is matched.
 func TestHostListInAnyFormatMatchesModulesOnItsHosts(t *testing.T) {
 	t.Parallel()
 	rng := rand.New(rand.NewPCG(3, 4))
@@ -234,7 +232,8 @@ func TestHostListInAnyFormatMatchesModulesOnItsHosts(t *testing.T) {
 	}
 }
 
-// What was read once is read, and a pattern that matched a module goes on doing so.
+// FuzzParse checks that Parse is idempotent and that a list still matches every module that it
+// matched before parsing.
 func FuzzParse(f *testing.F) {
 	for _, seed := range []string{
 		"git.example.com, corp.example.com", `"https://u:p@Git.example.com:1/x/..."`, "git.example.com/[^a; ]*,a.example/x.git",

@@ -10,7 +10,8 @@ import (
 	"github.com/ringmod/ringmod/internal/modules/modname"
 )
 
-// refusal says what to write in place of text, which can match nothing.
+// invalidPatternError returns the error for a pattern that cannot match, with a suggested
+// replacement if there is one.
 func invalidPatternError(text string) error {
 	text = withoutLogin(text)
 	suggested, name := suggestion(text), moduleName(text)
@@ -27,7 +28,7 @@ func invalidPatternError(text string) error {
 		return fmt.Errorf("%q: separate patterns with commas, not |", text)
 	case !strings.ContainsAny(host, ".*?["):
 		return fmt.Errorf("%q: a module path must start with a host, such as %s", text, example(path))
-	case suggested == "*"+text: // it began with a dot
+	case suggested == "*"+text: // text starts with a dot
 		return fmt.Errorf("%q: write %s, and %s as well to include that host", text, suggested, text[1:])
 	case suggested != "" && name.Version != "":
 		return fmt.Errorf("%q: patterns cannot name a version: write %s", text, suggested)
@@ -41,7 +42,8 @@ func invalidPatternError(text string) error {
 	return fmt.Errorf("%q cannot match any module path: %w", text, reason)
 }
 
-// short returns the part of text that an error repeats. What follows a = may be a token.
+// abbreviate shortens text for an error message. It drops everything after "=", which may be a
+// token.
 func abbreviate(text string) string {
 	if key, _, ok := strings.Cut(text, "="); ok {
 		text = key + "=…"
@@ -52,7 +54,7 @@ func abbreviate(text string) string {
 	return text
 }
 
-// withoutLogin takes off the user of a URL, which may be a token, and any password.
+// withoutLogin removes a URL's password and user name, which may be a token.
 func withoutLogin(text string) string {
 	scheme, rest, ok := strings.Cut(text, "://")
 	if !ok {
@@ -65,7 +67,7 @@ func withoutLogin(text string) string {
 	return strings.TrimPrefix(scheme+"://", "://") + rest[at+1:]
 }
 
-// example returns a path that begins with a host in place of one that does not.
+// example returns an example pattern with a valid host for a path that lacks one.
 func example(path string) string {
 	host, rest, _ := strings.Cut(path, "/")
 	if p, ok := normalize(strings.TrimSuffix(host+".example.com/"+rest, "/")); ok {
@@ -74,12 +76,12 @@ func example(path string) string {
 	return "git.example.com"
 }
 
-// foreign translates regular expressions, the wildcard of the go command and what is left
-// of quotes.
+// globReplacer converts regular expression syntax and the go command's "..." wildcard to glob
+// syntax, and removes stray quotes.
 var globReplacer = strings.NewReplacer("...", "*", "…", "*", "[^/]*", "*", "[^/]+", "*", ".*", "*", ".+", "*", `\.`, ".",
 	"^", "", "$", "", `"`, "", "'", "", "“", "", "”", "")
 
-// suggestion returns the pattern that text seems to mean; "" if that is not clear.
+// suggestion returns the pattern that was probably intended, or "" if there is no obvious one.
 func suggestion(text string) string {
 	glob := strings.Replace(globReplacer.Replace(text)+"/", "./", "/", 1)
 	if strings.HasPrefix(glob, ".") {
@@ -91,7 +93,7 @@ func suggestion(text string) string {
 	return moduleName(text).Path
 }
 
-// nameIn returns the name of the module that text is, or that a page is about.
+// moduleName returns the module that text names or links to, or the zero Name.
 func moduleName(text string) modname.Name {
 	name, err := modname.Parse(text)
 	if e := (*modname.Error)(nil); errors.As(err, &e) && len(e.Suggestions) > 0 && strings.Contains(text, "://") {

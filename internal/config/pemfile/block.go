@@ -8,10 +8,11 @@ import (
 	"strings"
 )
 
-// marks finds BEGIN and END lines, also with the dashes that word processors make of "--".
+// markerPattern matches BEGIN and END lines, even if a word processor has replaced "--" with
+// dashes.
 var markerPattern = regexp.MustCompile(`\p{Pd}{2,} ?(BEGIN|END) ([A-Z0-9. ]+?) ?\p{Pd}{2,5}`)
 
-// mark is a BEGIN or END line, or what is left of one, at text[from:to].
+// marker is a BEGIN or END line at text[from:to].
 type marker struct {
 	begin    bool
 	kind     string // such as CERTIFICATE
@@ -19,15 +20,15 @@ type marker struct {
 	comment  bool
 }
 
-// block is what stands between a BEGIN and its END line.
+// block is the content between a BEGIN line and its END line.
 type block struct {
 	kind      string
 	encrypted bool
-	data      []byte // DER, unless it is encrypted
+	data      []byte // DER; nil if encrypted
 }
 
-// blocksOf returns the blocks of a text. Every mark outside comments must belong to one:
-// half a block would silently not count.
+// parseBlocks returns the PEM blocks in text. An unpaired marker outside a comment is an error,
+// because a truncated block would otherwise be silently ignored.
 func parseBlocks(text []byte) (all []block, err error) {
 	found := findMarkers(text)
 	for i := 0; i < len(found); i++ {
@@ -51,9 +52,10 @@ func parseBlocks(text []byte) (all []block, err error) {
 	return all, nil
 }
 
-// marksOf returns the marks of a text. Of one that was copied twice, the second counts.
+// findMarkers returns the markers in text. If a marker was pasted twice in a row, only the second
+// is kept.
 func findMarkers(text []byte) (all []marker) {
-	end := 0 // of the mark before
+	end := 0 // end of the previous marker
 	for _, at := range markerPattern.FindAllSubmatchIndex(text, -1) {
 		m := marker{begin: string(text[at[2]:at[3]]) == "BEGIN", kind: string(text[at[4]:at[5]]), from: at[0], to: at[1]}
 		if n := len(all); n > 0 && all[n-1].begin == m.begin && len(bytes.TrimSpace(text[end:m.from])) == 0 {
@@ -65,9 +67,9 @@ func findMarkers(text []byte) (all []marker) {
 	return all
 }
 
-// isComment reports whether a mark is commented out or part of a sentence, by what is before
-// it in its line, and since the mark before. Where it counts, that is white space, quotes
-// or a key such as "tls.crt: ".
+// isComment reports whether a marker is commented out or part of a sentence. line is the text
+// before the marker on its line, and gap is the text since the previous marker. A real marker
+// follows only white space, quotes or a key such as "tls.crt: ".
 func isComment(line, gap []byte) bool {
 	line = bytes.TrimLeft(line, " \t\ufeff")
 	if bytes.HasPrefix(line, []byte("#")) || bytes.HasPrefix(line, []byte(";")) || bytes.HasPrefix(line, []byte("//")) {
@@ -80,7 +82,8 @@ func isComment(line, gap []byte) bool {
 	return before != "" && before != "-" && !strings.ContainsAny(before[len(before)-1:], ":=,[")
 }
 
-// decode reads what stands between two marks, where line ends may have become spaces or \n.
+// decode decodes the text between two markers. Line breaks may have been replaced by spaces or a
+// literal \n.
 func decode(kind string, body []byte) (b block, ok bool) {
 	if kind == "ENCRYPTED PRIVATE KEY" || bytes.Contains(body, []byte("4,ENCRYPTED")) {
 		return block{kind: kind, encrypted: true}, true
@@ -88,7 +91,7 @@ func decode(kind string, body []byte) (b block, ok bool) {
 	cleaned := strings.NewReplacer(`\r`, "", `\n`, "\n", `\`, "", "\ufeff", "", "\x00", "").Replace(string(body))
 	var encoded strings.Builder
 	for line := range strings.Lines(cleaned) {
-		if !strings.Contains(line, ":") { // a header
+		if !strings.Contains(line, ":") { // skip header lines
 			encoded.WriteString(strings.Join(strings.Fields(line), ""))
 		}
 	}

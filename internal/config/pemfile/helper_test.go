@@ -18,7 +18,7 @@ type issued struct {
 	key  *ecdsa.PrivateKey
 }
 
-// issue makes a certificate that i has signed; the zero value has it sign itself.
+// issue creates a certificate signed by i, or a self-signed one if i is the zero value.
 func (i issued) issue(t testing.TB, name string, ca bool) issued {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -59,7 +59,7 @@ func (i issued) keyPEM(t testing.TB) string {
 	return string(encode("PRIVATE KEY", i.keyDER(t)))
 }
 
-// wide returns text as Windows saves "Unicode".
+// utf16LE encodes ASCII text as UTF-16LE with a byte order mark, which Windows calls "Unicode".
 func utf16LE(text string) string {
 	return "\xff\xfe" + strings.Join(strings.Split(text, ""), "\x00") + "\x00"
 }

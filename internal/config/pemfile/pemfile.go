@@ -20,17 +20,17 @@ import (
 	"github.com/ringmod/ringmod/internal/config/textfile"
 )
 
-const keySuffix = "PRIVATE KEY" // of the kinds of private keys
+const keySuffix = "PRIVATE KEY" // ends the block type of every private key
 
-// file is what a file holds.
+// file is the parsed content of a PEM file.
 type file struct {
 	name  string
 	certs [][]byte // DER
-	key   *block   // the first one; nil: none
-	other string   // the kind of a block that is neither
+	key   *block   // the first private key, or nil
+	other string   // the type of some other block, for error messages
 }
 
-// Certificates returns the certificates in data, which is what the file name holds.
+// Certificates parses the certificates in data. name is the file name for error messages.
 func Certificates(name string, data []byte) ([]*x509.Certificate, error) {
 	f, err := parseFile(name, data)
 	if err != nil {
@@ -48,8 +48,8 @@ func Certificates(name string, data []byte) ([]*x509.Certificate, error) {
 	return all, nil
 }
 
-// Pair returns the certificate that belongs to a key, followed by those that lead to its
-// authority. The names are those of the files that hold cert and key, for errors.
+// Pair returns a TLS certificate whose leaf matches the key, followed by the rest of its chain.
+// certName and keyName are the file names for error messages.
 func Pair(certName string, cert []byte, keyName string, key []byte) (tls.Certificate, error) {
 	certs, err := parseFile(certName, cert)
 	if err != nil {
@@ -73,7 +73,7 @@ func Pair(certName string, cert []byte, keyName string, key []byte) (tls.Certifi
 	return match(certs, keys)
 }
 
-// match finds the certificate of the key, wherever in the file it stands.
+// match finds the certificate that matches the key, at any position in the file.
 func match(certs, keys *file) (tls.Certificate, error) {
 	key := encode("PRIVATE KEY", keys.key.data)
 	var firstErr error
@@ -90,8 +90,8 @@ func match(certs, keys *file) (tls.Certificate, error) {
 	return tls.Certificate{}, fmt.Errorf("%s and %s do not match: %w", certs.name, keys.name, firstErr)
 }
 
-// chain returns leaf and others, each before the one that signed it as far as they are
-// such, as TLS 1.2 wants them.
+// chain orders the certificates as TLS 1.2 requires: leaf first, and each followed by its issuer.
+// Certificates that are not part of the chain come last.
 func chain(leaf *x509.Certificate, others [][]byte) [][]byte {
 	all := [][]byte{leaf.Raw}
 	others = slices.DeleteFunc(others, func(der []byte) bool { return bytes.Equal(der, leaf.Raw) })
@@ -114,11 +114,11 @@ func encode(kind string, der []byte) []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der})
 }
 
-// read sorts what a file holds.
+// parseFile groups the PEM blocks in data by type.
 func parseFile(name string, data []byte) (*file, error) {
 	text := textfile.Decode(data)
 	if inner, err := base64.StdEncoding.DecodeString(string(bytes.TrimSpace(text))); err == nil && markerPattern.Match(inner) {
-		text = textfile.Decode(inner) // as Kubernetes prints what is in a Secret
+		text = textfile.Decode(inner) // Kubernetes prints Secrets in base64
 	}
 	blocks, err := parseBlocks(text)
 	if err != nil {
@@ -147,7 +147,7 @@ func parseFile(name string, data []byte) (*file, error) {
 	return f, nil
 }
 
-// lacks says what a file holds in place of what.
+// missingError returns an error that names the wanted kind of block and what f contains instead.
 func (f *file) missingError(want string) error {
 	instead := strings.ToLower(f.other)
 	switch {
@@ -161,7 +161,7 @@ func (f *file) missingError(want string) error {
 	return fmt.Errorf("%s must contain a %s, but contains a %s", f.name, want, instead)
 }
 
-// foreign says what a file without any PEM is, and which command makes PEM of it.
+// notPEMError describes a file without PEM blocks and, if possible, how to convert it.
 func notPEMError(name string, data []byte) error {
 	if len(bytes.TrimSpace(data)) == 0 {
 		return errors.New("is empty")
@@ -176,8 +176,8 @@ func notPEMError(name string, data []byte) error {
 	return errors.New("contains no PEM certificate or key, which starts with a line such as -----BEGIN CERTIFICATE-----")
 }
 
-// formOf tells in which form data keeps certificates or keys, "" for none that is known,
-// and the command that makes PEM of FILE.
+// detectFormat returns the binary certificate or key format of data, and a command that converts
+// FILE to PEM. Both are empty if the format is unknown.
 func detectFormat(data []byte) (format, command string) {
 	if bytes.HasPrefix(data, []byte("\xfe\xed\xfe\xed")) {
 		return "a Java keystore", "keytool -importkeystore -srckeystore FILE -destkeystore NEW.p12 -deststoretype PKCS12, then openssl pkcs12 -in NEW.p12 -nodes -out NEW.pem"
@@ -185,7 +185,7 @@ func detectFormat(data []byte) (format, command string) {
 	var outer asn1.RawValue
 	_, err := asn1.Unmarshal(data, &outer)
 	inner := outer.Bytes
-	if streamed, ok := bytes.CutPrefix(data, []byte{0x30, 0x80}); ok { // of no length, as some programs write it
+	if streamed, ok := bytes.CutPrefix(data, []byte{0x30, 0x80}); ok { // BER indefinite length, which some tools write
 		inner = streamed
 	} else if err != nil || outer.Tag != asn1.TagSequence {
 		return "", ""

@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// indented is text as it stands below a key of a YAML file.
+// indented indents text like a YAML block scalar.
 func indented(text string) string {
 	return "    " + strings.ReplaceAll(strings.TrimSpace(text), "\n", "\n    ") + "\n"
 }
@@ -122,7 +122,8 @@ func TestInvalidPairIsRejectedWithAOneLineExplanation(t *testing.T) {
 	}
 }
 
-// Whatever encoding/pem reads in a file is read here, or the file is refused.
+// FuzzBlocks checks that parseBlocks either fails or finds every certificate that encoding/pem
+// finds.
 func FuzzBlocks(f *testing.F) {
 	cert := "-----BEGIN CERTIFICATE-----\nMAA=\n-----END CERTIFICATE-----\n"
 	for _, seed := range []string{

@@ -13,14 +13,14 @@ import (
 	"github.com/ringmod/ringmod/internal/config/reload"
 )
 
-// Server is the certificate of a TLS server, read again when its files change.
+// Server holds the certificate of a TLS server and reloads it when its files change.
 type Server struct {
 	certFile string
 	files    *reload.Files
 	current  atomic.Pointer[tls.Certificate]
 }
 
-// Open reads the two files.
+// Open loads a certificate and its key.
 func Open(certFile, keyFile string) (*Server, error) {
 	s := &Server{certFile: certFile}
 	s.files = &reload.Files{
@@ -43,7 +43,7 @@ func Open(certFile, keyFile string) (*Server, error) {
 	return s, err
 }
 
-// Config returns the settings of a server that shows the certificate.
+// Config returns a server configuration that presents the current certificate.
 func (s *Server) Config() *tls.Config {
 	return &tls.Config{
 		MinVersion:     tls.VersionTLS12,
@@ -51,8 +51,8 @@ func (s *Server) Config() *tls.Config {
 	}
 }
 
-// Name returns host where the certificate is good for it, else the first name that it is good
-// for.
+// Name returns host if the certificate is valid for it. Otherwise it returns the certificate's
+// first non-wildcard name or IP address, or host if it has none.
 func (s *Server) Name(host string) string {
 	leaf := s.current.Load().Leaf
 	names := slices.Clone(leaf.DNSNames)
@@ -66,16 +66,15 @@ func (s *Server) Name(host string) string {
 	return names[0]
 }
 
-// Valid returns from when to when the certificate counts that is in use.
+// Validity returns the validity period of the current certificate.
 func (s *Server) Validity() (from, to time.Time) {
 	leaf := s.current.Load().Leaf
 	return leaf.NotBefore, leaf.NotAfter
 }
 
-// Run reads the files again every 5 s until ctx is done. What is new is used for new
-// connections. While the files are unusable or do not match, what they held before
-// stays in use; the log says so when that is found twice, since they are replaced one
-// after the other.
+// Run reloads the files every 5 seconds until ctx is done. New connections use the new certificate.
+// While the files are invalid or do not match, the previous certificate stays in use. An error is
+// logged only on its second occurrence, because the two files are not replaced atomically.
 func (s *Server) Run(ctx context.Context, log *slog.Logger) error {
 	s.files.Watch(ctx, func(changed bool, err error) {
 		if changed {

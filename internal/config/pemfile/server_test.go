@@ -38,7 +38,7 @@ func TestRenewedCertificateIsUsedWithoutARestart(t *testing.T) {
 		for _, step := range []struct {
 			name, cert, key, want string
 			wait                  time.Duration
-			failures              int // logged in all
+			failures              int // total logged so far
 		}{
 			{"as before", first.certPEM(), first.keyPEM(t), "first", time.Minute, 0},
 			{"one of two files replaced", second.certPEM(), first.keyPEM(t), "first", reload.WatchInterval, 0},

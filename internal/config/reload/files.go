@@ -11,24 +11,25 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 )
 
-// WatchEvery is how often Watch reads the files.
+// WatchInterval is how often Watch reads the files.
 const WatchInterval = 5 * time.Second
 
-// Files are PEM files that belong together, such as a certificate and its key. Their methods may be called
-// from any goroutine.
+// Files is a set of PEM files that are reloaded together, such as a certificate and its key. It is
+// safe for concurrent use.
 type Files struct {
 	Names []string
-	// Unread puts into words why the file of that place in Names cannot be read.
+	// WrapError adds context to an error from reading Names[i].
 	WrapError func(i int, err error) error
-	// Use takes what the files hold, or returns why that is no good: then what it has taken before
-	// stays in use.
+	// Apply receives the contents of the files, in the order of Names. If it returns an error, it
+	// must keep the previous contents in use.
 	Apply func(contents [][]byte) error
 
-	mu       sync.Mutex // held while Use runs
-	contents [][]byte   // that Use has taken last
+	mu       sync.Mutex // held while Apply runs
+	contents [][]byte   // the contents that Apply last accepted
 }
 
-// Reload reads the files at once, and reports whether they hold something new.
+// Reload reads the files and applies their contents if they differ from those in use. It reports
+// whether it did.
 func (f *Files) Reload() (changed bool, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -48,8 +49,9 @@ func (f *Files) Reload() (changed bool, err error) {
 	return true, nil
 }
 
-// Watch reloads the files until ctx is done, and calls told after each time. It tells of an error
-// once, when it is met again: files are replaced one after the other.
+// Watch reloads the files periodically until ctx is done, and calls notify after each attempt. An
+// error is passed only on its second consecutive occurrence, because the files may be inconsistent
+// while they are replaced one by one.
 func (f *Files) Watch(ctx context.Context, notify func(changed bool, err error)) {
 	lastErr, count := "", 0
 	for work.Sleep(ctx, WatchInterval) == nil {

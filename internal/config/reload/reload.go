@@ -21,36 +21,38 @@ import (
 	"github.com/ringmod/ringmod/internal/config/textfile"
 )
 
-// Config says what to read.
+// Config describes a file and how to reload it.
 type Config[T any] struct {
 	File string
-	Max  int64 // bytes; a larger file is refused
-	// Parse returns what the text means, which is UTF-8 with \n at the end of lines however
-	// the file was saved. Its errors are made for the file's author and hold no secret.
+	Max  int64 // size limit in bytes
+	// Parse parses the content, which has been converted to UTF-8 with \n line endings. Its errors
+	// are shown to the file's author and must not contain secrets.
 	Parse    func([]byte) (T, error)
-	Interval time.Duration // how often to look at most; 0 = at each use
-	Logger   *slog.Logger  // nil = silent
-	// Optional files may be missing at first, and say nothing (the zero T) until they appear.
+	Interval time.Duration // minimum time between checks; if 0, the file is checked on every use
+	Logger   *slog.Logger  // optional
+	// Optional allows the file to be missing at first. The value is the zero T until the file
+	// appears.
 	Optional bool
-	// Always has Parse called at each look, as the text names other files.
+	// Always calls Parse on every check, even if the file is unchanged. Use it for files that refer
+	// to other files.
 	Always bool
 	// Settle is how long a change must last before it is used, so that a file that is being written
-	// in place is not loaded in part. It does not apply to Open, and must not exceed Every.
+	// in place is not loaded in part. It does not apply to Open, and must not exceed Interval.
 	Settle time.Duration
 }
 
 // errUnsettled means that the file changed less than Config.Settle ago.
 var errUnsettled = errors.New("the file may still be changing")
 
-// File is a file and what it says. Its methods may be called from any goroutine.
+// File holds the parsed content of a file. It is safe for concurrent use.
 type File[T any] struct {
 	cfg       Config[T]
 	opened    time.Time
 	value     atomic.Pointer[T]
-	lastCheck atomic.Int64      // nanoseconds after opened
-	mu        sync.Mutex        // guards what follows, and is held to replace value
-	loaded    os.FileInfo       // of value
-	failure   string            // that was logged
+	lastCheck atomic.Int64      // in nanoseconds since opened
+	mu        sync.Mutex        // guards the fields below and writes to value
+	loaded    os.FileInfo       // the file from which value was parsed
+	failure   string            // the last logged error; empty after a successful reload
 	pending   [sha256.Size]byte // the hash of the last changed content that was read
 }
 
@@ -61,7 +63,8 @@ func Open[T any](cfg Config[T]) (*File[T], error) {
 	return f, f.read()
 }
 
-// Now returns what the file says; the zero T for nil. It must have been opened without an error.
+// Current returns the parsed content, after checking the file for changes if a check is due. It
+// returns the zero T if f is nil. It must not be called if Open failed.
 func (f *File[T]) Current(ctx context.Context) (value T) {
 	if f == nil {
 		return value
@@ -86,7 +89,7 @@ func (f *File[T]) check(ctx context.Context) {
 	err := f.read()
 	switch {
 	case errors.Is(err, errUnsettled):
-		f.lastCheck.Store(int64(time.Since(f.opened) - f.cfg.Interval + f.cfg.Settle)) // the next look is due after Settle
+		f.lastCheck.Store(int64(time.Since(f.opened) - f.cfg.Interval + f.cfg.Settle)) // the next check is due after Settle
 	case err == nil && f.failure != "":
 		f.failure = ""
 		f.cfg.Logger.InfoContext(ctx, "file is valid again", "path", f.cfg.File)
@@ -96,7 +99,8 @@ func (f *File[T]) check(ctx context.Context) {
 	}
 }
 
-// read reads the file unless it is the one that was read.
+// read loads the file. Unless Config.Always is set, it skips a file whose identity, size and
+// modification time are unchanged.
 func (f *File[T]) read() error {
 	info, err := os.Stat(f.cfg.File)
 	if f.cfg.Optional && f.loaded == nil && errors.Is(err, fs.ErrNotExist) {
@@ -126,7 +130,7 @@ func (f *File[T]) read() error {
 }
 
 // settled reports whether data, which was just read, equals the previous read or is older than
-// Settle. The second test spares the first use after an idle period the outdated content.
+// Settle. Without the age test, the first use after an idle period would get outdated content.
 func (f *File[T]) settled(data []byte) bool {
 	previous := f.pending
 	f.pending = sha256.Sum256(data)
@@ -134,13 +138,13 @@ func (f *File[T]) settled(data []byte) bool {
 	return err == nil && (f.pending == previous || time.Since(info.ModTime()) >= f.cfg.Settle)
 }
 
-// Read returns the text of a file of at most limit bytes, as Config.Parse gets it.
+// Read reads a file of at most limit bytes and decodes it as for Config.Parse.
 func Read(name string, limit int64) ([]byte, error) {
 	data, err := textfile.Limit{Bytes: limit, Kind: "this kind of file"}.ReadFile(name)
 	return textfile.Decode(data), err
 }
 
-// ReadableByAll reports whether every account of the machine may read the file.
+// ReadableByAll reports whether the file is world-readable. It returns false on Windows.
 func ReadableByAll(name string) bool {
 	info, err := os.Stat(name)
 	return err == nil && runtime.GOOS != "windows" && info.Mode()&0o004 != 0

@@ -21,7 +21,8 @@ func parse(data []byte) (string, error) {
 	return string(data), nil
 }
 
-// write replaces a file as editors and orchestrators do, with a time of its own.
+// write replaces a file by renaming, as editors and orchestrators do. The modification time is at
+// seconds after a fixed date.
 func write(t *testing.T, file, text string, at int) {
 	t.Helper()
 	next := file + ".next"
@@ -45,7 +46,7 @@ func TestFileReloadsChangesAndKeepsLastValidContent(t *testing.T) {
 	}
 	for i, step := range []struct {
 		text, want string
-		logged     string // in all
+		logged     string // expected in the log so far
 	}{
 		{"one", "one", ""},
 		{"two", "two", ""},
@@ -102,7 +103,6 @@ func TestContentIsDecodedBeforeParsing(t *testing.T) {
 	}
 }
 
-// Who asks often does not have the file looked at each time.
 func TestFileIsNotReloadedWithinTheInterval(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "settings")

@@ -13,11 +13,11 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// prefix starts the name of the variable of every flag: --http-addr is RINGMOD_HTTP_ADDR.
+// prefix starts the name of each flag's environment variable: --http-addr is RINGMOD_HTTP_ADDR.
 const prefix = "RINGMOD_"
 
-// defaultPrefix starts the name of a variable that counts where nothing else says anything, the
-// configuration file included: for units and images.
+// defaultPrefix starts the names of variables that have the lowest precedence, below the
+// configuration file. Service units and container images use them to change defaults.
 const defaultPrefix = prefix + "DEFAULT_"
 
 // Variable returns the name of a flag's environment variable.
@@ -27,7 +27,8 @@ func variableName(varPrefix, flag string) string {
 	return varPrefix + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
-// defaultFile returns the configuration file that counts where none is given, "" if it is not there.
+// defaultFile returns the file named by RINGMOD_DEFAULT_CONFIG, or "" if the variable is unset or
+// the file does not exist.
 func defaultFile(environ []string) string {
 	for _, entry := range environ {
 		if file, ok := strings.CutPrefix(entry, variableName(defaultPrefix, "config")+"="); ok {
@@ -39,11 +40,12 @@ func defaultFile(environ []string) string {
 	return ""
 }
 
-// service matches the variables that Kubernetes makes for a Service whose name begins
+// kubernetesVariable matches the variables that Kubernetes injects for a Service whose name starts
 // with ringmod.
 var kubernetesVariable = regexp.MustCompile(`_SERVICE_HOST$|_SERVICE_PORT(_[A-Z0-9_]+)?$|^RINGMOD_(.+_)?PORT(_[0-9]+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)?$`)
 
-// fromEnvironment sets flags by the variables of environ that begin with start: prefix or defaultPrefix.
+// fromEnvironment sets unset flags from the variables that start with varPrefix, which is prefix or
+// defaultPrefix.
 func (o *Origins) fromEnvironment(flags *pflag.FlagSet, others, environ []string, varPrefix string) error {
 	variables := make(map[string]*pflag.Flag)
 	flags.VisitAll(func(f *pflag.Flag) {
@@ -54,7 +56,7 @@ func (o *Origins) fromEnvironment(flags *pflag.FlagSet, others, environ []string
 	var errs []error
 	for _, entry := range slices.Sorted(slices.Values(environ)) {
 		name, text, _ := strings.Cut(entry, "=")
-		if runtime.GOOS == "windows" { // where case does not count
+		if runtime.GOOS == "windows" { // variable names are case-insensitive
 			name = strings.ToUpper(name)
 		}
 		f := variables[name]
@@ -77,8 +79,8 @@ func hasVariable(flags []string, variable string) bool {
 	return slices.ContainsFunc(flags, func(flag string) bool { return Variable(flag) == variable })
 }
 
-// unknown refuses a variable that is a misspelt one of this command: what it was to close
-// or to protect would stay open. Any other is noted.
+// unknown handles an unrecognized variable. A likely typo of one of this command's variables is an
+// error, because ignoring it could leave a security setting off. Any other is added to o.Unknown.
 func (o *Origins) unknown(flags *pflag.FlagSet, others []string, name, varPrefix string) error {
 	short := name[len(varPrefix):]
 	if flag := Typo(short, Names(flags)); flag != "" {

@@ -7,10 +7,10 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// Meant ends a message about a name that does not exist with the one that may have been meant.
+// DidYouMean returns a suffix for an error message that suggests name.
 func DidYouMean(name string) string { return ": did you mean " + name + "?" }
 
-// Names returns the names of flags.
+// Names returns the names of all flags except help.
 func Names(flags *pflag.FlagSet) (names []string) {
 	flags.VisitAll(func(f *pflag.Flag) {
 		if f.Name != "help" {
@@ -20,8 +20,8 @@ func Names(flags *pflag.FlagSet) (names []string) {
 	return names
 }
 
-// Near returns the one of names that a misspelt or shortened one was to be, "" where none is
-// near. Case, dashes in front, and _ for - do not count.
+// Near returns the element of names that name misspells, abbreviates or extends, or "" if there is
+// no clear match. It ignores case and leading dashes, and treats _ as -.
 func Near(name string, names []string) string {
 	if found := Typo(name, names); found != "" {
 		return found
@@ -43,13 +43,13 @@ func normalizeName(name string) string {
 	return strings.ToLower(strings.ReplaceAll(strings.TrimLeft(name, "-"), "_", "-"))
 }
 
-// hasWords reports whether long begins or ends with the words of short.
+// hasWords reports whether long starts or ends with the hyphen-separated words of short.
 func hasWords(long, short string) bool {
 	return strings.HasPrefix(long, short+"-") || strings.HasSuffix(long, "-"+short)
 }
 
-// Typo returns the one of names that differs least from a misspelt one, by two letters at most,
-// "" where there is none.
+// Typo returns the element of names that is closest to name, or "" if none is within two edits.
+// Short names allow fewer edits.
 func Typo(name string, names []string) (found string) {
 	name = normalizeName(name)
 	best := min(2, len(name)/3) + 1
@@ -61,8 +61,8 @@ func Typo(name string, names []string) (found string) {
 	return found
 }
 
-// distance counts the letters to insert, remove, replace or swap with the next one to make
-// b of a (optimal string alignment).
+// distance returns the number of insertions, deletions, substitutions and adjacent transpositions
+// that turn a into b (the optimal string alignment distance).
 func distance(a, b string) int {
 	prevPrev, prev := make([]int, len(b)+1), make([]int, len(b)+1)
 	for j := range prev {

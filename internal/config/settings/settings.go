@@ -21,19 +21,18 @@ import (
 	"github.com/ringmod/ringmod/internal/config/yamlfile"
 )
 
-// Origins tell where settings came from that the command line did not give.
+// Origins records the source of each setting that did not come from the command line.
 type Origins struct {
-	// Unknown are the variables that begin like ours and are no setting of any command, each
-	// with the one that may have been meant.
+	// Unknown lists the RINGMOD_* variables that no command recognizes, each with a suggestion if
+	// there is one.
 	Unknown []string
 
-	sources map[string]string // by flag
+	sources map[string]string // by flag name
 }
 
-// Complete gives flags that the command line left out the values of environ (NAME=value)
-// and those that are not there either the ones of the file that --config names, and then those of
-// variables such as RINGMOD_DEFAULT_HTTP_ADDR. others are the flags of the program's other commands,
-// whose settings are passed over.
+// Complete sets the flags that the command line left unset. In order of precedence, it uses environ
+// (NAME=value), the file named by --config, and variables such as RINGMOD_DEFAULT_HTTP_ADDR.
+// Settings for others, the flags of the other commands, are ignored.
 func Complete(flags *pflag.FlagSet, others []string, environ []string) (*Origins, error) {
 	o := &Origins{sources: make(map[string]string)}
 	if err := o.fromEnvironment(flags, others, environ, prefix); err != nil {
@@ -49,14 +48,14 @@ func Complete(flags *pflag.FlagSet, others []string, environ []string) (*Origins
 	return o, o.fromEnvironment(flags, others, environ, defaultPrefix)
 }
 
-// set gives a flag a value that is not empty.
+// set assigns a non-empty value to f and records its source.
 func (o *Origins) set(f *pflag.Flag, text, source string) error {
 	if list, ok := f.Value.(pflag.SliceValue); ok {
 		if err := list.Replace(strings.Split(text, ",")); err != nil {
 			return err
 		}
 	} else if err := f.Value.Set(text); err != nil {
-		if t := f.Value.Type(); t == "string" || t == "path" { // it may be a secret in the wrong place
+		if t := f.Value.Type(); t == "string" || t == "path" { // do not echo the value, which may be a misplaced secret
 			return err
 		}
 		return fmt.Errorf("%q: %w", text, err)
@@ -68,7 +67,8 @@ func (o *Origins) set(f *pflag.Flag, text, source string) error {
 
 var flagNames = regexp.MustCompile(`--[a-z][a-z0-9-]*`)
 
-// Explain adds to an error that names flags where their values came from.
+// Explain appends to err the source of each flag that it mentions and that was set by a variable or
+// the configuration file.
 func (o *Origins) Explain(err error) error {
 	if err == nil || o == nil {
 		return err
@@ -89,8 +89,7 @@ func (o *Origins) Explain(err error) error {
 
 var errEmpty = errors.New("empty value: omit it to use the default")
 
-// UsageError is a mistake in how the program was called: in its flags, its environment or
-// its configuration file.
+// UsageError reports an invalid flag, environment variable or configuration file.
 type UsageError struct{ err error }
 
 func (e *UsageError) Error() string { return e.err.Error() }
@@ -145,7 +144,7 @@ func unknownKey(names []string, key string) error {
 	return fmt.Errorf("unknown key %q; keys are flag names without the leading dashes", key)
 }
 
-// scalar returns a value as text, those of a list in a line each.
+// scalar returns the text of a YAML value. List items are joined with newlines.
 func scalar(node *yaml.Node) (string, error) {
 	if node.Kind == yaml.AliasNode {
 		node = node.Alias

@@ -14,7 +14,7 @@ import (
 	"github.com/ringmod/ringmod/internal/config/settings"
 )
 
-// typed are flags of every kind.
+// testFlags has a flag of each type.
 type testFlags struct {
 	*pflag.FlagSet
 
@@ -44,10 +44,9 @@ func newTestFlags() *testFlags {
 	return f
 }
 
-// got returns the value of a flag as text.
+// text returns the value of a flag as a string.
 func (f *testFlags) text(name string) string { return f.Lookup(name).Value.String() }
 
-// write makes a configuration file.
 func writeConfig(t *testing.T, text string) string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "ringmod.yaml")
@@ -57,7 +56,7 @@ func writeConfig(t *testing.T, text string) string {
 	return file
 }
 
-// ways are the ways in. Each gives flag the value text.
+// sources has a function for each source of settings that sets flag to text through that source.
 var sources = map[string]func(t *testing.T, f *testFlags, flag, text string) error{ //nolint:gochecknoglobals // a table
 	"flag": func(_ *testing.T, f *testFlags, flag, text string) error {
 		return f.Parse([]string{"--" + flag + "=" + text})
@@ -140,7 +139,7 @@ func TestEmptyVariableOrKeyKeepsTheDefault(t *testing.T) {
 	}
 }
 
-// An empty variable hides nothing that the file says.
+// An empty variable does not override the file.
 func TestFlagOverridesVariableAndVariableOverridesFile(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
@@ -213,7 +212,6 @@ func TestConfigFileAcceptsCommonEncodingsAndYAMLStyles(t *testing.T) {
 	}
 }
 
-// Place, cause and cure are in one line.
 func TestInvalidSettingIsExplainedInOneLine(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct{ env, file, want string }{
@@ -234,7 +232,7 @@ func TestInvalidSettingIsExplainedInOneLine(t *testing.T) {
 		{file: "host_rate: 5\n", want: `line 1: unknown key "host_rate": did you mean host-rate?`},
 		{file: "RINGMOD_HOST_RATE: 5\n", want: "did you mean host-rate?"},
 		{file: "rate: 5\n", want: `unknown key "rate": did you mean host-rate?`},
-		{file: "data-dri: /x\n", want: `unknown key "data-dri": did you mean data-dir?`}, // of another command
+		{file: "data-dri: /x\n", want: `unknown key "data-dri": did you mean data-dir?`}, // another command's flag
 		{file: "config: x\n", want: `unknown key "config"; keys are flag names`},
 		{file: "region: eu\nregion: us\n", want: "line 2: duplicate of the key in line 1"},
 		{file: "region: [eu, us]\n", want: "line 1: region: must be a single value"},
@@ -305,7 +303,7 @@ type textError string
 
 func (e textError) Error() string { return string(e) }
 
-// Data that was stored under a name with a ~ or quotes in it is found again.
+// Data may already be stored in a directory whose name contains quotes, spaces, $ or ~.
 func TestExistingPathIsUsedVerbatim(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{`"cache"`, "cache ", "$HOME", "~cache"} {
@@ -320,7 +318,8 @@ func TestExistingPathIsUsedVerbatim(t *testing.T) {
 	}
 }
 
-// Whatever a file holds, it is read or refused in one line that names no secret.
+// FuzzComplete checks that Complete never panics or returns an empty error message, and that Clean
+// is idempotent except for nested quotes.
 func FuzzComplete(f *testing.F) {
 	for _, seed := range []string{"region: eu\n", "join: [a:1, b:2]\n", "a: &a [*a]\n", "---\n---\n", "<<: {region: eu}\n", "\xff\xfer\x00", "? [a]\n: b\n", "region: !!binary eA==\n", "%YAML 1.1\n---\nregion: eu"} {
 		f.Add(seed, " eu ")
@@ -347,7 +346,7 @@ func FuzzComplete(f *testing.F) {
 	})
 }
 
-// cmd and PowerShell hand over what other shells replace.
+// cmd and PowerShell pass ~ and globs to the program unexpanded.
 func TestFilesExpandsTildeAndGlobs(t *testing.T) {
 	home := t.TempDir()
 	t.Setenv("HOME", home)

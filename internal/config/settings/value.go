@@ -16,8 +16,9 @@ import (
 	"github.com/ringmod/ringmod/internal/config/textfile"
 )
 
-// Lenient makes flags of pflag's types read their values as people write them; those of
-// this package's types do so by themselves. Lists of pflag's are taken as they are.
+// Lenient makes pflag's scalar flags accept quotes, surrounding white space and common spellings
+// such as "yes" or "1 min". It does not affect pflag's list flags or this package's flag types,
+// which do their own parsing.
 func Lenient(flags *pflag.FlagSet) {
 	flags.VisitAll(func(f *pflag.Flag) {
 		if normalize := normalizers[f.Value.Type()]; normalize != nil {
@@ -26,7 +27,7 @@ func Lenient(flags *pflag.FlagSet) {
 	})
 }
 
-// value cleans what it hands to the value below it.
+// lenientValue normalizes input before passing it to the wrapped Value.
 type lenientValue struct {
 	pflag.Value
 
@@ -45,7 +46,7 @@ func (v *lenientValue) Set(raw string) error {
 	return v.Value.Set(text)
 }
 
-// readers turn a clean value into what pflag's types take.
+// normalizers convert a cleaned value to pflag's syntax. The key is the flag type.
 var normalizers = map[string]func(string) (string, error){ //nolint:gochecknoglobals // a table that never changes
 	"string":   normalizeString,
 	"bool":     normalizeBool,
@@ -54,8 +55,8 @@ var normalizers = map[string]func(string) (string, error){ //nolint:gochecknoglo
 	"duration": normalizeDuration,
 }
 
-// Clean returns text without the white space and the one pair of quotes around it, as env
-// files and copied text leave them.
+// Clean removes surrounding white space and one pair of quotes, which env files and pasted text
+// often leave.
 func Clean(text string) string { return trim(textfile.Unquote(trim(text))) }
 
 // trim removes white space and invisible characters, such as a byte-order mark.
@@ -100,10 +101,11 @@ func normalizeFloat(text string) (string, error) {
 	return text, nil
 }
 
-// longUnits are the units of time as people write them and time.ParseDuration does not.
+// longUnits matches spelled-out time units, which time.ParseDuration rejects.
 var longUnits = regexp.MustCompile(`(?i)(\d)(?:(s)(?:econds?|ecs?)|(m)(?:inutes?|ins?)|(h)(?:ours?|rs?))`)
 
-// duration takes what time.ParseDuration does, and seconds without a unit.
+// normalizeDuration accepts time.ParseDuration's syntax, spelled-out units, and a bare number of
+// seconds.
 func normalizeDuration(text string) (string, error) {
 	if _, err := time.ParseDuration(text); err == nil {
 		return text, nil
@@ -119,7 +121,7 @@ func normalizeDuration(text string) (string, error) {
 	return short, nil
 }
 
-// text is a flag of one text, a pflag.Value.
+// stringValue is a pflag.Value for a string with custom parsing.
 type stringValue struct {
 	to    *string
 	kind  string
@@ -143,20 +145,22 @@ func (t *stringValue) Set(raw string) error {
 	return err
 }
 
-// Text returns a flag of words for people, which are taken as they are.
+// Text returns a flag value for free-form text, which is stored verbatim.
 func Text(to *string) pflag.Value {
 	return &stringValue{to, "text", func(raw string) (string, error) { return raw, nil }}
 }
 
-// Lines returns a flag of one text with commas in it, which may be written in several lines.
+// Lines returns a flag value for a comma-separated string that may also be written with one item
+// per line.
 func Lines(to *string) pflag.Value {
 	return &stringValue{to, "lines", func(raw string) (string, error) { return strings.Join(split(raw, isLineEnd), ","), nil }}
 }
 
-// Path returns a flag that names a file or folder: "~/" is the home folder.
+// Path returns a flag value for a file or directory name. A leading "~/" expands to the home
+// directory.
 func Path(to *string) pflag.Value { return &stringValue{to, "path", parsePath} }
 
-// Switch returns a flag that is written on or off.
+// Switch returns a boolean flag value that is written as on or off.
 func Switch(to *bool) pflag.Value { return (*toggle)(to) }
 
 type toggle bool
@@ -179,11 +183,11 @@ func (t *toggle) Set(raw string) error {
 	return nil
 }
 
-// variable is what only a shell would replace.
+// shellExpansion matches variables and ~USER, which only a shell expands.
 var shellExpansion = regexp.MustCompile(`\$\{?[A-Za-z_]|%[A-Za-z_]+%|^~[^/\\]`)
 
-// path reads a path. One that exists just as it is written is that one: data may have been
-// stored there.
+// parsePath cleans a path and expands a leading ~. A path that exists exactly as written is left
+// unchanged, because data may already be stored there.
 func parsePath(raw string) (string, error) {
 	if _, err := os.Lstat(raw); err == nil && raw != "" {
 		return raw, nil
@@ -202,8 +206,8 @@ func parsePath(raw string) (string, error) {
 	return text, nil
 }
 
-// Files does with arguments that name files what cmd and PowerShell leave to programs: it puts the home folder in place
-// of ~, and what there is in place of patterns.
+// Files expands a leading ~ and glob patterns in file arguments, because cmd and PowerShell leave
+// that to the program. A pattern without matches is kept.
 func Files(args []string) []string {
 	var names []string
 	for _, arg := range args {
@@ -225,19 +229,20 @@ func Files(args []string) []string {
 
 func isLineEnd(r rune) bool { return r == '\n' || r == '\r' }
 
-// list is a repeatable flag whose values may also be written as one.
+// list is a repeatable flag value. Each occurrence may contain several items.
 type list struct {
 	to      *[]string
 	isSep   func(r rune) bool
 	changed bool
 }
 
-// Words returns a repeatable flag of values that hold no white space: that parts them, too.
+// Words is like Items, but white space also separates items.
 func Words(to *[]string) pflag.Value {
 	return &list{to: to, isSep: func(r rune) bool { return isItemSeparator(r) || unicode.IsSpace(r) }}
 }
 
-// Items returns a repeatable flag of values with commas, semicolons or line ends between them.
+// Items returns a repeatable flag value whose items are separated by commas, semicolons or line
+// breaks.
 func Items(to *[]string) pflag.Value { return &list{to: to, isSep: isItemSeparator} }
 
 func isItemSeparator(r rune) bool { return r == ',' || r == ';' || isLineEnd(r) }
@@ -264,7 +269,7 @@ func (l *list) Set(raw string) error {
 	return nil
 }
 
-// split returns the clean parts of a text that are not empty.
+// split splits text at separators and returns the cleaned, non-empty items.
 func split(text string, isSep func(r rune) bool) []string {
 	items := strings.FieldsFunc(Clean(text), isSep)
 	for i, item := range items {

@@ -12,10 +12,9 @@ import (
 	"golang.org/x/text/encoding/unicode"
 )
 
-// Decode returns data as UTF-8 without a byte-order mark and with \n at the end of lines.
-// UTF-16 is recognised by its mark, and without one by the zero byte beside an ASCII
-// character at the start. Bytes that are no UTF-8 stay as they are: they may stand in a
-// comment.
+// Decode converts data to UTF-8 with \n line endings and no byte order mark. It detects UTF-16 by
+// its byte order mark or by a zero byte in the first character. Invalid UTF-8 is left unchanged,
+// because it may be in a comment.
 func Decode(data []byte) []byte {
 	if order, ok := utf16Order(data); ok {
 		if text, err := unicode.UTF16(order, unicode.UseBOM).NewDecoder().Bytes(data); err == nil {
@@ -30,8 +29,9 @@ func Decode(data []byte) []byte {
 	return bytes.ReplaceAll(data, []byte("\r"), []byte("\n"))
 }
 
-// Unquote takes off the pair of quotes that shells and YAML want, and that env files and
-// copied text keep. Text with more of them stays as it is: they belong to its parts.
+// Unquote removes one pair of enclosing quotes, which env files and pasted text often retain. Text
+// that contains the same quotes inside is unchanged, because they belong to its items, as in
+// "a","b".
 func Unquote(text string) string {
 	for _, pair := range [][2]string{{`"`, `"`}, {"'", "'"}, {"`", "`"}, {"“", "”"}, {"„", "“"}, {"«", "»"}} {
 		inner, opened := strings.CutPrefix(text, pair[0])
@@ -43,7 +43,7 @@ func Unquote(text string) string {
 	return text
 }
 
-// utf16Order reports whether data is UTF-16, and in which byte order where no mark says so.
+// utf16Order reports whether data looks like UTF-16, and returns its byte order.
 func utf16Order(data []byte) (order unicode.Endianness, ok bool) {
 	if len(data) < 2 {
 		return order, false
@@ -64,13 +64,13 @@ var (
 	valueComment = regexp.MustCompile(`\s+#.*$`)
 )
 
-// Value returns the value in a line that should hold nothing else: it leaves out a name
-// before it ("KEY=", "export KEY=", "key: "), quotes around it, and a comment behind it,
-// which begins with white space and #.
+// Value extracts the value from a line that should contain only a value. It removes a leading name
+// ("KEY=", "export KEY=", "key: "), enclosing quotes, and a trailing comment that starts with white
+// space and #.
 func Value(line string) string {
 	line = strings.TrimSpace(line)
 	value := line[len(valueName.FindString(line)):]
-	if value == "" || value[0] == '=' { // base64 ends so, and is no name
+	if value == "" || value[0] == '=' { // the = is base64 padding, not an assignment
 		value = line
 	}
 	if m := valueQuoted.FindStringSubmatch(value); m != nil {

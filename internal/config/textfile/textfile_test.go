@@ -8,7 +8,7 @@ import (
 	"github.com/ringmod/ringmod/internal/config/textfile"
 )
 
-// wide returns text as UTF-16 in one of the two byte orders.
+// encodeUTF16 encodes text as big- or little-endian UTF-16.
 func encodeUTF16(text string, bigEndian bool) string {
 	var b []byte
 	for _, unit := range utf16.Encode([]rune(text)) {
@@ -63,7 +63,8 @@ func TestUnquoteRemovesOnePairOfQuotes(t *testing.T) {
 	}
 }
 
-// What was decoded is decoded: a second reader of the same text changes nothing.
+// FuzzDecode checks that the result has no carriage returns, and that Decode is idempotent for
+// input that starts with ASCII and has no zero bytes.
 func FuzzDecode(f *testing.F) {
 	for _, seed := range []string{"", "a\r\nb", "\ufeffa", encodeUTF16("\ufeffa\r\n", false), encodeUTF16("a", true), "\xff\xfe", "\xfe\xff\x00"} {
 		f.Add([]byte(seed))

@@ -42,7 +42,8 @@ func TestValueStripsNameQuotesAndComment(t *testing.T) {
 	}
 }
 
-// A value is a part of its line, and there is one wherever there is anything.
+// FuzzValue checks that the value is a substring of the line, and is empty only if the line is
+// blank.
 func FuzzValue(f *testing.F) {
 	for _, seed := range []string{"", "a b # c", `export A="b" # c`, "a: 'b'", "- a=", "=", `""`, "# a"} {
 		f.Add(seed)

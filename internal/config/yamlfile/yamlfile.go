@@ -17,8 +17,8 @@ import (
 	"github.com/ringmod/ringmod/internal/config/textfile"
 )
 
-// Keys returns the keys and values of a document in turn, none where there are only
-// comments.
+// Keys returns the top-level mapping of a document as alternating key and value nodes. It returns
+// nil if the document is empty or has only comments.
 func Keys(data []byte) ([]*yaml.Node, error) {
 	data = textfile.Decode(data)
 	docs := yaml.NewDecoder(bytes.NewReader(bytes.ReplaceAll(data, []byte("\u00a0"), []byte(" "))))
@@ -76,15 +76,16 @@ var (
 	lineNumber = regexp.MustCompile(`line \d+`)
 	tab        = regexp.MustCompile(`^ *\t\s*[^\s#]`)
 	key        = regexp.MustCompile(`^( *(?:- +)?)[A-Za-z][\w-]*:(?:\s+([^\s#&|>]?)|$)`)
-	// folder is a path of Windows in double quotes, and escaped what YAML makes of one: a tab of the \t in "C:\temp".
+	// quotedWindowsPath matches a Windows path in double quotes. mangledWindowsPath matches such a
+	// path after YAML has interpreted its escapes, as when the \t in "C:\temp" becomes a tab.
 	quotedWindowsPath  = regexp.MustCompile(`^[^#]*"(?:[^"]*[A-Za-z]:|\\)\\[^\\]`)
 	mangledWindowsPath = regexp.MustCompile(`^(?:file:/*)?[A-Za-z]:[\pC\p{Zl}\p{Zp}]`)
 	equals             = regexp.MustCompile(`^\s*[A-Za-z][\w-]*(=|:\S)`)
-	// unquoted is a wildcard or a comparison that YAML reads as an alias or a block scalar.
+	// unquoted matches a wildcard or a comparison that YAML reads as an alias or a block scalar.
 	unquoted = regexp.MustCompile(`^ *(?:- +|(?:- +)?[A-Za-z][\w-]*: +)(?:(?:\[(?:[^"'#]*,)? *)?\*(?:\W|$)|(?:\[(?:[^"'#]*,)? *)?> *(?:=|v\d|go\d|\d+\.))`)
 )
 
-// syntax says in which line a file is no YAML, and why.
+// syntaxError replaces a YAML parser error with one that gives the likely line and cause.
 func syntaxError(data []byte, err error) error {
 	n := 0
 	for line := range bytes.Lines(data) {
@@ -115,10 +116,11 @@ func syntaxError(data []byte, err error) error {
 	return errForm
 }
 
-// astray returns the first line whose key begins to the right of one that has a value, or to the left of the first one.
-// It is what a line becomes whose # gives way to a space.
+// misindentedLine returns the number of the first line whose key is indented more than the
+// preceding key that has a value, or less than the first key. It returns 0 if there is none. This
+// typically happens when a line is uncommented but the space after # remains.
 func misindentedLine(data []byte) int {
-	n, first, above := 0, -1, -1 // columns; above is that of a key with a value
+	n, first, above := 0, -1, -1 // first and above are the columns of the first key and of the previous key, if that has a value
 	for line := range bytes.Lines(data) {
 		n++
 		m := key.FindSubmatch(line)

@@ -35,7 +35,6 @@ func TestEmptyDocumentHasNoKeysAndNoError(t *testing.T) {
 	}
 }
 
-// Place and cure are named, and nothing of the file.
 func TestErrorsExplainTheProblemWithoutQuotingTheFile(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{

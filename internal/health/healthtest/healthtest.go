@@ -11,7 +11,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Now is when the answers were given.
+// Now is the time at which the example statuses were taken.
 var Now = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC) //nolint:gochecknoglobals // constant
 
 const (
@@ -19,13 +19,14 @@ const (
 	digest = 0x3f2a91bc00000000
 )
 
-// State is an answer to 'ringmod status'.
+// State is an example cluster status.
 type State struct {
-	Name   string // of a kind of trouble its code
+	Name   string // the health code that Status produces
 	Status *ringmodv1.StatusResponse
 }
 
-// Well returns a cluster of two regions with two nodes and a gateway each, which is well.
+// Healthy returns the status of a healthy cluster of two regions, each with two nodes and a
+// gateway.
 func Healthy() *ringmodv1.StatusResponse {
 	r := &ringmodv1.StatusResponse{
 		MemberId: "eu-1", View: &ringmodv1.View{
@@ -67,7 +68,8 @@ func certificate(use, file string, days int) *ringmodv1.CertificateStatus {
 	return &ringmodv1.CertificateStatus{Use: use, File: file, NotAfter: timestamppb.New(Now.AddDate(0, 0, days))}
 }
 
-// down takes members down for a time, with what that means for the copies in their region.
+// down marks members as down for the given time, and sets the numbers of under-replicated and
+// unavailable partitions in their region.
 func down(r *ringmodv1.StatusResponse, since time.Duration, underReplicated, unavailable uint32, ids ...string) {
 	for _, id := range ids {
 		m := find(r, id)
@@ -106,7 +108,7 @@ func reports(r *ringmodv1.StatusResponse) (all []*ringmodv1.MemberReport) {
 	return all
 }
 
-// States returns a cluster in each kind of trouble.
+// States returns one example status for each health code, in the order of health.Codes.
 func States() []State {
 	var all []State
 	for _, p := range problems {

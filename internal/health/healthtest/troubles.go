@@ -10,7 +10,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// troubles make a well cluster unwell, each in one way.
+// problems holds, for each health code, a change to a healthy status that produces it.
 var problems = []struct { //nolint:gochecknoglobals // constant
 	code  string
 	apply func(*ringmodv1.StatusResponse)
@@ -209,12 +209,12 @@ func withArchive(r *ringmodv1.StatusResponse) []*ringmodv1.MemberReport {
 	return reports(r)
 }
 
-// archive is one that is behind.
+// archive returns the report of an archive with a backlog.
 func archive(objects, bytes uint64, lag time.Duration) *ringmodv1.ArchiveReport {
 	return &ringmodv1.ArchiveReport{Url: "s3://modules", Objects: objects, Bytes: bytes, Lag: durationpb.New(lag)}
 }
 
-// shut closes a port of both nodes of region us to those of region eu.
+// closePort makes a port of both nodes in region us unreachable from the nodes in region eu.
 func closePort(r *ringmodv1.StatusResponse, port, addrSuffix, errText string) {
 	for _, from := range reports(r)[:2] {
 		for _, to := range []string{"us-1", "us-2"} {

@@ -10,9 +10,8 @@ import (
 	"github.com/ringmod/ringmod/internal/modules/modname"
 )
 
-// Whatever is taken has one spelling, which is taken for the same; each spelling that is
-// proposed is taken; and a text that ends where a version should follow never stands for a
-// whole module.
+// FuzzParse checks that accepted names round-trip through String, that every suggestion parses, and
+// that input ending in @ never selects a whole module.
 func FuzzParse(f *testing.F) {
 	for _, seed := range []string{
 		"github.com/acme/lib@v1.2.3", "https://github.com/acme/lib/releases/tag/sub%2Fv2.0.0", "git@github.com:acme/lib.git", "github.com/acme/...",

@@ -11,27 +11,27 @@ import (
 	"golang.org/x/mod/module"
 )
 
-// link is a text taken apart like a URL. One without a scheme is a plain name.
+// link is input split into the parts of a URL. A plain module name has no scheme.
 type link struct {
 	scheme   string
-	proxy    bool     // its host is that of a proxy: it has a port, or is this machine
-	elements []string // host, without user and port, and path
-	version  string   // named behind ? or #
+	proxy    bool     // the host is probably a module proxy: it has a port, or is an IP address or localhost
+	elements []string // the host, without user and port, followed by the path elements
+	version  string   // from the query or fragment
 }
 
 var (
-	// scp is host:path as git and ssh take it, behind git@ also with a slash for the colon.
+	// scp matches the [user@]host:path syntax of git and ssh, and also git@host/path.
 	scp = regexp.MustCompile(`^(?:[\w-]+@)?([\w-]+(?:\.[\w-]+)+):/?([^\d/].*)$|^git@([\w-]+(?:\.[\w-]+)+)/(.*)$`)
-	// port is that of a URL without its scheme.
+	// hostPort matches a URL that has a port but no scheme.
 	hostPort = regexp.MustCompile(`^(?:[\w.-]+|\[[0-9a-fA-F:.]+\]):[0-9]+(/|$)`)
 )
 
-// sites have pages about modules, under the paths of these.
+// docSites are documentation hosts whose URL paths are module paths.
 var docSites = map[string]bool{"pkg.go.dev": true, "godoc.org": true}
 
-// homes are hosts of public modules, with how many elements the path of a repository has where
-// that is the same for all. As a folder of another host they begin the path of the
-// module that a page is about.
+// publicHosts maps hosts of public modules to the number of elements in their repository paths, or
+// to 0 if that varies. If one is the first path element of a URL on another host, the module path
+// starts there.
 var publicHosts = map[string]int{
 	"github.com": 3, "bitbucket.org": 3, "codeberg.org": 3, "git.sr.ht": 3,
 	"gitlab.com": 0, "golang.org": 0, "google.golang.org": 0, "gopkg.in": 0, "go.uber.org": 0, "k8s.io": 0,
@@ -46,7 +46,7 @@ func parseLink(text string) (l link, err *Error) {
 		return l, &Error{Reason: "a directory is not a module path"}
 	case hasFragment && fragment == "":
 		return l, &Error{Reason: "nothing follows #", Suggestions: suggestParsed(rest)}
-	case versionLike.MatchString(fragment), l.scheme != "" && !l.web() && !strings.Contains(fragment, "="): // as npm and pip write it
+	case versionLike.MatchString(fragment), l.scheme != "" && !l.web() && !strings.Contains(fragment, "="): // npm and pip put the version in the fragment
 		l.version = fragment
 	case hasFragment && l.scheme == "":
 		return l, &Error{Reason: "the version must follow @, not #", Suggestions: suggestParsed(rest)}
@@ -71,7 +71,8 @@ func parseLink(text string) (l link, err *Error) {
 	return l, err
 }
 
-// openScheme reads the scheme, also where it is left out, and returns the rest of a text.
+// cutScheme sets l.scheme, inferring it from scp syntax or a port if necessary, and returns the
+// rest of text.
 func (l *link) cutScheme(text string) string {
 	if scheme, rest, ok := strings.Cut(text, "://"); ok {
 		l.scheme = strings.ToLower(scheme)
@@ -87,10 +88,10 @@ func (l *link) cutScheme(text string) string {
 	return text
 }
 
-// web reports whether the link is for a browser, not for git.
+// web reports whether the scheme is http or https.
 func (l *link) web() bool { return l.scheme == "http" || l.scheme == "https" }
 
-// instead returns the name that text is without more, where it is one.
+// suggestParsed returns the normalized form of text as a suggestion, or nil if text is invalid.
 func suggestParsed(text string) []string {
 	n, err := parse(text)
 	if err != nil {
@@ -99,8 +100,8 @@ func suggestParsed(text string) []string {
 	return []string{n.String()}
 }
 
-// openHost takes user and port off the host. proxy says that there was a port, or that the host
-// is this machine.
+// cleanHost lowercases the host and removes its user and port. proxy reports whether the host had a
+// port, or is an IP address or localhost.
 func cleanHost(rest string) (cleaned string, proxy bool) {
 	host, path, _ := strings.Cut(rest, "/")
 	if i := strings.LastIndexByte(host, '@'); i >= 0 && !versionLike.MatchString(host[i+1:]) {
@@ -114,10 +115,10 @@ func cleanHost(rest string) (cleaned string, proxy bool) {
 	return name + "/" + path, port != "" || net.ParseIP(name) != nil || name == "localhost" || strings.HasSuffix(name, ".localhost")
 }
 
-// refKeys are the parameters by which code hosts name a version in a URL.
+// refKeys are the query parameters in which code hosts put a version.
 var refKeys = []string{"ref", "tag", "version", "at", "h", "rev"}
 
-// hinted returns the version that the query of a URL names.
+// queryVersion returns the version in a URL query, or "" if there is none.
 func queryVersion(query string) (string, *Error) {
 	for part := range strings.SplitSeq(query, "&") {
 		key, value, _ := strings.Cut(part, "=")
@@ -128,12 +129,12 @@ func queryVersion(query string) (string, *Error) {
 		if err != nil || value == "" {
 			return "", &Error{Reason: "no version after " + key + "="}
 		}
-		return strings.TrimPrefix(strings.TrimPrefix(value, "GT"), "GB"), nil // Azure DevOps marks tags and branches
+		return strings.TrimPrefix(strings.TrimPrefix(value, "GT"), "GB"), nil // Azure DevOps prefixes tags with GT and branches with GB
 	}
 	return "", nil
 }
 
-// name returns what the link leads to.
+// name returns the module, version or request that l refers to.
 func (l *link) name() (Name, *Error) {
 	if n, err := l.request(); err != errOtherKind {
 		return n, err
@@ -145,7 +146,7 @@ func (l *link) name() (Name, *Error) {
 		return n, err
 	}
 	text := strings.Join(l.elements, "/")
-	if l.scheme != "" { // the URL of a repository, from which it is cloned
+	if l.scheme != "" { // a clone URL
 		path, version, at := strings.Cut(text, "@")
 		text = strings.TrimSuffix(strings.TrimSuffix(path, "/"), ".git")
 		if at {
@@ -155,8 +156,8 @@ func (l *link) name() (Name, *Error) {
 	return l.module(text)
 }
 
-// start returns the element at which the module begins: behind the host of a proxy or of a
-// site with pages about modules.
+// moduleStart returns the index of the element at which the module path starts. It skips the host
+// of a proxy or documentation site.
 func (l *link) moduleStart() int {
 	hasPublicHost := false
 	if len(l.elements) > 2 && l.web() {
@@ -167,17 +168,18 @@ func (l *link) moduleStart() int {
 		return 1
 	case !l.proxy:
 		return 0
-	case len(l.elements) > 3 && l.elements[1] == "-" && l.elements[2] == "m": // our own pages
+	case len(l.elements) > 3 && l.elements[1] == "-" && l.elements[2] == "m": // ringmod's web UI
 		return 3
 	default:
 		return 1
 	}
 }
 
-// errOther says that a link is of another kind.
+// errOtherKind means that the link is not of the kind that a method parses, so the caller should
+// try the next kind.
 var errOtherKind = &Error{}
 
-// request reads the path or URL of a request to a proxy.
+// request parses l as the path or URL of a GOPROXY request.
 func (l *link) request() (Name, *Error) {
 	text := strings.Join(l.elements, "/")
 	if l.scheme != "" && len(l.elements) > 1 && l.elements[1] == "sumdb" {
@@ -192,7 +194,7 @@ func (l *link) request() (Name, *Error) {
 	}
 	from := 0
 	if l.scheme != "" {
-		for from = 1; from < i-1 && !strings.Contains(l.elements[from], "."); from++ { // the proxy's own path
+		for from = 1; from < i-1 && !strings.Contains(l.elements[from], "."); from++ { // skip the proxy's base path
 		}
 	}
 	if from >= i {
@@ -201,8 +203,8 @@ func (l *link) request() (Name, *Error) {
 	return newRequest(strings.Join(l.elements[from:i], "/"), "/"+strings.TrimSuffix(strings.Join(l.elements[i:], "/"), "/"))
 }
 
-// module reads MODULE, MODULE@VERSION, and DIR/... for all modules below a path. A package
-// may stand behind the version, as in links to its documentation.
+// module parses MODULE, MODULE@VERSION or DIR/..., which means all modules below a path. A package
+// path after the version, as in documentation links, is ignored.
 func (l *link) module(text string) (Name, *Error) {
 	text = strings.TrimSuffix(text, "/")
 	path, version, at := strings.Cut(text, "@")
@@ -220,7 +222,7 @@ func (l *link) module(text string) (Name, *Error) {
 	case !at:
 		version = l.version
 	}
-	if dir, rest, ok := strings.Cut(path, "/..."); ok && rest == "" { // packages, as go get takes them
+	if dir, rest, ok := strings.Cut(path, "/..."); ok && rest == "" { // a package pattern, as in go get MODULE/...@VERSION
 		return Name{}, &Error{Reason: "a version requires a single module, not a pattern", Suggestions: suggest(dir, version)}
 	}
 	version = strings.TrimPrefix(version, "refs/")
@@ -237,8 +239,8 @@ func (l *link) module(text string) (Name, *Error) {
 	return n, err
 }
 
-// mend proposes what may have been meant by a path without a host that followed one in the
-// link: that host may be a code host on a port of its own.
+// adjustError adjusts err for a path that lacks a host because the link's host was skipped. That
+// host may be a code host with a port rather than a proxy.
 func (l *link) adjustError(err *Error, path, version string) {
 	host := l.elements[0]
 	switch {
@@ -251,24 +253,24 @@ func (l *link) adjustError(err *Error, path, version string) {
 	}
 }
 
-// views are the words behind the path of a repository in links to one version of it. Those
-// that are true may lead to a branch or commit as well.
+// views are the path elements that follow the repository in links to one of its versions. The value
+// is true if the link may also name a branch or commit.
 var views = map[string]bool{
 	"tree": true, "blob": true, "blame": true, "commit": true, "commits": true, "edit": true, "raw": true,
 	"src": false, "releases": false, "tags": false, "refs": false, "archive": false, "log": false, "zipball": false, "tarball": false,
 }
 
-// kinds may stand between such a word and the name of a version.
+// refQualifiers may appear between a key of views and the version.
 var refQualifiers = []string{"tag", "tags", "refs", "heads", "branch", "commit", "download"}
 
-// overviews are the words in links to the pages of a repository that are about no version.
+// overviews are the path elements of repository pages that do not refer to a version.
 var overviews = []string{
 	"actions", "branches", "compare", "discussions", "graphs", "issues", "merge_requests", "network", "packages", "projects", "pull", "pulls",
 	"pulse", "releases", "security", "settings", "tags", "wiki",
 }
 
-// page reads a link to what a code host shows of a repository.
-// Without a scheme the text must name a version, as it may be the path of a package.
+// page parses l as a link to a repository page on a code host. Without a scheme, it must contain a
+// version, because it could otherwise be a package path.
 func (l *link) page() (Name, *Error) {
 	root, rest, certain := l.repository()
 	if len(rest) == 0 || strings.Contains(root, "@") {
@@ -300,8 +302,8 @@ func (l *link) page() (Name, *Error) {
 	}
 }
 
-// repository parts the elements into the path of a repository and what is behind it. sure is
-// false where that is guessed from what is behind it.
+// repository splits l into the repository path and the remaining elements. certain is false if the
+// split was guessed from those elements.
 func (l *link) repository() (root string, rest []string, certain bool) {
 	from := slices.IndexFunc(l.elements, func(e string) bool { return e == "-" || e == "+" })
 	if from > 1 { // GitLab, Gitiles
@@ -324,7 +326,6 @@ func isVersion(element string) bool {
 	return version != "" && module.CanonicalVersion(version) == version
 }
 
-// unpacked returns the version that an archive is named after.
 func trimArchiveExt(file string) string {
 	for _, ext := range [...]string{".tar.gz", ".tar.bz2", ".zip"} {
 		file = strings.TrimSuffix(file, ext)
@@ -332,21 +333,21 @@ func trimArchiveExt(file string) string {
 	return file
 }
 
-// tagged returns the module of a tag, which begins with the module's folder where it has one
-// (go.dev/ref/mod#vcs-version).
+// fromTag returns the module version for a tag. The tags of a module in a subdirectory are prefixed
+// with dir (see go.dev/ref/mod#vcs-version).
 func fromTag(root, dir, version string) (Name, *Error) {
 	if dir == "" {
 		return newName(root, version)
 	}
 	n, err := newName(root+"/"+dir, version)
-	if err != nil && len(err.Suggestions) > 0 { // it has a go.mod, so that its path ends in the major version
+	if err != nil && len(err.Suggestions) > 0 { // a module in a subdirectory has a go.mod, so its path must end in the major version
 		return parse(err.Suggestions[0])
 	}
 	return n, err
 }
 
-// branched returns the module at a branch or commit. What follows may be part of the
-// branch's name, or the folder of another module.
+// fromBranch returns the module at the branch or commit ref[0]. In a tree view, further elements
+// are an error: they could be part of the branch name or the directory of another module.
 func fromBranch(root string, ref []string, view string) (Name, *Error) {
 	n, err := newName(root, ref[0])
 	dir := strings.TrimSuffix(strings.Join(ref[1:], "/"), "/")

@@ -17,15 +17,15 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// Name is what a text stands for.
+// Name is a parsed module, version, path prefix or GOPROXY request.
 type Name struct {
-	Path    string // of a module, plain form; "" for a request to a checksum database
-	Version string // canonical version, or query; "" = all of the module
-	Below   bool   // all modules of Path and below it; Path may be no module then
-	Target  string // escaped target, where the text is one request; "" = it is none
+	Path    string // unescaped module path; empty for checksum database requests other than lookups
+	Version string // canonical version or query; empty for the whole module
+	Below   bool   // selects all modules at or below Path, which need not be a module path itself
+	Target  string // the escaped target if the input is a GOPROXY request, otherwise empty
 }
 
-// String returns the usual spelling of n. Parse takes it.
+// String returns the normalized form of n, which Parse accepts.
 func (n Name) String() string {
 	switch {
 	case n.Target != "":
@@ -39,8 +39,8 @@ func (n Name) String() string {
 	}
 }
 
-// Escaped returns the path as requests have it, where capitals have an exclamation mark
-// before them.
+// Escaped returns Path as it appears in requests, with each uppercase letter replaced by ! and its
+// lowercase form.
 func (n Name) Escaped() string {
 	var b strings.Builder
 	for _, r := range n.Path {
@@ -53,13 +53,14 @@ func (n Name) Escaped() string {
 	return b.String()
 }
 
-// IsCanonical reports whether n names no query, such as a branch or latest.
+// IsCanonical reports whether n's version is empty or canonical, rather than a query such as a
+// branch or latest.
 func (n Name) IsCanonical() bool {
 	return n.Version == "" || module.CanonicalVersion(n.Version) == n.Version && module.Check(n.Path, n.Version) == nil
 }
 
-// Canonical returns an error unless n is canonical. It is for what is done to one version,
-// whatever a branch may stand for tomorrow.
+// Canonical returns an error unless n is canonical. Use it for operations that must apply to a
+// fixed version, since a query can resolve differently later.
 func (n Name) Canonical() error {
 	if n.IsCanonical() {
 		return nil
@@ -71,11 +72,11 @@ func (n Name) Canonical() error {
 	return e
 }
 
-// Error says why a text names no module, and what may have been meant.
+// Error describes an invalid or ambiguous name.
 type Error struct {
 	Text        string
 	Reason      string
-	Suggestions []string // spellings that Parse takes, the likeliest first
+	Suggestions []string // valid input for Parse, most likely first
 }
 
 func (e *Error) Error() string {
@@ -86,10 +87,10 @@ func (e *Error) Error() string {
 	return text
 }
 
-// maxText is the length of a text that is read, in bytes: more than any URL of a module.
+// maxText is the input limit in bytes. It exceeds the length of any module URL.
 const maxText = 4096
 
-// Parse reads one name. Its errors are *Error.
+// Parse parses one name. Errors are of type *Error.
 func Parse(text string) (Name, error) {
 	n, err := parse(text)
 	if err == nil {
@@ -104,7 +105,7 @@ func Parse(text string) (Name, error) {
 	return Name{}, err
 }
 
-// punctuation is what a sentence or a log leaves at the ends of a name.
+// punctuation is the set of characters that may surround a name copied from a sentence or a log.
 const punctuation = " \t\r\n\"'`<>()[]{},;:.!?"
 
 func parse(text string) (Name, *Error) {
@@ -122,8 +123,8 @@ func parse(text string) (Name, *Error) {
 	return l.name()
 }
 
-// unwrap takes off what stands around a name: spaces, marks that cannot be seen, and pairs
-// of quotes or brackets.
+// unwrap removes surrounding white space, invisible characters, and pairs of quotes or angle
+// brackets.
 func unwrap(text string) string {
 	for {
 		text = strings.Trim(strings.TrimSpace(text), "\u200b\u200e\u200f\ufeff")
@@ -140,7 +141,7 @@ func unwrap(text string) string {
 	}
 }
 
-// named returns the module of that path, or that version of it.
+// newName unescapes and validates a module path and an optional version.
 func newName(path, version string) (Name, *Error) {
 	path, err := normalizePath(path)
 	if err != nil {
@@ -170,8 +171,8 @@ func newName(path, version string) (Name, *Error) {
 	return Name{Path: path, Version: version}, nil
 }
 
-// below returns all modules of that path and below it. Below a host there are modules,
-// though it is none itself.
+// newPrefix returns the Name for all modules at or below dir. dir need not be a module path; it may
+// be just a host.
 func newPrefix(dir string) (Name, *Error) {
 	dir, err := normalizePath(dir)
 	if err != nil {
@@ -183,8 +184,7 @@ func newPrefix(dir string) (Name, *Error) {
 	return Name{Path: dir, Below: true}, nil
 }
 
-// plain returns a path as it is written in source code: its host in small letters, and
-// capitals for the exclamation marks of requests.
+// normalizePath lowercases the host of path and decodes its ! escapes.
 func normalizePath(path string) (string, *Error) {
 	if slices.Contains(strings.Split(path, "/"), "") {
 		return "", &Error{Reason: "an element of the path is empty"}
@@ -201,7 +201,7 @@ func normalizePath(path string) (string, *Error) {
 	return unescaped, nil
 }
 
-// reason returns what is wrong with a path or version, without repeating it.
+// rootCause returns the message of the innermost error, which does not repeat the path or version.
 func rootCause(err error) string {
 	for inner := err; inner != nil; inner = errors.Unwrap(inner) {
 		err = inner
@@ -209,8 +209,8 @@ func rootCause(err error) string {
 	return err.Error()
 }
 
-// request returns the file of a module that a request is about. module may be written in
-// plain or in escaped form, and so may the file.
+// newRequest returns the Name of a request for a module's file. Both path and file may be escaped
+// or unescaped.
 func newRequest(path, file string) (Name, *Error) {
 	if file == "/@v" {
 		return Name{}, &Error{Reason: "no version after @v"}

@@ -8,7 +8,6 @@ import (
 	"github.com/ringmod/ringmod/internal/modules/modname"
 )
 
-// What has one meaning is taken.
 func TestParseNormalizesUnambiguousInput(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct{ text, want string }{
@@ -27,14 +26,14 @@ func TestParseNormalizesUnambiguousInput(t *testing.T) {
 		{"github.com/acme/lib@release-1.2", "github.com/acme/lib@release-1.2"},
 		{"github.com/acme/lib@v1.2", "github.com/acme/lib@v1.2"},
 
-		// all below
+		// path prefixes
 		{"github.com/acme/...", "github.com/acme/..."},
 		{"GitHub.com/!acme/...", "github.com/Acme/..."},
 		{"https://github.com/acme/...", "github.com/acme/..."},
 		{"example.com/...", "example.com/..."},
 		{"localhost/...", "localhost/..."},
 
-		// what copying leaves around a name
+		// copy-and-paste artifacts
 		{" github.com/acme/lib \n", "github.com/acme/lib"},
 		{`"github.com/acme/lib"`, "github.com/acme/lib"},
 		{"'github.com/acme/lib@v1.2.3'", "github.com/acme/lib@v1.2.3"},
@@ -49,7 +48,7 @@ func TestParseNormalizesUnambiguousInput(t *testing.T) {
 		{"github.com%2Facme%2Flib", "github.com/acme/lib"},
 		{`github.com\acme\lib`, "github.com/acme/lib"},
 
-		// repositories in a browser
+		// repository web pages
 		{"https://github.com/acme/lib", "github.com/acme/lib"},
 		{"https://github.com/acme/lib@v1.2.3", "github.com/acme/lib@v1.2.3"},
 		{"https://github.com/acme/lib/v2", "github.com/acme/lib/v2"},
@@ -90,7 +89,7 @@ func TestParseNormalizesUnambiguousInput(t *testing.T) {
 		{"https://git.sr.ht/~acme/lib/refs/v1.2.3", "git.sr.ht/~acme/lib@v1.2.3"},
 		{"https://go.googlesource.com/mod/+/refs/tags/v0.30.0", "go.googlesource.com/mod@v0.30.0"},
 
-		// repositories to clone
+		// clone URLs
 		{"git@github.com:acme/lib.git", "github.com/acme/lib"},
 		{"git@github.com:acme/lib.git@v1.2.3", "github.com/acme/lib@v1.2.3"},
 		{"git@github.com/acme/lib", "github.com/acme/lib"},
@@ -102,10 +101,10 @@ func TestParseNormalizesUnambiguousInput(t *testing.T) {
 		{"git+ssh://git@github.com/acme/lib.git", "github.com/acme/lib"},
 		{"https://github.com/acme/lib.git", "github.com/acme/lib"},
 		{"https://user:secret@git.example.com/team/lib.git", "git.example.com/team/lib"},
-		{"git.example.com/team/lib.git", "git.example.com/team/lib.git"}, // as a module may be named
+		{"git.example.com/team/lib.git", "git.example.com/team/lib.git"}, // a module path may end in .git
 		{"git.example.com/team/lib.git/sub@v1.0.0", "git.example.com/team/lib.git/sub@v1.0.0"},
 
-		// pages about modules
+		// documentation and proxy pages
 		{"https://pkg.go.dev/github.com/acme/lib", "github.com/acme/lib"},
 		{"https://modules.corp.example/github.com/acme/lib", "github.com/acme/lib"},
 		{"https://modules.corp.example/golang.org/x/mod@v0.30.0", "golang.org/x/mod@v0.30.0"},
@@ -146,7 +145,6 @@ func TestParseNormalizesUnambiguousInput(t *testing.T) {
 	}
 }
 
-// What may mean several things, or nothing, is refused with the right spelling.
 func TestParseRejectsAmbiguousOrInvalidInputWithSuggestions(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
@@ -194,7 +192,7 @@ func TestParseRejectsAmbiguousOrInvalidInputWithSuggestions(t *testing.T) {
 		{"github.com/acme/lib/...@v1.2.3", "github.com/acme/lib@v1.2.3", "single module"},
 		{"v1.2.3", "", "without a module"},
 
-		// what a variable without a value leaves
+		// empty parts, as left by unset shell variables
 		{"", "", "is empty"},
 		{" ", "", "is empty"},
 		{"github.com/acme/lib@", "", "omit the @"},

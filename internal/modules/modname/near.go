@@ -10,21 +10,22 @@ import (
 	"golang.org/x/mod/semver"
 )
 
-// likeness is how a name may have come to stand for another one, the likeliest first.
+// similarity is the way in which two names resemble each other. Lower values are better
+// suggestions.
 type similarity uint8
 
 const (
 	otherVersion similarity = iota // of the same module
 	otherCase
-	sameRepository // another major version, with or without .git, or with the host of a proxy
-	ancestor       // the module of a package
-	descendant     // a module in a folder
+	sameRepository // differs only in major version, a .git suffix or a leading proxy host
+	ancestor       // a module that may contain the requested package
+	descendant     // a module in a subdirectory
 	typo
 	unrelated
 )
 
-// Nearest returns those of held that may have been meant by n, the likeliest first, at most
-// most. Where n is DIR/..., they are such as well.
+// Nearest returns up to limit names from known that are similar to n, most likely first. If n is a
+// DIR/... prefix, so are the results, except for modules that contain DIR.
 func Nearest(n Name, known iter.Seq[Name], limit int) []Name {
 	folded := strings.ToLower(n.Path)
 	q := nameQuery{n, folded, repositoryOf(folded), 1 + strings.Count(n.Path, "/")}
@@ -50,7 +51,7 @@ type candidate struct {
 	Name
 
 	similarity similarity
-	common     int // elements of paths, or bytes of versions, that both begin with
+	common     int // length of the common prefix, in path elements or version bytes
 }
 
 func (c candidate) compare(o candidate) int {
@@ -58,7 +59,7 @@ func (c candidate) compare(o candidate) int {
 		cmp.Compare(len(c.Path), len(o.Path)), cmp.Compare(c.Path, o.Path))
 }
 
-// asked is a name prepared for many comparisons.
+// nameQuery is a name with precomputed forms for repeated comparisons.
 type nameQuery struct {
 	Name
 
@@ -66,7 +67,7 @@ type nameQuery struct {
 	elements           int
 }
 
-// repositoryOf returns a path without major version and .git.
+// repositoryOf returns path without its major version and .git suffixes.
 func repositoryOf(path string) string {
 	if prefix, _, ok := module.SplitPathVersion(path); ok {
 		path = prefix
@@ -83,20 +84,20 @@ func (q *nameQuery) compare(h Name) candidate {
 		h.Path = firstElements(h.Path, q.elements)
 	}
 	sim := q.classify(h.Path)
-	h.Below = q.Below && sim != ancestor // a module is not below what is below it
+	h.Below = q.Below && sim != ancestor // an ancestor is suggested as a single module
 	return candidate{h, sim, commonElements(h.Path, q.Path)}
 }
 
 func (q *nameQuery) classify(path string) similarity {
 	if path == q.Path {
-		return unrelated // it is the same
+		return unrelated // never suggest the name itself
 	}
 	folded := strings.ToLower(path)
 	repository := repositoryOf(folded)
 	switch {
 	case folded == q.folded:
 		return otherCase
-	case repository == q.repository, strings.HasSuffix(q.folded, "/"+folded): // behind a proxy's host
+	case repository == q.repository, strings.HasSuffix(q.folded, "/"+folded): // the query starts with a proxy's host
 		return sameRepository
 	case strings.HasPrefix(q.folded, repository+"/"):
 		return ancestor
@@ -109,13 +110,13 @@ func (q *nameQuery) classify(path string) similarity {
 	}
 }
 
-// first returns that many elements of a path, or all.
+// firstElements returns at most the given number of leading elements of path.
 func firstElements(path string, elements int) string {
 	all := strings.SplitN(path, "/", elements+1)
 	return strings.Join(all[:min(len(all), elements)], "/")
 }
 
-// together returns how many elements two paths begin with together.
+// commonElements returns the number of leading elements that two paths share.
 func commonElements(a, b string) (n int) {
 	as, bs := strings.Split(a, "/"), strings.Split(b, "/")
 	for n < min(len(as), len(bs)) && as[n] == bs[n] {
@@ -124,7 +125,6 @@ func commonElements(a, b string) (n int) {
 	return n
 }
 
-// common returns how many bytes two strings begin with together.
 func commonPrefixLen(a, b string) (n int) {
 	for n < min(len(a), len(b)) && a[n] == b[n] {
 		n++
@@ -132,8 +132,8 @@ func commonPrefixLen(a, b string) (n int) {
 	return n
 }
 
-// isTypo reports whether two paths differ by one letter that is missing, added or another
-// one, or by two that have changed places.
+// isTypo reports whether a and b differ by at most one insertion, deletion, substitution or
+// adjacent transposition.
 func isTypo(a, b string) bool {
 	if len(a) > len(b) {
 		a, b = b, a

@@ -36,7 +36,7 @@ func TestNearestReturnsSimilarNamesMostLikelyFirst(t *testing.T) {
 		{"example.com/xy", ""},
 		{"github.com/acme/lib@v1.2.4", "github.com/acme/lib@v1.2.10 github.com/acme/lib@v1.2.3 github.com/acme/lib@v1.10.0"},
 
-		// all below a path
+		// path prefixes
 		{"github.com/azure/...", "github.com/Azure/..."},
 		{"github.com/acne/...", "github.com/acme/..."},
 		{"github.com/acme/other/pkg/...", "github.com/acme/other"},

@@ -11,16 +11,16 @@ import (
 )
 
 var (
-	// numbered is what looks like a version, whether it is one or not.
+	// versionLike matches text that resembles a version, even if it is invalid.
 	versionLike = regexp.MustCompile(`^[vV]?[0-9]+(\.[0-9]+)+([-+.][0-9A-Za-z.+-]*)?$`)
-	// glued is a path with a version behind another sign than @.
+	// misjoinedVersion matches a path and a version that are joined by a character other than @.
 	misjoinedVersion = regexp.MustCompile(`^(.*[^:=#/])[:=#/]+([vV]?[0-9]+(?:\.[0-9]+)+[0-9A-Za-z.+-]*)$`)
 )
 
-// relative are the queries that go commands answer out of a go.mod, and never send.
+// relativeQueries are resolved by the go command from a go.mod and never sent to a proxy.
 var relativeQueries = map[string]bool{"upgrade": true, "patch": true}
 
-// checkVersion returns an error for what is neither a version of path nor a query.
+// checkVersion returns an error unless version is a valid version of path or a query.
 func checkVersion(path, version string) *Error {
 	withV := "v" + strings.TrimLeft(version, "vV")
 	trimmed := strings.Trim(version, punctuation+"=~^")
@@ -44,7 +44,7 @@ func checkVersion(path, version string) *Error {
 	return nil
 }
 
-// fits reports whether version is a canonical one of path.
+// fits reports whether version is canonical and valid for path.
 func fits(path, version string) bool {
 	if module.CanonicalVersion(version) != version || module.Check(path, version) != nil {
 		return false
@@ -53,8 +53,8 @@ func fits(path, version string) bool {
 	return !strings.HasSuffix(version, "+incompatible") || major == "" && semver.Compare(version, "v2") >= 0
 }
 
-// slashed returns what to do about a version with a slash: the tag of a module in a folder has
-// that folder before its version, and requests cannot name a branch like that.
+// slashError returns the error for a version that contains a slash. It is either the tag of a
+// module in a subdirectory, or a branch that the proxy protocol cannot name.
 func slashError(path, tag string) *Error {
 	i := strings.LastIndexByte(tag, '/')
 	dir, version := tag[:i], tag[i+1:]
@@ -68,7 +68,7 @@ func slashError(path, tag string) *Error {
 	}
 }
 
-// misfit says why a canonical version is none of path.
+// majorMismatch explains why a canonical version does not match the major version of path.
 func majorMismatch(path, version string) string {
 	if _, major, _ := module.SplitPathVersion(path); major != "" {
 		return "versions of this path must be " + strings.Trim(major, "/.") + ".x.y"
@@ -76,7 +76,8 @@ func majorMismatch(path, version string) string {
 	return fmt.Sprintf("%s should be v0 or v1: from v2 on, the module path must end in the major version", version)
 }
 
-// majors returns the modules of which version may be one, where path is none of them.
+// suggestMajors returns the module@version forms that would be valid for a version that does not
+// match path.
 func suggestMajors(path, version string) []string {
 	prefix, _, _ := module.SplitPathVersion(path)
 	major, release := semver.Major(version), strings.TrimSuffix(version, "+incompatible")
@@ -95,7 +96,8 @@ func suggestMajors(path, version string) []string {
 	return all
 }
 
-// spellings returns how a version of path is written.
+// suggest returns the normalized form of path@version or, if that is invalid, the suggestions for
+// it.
 func suggest(path, version string) []string {
 	n, err := newName(path, version)
 	if err != nil {
@@ -104,7 +106,7 @@ func suggest(path, version string) []string {
 	return []string{n.String()}
 }
 
-// mendPath returns what may have been meant by a path that no module can have.
+// suggestPath returns likely corrections for an invalid module path.
 func suggestPath(path, version string) []string {
 	if m := misjoinedVersion.FindStringSubmatch(path); m != nil && version == "" {
 		path, version = m[1], m[2]

@@ -7,18 +7,18 @@ import (
 	"strings"
 )
 
-// around are the words before a name in commands, in a go.mod, and in what the go command
-// prints.
+// leadingWords may precede a name in a command, a go.mod file or the go command's output.
 var leadingWords = map[string]bool{
 	"$": true, "go": true, "get": true, "install": true, "run": true, "mod": true, "download": true, "list": true,
 	"git": true, "clone": true, "require": true, "module": true, "import": true, "go:": true, "downloading": true, "-": true, "*": true, "GET": true,
 }
 
-// besides are flags, and variables that are set for a command.
+// flagOrVariable matches a command-line flag or an environment variable assignment.
 var flagOrVariable = regexp.MustCompile(`^(-|[A-Z_]+=)`)
 
-// ParseAll reads the arguments of a command: names, also as "MODULE VERSION", and commands or
-// lines of a go.mod or go.sum that hold some. An argument without a name is an error.
+// ParseAll parses command-line arguments. Besides names, it accepts "MODULE VERSION" pairs, pasted
+// commands, and lines from go.mod or go.sum. A blank argument is an error, as is input without any
+// name.
 func ParseAll(args []string) ([]Name, error) {
 	var texts []string
 	for _, arg := range args {
@@ -35,7 +35,7 @@ func ParseAll(args []string) ([]Name, error) {
 	for i, text := range texts {
 		var err error
 		names[i], err = Parse(text)
-		if nameErr, ok := errors.AsType[*Error](err); ok && len(nameErr.Suggestions) == 0 { // the words around it may be the trouble
+		if nameErr, ok := errors.AsType[*Error](err); ok && len(nameErr.Suggestions) == 0 { // quote the whole argument, since other words in it may be the cause
 			nameErr.Text = argContaining(args, text)
 		}
 		if err != nil {
@@ -45,7 +45,7 @@ func ParseAll(args []string) ([]Name, error) {
 	return names, nil
 }
 
-// whole returns the argument that a text comes from.
+// argContaining returns the first argument that contains text, or text if there is none.
 func argContaining(args []string, text string) string {
 	if i := slices.IndexFunc(args, func(arg string) bool { return strings.Contains(arg, text) }); i >= 0 {
 		return args[i]
@@ -53,7 +53,7 @@ func argContaining(args []string, text string) string {
 	return text
 }
 
-// worded returns the words of a line that are names or versions.
+// trimWords removes leading command words and flags, and a trailing comment or go.sum hash.
 func trimWords(words []string) []string {
 	for len(words) > 0 && (leadingWords[words[0]] || len(words) > 1 && flagOrVariable.MatchString(words[0])) {
 		words = words[1:]
@@ -66,7 +66,7 @@ func trimWords(words []string) []string {
 	return words
 }
 
-// join appends words to texts, a version to the module before it.
+// appendWords appends words to texts, attaching each version to the module before it.
 func appendWords(texts, words []string) []string {
 	for _, word := range words {
 		last := len(texts) - 1

@@ -11,8 +11,8 @@ import (
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 )
 
-// Body is an object that streams from a peer. It has all abilities of the body
-// that it counts for the peer; see there for Resume and Prefix.
+// Body wraps a wire.Body and records the outcome of the call in the peer's breaker and metrics. See
+// wire.Body for Resume and Prefix.
 type Body struct {
 	*wire.Body
 
@@ -31,20 +31,20 @@ func (b *Body) Read(p []byte) (int, error) {
 // WriteTo implements io.WriterTo.
 func (b *Body) WriteTo(w io.Writer) (int64, error) {
 	n, err := b.Body.WriteTo(w)
-	b.call.end(resultOf(err), err) // what is w's own error counts like a caller that has left
+	b.call.end(resultOf(err), err) // an error from w counts as a cancellation
 	return n, err
 }
 
-// Close ends the stream if it has not ended.
+// Close cancels the stream if it is still open.
 func (b *Body) Close() error {
 	b.call.end(resultOK, nil)
 	return b.Body.Close()
 }
 
-// call is a Get that runs.
+// call tracks one Get in flight.
 type call struct {
 	peer  *peer
-	epoch uint64 // of the breaker when it began
+	epoch uint64 // the breaker's epoch when the call began
 	ended atomic.Bool
 }
 
@@ -54,7 +54,7 @@ func (p *peer) begin() *call {
 	return &call{peer: p, epoch: p.breaker.currentEpoch()}
 }
 
-// end counts the outcome of a call, once.
+// end records the outcome of the call. Later calls to end have no effect.
 func (c *call) end(result string, err error) {
 	if c.ended.Swap(true) {
 		return
@@ -76,7 +76,7 @@ func (c *call) end(result string, err error) {
 	}
 }
 
-// Results of calls, beside the reasons of package cache.
+// Call results, in addition to the names of the cache.Reason values.
 const (
 	resultOK       = "ok"
 	resultBusy     = "overloaded"
@@ -85,7 +85,7 @@ const (
 	resultCanceled = "canceled"
 )
 
-// resultOf names the outcome of a call; nil and io.EOF are good.
+// resultOf classifies the outcome of a call. nil and io.EOF are successes.
 func resultOf(err error) string {
 	if err == nil || errors.Is(err, io.EOF) {
 		return resultOK
@@ -95,7 +95,7 @@ func resultOf(err error) string {
 	}
 	e, isPeerErr := errors.AsType[*wire.PeerError](err)
 	if !isPeerErr {
-		return resultCanceled // by the caller's context, Close, or what it writes to
+		return resultCanceled // the caller's context ended, the body was closed, or the destination writer failed
 	}
 	switch e.Code {
 	case codes.ResourceExhausted:

@@ -8,11 +8,11 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 )
 
-// When a breaker opens, and when the peer is asked how it is.
+// Thresholds for opening a breaker, and the backoff between health checks while it is open.
 const (
-	maxConsecutive = 5  // failures in a row
-	window         = 20 // outcomes that are looked at
-	windowLimit    = 10 // failures among them
+	maxConsecutive = 5  // consecutive failures
+	window         = 20 // number of recent outcomes considered
+	windowLimit    = 10 // failures and flaws within the window
 
 	minProbeDelay = time.Second
 	maxProbeDelay = 10 * time.Second
@@ -21,23 +21,23 @@ const (
 type state uint8
 
 const (
-	closed   state = iota // all is well, or nothing is known
-	halfOpen              // it has answered a probe, and no call yet
-	open                  // it does not answer
+	closed   state = iota // the peer is healthy or has not been used
+	halfOpen              // a health check succeeded, but no call has yet
+	open                  // the peer is failing
 )
 
-// breaker judges a peer by the outcomes of calls. The zero breaker is closed.
+// breaker is the circuit breaker of one peer. The zero value is closed.
 type breaker struct {
 	mu          sync.Mutex
 	state       state
-	epoch       uint64 // counts changes; what began in another one has no say
-	consecutive int    // failures since the last success
-	history     uint32 // the last outcomes, the newest in bit 0; 1 = failure or flaw
-	recorded    int    // how many of bad are outcomes
-	attempts    int    // calls of wait since the last success
+	epoch       uint64 // incremented by reset; outcomes of calls from earlier epochs are ignored
+	consecutive int    // failures since the last success, excluding flaws
+	history     uint32 // recent outcomes, newest in bit 0; 1 is a failure or flaw
+	recorded    int    // number of valid bits in history
+	attempts    int    // calls to nextDelay since the last success
 }
 
-// now returns the epoch for a call that begins.
+// currentEpoch returns the epoch that a new call passes to success or failure.
 func (b *breaker) currentEpoch() uint64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -52,7 +52,7 @@ func (b *breaker) currentState() state {
 	return b.state
 }
 
-// success notes a good outcome and reports whether it closed an open breaker.
+// success records a successful call and reports whether it closed an open breaker.
 func (b *breaker) success(epoch uint64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -69,7 +69,8 @@ func (b *breaker) success(epoch uint64) bool {
 	return was == open
 }
 
-// failure notes a bad outcome and reports whether it opened the breaker.
+// failure records a failed call and reports whether it opened the breaker. A flaw, such as a
+// corrupt copy, counts only toward windowLimit.
 func (b *breaker) failure(epoch uint64, flaw bool) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -87,7 +88,7 @@ func (b *breaker) failure(epoch uint64, flaw bool) bool {
 	return b.state == open
 }
 
-// trip opens the breaker whatever the outcomes, and reports whether it was not.
+// trip opens the breaker unconditionally. It reports false if it was already open.
 func (b *breaker) trip() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -98,7 +99,7 @@ func (b *breaker) trip() bool {
 	return true
 }
 
-// answered puts an open breaker on trial, and reports whether it was open.
+// probeSucceeded makes an open breaker half-open and reports whether it was open.
 func (b *breaker) probeSucceeded() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -109,8 +110,7 @@ func (b *breaker) probeSucceeded() bool {
 	return true
 }
 
-// wait returns how long to wait before the peer is asked again, longer each time
-// until a call succeeds.
+// nextDelay returns the delay before the next health check. The delay grows until a call succeeds.
 func (b *breaker) nextDelay() time.Duration {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -118,14 +118,14 @@ func (b *breaker) nextDelay() time.Duration {
 	return work.Backoff{Min: minProbeDelay, Max: maxProbeDelay}.Delay(b.attempts - 1)
 }
 
-// begin starts anew in another state. b.mu is held.
+// reset enters state s with a new epoch and an empty history. b.mu must be held.
 func (b *breaker) reset(s state) {
 	b.state = s
 	b.epoch++
 	b.consecutive, b.history, b.recorded = 0, 0, 0
 }
 
-// note adds an outcome. b.mu is held.
+// record appends an outcome to the history. b.mu must be held.
 func (b *breaker) record(bad uint32) {
 	b.history = (b.history<<1 | bad) & (1<<window - 1)
 	b.recorded = min(b.recorded+1, window)

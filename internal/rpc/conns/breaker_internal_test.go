@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// Outcomes in a row: '.' success, 'x' failure, '~' flaw, 'p' a probe is answered.
-// The state is the one after the last of them.
+// Each case lists outcomes in order: '.' is a success, 'x' a failure, '~' a flaw and 'p' a
+// successful probe. want is the final state.
 func TestBreakerStateFollowsOutcomes(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
@@ -53,7 +53,6 @@ func TestBreakerStateFollowsOutcomes(t *testing.T) {
 	}
 }
 
-// Calls that began before the breaker changed do not change it again.
 func TestBreakerIgnoresCallsFromEarlierEpochs(t *testing.T) {
 	t.Parallel()
 	var b breaker

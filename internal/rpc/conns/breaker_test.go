@@ -16,14 +16,13 @@ import (
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 )
 
-// Any trouble with the peer, in the header or in mid-body, opens the breaker.
 func TestBreakerOpensOnPeerFailuresButNotOnOverloadOrCacheErrors(t *testing.T) {
 	t.Parallel()
 	gone := status.Error(codes.Unavailable, "gone")
 	tests := []struct {
 		name string
 		get  getFunc
-		want int // calls before it opens, 0 = never
+		want int // calls until the breaker opens; 0 if it never does
 	}{
 		{"unavailable", play(gone), 5},
 		{"internal without detail", play(status.Error(codes.Internal, "?")), 5},
@@ -65,7 +64,7 @@ func TestBreakerOpensOnPeerFailuresButNotOnOverloadOrCacheErrors(t *testing.T) {
 	}
 }
 
-// Half of the calls fail, never five in a row.
+// Every second call fails, so the limit on consecutive failures is never reached.
 func TestBreakerOpensWhenHalfOfTheCallsFail(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -86,7 +85,7 @@ func TestBreakerOpensWhenHalfOfTheCallsFail(t *testing.T) {
 	})
 }
 
-// breakIt opens the breaker of n1.
+// openBreaker fails calls to n1 until its breaker opens.
 func openBreaker(t *testing.T, s *conns.Set, n *node) {
 	t.Helper()
 	n.setHandler(play(status.Error(codes.Unavailable, "")))
@@ -121,7 +120,7 @@ func TestBreakerRecoversThroughHalfOpenWithBackoff(t *testing.T) {
 		if _, err := fetch(t.Context(), t, s, "n1"); err != nil {
 			t.Fatal(err)
 		}
-		openBreaker(t, s, n) // takes five again, and the first pause
+		openBreaker(t, s, n) // the success above has reset the backoff
 		time.Sleep(1100 * time.Millisecond)
 		if !s.Usable("n1") {
 			t.Error("not usable after the first pause")
@@ -149,7 +148,7 @@ func TestBreakerStaysOpenWhileHealthChecksFail(t *testing.T) {
 	})
 }
 
-// A call that works closes an open breaker, too: a caller without another peer tries it.
+// Callers with no other choice use a peer even if its breaker is open.
 func TestSuccessfulCallClosesAnOpenBreaker(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -162,7 +161,6 @@ func TestSuccessfulCallClosesAnOpenBreaker(t *testing.T) {
 	})
 }
 
-// Overload neither opens a breaker nor speaks for the peer.
 func TestOverloadCountsAsNeitherFailureNorSuccess(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -188,7 +186,6 @@ func TestOverloadCountsAsNeitherFailureNorSuccess(t *testing.T) {
 	})
 }
 
-// A body that breaks counts, however it is read.
 func TestBodyErrorCountsAsAFailureWithReadAndWriteTo(t *testing.T) {
 	t.Parallel()
 	reads := map[string]func(io.Reader) error{
@@ -218,7 +215,6 @@ func TestBodyErrorCountsAsAFailureWithReadAndWriteTo(t *testing.T) {
 	}
 }
 
-// A reader that cannot write on says nothing of the peer.
 func TestWriterErrorDoesNotCloseTheBreaker(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -241,7 +237,6 @@ func TestWriterErrorDoesNotCloseTheBreaker(t *testing.T) {
 	})
 }
 
-// A peer without a health service is well when it answers at all.
 func TestPeerWithoutAHealthServicePassesHealthChecks(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -256,7 +251,6 @@ func TestPeerWithoutAHealthServicePassesHealthChecks(t *testing.T) {
 	})
 }
 
-// A peer that could not be reached for a while is usable soon after it can be.
 func TestPeerIsUsableSoonAfterAnOutageOfAnyLength(t *testing.T) {
 	t.Parallel()
 	for _, outage := range []time.Duration{5 * time.Second, 61 * time.Second, 10 * time.Minute} {

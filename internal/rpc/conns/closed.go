@@ -12,19 +12,19 @@ import (
 	"google.golang.org/grpc/connectivity"
 )
 
-// closedAfter is how long no connection comes about before a port counts as closed: by then a
-// member that has died is known to be down.
+// closedAfter is how long dials must fail before a port is reported as closed. By then, a member
+// that has crashed is already marked as down.
 const closedAfter = 20 * time.Second
 
-// Closed is a member that is up, and to which no connection comes about.
+// Closed describes a member that is up but whose gRPC port is unreachable.
 type Closed struct {
 	ID, Addr string
-	Since    time.Time // when one did last, or was tried first
-	Err      error     // nil: nothing came back
+	Since    time.Time // time of the last successful dial, or else of the first attempt
+	Err      error     // last dial error; nil if the dial timed out
 }
 
-// Closed returns the members that cannot be connected to though they are up, sorted by id. Only
-// those are known that were to be asked for something.
+// Closed returns the members that are up but cannot be dialed, sorted by ID. It covers only members
+// that this process has tried to call.
 func (s *Set) Closed() []Closed {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -38,11 +38,11 @@ func (s *Set) Closed() []Closed {
 	return all
 }
 
-// door is what is known of the address of a peer.
+// addressState records the results of dialing a peer.
 type addressState struct {
 	mu           sync.Mutex
-	lastOK       time.Time // when there was a connection last, or was tried first
-	failingSince time.Time // since when there is none; zero: the last try went well
+	lastOK       time.Time // last successful dial, or else the first attempt
+	failingSince time.Time // zero if the last dial succeeded
 	err          error
 }
 
@@ -52,7 +52,7 @@ func (d *addressState) status() (since time.Time, err error, closed bool) {
 	return d.lastOK, d.err, !d.failingSince.IsZero() && time.Since(d.failingSince) >= closedAfter
 }
 
-// connect opens a connection, and remembers how that went.
+// connect dials the peer and records the result in p.address.
 func (p *peer) connect(ctx context.Context) (net.Conn, error) {
 	began := time.Now()
 	conn, err := p.set.cfg.Dial(ctx, p.instance.addr)
@@ -79,7 +79,7 @@ func (p *peer) connect(ctx context.Context) (net.Conn, error) {
 	return conn, err
 }
 
-// knock tries again where the last try failed, though nothing is asked of the peer.
+// redial reconnects if the last dial failed, so that a reopened port is noticed even without calls.
 func (p *peer) redial() {
 	p.address.mu.Lock()
 	failing := !p.address.failingSince.IsZero()

@@ -25,7 +25,7 @@ func TestClosedReportsAnUnreachablePortOnlyWhileTheMemberIsUp(t *testing.T) {
 		lost := time.Now()
 		w.refuse(true)
 		n.hangUp()
-		synctest.Wait() // until the end of the connection is noticed, and another one is needed
+		synctest.Wait() // let the client notice the disconnect, so that the next call dials
 		call()
 		time.Sleep(10 * time.Second)
 		if got := s.Closed(); len(got) > 0 {
@@ -49,7 +49,6 @@ func TestClosedReportsAnUnreachablePortOnlyWhileTheMemberIsUp(t *testing.T) {
 	})
 }
 
-// TestSilenceIsNoError has nothing come back from a port.
 func TestClosedReportsADialTimeoutWithoutAnError(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

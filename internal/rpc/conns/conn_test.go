@@ -26,8 +26,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// The second connection is made behind a busy first one, and takes what comes
-// then. Calls of other services count.
+// The second connection is dialed once the first is busy. Calls made through Conn count as load.
 func TestCallsUseTheLeastBusyConnection(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -60,8 +59,6 @@ func TestCallsUseTheLeastBusyConnection(t *testing.T) {
 	})
 }
 
-// What may be read slowly has connections of its own, so that no other stream gets
-// their windows.
 func TestNarrowRequestsUseSeparateConnections(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -82,15 +79,14 @@ func TestNarrowRequestsUseSeparateConnections(t *testing.T) {
 	})
 }
 
-// Between regions a node may send what a window of 16 MiB holds before anybody
-// reads it, inside one it may not, and never more than 1 MiB where that may be read
-// slowly.
+// The window is 16 MiB between regions and smaller within a region. Narrow reduces it to 1 MiB, but
+// only within a region.
 func TestFlowControlWindowDependsOnRegionAndNarrow(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		region           string
 		narrow           bool
-		minSent, maxSent int64 // bytes that a node sends unread
+		minSent, maxSent int64 // bounds on the bytes sent while the client does not read
 	}{
 		{"eu", false, 0, 12<<20 - 1},
 		{"us", false, 12 << 20, 13 << 20},
@@ -158,7 +154,6 @@ func TestCredentialsAreRequestedForEachMemberAndRole(t *testing.T) {
 	})
 }
 
-// What a peer has to fetch first, and connecting, say nothing of how fast it is.
 func TestLatencyExcludesFillsFailuresAndConnecting(t *testing.T) {
 	t.Parallel()
 	from := func(source ringmodv1.Source) getFunc {
@@ -229,7 +224,7 @@ func TestMetricsReportResultsAndBreakerState(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer obj.Body.Close()
-		got := slices.DeleteFunc(gather(t, reg), func(line string) bool { // there from the start
+		got := slices.DeleteFunc(gather(t, reg), func(line string) bool { // ignore counters that were only initialized
 			return strings.HasPrefix(line, "ringmod_peer_requests_total") && strings.HasSuffix(line, " 0")
 		})
 		want := []string{
@@ -238,7 +233,7 @@ func TestMetricsReportResultsAndBreakerState(t *testing.T) {
 			"ringmod_peer_requests_total failed 5", "ringmod_peer_requests_total flawed 1", "ringmod_peer_requests_total not_cached 1",
 			"ringmod_peer_requests_total ok 1", "ringmod_peer_requests_total overloaded 1",
 		}
-		for i := range got { // virtual time stands still: any latency is tiny
+		for i := range got { // the fake clock does not advance, so latency is the 1 ns minimum
 			if rest, ok := strings.CutPrefix(got[i], "ringmod_peer_p95_seconds n1 "); ok && strings.HasSuffix(rest, "e-09") {
 				got[i] = "ringmod_peer_p95_seconds n1 0"
 			}
@@ -249,7 +244,7 @@ func TestMetricsReportResultsAndBreakerState(t *testing.T) {
 	})
 }
 
-// gather returns name, label and value of each metric.
+// gather returns one line per metric with its name, first label value and value.
 func gather(t *testing.T, reg prometheus.Gatherer) []string {
 	t.Helper()
 	families, err := reg.Gather()
@@ -266,7 +261,7 @@ func gather(t *testing.T, reg prometheus.Gatherer) []string {
 	return lines
 }
 
-// Callers come and leave while members come, move, fail and go.
+// Calls start and are abandoned while members join, restart, fail and leave.
 func TestMemberChurnLeaksNoCallsOrConnections(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

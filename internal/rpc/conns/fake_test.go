@@ -23,12 +23,12 @@ type getStream = grpc.ServerStreamingServer[ringmodv1.GetResponse]
 
 type getFunc func(*ringmodv1.GetRequest, getStream) error
 
-// view is what a test says of the cluster.
+// view is a conns.View that the test controls.
 type view struct {
 	mu      sync.Mutex
 	members map[string]ring.Member
 	down    map[string]bool
-	cached  *ring.View // of members, made when it is asked for
+	cached  *ring.View // built lazily from members
 }
 
 func newView(ms ...ring.Member) *view {
@@ -126,7 +126,7 @@ func request(t testing.TB) cache.Request {
 	return cache.Request{Target: parsed, Mode: cache.OnlyIfCached}
 }
 
-// fetch reads an object whole.
+// fetch requests an object from id and reads its whole body.
 func fetch(ctx context.Context, t testing.TB, s *conns.Set, id string) ([]byte, error) {
 	t.Helper()
 	obj, err := s.Get(ctx, id, request(t), wire.Options{})
@@ -139,7 +139,7 @@ func fetch(ctx context.Context, t testing.TB, s *conns.Set, id string) ([]byte, 
 	return b.Bytes(), err
 }
 
-// Parts of streams.
+// Constructors for stream messages.
 
 var data = bytes.Repeat([]byte("0123456789abcdef"), 1<<10)
 
@@ -162,7 +162,7 @@ func trailer() *ringmodv1.GetResponse {
 	return &ringmodv1.GetResponse{Part: &ringmodv1.GetResponse_Trailer{Trailer: &ringmodv1.Trailer{Size: uint64(len(data)), Sha256: sum[:]}}}
 }
 
-// play sends messages in their order and ends with err.
+// play returns a handler that sends messages in order and then returns err.
 func play(err error, messages ...*ringmodv1.GetResponse) getFunc {
 	return func(_ *ringmodv1.GetRequest, stream getStream) error {
 		for _, m := range messages {
@@ -174,15 +174,15 @@ func play(err error, messages ...*ringmodv1.GetResponse) getFunc {
 	}
 }
 
-// well answers with data.
+// serveData returns a handler that streams data successfully.
 func serveData() getFunc { return play(nil, headerOf(nil), chunk(0, len(data)), trailer()) }
 
-// inline answers with data in the header.
+// inline returns a handler that sends data in the header.
 func inline() getFunc {
 	return play(nil, headerOf(func(h *ringmodv1.Header) { h.Inline = data }))
 }
 
-// stuck answers nothing until the caller leaves.
+// stuck is a handler that sends nothing until the call is canceled.
 func stuck(_ *ringmodv1.GetRequest, stream getStream) error {
 	<-stream.Context().Done()
 	return stream.Context().Err()

@@ -11,19 +11,19 @@ import (
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 )
 
-// lanePause is how long after a lane has broken there is none.
+// laneReopenDelay is the minimum time between the end of a lane and opening the next.
 const laneReopenDelay = time.Second
 
-// lanes keeps at most one wire.Lane open over a link.
+// laneState keeps at most one wire.Lane open on a link.
 type laneState struct {
 	mu          sync.RWMutex
 	open        *wire.Lane
-	reopenAt    time.Time // until then none is opened
-	unsupported bool      // the peer has none
+	reopenAt    time.Time // no lane is opened before this time
+	unsupported bool      // the peer does not implement GetSmall
 }
 
-// lane returns the lane over l, nil while there is none. It opens one when l
-// stands; s.lanes ends when l is closed.
+// lane returns the open lane on l, opening one if l is connected. It returns nil if no lane is
+// available.
 func (s *Set) lane(l *link, id string) *wire.Lane {
 	l.lanes.mu.RLock()
 	open := l.lanes.open
@@ -47,7 +47,7 @@ func (s *Set) openLane(l *link, id string) *wire.Lane {
 		return nil
 	}
 	lane := wire.NewLane(id)
-	if !s.spawn(func() { l.lanes.ended(lane.Run(context.Background(), l.ClientConn)) }) { // it ends with l
+	if !s.spawn(func() { l.lanes.ended(lane.Run(context.Background(), l.ClientConn)) }) { // the lane ends when l is closed
 		return nil
 	}
 	l.lanes.open = lane
@@ -61,7 +61,8 @@ func (l *laneState) ended(err error) {
 	l.unsupported = l.unsupported || status.Code(err) == codes.Unimplemented
 }
 
-// begin runs work that Run waits for, unless Run is over.
+// spawn runs work in a goroutine that Run waits for. It reports false, and does nothing, if the Set
+// is closed.
 func (s *Set) spawn(work func()) bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

@@ -17,10 +17,10 @@ import (
 
 type smallStream = grpc.BidiStreamingServer[ringmodv1.GetSmallRequest, ringmodv1.GetSmallResponse]
 
-// lanesOf answers all that comes over a lane with data, and counts.
+// laneServer responds to every lane request with data, and counts lanes and responses.
 type laneServer struct {
 	opened, responses atomic.Int64
-	endAfter          int64 // answers after which a lane ends; 0 = for ever
+	endAfter          int64 // ends the lane at this response; 0 means never
 	misses            bool
 }
 
@@ -44,7 +44,7 @@ func (l *laneServer) serve(stream smallStream) error {
 	}
 }
 
-// getMod asks n1 for a go.mod, as long as it is not there.
+// getMod requests a go.mod from n1 with AllowFill and checks its size.
 func getMod(t *testing.T, s *conns.Set) {
 	t.Helper()
 	parsed, err := target.Parse("example.com/m/@v/v1.0.0.mod")
@@ -61,15 +61,15 @@ func getMod(t *testing.T, s *conns.Set) {
 	obj.Body.Close()
 }
 
-// What is small goes over a lane once there is a connection, and by a call where the
-// lane does not answer, has ended, or there is none.
+// Small objects use a lane once the link is connected. They fall back to Get if the peer is in
+// another region or has no lanes, or if the lane misses or has ended.
 func TestSmallObjectsUseALaneAndFallBackToGet(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
 		region        string
 		lanes         *laneServer
-		calls, opened int64 // of the first five requests
-		later         int64 // calls of one more, after a while
+		calls, opened int64 // Get calls and lanes during the first five requests
+		later         int64 // Get calls for one more request 2 s later
 	}{
 		"lane":           {"eu", &laneServer{}, 1, 1, 0},
 		"far":            {"us", &laneServer{}, 5, 0, 1},
@@ -106,7 +106,6 @@ func TestSmallObjectsUseALaneAndFallBackToGet(t *testing.T) {
 	}
 }
 
-// A member that leaves takes its lane along.
 func TestLaneDoesNotKeepAConnectionToARemovedMemberOpen(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -7,23 +7,23 @@ import (
 )
 
 const (
-	samples   = 64               // that p95 is taken of
-	smoothing = 8                // 1/share of the mean is the newest sample
-	halfLife  = 10 * time.Second // of the mean while there are no samples
+	samples   = 64               // number of recent samples kept for percentiles
+	smoothing = 8                // the newest sample has a weight of 1/smoothing in the mean
+	halfLife  = 10 * time.Second // the mean halves at this interval while there are no new samples
 )
 
-// latency is the times that a peer took of late. The zero latency knows nothing.
+// latency tracks a peer's recent response times. The zero value has no samples.
 type latency struct {
 	mu     sync.Mutex
 	mean   time.Duration
 	last   time.Time
-	recent [samples]time.Duration // in the order of their coming, from next on
+	recent [samples]time.Duration // ring buffer; the oldest sample is at next
 	next   int
 	sorted []time.Duration
 }
 
 func (l *latency) add(d time.Duration) {
-	d = max(d, 1) // 0 is to mean that nothing is known
+	d = max(d, 1) // 0 is reserved for "unknown"
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if len(l.sorted) == samples {
@@ -40,7 +40,7 @@ func (l *latency) add(d time.Duration) {
 	l.mean, l.last = max(d, 1), time.Now()
 }
 
-// faded returns the mean as it has become since the last sample. l.mu is held.
+// decayedMean returns the mean, halved for every halfLife since the last sample. l.mu must be held.
 func (l *latency) decayedMean() time.Duration {
 	if l.mean == 0 {
 		return 0
@@ -48,8 +48,7 @@ func (l *latency) decayedMean() time.Duration {
 	return max(l.mean>>min(time.Since(l.last)/halfLife, 62), 1)
 }
 
-// look returns mean, 95th percentile and the least of the samples, zeros without
-// any.
+// summary returns the mean, 95th percentile and minimum, or zeros if there are no samples.
 func (l *latency) summary() (mean, p95, minimum time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -23,7 +23,6 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// A new boot id is a new life: nothing is held against it, and it is dialled anew.
 func TestNewBootIDResetsPeerStateAndRedials(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -53,8 +52,6 @@ func TestNewBootIDResetsPeerStateAndRedials(t *testing.T) {
 	})
 }
 
-// A member that moves is dialled at its new address; what runs at the old one may
-// end.
 func TestAddressChangeRedialsAndLetsOldCallsFinish(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -166,7 +163,6 @@ func TestGetWorksBeforeRunAndFailsAfterIt(t *testing.T) {
 	})
 }
 
-// Two calls that come first at the same time share what one of them has made.
 func TestConcurrentFirstCallsShareOnePeer(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -196,7 +192,6 @@ func TestConcurrentFirstCallsShareOnePeer(t *testing.T) {
 	})
 }
 
-// The health of a member that has left is not asked for any more.
 func TestPendingProbeDoesNotKeepARemovedMemberConnected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -217,7 +212,6 @@ func TestPendingProbeDoesNotKeepARemovedMemberConnected(t *testing.T) {
 	})
 }
 
-// Without a Dial the address is one of TCP.
 func TestDefaultDialerUsesTCP(t *testing.T) {
 	t.Parallel()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")

@@ -10,7 +10,8 @@ import (
 	"github.com/ringmod/ringmod/internal/telemetry/counts"
 )
 
-// newMetrics returns the counters of what peers answer and of probes, registered if reg is not nil.
+// newMetrics returns the counters for requests and health checks, and registers them with reg
+// unless it is nil.
 func newMetrics(reg prometheus.Registerer, s *Set) (requests, probes *prometheus.CounterVec) {
 	to := counts.To(reg)
 	to.Add(counts.Live(s.collectPeers))

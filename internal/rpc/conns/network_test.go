@@ -21,22 +21,22 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// node is a node at an address of a network.
+// node is a fake gRPC server that can be frozen and disconnected.
 type node struct {
 	ringmodv1.UnimplementedCacheServiceServer
 
 	get    atomic.Pointer[getFunc]
-	small  func(smallStream) error // nil = the node has no lanes
+	small  func(smallStream) error // GetSmall handler; if nil, the method is unimplemented
 	health *health.Server
-	gets   atomic.Int64 // calls of Get
-	checks atomic.Int64 // calls of other services
+	gets   atomic.Int64 // Get calls
+	checks atomic.Int64 // all other calls, such as health checks
 	server *grpc.Server
 	dials  atomic.Int64
 
 	mu      sync.Mutex
 	open    map[*serverConn]bool
-	thawed  chan struct{}   // closed while the node runs
-	streams []*atomic.Int64 // of each connection, in the order of their coming
+	thawed  chan struct{}   // closed unless the node is frozen
+	streams []*atomic.Int64 // active calls per connection, in accept order
 }
 
 // Get implements CacheServiceServer.
@@ -55,8 +55,8 @@ func (n *node) GetSmall(stream smallStream) error {
 
 func (n *node) setHandler(get getFunc) { n.get.Store(&get) }
 
-// freeze stops the process, as SIGSTOP does: the kernel takes bytes for it, and it
-// reads none.
+// freeze simulates SIGSTOP: connections stay open and buffer data, but the node neither reads nor
+// writes.
 func (n *node) freeze() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -91,7 +91,7 @@ func (n *node) running() <-chan struct{} {
 	return n.thawed
 }
 
-// perConn returns how many calls run on each connection.
+// perConn returns the number of active calls on each connection.
 func (n *node) perConn() []int64 {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -134,7 +134,7 @@ func (c counter) HandleRPC(ctx context.Context, s stats.RPCStats) {
 	}
 }
 
-// serverConn is a connection of a node.
+// serverConn is a node's side of a connection. It blocks while the node is frozen.
 type serverConn struct {
 	net.Conn
 
@@ -188,12 +188,12 @@ func (l listener) Accept() (net.Conn, error) {
 	return sc, nil
 }
 
-// network is nodes by their addresses.
+// network is an in-memory network of nodes, keyed by address.
 type network struct {
 	mu              sync.Mutex
 	listeners       map[string]listener
-	refusing        bool // new connections
-	noHealthService bool // nodes have no health service
+	refusing        bool // dials fail with errRefused
+	noHealthService bool
 }
 
 func (w *network) refuse(refusing bool) {
@@ -216,7 +216,7 @@ func (w *network) dial(ctx context.Context, addr string) (net.Conn, error) {
 	return l.DialContext(ctx)
 }
 
-// newNode returns a node that is yet to be served.
+// newNode returns a node whose server has not been started.
 func newNode(get getFunc, withHealthService bool) *node {
 	n := &node{health: health.NewServer(), open: map[*serverConn]bool{}, thawed: make(chan struct{})}
 	close(n.thawed)

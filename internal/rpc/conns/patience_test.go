@@ -14,10 +14,9 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// A stopped process is left out within seconds, and is back as soon as it goes on.
 func TestFrozenPeerIsUnusableUntilItResumes(t *testing.T) {
 	t.Parallel()
-	for _, limit := range []time.Duration{20 * time.Millisecond, time.Hour} { // of the callers' patience
+	for _, limit := range []time.Duration{20 * time.Millisecond, time.Hour} { // the callers' timeout
 		synctest.Test(t, func(t *testing.T) {
 			s, n, _ := startPeer(t, serveData())
 			_, _ = fetch(t.Context(), t, s, "n1")
@@ -53,14 +52,13 @@ func TestFrozenPeerIsUnusableUntilItResumes(t *testing.T) {
 	}
 }
 
-// Callers that leave say nothing against a peer that answers.
 func TestCallerDeadlinesDoNotOpenTheBreaker(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, n, _ := startPeer(t, stuck)
 		for i := range 200 {
 			ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-			if i%2 == 0 { // in mid-body
+			if i%2 == 0 { // stall in the middle of the body
 				n.setHandler(func(req *ringmodv1.GetRequest, stream getStream) error {
 					_ = play(nil, headerOf(nil), chunk(0, 1000))(req, stream)
 					return stuck(req, stream)
@@ -78,8 +76,8 @@ func TestCallerDeadlinesDoNotOpenTheBreaker(t *testing.T) {
 	})
 }
 
-// A caller that gives up on a peer has it asked for its health, some times a second at most and
-// not when it has answered another call since.
+// Checks are limited to a few per second, and are skipped if another call has succeeded in the
+// meantime.
 func TestAbandonedCallsTriggerRateLimitedHealthChecks(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -109,7 +107,6 @@ func TestAbandonedCallsTriggerRateLimitedHealthChecks(t *testing.T) {
 	})
 }
 
-// A peer that keeps its callers waiting and says that it is not well is left out.
 func TestSuspectedPeerThatFailsHealthChecksBecomesUnusable(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -126,13 +123,13 @@ func TestSuspectedPeerThatFailsHealthChecksBecomesUnusable(t *testing.T) {
 	})
 }
 
-// A short limit for the first message is the caller's affair; a long one, on a
-// connection that stands, is the peer's.
+// A first-message timeout counts as a failure from 1 s on an established connection, and from
+// wire.Silence on a new one.
 func TestShortFirstTimeoutIsNotAPeerFailure(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		limit   time.Duration
-		connect bool // anew for each call
+		connect bool // reconnect for each call
 		want    bool // usable afterwards
 	}{
 		{500 * time.Millisecond, false, true},
@@ -161,7 +158,6 @@ func TestShortFirstTimeoutIsNotAPeerFailure(t *testing.T) {
 	}
 }
 
-// One miss at a peer that is stopped is enough: later callers ask others.
 func TestOneCallToAFrozenPeerOpensTheBreaker(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -189,7 +185,6 @@ func fillRequest(t *testing.T) cache.Request {
 	return req
 }
 
-// A peer that says that it is well is not left out for one answer that does not come.
 func TestOneTimeoutAtAHealthyPeerDoesNotOpenTheBreaker(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -205,7 +200,7 @@ func TestOneTimeoutAtAHealthyPeerDoesNotOpenTheBreaker(t *testing.T) {
 	})
 }
 
-// stops is how long it takes at most to notice that a peer has stopped.
+// detectionTime is the longest time needed to detect a frozen peer.
 const detectionTime = 450 * time.Millisecond
 
 func TestHealthCheckFailsQuicklyForUnknownAndFrozenPeers(t *testing.T) {

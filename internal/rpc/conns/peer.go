@@ -22,12 +22,12 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// links is how many connections there are to a peer. One stream alone does not
-// fill what two do, and more bring little.
+// links is the number of connections to a peer. Two give more throughput than one, and more add
+// little.
 const links = 2
 
-// life is what a member is reached by. When any of it changes, there is nothing
-// left to know of the one before.
+// instance identifies one incarnation of a member. If any field changes, the member's connections
+// and statistics are discarded.
 type instance struct {
 	addr, boot, region string
 	role               ring.Role
@@ -35,21 +35,21 @@ type instance struct {
 
 func instanceOf(m ring.Member) instance { return instance{m.Addr, m.Boot, m.Region, m.Role} }
 
-// peer is one life of a member. It never changes but for its counts.
+// peer holds the connections and health state for one instance of a member.
 type peer struct {
 	id        string
 	instance  instance
 	set       *Set
 	links     [links]*link
-	narrow    [links]*link // for streams that may be read slowly; of a far peer, links again
+	narrow    [links]*link // for bodies that may be read slowly; the same as links for a peer in another region
 	breaker   breaker
 	latency   latency
-	inFlight  atomic.Int64 // of get
+	inFlight  atomic.Int64 // calls to get that have not ended
 	detector  failureDetector
 	address   addressState
-	suspected atomic.Bool // a caller has given up waiting for it, and none has had an answer since
+	suspected atomic.Bool // a caller gave up waiting, and no call has succeeded since
 
-	stopWatch context.CancelFunc // of the goroutine that asks for its health; nil = there is none; guarded by set.mu
+	stopWatch context.CancelFunc // stops the watch goroutine; nil if none is running; guarded by set.mu
 }
 
 func (s *Set) newPeer(m ring.Member) (*peer, error) {
@@ -82,8 +82,8 @@ func (p *peer) dialAll(to *[links]*link, m ring.Member, d wire.Distance) error {
 	return nil
 }
 
-// dial makes a connection that is opened by its first call. Its target is a name without
-// meaning: the entry says where to connect.
+// dial creates a client that connects on its first call. The gRPC target is only a label; the
+// dialer uses the member's address.
 func (p *peer) dial(m ring.Member, d wire.Distance) (*grpc.ClientConn, error) {
 	s := p.set
 	var creds credentials.TransportCredentials
@@ -100,7 +100,7 @@ func (p *peer) dial(m ring.Member, d wire.Distance) (*grpc.ClientConn, error) {
 func (p *peer) close() {
 	for _, l := range p.all() {
 		if l != nil {
-			_ = l.Close() // it says only that it was closed already
+			_ = l.Close() // fails only if already closed
 		}
 	}
 }
@@ -114,10 +114,11 @@ func (p *peer) idle() bool {
 	return true
 }
 
-// all returns the links, some of them twice.
+// all returns all links, possibly with duplicates.
 func (p *peer) all() []*link { return append(p.links[:links:links], p.narrow[:]...) }
 
-// least returns the least busy connection of those that stand, else of all.
+// leastBusy returns the link with the fewest calls, preferring connected ones, and whether it is
+// connected.
 func leastBusy(from *[links]*link) (best *link, ready bool) {
 	best, ready = from[0], from[0].ready()
 	for _, l := range from[1:] {
@@ -129,8 +130,8 @@ func leastBusy(from *[links]*link) (best *link, ready bool) {
 	return best, ready
 }
 
-// pick is least for a call that may last: when that connection is busy, one that rests is woken
-// for later calls.
+// pick returns the least busy link. If that is already in use, it also starts connecting the idle
+// links for later calls.
 func pick(from *[links]*link) *link {
 	best, ready := leastBusy(from)
 	if ready && best.calls.Load() > 0 {
@@ -143,13 +144,13 @@ func pick(from *[links]*link) *link {
 	return best
 }
 
-// get asks the peer. o is complete.
+// get requests an object and records the latency and outcome. o must come from Set.completeOptions.
 func (p *peer) get(ctx context.Context, req cache.Request, o wire.Options) (*cache.Object, error) {
 	l := pick(&p.links)
 	if o.Narrow {
 		l = pick(&p.narrow)
 	}
-	connected := l.ready() // else the time to connect would be measured
+	connected := l.ready() // otherwise the latency would include connecting
 	o.Alive = p.detector.alive.Load()
 	c := p.begin()
 	start := time.Now()
@@ -169,17 +170,17 @@ func (p *peer) get(ctx context.Context, req cache.Request, o wire.Options) (*cac
 	}
 	if body, ok := obj.Body.(*wire.Body); ok {
 		obj.Body = &Body{Body: body, call: c}
-	} else { // all of it is here
+	} else { // inline object
 		c.end(resultOK, nil)
 	}
 	return obj, nil
 }
 
-// ask asks over l's lane what suits it, and where that brings nothing by a call. What is
-// traced goes by a call, which takes the trace to the other node.
+// request tries the lane on l if the request is eligible, and falls back to a Get call. Traced
+// requests always use a call, because a lane does not propagate the trace context.
 func (p *peer) request(ctx context.Context, l *link, req cache.Request, o wire.Options) (*cache.Object, error) {
 	if wire.CanUseLane(req, o) && p.instance.region == p.set.cfg.Region && !spans.Sampled(ctx) {
-		if lane := p.set.lane(l, p.id); lane != nil { //nolint:contextcheck // a lane lasts longer than the request that opens it
+		if lane := p.set.lane(l, p.id); lane != nil { //nolint:contextcheck // the lane outlives the request that opens it
 			l.calls.Add(1)
 			obj := lane.Get(ctx, req, o)
 			l.calls.Add(-1)
@@ -191,17 +192,18 @@ func (p *peer) request(ctx context.Context, l *link, req cache.Request, o wire.O
 	return wire.Get(ctx, l, req, o)
 }
 
-// impatient reports whether it was the caller's limit for a first message that
-// ended a call, rather than a silence that says something of the peer.
+// isShortTimeout reports whether a call timed out too early to count as a failure of the peer, as
+// happens when the caller sets a short Options.First.
 func isShortTimeout(err error, connected bool, took time.Duration) bool {
-	limit := time.Second // the least that a gateway waits
+	limit := time.Second // gateways always wait at least this long
 	if !connected {
 		limit = wire.Silence
 	}
 	return errors.Is(err, wire.ErrSilent) && took < limit
 }
 
-// atHand reports whether the peer had no more to do than to look.
+// isLocalLookup reports whether the peer responded from its own memory or disk, or with a plain
+// miss, so that the response time reflects only the peer.
 func isLocalLookup(obj *cache.Object, err error) bool {
 	if err != nil {
 		return cache.ReasonOf(err) == cache.NotCached
@@ -214,7 +216,7 @@ func (p *peer) stats() Stats {
 	return Stats{InFlight: int(p.inFlight.Load()), Latency: mean, P95: p95, RTT: minimum}
 }
 
-// link is one connection, and counts what runs on it.
+// link is one gRPC connection with a count of its active calls.
 type link struct {
 	*grpc.ClientConn
 
@@ -234,13 +236,13 @@ func (l *link) NewStream(ctx context.Context, desc *grpc.StreamDesc, method stri
 	return l.ClientConn.NewStream(ctx, desc, method, l.count(opts)...)
 }
 
-// count counts a call from now to its end.
+// count increments l.calls and adds an option that decrements it when the call finishes.
 func (l *link) count(opts []grpc.CallOption) []grpc.CallOption {
 	l.calls.Add(1)
 	return append(slices.Clip(opts), grpc.OnFinish(func(error) { l.calls.Add(-1) }))
 }
 
-// conn is the connections to a member, whatever life of it is the current one.
+// conn routes each call to the current instance of a member.
 type conn struct {
 	set *Set
 	id  string
@@ -264,7 +266,7 @@ func (c conn) NewStream(ctx context.Context, desc *grpc.StreamDesc, method strin
 	return pick(&p.links).NewStream(ctx, desc, method, opts...)
 }
 
-// asStatus returns the error of Set.peer as callers of gRPC expect it.
+// asStatus converts an error from Set.peer to a gRPC status.
 func asStatus(err error) error {
 	code := codes.Unknown
 	if e, ok := errors.AsType[*wire.PeerError](err); ok {

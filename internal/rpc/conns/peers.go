@@ -57,75 +57,71 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// ErrUnknown is returned for a member that cannot be asked: it is not in, has no
-// address, or is this process itself. It is wrapped in a *wire.PeerError.
+// ErrUnknown is returned, wrapped in a *wire.PeerError, for an ID that is not a cluster member, has
+// no address, or is this process.
 var ErrUnknown = errors.New("unknown member, or member without a gRPC address")
 
-// ErrClosed is returned once Run has ended. It is wrapped in a *wire.PeerError.
+// ErrClosed is returned, wrapped in a *wire.PeerError, after Run has returned.
 var ErrClosed = errors.New("connections are closed")
 
-// View is what a Set needs to know of the cluster. Its methods are called for
-// each request.
+// View provides the cluster membership to a Set. Its methods are called on every request.
 type View interface {
-	// View returns the placement as it is known now, nil while there is none.
+	// View returns the current placement, or nil if there is none yet.
 	View() *ring.View
-	// Up tells whether the member is believed to be alive.
+	// Up reports whether the member is believed to be alive.
 	Up(id string) bool
-	// Member returns the entry of a member that is in.
+	// Member returns the entry for id and whether it is a cluster member.
 	Member(id string) (ring.Member, bool)
 }
 
 // Config configures a Set.
 type Config struct {
-	Self   string // own member id, which is never dialled
-	Region string // own region
+	Self   string // this process's member ID, which is never dialed
+	Region string // this process's region
 	View   View   // required
-	// Credentials are those for a connection to this member; nil = insecure.
+	// Credentials returns the credentials for dialing a member. If nil, connections are
+	// unencrypted.
 	Credentials func(id string, role ring.Role) credentials.TransportCredentials
-	// Dial connects to a member's address; nil = TCP.
+	// Dial connects to a member's address. If nil, TCP is used.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
-	Pool *wire.Pool // nil = one for this Set
-	// OnView is called when a member has answered from another view than ours, with
-	// its digest and sequence number. It must not block. nil = not called.
+	Pool *wire.Pool // if nil, the Set creates its own
+	// OnView, if set, is called with the digest and sequence number of a member's view when a
+	// response shows that it differs from ours. It must not block.
 	OnView func(id string, digest, seq uint64)
-	// RTT returns the round trip to a member as gossip measures it, 0 = not known;
-	// nil = never known.
+	// RTT, if set, returns the round-trip time to a member as measured by gossip, or 0 if unknown.
 	RTT     func(id string) time.Duration
-	Tracers trace.TracerProvider  // of calls of Get; nil = none
-	Metrics prometheus.Registerer // nil = none
-	Logger  *slog.Logger          // nil = silent
+	Tracers trace.TracerProvider  // traces Get calls; optional
+	Metrics prometheus.Registerer // optional
+	Logger  *slog.Logger          // optional
 }
 
-// Stats is how a peer does.
+// Stats describes a peer's load and latency. A zero duration means unknown.
 type Stats struct {
-	InFlight int // calls of Get whose bodies have not ended
-	// Latency is the mean time to a first message, of late, for what the peer had
-	// at hand; fills do not count. It falls while nothing is asked, so that a slow
-	// peer is tried again. 0 = not known.
+	InFlight int // Get calls whose bodies have not ended
+	// Latency is the moving average of the time to the response header, excluding fills. It decays
+	// while the peer is not used, so that a slow peer is eventually tried again.
 	Latency time.Duration
-	P95     time.Duration // of the last 64 such times; 0 = not known
-	RTT     time.Duration // by gossip, else the shortest of those times; 0 = not known
+	P95     time.Duration // 95th percentile of the last 64 latency samples
+	RTT     time.Duration // measured by gossip, or else the smallest latency sample
 }
 
-// Set is the peers of a process. Its methods may be called at any time from any
-// goroutine.
+// Set manages a process's connections to its peers. It is safe for concurrent use.
 type Set struct {
 	cfg      Config
 	log      *slog.Logger
 	requests *prometheus.CounterVec // by result
 	probes   *prometheus.CounterVec // by result
-	wake     work.Signal            // a breaker has opened, or a peer is in doubt
+	wake     work.Signal            // notified when a breaker opens or a peer is suspected
 	scale    int                    // see graceScale
 
 	mu      sync.RWMutex
 	closed  bool
 	peers   map[string]*peer
-	retired []*peer        // to be closed when they are idle
-	running sync.WaitGroup // lanes; grows under mu, and not once it is closed
+	retired []*peer        // closed once they are idle
+	running sync.WaitGroup // lane goroutines; added under mu, and only while closed is false
 }
 
-// New returns a Set without any connection. It panics when the metrics are
-// registered already.
+// New returns a Set with no connections. It panics if the metrics are already registered.
 func New(cfg Config) *Set {
 	cfg.Pool = cmp.Or(cfg.Pool, new(wire.Pool))
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
@@ -139,11 +135,11 @@ func New(cfg Config) *Set {
 	return s
 }
 
-// Get asks a member for an object, as wire.Get does, and keeps account of it. It
-// sets node, pool, view and region in o, and passes the header on to o.OnHeader.
+// Get requests an object from a member, like wire.Get, and records the outcome. It fills in the
+// node name, pool, view and region in o; o.OnHeader is still called.
 //
-// The body is an io.ReadSeeker for an object that came whole with the header and
-// a *Body for one that streams. The caller closes it.
+// The caller must close the body, which is an io.ReadSeeker if the whole object was sent in the
+// header, and a *Body if it is streamed.
 func (s *Set) Get(ctx context.Context, id string, req cache.Request, o wire.Options) (*cache.Object, error) {
 	p, err := s.peer(id)
 	if err != nil {
@@ -152,8 +148,8 @@ func (s *Set) Get(ctx context.Context, id string, req cache.Request, o wire.Opti
 	return p.get(ctx, req, s.completeOptions(id, o))
 }
 
-// Conn returns the connections to a member, for the other services. Each call
-// takes the least busy one at that time, and none feeds the breaker.
+// Conn returns a connection to a member for calls other than Get. Each call uses the least busy
+// underlying connection and does not affect the breaker.
 func (s *Set) Conn(id string) (grpc.ClientConnInterface, error) {
 	if _, err := s.peer(id); err != nil {
 		return nil, err
@@ -161,8 +157,8 @@ func (s *Set) Conn(id string) (grpc.ClientConnInterface, error) {
 	return conn{s, id}, nil
 }
 
-// Usable reports whether to call a member: it is up, and its breaker is not open. A
-// caller that finds no member usable had better try all the same.
+// Usable reports whether a member is up and its breaker is not open. The result is advisory: a
+// caller that finds no usable member should try one anyway.
 func (s *Set) Usable(id string) bool {
 	if id == s.cfg.Self || !s.cfg.View.Up(id) {
 		return false
@@ -171,7 +167,7 @@ func (s *Set) Usable(id string) bool {
 	return p == nil || !p.breaker.isOpen()
 }
 
-// Stats tells how a peer does.
+// Stats returns the current statistics for a member.
 func (s *Set) Stats(id string) Stats {
 	var st Stats
 	if p := s.current(id); p != nil {
@@ -185,8 +181,8 @@ func (s *Set) Stats(id string) Stats {
 	return st
 }
 
-// Answers reports whether a member says, within 1.5 s, that it is well: for a caller that has
-// met silence and had better not meet it again at the next one.
+// Answers reports whether a member passes a health check within 1.5 s. A caller that has just timed
+// out on one node uses it to avoid a second full timeout on the next.
 func (s *Set) Answers(ctx context.Context, id string) bool {
 	p, err := s.peer(id)
 	if err != nil {
@@ -194,7 +190,7 @@ func (s *Set) Answers(ctx context.Context, id string) bool {
 	}
 	checkCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(p.detector.alive.Load(), cancel)() //nolint:contextcheck // it is the peer's, and ends what ctx bounds as well
+	defer context.AfterFunc(p.detector.alive.Load(), cancel)() //nolint:contextcheck // the failure detector's context cancels the check in addition to ctx
 	err = p.checkHealth(checkCtx, checkTimeout)
 	if err != nil && ctx.Err() == nil {
 		p.suspect()
@@ -202,7 +198,7 @@ func (s *Set) Answers(ctx context.Context, id string) bool {
 	return err == nil
 }
 
-// stamp completes the options of a call.
+// completeOptions fills in the options that the Set is responsible for.
 func (s *Set) completeOptions(id string, o wire.Options) wire.Options {
 	view := s.cfg.View.View()
 	o.Template = &ringmodv1.GetRequest{
@@ -222,8 +218,7 @@ func (s *Set) completeOptions(id string, o wire.Options) wire.Options {
 	return o
 }
 
-// current returns the peer as far as it has been asked for something in this life
-// of it, else nil.
+// current returns the peer for the member's current instance, or nil if none has been created.
 func (s *Set) current(id string) *peer {
 	m, ok := s.cfg.View.Member(id)
 	if !ok {
@@ -237,7 +232,7 @@ func (s *Set) current(id string) *peer {
 	return nil
 }
 
-// peer returns the peer as the view has it now.
+// peer returns the peer for the member's current instance, creating it if necessary.
 func (s *Set) peer(id string) (*peer, error) {
 	if p := s.current(id); p != nil {
 		return p, nil
@@ -252,13 +247,13 @@ func (s *Set) peer(id string) (*peer, error) {
 	}
 	kept, err := s.register(p)
 	if kept != p {
-		p.close() // it has not been used
+		p.close() // never used
 	}
 	return kept, err
 }
 
-// keep makes p the peer of its id, unless another call has just done so with one
-// of the same life.
+// register stores p, retiring any previous instance. If a concurrent call has already stored the
+// same instance, it returns that peer instead.
 func (s *Set) register(p *peer) (*peer, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -276,8 +271,7 @@ func (s *Set) register(p *peer) (*peer, error) {
 	return p, nil
 }
 
-// retire moves a peer aside, to be closed when its last call has ended. s.mu is
-// held.
+// retire removes p from the Set, to be closed after its last call ends. s.mu must be held.
 func (s *Set) retire(p *peer) {
 	delete(s.peers, p.id)
 	s.retired = append(s.retired, p)

@@ -15,7 +15,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// one runs a node, n1, and a Set that knows it.
+// startPeer starts node n1 and a Set whose view contains it.
 func startPeer(t *testing.T, get getFunc) (*conns.Set, *node, *view) {
 	t.Helper()
 	var w network

@@ -14,41 +14,42 @@ import (
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 )
 
-// While anything is awaited of a peer, Set looks every lookEvery whether something comes. All
-// else is counted in looks and not in time, and looks that are late do not count, so that a process
-// that was stopped itself, or has no processor, blames no other.
+// While a response from a peer is pending, its failure detector runs every tickInterval. Timeouts
+// are counted in ticks, and late ticks are ignored, so that a process that was itself paused or
+// starved of CPU does not blame its peers.
 const (
 	tickInterval  = 50 * time.Millisecond
-	probeTicks    = 2  // looks without a sign of life before the peer is asked for one
-	reprobeTicks  = 4  // the same where it has just given one only when asked
-	graceTicks    = 6  // looks that it has for that, besides four round trips
-	farGraceTicks = 20 // instead, where the round trip to another region is not known
-	failFastTicks = 2  // looks in which calls still end as if they had begun before the silence
+	probeTicks    = 2  // ticks without data before a health check is sent
+	reprobeTicks  = 4  // replaces probeTicks if the last data arrived only after a health check
+	graceTicks    = 6  // ticks allowed for a response, in addition to four round trips
+	farGraceTicks = 20 // total allowance for a peer in another region with an unknown RTT
+	failFastTicks = 2  // ticks after a detection during which new calls also fail
 )
 
-// errStopped is why the calls to a peer end that has stopped.
+// errFrozen is logged when the failure detector opens a breaker.
 var errFrozen = errors.New("the peer is unresponsive, even to health checks")
 
-// pulse notices within some 0.4 s that a peer has stopped, whatever is awaited of it. A disk that
-// hangs, an upstream or a build beside it is no such thing: its health comes all the same.
+// failureDetector detects a frozen peer within about 0.4 s while a response from it is pending. A
+// peer that is only slow, because of its disk, its upstream or CPU load, still responds to health
+// checks and is not affected.
 type failureDetector struct {
-	reads   atomic.Uint64              // reads that brought something
-	ticking atomic.Bool                // a look is due
-	checks  atomic.Int64               // questions for its health that run
-	alive   atomic.Pointer[generation] // of calls
+	reads   atomic.Uint64              // number of reads that returned data
+	ticking atomic.Bool                // a tick is scheduled
+	checks  atomic.Int64               // health checks in flight
+	alive   atomic.Pointer[generation] // canceled when the peer is found frozen
 
-	// Of the looks, of which one follows another.
-	lastTick  time.Time // of them
-	lastReads uint64    // of heard
-	quiet     int       // looks since then
-	probeAt   int       // quiet when the peer is asked for a sign of life
-	probedAt  int       // quiet when it was; 0 = it was not
-	renewIn   int       // looks until there is another generation; 0 = none is due
+	// The remaining fields are used only by tick, which never runs concurrently.
+	lastTick  time.Time
+	lastReads uint64 // value of reads at the last tick
+	quiet     int    // ticks since data last arrived
+	probeAt   int    // value of quiet that triggers a health check
+	probedAt  int    // value of quiet when it was triggered; 0 if it was not
+	renewIn   int    // ticks until alive is replaced; 0 if not scheduled
 }
 
-// generation is the calls to a peer that end when it stops.
+// generation is a context shared by calls to a peer, so that they can be failed together.
 type generation struct {
-	context.Context //nolint:containedctx // it is nothing else
+	context.Context //nolint:containedctx // the type is itself a context
 
 	cancel context.CancelFunc
 }
@@ -58,17 +59,17 @@ func (d *failureDetector) renew() {
 	d.alive.Store(&generation{ctx, cancel})
 }
 
-// await has the peer looked after while anything is awaited of it.
+// startDetector schedules a tick unless one is already scheduled.
 func (p *peer) startDetector() {
 	if !p.detector.ticking.Load() && !p.detector.ticking.Swap(true) {
 		time.AfterFunc(tickInterval, p.tick)
 	}
 }
 
-// awaited reports whether anything is.
+// hasPending reports whether a Get or a health check is in flight.
 func (p *peer) hasPending() bool { return p.inFlight.Load()+p.detector.checks.Load() > 0 }
 
-// look is one look.
+// tick runs one step of the failure detector, and reschedules itself while there is work to do.
 func (p *peer) tick() {
 	d, pending := &p.detector, p.hasPending()
 	if d.renewIn > 0 {
@@ -79,7 +80,7 @@ func (p *peer) tick() {
 	if !pending && d.renewIn == 0 {
 		d.quiet, d.probedAt, d.probeAt, d.lastTick = 0, 0, probeTicks, time.Time{}
 		d.ticking.Store(false)
-		if p.hasPending() { // since
+		if p.hasPending() { // a call began after the check above
 			p.startDetector()
 		}
 		return
@@ -100,7 +101,7 @@ func (p *peer) tick() {
 	time.AfterFunc(tickInterval, p.tick)
 }
 
-// listen counts a look, unless it is late.
+// observe resets quiet if data has arrived, and otherwise increments it unless the tick is late.
 func (d *failureDetector) observe(late bool) {
 	reads := d.reads.Load()
 	if reads == d.lastReads {
@@ -116,7 +117,7 @@ func (d *failureDetector) observe(late bool) {
 	d.lastReads, d.quiet, d.probedAt = reads, 0, 0
 }
 
-// patience returns how many looks the peer has for a sign of life.
+// probeGrace returns the number of ticks that the peer has to respond to a health check.
 func (p *peer) probeGrace() int {
 	rtt := p.set.Stats(p.id).RTT
 	if rtt == 0 && p.instance.region != p.set.cfg.Region {
@@ -132,8 +133,8 @@ func graceScale() int {
 	return max(scale, 1)
 }
 
-// probe makes the peer give a sign of life. When it does so after it was found stopped, it is
-// on trial at once.
+// probe sends a health check to provoke a response. If that succeeds while the breaker is open, the
+// breaker becomes half-open immediately.
 func (p *peer) probe() {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -142,7 +143,7 @@ func (p *peer) probe() {
 	}
 }
 
-// stopped leaves the peer out, and ends all calls that wait for it in wire.ErrSilent.
+// markFrozen opens the breaker and fails all pending Get calls with wire.ErrSilent.
 func (p *peer) markFrozen() {
 	if p.breaker.trip() {
 		p.onOpen(errFrozen)
@@ -151,8 +152,9 @@ func (p *peer) markFrozen() {
 	p.detector.renewIn = failFastTicks
 }
 
-// listening has a peer heard, whatever comes from it. It is below gRPC, which sets options on
-// the connection that it is given, and above TLS.
+// monitoredCreds reports all incoming data to a failure detector. It wraps the connection after the
+// handshake, above TLS, rather than in the dialer, because gRPC sets socket options on the dialed
+// connection.
 type monitoredCreds struct {
 	credentials.TransportCredentials
 

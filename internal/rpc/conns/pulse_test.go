@@ -12,7 +12,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// All that wait for a peer that stops end together, also in the middle of a body.
+// One of the calls is in the middle of its body.
 func TestFrozenPeerFailsAllPendingCalls(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -51,7 +51,8 @@ func TestFrozenPeerFailsAllPendingCalls(t *testing.T) {
 	})
 }
 
-// A caller that turns to a peer which is known to have stopped, as there is no other, waits for it.
+// A caller that uses a peer already known to be frozen has no alternative, so the call is not cut
+// short.
 func TestNewCallWaitsForAPeerKnownToBeFrozen(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -66,13 +67,12 @@ func TestNewCallWaitsForAPeerKnownToBeFrozen(t *testing.T) {
 	})
 }
 
-// Peers that take long are asked for signs of life, and are not left out.
 func TestSlowPeerIsProbedButStaysUsable(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
 		region string
 		rtt    time.Duration
-		stall  time.Duration // of the process, once
+		stall  time.Duration // duration of a single freeze
 	}{
 		"works":                 {"eu", 0, 0},
 		"collects garbage":      {"eu", 0, 250 * time.Millisecond},

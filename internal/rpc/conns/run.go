@@ -18,17 +18,17 @@ import (
 
 const (
 	sweepInterval = time.Second
-	// answerLimit is how long Answers waits for a peer that gives other signs of life.
+	// checkTimeout limits the health check in Answers. The failure detector ends it sooner if the
+	// peer sends no data at all.
 	checkTimeout = wire.Silence / 2
 
-	// A probe of a peer that is stopped waits at its door, and so is answered in
-	// the moment in which the peer goes on.
+	// probeTimeout is long so that a probe is almost always pending at a frozen peer, and completes
+	// as soon as the peer resumes.
 	probeTimeout = maxProbeDelay
 )
 
-// Run looks after the peers until ctx is done, then closes all connections, which
-// breaks the calls that are left, and returns nil. Get and Conn work before Run,
-// and no longer after it.
+// Run monitors the peers until ctx is done. It then closes all connections, aborting any remaining
+// calls, and returns nil. Get and Conn work before Run is called, but not after it returns.
 func (s *Set) Run(ctx context.Context) error {
 	var watchers sync.WaitGroup
 	defer s.shutdown()
@@ -62,8 +62,8 @@ func (s *Set) shutdown() {
 	s.running.Wait()
 }
 
-// sweep retires the peers that the view no longer has as they were, and closes those
-// that are retired and idle.
+// sweep retires peers whose member has left or changed, redials unreachable ones, and closes
+// retired peers that are idle.
 func (s *Set) sweep() {
 	s.mu.Lock()
 	for id, p := range s.peers {
@@ -87,7 +87,8 @@ func (s *Set) sweep() {
 	}
 }
 
-// watchAll starts watching the peers that are in doubt, or whose breaker is open.
+// watchAll starts a watch goroutine for each peer that is suspected or has an open breaker, unless
+// one is running.
 func (s *Set) watchAll(ctx context.Context, watchers *sync.WaitGroup) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -107,8 +108,7 @@ func (s *Set) watchAll(ctx context.Context, watchers *sync.WaitGroup) {
 	}
 }
 
-// watch asks a peer for its health: once where there is doubt, until it answers
-// where the breaker is open.
+// watch checks a suspected peer once, and a peer with an open breaker repeatedly until it recovers.
 func (s *Set) watch(ctx context.Context, p *peer) {
 	if !p.breaker.isOpen() && !p.checkSuspect(ctx) {
 		return
@@ -126,8 +126,8 @@ func (s *Set) watch(ctx context.Context, p *peer) {
 	}
 }
 
-// inquire clears a doubt, and reports whether that opened the breaker. Silence does; an
-// error is as good as that of a call.
+// checkSuspect sends one health check to a suspected peer and reports whether that opened the
+// breaker. A timeout opens it immediately; any other error counts as one failed call.
 func (p *peer) checkSuspect(ctx context.Context) bool {
 	p.suspected.Store(false)
 	epoch := p.breaker.currentEpoch()
@@ -147,8 +147,7 @@ func (p *peer) checkSuspect(ctx context.Context) bool {
 	return opened
 }
 
-// healthy asks the peer how it is. A server without a health service is well
-// enough.
+// checkHealth runs a gRPC health check. A server without a health service counts as healthy.
 func (p *peer) checkHealth(ctx context.Context, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -178,7 +177,7 @@ func (p *peer) onOpen(err error) {
 
 func (p *peer) onRecover() { p.set.log.Info("peer recovered", "peer", p.id) }
 
-// suspect lets Run ask the peer for its health, now.
+// suspect makes Run check the peer's health immediately.
 func (p *peer) suspect() {
 	p.suspected.Store(true)
 	p.set.wake.Notify()

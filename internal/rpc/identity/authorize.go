@@ -19,10 +19,10 @@ var (
 	members   = []Role{Node, Gateway}
 	nodes     = []Role{Node}
 	operators = []Role{Operator}
-	relays    = []Role{Node, Operator} // nodes pass on what operators ask of another one
+	relays    = []Role{Node, Operator} // nodes relay operators' commands to other nodes
 )
 
-// callers are the roles that may call each method.
+// callers lists the roles that may call each method.
 var callers = map[string][]Role{
 	ringmodv1.CacheService_Get_FullMethodName:         all,
 	ringmodv1.CacheService_GetSmall_FullMethodName:    all,
@@ -44,7 +44,7 @@ var callers = map[string][]Role{
 
 	ringmodv1.EgressService_ExchangeEgress_FullMethodName: nodes,
 
-	// Status and Explain change nothing, and members pass them on.
+	// Status and Explain are read-only, and members relay them.
 	ringmodv1.AdminService_Status_FullMethodName:   all,
 	ringmodv1.AdminService_Explain_FullMethodName:  all,
 	ringmodv1.AdminService_Drain_FullMethodName:    relays,
@@ -57,8 +57,8 @@ var callers = map[string][]Role{
 	ringmodv1.AdminService_Held_FullMethodName:     relays,
 	ringmodv1.AdminService_Import_FullMethodName:   operators,
 	ringmodv1.AdminService_SetSpec_FullMethodName:  operators,
-	ringmodv1.AdminService_Refresh_FullMethodName:  {Gateway, Node, Operator}, // gateways are told of pushes
-	ringmodv1.AdminService_Publish_FullMethodName:  {Gateway, Node, Operator}, // gateways hold clients to their tokens
+	ringmodv1.AdminService_Refresh_FullMethodName:  {Gateway, Node, Operator}, // gateways receive push webhooks
+	ringmodv1.AdminService_Publish_FullMethodName:  {Gateway, Node, Operator}, // gateways check the client's token
 
 	// Gateways restrict these results to their client's token.
 	ringmodv1.InventoryService_ListVersions_FullMethodName:  all,
@@ -86,7 +86,7 @@ var callers = map[string][]Role{
 	reflectionalphapb.ServerReflection_ServerReflectionInfo_FullMethodName: all,
 }
 
-// authorize returns the error that refuses a call, or nil.
+// authorize returns a gRPC error unless the caller's role may call method.
 func authorize(ctx context.Context, method string) error {
 	id, ok := Caller(ctx)
 	if !ok {
@@ -98,8 +98,9 @@ func authorize(ctx context.Context, method string) error {
 	return nil
 }
 
-// ServerOptions returns credentials and interceptors of a member's server, which refuse calls
-// that the caller's role may not make with PermissionDenied. On nil there are none.
+// ServerOptions returns the transport credentials and interceptors for a member's server. Calls
+// that the caller's role may not make fail with PermissionDenied. If c is nil, it returns no
+// options.
 func (c *Credentials) ServerOptions() []grpc.ServerOption {
 	if c == nil {
 		return nil

@@ -15,7 +15,7 @@ import (
 
 type empty = emptypb.Empty
 
-// TestEveryMethodIsDecided calls each method that a member offers, as each role.
+// Every registered method must be in the callers table, and is called with each role.
 func TestEveryMethodHasAnEnforcedAuthorizationRule(t *testing.T) {
 	t.Parallel()
 	ca := newCA(t, "ringmod")
@@ -46,8 +46,8 @@ func TestEveryMethodHasAnEnforcedAuthorizationRule(t *testing.T) {
 	}
 }
 
-// invoke calls a method with a message without fields and returns how it went until the
-// first answer.
+// invoke calls a method with an empty message and returns the error, if any, from receiving the
+// first response.
 func invoke(t *testing.T, conn *grpc.ClientConn, name string, m grpc.MethodInfo) error {
 	t.Helper()
 	if !m.IsClientStream && !m.IsServerStream {
@@ -58,7 +58,7 @@ func invoke(t *testing.T, conn *grpc.ClientConn, name string, m grpc.MethodInfo)
 	if err != nil {
 		t.Fatal(err)
 	}
-	_ = stream.SendMsg(&empty{}) // the status says more
+	_ = stream.SendMsg(&empty{}) // RecvMsg returns the actual status
 	return stream.RecvMsg(&empty{})
 }
 

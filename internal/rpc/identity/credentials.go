@@ -19,41 +19,42 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// warnBefore is how long before the own certificate expires that is announced, or a tenth of its life.
+// warnBefore is how long before this process's certificate expires a warning is logged. For
+// short-lived certificates, the period is limited to a tenth of the lifetime.
 const warnBefore = 30 * 24 * time.Hour
 
-// Config names the files of a process.
+// Config names a process's certificate files.
 type Config struct {
-	Cert string // PEM: the own certificate, then those between it and the CA
-	Key  string // PEM: its private key
-	CA   string // PEM: the certificates that all others must lead to
+	Cert string // PEM file with this process's certificate, followed by any intermediates
+	Key  string // PEM file with its private key
+	CA   string // PEM file with the trusted CAs
 
-	// Self is what the own certificate must say. Empty fields may say anything.
+	// Self is the identity that the certificate must have. Empty fields match anything.
 	Self   Identity
-	Logger *slog.Logger // nil = silent
+	Logger *slog.Logger // optional
 }
 
-// Credentials are the certificates of a process and what it makes of them. All
-// methods may be called at any time from any goroutine, also on nil.
+// Credentials holds a process's certificates and provides mTLS with them. Its methods are safe for
+// concurrent use and may be called on a nil receiver.
 type Credentials struct {
 	cfg       Config
 	log       *slog.Logger
 	files     *reload.Files
 	current   atomic.Pointer[material]
-	rejectLog limiter // for handshakes that fail
-	warned    string  // of the end of the certificate, by Run
+	rejectLog limiter // limits log lines about failed handshakes
+	warned    string  // last expiry warning; used only by Run
 }
 
-// material is what the files held when they were read last and were good.
+// material is the parsed content of the last valid set of files.
 type material struct {
-	cert      tls.Certificate // with Leaf
+	cert      tls.Certificate // Leaf is set
 	roots     *x509.CertPool
 	self      Identity
-	expires   time.Time // the first of the own certificate and those between it and the authority
-	caExpires time.Time // likewise, the authority that it leads to
+	expires   time.Time // earliest expiry among the leaf and its intermediates
+	caExpires time.Time // expiry of the CA that the leaf chains to
 }
 
-// Open reads the files. Its errors name the file and the remedy.
+// Open loads and validates the certificate files. Its errors name the file at fault.
 func Open(cfg Config) (*Credentials, error) {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	c := &Credentials{cfg: cfg, log: cfg.Logger}
@@ -64,7 +65,7 @@ func Open(cfg Config) (*Credentials, error) {
 	return c, c.Reload()
 }
 
-// Self returns the identity in the own certificate.
+// Self returns the identity in this process's certificate.
 func (c *Credentials) Self() Identity {
 	if c == nil {
 		return Identity{}
@@ -72,7 +73,7 @@ func (c *Credentials) Self() Identity {
 	return c.current.Load().self
 }
 
-// Expires returns when the own certificate ends.
+// Expires returns when this process's certificate expires.
 func (c *Credentials) Expires() time.Time {
 	if c == nil {
 		return time.Time{}
@@ -80,8 +81,7 @@ func (c *Credentials) Expires() time.Time {
 	return c.current.Load().cert.Leaf.NotAfter
 }
 
-// Status tells when the certificates end that are in use: the own one, and of those in the CA
-// file the one that it leads to.
+// Status returns the expiry times of the certificate in use and of the CA that it chains to.
 func (c *Credentials) Status() []*ringmodv1.CertificateStatus {
 	if c == nil {
 		return nil
@@ -93,7 +93,7 @@ func (c *Credentials) Status() []*ringmodv1.CertificateStatus {
 	}
 }
 
-// Run reads the files again every 5 s until ctx is done, and says what is new.
+// Run reloads the files every 5 s until ctx is done. It logs changes, errors and expiry warnings.
 func (c *Credentials) Run(ctx context.Context) error {
 	if c == nil {
 		<-ctx.Done()
@@ -114,8 +114,8 @@ func (c *Credentials) Run(ctx context.Context) error {
 	return nil
 }
 
-// warn announces the end of the own certificate, once ahead of time and once when it
-// has come.
+// warnExpiry logs one warning shortly before the certificate expires, and one error after it has
+// expired.
 func (c *Credentials) warnExpiry(ctx context.Context) {
 	leaf := c.current.Load().cert.Leaf
 	lead := min(warnBefore, leaf.NotAfter.Sub(leaf.NotBefore)/10)
@@ -129,11 +129,11 @@ func (c *Credentials) warnExpiry(ctx context.Context) {
 	}
 	if warning := msg + formatTime(leaf.NotAfter); warning != c.warned {
 		c.warned = warning
-		c.log.Log(ctx, level, msg, "file", c.cfg.Cert, "expires", leaf.NotAfter) //nolint:sloglint // two constants
+		c.log.Log(ctx, level, msg, "file", c.cfg.Cert, "expires", leaf.NotAfter) //nolint:sloglint // msg is one of two constants
 	}
 }
 
-// Reload reads the files at once. On an error those before stay in use.
+// Reload rereads the files immediately. On error, the previous certificates stay in use.
 func (c *Credentials) Reload() error {
 	if c == nil {
 		return nil
@@ -150,7 +150,7 @@ func (c *Credentials) use(files [][]byte) error {
 	return err
 }
 
-// parse holds the files to what others will hold them to.
+// parse validates the files with the same checks that peers will apply.
 func (c *Credentials) parse(files [][]byte) (*material, error) {
 	m := &material{}
 	var err error
@@ -181,7 +181,8 @@ func (c *Credentials) parse(files [][]byte) (*material, error) {
 	return m, nil
 }
 
-// date notes until when chain, which is valid, will be: by the way that lasts longest.
+// setExpiry records the expiry times of a valid chain. If it has several paths to a CA, the
+// longest-lived one is used.
 func (m *material) setExpiry(chain []*x509.Certificate) {
 	paths, _ := m.verify(chain, x509.ExtKeyUsageClientAuth)
 	last := time.Time{}
@@ -212,7 +213,7 @@ func parseCA(name string, b []byte) (*x509.CertPool, error) {
 	return roots, nil
 }
 
-// identify returns the identity in a chain of certificates that is valid.
+// identify verifies chain for usage and returns the identity in its leaf.
 func (m *material) identify(chain []*x509.Certificate, usage x509.ExtKeyUsage) (Identity, error) {
 	leaf := chain[0]
 	id, err := Of(leaf)
@@ -228,7 +229,7 @@ func (m *material) identify(chain []*x509.Certificate, usage x509.ExtKeyUsage) (
 	return id, nil
 }
 
-// verify returns the ways from the first certificate to an authority.
+// verify returns the valid paths from the first certificate in chain to a trusted CA.
 func (m *material) verify(chain []*x509.Certificate, usage x509.ExtKeyUsage) ([][]*x509.Certificate, error) {
 	options := x509.VerifyOptions{Roots: m.roots, Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{usage}}
 	for _, intermediate := range chain[1:] {
@@ -237,7 +238,7 @@ func (m *material) verify(chain []*x509.Certificate, usage x509.ExtKeyUsage) ([]
 	return chain[0].Verify(options)
 }
 
-// explain says what a certificate's owner can do about it.
+// explain turns a verification error into a message that suggests a fix.
 func explain(id Identity, leaf *x509.Certificate, err error) error {
 	now := time.Now()
 	invalid, _ := errors.AsType[x509.CertificateInvalidError](err)
@@ -259,7 +260,7 @@ func explain(id Identity, leaf *x509.Certificate, err error) error {
 
 func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
-// matches tells what differs from want, whose empty fields ask for nothing.
+// matches returns an error if i differs from want. Empty fields in want match anything.
 func (i Identity) matches(want Identity) error {
 	switch {
 	case want.Cluster != "" && i.Cluster != want.Cluster:
@@ -270,7 +271,7 @@ func (i Identity) matches(want Identity) error {
 	return nil
 }
 
-// wanted is String for a name with gaps.
+// describe is like String, but allows an empty role or ID.
 func (i Identity) describe() string {
 	switch {
 	case i.Role == "":

@@ -15,7 +15,6 @@ import (
 	"github.com/ringmod/ringmod/internal/config/reload"
 )
 
-// What is wrong with the own files is said at the start, in one line that names them.
 func TestOpenRejectsInvalidFilesWithOneLineNamingTheFile(t *testing.T) {
 	t.Parallel()
 	ours, other := newCA(t, "ringmod"), newCA(t, "ringmod")
@@ -33,9 +32,9 @@ func TestOpenRejectsInvalidFilesWithOneLineNamingTheFile(t *testing.T) {
 	for _, tt := range []struct {
 		name string
 		pair pair
-		ca   []byte // nil: ours
+		ca   []byte // if nil, our CA is used
 		self Identity
-		want string // empty: fine
+		want string // error substring; empty for success
 	}{
 		{name: "valid", pair: good, self: Identity{"ringmod", Node, "n1"}},
 		{name: "no expected identity", pair: good},
@@ -100,7 +99,7 @@ func TestOpenRejectsInvalidFilesWithOneLineNamingTheFile(t *testing.T) {
 	}
 }
 
-// running runs credentials in a bubble, until the test ends.
+// startCredentials opens the credentials and runs them until the test ends.
 func startCredentials(t *testing.T, cfg Config) (*Credentials, *logBuffer) {
 	t.Helper()
 	logs := &logBuffer{}
@@ -159,7 +158,7 @@ func TestReloadAppliesValidFilesAndLogsInvalidOnesOnce(t *testing.T) {
 		if c.current.Load() == first || logs.count("certificates reloaded") != 1 {
 			t.Error("new files are not in use after 5s, or the reload was not logged")
 		}
-		// Written one after the other, with a look between the two.
+		// A poll between writing the certificate and writing the key must not log an error.
 		third := ca.issue(t, "spiffe://ringmod/node/n1")
 		write(t, cfg, pair{third.cert, second.key}, ca.bundle(t))
 		time.Sleep(reload.WatchInterval)
@@ -180,7 +179,7 @@ func TestExpiryIsLoggedOnceBeforeAndOnceAfter(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ca := newCA(t, "ringmod")
-		short := ca.forge(t, nil, "spiffe://ringmod/node/n1") // valid from an hour ago for another hour
+		short := ca.forge(t, nil, "spiffe://ringmod/node/n1") // valid from an hour ago until an hour from now
 		c, logs := startCredentials(t, files(t, short, ca.bundle(t)))
 		for _, step := range []struct {
 			sleep         time.Duration
@@ -197,7 +196,7 @@ func TestExpiryIsLoggedOnceBeforeAndOnceAfter(t *testing.T) {
 	})
 }
 
-// TestStatusTellsOfWhatIsInUse renews the certificate, by another authority that lasts longer.
+// The certificate is replaced by one from a second CA that expires later.
 func TestStatusReportsTheCertificateAndCAInUse(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -242,7 +241,7 @@ func TestCARoundTripsThroughPEMAndRejectsInvalidInput(t *testing.T) {
 	if err != nil || again.Cluster() != "ringmod" || !again.Expires().Equal(ca.Expires()) {
 		t.Fatalf("got %+v, %v", again, err)
 	}
-	// What one has made the other one's files accept.
+	// The original CA file must accept certificates issued by the parsed copy.
 	open(t, files(t, again.issue(t, "spiffe://ringmod/node/n1"), ca.bundle(t)))
 	leaf := ca.issue(t, "spiffe://ringmod/node/n1")
 	for _, wrong := range []pair{leaf, {cert, leaf.key}, {key, cert}, {}} {

@@ -46,7 +46,7 @@ func (ca *CA) bundle(t testing.TB) []byte {
 	return cert
 }
 
-// issue makes a certificate as ringmod does.
+// issue creates a certificate with CA.Issue.
 func (ca *CA) issue(t testing.TB, uri string) pair {
 	t.Helper()
 	id, err := Parse(uri)
@@ -60,7 +60,7 @@ func (ca *CA) issue(t testing.TB, uri string) pair {
 	return pair{cert, key}
 }
 
-// forge makes one as others might.
+// forge signs a certificate with arbitrary URIs and fields, as an external PKI might.
 func (ca *CA) forge(t testing.TB, edit func(*x509.Certificate), uris ...string) pair {
 	t.Helper()
 	template := &x509.Certificate{
@@ -88,7 +88,7 @@ func (ca *CA) forge(t testing.TB, edit func(*x509.Certificate), uris ...string) 
 	return pair{cert, key}
 }
 
-// files writes a process's files and returns their names.
+// files writes a certificate, key and CA file and returns a Config that names them.
 func files(t testing.TB, p pair, ca []byte) Config {
 	t.Helper()
 	dir := t.TempDir()
@@ -108,7 +108,7 @@ func write(t testing.TB, cfg Config, p pair, ca []byte) {
 	}
 }
 
-// member returns the credentials of the identity in uri.
+// member returns credentials for the identity in uri, issued by ca and trusting only ca.
 func (ca *CA) member(t testing.TB, uri string) *Credentials {
 	t.Helper()
 	return open(t, files(t, ca.issue(t, uri), ca.bundle(t)))
@@ -144,7 +144,8 @@ func (l *logBuffer) String() string {
 
 func (l *logBuffer) count(text string) int { return strings.Count(l.String(), text) }
 
-// comes waits for text: a client may know that it was refused before the server has said why.
+// waitFor reports whether text is logged within 10 s. A client may see its rejection before the
+// server logs it.
 func (l *logBuffer) waitFor(text string) bool {
 	for end := time.Now().Add(10 * time.Second); l.count(text) == 0; time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
@@ -154,7 +155,7 @@ func (l *logBuffer) waitFor(text string) bool {
 	return true
 }
 
-// serve runs a server of a member with all services there are, in memory.
+// serve starts an in-memory server with stubs for all services.
 func serve(t testing.TB, c *Credentials) (*grpc.Server, *memconn.Listener) {
 	t.Helper()
 	l := memconn.Listen(1 << 16)
@@ -191,7 +192,7 @@ func dial(t testing.TB, l *memconn.Listener, creds credentials.TransportCredenti
 	return conn
 }
 
-// call asks for the health of a member.
+// call sends a health check over conn.
 func call(ctx context.Context, conn *grpc.ClientConn) error {
 	_, err := healthpb.NewHealthClient(conn).Check(ctx, &healthpb.HealthCheckRequest{})
 	return err

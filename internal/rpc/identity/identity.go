@@ -40,14 +40,14 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Role is what the bearer of a certificate is.
+// Role determines which methods the holder of a certificate may call.
 type Role string
 
-// The roles.
+// Values of Role.
 const (
 	Node     Role = "node"
 	Gateway  Role = "gateway"
-	Operator Role = "operator" // a person with the command line
+	Operator Role = "operator" // a person using the CLI
 )
 
 const (
@@ -55,20 +55,20 @@ const (
 	maxClusterLen = 63
 )
 
-// Identity is the name of a process or a person.
+// Identity names a member or an operator.
 type Identity struct {
 	Cluster string
 	Role    Role
-	ID      string // of a member; the name of an operator
+	ID      string // member ID or operator name
 }
 
-// URI returns the name as certificates have it.
+// URI returns the SPIFFE URI that represents i in a certificate.
 func (i Identity) URI() string { return scheme + i.Cluster + "/" + string(i.Role) + "/" + i.ID }
 
-// String returns role and id, for people: "node n1".
+// String returns the role and ID for messages, such as "node n1".
 func (i Identity) String() string { return string(i.Role) + " " + i.ID }
 
-// Check returns what is wrong with a name.
+// Check returns an error if the cluster name, role or ID is invalid.
 func (i Identity) Check() error {
 	if err := checkCluster(i.Cluster); err != nil {
 		return err
@@ -81,7 +81,7 @@ func (i Identity) Check() error {
 	return ring.CheckName("id of "+string(i.Role), i.ID, 1, ring.MaxIDLen)
 }
 
-// checkCluster holds a cluster's name to what certificates can carry.
+// checkCluster returns an error unless name is valid as the host of a certificate URI.
 func checkCluster(name string) error {
 	if err := ring.CheckName("cluster", name, 1, maxClusterLen); err != nil {
 		return err
@@ -94,7 +94,7 @@ func checkCluster(name string) error {
 	return nil
 }
 
-// Parse reads what URI writes, and nothing else.
+// Parse is the inverse of Identity.URI. It rejects any other form.
 func Parse(uri string) (Identity, error) {
 	rest, ok := strings.CutPrefix(uri, scheme)
 	parts := strings.Split(rest, "/")
@@ -108,7 +108,7 @@ func Parse(uri string) (Identity, error) {
 	return i, nil
 }
 
-// Of returns the identity that a certificate names. It checks nothing else of it.
+// Of returns the identity in cert. It does not verify the certificate.
 func Of(cert *x509.Certificate) (Identity, error) {
 	switch len(cert.URIs) {
 	case 0:
@@ -119,7 +119,8 @@ func Of(cert *x509.Certificate) (Identity, error) {
 	return Identity{}, fmt.Errorf("%d URIs in the subject alternative names, want exactly one", len(cert.URIs))
 }
 
-// CheckFiles reports whether the flags of a process or command name a certificate.
+// CheckFiles reports whether the certificate flags are set. It returns an error if only some of
+// them are.
 func CheckFiles(cert, key, ca string) (given bool, err error) {
 	if given = cert != ""; given != (key != "") || given != (ca != "") {
 		return false, errors.New("--peer-cert, --peer-key and --peer-ca must be set together")

@@ -8,7 +8,7 @@ import (
 
 var uris = []struct {
 	name, uri string
-	want      Identity // zero: refused
+	want      Identity // zero if the URI is invalid
 }{
 	{"node", "spiffe://ringmod/node/n1", Identity{"ringmod", Node, "n1"}},
 	{"gateway", "spiffe://ringmod/gateway/g-1.eu_a", Identity{"ringmod", Gateway, "g-1.eu_a"}},
@@ -54,7 +54,6 @@ func TestParseAcceptsOnlyCanonicalURIs(t *testing.T) {
 	}
 }
 
-// What we accept has to survive the way into a certificate and out of it.
 func TestValidIdentitiesRoundTripThroughCertificates(t *testing.T) {
 	t.Parallel()
 	for _, tt := range uris {

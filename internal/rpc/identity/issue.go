@@ -18,16 +18,16 @@ import (
 const (
 	caLifetime   = 10 * 365 * 24 * time.Hour
 	certLifetime = 365 * 24 * time.Hour
-	backdate     = 24 * time.Hour // clocks are wrong
+	backdate     = 24 * time.Hour // tolerates clock skew
 )
 
-// CA makes certificates, for clusters that have no other source of them.
+// CA issues certificates for clusters that have no PKI of their own.
 type CA struct {
 	cert *x509.Certificate
 	key  crypto.Signer
 }
 
-// NewCA makes a CA for a cluster: ECDSA on P-256, valid for 10 years.
+// NewCA creates a CA for a cluster. It uses ECDSA P-256 and is valid for 10 years.
 func NewCA(cluster string) (*CA, error) {
 	if err := checkCluster(cluster); err != nil {
 		return nil, err
@@ -55,8 +55,8 @@ func NewCA(cluster string) (*CA, error) {
 	return ca, err
 }
 
-// ReadCA takes a CA from what its files hold, which need not have been made here. The names
-// are those of the files, for errors.
+// ReadCA parses a CA from a PEM certificate and key, which may come from another tool. The file
+// names are used only in errors.
 func ReadCA(certName string, cert []byte, keyName string, key []byte) (*CA, error) {
 	pair, err := pemfile.Pair(certName, cert, keyName, key)
 	if err != nil {
@@ -74,7 +74,8 @@ func ReadCA(certName string, cert []byte, keyName string, key []byte) (*CA, erro
 	return &CA{cert: pair.Leaf, key: signer}, nil
 }
 
-// Cluster returns what cluster the CA was made for, "" if that is not known.
+// Cluster returns the cluster that the CA was created for, or "" if its certificate does not name
+// one.
 func (ca *CA) Cluster() string {
 	if len(ca.cert.URIs) != 1 || ca.cert.URIs[0].Scheme != "spiffe" {
 		return ""
@@ -82,14 +83,14 @@ func (ca *CA) Cluster() string {
 	return ca.cert.URIs[0].Host
 }
 
-// Expires returns when the CA, and with it all that it made, ends.
+// Expires returns when the CA expires, which also invalidates all certificates that it issued.
 func (ca *CA) Expires() time.Time { return ca.cert.NotAfter }
 
-// PEM returns the CA as ReadCA takes it.
+// PEM returns the CA's certificate and key in the form that ReadCA accepts.
 func (ca *CA) PEM() (cert, key []byte, err error) { return encodePair(ca.cert.Raw, ca.key) }
 
-// Issue makes a certificate with a new key, valid for a year, for both ends of a
-// connection.
+// Issue creates a key and a certificate for both client and server authentication. It is valid for
+// a year, or until the CA expires if that is sooner.
 func (ca *CA) Issue(id Identity) (cert, key []byte, err error) {
 	if err := id.Check(); err != nil {
 		return nil, nil, err

@@ -7,14 +7,15 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// OperatorKey is the key by which logs name the operator who gave an order.
+// OperatorKey is the log attribute that names the operator who issued an admin command.
 const OperatorKey = "operator"
 
-// passedOn is the metadata in which a node that passes on an order names who gave it.
+// operatorMetadata is the gRPC metadata key in which a node names the operator of a command that it
+// relays.
 const operatorMetadata = "ringmod-operator"
 
-// OperatorOf returns the name of the operator who gave the order that a call brings: its caller, or
-// the one that a node names for which it asks. "" where there are no certificates.
+// OperatorOf returns the name of the operator behind an incoming call: the caller itself, or the
+// operator named by a relaying node. It returns "" if there is none or mTLS is disabled.
 func OperatorOf(ctx context.Context) string {
 	caller, _ := Caller(ctx)
 	switch caller.Role {
@@ -30,7 +31,8 @@ func OperatorOf(ctx context.Context) string {
 	return ""
 }
 
-// PassOn returns the context of a call that passes on the order of the one that ctx belongs to.
+// PassOn returns a context for relaying the incoming call in ctx to another node on behalf of the
+// same operator.
 func PassOn(ctx context.Context) context.Context {
 	if name := OperatorOf(ctx); name != "" {
 		return metadata.AppendToOutgoingContext(ctx, operatorMetadata, name)
@@ -38,7 +40,7 @@ func PassOn(ctx context.Context) context.Context {
 	return ctx
 }
 
-// LogOf returns a log that names an operator, log itself for "".
+// LogOf returns log with the operator attribute added, or log itself if operator is empty.
 func LogOf(log *slog.Logger, operator string) *slog.Logger {
 	if operator == "" {
 		return log

@@ -8,11 +8,10 @@ import (
 	"google.golang.org/grpc/peer"
 )
 
-// The name of an operator comes from the own certificate, or from a node that passes on the order.
 func TestOperatorNameComesFromTheCertificateOrARelayingNode(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
-		caller  Identity // zero: no certificate
+		caller  Identity // zero if there is no certificate
 		claimed string
 		want    string
 	}{

@@ -19,21 +19,21 @@ import (
 )
 
 const (
-	rejectLogBurst        = 10 // lines about refused handshakes at once
+	rejectLogBurst        = 10 // log lines about rejected handshakes per rejectLogInterval
 	rejectLogInterval     = 10 * time.Second
-	rejectLogHostInterval = time.Minute // between two of them about one host
-	rejectLogMaxHosts     = 256         // that are remembered
+	rejectLogHostInterval = time.Minute // minimum time between lines about the same host
+	rejectLogMaxHosts     = 256         // hosts remembered
 )
 
-// Server returns what a server of a member needs: the client's certificate is
-// required and has to be of our cluster.
+// Server returns transport credentials for a member's server. They require a client certificate
+// from the same cluster.
 func (c *Credentials) Server() credentials.TransportCredentials {
 	return c.transport(x509.ExtKeyUsageClientAuth, Identity{})
 }
 
-// Client returns what a connection to the member id needs, which has to prove that
-// it is that member. An empty id stands for any member of the role, for those whose
-// address alone is known; the zero role for a node or a gateway.
+// Client returns transport credentials that accept only the member with the given ID and role as
+// the server. An empty id accepts any member with that role, for callers that know only an address.
+// A zero role accepts both nodes and gateways.
 func (c *Credentials) Client(id string, role ring.Role) credentials.TransportCredentials {
 	want := Identity{ID: id}
 	if role != 0 {
@@ -42,17 +42,18 @@ func (c *Credentials) Client(id string, role ring.Role) credentials.TransportCre
 	return c.transport(x509.ExtKeyUsageServerAuth, want)
 }
 
-// transport returns one side of a connection whose other end is used for usage.
+// transport returns credentials that require the peer's certificate to be valid for usage and to
+// match want.
 func (c *Credentials) transport(usage x509.ExtKeyUsage, want Identity) credentials.TransportCredentials {
 	if c == nil {
 		return insecure.NewCredentials()
 	}
 	return &transport{c: c, TransportCredentials: credentials.NewTLS(&tls.Config{
 		MinVersion:             tls.VersionTLS13,
-		ClientAuth:             tls.RequireAnyClientCert, // VerifyConnection checks it, by the CA of now
-		InsecureSkipVerify:     true,                     // of host names, likewise
+		ClientAuth:             tls.RequireAnyClientCert, // VerifyConnection checks it against the current CAs
+		InsecureSkipVerify:     true,                     // VerifyConnection checks the identity instead of a host name
 		SessionTicketsDisabled: true,
-		// Records of full size from the start: the first bytes of a zip are as many as the next.
+		// Use full-size records from the start: zips need throughput, not a fast first byte.
 		DynamicRecordSizingDisabled: true,
 		GetCertificate:              func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return &c.current.Load().cert, nil },
 		GetClientCertificate:        func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &c.current.Load().cert, nil },
@@ -60,7 +61,7 @@ func (c *Credentials) transport(usage x509.ExtKeyUsage, want Identity) credentia
 	})}
 }
 
-// verify returns why the other end is refused.
+// verify returns an error if the peer's certificate is not acceptable.
 func (c *Credentials) verify(s tls.ConnectionState, usage x509.ExtKeyUsage, want Identity) error {
 	if len(s.PeerCertificates) == 0 {
 		return errors.New("the peer presented no certificate")
@@ -80,22 +81,22 @@ func (c *Credentials) verify(s tls.ConnectionState, usage x509.ExtKeyUsage, want
 	return nil
 }
 
-// transport is TLS that identifies the other end.
+// transport wraps TLS credentials to attach the peer's identity to each connection.
 type transport struct {
 	credentials.TransportCredentials
 
 	c *Credentials
 }
 
-// authInfo is what a call's context carries of the connection.
+// authInfo makes the peer's identity available through a call's context.
 type authInfo struct {
 	credentials.TLSInfo
 
 	id Identity
 }
 
-// Caller returns the other end of the connection of a call: the client on a server, the
-// server on a client (grpc.Peer). False: the cluster has no certificates.
+// Caller returns the identity of the remote end of a call: the client on a server, or the server on
+// a client that uses grpc.Peer. It reports false if the connection does not use mTLS.
 func Caller(ctx context.Context) (Identity, bool) {
 	p, ok := peer.FromContext(ctx)
 	if !ok {
@@ -105,7 +106,7 @@ func Caller(ctx context.Context) (Identity, bool) {
 	return info.id, ok
 }
 
-// ServerHandshake logs why a client was refused: the client learns only that it was.
+// ServerHandshake logs why a client was rejected, because TLS does not give the client the details.
 func (t *transport) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	conn, info, err := t.TransportCredentials.ServerHandshake(raw)
 	if err != nil {
@@ -127,7 +128,8 @@ func (t *transport) Clone() credentials.TransportCredentials {
 	return &transport{TransportCredentials: t.TransportCredentials.Clone(), c: t.c}
 }
 
-// known adds the identity of the other end, which the handshake has verified.
+// withIdentity adds the peer's identity to info. The handshake has already verified the
+// certificate.
 func withIdentity(conn net.Conn, info credentials.AuthInfo) (net.Conn, credentials.AuthInfo, error) {
 	tlsInfo, ok := info.(credentials.TLSInfo)
 	if !ok || len(tlsInfo.State.PeerCertificates) == 0 {
@@ -142,7 +144,7 @@ func withIdentity(conn net.Conn, info credentials.AuthInfo) (net.Conn, credentia
 	return conn, authInfo{tlsInfo, id}, nil
 }
 
-// tellRefused logs a handshake that failed, but not a connection that only probed the port.
+// logRejected logs a failed handshake, unless the connection was just closed, as by a port probe.
 func (c *Credentials) logRejected(conn net.Conn, err error) {
 	if errors.Is(err, io.EOF) || errors.Is(err, net.ErrClosed) {
 		return
@@ -157,27 +159,28 @@ func (c *Credentials) logRejected(conn net.Conn, err error) {
 	}
 }
 
-// blame says what TLS means.
+// explainHandshake adds the likely cause to common TLS errors.
 func explainHandshake(err error) error {
 	if _, ok := errors.AsType[tls.RecordHeaderError](err); ok {
 		return fmt.Errorf("the peer does not use mTLS: %w", err)
 	}
-	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "remote error" { // an alert of TLS
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "remote error" { // TLS alert
 		return fmt.Errorf("the peer rejected our certificate; see its log for the reason: %w", err)
 	}
 	return err
 }
 
-// limiter lets 10 lines in 10 s pass, and one a minute about each host.
+// limiter allows 10 log lines every 10 s, and one per minute for each host.
 type limiter struct {
-	mu          sync.Mutex // guards what follows
+	mu          sync.Mutex // guards the fields below
 	windowStart time.Time
 	left        int
 	dropped     int
 	hosts       map[string]time.Time
 }
 
-// take says whether a line about addr may be written, and how many were not before it.
+// take reports whether a line about addr may be logged. On the first call of a new interval, it
+// also returns how many lines the overall limit suppressed in the previous one.
 func (l *limiter) take(addr string) (dropped int, ok bool) {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {

@@ -29,10 +29,10 @@ func TestHandshakeRequiresAValidCertificateAndExpectedIdentity(t *testing.T) {
 	both := slices.Concat(ours.bundle(t), other.bundle(t), staging.bundle(t))
 	trusting := func(p pair) *Credentials { return open(t, files(t, p, both)) }
 	node := func(ca *CA) *Credentials { return trusting(ca.issue(t, "spiffe://ringmod/node/n1")) }
-	expired := func() pair { // was good when the process began
+	expired := func() pair { // simulates a certificate that expired after the process started
 		return ours.forge(t, func(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Second) }, "spiffe://ringmod/node/n1")
 	}
-	// with puts a certificate into use that Open would refuse.
+	// unchecked installs a certificate that Open would reject.
 	unchecked := func(p pair) *Credentials {
 		c := node(ours)
 		cert, err := pemfile.Pair("cert.pem", p.cert, "key.pem", p.key)
@@ -45,15 +45,15 @@ func TestHandshakeRequiresAValidCertificateAndExpectedIdentity(t *testing.T) {
 		return c
 	}
 	strict := func(uri string) *Credentials { return ours.member(t, uri) }
-	const refused = "connection error" // the reason stands in the log of the server
+	const refused = "connection error" // only the server's log has the reason
 	const n1, n2 = "spiffe://ringmod/node/n1", "spiffe://ringmod/node/n2"
 	for _, tt := range []struct {
 		name           string
 		server, client *Credentials
 		id             string
 		role           ring.Role
-		wantErr        string // the client; empty: it may connect
-		wantLog        string // the server
+		wantErr        string // substring of the client's error; empty for success
+		wantLog        string // substring of the server's log
 	}{
 		{name: "node to node", server: strict(n1), client: strict(n2), id: "n1", role: ring.Node},
 		{name: "node to itself", server: strict(n1), client: strict(n1), id: "n1", role: ring.Node},
@@ -174,7 +174,7 @@ func TestPeerWithoutACertificateIsRejected(t *testing.T) {
 	if !logs.waitFor("connection rejected") || logs.count("connection rejected") != 1 {
 		t.Errorf("want exactly one line about rejected connections from one host:\n%s", logs)
 	}
-	// A client that has certificates does not talk to a server that has none.
+	// A client with certificates must also reject a server without them.
 	_, open := serve(t, nil)
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
@@ -183,7 +183,6 @@ func TestPeerWithoutACertificateIsRejected(t *testing.T) {
 	}
 }
 
-// Without certificates every caller may do everything, and none is known.
 func TestNilCredentialsAllowUnauthenticatedCalls(t *testing.T) {
 	t.Parallel()
 	var none *Credentials
@@ -218,8 +217,8 @@ func TestCallerReturnsTheServerIdentityOnAClient(t *testing.T) {
 	}
 }
 
-// CA and certificates of all are replaced while connections are made all the
-// time; none fails. Those that stand go on.
+// The CA and both certificates are replaced while new connections are made continuously. Existing
+// connections keep working too.
 func TestCARotationUnderLoadFailsNoConnection(t *testing.T) {
 	t.Parallel()
 	before, after := newCA(t, "ringmod"), newCA(t, "ringmod")
@@ -285,7 +284,6 @@ func TestCARotationUnderLoadFailsNoConnection(t *testing.T) {
 	t.Logf("%d connections", calls.Load())
 }
 
-// Whoever knocks all the time does not fill the log.
 func TestRejectionLogIsRateLimited(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

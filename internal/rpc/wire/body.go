@@ -14,30 +14,30 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 )
 
-func newHash() hash.Cloner { return sha256.New().(hash.Cloner) } //nolint:errcheck // all hashes of the standard library are
+func newHash() hash.Cloner { return sha256.New().(hash.Cloner) } //nolint:errcheck // all standard library hashes implement hash.Cloner
 
-// Body is an object as it arrives. It is an io.Reader and an io.WriterTo; one
-// goroutine reads it, any may close it.
+// Body streams an object from a node. It implements io.Reader and io.WriterTo. Only one goroutine
+// may read it, but any may close it.
 //
-// Its end, io.EOF, means that every byte is right and the node has said so. Any
-// other error is a *cache.Error that the node sent, a *PeerError, the context's
-// error or fs.ErrClosed, and stays.
+// io.EOF means that all bytes passed verification and the node ended the stream normally. Any other
+// error is a *cache.Error from the node, a *PeerError, the context's error or fs.ErrClosed. Errors
+// are permanent.
 type Body struct {
 	stream *stream
 	pool   *Pool
 	closed atomic.Bool
 
-	size   int64       // of the object, -1 while unknown
-	sum    [32]byte    // of the object, zero while unknown
-	offset int64       // the next byte to hand out
-	hash   hash.Cloner // of the bytes before offset; nil = CRCs are enough
+	size   int64       // object size; -1 if unknown
+	sum    [32]byte    // object digest; zero if unknown
+	offset int64       // offset of the next byte to return
+	hash   hash.Cloner // covers the bytes before offset; nil if only CRCs are checked
 
-	ready    mem.BufferSlice // received, not handed out
-	skip     int             // bytes of ready[0] that are handed out
-	received int64           // the next byte to receive
-	end      error           // what follows ready; nil while the stream goes on
+	ready    mem.BufferSlice // received but not yet returned
+	skip     int             // bytes of ready[0] already returned
+	received int64           // offset of the next byte to receive
+	end      error           // returned once ready is empty; nil while the stream is open
 
-	h1       string // of the header, then of the trailer
+	h1       string // module hash from the header or, later, the trailer
 	verified bool
 }
 
@@ -53,23 +53,22 @@ func cloneOf(h hash.Cloner) hash.Cloner {
 		return nil
 	}
 	c, err := h.Clone()
-	if err != nil { // cannot be for SHA-256
+	if err != nil { // cloning SHA-256 never fails
 		panic(err)
 	}
 	return c
 }
 
-// Resume tells where another stream can go on, whatever has become of this one.
-// ok is false when the digest of the object is not known, as during a fill. It
-// must not be called while the body is being read.
+// Resume returns the position from which another stream can continue, even if this one has failed
+// or is closed. ok is false if the object's digest is unknown, as during a fill. Resume must not be
+// called concurrently with Read.
 func (b *Body) Resume() (r Resume, ok bool) {
 	return Resume{Offset: b.offset, SHA256: b.sum, hash: cloneOf(b.hash)}, b.sum != [32]byte{}
 }
 
-// Prefix returns how many bytes have been handed out, from the object's first on,
-// and their SHA-256: what a second stream has to match where no digest is known.
-// The sum is zero where the bytes are not hashed, which is only where Resume is
-// ok. It must not be called while the body is being read.
+// Prefix returns the length and SHA-256 of the part of the object read so far. If the object's
+// digest is unknown, a replacement stream must begin with the same bytes. sum is zero if only CRCs
+// are checked, in which case Resume succeeds. Prefix must not be called concurrently with Read.
 func (b *Body) Prefix() (n int64, sum [32]byte) {
 	if b.hash != nil {
 		sum = [32]byte(b.hash.Sum(nil))
@@ -77,12 +76,11 @@ func (b *Body) Prefix() (n int64, sum [32]byte) {
 	return b.offset, sum
 }
 
-// Proof returns the module hash, "" where the object has none, and whether a
-// checksum database has confirmed it, as the node says. Of a fill both are known
-// once Read has returned io.EOF.
+// Proof returns the module hash, or "" if the object has none, and whether the node verified it
+// against a checksum database. During a fill, both are valid only after Read has returned io.EOF.
 func (b *Body) Proof() (h1 string, verified bool) { return b.h1, b.verified }
 
-// Close ends the stream if it has not ended.
+// Close cancels the stream if it is still open.
 func (b *Body) Close() error {
 	b.closed.Store(true)
 	b.stream.close(errClosed)
@@ -108,15 +106,15 @@ func (b *Body) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// WriteTo implements io.WriterTo. It writes a chunk at a time: gRPC cuts chunks
-// into frames of 16 KiB, and a write for each would cost more than a copy.
+// WriteTo implements io.WriterTo. It writes a whole chunk at a time, because gRPC splits chunks
+// into 16 KiB frames and one write per frame would cost more than the extra copy.
 func (b *Body) WriteTo(w io.Writer) (int64, error) {
 	buf := b.pool.Get(ChunkSize)
 	defer b.pool.Put(buf)
 	return io.CopyBuffer(struct{ io.Writer }{w}, struct{ io.Reader }{b}, *buf)
 }
 
-// take moves bytes from ready to p.
+// take moves bytes from the first ready buffer to p.
 func (b *Body) take(p []byte) int {
 	first := b.ready[0]
 	n := copy(p, first.ReadOnlyData()[b.skip:])
@@ -127,9 +125,9 @@ func (b *Body) take(p []byte) int {
 	return n
 }
 
-// fill waits until there are bytes to hand out. The chunk that completes an
-// object of known size waits for the trailer: a client that counts bytes would
-// not notice what comes behind its last.
+// fill blocks until bytes are ready or the stream has ended. If the size is known, it withholds the
+// last chunk until the trailer is verified, because a client that stops at the declared length
+// would miss a later error.
 func (b *Body) fill() error {
 	if b.closed.Load() {
 		return fs.ErrClosed
@@ -153,7 +151,7 @@ func (b *Body) fill() error {
 	return nil
 }
 
-// receive takes one message.
+// receive reads and handles one message.
 func (b *Body) receive() error {
 	m, err := b.stream.next()
 	switch {
@@ -170,12 +168,11 @@ func (b *Body) receive() error {
 	case m.chunk != nil:
 		return b.accept(m.chunk)
 	default:
-		return nil // a sign of life
+		return nil // heartbeat
 	}
 }
 
-// finish receives what follows the last byte. It returns io.EOF when all is
-// right.
+// finish reads the messages after the last chunk. It returns io.EOF on success.
 func (b *Body) finish() error {
 	for {
 		if err := b.receive(); err != nil {
@@ -184,7 +181,7 @@ func (b *Body) finish() error {
 	}
 }
 
-// accept checks a chunk and makes it ready.
+// accept validates a chunk and appends it to ready.
 func (b *Body) accept(c *inChunk) error {
 	if err := b.check(c); err != nil {
 		c.data.Free()
@@ -218,8 +215,8 @@ func (b *Body) check(c *inChunk) error {
 	return nil
 }
 
-// verify compares the trailer with what came, and the end of the stream with a
-// good end, which is io.EOF.
+// verify checks the trailer against the received data and expects the stream to end after it. It
+// returns io.EOF on success.
 func (b *Body) verify(m *message) error {
 	t := m.trailer
 	if t.GetSize() != uint64(b.received) || (b.size >= 0 && b.received != b.size) {
@@ -243,8 +240,8 @@ func (b *Body) verify(m *message) error {
 	return b.stream.protocolError("unexpected message after the trailer")
 }
 
-// digest returns that of all bytes received, or what the header says of them
-// where CRCs are enough.
+// digest returns the SHA-256 of all bytes received or, if only CRCs are checked, the digest from
+// the header.
 func (b *Body) digest() [32]byte {
 	h := cloneOf(b.hash)
 	if h == nil {
@@ -256,15 +253,16 @@ func (b *Body) digest() [32]byte {
 	return [32]byte(h.Sum(nil))
 }
 
-// inlineBody is an object that came with the header; it can seek.
+// inlineBody is the seekable body of an object that was sent in the header.
 type inlineBody struct{ *bytes.Reader }
 
 func (inlineBody) Close() error { return nil }
 
-// inline checks an object that came with the header, and the end of the stream.
+// inline verifies an object that was sent in the header, checks that the stream ends there, and
+// returns its body.
 func (s *stream) inline(obj *cache.Object, data []byte, from Resume) (io.ReadCloser, error) {
 	h := cloneOf(from.hash)
-	if h == nil && from.Offset == 0 { // small enough, and without a CRC
+	if h == nil && from.Offset == 0 { // inline data has no CRC, but is cheap to hash
 		h = newHash()
 	}
 	if h == nil {

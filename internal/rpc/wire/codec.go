@@ -14,16 +14,16 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Codec is gRPC's protobuf codec with a way around it for chunks. SendChunk
-// needs it on the server, Get brings it along.
+// Codec wraps gRPC's protobuf codec to avoid copying chunk data. Servers that call SendChunk must
+// install it; Get selects it automatically.
 type Codec struct{}
 
 var _ encoding.CodecV2 = Codec{}
 
-// Name returns protobuf's name, as that is what is on the wire.
+// Name returns the name of the protobuf codec, because the wire format is the same.
 func (Codec) Name() string { return protocodec.Name }
 
-// Marshal implements encoding.CodecV2. A chunk's bytes are passed on as they are.
+// Marshal implements encoding.CodecV2. It does not copy chunk data.
 func (Codec) Marshal(v any) (mem.BufferSlice, error) {
 	if c, ok := v.(outChunk); ok {
 		return mem.BufferSlice{mem.SliceBuffer(c.head()), c.data}, nil
@@ -47,15 +47,15 @@ const (
 	fieldCRC    protowire.Number = 3 // Chunk.crc32c
 )
 
-// outChunk is a GetResponse with a chunk on its way out. It owns data.
+// outChunk is an outgoing GetResponse that contains a chunk. It owns data.
 type outChunk struct {
 	offset uint64
 	crc    uint32
 	data   mem.Buffer
 }
 
-// head returns the encoding up to the first byte of the data, which is the last
-// field so that it need not be moved.
+// head returns the part of the encoding that precedes the data. The data field is encoded last, so
+// that its buffer can be sent without copying.
 func (c outChunk) head() []byte {
 	n := c.data.Len()
 	size := 1 + protowire.SizeVarint(c.offset) + 1 + 4 + 1 + protowire.SizeBytes(n)
@@ -70,27 +70,27 @@ func (c outChunk) head() []byte {
 	return protowire.AppendVarint(b, uint64(n))
 }
 
-// maxHead is the most that head returns: 4 tags, 2 lengths below 2^28, a varint
-// and the CRC.
+// maxHead is the maximum length of head's result: 4 tags, 2 lengths below 2^28, the offset and the
+// CRC.
 const maxHead = 4 + 2*4 + binary.MaxVarintLen64 + 4
 
-// inChunk is a chunk on its way in. Its receiver frees data.
+// inChunk is an incoming chunk. The receiver must free data.
 type inChunk struct {
 	offset uint64
-	crc    *uint32 // nil: not sent
+	crc    *uint32 // nil if not sent
 	data   mem.BufferSlice
 }
 
-// message is one GetResponse on its way in. At most one of the parts is set; none
-// is a heartbeat.
+// message is an incoming GetResponse. At most one field is set; if none is, the message is a
+// heartbeat.
 type message struct {
 	header  *ringmodv1.Header
 	trailer *ringmodv1.Trailer
 	chunk   *inChunk
 }
 
-// unmarshal reads a chunk of the shape that head writes without copying its data,
-// and everything else by protobuf.
+// unmarshal decodes a chunk in the layout that head produces without copying its data. It passes
+// all other messages to the protobuf codec.
 func (m *message) unmarshal(data mem.BufferSlice) error {
 	*m = message{}
 	var head [maxHead]byte
@@ -116,9 +116,8 @@ func (m *message) unmarshal(data mem.BufferSlice) error {
 	return nil
 }
 
-// readHead reads the beginning of a message of total bytes. It returns where
-// the data begins, which then goes to the end of the message; ok is false for
-// any other message.
+// readHead parses b, the beginning of a message of total bytes, and returns the offset of the chunk
+// data. ok is false unless the message is a chunk whose data extends to the end.
 func readHead(b []byte, total int) (c inChunk, start int, ok bool) {
 	num, typ, n := protowire.ConsumeTag(b)
 	if n < 0 || num != fieldChunk || typ != protowire.BytesType {
@@ -156,7 +155,7 @@ func readHead(b []byte, total int) (c inChunk, start int, ok bool) {
 	}
 }
 
-// tail returns data from start on, with references of its own.
+// tail returns data from offset start onward. The result holds its own buffer references.
 func tail(data mem.BufferSlice, start int) mem.BufferSlice {
 	out := make(mem.BufferSlice, 0, len(data))
 	for _, b := range data {
@@ -172,15 +171,14 @@ func tail(data mem.BufferSlice, start int) mem.BufferSlice {
 	return out
 }
 
-// crcOf is the CRC-32C of cache.proto, by the processor's own instruction where
-// it has one.
+// crcOf updates a CRC-32C with data, using hardware acceleration if available.
 func crcOf(crc uint32, data []byte) uint32 {
 	return crc32.Update(crc, crc32.MakeTable(crc32.Castagnoli), data)
 }
 
-// SendChunk sends buf, which holds the bytes of an object from offset on, and
-// takes buf over: it goes to pool when it is on the wire. The server must have
-// been made with ServerOptions. buf must not be empty, nor larger than ChunkSize.
+// SendChunk sends buf as the chunk of an object at the given offset. It takes ownership of buf and
+// returns it to pool once it is written. The server must use ServerOptions, and buf must contain
+// between 1 and ChunkSize bytes.
 func SendChunk(stream grpc.ServerStream, pool *Pool, offset uint64, buf *[]byte) error {
 	if len(*buf) == 0 || len(*buf) > ChunkSize {
 		return fmt.Errorf("invalid chunk size %d", len(*buf))
@@ -188,8 +186,8 @@ func SendChunk(stream grpc.ServerStream, pool *Pool, offset uint64, buf *[]byte)
 	return stream.SendMsg(outChunk{offset: offset, crc: crcOf(0, *buf), data: chunkBuffer(pool, buf)})
 }
 
-// chunkBuffer makes a reference to buf, or to a copy where buf would hold much
-// more memory than bytes while it waits for its turn.
+// chunkBuffer wraps buf for sending. A mostly empty buf is copied to a smaller buffer, so that it
+// does not tie up memory in the send queue.
 func chunkBuffer(pool *Pool, buf *[]byte) mem.Buffer {
 	if len(*buf) > cap(*buf)/4 {
 		return mem.NewBuffer(buf, pool)

@@ -10,7 +10,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// pieces cuts data as frames would.
+// splitFrames splits data into buffers of the given size, like HTTP/2 frames.
 func splitFrames(data []byte, size int) mem.BufferSlice {
 	var out mem.BufferSlice
 	for len(data) > 0 {
@@ -42,7 +42,6 @@ func TestChunkEncodingIsValidProtobuf(t *testing.T) {
 	}
 }
 
-// The bytes of a chunk are those of the frames, not a copy.
 func TestCodecDoesNotCopyChunkData(t *testing.T) {
 	t.Parallel()
 	data := bytes.Repeat([]byte{7}, ChunkSize)
@@ -80,7 +79,7 @@ func TestPoolReturnsBuffersOfTheRequestedLength(t *testing.T) {
 	}
 }
 
-// FuzzMessage holds our reading of a message to protobuf's.
+// FuzzMessage checks that Codec decodes any input like the protobuf library.
 func FuzzMessage(f *testing.F) {
 	add := func(m proto.Message) {
 		data, err := proto.Marshal(m)

@@ -15,10 +15,11 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// maxText is of an ErrorDetail's text and source, in bytes (error.proto).
+// maxText is the maximum length in bytes of an ErrorDetail's text and source (error.proto).
 const maxText = 512
 
-// reasons is the one table of errors, both ways (error.proto).
+// reasons maps each cache.Reason to its wire value and gRPC code (error.proto). It is used for both
+// encoding and decoding.
 var reasons = [...]struct {
 	wire ringmodv1.Reason
 	code codes.Code
@@ -36,7 +37,7 @@ var reasons = [...]struct {
 	cache.Purged:    {ringmodv1.Reason_REASON_PURGED, codes.NotFound},
 }
 
-// known returns r, or Internal where the table has no such reason.
+// knownReason returns r, or Internal if r is not in the reasons table.
 func knownReason(r cache.Reason) cache.Reason {
 	if int(r) < len(reasons) {
 		return r
@@ -44,27 +45,26 @@ func knownReason(r cache.Reason) cache.Reason {
 	return cache.Internal
 }
 
-// What a PeerError may wrap, beside a status of gRPC.
+// Errors that a PeerError may wrap instead of a gRPC status.
 var (
-	// ErrSilent says that the node sent nothing for too long: it is dead or
-	// stopped, which a slow upstream never looks like.
+	// ErrSilent means that the node sent no message in time, so it is probably down or frozen. A
+	// slow upstream does not cause it, because the node keeps sending heartbeats.
 	ErrSilent = errors.New("no heartbeat received")
-	// ErrCrowded says that the connection stands and all of its streams are taken:
-	// the node is busy, not dead.
+	// ErrStreamLimit means that the connection is up but all of its streams are in use: the node is
+	// busy, not down.
 	ErrStreamLimit = errors.New("no stream available")
-	// ErrProtocol says that the node's messages or bytes are not what they must
-	// be.
+	// ErrProtocol means that the node sent an invalid message or corrupt data.
 	ErrProtocol = errors.New("invalid response")
 )
 
-// PeerError is trouble with a node or the way to it. It says nothing of the
-// object that was asked for, above all not that it is absent.
+// PeerError is a failure of a node or of the connection to it. It implies nothing about the
+// requested object, and in particular never means that the object is missing.
 type PeerError struct {
-	Node string // as the caller named it; may be empty
-	// Code is the status that came or was made on this side. ResourceExhausted is
-	// a node that is busy, not one that is dead; DataLoss one whose copy was bad.
+	Node string // the caller's name for the node; may be empty
+	// Code is the gRPC status code, received or generated locally. ResourceExhausted means that the
+	// node is busy, and DataLoss that its copy or response was corrupt.
 	Code codes.Code
-	Err  error // ErrSilent, ErrCrowded, ErrProtocol with details, or the status
+	Err  error // ErrSilent, ErrStreamLimit, a wrapped ErrProtocol, or a gRPC status
 }
 
 func (e *PeerError) Error() string {
@@ -82,9 +82,9 @@ func (e *PeerError) Error() string {
 // Unwrap returns the cause.
 func (e *PeerError) Unwrap() error { return e.Err }
 
-// Status returns err as the status that ends a call. A *cache.Error goes with an
-// ErrorDetail, the end of a context and a status as they are; anything else is
-// Internal and keeps its text to itself.
+// Status converts err to the gRPC status that a handler returns. A *cache.Error is attached as an
+// ErrorDetail, a *PeerError becomes Unavailable, and context errors and statuses keep their code.
+// Any other error becomes Internal, and its text is not sent.
 func Status(err error) error {
 	if err == nil {
 		return nil
@@ -116,7 +116,7 @@ func withDetail(e *cache.Error) error {
 	return st.Err()
 }
 
-// Detail returns e as members tell it to each other.
+// Detail converts e to its wire form.
 func Detail(e *cache.Error) *ringmodv1.ErrorDetail {
 	text := e.Text
 	if text == "" && e.Err != nil {
@@ -130,10 +130,9 @@ func Detail(e *cache.Error) *ringmodv1.ErrorDetail {
 	return detail
 }
 
-// FromStatus returns what a call's error means: a *cache.Error when the node says
-// so in an ErrorDetail, else a *PeerError. The end of the caller's own context
-// is for the caller to tell apart first. node names the other end and may be
-// empty.
+// FromStatus converts the error of a gRPC call to a *cache.Error if it has a valid ErrorDetail, and
+// otherwise to a *PeerError. It does not recognize cancellation of the caller's own context, so
+// check that first. node names the peer and may be empty.
 func FromStatus(err error, node string) error {
 	if err == nil {
 		return nil
@@ -150,8 +149,8 @@ func FromStatus(err error, node string) error {
 	return &PeerError{Node: node, Code: st.Code(), Err: err}
 }
 
-// fromDetail returns nil when code and detail contradict each other. A reason
-// that this version does not know is Internal.
+// fromDetail converts d to a *cache.Error. It returns nil if code contradicts the reason in d.
+// Unknown reasons become Internal.
 func fromDetail(d *ringmodv1.ErrorDetail, code codes.Code, node string) error {
 	e := &cache.Error{Reason: cache.Internal, Source: Line(d.GetSource()), Text: Line(d.GetText()), RetryAfter: duration(d.GetRetryAfter())}
 	e.Source, e.MissingProof, e.Unreachable = cmp.Or(e.Source, node), MissingProof(d), d.GetUnreachable()
@@ -171,9 +170,8 @@ func MissingProof(d *ringmodv1.ErrorDetail) cache.MissingProof {
 	return cache.MissingProof{Database: Line(d.GetMissingProofDatabase()), Part: cache.ProofPart(d.GetMissingProof())}
 }
 
-// Line makes text fit for a terminal and for an ErrorDetail.
+// Line reduces text to one printable line that fits into an ErrorDetail.
 func Line(text string) string { return plain.Line(text, maxText) }
 
-// duration returns d, 0 when it is absent or negative. Beyond what fits it is the
-// longest time there is.
+// duration converts d, returning 0 if it is nil or negative. It saturates on overflow.
 func duration(d *durationpb.Duration) time.Duration { return max(0, d.AsDuration()) }

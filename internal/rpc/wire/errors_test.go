@@ -69,7 +69,6 @@ func TestStatusMapsErrorsToGRPCCodes(t *testing.T) {
 	}
 }
 
-// What carries no detail, or one that contradicts it, is never absence.
 func TestStatusWithoutValidDetailIsAPeerError(t *testing.T) {
 	t.Parallel()
 	detailed := func(code codes.Code, reason ringmodv1.Reason) error {
@@ -94,7 +93,7 @@ func TestStatusWithoutValidDetailIsAPeerError(t *testing.T) {
 		if !ok || peer.Node != "n1" || cache.ReasonOf(got).Absent() {
 			t.Errorf("FromStatus(%v) = %#v, want a *PeerError", err, got)
 		}
-		if err != fs.ErrNotExist && errors.Is(got, fs.ErrNotExist) { //nolint:errorlint // the one that went in
+		if err != fs.ErrNotExist && errors.Is(got, fs.ErrNotExist) { //nolint:errorlint // skips the case whose input is this exact error
 			t.Errorf("FromStatus(%v) is fs.ErrNotExist", err)
 		}
 	}

@@ -23,8 +23,8 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// wrongStreams are what a node must not send. None may end in io.EOF, and where
-// the size is known none may hand out the last byte.
+// invalidStreams returns streams that violate the protocol. None may end in io.EOF or, if the size
+// is known, yield the last byte.
 func invalidStreams() map[string][]*ringmodv1.GetResponse {
 	data := pattern(1000)
 	other := bytes.Clone(data)
@@ -87,7 +87,7 @@ func TestInvalidStreamsFailWithErrProtocol(t *testing.T) {
 			testInvalidStream(t, messages, wire.Options{Node: "n1"})
 		})
 		if strings.HasSuffix(name, "bytes, its own crc") {
-			continue // that the digest finds
+			continue // only the SHA-256 detects this case
 		}
 		t.Run(name+", no digest", func(t *testing.T) {
 			t.Parallel()
@@ -123,8 +123,7 @@ func TestOversizedMessageIsRejected(t *testing.T) {
 	}
 }
 
-// The server puts up with the client's pings, and a connection that nothing is
-// asked on for an hour is still there.
+// The server must tolerate the client's keepalive pings during an hour without data.
 func TestKeepalivePingsDoNotCloseTheConnection(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -142,7 +141,6 @@ func TestKeepalivePingsDoNotCloseTheConnection(t *testing.T) {
 	})
 }
 
-// Without a digest the CRC must be there.
 func TestChunkWithoutCRCIsAcceptedOnlyIfHashed(t *testing.T) {
 	t.Parallel()
 	data := pattern(1000)
@@ -251,7 +249,6 @@ func TestStalledStreamFailsWithErrSilent(t *testing.T) {
 	}
 }
 
-// The first message has a limit of its own, in which connecting is included.
 func TestFirstTimeoutCoversConnectingAndTheFirstMessage(t *testing.T) {
 	t.Parallel()
 	const first = 1500 * time.Millisecond
@@ -298,7 +295,6 @@ func TestFirstTimeoutCoversConnectingAndTheFirstMessage(t *testing.T) {
 	})
 }
 
-// All streams taken is a busy node, which a silent one is not.
 func TestStreamLimitIsReportedAsOverload(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -320,7 +316,6 @@ func TestStreamLimitIsReportedAsOverload(t *testing.T) {
 	})
 }
 
-// Who does not read stops the node after what the windows take.
 func TestFlowControlLimitsDataSentToAStalledReader(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -356,7 +351,6 @@ func TestFlowControlLimitsDataSentToAStalledReader(t *testing.T) {
 	})
 }
 
-// A fill that takes its time is alive, and so is a reader that does.
 func TestSlowFillAndSlowReaderDoNotTimeOut(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -22,7 +22,7 @@ const zipName = "example.com/m/@v/v1.0.0.zip"
 
 type getStream = grpc.ServerStreamingServer[ringmodv1.GetResponse]
 
-// scripted is a node that does what a test says.
+// fakeNode is a CacheService whose Get handler is supplied by the test.
 type fakeNode struct {
 	ringmodv1.UnimplementedCacheServiceServer
 
@@ -31,8 +31,8 @@ type fakeNode struct {
 
 func (s *fakeNode) Get(req *ringmodv1.GetRequest, stream getStream) error { return s.get(req, stream) }
 
-// serve runs a node that answers with get and returns a connection to it. It
-// needs no network, so that it works in a synctest bubble.
+// serve starts a node that handles Get with get and returns a connection to it. The connection is
+// in memory, so it works in a synctest bubble.
 func serve(t *testing.T, get func(*ringmodv1.GetRequest, getStream) error, options ...grpc.ServerOption) (*grpc.ClientConn, *grpc.Server) {
 	t.Helper()
 	return serveCacheService(t, &fakeNode{get: get}, options...)
@@ -77,7 +77,7 @@ func zipRequest(t testing.TB) cache.Request {
 	return cache.Request{Target: mustParse(t, zipName)}
 }
 
-// pattern returns n bytes that differ from place to place.
+// pattern returns n deterministic bytes that vary with their offset.
 func pattern(n int) []byte {
 	b := make([]byte, n)
 	for i := range b {
@@ -86,7 +86,7 @@ func pattern(n int) []byte {
 	return b
 }
 
-// Parts of a stream, in protobuf's own shape.
+// Constructors for stream messages, using the generated protobuf types.
 
 func header(h *ringmodv1.Header) *ringmodv1.GetResponse {
 	return &ringmodv1.GetResponse{Part: &ringmodv1.GetResponse_Header{Header: h}}
@@ -111,7 +111,7 @@ func progress() *ringmodv1.GetResponse {
 	return &ringmodv1.GetResponse{Part: &ringmodv1.GetResponse_Progress{Progress: &ringmodv1.Progress{}}}
 }
 
-// play sends messages in their order and then ends with err.
+// play returns a handler that sends messages in order and then returns err.
 func play(err error, messages ...*ringmodv1.GetResponse) func(*ringmodv1.GetRequest, getStream) error {
 	return func(_ *ringmodv1.GetRequest, stream getStream) error {
 		for _, m := range messages {

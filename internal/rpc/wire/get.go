@@ -20,52 +20,54 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Options say how Get asks.
+// Options configures a call to Get. All fields are optional.
 type Options struct {
-	Node string // the other end, for errors; "" = not named
-	Pool *Pool  // of buffers to gather chunks in; nil = one for this call
-	// Template is what goes beyond cache.Request: view, request id, region and
-	// freshness. Its other fields are overwritten. nil = nothing.
+	Node string // name of the peer, for error messages
+	Pool *Pool  // buffers for Body.WriteTo; if nil, the call uses its own pool
+	// Template supplies the request fields that cache.Request lacks: view, request ID, region and
+	// freshness. Its other fields are ignored.
 	Template *ringmodv1.GetRequest
-	// Resume goes on where another stream broke; nil = from the start.
+	// Resume continues an interrupted stream. If nil, the object is read from the start.
 	Resume *Resume
-	// CRCOnly takes the CRC-32C of each chunk for proof enough of an object that
-	// the node holds, where the caller or its client hashes the bytes: SHA-256 costs as much
-	// again as the transfer. What is being filled is hashed all the same.
+	// CRCOnly verifies a cached object only by the CRC-32C of each chunk, because SHA-256 would
+	// double the cost of the transfer. Set it if the caller or its client hashes the data anyway.
+	// Objects that are still being filled are always hashed.
 	CRCOnly bool
-	// Narrow says that this body may be read slowly, and is to come over a connection with
-	// Narrow windows. It is for the owner of connections; Get takes the one that it is given.
+	// Narrow indicates that the body may be read slowly and should use a connection with small
+	// flow-control windows. It is a hint for the code that selects the connection; Get ignores it.
 	Narrow bool
-	// Silence is how long the node may send nothing before it counts as dead; 0 =
-	// the protocol's limit.
+	// Silence is the longest wait for a message before the call fails with ErrSilent. Zero means
+	// the package's Silence constant.
 	Silence time.Duration
-	// Fanout tells a spare rank over how many ranks the caller spreads the object; 0 =
-	// it is asked for another reason.
+	// Fanout is the number of ranks over which the caller spreads a hot object. It is set only in
+	// requests that such spreading sends to a spare rank.
 	Fanout int
-	// First is the same for the first message, connecting included; 0 = Silence.
+	// First replaces Silence for the first message, and includes the time to connect. Zero means
+	// the same as Silence.
 	First time.Duration
-	// Alive ends when the node is found dead by other means; nil = never.
-	Alive context.Context //nolint:containedctx // it bounds more calls than this one
-	// OnHeader sees the header before Get returns: view, fanout; nil = nothing does.
+	// Alive is canceled when a failure detector finds the node unresponsive. The call then fails
+	// with ErrSilent.
+	Alive context.Context //nolint:containedctx // shared by all calls to the node
+	// OnHeader is called with the header before Get returns, for callers that need its view or
+	// fanout.
 	OnHeader func(*ringmodv1.Header)
 }
 
-// Resume is where a stream can be taken up again, on any node with the same
-// bytes.
+// Resume is a position from which a stream can continue on any node that has the same content.
 type Resume struct {
-	Offset int64    // the first byte that is still missing
-	SHA256 [32]byte // of the whole object
+	Offset int64    // first byte not yet read
+	SHA256 [32]byte // digest of the whole object
 
-	hash hash.Cloner // of the bytes before Offset; never written to; nil = not hashed
+	hash hash.Cloner // covers the bytes before Offset; read-only; nil if they were not hashed
 }
 
-// Get asks the node behind cc for an object. It returns when the header is there,
-// with a body that the caller closes: an io.ReadSeeker for an object that came
-// whole with the header, else a *Body. With Resume the body yields what is
-// missing, and Size is that of the whole object.
+// Get requests an object from the node at cc and returns once the header arrives. The caller must
+// close the body, which is an io.ReadSeeker if the whole object was sent in the header, and a *Body
+// if it is streamed. With Options.Resume, the body contains only the remaining bytes, but Size is
+// still the size of the whole object.
 //
-// Errors are a *cache.Error that the node sent, a *PeerError, or the error of
-// ctx. ctx bounds the body too.
+// The error is a *cache.Error from the node, a *PeerError, or the error of ctx. Canceling ctx also
+// aborts the body.
 func Get(ctx context.Context, cc grpc.ClientConnInterface, req cache.Request, o Options) (*cache.Object, error) {
 	if o.Silence == 0 {
 		o.Silence = Silence
@@ -84,7 +86,7 @@ func Get(ctx context.Context, cc grpc.ClientConnInterface, req cache.Request, o 
 	if err != nil {
 		return nil, s.fail(err)
 	}
-	if req.Ahead && req.Target.Kind == target.Zip { // an older node would send the bytes
+	if req.Ahead && req.Target.Kind == target.Zip { // older nodes send the data even for a prefetch
 		_ = obj.Body.Close()
 		obj.Body = http.NoBody
 	}
@@ -92,17 +94,17 @@ func Get(ctx context.Context, cc grpc.ClientConnInterface, req cache.Request, o 
 }
 
 func request(req cache.Request, o Options) *ringmodv1.GetRequest {
-	t := o.Template // by field: proto.Clone costs as much as all the rest
+	t := o.Template // copied field by field, because proto.Clone would double the cost
 	r := &ringmodv1.GetRequest{
 		ViewDigest: t.GetViewDigest(), ViewSeq: t.GetViewSeq(), RequestId: t.GetRequestId(), CallerRegion: t.GetCallerRegion(),
 		Freshness: t.GetFreshness(),
 		Target:    req.Target.String(), Whole: req.Whole, Mode: modeOf(req.Mode), Refresh: req.Refresh, Ahead: req.Ahead,
-		Hops:   uint32(min(max(MaxHops-req.Hops, 0), MaxHops)), // the wire counts those that are left
+		Hops:   uint32(min(max(MaxHops-req.Hops, 0), MaxHops)), // the wire field counts the remaining hops
 		Fanout: uint32(max(o.Fanout, 0)), MaxInline: MaxInline, Scope: ringmodv1.Scope(req.Scope),
 	}
 	if o.Resume != nil {
 		r.Offset, r.WantSha256 = uint64(o.Resume.Offset), o.Resume.SHA256[:]
-		if o.Resume.hash == nil { // no CRC goes with inline bytes
+		if o.Resume.hash == nil { // inline data has no CRC, so it could not be verified
 			r.MaxInline = 0
 		}
 	}
@@ -122,21 +124,21 @@ func modeOf(m cache.Mode) ringmodv1.Mode {
 	}
 }
 
-// errClosed ends a stream whose reader has closed the body.
+// errClosed is the cancellation cause of a stream whose body was closed.
 var errClosed = errors.New("the body is closed")
 
-// stream is the receiving end of a call. One goroutine uses it, but for close.
+// stream is the client side of a Get call. Only close is safe for concurrent use.
 type stream struct {
 	grpc.ClientStream
 
 	node        string
 	silence     time.Duration
-	started     bool // a message has come
+	started     bool // the first message has been received
 	cancel      context.CancelCauseFunc
-	ctxErr      func() error // why the call's context is over, nil while it is not
-	hasDeadline bool         // the caller's context has a deadline
-	timer       *time.Timer  // ends the call with ErrSilent
-	stopAlive   func() bool  // Options.Alive does no more; nil where there is none
+	ctxErr      func() error // why the call's context was canceled, or nil
+	hasDeadline bool
+	timer       *time.Timer // cancels the call with ErrSilent
+	stopAlive   func() bool // stops watching Options.Alive; may be nil
 	msg         message
 }
 
@@ -155,7 +157,7 @@ func open(parent context.Context, cc grpc.ClientConnInterface, req *ringmodv1.Ge
 		},
 	}
 	if o.Alive != nil {
-		s.stopAlive = context.AfterFunc(o.Alive, func() { cancel(ErrSilent) }) //nolint:contextcheck // see Options
+		s.stopAlive = context.AfterFunc(o.Alive, func() { cancel(ErrSilent) }) //nolint:contextcheck // Alive is independent of the call's context
 	}
 	var err error
 	s.ClientStream, err = cc.NewStream(ctx, &ringmodv1.CacheService_ServiceDesc.Streams[0], ringmodv1.CacheService_Get_FullMethodName,
@@ -169,24 +171,24 @@ func open(parent context.Context, cc grpc.ClientConnInterface, req *ringmodv1.Ge
 	if err == nil {
 		err = s.CloseSend()
 	}
-	// After io.EOF the status is to be had by receiving.
+	// io.EOF means that the stream has ended; RecvMsg returns the actual status.
 	if err != nil && !errors.Is(err, io.EOF) {
 		return nil, s.fail(s.translate(err))
 	}
 	return s, nil
 }
 
-// noStreamFree reports whether a call that could not begin has waited for other
-// calls to end, as the connection stands.
+// atStreamLimit reports whether cc is connected, in which case a call that timed out before it
+// started was waiting for a free stream.
 func atStreamLimit(cc grpc.ClientConnInterface) bool {
 	c, ok := cc.(interface{ GetState() connectivity.State })
 	return ok && c.GetState() == connectivity.Ready
 }
 
-// next receives one message; io.EOF is the end of a stream that the node ended
-// well. Any other error is final and ready for the caller.
+// next receives one message. It returns io.EOF if the node ended the stream normally. Any other
+// error is final and already translated.
 func (s *stream) next() (*message, error) {
-	if s.started { // before that the clock runs since the call began
+	if s.started { // the timer for the first message was started by open
 		s.timer.Reset(s.silence)
 	}
 	err := s.RecvMsg(&s.msg)
@@ -198,23 +200,24 @@ func (s *stream) next() (*message, error) {
 	return &s.msg, err
 }
 
-// translate tells why the call failed: our own doing, or the node's.
+// translate converts a gRPC error for the caller. A local timeout or cancellation takes precedence
+// over the status.
 func (s *stream) translate(err error) error {
 	switch cause := s.ctxErr(); {
-	case cause == ErrSilent: //nolint:errorlint // the cause itself
+	case cause == ErrSilent: //nolint:errorlint // the cause is never wrapped
 		return &PeerError{Node: s.node, Code: codes.Unavailable, Err: ErrSilent}
 	case cause != nil:
 		return cause
 	}
 	err = FromStatus(err, s.node)
-	// The node keeps our deadline too, and may be the first to notice.
+	// gRPC propagates our deadline to the node, which may notice its expiry first.
 	if e, ok := errors.AsType[*PeerError](err); ok && e.Code == codes.DeadlineExceeded && s.hasDeadline {
 		return context.DeadlineExceeded
 	}
 	return err
 }
 
-// close ends the call. It may be called at any time by any goroutine.
+// close cancels the call. It is safe for concurrent use.
 func (s *stream) close(cause error) {
 	s.timer.Stop()
 	if s.stopAlive != nil {
@@ -223,18 +226,18 @@ func (s *stream) close(cause error) {
 	s.cancel(cause)
 }
 
-// fail ends the call and returns err.
+// fail cancels the call and returns err.
 func (s *stream) fail(err error) error {
 	s.close(err)
 	return err
 }
 
-// wrong is the error for what a node must not send.
+// protocolError returns a *PeerError that wraps ErrProtocol.
 func (s *stream) protocolError(format string, args ...any) error {
 	return &PeerError{Node: s.node, Code: codes.DataLoss, Err: fmt.Errorf("%w: "+format, append([]any{ErrProtocol}, args...)...)}
 }
 
-// object waits for the header and makes the answer from it.
+// object waits for the header and builds the object from it.
 func (s *stream) object(o Options) (*cache.Object, error) {
 	header, err := s.header()
 	if err != nil {
@@ -265,7 +268,7 @@ func (s *stream) object(o Options) (*cache.Object, error) {
 	return obj, nil
 }
 
-// header waits for the header, past signs of life.
+// header waits for the header, skipping heartbeats.
 func (s *stream) header() (*ringmodv1.Header, error) {
 	for {
 		m, err := s.next()
@@ -282,7 +285,7 @@ func (s *stream) header() (*ringmodv1.Header, error) {
 	}
 }
 
-// describe translates a header and holds it to its rules.
+// parseHeader validates h and converts it to an object without a body.
 func (s *stream) parseHeader(h *ringmodv1.Header) (*cache.Object, error) {
 	obj := &cache.Object{
 		Size: -1, Age: duration(h.GetAge()), TTL: duration(h.GetTtl()), Stale: h.GetStale(), Private: h.GetPrivate(), Single: h.GetSingle(),

@@ -22,7 +22,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// drain reads an answer to its end, by Read and by WriteTo alike.
+// drain requests an object and reads its whole body with io.Copy.
 func drain(ctx context.Context, cc grpc.ClientConnInterface, req cache.Request, o wire.Options) ([]byte, *cache.Object, error) {
 	obj, err := wire.Get(ctx, cc, req, o)
 	if err != nil {
@@ -65,7 +65,6 @@ func TestGetReassemblesChunksAndSkipsHeartbeats(t *testing.T) {
 	}
 }
 
-// A server with gRPC's own codec is as good, and so is a client with it.
 func TestCodecInteroperatesWithStandardProtobufPeers(t *testing.T) {
 	t.Parallel()
 	data := pattern(2*wire.ChunkSize + 1)
@@ -123,8 +122,7 @@ func TestInlineObjectIsSeekableAndKeepsItsMetadata(t *testing.T) {
 	}
 }
 
-// What is known of the module hash comes with the header of what is held, and
-// with the trailer of a fill.
+// The module hash arrives in the header for a cached object, and in the trailer during a fill.
 func TestProofComesFromTheHeaderOrTrailer(t *testing.T) {
 	t.Parallel()
 	data := pattern(100)
@@ -232,7 +230,7 @@ func testResume(t *testing.T, o wire.Options) {
 		}
 		return play(nil, headerOf(data), chunk(at, data[at:700]), chunk(700, data[700:]), trailerOf(data))(req, stream)
 	})
-	for _, stop := range []int{1, 399, 400} { // bytes read before the first stream is left
+	for _, stop := range []int{1, 399, 400} { // bytes read from the first stream
 		obj, err := wire.Get(t.Context(), cc, zipRequest(t), o)
 		if err != nil {
 			t.Fatal(err)

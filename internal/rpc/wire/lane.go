@@ -15,18 +15,17 @@ import (
 )
 
 const (
-	// laneQueue is how many requests may wait to be sent; more go by Get.
+	// laneQueue limits the requests waiting to be sent. Further requests fall back to Get.
 	laneQueue = 256
-	// lanePatience is how long an answer may take before the caller turns to Get, where
-	// heartbeats tell a slow node from a dead one; laneRest how long the lane rests then.
+	// laneTimeout is how long a caller waits before falling back to Get, whose heartbeats
+	// distinguish a slow node from a dead one. The lane is then not used for laneCooldown.
 	laneTimeout  = 100 * time.Millisecond
 	laneCooldown = time.Second
 )
 
-// Lane asks one node for small objects that never change and that it has on its
-// disk, all of them over one stream: a call of Get costs several times as much.
-// Whatever a Lane cannot answer is for Get. Its methods may be called at any time
-// from any goroutine.
+// Lane multiplexes requests for small, immutable objects on a node's disk over one GetSmall stream,
+// which is several times cheaper than a Get call for each. Callers fall back to Get for anything
+// that the lane cannot serve. A Lane is safe for concurrent use.
 type Lane struct {
 	node string
 	out  chan *ringmodv1.GetSmallRequest
@@ -35,11 +34,11 @@ type Lane struct {
 	mu          sync.Mutex
 	lastID      uint64
 	pending     map[uint64]chan<- *ringmodv1.Header
-	closing     bool      // no more requests
-	pausedUntil time.Time // until then the node is not asked
+	closing     bool      // no new requests are accepted
+	pausedUntil time.Time // end of the cooldown after a timeout
 }
 
-// NewLane returns a Lane to the node of that name; Run opens it.
+// NewLane returns a Lane to the named node. Run opens its stream.
 func NewLane(node string) *Lane {
 	return &Lane{
 		node: node, out: make(chan *ringmodv1.GetSmallRequest, laneQueue), done: make(chan struct{}),
@@ -47,15 +46,15 @@ func NewLane(node string) *Lane {
 	}
 }
 
-// SuitsLane reports whether a Lane may answer what is asked.
+// CanUseLane reports whether a request may be sent over a Lane.
 func CanUseLane(req cache.Request, o Options) bool {
 	k := req.Target.Kind
 	return k.Immutable() && k != target.Zip && (req.Mode == cache.OnlyIfCached || req.Mode == cache.AllowFill) &&
 		o.Resume == nil
 }
 
-// Run keeps the stream over cc, until it ends or ctx is done, and returns why. A
-// Lane is run once.
+// Run opens the stream on cc and dispatches responses until the stream ends or ctx is done. It
+// returns the reason. Run must be called only once.
 func (l *Lane) Run(ctx context.Context, cc grpc.ClientConnInterface) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var sending sync.WaitGroup
@@ -81,7 +80,7 @@ func (l *Lane) Run(ctx context.Context, cc grpc.ClientConnInterface) error {
 	}
 }
 
-// send sends what is asked, until l is closed.
+// send writes queued requests to the stream until l is closed.
 func (l *Lane) send(ctx context.Context, stream grpc.ClientStream) {
 	for {
 		select {
@@ -89,18 +88,17 @@ func (l *Lane) send(ctx context.Context, stream grpc.ClientStream) {
 			return
 		case req, more := <-l.out:
 			if !more {
-				_ = stream.CloseSend() // it never fails
+				_ = stream.CloseSend() // never fails
 				return
 			}
-			if stream.SendMsg(req) != nil { // Recv says why
+			if stream.SendMsg(req) != nil { // Recv returns the cause
 				return
 			}
 		}
 	}
 }
 
-// close takes no more requests. Those that wait are still answered, if the stream
-// lasts.
+// close stops accepting requests. Pending requests can still complete while the stream is open.
 func (l *Lane) close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -110,14 +108,14 @@ func (l *Lane) close() {
 	}
 }
 
-// Closed tells whether l takes no more requests.
+// Closed reports whether l has stopped accepting requests.
 func (l *Lane) Closed() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.closing
 }
 
-// settle hands an answer to the call that waits for it, if one does.
+// deliver passes a response to its caller, if that is still waiting.
 func (l *Lane) deliver(id uint64, h *ringmodv1.Header) {
 	l.mu.Lock()
 	reply := l.pending[id]
@@ -128,7 +126,7 @@ func (l *Lane) deliver(id uint64, h *ringmodv1.Header) {
 	}
 }
 
-// ask queues a request; nil when it cannot be sent now.
+// enqueue queues a request. reply is nil if the lane is closed, cooling down or full.
 func (l *Lane) enqueue(req *ringmodv1.GetRequest) (id uint64, reply <-chan *ringmodv1.Header) {
 	c := make(chan *ringmodv1.Header, 1)
 	l.mu.Lock()
@@ -146,7 +144,7 @@ func (l *Lane) enqueue(req *ringmodv1.GetRequest) (id uint64, reply <-chan *ring
 	return l.lastID, c
 }
 
-// giveUp forgets a request. After silence l rests.
+// abandon forgets a pending request. A timeout also starts the cooldown.
 func (l *Lane) abandon(id uint64, timedOut bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -156,8 +154,8 @@ func (l *Lane) abandon(id uint64, timedOut bool) {
 	}
 }
 
-// Get returns the object, whole, or nil where Get has to be asked for it. See
-// SuitsLane.
+// Get returns the complete object, or nil if the caller must fall back to the package's Get
+// function. The request must satisfy CanUseLane.
 func (l *Lane) Get(ctx context.Context, req cache.Request, o Options) *cache.Object {
 	id, reply := l.enqueue(request(req, o))
 	if reply == nil {
@@ -177,7 +175,8 @@ func (l *Lane) Get(ctx context.Context, req cache.Request, o Options) *cache.Obj
 	return nil
 }
 
-// object makes the answer from a header. What is wrong with it is for Get to say.
+// object builds an object from an inline header. It returns nil for a miss or an invalid response,
+// and leaves it to the fallback call to report the error.
 func (l *Lane) object(h *ringmodv1.Header, o Options) *cache.Object {
 	if h == nil || h.Inline == nil || len(h.GetInline()) > MaxInline {
 		return nil

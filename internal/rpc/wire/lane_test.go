@@ -25,7 +25,7 @@ type (
 	smallStream   = grpc.BidiStreamingServer[smallRequest, smallResponse]
 )
 
-// laneNode is a node whose GetSmall does what a test says.
+// laneNode is a CacheService whose GetSmall handler is supplied by the test.
 type laneNode struct {
 	ringmodv1.UnimplementedCacheServiceServer
 
@@ -34,7 +34,7 @@ type laneNode struct {
 
 func (n *laneNode) GetSmall(stream smallStream) error { return n.small(stream) }
 
-// openLane runs a lane to a node and returns it with the reason of its end.
+// openLane runs a lane to a laneNode. The channel receives the result of Run.
 func openLane(t *testing.T, small func(smallStream) error) (*wire.Lane, <-chan error) {
 	t.Helper()
 	cc, _ := serveCacheService(t, &laneNode{small: small})
@@ -45,7 +45,7 @@ func openLane(t *testing.T, small func(smallStream) error) (*wire.Lane, <-chan e
 
 const modName = "example.com/m/@v/v1.0.0.mod"
 
-// askLane asks for a go.mod; nil = Get is to be asked.
+// laneGet requests a go.mod over lane. It returns nil if the lane does not serve it.
 func laneGet(t *testing.T, lane *wire.Lane) []byte {
 	t.Helper()
 	obj := lane.Get(t.Context(), cache.Request{Target: mustParse(t, modName), Mode: cache.OnlyIfCached}, wire.Options{})
@@ -60,14 +60,12 @@ func laneGet(t *testing.T, lane *wire.Lane) []byte {
 	return got
 }
 
-// smallHeader holds data whole.
+// smallHeader returns a header with data inline.
 func smallHeader(data []byte) *ringmodv1.Header {
 	sum := sha256.Sum256(data)
 	return &ringmodv1.Header{Size: new(uint64(len(data))), Sha256: sum[:], Source: ringmodv1.Source_SOURCE_DISK, Inline: data}
 }
 
-// Requests that wait at the same time get each its own answer, in whatever order
-// the node answers.
 func TestLaneDeliversOutOfOrderResponses(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -107,7 +105,6 @@ func TestLaneDeliversOutOfOrderResponses(t *testing.T) {
 	})
 }
 
-// What a lane must not take for an answer.
 func TestLaneRejectsInvalidResponses(t *testing.T) {
 	t.Parallel()
 	good := smallHeader([]byte("module example.com/m\n"))
@@ -150,8 +147,8 @@ func TestLaneRejectsInvalidResponses(t *testing.T) {
 	}
 }
 
-// A node that is silent is asked with Get after 100 ms, and not over the lane for a
-// second; a late answer harms nothing.
+// A request gives up after 100 ms, and the lane is then not used for a second. The late response is
+// harmless.
 func TestLaneCoolsDownAfterATimeout(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -190,7 +187,6 @@ func TestLaneCoolsDownAfterATimeout(t *testing.T) {
 	})
 }
 
-// A node that stops answers what it has received, and gets no more.
 func TestLaneCompletesPendingRequestsWhenTheNodeShutsDown(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -221,7 +217,6 @@ func TestLaneCompletesPendingRequestsWhenTheNodeShutsDown(t *testing.T) {
 	})
 }
 
-// A stream that breaks leaves no call waiting.
 func TestBrokenLaneReleasesCallersImmediately(t *testing.T) {
 	t.Parallel()
 	for _, code := range []codes.Code{codes.Unavailable, codes.Unimplemented} {
@@ -241,7 +236,6 @@ func TestBrokenLaneReleasesCallersImmediately(t *testing.T) {
 	}
 }
 
-// What goes by Get from the start.
 func TestOnlySmallImmutableReadsCanUseALane(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {

@@ -10,47 +10,46 @@ import (
 	"google.golang.org/grpc/keepalive"
 )
 
-// Settings of connections; buffers and windows are as measured.
+// Connection settings. Buffer and window sizes are based on measurements.
 const (
 	writeBuffer = 256 << 10
 	readBuffer  = 128 << 10
 
-	farStreamWindow = 16 << 20 // between regions; inside one gRPC's own estimate
+	farStreamWindow = 16 << 20 // between regions; within a region, gRPC sizes windows dynamically
 	farConnWindow   = 32 << 20
 
-	// What a stream may let in ahead of a reader that may be slow, where gRPC's own
-	// estimate goes up to 16 MiB.
+	// These limit how much data is buffered for a slow reader. gRPC's dynamic window would grow to
+	// 16 MiB per stream.
 	narrowStreamWindow = 1 << 20
 	narrowConnWindow   = 16 << 20
 
 	maxStreams       = 512
-	maxMessage       = 4 << 20 // views and pages of keys; Get has its own limit
+	maxMessage       = 4 << 20 // for views and pages of keys; Get has its own limit
 	maxGetMessage    = 1 << 20 // leaves room for larger chunks in a later version
 	maxHeaderList    = 64 << 10
 	handshakeTimeout = 10 * time.Second
 
-	pingAfter   = 20 * time.Second // without a frame
+	pingAfter   = 20 * time.Second // time without any frame
 	pingTimeout = 10 * time.Second
-	pingMinimum = 10 * time.Second // what a server puts up with: half of pingAfter, for pings that bunch
+	pingMinimum = 10 * time.Second // shortest interval that servers allow; half of pingAfter, to tolerate jitter
 
 	connectTimeout = 5 * time.Second
 	minBackoff     = 100 * time.Millisecond
-	maxBackoff     = 3 * time.Second // a node that is back is noticed soon
+	maxBackoff     = 3 * time.Second // short, so that a recovered node is noticed quickly
 )
 
-// Distance is how far away the other end is.
+// Distance selects the flow-control windows of a connection.
 type Distance uint8
 
-// The distances.
+// Values of Distance.
 const (
-	Near   Distance = iota // in the same region
-	Far                    // in another region: long round trips
-	Narrow                 // in the same region, for streams with readers that may be slow
+	Near   Distance = iota // same region
+	Far                    // another region: large windows for long round trips
+	Narrow                 // same region: small windows for slow readers
 )
 
-// ServerOptions are what a server of members needs: the codec, which all
-// services on it share, buffers, limits and keepalive. Credentials are the
-// caller's.
+// ServerOptions returns the options for a member's gRPC server: the codec, which applies to all of
+// its services, buffer sizes, limits and keepalive. The caller adds credentials.
 func ServerOptions(pool *Pool) []grpc.ServerOption {
 	return []grpc.ServerOption{
 		grpc.ForceServerCodecV2(Codec{}),
@@ -69,8 +68,8 @@ func ServerOptions(pool *Pool) []grpc.ServerOption {
 	}
 }
 
-// DialOptions are what a connection to a member needs. gRPC retries nothing: the
-// caller chooses the next node. Credentials are the caller's too.
+// DialOptions returns the options for a connection to a member. gRPC retries are disabled, because
+// callers fail over to another node instead. The caller adds credentials.
 func DialOptions(pool *Pool, d Distance) []grpc.DialOption {
 	options := []grpc.DialOption{
 		experimental.WithBufferPool(pool),

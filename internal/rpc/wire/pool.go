@@ -7,10 +7,9 @@ import (
 	"google.golang.org/grpc/mem"
 )
 
-// Pool is a mem.BufferPool that does not clear what it hands out: gRPC's own
-// clears up to 1 MiB for each chunk. Its tiers are powers of two
-// from 4 KiB to the size of a chunk; other sizes are allocated. The zero Pool is
-// ready.
+// Pool is a mem.BufferPool that does not zero its buffers; gRPC's default pool zeroes up to 1 MiB
+// for each chunk. Its size classes are the powers of two from 4 KiB to ChunkSize, and larger
+// buffers are not pooled. The zero value is ready to use.
 type Pool struct {
 	tiers [maxTier - minTier + 1]sync.Pool
 }
@@ -22,7 +21,7 @@ const (
 
 var _ mem.BufferPool = (*Pool)(nil)
 
-// Get returns a buffer of that length with arbitrary content.
+// Get returns a buffer of the given length with arbitrary content.
 func (p *Pool) Get(length int) *[]byte {
 	tier := max(bits.Len(uint(max(length, 1)-1)), minTier)
 	if tier > maxTier {
@@ -37,7 +36,7 @@ func (p *Pool) Get(length int) *[]byte {
 	return &buf
 }
 
-// Put takes buf back.
+// Put returns buf to the pool.
 func (p *Pool) Put(buf *[]byte) {
 	tier := bits.Len(uint(cap(*buf))) - 1
 	if tier < minTier || tier > maxTier || cap(*buf) != 1<<tier {

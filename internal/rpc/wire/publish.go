@@ -11,7 +11,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-const publishChunkSize = 256 << 10 // bytes of a message
+const publishChunkSize = 256 << 10 // bytes of zip data per message
 
 type tokenNameKey struct{}
 
@@ -26,9 +26,10 @@ func TokenName(ctx context.Context) string {
 	return name
 }
 
-// Publish has the member behind cc publish m with that zip. Its error is that of gRPC, or of zip.
+// Publish uploads zip to the member at cc, to be published as version m. It returns gRPC errors and
+// errors from reading zip unchanged.
 func Publish(ctx context.Context, cc grpc.ClientConnInterface, m module.Version, zip io.Reader) (*ringmodv1.PublishResponse, error) {
-	ctx, cancel := context.WithCancel(ctx) // what is not sent whole must not look as if it were
+	ctx, cancel := context.WithCancel(ctx) // on error, abort the stream so that a partial upload does not look complete
 	defer cancel()
 	stream, err := ringmodv1.NewAdminServiceClient(cc).Publish(ctx)
 	if err != nil {
@@ -46,7 +47,7 @@ func Publish(ctx context.Context, cc grpc.ClientConnInterface, m module.Version,
 	return stream.CloseAndRecv()
 }
 
-// SendZip sends the parts of a zip that is to be published as m.
+// SendZip splits zip into publish requests and passes them to send. The first request names m.
 func SendZip(m module.Version, zip io.Reader, send func(*ringmodv1.PublishRequest) error) error {
 	req := &ringmodv1.PublishRequest{Module: &ringmodv1.ModuleVersion{Path: m.Path, Version: m.Version}}
 	for {

@@ -17,20 +17,20 @@ package wire
 
 import "time"
 
-// Sizes of the protocol, in bytes.
+// Protocol limits.
 const (
-	ChunkSize = 256 << 10 // of a chunk, at most (cache.proto)
-	MaxInline = 64 << 10  // of an object inside the header, at most (cache.proto)
+	ChunkSize = 256 << 10 // maximum bytes in a chunk (cache.proto)
+	MaxInline = 64 << 10  // maximum bytes of an object sent in the header (cache.proto)
 
-	MaxStatTargets = 256 // of a StatRequest (cache.proto)
-	MaxHops        = 2   // of a GetRequest (cache.proto)
+	MaxStatTargets = 256 // per StatRequest (cache.proto)
+	MaxHops        = 2   // times that a GetRequest may be forwarded (cache.proto)
 	MaxRequestID   = 64  // bytes (cache.proto)
 
-	maxH1 = 64 // of a module hash: "h1:" and base64 of 32 bytes have 47
+	maxH1 = 64 // bytes in a module hash; a valid one has 47
 )
 
-// Times of the protocol.
+// Protocol timing.
 const (
-	Heartbeat = time.Second     // between messages of a node that has nothing to send
-	Silence   = 3 * time.Second // without any message: the node is dead
+	Heartbeat = time.Second     // interval between messages while a node has no data to send
+	Silence   = 3 * time.Second // time without any message after which a call fails
 )

@@ -8,32 +8,33 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 )
 
-// Metrics makes metrics and registers them. It panics where one of that name is there already.
+// Metrics creates and registers metrics. Its methods panic if a name is already registered.
 type Metrics struct {
 	promauto.Factory
 
 	reg prometheus.Registerer
 }
 
-// To returns what registers metrics with to; nil: they count all the same.
+// To returns a Metrics that registers with reg. If reg is nil, the metrics work but are not
+// exported.
 func To(reg prometheus.Registerer) Metrics { return Metrics{promauto.With(reg), reg} }
 
-// Counter makes a counter.
+// Counter creates a counter without labels.
 func (m Metrics) Counter(name, help string) prometheus.Counter {
 	return m.NewCounter(prometheus.CounterOpts{Name: name, Help: help})
 }
 
-// Counters makes a counter for each value of a label, known ones from 0 on.
+// Counters creates a counter vector with one label, and initializes the known label values to 0.
 func (m Metrics) Counters(name, help, label string, known ...string) *prometheus.CounterVec {
 	return Init(m.CountersBy(name, help, label), known...)
 }
 
-// CountersBy makes a counter for each combination of the values of labels.
+// CountersBy creates a counter vector with the given labels.
 func (m Metrics) CountersBy(name, help string, labels ...string) *prometheus.CounterVec {
 	return m.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, labels)
 }
 
-// Gauge makes a gauge whose value is looked up when it is asked for.
+// Gauge creates a gauge that calls value on every scrape.
 func (m Metrics) Gauge(name, help string, value func() float64) {
 	m.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, value)
 }
@@ -45,8 +46,8 @@ func (m Metrics) Add(c prometheus.Collector) {
 	}
 }
 
-// Begin has v, which has one label, count each of these values from 0 on, and returns it.
-// increase() misses the first event of what begins at 1.
+// Init creates a series at 0 for each known value of v's only label, and returns v. Otherwise a
+// series would start at 1, and PromQL's increase() would miss the first event.
 func Init(v *prometheus.CounterVec, known ...string) *prometheus.CounterVec {
 	for _, value := range known {
 		v.WithLabelValues(value)
@@ -54,14 +55,15 @@ func Init(v *prometheus.CounterVec, known ...string) *prometheus.CounterVec {
 	return v
 }
 
-// Live is metrics that are looked up whenever they are asked for: it tells what each is now.
+// Live is a collector whose function is called on every scrape to emit the current values.
 type Live func(emit Emit)
 
-// Tell takes the value of a metric. labels are the names of its labels and, behind them, their values. The
-// names of counters end in _total; all others are gauges.
+// Emit reports one sample. labels lists all label names, followed by all label values. A metric
+// whose name ends in _total is a counter; any other is a gauge.
 type Emit func(name, help string, value float64, labels ...string)
 
-// Describe implements prometheus.Collector. What there will be is not known before.
+// Describe implements prometheus.Collector. It sends nothing, because the metrics are not known in
+// advance.
 func (Live) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements prometheus.Collector.

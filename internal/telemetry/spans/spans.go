@@ -23,22 +23,22 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// scope is the name under which ringmod's own spans appear.
+// scope is the instrumentation scope of ringmod's own spans.
 const scope = "github.com/ringmod/ringmod"
 
-// What ringmod's own spans are about.
+// Span attribute keys.
 const (
-	Key  = attribute.Key("ringmod.key")  // of the object, as logs call it
-	Node = attribute.Key("ringmod.node") // that is asked
+	Key  = attribute.Key("ringmod.key")  // the object's key, as in logs
+	Node = attribute.Key("ringmod.node") // the node that receives the request
 )
 
-// Start begins a span under that of ctx; the caller ends it with [End].
+// Start starts a child of the span in ctx. The caller must end it with [End].
 func Start(ctx context.Context, kind trace.SpanKind, name string, attrs ...attribute.KeyValue) (context.Context, trace.Span) {
 	return trace.SpanFromContext(ctx).TracerProvider().Tracer(scope).
 		Start(ctx, name, trace.WithSpanKind(kind), trace.WithAttributes(attrs...))
 }
 
-// End ends s with the error that the work has ended with, nil where it went well.
+// End ends s, and marks it as failed if err is not nil.
 func End(s trace.Span, err error) {
 	if err != nil {
 		s.SetStatus(codes.Error, err.Error())
@@ -46,24 +46,25 @@ func End(s trace.Span, err error) {
 	s.End()
 }
 
-// Of names the span of ctx, for [Join].
+// Of returns the span context of ctx, for [Link].
 func Of(ctx context.Context) trace.SpanContext { return trace.SpanContextFromContext(ctx) }
 
-// Off returns a context for work that belongs to no request: samplers that follow the parent,
-// as the default one does, leave it out.
+// Untraced returns a context for work that belongs to no request. Its parent span is unsampled, so
+// parent-based samplers, including the default one, record nothing.
 func Untraced(ctx context.Context) context.Context {
 	return trace.ContextWithSpanContext(ctx, trace.NewSpanContext(trace.SpanContextConfig{TraceID: trace.TraceID{1}, SpanID: trace.SpanID{1}}))
 }
 
-// Join links the span of ctx to that of the request that has begun the work it waits for.
+// Link links the span in ctx to other, the span of the request that started the work that the
+// caller is waiting for.
 func Link(ctx context.Context, other trace.SpanContext) {
 	if other.IsValid() {
 		trace.SpanFromContext(ctx).AddLink(trace.Link{SpanContext: other})
 	}
 }
 
-// DialOptions send the trace of a request along with the calls of Get that it makes to
-// that node, each of which is a span; nil: they send nothing.
+// DialOptions returns options that record a span for each Get call to node and propagate its trace.
+// It returns nil if provider is nil.
 func DialOptions(provider trace.TracerProvider, node string) []grpc.DialOption {
 	if provider == nil {
 		return nil
@@ -71,7 +72,8 @@ func DialOptions(provider trace.TracerProvider, node string) []grpc.DialOption {
 	return []grpc.DialOption{grpc.WithStatsHandler(otelgrpc.NewClientHandler(append(options(provider), otelgrpc.WithSpanAttributes(Node.String(node)))...))}
 }
 
-// ServerOptions take up the traces of calls of Get; nil: they take up nothing.
+// ServerOptions returns options that continue the traces of incoming Get calls. It returns nil if
+// provider is nil.
 func ServerOptions(provider trace.TracerProvider) []grpc.ServerOption {
 	if provider == nil {
 		return nil
@@ -88,8 +90,8 @@ func options(provider trace.TracerProvider) []otelgrpc.Option {
 	}
 }
 
-// Handler begins a span for each request for an object that h answers, as part of the client's trace
-// where it has sent one; nil: h itself.
+// Handler wraps h to start a span for each GOPROXY request, continuing the client's trace if there
+// is one. It returns h if provider is nil.
 func Handler(provider trace.TracerProvider, h http.Handler) http.Handler {
 	if provider == nil {
 		return h
@@ -101,5 +103,5 @@ func Handler(provider trace.TracerProvider, h http.Handler) http.Handler {
 		}))
 }
 
-// Sampled tells whether the request of ctx is traced.
+// Sampled reports whether the span in ctx is sampled.
 func Sampled(ctx context.Context) bool { return Of(ctx).IsSampled() }

@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// Listener accepts what is dialled at it. It implements net.Listener.
+// Listener is an in-memory net.Listener. Connect to it with DialContext.
 type Listener struct {
 	size  int
 	conns chan net.Conn
@@ -22,8 +22,7 @@ type Listener struct {
 	close func()
 }
 
-// Listen returns a listener whose connections hold size bytes in each direction that have not
-// been read.
+// Listen returns a listener whose connections buffer up to size bytes in each direction.
 func Listen(size int) *Listener {
 	l := &Listener{size: size, conns: make(chan net.Conn), done: make(chan struct{})}
 	l.close = sync.OnceFunc(func() { close(l.done) })
@@ -40,7 +39,7 @@ func (l *Listener) Accept() (net.Conn, error) {
 	}
 }
 
-// Close implements net.Listener. Connections stay.
+// Close implements net.Listener. Established connections stay open.
 func (l *Listener) Close() error {
 	l.close()
 	return nil
@@ -90,11 +89,11 @@ func (c conn) SetDeadline(t time.Time) error {
 	return c.SetWriteDeadline(t)
 }
 
-// pipe is one direction.
+// pipe is one direction of a connection.
 type pipe struct {
 	size int
 
-	mu                          sync.Mutex // guards what follows
+	mu                          sync.Mutex // guards the fields below
 	changed                     *sync.Cond
 	data                        []byte
 	readerClosed, writerClosed  bool
@@ -155,7 +154,7 @@ func (p *pipe) write(b []byte) (n int, err error) {
 	}
 }
 
-// end notes that one side has gone.
+// closeEnd sets p.readerClosed or p.writerClosed, and wakes blocked calls.
 func (p *pipe) closeEnd(closed *bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -163,7 +162,7 @@ func (p *pipe) closeEnd(closed *bool) {
 	p.changed.Broadcast()
 }
 
-// limit sets a deadline, without a timer where that has passed.
+// setDeadline sets d to t. It starts no timer if t has already passed; see the package comment.
 func (p *pipe) setDeadline(d *deadline, t time.Time) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -177,7 +176,7 @@ func (p *pipe) setDeadline(d *deadline, t time.Time) error {
 		timer = time.AfterFunc(left, func() {
 			p.mu.Lock()
 			defer p.mu.Unlock()
-			if d.timer == timer { // else there is another deadline since
+			if d.timer == timer { // otherwise the deadline has been replaced
 				d.expired = true
 				p.changed.Broadcast()
 			}

@@ -49,7 +49,6 @@ func TestClosedListenerFailsAcceptAndDial(t *testing.T) {
 	}
 }
 
-// Who waits for bytes lets the time of a bubble pass.
 func TestBlockedReadLetsSynctestTimeAdvance(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -8,18 +8,18 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Node returns an active node, whose address is its id.
+// Node returns an active node whose address is its ID.
 func Node(id, region string) ring.Member {
 	return ring.Member{ID: id, Boot: "b1", State: ring.Active, Role: ring.Node, Region: region, Weight: 1, Addr: id}
 }
 
-// View returns the placement of these members.
+// View returns a view of the members with the default placement settings.
 func View(t testing.TB, members ...ring.Member) *ring.View {
 	t.Helper()
 	return ViewOf(t, ring.DefaultSpec(), members...)
 }
 
-// ViewOf is View for a cluster that places in its own way.
+// ViewOf is like View, but uses the given placement settings.
 func ViewOf(t testing.TB, spec ring.Spec, members ...ring.Member) *ring.View {
 	t.Helper()
 	var table ring.Members
@@ -36,19 +36,19 @@ func ViewOf(t testing.TB, spec ring.Spec, members ...ring.Member) *ring.View {
 	return view
 }
 
-// Cluster has a placement that does not change, and members that are all up.
+// Cluster is a fake cluster with a fixed view, in which all members are up.
 type Cluster struct{ view *ring.View }
 
-// Still returns the cluster of a view.
+// Static returns a Cluster with the given view.
 func Static(view *ring.View) Cluster { return Cluster{view} }
 
 // View returns the placement.
 func (c Cluster) View() *ring.View { return c.view }
 
-// Up reports whether a member is up.
+// Up always returns true.
 func (c Cluster) Up(string) bool { return true }
 
-// Member returns the member of that id.
+// Member returns the member with the given ID.
 func (c Cluster) Member(id string) (ring.Member, bool) {
 	i, ok := c.view.Find(id)
 	if !ok {

@@ -10,11 +10,12 @@ import (
 	"github.com/ringmod/ringmod/node/archive"
 )
 
-// Mood says what a call fails with, nil if it works, or waits. It is asked before each call, whose op is "open",
-// "create", "update", "remove" or "list", and after each that has changed a file, when op is "created", "updated" or "removed".
+// Mood is a fault injection hook. It may block, and a non-nil result fails the call. It runs before
+// each call, with op "open", "create", "update", "remove" or "list", and after each successful
+// write, with op "created", "updated" or "removed".
 type Mood func(op, name string) error
 
-// Moody is a store that fails, hangs or dies when it is told to, and counts what is created.
+// Moody wraps a Store with fault injection and counts the files that it creates.
 type Moody struct {
 	archive.Store
 
@@ -23,7 +24,7 @@ type Moody struct {
 	created map[string]int
 }
 
-// Is changes the mood; nil: all is well.
+// Is sets the fault injection hook. A nil hook disables faults.
 func (m *Moody) Is(hook Mood) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -10,7 +10,7 @@ import (
 
 // The functions in this file are values for Server.Fault that imitate real stores.
 
-// RejectQuotedETags answers 412 to an If-Match in quotes, like Ceph and DigitalOcean Spaces.
+// RejectQuotedETags responds with 412 to a quoted If-Match, like Ceph and DigitalOcean Spaces.
 func RejectQuotedETags(_ *Server, w http.ResponseWriter, r *http.Request) bool {
 	return refuseIf(strings.HasPrefix(r.Header.Get("If-Match"), `"`), w, r, http.StatusPreconditionFailed, "PreconditionFailed")
 }
@@ -47,8 +47,8 @@ func InRegion(region string) func(*Server, http.ResponseWriter, *http.Request) b
 	}
 }
 
-// OneWritePerSecond answers 429 to a PUT within a second of the last successful one for that key.
-// With Server.Overwrites, it imitates Google Cloud Storage.
+// OneWritePerSecond responds with 429 to a PUT within a second of the last successful one for that
+// key. With Server.Overwrites, it imitates Google Cloud Storage.
 func OneWritePerSecond() func(*Server, http.ResponseWriter, *http.Request) bool {
 	var mu sync.Mutex
 	written := map[string]time.Time{}

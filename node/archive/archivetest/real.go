@@ -15,10 +15,10 @@ import (
 	"time"
 )
 
-// Real is versitygw, an S3 server of others that keeps its files in a folder, as a process on
-// loopback. Its bucket is "modules".
+// Real is a versitygw process on loopback: a third-party S3 server that stores objects in a
+// directory. Its bucket is "modules".
 type Real struct {
-	Folder string // of the bucket: a file has the name of its key
+	Folder string // the bucket's directory, in which files are named by their keys
 	URL    string
 
 	tb     testing.TB
@@ -29,7 +29,8 @@ type Real struct {
 	cmd *exec.Cmd
 }
 
-// NewReal starts versitygw. Where it is not installed, the test is skipped ('make tools').
+// NewReal starts versitygw. It skips the test if versitygw is not installed; 'make tools' installs
+// it.
 func NewReal(tb testing.TB) *Real {
 	tb.Helper()
 	binary, err := findTool("versitygw")
@@ -51,7 +52,7 @@ func NewReal(tb testing.TB) *Real {
 	return r
 }
 
-// find looks for a program among the tools of the repository, then in PATH.
+// findTool looks for a binary in the repository's .tmp/bin, then in PATH.
 func findTool(name string) (string, error) {
 	for dir, err := os.Getwd(); err == nil && filepath.Dir(dir) != dir; dir = filepath.Dir(dir) {
 		tool := filepath.Join(dir, ".tmp", "bin", name)
@@ -62,7 +63,7 @@ func findTool(name string) (string, error) {
 	return exec.LookPath(name)
 }
 
-// Start starts the process again, and waits until it answers.
+// Start starts the process, for example after Kill, and waits until it accepts connections.
 func (r *Real) Start() {
 	r.tb.Helper()
 	cmd := exec.Command(r.binary, "--port", r.addr, "--access", "key", "--secret", secret, "--quiet", "--keep-alive", "posix", filepath.Dir(r.Folder))
@@ -86,7 +87,7 @@ func (r *Real) Start() {
 	}
 }
 
-// Kill ends the process at once.
+// Kill kills the process and waits for it to exit.
 func (r *Real) Kill() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -97,10 +98,10 @@ func (r *Real) Kill() {
 	}
 }
 
-// Freeze has the process hang, Thaw go on.
+// Freeze suspends the process.
 func (r *Real) Freeze() { r.signal(syscall.SIGSTOP) }
 
-// Thaw ends Freeze.
+// Thaw resumes the process after Freeze.
 func (r *Real) Thaw() { r.signal(syscall.SIGCONT) }
 
 func (r *Real) signal(s os.Signal) {
@@ -111,16 +112,16 @@ func (r *Real) signal(s os.Signal) {
 	}
 }
 
-// Environ returns the variables by which package archive reaches the server at url, which is its
-// own or that of a NewFront.
+// Environ returns the environment variables that point package archive at url, which is r.URL or
+// the URL of a proxy from NewFront.
 func (r *Real) Environ(url string) []string {
 	return environ(url, secret)
 }
 
-// secret is the server's; it wants a long one.
+// secret is the secret access key. versitygw requires a long one.
 const secret = "secretsecret"
 
-// NewFront starts a server that passes requests on to the one at to, unless its Fault answers them.
+// NewFront starts a reverse proxy for the server at backendURL. Its Fault can intercept requests.
 func NewFront(tb testing.TB, backendURL string) *Server {
 	tb.Helper()
 	backend, err := url.Parse(backendURL)
@@ -129,7 +130,7 @@ func NewFront(tb testing.TB, backendURL string) *Server {
 	}
 	s := NewServer(tb)
 	s.backend = &httputil.ReverseProxy{
-		Rewrite:      func(r *httputil.ProxyRequest) { r.SetURL(backend); r.Out.Host = r.In.Host }, // which is signed
+		Rewrite:      func(r *httputil.ProxyRequest) { r.SetURL(backend); r.Out.Host = r.In.Host }, // the signature covers Host
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, _ error) { w.WriteHeader(http.StatusBadGateway) },
 		Transport:    &http.Transport{},
 		ModifyResponse: func(resp *http.Response) error {

@@ -23,28 +23,29 @@ import (
 	"time"
 )
 
-// Server is an S3 server. It knows as much of the protocol as package archive uses, and believes
-// any signature. All buckets exist.
+// Server is an in-memory S3 server that implements the subset used by package archive. It accepts
+// any signature and any bucket name.
 type Server struct {
 	*httptest.Server
 
-	// Fault answers a request in place of the server where it returns true. With Apply it may let
-	// the request have its effect first, as when an answer is lost. Nil: there is no trouble.
+	// Fault, if not nil, is called for each request and returns true if it has written the
+	// response. It can call Apply first to simulate a lost response.
 	Fault func(s *Server, w http.ResponseWriter, r *http.Request) bool
-	// Overwrites has the server ignore conditions, Refuses refuse them, and Hasty heed them before it has what is
-	// to be written and not after, as some do.
+	// These flags imitate stores without reliable conditional writes. Overwrites ignores
+	// conditions, Refuses rejects them with 501, and Hasty evaluates them only before it reads the
+	// request body.
 	Overwrites, Refuses, Hasty bool
 
-	backend http.Handler // does what is asked for; nil: the server itself
+	backend http.Handler // if not nil, requests are forwarded to it
 
 	mu    sync.Mutex
 	files map[string]object // by bucket and key
-	puts  map[string]int    // that have succeeded
+	puts  map[string]int    // successful PUTs, by bucket and key
 }
 
 type object struct {
 	data     []byte
-	header   http.Header // metadata and type
+	header   http.Header // user metadata and Content-Type
 	modified time.Time
 }
 
@@ -64,7 +65,8 @@ func Start() *Server {
 	return s
 }
 
-// Environ returns the variables by which package archive reaches the server, and nothing else.
+// Environ returns the environment variables that point package archive at the server and disable
+// all other AWS settings and credentials.
 func (s *Server) Environ() []string { return environ(s.URL, "secret") }
 
 func environ(url, secret string) []string {
@@ -81,12 +83,12 @@ func (s *Server) Trouble(fault func(s *Server, w http.ResponseWriter, r *http.Re
 	s.Fault = fault
 }
 
-// Refuse returns a Fault that answers every request with that status.
+// Refuse returns a Fault that fails every request with the given status.
 func Refuse(status int) func(*Server, http.ResponseWriter, *http.Request) bool {
 	return RefuseWith(status, http.StatusText(status))
 }
 
-// RefuseWith is Refuse with one of the codes of S3.
+// RefuseWith is like Refuse, with a specific S3 error code.
 func RefuseWith(status int, code string) func(*Server, http.ResponseWriter, *http.Request) bool {
 	return func(_ *Server, w http.ResponseWriter, _ *http.Request) bool {
 		refuse(w, status, code)
@@ -94,7 +96,7 @@ func RefuseWith(status int, code string) func(*Server, http.ResponseWriter, *htt
 	}
 }
 
-// Files returns how often each file was put, by "BUCKET/KEY". Removed ones are left out.
+// Files returns the number of successful PUTs of each existing file, by "BUCKET/KEY".
 func (s *Server) Files() map[string]int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -113,7 +115,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// Apply does what r asks for.
+// Apply serves r without calling Fault.
 func (s *Server) Apply(w http.ResponseWriter, r *http.Request) {
 	name := strings.Trim(r.URL.Path, "/")
 	switch {
@@ -141,7 +143,7 @@ func refuse(w http.ResponseWriter, status int, code string) {
 	fmt.Fprintf(w, "<Error><Code>%s</Code><Message>%[1]s</Message></Error>", strings.ReplaceAll(code, " ", ""))
 }
 
-func (f object) etag() string { return fmt.Sprintf("%q", fmt.Sprintf("%x", md5.Sum(f.data))) } //nolint:gosec // see above
+func (f object) etag() string { return fmt.Sprintf("%q", fmt.Sprintf("%x", md5.Sum(f.data))) } //nolint:gosec // S3 ETags are MD5 sums
 
 func (s *Server) get(w http.ResponseWriter, r *http.Request, name string) {
 	s.mu.Lock()
@@ -198,7 +200,7 @@ func (s *Server) put(w http.ResponseWriter, r *http.Request, name string) {
 	w.Header().Set("ETag", f.etag())
 }
 
-// body returns what r carries: it comes in signed chunks over plain HTTP.
+// body returns the payload of r, decoding the signed chunks that clients send over plain HTTP.
 func body(r *http.Request) io.Reader {
 	if !strings.HasPrefix(r.Header.Get("X-Amz-Content-Sha256"), "STREAMING-") {
 		return r.Body
@@ -206,7 +208,8 @@ func body(r *http.Request) io.Reader {
 	return &chunkReader{lines: bufio.NewReader(r.Body)}
 }
 
-// chunks reads "SIZE;chunk-signature=…", the bytes and an empty line, until a size of 0.
+// chunkReader decodes the aws-chunked encoding. Each chunk is a "SIZE;chunk-signature=…" line,
+// the data and a line break. The last has size 0.
 type chunkReader struct {
 	lines *bufio.Reader
 	left  int64
@@ -254,7 +257,7 @@ type listEntry struct {
 	Size         int
 }
 
-// listPage is how many names are in a page where r asks for more.
+// maxKeys limits the keys in one page of a listing.
 const maxKeys = 1000
 
 func (s *Server) list(w http.ResponseWriter, bucket string, query url.Values) {

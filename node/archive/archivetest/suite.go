@@ -15,7 +15,7 @@ import (
 	"github.com/ringmod/ringmod/node/archive"
 )
 
-// Run holds what package archive promises against stores that open returns, each empty.
+// Run runs the conformance tests for archive.Store. open must return a new, empty store.
 func Run(t *testing.T, open func(t *testing.T) archive.Store) {
 	t.Helper()
 	for name, test := range map[string]func(*testing.T, archive.Store){
@@ -49,7 +49,7 @@ func testReadBack(t *testing.T, s archive.Store) {
 	if _, err := s.Open(ctx, module+"v1.0.0.zip"); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("got %v for an absent file, want fs.ErrNotExist", err)
 	}
-	large := strings.Repeat("0123456789abcdef", 20<<20/16) // more than clients send at once unless told
+	large := strings.Repeat("0123456789abcdef", 20<<20/16) // large enough that clients default to a multipart upload
 	for name, text := range map[string]string{"v1.0.0.zip": large, "v1.0.0-!r!c1.mod": "module m\n", "v1.0.0.info": ""} {
 		create(t, s, module+name, text)
 		file, err := s.Open(ctx, module+name)
@@ -78,7 +78,7 @@ func testOneWriterWins(t *testing.T, s archive.Store) {
 		var writers sync.WaitGroup
 		for i := range 20 {
 			writers.Go(func() {
-				text := strings.Repeat(fmt.Sprintf("writer %2d ", i%10), 5000) // half of them have a twin
+				text := strings.Repeat(fmt.Sprintf("writer %2d ", i%10), 5000) // pairs of writers have identical content
 				existing, err := s.Create(t.Context(), name, archive.Bytes([]byte(text)))
 				if err != nil {
 					t.Error(err)
@@ -165,7 +165,7 @@ func testList(t *testing.T, s archive.Store) {
 		if err != nil {
 			t.Error(err)
 		}
-		break // which must end it
+		break // the iterator must support an early exit
 	}
 }
 

@@ -52,7 +52,7 @@ type Result struct {
 	Written  bool      // this call stored the content
 	Created  bool      // the file had no content before
 	H1       string    // differs from File.H1 if other content won
-	Modified time.Time // of a file that already existed
+	Modified time.Time // modification time of a file that already existed
 }
 
 // Put archives file unless the archive has other valid content for it. After an error the file may
@@ -73,7 +73,7 @@ func (f Files) Put(ctx context.Context, file File) (Result, error) {
 	return result, f.record(ctx, file.Target, result.H1)
 }
 
-// write creates or repairs the file. proven says that file is known to be the right content.
+// write creates or repairs the file. proven is true if file is known to have the correct content.
 func (f Files) write(ctx context.Context, file File, proven bool) (Result, error) {
 	name := file.Target.String()
 	existing, err := f.Store.Create(ctx, name, file.Content)
@@ -104,7 +104,7 @@ func (f Files) write(ctx context.Context, file File, proven bool) (Result, error
 	return result, err
 }
 
-// Hash returns the hash that the archive has fixed for a go.mod or zip, or "" if there is none.
+// Hash returns the hash that the archive requires for a go.mod or zip, or "" if there is none.
 func (f Files) Hash(ctx context.Context, t target.Target) (string, error) {
 	h1, err := f.Recorded(ctx, t)
 	if err == nil && h1 == "" {

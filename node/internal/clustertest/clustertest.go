@@ -18,18 +18,19 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Cluster is nodes that speak gRPC to each other, in a bubble of virtual time.
+// Cluster is a set of nodes that communicate over in-memory gRPC connections, for use in a synctest
+// bubble.
 type Cluster struct {
 	t       *testing.T
 	view    *ring.View
 	changed work.Broadcast
 
 	mu    sync.Mutex
-	nodes map[string]*memconn.Listener // those that run
+	nodes map[string]*memconn.Listener // running nodes
 	sides map[string]int
 }
 
-// New returns a cluster of these members, none of which runs yet.
+// New returns a cluster with the given members, none of which is running yet.
 func New(t *testing.T, ids ...string) *Cluster {
 	t.Helper()
 	var members []ring.Member
@@ -42,7 +43,7 @@ func New(t *testing.T, ids ...string) *Cluster {
 // View returns the placement.
 func (c *Cluster) View() *ring.View { return c.view }
 
-// Changed returns a channel that is closed when nodes see something else of each other.
+// Changed returns a channel that is closed the next time a node starts, stops or changes sides.
 func (c *Cluster) Changed() <-chan struct{} { return c.changed.Wait() }
 
 func (c *Cluster) change(apply func()) {
@@ -52,7 +53,8 @@ func (c *Cluster) change(apply func()) {
 	c.changed.Notify()
 }
 
-// Split puts nodes on a side: they do not reach those of another one.
+// Split moves nodes to the given side of a network partition. Nodes reach only those on the same
+// side; all start on side 0.
 func (c *Cluster) Split(side int, ids ...string) {
 	c.change(func() {
 		for _, id := range ids {
@@ -61,7 +63,7 @@ func (c *Cluster) Split(side int, ids ...string) {
 	})
 }
 
-// Start runs a node, and the server by which it answers the others, until stop.
+// Start runs a node's run function and its gRPC server until stop is called or the test ends.
 func (c *Cluster) Start(id string, server *grpc.Server, run func(context.Context) error) (stop func()) {
 	listener := memconn.Listen(1 << 16)
 	ctx, cancel := context.WithCancel(c.t.Context())
@@ -79,13 +81,13 @@ func (c *Cluster) Start(id string, server *grpc.Server, run func(context.Context
 	return stop
 }
 
-// Way is how one node reaches the others.
+// Dialer connects one node to the others.
 type Dialer struct {
 	cluster *Cluster
 	from    string
 }
 
-// From returns the way from a node.
+// From returns the Dialer of the node id.
 func (c *Cluster) From(id string) Dialer { return Dialer{c, id} }
 
 func (d Dialer) listener(id string) *memconn.Listener {
@@ -97,12 +99,13 @@ func (d Dialer) listener(id string) *memconn.Listener {
 	return d.cluster.nodes[id]
 }
 
-// Usable reports whether a node runs and can be reached.
+// Usable reports whether a node is running and reachable.
 func (d Dialer) Usable(id string) bool { return d.listener(id) != nil }
 
 var errDown = errors.New("node is unreachable")
 
-// Conn is new for each call, and breaks when the two are on different sides.
+// Conn returns a new connection to a node. The connection breaks when that node stops or is
+// partitioned from this one.
 func (d Dialer) Conn(id string) (grpc.ClientConnInterface, error) {
 	conn, err := grpc.NewClient("passthrough:///"+id, grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
@@ -123,7 +126,7 @@ func (d Dialer) Conn(id string) (grpc.ClientConnInterface, error) {
 	return conn, nil
 }
 
-// cut closes a connection as soon as there is no way.
+// closeWhenUnreachable closes conn as soon as the node id becomes unreachable.
 func (d Dialer) closeWhenUnreachable(id string, conn net.Conn) {
 	for changed := d.cluster.Changed(); d.Usable(id); changed = d.cluster.Changed() {
 		select {

@@ -25,58 +25,59 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// Ages of documents.
+// Age limits of documents.
 const (
 	FreshFor             = time.Minute
-	refreshAfter         = 45 * time.Second // asked for anew, behind the caller, so that it is seldom older than FreshFor
-	shortTTL             = time.Second      // meanwhile
-	staleWhileRevalidate = 10 * time.Minute // served when a refresh takes longer than a moment
+	refreshAfter         = 45 * time.Second // triggers a background refresh, so that a document rarely exceeds FreshFor
+	shortTTL             = time.Second      // TTL of a response that is being refreshed or was resolved locally
+	staleWhileRevalidate = 10 * time.Minute // time past FreshFor during which clients wait only recentWait
 	staleOnError         = 7 * 24 * time.Hour
 )
 
-// Purges tell what operators have removed; a *purge.Keeper does. The store must refuse
-// the same.
+// Purges reports the modules and versions that operators have purged. *purge.Keeper implements it.
+// The store must reject the same objects.
 type Purges interface {
 	resolve.Rules
-	// Wait returns when enough is known to serve anything.
+	// Wait blocks until the purges are sufficiently up to date to serve requests.
 	Wait(ctx context.Context) error
 }
 
-// Config says what documents are made of.
+// Config holds the dependencies of Documents.
 type Config struct {
 	Store  store.Documents
 	Files  *local.Files
 	Jobs   *jobs.Jobs
 	Routes *route.Routes
 	Purges Purges
-	Object func(ctx context.Context, req cache.Request) (*cache.Object, error) // answers immutable objects
+	Object func(ctx context.Context, req cache.Request) (*cache.Object, error) // serves immutable objects
 	Log    *slog.Logger
 
 	Inventories Inventories // may be nil
 	Regions     Regions     // may be nil
 }
 
-// Documents are those of one node.
+// Documents serves and refreshes the documents of one node.
 type Documents struct {
 	Config
 
-	replaceLock work.KeyLock // by name: held to replace a document by a younger one
-	listLock    work.KeyLock // by module: held to add to its list
+	replaceLock work.KeyLock // per document; held while replacing it
+	listLock    work.KeyLock // per module; held while adding a version to its list
 
 	mu           sync.Mutex
 	refreshes    map[key]*flight
-	backoffUntil map[string]time.Time // whose refresh failed: not again before
-	renewed      map[string]uint64    // the order under which they were asked for last
+	backoffUntil map[string]time.Time // earliest retry for documents whose last refresh failed
+	renewed      map[string]uint64    // number of the refresh order under which each document was last fetched
 }
 
-// New returns the documents of a node.
+// New returns a Documents for cfg.
 func New(cfg Config) *Documents {
 	return &Documents{
 		Config: cfg, refreshes: map[key]*flight{}, backoffUntil: map[string]time.Time{}, renewed: map[string]uint64{},
 	}
 }
 
-// answer is a document as it is served. One without Fetched was resolved among the available versions.
+// response is a document as it is served. If Fetched is zero, it was resolved among the available
+// versions.
 type response struct {
 	store.Document
 
@@ -84,7 +85,7 @@ type response struct {
 	stale  bool
 }
 
-// Get answers list, latest and queries, without what is purged.
+// Get serves a list, @latest or query, omitting purged versions.
 func (d *Documents) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	a, err := d.getFiltered(ctx, req)
 	if isPurgedLatest(req.Target, err) && req.Mode != cache.Coordinate {
@@ -104,18 +105,19 @@ func (d *Documents) Get(ctx context.Context, req cache.Request) (*cache.Object, 
 	} else if !a.Fetched.IsZero() {
 		obj.Age = max(0, time.Since(a.Fetched))
 		obj.Stale = a.stale || obj.Age > FreshFor // it may have expired while supersede was waiting
-		// Then we are to be asked again, as there is something newer soon after.
+		// Expire the caller's copy when the background refresh is due, and quickly after that.
 		obj.TTL = max(refreshAfter-obj.Age, min(shortTTL, FreshFor-obj.Age), 0)
 	}
 	return obj, nil
 }
 
-// unpurged returns the answer without purged versions, or that it is about one.
+// getFiltered returns the response without purged versions, or an error if the module or the
+// selected version is purged.
 func (d *Documents) getFiltered(ctx context.Context, req cache.Request) (response, error) {
 	t := req.Target
 	a, err := d.getUnfiltered(ctx, req)
 	if err == nil {
-		err = d.Purges.Check(t.String()) // meanwhile
+		err = d.Purges.Check(t.String()) // it may have been purged in the meantime
 	}
 	if err != nil {
 		return response{}, err
@@ -124,7 +126,8 @@ func (d *Documents) getFiltered(ctx context.Context, req cache.Request) (respons
 	return a, err
 }
 
-// find returns the answer, with purged versions.
+// getUnfiltered returns the response including purged versions. It adds newly available versions to
+// a stale list.
 func (d *Documents) getUnfiltered(ctx context.Context, req cache.Request) (response, error) {
 	a, err := d.getOrRefresh(ctx, req)
 	if err == nil && req.Target.Kind == target.List && a.stale && !a.Fetched.IsZero() && req.Mode != cache.Peek {
@@ -133,7 +136,8 @@ func (d *Documents) getUnfiltered(ctx context.Context, req cache.Request) (respo
 	return a, err
 }
 
-// known answers from the disk, by a refresh, or from what is known without upstream.
+// getOrRefresh returns the stored document, a refreshed one, or a response resolved without
+// upstream.
 func (d *Documents) getOrRefresh(ctx context.Context, req cache.Request) (response, error) {
 	t := req.Target
 	doc := d.stored(ctx, t)
@@ -152,7 +156,7 @@ func (d *Documents) getOrRefresh(ctx context.Context, req cache.Request) (respon
 	case fresh && (age < refreshAfter || !mayFetch || backingOff):
 		return response{doc, cache.Disk, false}, nil
 	case req.Mode == cache.Peek && !usable:
-		return response{}, fault.NotCached(t) // what is made from the versions here is no document
+		return response{}, fault.NotCached(t) // peers accept only stored documents, not locally resolved responses
 	case !mayFetch:
 		return d.withoutUpstream(ctx, req, doc, offline)
 	case backingOff && age < staleOnError:
@@ -163,7 +167,7 @@ func (d *Documents) getOrRefresh(ctx context.Context, req cache.Request) (respon
 	}
 	r, started, err := d.refresh(ctx, req, doc)
 	switch {
-	case fresh && (r == nil || req.Mode != cache.Coordinate): // meanwhile
+	case fresh && (r == nil || req.Mode != cache.Coordinate): // the refresh continues in the background
 		return response{doc, cache.Disk, false}, nil
 	case err != nil:
 		return d.withoutUpstream(ctx, req, doc, err)
@@ -177,13 +181,14 @@ func (d *Documents) getOrRefresh(ctx context.Context, req cache.Request) (respon
 		return response{doc, cache.Disk, true}, nil
 	case d.isPublished(ctx, t):
 		return d.withoutUpstream(ctx, req, doc, nil)
-	default: // as otherwise it would have ended
+	default: // only Abandon can have ended the wait
 		return response{}, fault.Unreadable(store.ErrDead)
 	}
 }
 
-// await waits for a refresh, and only for a moment where the module is at home in the archive: that
-// is asked again now and then, as it may be busy.
+// await waits up to limit for r and reports whether it finished. It gives up early for a module
+// that was published to the archive. That check is repeated at growing intervals, because the
+// archive may be busy.
 func (d *Documents) await(ctx context.Context, t target.Target, r *flight, limit time.Duration, mode cache.Mode) bool {
 	for pause := publishedWait; mode != cache.Coordinate && pause < limit; pause *= 3 {
 		if r.wait(ctx, pause) {
@@ -196,7 +201,7 @@ func (d *Documents) await(ctx context.Context, t target.Target, r *flight, limit
 	return r.wait(ctx, limit)
 }
 
-// stored returns the document of t, the zero one where there is none.
+// stored returns the stored document for t, or the zero document.
 func (d *Documents) stored(ctx context.Context, t target.Target) store.Document {
 	defer local.BeginDiskWait(ctx)()
 	doc, err := d.Store.Document(t.String())
@@ -209,9 +214,9 @@ func (d *Documents) stored(ctx context.Context, t target.Target) store.Document 
 	return store.Document{}
 }
 
-// patience returns how long to wait for a refresh. A node that asks has something old
-// itself, or has nothing and waits. A host that is down costs the first client a moment,
-// and the next ones nothing.
+// refreshWait returns how long a request waits for a refresh. Requests without a usable document
+// wait for the result, as do other nodes, which have their own stale copy if there is one. After a
+// failed refresh clients do not wait, so an outage delays only the first of them.
 func refreshWait(usable, failed bool, age time.Duration, mode cache.Mode) time.Duration {
 	switch {
 	case !usable || mode == cache.Coordinate:
@@ -225,7 +230,8 @@ func refreshWait(usable, failed bool, age time.Duration, mode cache.Mode) time.D
 	}
 }
 
-// refreshed answers with what a refresh has brought.
+// refreshed returns the response after the refresh r has finished, falling back to old or the
+// available versions if it failed.
 func (d *Documents) refreshed(ctx context.Context, req cache.Request, old store.Document, r *flight, started bool) (response, error) {
 	source := cache.Inflight
 	if started {
@@ -234,7 +240,7 @@ func (d *Documents) refreshed(ctx context.Context, req cache.Request, old store.
 	switch {
 	case req.Mode == cache.Coordinate && cache.IsUnreachable(r.err): // the next coordinator may do better than a stale response
 		return response{}, r.err
-	case cache.ReasonOf(r.err) == cache.NotCached: // no node could ask upstream
+	case cache.ReasonOf(r.err) == cache.NotCached: // no node has an upstream
 		return d.withoutUpstream(ctx, req, d.stored(ctx, req.Target), r.err)
 	case r.err != nil:
 		return d.withoutUpstream(ctx, req, old, r.err)
@@ -245,7 +251,7 @@ func (d *Documents) refreshed(ctx context.Context, req cache.Request, old store.
 	}
 }
 
-// isGood reports whether doc may be served when there is no newer one.
+// isUsable reports whether doc may be served when there is no newer one.
 func (d *Documents) isUsable(doc store.Document) bool {
 	return !doc.Fetched.IsZero() && (d.Routes.Upstream.Offline() || time.Since(doc.Fetched) < staleOnError)
 }

@@ -15,14 +15,14 @@ import (
 	"github.com/ringmod/ringmod/node/verify"
 )
 
-// readTimeout limits all reads of go.mod and .info files for one answer.
+// readTimeout limits all reads of go.mod and .info files for one response.
 const readTimeout = 10 * time.Second
 
 // Inventories returns the files of a module on the other nodes of this region, or of all regions, and
 // whether every node that is up responded.
 type Inventories func(ctx context.Context, path string, allRegions bool) (_ resolve.Inventory, complete bool)
 
-// facts collects what is known about one module, for the resolver.
+// facts holds one module's listed, cached and archived versions, as input for the resolver.
 type facts struct {
 	*Documents
 
@@ -38,7 +38,7 @@ func (d *Documents) factsOf(ctx context.Context, path string, list []byte) *fact
 	if err != nil {
 		return f
 	}
-	for _, name := range d.Files.Writes.Names(escaped + "/@v/") { // first, as they move to the store
+	for _, name := range d.Files.Writes.Names(escaped + "/@v/") { // before the store, so that a concurrent commit is not missed
 		f.cached.Add(name)
 	}
 	err = d.Files.Store.Walk(ctx, escaped+"/@v/", func(e store.Entry) bool {
@@ -51,7 +51,7 @@ func (d *Documents) factsOf(ctx context.Context, path string, list []byte) *fact
 	return f
 }
 
-// askPeers adds the files on other nodes and reports whether all of them responded.
+// addPeerFiles adds the files on other nodes and reports whether all of them responded.
 func (f *facts) addPeerFiles(ctx context.Context, allRegions bool) bool {
 	if f.Inventories == nil {
 		return true

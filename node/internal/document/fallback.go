@@ -11,11 +11,12 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// withoutUpstream answers when upstream has supplied no new document. cause is the reason, or nil if
-// upstream was not asked.
+// withoutUpstream returns the response when upstream has supplied no new document. cause is the
+// reason, or nil if upstream was not contacted.
 //
-// If upstream is off or no longer has the module, the answer is resolved among the available versions.
-// During an outage the last document is served instead, so that nobody silently gets an older version.
+// If upstream is off or no longer has the module, the response is resolved among the available
+// versions. During an outage the last document is served instead, so that no client silently gets
+// an older version.
 func (d *Documents) withoutUpstream(ctx context.Context, req cache.Request, doc store.Document, cause error) (response, error) {
 	t, reason, usable := req.Target, cache.ReasonOf(cause), d.isUsable(doc)
 	offline, final := reason == cache.NotCached, reason.Absent()
@@ -95,7 +96,8 @@ func (d *Documents) withoutUpstream(ctx context.Context, req cache.Request, doc 
 	return response{}, failure
 }
 
-// bodyOf returns the resolver's answer to t, or nil if it has none, and the version that a query or @latest selects.
+// bodyOf returns the resolver's response for t, or nil if it has none, and the version that a query
+// or @latest selects.
 func bodyOf(m *resolve.Module, t target.Target) (body []byte, selected string) {
 	switch t.Kind {
 	case target.List:

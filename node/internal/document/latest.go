@@ -9,13 +9,13 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// leftToCaller reports whether err only says that upstream's @latest is purged. The next version may be
-// cached in the caller's region, so the caller resolves it.
+// isPurgedLatest reports whether err means that upstream's @latest is purged. A coordinator leaves
+// it to its caller to find the next version, which may be cached in the caller's region.
 func isPurgedLatest(t target.Target, err error) bool {
 	return t.Kind == target.Latest && cache.ReasonOf(err) == cache.Purged
 }
 
-// list answers the list of the module that req is about.
+// list returns the version list of req's module.
 func (d *Documents) list(ctx context.Context, req cache.Request) (_ response, err error) {
 	if req.Target, err = target.ForModule(req.Target.Path, target.List); err != nil {
 		return response{}, err
@@ -23,7 +23,8 @@ func (d *Documents) list(ctx context.Context, req cache.Request) (_ response, er
 	return d.getFiltered(ctx, req)
 }
 
-// nextLatest answers @latest from the list when upstream's answer is purged. If that fails, it returns cause.
+// nextLatest resolves @latest from the list when upstream's @latest is purged. It returns cause if
+// it finds no other version.
 func (d *Documents) nextLatest(ctx context.Context, req cache.Request, cause error) (response, error) {
 	a, err := d.list(ctx, req)
 	if err != nil {

@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	maxVanished         = 256 // versions that are looked for; any others stay listed
-	vanishedConcurrency = 8   // concurrent lookups
+	maxVanished         = 256 // versions whose zips are looked up; any others stay listed
+	vanishedConcurrency = 8
 )
 
 func versionsOf(list []byte) []string { return slices.Collect(target.Versions(list)) }
@@ -56,7 +56,8 @@ func (d *Documents) withAvailable(ctx context.Context, t target.Target, doc stor
 	if len(added) == 0 {
 		return doc
 	}
-	// Gateways ignore a list that is older than their last one, so the new date must outlast the refresh order.
+	// Gateways ignore a list that is older than their last one, so the new time must not precede
+	// the refresh order.
 	doc = store.Document{Body: withLines(doc.Body, added), Source: doc.Source, Fetched: bumpTime(doc.Fetched)}
 	if ordered := d.Jobs.Orders.Latest(t.Path).Given; ordered.After(doc.Fetched) {
 		doc.Fetched = ordered
@@ -89,9 +90,9 @@ func (d *Documents) Name(ctx context.Context, m module.Version) {
 	d.save(ctx, t, doc)
 }
 
-// retained returns the versions that are missing from the list now although a node has their zips.
-// Builds can still use them, so they are listed. The candidates come from the module index and from
-// the previous list, old.
+// retained returns the versions that are missing from the list current although a node has their
+// zips. Builds can still use them, so they stay listed. The candidates come from the module index
+// and from the previous list, old.
 func (d *Documents) retained(ctx context.Context, path string, old, current []byte) []string {
 	previous := resolve.CompleteInventory(versionsOf(old)...)
 	unlisted := additions(current, resolve.CompleteInventory(d.indexed(ctx, path)...))
@@ -109,7 +110,8 @@ func (d *Documents) retained(ctx context.Context, path string, old, current []by
 	return kept
 }
 
-// vanished returns those of the versions gone whose zips the region has. It modifies gone.
+// stillCached returns those of the versions whose zips the region has. It checks at most
+// maxVanished and keeps the rest. It modifies versions.
 func (d *Documents) stillCached(ctx context.Context, path string, versions []string) []string {
 	if len(versions) == 0 {
 		return nil
@@ -125,7 +127,7 @@ func (d *Documents) stillCached(ctx context.Context, path string, versions []str
 			return nil
 		})
 	}
-	_ = lookups.Wait() // none fails
+	_ = lookups.Wait() // the lookups return no errors
 	kept := slices.DeleteFunc(versions, func(version string) bool { return version == "" })
 	d.Log.InfoContext(ctx, "versions disappeared from the upstream list", "module", path, "versions", len(versions), "held", len(kept))
 	return kept
@@ -135,7 +137,7 @@ func (d *Documents) stillCached(ctx context.Context, path string, versions []str
 func (d *Documents) hasZip(ctx context.Context, m module.Version) bool {
 	zip, err := target.ForVersion(m, target.Zip)
 	if err != nil {
-		return false // an older list may name anything
+		return false // an old list may contain invalid versions
 	}
 	if d.Files.Has(store.Unused(ctx), zip) {
 		return true

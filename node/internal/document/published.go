@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	packageDelay = 2 * time.Second // that upstream has before a path is checked for being a package
+	packageDelay = 2 * time.Second // how long to wait for upstream before checking whether a path is a package
 	maxParents   = 16
 )
 

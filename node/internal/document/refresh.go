@@ -16,17 +16,17 @@ import (
 )
 
 const (
-	refreshTimeout = 150 * time.Second // the slowest upstreams take a minute to begin an answer, a first clone two
-	failureBackoff = 5 * time.Second   // between refreshes while upstream fails and there is something stale
+	refreshTimeout = 150 * time.Second // the slowest upstreams take a minute to respond, and a first clone takes two
+	failureBackoff = 5 * time.Second   // minimum time between failing refreshes while a stale document exists
 )
 
-// How long a client that could have something old waits for something newer, counted from when
-// that was asked for: what is a little too old is better than a build that hangs on a slow
-// upstream, and worse than a tag that a developer waits for.
+// How long a client waits for a refresh, counted from its start, before it gets a stale or locally
+// resolved response. A stale response is better than a build that hangs on a slow upstream, but may
+// lack a tag that a developer is waiting for.
 const (
 	recentWait    = 3 * time.Second
-	oldWait       = 10 * time.Second       // beyond FreshFor+staleWhile
-	publishedWait = 300 * time.Millisecond // where the newest version was published to the archive
+	oldWait       = 10 * time.Second       // for a document older than FreshFor+staleWhileRevalidate
+	publishedWait = 300 * time.Millisecond // for a module whose latest archived version was published
 )
 
 type key struct {
@@ -34,28 +34,29 @@ type key struct {
 	direct bool
 }
 
-// conversation is one about a mutable target, with upstream or with the
-// coordinators on its route, shared by all that wait for it.
+// flight is one refresh of a document, from upstream or through its coordinators. All requests that
+// wait for it share it.
 type flight struct {
 	key
 
 	forwards bool // a request that may be forwarded has joined; guarded by Documents.mu, like key
 
 	first     route.Coordinator // the coordinator to try first
-	order     uint64            // of the latest order to refresh the module when it began
-	began     time.Time         // before any node was asked
-	done      chan struct{}     // closed at the end
-	abandoned chan struct{}     // closed when the disk is, for which it may wait
+	order     uint64            // number of the module's latest refresh order when the flight began
+	began     time.Time
+	done      chan struct{} // closed when the refresh has finished
+	abandoned chan struct{} // closed by Abandon, because the refresh may be blocked on a dead disk
 
-	// What it has brought, to be read when done is closed.
-	doc    store.Document // without Fetched where a node has made it from what it holds
-	stale  bool           // no node could get a newer one
+	// The result, which is valid once done is closed.
+	doc    store.Document // Fetched is zero if a node resolved it among the available versions
+	stale  bool           // no node could get a fresh document
 	source cache.Source
 	err    error
 }
 
-// refresh joins the running refresh for req or starts one. As with fills, a request from another node
-// joins only one that asks upstream. One that began before the latest refresh order is not joined.
+// refresh joins the running refresh for req or starts one. As with fills, a request from another
+// node joins only a direct refresh, which fetches from upstream. A refresh that began before the
+// latest refresh order is not joined.
 func (d *Documents) refresh(ctx context.Context, req cache.Request, old store.Document) (r *flight, started bool, err error) {
 	t, first := req.Target, d.Routes.First(req)
 	d.mu.Lock()
@@ -76,7 +77,7 @@ func (d *Documents) refresh(ctx context.Context, req cache.Request, old store.Do
 	}
 	timeout := refreshTimeout
 	if !r.direct {
-		timeout *= 2 // or it would end before the one that it waits for
+		timeout *= 2 // must outlast the coordinator's own refresh
 	}
 	ctx = context.WithoutCancel(ctx)
 	if err := d.Jobs.Go(func() {
@@ -89,13 +90,13 @@ func (d *Documents) refresh(ctx context.Context, req cache.Request, old store.Do
 	return r, true, nil
 }
 
-// end wakes those that wait. Trouble is noted only where it can matter, as there is something
-// old, or names that a flood has made up would pile up.
+// finish records the result of r and wakes its waiters. A failure starts a backoff only if there is
+// an old document to serve; otherwise a flood of made-up names would fill the map.
 func (d *Documents) finish(r *flight, err error, haveOld bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	r.err = err
-	if d.refreshes[r.key] == r { // else another one runs since, under a later order
+	if d.refreshes[r.key] == r { // a newer refresh may have replaced r
 		delete(d.refreshes, r.key)
 	}
 	if err == nil && !r.stale {
@@ -109,7 +110,8 @@ func (d *Documents) finish(r *flight, err error, haveOld bool) {
 	close(r.done)
 }
 
-// within waits until r is done, for that long since it began at most; false: it is not.
+// wait blocks until r is done or abandoned, ctx ends, or limit has passed since r began. It reports
+// whether r is done.
 func (r *flight) wait(ctx context.Context, limit time.Duration) bool {
 	timer := time.NewTimer(limit - time.Since(r.began))
 	defer timer.Stop()
@@ -127,10 +129,9 @@ func (r *flight) wait(ctx context.Context, limit time.Duration) bool {
 	}
 }
 
-// trouble reports whether the last refresh of t failed, so that no request is to wait for
-// the next one, and whether that was a moment ago, so that there is none yet. It only
-// matters where there is something stale to answer with: trouble is not
-// remembered towards callers that have nothing.
+// backoffState reports whether the last refresh of t failed, in which case requests do not wait for
+// the next one, and whether it is still too early to retry. A later refresh order clears both.
+// Failures are recorded only for documents that can be served stale.
 func (d *Documents) backoffState(t target.Target) (failed, backingOff bool) {
 	ordered := d.Jobs.Orders.Latest(t.Path).Given
 	d.mu.Lock()
@@ -143,11 +144,11 @@ func (d *Documents) backoffState(t target.Target) (failed, backingOff bool) {
 	return failed, failed && time.Now().Before(until)
 }
 
-// ask gets a newer document than old.
+// fetch gets a newer document than old and puts it in r.
 func (d *Documents) fetch(ctx context.Context, t target.Target, old store.Document, r *flight, slot *jobs.Slot) error {
 	current, err := d.Store.Document(t.String())
 	if err == nil && current.Fetched.After(old.Fetched) && d.isFresh(t, current) {
-		r.doc = current // another refresh ended between our caller's look and this one
+		r.doc = current // another refresh has finished since the caller read old
 		return nil
 	}
 	err = d.Routes.Failover().Run(ctx, t, r.first, func(c route.Coordinator) error {
@@ -167,7 +168,7 @@ func (d *Documents) fetch(ctx context.Context, t target.Target, old store.Docume
 	if err == nil || cache.ReasonOf(err).Missing() || cache.IsUnreachable(err) && !d.demote(r) {
 		return err
 	}
-	// The youngest document of the region may be younger than ours.
+	// Another node in the region may have a newer document than this one.
 	found, regionErr := d.Routes.Region(ctx, t, func(s *route.Supply) error { return d.receive(ctx, t, s, r) })
 	if found && regionErr == nil && !cache.ReasonOf(err).Absent() && r.doc.Fetched.After(old.Fetched) && d.isUsable(r.doc) {
 		r.stale = true
@@ -180,7 +181,8 @@ func (d *Documents) fetchUpstream(ctx context.Context, t target.Target, old stor
 	if d.Routes.Upstream.Offline() {
 		return fault.Offline(t)
 	}
-	// Upstream may take its time over an answer that was old when it began.
+	// Count the age from the request, because a slow response may already be out of date when it
+	// arrives.
 	requested := time.Now()
 	validators := upstream.Validators{ETag: old.ETag, LastModified: old.LastModified}
 	if t.Kind == target.Latest && d.Routes.Archive != nil { // older releases stored an archived version under upstream's validators
@@ -194,7 +196,7 @@ func (d *Documents) fetchUpstream(ctx context.Context, t target.Target, old stor
 	doc := store.Document{Fetched: requested, Source: resp.Source, ETag: resp.Validators.ETag, LastModified: resp.Validators.LastModified}
 	if resp.NotModified {
 		doc.Body, doc.ETag, doc.LastModified = old.Body, old.ETag, old.LastModified
-	} else if doc.Body, err = io.ReadAll(resp.Body); err != nil { // the upstream bounds it
+	} else if doc.Body, err = io.ReadAll(resp.Body); err != nil { // the upstream client limits the size
 		return err
 	}
 	if err := verify.Form(t, doc.Body); err != nil {
@@ -208,8 +210,9 @@ func (d *Documents) fetchUpstream(ctx context.Context, t target.Target, old stor
 	return nil
 }
 
-// demote prepares r for asking another node, after which requests from nodes no longer join it.
-// It reports false if only such requests have joined, because their senders fail over themselves.
+// demote prepares r for forwarding to another node, after which requests from nodes no longer join
+// it. It reports false if only such requests have joined, because their senders fail over
+// themselves.
 func (d *Documents) demote(r *flight) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -222,7 +225,7 @@ func (d *Documents) demote(r *flight) bool {
 	return r.forwards
 }
 
-// joinDirect asks upstream through a refresh that other nodes can join.
+// joinDirect fetches from upstream through a direct refresh, which other nodes can join.
 func (d *Documents) joinDirect(ctx context.Context, t target.Target, old store.Document, r *flight) error {
 	direct, _, err := d.refresh(ctx, cache.Request{Target: t, Mode: cache.Coordinate}, old)
 	switch {
@@ -238,7 +241,8 @@ func (d *Documents) joinDirect(ctx context.Context, t target.Target, old store.D
 	}
 }
 
-// take takes the document that a node gives.
+// receive makes another node's response the result of r. It stores the response unless that node
+// resolved it locally.
 func (d *Documents) receive(ctx context.Context, t target.Target, s *route.Supply, r *flight) error {
 	doc, err := read(t, s)
 	if err != nil {
@@ -253,7 +257,8 @@ func (d *Documents) receive(ctx context.Context, t target.Target, s *route.Suppl
 	return nil
 }
 
-// read returns the document that a node gives. Its age counts from now.
+// read reads and validates another node's document. Fetched is derived from the age that the node
+// reported.
 func read(t target.Target, s *route.Supply) (store.Document, error) {
 	doc := store.Document{Fetched: time.Now().Add(-s.Object.Age)}
 	var err error
@@ -263,7 +268,7 @@ func read(t target.Target, s *route.Supply) (store.Document, error) {
 	return doc, err
 }
 
-// Take stores the document that another node gives, unless there is a younger one.
+// Take stores another node's document, unless the stored one is newer.
 func (d *Documents) Take(ctx context.Context, t target.Target, obj *cache.Object) error {
 	doc, err := read(t, route.NodeSupply(obj))
 	if err == nil {
@@ -272,7 +277,7 @@ func (d *Documents) Take(ctx context.Context, t target.Target, obj *cache.Object
 	return err
 }
 
-// mentions reports whether a list has version, or another document is about it.
+// mentions reports whether a list contains version, or whether any other document resolves to it.
 func mentions(t target.Target, body []byte, version string) bool {
 	if t.Kind != target.List {
 		return target.VersionOf(body) == version
@@ -285,8 +290,8 @@ func mentions(t target.Target, body []byte, version string) bool {
 	return false
 }
 
-// Abandon ends the waiting for all refreshes that run, as the disk cannot be read: they may
-// wait for it for as long as it hangs.
+// Abandon releases the requests that wait for running refreshes. It is called when the disk is
+// unreadable, because a refresh may be blocked for as long as the disk hangs.
 func (d *Documents) Abandon() {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -25,7 +25,6 @@ import (
 	"github.com/ringmod/ringmod/node/verify"
 )
 
-// refusing is an upstream that cannot be reached.
 type unreachableUpstream struct{}
 
 func (unreachableUpstream) Offline() bool { return false }
@@ -38,7 +37,7 @@ type noPurges struct{ resolve.None }
 
 func (noPurges) Wait(context.Context) error { return nil }
 
-// newDocuments returns the documents of a node that holds nothing.
+// newDocuments returns a Documents with an empty store.
 func newDocuments(up route.Upstream, archive route.Archive) *Documents {
 	mem, log := store.NewMem(), slog.New(slog.DiscardHandler)
 	running := jobs.New(1, refresh.New(), jobs.NewMetrics(nil), log)
@@ -67,7 +66,7 @@ func TestFailedRefreshesOfUncachedListsLeaveNoBackoffEntries(t *testing.T) {
 	}
 }
 
-// hanging is an upstream that never answers.
+// hangingUpstream never responds.
 type hangingUpstream struct{ unreachableUpstream }
 
 func (hangingUpstream) Fetch(ctx context.Context, _ target.Target, _ upstream.Validators) (*upstream.Response, error) {
@@ -75,7 +74,7 @@ func (hangingUpstream) Fetch(ctx context.Context, _ target.Target, _ upstream.Va
 	return nil, &cache.Error{Reason: cache.Slow, Text: "no answer"}
 }
 
-// busy is an archive that has a published version, and does not say so at first.
+// busyArchive has a published version, but returns nothing for the first two reads.
 type busyArchive struct {
 	route.Archive
 
@@ -113,7 +112,7 @@ func TestPublishedModuleDoesNotWaitForUpstreamWhenItsArchiveWasBusy(t *testing.T
 	})
 }
 
-// texts is an archive by the kinds of what it has of each module.
+// textArchive returns a fixed text for each kind of target, regardless of the module.
 type textArchive struct {
 	route.Archive
 
@@ -127,14 +126,14 @@ func (a textArchive) Text(_ context.Context, t target.Target, _ time.Time) []byt
 	return nil
 }
 
-// absent is an upstream that has no module.
+// emptyUpstream returns 404 for every request.
 type emptyUpstream struct{ unreachableUpstream }
 
 func (emptyUpstream) Fetch(context.Context, target.Target, upstream.Validators) (*upstream.Response, error) {
 	return nil, &cache.Error{Reason: cache.NotFound, Text: "404"}
 }
 
-// A go command that gets no list does not ask for @latest.
+// The go command does not request @latest if the list is not found.
 func TestModuleOfPseudoVersionsInTheArchiveHasAnEmptyList(t *testing.T) {
 	t.Parallel()
 	list, err := target.ForModule("example.com/m", target.List)
@@ -147,13 +146,13 @@ func TestModuleOfPseudoVersionsInTheArchiveHasAnEmptyList(t *testing.T) {
 		t.Fatal(err)
 	}
 	obj.Body.Close()
-	d = newDocuments(emptyUpstream{}, textArchive{texts: map[target.Kind]string{target.List: ""}}) // all has been purged
+	d = newDocuments(emptyUpstream{}, textArchive{texts: map[target.Kind]string{target.List: ""}}) // all versions have been purged
 	if _, err := d.Get(t.Context(), cache.Request{Target: list}); cache.ReasonOf(err) != cache.NotFound {
 		t.Errorf("got %v, want NotFound", err)
 	}
 }
 
-// recovering is an upstream that fails until it has a list.
+// recoveringUpstream fails until list is set.
 type recoveringUpstream struct {
 	unreachableUpstream
 

@@ -20,8 +20,8 @@ type Regions interface {
 	// Indexed returns the versions whose zips the cluster has stored at some time, without contacting
 	// other nodes. ok is false if the index is unreadable or incomplete.
 	Indexed(path string) (versions []string, ok bool)
-	// Locate returns the files of a module on other nodes. It returns as soon as enough is true for
-	// them. complete is false if it is not, and a node that is up did not respond.
+	// Locate returns the files of a module on other nodes, as soon as enough returns true for them.
+	// complete is false if enough was never satisfied and a node that is up did not respond.
 	Locate(ctx context.Context, path string, enough func(resolve.Inventory) bool) (_ resolve.Inventory, complete bool)
 	// Read returns a .info file, a .mod file or a document, with its age, from the disk of any other node.
 	Read(ctx context.Context, t target.Target) (data []byte, age time.Duration, err error)
@@ -45,8 +45,8 @@ func (d *Documents) indexed(ctx context.Context, path string) []string {
 	})
 }
 
-// borrow returns doc if it may be served, and otherwise stores and returns another node's document
-// for t, if there is one.
+// fromOtherNode returns doc if it is usable. Otherwise it stores and returns another node's
+// document for t, if there is one.
 func (d *Documents) fromOtherNode(ctx context.Context, t target.Target, doc store.Document) store.Document {
 	if d.isUsable(doc) {
 		return doc

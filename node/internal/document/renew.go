@@ -11,12 +11,12 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// maxRenewed bounds for how many documents is known under which order they were asked for;
-// beyond, all are asked for once more.
+// maxRenewed limits the size of Documents.renewed. When the map is full it is cleared, which costs
+// one extra refresh for each document.
 const maxRenewed = 64 << 10
 
-// isFresh reports whether doc may be repeated without a refresh: it is young, and
-// was asked for since the latest order to refresh it.
+// isFresh reports whether doc may be served without a refresh: it is younger than FreshFor and was
+// requested after the latest refresh order.
 func (d *Documents) isFresh(t target.Target, doc store.Document) bool {
 	if age := time.Since(doc.Fetched); age < 0 || age >= FreshFor {
 		return false
@@ -30,7 +30,8 @@ func (d *Documents) isFresh(t target.Target, doc store.Document) bool {
 	return d.renewed[t.String()] >= number
 }
 
-// renew notes that t was asked for under an order. d.mu is held.
+// markRenewed records that a document was fetched under the refresh order with the given number.
+// The caller must hold d.mu.
 func (d *Documents) markRenewed(name string, number uint64) {
 	if number <= d.renewed[name] {
 		return
@@ -41,13 +42,13 @@ func (d *Documents) markRenewed(name string, number uint64) {
 	d.renewed[name] = number
 }
 
-// getter is how a node is asked.
+// getter sends a request to a node.
 type getter func(context.Context, cache.Request) (*cache.Object, error)
 
-// Renew has the coordinators ask upstream for t at once, under that order, and returns
-// what they have got, and whether that is something new. self asks this node, when it is the
-// coordinator. A @latest that no coordinator has
-// is not asked for: most modules are used without. Errors are *cache.Error.
+// Renew makes t's coordinator fetch t from upstream immediately, under the refresh order with the
+// given number. It returns the document and whether it changed. self is used if this node is the
+// coordinator. An @latest that the coordinator has not cached is skipped, because most modules are
+// used without it. Errors are *cache.Error.
 func (d *Documents) Renew(ctx context.Context, t target.Target, number uint64, self getter) (body []byte, changed bool, err error) {
 	failover := d.Routes.Failover()
 	err = failover.Run(ctx, t, failover.First(t), func(c route.Coordinator) (err error) {
@@ -63,7 +64,7 @@ func (d *Documents) Renew(ctx context.Context, t target.Target, number uint64, s
 	return body, changed, err
 }
 
-// renewAt asks one coordinator what it knows of t, and then to ask upstream.
+// renewAt reads one coordinator's copy of t, makes it refresh t, and compares the two.
 func renewAt(ctx context.Context, t target.Target, number uint64, get getter) (body []byte, changed bool, err error) {
 	var before []byte
 	old, err := get(ctx, cache.Request{Target: t, Mode: cache.Peek, Hops: 1})
@@ -75,7 +76,7 @@ func renewAt(ctx context.Context, t target.Target, number uint64, get getter) (b
 		return nil, false, nil // it is not in use
 	}
 	obj, err := get(ctx, cache.Request{Target: t, Mode: cache.Coordinate, Hops: 1, Refresh: number})
-	if isPurgedLatest(t, err) { // a caller that wants it asks for the next one
+	if isPurgedLatest(t, err) { // the next version is resolved when a client requests it
 		return nil, false, nil
 	}
 	if err == nil {

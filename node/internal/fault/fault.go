@@ -11,46 +11,48 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// What this node is to blame for: ErrDisk is behind all that its disk does not take.
+// Errors caused by this node. ErrDisk is wrapped by errors that report a failed write to the local
+// disk.
 var (
 	ErrStopping = errors.New("the node is shutting down")
 	ErrDisk     = errors.New("local write failed")
 )
 
-// DiskRetry is when to ask again: the disk is probed more often.
+// DiskRetry is the retry delay suggested after a disk error. The disk is probed at least once in
+// that time.
 const DiskRetry = 30 * time.Second
 
-// NotCached answers a request that forbids fetching t.
+// NotCached returns the error for a cache miss in a request that may not fetch t.
 func NotCached(t target.Target) error {
 	return &cache.Error{Reason: cache.NotCached, Text: t.Describe() + " is not in the cache, and the request disables fetching"}
 }
 
-// NotAhead answers a request for t, which is never fetched before a client wants it.
+// NotPrefetchable returns the error for a request to prefetch a target that is never prefetched.
 func NotPrefetchable(t target.Target) error {
 	return &cache.Error{Reason: cache.NotCached, Text: t.Describe() + " is not eligible for prefetching"}
 }
 
-// NoSpare answers what no client waits for when the disk should not take it.
+// NoPrefetchSpace returns the error for a prefetch that the disk has no room for.
 func NoPrefetchSpace(err error) error {
 	return &cache.Error{Reason: cache.Busy, Text: "not enough disk space for prefetching", RetryAfter: DiskRetry, Err: err}
 }
 
-// Offline answers when there is no source to fetch t from.
+// Offline returns the error for a cache miss when there is no source for t.
 func Offline(t target.Target) error {
 	return &cache.Error{Reason: cache.NotCached, Text: t.Describe() + " is not in the cache, which is offline (--offline or --upstream off)"}
 }
 
-// Stopping answers what is asked while the node stops.
+// Stopping returns the error for a request that arrives during shutdown.
 func Stopping() error {
 	return &cache.Error{Reason: cache.Busy, Text: "the cache is shutting down", Err: ErrStopping}
 }
 
-// Unreadable answers when the disk fails to give what is there.
+// Unreadable returns the error for a failed read from the local disk.
 func Unreadable(err error) error {
 	return &cache.Error{Reason: cache.Internal, Text: "the cache cannot read its disk", Err: err}
 }
 
-// Disk answers when the disk does not take an object.
+// Disk returns the error for a failed write to the local disk, or Stopping if the store is closed.
 func Disk(err error) error {
 	if errors.Is(err, fs.ErrClosed) {
 		return Stopping()

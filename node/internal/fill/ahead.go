@@ -12,18 +12,19 @@ import (
 	"github.com/ringmod/ringmod/node/internal/route"
 )
 
-// maxAhead is how many fills may wait for their turn that no client waits for.
+// maxQueuedPrefetches limits the prefetches that have not started yet.
 const maxQueuedPrefetches = 1024
 
-// ahead is the part of a flight that began before any client wanted its object; zero for others.
+// prefetchState is the state of a flight that was created as a prefetch. It is zero for other
+// flights.
 type prefetchState struct {
-	demand       context.Context    //nolint:containedctx // ends when a client waits for it
-	signalDemand context.CancelFunc // ends wanted
-	dequeue      func()             // takes it out of the queue
+	demand       context.Context    //nolint:containedctx // canceled when a client starts waiting
+	signalDemand context.CancelFunc // cancels demand
+	dequeue      func()             // stops counting the prefetch as queued; idempotent
 	dequeued     atomic.Bool
 }
 
-// beAhead makes f, which has not begun, a fill that no client waits for.
+// markPrefetch makes f a queued prefetch. f must not have started.
 func (fs *flights) markPrefetch(f *flight) {
 	f.demand, f.signalDemand = context.WithCancel(context.Background())
 	f.ctx = gate.WithPrefetch(f.ctx, f.demand)
@@ -39,29 +40,29 @@ func (fs *flights) addQueued(n int32) {
 	fs.queuedGauge.Add(float64(n))
 }
 
-// isAhead reports whether f began before any client wanted its object.
+// wasPrefetch reports whether f was created as a prefetch, even if a client has joined since.
 func (f *flight) wasPrefetch() bool { return f.demand != nil }
 
-// isQueued reports whether f has not begun and no client waits for it: it ends with the
-// last request that waits.
+// isQueued reports whether f is a prefetch that has not started and has no waiting client. Such a
+// flight is canceled when its last follower leaves.
 func (f *flight) isQueued() bool {
 	return f.wasPrefetch() && f.demand.Err() == nil && !f.dequeued.Load()
 }
 
-// beWanted notes that a client waits for f.
+// prioritize gives a prefetch normal priority, because a client is now waiting for it.
 func (f *flight) prioritize() {
 	if f.wasPrefetch() {
 		f.signalDemand()
 	}
 }
 
-// spoils reports whether err is that of a fill that began ahead, and no answer to a client
-// that has joined it, which has a right to a fill of its own.
+// needsRetry reports whether req is a client's request that joined a prefetch which then failed
+// with err. The client gets a new fill, unless the object is missing upstream or purged.
 func (f *flight) needsRetry(req cache.Request, err error) bool {
 	return err != nil && f.wasPrefetch() && !req.Ahead && !cache.ReasonOf(err).Missing() && cache.ReasonOf(err) != cache.Purged
 }
 
-// refused returns what a request is told whose fill, which no client waited for, ended with err.
+// prefetchError converts the error of a failed prefetch to a *cache.Error.
 func prefetchError(err error) error {
 	if _, ok := errors.AsType[*cache.Error](err); ok {
 		return err
@@ -69,8 +70,8 @@ func prefetchError(err error) error {
 	return &cache.Error{Reason: cache.Busy, Text: "the prefetch was abandoned", Err: err}
 }
 
-// prefetchRemotely leaves a prefetch to its coordinator, if that is another node. It returns nil when
-// the coordinator has t, or when a client begins to wait.
+// prefetchRemotely delegates a prefetch to its coordinator, if that is another node. It returns nil
+// when t is ready to be copied, or when a client starts waiting.
 func (f *Fills) prefetchRemotely(ctx context.Context, t target.Target, c route.Coordinator) error {
 	if c.Self || !gate.IsPrefetch(ctx) {
 		return nil

@@ -31,38 +31,38 @@ import (
 
 const (
 	timeout = 30 * time.Minute // for one fill: 500 MiB at 300 KiB/s
-	// maxAnew is how often a fill is begun for one caller whose object the disk did not
-	// keep until it was opened.
+	// maxAttempts limits the fills for one request, for example if the object keeps being evicted
+	// before it can be opened.
 	maxAttempts = 3
 	// maxRemotePrefetches limits concurrent prefetch requests to other nodes.
 	maxRemotePrefetches = 64
 )
 
-// Copier sees to it that other nodes have what is stored here; *copies.Keeper is one.
+// Copier replicates stored objects to other nodes. *copies.Keeper implements it.
 type Copier interface {
-	// Secure returns nil when another node of the region has t durably. It waits for
-	// that as long as it makes sense.
+	// Secure returns nil once another node of the region has stored t durably. It returns an error
+	// when it gives up.
 	Secure(ctx context.Context, t target.Target) error
 }
 
-// Config says what fills work with.
+// Config holds the dependencies and settings of Fills.
 type Config struct {
 	Files    *local.Files
 	Jobs     *jobs.Jobs
 	Routes   *route.Routes
 	Verifier *verify.Verifier
-	Database *sumdb.DB               // verifies what is not private; nil = there is none
-	Copier   Copier                  // waited for before an object counts as stored; nil = there is none
-	Purged   func(name string) error // why name must not be answered; nil where it is not purged
-	Verified func(m module.Version)  // called with each zip before callers have all of it; must not block; nil = not called
-	Spool    int64                   // bytes of memory for zips that the disk does not take
-	// Spare tells why the disk should not take size bytes that no client waits for; nil where it may.
+	Database *sumdb.DB               // verifies public modules; optional
+	Copier   Copier                  // if set, a fill completes only after replication
+	Purged   func(name string) error // returns an error if name is purged
+	Verified func(m module.Version)  // optional; called for each zip before callers have all of it; must not block
+	Spool    int64                   // bytes of memory for zips that cannot be written to disk
+	// CheckPrefetchSpace returns an error if the disk has no room for a prefetch of size bytes.
 	CheckPrefetchSpace func(size int64) error
-	ReadOnly           func() bool // the disk takes nothing new
+	ReadOnly           func() bool // reports whether the disk rejects new objects
 	Log                *slog.Logger
 }
 
-// Fills are those of one node.
+// Fills runs and coalesces the fills of one node.
 type Fills struct {
 	Config
 
@@ -71,7 +71,7 @@ type Fills struct {
 	remotePrefetches *semaphore.Weighted
 }
 
-// New returns the fills of a node.
+// New returns a Fills for cfg.
 func New(cfg Config) *Fills {
 	return &Fills{
 		Config: cfg, flights: flights{running: map[flightKey]*flight{}, queuedGauge: cfg.Jobs.Metrics.Queued}, memory: newSpoolMemory(cfg.Spool),
@@ -79,7 +79,7 @@ func New(cfg Config) *Fills {
 	}
 }
 
-// Get answers by a fill, of which there may be one already.
+// Get serves req by joining the running fill for its target or starting a new one.
 func (f *Fills) Get(ctx context.Context, req cache.Request) (obj *cache.Object, err error) {
 	for n := 0; n < maxAttempts; {
 		running, started, startErr := f.join(ctx, req)
@@ -90,7 +90,7 @@ func (f *Fills) Get(ctx context.Context, req cache.Request) (obj *cache.Object, 
 			spans.Link(ctx, running.span)
 		}
 		obj, err = f.follow(ctx, running, req, started)
-		// An import has its own source, so the failure of a fill that it only joined is not its answer.
+		// An import has its own source, so it retries if a fill that it merely joined fails.
 		retryImport := err != nil && !started && upstream.HasBundle(ctx) && cache.ReasonOf(err) != cache.Purged && ctx.Err() == nil
 		if retryImport || errors.Is(err, errUnstored) || errors.Is(err, store.ErrDead) && !f.Routes.HasWritablePeer(req.Target) {
 			n++
@@ -107,7 +107,7 @@ func (f *Fills) Get(ctx context.Context, req cache.Request) (obj *cache.Object, 
 	return obj, err
 }
 
-// join returns the fill of req's target that runs, or starts one where that is allowed.
+// join returns the running fill for req's target, or starts one if req allows it.
 func (f *Fills) join(ctx context.Context, req cache.Request) (running *flight, started bool, err error) {
 	t, direct := req.Target, req.Mode == cache.Coordinate
 	if running := f.findRunning(req); running != nil {
@@ -123,25 +123,26 @@ func (f *Fills) join(ctx context.Context, req cache.Request) (running *flight, s
 	if f.Routes.Isolated() && !importing {
 		return nil, false, fault.Offline(t)
 	}
-	if direct && f.ReadOnly() && f.Routes.HasWritablePeer(t) { // the caller does not know yet
+	if direct && f.ReadOnly() && f.Routes.HasWritablePeer(t) { // the caller has not yet learned that this node is read-only
 		return nil, false, fault.Disk(store.ErrReadOnly)
 	}
-	if err := ctx.Err(); err != nil { // while this process was stopped, the caller went elsewhere
+	if err := ctx.Err(); err != nil { // the caller may have failed over while this process was frozen
 		return nil, false, err
 	}
 	running, started, err = f.flights.start(ctx, req, f.Routes.First(req))
 	if started {
-		if err := f.Jobs.Go(func() { f.run(t, running) }); err != nil { //nolint:contextcheck // the fill has a context of its own
+		if err := f.Jobs.Go(func() { f.run(t, running) }); err != nil { //nolint:contextcheck // the fill has its own context
 			f.flights.remove(running)
-			running.finish(local.Small{}, err) // others may have joined it
+			running.finish(local.Small{}, err) // other requests may already have joined
 			return nil, false, err
 		}
 	}
 	return running, started, err
 }
 
-// joined returns the fill of req's target that runs, or nil. One that began before the latest order to
-// look again, and has got nothing yet, is left to those who wait for it.
+// findRunning returns the running fill for req's target, or nil. It ignores a fill that began
+// before the latest refresh order and has no source yet; that fill continues for its current
+// followers.
 func (f *Fills) findRunning(req cache.Request) *flight {
 	if order := f.Jobs.Orders.Latest(req.Target.Path); order.Number > 0 {
 		f.flights.outdate(req.Target.String(), order.Given)
@@ -149,7 +150,7 @@ func (f *Fills) findRunning(req cache.Request) *flight {
 	return f.flights.join(req)
 }
 
-// run brings a flight to its end.
+// run executes a flight and publishes its result.
 func (f *Fills) run(t target.Target, fl *flight) {
 	ctx, span := spans.Start(fl.ctx, trace.SpanKindInternal, "fill", spans.Key.String(t.String()))
 	var o local.Small
@@ -161,14 +162,14 @@ func (f *Fills) run(t target.Target, fl *flight) {
 		fl.dequeue()
 		f.Jobs.Metrics.Ahead(ctx, t.Kind, err)
 	}
-	// Followers that finish wakes must not join this flight again, nor may its "no" be
-	// noted after a list that they ask for has shown the opposite.
+	// Remove the flight first, so that the followers that finish wakes cannot join it again. Any
+	// 404 has been cached by now, so it cannot override a list that they request next.
 	f.flights.remove(fl)
 	fl.finish(o, err)
 	spans.End(span, err)
 }
 
-// fill does the work of fl when it is its turn. What is small goes to o.
+// fill waits for a slot and fetches t for fl. A .info or .mod file is returned in o.
 func (f *Fills) fill(ctx context.Context, t target.Target, fl *flight, o *local.Small) error {
 	return f.Jobs.Do(ctx, t, fl.first.Self, timeout, func(ctx context.Context, slot *jobs.Slot) (err error) {
 		fl.slot = slot
@@ -176,13 +177,13 @@ func (f *Fills) fill(ctx context.Context, t target.Target, fl *flight, o *local.
 			fl.dequeue()
 		}
 		switch {
-		case f.Files.Has(ctx, t): // since our caller's look, by another fill
+		case f.Files.Has(ctx, t): // another fill has stored it since the caller checked
 		case t.Kind == target.Zip:
 			err = f.fillZip(ctx, t, fl)
 		default:
 			*o, err = f.fillSmall(ctx, t, fl)
 		}
-		if purged := f.Purged(t.String()); purged != nil { // meanwhile
+		if purged := f.Purged(t.String()); purged != nil { // purged during the fill
 			f.Files.Writes.Drop(func(name string) bool { return name == t.String() })
 			*o, err = local.Small{}, purged
 		}
@@ -190,9 +191,9 @@ func (f *Fills) fill(ctx context.Context, t target.Target, fl *flight, o *local.
 	})
 }
 
-// supplied passes one source after another to use, until it succeeds or a failure is final. use may
-// have consumed part of a source that then failed. If this node's turn comes while another of its
-// fills is asking upstream, supplied returns that fill instead.
+// trySources passes one source after another to use, until it succeeds or a failure is final. use
+// may have consumed part of a source that then failed. If this node becomes the coordinator while
+// another of its fills is fetching t from upstream, trySources returns that fill instead.
 func (f *Fills) trySources(ctx context.Context, t target.Target, fl *flight, use func(*route.Supply) error) (other *flight, err error) {
 	if done, err := f.Routes.Region(ctx, t, use); done {
 		return nil, err
@@ -218,7 +219,7 @@ func (f *Fills) trySources(ctx context.Context, t target.Target, fl *flight, use
 	return other, err
 }
 
-// coordinate is this node's turn in supplied.
+// coordinate is the step of trySources in which this node is the coordinator.
 func (f *Fills) coordinate(ctx context.Context, t target.Target, fl *flight, use func(*route.Supply) error) (other *flight, err error) {
 	if other := f.flights.promote(fl); other != nil {
 		return other, nil
@@ -227,7 +228,7 @@ func (f *Fills) coordinate(ctx context.Context, t target.Target, fl *flight, use
 		if err := fl.slot.Switch(ctx, true); err != nil {
 			return nil, err
 		}
-		if obj, err := f.Files.Open(ctx, t); err == nil { // fetched for another node meanwhile
+		if obj, err := f.Files.Open(ctx, t); err == nil { // fetched for another node in the meantime
 			defer obj.Body.Close()
 			return nil, use(route.NodeSupply(obj))
 		}
@@ -238,9 +239,9 @@ func (f *Fills) coordinate(ctx context.Context, t target.Target, fl *flight, use
 	return nil, f.fetchExternal(ctx, t, use)
 }
 
-// askOutside gets t from the archive or upstream. It reports absence only if both confirm it.
-// Without a checksum record the archive decides which content is right, so upstream is asked only
-// once the archive is known to have no other.
+// fetchExternal gets t from the archive or upstream. It reports t as missing only if both confirm
+// that. If no checksum database covers t, the archive determines the correct content, so upstream
+// is used only if ArchiveRead.AllowsUpstream permits it.
 func (f *Fills) fetchExternal(ctx context.Context, t target.Target, use func(*route.Supply) error) error {
 	if !f.Routes.HasSource() {
 		return fault.Offline(t)
@@ -279,7 +280,8 @@ func (f *Fills) fetchExternal(ctx context.Context, t target.Target, use func(*ro
 	}
 }
 
-// askBundle gets t from an import. Content that differs from the archive's is refused.
+// fetchFromBundle gets t from the bundle being imported. It rejects content that differs from the
+// archive's.
 func (f *Fills) fetchFromBundle(ctx context.Context, t target.Target, use func(*route.Supply) error) (err error) {
 	f.startLookup(ctx, t)
 	h1 := ""
@@ -291,17 +293,19 @@ func (f *Fills) fetchFromBundle(ctx context.Context, t target.Target, use func(*
 	return f.fetchUpstream(ctx, t, h1, use)
 }
 
-// lookUp begins to ask the checksum database that covers t.
+// startLookup queries the checksum database that covers t in the background.
 func (f *Fills) startLookup(ctx context.Context, t target.Target) {
 	if db := f.database(t); db != nil && t.Kind != target.Info {
-		// The lookup, of which check asks the result again, costs no time beside the fetch.
+		// Overlap the lookup with the download; check reuses the result.
 		f.Jobs.GoSubtask(ctx, t, func() error { _, err := db.Lookup(ctx, t.Module()); return err })
-		// Clients may know a newer head than the records carry, and ask for its tiles first.
+		// Clients may have a newer tree head than the one in the record, and request its tiles
+		// first.
 		f.Jobs.GoSubtask(ctx, t, func() error { _, err := db.Latest(ctx); return err })
 	}
 }
 
-// askUpstream passes upstream's t to use. Unless h1 is empty, the content must have that hash.
+// fetchUpstream fetches t from upstream and passes it to use. Unless h1 is empty, the content must
+// have that hash.
 func (f *Fills) fetchUpstream(ctx context.Context, t target.Target, h1 string, use func(*route.Supply) error) error {
 	resp, err := f.Routes.Upstream.Fetch(ctx, t, upstream.Validators{})
 	if err != nil {
@@ -315,7 +319,7 @@ func (f *Fills) fetchUpstream(ctx context.Context, t target.Target, h1 string, u
 	return err
 }
 
-// database returns the checksum database that verifies t, nil where none does.
+// database returns the checksum database that covers t, or nil.
 func (f *Fills) database(t target.Target) *sumdb.DB {
 	if f.Files.IsPrivate(t) {
 		return nil
@@ -323,9 +327,10 @@ func (f *Fills) database(t target.Target) *sumdb.DB {
 	return f.Database
 }
 
-// check compares h1 with the checksum database. Where none covers t, it is not
-// verified; a .info has no hash there. One that was brought along must be of a
-// version that the database knows: else lists would have what cannot be had.
+// check compares h1 with the archive's hash and with the checksum database. If no database covers
+// t, the proof is unverified and only an imported bundle can check h1. A .info file has no hash,
+// but an imported one must belong to a version that the database has; otherwise lists could contain
+// versions that cannot be downloaded.
 func (f *Fills) check(ctx context.Context, t target.Target, s *route.Supply, h1 string) (store.Proof, error) {
 	if err := s.Check(t, h1); err != nil {
 		return store.Proof{}, err
@@ -340,8 +345,9 @@ func (f *Fills) check(ctx context.Context, t target.Target, s *route.Supply, h1 
 	return store.Proof{H1: h1, Verified: t.Kind != target.Info}, nil
 }
 
-// Vet shows the hash of t to the checksum database that covers it: true when that confirms
-// it, a cache.Mismatch when it contradicts. Another error says that it could not be asked.
+// Vet checks h1 against the checksum database and reports whether it is confirmed. It returns false
+// and nil if no database covers t. The error has the reason cache.Mismatch if the database has a
+// different hash; any other error means that the lookup failed.
 func (f *Fills) Vet(ctx context.Context, t target.Target, h1 string) (confirmed bool, err error) {
 	db := f.database(t)
 	if db == nil || h1 == "" || t.Kind != target.Zip && t.Kind != target.Mod {
@@ -351,8 +357,9 @@ func (f *Fills) Vet(ctx context.Context, t target.Target, h1 string) (confirmed 
 	return err == nil, err
 }
 
-// isDuplicate reports whether t was stored while we filled it, which two fills
-// on two ways can do. The first one stays: its digest may be known elsewhere.
+// isDuplicate reports whether t was stored during this fill, which can happen when a direct and a
+// forwarded fill run concurrently. The first copy is kept, because other nodes may already have its
+// digest.
 func (f *Fills) isDuplicate(ctx context.Context, t target.Target) bool {
 	if f.Routes.Peers == nil || !f.Files.Has(ctx, t) {
 		return false
@@ -361,7 +368,8 @@ func (f *Fills) isDuplicate(ctx context.Context, t target.Target) bool {
 	return true
 }
 
-// secure waits until a second node has t, which fl has stored here.
+// replicate waits until a second node has t, which fl has stored locally. If that fails, it marks
+// fl as having a single copy.
 func (f *Fills) replicate(ctx context.Context, t target.Target, fl *flight) {
 	if f.Copier == nil {
 		return
@@ -372,22 +380,23 @@ func (f *Fills) replicate(ctx context.Context, t target.Target, fl *flight) {
 	}
 }
 
-// Unsecured answers by a fill that runs, which may have stored the object but waits for
-// another node to have it. Neither an object nor an error: there is none.
+// JoinUnreplicated serves req from a running fill if a Copier is configured, because the object may
+// be on disk already but not yet replicated. It returns nil, nil if the caller should read the disk
+// instead.
 func (f *Fills) JoinUnreplicated(ctx context.Context, req cache.Request) (*cache.Object, error) {
-	if f.Copier == nil || req.Mode == cache.Peek && req.Hops > 0 { // the other node gets its copy
-		return nil, nil //nolint:nilnil // see above
+	if f.Copier == nil || req.Mode == cache.Peek && req.Hops > 0 { // let the replica read its copy
+		return nil, nil //nolint:nilnil // documented result
 	}
 	running := f.findRunning(req)
 	switch {
 	case running == nil:
-		return nil, nil //nolint:nilnil // see above
+		return nil, nil //nolint:nilnil // documented result
 	case req.Mode == cache.Peek:
 		return nil, fault.NotCached(req.Target)
 	}
 	obj, err := f.follow(ctx, running, req, false)
 	if errors.Is(err, errUnstored) || running.needsRetry(req, err) || err != nil && upstream.HasBundle(ctx) {
-		return nil, nil //nolint:nilnil // look once more
+		return nil, nil //nolint:nilnil // the caller checks the disk again
 	}
 	if err == nil && !req.Ahead {
 		f.Jobs.Metrics.Answered(req.Target.Kind, obj.Source)

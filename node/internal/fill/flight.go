@@ -20,19 +20,18 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// holdBack is how much of a zip waits for its verification: enough that no
-// client can finish a file that is later found wrong, as the central directory
-// is at a zip's end.
+// withheldBytes is the length of the tail of a zip that is withheld until the zip is verified. The
+// central directory is at the end, so no client can use a zip that later fails verification.
 const withheldBytes = 64 << 10
 
-// flights are the fills that run: per object at most one that asks upstream
-// itself and one that goes by way of other nodes.
+// flights tracks the running fills. Per object, requests can join at most one direct fill, which
+// fetches from upstream, and one that is forwarded to other nodes.
 type flights struct {
-	queued      atomic.Int32     // that no client waits for, and that have not begun
-	queuedGauge prometheus.Gauge // tells queued
+	queued      atomic.Int32     // prefetches that have not started
+	queuedGauge prometheus.Gauge // exports queued
 	mu          sync.Mutex
 	running     map[flightKey]*flight
-	// outdated fills still run but take no new followers. A purge must end them too.
+	// outdated fills still run but accept no new followers. A purge must end them too.
 	outdated []*flight
 }
 
@@ -66,7 +65,8 @@ func (fs *flights) find(name string, directOnly bool) *flight {
 	return f
 }
 
-// outdate lets a new fill of name run beside those that began before a time and have no source yet.
+// outdate stops requests from joining the fills of name that began before the given time and have
+// no source yet, so that a new fill can start.
 func (fs *flights) outdate(name string, before time.Time) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
@@ -79,8 +79,8 @@ func (fs *flights) outdate(name string, before time.Time) {
 	}
 }
 
-// start returns a running fill of name as join does, or a new one that tries first,
-// which the caller must run in its context, and end with remove.
+// start returns a running fill as join does, or creates one that tries the coordinator first. If
+// started is true, the caller must run the fill in f.ctx and then call remove.
 func (fs *flights) start(ctx context.Context, req cache.Request, first route.Coordinator) (f *flight, started bool, err error) {
 	name := req.Target.String()
 	fs.mu.Lock()
@@ -101,7 +101,8 @@ func (fs *flights) start(ctx context.Context, req cache.Request, first route.Coo
 	return f, true, nil
 }
 
-// promote makes f the fill that asks upstream and returns nil, unless another one already does.
+// promote makes f the direct fill for its object and returns nil. If there already is another
+// direct fill, it returns that instead.
 func (fs *flights) promote(f *flight) (other *flight) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
@@ -120,8 +121,9 @@ func (fs *flights) promote(f *flight) (other *flight) {
 	return nil
 }
 
-// demote prepares f for asking another node, after which requests from nodes no longer join it.
-// It reports false if only such requests have joined, because their senders fail over themselves.
+// demote prepares f for forwarding to another node, after which requests from nodes no longer join
+// it. It reports false if only such requests have joined, because their senders fail over
+// themselves.
 func (fs *flights) demote(f *flight) bool {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
@@ -144,59 +146,59 @@ func (fs *flights) demote(f *flight) bool {
 func (fs *flights) remove(f *flight) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
-	if fs.running[f.flightKey] == f { // else another one runs since this was ended
+	if fs.running[f.flightKey] == f { // a newer fill may have replaced f
 		delete(fs.running, f.flightKey)
 	}
 	fs.outdated = slices.DeleteFunc(fs.outdated, func(other *flight) bool { return other == f })
 	f.cancel()
 }
 
-// flight is one fill and what its followers may see of it. It goes from waiting
-// to open (a zip of which a source sends bytes) to verified to done; err ends it
-// from anywhere. It may begin anew, with another pending, when the source that goes on
-// with it has other bytes.
+// flight is a fill and the state that is visible to its followers, the requests that wait for it or
+// read from it. A zip goes through the states waiting, receiving, verified and done; an error can
+// end it in any state. If a later source has different content, the flight starts a new generation
+// with a new pending file.
 type flight struct {
-	flightKey // direct is guarded by the flights' lock
+	flightKey // direct is guarded by flights.mu
 
-	forwards bool // a request that may be forwarded has joined; guarded by the flights' lock
+	forwards bool // a request that may be forwarded has joined; guarded by flights.mu
 
 	began  time.Time
 	first  route.Coordinator // the coordinator to try first
 	slot   *jobs.Slot        // only the fill's goroutine uses it
-	span   trace.SpanContext // of the request that began it
-	ctx    context.Context   //nolint:containedctx // of the fill; ends when its object is purged
+	span   trace.SpanContext // span of the request that started the fill
+	ctx    context.Context   //nolint:containedctx // the fill's context; canceled if its object is purged
 	cancel context.CancelFunc
 
-	prefetchState // how it began, when no client waited for it
+	prefetchState
 
 	mu sync.Mutex
 	state
 
-	followers int         // that wait or read
-	entry     store.Entry // of a zip that is complete
-	file      store.File  // its bytes, for followers that wait for all of it; nil before, and when none are left
+	followers int         // number of requests that are waiting or reading
+	entry     store.Entry // describes the completed zip
+	file      store.File  // the completed zip; nil before that, and after the last follower has left
 }
 
 func newFlight(name string) *flight {
 	return &flight{flightKey: flightKey{name: name}, began: time.Now(), state: state{size: -1, changed: make(chan struct{})}}
 }
 
-// state is what followers see at one moment.
+// state is a snapshot of a flight's progress.
 type state struct {
-	source         cache.Source  // of the bytes, once there are any
-	size           int64         // of the object, -1 while unknown
-	written        int64         // bytes in pending; written <= size where size is known
-	generation     int           // how often the bytes began anew
-	pending        store.Pending // a zip being written; nil before it is open
-	data           []byte        // a small object, whole and verified
-	verified       bool          // every byte of pending may be read
-	proof          store.Proof   // once it is verified or done
-	single         bool          // it was to be at a second node, and is not
-	next           *flight       // has the same first bytes and brings the rest; nil for most
-	nextGeneration int           // of next, when the bytes were compared
-	done           bool          // the fill is over: stored, kept or err
+	source         cache.Source  // zero until a source has responded
+	size           int64         // -1 while unknown
+	written        int64         // bytes in pending; at most size, if that is known
+	generation     int           // 1 for the first content; incremented when it is replaced
+	pending        store.Pending // the zip being written; nil until a source has responded
+	data           []byte        // a complete, verified .info or .mod file
+	verified       bool          // all of pending may be read
+	proof          store.Proof   // valid once verified or done is set
+	single         bool          // replication to a second node failed
+	next           *flight       // if set, followers continue with this flight
+	nextGeneration int           // the generation of next that was compared with pending
+	done           bool          // the fill has succeeded or failed
 	err            error
-	changed        chan struct{} // closed when the state is no longer this one
+	changed        chan struct{} // closed when this snapshot becomes outdated
 }
 
 // readable returns how many bytes of pending may be read.
@@ -213,7 +215,7 @@ func (f *flight) snapshot() state {
 	return f.state
 }
 
-// change applies a change and wakes the followers.
+// update calls apply with the lock held and wakes the followers.
 func (f *flight) update(apply func()) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -223,8 +225,8 @@ func (f *flight) update(apply func()) {
 	f.changed = make(chan struct{})
 }
 
-// finish ends the flight: with a small object, with what pending has, or with
-// err. What comes after the end changes nothing.
+// finish ends the flight with the small object o, with the zip in pending if o is empty, or with
+// err. Only the first call has an effect.
 func (f *flight) finish(o local.Small, err error) {
 	f.update(func() {
 		if f.done {
@@ -237,7 +239,7 @@ func (f *flight) finish(o local.Small, err error) {
 	})
 }
 
-// enter counts a follower that waits or reads, until leave.
+// enter registers a follower, which must call leave when it is done.
 func (f *flight) enter() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -253,7 +255,8 @@ func (f *flight) leave() {
 	f.closeFileIfUnused()
 }
 
-// tidy gives back what was kept. The caller holds mu.
+// closeFileIfUnused closes the zip once the flight is done and has no followers. The caller must
+// hold f.mu.
 func (f *flight) closeFileIfUnused() {
 	if f.done && f.followers == 0 && f.file != nil {
 		_ = f.file.Close()
@@ -261,7 +264,7 @@ func (f *flight) closeFileIfUnused() {
 	}
 }
 
-// Drop ends the fills of names that have just been purged.
+// Drop cancels the fills of purged objects and discards their copies in memory.
 func (f *Fills) Drop(purged func(name string) bool) {
 	f.memory.unstored.dropFunc(purged)
 	f.Files.Writes.Drop(purged)
@@ -275,25 +278,26 @@ func (f *Fills) Drop(purged func(name string) bool) {
 	}
 }
 
-// Abandon ends all fills that run, as the disk cannot be read.
+// Abandon fails all running fills, because the disk is unreadable.
 func (f *Fills) Abandon() {
 	f.flights.mu.Lock()
 	defer f.flights.mu.Unlock()
 	for key, fl := range f.flights.running {
 		fl.finish(local.Small{}, fault.Unreadable(store.ErrDead))
 		fl.cancel()
-		delete(f.flights.running, key) // what is asked for once the disk is well begins anew
+		delete(f.flights.running, key) // a later request must start a new fill, even if this one stays blocked
 	}
 }
 
-// Running returns how many fills run or wait for their turn.
+// Running returns the number of running and queued fills.
 func (f *Fills) Running() int {
 	f.flights.mu.Lock()
 	defer f.flights.mu.Unlock()
 	return len(f.flights.running)
 }
 
-// Followers returns how many wait for the fill of name or read from it; false: there is none.
+// Followers returns the number of requests that follow the fill of name, and whether there is such
+// a fill.
 func (f *Fills) Followers(name string) (int, bool) {
 	f.flights.mu.Lock()
 	running := f.flights.find(name, false)

@@ -12,8 +12,8 @@ import (
 	"github.com/ringmod/ringmod/node/internal/route"
 )
 
-// TestFlightEndsOnce has a fill go on for a while after it was ended: a follower that looks late learns
-// why it was, and not what became of it then.
+// A fill keeps running for a while after its flight has ended. Its late result must neither replace
+// the original error nor remove a newer flight.
 func TestEndedFlightIgnoresItsLateResult(t *testing.T) {
 	t.Parallel()
 	fs := &flights{running: map[flightKey]*flight{}}
@@ -40,7 +40,7 @@ func TestEndedFlightIgnoresItsLateResult(t *testing.T) {
 	}
 }
 
-// A purge ends a flight at once, while its fill may still be committing the zip.
+// A purge ends a flight immediately, while its fill may still be committing the zip.
 func TestFileHandedToEndedFlightIsClosed(t *testing.T) {
 	t.Parallel()
 	file, err := os.Create(filepath.Join(t.TempDir(), "zip"))

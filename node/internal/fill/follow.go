@@ -14,8 +14,8 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// follow turns a fill into an answer: at once readable where req allows, else
-// when the object is complete.
+// follow waits for fl and returns its object. A zip is returned as soon as part of it is readable,
+// unless req.Whole is set. started is true if req started the fill.
 func (f *Fills) follow(ctx context.Context, fl *flight, req cache.Request, started bool) (*cache.Object, error) {
 	fl.enter()
 	defer fl.leave()
@@ -43,7 +43,7 @@ func (f *Fills) follow(ctx context.Context, fl *flight, req cache.Request, start
 				obj.Source, obj.Single = source, s.single
 			}
 			return obj, err
-		case s.readable() > 0 && !req.Whole: // before, another source may still give other bytes
+		case s.readable() > 0 && !req.Whole: // until then, a change of source does not affect the caller
 			if obj := f.openStreaming(ctx, fl, &s, req.Target, source); obj != nil {
 				return obj, nil
 			}
@@ -56,13 +56,13 @@ func (f *Fills) follow(ctx context.Context, fl *flight, req cache.Request, start
 	}
 }
 
-// errUnstored says that what a fill has got is not there: the disk did not take it,
-// or had to make room at once.
+// errUnstored means that a fetched object is not in the store, because the write failed or the
+// object was evicted immediately.
 var errUnstored = errors.New("not stored")
 
-// filled answers with what a fill has just brought: a zip from the file that the flight still has
-// open, as the disk may not have taken it or had to make room at once; else from the store.
-// Absence there means that storing it did not succeed.
+// openCompleted opens the result of a finished fill. It prefers the flight's open zip file, which
+// is readable even if the zip could not be stored or has been evicted. Otherwise it reads the
+// store, where a missing object means that storing it failed.
 func (f *Fills) openCompleted(ctx context.Context, fl *flight, t target.Target) (*cache.Object, error) {
 	fl.mu.Lock()
 	entry, file := fl.entry, fl.file
@@ -84,21 +84,22 @@ func (f *Fills) openCompleted(ctx context.Context, fl *flight, t target.Target) 
 	}, nil
 }
 
-// sharedFile reads the file of a flight.
+// sharedFile reads a flight's completed zip, which its followers share.
 type sharedFile struct {
 	*io.SectionReader
 
 	leave func()
 }
 
-// Close lets go of the file.
+// Close releases this follower's reference to the file.
 func (s *sharedFile) Close() error {
 	s.leave()
 	return nil
 }
 
-// open returns nil when the file cannot be opened: it was stored or given
-// up in this moment, and which of the two the end of the flight tells.
+// openStreaming returns an object that reads the zip while it is being written. It returns nil if
+// the file cannot be opened, usually because it was just committed or aborted; the caller then
+// waits for the next state.
 func (f *Fills) openStreaming(ctx context.Context, fl *flight, s *state, t target.Target, source cache.Source) *cache.Object {
 	r := &fillReader{ctx: ctx, flight: fl, generation: s.generation}
 	if !r.switchTo(s.pending) {
@@ -114,19 +115,18 @@ func contentChanged() error {
 	return &cache.Error{Reason: cache.Broken, Text: errContentChanged.Error(), Err: errContentChanged}
 }
 
-// fillReader reads a zip while it is being written, never beyond what the
-// flight has released.
+// fillReader reads a zip while it is being written, up to the limit given by state.readable.
 type fillReader struct {
-	ctx        context.Context //nolint:containedctx // of the caller, which may leave
+	ctx        context.Context //nolint:containedctx // the caller's context, which cancels Read
 	flight     *flight
-	generation int           // of the flight
-	pending    store.Pending // that file is of
+	generation int           // the flight's generation that is being read
+	pending    store.Pending // the pending object that file reads
 	file       store.File
 	offset     int64
 	closed     sync.Once
 }
 
-// wait returns how many bytes can be read now, 0 at the end.
+// wait blocks until bytes are readable and returns their number, or 0 at the end of the zip.
 func (r *fillReader) wait() (int64, error) {
 	for {
 		s := r.flight.snapshot()
@@ -147,7 +147,7 @@ func (r *fillReader) wait() (int64, error) {
 			return 0, nil
 		case s.err != nil:
 			return 0, s.err
-		case !current && s.done: // it was evicted before we came
+		case !current && s.done: // the new file was evicted before it could be opened
 			return 0, contentChanged()
 		}
 		select {
@@ -158,7 +158,8 @@ func (r *fillReader) wait() (int64, error) {
 	}
 }
 
-// move goes on in another file with the same bytes, if that is still there.
+// switchTo continues reading from p, which has the same content so far. It reports false if p
+// cannot be opened in time.
 func (r *fillReader) switchTo(p store.Pending) bool {
 	defer local.BeginDiskWait(r.ctx)()
 	file, err := work.Within(store.Patience, p.Open, func(file store.File, err error) {
@@ -176,7 +177,7 @@ func (r *fillReader) switchTo(p store.Pending) bool {
 	return true
 }
 
-// Read yields what has been released; its errors are the fill's.
+// Read blocks until bytes are readable. If the fill fails, it returns the fill's error.
 func (r *fillReader) Read(p []byte) (int, error) {
 	available, err := r.wait()
 	if err != nil {
@@ -200,13 +201,14 @@ func (r *fillReader) WriteTo(w io.Writer) (int64, error) {
 	return io.CopyBuffer(struct{ io.Writer }{w}, struct{ io.Reader }{r}, make([]byte, 64<<10))
 }
 
-// Proof implements an ability of cache.Object.Body.
+// Proof implements the optional method of cache.Object.Body. The result is valid after Read has
+// returned io.EOF.
 func (r *fillReader) Proof() (h1 string, verified bool) {
 	p := r.flight.snapshot().proof
 	return p.H1, p.Verified
 }
 
-// Close also ends the waiting.
+// Close closes the file and stops following the flight.
 func (r *fillReader) Close() error {
 	r.closed.Do(func() { r.flight.leave() })
 	return r.file.Close()

@@ -19,47 +19,46 @@ import (
 	"github.com/ringmod/ringmod/node/verify"
 )
 
-// inspectTimeout bounds the checksum database's part of one inspection.
+// inspectTimeout limits the checksum database lookup of one inspection.
 const inspectTimeout = 10 * time.Second
 
-// Inspector decides whether a file that the store finds without an index entry
-// is what its name says: after a lost index, or when files were put there by
-// hand.
+// Inspector validates files that the store finds without an index entry, because the index was lost
+// or the files were copied there manually.
 type Inspector struct {
 	verifier      *verify.Verifier
-	lookupTimeout time.Duration // with the checksum database
+	lookupTimeout time.Duration
 	public        atomic.Pointer[coverage]
 }
 
-// coverage is what a checksum database can be asked about: db is not nil, and
-// what matches private is not for it.
+// coverage is a checksum database, which is never nil, and the patterns of the private modules that
+// must not be looked up in it.
 type coverage struct {
 	db      *sumdb.DB
 	private string
 }
 
-// NewInspector returns an Inspector that checks form only until Use.
+// NewInspector returns an Inspector that checks only the format of files until Use is called.
 func NewInspector(v *verify.Verifier) *Inspector {
 	return &Inspector{verifier: v, lookupTimeout: inspectTimeout}
 }
 
-// Use makes the inspector ask the first of dbs, too, about what does not match
-// the private patterns.
+// Use makes i also verify files against the first of dbs, except for modules that match the private
+// patterns.
 func (i *Inspector) Use(dbs []*sumdb.DB, private string) {
 	if len(dbs) > 0 {
 		i.public.Store(&coverage{dbs[0], private})
 	}
 }
 
-// Inspect returns what is known of the file named by a target, or why it must not be
-// served. A checksum database that cannot be asked does not condemn a file: it
-// may be the last copy, and zips carry checksums of their own.
+// Inspect validates f as the object with the given name and returns its proof, or an error if it
+// must not be served. A failed checksum database lookup does not reject the file: it may be the
+// last copy, and zips contain their own checksums.
 func (i *Inspector) Inspect(name string, f *os.File) (store.Proof, error) {
 	t, err := target.Parse(name)
 	if err != nil {
 		return store.Proof{}, err
 	}
-	// Without a limit: an error would condemn the file, however good it is.
+	// No timeout here, because any error would reject the file even if it is valid.
 	h1, err := i.checkFormat(context.Background(), t, f)
 	if err != nil || h1 == "" {
 		return store.Proof{}, err
@@ -99,7 +98,7 @@ func (i *Inspector) checkFormat(ctx context.Context, t target.Target, f *os.File
 	}
 }
 
-// checkSumdbFile tells what is wrong with the form of a file of a checksum database.
+// checkSumdbFile validates the format of a checksum database file.
 func checkSumdbFile(t target.Target, data []byte) (err error) {
 	switch t.Kind {
 	case target.SumdbSupported:

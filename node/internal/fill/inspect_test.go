@@ -9,8 +9,8 @@ import (
 	"github.com/ringmod/ringmod/node/verify"
 )
 
-// TestInspectionIsNotARace has no time at all, as a large zip on a slow or busy
-// machine has: only the checksum database may be given up for that.
+// A zero timeout simulates a large zip on a slow machine. It may apply only to the checksum
+// database lookup.
 func TestInspectTimeoutDoesNotRejectAValidZip(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "v1.0.0.zip")

@@ -12,14 +12,15 @@ import (
 	"github.com/ringmod/ringmod/node/internal/route"
 )
 
-// kept are the zips that the disk has not taken, by name, until the memory is needed for others.
+// unstoredZips holds zips that could not be written to disk, until they expire or their memory is
+// needed.
 type unstoredZips struct {
 	mu   sync.Mutex
 	zips map[string]*flight
 }
 
-// keep has a zip in memory stay for a while, so that the node that fills in place of this one
-// finds it. At the end it calls last.
+// add keeps the zip of f in memory for local.KeepUnstored, so that the node that takes over the
+// fill can copy it. After that time it calls onExpiry and releases the zip.
 func (u *unstoredZips) add(name string, f *flight, onExpiry func()) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -34,7 +35,7 @@ func (u *unstoredZips) add(name string, f *flight, onExpiry func()) {
 	})
 }
 
-// storeLate stores what is in memory if the disk was only slow.
+// retryStore tries again to store a zip that is still in memory, in case the disk was only slow.
 func (f *Fills) retryStore(ctx context.Context, t target.Target, fl *flight) {
 	defer work.Recover(ctx, f.Log, "storing "+t.Describe(), nil, "key", t.String())
 	if f.memory.unstored.get(t.String()) != fl || f.ReadOnly() {
@@ -42,7 +43,7 @@ func (f *Fills) retryStore(ctx context.Context, t target.Target, fl *flight) {
 	}
 	if obj, err := f.openCompleted(ctx, fl, t); err == nil {
 		defer obj.Body.Close()
-		_ = f.Take(ctx, t, obj, false) // which logs why not
+		_ = f.Take(ctx, t, obj, false) // best effort; write errors are logged by Take
 	}
 }
 
@@ -55,7 +56,7 @@ func (u *unstoredZips) drop(name string, f *flight) {
 	}
 }
 
-// dropAll makes room.
+// dropAll releases all zips. Their memory is freed once no request is reading them.
 func (u *unstoredZips) dropAll() { u.dropFunc(func(string) bool { return true }) }
 
 func (u *unstoredZips) dropFunc(match func(name string) bool) {
@@ -75,8 +76,9 @@ func (u *unstoredZips) get(name string) *flight {
 	return u.zips[name]
 }
 
-// Kept returns what the disk has not taken and is still in memory, else nil. It is for other nodes
-// and for who would fetch it anew: one that only reads is to have it stored by a node that can.
+// OpenUnstored returns an object that could not be written to disk and is still in memory, or nil.
+// It serves only other nodes and requests that would otherwise fetch the object again. Other
+// requests get nil, so that they fail over to a node that can store it.
 func (f *Fills) OpenUnstored(ctx context.Context, req cache.Request) *cache.Object {
 	if req.Hops == 0 && !route.MayFill(req.Mode) {
 		return nil

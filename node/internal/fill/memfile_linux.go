@@ -7,8 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// memoryFile returns a file that takes nothing of any disk, or else one in the folder
-// for temporary files.
+// memoryFile returns a file that is backed by memory. If that fails, it returns a temporary file.
 func memoryFile() (f *os.File, remove func(), err error) {
 	fd, err := unix.MemfdCreate("ringmod-spool", unix.MFD_CLOEXEC)
 	if err != nil {

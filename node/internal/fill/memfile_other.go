@@ -4,6 +4,6 @@ package fill
 
 import "os"
 
-// memoryFile returns a file in the folder for temporary files: there is no other
-// kind that can be verified.
+// memoryFile returns a temporary file. Zips are verified by file name, and this platform has no
+// named files in memory.
 func memoryFile() (f *os.File, remove func(), err error) { return temporaryFile() }

@@ -13,7 +13,8 @@ import (
 	"github.com/ringmod/ringmod/node/verify"
 )
 
-// ProofOf returns what is known of obj, of a fill when its end was met.
+// ProofOf returns the hash and verification status of obj. If obj is being filled, the result is
+// valid only after its body has been read to the end.
 func ProofOf(obj *cache.Object) store.Proof {
 	if body, ok := obj.Body.(interface{ Proof() (string, bool) }); ok {
 		h1, verified := body.Proof()
@@ -22,8 +23,8 @@ func ProofOf(obj *cache.Object) store.Proof {
 	return store.Proof{H1: obj.H1, Verified: obj.Verified}
 }
 
-// fillSmall gets a .info or .mod whole, verifies it and hands it to the
-// writer behind: a caller need not wait for the disk.
+// fillSmall fetches and verifies a .info or .mod file. It normally queues the write, so that
+// callers do not wait for the disk. Imports and fills that must be replicated write synchronously.
 func (f *Fills) fillSmall(ctx context.Context, t target.Target, fl *flight) (o local.Small, err error) {
 	direct, err := f.trySources(ctx, t, fl, func(s *route.Supply) error {
 		fl.update(func() { fl.source = s.Source })
@@ -43,17 +44,17 @@ func (f *Fills) fillSmall(ctx context.Context, t target.Target, fl *flight) (o l
 	}
 	if err := local.Put(f.Files.Store, t.String(), o); err != nil {
 		local.LogStoreError(ctx, f.Log, t.String(), err)
-		if upstream.HasBundle(ctx) { // an import is told what is stored, and upstream may not have it
+		if upstream.HasBundle(ctx) { // an import must report the failure, because upstream may not have the file
 			return local.Small{}, fault.Disk(err)
 		}
-		return o, nil // its caller gets it all the same
+		return o, nil // the caller still gets the object
 	}
 	f.replicate(ctx, t, fl)
 	return o, nil
 }
 
-// smallOf reads what s gives and verifies it, but for the checksum database's word
-// where a node has it already.
+// readSmall reads and verifies a .info or .mod file from s. It skips the checksum database if the
+// sending node has already confirmed the same hash.
 func (f *Fills) readSmall(ctx context.Context, t target.Target, s *route.Supply) (local.Small, error) {
 	data, err := s.ReadAll(t)
 	if err != nil {

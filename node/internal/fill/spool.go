@@ -22,13 +22,13 @@ import (
 )
 
 const (
-	// DefaultSpool is how much memory holds zips that the disk does not take, all
-	// together, and so the size of the largest.
+	// DefaultSpool is the default total memory, in bytes, for zips that cannot be written to disk.
+	// It also limits the size of one such zip.
 	DefaultSpool = 256 << 20
-	spoolStep    = 4 << 20 // taken at a time for a zip of unknown length
+	spoolStep    = 4 << 20 // reservation increment for a zip of unknown length
 )
 
-// memory is what spools share.
+// spoolMemory is the memory budget that all spools share.
 type spoolMemory struct {
 	limit    int64
 	budget   *semaphore.Weighted
@@ -39,7 +39,7 @@ func newSpoolMemory(limit int64) *spoolMemory {
 	return &spoolMemory{limit: limit, budget: semaphore.NewWeighted(limit), unstored: unstoredZips{zips: map[string]*flight{}}}
 }
 
-// acquire waits for room, for which what no request reads has to go.
+// acquire reserves size bytes. If they are not free, it releases the unstored zips and waits.
 func (m *spoolMemory) acquire(ctx context.Context, size int64) error {
 	if m.budget.TryAcquire(size) {
 		return nil
@@ -48,52 +48,52 @@ func (m *spoolMemory) acquire(ctx context.Context, size int64) error {
 	return m.budget.Acquire(ctx, size)
 }
 
-// spool is a zip that the disk does not take: it is kept in memory while it is read, and is
-// gone then. It is a store.Pending; the one reference that it begins with ends by Commit or
-// Abort. Only the fill writes.
+// spool is a store.Pending that buffers a zip in memory when it cannot be written to disk. It is
+// reference counted: the fill, which is the only writer, holds a reference until Commit or Abort,
+// and each open reader holds another.
 //
-// The memory is a file for the system, because a zip is verified by the name of one.
+// The buffer is an operating system file, because zips are verified by file name.
 type spool struct {
-	ctx      context.Context //nolint:containedctx // of the fill
+	ctx      context.Context //nolint:containedctx // the fill's context
 	memory   *spoolMemory
 	file     *os.File
 	remove   func()
 	sum      hash.Hash
 	reserved int64
 	size     atomic.Int64
-	aborted  sync.Once // by Abort
+	aborted  sync.Once
 
 	mu   sync.Mutex
-	refs int // and the fill; 0: the memory is gone
+	refs int // readers plus the fill; the memory is freed at 0
 }
 
-// newSpool returns an empty spool with room for size bytes, -1 if unknown. It may
-// wait for others.
+// newSpool returns an empty spool with size bytes reserved, or none if size is -1. It may wait for
+// other spools to free memory.
 func newSpool(ctx context.Context, m *spoolMemory, size int64) (*spool, error) {
 	file, remove, err := memoryFile()
 	if err != nil {
 		return nil, err
 	}
 	s := &spool{ctx: ctx, memory: m, file: file, remove: remove, sum: sha256.New(), refs: 1}
-	if err := s.Reserve(size); err != nil { //nolint:contextcheck // it has ctx
+	if err := s.Reserve(size); err != nil { //nolint:contextcheck // the spool stores ctx
 		s.Abort()
 		return nil, err
 	}
 	return s, nil
 }
 
-// temporaryFile is a memoryFile where the system has none.
+// temporaryFile is the fallback for memoryFile on systems without memory-backed files.
 func temporaryFile() (f *os.File, remove func(), err error) {
 	f, err = sysfile.CreateTemp("", "ringmod-spool-*.zip")
 	if err != nil {
 		return nil, nil, err
 	}
-	return f, func() { sysfile.Remove(f.Name()) }, nil //nolint:errcheck // a leftover in the temporary folder does no harm
+	return f, func() { sysfile.Remove(f.Name()) }, nil //nolint:errcheck // a leftover temporary file is harmless
 }
 
 var errSpoolTooLarge = errors.New("too large to buffer in memory while the disk is unwritable")
 
-// spoolError is for a zip that cannot be kept in memory, either.
+// spoolError returns the error for a zip that can be written neither to disk nor to memory.
 func spoolError(t target.Target, err error) error {
 	if !errors.Is(err, errSpoolTooLarge) {
 		return fault.Disk(err)
@@ -148,7 +148,8 @@ func (s *spool) Open() (store.File, error) {
 	return &spoolFile{File: file, release: sync.OnceFunc(s.release)}, nil
 }
 
-// Commit implements store.Pending. The bytes are gone with their last reader.
+// Commit implements store.Pending. It stores nothing: the content is discarded when the last reader
+// closes.
 func (s *spool) Commit(p store.Proof) (store.Entry, error) {
 	defer s.Abort()
 	entry := store.Entry{Size: s.size.Load(), Proof: p}
@@ -156,7 +157,7 @@ func (s *spool) Commit(p store.Proof) (store.Entry, error) {
 	return entry, nil
 }
 
-// Abort implements store.Pending. Readers keep what they have opened.
+// Abort implements store.Pending. Open readers remain valid.
 func (s *spool) Abort() { s.aborted.Do(s.release) }
 
 func (s *spool) release() {
@@ -165,7 +166,7 @@ func (s *spool) release() {
 	last := s.refs == 0
 	s.mu.Unlock()
 	if last {
-		s.file.Close() //nolint:errcheck // the bytes are not wanted
+		s.file.Close() //nolint:errcheck // the content is being discarded
 		s.remove()
 		s.memory.budget.Release(s.reserved)
 	}
@@ -178,7 +179,7 @@ type spoolFile struct {
 	release func()
 }
 
-// Close gives the memory back if no other reader is left.
+// Close closes the file, and frees the spool's memory if this was the last reference.
 func (f *spoolFile) Close() error {
 	defer f.release()
 	return f.File.Close()

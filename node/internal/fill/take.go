@@ -12,9 +12,8 @@ import (
 	"github.com/ringmod/ringmod/node/internal/route"
 )
 
-// Take stores t as obj, which another node holds. As with fills, what no checksum database has
-// confirmed there, and one covers here, is verified first. What is here stays unless obj
-// replaces it.
+// Take stores obj, another node's copy of t. As in a fill, obj is verified against the checksum
+// database unless that node has already done so. An existing copy is kept unless replace is set.
 func (f *Fills) Take(ctx context.Context, t target.Target, obj *cache.Object, replace bool) error {
 	if t.Kind == target.Zip {
 		return f.takeZip(ctx, t, obj, f.Files.Store, replace)
@@ -26,8 +25,8 @@ func (f *Fills) Take(ctx context.Context, t target.Target, obj *cache.Object, re
 	return local.Put(f.Files.Store, t.String(), o)
 }
 
-// TakeHot is Take for the hot area, where files of module versions may be that other
-// nodes own. It closes obj.
+// TakeHot is like Take, but stores obj in the hot area, which holds module files that other nodes
+// own. It closes obj.
 func (f *Fills) TakeHot(ctx context.Context, t target.Target, obj *cache.Object) (err error) {
 	defer work.Recover(ctx, f.Log, "fetching "+t.Describe(), &err, "key", t.String())
 	defer obj.Body.Close()
@@ -45,7 +44,7 @@ func (f *Fills) TakeHot(ctx context.Context, t target.Target, obj *cache.Object)
 	}
 }
 
-// takeZip is a fill without followers.
+// takeZip verifies and stores a zip, using a fill that has no followers.
 func (f *Fills) takeZip(ctx context.Context, t target.Target, obj *cache.Object, to local.Area, replace bool) error {
 	z := &zipFill{fills: f, target: t, flight: newFlight(t.String()), area: to, size: -1, replica: true, replace: replace}
 	defer z.cleanup()
@@ -53,14 +52,14 @@ func (f *Fills) takeZip(ctx context.Context, t target.Target, obj *cache.Object,
 		return err
 	}
 	stored, err := to.Open(ctx, t.String())
-	if err != nil { // the log has why
+	if err != nil { // a failed write has already been logged
 		return fmt.Errorf("failed to store %s: %w", t, fault.ErrDisk)
 	}
 	return stored.File.Close()
 }
 
-// smallIn reads and verifies obj. What belongs to a checksum database was proven
-// where it was fetched; here only its form is looked at.
+// readSmallCopy reads and verifies another node's copy of a small object. For checksum database
+// files it checks only the format, because the node that fetched them has verified their proofs.
 func (f *Fills) readSmallCopy(ctx context.Context, t target.Target, obj *cache.Object) (local.Small, error) {
 	s := route.NodeSupply(obj)
 	if !t.Kind.Sumdb() {

@@ -19,32 +19,31 @@ import (
 	"github.com/ringmod/ringmod/node/verify"
 )
 
-// copyBuffer is the unit in which a zip goes to disk.
+// copyBuffer is the largest chunk in which a zip is written to disk.
 const copyBuffer = 256 << 10
 
-// zipFill is a zip on its way to the disk while followers read it. When its source
-// breaks off, another one goes on: what is here already is compared, so
-// that followers notice nothing, and bytes of two different zips never mix.
+// zipFill writes a zip to disk while followers read it. If a source fails partway, the next one is
+// compared with the bytes already written, so that followers are not interrupted and two different
+// zips are never mixed.
 //
-// When the disk takes no more, it goes on in memory (spool), so that followers notice
-// that as little, unless taken says that there are none.
+// If the disk fails, writing continues in a spool, also without interrupting followers. Replicas,
+// which have no followers, fail instead.
 type zipFill struct {
 	fills   *Fills
 	target  target.Target
 	flight  *flight
-	area    local.Area // where it goes
-	replica bool       // from another node, to be stored and not to be followed
-	replace bool       // what is here already
+	area    local.Area // destination
+	replica bool       // a copy from another node, which has no followers
+	replace bool       // overwrite an existing copy
 
-	pending  store.Pending    // nil before there is a supply
-	file     store.File       // reads what pending has
-	written  int64            // bytes of pending
-	size     int64            // as told to followers, -1 while unknown
-	download *verify.Download // hashes what arrives; nil while another node vouches for it
+	pending  store.Pending    // nil until a source has responded
+	file     store.File       // reads pending
+	written  int64            // bytes in pending
+	size     int64            // size reported to followers; -1 while unknown
+	download *verify.Download // hashes the zip as it arrives; nil while relying on another node's hash
 }
 
-// fillZip streams a zip to disk, verifies it, and only then releases its last
-// bytes.
+// fillZip streams a zip to disk, and releases its last bytes to followers only after verifying it.
 func (f *Fills) fillZip(ctx context.Context, t target.Target, fl *flight) error {
 	f.Files.Writes.Stir()
 	z := &zipFill{fills: f, target: t, flight: fl, area: f.Files.Store, size: -1}
@@ -56,7 +55,7 @@ func (f *Fills) fillZip(ctx context.Context, t target.Target, fl *flight) error 
 	return err
 }
 
-// drop ends what is pending; nothing happens to what is stored.
+// cleanup stops hashing and aborts the pending file. It does not affect a committed zip.
 func (z *zipFill) cleanup() {
 	if z.download != nil {
 		z.download.Close()
@@ -68,10 +67,10 @@ func (z *zipFill) cleanup() {
 	}
 }
 
-// handOver leaves the followers to another fill of this node, if that brings the bytes that
-// are here already.
+// handOver moves the followers to direct, another fill of this node for the same zip. If its
+// content differs from the bytes written so far, followers that are already reading fail.
 func (z *zipFill) handOver(ctx context.Context, direct *flight) error {
-	generation := max(1, direct.snapshot().generation) // it may have no bytes yet
+	generation := max(1, direct.snapshot().generation) // generation 0 means that direct has no content yet
 	if z.written > 0 {
 		obj, err := z.fills.follow(ctx, direct, cache.Request{Target: z.target}, false)
 		if err != nil {
@@ -95,7 +94,7 @@ func (z *zipFill) handOver(ctx context.Context, direct *flight) error {
 	return nil
 }
 
-// take makes the zip from what s gives.
+// fillFrom receives, verifies and commits the zip from s.
 func (z *zipFill) fillFrom(ctx context.Context, s *route.Supply) error {
 	switch {
 	case z.pending == nil, z.size >= 0 && s.Size >= 0 && z.size != s.Size:
@@ -121,18 +120,19 @@ func (z *zipFill) fillFrom(ctx context.Context, s *route.Supply) error {
 	}
 	f := z.flight
 	release := func() { f.verified, f.size, f.proof = true, f.written, p }
-	if z.fills.Copier == nil { // else no client has all of it before it counts as stored
+	if z.fills.Copier == nil { // with a Copier, clients must also wait for the commit and replication
 		z.markForRecovery(ctx, p)
 		f.update(release)
 	}
-	z.commit(ctx, p) // in its place among the fills, which bounds the files that are open
+	z.commit(ctx, p) // still holding the fill slot, which limits the number of open files
 	f.update(release)
 	return nil
 }
 
-// begin goes on in another file, with the first keep bytes of the one before. It is on the disk
-// or, when that takes none, in memory. failed is why the disk did not take the bytes that
-// come: then readers go on as well, where they learn else that theirs has come to nothing.
+// switchFile continues in a new file that starts with the first keep bytes of the current one. The
+// new file is on disk, or in memory if the disk fails. A non-nil writeErr means that a disk write
+// caused the switch: the content is unchanged, so readers continue. Otherwise a new generation
+// starts and current readers fail.
 func (z *zipFill) switchFile(ctx context.Context, keep, size int64, writeErr error) error {
 	if z.pending == nil && gate.IsPrefetch(ctx) {
 		if err := z.fills.CheckPrefetchSpace(max(0, size)); err != nil {
@@ -148,7 +148,7 @@ func (z *zipFill) switchFile(ctx context.Context, keep, size int64, writeErr err
 			file, writeErr = z.prepare(next, keep, size)
 		}
 	}
-	if writeErr != nil && gate.IsPrefetch(ctx) { // the memory is for clients
+	if writeErr != nil && gate.IsPrefetch(ctx) { // spool memory is reserved for clients
 		return fault.NoPrefetchSpace(writeErr)
 	}
 	if writeErr != nil && (inMemory || !z.maySpool(ctx, writeErr)) {
@@ -179,7 +179,8 @@ func (z *zipFill) switchFile(ctx context.Context, keep, size int64, writeErr err
 	return nil
 }
 
-// create begins a file on the disk. Clients do not wait for one that hangs.
+// create creates a pending file on disk. Unless z is a replica, it times out, so that clients do
+// not wait for a hung disk.
 func (z *zipFill) create() (store.Pending, error) {
 	create := func() (store.Pending, error) { return z.area.Create(z.target.String()) }
 	if z.replica {
@@ -192,7 +193,8 @@ func (z *zipFill) create() (store.Pending, error) {
 	})
 }
 
-// prepare gives p the first keep bytes, and opens it.
+// prepare reserves space in p, copies the first keep bytes of the current file to it, and opens it
+// for reading. It aborts p on failure.
 func (z *zipFill) prepare(p store.Pending, keep, size int64) (file store.File, err error) {
 	err = p.Reserve(max(0, size))
 	if err == nil && keep > 0 {
@@ -207,13 +209,14 @@ func (z *zipFill) prepare(p store.Pending, keep, size int64) (file store.File, e
 	return file, err
 }
 
-// mayPass tells whether the zip may be passed on though it cannot be stored.
+// maySpool logs the store error err and reports whether the zip may be served from memory instead.
 func (z *zipFill) maySpool(ctx context.Context, err error) bool {
 	local.LogStoreError(ctx, z.fills.Log, z.target.String(), err)
 	return !z.replica && !errors.Is(err, fs.ErrClosed) && !errors.Is(err, store.ErrPurged)
 }
 
-// follow hashes what is there and what comes, as no node vouches for it.
+// startHashing starts hashing the bytes written so far and those that follow. It does nothing if
+// hashing has already started.
 func (z *zipFill) startHashing(ctx context.Context) {
 	if z.download == nil {
 		z.download = z.fills.Verifier.Follow(ctx, z.file)
@@ -221,7 +224,7 @@ func (z *zipFill) startHashing(ctx context.Context) {
 	}
 }
 
-// receive copies what s gives at its speed.
+// receive copies s to the pending file, regardless of how fast followers read.
 func (z *zipFill) receive(ctx context.Context, s *route.Supply) error {
 	buf := make([]byte, bufferSize(s.Size))
 	for offset := int64(0); ; {
@@ -247,15 +250,15 @@ func lengthMismatch(s *route.Supply, got int64) error {
 	return &cache.Error{Reason: cache.Broken, Source: s.Name, Text: fmt.Sprintf("received %d bytes, expected %d", got, s.Size)}
 }
 
-// put takes the bytes of s at that place: those that are here are compared, the
-// others appended.
+// writeAt handles the bytes b that s has at offset. It compares the part that is already written
+// and appends the rest. If the content differs, it starts a new generation.
 func (z *zipFill) writeAt(ctx context.Context, s *route.Supply, offset int64, b []byte) error {
 	end := offset + int64(len(b))
 	if s.Size >= 0 && end > s.Size {
 		return lengthMismatch(s, end)
 	}
 	overlap := max(0, min(z.written, end)-offset)
-	tooLong := z.size >= 0 && end > z.size // a reader that counts would take the first of them for all
+	tooLong := z.size >= 0 && end > z.size // a reader that relies on the size would mistake a prefix for the whole zip
 	if tooLong || !z.matches(offset, b[:overlap]) {
 		if err := z.switchFile(ctx, min(offset, z.written), s.Size, nil); err != nil {
 			return err
@@ -284,20 +287,19 @@ func (z *zipFill) writeAt(ctx context.Context, s *route.Supply, offset int64, b 
 	return nil
 }
 
-// has reports whether the file has these bytes at that place.
+// matches reports whether the file contains want at offset.
 func (z *zipFill) matches(offset int64, want []byte) bool {
 	if len(want) == 0 {
 		return true
 	}
 	got := make([]byte, len(want))
-	n, _ := z.file.ReadAt(got, offset) // an error shows as too few bytes
+	n, _ := z.file.ReadAt(got, offset) // an error results in a short read
 	return n == len(want) && bytes.Equal(got, want)
 }
 
-// bufferFor returns how large a buffer serves a body of size bytes, -1 if unknown:
-// most zips are smaller than copyBuffer, and the buffers of a burst are what the
-// garbage collector then has to do with. The one byte more lets a single Read meet
-// the end.
+// bufferSize returns the buffer size for a body of size bytes, or of unknown length if size is -1.
+// Most zips are smaller than copyBuffer, and smaller buffers reduce garbage collection during a
+// burst. The extra byte lets a single Read reach EOF.
 func bufferSize(size int64) int64 {
 	if size < 0 {
 		return copyBuffer
@@ -305,8 +307,8 @@ func bufferSize(size int64) int64 {
 	return min(size+1, copyBuffer)
 }
 
-// prove returns what is known of the zip's hash: what the node that gave it
-// says, if it has verified it or no checksum database can, else what we find.
+// prove returns the zip's proof. It trusts the hash from another node if that node verified it or
+// no checksum database covers the zip. Otherwise it computes and checks the hash.
 func (z *zipFill) prove(ctx context.Context, s *route.Supply) (store.Proof, error) {
 	if s.Object != nil {
 		if p := ProofOf(s.Object); p.H1 != "" && (p.Verified || z.fills.database(z.target) == nil) {
@@ -323,7 +325,8 @@ func (z *zipFill) prove(ctx context.Context, s *route.Supply) (store.Proof, erro
 	return z.fills.check(ctx, z.target, s, h1)
 }
 
-// survive has the next process store the zip if this one is killed now. A disk that is late must not keep clients.
+// markForRecovery marks the verified zip, so that the next process commits it if this one is
+// killed. It times out, so that a slow disk does not block clients.
 func (z *zipFill) markForRecovery(ctx context.Context, p store.Proof) {
 	pending := z.pending
 	if _, inMemory := pending.(*spool); inMemory {
@@ -337,8 +340,9 @@ func (z *zipFill) markForRecovery(ctx context.Context, p store.Proof) {
 	}
 }
 
-// commit stores the zip, unless it is in memory, and leaves it to followers that wait for all of
-// it. When the disk fails now, the zip moves to memory; if that fails, too, they fetch it again.
+// commit stores the zip, unless it is in memory, and hands the open file to the followers that need
+// the complete zip. If the commit fails, the zip moves to memory. If that also fails, those
+// followers fetch it again.
 func (z *zipFill) commit(ctx context.Context, p store.Proof) {
 	_, inMemory := z.pending.(*spool)
 	if !inMemory && !z.replace && z.fills.isDuplicate(ctx, z.target) {
@@ -346,11 +350,11 @@ func (z *zipFill) commit(ctx context.Context, p store.Proof) {
 	}
 	entry, err := z.pending.Commit(p)
 	if err != nil {
-		if err := z.switchFile(ctx, z.written, z.size, err); err != nil { // which has logged the first one
+		if err := z.switchFile(ctx, z.written, z.size, err); err != nil { // switchFile logs the commit error
 			return
 		}
 		inMemory = true
-		entry, _ = z.pending.Commit(p) // memory takes it
+		entry, _ = z.pending.Commit(p) // committing a spool cannot fail
 	}
 	if z.replica {
 		return

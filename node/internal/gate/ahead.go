@@ -9,12 +9,14 @@ import (
 
 type demandKey struct{}
 
-// Ahead returns a context for work that no client waits for before wanted ends.
+// WithPrefetch returns a context that marks work as a prefetch, for which no client is waiting. The
+// caller cancels demand when a client starts waiting, and the work then has normal priority.
 func WithPrefetch(ctx, demand context.Context) context.Context {
 	return context.WithValue(ctx, demandKey{}, demand)
 }
 
-// wanted returns the context that ends when a client waits for the work of ctx; nil: one does.
+// demandOf returns the demand context that was passed to WithPrefetch, or nil if ctx is not, or no
+// longer, a prefetch.
 func demandOf(ctx context.Context) context.Context {
 	w, _ := ctx.Value(demandKey{}).(context.Context)
 	if w != nil && w.Err() != nil {
@@ -23,11 +25,11 @@ func demandOf(ctx context.Context) context.Context {
 	return w
 }
 
-// IsAhead reports whether no client waits for the work of ctx so far.
+// IsPrefetch reports whether ctx belongs to a prefetch for which no client is waiting yet.
 func IsPrefetch(ctx context.Context) bool { return demandOf(ctx) != nil }
 
-// Wanted returns a channel that is closed when a client begins to wait for the work of ctx; nil
-// where one does already.
+// ClientWaiting returns a channel that is closed when a client starts waiting for the prefetch of
+// ctx. It returns nil if a client is already waiting.
 func ClientWaiting(ctx context.Context) <-chan struct{} {
 	if w := demandOf(ctx); w != nil {
 		return w.Done()
@@ -35,13 +37,14 @@ func ClientWaiting(ctx context.Context) <-chan struct{} {
 	return nil
 }
 
-// UntilWanted returns a context that also ends when a client begins to wait for the work of ctx,
-// if none does already.
+// UntilClientWaits returns a child of ctx that is canceled when a client starts waiting for the
+// prefetch. If a client is already waiting, it is equivalent to context.WithCancel.
 func UntilClientWaits(ctx context.Context) (context.Context, context.CancelFunc) {
 	return cancelAfterDemand(ctx, func(context.Context) {})
 }
 
-// WithPatience returns a context that ends when a client has waited for d.
+// WithClientTimeout is like context.WithTimeout, but for a prefetch the timeout starts only when a
+// client starts waiting.
 func WithClientTimeout(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	if !IsPrefetch(ctx) {
 		return context.WithTimeout(ctx, d)
@@ -49,8 +52,8 @@ func WithClientTimeout(ctx context.Context, d time.Duration) (context.Context, c
 	return cancelAfterDemand(ctx, func(ctx context.Context) { _ = work.Sleep(ctx, d) })
 }
 
-// afterWanted returns a context that also ends when first has returned, which is called when a
-// client begins to wait.
+// cancelAfterDemand returns a child of ctx. When a client starts waiting for the prefetch, it calls
+// delay and then cancels the child.
 func cancelAfterDemand(ctx context.Context, delay func(context.Context)) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	w := demandOf(ctx)

@@ -8,35 +8,35 @@ import (
 	"sync"
 )
 
-// ErrNoSpare says that there are too few places to lend one to what no client waits for.
+// ErrNoPrefetchSlots is returned for a prefetch if the limit is too low to ever admit it.
 var ErrNoPrefetchSlots = errors.New("too few slots to allow prefetching")
 
-// Gate has places for a number of jobs. Large ones take at most three quarters, so that a small
-// one never waits for large ones alone.
+// Gate limits the number of concurrent jobs. Large jobs take at most three quarters of the slots,
+// so that they cannot starve small ones.
 //
-// What no client waits for (Ahead) gets in only when no client does, and leaves a quarter of the
-// places free: a client that comes has one at once. When a client begins to wait for it, it is
-// as any other.
+// A prefetch (see WithPrefetch) is admitted only when no client's job is queued, and leaves a
+// quarter of the slots free for clients. A queued prefetch gets normal priority when a client
+// starts waiting for it.
 type Gate struct {
-	Limit     func() int // how many places there are, which may change at any time
-	FIFO      bool       // large and small ones come in by their arrival; else small ones first
-	ShortJobs bool       // places are given back so soon that none has to be left free
+	Limit     func() int // returns the number of slots, which may change at any time
+	FIFO      bool       // admit large and small jobs in order of arrival, instead of small ones first
+	ShortJobs bool       // slots are released so quickly that prefetches need not leave any free
 
 	mu              sync.Mutex
-	limit           int // as Limit has said last
+	limit           int // the last result of Limit
 	active          int
-	large           int // of those that clients waited for
-	largePrefetches int // large ones that none did
+	large           int // active large jobs of clients
+	largePrefetches int // active large prefetches
 	waiting         []*job
 }
 
 type job struct {
 	large, prefetch bool
-	admitted        chan struct{} // closed when it is in
+	admitted        chan struct{} // closed when the job has a slot
 }
 
-// Enter waits for a place, which the caller gives back by calling leave once. Errors are those of
-// ctx, and ErrNoSpare.
+// Enter waits for a slot. The caller must call leave exactly once to release it. The error is
+// ctx.Err() or ErrNoPrefetchSlots.
 func (g *Gate) Enter(ctx context.Context, large bool) (leave func(), err error) {
 	j := &job{large, IsPrefetch(ctx), make(chan struct{})}
 	g.update(func() {
@@ -62,9 +62,9 @@ func (g *Gate) Enter(ctx context.Context, large bool) (leave func(), err error) 
 	return nil, err
 }
 
-// update makes a change, and lets in what there is a place for then.
+// update calls change with the lock held, and then admits the jobs that fit.
 func (g *Gate) update(change func()) {
-	limit := g.Limit() // before the lock: it may have one of its own
+	limit := g.Limit() // called outside the lock, because it may take a lock of its own
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.limit = limit
@@ -72,7 +72,7 @@ func (g *Gate) update(change func()) {
 	g.admit()
 }
 
-// raise notes that a client waits for j.
+// prioritize gives a queued prefetch the priority of a client's job.
 func (g *Gate) prioritize(j *job) {
 	g.update(func() {
 		if slices.Contains(g.waiting, j) {
@@ -85,13 +85,14 @@ func (g *Gate) cancel(j *job) {
 	g.update(func() {
 		if i := slices.Index(g.waiting, j); i >= 0 {
 			g.waiting = slices.Delete(g.waiting, i, i+1)
-		} else { // let in at the same time
+		} else { // admitted concurrently with the cancellation
 			g.add(j, -1)
 		}
 	})
 }
 
-// admit lets in what there is a place for. The lock is held, as in what follows.
+// admit gives free slots to queued jobs in order of priority. The caller must hold g.mu, as for
+// admitIf, hasRoom, maxActive and add.
 func (g *Gate) admit() {
 	if len(g.waiting) == 0 || g.active >= g.limit {
 		return
@@ -116,23 +117,23 @@ func (g *Gate) admitIf(chosen func(*job) bool) {
 	})
 }
 
-// hasRoom reports whether there is a place for j.
+// hasRoom reports whether j can be admitted now.
 func (g *Gate) hasRoom(j *job) bool {
 	if j.prefetch && !g.ShortJobs {
 		return g.active < g.limit*3/4 && (!j.large || g.large+g.largePrefetches < g.maxActive(j))
 	}
-	// Of the places that are left beside large ones ahead, one in eight is for small ones.
+	// Large jobs, including prefetches, leave an eighth of the slots for small ones.
 	return g.active < g.limit && (!j.large || g.large < g.maxActive(j) && g.large+g.largePrefetches < max(g.limit-max(g.limit/8, 1), 1))
 }
 
-// room returns how many such jobs may be in at once.
+// maxActive returns how many jobs of j's size and priority may run concurrently.
 func (g *Gate) maxActive(j *job) int {
 	switch {
 	case !j.prefetch && j.large:
 		return max(g.limit*3/4, 1)
 	case !j.prefetch || g.ShortJobs:
 		return g.limit
-	case j.large: // one less, so that a large one that a client waits for finds a place
+	case j.large: // leave one slot for a client's large job
 		return g.limit*3/4 - 1
 	default:
 		return g.limit * 3 / 4
@@ -149,7 +150,7 @@ func (g *Gate) add(j *job, n int) {
 	}
 }
 
-// Idle reports whether nothing is in or waits.
+// Idle reports whether no job is active or queued.
 func (g *Gate) Idle() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()

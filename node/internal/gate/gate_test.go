@@ -11,14 +11,14 @@ import (
 
 func fixedLimit(n int) func() int { return func() int { return n } }
 
-// crowd enters a gate and notes what is in.
+// recordingGate is a Gate that records the names of admitted jobs.
 type recordingGate struct {
 	Gate
 
 	admitted []string
 }
 
-// come has something enter and stay until the returned function is called.
+// start queues a job that keeps its slot until the returned function is called.
 func (g *recordingGate) start(ctx context.Context, name string, large bool) (leave func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	stay := make(chan struct{})
@@ -52,8 +52,8 @@ func TestPrefetchesLeaveSlotsFreeForClients(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		limit                      int
-		small, large               int // that no client waits for, when only they come
-		smallClients, largeClients int // that then find a place at once
+		small, large               int // prefetches admitted to an idle gate
+		smallClients, largeClients int // client jobs admitted after those
 	}{
 		{48, 36, 35, 12, 7}, {8, 6, 5, 2, 2}, {4, 3, 2, 1, 1}, {2, 1, 0, 1, 1}, {1, 0, 0, 1, 1},
 	} {
@@ -147,8 +147,6 @@ func TestClientTimeoutStartsWhenAClientWaits(t *testing.T) {
 	})
 }
 
-// TestJointWorkIsWantedAsSoonAsOneCallerIs has a caller ahead begin, and a client join or turn up
-// behind another one.
 func TestSharedWorkIsAPrefetchUntilAClientWaitsForAnyCaller(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -5,21 +5,21 @@ import (
 	"sync"
 )
 
-// Joint knows of work that is done once for several callers, by its name, whether a client waits for
-// it: as soon as one waits for what any of them does. The zero value is ready for use.
+// SharedWork tracks the priority of named operations that several callers share. An operation is a
+// prefetch until a client waits for any of its callers. The zero value is ready to use.
 type SharedWork struct {
 	mu   sync.Mutex
 	work map[string]*operation
 }
 
 type operation struct {
-	demand       context.Context    //nolint:containedctx // ends when a client waits
-	signalDemand context.CancelFunc // ends wanted
+	demand       context.Context    //nolint:containedctx // canceled when a client starts waiting
+	signalDemand context.CancelFunc // cancels demand
 	callers      int
 }
 
-// Join notes that the work of ctx waits for name, or does it, until leave. The context that it returns
-// is one to do the work of name in.
+// Join registers a caller of the operation name until leave is called. The operation should run in
+// the returned context, which has the highest priority of any of its callers.
 func (s *SharedWork) Join(ctx context.Context, name string) (_ context.Context, leave func()) {
 	s.mu.Lock()
 	w := s.work[name]

@@ -21,32 +21,33 @@ import (
 	"github.com/ringmod/ringmod/node/upstream"
 )
 
-// Limits of what waits.
+// Queue limits.
 const (
-	MaxQueued = 8192             // of a kind that wait for their turn
-	QueueWait = 30 * time.Second // how long one may wait for it
+	MaxQueued = 8192             // maximum number of unfinished fills, and separately of refreshes
+	QueueWait = 30 * time.Second // how long a client's job may wait for a slot
 )
 
-// Jobs are those of one node.
+// Jobs runs the fills and refreshes of one node.
 type Jobs struct {
 	Metrics *Metrics
-	Orders  *refresh.Orders // to ask upstream again
+	Orders  *refresh.Orders // refresh orders, which invalidate cached responses
 	log     *slog.Logger
 
 	direct, forwards gate.Gate
 	failures         failureCache
 
 	stop          context.CancelCauseFunc
-	stopping      context.Context //nolint:containedctx // the life of all jobs, ended by Run
+	stopping      context.Context //nolint:containedctx // parent of all jobs, canceled by Run
 	beginShutdown context.CancelFunc
-	accepting     context.Context //nolint:containedctx // ends when nothing new is to begin
+	accepting     context.Context //nolint:containedctx // canceled when shutdown begins
 
 	running sync.WaitGroup
 	mu      sync.Mutex
-	closed  bool // Run waits for what runs: nothing new begins
+	closed  bool // set by Run; no new jobs may start
 }
 
-// New returns jobs of which limit run at once in each of the two ways.
+// New returns a Jobs that runs up to limit jobs that fetch from upstream, plus up to limit jobs
+// that forward to other nodes.
 func New(limit int, orders *refresh.Orders, metrics *Metrics, log *slog.Logger) *Jobs {
 	ctx, stop := context.WithCancelCause(context.Background())
 	accepting, beginShutdown := context.WithCancel(ctx)
@@ -58,12 +59,12 @@ func New(limit int, orders *refresh.Orders, metrics *Metrics, log *slog.Logger) 
 	}
 }
 
-// Run blocks until ctx is done, lets the jobs that run finish for at most grace, ends the
-// others, and returns when there are none.
+// Run blocks until ctx is done, gives running jobs up to grace to finish, cancels the rest, and
+// returns when all have ended.
 func (j *Jobs) Run(ctx context.Context, grace time.Duration) {
 	<-ctx.Done()
 	j.mu.Lock()
-	j.closed = true // else running could grow while it is waited for, which panics
+	j.closed = true // adding to running during Wait could panic
 	j.mu.Unlock()
 	j.beginShutdown()
 	done := make(chan struct{})
@@ -76,7 +77,7 @@ func (j *Jobs) Run(ctx context.Context, grace time.Duration) {
 	select {
 	case <-done:
 	case <-timer.C:
-		if grace > 0 { // else they had no time, and there may be none
+		if grace > 0 { // without a grace period, cancellation is expected
 			j.log.WarnContext(ctx, "canceling fills that exceeded the shutdown grace period", "grace_ms", grace.Milliseconds())
 		}
 		j.stop(fault.ErrStopping)
@@ -85,7 +86,7 @@ func (j *Jobs) Run(ctx context.Context, grace time.Duration) {
 	j.stop(fault.ErrStopping)
 }
 
-// Go runs job, unless Run waits already.
+// Go runs job in a new goroutine. It fails if shutdown has begun.
 func (j *Jobs) Go(job func()) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -96,7 +97,8 @@ func (j *Jobs) Go(job func()) error {
 	return nil
 }
 
-// Aside runs a part of a job for t beside it. Its error is dropped.
+// GoSubtask runs part of the job for t in a new goroutine and discards its error. It must be called
+// from a running job.
 func (j *Jobs) GoSubtask(ctx context.Context, t target.Target, subtask func() error) {
 	j.running.Go(func() {
 		var err error
@@ -105,12 +107,13 @@ func (j *Jobs) GoSubtask(ctx context.Context, t target.Target, subtask func() er
 	})
 }
 
-// Do does the work of a job for t, once it is its turn, until it ends, limit is over or the
-// node stops. direct says that it asks upstream itself. A failure is logged and remembered.
+// Do waits for a slot and calls do, which is canceled after timeout or when the node stops. direct
+// is true if the job fetches from upstream rather than from another node. Failures are logged and
+// recorded, except that a prefetch records only a 404 or 410.
 func (j *Jobs) Do(ctx context.Context, t target.Target, direct bool, timeout time.Duration, do func(context.Context, *Slot) error) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	defer context.AfterFunc(j.stopping, cancel)() //nolint:contextcheck // it ends what ctx bounds as well
+	defer context.AfterFunc(j.stopping, cancel)() //nolint:contextcheck // shutdown cancels the job in addition to ctx
 	start := time.Now()
 	err := func() (err error) {
 		defer work.Recover(ctx, j.log, "fetching "+t.Describe(), &err, "key", t.String())
@@ -122,7 +125,7 @@ func (j *Jobs) Do(ctx context.Context, t target.Target, direct bool, timeout tim
 		return do(ctx, slot)
 	}()
 	if gate.IsPrefetch(ctx) && err != nil && !cache.ReasonOf(err).Missing() {
-		return err // no client has met it
+		return err // a failed prefetch affects no client
 	}
 	j.RecordFailure(t, err, start)
 	_, isCacheErr := errors.AsType[*cache.Error](err)
@@ -138,8 +141,9 @@ func (j *Jobs) Do(ctx context.Context, t target.Target, direct bool, timeout tim
 	return err
 }
 
-// logEnd writes one line per job. Absence is an answer, not a failure; of an upstream that
-// is backed off from the log knows, and of what is imported the one who does it is told.
+// logResult logs one line per job. Three kinds of error are logged only at debug level: missing
+// objects, which are normal; upstream backoff, which is logged elsewhere; and import errors, which
+// the importer receives.
 func (j *Jobs) logResult(ctx context.Context, t target.Target, err error, took time.Duration) {
 	if err == nil {
 		j.log.DebugContext(ctx, "filled", "key", t.String(), "duration_ms", float64(took.Microseconds())/1000)
@@ -164,7 +168,8 @@ type Slot struct {
 	leave  func() // nil if the slot is not held
 }
 
-// Switch waits for a slot for asking upstream (direct) or another node, unless s is one already.
+// Switch exchanges s for a slot in the pool for upstream fetches (direct) or for forwarding,
+// waiting if necessary. It does nothing if s is already in that pool.
 func (s *Slot) Switch(ctx context.Context, direct bool) (err error) {
 	if s.leave == nil || s.direct != direct {
 		s.release()
@@ -181,9 +186,9 @@ func (s *Slot) release() {
 	}
 }
 
-// enter waits for a place. Jobs that ask upstream have places of their own: nodes whose places
-// are all taken by fills that wait for each other would get nowhere. What no client waits for
-// waits until one does, or until the node stops.
+// acquireSlot waits for a slot. Direct jobs have their own pool; otherwise nodes could deadlock
+// with all their slots taken by fills that wait for each other. A prefetch waits until shutdown
+// begins, and QueueWait applies only once a client is waiting for it.
 func (j *Jobs) acquireSlot(ctx context.Context, kind target.Kind, direct bool) (leave func(), err error) {
 	slots := &j.forwards
 	if direct {
@@ -191,7 +196,7 @@ func (j *Jobs) acquireSlot(ctx context.Context, kind target.Kind, direct bool) (
 	}
 	ctx, cancel := gate.WithClientTimeout(ctx, QueueWait)
 	defer cancel()
-	defer context.AfterFunc(j.accepting, func() { //nolint:contextcheck // it ends what ctx bounds as well
+	defer context.AfterFunc(j.accepting, func() { //nolint:contextcheck // shutdown cancels the wait in addition to ctx
 		if gate.IsPrefetch(ctx) {
 			cancel()
 		}
@@ -203,7 +208,7 @@ func (j *Jobs) acquireSlot(ctx context.Context, kind target.Kind, direct bool) (
 	return leave, err
 }
 
-// TooMany answers when MaxQueued wait.
+// TooMany returns the error for a request that exceeds a queue limit such as MaxQueued.
 func TooMany() error {
 	return &cache.Error{Reason: cache.Busy, Text: "too many queued fetches", RetryAfter: QueueWait}
 }

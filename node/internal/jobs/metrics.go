@@ -13,12 +13,13 @@ import (
 	"github.com/ringmod/ringmod/internal/telemetry/counts"
 )
 
-// Metrics count what a node does. The nil Metrics counts no UpstreamRequest and no SumdbRefused.
+// Metrics holds a node's Prometheus metrics. Only UpstreamRequest and SumdbRefused may be called on
+// a nil *Metrics.
 type Metrics struct {
-	Sent       prometheus.Counter // bytes of objects
+	Sent       prometheus.Counter // object bytes sent to other members
 	Takeovers  prometheus.Counter
 	Duplicates prometheus.Counter
-	Queued     prometheus.Gauge // fills that no client waits for, and that have not begun
+	Queued     prometheus.Gauge // prefetches that have not started
 
 	served   *prometheus.CounterVec
 	fills    *prometheus.CounterVec
@@ -30,7 +31,7 @@ type Metrics struct {
 	forwards *prometheus.CounterVec
 }
 
-// NewMetrics registers the node's metrics; nil registers them nowhere.
+// NewMetrics returns the node's metrics, registered with reg unless reg is nil.
 func NewMetrics(reg prometheus.Registerer) *Metrics {
 	to := counts.To(reg)
 	count := to.CountersBy
@@ -55,7 +56,8 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	return m
 }
 
-// begin counts, at 0, all that is known before it happens: increase() misses the first event otherwise.
+// initSeries creates all known series with the value 0, because increase() would otherwise miss
+// their first event.
 func (m *Metrics) initSeries() {
 	results := append(cache.Reasons(), "ok")
 	for kind := target.List; kind <= target.SumdbTile; kind++ {
@@ -75,29 +77,29 @@ func (m *Metrics) initSeries() {
 	counts.Init(m.forwards, append(results, "trouble")...)
 }
 
-// UpstreamRequest counts one request to an upstream; status 0 means that there
-// was no answer.
+// UpstreamRequest counts one request to an upstream. Status 0 means that there was no response.
 func (m *Metrics) UpstreamRequest(host string, status int, _ time.Duration) {
 	if m != nil {
 		m.upstream.WithLabelValues(host, strconv.Itoa(status)).Inc()
 	}
 }
 
-// SumdbServed begins to count, at 0, for what reasons answers of a checksum database are refused.
+// SumdbServed creates the rejection counters of checksum database db with the value 0, one for each
+// reason.
 func (m *Metrics) SumdbServed(db string, reasons ...string) {
 	for _, reason := range reasons {
 		m.refused.WithLabelValues(db, reason)
 	}
 }
 
-// SumdbRefused counts one answer of a checksum database that was refused.
+// SumdbRefused counts one rejected response from a checksum database.
 func (m *Metrics) SumdbRefused(db, reason string) {
 	if m != nil {
 		m.refused.WithLabelValues(db, reason).Inc()
 	}
 }
 
-// Answered counts an answer.
+// Answered counts a served object.
 func (m *Metrics) Answered(kind target.Kind, source cache.Source) {
 	m.served.WithLabelValues(kind.String(), source.String()).Inc()
 }
@@ -111,8 +113,8 @@ func (m *Metrics) observeFill(kind target.Kind, err error, took time.Duration) {
 	m.duration.WithLabelValues(kind.String()).Observe(took.Seconds())
 }
 
-// Ahead counts a fill that began before a client wanted the object, unless ctx has ended: then
-// none will want it.
+// Ahead counts a completed prefetch. A failure is not counted if ctx is done, because the prefetch
+// was then abandoned.
 func (m *Metrics) Ahead(ctx context.Context, kind target.Kind, err error) {
 	result := "failed"
 	switch reason := cache.ReasonOf(err); {
@@ -126,12 +128,12 @@ func (m *Metrics) Ahead(ctx context.Context, kind target.Kind, err error) {
 	m.ahead.WithLabelValues(kind.String(), result).Inc()
 }
 
-// Supplied counts an object by its origin.
+// Supplied counts a filled object by its origin.
 func (m *Metrics) Supplied(kind target.Kind, origin string) {
 	m.supplies.WithLabelValues(kind.String(), origin).Inc()
 }
 
-// Forwarded counts the answer of a coordinator.
+// Forwarded counts the result of a request that was forwarded to a coordinator.
 func (m *Metrics) Forwarded(err error) {
 	result := "ok"
 	if e, responded := errors.AsType[*cache.Error](err); responded {

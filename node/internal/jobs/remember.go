@@ -16,20 +16,20 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// How long upstream's "no" is repeated without asking again.
+// Limits of the negative cache, which holds upstream's 404 and 410 responses.
 const (
 	notFoundTTL = time.Minute
 	goneTTL     = 10 * time.Minute
-	maxAbsent   = 64 << 10 // names; beyond, those told longest ago make room
+	maxAbsent   = 64 << 10 // entries; the oldest are evicted first
 )
 
-// maxFailures is how many failures of one sort are kept, to explain why a
-// build has failed: an hour of trouble, in less than 2 MiB.
+// maxFailures is the capacity of each history of failures, which are kept to explain failed builds.
+// It covers about an hour of errors in less than 2 MiB.
 const maxFailures = 4096
 
-// memory is what has failed lately. Upstream's "no" lives here alone: it is short-lived, and a
-// flood of absent names must not become disk writes. Among the failures absence has room of its
-// own: go get probes so many names that it would displace what matters.
+// failureCache holds recent failures. The negative cache is not persisted: its entries are
+// short-lived, and a flood of nonexistent names must not cause disk writes. Not-found errors have
+// their own history, because go get probes so many names that they would displace real errors.
 type failureCache struct {
 	negatives                *lru.Cache[string, negative]
 	lastErrors, lastAbsences *lru.Cache[string, failure]
@@ -53,7 +53,7 @@ type failure struct {
 	at     time.Time
 }
 
-// ttlOf returns how long an absence is believed from upstream's word on.
+// ttlOf returns how long a 404 or 410 is cached, counted from upstream's response.
 func ttlOf(err *cache.Error) time.Duration {
 	if err.Reason == cache.Gone {
 		return goneTTL
@@ -61,8 +61,8 @@ func ttlOf(err *cache.Error) time.Duration {
 	return notFoundTTL
 }
 
-// Remember keeps upstream's "no" to a question of that time for a while, to answer with, and
-// every failure, to explain it. err may be nil.
+// RecordFailure records err as the last failure for t, and adds a 404 or 410 to the negative cache.
+// requested is when the failed request began. It does nothing if err is nil.
 func (j *Jobs) RecordFailure(t target.Target, err error, requested time.Time) {
 	if err == nil {
 		return
@@ -78,15 +78,15 @@ func (j *Jobs) RecordFailure(t target.Target, err error, requested time.Time) {
 	failures.Add(t.String(), failure{wire.Detail(e), now})
 	if e.Reason.Missing() {
 		ttl := ttlOf(e)
-		if e.RetryAfter > 0 { // another node remembers it and has told us
+		if e.RetryAfter > 0 { // from another node's negative cache, whose expiry must not be extended
 			ttl = min(ttl, e.RetryAfter)
 		}
 		j.failures.negatives.Add(t.String(), negative{e, requested, now.Add(ttl)})
 	}
 }
 
-// Absence returns upstream's "no" to t that is still believed, with the time for which it is: one
-// that was asked for since the latest order to refresh its module.
+// CachedNotFound returns the cached 404 or 410 for t, with its remaining lifetime in RetryAfter. It
+// returns nil if there is none, or if it was requested before the module's latest refresh order.
 func (j *Jobs) CachedNotFound(t target.Target) error {
 	entry, _ := j.failures.negatives.Peek(t.String())
 	left := time.Until(entry.expires)
@@ -98,8 +98,9 @@ func (j *Jobs) CachedNotFound(t target.Target) error {
 	return &absence
 }
 
-// Forget drops the "no" to t and to those versions of its module that exist. It looks at what
-// is absent and not at what exists: lists can have many thousands of lines.
+// ClearNotFound removes from the negative cache t and the files of those versions of its module for
+// which exists is true. It iterates over the cache rather than the versions, because a list can
+// have many thousands of lines.
 func (j *Jobs) ClearNotFound(t target.Target, exists func(version string) bool) {
 	escaped, err := module.EscapePath(t.Path)
 	if err != nil {
@@ -117,7 +118,7 @@ func (j *Jobs) ClearNotFound(t target.Target, exists func(version string) bool) 
 	}
 }
 
-// Recall adds to a holding what is remembered of its target.
+// Annotate adds the negative cache entry and the last error for h's target to h.
 func (j *Jobs) Annotate(h *ringmodv1.Holding) {
 	entry, _ := j.failures.negatives.Peek(h.GetTarget())
 	last, _ := j.failures.lastErrors.Peek(h.GetTarget())

@@ -7,23 +7,24 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// DiskWait tells whether a call waits for the disk. Heartbeats stop while a call is blocked on
-// a disk that hangs, so that callers fail over; they go on while the disk brings something, as
-// when a large file is checked.
+// DiskWait tracks whether an RPC is blocked on the disk. Heartbeats stop while the disk hangs, so
+// that the caller fails over. They continue while the disk makes progress, for example when a large
+// file is being verified.
 type DiskWait struct {
 	waits      atomic.Int32
-	progressed atomic.Bool // something since the last look
+	progressed atomic.Bool // the disk has returned data since IsStuck last checked
 }
 
 type diskWaitKey struct{}
 
-// With returns the context of the call that w is of.
+// With returns a context whose disk operations are tracked by w.
 func (w *DiskWait) With(ctx context.Context) context.Context {
 	ctx = store.WithProgress(ctx, func() { w.progressed.Store(true) })
 	return context.WithValue(ctx, diskWaitKey{}, w)
 }
 
-// AtDisk notes that the call which ctx is of, if any, waits for the disk until done.
+// BeginDiskWait marks the RPC of ctx as waiting for the disk until done is called. It does nothing
+// if ctx has no DiskWait.
 func BeginDiskWait(ctx context.Context) (done func()) {
 	w, ok := ctx.Value(diskWaitKey{}).(*DiskWait)
 	if !ok {
@@ -33,6 +34,6 @@ func BeginDiskWait(ctx context.Context) (done func()) {
 	return func() { w.waits.Add(-1) }
 }
 
-// IsStuck reports whether the call waits for the disk, which has brought nothing since the
-// last look.
+// IsStuck reports whether the RPC is waiting for the disk and the disk has made no progress since
+// the previous check.
 func (w *DiskWait) IsStuck() bool { return w.waits.Load() > 0 && !w.progressed.Swap(false) }

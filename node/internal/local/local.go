@@ -18,23 +18,23 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// Area is where objects are put, and found: a store.Store, or *store.HotArea for
-// copies of what other nodes own.
+// Area is a location that stores objects: a store.Store, or a *store.HotArea for copies of objects
+// that other nodes own.
 type Area interface {
 	Open(ctx context.Context, name string) (*store.Object, error)
 	Create(name string) (store.Pending, error)
 }
 
-// Files are the objects of a node.
+// Files provides access to a node's local objects.
 type Files struct {
 	Store   store.Store
-	Hot     Area // for what others own and many ask for; nil = there is none
+	Hot     Area // copies of popular objects that other nodes own; optional
 	Writes  *WriteBehind
 	Private string // GOPRIVATE patterns
 	Log     *slog.Logger
 }
 
-// Small is an object that was read whole.
+// Small is an object that is entirely in memory.
 type Small struct {
 	Data []byte
 	store.Proof
@@ -45,7 +45,8 @@ func (f *Files) IsPrivate(t target.Target) bool {
 	return t.Path != "" && module.MatchPrefixPatterns(f.Private, t.Path)
 }
 
-// Open returns what is stored, or is about to be. fs.ErrNotExist: neither.
+// Open returns t from the pending writes, the store or the hot area. It returns fs.ErrNotExist if
+// none of them has it.
 func (f *Files) Open(ctx context.Context, t target.Target) (*cache.Object, error) {
 	if data, proof, ok := f.Writes.Pending(t.String()); ok {
 		return f.Object(t, Small{data, proof}, cache.Disk), nil
@@ -59,7 +60,7 @@ func (f *Files) Open(ctx context.Context, t target.Target) (*cache.Object, error
 		return nil, err
 	}
 	if err != nil {
-		if !errors.Is(err, store.ErrDead) { // which says so itself
+		if !errors.Is(err, store.ErrDead) { // the store logs a dead disk itself
 			f.Log.ErrorContext(ctx, "failed to read stored object", "key", t.String(), "err", err)
 		}
 		return nil, fault.Unreadable(err)
@@ -70,8 +71,8 @@ func (f *Files) Open(ctx context.Context, t target.Target) (*cache.Object, error
 	}, nil
 }
 
-// Has reports whether t is stored and can be read, or is about to be stored. Copies in the
-// hot area do not count.
+// Has reports whether t is stored and readable, or is a pending write. Copies in the hot area do
+// not count.
 func (f *Files) Has(ctx context.Context, t target.Target) bool {
 	if _, _, ok := f.Writes.Pending(t.String()); ok {
 		return true
@@ -84,7 +85,7 @@ func (f *Files) Has(ctx context.Context, t target.Target) bool {
 	return true
 }
 
-// Object is the answer for what is in memory.
+// Object returns a cache.Object that reads o from memory.
 func (f *Files) Object(t target.Target, o Small, source cache.Source) *cache.Object {
 	return &cache.Object{
 		Size: int64(len(o.Data)), SHA256: sha256.Sum256(o.Data), H1: o.H1, Verified: o.Verified,
@@ -92,7 +93,7 @@ func (f *Files) Object(t target.Target, o Small, source cache.Source) *cache.Obj
 	}
 }
 
-// body is an object in memory; it can seek.
+// body is a seekable object body in memory.
 type body struct{ *bytes.Reader }
 
 func (body) Close() error { return nil }
@@ -120,7 +121,8 @@ func Put(to Area, name string, o Small) error {
 	return err
 }
 
-// NotStored logs why an object was not stored. A disk that takes nothing has said so itself.
+// LogStoreError logs a failure to store an object. ErrReadOnly is logged only at debug level,
+// because the store has already reported it.
 func LogStoreError(ctx context.Context, log *slog.Logger, name string, err error) {
 	level := slog.LevelError
 	switch {

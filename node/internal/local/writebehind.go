@@ -20,69 +20,69 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// Limits of what waits for the disk.
+// Limits for pending writes.
 const (
 	writeBehindBytes   = 64 << 20
-	writeBehindWorkers = 16 // commits at once; they share index transactions
-	// An object waits for others until none has come, and no zip, for
-	// writeBehindQuiet, at most writeBehindDelay: the writes of a burst, such as a
-	// module graph and its zips, then come behind its answers and not between
-	// them, and share transactions.
+	writeBehindWorkers = 16 // concurrent commits, which share index transactions
+	// A batch is committed once no object or zip has arrived for writeBehindQuiet, and after
+	// writeBehindDelay at the latest. The writes of a burst, such as a module graph and its zips,
+	// then share transactions and do not delay the burst's responses.
 	writeBehindQuiet = 500 * time.Millisecond
-	writeBehindBatch = 4096 // objects that do not wait for more
+	writeBehindBatch = 4096 // number of objects at which a batch is committed immediately
 	writeBehindDelay = 5 * time.Second
 
-	unstoredBytes = 16 << 20 // of what the disk has not taken
+	unstoredBytes = 16 << 20 // memory for objects whose commit failed
 )
 
-// KeepUnstored is how long what the disk has not taken stays in memory for the nodes that fill in
-// place of this one.
+// KeepUnstored is how long an object that could not be written stays in memory, so that the node
+// that takes over the fill can copy it.
 const KeepUnstored = time.Minute
 
-// WriteBehind stores small verified objects without making their readers wait
-// for fsync. Until an object is stored, Pending yields it, so that nothing is
-// fetched twice; what the disk does not take stays there for a minute. What a crash takes away is
-// absent and is fetched again; with UseJournal, a kill takes nothing.
+// WriteBehind stores small verified objects without making their readers wait for fsync. Pending
+// returns an object until it is committed, so that it is not fetched twice. If the commit fails,
+// Refused returns it for another minute. Objects lost in a crash are fetched again; with
+// UseJournal, they survive the process being killed.
 type WriteBehind struct {
 	store store.Store
-	disk  Journaling // nil: there is no journal
+	disk  Journaling // nil without a journal
 	log   *slog.Logger
 
-	pendingBudget *semaphore.Weighted // bytes that may still wait
-	refusedBudget *semaphore.Weighted // bytes that may stay though the disk has not taken them
+	pendingBudget *semaphore.Weighted // limits the bytes of pending objects
+	refusedBudget *semaphore.Weighted // limits the bytes in refused
 	running       sync.WaitGroup
 
-	stopBatching func()          // ends the waiting for others
-	batching     context.Context //nolint:containedctx // ended by hurry
-	stirs        atomic.Int64    // how often a burst went on without an object
-	arrived      work.Signal     // an object
+	stopBatching func()          // cancels batching
+	batching     context.Context //nolint:containedctx // canceled by Wait to flush immediately
+	stirs        atomic.Int64    // number of calls to Stir
+	arrived      work.Signal     // an object was queued
 	dropped      work.Signal     // the journal contains a purged object
 
 	mu      sync.Mutex
 	pending map[string]write
-	refused map[string]write // by the disk
-	queue   []write          // not yet being stored
-	closed  bool             // Wait waits: running must not grow any more
+	refused map[string]write // objects whose commit failed
+	queue   []write          // the batch being collected
+	closed  bool             // set by Wait; running must not grow afterwards
 }
 
-// Journaling is a disk that keeps what waits; *store.Disk is one.
+// Journaling is a disk that can journal pending writes. *store.Disk implements it.
 type Journaling interface {
 	Drafts() ([]store.Draft, *store.Journal)
 	Journal() *store.Journal
 }
 
-// write is one object on its way to the store.
+// write is a pending object.
 type write struct {
 	store.Draft
 
-	ctx     context.Context //nolint:containedctx // of the request, for the log
+	ctx     context.Context //nolint:containedctx // the request's context, for logging
 	dropped *atomic.Bool    // set by Drop
 }
 
-// weight is what o takes of the room: one that is larger than all of it takes all.
+// weight returns o's share of the byte budget. It is capped so that an oversized object can still
+// acquire it.
 func (o write) weight() int64 { return min(int64(len(o.Data)), writeBehindBytes) }
 
-// NewWriteBehind returns a writer in front of s.
+// NewWriteBehind returns a WriteBehind that commits to s. log may be nil.
 func NewWriteBehind(s store.Store, log *slog.Logger) *WriteBehind {
 	log = cmp.Or(log, slog.New(slog.DiscardHandler))
 	batching, stopBatching := context.WithCancel(context.Background())
@@ -92,8 +92,8 @@ func NewWriteBehind(s store.Store, log *slog.Logger) *WriteBehind {
 	}
 }
 
-// UseJournal has disk keep what waits, and goes on with what an earlier process has left there. It is
-// called before Put.
+// UseJournal journals pending writes on disk, and resumes the writes that a previous process left
+// there. It must be called before Put.
 func (w *WriteBehind) UseJournal(disk Journaling) {
 	w.disk = disk
 	drafts, journal := disk.Drafts()
@@ -112,8 +112,8 @@ func (w *WriteBehind) UseJournal(disk Journaling) {
 	}
 }
 
-// Put takes data, which the caller no longer changes. It waits when too much
-// waits already, and fails only when ctx ends before there is room or after Wait.
+// Put queues data to be stored. The caller must not modify data afterwards. Put blocks while too
+// many bytes are pending, and fails only if ctx ends first or Wait has been called.
 func (w *WriteBehind) Put(ctx context.Context, name string, data []byte, proof store.Proof) error {
 	o := write{store.Draft{Name: name, Data: data, Proof: proof}, context.WithoutCancel(ctx), new(atomic.Bool)}
 	if err := w.pendingBudget.Acquire(ctx, o.weight()); err != nil {
@@ -142,13 +142,14 @@ func (w *WriteBehind) flushNew() {
 	w.flush(journal, 0)
 }
 
-// flush stores what comes together, when the burst is over. The first of the queue are in the journal.
+// flush collects a batch and commits it. The first journaled objects of the queue are already in
+// journal.
 func (w *WriteBehind) flush(journal *store.Journal, journaled int) {
 	defer journal.End()
 	work.Each(context.Background(), writeBehindWorkers, w.collectBatch(journal, journaled), w.commit)
 }
 
-// gather returns what came until the burst was over, and has it in the journal at once.
+// collectBatch journals objects as they arrive, and returns them when the batch is complete.
 func (w *WriteBehind) collectBatch(journal *store.Journal, journaled int) (queue []write) {
 	quiet := time.NewTicker(writeBehindQuiet)
 	defer quiet.Stop()
@@ -175,14 +176,15 @@ func (w *WriteBehind) collectBatch(journal *store.Journal, journaled int) (queue
 	return queue
 }
 
-// events counts what has come, of which a burst consists.
+// events returns a counter that increases with every Put and Stir during a batch.
 func (w *WriteBehind) events() int64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return int64(len(w.queue)) + w.stirs.Load()
 }
 
-// queued returns what waits. It is taken when the burst is over, or there is too much.
+// queued returns the queued objects and whether they form a complete batch, which is the case if
+// complete is set or the queue is full. A complete batch is removed from the queue.
 func (w *WriteBehind) queued(complete bool) ([]write, bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -193,10 +195,11 @@ func (w *WriteBehind) queued(complete bool) ([]write, bool) {
 	return queue, complete
 }
 
-// Stir says that a burst goes on, without an object to store.
+// Stir reports activity that has no object to queue, such as a zip fill. It delays the current
+// batch as a Put would.
 func (w *WriteBehind) Stir() { w.stirs.Add(1) }
 
-// Pending returns an object that waits to be stored.
+// Pending returns an object that has been queued but not yet committed.
 func (w *WriteBehind) Pending(name string) (data []byte, proof store.Proof, ok bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -204,7 +207,8 @@ func (w *WriteBehind) Pending(name string) (data []byte, proof store.Proof, ok b
 	return o.Data, o.Proof, ok
 }
 
-// Drop discards the waiting objects that were purged. Otherwise a quick lift would let them be stored.
+// Drop discards purged objects that are not yet committed. Otherwise they would be stored if the
+// purge were lifted soon afterwards.
 func (w *WriteBehind) Drop(purged func(name string) bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -218,7 +222,7 @@ func (w *WriteBehind) Drop(purged func(name string) bool) {
 	}
 }
 
-// Names returns the names of the objects that wait to be stored and begin with prefix.
+// Names returns the names of the pending objects that begin with prefix.
 func (w *WriteBehind) Names(prefix string) []string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -226,8 +230,8 @@ func (w *WriteBehind) Names(prefix string) []string {
 	return slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, prefix) })
 }
 
-// Wait returns when everything that was Put is stored or has failed. Nothing is
-// taken any more.
+// Wait commits all pending objects and returns when each has been stored or has failed. Later calls
+// to Put fail.
 func (w *WriteBehind) Wait() {
 	w.mu.Lock()
 	w.closed = true
@@ -263,7 +267,7 @@ func (w *WriteBehind) commit(o write) {
 	})
 }
 
-// Refused returns an object that the disk has not taken within the last minute.
+// Refused returns an object whose commit failed within the last minute.
 func (w *WriteBehind) Refused(name string) (o Small, ok bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

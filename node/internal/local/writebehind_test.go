@@ -26,7 +26,7 @@ func open(t *testing.T, dir string) (*store.Disk, *local.WriteBehind) {
 	return disk, w
 }
 
-// journal returns what the files of the journal hold.
+// readJournal returns the concatenated journal files.
 func readJournal(t *testing.T, dir string) (all []byte) {
 	t.Helper()
 	files, err := filepath.Glob(filepath.Join(dir, "journal", "*"))
@@ -34,14 +34,14 @@ func readJournal(t *testing.T, dir string) (all []byte) {
 		t.Fatal(err)
 	}
 	for _, file := range files {
-		text, _ := os.ReadFile(file) // it may have ended
+		text, _ := os.ReadFile(file) // the file may have been removed
 		all = append(all, text...)
 	}
 	return all
 }
 
-// TestWhatWaitsIsInTheJournal copies the journal while a burst keeps an object waiting, and starts
-// another process with it.
+// The test simulates a killed process by copying the journal to a new directory while the write is
+// pending.
 func TestPendingWriteIsRecoveredFromTheJournal(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

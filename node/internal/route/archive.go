@@ -15,26 +15,27 @@ import (
 // Archive is the permanent store of the cluster, read just before upstream. *archiver.Keeper
 // implements it, and Authority as well.
 type Archive interface {
-	// Open returns an immutable object, still to be verified, with its recorded hash in H1 if it has
-	// one. fs.ErrNotExist confirms absence; any other error leaves it unknown. A patient call
-	// waits and retries for longer.
+	// Open returns an unverified immutable object, with its recorded hash in H1 if it has one.
+	// fs.ErrNotExist confirms that the object is absent; any other error leaves that unknown. If
+	// patient is set, Open waits and retries for longer.
 	Open(ctx context.Context, t target.Target, patient bool) (*cache.Object, error)
 	// Refuse reports that the bytes from Open failed verification.
 	Refuse(ctx context.Context, t target.Target, cause error)
 	// Text returns a list or @latest no older than since, or nil if there is none or the archive
-	// does not answer quickly.
+	// does not respond quickly.
 	Text(ctx context.Context, t target.Target, since time.Time) []byte
 }
 
 // Authority is an Archive that distinguishes absent from unknown for every kind of file.
 type Authority interface {
-	// ReadText is Text with the outcomes of Open.
+	// ReadText is like Text, but reports errors as Open does.
 	ReadText(ctx context.Context, t target.Target, since time.Time, patient bool) ([]byte, error)
 	// Files returns the names of all files of a module's versions, as archived at since or later.
 	Files(ctx context.Context, path string, since time.Time, patient bool) ([]string, error)
-	// Hash returns the hash that the archive has fixed for a go.mod or zip, or "".
+	// Hash returns the hash that the archive requires for a go.mod or zip, or "" if there is none.
 	Hash(ctx context.Context, t target.Target) (string, error)
-	// Presence consults the catalogs of all nodes, not the archive itself.
+	// Presence reports whether t is archived, according to the catalogs of all nodes. It does not
+	// contact the archive.
 	Presence(ctx context.Context, t target.Target) ringmodv1.ArchivePresence
 	// Annotate adds this node's knowledge of the archive to h.
 	Annotate(t target.Target, h *ringmodv1.Holding)
@@ -57,9 +58,9 @@ func (d *DamagedError) Error() string {
 // Unwrap returns archivefile.ErrDamaged.
 func (d *DamagedError) Unwrap() error { return archivefile.ErrDamaged }
 
-// ArchiveRead is the search for one file in the archive. Its outcome is found, absent or unknown.
+// ArchiveRead is a lookup of one file in the archive. Its outcome is found, absent or unknown.
 type ArchiveRead struct {
-	// Done is set when the request is settled: the file was found, or Err ends the fill.
+	// Done is set if no other source should be tried: the file was found, or Err ends the fill.
 	Done bool
 	// Err is why the outcome is unknown. It is nil if the archive confirmed absence.
 	Err error
@@ -84,8 +85,8 @@ func (r *Routes) ReadArchive(ctx context.Context, t target.Target, use func(*Sup
 	return r.startRead(ctx, t, func(ctx context.Context, patient bool) (bool, error) { return r.useArchived(ctx, t, patient, use) })
 }
 
-// Insist repeats a read whose outcome is unknown, patiently, and returns Done. With useCatalogs it
-// does not wait for an archive that is down and, by all catalogs, lacks the file.
+// Retry repeats a read whose outcome is unknown, once and with longer timeouts, and returns Done.
+// With useCatalogs, it does not wait for an archive that is down if no node's catalog has the file.
 func (a *ArchiveRead) Retry(ctx context.Context, useCatalogs bool) bool {
 	if a.Done || a.Err == nil || a.retried || a.damage() != nil || errors.Is(a.Err, ErrArchiveDown) && a.Absent(ctx, useCatalogs) {
 		return a.Done
@@ -110,7 +111,7 @@ func (a *ArchiveRead) AllowsUpstream(ctx context.Context, private bool) (h1 stri
 	return "", a.Absent(ctx, true) || !private && a.catalogs(ctx) == ringmodv1.ArchivePresence_ARCHIVE_PRESENCE_UNSPECIFIED
 }
 
-// Failure returns Err as an answer for clients, which is never an absence.
+// Failure returns Err as an error for clients. The result never reports the file as missing.
 func (a *ArchiveRead) Failure() error {
 	if e, ok := errors.AsType[*cache.Error](a.Err); ok && !e.Reason.Absent() {
 		return a.Err
@@ -133,7 +134,8 @@ func (a *ArchiveRead) catalogs(ctx context.Context) ringmodv1.ArchivePresence {
 	return *a.presence
 }
 
-// ArchivedHash returns the hash that the archive has fixed for t, or "" if any content may be stored.
+// ArchivedHash returns the hash that the archive requires for t, or "" if any content may be
+// stored.
 func (r *Routes) ArchivedHash(ctx context.Context, t target.Target) (string, error) {
 	if authority, ok := r.Archive.(Authority); ok && t.Kind != target.Info {
 		return authority.Hash(ctx, t)
@@ -141,7 +143,7 @@ func (r *Routes) ArchivedHash(ctx context.Context, t target.Target) (string, err
 	return "", nil
 }
 
-// archived passes the archived t to use, which verifies it like a file from upstream.
+// useArchived passes the archived t to use, which verifies it like a file from upstream.
 func (r *Routes) useArchived(ctx context.Context, t target.Target, patient bool, use func(*Supply) error) (done bool, err error) {
 	obj, err := r.Archive.Open(ctx, t, patient)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -166,7 +168,8 @@ func (r *Routes) useArchived(ctx context.Context, t target.Target, patient bool,
 	return false, err
 }
 
-// isAboutBytes reports whether err says that the content is invalid, as opposed to unverifiable.
+// isInvalidContent reports whether err means that the content is invalid, as opposed to
+// unverifiable.
 func isInvalidContent(err error) bool {
 	e, ok := errors.AsType[*cache.Error](err)
 	return ok && (e.Reason == cache.Mismatch || e.Reason == cache.Broken && e.Source == "")

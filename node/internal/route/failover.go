@@ -16,31 +16,34 @@ import (
 	"github.com/ringmod/ringmod/node/internal/fault"
 )
 
-// The delay after a node has failed, which spreads out the requests that were waiting for it.
+// Bounds of the random delay after a node has failed, which spreads out the requests that were
+// waiting for it.
 const (
 	minRetryDelay = 50 * time.Millisecond
 	maxRetryDelay = 250 * time.Millisecond
 )
 
-// maxFileTimeouts is the number of regions that wait for a file that times out on a working route.
+// maxFileTimeouts limits the regions that are tried for a file that times out although upstream is
+// reachable.
 const maxFileTimeouts = 2
 
 // ErrStop is returned by the function passed to Failover.Run to end it with the previous failure.
 var ErrStop = errors.New("the request may not be forwarded")
 
-// failure classifies a coordinator's error by what it says about the next coordinator.
+// failure classifies a coordinator's error by whether another coordinator could succeed.
 type failure uint8
 
 const (
-	// final: every coordinator would return the same, or must not be asked. This includes "not
-	// found" and rate limiting.
+	// final: every coordinator would return the same result, or retrying is not allowed. This
+	// includes "not found" and rate limiting.
 	final failure = iota
 	// nodeFailure: the node is down, overloaded or has no source. Any other may succeed.
 	nodeFailure
 	// routeFailure: the node cannot reach upstream. Any other may succeed.
 	routeFailure
-	// fileFailure: upstream failed or refused this file, or the node is too old to tell. Another
-	// region may have a different mirror, address or credentials.
+	// fileFailure: upstream failed or refused this file, or the node runs an older release that
+	// does not report route failures. Another region may have a different mirror, address or
+	// credentials.
 	fileFailure
 )
 
@@ -68,11 +71,12 @@ func isLocal(ctx context.Context, err error) bool {
 	return errors.Is(err, fault.ErrDisk) || ctx.Err() != nil
 }
 
-// Failover tries the coordinators of an object in order. This node is the last, unless it comes earlier.
+// Failover tries the coordinators of an object in order. If this node is not among them, it is
+// tried last.
 type Failover struct {
 	Peers     Peers  // nil without a cluster
 	NoSource  bool   // this node has neither an upstream nor an archive
-	Offline   bool   // it has no upstream, so unresponsive nodes get a second chance
+	Offline   bool   // this node has no upstream, so unresponsive nodes are tried a second time
 	OnFailure func() // called when another node is skipped or fails; may be nil
 	Log       *slog.Logger
 }
@@ -259,8 +263,8 @@ func (a *attempts) checkHealth(ctx context.Context, nodes []Coordinator) {
 	}
 }
 
-// result returns the error after all attempts have failed. It keeps Unreachable only if no other
-// region was reached, which tells a gateway that it may have better luck there.
+// result returns the error after all attempts have failed. It keeps Unreachable only if upstream
+// failed in this region alone, so that a gateway can try another region.
 func (a *attempts) result() error {
 	if a.upstreamErr == nil {
 		return cmp.Or(a.ownErr, fault.NotCached(a.target))

@@ -7,8 +7,8 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// Prefetch asks c to fetch t at low priority, unless the region has a copy, and waits until it has.
-// It does not fail over.
+// Prefetch requests that c fetch t at low priority and waits for the result, unless the region
+// already has a copy. It does not fail over.
 func (r *Routes) Prefetch(ctx context.Context, t target.Target, c Coordinator) error {
 	if obj, err := r.Peers.Peek(ctx, t); err == nil {
 		return obj.Body.Close()

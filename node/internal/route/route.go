@@ -42,13 +42,13 @@ type Peers interface {
 	Answers(ctx context.Context, id string) bool
 }
 
-// formerHomes is an optional method of Peers.
+// formerHomes is an optional interface of Peers.
 type formerHomes interface {
 	// PeekFormerHomes is Peek in the other regions that may have fetched t earlier.
 	PeekFormerHomes(ctx context.Context, t target.Target) (*cache.Object, error)
 }
 
-// mirrors is an optional method of Peers.
+// mirrors is an optional interface of Peers.
 type mirrors interface {
 	// HasOtherMirror reports whether this region fetches from proxies that do not include source.
 	HasOtherMirror(source string) bool
@@ -64,7 +64,7 @@ type Coordinator struct {
 	Failing bool   // it has reported that it cannot reach upstream
 }
 
-// Routes are a node's sources.
+// Routes holds the sources from which a node fetches objects.
 type Routes struct {
 	Upstream Upstream
 	Archive  Archive // may be nil
@@ -93,7 +93,7 @@ func (r *Routes) Failover() Failover {
 	return Failover{Peers: r.Peers, NoSource: !r.HasSource(), Offline: r.Upstream.Offline(), OnFailure: r.Jobs.Metrics.Takeovers.Inc, Log: r.Log}
 }
 
-// HasBetter reports whether another node can fetch t and store it.
+// HasWritablePeer reports whether another node can fetch t and store it.
 func (r *Routes) HasWritablePeer(t target.Target) bool {
 	return r.Peers != nil && slices.ContainsFunc(r.Peers.Coordinators(t), func(c Coordinator) bool { return !c.Self && !c.Full })
 }
@@ -101,5 +101,6 @@ func (r *Routes) HasWritablePeer(t target.Target) bool {
 // HasSource reports whether this node has an upstream or an archive.
 func (r *Routes) HasSource() bool { return r.Archive != nil || !r.Upstream.Offline() }
 
-// Sealed reports whether this node can serve only what it already has.
+// Isolated reports whether this node has no upstream, archive or peers, and so can serve only
+// cached objects.
 func (r *Routes) Isolated() bool { return !r.HasSource() && r.Peers == nil }

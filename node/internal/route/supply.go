@@ -27,14 +27,14 @@ const (
 // Supply is the content of an object from one source, starting at its first byte.
 type Supply struct {
 	Source cache.Source
-	Name   string // of an upstream, for errors
+	Name   string // name of the upstream or archive, for errors
 	Size   int64  // -1 if unknown
 	Body   io.Reader
 	Object *cache.Object // set if the source is a node, which verifies what it sends
-	H1     string        // the hash that the archive has fixed for the object, or ""
+	H1     string        // the hash that the archive requires for the object, or ""
 }
 
-// Check returns an error if the archive has fixed a hash other than h1.
+// Check returns an error if the archive requires a hash other than h1.
 func (s *Supply) Check(t target.Target, h1 string) error {
 	if s.H1 == "" || s.H1 == h1 {
 		return nil
@@ -42,12 +42,12 @@ func (s *Supply) Check(t target.Target, h1 string) error {
 	return &cache.Error{Reason: cache.Mismatch, Source: s.Name, Text: fmt.Sprintf("%s has hash %s, but it was archived with hash %s", t.Describe(), h1, s.H1)}
 }
 
-// OfNode returns the supply for another node's object.
+// NodeSupply returns a Supply that reads another node's object.
 func NodeSupply(obj *cache.Object) *Supply {
 	return &Supply{Source: obj.Source, Size: obj.Size, Body: obj.Body, Object: obj}
 }
 
-// Region passes copies on the region's other nodes to use. done is false if none was good.
+// Region passes copies from the region's other nodes to use. done is false if none was usable.
 func (r *Routes) Region(ctx context.Context, t target.Target, use func(*Supply) error) (done bool, err error) {
 	if r.Peers == nil {
 		return false, nil
@@ -55,7 +55,7 @@ func (r *Routes) Region(ctx context.Context, t target.Target, use func(*Supply) 
 	return r.copies(ctx, t, r.Peers.Peek, cache.Peer, use)
 }
 
-// FormerHomes is Region for the other regions that may have fetched t earlier.
+// FormerHomes is like Region, but searches the other regions that may have fetched t earlier.
 func (r *Routes) FormerHomes(ctx context.Context, t target.Target, use func(*Supply) error) (done bool, err error) {
 	peers, ok := r.Peers.(formerHomes)
 	if !ok {
@@ -79,7 +79,7 @@ func (r *Routes) copies(ctx context.Context, t target.Target, peek peekFunc, sou
 		}
 		r.Log.DebugContext(ctx, "failed to read another node's copy", "key", t.String(), "err", err)
 		if !t.Kind.Immutable() {
-			return false, nil // it was the newest
+			return false, nil // another peek would return the same document
 		}
 	}
 	return false, nil

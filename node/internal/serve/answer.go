@@ -22,21 +22,21 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// sender is the sending end of a Get. Until it is stopped it sends a heartbeat whenever nothing
-// else was sent for a while, so that a slow upstream never
-// looks like a dead node; a disk that hangs is to.
+// sender writes the responses of a Get stream. Until it is stopped, it sends a heartbeat whenever
+// the stream is idle, so that a slow upstream does not look like a dead node. It sends none while
+// the disk hangs, so that the caller fails over.
 type sender struct {
 	*Config
 
 	stream   grpc.ServerStreamingServer[ringmodv1.GetResponse]
-	canceled <-chan struct{} // closed when the caller has left
-	fanout   uint32          // over how many ranks callers may spread the object
+	canceled <-chan struct{} // closed when the RPC is canceled
+	fanout   uint32          // number of ranks over which callers may spread requests for the object
 	disk     local.DiskWait
-	lock     chan struct{} // held while one sends; also guards what follows
+	lock     chan struct{} // held while sending; also guards the fields below
 
-	heartbeat *time.Timer // nil once it is stopped
+	heartbeat *time.Timer // nil once stopped
 	phase     ringmodv1.FillPhase
-	fetched   uint64 // bytes of the fill that went out
+	fetched   uint64 // bytes sent so far
 	total     *uint64
 }
 
@@ -48,7 +48,6 @@ func newSender(ctx context.Context, stream grpc.ServerStreamingServer[ringmodv1.
 	return s
 }
 
-// alive sends a heartbeat.
 func (s *sender) sendHeartbeat() {
 	_ = s.withLock(func() error {
 		if s.heartbeat == nil || s.disk.IsStuck() {
@@ -59,7 +58,7 @@ func (s *sender) sendHeartbeat() {
 	})
 }
 
-// do sends what send sends, alone.
+// withLock calls send with the lock held, and then restarts the heartbeat timer.
 func (s *sender) withLock(send func() error) error {
 	select {
 	case s.lock <- struct{}{}:
@@ -74,14 +73,14 @@ func (s *sender) withLock(send func() error) error {
 	return err
 }
 
-// stop ends the heartbeats. When it has returned, none is being sent.
+// stop ends the heartbeats and waits for one that is being sent.
 func (s *sender) stop() {
 	s.lock <- struct{}{}
 	defer func() { <-s.lock }()
 	s.stopLocked()
 }
 
-// silence is stop for the holder of the turn.
+// stopLocked is like stop, but the caller must hold the lock.
 func (s *sender) stopLocked() {
 	if s.heartbeat != nil {
 		s.heartbeat.Stop()
@@ -89,7 +88,7 @@ func (s *sender) stopLocked() {
 	}
 }
 
-// header sends h; receiving says that a fill is behind it.
+// header sends h. receiving is true if the object is still being filled.
 func (s *sender) header(h *ringmodv1.Header, receiving bool) error {
 	return s.withLock(func() error {
 		if receiving {
@@ -102,7 +101,7 @@ func (s *sender) header(h *ringmodv1.Header, receiving bool) error {
 	})
 }
 
-// chunk sends buf and takes it over.
+// chunk sends buf and takes ownership of it.
 func (s *sender) chunk(offset int64, buf *[]byte) error {
 	return s.withLock(func() error {
 		s.fetched = uint64(offset) + uint64(len(*buf))
@@ -113,13 +112,13 @@ func (s *sender) chunk(offset int64, buf *[]byte) error {
 
 func (s *sender) trailer(size int64, sum []byte, p store.Proof) error {
 	return s.withLock(func() error {
-		s.stopLocked() // one that is due now would come behind the end
+		s.stopLocked() // no heartbeat may follow the trailer
 		t := &ringmodv1.Trailer{Size: uint64(size), Sha256: sum, H1: p.H1, Verified: p.Verified}
 		return s.stream.Send(&ringmodv1.GetResponse{Part: &ringmodv1.GetResponse_Trailer{Trailer: t}})
 	})
 }
 
-// answer sends obj as req wants it.
+// sendObject sends obj inline or in chunks, starting at the offset in req.
 func sendObject(out *sender, req *ringmodv1.GetRequest, kind target.Kind, obj *cache.Object) error {
 	complete := obj.SHA256 != [32]byte{} && obj.Size >= 0
 	offset := int64(req.GetOffset())
@@ -138,8 +137,7 @@ func sendObject(out *sender, req *ringmodv1.GetRequest, kind target.Kind, obj *c
 	if !complete {
 		return sendFill(out, header, obj)
 	}
-	// What is held comes or the node is as good as dead: a disk that hangs must
-	// not be covered up by heartbeats.
+	// A complete object depends only on the disk, and heartbeats must not hide a disk that hangs.
 	out.stop()
 	if obj.Size-offset <= int64(min(req.GetMaxInline(), wire.MaxInline)) {
 		return sendInline(out, header, obj, offset)
@@ -169,7 +167,7 @@ func headerOf(obj *cache.Object, kind target.Kind) *ringmodv1.Header {
 	return h
 }
 
-// skip goes to the byte at offset.
+// skip advances body to offset.
 func skip(body io.Reader, offset int64) error {
 	if offset == 0 {
 		return nil
@@ -182,7 +180,7 @@ func skip(body io.Reader, offset int64) error {
 	return err
 }
 
-// answerInline sends a small object with the header.
+// sendInline sends a small object as part of the header.
 func sendInline(out *sender, header *ringmodv1.Header, obj *cache.Object, offset int64) error {
 	header.Inline = make([]byte, obj.Size-offset)
 	if _, err := io.ReadFull(obj.Body, header.Inline); err != nil {
@@ -191,7 +189,7 @@ func sendInline(out *sender, header *ringmodv1.Header, obj *cache.Object, offset
 	return out.header(header, false)
 }
 
-// answerHeld sends what is complete, in chunks as large as can be.
+// sendComplete sends a complete object in chunks of the maximum size, followed by the trailer.
 func sendComplete(out *sender, obj *cache.Object, offset int64) error {
 	for offset < obj.Size {
 		buf := out.Pool.Get(int(min(wire.ChunkSize, obj.Size-offset)))
@@ -207,8 +205,8 @@ func sendComplete(out *sender, obj *cache.Object, offset int64) error {
 	return out.trailer(obj.Size, obj.SHA256[:], fill.ProofOf(obj))
 }
 
-// answerFill sends what is being filled as it comes, and what it was when it is
-// complete.
+// sendFill streams an object while it is being filled, followed by a trailer with its size and
+// hashes.
 func sendFill(out *sender, header *ringmodv1.Header, obj *cache.Object) error {
 	if err := out.header(header, true); err != nil {
 		return err
@@ -236,8 +234,8 @@ func sendFill(out *sender, header *ringmodv1.Header, obj *cache.Object) error {
 	}
 }
 
-// damaged is for a copy that turned out not to be what its entry says: the
-// caller asks the next rank.
+// readError converts an error from reading the local copy to DataLoss, so that the caller tries the
+// next rank. A *cache.Error is passed through.
 func readError(err error) error {
 	if e, ok := errors.AsType[*cache.Error](err); ok {
 		return e

@@ -15,11 +15,11 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// laneWidth is how many requests of one lane are answered at the same time; more
-// wait to be read, and their callers do not wait long.
+// maxSmallWorkers limits the concurrent requests of one GetSmall stream. Further requests are not
+// read until a worker is free; their callers wait only briefly.
 const maxSmallWorkers = 64
 
-// lane is the node's end of a GetSmall.
+// smallStream is the server side of a GetSmall stream.
 type smallStream struct {
 	*service
 
@@ -62,8 +62,8 @@ func (s *service) GetSmall(stream grpc.BidiStreamingServer[ringmodv1.GetSmallReq
 	}
 }
 
-// serve answers until the lane ends. Goroutines are kept, as each new one would have to
-// grow its stack.
+// serve handles requests until the stream ends. Workers are reused, because each new goroutine
+// would have to grow its stack.
 func (l *smallStream) serve(ctx context.Context) {
 	for req := range l.work {
 		if req.GetId() != 0 {
@@ -72,7 +72,8 @@ func (l *smallStream) serve(ctx context.Context) {
 	}
 }
 
-// goodbye tells the caller when this member stops.
+// notifyShutdown sends a response with ID 0 if this member starts shutting down before done is
+// closed.
 func (l *smallStream) notifyShutdown(done <-chan struct{}) {
 	select {
 	case <-done:
@@ -81,14 +82,14 @@ func (l *smallStream) notifyShutdown(done <-chan struct{}) {
 	}
 }
 
-// send sends an answer. When it cannot, Recv says why.
+// send sends a response. It ignores errors, because Recv also reports a broken stream.
 func (l *smallStream) send(resp *ringmodv1.GetSmallResponse) {
 	l.sendMu.Lock()
 	defer l.sendMu.Unlock()
 	_ = l.stream.Send(resp)
 }
 
-// header returns the whole object, nil for what is to be asked with Get.
+// header returns a header with the whole object inline, or nil if the caller must fall back to Get.
 func (l *smallStream) header(ctx context.Context, req *ringmodv1.GetRequest) (h *ringmodv1.Header) {
 	var err error
 	defer func() {

@@ -8,44 +8,45 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Announcer is told of objects; *copies.Keeper is one.
+// Announcer receives announcements of objects to replicate. *copies.Keeper implements it.
 type Announcer interface {
 	Announce(ctx context.Context, req *ringmodv1.AnnounceRequest) (*ringmodv1.AnnounceResponse, error)
 }
 
-// Comparer tells what is here; *antientropy.Comparer does.
+// Comparer serves the anti-entropy RPCs. *antientropy.Comparer implements it.
 type Comparer interface {
 	Digests(ctx context.Context, req *ringmodv1.DigestsRequest) (*ringmodv1.DigestsResponse, error)
 	Keys(req *ringmodv1.KeysRequest, stream grpc.ServerStreamingServer[ringmodv1.KeysResponse]) error
 }
 
-// Purger tells and is told what is purged; *purge.Keeper does.
+// Purger exchanges tombstones with other nodes. *purge.Keeper implements it.
 type Purger interface {
 	Tombstones(req *ringmodv1.TombstonesRequest, stream grpc.ServerStreamingServer[ringmodv1.TombstonesResponse]) error
 }
 
-// Outdater is told of orders to refresh. Its errors are a *cache.Error.
+// Invalidator receives refresh orders. Errors are *cache.Error.
 type Invalidator interface {
 	Outdate(ctx context.Context, req *ringmodv1.OutdateRequest) (*ringmodv1.OutdateResponse, error)
 }
 
-// Visitor tells and is told how upstream hosts do; *polite.Keeper does.
+// HostExchanger exchanges the states of upstream hosts with other nodes. *polite.Keeper implements
+// it.
 type HostExchanger interface {
 	Exchange(ctx context.Context, req *ringmodv1.HostsRequest) (*ringmodv1.HostsResponse, error)
 }
 
-// Follower tells others the module index; *modindex.Keeper does.
+// Follower streams the module index to the nodes that follow it. *modindex.Keeper implements it.
 type Follower interface {
 	FollowModuleIndex(req *ringmodv1.FollowModuleIndexRequest, stream grpc.ServerStreamingServer[ringmodv1.FollowModuleIndexResponse]) error
 }
 
-// Finder tells where repositories are; *direct.Direct does.
+// Finder returns the recorded repository locations of import paths. *direct.Direct implements it.
 type Finder interface {
 	Place(ctx context.Context, req *ringmodv1.PlaceRequest) (*ringmodv1.PlaceResponse, error)
 }
 
-// PeerParts are what PeerService is put together from. What is nil stays
-// unimplemented.
+// PeerParts holds the handlers that make up PeerService. The RPCs of a nil handler return
+// Unimplemented.
 type PeerParts struct {
 	Announcer Announcer
 	Comparer  Comparer
@@ -56,8 +57,8 @@ type PeerParts struct {
 	Finder    Finder
 }
 
-// RegisterPeer offers PeerService on server. Which members may call is for the server's
-// interceptors to say.
+// RegisterPeer registers PeerService with server. Authorization is left to the server's
+// interceptors.
 func RegisterPeer(server grpc.ServiceRegistrar, parts PeerParts) {
 	var none unimplemented
 	s := &peerService{none, none, none, none, none, none, none, parts.Visitor}
@@ -82,8 +83,8 @@ func RegisterPeer(server grpc.ServiceRegistrar, parts PeerParts) {
 	ringmodv1.RegisterPeerServiceServer(server, s)
 }
 
-// unimplemented answers what there is no part for. It is one level deeper than the parts, so
-// that their methods hide its own.
+// unimplemented handles the RPCs that have no handler. It embeds the generated type one level
+// deeper than the handlers, so that their methods take precedence.
 type unimplemented struct {
 	ringmodv1.UnimplementedPeerServiceServer
 }

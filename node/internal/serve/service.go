@@ -26,56 +26,57 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Cache is what the service answers from; *Node is one.
+// Cache supplies the objects that the service sends. *node.Node implements it.
 type Cache interface {
 	Get(ctx context.Context, req cache.Request) (*cache.Object, error)
 }
 
-// Holder tells what is held without reading it; *Node is one.
+// Holder describes cached objects without reading them. *node.Node implements it.
 type Holder interface {
 	Holding(ctx context.Context, t target.Target) (*ringmodv1.Holding, error)
 }
 
-// Heat finds out what is asked for more than the replicas should bear; *hot.Keys does.
+// HotTracker detects objects that are too popular for their replicas alone. *hot.Keys implements
+// it.
 type HotTracker interface {
-	// Sent notes that size bytes of t go out. It returns over how many ranks
-	// callers may spread t for a minute; 0: over its replicas.
+	// Sent records that size bytes of t are being sent. It returns the number of ranks over which
+	// callers may spread requests for t during the next minute, or 0 to use only the replicas.
 	Sent(t target.Target, size int64) int
-	// Lacks says that a caller that spreads t over that many ranks was told that it is
-	// not here. It does not block.
+	// Lacks records a cache miss for t from a caller that spreads its requests over the given
+	// number of ranks. It does not block.
 	Lacks(t target.Target, ranks int)
 }
 
-// Config says what CacheService answers from.
+// Config configures CacheService.
 type Config struct {
 	Cache   Cache
-	Holder  Holder        // nil = Stat is not offered
-	Heat    HotTracker    // nil = nothing is spread
-	Index   Index         // nil = it is not offered
-	Metrics *jobs.Metrics // nil = not measured
-	Pool    *wire.Pool    // the server's, see wire.ServerOptions; nil = one of its own
-	// View returns digest and sequence number of this member's view, which go with
-	// every answer; nil = it has none.
+	Holder  Holder        // if nil, Stat is unimplemented
+	Heat    HotTracker    // if nil, hot objects are not spread over more ranks
+	Index   Index         // if nil, ModuleIndex is unimplemented
+	Metrics *jobs.Metrics // optional
+	Pool    *wire.Pool    // the pool passed to wire.ServerOptions; if nil, a new one is used
+	// View returns the digest and sequence number of this member's view, which are included in
+	// responses. It is optional.
 	View func() (digest, seq uint64)
-	// OnView is told of requests that come with another digest than ours, so that
-	// the one that is behind can refresh. caller is the id of the member that asks, ""
-	// where it is not known. It must not block; nil = it is not.
+	// OnView, if set, is called for each request whose view digest differs from this member's, so
+	// that the outdated side can catch up. caller is the calling member's ID, or "" if unknown.
+	// OnView must not block.
 	OnView func(caller string, digest, seq uint64)
-	// Caller returns the id of the member that makes a call; nil = not known.
+	// Caller returns the ID of the member that is making a call. It is optional.
 	Caller func(ctx context.Context) string
-	// OnDamaged is told of an object whose copy here could not be read to its end. It
-	// must not block; nil = it is not.
+	// OnDamaged, if set, is called with the name of an object whose local copy could not be read
+	// completely. It must not block.
 	OnDamaged func(name string)
-	Ending    <-chan struct{} // closed when this member stops, so that lanes end; nil = never
-	Logger    *slog.Logger    // nil = silent
+	Ending    <-chan struct{} // optional; closed at shutdown to make callers close their GetSmall streams
+	Logger    *slog.Logger    // if nil, nothing is logged
 }
 
-// Index has the module index; *modindex.Keeper is one. Errors are *cache.Error.
+// Index serves the module index. *modindex.Keeper implements it. Errors are *cache.Error.
 type Index interface {
 	ModuleIndex(ctx context.Context, req *ringmodv1.ModuleIndexRequest) (*ringmodv1.ModuleIndexResponse, error)
 }
 
-// Register offers CacheService on server, which must have been made with
+// Register registers CacheService with server, which must have been created with
 // wire.ServerOptions.
 func Register(server grpc.ServiceRegistrar, cfg Config) {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
@@ -92,8 +93,7 @@ func Register(server grpc.ServiceRegistrar, cfg Config) {
 	ringmodv1.RegisterCacheServiceServer(server, &service{cfg: cfg})
 }
 
-// service is CacheService. Whatever a caller sends, it ends that call and nothing
-// else.
+// service implements CacheService. An invalid request or a panic fails only the call concerned.
 type service struct {
 	ringmodv1.UnimplementedCacheServiceServer
 
@@ -116,7 +116,7 @@ func (s *service) Get(req *ringmodv1.GetRequest, stream grpc.ServerStreamingServ
 	out := newSender(ctx, stream, &s.cfg)
 	defer out.stop()
 	ctx = out.disk.With(ctx)
-	if parsed.Mode == cache.Peek { // another node, which has the use
+	if parsed.Mode == cache.Peek { // a copy for another node does not count as a use for eviction
 		ctx = store.Unused(ctx)
 	}
 	if parsed.Mode == cache.Coordinate {
@@ -128,7 +128,7 @@ func (s *service) Get(req *ringmodv1.GetRequest, stream grpc.ServerStreamingServ
 		return err
 	}
 	defer obj.Body.Close()
-	if parsed.Ahead && parsed.Target.Kind == target.Zip { // the caller has no use for its bytes yet
+	if parsed.Ahead && parsed.Target.Kind == target.Zip { // a prefetched zip stays on the node
 		return out.header(headerOf(obj, parsed.Target.Kind), false)
 	}
 	if s.cfg.Heat != nil && parsed.Mode != cache.Peek {
@@ -141,7 +141,8 @@ func (s *service) Get(req *ringmodv1.GetRequest, stream grpc.ServerStreamingServ
 	return err
 }
 
-// lacks notes that a spare rank was asked for what is hot elsewhere.
+// reportHotMiss notifies the HotTracker of a miss for an object that the caller is spreading over
+// spare ranks.
 func (s *service) reportHotMiss(parsed cache.Request, req *ringmodv1.GetRequest, err error) {
 	if s.cfg.Heat != nil && req.GetFanout() > 0 && parsed.Mode == cache.OnlyIfCached && cache.ReasonOf(err) == cache.NotCached {
 		s.cfg.Heat.Lacks(parsed.Target, int(req.GetFanout()))
@@ -185,7 +186,7 @@ func (s *service) Stat(ctx context.Context, req *ringmodv1.StatRequest) (_ *ring
 	return resp, nil
 }
 
-// compare tells OnView when the caller's view is not ours.
+// compareView calls OnView if the caller's view differs from this member's.
 func (s *service) compareView(ctx context.Context, digest, seq uint64) {
 	if s.cfg.OnView == nil || seq == 0 {
 		return
@@ -195,8 +196,8 @@ func (s *service) compareView(ctx context.Context, digest, seq uint64) {
 	}
 }
 
-// end turns what ended a call into its status. A node that is stopping, or whose disk is
-// dead, says nothing of the object: the caller takes the next rank.
+// toStatus converts *err to a gRPC status. Shutdown and a dead disk become a plain Unavailable,
+// which implies nothing about the object, so the caller tries the next rank.
 func (s *service) toStatus(ctx context.Context, method string, err *error) {
 	if _, known := errors.AsType[*cache.Error](*err); *err != nil && !known && ctx.Err() == nil {
 		s.cfg.Logger.WarnContext(ctx, "RPC failed", "method", method, "err", *err)
@@ -209,9 +210,9 @@ func (s *service) toStatus(ctx context.Context, method string, err *error) {
 	*err = wire.Status(*err)
 }
 
-// parseGet holds a request to its limits. Only a bad target is the developer's
-// fault; anything else is between us and the caller and must not look like an
-// answer about the object.
+// parseGet validates req. Only an invalid target is the client's fault and yields a *cache.Error.
+// Any other violation is a protocol error between members and must not look like a result for the
+// object.
 func parseGet(req *ringmodv1.GetRequest) (cache.Request, error) {
 	t, err := parseTarget(req.GetTarget())
 	if err != nil {
@@ -230,7 +231,7 @@ func parseGet(req *ringmodv1.GetRequest) (cache.Request, error) {
 	return cache.Request{
 		Target: t, Mode: modeOf(req.GetMode()), Hops: wire.MaxHops - int(req.GetHops()), Refresh: req.GetRefresh(), Ahead: req.GetAhead(),
 		Scope: scopeOf(req.GetScope()),
-		// What is being filled has no digest to compare yet.
+		// An object that is being filled has no digest to compare yet.
 		Whole: req.GetWhole() || len(req.GetWantSha256()) > 0,
 	}, nil
 }
@@ -247,7 +248,8 @@ func invalid(format string, args ...any) error {
 	return status.Errorf(codes.InvalidArgument, format, args...)
 }
 
-// modeOf takes the unknown for the least that a caller can have meant.
+// modeOf converts a protocol mode. An unknown mode becomes OnlyIfCached, which never starts a
+// fetch.
 func modeOf(m ringmodv1.Mode) cache.Mode {
 	switch m {
 	case ringmodv1.Mode_MODE_ALLOW_FILL:

@@ -17,21 +17,21 @@ import (
 	"time"
 )
 
-// Kind is what a cut stops.
+// Kind is a set of traffic types that can be blocked.
 type Kind uint8
 
-// The kinds.
+// The traffic types.
 const (
-	Packets Kind = 1 << iota // what UDP is in a real network
+	Packets Kind = 1 << iota // UDP
 	Streams                  // TCP
 	All     = Packets | Streams
 )
 
-// Network connects transports. All methods may be called at any time.
+// Network is a simulated network that connects Transports. It is safe for concurrent use.
 type Network struct {
-	mu         sync.Mutex // guards what follows
+	mu         sync.Mutex // guards the fields below
 	rand       *rand.Rand
-	transports map[netip.AddrPort]*Transport // those shut down too
+	transports map[netip.AddrPort]*Transport // includes transports that were shut down
 	cuts       map[link]Kind
 	frozen     map[netip.Addr]*freeze
 	loss       float64
@@ -39,20 +39,21 @@ type Network struct {
 	packets    uint64
 }
 
-// link is a direction. The zero address stands for all, port 0 for all of a host.
+// link is one direction between two addresses. The zero address matches any address, and port 0
+// matches any port of a host.
 type link struct{ from, to netip.AddrPort }
 
-// ice is what keeps a host still.
+// freeze is the state of a frozen host.
 type freeze struct {
-	thawed  chan struct{} // closed when it ends
-	packets []func()      // arrive then
+	thawed  chan struct{} // closed by Thaw
+	packets []func()      // deliveries deferred until Thaw
 }
 
-// Host returns the address that stands for all ports of a host.
+// Host returns an address that matches all ports of a host.
 func Host(ip netip.Addr) netip.AddrPort { return netip.AddrPortFrom(ip, 0) }
 
-// New returns a network without cuts, loss and delay. Seed decides which packets
-// get lost.
+// New returns a network with no blocked links, loss or delay. seed initializes the random source
+// for packet loss.
 func New(seed uint64) *Network {
 	return &Network{
 		rand:       rand.New(rand.NewPCG(seed, 0)),
@@ -63,7 +64,7 @@ func New(seed uint64) *Network {
 	}
 }
 
-// Listen opens an address, which must not be open.
+// Listen returns a Transport at addr. It fails if the address is in use.
 func (n *Network) Listen(addr netip.AddrPort) (*Transport, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -75,22 +76,21 @@ func (n *Network) Listen(addr netip.AddrPort) (*Transport, error) {
 	return t, nil
 }
 
-// Cut stops what goes from one address to another, in this direction only. The
-// zero address means any, port 0 any of that host.
+// Cut blocks traffic from one address to another, in that direction only. The zero address matches
+// any address, and port 0 matches any port of a host.
 func (n *Network) Cut(from, to netip.AddrPort, kind Kind) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.cuts[link{from, to}] |= kind
 }
 
-// Isolate cuts an address off in both directions: a machine without power, or
-// one that was stopped.
+// Isolate blocks all traffic to and from addr, as if its machine had lost power.
 func (n *Network) Isolate(addr netip.AddrPort) {
 	n.Cut(addr, netip.AddrPort{}, All)
 	n.Cut(netip.AddrPort{}, addr, All)
 }
 
-// Split stops what goes between two groups, in both directions.
+// Split blocks traffic between two groups of addresses, in both directions.
 func (n *Network) Split(a, b []netip.AddrPort, kind Kind) {
 	for _, x := range a {
 		for _, y := range b {
@@ -100,14 +100,14 @@ func (n *Network) Split(a, b []netip.AddrPort, kind Kind) {
 	}
 }
 
-// Heal ends all cuts.
+// Heal unblocks all links.
 func (n *Network) Heal() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	clear(n.cuts)
 }
 
-// Join ends the cuts that Isolate made.
+// Join undoes Isolate for addr.
 func (n *Network) Join(addr netip.AddrPort) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -115,7 +115,8 @@ func (n *Network) Join(addr netip.AddrPort) {
 	delete(n.cuts, link{netip.AddrPort{}, addr})
 }
 
-// Freeze stops a host until Thaw.
+// Freeze suspends a host until Thaw, like SIGSTOP. Its outgoing packets are dropped, and its
+// incoming packets, dials and streams are delayed.
 func (n *Network) Freeze(ip netip.Addr) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -124,7 +125,7 @@ func (n *Network) Freeze(ip netip.Addr) {
 	}
 }
 
-// Thaw lets a host go on. What has arrived meanwhile is there.
+// Thaw resumes a frozen host and delivers the packets that arrived in the meantime.
 func (n *Network) Thaw(ip netip.Addr) {
 	n.mu.Lock()
 	f := n.frozen[ip]
@@ -139,8 +140,8 @@ func (n *Network) Thaw(ip netip.Addr) {
 	}
 }
 
-// Frozen returns a channel that is closed when the host thaws, nil while it is not
-// frozen: for what else the host would do.
+// Frozen returns a channel that is closed when the host is thawed, or nil if it is not frozen.
+// Simulations use it to suspend the host's other activities.
 func (n *Network) Frozen(ip netip.Addr) <-chan struct{} {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -150,35 +151,35 @@ func (n *Network) Frozen(ip netip.Addr) <-chan struct{} {
 	return nil
 }
 
-// SetLoss makes packets get lost with this probability.
+// SetLoss sets the probability that a packet is dropped.
 func (n *Network) SetLoss(p float64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.loss = p
 }
 
-// SetDelay sets the time of one way, for packets and streams alike.
+// SetDelay sets the one-way delay for all packets and streams.
 func (n *Network) SetDelay(d time.Duration) {
 	n.SetDelays(func(netip.Addr, netip.Addr) time.Duration { return d })
 }
 
-// SetDelays sets the time of one way between two hosts. The function must not
-// call the network.
+// SetDelays sets a function that returns the one-way delay between two hosts. It must not call
+// methods of n.
 func (n *Network) SetDelays(delay func(from, to netip.Addr) time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.delay = delay
 }
 
-// Sent returns how many packets were sent so far, those lost included.
+// Sent returns the number of packets sent so far, including dropped ones.
 func (n *Network) Sent() uint64 {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.packets
 }
 
-// Blocked tells whether a cut stops what goes from one address to another, for
-// other simulated traffic to share the fate of gossip.
+// Blocked reports whether traffic of the given kind from one address to another is blocked.
+// Simulations use it to apply the same network partitions to traffic other than gossip.
 func (n *Network) Blocked(from, to netip.AddrPort, kind Kind) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -199,7 +200,8 @@ func (n *Network) blocked(from, to netip.AddrPort, kind Kind) bool {
 	return cut&kind != 0
 }
 
-// packet decides about one packet: its receiver, nil if it is lost, and its delay.
+// routePacket counts a packet and returns its receiver and delay. The receiver is nil if the packet
+// is dropped.
 func (n *Network) routePacket(from, to netip.AddrPort) (*Transport, time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -210,7 +212,7 @@ func (n *Network) routePacket(from, to netip.AddrPort) (*Transport, time.Duratio
 	return n.transports[to], n.delay(from.Addr(), to.Addr())
 }
 
-// hold keeps a packet for a frozen host, and tells whether it is one.
+// deferIfFrozen queues deliver until Thaw if the host is frozen, and reports whether it did.
 func (n *Network) deferIfFrozen(ip netip.Addr, deliver func()) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -223,8 +225,8 @@ func (n *Network) deferIfFrozen(ip netip.Addr, deliver func()) bool {
 
 var errRefused = errors.New("connection refused")
 
-// route decides about a dial: the receiver, nil if there is only silence, and the
-// delay.
+// routeDial returns the receiver of a dial and the one-way delay. A nil receiver without an error
+// means that the dial gets no response.
 func (n *Network) routeDial(from, to netip.AddrPort) (*Transport, time.Duration, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -238,7 +240,7 @@ func (n *Network) routeDial(from, to netip.AddrPort) (*Transport, time.Duration,
 	return t, n.delay(from.Addr(), to.Addr()), nil
 }
 
-// bytes decides about bytes of a stream.
+// routeStream reports whether data written to a stream is lost, and returns its delay.
 func (n *Network) routeStream(from, to netip.AddrPort) (lost bool, delay time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

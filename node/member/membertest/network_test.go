@@ -25,7 +25,7 @@ func listen(t *testing.T, n *membertest.Network, ip netip.Addr) *membertest.Tran
 	return tr
 }
 
-// pair is a stream from the first host to the second, and the second's end of it.
+// connPair connects host 1 to host 2 and returns both ends of the stream.
 func connPair(t *testing.T, n *membertest.Network) (near, far net.Conn) {
 	t.Helper()
 	a, b := listen(t, n, ip(1)), listen(t, n, ip(2))

@@ -9,17 +9,17 @@ import (
 	"time"
 )
 
-// half is one direction of a stream.
+// pipe is one direction of a stream.
 type pipe struct {
-	wake chan struct{} // of one: something has changed for the reader
+	wake chan struct{} // capacity 1; wakes the reader
 
-	mu           sync.Mutex // guards what follows
+	mu           sync.Mutex // guards the fields below
 	chunks       []chunk
-	stalled      bool // a cut has met it: nothing arrives any more
-	readerClosed bool // the reader has gone
+	stalled      bool // data was lost on a blocked link, so nothing more arrives
+	readerClosed bool
 }
 
-// chunk is bytes that arrive together. No bytes are the end.
+// chunk is the data of one write and its arrival time. Empty data marks EOF.
 type chunk struct {
 	data []byte
 	at   time.Time
@@ -34,8 +34,8 @@ func (p *pipe) notify() {
 	}
 }
 
-// write never fails: that it is not read any more is for the other half to tell, as
-// soon as the way allows.
+// write queues data for delivery after delay. It never fails: the writer learns of a closed peer
+// only from the EOF in the opposite direction.
 func (p *pipe) write(data []byte, lost bool, delay time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -47,8 +47,8 @@ func (p *pipe) write(data []byte, lost bool, delay time.Duration) {
 	p.notify()
 }
 
-// read returns what has arrived. Without anything it tells how long to wait, 0 for
-// until there is more.
+// read copies data that has arrived into b. If there is none, it returns the time until the next
+// chunk arrives, or 0 if no chunk is in flight.
 func (p *pipe) read(b []byte) (n int, wait time.Duration, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -79,7 +79,7 @@ type conn struct {
 	once  sync.Once
 
 	mu       sync.Mutex // guards deadline
-	deadline time.Time  // of reading; writing never waits
+	deadline time.Time  // read deadline; writes never block
 }
 
 func newConn(owner *Transport, peer netip.AddrPort, in, out *pipe) *conn {
@@ -116,8 +116,8 @@ func (c *conn) Read(b []byte) (int, error) {
 	}
 }
 
-// still returns a channel that is closed when an end that is frozen thaws, nil when
-// none is.
+// frozen returns a channel that is closed when a frozen end of the connection is thawed, or nil if
+// neither end is frozen.
 func (c *conn) frozen() <-chan struct{} {
 	if thawed := c.owner.network.Frozen(c.owner.addr.Addr()); thawed != nil {
 		return thawed
@@ -125,7 +125,8 @@ func (c *conn) frozen() <-chan struct{} {
 	return c.owner.network.Frozen(c.peer.Addr())
 }
 
-// pause waits for news, for thaw, or for this long, if it is not 0.
+// await blocks until the reader is woken, thawed is closed, the connection is closed, or a nonzero
+// wait has elapsed.
 func (c *conn) await(wait time.Duration, thawed <-chan struct{}) {
 	var timeout <-chan time.Time
 	if wait > 0 {

@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// Transport is one address of a Network.
+// Transport is an endpoint of a Network. It implements memberlist.NodeAwareTransport.
 type Transport struct {
 	network *Network
 	addr    netip.AddrPort
@@ -35,20 +35,20 @@ func newTransport(n *Network, addr netip.AddrPort) *Transport {
 	}
 }
 
-// Addr returns the address.
+// Addr returns the transport's address.
 func (t *Transport) Addr() netip.AddrPort { return t.addr }
 
-// FinalAdvertiseAddr returns the address.
+// FinalAdvertiseAddr returns the transport's IP address and port, ignoring its arguments.
 func (t *Transport) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
 	return net.IP(t.addr.Addr().AsSlice()), int(t.addr.Port()), nil
 }
 
-// WriteTo sends a packet, see WriteToAddress.
+// WriteTo is like WriteToAddress, but takes an ip:port string.
 func (t *Transport) WriteTo(b []byte, addr string) (time.Time, error) {
 	return t.WriteToAddress(b, memberlist.Address{Addr: addr})
 }
 
-// WriteToAddress sends a packet. As with UDP, what becomes of it is not told.
+// WriteToAddress sends a packet. As with UDP, a lost packet is not an error.
 func (t *Transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
 	now := time.Now()
 	to, err := netip.ParseAddrPort(a.Addr)
@@ -82,25 +82,25 @@ func (t *Transport) receive(b []byte, from netip.AddrPort) {
 	}
 }
 
-// PacketCh returns what arrives.
+// PacketCh returns the channel of incoming packets.
 func (t *Transport) PacketCh() <-chan *memberlist.Packet { return t.packets }
 
-// StreamCh returns the streams that others dial.
+// StreamCh returns the channel of incoming connections.
 func (t *Transport) StreamCh() <-chan net.Conn { return t.streams }
 
-// DialTimeout dials, see DialAddressTimeout.
+// DialTimeout is like DialAddressTimeout, but takes an ip:port string.
 func (t *Transport) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
 	return t.DialAddressTimeout(memberlist.Address{Addr: addr}, timeout)
 }
 
-// DialAddressTimeout dials.
+// DialAddressTimeout is like Dial, but uses a timeout instead of a context.
 func (t *Transport) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	return t.Dial(ctx, a.Addr)
 }
 
-// Dial dials until ctx is done.
+// Dial opens a stream to addr. If ctx is done first, the error matches os.ErrDeadlineExceeded.
 func (t *Transport) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	to, err := netip.ParseAddrPort(addr)
 	if err != nil {
@@ -122,7 +122,7 @@ func (t *Transport) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return nil, fmt.Errorf("dial %s: %w", to, err)
 }
 
-// thaw waits while this host is frozen.
+// waitForThaw blocks while this host is frozen.
 func (t *Transport) waitForThaw(ctx context.Context) error {
 	for {
 		thawed := t.network.Frozen(t.addr.Addr())
@@ -139,7 +139,7 @@ func (t *Transport) waitForThaw(ctx context.Context) error {
 	}
 }
 
-// handshake takes one round trip, or for ever if there is no peer.
+// handshake waits for one round trip. If peer is nil, it blocks until ctx is done or t shuts down.
 func (t *Transport) handshake(ctx context.Context, peer *Transport, delay time.Duration) error {
 	var done <-chan time.Time
 	if peer != nil {
@@ -176,8 +176,8 @@ func (t *Transport) connect(peer *Transport) (net.Conn, error) {
 	}
 }
 
-// Listener returns the streams as a net.Listener, in place of StreamCh. To close it
-// is to shut the transport down.
+// Listener returns a net.Listener for incoming streams, as an alternative to StreamCh. Closing it
+// shuts down the transport.
 func (t *Transport) Listener() net.Listener { return listener{t} }
 
 type listener struct{ t *Transport }
@@ -194,7 +194,7 @@ func (l listener) Accept() (net.Conn, error) {
 func (l listener) Close() error   { return l.t.Shutdown() }
 func (l listener) Addr() net.Addr { return net.TCPAddrFromAddrPort(l.t.addr) }
 
-// keep notes a connection for Shutdown, unless that was before.
+// track registers a connection for Shutdown to close. It returns false if t is already shut down.
 func (t *Transport) track(c *conn) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -214,7 +214,7 @@ func (t *Transport) isDown() bool {
 	}
 }
 
-// Shutdown closes the address and all its connections.
+// Shutdown closes the transport and all its connections.
 func (t *Transport) Shutdown() error {
 	t.mu.Lock()
 	if t.isDown() {

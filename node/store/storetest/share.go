@@ -11,8 +11,9 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// Place puts names into 8 partitions, by the number behind their last slash, which
-// takes its bytes as fixed unless it is 7. Other names are nowhere.
+// Place is the store.Place that stores under test must use. It assigns a name that starts with
+// "in/" to the partition given by its last digit. Content is fixed except in partition 7. Other
+// names have no partition.
 func Place(name string) (partition int, fixed bool) {
 	if !strings.HasPrefix(name, "in/") {
 		return -1, false
@@ -27,8 +28,8 @@ type partitionedStore interface {
 	Keys(ctx context.Context, partition int, after store.Key, most int) ([]store.Key, error)
 }
 
-// testShares compares sums after random writes with those of a Mem that has come to the
-// same another way.
+// testSums applies random writes and compares the sums and keys with those of a Mem that holds only
+// the final state.
 func testSums(t *testing.T, s store.Store) {
 	ps, ok := s.(partitionedStore)
 	if !ok {

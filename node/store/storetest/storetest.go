@@ -16,8 +16,8 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// Test runs the suite. open returns a new, empty pair on each call and
-// cleans up by t.
+// Test runs the conformance suite. Each call to open must return a new, empty store and register
+// its cleanup with t.
 func Test(t *testing.T, open func(t *testing.T) (store.Store, store.Documents)) {
 	tests := []struct {
 		name string
@@ -57,7 +57,7 @@ func Test(t *testing.T, open func(t *testing.T) (store.Store, store.Documents)) 
 	})
 }
 
-// Put commits data.
+// Put commits data under name and fails the test on error.
 func Put(t testing.TB, s store.Store, name, data, h1 string) store.Entry {
 	t.Helper()
 	p, err := s.Create(name)
@@ -75,7 +75,7 @@ func Put(t testing.TB, s store.Store, name, data, h1 string) store.Entry {
 	return e
 }
 
-// Get returns the entry and content of an object, having checked that they fit.
+// Get returns an object's entry and content, and fails the test if they do not match.
 func Get(t testing.TB, s store.Store, name string) (store.Entry, string, error) {
 	t.Helper()
 	o, err := s.Open(t.Context(), name)
@@ -93,7 +93,7 @@ func Get(t testing.TB, s store.Store, name string) (store.Entry, string, error) 
 	return o.Entry, string(b), nil
 }
 
-// Want checks that name holds data.
+// Want checks that the named object contains data.
 func Want(t testing.TB, s store.Store, name, data string) {
 	t.Helper()
 	_, got, err := Get(t, s, name)
@@ -102,7 +102,7 @@ func Want(t testing.TB, s store.Store, name, data string) {
 	}
 }
 
-// WantAbsent checks that there is no object of that name.
+// WantAbsent checks that the named object does not exist.
 func WantAbsent(t testing.TB, s store.Store, name string) {
 	t.Helper()
 	if _, got, err := Get(t, s, name); !errors.Is(err, fs.ErrNotExist) {
@@ -163,7 +163,7 @@ func testSizes(t *testing.T, s store.Store) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for piece := range slices.Chunk(data, 50_001) { // pieces that fit no chunk
+		for piece := range slices.Chunk(data, 50_001) { // not aligned with chunk boundaries
 			if _, err := p.Write(piece); err != nil {
 				t.Fatal(err)
 			}
@@ -284,7 +284,8 @@ func testAbort(t *testing.T, s store.Store) {
 	}
 }
 
-// testReserve announces lengths, right and wrong ones.
+// testReserve checks that a write succeeds whether the reserved size is exact, too small or too
+// large.
 func testReserve(t *testing.T, s store.Store) {
 	const data = "some content"
 	for i, size := range []int{len(data), 0, 1, 1 << 20} {

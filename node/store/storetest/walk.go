@@ -81,8 +81,8 @@ func testCancelled(t *testing.T, s store.Store) {
 	}
 }
 
-// testConcurrent lets writers, removers and readers meet on a few names. What a
-// reader gets must always be one of the values, whole, under its own entry.
+// testConcurrent writes, removes and reads a few names concurrently. A reader must get either
+// fs.ErrNotExist or a complete value that matches its entry.
 func testConcurrent(t *testing.T, s store.Store) {
 	const names, rounds = 4, 25
 	var wg sync.WaitGroup
@@ -131,13 +131,13 @@ func testDocuments(t *testing.T, s store.Store, docs store.Documents) {
 		if err := docs.PutDocument(name, want); err != nil {
 			t.Fatal(err)
 		}
-		clear(want.Body) // the store has its own
+		clear(want.Body) // the store must have made a copy
 		got, err := docs.Document(name)
 		if err != nil || !bytes.Equal(got.Body, body) || !got.Fetched.Equal(want.Fetched) ||
 			got.ETag != want.ETag || got.LastModified != want.LastModified || got.Source != want.Source {
 			t.Errorf("Document = %.60q…, %v, want %.60q…", fmt.Sprint(got), err, fmt.Sprint(want))
 		}
-		clear(got.Body) // and so have we
+		clear(got.Body) // the returned Body must be a copy too
 		if again, _ := docs.Document(name); !bytes.Equal(again.Body, body) {
 			t.Errorf("modifying the returned Body changed the stored document")
 		}

@@ -11,8 +11,8 @@ import (
 	"testing"
 )
 
-// BrokenServer fails below HTTP. URL is what a client is pointed at, Dial the
-// dialer to use with it, Text a part of what a good error message says.
+// BrokenServer is a server that fails below the HTTP layer. Clients must connect to URL using Dial.
+// Text is a substring of a helpful error message.
 type BrokenServer struct {
 	Name string
 	URL  string
@@ -20,7 +20,7 @@ type BrokenServer struct {
 	Text string
 }
 
-// Broken starts one server of each kind. They stop with t.
+// Broken starts one server for each kind of failure. The servers stop when the test ends.
 func Broken(t testing.TB) []BrokenServer {
 	t.Helper()
 	unknownCA := httptest.NewUnstartedServer(http.NotFoundHandler())
@@ -39,8 +39,8 @@ func Broken(t testing.TB) []BrokenServer {
 	}
 }
 
-// Dial is a dialer for sealed tests: it connects to loopback addresses and
-// refuses all others without asking DNS.
+// Dial connects to loopback addresses and rejects all others without a DNS lookup, so that tests
+// cannot reach the network.
 func Dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -54,7 +54,7 @@ func Dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	return d.DialContext(ctx, network, addr)
 }
 
-// dialNoHost fails as a resolver does that does not know the name.
+// dialNoHost fails with the DNS error for an unknown host.
 func dialNoHost(_ context.Context, network, addr string) (net.Conn, error) {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -77,8 +77,8 @@ func refusedAddr(t testing.TB) string {
 	return conn.LocalAddr().String()
 }
 
-// rawServer answers each connection with text once a request has begun to
-// arrive, and closes it.
+// rawServer starts a server that waits for the start of a request, writes text and closes the
+// connection. It returns the server's address.
 func rawServer(t testing.TB, text string) string {
 	t.Helper()
 	l := listen(t)

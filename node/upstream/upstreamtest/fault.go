@@ -11,31 +11,31 @@ import (
 	"time"
 )
 
-// Fault says how matching requests are answered wrongly. The zero value of
-// each field changes nothing, so fields combine.
+// Fault describes how the server misbehaves for matching requests. Fields with zero values have no
+// effect, so they can be combined.
 type Fault struct {
-	// Before the header.
-	DelayHeader time.Duration   // wait, or until Release
-	Block       <-chan struct{} // wait until it is closed, or until Release
-	Drop        bool            // then reset the connection without an answer
+	// Before the response header.
+	DelayHeader time.Duration   // wait this long, or until Release
+	Block       <-chan struct{} // wait until this channel is closed, or until Release
+	Drop        bool            // after any wait, reset the connection without responding
 
-	// The answer, where it is not the regular one.
-	Status      int         // 0: the regular answer, or 200 when Body is set
-	Body        string      // replaces the body; with a Status and no Body the body is the status text
-	ContentType string      // "": "text/plain; charset=utf-8" with Status or Body
-	Header      http.Header // set on the answer; an empty list deletes
-	NoRange     bool        // ignore Range and If-Range: always the whole
-	NoETag      bool        // no ETag, Last-Modified and no conditional answers
+	// Changes to the response.
+	Status      int         // if zero, the normal status, or 200 if Body is set
+	Body        string      // replaces the body; if empty and Status is set, the status text
+	ContentType string      // if empty and Status or Body is set, "text/plain; charset=utf-8"
+	Header      http.Header // overrides response headers; an empty list deletes one
+	NoRange     bool        // ignore Range and If-Range, and always send the whole file
+	NoETag      bool        // omit ETag and Last-Modified, and ignore conditional headers
 	Corrupt     func([]byte) []byte
 
-	// The body's end.
-	CutAfter    int64 // after so many bytes the connection is closed; 0 or less: not
-	StallAfter  int64 // after so many bytes nothing comes until Release; 0 or less: not
-	WrongLength bool  // Content-Length is one more than there is
-	Chunked     bool  // no Content-Length
-	Endless     bool  // after the body zeros for ever, without Content-Length
+	// How the body ends.
+	CutAfter    int64 // if positive, close the connection after this many bytes
+	StallAfter  int64 // if positive, pause after this many bytes until Release
+	WrongLength bool  // declare a Content-Length that is one byte too large
+	Chunked     bool  // omit Content-Length
+	Endless     bool  // omit Content-Length, and send zeros forever after the body
 
-	Times int // only the first so many matching requests; 0: all
+	Times int // if positive, apply only to this many matching requests
 }
 
 type fault struct {
@@ -45,15 +45,15 @@ type fault struct {
 	remaining int
 }
 
-// Fault applies f to requests whose decoded path contains match; "" matches all. Of several faults the one
-// set first that has Times left applies, alone.
+// Fault applies f to requests whose decoded path contains match; "" matches all. If several faults
+// match, only the earliest one that has not used up its Times applies.
 func (s *Server) Fault(match string, f Fault) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.faults = append(s.faults, &fault{Fault: f, match: match, remaining: f.Times})
 }
 
-// Heal removes all faults and releases what they hold.
+// Heal removes all faults and calls Release.
 func (s *Server) Heal() {
 	s.mu.Lock()
 	s.faults = nil
@@ -61,8 +61,8 @@ func (s *Server) Heal() {
 	s.Release()
 }
 
-// Release lets go on all requests that a Fault holds now: a delayed or blocked
-// header is sent, a stalled body is finished.
+// Release unblocks all requests that a Fault is currently delaying: pending headers are sent, and
+// stalled bodies are completed.
 func (s *Server) Release() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -70,7 +70,7 @@ func (s *Server) Release() {
 	s.released = make(chan struct{})
 }
 
-// takeFault returns the fault for path and counts it. The lock is held.
+// takeFault returns the fault for path, or nil, and uses up one of its Times. s.mu must be held.
 func (s *Server) takeFault(path string) *fault {
 	for _, f := range s.faults {
 		if !strings.Contains(path, f.match) || f.Times > 0 && f.remaining == 0 {
@@ -82,7 +82,7 @@ func (s *Server) takeFault(path string) *fault {
 	return nil
 }
 
-// serve answers r; regular answers as if there was no fault.
+// serve responds to r with the fault applied. regular produces the normal response.
 func (f *fault) serve(w http.ResponseWriter, r *http.Request, released <-chan struct{}, regular http.HandlerFunc) {
 	if f.DelayHeader > 0 || f.Block != nil {
 		f.wait(r, released)
@@ -119,7 +119,7 @@ func (f *fault) wait(r *http.Request, released <-chan struct{}) {
 	}
 }
 
-// answer makes the whole answer in memory.
+// response builds the complete response in memory.
 func (f *fault) response(r *http.Request, regular http.HandlerFunc) (status int, header http.Header, body []byte) {
 	if f.Status != 0 || f.Body != "" {
 		status, header, body = f.Status, http.Header{}, []byte(f.Body)

@@ -29,15 +29,14 @@ import (
 // Module is one version of a module.
 type Module struct {
 	Path, Version string
-	Time          time.Time         // zero: 2024-01-02 03:04:05 UTC
-	Files         map[string]string // content by name; "go.mod" is added when missing: "module <path>\n"
-	Commit        string            // that .info says it comes from; "": .info has no Origin
-	Pad           int64             // adds a file "pad.bin" of so many bytes that cannot be compressed
+	Time          time.Time         // if zero, 2024-01-02 03:04:05 UTC
+	Files         map[string]string // content by file name; Add supplies a missing go.mod, except for +incompatible versions
+	Commit        string            // commit hash in the .info file's Origin; if empty, there is no Origin
+	Pad           int64             // if positive, the size of an extra incompressible file, pad.bin
 }
 
-// ParseModules reads modules from a txtar archive whose file names have the
-// form <path>@<version>/<file>. A go.mod may be left out; a module needs at
-// least one file.
+// ParseModules reads modules from a txtar archive whose file names have the form
+// <path>@<version>/<file>. A module needs at least one file, which need not be go.mod.
 func ParseModules(data []byte) ([]Module, error) {
 	byVersion := make(map[module.Version]map[string]string)
 	for _, f := range txtar.Parse(data).Files {
@@ -83,14 +82,14 @@ func LoadDir(dir string) ([]Module, error) {
 	return mods, nil
 }
 
-// entry is a module with its zip, which is made once.
+// entry is a module and its lazily built zip.
 type entry struct {
 	Module
 
 	zip func() ([]byte, error)
 }
 
-// Add makes mods known, or replaces them.
+// Add adds module versions to the server, replacing existing ones.
 func (s *Server) Add(mods ...Module) {
 	s.t.Helper()
 	for _, m := range mods {
@@ -114,30 +113,30 @@ func (s *Server) Add(mods ...Module) {
 	}
 }
 
-// Remove forgets a version. Its record in the checksum database stays.
+// Remove removes a version. Any record of it in the checksum database remains.
 func (s *Server) Remove(modPath, version string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.modules, module.Version{Path: modPath, Version: version})
 }
 
-// Query makes <path>/@v/<query>.info answer as the .info of version.
+// Query makes <path>/@v/<query>.info return the .info file of version.
 func (s *Server) Query(modPath, query, version string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.queries[modPath+"@"+query] = version
 }
 
-// Zip returns the bytes of the version's zip; nil for an unknown version.
+// Zip returns the version's zip file, or nil if the version is unknown.
 func (s *Server) Zip(modPath, version string) []byte { return s.file(modPath, version, ".zip") }
 
-// Info returns the bytes of the version's .info; nil for an unknown version.
+// Info returns the version's .info file, or nil if the version is unknown.
 func (s *Server) Info(modPath, version string) []byte { return s.file(modPath, version, ".info") }
 
-// Mod returns the bytes of the version's .mod; nil for an unknown version.
+// Mod returns the version's .mod file, or nil if the version is unknown.
 func (s *Server) Mod(modPath, version string) []byte { return s.file(modPath, version, ".mod") }
 
-// List returns the answer to <path>/@v/list; nil for an unknown module.
+// List returns the body of <path>/@v/list, or nil if the module is unknown.
 func (s *Server) List(modPath string) []byte {
 	versions := s.versions(modPath)
 	if versions == nil {
@@ -152,8 +151,8 @@ func (s *Server) List(modPath string) []byte {
 	return list
 }
 
-// Latest returns the answer to <path>/@latest; nil for an unknown module. The
-// highest release wins, then the highest prerelease, then the highest pseudo-version.
+// Latest returns the body of <path>/@latest, or nil if the module is unknown. It selects the
+// highest release, else the highest prerelease, else the highest pseudo-version.
 func (s *Server) Latest(modPath string) []byte {
 	versions := s.versions(modPath)
 	if versions == nil {
@@ -210,8 +209,8 @@ func (e *entry) file(ext string) ([]byte, error) {
 	return e.File(ext)
 }
 
-// File makes the file of the version with the extension .info, .mod or .zip. The
-// Time and the go.mod that Add fills in must be there.
+// File builds the version's file with the extension .info, .mod or .zip. Unlike Server.Add, it does
+// not supply a default Time or add a go.mod to the zip.
 func (m Module) File(ext string) ([]byte, error) {
 	switch ext {
 	case ".info":
@@ -242,8 +241,7 @@ func (m Module) info() ([]byte, error) {
 	return json.Marshal(info)
 }
 
-// makeZip makes the zip as the go command does. The pad is put behind the rest
-// uncompressed, which is fast.
+// makeZip builds the zip as the go command does. The padding is appended uncompressed, for speed.
 func (m Module) makeZip() ([]byte, error) {
 	var files []modzip.File
 	for _, name := range slices.Sorted(maps.Keys(m.Files)) {
@@ -298,7 +296,7 @@ func (f file) ModTime() time.Time           { return time.Time{} }
 func (f file) IsDir() bool                  { return false }
 func (f file) Sys() any                     { return nil }
 
-// serveModule answers all that does not begin with /sumdb/.
+// serveModule handles all requests except those for the checksum database.
 func (s *Server) serveModule(w http.ResponseWriter, r *http.Request) {
 	data, contentType := s.lookup(strings.TrimPrefix(r.URL.Path, "/"))
 	if data == nil {
@@ -310,7 +308,7 @@ func (s *Server) serveModule(w http.ResponseWriter, r *http.Request) {
 	http.ServeContent(w, r, "", time.Date(2024, 1, 2, 3, 4, 5, 0, time.UTC), bytes.NewReader(data))
 }
 
-// lookup returns content and type of a target, nil when there is none.
+// lookup returns the content and type of a target. The data is nil if the target does not exist.
 func (s *Server) lookup(target string) (data []byte, contentType string) {
 	const text, jsonType, zipType = "text/plain; charset=utf-8", "application/json", "application/zip"
 	if escaped, ok := strings.CutSuffix(target, "/@latest"); ok {

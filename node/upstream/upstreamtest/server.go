@@ -22,13 +22,13 @@ import (
 	"golang.org/x/mod/sumdb/note"
 )
 
-// sumdbName is the name of every Server's checksum database; their keys differ.
+// sumdbName is the name of every Server's checksum database. Each Server has its own key.
 const sumdbName = "sum.upstream.test"
 
-// Server is a fake upstream. It is an http.Handler too, for tests that put it
-// behind another listener or below a prefix.
+// Server is a fake upstream. It also implements http.Handler, for tests that serve it on another
+// listener or under a path prefix.
 type Server struct {
-	URL string // base URL without a slash at its end
+	URL string // base URL, without a trailing slash
 
 	t        testing.TB
 	signer   string
@@ -41,12 +41,12 @@ type Server struct {
 	faults    []*fault
 	released  chan struct{} // closed by Release
 	falsified map[module.Version]falseHashes
-	recorded  map[module.Version]bool // in the checksum database
+	recorded  map[module.Version]bool // versions already in the checksum database
 	sumdbOff  bool
 	sumdb     http.Handler
 }
 
-// New starts a Server on a loopback port that holds mods. It stops with t.
+// New starts a Server that serves mods on a loopback port. It stops when the test ends.
 func New(t testing.TB, mods ...Module) *Server {
 	t.Helper()
 	s := NewUnstarted(t, mods...)
@@ -56,8 +56,8 @@ func New(t testing.TB, mods ...Module) *Server {
 	return s
 }
 
-// NewTLS is New over https with HTTP/2. The certificate is self-signed;
-// the returned client's transport trusts it.
+// NewTLS is like New, but serves HTTPS with HTTP/2. The returned client trusts the server's
+// self-signed certificate.
 func NewTLS(t testing.TB, mods ...Module) (*Server, *http.Client) {
 	t.Helper()
 	s := NewUnstarted(t, mods...)
@@ -97,8 +97,8 @@ func (s *Server) stop(srv *httptest.Server) {
 	srv.Close()
 }
 
-// Requests returns method and decoded path of each request since the last
-// Reset, in the order of arrival, for example "GET /example.com/a/@v/list".
+// Requests returns the method and decoded path of each request since the last Reset, in order of
+// arrival, for example "GET /example.com/a/@v/list".
 func (s *Server) Requests() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -117,14 +117,14 @@ func (s *Server) Count(pathSuffix string) int {
 	return n
 }
 
-// Reset forgets the requests. Modules and faults stay.
+// Reset clears the recorded requests. Modules and faults are unaffected.
 func (s *Server) Reset() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.requests = nil
 }
 
-// ServeHTTP records the request, then answers it as faults say.
+// ServeHTTP records the request and responds to it, applying any matching fault.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.mu.Lock()
 	s.requests = append(s.requests, r.Method+" "+r.URL.Path)
@@ -137,7 +137,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	f.serve(w, r, released, s.serve)
 }
 
-// serve answers without faults.
+// serve responds without applying faults.
 func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		http.Error(w, "method not allowed", http.StatusMethodNotAllowed)

@@ -43,14 +43,15 @@ func start(t *testing.T) *upstreamtest.Server {
 	return upstreamtest.New(t, mods...)
 }
 
-// answer is a response that was read to its end.
+// response is an HTTP response whose body has been read.
 type response struct {
 	status int
 	header http.Header
 	body   string
 }
 
-// get asks; the answer has what came even with an error.
+// get requests url with the given header name and value pairs. If reading the body fails, it
+// returns the partial response with the error.
 func get(t *testing.T, url string, header ...string) (response, error) {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
@@ -211,7 +212,7 @@ func TestEndlessFaultKeepsSendingData(t *testing.T) {
 	}
 }
 
-// clientOps lets x/mod's own client check the checksum database.
+// clientOps implements sumdb.ClientOps, so that the x/mod client can verify the checksum database.
 type clientOps struct {
 	sumdb.ClientOps
 
@@ -291,7 +292,6 @@ func TestZipsAreReproducible(t *testing.T) {
 	}
 }
 
-// TestGoCommand has the real go command download and verify modules.
 func TestGoCommandDownloadsAndVerifiesModules(t *testing.T) {
 	t.Parallel()
 	s := start(t)

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/mod/sumdb/dirhash"
 )
 
-// lie says what the checksum database says wrongly about a version.
+// falseHashes is the set of a version's hashes that the checksum database reports incorrectly.
 type falseHashes uint8
 
 const (
@@ -24,29 +24,28 @@ const (
 	falseModHash
 )
 
-// SumdbKey returns the verifier key of the checksum database,
-// <name>+<hash>+<key>, as GOSUMDB takes it.
+// SumdbKey returns the checksum database's verifier key in the GOSUMDB format, <name>+<hash>+<key>.
 func (s *Server) SumdbKey() string { return s.verifier }
 
 // SumdbName returns the name of the checksum database.
 func (s *Server) SumdbName() string { return sumdbName }
 
-// SumdbURL returns the base URL of the checksum database for access without a
-// proxy. It works also after SumdbOff.
+// SumdbURL returns the base URL for accessing the checksum database without a proxy. SumdbOff does
+// not affect it.
 func (s *Server) SumdbURL() string { return s.URL + "/direct/" + sumdbName }
 
-// SumdbOff makes the proxy say 404 to all below /sumdb/, or ends that.
+// SumdbOff sets whether the proxy returns 404 for all paths under /sumdb/.
 func (s *Server) SumdbOff(off bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.sumdbOff = off
 }
 
-// Lie makes the checksum database say wrong hashes for the zip and the go.mod
-// of a version. The test fails when the truth is on record already.
+// Lie makes the checksum database report wrong hashes for a version's zip and go.mod. It fails the
+// test if the version has already been recorded.
 func (s *Server) Lie(modPath, version string) { s.falsify(modPath, version, falseZipHash|falseModHash) }
 
-// LieZip is Lie for the zip only: the go.mod still verifies.
+// LieZip is like Lie, but only for the zip: the go.mod still verifies.
 func (s *Server) LieZip(modPath, version string) { s.falsify(modPath, version, falseZipHash) }
 
 func (s *Server) falsify(modPath, version string, hashes falseHashes) {
@@ -60,7 +59,7 @@ func (s *Server) falsify(modPath, version string, hashes falseHashes) {
 	s.falsified[m] = hashes
 }
 
-// serveProxiedSumdb answers /sumdb/<rest> as a proxy does.
+// serveProxiedSumdb handles /sumdb/<rest> as a module proxy does.
 func (s *Server) serveProxiedSumdb(w http.ResponseWriter, r *http.Request, rest string) {
 	s.mu.Lock()
 	off := s.sumdbOff
@@ -77,7 +76,7 @@ func (s *Server) serveProxiedSumdb(w http.ResponseWriter, r *http.Request, rest 
 	s.serveSumdb(w, r, op)
 }
 
-// serveSumdb answers a request to the database itself.
+// serveSumdb handles a request to the database itself.
 func (s *Server) serveSumdb(w http.ResponseWriter, r *http.Request, op string) {
 	r = r.Clone(r.Context())
 	r.URL.Path = op
@@ -87,9 +86,9 @@ func (s *Server) serveSumdb(w http.ResponseWriter, r *http.Request, op string) {
 	db.ServeHTTP(w, r)
 }
 
-// ForkSumdb makes the checksum database go on with another history, signed with the same
-// key: its tree has so many records to begin with, none of which was in the other one. It
-// returns what takes that back.
+// ForkSumdb replaces the checksum database with a divergent log that is signed with the same key.
+// The new tree starts with the given number of records, none of which is in the original. Calling
+// undo restores the original.
 func (s *Server) ForkSumdb(records int) (undo func()) {
 	s.t.Helper()
 	ops := sumdb.NewTestServer(s.signer, func(modPath, version string) ([]byte, error) {
@@ -114,7 +113,7 @@ func (s *Server) ForkSumdb(records int) (undo func()) {
 	}
 }
 
-// gosum makes the go.sum lines of a version, lies included.
+// gosum returns the go.sum lines of a version, with wrong hashes if Lie or LieZip was called.
 func (s *Server) gosum(modPath, version string) ([]byte, error) {
 	zipBytes, modBytes := s.Zip(modPath, version), s.Mod(modPath, version)
 	if zipBytes == nil {
@@ -142,14 +141,14 @@ func (s *Server) gosum(modPath, version string) ([]byte, error) {
 	return fmt.Appendf(nil, "%[1]s %[2]s %[3]s\n%[1]s %[2]s/go.mod %[4]s\n", modPath, version, zipHash, modHash), nil
 }
 
-// HashMod returns the h1: hash of a go.mod as in go.sum.
+// HashMod returns the h1: hash of a go.mod file, as recorded in go.sum.
 func HashMod(data []byte) (string, error) {
 	return dirhash.Hash1([]string{"go.mod"}, func(string) (io.ReadCloser, error) {
 		return io.NopCloser(bytes.NewReader(data)), nil
 	})
 }
 
-// HashZip returns the h1: hash of a zip as in go.sum.
+// HashZip returns the h1: hash of a module zip, as recorded in go.sum.
 func HashZip(data []byte) (string, error) {
 	z, err := zip.NewReader(bytes.NewReader(data), int64(len(data)))
 	if err != nil {
@@ -164,7 +163,7 @@ func HashZip(data []byte) (string, error) {
 	return dirhash.Hash1(names, func(name string) (io.ReadCloser, error) { return files[name].Open() })
 }
 
-// wrongHash returns a well-formed hash of something else.
+// wrongHash returns a well-formed hash that differs from hash.
 func wrongHash(hash string) string {
 	sum := sha256.Sum256([]byte(hash))
 	return "h1:" + base64.StdEncoding.EncodeToString(sum[:])

@@ -13,8 +13,8 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// TestNodeMetaFits checks the promise of NodeMeta: memberlist takes at most 512
-// bytes of metadata. The strings have the limits that Member documents.
+// TestNodeMetaFits checks that the largest NodeMeta fits in memberlist's limit of 512 bytes. The
+// string lengths are the limits that Member documents.
 func TestNodeMetaFits(t *testing.T) {
 	t.Parallel()
 	limits := map[protoreflect.Name]int{"id": 64, "region": 32, "zone": 32, "grpc_address": 128}
@@ -61,8 +61,8 @@ func largest(t *testing.T, field protoreflect.FieldDescriptor, limits map[protor
 	}
 }
 
-// TestReasonsMirrorCache walks both lists: the wire is one ahead, because its
-// zero means that the sender left the reason out.
+// TestReasonsMirrorCache checks that the wire enum matches cache.Reason. Wire values are one
+// higher, because 0 means unspecified.
 func TestReasonsMirrorCache(t *testing.T) {
 	t.Parallel()
 	for number, name := range ringmodv1.Reason_name {

@@ -6,13 +6,14 @@ import (
 	"testing"
 )
 
-// WriteProgram writes a program that can be run at once. A process that another test forks meanwhile would keep the
-// file open for writing until it runs its own program, and the system refuses to run such a file.
+// WriteProgram writes an executable file that can be run immediately. It blocks forks while the
+// file is open, because a child of another test would inherit the descriptor and make exec fail
+// with ETXTBSY.
 func WriteProgram(t testing.TB, name, text string) {
 	t.Helper()
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
-	if err := os.WriteFile(name, []byte(text), 0o700); err != nil { //nolint:gosec // a program
+	if err := os.WriteFile(name, []byte(text), 0o700); err != nil { //nolint:gosec // the file must be executable
 		t.Fatal(err)
 	}
 }

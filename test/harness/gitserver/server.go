@@ -21,49 +21,50 @@ import (
 	"testing"
 )
 
-// Server is such a host. Its methods may be called by several goroutines.
+// Server is a fake git host. Its methods are safe for concurrent use.
 type Server struct {
-	CAFile string // PEM
-	// Manner is how it treats strangers that ask for what is guarded; to be set before it is asked.
+	CAFile string // path of the PEM certificate that clients must trust
+	// Manner selects the response to unauthenticated requests for guarded paths. Set it before the
+	// first request.
 	Manner Manner
-	Robots string // its robots.txt, likewise; "" = none
+	Robots string // optional content of robots.txt; set it before the first request
 
 	t     testing.TB
-	root  string // repositories: <host>/<path>.git below it
+	root  string // contains the repositories, as <host>/<path>.git
 	web   *httptest.Server
 	proxy *httptest.Server
 	git   http.Handler // git http-backend
 
 	mu       sync.Mutex
-	roots    map[string]string           // the module that a repository is -> what names the repository
-	guards   map[string]string           // "login:password" by the beginning of host and path
-	down     map[string]bool             // hosts that do not answer
-	moved    map[string]string           // where a beginning of host and path redirects to
-	pages    map[string]http.HandlerFunc // of ?go-get=1, by the beginning of host and path
+	roots    map[string]string           // repository, by module root
+	guards   map[string]string           // "login:password", by host/path prefix
+	down     map[string]bool             // hosts that abort every request
+	moved    map[string]string           // redirect URL, by host/path prefix
+	pages    map[string]http.HandlerFunc // ?go-get=1 handler, by host/path prefix
 	requests []Request
-	refused  []string // what the proxy was asked for and does not lead to
+	refused  []string // requests that the proxy rejected
 	sent     int64
 }
 
-// Manner is how a host treats strangers.
+// Manner is how a host responds to requests without valid credentials.
 type Manner int
 
-// The manners.
+// The behaviors that a Server can imitate.
 const (
-	Plain  Manner = iota // asks for a login, whatever is wanted
-	GitHub               // asks git for one, and has no page for others
-	GitLab               // says that each repository is that of the first two elements of its path, and asks git for a login
+	Plain  Manner = iota // 401 for every request
+	GitHub               // 401 for git requests, 404 for others
+	GitLab               // 401, except that ?go-get=1 reports host/a/b as the repository root
 )
 
-// Request is what a client has asked for over HTTPS.
+// Request records an HTTPS request.
 type Request struct {
 	Host, Path string
-	Login      string // of the credentials that came along
+	Login      string // from basic authentication
 	Password   string
 }
 
-// New starts a server; the test ends it. Without git the test is skipped, under CI it
-// fails.
+// New starts a server that stops when the test ends. If git is not installed, the test is skipped,
+// or fails in CI.
 func New(t testing.TB) *Server {
 	t.Helper()
 	execPath, err := exec.Command("git", "--exec-path").Output()
@@ -92,7 +93,7 @@ func New(t testing.TB) *Server {
 	return s
 }
 
-// Missing skips a test for want of a program; under CI it fails.
+// Missing skips the test because program is not installed. In CI, it fails the test instead.
 func Missing(t testing.TB, program string) {
 	t.Helper()
 	if os.Getenv("CI") == "true" {
@@ -101,8 +102,8 @@ func Missing(t testing.TB, program string) {
 	t.Skip(program + " is missing")
 }
 
-// Env is the environment in which the go command and git reach the server, and trust it,
-// without further settings of git.
+// Env returns the environment variables with which the go command and git reach and trust the
+// server, without any git configuration.
 func (s *Server) Env() []string {
 	return []string{
 		"HTTPS_PROXY=" + s.proxy.URL, "https_proxy=" + s.proxy.URL, "HTTP_PROXY=" + s.proxy.URL, "http_proxy=" + s.proxy.URL,
@@ -110,7 +111,8 @@ func (s *Server) Env() []string {
 	}
 }
 
-// Pass takes a connection to port 443 of a host below example.com, for clients that come by its address.
+// Pass forwards conn to the HTTPS server and closes it when done. It is for clients that connect to
+// port 443 directly instead of through the proxy.
 func (s *Server) Pass(conn net.Conn) {
 	defer conn.Close()
 	server, err := net.Dial("tcp", s.web.Listener.Addr().String())
@@ -121,7 +123,7 @@ func (s *Server) Pass(conn net.Conn) {
 	relay(conn, server)
 }
 
-// join copies both ways until there ends.
+// relay copies data in both directions until the server connection is closed.
 func relay(client, server net.Conn) {
 	go func() {
 		_, _ = io.Copy(server, client)
@@ -130,56 +132,59 @@ func relay(client, server net.Conn) {
 	_, _ = io.Copy(client, server)
 }
 
-// Guard asks for a login and a password where host and path begin with prefix.
+// Guard requires basic authentication for requests whose host and path start with prefix.
 func (s *Server) Guard(prefix, login, password string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.guards[prefix] = login + ":" + password
 }
 
-// Move redirects what begins with prefix to what begins with a URL.
+// Move redirects requests whose host and path start with prefix, replacing the prefix with the URL
+// to.
 func (s *Server) Move(prefix, to string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.moved[prefix] = to
 }
 
-// Answer has a handler answer ?go-get=1 where host and path begin with prefix; nil = the server does.
+// Answer sets the handler for ?go-get=1 requests whose host and path start with prefix. A nil
+// handler restores the default response.
 func (s *Server) Answer(prefix string, page http.HandlerFunc) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.pages[prefix] = page
 }
 
-// Down lets a host answer no more.
+// Down makes host abort all further requests.
 func (s *Server) Down(host string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.down[host] = true
 }
 
-// Requests returns what was asked for over HTTPS.
+// Requests returns the HTTPS requests received so far.
 func (s *Server) Requests() []Request {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Clone(s.requests)
 }
 
-// Refused returns what clients wanted to reach through the proxy and could not.
+// Refused returns the requests that the proxy has rejected.
 func (s *Server) Refused() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Clone(s.refused)
 }
 
-// Sent returns how many bytes git was sent over HTTPS.
+// Sent returns the number of response bytes that git http-backend has sent.
 func (s *Server) Sent() int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.sent
 }
 
-// connect is the proxy: what names us leads to us.
+// connect implements the proxy. It tunnels CONNECT requests for *.example.com:443 to the HTTPS
+// server and rejects everything else.
 func (s *Server) connect(w http.ResponseWriter, r *http.Request) {
 	host, port, err := net.SplitHostPort(r.Host)
 	if r.Method != http.MethodConnect || err != nil || port != "443" || !strings.HasSuffix(host, ".example.com") {
@@ -237,7 +242,7 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// refuse answers a stranger.
+// refuse responds to a request without valid credentials, according to s.Manner.
 func (s *Server) refuse(w http.ResponseWriter, r *http.Request, name string) {
 	byGit := strings.HasSuffix(r.URL.Path, "/info/refs") || strings.HasSuffix(r.URL.Path, "/git-upload-pack")
 	switch {
@@ -257,7 +262,7 @@ func writeMeta(w io.Writer, root, repo string) {
 	fmt.Fprintf(w, "<html><head><meta name=\"go-import\" content=\"%s git https://%s.git\"></head></html>\n", root, repo)
 }
 
-// longest returns the longest prefix of name that is a key, and what it leads to.
+// longestPrefix returns the longest key that is a prefix of name, and its value.
 func longestPrefix[V any](all map[string]V, name string) (prefix string, value V) {
 	for p, v := range all {
 		if strings.HasPrefix(name, p) && len(p) > len(prefix) {
@@ -267,7 +272,7 @@ func longestPrefix[V any](all map[string]V, name string) (prefix string, value V
 	return prefix, value
 }
 
-// goGet says where the repository of a module is.
+// goGet serves the go-import meta tag for the import path name.
 func (s *Server) goGet(w http.ResponseWriter, name string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -282,7 +287,7 @@ func (s *Server) goGet(w http.ResponseWriter, name string) {
 
 func (s *Server) backend(w http.ResponseWriter, r *http.Request) {
 	inner := r.Clone(r.Context())
-	inner.Header.Del("Authorization") // or it would be in the environment of a process
+	inner.Header.Del("Authorization") // CGI would put it in the child's environment
 	inner.URL.Path = "/" + r.Host + r.URL.Path
 	counted := &counter{ResponseWriter: w}
 	s.git.ServeHTTP(counted, inner)
@@ -304,13 +309,13 @@ func (c *counter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// Repo is a repository.
+// Repo is a git repository on a [Server].
 type Repo struct {
 	s         *Server
 	dir, tree string
 }
 
-// Repo makes the repository of the module root, such as git.example.com/team/x.
+// Repo creates an empty repository for a module root, such as git.example.com/team/x.
 func (s *Server) Repo(root string) *Repo {
 	s.t.Helper()
 	r := &Repo{s: s, dir: filepath.Join(s.root, filepath.FromSlash(root)+".git"), tree: s.t.TempDir()}
@@ -319,7 +324,7 @@ func (s *Server) Repo(root string) *Repo {
 	return r
 }
 
-// Name lets the host of a module say that it is in the repository of another one.
+// Name makes ?go-get=1 discovery for module point to the repository repo, as a vanity host does.
 func (s *Server) Name(module, repo string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -345,8 +350,7 @@ func (r *Repo) Git(args ...string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// Commit writes files, commits all to the branch main and tags that. It returns the
-// commit's hash.
+// Commit writes files, commits them to branch main, adds tags, and returns the commit hash.
 func (r *Repo) Commit(files map[string]string, tags ...string) string {
 	r.s.t.Helper()
 	for name, content := range files {

@@ -21,24 +21,24 @@ import (
 // startTimeout is how long sshd may take to listen.
 const startTimeout = 30 * time.Second
 
-// SSH is a way by SSH to the repositories of git.example.com.
+// SSH is an sshd that serves the repositories of git.example.com.
 type SSH struct {
 	Addr       string // host:port
 	User       string
-	Key        string // file of the private key that is let in
-	OtherKey   string // file of one that is not
-	KnownHosts string // what a known_hosts file needs to have
+	Key        string // path of the authorized private key
+	OtherKey   string // path of an unauthorized private key
+	KnownHosts string // known_hosts line for the server
 
 	mu  sync.Mutex
 	log bytes.Buffer
 }
 
-// SSH starts sshd for the account that runs the test; the test ends it. Where there is
-// no sshd, the test is skipped, under CI it fails.
+// SSH starts sshd for the current user and stops it when the test ends. If sshd is not installed,
+// the test is skipped, or fails in CI.
 func (s *Server) SSH(t testing.TB) *SSH {
 	t.Helper()
 	program := ""
-	for _, name := range []string{"sshd", "/usr/sbin/sshd"} { // which wants an absolute path
+	for _, name := range []string{"sshd", "/usr/sbin/sshd"} { // sshd must be run by an absolute path
 		if found, err := exec.LookPath(name); err == nil {
 			program = found
 		}
@@ -89,7 +89,7 @@ func (x *SSH) start(t testing.TB, program, dir, root string) {
 		WriteProgram(t, filepath.Join(dir, name), content)
 	}
 	if os.Geteuid() == 0 {
-		_ = os.MkdirAll("/run/sshd", 0o755) // sshd of root does not start without it
+		_ = os.MkdirAll("/run/sshd", 0o755) // sshd requires it when run as root
 	}
 	cmd := exec.Command(program, "-D", "-e", "-f", filepath.Join(dir, "config"))
 	cmd.Stderr = x
@@ -130,7 +130,7 @@ func (x *SSH) await(t testing.TB, ended chan error) {
 	}
 }
 
-// Write collects what sshd logs.
+// Write collects sshd's log.
 func (x *SSH) Write(p []byte) (int, error) {
 	x.mu.Lock()
 	defer x.mu.Unlock()

@@ -115,7 +115,7 @@ func (l *Load) request(gateway *harness.Process, name string, want [32]byte) {
 	l.Record(name, start, FetchAndVerify(gateway, name, want))
 }
 
-// Note records a completed request.
+// Record records a completed request.
 func (l *Load) Record(name string, start time.Time, err error) {
 	took := time.Since(start)
 	l.mu.Lock()
@@ -130,7 +130,7 @@ func (l *Load) Record(name string, start time.Time, err error) {
 	}
 }
 
-// FetchWhole downloads an object and checks its hash.
+// FetchAndVerify downloads an object and checks its hash.
 func FetchAndVerify(gateway *harness.Process, name string, want [32]byte) error {
 	resp, err := gateway.Client().Get(gateway.URL() + "/" + name)
 	if err != nil {
@@ -170,7 +170,7 @@ func ReadAll(t *testing.T, gateway *harness.Process, objects Objects) []time.Dur
 	return took
 }
 
-// ReadTogether downloads all objects concurrently.
+// ReadConcurrently downloads all objects, 16 at a time.
 func ReadConcurrently(t *testing.T, gateway *harness.Process, objects Objects) {
 	t.Helper()
 	names := make(chan string)
@@ -219,7 +219,7 @@ func (l *Load) Count() int {
 	return len(l.Requests)
 }
 
-// Answered counts the requests that began and ended between from and to.
+// CountBetween returns the number of requests that began and ended between from and to.
 func (l *Load) CountBetween(from, to time.Time) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -242,8 +242,8 @@ func (l *Load) Finish(t *testing.T) {
 	}
 }
 
-// Report logs the latency of requests that started between from and to.
-// If some is not nil, it selects the targets to include.
+// Report logs the latency of requests that started between from and to. If include is not nil, it
+// selects the targets to report.
 func (l *Load) Report(t *testing.T, what string, from, to time.Time, include func(name string) bool) {
 	t.Helper()
 	l.mu.Lock()

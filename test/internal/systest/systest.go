@@ -51,8 +51,8 @@ func Main(m *testing.M) {
 	m.Run()
 }
 
-// machine is the test directory, which serves as a lock between the test processes of one source tree.
-// Each running package holds a shared lock.
+// machineLock is the test directory, which serves as a lock between the test processes of one
+// source tree. Each running package holds a shared lock.
 var machineLock *os.File //nolint:gochecknoglobals // one lock per process
 
 func lockMachine(mode int) error {

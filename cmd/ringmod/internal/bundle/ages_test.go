@@ -27,7 +27,7 @@ func TestBundleHasAllTreesAndOnlyItsOwnSightings(t *testing.T) {
 	t.Parallel()
 	e := &ringmodv1.AgeEvidence{Sightings: []*ringmodv1.Sighting{sightingOf("example.com/Packed"), sightingOf("example.com/secret")}}
 	r, size := rand.New(rand.NewPCG(1, 1)), uint64(0)
-	const count = 16_384 // the most that a node exports
+	const count = 16_384 // the maximum that a node exports
 	for hour := range int64(count) {
 		size += 1 + r.Uint64N(9000)
 		e.Trees = append(e.Trees, &ringmodv1.TreeObservation{Key: testKey, Size: size, Time: timestamppb.New(time.Unix(1e9+hour*3600, r.Int64N(1e9)))})

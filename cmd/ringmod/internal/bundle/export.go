@@ -24,18 +24,18 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Exporter packs modules.
+// Exporter writes modules to a bundle.
 type Exporter struct {
 	Warmer
 
-	Output      string   // file of the bundle
-	Since       []string // earlier bundles, whose files are left out
+	Output      string   // path of the bundle to write
+	Since       []string // earlier bundles whose files are omitted
 	WithPrivate bool
 	WithVulnDB  bool
 }
 
-// Export writes a bundle of what args name, as Warm takes them. The file appears when it is
-// complete.
+// Export writes a bundle of the modules that args select; see [Warmer.Warm]. The output file is
+// replaced atomically, and only if the bundle is complete.
 func (x *Exporter) Export(ctx context.Context, args []string, stdin io.Reader) error {
 	if x.Output == "" {
 		return settings.Usagef("--output is required: specify the bundle file to write")
@@ -75,7 +75,8 @@ func (x *Exporter) Export(ctx context.Context, args []string, stdin io.Reader) e
 		if err := x.fetchProofs(ctx, &sumdbReader{nodes: nodes, spec: x.spec, onRead: b.addProof, has: b.has}, todo.Modules(), report); err != nil {
 			return err
 		}
-		// What is then packed one after the other, which says what came of it.
+		// Prefetch concurrently, because the files are written sequentially. Errors are reported by
+		// the loop below.
 		work.Each(ctx, x.Parallel, targets, func(t target.Target) {
 			if !skip[t.String()] {
 				_, _, _ = warm(ctx, nodes, t)
@@ -108,6 +109,7 @@ func (x *Exporter) Export(ctx context.Context, args []string, stdin io.Reader) e
 	return err
 }
 
+// earlierTargets returns the set of targets in the --since bundles.
 func (x *Exporter) earlierTargets() (map[string]bool, error) {
 	targets := map[string]bool{}
 	for _, name := range x.Since {
@@ -129,14 +131,15 @@ func (x *Exporter) earlierTargets() (map[string]bool, error) {
 
 // bundler writes a bundle.
 type bundler struct {
+	// skip is the set of targets in the earlier bundles, plus the proofs written so far.
 	skip        map[string]bool
-	since       []string // bundles that have that
-	withPrivate bool     // may be packed
+	since       []string // paths of the earlier bundles; cleared after the first header
+	withPrivate bool     // whether private modules may be included
 	ages        exportedAges
 
 	mu  sync.Mutex
 	tar *tar.Writer
-	err error // of writing
+	err error // write error that makes the bundle unusable
 }
 
 func (b *bundler) has(t target.Target) bool {
@@ -145,7 +148,8 @@ func (b *bundler) has(t target.Target) bool {
 	return b.skip[t.String()]
 }
 
-// proof adds what was read of a checksum database, once.
+// addProof writes a checksum database file, unless it is mutable or is already in this bundle or an
+// earlier one. It is safe for concurrent use.
 func (b *bundler) addProof(t target.Target, data []byte) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -166,7 +170,7 @@ func (b *bundler) writeHeader(name string, size int64, modified time.Time, ages 
 			return err
 		}
 	}
-	if len(b.since) > 0 { // the first file tells
+	if len(b.since) > 0 { // only the first header names the earlier bundles
 		names := make([]string, len(b.since))
 		for i, name := range b.since {
 			names[i] = filepath.Base(name)
@@ -176,13 +180,14 @@ func (b *bundler) writeHeader(name string, size int64, modified time.Time, ages 
 	return b.tar.WriteHeader(h)
 }
 
-// sinceRecord has the names of the earlier bundles that a bundle builds on, with slashes between them.
+// sinceRecord is the PAX record that lists the base names of a bundle's --since bundles, separated
+// by slashes.
 const sinceRecord = "RINGMOD.since"
 
 var errPrivate = errors.New("the module is private, and anyone who has the bundle could read it; use --with-private to include it")
 
-// file adds a file of a module. An error is that of the file; failed is set when it is
-// the bundle's.
+// addFile fetches a module file, writes it to the bundle and returns its size. If an error leaves
+// the bundle unusable, it also sets b.err.
 func (b *bundler) addFile(ctx context.Context, nodes *cluster.Cluster, t target.Target) (int64, error) {
 	if b.skip[t.String()] {
 		return 0, nil
@@ -199,7 +204,7 @@ func (b *bundler) addFile(ctx context.Context, nodes *cluster.Cluster, t target.
 		b.err = err
 		return 0, err
 	}
-	// From here on the bundle is of no use when the file breaks off.
+	// The header is already written, so a short copy corrupts the bundle.
 	size, err := io.Copy(b.tar, obj.Body)
 	if err == nil && size != obj.Size {
 		err = io.ErrUnexpectedEOF
@@ -216,17 +221,18 @@ func notBundleError(reason string) error {
 	return fmt.Errorf("not a 'ringmod export' bundle: %s; to import another kind of archive, unpack it and specify the directory", reason)
 }
 
-// file is one of a bundle.
+// file is a module file or checksum database file in a bundle.
 type file struct {
 	target.Target
 
 	header  *tar.Header
 	size    int64
 	content io.Reader
-	since   []string // earlier bundles that this one builds on, told by its first file
+	since   []string // names of the --since bundles; set only on the first file
 }
 
-// eachOf calls do for each file of a bundle, and vulns, if not nil, for its vulnerability database.
+// walkBundle calls do for each file of a bundle, and vulns, if not nil, for its vulnerability
+// database.
 func walkBundle(r io.Reader, vulns func(*tar.Header, io.Reader) error, do func(file) error) error {
 	archive := tar.NewReader(r)
 	for n := 0; ; n++ {

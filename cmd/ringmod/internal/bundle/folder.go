@@ -18,12 +18,13 @@ import (
 )
 
 const (
-	maxInFlight = 32 // files that are not answered yet (admin.proto)
-	zipWeight   = 4  // of a zip among them
+	maxInFlight = 32 // limit on unacknowledged files (see admin.proto)
+	zipWeight   = 4  // a zip counts as this many files toward maxInFlight
 )
 
-// ImportFolder stores in a cluster what verifies of the module versions in a folder, which package
-// modfolder finds. The node asks for the proofs that it needs, and what it holds is not sent again.
+// ImportDir uploads the module versions in a directory to a node, which stores those that it can
+// verify. The node requests checksum database files as it needs them. Files that it already has are
+// skipped.
 func ImportDir(ctx context.Context, c *operate.Client, name string) error {
 	dir, err := modfolder.Open(ctx, name)
 	if err != nil {
@@ -47,7 +48,7 @@ func ImportDir(ctx context.Context, c *operate.Client, name string) error {
 	received := make(chan error, 1)
 	go func() {
 		received <- i.receive()
-		cancel() // what waits for an answer waits no more
+		cancel() // unblock goroutines that wait for a response
 	}()
 	var counting sync.WaitGroup
 	counting.Go(func() { i.countFiles(streamCtx) })
@@ -75,24 +76,24 @@ func ImportDir(ctx context.Context, c *operate.Client, name string) error {
 	return err
 }
 
-// folderImport is one ImportFolder.
+// dirImporter holds the state of one ImportDir call.
 type dirImporter struct {
 	dir         *modfolder.Dir
 	report      *reporter
 	unverified  *unverifiedSet
 	cacheClient ringmodv1.CacheServiceClient
-	slots       *semaphore.Weighted // for files under way
+	slots       *semaphore.Weighted // limits unacknowledged files to maxInFlight
 
-	fileMu    sync.Mutex // held to send a file
-	sendMu    sync.Mutex // held to send a message
+	fileMu    sync.Mutex // keeps the chunks of different files from interleaving
+	sendMu    sync.Mutex // serializes stream.Send
 	stream    grpc.BidiStreamingClient[ringmodv1.ImportRequest, ringmodv1.ImportResponse]
-	sentFirst bool // the first message has said that we answer
+	sentFirst bool // the first message, which sets Answers, was sent; guarded by fileMu
 
 	mu      sync.Mutex
-	waiting map[string]chan *ringmodv1.ImportResponse // by target, for files under way
+	waiting map[string]chan *ringmodv1.ImportResponse // unacknowledged files by target; guarded by mu
 }
 
-// count finds out how much there is, for the progress.
+// countFiles walks the directory to find the total for the progress bar, if one is shown.
 func (i *dirImporter) countFiles(ctx context.Context) {
 	if !i.report.progress.IsShown() {
 		return
@@ -106,7 +107,7 @@ func (i *dirImporter) countFiles(ctx context.Context) {
 	i.report.setEstimate(total)
 }
 
-// all has the versions of the folder stored, several at once.
+// importVersions imports all versions in the directory concurrently.
 func (i *dirImporter) importVersions(ctx context.Context) error {
 	queue := make(chan *dirVersion)
 	var workers sync.WaitGroup
@@ -140,7 +141,8 @@ func (i *dirImporter) importVersions(ctx context.Context) error {
 	return i.enqueue(ctx, batch, queue)
 }
 
-// flush passes on those versions that the node does not hold whole.
+// enqueue looks up which files of batch the node already has, and queues the versions that still
+// have files to upload.
 func (i *dirImporter) enqueue(ctx context.Context, batch []*dirVersion, queue chan<- *dirVersion) error {
 	var names []string
 	for _, v := range batch {
@@ -181,8 +183,8 @@ func (i *dirImporter) enqueue(ctx context.Context, batch []*dirVersion, queue ch
 	return nil
 }
 
-// version has the files of a version stored, up to the first that is refused: those behind it are of
-// no use without.
+// importVersion uploads the files of v in order. It stops at the first failure, because each file
+// is useless without the ones before it.
 func (i *dirImporter) importVersion(ctx context.Context, v *dirVersion) {
 	for n, t := range v.files {
 		size, resp, err := i.upload(ctx, t, v.open)
@@ -212,7 +214,9 @@ func (i *dirImporter) importVersion(ctx context.Context, v *dirVersion) {
 	}
 }
 
-// elsewhere has the cluster get a file from upstream that is damaged in the folder, and reports whether it has it.
+// fetchFromUpstream makes the node fetch a file that is corrupt in the directory, and reports
+// whether that succeeded. It uploads an empty file marked as generated, for which the node prefers
+// upstream's copy.
 func (i *dirImporter) fetchFromUpstream(ctx context.Context, t target.Target) bool {
 	_, resp, err := i.upload(ctx, t, func(target.Kind) (*content, error) {
 		empty := contentOf(nil)
@@ -222,7 +226,7 @@ func (i *dirImporter) fetchFromUpstream(ctx context.Context, t target.Target) bo
 	return err == nil && resp.GetError() == nil
 }
 
-// file sends a file and waits for what the node says.
+// upload sends a file and waits for the node's response. It also returns the file's size.
 func (i *dirImporter) upload(ctx context.Context, t target.Target, open func(target.Kind) (*content, error)) (int64, *ringmodv1.ImportResponse, error) {
 	weight := int64(1)
 	if t.Kind == target.Zip {
@@ -244,7 +248,7 @@ func (i *dirImporter) upload(ctx context.Context, t target.Target, open func(tar
 		i.waiting[t.String()] = result
 	}
 	i.mu.Unlock()
-	if duplicate { // under another spelling
+	if duplicate { // the same target is being uploaded from a differently escaped path
 		return 0, &ringmodv1.ImportResponse{Held: true}, nil
 	}
 	if err := i.sendContent(t, content); err != nil {
@@ -261,13 +265,14 @@ func (i *dirImporter) upload(ctx context.Context, t target.Target, open func(tar
 	}
 }
 
-// sendWhole sends a file. One that cannot be read to its end is taken back.
+// sendContent sends all chunks of a file. After a read error, it makes the node discard the partial
+// file.
 func (i *dirImporter) sendContent(t target.Target, c *content) error {
 	i.fileMu.Lock()
 	defer i.fileMu.Unlock()
 	first := &ringmodv1.ImportRequest{Target: t.String(), H1: c.h1, Made: c.generated, Answers: !i.sentFirst}
 	i.sentFirst = true
-	var sendErr error // of the stream
+	var sendErr error
 	err := sendChunks(first, c.size, c, func(req *ringmodv1.ImportRequest) error {
 		sendErr = i.send(req)
 		return sendErr
@@ -284,7 +289,8 @@ func (i *dirImporter) send(req *ringmodv1.ImportRequest) error {
 	return i.stream.Send(req)
 }
 
-// receive takes what the node says of files, and answers what it asks for.
+// receive delivers the node's responses to the waiting uploads, and serves its requests for
+// checksum database files.
 func (i *dirImporter) receive() error {
 	for {
 		resp, err := i.stream.Recv()
@@ -313,5 +319,5 @@ func (i *dirImporter) sendProof(name string) {
 		req.Data = i.dir.Proof(t)
 	}
 	req.Absent = req.Data == nil
-	_ = i.send(req) // a stream that has ended ends the import elsewhere
+	_ = i.send(req) // if the stream is broken, receive fails
 }

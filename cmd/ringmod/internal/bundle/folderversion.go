@@ -20,19 +20,19 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// maxKinds is how many files a version has at most.
+// maxKinds is the maximum number of files per version: .mod, .zip and .info.
 const maxKinds = 3
 
-// folderVersion is a version that is imported out of a folder.
+// dirVersion is a module version that is being imported from a directory.
 type dirVersion struct {
 	modfolder.Version
 
 	dir   *modfolder.Dir
-	files []target.Target // that are to be stored, each of no use without those before it
+	files []target.Target // files to upload, in order; each is useless without the earlier ones
 }
 
-// kindsOf returns which files are stored of a version. A .info goes with a zip: lists must not name
-// what cannot be had.
+// kindsOf returns the kinds of file to import for v. The .info is imported only with a zip, so that
+// version lists do not include versions that cannot be downloaded.
 func kindsOf(v modfolder.Version) []target.Kind {
 	if v.Zip == "" {
 		return []target.Kind{target.Mod}
@@ -56,8 +56,8 @@ func filesOf(v modfolder.Version) (files []target.Target, err error) {
 	return files, nil
 }
 
-// rename gives v the name that its zip has, where a disk or a program has lost the capitals of its folders. It
-// reports whether that is another one.
+// restoreCase replaces v's module path and version with those in its zip if they differ only in
+// case or escaping, which some file systems and tools lose. It reports whether v changed.
 func (v *dirVersion) restoreCase() bool {
 	actual := v.Version
 	actual.Module = v.dir.ZipModule(v.Version)
@@ -69,12 +69,12 @@ func (v *dirVersion) restoreCase() bool {
 	return true
 }
 
-// fold returns what is left of a name without its capitals, and how they were escaped.
+// fold returns m in lower case, without the escape characters "!" and "_".
 func fold(m module.Version) string {
 	return strings.ToLower(strings.NewReplacer("!", "", "_", "").Replace(m.String()))
 }
 
-// placed adds to an error where the folder has a file, unless its name says it.
+// withPath adds the file's path in the directory to err, unless the path equals the target.
 func (v *dirVersion) withPath(t target.Target, err error) error {
 	name := map[target.Kind]string{target.Mod: v.Mod, target.Zip: v.Zip, target.Info: v.Info}[t.Kind]
 	if err == nil || name == "" || name == t.String() {
@@ -83,26 +83,27 @@ func (v *dirVersion) withPath(t target.Target, err error) error {
 	return fmt.Errorf("%w (%s)", err, name)
 }
 
-// content is what is sent of a file.
+// content is the data and metadata of a file to upload.
 type content struct {
 	io.ReadCloser
 
 	size      int64
-	h1        string // that the folder has of it
-	generated bool   // from other files
+	h1        string // hash from the zip's .ziphash file, if any
+	generated bool   // derived from other files; the node prefers upstream's copy
 }
 
 func contentOf(data []byte) *content {
 	return &content{ReadCloser: io.NopCloser(bytes.NewReader(data)), size: int64(len(data))}
 }
 
-// open opens a file, or makes what the folder lacks from the others.
+// open returns the content of one of v's files. A missing .mod or .info is derived from the zip or
+// the version.
 func (v *dirVersion) open(kind target.Kind) (*content, error) {
 	switch kind {
 	case target.Zip:
 		c, err := v.read(v.Zip, kind)
 		if err == nil && v.Hash != "" {
-			hash, _ := v.dir.ReadFile(v.Hash, 1<<10) // one that was never written whole says nothing
+			hash, _ := v.dir.ReadFile(v.Hash, 1<<10) // if the file is missing or unreadable, no hash is sent
 			c.h1 = strings.TrimSpace(string(hash))
 		}
 		return c, err
@@ -128,8 +129,9 @@ func (v *dirVersion) read(name string, kind target.Kind) (*content, error) {
 	return &content{ReadCloser: file, size: size}, nil
 }
 
-// info returns the .info of the folder, or the one that the version says by itself. When a version
-// was made is told by pseudo-versions alone: files and zips only have the time of a download, or none.
+// info returns the directory's .info file if it is valid, and otherwise generates one. A generated
+// file has a time only for a pseudo-version, because file and zip timestamps do not show when a
+// version was created.
 func (v *dirVersion) info() (*content, error) {
 	type info struct {
 		Version string
@@ -152,7 +154,8 @@ func (v *dirVersion) info() (*content, error) {
 	return c, err
 }
 
-// mod returns the go.mod of the folder, or the one in the zip, where the folder has none or an empty file.
+// mod returns the directory's .mod file. If that is missing or unusable, it falls back to the
+// go.mod in the zip.
 func (v *dirVersion) mod() (*content, error) {
 	if v.Mod == "" {
 		return v.modInZip()
@@ -164,8 +167,8 @@ func (v *dirVersion) mod() (*content, error) {
 	return c, err
 }
 
-// modInZip returns the go.mod in the zip, or where there is none the one that the go command takes
-// in its place.
+// modInZip returns the go.mod in the zip. If there is none, it synthesizes one as the go command
+// does.
 func (v *dirVersion) modInZip() (*content, error) {
 	file, size, err := v.dir.Open(v.Zip)
 	if err != nil {
@@ -189,8 +192,8 @@ func (v *dirVersion) modInZip() (*content, error) {
 	return contentOf(data), err
 }
 
-// compare returns an error if the cluster holds a version with other content than the folder. What cannot be
-// read here says nothing.
+// compare returns an error if the node's copy of a zip has different content than the directory's.
+// It ignores other kinds of file, and zips that cannot be read.
 func (v *dirVersion) compare(kind target.Kind, cached *ringmodv1.Copy) error {
 	if kind != target.Zip || cached.GetH1() == "" {
 		return nil

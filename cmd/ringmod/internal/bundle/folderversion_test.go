@@ -18,7 +18,8 @@ import (
 
 const goMod = "module example.com/m\n"
 
-// versionIn returns the one version of a new folder, which has its zip and these files beside it.
+// newTestVersion creates a directory with the zip of example.com/m@v1.0.0 and the extra files next
+// to it, and returns that version.
 func newTestVersion(t *testing.T, extra map[string]string) *dirVersion {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "example.com", "m", "@v")
@@ -57,7 +58,6 @@ func newTestVersion(t *testing.T, extra map[string]string) *dirVersion {
 	return version
 }
 
-// A go.mod comes out of the zip where its file is missing or was never written.
 func TestMissingOrEmptyModFileIsTakenFromTheZip(t *testing.T) {
 	t.Parallel()
 	for _, extra := range []map[string]string{nil, {"v1.0.0.mod": ""}} {
@@ -71,7 +71,6 @@ func TestMissingOrEmptyModFileIsTakenFromTheZip(t *testing.T) {
 	}
 }
 
-// What is held is not sent again, but told where the folder has something else.
 func TestCompareReportsOnlyZipsWithDifferentContent(t *testing.T) {
 	t.Parallel()
 	for _, extra := range []map[string]string{nil, {"v1.0.0.ziphash": "h1:wrong="}} {
@@ -93,7 +92,6 @@ func TestCompareReportsOnlyZipsWithDifferentContent(t *testing.T) {
 	}
 }
 
-// What is no bundle is said to be none, with what to do.
 func TestEmptyAndNonTarFilesAreRejectedAsBundles(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{

@@ -21,9 +21,12 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Import stores the files of bundles in a cluster; "-" is stdin. The proofs of all of them come first,
-// so that their order does not matter, and what the node holds is not sent again. A pipe cannot be
-// read twice: it is sent as it comes, behind the proofs of the others.
+// Import uploads the files of bundles to a node, skipping those that it already has. The name "-"
+// means stdin.
+//
+// Checksum proofs from all bundles are sent first, so the order of the bundles does not matter. A
+// pipe cannot be read twice, so it is sent in full and in order, after the proofs of the other
+// bundles.
 func Import(ctx context.Context, c *operate.Client, names []string, stdin io.Reader) error {
 	i := &importer{report: newReporter(c, "stored"), unverified: newUnverifiedSet(names, "")}
 	defer i.close()
@@ -61,7 +64,7 @@ func Import(ctx context.Context, c *operate.Client, names []string, stdin io.Rea
 	return err
 }
 
-// importer is one Import.
+// importer holds the state of one Import call.
 type importer struct {
 	report      *reporter
 	unverified  *unverifiedSet
@@ -72,13 +75,13 @@ type importer struct {
 	stream      grpc.BidiStreamingClient[ringmodv1.ImportRequest, ringmodv1.ImportResponse]
 }
 
-// source is a bundle that is imported.
+// source is a bundle that is being imported.
 type source struct {
 	name     string
 	file     io.Reader
-	seeker   io.Seeker // nil: it can be read once
+	seeker   io.Seeker // nil if the bundle can be read only once
 	close    func() error
-	holdings map[string]*ringmodv1.Holding // by target, what the node has
+	holdings map[string]*ringmodv1.Holding // the node's state for the bundle's module files, by target
 }
 
 func (i *importer) open(names []string, stdin io.Reader) error {
@@ -106,8 +109,8 @@ func (i *importer) close() {
 	}
 }
 
-// send sends the proofs of all bundles, then the modules. io.EOF says that the node has ended the
-// call. After trouble with a bundle what was before it there is still stored.
+// send sends the proofs of all bundles, then the modules. It returns io.EOF if the node ended the
+// call. If a bundle is corrupt, the files before the error are still sent.
 func (i *importer) send(ctx context.Context) error {
 	var errs []error
 	var pipes, seekable []*source
@@ -130,14 +133,15 @@ func (i *importer) send(ctx context.Context) error {
 		if errors.Is(err, io.EOF) {
 			return err
 		}
-		if err != nil && s.seeker == nil { // else it has been told
+		if err != nil && s.seeker == nil { // for a seekable bundle, sendProofs already returned the error
 			errs = append(errs, fmt.Errorf("%s: %w", s.name, err))
 		}
 	}
 	return errors.Join(append(errs, i.stream.CloseSend())...)
 }
 
-// prove sends the files of checksum databases, and finds out which of the others the node has.
+// sendProofs makes the first pass over a seekable bundle. It sends the checksum database files,
+// looks up which module files the node has, and rewinds the bundle.
 func (i *importer) sendProofs(ctx context.Context, s *source) error {
 	var modules []string
 	err := walkBundle(s.file, i.readVulnDB, func(f file) error {
@@ -159,10 +163,10 @@ func (i *importer) sendProofs(ctx context.Context, s *source) error {
 	return err
 }
 
-const maxStat = 256 // targets of a request (cache.proto)
+const maxStat = 256 // targets per Stat request (see cache.proto)
 
-// heldOf returns by target what a node holds of them. Those that it does not tell of are sent, and then it
-// says that it has them.
+// statTargets returns the node's state for each target. Errors are ignored: a target without an
+// entry is uploaded, and the node then reports whether it already had the file.
 func statTargets(ctx context.Context, node ringmodv1.CacheServiceClient, targets []string) map[string]*ringmodv1.Holding {
 	holdings := map[string]*ringmodv1.Holding{}
 	for batch := range slices.Chunk(targets, maxStat) {
@@ -177,7 +181,8 @@ func statTargets(ctx context.Context, node ringmodv1.CacheServiceClient, targets
 	return holdings
 }
 
-// modules sends what prove has not.
+// sendModules sends the module files of a bundle that the node needs. For a pipe, it also sends the
+// proofs.
 func (i *importer) sendModules(s *source) error {
 	from := s.file
 	var vulns func(*tar.Header, io.Reader) error
@@ -200,7 +205,6 @@ func (i *importer) sendModules(s *source) error {
 	})
 }
 
-// sendFile sends a file of a bundle.
 func sendFile(stream grpc.BidiStreamingClient[ringmodv1.ImportRequest, ringmodv1.ImportResponse], f file) error {
 	err := sendChunks(&ringmodv1.ImportRequest{Target: f.String()}, f.size, f.content, stream.Send)
 	if errors.Is(err, errFileTruncated) {
@@ -211,7 +215,8 @@ func sendFile(stream grpc.BidiStreamingClient[ringmodv1.ImportRequest, ringmodv1
 
 var errFileTruncated = errors.New("the file was truncated while being read")
 
-// sendChunks sends size bytes, which begin with req. Of an empty file it sends that it has ended.
+// sendChunks sends size bytes from r in chunks, using req as the first message. An empty file is
+// sent as one message with Last set.
 func sendChunks(req *ringmodv1.ImportRequest, size int64, r io.Reader, send func(*ringmodv1.ImportRequest) error) error {
 	name, buf := req.GetTarget(), make([]byte, min(wire.ChunkSize, size))
 	for left := size; ; {
@@ -255,8 +260,7 @@ func (i *importer) receive() error {
 	}
 }
 
-// ImportAll is Import for the bundles among names, and ImportFolder for each folder, which come after
-// them.
+// ImportAll imports the bundles among names with [Import], then each directory with [ImportDir].
 func ImportAll(ctx context.Context, c *operate.Client, names []string, stdin io.Reader) error {
 	var bundles []string
 	var dirs []string

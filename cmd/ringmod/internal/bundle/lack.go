@@ -20,33 +20,35 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// unproven is why a file was not stored for want of a proof. It is said of all of them together.
+// deferredError marks a file that was not stored because a checksum proof is missing or an earlier
+// file of its version failed. Except in JSON output, such files are not reported individually.
 type deferredError struct{ error }
 
-// lack is what an import could not verify, and what it needs for that.
+// unverifiedSet collects the versions that an import could not verify, so that it can explain which
+// proofs are missing.
 type unverifiedSet struct {
-	names []string // of the bundles
-	dir   string   // that is imported in place of bundles
+	names []string // bundles being imported
+	dir   string   // directory being imported; empty for bundles
 
-	mu        sync.Mutex                      // guards what follows
-	overflow  int                             // that wait and are not in modules
-	since     map[string]bool                 // bundles whose files these leave out
-	databases map[string]bool                 // of the proofs in the bundles
-	modules   map[module.Version]missingProof // that wait
+	mu        sync.Mutex                      // guards the fields below
+	overflow  int                             // rejected files not recorded in modules because of maxUnverified
+	since     map[string]bool                 // names of the bundles that export was given as --since
+	databases map[string]bool                 // checksum databases that the bundles have proofs from
+	modules   map[module.Version]missingProof // unverified versions
 }
 
 func newUnverifiedSet(names []string, dir string) *unverifiedSet {
 	return &unverifiedSet{names: names, dir: dir, since: map[string]bool{}, databases: map[string]bool{}, modules: map[module.Version]missingProof{}}
 }
 
-// missing is what a module version waits for.
+// missingProof describes why a version could not be verified.
 type missingProof struct {
 	database string
-	record   bool // its own record; false: a part of the tree that proves it
-	unknown  bool // the database has no record of it
+	record   bool // true if the version's record is missing, false if a tile is
+	unknown  bool // the database does not contain the version
 }
 
-// note takes down what a file tells of its bundle.
+// observe records the --since names and the checksum database of a bundle file.
 func (u *unverifiedSet) observe(f file) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -58,7 +60,7 @@ func (u *unverifiedSet) observe(f file) {
 	}
 }
 
-// wanted returns the part of a proof that a refused file lacked.
+// missingProofOf reports whether e is a rejection for a missing proof, and which part is missing.
 func missingProofOf(e *ringmodv1.ErrorDetail) (missing missingProof, ok bool) {
 	p := wire.MissingProof(e)
 	if p.Part == 0 {
@@ -81,7 +83,7 @@ func legacyMissingProof(text string) cache.MissingProof {
 	return cache.MissingProof{}
 }
 
-// proof tells whether a file was refused for want of a proof.
+// add reports whether e rejects t for a missing proof, and if so records its version.
 func (u *unverifiedSet) add(t target.Target, e *ringmodv1.ErrorDetail) bool {
 	missing, ok := missingProofOf(e)
 	if !ok {
@@ -98,10 +100,10 @@ func (u *unverifiedSet) add(t target.Target, e *ringmodv1.ErrorDetail) bool {
 	return true
 }
 
-// maxNamed bounds what is kept of a folder, which may be large.
+// maxUnverified limits the versions recorded for a directory import, which can be very large.
 const maxUnverified = 10_000
 
-// explain says which modules wait, for what, and how to get it.
+// explain prints the unverified versions, grouped by cause, with advice for each group.
 func (u *unverifiedSet) explain(out io.Writer) {
 	groups := map[missingProof][]string{}
 	for m, missing := range u.modules {
@@ -119,9 +121,9 @@ func (u *unverifiedSet) explain(out io.Writer) {
 	}
 }
 
-// cure says what is missing and what to do about it.
+// advice describes the missing proof and how to supply it.
 func (u *unverifiedSet) advice(missing missingProof) string {
-	var others []string // that these bundles build on, and are not among them
+	var others []string // --since bundles that are not part of this import
 	for _, name := range slices.Sorted(maps.Keys(u.since)) {
 		if !slices.ContainsFunc(u.names, func(given string) bool { return filepath.Base(given) == name }) {
 			others = append(others, name)

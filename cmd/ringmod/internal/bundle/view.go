@@ -16,23 +16,24 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// view shows how far a warm, an export or an import is.
+// reporter counts the results of a warm, export or import, and prints progress, per-file results
+// and a summary.
 type reporter struct {
 	json     bool
 	out      io.Writer
 	progress operate.Progress
-	verb     string // what is done with files
+	verb     string // "fetched", "packed" or "stored"
 	total    int
-	estimate int // that total may come to; negative: it is being counted
+	estimate int // expected final value of total; negative while files are being counted
 	versions int
-	modsOnly int // of versions, have no zip
+	modsOnly int // versions without a zip
 
 	mu                 sync.Mutex
-	required           map[string]bool         // targets, and modules as path@version; nil: all are
-	proofs             int                     // of expect
-	skipped            int                     // of those that are not needed
-	known              map[module.Version]bool // of expect
-	sizes              map[string]int64        // of expect
+	required           map[string]bool         // required targets and path@version names; if nil, all are required
+	proofs             int                     // checksum database files passed to expect
+	skipped            int                     // optional files that could not be fetched
+	known              map[module.Version]bool // versions passed to expect
+	sizes              map[string]int64        // file sizes passed to expect, by target
 	processed, fetched int
 	bytes              int64
 	failed             int
@@ -47,7 +48,7 @@ func (r *reporter) done(t target.Target, cached bool, size int64, err error) {
 	defer r.mu.Unlock()
 	r.processed++
 	size += r.sizes[t.String()]
-	_, deferred := errors.AsType[*deferredError](err) // which is told at the end
+	_, deferred := errors.AsType[*deferredError](err) // summarized at the end
 	switch {
 	case r.sizes != nil && t.Kind.Sumdb() && (err == nil || deferred):
 		r.printJSONResult(t, cached, size, err)
@@ -75,7 +76,7 @@ func (r *reporter) done(t target.Target, cached bool, size int64, err error) {
 	}
 }
 
-// share says how much of the whole is done, if that is known yet.
+// progressText returns a progress bar, or only a count while the total is unknown.
 func (r *reporter) progressText() string {
 	if r.estimate < 0 {
 		return fmt.Sprintf("%d done, counting files", r.processed)
@@ -97,8 +98,8 @@ func (r *reporter) printJSONResult(t target.Target, cached bool, size int64, err
 	r.printResult(t.String(), result, size, err)
 }
 
-// need says which files must be had, and which modules must have proofs. The others are left out
-// where they cannot be had.
+// setRequired sets the files that must be fetched and the modules that must have proofs. Failures
+// of other files are reported as skipped.
 func (r *reporter) setRequired(targets []target.Target, modules []module.Version) {
 	r.required = make(map[string]bool, len(targets)+len(modules))
 	for _, t := range targets {
@@ -109,15 +110,16 @@ func (r *reporter) setRequired(targets []target.Target, modules []module.Version
 	}
 }
 
-// isNeeded reports whether err, a failure to fetch t, fails the command. The .info of a needed
-// version may be absent, but is not left out because of a temporary error.
+// isRequired reports whether err, a failure to fetch t, fails the command. The .info of a required
+// version may be absent, but is not skipped because of a temporary error.
 func (r *reporter) isRequired(t target.Target, err error) bool {
 	return r.required == nil || r.required[t.String()] ||
 		(t.Kind.Sumdb() || t.Kind == target.Info && isTemporary(err)) && r.required[t.Module().String()]
 }
 
-// expect counts a file of a bundle that is yet to be dealt with. Proofs are not counted among the
-// others: a node may have them by the time they come, for one of them needs the next.
+// expect adds a bundle file to the totals before its result is known. Proofs are counted
+// separately, because the node may already have stored one while verifying another, which would
+// distort the counts.
 func (r *reporter) expect(t target.Target, size int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -136,7 +138,7 @@ func (r *reporter) expect(t target.Target, size int64) {
 	}
 }
 
-// found counts a version that has that many files.
+// addVersion adds a version with the given number of files to the totals.
 func (r *reporter) addVersion(files int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -147,7 +149,7 @@ func (r *reporter) addVersion(files int) {
 	}
 }
 
-// instead tells of a file that came from elsewhere because of err.
+// fetchedInstead reports that t was fetched from upstream because the local file failed with err.
 func (r *reporter) fetchedInstead(t target.Target, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -156,7 +158,8 @@ func (r *reporter) fetchedInstead(t target.Target, err error) {
 	}
 }
 
-// broken says that a node has ended an import, and what has come of it.
+// streamError returns the error to show when the import stream fails, including how many files were
+// processed.
 func (r *reporter) streamError(conn *operate.Conn, err error) error {
 	r.progress.Clear()
 	if r.processed == 0 {
@@ -170,14 +173,15 @@ func (r *reporter) streamError(conn *operate.Conn, err error) error {
 	return fmt.Errorf("%w; %d files were processed; run the command again to resume", err, r.processed)
 }
 
-// foresee says how many files will be found in all.
+// setEstimate sets the expected total number of files. A negative value means that they are still
+// being counted.
 func (r *reporter) setEstimate(files int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.estimate = files
 }
 
-// odd tells of a file that cannot be taken for one of a module.
+// fail counts and prints a failure that has no valid target, such as a misnamed file.
 func (r *reporter) fail(name string, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -187,14 +191,14 @@ func (r *reporter) fail(name string, err error) {
 	r.printResult(name, "failed", 0, err)
 }
 
-// excused tells whether what could not be had is not needed: the record of a
-// module that is private, or of a database that is not served.
+// isIgnorable reports whether err is an expected failure of a checksum database lookup: the module
+// is private, or the database is not served.
 func isIgnorable(t target.Target, err error) bool {
 	reason := cache.ReasonOf(err)
 	return t.Kind == target.SumdbLookup && (reason == cache.Denied || reason == cache.NotCached)
 }
 
-// say prints what programs read of each file, and people of failures.
+// printResult prints a file's result as a JSON line. Without --json, it prints only errors.
 func (r *reporter) printResult(name, result string, size int64, err error) {
 	switch {
 	case r.json:
@@ -215,7 +219,7 @@ func (r *reporter) drawGraph(found func() int) {
 	}
 }
 
-// end prints the sum, and returns an error when something failed.
+// finish prints the summary. It returns an error if any file failed.
 func (r *reporter) finish() error {
 	r.progress.Clear()
 	if !r.json {

@@ -36,21 +36,23 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Warmer has a cluster fetch modules.
+// Warmer prefetches modules into a cluster.
 type Warmer struct {
 	*operate.Client
 
-	Database string // whose proofs go with the modules, in GOSUMDB syntax; "": that of the cluster
-	Parallel int    // files that are fetched at the same time
-	// Platforms are the GOOS/GOARCH pairs whose toolchains are fetched, or "none". Empty: this machine's.
+	Database string // checksum database to fetch proofs from, in GOSUMDB syntax; if empty, the cluster's
+	Parallel int    // number of files to fetch concurrently
+	// Platforms lists the GOOS/GOARCH pairs to fetch toolchains for, or "none". If empty, this
+	// machine's platform is used.
 	Platforms []string
 
-	spec    sumdb.Spec       // of Database
+	spec    sumdb.Spec       // parsed Database, or the cluster's database
 	members *member.Follower // set by join
 	peers   *conns.Set       // set by join
 }
 
-// Warm fetches what args name, see wanted.
+// Warm fetches the modules that args select, with their checksum proofs. Each argument is a go.mod,
+// a go.work, a project directory, a list, PATH@VERSION, or "-" for stdin.
 func (w *Warmer) Warm(ctx context.Context, args []string, stdin io.Reader) error {
 	todo, names, err := w.parseArgs(args, stdin)
 	if err != nil {
@@ -77,7 +79,8 @@ func (w *Warmer) Warm(ctx context.Context, args []string, stdin io.Reader) error
 	return errors.Join(report.finish(), err)
 }
 
-// wanted checks the flags and reads args. It returns the content of files, and the PATH@VERSION arguments.
+// parseArgs validates the flags and reads args. It returns the versions listed in files, and the
+// PATH@VERSION arguments.
 func (w *Warmer) parseArgs(args []string, stdin io.Reader) (todo *modlist.List, names []modname.Name, err error) {
 	if w.Parallel < 1 || w.Parallel > 256 {
 		return nil, nil, settings.Usagef("--parallel must be between 1 and 256, got %d", w.Parallel)
@@ -104,8 +107,8 @@ func (w *Warmer) printNotes(todo *modlist.List) {
 	todo.Notes = nil
 }
 
-// spread puts the zips, which are behind, evenly among the small files: those take bandwidth,
-// and these only the time to upstream and back.
+// interleave distributes the zips, which must come last in targets, evenly among the small files.
+// Zips are limited by bandwidth and small files by latency, so mixing them is faster.
 func interleave(targets []target.Target) []target.Target {
 	firstZip := slices.IndexFunc(targets, func(t target.Target) bool { return t.Kind == target.Zip })
 	if firstZip <= 0 {
@@ -175,13 +178,13 @@ func (w *Warmer) targets(ctx context.Context, nodes objectGetter, todo *modlist.
 	return targets, err
 }
 
-// prove fetches what go commands need to check the files against the checksum
-// database.
+// fetchProofs fetches the checksum database records and tiles that the go command needs to verify
+// modules.
 func (w *Warmer) fetchProofs(ctx context.Context, s *sumdbReader, modules []module.Version, report *reporter) error {
 	if w.spec.Off() {
 		return nil
 	}
-	var mu sync.Mutex // of records
+	var mu sync.Mutex // guards records
 	var records []record
 	work.Each(ctx, w.Parallel, modules, func(m module.Version) {
 		t, err := target.ForLookup(w.spec.Name, m)
@@ -209,15 +212,15 @@ func warm(ctx context.Context, nodes *cluster.Cluster, t target.Target) (cached 
 		return false, 0, err
 	}
 	defer obj.Body.Close()
-	if obj.Source == cache.Disk || obj.Source == cache.Memory { // it need not be read
+	if obj.Source == cache.Disk || obj.Source == cache.Memory { // already cached, so the body need not be read
 		return true, max(0, obj.Size), nil
 	}
 	size, err = io.Copy(io.Discard, obj.Body)
 	return false, size, err
 }
 
-// join finds the cluster of the member at --addr, and asks it as a gateway in that
-// member's region.
+// join connects to the cluster of the member at --addr. The returned client routes requests like a
+// gateway in that member's region. The caller must call stop.
 func (w *Warmer) join(ctx context.Context) (nodes *cluster.Cluster, stop func(), err error) {
 	name, region, err := w.discover(ctx)
 	if err != nil {
@@ -227,7 +230,7 @@ func (w *Warmer) join(ctx context.Context) (nodes *cluster.Cluster, stop func(),
 	if err != nil {
 		return nil, nil, err
 	}
-	follower, err := member.NewFollower( //nolint:contextcheck // it connects later, with the context of its Run
+	follower, err := member.NewFollower( //nolint:contextcheck // it connects later, using the context passed to Run
 		member.FollowerConfig{Cluster: name, From: w.Addrs(), Credentials: creds.Client})
 	if err != nil {
 		return nil, nil, err
@@ -258,8 +261,8 @@ func (w *Warmer) join(ctx context.Context) (nodes *cluster.Cluster, stop func(),
 	return nil, nil, err
 }
 
-// where asks the member at --addr for the name of its cluster and its region, and for the
-// checksum database where none was given.
+// discover returns the cluster name and region of the member at --addr. If --sumdb is not set, it
+// also sets w.spec to the member's checksum database.
 func (w *Warmer) discover(ctx context.Context) (name, region string, err error) {
 	conn, err := w.Dial()
 	if err != nil {
@@ -288,8 +291,8 @@ func (w *Warmer) discover(ctx context.Context) (name, region string, err error) 
 	return view.GetView().GetCluster(), self.GetMember().GetRegion(), err
 }
 
-// databaseOf returns the checksum database that a member verifies by, the zero Spec where it
-// has none.
+// databaseOf returns the checksum database that a member verifies modules against, or the zero Spec
+// if it has none.
 func databaseOf(self *ringmodv1.MemberStatus) (sumdb.Spec, error) {
 	all := self.GetReport().GetChecksumDatabases()
 	if len(all) == 0 {
@@ -305,7 +308,7 @@ func databaseOf(self *ringmodv1.MemberStatus) (sumdb.Spec, error) {
 // readList reads the files among args, and parses the other arguments as PATH@VERSION.
 func readList(args []string, stdin io.Reader) (*modlist.List, []modname.Name, error) {
 	l := modlist.New()
-	var words []string // of names
+	var words []string // arguments that are not files
 	var packages []modname.Name
 	for _, arg := range args {
 		name, data, err := modlist.ReadInput(arg, stdin)
@@ -354,7 +357,8 @@ func parseNames(words []string) ([]modname.Name, error) {
 	return names, nil
 }
 
-// isTemporary reports whether err is a failure, as opposed to a final answer such as "not found".
+// isTemporary reports whether err is a transient failure, as opposed to a definitive response such
+// as "not found".
 func isTemporary(err error) bool {
 	return err != nil && slices.Contains([]cache.Reason{cache.Internal, cache.Busy, cache.Broken, cache.Slow}, cache.ReasonOf(err))
 }
@@ -368,7 +372,7 @@ func readVersion(ctx context.Context, nodes objectGetter, m module.Version, kind
 	return readSmall(ctx, nodes, t)
 }
 
-// query asks the cluster which version a query stands for.
+// query resolves a version query, such as latest or a branch name, through the cluster.
 func query(ctx context.Context, nodes objectGetter, n modname.Name) (module.Version, error) {
 	t, err := target.ForModule(n.Path, target.Latest)
 	if n.Version != "latest" {

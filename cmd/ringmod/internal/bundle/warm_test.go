@@ -11,7 +11,6 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// What the arguments of warm may be, and what is said of those that they must not.
 func TestReadListParsesFilesAndNamesOrReturnsUsageError(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -21,7 +20,7 @@ func TestReadListParsesFilesAndNamesOrReturnsUsageError(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for _, row := range []struct{ args, want, err string }{ // DIR stands for the folder
+	for _, row := range []struct{ args, want, err string }{ // DIR is replaced by the temporary directory
 		{args: "example.com/a@v1.0.0", want: "example.com/a@v1.0.0"},
 		{args: "example.com/a v1.0.0 example.com/b@v1.0.0", want: "example.com/a@v1.0.0 example.com/b@v1.0.0"},
 		{args: "https://github.com/acme/lib/releases/tag/v1.2.3", want: "github.com/acme/lib@v1.2.3"},

@@ -19,15 +19,15 @@ import (
 	ownsumdb "github.com/ringmod/ringmod/node/sumdb"
 )
 
-// A go command proves each record of a checksum database with tiles that depend on how
-// large the tree was when the record was fetched, and on how large it was for those
-// that it has seen before. To hold all of them it is not enough to ask for the records.
+// The go command verifies each checksum database record with tiles. Which tiles it needs depends on
+// the tree size in that record and in the records that it has seen before. Fetching only the
+// records is therefore not enough: this file replays the verification to fetch the tiles too.
 
-// record is a lookup as it is held.
+// record describes a cached checksum database lookup.
 type record struct {
 	module.Version
 
-	treeSize int64 // records that the tree of its head has
+	treeSize int64 // size of the signed tree in the lookup response
 }
 
 func (s *sumdbReader) lookup(ctx context.Context, t target.Target, m module.Version) (record, int64, error) {
@@ -35,15 +35,16 @@ func (s *sumdbReader) lookup(ctx context.Context, t target.Target, m module.Vers
 	return record{m, treeSize(data)}, int64(len(data)), err
 }
 
-// treeSize returns how many records the tree has whose signed head ends a lookup, 0 where there is none.
+// treeSize returns the size of the signed tree in a lookup response, or 0 if the response is
+// malformed.
 func treeSize(lookup []byte) int64 {
 	_, _, head, _ := tlog.ParseRecord(lookup)
 	tree, _ := tlog.ParseTree(head)
 	return tree.N
 }
 
-// prove does what go commands will do: one that begins with a record, for each size of
-// the tree, and one that begins with the newest and goes through all.
+// fetchTiles verifies records as the go command does, which fetches the tiles that they need. It
+// uses a new client for each tree size, and one more that verifies all records, newest first.
 func (s *sumdbReader) fetchTiles(ctx context.Context, records []record) error {
 	slices.SortStableFunc(records, func(a, b record) int { return cmp.Compare(b.treeSize, a.treeSize) })
 	shared := s.client(ctx)
@@ -60,20 +61,20 @@ func (s *sumdbReader) fetchTiles(ctx context.Context, records []record) error {
 	return nil
 }
 
-// sums reads a checksum database from a cluster.
+// sumdbReader reads a checksum database through a cluster.
 type sumdbReader struct {
 	nodes  objectGetter
 	spec   ownsumdb.Spec
-	onRead func(t target.Target, data []byte) // called with all that was read; may be nil
-	has    func(t target.Target) bool         // tells what was there before; nil: all was
+	onRead func(t target.Target, data []byte) // optional; called with each file that is read
+	has    func(t target.Target) bool         // reports whether a file was already present; if nil, all count as present
 }
 
-// objects is where files come from; *cluster.Cluster is it.
+// objectGetter fetches objects. *cluster.Cluster implements it.
 type objectGetter interface {
 	Get(ctx context.Context, req cache.Request) (*cache.Object, error)
 }
 
-// readSmall reads a file that is no zip.
+// readSmall reads up to 16 MiB of an object. It must not be used for zips.
 func readSmall(ctx context.Context, nodes objectGetter, t target.Target) ([]byte, error) {
 	obj, err := nodes.Get(ctx, cache.Request{Target: t, Mode: cache.AllowFill})
 	if err != nil {
@@ -95,11 +96,11 @@ func (s *sumdbReader) client(ctx context.Context) *sumdb.Client {
 	return sumdb.NewClient(&sumdbOps{sumdbReader: s, ctx: ctx})
 }
 
-// sumsClient is a sumdb.ClientOps that knows nothing in the beginning.
+// sumdbOps implements sumdb.ClientOps. It starts without a known tree and caches nothing.
 type sumdbOps struct {
 	*sumdbReader
 
-	ctx context.Context //nolint:containedctx // sumdb.ClientOps has none
+	ctx context.Context //nolint:containedctx // the methods of sumdb.ClientOps take no context
 
 	mu     sync.Mutex
 	latest []byte
@@ -138,5 +139,6 @@ func (c *sumdbOps) WriteCache(string, []byte) {}
 
 func (c *sumdbOps) Log(string) {}
 
-// SecurityError implements sumdb.ClientOps: the client's own error says as much.
+// SecurityError implements sumdb.ClientOps. It does nothing, because the client also returns an
+// error.
 func (c *sumdbOps) SecurityError(string) {}

@@ -21,19 +21,19 @@ import (
 	"github.com/ringmod/ringmod/internal/goenv"
 )
 
-// Machine is what a developer's machine says of itself.
+// Machine describes the client machine to diagnose.
 type Machine struct {
-	GoEnv        map[string]string // what 'go env' says
-	DefaultProxy string            // GOPROXY of a go command that has no settings
+	GoEnv        map[string]string // output of 'go env'
+	DefaultProxy string            // the go command's default GOPROXY
 	Getenv       func(string) string
-	Netrc        string // path; it may be missing
+	Netrc        string // path of the netrc file, which need not exist
 	Dial         func(ctx context.Context, network, addr string) (net.Conn, error)
 	Now          func() time.Time
-	Roots        *x509.CertPool // nil: those of the system
+	Roots        *x509.CertPool // trusted CAs; if nil, the system's
 	Shell        shell.Shell
 }
 
-// This returns the machine that the program runs on, by the go command in PATH.
+// LocalMachine describes this machine, using the go command in PATH.
 func LocalMachine(ctx context.Context) (*Machine, error) {
 	m := &Machine{Getenv: os.Getenv, Netrc: netrc.Path(), Dial: (&net.Dialer{Timeout: probeTimeout}).DialContext, Now: time.Now, Shell: shell.Default()}
 	var err error
@@ -49,25 +49,25 @@ func LocalMachine(ctx context.Context) (*Machine, error) {
 	return m, nil
 }
 
-// Verdict is what a finding means for a build.
+// Verdict is the severity of a finding.
 type Verdict string
 
-// The verdicts.
+// The verdicts, from best to worst.
 const (
 	OK   Verdict = "ok"
-	Note Verdict = "note" // builds work, but not as they could
+	Note Verdict = "note" // builds work, but the setup could be improved
 	Fail Verdict = "FAIL" // a build that needs a module would fail
 )
 
-// Finding is one thing that was looked at.
+// Finding is the result of one check.
 type Finding struct {
 	Verdict Verdict
-	Subject string // a setting, or what else it is about
+	Subject string // the setting or topic that was checked
 	Text    string
-	Fix     string // a command that mends it; "" where none does
+	Fix     string // shell command that fixes the problem; may be empty
 }
 
-// exam is an examination under way.
+// checker holds the state of one Examine call.
 type checker struct {
 	*Machine
 
@@ -80,8 +80,8 @@ func (c *checker) report(v Verdict, subject, fix, format string, args ...any) {
 	c.findings = append(c.findings, Finding{v, subject, fmt.Sprintf(format, args...), fix})
 }
 
-// Examine looks at everything, and whether a module can be had, if one is named (PATH or
-// PATH@VERSION).
+// Examine runs all checks and returns their findings. If module (PATH or PATH@VERSION) is not
+// empty, it also checks that the module can be downloaded.
 func Examine(ctx context.Context, m *Machine, module string) []Finding {
 	c := &checker{Machine: m}
 	c.http = c.newClient()
@@ -97,8 +97,8 @@ func Examine(ctx context.Context, m *Machine, module string) []Finding {
 	return c.findings
 }
 
-// Print writes a line for each finding, and below it what to paste. It returns whether a
-// build would fail.
+// Print writes each finding on one line, with its fix on the next. It reports whether a build would
+// fail.
 func Print(out io.Writer, findings []Finding) (failing bool) {
 	for _, f := range findings {
 		fmt.Fprintf(out, "%-4s  %s: %s\n", f.Verdict, f.Subject, f.Text)
@@ -110,8 +110,8 @@ func Print(out io.Writer, findings []Finding) (failing bool) {
 	return failing
 }
 
-// set returns the command that gives the go command a setting. A variable of the shell hides
-// what 'go env -w' writes.
+// setCommand returns the shell command that changes a Go setting. If the setting is in the
+// environment, which overrides 'go env -w', the command changes the environment variable.
 func (m *Machine) setCommand(name, value string) string {
 	if m.Getenv(name) != "" {
 		return m.Shell.Export(name + "=" + value)
@@ -119,7 +119,7 @@ func (m *Machine) setCommand(name, value string) string {
 	return m.Shell.GoEnv(name + "=" + value)
 }
 
-// unset returns the command that gives a setting its default.
+// unsetCommand returns the shell command that resets a Go setting to its default.
 func (m *Machine) unsetCommand(name string) string {
 	if m.Getenv(name) != "" {
 		return m.Shell.Unset(name)

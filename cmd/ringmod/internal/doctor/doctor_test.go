@@ -18,7 +18,8 @@ import (
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/doctor"
 )
 
-// fakeGateway answers as a ringmod does that has one module. With a token it wants that.
+// fakeGateway simulates a ringmod gateway that serves v1.0.0 of every module. If token is not
+// empty, it is required. If notReady is not empty, /readyz fails with that message.
 func fakeGateway(token, notReady string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Cache-Status", "ringmod; hit")
@@ -41,16 +42,16 @@ func fakeGateway(token, notReady string) http.Handler {
 	})
 }
 
-// state is one of a machine.
+// testCase is a machine setup and its expected diagnosis.
 type testCase struct {
 	name        string
-	env         map[string]string // of the go command
+	env         map[string]string // overrides the output of 'go env'
 	shell       map[string]string
 	netrc       string
-	mode        os.FileMode // of netrc
+	mode        os.FileMode // permissions of the netrc file
 	clockOffset time.Duration
 	module      string
-	want        []string // printed
+	want        []string // expected output, each ending at a line break
 	fails       bool
 }
 
@@ -147,8 +148,8 @@ func testCases() []testCase {
 	}
 }
 
-// TestStatesOfAMachine has machines whose gateways are at names that lead to servers of this
-// test: open.test speaks HTTP, example.com HTTPS, secure.example.com wants a token.
+// A custom dialer maps host names to local test servers: open.test uses HTTP, example.com uses
+// HTTPS, and secure.example.com also requires a token.
 func TestExamineDiagnosesSetupAndSuggestsFixes(t *testing.T) {
 	t.Parallel()
 	servers := map[string]*httptest.Server{

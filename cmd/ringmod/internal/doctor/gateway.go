@@ -18,20 +18,20 @@ import (
 )
 
 const (
-	probeTimeout      = 10 * time.Second // for a first answer
-	fetchTimeout      = 90 * time.Second // for a module that the gateway fetches
+	probeTimeout      = 10 * time.Second // limits the requests that check a gateway
+	fetchTimeout      = 90 * time.Second // limits a module download, which may need an upstream fetch
 	certExpiryWarning = 14 * 24 * time.Hour
 	maxClockSkew      = 5 * time.Minute
 )
 
-// gateway is an entry of GOPROXY that may be asked.
+// gateway is a GOPROXY entry that doctor may contact. It need not be a ringmod gateway.
 type gateway struct {
 	entry
 
 	url         *url.URL
-	hasFallback bool // another entry follows
+	hasFallback bool // another GOPROXY entry follows
 	isRingmod   bool
-	servesSumdb bool // the checksum database
+	servesSumdb bool
 	usable      bool
 
 	signedIn bool // the last request had credentials
@@ -42,7 +42,8 @@ func (g *gateway) String() string { return g.url.Redacted() }
 // base returns the gateway without the prefixes that apply only to module requests.
 func (g *gateway) base() *gateway { return &gateway{url: gatewayclient.BaseURL(g.url)} }
 
-// trouble is the verdict on a gateway that fails: behind "|" the go command goes on.
+// failureVerdict returns the verdict for a failure of g. It is only a note if g is followed by "|"
+// and another entry, because the go command then falls back.
 func (g *gateway) failureVerdict() Verdict {
 	if g.hasFallback && g.Sep == "|" {
 		return Note
@@ -50,19 +51,19 @@ func (g *gateway) failureVerdict() Verdict {
 	return Fail
 }
 
-// answer is what a gateway has said.
+// response is a gateway's HTTP response.
 type response struct {
 	status int
 	header http.Header
-	body   []byte // the first 64 KiB; all was read
+	body   []byte // the first 64 KiB; the rest is read and discarded
 	tls    *tls.ConnectionState
 }
 
-// text returns what an answer says to people.
+// text returns the body as one printable line.
 func (r *response) text() string { return plain.Line(string(r.body), 640) }
 
-// get asks a gateway as the go command does: by way of a proxy if one is set, and with a login
-// by HTTPS alone.
+// get requests name from g as the go command would: through the HTTP proxy, if one is set, and with
+// credentials only over HTTPS.
 func (c *checker) get(ctx context.Context, g *gateway, name string) (*response, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, g.url.Scheme+"://"+g.url.Host+g.url.Path+"/"+name, nil)
 	if err != nil {
@@ -85,7 +86,7 @@ func (c *checker) get(ctx context.Context, g *gateway, name string) (*response, 
 	return &response{resp.StatusCode, resp.Header, body, resp.TLS}, err
 }
 
-// between returns the proxy through which requests for u go, nil where there is none.
+// httpProxy returns the HTTP proxy that the environment selects for u, or nil.
 func (c *checker) httpProxy(u *url.URL) (*url.URL, error) {
 	getenv := func(name string) string {
 		if value := c.Getenv(name); value != "" {
@@ -106,7 +107,8 @@ func (c *checker) newClient() *httpclient.Client {
 	return httpclient.New(httpclient.Config{GOAUTH: cmp.Or(c.GoEnv["GOAUTH"], "netrc") + ";netrc", Netrc: c.Netrc, Transport: t, LikeGo: true})
 }
 
-// examine asks whether a gateway answers, and how.
+// checkGateway checks connectivity, TLS and authentication for g, and records its capabilities in
+// g.
 func (c *checker) checkGateway(ctx context.Context, g *gateway) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -141,7 +143,7 @@ func (c *checker) checkGateway(ctx context.Context, g *gateway) {
 	}
 }
 
-// ready asks whether a gateway can serve now.
+// checkReady checks the gateway's /readyz endpoint.
 func (c *checker) checkReady(ctx context.Context, g *gateway) {
 	g.usable = true
 	resp, err := c.get(ctx, g.base(), "readyz")
@@ -155,7 +157,7 @@ func (c *checker) checkReady(ctx context.Context, g *gateway) {
 	}
 }
 
-// clock compares the time of this machine with that of a gateway.
+// checkClock compares the local time with the Date header of a gateway's response.
 func (c *checker) checkClock(resp *response) {
 	gatewayTime, err := http.ParseTime(resp.header.Get("Date"))
 	if skew := c.Now().Sub(gatewayTime).Round(time.Minute); err == nil && skew.Abs() >= maxClockSkew {

@@ -10,14 +10,15 @@ import (
 	"github.com/ringmod/ringmod/internal/goenv"
 )
 
-// entry is one of GOPROXY.
+// entry is one element of a GOPROXY list.
 type entry struct {
 	goenv.Entry
 
 	index int // in the result of goenv.Split
 }
 
-// entries reads a list as the go command does, to "direct" or "off", which are the last.
+// entries parses a GOPROXY list as the go command does, ignoring everything after "direct" or
+// "off".
 func entries(list string) (all []entry) {
 	for i, e := range goenv.Split(list) {
 		if all = append(all, entry{e, i}); !e.IsProxy() {
@@ -27,12 +28,13 @@ func entries(list string) (all []entry) {
 	return all
 }
 
-// publicProxies are asked by nothing here, nor is what a go command asks that has no settings.
-var publicProxies = []string{ //nolint:gochecknoglobals // a table
+// publicProxies lists well-known public proxies. Doctor never contacts them, or the hosts in the
+// default GOPROXY.
+var publicProxies = []string{ //nolint:gochecknoglobals // read-only table
 	"goproxy.io", "goproxy.cn", "goproxy.dev", "mirrors.aliyun.com", "mirrors.cloud.tencent.com", "athens.azurefd.net", "gocenter.io",
 }
 
-// isPublic reports whether a host is that of a public proxy.
+// isPublic reports whether host is in publicProxies or the default GOPROXY.
 func (m *Machine) isPublic(host string) bool {
 	return slices.Contains(publicProxies, strings.TrimPrefix(host, "www.")) ||
 		slices.ContainsFunc(entries(m.DefaultProxy), func(e entry) bool {
@@ -41,7 +43,7 @@ func (m *Machine) isPublic(host string) bool {
 		})
 }
 
-// url returns where an entry leads, nil where that is no host.
+// url returns the entry's URL, or nil if it is invalid or has no host.
 func (e entry) url() *url.URL {
 	text := e.Text
 	if !strings.Contains(text, ":/") && !path.IsAbs(text) { // as the go command does
@@ -55,14 +57,14 @@ func (e entry) url() *url.URL {
 	return u
 }
 
-// instead returns GOPROXY with another text for e.
+// replaceEntryCommand returns the shell command that replaces e with text in GOPROXY.
 func (c *checker) replaceEntryCommand(e entry, text string) string {
 	list := goenv.Split(c.GoEnv["GOPROXY"])
 	list[e.index].Text = text
 	return c.setCommand("GOPROXY", goenv.Join(list))
 }
 
-// proxies asks the gateways of GOPROXY.
+// checkProxies checks each gateway in GOPROXY, and the order and separators of the list.
 func (c *checker) checkProxies(ctx context.Context) {
 	all := entries(c.GoEnv["GOPROXY"])
 	for i, e := range all {

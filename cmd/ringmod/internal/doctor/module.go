@@ -12,7 +12,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// module tells whether the gateways have a module, and why not.
+// checkModule checks that the module named by text can be downloaded through the gateways.
 func (c *checker) checkModule(ctx context.Context, text string) {
 	n, err := modname.Parse(text)
 	if err == nil && n.Below {
@@ -38,8 +38,8 @@ func (c *checker) checkModule(ctx context.Context, text string) {
 	}
 }
 
-// has asks one gateway for all that a build needs of a module, and reports whether that is the
-// last word.
+// checkModuleAt downloads n from g and reports the result as a finding. It returns false if the go
+// command would fall back to the next GOPROXY entry.
 func (c *checker) checkModuleAt(ctx context.Context, g *gateway, n modname.Name) bool {
 	version, resp, err := c.download(ctx, g, n)
 	switch missing := err == nil && (resp.status == http.StatusNotFound || resp.status == http.StatusGone); {
@@ -57,7 +57,7 @@ func (c *checker) checkModuleAt(ctx context.Context, g *gateway, n modname.Name)
 	return g.failureVerdict() == Fail
 }
 
-// download gets a version with its zip, and returns the last answer.
+// download resolves n to a version and downloads its zip. It returns the last response.
 func (c *checker) download(ctx context.Context, g *gateway, n modname.Name) (version string, resp *response, err error) {
 	t, err := target.ForModule(n.Path, target.Latest)
 	if n.Version != "" && n.Version != "latest" {
@@ -80,10 +80,11 @@ func (c *checker) download(ctx context.Context, g *gateway, n modname.Name) (ver
 	return info.Version, resp, err
 }
 
-// verified tells whether the go command finds the checksums of what it has downloaded.
+// checkLookup checks that g serves the checksum of a downloaded version, if the go command would
+// request it there.
 func (c *checker) checkLookup(ctx context.Context, g *gateway, n modname.Name, version string) {
 	database, _, _ := strings.Cut(c.database(), "+")
-	lookup, _ := target.ForLookup(database, module.Version{Path: n.Path, Version: version}) // download has named it
+	lookup, _ := target.ForLookup(database, module.Version{Path: n.Path, Version: version}) // download has validated the path and version
 	if g.servesSumdb && c.GoEnv["GOSUMDB"] != "off" && !module.MatchPrefixPatterns(c.GoEnv["GONOSUMDB"], n.Path) {
 		resp, err := c.get(ctx, g, lookup.String())
 		if err == nil && resp.status != http.StatusOK {

@@ -9,7 +9,7 @@ import (
 	"github.com/ringmod/ringmod/internal/config/textfile"
 )
 
-// refused explains an answer that wants a token, or another one.
+// reportAuthFailure diagnoses a 401 or 403 response.
 func (c *checker) reportAuthFailure(g *gateway, resp *response) {
 	addLogin := c.Shell.Append(c.Netrc, "machine "+g.url.Host+" login token password TOKEN")
 	sentLogin := g.signedIn
@@ -33,7 +33,8 @@ func (c *checker) reportAuthFailure(g *gateway, resp *response) {
 	}
 }
 
-// netrc looks at the file of logins.
+// checkNetrc checks that the netrc file exists if NETRC is set, and that other users cannot access
+// it.
 func (c *checker) checkNetrc() {
 	info, err := os.Stat(c.Netrc)
 	switch {

@@ -9,7 +9,8 @@ import (
 	"strings"
 )
 
-// rules lists the ways in which this machine bypasses the rules of the first gateway that has any.
+// checkRules lists the ways in which this machine bypasses the rules of the first gateway that has
+// any.
 func (c *checker) checkRules(ctx context.Context) {
 	for _, g := range c.gateways {
 		if g.isRingmod && g.usable && c.hasRules(ctx, g) {

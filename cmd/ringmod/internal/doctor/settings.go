@@ -8,7 +8,7 @@ import (
 	"golang.org/x/mod/module"
 )
 
-// private tells which modules go past the gateway.
+// checkPrivate reports the GONOPROXY or GOPRIVATE patterns that bypass the gateway.
 func (c *checker) checkPrivate() {
 	patterns := c.GoEnv["GONOPROXY"] // GOPRIVATE is its default
 	if len(c.gateways) == 0 || patterns == "" || patterns == "none" {
@@ -34,7 +34,7 @@ func (c *checker) database() string {
 	return cmp.Or(name, "sum.golang.org")
 }
 
-// checksums tells whether modules are verified.
+// checkSumdb checks the settings that control checksum verification.
 func (c *checker) checkSumdb() {
 	if c.Getenv("GONOSUMCHECK") != "" {
 		c.report(Note, "GONOSUMCHECK", c.Shell.Unset("GONOSUMCHECK"), "the go command ignores this variable; use GONOSUMDB with module patterns")
@@ -55,7 +55,7 @@ func (c *checker) checkSumdb() {
 	}
 }
 
-// flags looks for switches in GOFLAGS that change where modules come from.
+// checkGoFlags reports GOFLAGS entries that are invalid or bypass the gateway.
 func (c *checker) checkGoFlags() {
 	var rest []string
 	all := strings.Fields(c.GoEnv["GOFLAGS"])

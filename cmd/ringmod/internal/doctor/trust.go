@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// unreachable says why a gateway could not be asked.
+// reportUnreachable diagnoses the DNS, network or TLS error of a request to g.
 func (c *checker) reportUnreachable(ctx context.Context, g *gateway, err error) {
 	report := func(fix, format string, args ...any) { c.report(g.failureVerdict(), "GOPROXY", fix, format, args...) }
 	workaround := c.unsetCommand("GOPROXY") + "    # until the gateway is reachable"
@@ -43,7 +43,8 @@ func (c *checker) reportUnreachable(ctx context.Context, g *gateway, err error) 
 	}
 }
 
-// otherName tells the names that a certificate is good for.
+// reportHostnameMismatch lists the names that cert is valid for, and suggests the first one unless
+// it is a wildcard.
 func (c *checker) reportHostnameMismatch(g *gateway, cert *x509.Certificate) {
 	names := cert.DNSNames
 	for _, ip := range cert.IPAddresses {
@@ -68,7 +69,8 @@ func (c *checker) checkExpiry(g *gateway, expiry time.Time) {
 
 func formatTime(t time.Time) string { return t.UTC().Format("2006-01-02 15:04") }
 
-// speaksTLS reports whether HTTPS is spoken where HTTP was refused. It sends nothing.
+// usesTLS reports whether the port of an http:// gateway completes a TLS handshake. It sends no
+// request or credentials.
 func (c *checker) usesTLS(ctx context.Context, g *gateway) bool {
 	addr := g.url.Host
 	if g.url.Port() == "" {
@@ -79,5 +81,5 @@ func (c *checker) usesTLS(ctx context.Context, g *gateway) bool {
 		return false
 	}
 	defer conn.Close()
-	return tls.Client(conn, &tls.Config{InsecureSkipVerify: true}).HandshakeContext(ctx) == nil //nolint:gosec // only whether there is TLS
+	return tls.Client(conn, &tls.Config{InsecureSkipVerify: true}).HandshakeContext(ctx) == nil //nolint:gosec // only detects TLS; no data is sent
 }

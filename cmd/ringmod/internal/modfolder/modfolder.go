@@ -18,23 +18,24 @@ import (
 	"sync"
 )
 
-// Folder is one that was opened.
+// Dir is an open directory that contains module versions.
 type Dir struct {
-	// Name is where the modules were found, at or below what was opened.
+	// Name is the absolute path of the directory that is searched. It may differ from the path
+	// passed to Open, for example by selecting the download cache in a GOPATH.
 	Name string
 
 	root  *os.Root
 	files fs.FS
 
 	mu     sync.Mutex
-	stores []store // that are known, the innermost first
+	stores []store // stores found so far, innermost first; guarded by mu
 }
 
-// below are the places of modules in folders that hold more than modules: GOPATH, GOMODCACHE, what is
-// in there, and the data folder of a node.
+// storeSubdirs lists where the modules are kept within a GOPATH, a GOMODCACHE, its cache
+// subdirectory, and a node's data directory.
 var storeSubdirs = []string{"pkg/mod/cache/download", "cache/download", "download", "objects"} //nolint:gochecknoglobals // constant
 
-// Open opens a folder that holds modules, or a part of one.
+// Open opens a directory that is a module store, contains stores, or is part of one.
 func Open(ctx context.Context, name string) (*Dir, error) {
 	name, err := filepath.Abs(name)
 	if err != nil {
@@ -83,13 +84,13 @@ func isStoreRoot(ctx context.Context, dir string) bool {
 	return !w.hasDir("@v") && (!errors.Is(w.walkDir("."), errFound) || d.stores[0].prefix == "")
 }
 
-// hasDir reports whether name is a directory in f.
+// hasDir reports whether name is a directory in d.
 func (d *Dir) hasDir(name string) bool {
 	info, err := d.root.Stat(filepath.FromSlash(name))
 	return err == nil && info.IsDir()
 }
 
-// Close closes the folder.
+// Close closes the directory.
 func (d *Dir) Close() error {
 	for _, s := range d.stores {
 		if s.sums != d.root {
@@ -115,7 +116,7 @@ func (d *Dir) Open(name string) (*os.File, int64, error) {
 	return file, info.Size(), nil
 }
 
-// ReadFile returns what is in a file that a Version names, which has no more bytes than limit.
+// ReadFile reads a file that a Version names. It fails if the file is larger than limit bytes.
 func (d *Dir) ReadFile(name string, limit int64) ([]byte, error) {
 	file, size, err := d.Open(name)
 	if err != nil {
@@ -128,12 +129,12 @@ func (d *Dir) ReadFile(name string, limit int64) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(file, limit))
 }
 
-// explain says why a file cannot be read, without its name, which the caller says.
+// simplifyError removes the path from a file error, because callers report it themselves.
 func simplifyError(err error) error {
 	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
 		err = pathErr.Err
 	}
-	if strings.Contains(err.Error(), "escapes") { // os.Root has no name for it
+	if strings.Contains(err.Error(), "escapes") { // package os does not export this error
 		return errors.New("symbolic link points outside the directory")
 	}
 	return err

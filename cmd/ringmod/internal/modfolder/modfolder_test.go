@@ -14,7 +14,8 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// write writes files below a new folder; a zip gets an entry of the module version that its text names.
+// write creates files in a temporary directory and returns its path. For a .zip file, the text is
+// the MODULE@VERSION prefix of its only entry.
 func write(t *testing.T, files map[string]string) string {
 	t.Helper()
 	top := t.TempDir()
@@ -37,7 +38,8 @@ func write(t *testing.T, files map[string]string) string {
 	return top
 }
 
-// read returns the versions in a folder, each with the kinds of its files, and what was odd.
+// read returns the versions in a directory, each followed by the kinds of its files, and the errors
+// passed to onError.
 func read(t *testing.T, name string) (found, errs []string) {
 	t.Helper()
 	f, err := modfolder.Open(t.Context(), name)
@@ -121,7 +123,6 @@ func TestLayoutIsDetectedFromDirectoryContents(t *testing.T) {
 	}
 }
 
-// Links are followed to files within the folder, and nowhere else.
 func TestOnlySymlinksToFilesInsideTheDirectoryAreFollowed(t *testing.T) {
 	t.Parallel()
 	outside := write(t, map[string]string{"example.com/secret/@v/v1.0.0.mod": "module"})
@@ -159,7 +160,6 @@ func TestOnlySymlinksToFilesInsideTheDirectoryAreFollowed(t *testing.T) {
 	}
 }
 
-// A tile that is missing is the beginning of a wider one.
 func TestMissingTileIsDerivedFromWiderTile(t *testing.T) {
 	t.Parallel()
 	tile := strings.Repeat("0123456789abcdef", 2)

@@ -15,15 +15,16 @@ import (
 	modzip "golang.org/x/mod/zip"
 )
 
-// store is a folder from which on names are those of modules: all of a Folder, one in it, or one that it
-// is a part of.
+// store is a directory tree in which paths are module paths. It may be the whole Dir, be inside it,
+// or contain it.
 type store struct {
-	dir    string   // in the Folder, "" = all of it
-	prefix string   // of all module paths, escaped, where the Folder is a part of the store; ends in a slash
-	sums   *os.Root // of its checksum databases
+	dir    string   // the store's root relative to the Dir; empty unless the store is inside it
+	prefix string   // if the Dir is inside the store, its escaped module path prefix with a trailing slash
+	sums   *os.Root // directory that contains the store's sumdb directory
 }
 
-// pathOf returns the module path that a version has by the names of its folders.
+// pathOf derives the module path of v from its directory. It returns false if v is outside s or the
+// path is invalid.
 func (s store) pathOf(v Version) (path string, ok bool) {
 	rest, ok := strings.CutPrefix(v.dir+"/", strings.TrimPrefix(s.dir+"/", "/"))
 	if v.dir == "." {
@@ -35,7 +36,8 @@ func (s store) pathOf(v Version) (path string, ok bool) {
 
 var errFound = errors.New("found")
 
-// findFirst finds out by the first zip where in a store the folder is.
+// findFirstStore uses the first zip that matches its directory to locate a store. If there is none,
+// the Dir itself is the store.
 func (d *Dir) findFirstStore(ctx context.Context) error {
 	w := &walk{Dir: d, ctx: ctx, locating: true, onError: func(string, error) {}}
 	w.do = func(v Version) error {
@@ -54,7 +56,8 @@ func (d *Dir) findFirstStore(ctx context.Context) error {
 	return err
 }
 
-// pathOf returns the module path of a version, "" where its folder is not named as a module.
+// pathOf returns the module path of v, adding a new store if no known one fits. It returns "" if
+// the directory does not correspond to a valid module path.
 func (d *Dir) pathOf(v Version) string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -71,13 +74,14 @@ func (d *Dir) pathOf(v Version) string {
 	return ""
 }
 
-// addStore finds the store that a version is in, by what its files say of its module.
+// addStore locates and records the store that contains v, by aligning v's directory with the module
+// path in its zip or go.mod. It reports whether they match.
 func (d *Dir) addStore(v Version) bool {
 	dir := strings.ReplaceAll(v.dir, "%21", "!")
 	path := d.declaredPath(v)
 	escaped, err := module.EscapePath(path)
 	if err != nil {
-		return false // the node says what is wrong with the zip
+		return false // the node reports invalid zips
 	}
 	for _, modulePath := range []string{escaped, path} {
 		if start, ok := cutPathSuffix(dir, modulePath); ok {
@@ -93,17 +97,18 @@ func (d *Dir) addStore(v Version) bool {
 	return false
 }
 
-// isSums reports whether a folder has the records of checksum databases, and no modules.
+// isSumdbDir reports whether the named directory holds checksum database files rather than modules.
 func (d *Dir) isSumdbDir(name string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if name == "sumdb" { // in a part of a store, it is an element of module paths
+	if name == "sumdb" { // if the Dir is inside a store, sumdb is part of a module path
 		return !d.hasDir("sumdb/@v") && !slices.ContainsFunc(d.stores, func(s store) bool { return s.prefix != "" })
 	}
 	return slices.ContainsFunc(d.stores, func(s store) bool { return name == s.dir+"/sumdb" })
 }
 
-// cutPath cuts the elements of end from the end of whole.
+// cutPathSuffix removes the path elements of suffix from the end of full, and reports whether they
+// were present.
 func cutPathSuffix(full, suffix string) (start string, ok bool) {
 	if suffix == "" || suffix == "." {
 		return full, true
@@ -112,7 +117,8 @@ func cutPathSuffix(full, suffix string) (start string, ok bool) {
 	return strings.Trim(start, "/"), ok
 }
 
-// sumsAt returns the folder with the records of checksum databases, which lie at the top of a store.
+// sumsAt opens the root of a store inside d, which contains its checksum database files. It falls
+// back to d's own root.
 func (d *Dir) sumsAt(store string) *os.Root {
 	if store == "" {
 		return d.root
@@ -123,7 +129,7 @@ func (d *Dir) sumsAt(store string) *os.Root {
 	return d.root
 }
 
-// sumsAbove is sumsAt for a store that the folder is a part of.
+// sumsAbove is like sumsAt for a store that contains d. prefix is d's path within the store.
 func (d *Dir) sumsAbove(prefix string) *os.Root {
 	if top, ok := strings.CutSuffix(filepath.ToSlash(d.Name), "/"+prefix); ok {
 		if root, err := os.OpenRoot(filepath.FromSlash(top)); err == nil {
@@ -133,8 +139,8 @@ func (d *Dir) sumsAbove(prefix string) *os.Root {
 	return d.root
 }
 
-// pathInside returns the module path that a zip has its files under, or which a go.mod names; "" where
-// neither can be read.
+// declaredPath returns the module path in v's zip or, if v has no zip, in its go.mod. It returns ""
+// if the file cannot be read.
 func (d *Dir) declaredPath(v Version) string {
 	if v.Zip == "" {
 		data, _ := d.ReadFile(v.Mod, modzip.MaxGoMod)
@@ -143,7 +149,8 @@ func (d *Dir) declaredPath(v Version) string {
 	return d.ZipModule(v).Path
 }
 
-// Inside returns the module version that a zip has its files under, the zero one where it cannot be read.
+// ZipModule returns the module version that prefixes the file names in v's zip, or the zero value
+// if the zip cannot be read.
 func (d *Dir) ZipModule(v Version) (m module.Version) {
 	file, size, err := d.Open(v.Zip)
 	if err != nil {

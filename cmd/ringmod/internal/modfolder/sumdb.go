@@ -12,8 +12,8 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// Proof returns a file of a checksum database, nil where the folder has none. A tile is cut from a
-// wider one, of which it is the beginning.
+// Proof returns a checksum database file, or nil if the directory does not have it. A missing
+// partial tile is derived from a wider one, of which it is a prefix.
 func (d *Dir) Proof(t target.Target) []byte {
 	d.mu.Lock()
 	stores := slices.Clone(d.stores)
@@ -43,7 +43,7 @@ func (s store) proof(t target.Target) []byte {
 	return nil
 }
 
-// maxSum is more than a record or a tile of hashes has, in bytes.
+// maxSumFileSize is an upper bound, in bytes, on a record or hash tile.
 const maxSumFileSize = 64 << 10
 
 func (s store) readSum(name string) ([]byte, error) {
@@ -54,7 +54,8 @@ func (s store) readSum(name string) ([]byte, error) {
 	return s.sums.ReadFile(name)
 }
 
-// wider returns the names of wider tiles at the place of one.
+// widerTiles returns candidate file names for wider tiles at the position of tile. The full tile is
+// last and may not exist.
 func (s store) widerTiles(t target.Target, tile tlog.Tile) (names []string) {
 	full := tile
 	full.W = 1 << tile.H

@@ -17,14 +17,15 @@ import (
 	"github.com/ringmod/ringmod/internal/plain"
 )
 
-// Version is a version of a module, with the names of its files in the folder; "" where there is none.
+// Version is a module version and the paths of its files, relative to the Dir. The path of a
+// missing file is empty.
 type Version struct {
 	Module module.Version
 
 	Info, Mod, Zip string
-	Hash           string // of the file with the h1: hash of the zip
+	Hash           string // the .ziphash file, which contains the zip's h1: hash
 
-	dir string // of the module
+	dir string // the module's directory
 }
 
 var (
@@ -32,8 +33,8 @@ var (
 	errPath = errors.New("the directory name is not a valid module path")
 )
 
-// Each calls do for each version in the folder, and odd for what looks like one and cannot be taken,
-// until do returns an error, or ctx ends.
+// Each calls do for each version in the directory, and onError for each file or subdirectory that
+// cannot be used. It stops when do returns an error or ctx is canceled.
 func (d *Dir) Each(ctx context.Context, do func(Version) error, onError func(name string, err error)) error {
 	w := &walk{Dir: d, ctx: ctx, do: do, onError: onError}
 	return w.walkDir(".")
@@ -42,11 +43,11 @@ func (d *Dir) Each(ctx context.Context, do func(Version) error, onError func(nam
 type walk struct {
 	*Dir
 
-	ctx     context.Context //nolint:containedctx // of Each
+	ctx     context.Context //nolint:containedctx // lives only as long as one walk
 	do      func(Version) error
 	onError func(name string, err error)
 
-	locating bool // it is not known yet where in a store the folder is
+	locating bool // the walk is locating a store, so do receives versions without a module path
 }
 
 func (w *walk) walkDir(dir string) error {
@@ -86,7 +87,8 @@ func (w *walk) walkDir(dir string) error {
 	return nil
 }
 
-// isModuleCache reports whether a folder is the GOMODCACHE of a go command, which has the files of modules beside their zips.
+// isModuleCache reports whether dir is a GOMODCACHE. Only its cache/download subdirectory is
+// searched, because the rest is extracted source code.
 func (w *walk) isModuleCache(dir string, entries []fs.DirEntry) bool {
 	if !slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == "cache" }) {
 		return false
@@ -95,13 +97,15 @@ func (w *walk) isModuleCache(dir string, entries []fs.DirEntry) bool {
 	return err == nil && info.Mode().IsRegular() && w.mayBeDir(path.Join(dir, "cache/download"))
 }
 
-// isFolder reports whether a link leads to a folder, or out of this one.
+// mayBeDir reports whether name is a directory or cannot be examined, as with a link that points
+// outside the Dir. It returns false if name does not exist.
 func (w *walk) mayBeDir(name string) bool {
 	info, err := w.root.Stat(name)
 	return err != nil && !errors.Is(err, fs.ErrNotExist) || err == nil && info.IsDir()
 }
 
-// comesToo reports whether a link leads to a folder that is read under its own name.
+// isTargetWalked reports whether a symbolic link points to a directory that the walk visits anyway:
+// one that is inside the Dir and not hidden.
 func (w *walk) isTargetWalked(link string) bool {
 	top, err := filepath.EvalSymlinks(w.Name)
 	if err != nil {
@@ -115,7 +119,7 @@ func (w *walk) isTargetWalked(link string) bool {
 	return err == nil && filepath.IsLocal(resolved) && (resolved == "." || !strings.Contains("/"+filepath.ToSlash(resolved), "/."))
 }
 
-// versions reads a folder @v of the GOPROXY protocol.
+// visitProxyDir visits the versions in an @v directory of the GOPROXY layout.
 func (w *walk) visitProxyDir(module, dir string, entries []fs.DirEntry) error {
 	found := map[string]*Version{}
 	for _, e := range entries {
@@ -137,7 +141,7 @@ func (w *walk) visitProxyDir(module, dir string, entries []fs.DirEntry) error {
 			v.Zip = path.Join(dir, name)
 		case ".ziphash":
 			v.Hash = path.Join(dir, name)
-		default: // .lock, .partial, and what is half written
+		default: // .lock, .partial and temporary files
 			continue
 		}
 		found[name[:dot]] = v
@@ -150,7 +154,8 @@ func (w *walk) visitProxyDir(module, dir string, entries []fs.DirEntry) error {
 	return nil
 }
 
-// isAthens reports whether a folder is that of a version in a store of Athens.
+// isAthens reports whether a directory with this base name and these entries is a version in Athens
+// storage.
 func isAthens(base string, entries []fs.DirEntry) bool {
 	if version := unescapeVersion(base); module.CanonicalVersion(version) != version || version == "" {
 		return false
@@ -176,11 +181,12 @@ func (w *walk) visitAthensDir(dir string, entries []fs.DirEntry) error {
 	return w.visitVersion(v, path.Base(dir))
 }
 
-// version completes v by the names of its folder and files.
+// visitVersion sets v.Module from v's directory and the escaped version name, then calls w.do. It
+// skips non-canonical versions and those with neither a go.mod nor a zip.
 func (w *walk) visitVersion(v *Version, name string) error {
 	v.Module.Version = unescapeVersion(name)
 	if module.CanonicalVersion(v.Module.Version) != v.Module.Version {
-		return nil // a branch, or a commit
+		return nil // a branch or commit query
 	}
 	if v.Mod == "" && v.Zip == "" {
 		return nil
@@ -198,8 +204,8 @@ func (w *walk) visitVersion(v *Version, name string) error {
 	return w.do(*v)
 }
 
-// unescapePath returns the module path that a folder is named for. Some stores escape capitals, with !
-// or %21, and some do not.
+// unescapePath converts a directory name to a module path. Stores escape capital letters with "!"
+// or "%21", or not at all.
 func unescapePath(name string) string {
 	name = strings.ReplaceAll(name, "%21", "!")
 	if unescaped, err := module.UnescapePath(name); err == nil {

@@ -20,9 +20,9 @@ import (
 )
 
 var (
-	// directive begins a line of a go.mod.
+	// directive matches a line that starts with a go.mod directive.
 	directive = regexp.MustCompile(`^(module|require|replace|exclude|retract|godebug|tool|ignore|toolchain)(\s+\S+|\s*\()|^go\s+[0-9]`)
-	// use begins a line of a go.work alone.
+	// use matches a use directive, which occurs only in a go.work.
 	use = regexp.MustCompile(`^use(\s+\S+|\s*\()`)
 )
 
@@ -31,8 +31,8 @@ func isWork(lines []line) bool {
 		use.MatchString(lines[0].text)
 }
 
-// isGoMod reports whether lines are those of a go.mod. "module version" may also be the title
-// of a list.
+// isGoMod reports whether lines look like a go.mod. A first line such as "module version" is
+// skipped, because it may be the header of a list.
 func isGoMod(lines []line) bool {
 	if isHeader(strings.Fields(lines[0].text)) && len(lines) > 1 {
 		lines = lines[1:]
@@ -40,7 +40,7 @@ func isGoMod(lines []line) bool {
 	return directive.MatchString(lines[0].text)
 }
 
-const maxGoModErrors = 10 // that are reported
+const maxGoModErrors = 10 // maximum number of parse errors to report
 
 func parseGoMod(name string, data []byte) (*modfile.File, error) {
 	if len(data) > modzip.MaxGoMod {
@@ -202,11 +202,11 @@ func (l *List) AddProgram(m module.Version, goMod []byte) {
 // IsProgram reports whether AddProgram added a version of the module.
 func (l *List) IsProgram(path string) bool { return l.programs[path] }
 
-// vendored is the line of a module in vendor/modules.txt.
+// vendored matches a module line in vendor/modules.txt.
 var vendored = regexp.MustCompile(`^# (\S+)( v\S+)?( => (\S+)( v\S+)?)?$`)
 
-// isVendored reports whether lines are those of a vendor/modules.txt, where versions stand
-// behind # and packages alone. In a list, a module behind # is one that was taken out.
+// isVendored reports whether lines look like a vendor/modules.txt, with "# module version" lines
+// and bare package paths. In a plain list, such lines are commented-out modules.
 func isVendored(lines []line) bool {
 	modules, marks, packages := 0, 0, 0
 	for _, line := range lines {
@@ -235,7 +235,7 @@ func (l *List) addVendored(lines []line) error {
 			found = found[3:]
 		}
 		m := module.Version{Path: found[1], Version: strings.TrimSpace(found[2])}
-		if m.Version == "" { // a folder
+		if m.Version == "" { // replaced by a directory
 			continue
 		}
 		if !isCanonical(m) {

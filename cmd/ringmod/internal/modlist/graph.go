@@ -24,7 +24,7 @@ type build struct {
 	roots    []step
 	replaced []replacements // in order of precedence
 	excluded map[module.Version]bool
-	unpruned bool // some main module does not prune its graph
+	unpruned bool // a main module has an unpruned graph (Go 1.16 or earlier)
 
 	workspace bool
 	program   bool
@@ -135,13 +135,14 @@ func (w *walk) traverse(ctx context.Context, parallel int, fetch FetchMod, progr
 	return providers
 }
 
-// step is a go.mod to be read, as whole or not, see [modgraph.Mod.Next].
+// step is a go.mod file to read. If unpruned is true, its requirements are followed even if it
+// supports graph pruning; see [modgraph.Mod.Next].
 type step struct {
 	module   module.Version
 	unpruned bool
 }
 
-// want adds m to the graph and lists files of it, or of its replacement.
+// want adds m to the graph, and adds the given files of m or its replacement to the list.
 func (w *walk) want(m module.Version, files resolve.Files, required bool) {
 	if w.excluded[m] {
 		return
@@ -225,7 +226,8 @@ func (w *walk) wantBuildList(providers map[string]bool) {
 	}
 }
 
-// run reads breadth first, until nothing is left or ctx ends.
+// run reads the queued go.mod files breadth-first, with up to parallel concurrent fetches. After
+// ctx is canceled, it drains the queue without starting new fetches.
 func (w *walk) run(ctx context.Context, parallel int, fetch FetchMod, progress func()) {
 	results := make(chan func())
 	for running := 0; running > 0 || len(w.todo) > 0; progress() {
@@ -268,7 +270,8 @@ func (w *walk) readDirectory(dir string) (mod modgraph.Mod) {
 	return mod
 }
 
-// take continues from a go.mod that was read.
+// addRequirements records a parsed go.mod, adds its requirements to the graph, and queues those
+// whose go.mod must be read.
 func (w *walk) addRequirements(s step, mod modgraph.Mod) {
 	w.read[w.actual(s.module)] = mod
 	for _, r := range mod.Require {

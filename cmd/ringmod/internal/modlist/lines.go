@@ -16,11 +16,11 @@ import (
 	"github.com/ringmod/ringmod/internal/modules/modname"
 )
 
-// line is one of a file.
+// line is one line of an input file.
 type line struct {
-	n    int    // from 1
-	raw  string // without space around it
-	text string // without its comment
+	n    int    // line number, starting at 1
+	raw  string // the line without surrounding white space
+	text string // raw without its comment
 }
 
 func split(text string) []line {
@@ -34,7 +34,7 @@ func split(text string) []line {
 	return lines
 }
 
-// uncommented returns a line without what is behind # or //. Both may be part of a URL.
+// stripComment removes a # or // comment from a line, but keeps those characters within a URL.
 func stripComment(text string) string {
 	if !strings.Contains(text, "://") {
 		text, _, _ = strings.Cut(text, "#")
@@ -49,17 +49,18 @@ func stripComment(text string) string {
 	return strings.TrimSpace(text)
 }
 
-// titles are the words in the first line of a table.
+// headerWords lists the column names that identify the header row of a table.
 var headerWords = []string{"module", "modules", "path", "name", "package", "dependency", "version", "sum", "hash", "license", "url", "indirect"}
 
 func isHeader(fields []string) bool {
 	return len(fields) > 1 && !slices.ContainsFunc(fields, func(f string) bool { return !slices.Contains(headerWords, strings.ToLower(f)) })
 }
 
-// status is what "go list -m -u all" and the like print behind a version.
+// annotation matches the fields that commands such as "go list -m -u all" print after a version.
 var annotation = regexp.MustCompile(`^(\[.*\]|\((deprecated|retracted)\)|\[?v[^ ]*\]|true|false)$`)
 
-// fieldsOf returns the fields of a line, with commas, semicolons or white space between them.
+// fieldsOf splits a line at white space, commas, semicolons and "|". It removes quotes and drops
+// annotations.
 func fieldsOf(text string) []string {
 	fields := strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune(" \t,;|", r) })
 	for i, f := range fields {
@@ -68,16 +69,16 @@ func fieldsOf(text string) []string {
 	return slices.DeleteFunc(fields, func(f string) bool { return f == "" || annotation.MatchString(f) })
 }
 
-// addLines reads a go.sum, what "go list -m all" prints, or a list of "module version" or
-// "module@version".
+// addLines reads a go.sum, the output of "go list -m all", or a list of "module version" or
+// "module@version" lines.
 func (l *List) addLines(lines []line) error {
-	var mains []line // without a version, in front, as main modules are
+	var mains []line // leading lines without a version, assumed to be main modules
 	seenVersion := false
 	for i, line := range lines {
 		fields := fieldsOf(line.text)
 		if arrow := slices.Index(fields, "=>"); arrow >= 0 {
 			seenVersion = true
-			if fields = fields[arrow+1:]; len(fields) < 2 { // a folder
+			if fields = fields[arrow+1:]; len(fields) < 2 { // replaced by a directory
 				continue
 			}
 		}
@@ -118,7 +119,7 @@ func (l *List) addSumLines(lines []line) error {
 	return nil
 }
 
-// isBare reports whether a line names a module alone, also in the form "module@".
+// isBare reports whether a line is a module path without a version, optionally followed by "@".
 func isBare(fields []string) bool {
 	if len(fields) != 1 {
 		return false
@@ -144,7 +145,7 @@ func (l *List) addFields(fields []string) error {
 			return nil
 		}
 	}
-	if len(fields) == 2 && isBare(fields[:1]) { // a query, or a version that is misspelt
+	if len(fields) == 2 && isBare(fields[:1]) { // a query or a malformed version
 		fields = []string{strings.TrimSuffix(fields[0], "@") + "@" + strings.TrimPrefix(fields[1], "@")}
 	}
 	names, err := modname.ParseAll([]string{strings.Join(fields, " ")})
@@ -164,7 +165,8 @@ func isCanonical(m module.Version) bool {
 	return module.CanonicalVersion(m.Version) == m.Version && module.Check(m.Path, m.Version) == nil
 }
 
-// isGraph reports whether the lines are of "go mod graph": what requires, and what it requires.
+// isGraph reports whether lines look like the output of "go mod graph": a module and one of its
+// requirements per line.
 func isGraph(lines []line) bool {
 	fields := strings.Fields(lines[0].text)
 	if len(fields) != 2 {
@@ -174,7 +176,8 @@ func isGraph(lines []line) bool {
 	return ok && path != "" && version != ""
 }
 
-// addGraph adds the versions that are selected, and of the others the go.mod alone.
+// addGraph reads the output of "go mod graph". It adds the highest version of each module in full,
+// and only the go.mod of the others.
 func (l *List) addGraph(lines []line) error {
 	highest := map[string]string{}
 	var all []module.Version
@@ -204,8 +207,8 @@ func (l *List) addGraph(lines []line) error {
 	return nil
 }
 
-// ofBinary returns the dependencies that "go version -m" prints, in the form of a list; any
-// other lines as they are.
+// binaryDeps converts the output of "go version -m" to a list of its dependencies. It returns any
+// other input unchanged.
 func binaryDeps(lines []line) []line {
 	if !slices.ContainsFunc(lines, func(l line) bool { return strings.HasPrefix(l.text, "dep\t") }) {
 		return lines
@@ -217,7 +220,7 @@ func binaryDeps(lines []line) []line {
 		case word == "dep":
 			line.text = rest
 			all = append(all, line)
-		case word == "=>" && len(all) > 0: // stands for the one before it
+		case word == "=>" && len(all) > 0: // replaces the preceding dependency
 			line.text = rest
 			all[len(all)-1] = line
 		}
@@ -225,8 +228,8 @@ func binaryDeps(lines []line) []line {
 	return all
 }
 
-// addJSON reads what go commands print with -json: an object for each module, package or
-// go.mod, one after the other or in an array.
+// addJSON reads the -json output of go commands: objects that describe modules, packages or go.mod
+// files, either concatenated or in an array.
 func (l *List) addJSON(data []byte) error {
 	dec := json.NewDecoder(bytes.NewReader(data))
 	for {
@@ -268,7 +271,7 @@ func (l *List) addValue(v any) error {
 	}
 }
 
-// addText adds what a name stands for.
+// addText parses a module name with a version or query, and adds it.
 func (l *List) addText(text string) error {
 	n, err := modname.Parse(text)
 	if err != nil {
@@ -277,7 +280,8 @@ func (l *List) addText(text string) error {
 	return l.AddName(n)
 }
 
-// addObject adds a module, or those that a package, a program or a go.mod names.
+// addObject adds the module that a JSON object describes, or the modules that a package, binary or
+// go.mod object refers to.
 func (l *List) addObject(o map[string]any) error {
 	if replacement, ok := o["Replace"].(map[string]any); ok {
 		o = replacement
@@ -295,7 +299,7 @@ func (l *List) addObject(o map[string]any) error {
 			inner = []any{o[key]}
 		}
 		for _, elem := range inner {
-			if object, ok := elem.(map[string]any); ok { // else it is a package
+			if object, ok := elem.(map[string]any); ok { // skip other values, such as the import paths in a package's Deps
 				if err := l.addObject(object); err != nil {
 					return err
 				}
@@ -305,7 +309,7 @@ func (l *List) addObject(o map[string]any) error {
 	return nil
 }
 
-// text returns the first of these keys that is a string.
+// firstString returns the value of the first of keys that has a string value in o, or "".
 func firstString(o map[string]any, keys ...string) string {
 	for _, key := range keys {
 		if s, ok := o[key].(string); ok {

@@ -26,24 +26,24 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// List is what is wanted of modules.
+// List is a set of module versions and the files to fetch for each.
 type List struct {
-	// Queries name versions that only upstream knows, such as latest.
+	// Queries lists the version queries, such as latest, that the caller must resolve.
 	Queries []modname.Name
-	// Notes say what was left out of files, a line each, for whoever named them.
+	// Notes holds one-line messages for the user about input that was skipped or is incomplete.
 	Notes []string
 
-	// Literal names the lists that were read as they are, without following requirements.
+	// Literal names the input files whose versions were added without following their requirements.
 	Literal []string
 
 	required         map[module.Version]resolve.Files
 	optional         map[module.Version]resolve.Files // may be left out if they cannot be fetched
-	found            int                              // versions, those found twice included
-	builds           []*build                         // whose graphs are still to be followed
+	found            int                              // number of versions and queries added, including duplicates
+	builds           []*build                         // roots of the module graphs that Graph follows
 	programs         map[string]bool                  // by module path
 	toolchains       []Toolchain
 	programToolchain Toolchain
-	file             string // that is read
+	file             string // name of the file being parsed, for messages
 }
 
 // New returns an empty List.
@@ -51,7 +51,7 @@ func New() *List {
 	return &List{required: map[module.Version]resolve.Files{}, optional: map[module.Version]resolve.Files{}, programs: map[string]bool{}}
 }
 
-// Len returns how many versions are listed.
+// Len returns the number of distinct versions in the list.
 func (l *List) Len() int {
 	n := len(l.required)
 	for m := range l.optional {
@@ -67,7 +67,7 @@ func (l *List) Notef(format string, args ...any) {
 	l.Notes = append(l.Notes, fmt.Sprintf(format, args...))
 }
 
-// Want adds a version, or, without zip, only its go.mod.
+// Want adds a required version. If zip is false, only its go.mod is added.
 func (l *List) Want(m module.Version, zip bool) {
 	l.required[m] |= resolve.Mod
 	if zip {
@@ -99,7 +99,7 @@ func (l *List) wantInfo(versions []module.Version) {
 	}
 }
 
-// AddName adds what a name stands for, which must have a version.
+// AddName adds a module version or query. It returns an error if n has no version.
 func (l *List) AddName(n modname.Name) error {
 	switch {
 	case n.Below || n.Version == "":
@@ -115,7 +115,8 @@ func (l *List) AddName(n modname.Name) error {
 	return nil
 }
 
-// Add reads a file of that name. One without any version is an error, unless it is a go.mod.
+// Add parses the contents of the named file and adds its versions. A file without versions is an
+// error, unless it is a go.mod or go.work.
 func (l *List) Add(name string, data []byte) error {
 	data = textfile.Decode(data)
 	if bytes.IndexByte(data, 0) >= 0 {
@@ -181,10 +182,10 @@ func checkSize(name string, data []byte) error {
 	return nil
 }
 
-// at returns an error about a line of the file that is read.
+// errorAt prefixes err with the name of the current file and a line number.
 func (l *List) errorAt(line int, err error) error { return fmt.Errorf("%s:%d: %w", l.file, line, err) }
 
-// Modules returns all versions, in a steady order.
+// Modules returns all versions, sorted by path and version.
 func (l *List) Modules() []module.Version {
 	versions := slices.AppendSeq(slices.Collect(maps.Keys(l.required)), maps.Keys(l.optional))
 	module.Sort(versions)
@@ -192,8 +193,8 @@ func (l *List) Modules() []module.Version {
 	return versions
 }
 
-// Targets returns the files that are to be fetched: .info and .mod first, as go commands ask
-// for them first.
+// Targets returns the files to fetch. The .info and .mod files precede the zips, because the go
+// command requests them first.
 func (l *List) Targets() ([]target.Target, error) {
 	var all, zips []target.Target
 	for _, m := range l.Modules() {

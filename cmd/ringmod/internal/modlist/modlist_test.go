@@ -19,8 +19,8 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// listed returns what is wanted: versions of example.com without that, those of which only the
-// go.mod is wanted with a "-", and queries.
+// listed formats the versions and queries of l, without the prefix "example.com/". It marks
+// versions without a zip with "-", and queries with "?".
 func listed(t *testing.T, l *modlist.List) string {
 	t.Helper()
 	targets, err := l.Targets()
@@ -45,7 +45,7 @@ func listed(t *testing.T, l *modlist.List) string {
 	return strings.Join(all, " ")
 }
 
-// noModule is a FetchMod that has none.
+// failingFetch is a FetchMod that always fails.
 func failingFetch(context.Context, module.Version) ([]byte, error) { return nil, errors.New("a test") }
 
 func encodeUTF16(text string) string {
@@ -61,7 +61,7 @@ const goMod = "module example.com/app\n\ngo 1.24\n\nrequire example.com/a v1.0.0
 func TestAddDetectsAndParsesEachFormat(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct{ name, file, text, want string }{
-		// go.mod, by its content
+		// go.mod, detected by name or content
 		{"go.mod", "go.mod", goMod, "a@v1.0.0"},
 		{"go.mod on standard input", "standard input", goMod, "a@v1.0.0"},
 		{"go.mod under another name", "go.mod.txt", goMod, "a@v1.0.0"},
@@ -76,7 +76,7 @@ func TestAddDetectsAndParsesEachFormat(t *testing.T) {
 		// go.sum
 		{"go.sum", "go.sum", "example.com/a v1.0.0 h1:abc=\nexample.com/a v1.0.0/go.mod h1:abc=\nexample.com/b v1.0.0/go.mod h1:abc=\n", "a@v1.0.0 -b@v1.0.0"},
 
-		// what go commands print
+		// output of go commands
 		{"go list -m all", "x", "example.com/app\nexample.com/dep v0.1.0\nexample.com/hello v1.0.0 => example.com/hello v1.1.0\n", "dep@v0.1.0 hello@v1.1.0"},
 		{"go list -m all with a directory replacement", "x", "example.com/app\nexample.com/dep v0.1.0\nexample.com/hello v1.0.0 => ./hello\n", "dep@v0.1.0"},
 		{"go list -m all in a workspace", "x", "example.com/app\nexample.com/lib\nexample.com/dep v0.1.0\n", "dep@v0.1.0"},
@@ -118,7 +118,6 @@ func TestAddDetectsAndParsesEachFormat(t *testing.T) {
 	}
 }
 
-// Errors name the file, the line and the cure.
 func TestAddRejectsInvalidInputWithOneLineError(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct{ name, file, text, want string }{
@@ -169,7 +168,6 @@ func TestAddNotesSkippedMainModuleAndEmptyGoMod(t *testing.T) {
 	}
 }
 
-// What of a module graph is fetched: pruned as go commands prune it.
 func TestGraphIsPrunedAsByTheGoCommand(t *testing.T) {
 	t.Parallel()
 	mods := map[string]string{
@@ -209,8 +207,6 @@ func TestGraphIsPrunedAsByTheGoCommand(t *testing.T) {
 	}
 }
 
-// However far away the cluster is: the go.mod files of a graph are read side by side, never more
-// than asked for, and each once.
 func TestGraphFetchesEachGoModOnceWithBoundedConcurrency(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -229,7 +225,7 @@ func TestGraphFetchesEachGoModOnceWithBoundedConcurrency(t *testing.T) {
 			if now := running.Add(1); now > peak.Load() {
 				peak.Store(now)
 			}
-			time.Sleep(time.Second) // of the bubble
+			time.Sleep(time.Second) // fake time
 			running.Add(-1)
 			if strings.HasPrefix(m.Path, "example.com/a") {
 				return []byte("require example.com/b" + m.Path[13:] + " v1.0.0\n"), nil
@@ -260,7 +256,7 @@ func TestGraphStopsWhenContextIsCanceled(t *testing.T) {
 	}
 }
 
-// Whatever is in a file, each version that is taken from it can be asked for.
+// FuzzAdd checks that every version that Add accepts is valid and canonical.
 func FuzzAdd(f *testing.F) {
 	for _, seed := range []string{
 		goMod, "a.b/c v1.0.0 h1:x=\n", "a.b/c\na.b/d v1.0.0 => a.b/e v1.1.0\n", `{"Path":"a.b/c","Version":"v1.0.0"}`, "m,v\na.b/c,v1.0.0\n",

@@ -12,7 +12,7 @@ import (
 	"github.com/ringmod/ringmod/internal/config/settings"
 )
 
-// Addrs returns the members of --addr.
+// Addrs splits c.Addr into its host:port addresses.
 func (c *Client) Addrs() []string {
 	return strings.FieldsFunc(c.Addr, func(r rune) bool { return r == ',' || r == ' ' })
 }
@@ -30,8 +30,8 @@ func (c *Client) checkAddrs() error {
 	return nil
 }
 
-// connect prepares a connection to the first of the members that answers: each gets a start of
-// 250 ms before the next one is tried as well.
+// connect returns a lazy connection to the first member that responds. gRPC gives each address a
+// head start of 250 ms before it also tries the next.
 func (c *Client) connect(dial func(context.Context, string) (net.Conn, error), options ...grpc.DialOption) (*grpc.ClientConn, error) {
 	members := manual.NewBuilderWithScheme("members")
 	var state resolver.State

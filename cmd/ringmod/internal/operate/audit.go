@@ -18,8 +18,9 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Audit tells which versions upstream has moved or removed though they are held. modules are
-// those of Modules, none for all; now has upstream asked about them first.
+// Audit prints the cached versions that were retagged or deleted upstream. modules is the result of
+// [Modules]; if it is empty, all modules are included. If now is true, the nodes check upstream
+// first.
 func (c *Client) Audit(ctx context.Context, modules []string, now bool) error {
 	v := &auditView{json: c.JSON, now: now, out: c.Out, nodes: map[string]*ringmodv1.AuditResponse{}}
 	if now {
@@ -35,7 +36,8 @@ func (c *Client) Audit(ctx context.Context, modules []string, now bool) error {
 	return v.finish()
 }
 
-// Modules reads the names of modules of which all versions are meant; none are all.
+// Modules parses the arguments of the audit command, which are module paths without versions. It
+// returns nil if there are none.
 func Modules(args []string) ([]string, error) {
 	if len(args) == 0 {
 		return nil, nil
@@ -58,7 +60,8 @@ func Modules(args []string) ([]string, error) {
 	return modules, nil
 }
 
-// unheld says of which modules nothing is held, and whether these are all.
+// uncachedNotes returns a message for each module that is not cached or cannot be checked. all
+// reports whether modules is not empty and none of them is cached.
 func (c *Client) uncachedNotes(ctx context.Context, modules []string) (lines []string, all bool, err error) {
 	lines = make([]string, len(modules))
 	var uncached atomic.Int32
@@ -87,16 +90,17 @@ func (c *Client) uncachedNotes(ctx context.Context, modules []string) (lines []s
 	return slices.DeleteFunc(lines, func(line string) bool { return line == "" }), len(modules) > 0 && int(uncached.Load()) == len(modules), err
 }
 
-// auditView shows an audit to people, or to programs: a line for each message.
+// auditView prints the progress and findings of an audit. With --json, it prints one line per
+// response.
 type auditView struct {
 	json, now bool
 	out       io.Writer
 	progress  Progress
 
-	nodes         map[string]*ringmodv1.AuditResponse // the last of each
+	nodes         map[string]*ringmodv1.AuditResponse // latest response of each node
 	findings      []*ringmodv1.AuditFinding
-	uncachedNotes []string // what is said of modules that are not held
-	allUncached   bool     // these are all that were named
+	uncachedNotes []string // messages about modules that are not cached
+	allUncached   bool     // none of the named modules is cached
 }
 
 func (v *auditView) show(r *ringmodv1.AuditResponse) error {
@@ -117,7 +121,7 @@ func (v *auditView) totals() (checked, total int) {
 	return checked, total
 }
 
-// end prints what was found, and returns an error when not all have answered.
+// finish prints the findings. It returns an error unless every node completed its checks.
 func (v *auditView) finish() error {
 	v.progress.Clear()
 	if !v.json {
@@ -147,7 +151,8 @@ func (v *auditView) finish() error {
 	return nil
 }
 
-// print shows the findings that are open in a table, then the others.
+// print prints a table of open findings, followed by repository changes, closed findings and a
+// summary.
 func (v *auditView) print() {
 	t := newTable("MODULE", "VERSION", "CHANGE", "CACHED COMMIT", "UPSTREAM COMMIT", "FIRST SEEN", "LAST REQUEST", "REQUESTS", "SOURCE")
 	var closed, repoChanges []string
@@ -198,5 +203,5 @@ func changeOf(f *ringmodv1.AuditFinding) string {
 	return "moved"
 }
 
-// commit is enough of a commit's name to find it by.
+// shortCommit abbreviates a commit hash to 12 characters.
 func shortCommit(hash string) string { return Sanitize(hash[:min(len(hash), 12)]) }

@@ -28,18 +28,18 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Client asks a cluster through one of its members.
+// Client runs admin commands against a cluster through one of its members.
 type Client struct {
-	Addr                      string // host:port of a member's gRPC services, or several with commas between
-	PeerCert, PeerKey, PeerCA string // files; empty: neither encrypted nor authenticated
+	Addr                      string // gRPC host:port of a member, or a comma-separated list
+	PeerCert, PeerKey, PeerCA string // mTLS files; if empty, the connection is neither encrypted nor authenticated
 	Timeout                   time.Duration
-	JSON                      bool // prints for programs
+	JSON                      bool // print results as JSON
 
-	Out    io.Writer // takes the answers
-	ErrOut io.Writer // takes the progress, where it is a terminal
+	Out    io.Writer // receives results
+	ErrOut io.Writer // receives warnings and, if it is a terminal, progress
 }
 
-// Check finds mistakes in the settings of a client.
+// Check validates the client's settings and returns a usage error if one is invalid.
 func (c *Client) Check() error {
 	if err := c.checkAddrs(); err != nil {
 		return err
@@ -53,10 +53,11 @@ func (c *Client) Check() error {
 	return nil
 }
 
-// Credentials returns those of the flags, nil for none: their methods work on nil.
+// Credentials loads the mTLS files. If none are set, it returns nil, which is a valid
+// *identity.Credentials for plaintext connections.
 func (c *Client) Credentials() (*identity.Credentials, error) {
 	if c.PeerCert == "" {
-		return nil, nil //nolint:nilnil // see above
+		return nil, nil //nolint:nilnil // nil credentials are valid
 	}
 	creds, err := identity.Open(identity.Config{Cert: c.PeerCert, Key: c.PeerKey, CA: c.PeerCA})
 	if err != nil {
@@ -65,15 +66,15 @@ func (c *Client) Credentials() (*identity.Credentials, error) {
 	return creds, nil
 }
 
-// Conn is a connection to the member that listens at a client's address.
+// Conn is a gRPC connection to a member at one of the Client's addresses.
 type Conn struct {
 	*grpc.ClientConn
 
 	client  *Client
-	dialErr atomic.Pointer[error] // why no connection could be made: gRPC has only words for it
+	dialErr atomic.Pointer[error] // result of the latest dial, which gRPC reports only as text
 }
 
-// Dial prepares a connection; the first call makes it.
+// Dial returns a connection that is established by its first call.
 func (c *Client) Dial() (*Conn, error) {
 	creds, err := c.Credentials()
 	if err != nil {
@@ -89,7 +90,8 @@ func (c *Client) Dial() (*Conn, error) {
 	return conn, err
 }
 
-// Explain says in one line what went wrong with a call and what to do about it.
+// Explain converts the error of a call into a one-line message, with a suggested fix where
+// possible.
 func (c *Conn) Explain(err error) error {
 	err = wire.FromStatus(err, "")
 	if cacheErr, ok := errors.AsType[*cache.Error](err); ok {
@@ -117,7 +119,7 @@ func (c *Conn) Explain(err error) error {
 	}
 }
 
-// method is one of AdminServiceClient.
+// method is a method expression of AdminServiceClient, such as AdminServiceClient.Status.
 type method[Req, Resp any] func(ringmodv1.AdminServiceClient, context.Context, Req, ...grpc.CallOption) (Resp, error)
 
 func invoke[Req, Resp any](ctx context.Context, c *Client, call method[Req, Resp], req Req) (resp Resp, err error) {
@@ -139,8 +141,8 @@ var (
 	errUnsupported = errors.New("request not supported")
 )
 
-// watch calls a member that answers with a stream, and shows each message. There must be one
-// within the client's timeout.
+// watch makes a server-streaming call and passes each message to show. It fails if no message
+// arrives for c.Timeout.
 func watch[Req, R any](ctx context.Context, c *Client, call method[Req, grpc.ServerStreamingClient[R]], req Req, show func(*R) error) error {
 	conn, err := c.Dial()
 	if err != nil {
@@ -172,8 +174,8 @@ func watch[Req, R any](ctx context.Context, c *Client, call method[Req, grpc.Ser
 	}
 }
 
-// marshal returns m as JSON with the names of the fields in the .proto files. protojson
-// varies its spaces on purpose.
+// marshal encodes m as JSON with the field names from the .proto files. protojson deliberately
+// varies its white space, so the output is not stable.
 func marshal(m proto.Message) ([]byte, error) {
 	data, err := protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true}.Marshal(m)
 	return escapeControls(data), err

@@ -13,7 +13,8 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Drain has a node leave, and shows how far it is until it has left.
+// Drain decommissions a node and shows its progress until it has left. streamTimeout is how long
+// active downloads may continue after the handoff.
 func (c *Client) Drain(ctx context.Context, node string, streamTimeout time.Duration) error {
 	v := &drainView{json: c.JSON, out: c.Out, progress: c.Progress(), node: node}
 	defer v.progress.Clear()
@@ -71,8 +72,8 @@ func seedAdvice(nodes ...string) string {
 	return "Remove " + Sanitize(strings.Join(nodes, ", ")) + " from any --join and --view-from lists of the other members."
 }
 
-// drainView shows a drain to people, in one line that changes or in a line for each
-// change, or to programs: a line for each message.
+// drainView prints the progress of a drain: as one updating line on a terminal, and otherwise as
+// one line per change. With --json, it prints one line per response.
 type drainView struct {
 	json     bool
 	out      io.Writer

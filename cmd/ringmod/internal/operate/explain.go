@@ -15,8 +15,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Explain tells where the files of a module belong, which nodes hold them, and how fetching
-// them has failed.
+// Explain prints which nodes should store the files of n, which nodes do, and any fetch errors.
 func (c *Client) Explain(ctx context.Context, n modname.Name) error {
 	req, err := explainRequest(n)
 	if err != nil {
@@ -40,13 +39,13 @@ func explainRequest(n modname.Name) (*ringmodv1.ExplainRequest, error) {
 	}
 }
 
-// printExplain shows what is known of the objects that subject stands for: first in
-// words, those of which the same is to be said together, then in detail.
+// printExplain prints a summary of the objects of n, grouping those with the same state, followed
+// by the details of each object.
 func printExplain(out io.Writer, n modname.Name, r *ringmodv1.ExplainResponse) {
 	subject := n.String()
-	wholeModule := n.Version == "" && n.Target == "" // whose versions are listed
+	wholeModule := n.Version == "" && n.Target == ""
 	var summaries []string
-	kinds := map[string][]string{} // by what is said of them
+	kinds := map[string][]string{} // object kinds by summary
 	for _, x := range r.GetObjects() {
 		text := summary(x)
 		if kinds[text] == nil {
@@ -82,11 +81,11 @@ func printExplain(out io.Writer, n modname.Name, r *ringmodv1.ExplainResponse) {
 }
 
 func kind(x *ringmodv1.Explanation) target.Kind {
-	t, _ := target.Parse(x.GetTarget()) // what is none is of no kind
+	t, _ := target.Parse(x.GetTarget()) // an invalid target yields the zero Kind
 	return t.Kind
 }
 
-// summary says what a developer wants to know of an object.
+// summary describes the state of an object across all nodes in one line.
 func summary(x *ringmodv1.Explanation) string {
 	var parts []string
 	if t := x.GetTombstone(); t != nil {
@@ -143,7 +142,7 @@ func describeCopies(x *ringmodv1.Explanation) []string {
 	}
 }
 
-// where lists the nodes whose ranks are meant.
+// nodeIDs returns the sanitized IDs of the nodes for which match returns true.
 func nodeIDs(x *ringmodv1.Explanation, match func(*ringmodv1.Rank) bool) (ids []string) {
 	for _, r := range x.GetRanks() {
 		if match(r) {
@@ -161,7 +160,7 @@ func describeFills(x *ringmodv1.Explanation) []string {
 	return []string{"being fetched by " + joinNames(ids)}
 }
 
-// latest returns the rank that something happened to last, nil where it happened to none.
+// latest returns the matching rank with the smallest age, or nil if none matches.
 func latest(x *ringmodv1.Explanation, match func(*ringmodv1.Rank) bool, age func(*ringmodv1.Rank) *durationpb.Duration) (last *ringmodv1.Rank) {
 	for _, r := range x.GetRanks() {
 		if match(r) && (last == nil || age(r).AsDuration() < age(last).AsDuration()) {
@@ -171,34 +170,33 @@ func latest(x *ringmodv1.Explanation, match func(*ringmodv1.Rank) bool, age func
 	return last
 }
 
-// refuser returns the node that heard last that there is no such object, if one still
-// believes it.
+// latestNotFound returns the node with the most recent cached "not found" response, or nil.
 func latestNotFound(x *ringmodv1.Explanation) *ringmodv1.Rank {
 	return latest(x, func(r *ringmodv1.Rank) bool { return r.GetHolding().GetNegative() != nil },
 		func(r *ringmodv1.Rank) *durationpb.Duration { return r.GetHolding().GetNegative().GetAge() })
 }
 
-// failed returns the node that failed last to fetch the object; nil where that is the
-// absence just told, or where the object has been stored there since.
+// latestFailure returns the node with the most recent unresolved fetch error, or nil.
 func latestFailure(x *ringmodv1.Explanation) *ringmodv1.Rank {
 	return latest(x, hasUnresolvedError, (*ringmodv1.Rank).GetLastErrorAge)
 }
 
-// isOpen tells whether the last failure of a rank is news and older than no copy.
+// hasUnresolvedError reports whether hasDistinctError is true and the node has not stored the
+// object since the error.
 func hasUnresolvedError(r *ringmodv1.Rank) bool {
 	cached := r.GetHolding().GetCopy()
 	stored := cached != nil && cached.GetStoredAge().AsDuration() < r.GetLastErrorAge().AsDuration()
 	return hasDistinctError(r) && !stored
 }
 
-// isNews tells whether the last failure of a rank is another one than the absence
-// that it believes.
+// hasDistinctError reports whether the node has a last fetch error with a different reason than its
+// cached "not found" response, if any.
 func hasDistinctError(r *ringmodv1.Rank) bool {
 	negative := r.GetHolding().GetNegative()
 	return r.GetLastError() != nil && (negative == nil || negative.GetError().GetReason() != r.GetLastError().GetReason())
 }
 
-// absentees says which nodes that should hold a copy cannot be asked.
+// describeUnreachable lists the nodes that are down or did not respond.
 func describeUnreachable(x *ringmodv1.Explanation) []string {
 	unresponsive := nodeIDs(x, func(r *ringmodv1.Rank) bool { return r.GetHolding() == nil && r.GetUp() })
 	down := nodeIDs(x, func(r *ringmodv1.Rank) bool { return r.GetHolding() == nil && !r.GetUp() })
@@ -217,7 +215,7 @@ func describeUnreachable(x *ringmodv1.Explanation) []string {
 	return parts
 }
 
-// Failure shows an error detail: what failed, and how.
+// FormatError formats an error detail as one line, with its source and retry delay.
 func FormatError(e *ringmodv1.ErrorDetail) string {
 	text := Sanitize(e.GetText())
 	text = cmp.Or(text, enumName(e.GetReason().String(), "REASON_"))
@@ -230,8 +228,7 @@ func FormatError(e *ringmodv1.ErrorDetail) string {
 	return strings.TrimSuffix(text, ".")
 }
 
-// printObject shows one object in detail: where it belongs, a row for each node,
-// and what does not fit a row.
+// printObject prints an object's placement, a table row for each node, and notes.
 func printObject(out io.Writer, x *ringmodv1.Explanation) {
 	home := Sanitize(x.GetHomeRegion())
 	home = cmp.Or(home, "none")
@@ -292,14 +289,14 @@ func cachedCell(r *ringmodv1.Rank) string {
 	}
 }
 
-// short is enough of a hash to tell two apart.
+// shortHash returns the first 6 bytes of sum in hex.
 func shortHash(sum []byte) string { return hex.EncodeToString(sum[:min(len(sum), 6)]) }
 
-// notes are what does not fit into rows: where copies come from and their hashes,
-// the same for all once, and what went wrong.
+// notes returns the details that do not fit in the table: the origin and hash of the copies, once
+// per distinct value, and each node's errors.
 func notes(x *ringmodv1.Explanation) []string {
 	var lines []string
-	origins := map[string][]string{} // nodes by what is to be said of their copies
+	origins := map[string][]string{} // node IDs by origin text
 	for _, r := range x.GetRanks() {
 		text := origin(r.GetHolding().GetCopy())
 		if text == "" {
@@ -326,8 +323,8 @@ func notes(x *ringmodv1.Explanation) []string {
 	return lines
 }
 
-// origin says where a copy comes from and what vouches for it; "" where nothing is
-// known.
+// origin describes a copy's upstream, hash and verification status. It returns "" if none of them
+// is known.
 func origin(c *ringmodv1.Copy) string {
 	var parts []string
 	add := func(part string) { parts = append(parts, part) }
@@ -345,7 +342,8 @@ func origin(c *ringmodv1.Copy) string {
 	return strings.Join(parts, ", ")
 }
 
-// advised says what has changed upstream, and what the module's author says.
+// advisories returns one line for each audit finding, deprecation and retraction in r, or a line
+// that explains why retractions are unknown.
 func advisories(subject string, r *ringmodv1.ExplainResponse) []string {
 	var lines []string
 	for _, f := range r.GetFindings() {
@@ -383,9 +381,10 @@ func advisories(subject string, r *ringmodv1.ExplainResponse) []string {
 	return lines
 }
 
-// changedTo says in words what has become of a version upstream.
+// describeFinding describes an upstream change as the rest of a sentence that starts with the
+// module or version.
 func describeFinding(f *ringmodv1.AuditFinding) string {
-	if f.GetModule().GetVersion() == "" { // the host in its path has named another repository
+	if f.GetModule().GetVersion() == "" { // the finding is about the repository that the module path resolves to
 		if f.GetClosedAge() != nil {
 			return "resolves to " + Sanitize(f.GetOldCommit()) + " again, as of " + Age(f.GetClosedAge()) + " ago"
 		}

@@ -11,11 +11,11 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// maxShown is how many versions are named where there are many.
+// maxShown limits the versions that a message lists by name.
 const maxShown = 5
 
-// covered says which held versions a purge covers. h is nil where the member that was asked does
-// not know: it is of an older version.
+// describeMatches describes the cached versions that a purge of n matches. h is nil if the queried
+// member is too old to report them.
 func describeMatches(n modname.Name, h *ringmodv1.HeldResponse) string {
 	versions := sanitizeAll(h.GetVersions())
 	switch {
@@ -40,7 +40,8 @@ func describeMatches(n modname.Name, h *ringmodv1.HeldResponse) string {
 	return fmt.Sprintf("%s matches %s.", n, count)
 }
 
-// notHeld says that nothing is held of n, as far as that is known, and what else is.
+// describeNotCached reports that n is not cached, and names any nodes that gave no information and
+// any similar cached entries.
 func describeNotCached(n modname.Name, h *ringmodv1.HeldResponse) string {
 	if len(h.GetUnknown()) > 0 {
 		return fmt.Sprintf("No information about %s from %s; no other node has it cached.", n, joinNames(sanitizeAll(h.GetUnknown()))) + describeSimilar(h.GetNear())
@@ -51,7 +52,8 @@ func describeNotCached(n modname.Name, h *ringmodv1.HeldResponse) string {
 	return fmt.Sprintf("No version of %s is cached.", n) + describeSimilar(h.GetNear())
 }
 
-// like names what is held and may have been meant.
+// describeSimilar returns a sentence, with a leading space, that lists similar cached entries. It
+// returns "" if there are none.
 func describeSimilar(near []string) string {
 	if len(near) == 0 {
 		return ""
@@ -63,11 +65,12 @@ func describeSimilar(near []string) string {
 	return text
 }
 
-// held asks what nodes hold of n. A member of an older version does not know: nil.
+// cachedVersions queries the cached versions of n. It returns nil, nil if the member is too old to
+// support the request.
 func (c *Client) cachedVersions(ctx context.Context, n modname.Name) (*ringmodv1.HeldResponse, error) {
 	h, err := invoke(ctx, c, ringmodv1.AdminServiceClient.Held, &ringmodv1.HeldRequest{Name: n.String(), Near: true})
 	if errors.Is(err, errUnsupported) {
-		return nil, nil //nolint:nilnil // as said above
+		return nil, nil //nolint:nilnil // nil means unsupported
 	}
 	return h, err
 }
@@ -76,8 +79,8 @@ func versionOf(n modname.Name) *ringmodv1.ModuleVersion {
 	return &ringmodv1.ModuleVersion{Path: n.Path, Version: n.Version}
 }
 
-// OneModule reads the one name that a command is about, which may be in several words. command
-// is how that is called.
+// OneModule parses args as exactly one module name, which may span several arguments. usage is the
+// command's synopsis, for error messages.
 func OneModule(usage string, args []string) (modname.Name, error) {
 	names, err := modname.ParseAll(args)
 	if err != nil {

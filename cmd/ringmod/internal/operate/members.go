@@ -15,8 +15,8 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// membersOf shows a member a line, gateways that follow nodes among them. A column in which
-// nothing stands is left out.
+// membersTable returns a row for each member and each gateway that uses --view-from. Empty columns
+// are omitted.
 func membersTable(r *ringmodv1.StatusResponse) *Table {
 	t := newTable("MEMBER", "ROLE", "REGION", "ZONE", "STATE", "UP", "RTT", "VERSION", "DISK", "OBJECTS", "REQUESTS", "ERRORS", "RULES")
 	gateways := gatewaysOf(r)
@@ -51,7 +51,8 @@ func membersTable(r *ringmodv1.StatusResponse) *Table {
 	return t.Compact()
 }
 
-// arrearsOf shows what members are still to get, or have wrong.
+// backlogTable returns a row for each member that has a different view, quarantined files, or a
+// replication or archive backlog.
 func backlogTable(r *ringmodv1.StatusResponse) *Table {
 	t := newTable("MEMBER", "VIEW", "QUARANTINED", "HINTS", "REPLICATION LAG", "MISSING", "PARTITIONS", "UNARCHIVED", "ARCHIVE LAG")
 	for _, m := range r.GetMembers() {
@@ -68,7 +69,7 @@ func backlogTable(r *ringmodv1.StatusResponse) *Table {
 	return t.Compact()
 }
 
-// toArchive shows what a node is still to write to the archive.
+// archiveCells returns the size and lag of a node's archive backlog.
 func archiveCells(a *ringmodv1.ArchiveReport) []string {
 	if a.GetObjects() == 0 {
 		return make([]string, 2)
@@ -76,7 +77,7 @@ func archiveCells(a *ringmodv1.ArchiveReport) []string {
 	return []string{Size(a.GetBytes()), Age(a.GetLag())}
 }
 
-// gatewaysOf returns the reports of gateways by id.
+// gatewaysOf returns the gateways' reports by ID.
 func gatewaysOf(r *ringmodv1.StatusResponse) map[string]*ringmodv1.GatewayReport {
 	all := make(map[string]*ringmodv1.GatewayReport)
 	for _, g := range health.Gateways(r) {
@@ -85,7 +86,7 @@ func gatewaysOf(r *ringmodv1.StatusResponse) map[string]*ringmodv1.GatewayReport
 	return all
 }
 
-// holdings shows what a node holds.
+// storageCells returns a node's disk usage and object count.
 func storageCells(m *ringmodv1.MemberStatus) []string {
 	r := m.GetReport()
 	if m.GetMember().GetRole() != ringmodv1.Role_ROLE_NODE || r == nil {
@@ -98,7 +99,7 @@ func storageCells(m *ringmodv1.MemberStatus) []string {
 	return []string{disk, strconv.FormatUint(r.GetObjects(), 10)}
 }
 
-// traffic shows what a gateway has answered within 5 minutes.
+// trafficCells returns a gateway's request and failure counts for the last 5 minutes.
 func trafficCells(g *ringmodv1.GatewayReport) []string {
 	if g == nil {
 		return make([]string, 2)
@@ -106,7 +107,7 @@ func trafficCells(g *ringmodv1.GatewayReport) []string {
 	return []string{strconv.FormatUint(g.GetRequests(), 10), strconv.FormatUint(g.GetFailures(), 10)}
 }
 
-// some shows a number that is mostly 0, which is nothing to show.
+// formatNonZero formats n, or returns "" if it is 0.
 func formatNonZero(n uint64) string {
 	if n == 0 {
 		return ""
@@ -114,7 +115,8 @@ func formatNonZero(n uint64) string {
 	return strconv.FormatUint(n, 10)
 }
 
-// moved shows how far a member is that joins or leaves.
+// rebalanceProgress returns the percentage of data that a joining or leaving member has moved, with
+// a leading space, or "".
 func rebalanceProgress(m *ringmodv1.MemberStatus) string {
 	r := m.GetReport()
 	if r == nil || r.MovedPerMille == nil {
@@ -123,7 +125,8 @@ func rebalanceProgress(m *ringmodv1.MemberStatus) string {
 	return fmt.Sprintf(" %d%%", min(r.GetMovedPerMille(), 1000)/10)
 }
 
-// release shows the version of a member.
+// versionCell returns a member's ringmod version, or "no response" if it is up but returned no
+// report.
 func versionCell(m *ringmodv1.MemberStatus) string {
 	if m.GetUp() && m.GetReport() == nil && m.GetMember().GetGrpcAddress() != "" {
 		return "no response"
@@ -131,7 +134,8 @@ func versionCell(m *ringmodv1.MemberStatus) string {
 	return shortVersion(cmp.Or(m.GetReport().GetVersion(), m.GetVersion()))
 }
 
-// shortRelease cuts a long version, which has no tag: the commit is what tells it from others.
+// shortVersion abbreviates a long version, normally that of an untagged build, to the commit hash
+// after its last dash.
 func shortVersion(version string) string {
 	const maxLen = 16
 	if i := strings.LastIndexByte(version, '-'); len(version) > maxLen && i >= 0 {
@@ -140,7 +144,8 @@ func shortVersion(version string) string {
 	return version
 }
 
-// opinion shows the view of a member if it is another one.
+// viewCell returns a member's view digest if it differs from that of the queried member, and
+// otherwise "".
 func viewCell(r *ringmodv1.StatusResponse, m *ringmodv1.MemberStatus) string {
 	report, seq := m.GetReport(), r.GetView().GetViewSeq()
 	if report == nil || seq == 0 || report.GetViewDigest() == r.GetView().GetViewDigest() && report.GetViewSeq() > 0 {
@@ -156,10 +161,10 @@ func formatView(digest, seq uint64) string {
 	return fmt.Sprintf("%08x", digest>>32)
 }
 
-// maxHostRows is how many upstream hosts people are shown; --json has all.
+// maxHostRows limits the rows of the upstream host table. JSON output includes all hosts.
 const maxHostRows = 16
 
-// hostsOf shows the upstream hosts as all members together have seen them.
+// hostsTable returns the state of the upstream hosts, aggregated over all members.
 func hostsTable(r *ringmodv1.StatusResponse) *Table {
 	t := newTable("UPSTREAM HOST", "STATE", "RETRY IN", "REQUESTS", "PER SECOND", "LAST ERROR", "ERROR AGE")
 	hosts := aggregateHosts(r)
@@ -177,8 +182,9 @@ func hostsTable(r *ringmodv1.StatusResponse) *Table {
 	return t.Compact()
 }
 
-// sumHosts adds up what members report: the worst state, the longest hold, the latest error.
-// Those in trouble come first, then those asked most.
+// aggregateHosts merges the members' reports for each host. It sums the requests and keeps the
+// worst state, the longest throttling delay and the latest error. The result is sorted by state,
+// worst first, then by request count.
 func aggregateHosts(r *ringmodv1.StatusResponse) []*ringmodv1.HostReport {
 	sums := make(map[string]*ringmodv1.HostReport)
 	for _, m := range r.GetMembers() {
@@ -202,7 +208,8 @@ func aggregateHosts(r *ringmodv1.StatusResponse) []*ringmodv1.HostReport {
 	})
 }
 
-// isLater tells whether something of that age is later than another thing, if there is one.
+// isMoreRecent reports whether age a is smaller than age b. A nil age means that the event never
+// happened.
 func isMoreRecent(a, b *durationpb.Duration) bool {
 	return a != nil && (b == nil || a.AsDuration() < b.AsDuration())
 }

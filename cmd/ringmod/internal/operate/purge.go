@@ -23,7 +23,8 @@ type PurgeOptions struct {
 	Lift   bool
 	Force  bool // lift even if the archive may still contain the purged files
 	DryRun bool
-	// Confirm is read for an answer before the only copy of a published version is deleted. If nil, nobody is asked.
+	// Confirm supplies the user's confirmation before the only copy of a published version is
+	// deleted. If nil, there is no prompt.
 	Confirm io.Reader
 }
 
@@ -50,7 +51,8 @@ func (c *Client) Purge(ctx context.Context, n modname.Name, o PurgeOptions) erro
 	return fmt.Errorf("%w %s", errUnconfirmed, joinNames(sanitizeAll(r.GetUnconfirmed())))
 }
 
-// preview shows what a purge of n would delete, or asks before it deletes published versions.
+// preview prints what a dry run would delete. For a real purge, it prompts for confirmation if
+// published versions would be deleted.
 func (c *Client) preview(ctx context.Context, n modname.Name, o PurgeOptions) error {
 	n.Target = ""
 	cached, err := invoke(ctx, c, ringmodv1.AdminServiceClient.Held, &ringmodv1.HeldRequest{Name: n.String(), Near: o.DryRun, Archive: true})
@@ -88,7 +90,8 @@ func publishedVersions(cached *ringmodv1.HeldResponse) string {
 	return count + " (" + strings.Join(versions, ", ") + ")"
 }
 
-// Purgeable reads what is to be purged like OneModule: never more than was meant.
+// ParsePurgeName is like OneModule, but rejects input that could purge more than intended: a
+// trailing space without a version, or a version that is not canonical.
 func ParsePurgeName(usage string, args []string) (modname.Name, error) {
 	n, err := OneModule(usage, args)
 	if err != nil {
@@ -126,8 +129,8 @@ func purgeRequest(n modname.Name, reason string, lift bool) (*ringmodv1.PurgeReq
 	return req, nil
 }
 
-// printPurge says what is covered, what was written, which nodes have confirmed it, and what becomes of
-// the others.
+// printPurge prints the matching versions, the tombstones, the nodes that confirmed the purge, and
+// the consequences for those that did not.
 func printPurge(out io.Writer, n modname.Name, lift bool, r *ringmodv1.PurgeResponse) {
 	outcome := "no longer purged"
 	if !lift {

@@ -61,7 +61,8 @@ func TestPurgeArgumentSelectsModuleFileOrPrefix(t *testing.T) {
 	}
 }
 
-// A purge is never wider than what was meant, above all where a variable has no value.
+// In particular, an unset shell variable must not widen a purge from one version to the whole
+// module.
 func TestPurgeRejectsAmbiguousOrInvalidArguments(t *testing.T) {
 	t.Parallel()
 	for args, want := range map[string]string{
@@ -130,7 +131,7 @@ func TestExplainShowsPurgeDetails(t *testing.T) {
 	}
 }
 
-// What a purge covers is said first, and never "none" while it is not known.
+// If some nodes gave no information, the output must not claim that nothing is cached.
 func TestPurgeOutputStartsWithMatchingVersions(t *testing.T) {
 	t.Parallel()
 	many := make([]string, 8)

@@ -12,7 +12,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Purges lists what is purged; with a name in args, what of that is.
+// Purges lists the cluster's purges. If args names a module, it lists only those that overlap it.
 func (c *Client) Purges(ctx context.Context, args []string) error {
 	var filter modname.Name
 	if len(args) > 0 {
@@ -36,12 +36,12 @@ func (c *Client) Purges(ctx context.Context, args []string) error {
 	return c.Print(all, func() { printPurges(c.Out, filter, all.GetPurges()) })
 }
 
-// concerns tells whether the purge of that name is about n, a part of it, or more than it. All are
-// about the zero Name.
+// overlaps reports whether the purge named purged covers n or part of it. The zero Name overlaps
+// every purge.
 func overlaps(purged string, n modname.Name) bool {
 	p, err := modname.Parse(purged)
 	if n.Path == "" || err != nil {
-		return true // nothing is left out for its name alone
+		return true // never hide a purge because its name cannot be parsed
 	}
 	within := func(path string, parent modname.Name) bool {
 		return path == parent.Path || parent.Below && strings.HasPrefix(path, parent.Path+"/")

@@ -46,7 +46,7 @@ func TestPurgeListFilterMatchesOverlappingNames(t *testing.T) {
 		"a.b/...":             "a.b/c a.b/c@v1.0.0 a.b/... a.b/c/@v/v1.0.0.zip a.b/cd a.b/x*",
 		"a.b/c/@v/v1.0.0.mod": "a.b/c a.b/c@v1.0.0 a.b/... a.b/c/@v/v1.0.0.zip a.b/x*",
 	} {
-		n, _ := modname.Parse(filter) // "" is none
+		n, _ := modname.Parse(filter) // "" yields the zero Name
 		var got []string
 		for _, purged := range []string{"a.b/c", "a.b/c@v1.0.0", "a.b/...", "a.b/c/@v/v1.0.0.zip", "a.b/cd", "a.b/x*"} {
 			if overlaps(purged, n) {

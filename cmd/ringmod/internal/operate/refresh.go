@@ -22,11 +22,11 @@ var (
 	errUpstreamFailed = errors.New("some upstream requests failed")
 )
 
-// Refresh has all nodes and gateways ask upstream again for what they remember of modules. Its
-// error says which of them were not told, or that upstream had no answer.
+// Refresh invalidates the cached mutable responses for names on all nodes and gateways, and queries
+// upstream again. It returns an error if a member was not notified or an upstream request failed.
 func (c *Client) Refresh(ctx context.Context, names []modname.Name) error {
 	for _, n := range names {
-		if semver.IsValid(n.Version) && !n.IsCanonical() { // v1.2 is for go commands to choose by
+		if semver.IsValid(n.Version) && !n.IsCanonical() { // a prefix such as v1.2 is a query that the go command resolves itself
 			return settings.Usagef("%w", n.Canonical())
 		}
 	}
@@ -64,7 +64,7 @@ func refreshRequest(n modname.Name) *ringmodv1.RefreshRequest {
 	}
 }
 
-// printRefresh says what upstream has said, and which members look again.
+// printRefresh prints the result for each refreshed object, and which members were notified.
 func printRefresh(out io.Writer, subject string, resp *ringmodv1.RefreshResponse) {
 	if len(resp.GetObjects()) == 0 {
 		fmt.Fprintf(out, "%s: will be refetched on the next request.\n", subject)

@@ -12,8 +12,8 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Scrub has nodes check what they hold and get again what is bad, and shows what comes of it.
-// Its error says what could not be repaired and which nodes did not finish.
+// Scrub makes nodes verify their stored files and repair corrupt ones, and prints the results. It
+// returns an error if a copy was not repaired or a node did not finish.
 func (c *Client) Scrub(ctx context.Context, req *ringmodv1.ScrubRequest) error {
 	v := &scrubView{json: c.JSON, out: c.Out, progress: c.Progress(), nodes: map[string]*ringmodv1.ScrubResponse{}}
 	if err := watch(ctx, c, ringmodv1.AdminServiceClient.Scrub, req, v.show); err != nil {
@@ -22,13 +22,14 @@ func (c *Client) Scrub(ctx context.Context, req *ringmodv1.ScrubRequest) error {
 	return v.finish()
 }
 
-// scrubView shows a scrub to people, or to programs: a line for each message.
+// scrubView prints the progress and findings of a scrub. With --json, it prints one line per
+// response.
 type scrubView struct {
 	json     bool
 	out      io.Writer
 	progress Progress
 
-	nodes           map[string]*ringmodv1.ScrubResponse // the last of each
+	nodes           map[string]*ringmodv1.ScrubResponse // latest response of each node
 	found, repaired int
 }
 
@@ -73,7 +74,8 @@ func (v *scrubView) drawProgress() {
 		objects, Number(int(totalObjects), "object", "objects"), Number(v.found, "copy", "copies"), nodesDone, Number(len(v.nodes), "node", "nodes"))
 }
 
-// end prints the sum, and returns an error when not all is well.
+// finish prints the summary. It returns an error if a copy was not repaired, a node did not finish,
+// or no node is up.
 func (v *scrubView) finish() error {
 	v.progress.Clear()
 	var problems []string

@@ -20,18 +20,18 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// What follows shows answers of members to people. Nothing a member says reaches
-// the terminal but through Words.
+// This file formats responses for people. All text from a member must pass through Sanitize before
+// it is printed.
 
-// none stands where there is nothing to say.
+// emptyCell is the placeholder for a table cell without a value.
 const emptyCell = "-"
 
-// Table is rows of aligned columns, the first of them the titles.
+// Table is a list of rows that are printed in aligned columns. The first row is usually the header.
 type Table [][]string
 
 func newTable(titles ...string) *Table { return &Table{titles} }
 
-// Row adds a row.
+// Row appends a row. It sanitizes the cells and replaces empty ones with "-".
 func (t *Table) Row(cells ...string) {
 	for i, cell := range cells {
 		cells[i] = cmp.Or(Sanitize(cell), emptyCell)
@@ -58,13 +58,14 @@ func (t *Table) Print(out io.Writer, indent string) {
 	for _, row := range *t {
 		fmt.Fprintln(w, strings.Join(row, "\t"))
 	}
-	_ = w.Flush() // into memory
+	_ = w.Flush() // writing to a buffer cannot fail
 	for line := range strings.Lines(b.String()) {
 		fmt.Fprintf(out, "%s%s\n", indent, strings.TrimRight(line, " \n"))
 	}
 }
 
-// Words makes text of others fit for one line of a terminal.
+// Sanitize makes untrusted text safe to print on one terminal line, by replacing control characters
+// and runs of white space with one space.
 func Sanitize(text string) string { return plain.Line(text, math.MaxInt) }
 
 func sanitizeAll(texts []string) []string {
@@ -75,7 +76,7 @@ func sanitizeAll(texts []string) []string {
 	return clean
 }
 
-// Age shows a time span by its two largest units.
+// Age formats a duration in its two largest units, such as 3h12m. It returns "-" for nil.
 func Age(d *durationpb.Duration) string {
 	if d == nil {
 		return emptyCell
@@ -100,7 +101,7 @@ func formatUnits(large int64, unit string, small int64, smaller string) string {
 	return fmt.Sprintf("%d%s%d%s", large, unit, small, smaller)
 }
 
-// roundTrip shows milliseconds, as many digits as matter.
+// formatRTT formats d in milliseconds, with one decimal below 10 ms.
 func formatRTT(d *durationpb.Duration) string {
 	ms := float64(d.AsDuration()) / float64(time.Millisecond)
 	switch {
@@ -113,7 +114,7 @@ func formatRTT(d *durationpb.Duration) string {
 	}
 }
 
-// Size shows bytes in units of 1024.
+// Size formats a byte count in binary units, such as 3.0M.
 func Size(n uint64) string { return plain.Size(n) }
 
 func stateName(s ringmodv1.MemberState) string { return enumName(s.String(), "MEMBER_STATE_") }
@@ -122,23 +123,24 @@ func enumName(name, prefix string) string {
 	return strings.ToLower(strings.ReplaceAll(strings.TrimPrefix(name, prefix), "_", " "))
 }
 
-// listed joins names as people do, and counts those beyond the first few.
+// joinNames formats names as "a, b and c". A long list ends with the number of omitted names.
 func joinNames(names []string) string { return plain.List(names) }
 
-// Listed is listed for names that others have told.
+// JoinSanitized sanitizes untrusted names and formats them as "a, b and c", abbreviating a long
+// list.
 func JoinSanitized(names []string) string { return joinNames(sanitizeAll(names)) }
 
-// Number says one thing or several.
+// Number formats n with the singular or plural noun, as in "2 files".
 func Number(n int, one, many string) string { return plain.Number(n, one, many) }
 
-// Progress is a line of a terminal that changes. Nothing is printed where there is no
-// terminal.
+// Progress is a terminal line that is redrawn in place. The zero value prints nothing.
 type Progress struct {
-	out   io.Writer // nil: none
+	out   io.Writer // nil if progress is disabled
 	drawn time.Time
 }
 
-// Progress returns the one of a client.
+// Progress returns a progress line on c.ErrOut. It is disabled with --json or if c.ErrOut is not a
+// terminal.
 func (c *Client) Progress() Progress {
 	if c.JSON || !IsTerminal(c.ErrOut) {
 		return Progress{}
@@ -146,13 +148,13 @@ func (c *Client) Progress() Progress {
 	return Progress{out: c.ErrOut}
 }
 
-// IsTerminal reports whether people read what is written to w.
+// IsTerminal reports whether w is a terminal.
 func IsTerminal(w io.Writer) bool {
 	f, ok := w.(*os.File)
 	return ok && term.IsTerminal(int(f.Fd()))
 }
 
-// Clear empties the line, so that something else can be printed.
+// Clear erases the line. Call it before printing anything else.
 func (p *Progress) Clear() {
 	if p.out != nil {
 		fmt.Fprint(p.out, "\r\x1b[K")
@@ -168,13 +170,14 @@ func (p *Progress) Printf(format string, args ...any) {
 	}
 }
 
-// IsShown reports whether there is a terminal.
+// IsShown reports whether progress is enabled.
 func (p *Progress) IsShown() bool { return p.out != nil }
 
-// IsDue reports whether a line that changes often may be drawn again.
+// IsDue reports whether progress is enabled and was last drawn more than 100 ms ago. Callers use it
+// to limit frequent updates.
 func (p *Progress) IsDue() bool { return p.out != nil && time.Since(p.drawn) > 100*time.Millisecond }
 
-// Bar draws how much is done, from 0 to 1.
+// Bar returns a progress bar for a completed fraction between 0 and 1.
 func Bar(done float64) string {
 	const width = 24
 	full := int(min(1, done) * width)

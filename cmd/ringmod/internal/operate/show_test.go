@@ -22,7 +22,6 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the golden files in testdata")
 
-// TestShown prints the answers in testdata as people see them.
 func TestStatusAndExplainOutputMatchesGoldenFiles(t *testing.T) {
 	t.Parallel()
 	files, err := filepath.Glob("testdata/*.txtar")
@@ -58,8 +57,8 @@ func TestStatusAndExplainOutputMatchesGoldenFiles(t *testing.T) {
 	}
 }
 
-// shown prints the answer of an archive: status.json, or explain.json with its
-// subject.
+// renderArchive returns the output for the response in a txtar archive: status.json, or
+// explain.json with its subject.
 func renderArchive(t *testing.T, archive *txtar.Archive) string {
 	t.Helper()
 	var out bytes.Buffer
@@ -125,7 +124,7 @@ func TestSizesDurationsAndListsAreFormattedCompactly(t *testing.T) {
 	}
 }
 
-// wantEnd checks how a command ends: with an error that says want, or without one.
+// wantError checks that err contains want, or is nil if want is empty.
 func wantError(t *testing.T, err error, want string) {
 	t.Helper()
 	if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
@@ -133,7 +132,7 @@ func wantError(t *testing.T, err error, want string) {
 	}
 }
 
-// wantJSON checks that each line is for programs.
+// wantJSON checks that each line of out is valid JSON.
 func wantJSON(t *testing.T, out string) {
 	t.Helper()
 	for line := range strings.Lines(out) {

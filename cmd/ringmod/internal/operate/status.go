@@ -16,13 +16,14 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// ErrFailing tells of a cluster in which something fails, which has been said already.
+// ErrFailing is returned by Status if the cluster is failing. The details have already been
+// printed.
 var ErrFailing = errors.New("the cluster is failing")
 
 const watchInterval = 2 * time.Second
 
-// Status shows the members of the cluster and whether all is well. It returns ErrFailing when
-// developers get errors.
+// Status prints the cluster's members and health. It returns ErrFailing if the overall status is
+// "failing", which means that clients receive errors.
 func (c *Client) Status(ctx context.Context) error {
 	r, err := c.status(ctx)
 	if err != nil {
@@ -37,8 +38,8 @@ func (c *Client) Status(ctx context.Context) error {
 	return nil
 }
 
-// Watch shows the same again and again until ctx is done, on a terminal in one place. It goes
-// on when no member answers.
+// Watch prints the status every 2 seconds until ctx is canceled, redrawing it in place on a
+// terminal. If no member responds, it prints the error and continues.
 func (c *Client) Watch(ctx context.Context) error {
 	for ctx.Err() == nil {
 		var page bytes.Buffer
@@ -49,7 +50,7 @@ func (c *Client) Watch(ctx context.Context) error {
 		case err != nil:
 			fmt.Fprintf(&page, "%s\n", err)
 		case c.JSON:
-			_ = buffered.Print(r, nil) // into memory
+			_ = buffered.Print(r, nil) // writes to a buffer
 		default:
 			printStatus(&page, r, terminalWidth(c.Out))
 		}
@@ -64,7 +65,8 @@ func (c *Client) Watch(ctx context.Context) error {
 	return nil
 }
 
-// status asks for the status; what an older member does not judge is judged here.
+// status requests the cluster status. If the member is too old to report health, it is computed
+// locally.
 func (c *Client) status(ctx context.Context) (*ringmodv1.StatusResponse, error) {
 	r, err := invoke(ctx, c, ringmodv1.AdminServiceClient.Status, &ringmodv1.StatusRequest{})
 	if err == nil && r.GetHealth() == nil {
@@ -73,7 +75,8 @@ func (c *Client) status(ctx context.Context) (*ringmodv1.StatusResponse, error) 
 	return r, err
 }
 
-// printStatus writes lines of at most width columns, 0: of any length.
+// printStatus prints the status tables and the health summary. The summary is colored and wrapped
+// at width columns, unless width is 0.
 func printStatus(out io.Writer, r *ringmodv1.StatusResponse, width int) {
 	v := r.GetView()
 	fmt.Fprintf(out, "cluster %s, reported by %s, view %s\n", Sanitize(v.GetCluster()), Sanitize(r.GetMemberId()), formatView(v.GetViewDigest(), v.GetViewSeq()))
@@ -86,7 +89,8 @@ func printStatus(out io.Writer, r *ringmodv1.StatusResponse, width int) {
 	printHealth(out, r, width)
 }
 
-// printHealth writes the verdict, and a paragraph for each reason: what is wrong, what that means, what to do.
+// printHealth prints a paragraph for each health problem, with its severity, impact and fix, or one
+// "ok" paragraph.
 func printHealth(out io.Writer, r *ringmodv1.StatusResponse, width int) {
 	if len(r.GetHealth().GetReasons()) == 0 {
 		printVerdict(out, ringmodv1.HealthVerdict_HEALTH_VERDICT_OK, width, healthySummary(r)...)
@@ -112,11 +116,12 @@ func printVerdict(out io.Writer, v ringmodv1.HealthVerdict, width int, sentences
 	}
 }
 
-// well says that all is, and what one more node would give a small cluster.
+// healthySummary returns the sentences for a healthy cluster, with advice for regions that have
+// fewer nodes than the replication factor.
 func healthySummary(r *ringmodv1.StatusResponse) []string {
 	up := len(*membersTable(r)) - 1
 	for _, m := range r.GetMembers() {
-		if !m.GetUp() || ring.State(m.GetMember().GetState()).IsTombstone() { // it has left
+		if !m.GetUp() || ring.State(m.GetMember().GetState()).IsTombstone() { // down, or has left the cluster
 			up--
 		}
 	}
@@ -131,7 +136,8 @@ func healthySummary(r *ringmodv1.StatusResponse) []string {
 	return sentences
 }
 
-// isOffice reports whether a region has --fetch remote, so that other regions have its modules too.
+// fetchesRemotely reports whether a region has --fetch remote, so that other regions have its
+// modules too.
 func fetchesRemotely(r *ringmodv1.StatusResponse, region string) bool {
 	return slices.ContainsFunc(r.GetMembers(), func(m *ringmodv1.MemberStatus) bool {
 		return m.GetMember().GetRegion() == region && health.FetchMode(m) == ring.FetchRemote

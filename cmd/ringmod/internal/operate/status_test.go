@@ -16,8 +16,6 @@ import (
 
 var verdicts = regexp.MustCompile(`(?m)^(ok|degraded|failing) `)
 
-// TestStatusOfEachTrouble holds the whole output of status in each kind of trouble against
-// testdata, where people read it.
 func TestStatusOfEachHealthProblemMatchesGoldenFile(t *testing.T) {
 	t.Parallel()
 	const file = "testdata/troubles/status.txtar"

@@ -8,11 +8,11 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// maxVersions is how many versions of a module people are shown; --json has all.
+// maxVersions limits the rows of the version table. JSON output includes all versions.
 const maxVersions = 20
 
-// printVersions shows which versions of a module are held, the newest first. A member
-// of an older version does not tell.
+// printVersions prints the cached versions of a module, newest first. Older members do not report
+// them.
 func printVersions(out io.Writer, path string, r *ringmodv1.ExplainResponse) {
 	h := r.GetHeld()
 	all := h.GetVersions()

@@ -6,13 +6,13 @@ import (
 	"strings"
 )
 
-// Shell is one of the two.
+// Shell selects the syntax of commands: PowerShell if PowerShell is true, and otherwise sh.
 type Shell struct{ PowerShell bool }
 
-// Here returns the shell of this system.
+// Default returns the shell of the current operating system.
 func Default() Shell { return Shell{PowerShell: runtime.GOOS == "windows"} }
 
-// pick returns what is right for the shell.
+// pick returns the argument that corresponds to s.
 func (s Shell) pick(sh, powerShell string) string {
 	if s.PowerShell {
 		return powerShell
@@ -20,7 +20,8 @@ func (s Shell) pick(sh, powerShell string) string {
 	return sh
 }
 
-// quote returns text as one word.
+// quote wraps text in single quotes if it contains a space or a common shell metacharacter. It does
+// not escape quotes in text.
 func (s Shell) quote(text string) string {
 	if strings.ContainsAny(text, s.pick(" |*?[&;$", " |*?[&;$,(){}@#")) {
 		return "'" + text + "'"
@@ -28,7 +29,7 @@ func (s Shell) quote(text string) string {
 	return text
 }
 
-// Export gives variables their values. A setting is NAME=VALUE.
+// Export returns a command that sets environment variables, each given as NAME=VALUE.
 func (s Shell) Export(settings ...string) string {
 	if !s.PowerShell {
 		return "export " + s.quoteAll(settings)
@@ -41,7 +42,7 @@ func (s Shell) Export(settings ...string) string {
 	return strings.Join(all, "; ")
 }
 
-// GoEnv has the go command keep settings, each NAME=VALUE.
+// GoEnv returns a 'go env -w' command for settings, each given as NAME=VALUE.
 func (s Shell) GoEnv(settings ...string) string { return "go env -w " + s.quoteAll(settings) }
 
 func (s Shell) quoteAll(all []string) string {
@@ -52,29 +53,31 @@ func (s Shell) quoteAll(all []string) string {
 	return strings.Join(quoted, " ")
 }
 
-// Unset removes a variable.
+// Unset returns a command that removes an environment variable.
 func (s Shell) Unset(name string) string {
 	return s.pick("unset "+name, "Remove-Item Env:"+name)
 }
 
-// Append adds a line to a file that others must not read.
+// Append returns a command that appends line to file. In sh, the command also makes the file
+// private to its owner.
 func (s Shell) Append(file, line string) string {
 	return s.pick("echo '"+line+"' >> "+file+" && chmod 600 "+file, "Add-Content '"+file+"' '"+line+"'")
 }
 
-// Replace puts a word in place of another one behind "machine" in a file, and keeps the old file.
+// ReplaceMachine returns a command that renames a machine entry in a netrc file, keeping a backup
+// with the suffix .bak.
 func (s Shell) ReplaceMachine(file, oldName, newName string) string {
 	return s.pick("sed -i.bak 's/machine "+oldName+"\\b/machine "+newName+"/' "+file,
 		"Copy-Item '"+file+"' '"+file+".bak'; (Get-Content '"+file+".bak') -replace 'machine "+oldName+"\\b', 'machine "+newName+"' | Set-Content '"+file+"'")
 }
 
-// Trust has the go command trust the authority in ca.pem.
+// TrustCA returns a command that makes the go command trust the CA in ca.pem.
 func (s Shell) TrustCA() string {
 	return s.pick("export SSL_CERT_FILE=ca.pem", `Import-Certificate ca.pem -CertStoreLocation Cert:\CurrentUser\Root`)
 }
 
-// Clock shows the time.
+// ShowClock returns a command that prints the current time.
 func (s Shell) ShowClock() string { return s.pick("date", "Get-Date") }
 
-// SetClock has the clock follow the time of others.
+// SyncClock returns a command that synchronizes the clock with a time server.
 func (s Shell) SyncClock() string { return s.pick("sudo timedatectl set-ntp true", "w32tm /resync") }

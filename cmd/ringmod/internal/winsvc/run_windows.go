@@ -11,19 +11,20 @@ import (
 	"golang.org/x/sys/windows/svc/eventlog"
 )
 
-// stopHint is how many milliseconds the service manager is told that a stop may take.
+// stopHint is the expected maximum duration of a stop, in milliseconds, as reported to the service
+// manager.
 const stopHint = 60_000
 
-// Run runs p and returns its exit status. As a service p ends when the service manager says so, and
-// what it writes goes to the event log, from the source of that name.
+// Run runs p and returns its exit status. When running as a service, a stop request cancels p's
+// context, and p's output goes to the event log with name as the source.
 func Run(name string, p Program) int {
 	if managed, err := svc.IsWindowsService(); err != nil || !managed {
 		return p(context.Background(), os.Stdout, os.Stderr)
 	}
 	s := service{p, io.Discard}
-	_ = eventlog.InstallAsEventCreate(name, eventlog.Error|eventlog.Warning|eventlog.Info) // it may be there; without it texts are shown all the same
+	_ = eventlog.InstallAsEventCreate(name, eventlog.Error|eventlog.Warning|eventlog.Info) // the source may already exist, and events are readable without it
 	if log, err := eventlog.Open(name); err == nil {
-		defer log.Close() //nolint:errcheck // the process ends
+		defer log.Close() //nolint:errcheck // the process is about to exit
 		s.out = eventWriter{log}
 	}
 	if svc.Run(name, s) != nil {
@@ -32,7 +33,7 @@ func Run(name string, p Program) int {
 	return 0
 }
 
-// service is a Program as the service manager sees it.
+// service adapts a Program to svc.Handler.
 type service struct {
 	program Program
 	out     io.Writer
@@ -49,7 +50,7 @@ func (s service) Execute(_ []string, requests <-chan svc.ChangeRequest, states c
 	for {
 		select {
 		case status := <-done:
-			return status != 0, uint32(status) //nolint:gosec // a small number
+			return status != 0, uint32(status) //nolint:gosec // exit statuses are small and not negative
 		case r := <-requests:
 			if r.Cmd == svc.Stop || r.Cmd == svc.Shutdown {
 				state = svc.Status{State: svc.StopPending, WaitHint: stopHint}
@@ -60,17 +61,18 @@ func (s service) Execute(_ []string, requests <-chan svc.ChangeRequest, states c
 	}
 }
 
-// reporter is what events needs of an eventlog.Log.
+// reporter is the subset of eventlog.Log that eventWriter uses.
 type reporter interface {
 	Info(id uint32, text string) error
 	Warning(id uint32, text string) error
 	Error(id uint32, text string) error
 }
 
-// events has each line that is written to it reported as an event.
+// eventWriter reports each line written to it as an event.
 type eventWriter struct{ log reporter }
 
-// levels finds the level of a log line, in JSON or text, and what the program says when it fails.
+// levels matches a WARN or ERROR level in a JSON or text log line, or the "name: " prefix of a
+// fatal error.
 var levels = regexp.MustCompile(`^\w+: |"level":"(WARN|ERROR)"|\blevel=(WARN|ERROR)\b`)
 
 // Write implements io.Writer.

@@ -7,5 +7,6 @@ import (
 	"io"
 )
 
-// Program is a program but for its process. It ends in an orderly way when ctx does, and returns its exit status.
+// Program is the body of a process. It shuts down gracefully when ctx is canceled, and returns the
+// exit status.
 type Program func(ctx context.Context, stdout, stderr io.Writer) int

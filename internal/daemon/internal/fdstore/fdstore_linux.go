@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// firstFD is the number of the first file that a service manager hands over (sd_listen_fds(3)).
+// firstFD is the first file descriptor that the service manager passes. See sd_listen_fds(3).
 const firstFD = 3
 
 // Listen returns the listener for addr that systemd kept from the previous process. If there is none,
@@ -33,7 +33,7 @@ func Listen(addr string, open func() (net.Listener, error)) (net.Listener, error
 	return l, nil
 }
 
-// shared is a listener whose socket stays open for the next process.
+// sharedListener is a listener whose socket stays open for the next process.
 type sharedListener struct {
 	*net.TCPListener
 
@@ -41,11 +41,12 @@ type sharedListener struct {
 	closed chan struct{}
 }
 
-// arrival is how long the first request on a new connection may take to arrive.
+// firstRequestWait is how long the first request on a new connection may take to arrive.
 const firstRequestWait = 250 * time.Millisecond
 
-// leave leaves new connections to the next process, and waits until those that are here have begun a
-// request: http.Server.Shutdown drops what it reads after its call.
+// Leave stops accepting, so that new connections queue for the next process. It then gives accepted
+// connections time to start a request, because http.Server.Shutdown drops requests that are read
+// after it is called.
 func (l *sharedListener) Leave(ctx context.Context) {
 	_ = l.SetDeadline(time.Unix(1, 0))
 	select {
@@ -54,7 +55,7 @@ func (l *sharedListener) Leave(ctx context.Context) {
 	}
 }
 
-// Accept implements net.Listener. After leave it waits for Close.
+// Accept implements net.Listener. After Leave, it blocks until Close is called.
 func (l *sharedListener) Accept() (net.Conn, error) {
 	conn, err := l.TCPListener.Accept()
 	if errors.Is(err, os.ErrDeadlineExceeded) {
@@ -70,13 +71,13 @@ func (l *sharedListener) Close() error {
 	return l.TCPListener.Close()
 }
 
-// keptListener returns the listener on addr that the service manager has kept since the process
-// before this one, nil where there is none. What was kept for another address is dropped.
+// inheritListener returns the listener for addr that the service manager kept from the previous
+// process, or nil if there is none. It removes all other descriptors from the store.
 func inheritListener(addr string) (inherited net.Listener) {
 	names := takeFDNames()
 	for i, name := range names {
 		f := os.NewFile(uintptr(firstFD+i), name)
-		l, err := net.FileListener(f) // which has a file of its own
+		l, err := net.FileListener(f) // duplicates the descriptor
 		_ = f.Close()
 		if err == nil && inherited == nil && name == fdName(addr) {
 			inherited = l
@@ -93,8 +94,8 @@ func inheritListener(addr string) (inherited net.Listener) {
 	return inherited
 }
 
-// handedOver returns the names of the files that the service manager has handed to this process. Its
-// children, such as git, learn nothing of them.
+// takeFDNames returns the names of the descriptors that the service manager passed to this process.
+// It hides the descriptors and their environment variables from child processes such as git.
 func takeFDNames() (names []string) {
 	n, err := strconv.Atoi(os.Getenv("LISTEN_FDS"))
 	if err == nil && os.Getenv("LISTEN_PID") == strconv.Itoa(os.Getpid()) {
@@ -110,20 +111,21 @@ func takeFDNames() (names []string) {
 	return names
 }
 
-// keepListener hands l to the service manager.
+// storeListener adds l to the service manager's file descriptor store.
 func storeListener(addr string, l net.Listener) {
 	if tcp, ok := l.(*net.TCPListener); ok {
-		if raw, err := tcp.SyscallConn(); err == nil { // File would make l block
+		if raw, err := tcp.SyscallConn(); err == nil { // File would put l into blocking mode
 			_ = raw.Control(func(fd uintptr) { notify("FDSTORE=1\nFDNAME="+fdName(addr), int(fd)) })
 		}
 	}
 }
 
-// keptName is addr as the name of a file in the service manager, where a colon ends a name.
+// fdName returns the name under which the listener for addr is stored. It replaces colons, which
+// separate the names in LISTEN_FDNAMES.
 func fdName(addr string) string { return "http " + strings.ReplaceAll(addr, ":", ";") }
 
-// notify tells the service manager something, with files. Failure costs no more than the port during
-// a restart.
+// notify sends a message and file descriptors to the service manager. Errors are ignored: at worst,
+// the port is closed during a restart.
 func notify(text string, fds ...int) {
 	name := os.Getenv("NOTIFY_SOCKET")
 	if name == "" {
@@ -137,7 +139,8 @@ func notify(text string, fds ...int) {
 	_ = syscall.Close(socket)
 }
 
-// awaitManager waits until the service manager has done what it was told: it closes its end then.
+// awaitManager waits up to 5 seconds for the service manager to process all earlier messages, which
+// it signals by closing its end of the pipe.
 func awaitManager() {
 	r, w, err := os.Pipe()
 	if err != nil {

@@ -23,8 +23,8 @@ func current(ctx context.Context) goenv.Settings {
 	return s
 }
 
-// verifiesNothing reports whether GONOSUMDB matches all modules, which turns verification off
-// and does not say which modules are private.
+// verifiesNothing reports whether GONOSUMDB matches all modules. Such a value turns verification
+// off and does not identify private modules.
 func verifiesNothing(s goenv.Settings) bool {
 	return module.MatchPrefixPatterns(s["GONOSUMDB"], "example.com") && module.MatchPrefixPatterns(s["GONOSUMDB"], "golang.org")
 }
@@ -68,10 +68,10 @@ func Matcher(list string) func(path string) bool {
 	return func(path string) bool { return module.MatchPrefixPatterns(list+","+parsed, path) }
 }
 
-// unproxied returns which modules must not be requested from the upstream list. now are the go
-// command's settings, and origin those under which the go command used that list itself.
-// GONOPROXY=none lets the list see GOPRIVATE modules only if it was set for that list: once
-// GOPROXY names this gateway, it refers to the gateway.
+// unproxied returns a function that reports whether a module must not be requested from the
+// upstream list. env holds the go command's current settings, and origin its settings from when
+// that list was its GOPROXY. GONOPROXY=none allows requests for GOPRIVATE modules only if it was
+// already set then: once GOPROXY names this gateway, the setting applies to the gateway instead.
 func unproxied(env goenv.Settings, origin mirror) func(path string) bool {
 	direct, private, wasPrivate := Matcher(env["GONOPROXY"]+","+origin.GONOPROXY), Matcher(env["GOPRIVATE"]), Matcher(origin.GOPRIVATE)
 	return func(path string) bool { return direct(path) || private(path) && !wasPrivate(path) }

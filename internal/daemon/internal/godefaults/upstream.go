@@ -37,8 +37,7 @@ type Upstream struct {
 	Logger                    *slog.Logger
 }
 
-// Choose sets the list of cfg, without the entries that lead back to this gateway, and
-// which modules bypass it.
+// Choose sets cfg.List, omitting entries that point back to this gateway, and cfg.Unproxied.
 func (u Upstream) Choose(ctx context.Context, cfg *upstream.Config) (err error) {
 	list, dropped := u.DropSelf(u.List)
 	var env goenv.Settings
@@ -121,8 +120,8 @@ func (u Upstream) saveMirror(ctx context.Context, env goenv.Settings, m mirror) 
 	}
 }
 
-// mirrorFiles returns where the mirror is saved: in the data directory, and by port next to the go
-// command's own settings, where serve, dev and gateway find each other's.
+// mirrorFiles returns the files in which the mirror is saved: one in the data directory, and one
+// per port next to the go command's own settings, which the serve, dev and gateway commands share.
 func (u Upstream) mirrorFiles(env goenv.Settings) (files []string) {
 	if u.DataDir != "" {
 		files = append(files, filepath.Join(u.DataDir, "upstream.json"))

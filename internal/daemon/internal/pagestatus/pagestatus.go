@@ -19,10 +19,10 @@ import (
 
 const (
 	statusTTL      = 2 * time.Second         // limits the load that page views put on nodes
-	statusMaxAge   = 10 * time.Second        // until then, an expired status is used if its refresh is slow
-	refreshWait    = 300 * time.Millisecond  // for a refresh, if the expired status can be used
-	firstWait      = 2500 * time.Millisecond // for a refresh otherwise
-	homeWait       = time.Second             // for the home page, which load balancers probe
+	statusMaxAge   = 10 * time.Second        // up to this age, an expired status is used if its refresh is slow
+	refreshWait    = 300 * time.Millisecond  // how long to wait for a refresh if the expired status is usable
+	firstWait      = 2500 * time.Millisecond // how long to wait for a refresh otherwise
+	homeWait       = time.Second             // limits the wait on the home page, which load balancers probe
 	statusTimeout  = 3 * time.Second         // per node, which itself waits 2 seconds for the others
 	statusDeadline = 7 * time.Second         // for all attempts
 )
@@ -31,7 +31,7 @@ const (
 type Source struct {
 	Nodes func() []string // the nodes to try, in order
 	Conns fanout.Conns
-	// Local returns the status that the gateway knows without a response from a node.
+	// Local returns the status from the gateway's own view, without contacting a node.
 	Local   func() *ringmodv1.StatusResponse
 	View    func() *ring.View
 	HasNode bool // this process has a node
@@ -83,7 +83,7 @@ func (s *Source) fetch(ctx context.Context) cluster.Status {
 	return status
 }
 
-// markNodesDown changes r to say that no node is up.
+// markNodesDown marks all nodes in r as down.
 func markNodesDown(r *ringmodv1.StatusResponse, view *ring.View) {
 	r.Regions = admin.Regions(view, func(string) bool { return false })
 	for _, m := range r.GetMembers() {
