@@ -25,7 +25,7 @@ const (
 	syncInterval    = 15 * time.Second
 	retryDelay      = 5 * time.Second // after a failed exchange
 	maxHolds        = 1024            // per message
-	maxName         = 255             // length of a host name, in bytes
+	maxHostNameLen  = 255             // length of a host name, in bytes
 )
 
 // Nodes provides connections to the other nodes. *conns.Set implements it.
@@ -74,9 +74,9 @@ func NewKeeper(cfg KeeperConfig) *Keeper {
 
 // Run shares host states with the other nodes until ctx is done.
 func (k *Keeper) Run(ctx context.Context) error {
-	var running errgroup.Group
-	running.SetLimit(1 + maxExchanges)
-	running.Go(func() error {
+	var group errgroup.Group
+	group.SetLimit(1 + maxExchanges)
+	group.Go(func() error {
 		k.peers.Run(ctx, peersync.Loop{
 			Exchange: func(ctx context.Context, m ring.Member) error { return k.exchange(ctx, m, nil) },
 			Retry:    retryDelay, Sample: syncInterval, Parallel: maxExchanges, Ready: k.ready,
@@ -86,16 +86,16 @@ func (k *Keeper) Run(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():
-			return running.Wait()
+			return group.Wait()
 		case <-k.cfg.Hosts.wake:
-			k.broadcast(ctx, &running)
+			k.broadcast(ctx, &group)
 		}
 	}
 }
 
 // broadcast sends the changed host states to the nodes in this region. Other regions receive only
 // those of throttled hosts.
-func (k *Keeper) broadcast(ctx context.Context, running *errgroup.Group) {
+func (k *Keeper) broadcast(ctx context.Context, group *errgroup.Group) {
 	changes := k.cfg.Hosts.takeChanges()
 	if len(changes) == 0 {
 		return
@@ -114,7 +114,7 @@ func (k *Keeper) broadcast(ctx context.Context, running *errgroup.Group) {
 			holds = regional
 		}
 		if len(holds) > 0 {
-			running.Go(func() error {
+			group.Go(func() error {
 				_ = k.exchange(ctx, m, holds[:min(len(holds), maxHolds)]) // a later exchange makes up for a failure
 				return nil
 			})
@@ -129,13 +129,13 @@ func (k *Keeper) exchange(ctx context.Context, m ring.Member, holds []*ringmodv1
 	if err != nil {
 		return err
 	}
-	before := time.Now() // measuring from before the call ensures that relaying never extends a backoff
+	start := time.Now() // measuring from before the call ensures that relaying never extends a backoff
 	resp, err := ringmodv1.NewPeerServiceClient(conn).Hosts(ctx, &ringmodv1.HostsRequest{Holds: holds})
 	if err != nil {
 		k.log.DebugContext(ctx, "failed to exchange upstream host states with peer", "peer", m.ID, "err", err)
 		return err
 	}
-	k.cfg.Hosts.Learn(before, decode(resp.GetHolds(), m.Region == k.cfg.Region))
+	k.cfg.Hosts.Learn(start, decode(resp.GetHolds(), m.Region == k.cfg.Region))
 	k.ready.Open()
 	return nil
 }
@@ -154,15 +154,15 @@ func (k *Keeper) Exchange(_ context.Context, req *ringmodv1.HostsRequest) (*ring
 	return resp, nil
 }
 
-var states = map[State]ringmodv1.HostState{ //nolint:gochecknoglobals // never written
+var wireStates = map[State]ringmodv1.HostState{ //nolint:gochecknoglobals // never written
 	OK: ringmodv1.HostState_HOST_STATE_OK, Held: ringmodv1.HostState_HOST_STATE_HELD, Down: ringmodv1.HostState_HOST_STATE_DOWN,
 }
 
 // WireState converts s to its protobuf representation.
-func WireState(s State) ringmodv1.HostState { return states[s] }
+func WireState(s State) ringmodv1.HostState { return wireStates[s] }
 
 func encode(hold Hold) *ringmodv1.HostHold {
-	p := &ringmodv1.HostHold{Host: hold.Host, State: states[hold.State], Left: durationpb.New(hold.Left)}
+	p := &ringmodv1.HostHold{Host: hold.Host, State: wireStates[hold.State], Left: durationpb.New(hold.Left)}
 	if hold.Error != nil {
 		p.Error = wire.Detail(hold.Error)
 	}
@@ -175,7 +175,7 @@ func decode(all []*ringmodv1.HostHold, sameRegion bool) []Hold {
 	var holds []Hold
 	for _, p := range all[:min(len(all), maxHolds)] {
 		hold := Hold{Host: p.GetHost(), Left: max(p.GetLeft().AsDuration(), 0)}
-		for state, wireState := range states {
+		for state, wireState := range wireStates {
 			if wireState == p.GetState() {
 				hold.State = state
 			}
@@ -183,7 +183,7 @@ func decode(all []*ringmodv1.HostHold, sameRegion bool) []Hold {
 		if hold.State != OK {
 			hold.Error = holdError(hold, p.GetError())
 		}
-		isName := hold.Host != "" && len(hold.Host) <= maxName && !strings.ContainsAny(hold.Host, "/ \n\t")
+		isName := hold.Host != "" && len(hold.Host) <= maxHostNameLen && !strings.ContainsAny(hold.Host, "/ \n\t")
 		if isName && (sameRegion || hold.State == Held) {
 			holds = append(holds, hold)
 		}

@@ -26,15 +26,15 @@ const (
 
 // Run synchronizes purges with the other nodes until ctx is done. The node may serve after the first exchange.
 func (k *Keeper) Run(ctx context.Context) error {
-	var running errgroup.Group
-	running.Go(func() error { return k.cleanupLoop(ctx) })
+	var group errgroup.Group
+	group.Go(func() error { return k.cleanupLoop(ctx) })
 	k.peers.Run(ctx, peersync.Loop{
 		Exchange: k.exchange, Retry: exchangeRetryDelay, Interval: exchangeInterval, Parallel: maxExchanges, Ready: k.ready,
 		OnTimeout: func() {
 			k.log.WarnContext(ctx, "failed to sync purges with any node, serving anyway", "duration_ms", peersync.StartupTimeout.Milliseconds())
 		},
 	})
-	return running.Wait()
+	return group.Wait()
 }
 
 // cleanupLoop periodically expires old purges and retries failed saves and deletions.
@@ -53,7 +53,7 @@ func (k *Keeper) cleanupLoop(ctx context.Context) error {
 }
 
 func (k *Keeper) exchange(ctx context.Context, peer ring.Member) error {
-	theirs, err := fanout.Any(ctx, []string{peer.ID}, fanout.Call[peerReply]{
+	reply, err := fanout.Any(ctx, []string{peer.ID}, fanout.Call[peerReply]{
 		Conns: k.cfg.Nodes, Timeout: exchangeTimeout, Logger: k.log,
 		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, id string) (peerReply, error) {
 			return k.callPeer(ctx, conn, id, nil)
@@ -63,7 +63,7 @@ func (k *Keeper) exchange(ctx context.Context, peer ring.Member) error {
 		k.log.DebugContext(ctx, "failed to sync purges", "peer", peer.ID, "err", err)
 		return err
 	}
-	added, err := k.learn(ctx, theirs.known)
+	added, err := k.learn(ctx, reply.known)
 	err = errors.Join(err, k.apply(ctx, added))
 	k.mu.Lock()
 	if k.firstSync.IsZero() {
@@ -80,28 +80,28 @@ type peerReply struct {
 	held  *ringmodv1.HeldVersions // versions that the peer had of the tombstones sent to it; nil if unknown
 }
 
-func (k *Keeper) callPeer(ctx context.Context, conn grpc.ClientConnInterface, id string, send []Tombstone) (a peerReply, err error) {
+func (k *Keeper) callPeer(ctx context.Context, conn grpc.ClientConnInterface, id string, send []Tombstone) (reply peerReply, err error) {
 	req := &ringmodv1.TombstonesRequest{Digest: k.cfg.Set.Digest()}
 	for _, t := range send {
 		req.Tombstones = append(req.Tombstones, Encode(t))
 	}
 	stream, err := ringmodv1.NewPeerServiceClient(conn).Tombstones(ctx, req)
 	if err != nil {
-		return a, err
+		return reply, err
 	}
 	for {
 		page, err := stream.Recv()
 		if errors.Is(err, io.EOF) {
-			return a, nil
+			return reply, nil
 		}
 		if err != nil {
 			return peerReply{}, err
 		}
 		if page.GetHeld() != nil {
-			a.held = page.GetHeld()
+			reply.held = page.GetHeld()
 		}
-		a.known = append(a.known, decodeAll(ctx, k.log.With("peer", id), page.GetTombstones())...)
-		if len(a.known) > MaxTombstones {
+		reply.known = append(reply.known, decodeAll(ctx, k.log.With("peer", id), page.GetTombstones())...)
+		if len(reply.known) > MaxTombstones {
 			return peerReply{}, ErrFull
 		}
 	}
