@@ -43,8 +43,7 @@ func (g *Gateway) pathOf(r *http.Request) string {
 	return p // the ingress stripped the prefix, or a probe bypassed the ingress
 }
 
-// trimSlashes removes trailing slashes and collapses leading ones. It runs for every request, so it
-// must not allocate.
+// trimSlashes removes trailing slashes and collapses leading ones. It must not allocate.
 func trimSlashes(p string) string {
 	for len(p) > 1 && p[len(p)-1] == '/' {
 		p = p[:len(p)-1]
@@ -55,7 +54,6 @@ func trimSlashes(p string) string {
 	return p
 }
 
-// rejectMalformed responds to a request whose name is not a valid target.
 func (g *Gateway) rejectMalformed(x *exchange, name string, err error) {
 	if prefix := g.unknownPrefix(name); prefix != "" {
 		x.rejectUnknownPrefix(prefix)
@@ -64,18 +62,15 @@ func (g *Gateway) rejectMalformed(x *exchange, name string, err error) {
 	x.fail(err)
 }
 
-// rejectUnknownPrefix responds to a request whose path still has a reverse proxy's prefix.
 func (x *exchange) rejectUnknownPrefix(prefix string) {
 	x.reject(http.StatusBadRequest, "unknown path prefix /"+prefix+": if clients reach this proxy at https://"+hostOf(x.r)+"/"+prefix+
 		", set --public-url to that URL, or configure the reverse proxy to strip /"+prefix)
 }
 
-// maxPrefixElements limits the path elements that unknownPrefix examines.
 const maxPrefixElements = 8
 
 // unknownPrefix guesses the prefix that a reverse proxy failed to strip from name, an invalid
-// target. It returns the elements before a path that the gateway serves, all of name if it could be
-// just a prefix, or "". Prefix elements have no dots, unlike a module's host.
+// target, or returns "". It may be all of name. Prefixes have no dots, unlike module hosts.
 func (g *Gateway) unknownPrefix(name string) string {
 	rest := name
 	for range maxPrefixElements {
@@ -138,14 +133,12 @@ func displayAddress(public *url.URL, r *http.Request) setup.Address {
 	return a
 }
 
-// firstValue returns the first element of a comma-separated header to which each proxy appends.
 func firstValue(h http.Header, name string) string {
 	first, _, _ := strings.Cut(h.Get(name), ",")
 	return strings.TrimSpace(first)
 }
 
-// hostOf returns the host and port that r was sent to, or the placeholder "HOST" if they are
-// missing or unsafe to display.
+// hostOf returns r.Host, or the placeholder "HOST" if it is missing or unsafe to display.
 func hostOf(r *http.Request) string {
 	if r.Host == "" || strings.Trim(r.Host, hostCharacters) != "" {
 		return "HOST"

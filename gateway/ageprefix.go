@@ -32,7 +32,6 @@ func (g *Gateway) parseAge(x *exchange, duration string) (time.Duration, bool) {
 	return age, err == nil
 }
 
-// isAgeRoot reports whether r is for an age prefix with nothing after it.
 func (g *Gateway) isAgeRoot(r *http.Request) bool {
 	_, rest, found := cutAge(strings.TrimPrefix(g.pathOf(r), "/"))
 	return found && rest == ""

@@ -17,7 +17,6 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 )
 
-// downloadAgent is the prefix of the User-Agent of ringmod download.
 const downloadAgent = "ringmod-download/"
 
 // trackRequest reports a request to package readahead, unless it is for a private module. hit is
@@ -54,9 +53,8 @@ func startedFetch(obj *cache.Object) bool {
 	return obj.Source == cache.Upstream || obj.Source == cache.Archive
 }
 
-// countFetch adds obj to the fetched bytes of the waste budget, if it was fetched for this request.
-// It runs after the response, because a streamed fetch may fail or have no declared size. A fetch
-// continues if the client disconnects.
+// countFetch adds obj to the waste budget's fetched bytes if it was fetched for this request, even
+// if the client left. Call it after the response, because a stream may fail or have no known size.
 func countFetch(x *exchange, q *readahead.Question, obj *cache.Object) {
 	_, failed := errors.AsType[*cache.Error](x.err)
 	if startedFetch(obj) && !failed {
@@ -80,15 +78,13 @@ func clientOf(x *exchange) readahead.Client {
 	return c
 }
 
-// skipPrefetch reports whether t must not be prefetched because it is private, denied or in memory.
 func (g *Gateway) skipPrefetch(t target.Target) bool {
 	return g.isPrivate(t) ||
 		g.authz.Authorize(context.Background(), &authz.Request{Action: authz.Prefetch, Object: t.String()}).Err != nil ||
 		g.immutable.get(t.String()) != nil
 }
 
-// prefetch has the Cache fetch t at a lower priority than client requests. Small files are added to
-// the memory cache; zips stay on the node.
+// prefetch has the Cache fetch t at low priority. Small files go into memory; zips stay on nodes.
 func (g *Gateway) prefetch(ctx context.Context, t target.Target) (_ readahead.Object, err error) {
 	defer work.Recover(ctx, g.log, "prefetching", &err)
 	req := cache.Request{Target: t, Mode: cache.AllowFill, Ahead: true, Whole: t.Kind == target.Zip, Refresh: g.cfg.Refreshes.Latest(t.Path).Number}

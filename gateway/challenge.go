@@ -8,7 +8,6 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// challenge responds with 401 and explains how to send a token.
 func (g *Gateway) challenge(x *exchange, reason error) {
 	what := g.pathOf(x.r)
 	if x.target != (target.Target{}) {

@@ -10,6 +10,5 @@ const (
 	errReset  = syscall.ECONNRESET
 )
 
-// resumes reports whether a sendfile transfer can be continued after its write deadline has
-// expired.
+// resumes reports whether sendfile can continue after its write deadline has expired.
 const resumes = true

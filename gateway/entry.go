@@ -15,8 +15,7 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 )
 
-// staleTTL is how long a stale response is served from memory before it is requested from the Cache
-// again.
+// staleTTL is how long a stale response is served from memory before the Cache is tried again.
 const staleTTL = time.Second
 
 // entry is an object in memory with its precomputed headers. Except for unclaimed and filtered, it
@@ -27,9 +26,8 @@ type entry struct {
 	sha256 [32]byte
 	body   []byte
 
-	// For mutable objects only: fetched is the time of the upstream response, and freshUntil ends
-	// the period in which memory may serve it. stale marks a response past its TTL, and undated one
-	// whose age is unknown.
+	// For mutable objects only. fetched is the time of the upstream response. stale marks a
+	// response past its TTL, and undated one whose age is unknown.
 	fetched    time.Time
 	freshUntil time.Time
 	stale      bool
@@ -73,16 +71,14 @@ func readEntry(t target.Target, obj *cache.Object, private bool, limit int64) (*
 	e.header.ranges = true
 	if !t.Kind.Immutable() {
 		e.fetched, e.freshUntil, e.stale = now.Add(-obj.Age), now.Add(freshFor(obj)), obj.Stale
-		// A stale response without an age was assembled from cached versions, not fetched from
-		// upstream.
+		// A stale response without an age was assembled from cached versions.
 		e.undated = obj.Stale && obj.Age == 0
 		e.filtered = new(lastFiltered)
 	}
 	return e, nil
 }
 
-// freshFor returns how long a mutable response may be served from memory. obj.TTL already excludes
-// its age.
+// freshFor returns how long memory may serve a mutable response. obj.TTL already excludes its age.
 func freshFor(obj *cache.Object) time.Duration {
 	if obj.Stale {
 		return staleTTL
@@ -98,8 +94,7 @@ func (e *entry) origin() origin {
 	return origins[cache.Memory]
 }
 
-// newerThan reports whether e was fetched from upstream after other. A dated entry is newer than an
-// undated one.
+// newerThan reports whether e was fetched after other. Undated entries count as oldest.
 func (e *entry) newerThan(other *entry) bool {
 	if e.undated || other.undated {
 		return !e.undated
@@ -122,14 +117,12 @@ func (e *entry) extends(other *entry) bool {
 	return true
 }
 
-// asStale returns a copy of e that is marked stale and may be served for staleTTL.
 func (e *entry) asStale(now time.Time) *entry {
 	copied := *e
 	copied.stale, copied.freshUntil = true, now.Add(staleTTL)
 	return &copied
 }
 
-// serve writes e as the response, with the Cache-Status of o.
 func (e *entry) serve(x *exchange, o origin) {
 	x.setOrigin(o)
 	h := x.Header()
@@ -151,8 +144,7 @@ func (e *entry) serve(x *exchange, o origin) {
 	}
 }
 
-// freshEntry returns the memory cache's entry for name, or nil if it is missing, expired or
-// invalidated by a refresh.
+// freshEntry returns name's entry in memory, or nil if it is missing, expired or refreshed since.
 func (g *Gateway) freshEntry(name string, now time.Time) *entry {
 	if e := g.immutable.get(name); e != nil {
 		return e
@@ -204,8 +196,7 @@ func (g *Gateway) load(ctx context.Context, req cache.Request) (*entry, origin, 
 	return e, o, err
 }
 
-// readSmall reads an object other than a zip. A nil entry without an error means that the object
-// is too large for memory.
+// readSmall reads an object other than a zip. It returns nil, nil if it is too large for memory.
 func (g *Gateway) readSmall(t target.Target, obj *cache.Object) (e *entry, err error) {
 	if err = g.removePurged(t, obj); err == nil {
 		e, err = readEntry(t, obj, g.isPrivate(t), cache.MaxText)
@@ -249,8 +240,7 @@ func (g *Gateway) keepNewest(req cache.Request, e *entry, o origin, err error) (
 	return e, o, nil
 }
 
-// allowsStale reports whether err concerns the state of the Cache rather than the object, so that a
-// stale response is better than the error.
+// allowsStale reports whether err concerns the state of the Cache rather than the object.
 func allowsStale(err error) bool {
 	switch cache.ReasonOf(err) {
 	case cache.Busy, cache.Broken, cache.Slow, cache.NotCached:

@@ -19,12 +19,10 @@ import (
 // writeTimeout is how long a client may stall before it is disconnected.
 const writeTimeout = 60 * time.Second
 
-// writeChunk is the number of bytes that must be sent within writeTimeout. It is small enough for
-// the slowest links.
+// writeChunk is how many bytes must be sent per writeTimeout. Even the slowest links manage it.
 const writeChunk = 64 << 10
 
-// sendfileChunk is the number of bytes per sendfile call. With chunks as small as writeChunk, the
-// call overhead would dominate.
+// sendfileChunk is the number of bytes per sendfile call. It is large to amortize the overhead.
 const sendfileChunk = 4 << 20
 
 // exchange holds the state of one request and wraps its ResponseWriter. It counts bytes, extends
@@ -54,7 +52,6 @@ type exchange struct {
 	aborted  bool      // the response is incomplete and must not end normally
 }
 
-// setTarget records the target of the request, and its kind unless the route has one.
 func (x *exchange) setTarget(t target.Target) {
 	x.target = t
 	if x.kind == 0 {
@@ -62,7 +59,6 @@ func (x *exchange) setTarget(t target.Target) {
 	}
 }
 
-// remote returns the client's address without its port.
 func (x *exchange) remote() string {
 	host, _, err := net.SplitHostPort(x.r.RemoteAddr)
 	if err != nil {
@@ -111,10 +107,9 @@ func (x *exchange) Write(p []byte) (n int, err error) {
 	}
 }
 
-// ReadFrom copies src in chunks. It keeps an *os.File visible to net/http, behind at most one
-// io.LimitedReader, which is all that package net unwraps for sendfile. The first bytes go through
-// Write (net/http would copy them anyway), so that a source that fails immediately leaves the
-// header unsent.
+// ReadFrom copies src in chunks. It wraps an *os.File in at most one io.LimitedReader, which is all
+// that package net unwraps for sendfile. The first bytes go through Write (net/http would copy them
+// anyway), so that a source that fails immediately leaves the header unsent.
 func (x *exchange) ReadFrom(src io.Reader) (n int64, err error) {
 	if x.status == 0 {
 		if n, err = x.writeFirst(src); err != nil || n == 0 {
@@ -156,8 +151,7 @@ func (x *exchange) usesSendfile(src io.Reader) bool {
 	return resumes && isFile && x.r.TLS == nil && x.r.ProtoMajor == 1 && x.Header().Get("Content-Length") != ""
 }
 
-// writeFirst writes the result of the first non-empty Read of src. It returns 0, nil if src is
-// empty.
+// writeFirst writes the first non-empty Read of src. It returns 0, nil if src is empty.
 func (x *exchange) writeFirst(src io.Reader) (int64, error) {
 	var buf [512]byte
 	for {
@@ -175,8 +169,7 @@ func (x *exchange) writeFirst(src io.Reader) (int64, error) {
 	}
 }
 
-// extendDeadline sets the write deadline to writeTimeout after now. It does so at most once per
-// second, to keep writes cheap.
+// extendDeadline renews the write deadline, at most once per second to keep writes cheap.
 func (x *exchange) extendDeadline(now time.Time) {
 	if !x.deadline.IsZero() && now.Sub(x.deadline) < time.Second-writeTimeout {
 		return
@@ -186,7 +179,6 @@ func (x *exchange) extendDeadline(now time.Time) {
 	_ = http.NewResponseController(x.ResponseWriter).SetWriteDeadline(x.deadline)
 }
 
-// writeText sends a plain-text response.
 func (x *exchange) writeText(status int, text, cacheControl string) {
 	h := x.Header()
 	h["Content-Type"] = plainText
@@ -199,8 +191,7 @@ func (x *exchange) writeText(status int, text, cacheControl string) {
 	}
 }
 
-// writeReadiness responds with 503 if ready returns an error, and otherwise with 200. ready may be
-// nil.
+// writeReadiness responds with 200, or with 503 if ready, which may be nil, returns an error.
 func (x *exchange) writeReadiness(ready func() error) {
 	if ready != nil {
 		x.err = ready()
@@ -227,8 +218,7 @@ func (x *exchange) abort(err error) {
 	}
 }
 
-// finish recovers from a panic, records the request and aborts an incomplete response. It must be
-// deferred.
+// finish handles a panic, records the request and aborts an incomplete response. Defer it.
 func (g *Gateway) finish(x *exchange) {
 	if p := recover(); p != nil {
 		g.handlePanic(x, p)
@@ -248,13 +238,11 @@ func (g *Gateway) finish(x *exchange) {
 	}
 }
 
-// downloadedZip reports whether the client received a zip or a range of it, or revalidated its copy.
 func (x *exchange) downloadedZip() bool {
 	return x.kind == uint8(target.Zip) && x.r.Method == http.MethodGet && !x.aborted &&
 		(x.status == http.StatusOK || x.status == http.StatusPartialContent || x.status == http.StatusNotModified)
 }
 
-// handlePanic turns a panic into an error response, or into an abort if the response has started.
 func (g *Gateway) handlePanic(x *exchange, p any) {
 	err, _ := p.(error)
 	if errors.Is(err, http.ErrAbortHandler) {

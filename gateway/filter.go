@@ -88,7 +88,7 @@ func unavailable(err error) error {
 	return &cache.Error{Reason: cache.Busy, RetryAfter: 5 * time.Second, Text: "cannot determine which versions are allowed: " + err.Error(), Err: err}
 }
 
-// filter returns the body that replaces that of source.
+// filter returns the filtered body of source.
 func (g *Gateway) filter(x *exchange, res resource, s *selection.Selection, source *entry) ([]byte, error) {
 	ctx, t, query := x.r.Context(), source.target, source.target.Version
 	switch {
@@ -120,8 +120,7 @@ func (g *Gateway) filter(x *exchange, res resource, s *selection.Selection, sour
 	return g.readFile(ctx, module.Version{Path: t.Path, Version: version}, target.Info, res.mode)
 }
 
-// checkBranch returns an error if m, the result of a branch query, is too young. Other denials are
-// left to the zip.
+// checkBranch rejects m, the result of a branch query, if too young. Other rules apply to its zip.
 func (g *Gateway) checkBranch(x *exchange, s *selection.Selection, m module.Version) error {
 	decisions, err := s.Decide([]string{m.Version})
 	if err != nil {
@@ -135,7 +134,6 @@ func (g *Gateway) checkBranch(x *exchange, s *selection.Selection, m module.Vers
 	return &cache.Error{Reason: cache.Denied, Text: d.Message(m)}
 }
 
-// newSelection connects a selection to the policy and the cache.
 func (g *Gateway) newSelection(ctx context.Context, path string, res resource) *selection.Selection {
 	cachedOnly := res.mode == cache.OnlyIfCached
 	return &selection.Selection{
@@ -167,7 +165,6 @@ func (g *Gateway) newSelection(ctx context.Context, path string, res resource) *
 	}
 }
 
-// readFile returns the .info or .mod of a version.
 func (g *Gateway) readFile(ctx context.Context, m module.Version, kind target.Kind, mode cache.Mode) ([]byte, error) {
 	t, err := target.ForVersion(m, kind)
 	if err != nil {
@@ -228,7 +225,6 @@ func (e *entry) withBody(body []byte) *entry {
 // maxFilteredAges limits the minimum ages for which a target keeps its last filtered result.
 const maxFilteredAges = 3
 
-// filtered is a result of the filter.
 type filtered struct {
 	minAge     time.Duration
 	generation uint64

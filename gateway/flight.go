@@ -85,8 +85,7 @@ func (fs *flights) retryCached(ctx context.Context, req cache.Request, f *flight
 	return nil, f.origin, f.err
 }
 
-// join returns the flight for req. If the flight is new, flightCtx is non-nil and the caller must
-// run the flight with it.
+// join returns the flight for req. If flightCtx is non-nil, the caller must run the flight with it.
 func (fs *flights) join(ctx context.Context, req cache.Request) (key flightKey, f *flight, flightCtx context.Context) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()

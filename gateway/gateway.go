@@ -1,25 +1,20 @@
 // Package gateway serves the GOPROXY protocol (https://go.dev/ref/mod#goproxy-protocol) and the
-// other client routes over HTTP.
-//
-// routes.go lists the routes and the authorization that each requires. Headers, status codes and
-// limits are documented in docs/reference/http-api.md.
+// other client routes over HTTP. routes.go lists the routes and their authorization, and
+// docs/reference/http-api.md the headers, status codes and limits.
 //
 // # Guarantees
 //
 //   - A response that ends normally is complete. A fetch that fails before its first byte becomes
-//     an error response; a later failure closes the connection (HTTP/1) or resets the stream
-//     (HTTP/2).
+//     an error response; a later failure closes the connection or resets the HTTP/2 stream.
 //   - Unless a request forbids fetching, it gets 404 or 410 only if the Cache reported NotFound or
-//     Gone, the object was purged, or its name is invalid. Failures return 502, 503 or 504 and are
-//     never cached.
+//     Gone, or the name is purged or invalid. Failures return 502, 503 or 504 and are not cached.
 //   - A list, @latest or query never reverts to an older response while a newer one is in memory.
 //     While the Cache is failing, that response is served as stale for up to 7 days.
 //
 // # Resource use
 //
-// Small responses are kept in a memory cache of bounded size, and concurrent misses for one object
-// share one request to the Cache. Spool files are sent with sendfile. A client that stalls for a minute
-// is disconnected; a slow one is not.
+// Small responses are kept in a bounded memory cache, and concurrent misses share one request.
+// Spools are sent with sendfile. A client that stalls for a minute is dropped; a slow one is not.
 package gateway
 
 import (
@@ -46,9 +41,8 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Cache is a gateway's source of objects: the node in the same process, or a cluster. Any error
-// other than a [*cache.Error] is treated as internal. The object, including its Body, is valid
-// until ctx ends.
+// Cache is a gateway's source of objects: the node in the same process, or a cluster. Errors other
+// than [*cache.Error] count as internal. An object and its Body are valid until ctx ends.
 type Cache interface {
 	Get(ctx context.Context, req cache.Request) (*cache.Object, error)
 }
@@ -70,9 +64,8 @@ type Config struct {
 	KnownVersions func(ctx context.Context, path string) ([]string, error)
 	// Refreshes invalidate mutable responses in the memory cache.
 	Refreshes *refresh.Orders
-	// Handlers serve the routes that other packages implement, keyed by the route's path in the
-	// route table, which also declares its authorization. A route without a handler is disabled,
-	// except for "/", which then serves a plain setup page.
+	// Handlers serve the routes that other packages implement, keyed by their path in routes.go. A
+	// route without a handler is disabled, except for "/", which then serves a setup page.
 	Handlers map[string]http.Handler
 	// Hooks is the default for Handlers["/-/hooks/push"], which receives push webhooks.
 	Hooks http.Handler
@@ -83,8 +76,7 @@ type Config struct {
 	// Memory is the size of the memory cache in bytes. Zero means 64 MiB. A negative value
 	// disables the cache, and with it the guarantee that lists never revert.
 	Memory int64
-	// PublicURL is the gateway's URL behind an ingress or reverse proxy, as returned by
-	// ParsePublicURL. If nil, it is derived from each request.
+	// PublicURL is the result of ParsePublicURL. If nil, the URL is derived from each request.
 	PublicURL *url.URL
 	// VanityHosts are the hosts, as returned by ParseVanityHost, for which the gateway serves
 	// go-import tags that point to itself.
@@ -100,11 +92,11 @@ type Config struct {
 	// Private lists GOPRIVATE patterns for modules that shared caches must not store, in addition
 	// to those that the Cache marks as private.
 	Private string
-	// NodesPrivate returns the private patterns of the nodes, which the setup instructions include. It may be nil.
+	// NodesPrivate, if set, returns the nodes' private patterns for the setup instructions.
 	NodesPrivate func() string
-	// Ready returns an error while the gateway is stopping or reaches no node. If nil, it is always ready.
+	// Ready, if set, returns an error while the gateway is stopping or reaches no node.
 	Ready func() error
-	// Available returns an error while the gateway can serve nothing, even from upstream. If nil, Ready is used.
+	// Available fails while nothing can be served, even from upstream. If nil, Ready is used.
 	Available func() error
 	// Readahead enables prefetching of the objects that go commands are about to request.
 	Readahead bool
@@ -113,7 +105,7 @@ type Config struct {
 	Upstreams []string
 	// Regions returns the regions for the home page, sorted by name. If nil, none are shown.
 	Regions func() []Region
-	// Health returns the cluster health, which the home page shows to everyone. If nil, it is omitted.
+	// Health, if set, returns the cluster health, which the home page shows to everyone.
 	Health func(context.Context) *ringmodv1.Health
 	// Downloaded, if set, is called after each successful GET of a zip, with the reader's name (empty
 	// for anonymous clients) and the start of the request. It must not block.
@@ -155,8 +147,7 @@ type Gateway struct {
 
 const defaultMemory = 64 << 20
 
-// New returns a Gateway. It fails if Cache is nil, a handler matches no route, or the metrics are
-// already registered.
+// New returns a Gateway. It fails for a nil Cache, a handler without a route, or duplicate metrics.
 func New(cfg Config) (*Gateway, error) {
 	if cfg.Cache == nil {
 		return nil, errors.New("gateway: Config.Cache is required")
@@ -196,8 +187,7 @@ func (g *Gateway) Close() {
 	g.tiles.flushAll()
 }
 
-// ServeHTTP serves, logs and counts one request. It panics only with http.ErrAbortHandler, to
-// abort a response that cannot be completed.
+// ServeHTTP serves, logs and counts one request. It panics only with http.ErrAbortHandler.
 func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	x := &exchange{ResponseWriter: w, r: r, start: time.Now()}
 	g.metrics.inFlight.Inc()

@@ -36,7 +36,6 @@ var (
 
 const noStore = "no-store"
 
-// kindHeader holds the header values that all responses of one kind share.
 type kindHeader struct {
 	contentType []string
 	public      []string // Cache-Control for public modules
@@ -68,7 +67,6 @@ type header struct {
 	ranges  bool       // the object is complete and seekable
 }
 
-// newHeader prepares the headers for obj.
 func newHeader(kind target.Kind, obj *cache.Object, private bool) header {
 	common := &kindHeaders[kind]
 	h := header{contentType: common.contentType, cacheControl: common.public}
@@ -124,7 +122,6 @@ func (h *header) setWhole(dst http.Header) {
 	}
 }
 
-// setAge sets Age (RFC 9111, 5.1).
 func setAge(dst http.Header, age time.Duration) {
 	dst["Age"] = []string{strconv.FormatInt(max(0, int64(age/time.Second)), 10)}
 }
@@ -156,7 +153,6 @@ var origins = [...]origin{
 	cache.Archive:  {status: []string{"ringmod; fwd=miss; stored; detail=archive"}, outcome: miss},
 }
 
-// originOf returns the origin of obj. An unknown source counts as a miss.
 func originOf(obj *cache.Object) origin {
 	switch source := obj.Source; {
 	case obj.Stale:

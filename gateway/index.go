@@ -22,7 +22,6 @@ const (
 // Index returns a page of the module index. Errors are *cache.Error.
 type Index func(ctx context.Context, req *ringmodv1.ModuleIndexRequest) (*ringmodv1.ModuleIndexResponse, error)
 
-// parseIndex validates the query of a request for the module index.
 func (g *Gateway) parseIndex(x *exchange, path string) (resource, bool) {
 	req, err := indexRequest(x.r.URL.Query())
 	if err != nil {
@@ -33,7 +32,7 @@ func (g *Gateway) parseIndex(x *exchange, path string) (resource, bool) {
 	return resource{index: req}, true
 }
 
-// serveIndex lists the versions that the client may read, in the order the cluster first stored them.
+// serveIndex lists the versions that the client may read, in the order they were first stored.
 func (g *Gateway) serveIndex(x *exchange, res resource) {
 	mayRead := func(path string) bool {
 		return g.authz.Authorize(x.r.Context(), &authz.Request{Action: authz.Read, Header: x.r.Header, Module: path}).Err == nil
@@ -46,8 +45,7 @@ func (g *Gateway) serveIndex(x *exchange, res resource) {
 	x.writeText(http.StatusOK, lines, noStore)
 }
 
-// indexPage returns one page of the index as JSON lines. After a failure, it returns the lines that
-// it has already read, if any, without an error.
+// indexPage returns one page of the index as JSON lines. It fails only if it has read no lines.
 func (g *Gateway) indexPage(ctx context.Context, req *ringmodv1.ModuleIndexRequest, mayRead func(path string) bool) (string, error) {
 	var lines strings.Builder
 	for more := true; more; more = req.GetSince() != 0 && req.GetLimit() > 0 && ctx.Err() == nil {

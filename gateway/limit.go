@@ -15,11 +15,10 @@ const (
 	shortIdleTimeout   = 5 * time.Second
 )
 
-// Limit restricts s to n connections and n concurrent HTTP/2 requests, for a process with a low
-// open-file limit, and returns the listener to serve. Further clients wait in the kernel's accept
-// queue, and idle HTTP/1 connections are closed to make room, longest idle first. Only the server
-// can shut down an HTTP/2 connection cleanly, so Limit also lowers the idle timeout to 5 s if n is
-// below 1024.
+// Limit restricts s to n connections and n concurrent HTTP/2 requests, to save file descriptors,
+// and returns the listener to serve. Further clients wait in the accept queue while idle HTTP/1
+// connections are closed, longest idle first. Only the server can close an HTTP/2 connection
+// cleanly, so Limit also lowers the idle timeout to 5 s if n is below 1024.
 func Limit(s *http.Server, l net.Listener, n int) net.Listener {
 	limited := &limitListener{Listener: l, slots: make(chan struct{}, n), idled: make(chan struct{}, 1), closed: make(chan struct{})}
 	if n < shortIdleThreshold {
@@ -30,7 +29,6 @@ func Limit(s *http.Server, l net.Listener, n int) net.Listener {
 	return limited
 }
 
-// limitListener limits the number of open connections.
 type limitListener struct {
 	net.Listener
 
@@ -62,7 +60,6 @@ func (l *limitListener) Accept() (net.Conn, error) {
 	return conn, err
 }
 
-// acquire takes a slot, closing idle connections if necessary.
 func (l *limitListener) acquire() error {
 	for {
 		select {
@@ -89,8 +86,7 @@ func (l *limitListener) Close() error {
 	return l.Listener.Close()
 }
 
-// observe is the server's ConnState hook. It runs twice per request, so the common path takes no
-// lock.
+// observe is the ConnState hook. It runs twice per request, so the common path takes no lock.
 func (l *limitListener) observe(conn net.Conn, state http.ConnState) {
 	switch state {
 	case http.StateNew:
@@ -120,8 +116,7 @@ func (l *limitListener) idleSeq(conn net.Conn) *atomic.Int64 {
 	return seq.(*atomic.Int64) //nolint:errcheck // StateNew stores a value for every connection
 }
 
-// closeIdle makes the server close the HTTP/1 connection that has been idle longest, if any, by
-// expiring its read deadline.
+// closeIdle makes the server close the longest-idle HTTP/1 connection, by expiring its deadline.
 func (l *limitListener) closeIdle() {
 	l.closeMu.Lock()
 	defer l.closeMu.Unlock()
@@ -149,8 +144,7 @@ func isHTTP2(conn net.Conn) bool {
 	return ok && secure.ConnectionState().NegotiatedProtocol == "h2"
 }
 
-// limitHTTP2 limits h to n concurrent HTTP/2 requests. HTTP/1 requests are already bounded by the
-// connection limit.
+// limitHTTP2 limits concurrent HTTP/2 requests, which the connection limit does not bound.
 func limitHTTP2(h http.Handler, n int) http.Handler {
 	slots := make(chan struct{}, n)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

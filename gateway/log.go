@@ -15,7 +15,6 @@ import (
 	"github.com/ringmod/ringmod/internal/telemetry/spans"
 )
 
-// accessLogger returns cfg.Logger with the attributes that are common to all lines.
 func accessLogger(cfg Config) *slog.Logger {
 	l := cfg.Logger
 	l = cmp.Or(l, slog.New(slog.DiscardHandler))
@@ -28,11 +27,9 @@ func accessLogger(cfg Config) *slog.Logger {
 	return l
 }
 
-// maxLoggedPath limits the length of a path in the access log, in bytes.
 const maxLoggedPath = 1 << 10
 
-// logRequest writes the access log line, except for tile requests that are aggregated. It omits the
-// query, which may contain credentials.
+// logRequest writes the access log line. It omits the query, which may contain credentials.
 func (g *Gateway) logRequest(x *exchange, took time.Duration) {
 	level := levelOf(x)
 	ctx := x.r.Context()
@@ -70,7 +67,6 @@ func (g *Gateway) logRequest(x *exchange, took time.Duration) {
 	g.log.LogAttrs(ctx, level, "request", attrs...)
 }
 
-// trace adds the cache outcome, target and error to the request's span.
 func (x *exchange) trace() {
 	span := trace.SpanFromContext(x.r.Context())
 	if !span.IsRecording() {
@@ -104,9 +100,7 @@ func levelOf(x *exchange) slog.Level {
 	}
 }
 
-// spanOf returns the span that this process started for r, or else the one in the Traceparent
-// header (https://www.w3.org/TR/trace-context/#traceparent-header). The result is invalid if there
-// is neither.
+// spanOf returns this process's span for r, else that of the Traceparent header, or an invalid one.
 func spanOf(r *http.Request) trace.SpanContext {
 	if own := spans.Of(r.Context()); own.IsValid() || r.Header["Traceparent"] == nil {
 		return own

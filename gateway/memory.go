@@ -7,10 +7,9 @@ import (
 	"sync/atomic"
 )
 
-// memory is a size-bounded cache of entries with lock-free reads. It uses SIEVE eviction
-// (https://www.usenix.org/conference/nsdi24/presentation/zhang-yazhuo): a read sets a bit, and a
-// hand that sweeps the queue evicts the first entry without that bit. A scan over many objects
-// therefore does not evict those in use.
+// memory is a size-bounded cache with lock-free reads. It uses SIEVE eviction, so a scan over many
+// objects does not evict those in use. See evict and
+// https://www.usenix.org/conference/nsdi24/presentation/zhang-yazhuo.
 type memory struct {
 	limit int64
 	index sync.Map // target name to *list.Element in queue
@@ -30,15 +29,13 @@ type slot struct {
 
 func slotOf(elem *list.Element) *slot { return elem.Value.(*slot) } //nolint:errcheck // the queue holds only *slot
 
-// overhead is the cost of an entry in bytes, in addition to its body and name: headers, index and
-// queue. It was measured with 39,000 .info files of 193 bytes, which used 53.6 MB of heap
-// (heap_inuse).
+// overhead is the cost in bytes of an entry's headers, index and queue element. It was measured
+// with 39,000 .info files of 193 bytes, which used 53.6 MB (heap_inuse).
 const overhead = 1152
 
 // newMemory returns a cache of limit bytes. It stores nothing if limit is not positive.
 func newMemory(limit int64) *memory { return &memory{limit: max(0, limit)} }
 
-// get returns the entry for name, or nil.
 func (m *memory) get(name string) *entry {
 	elem := m.find(name)
 	if elem == nil {
@@ -58,8 +55,7 @@ func (m *memory) find(name string) *list.Element {
 	return elem
 }
 
-// admits reports whether an object of size bytes may be cached. None may use more than an eighth of
-// the limit.
+// admits reports whether an object of size bytes is small enough to be cached.
 func (m *memory) admits(size int64) bool { return size >= 0 && size+overhead <= m.limit/8 }
 
 func cost(e *entry) int64 {
@@ -94,8 +90,7 @@ func (m *memory) recount(name string) {
 	}
 }
 
-// charge updates the cost of p, and evicts entries until the cache is within its limit. m.mu must
-// be held.
+// charge updates the cost of p and evicts entries to stay within the limit. m.mu must be held.
 func (m *memory) charge(p *slot) {
 	m.bytes -= p.cost
 	p.cost = cost(p.entry.Load())
@@ -119,7 +114,6 @@ func (m *memory) evict() {
 	}
 }
 
-// drop removes all entries that match.
 func (m *memory) drop(match func(*entry) bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -142,7 +136,6 @@ func (m *memory) remove(elem *list.Element) {
 	m.index.Delete(e.target.String())
 }
 
-// used returns the total cost of all entries in bytes.
 func (m *memory) used() int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()

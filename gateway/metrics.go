@@ -36,8 +36,7 @@ func kindName(kind uint8) string {
 // statuses are the status codes that a gateway returns. They are searched in order, so 200 is first.
 var statuses = [...]int{200, 201, 206, 304, 400, 401, 403, 404, 405, 409, 410, 412, 413, 414, 416, 422, 499, 500, 502, 503, 504}
 
-// metrics counts requests. It caches the labeled series, so a request normally needs no label
-// lookup.
+// metrics counts requests. It caches the labeled series to avoid a label lookup per request.
 type metrics struct {
 	requests *prometheus.CounterVec
 	inFlight prometheus.Gauge
@@ -82,8 +81,7 @@ func newMetrics(reg prometheus.Registerer, g *Gateway) (*metrics, error) {
 	return m, errors.Join(errs...)
 }
 
-// initErrorCounters creates the 5xx counters at zero. Otherwise, rate queries would miss the first
-// error of each series.
+// initErrorCounters creates the 5xx counters at zero, so that rate queries see the first error.
 func (m *metrics) initErrorCounters() {
 	for kind := uint8(target.List); kind <= uint8(target.SumdbTile); kind++ {
 		for _, status := range statuses {
@@ -94,7 +92,6 @@ func (m *metrics) initErrorCounters() {
 	}
 }
 
-// observe counts a finished request.
 func (m *metrics) observe(x *exchange, took time.Duration) {
 	m.duration[x.kind].Observe(took.Seconds())
 	m.bytes.Add(float64(x.bytes))

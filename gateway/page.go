@@ -52,8 +52,7 @@ func newPage(cfg Config) *page {
 	return p
 }
 
-// redact removes the parts of an upstream URL that may be secret: user and password (either may be
-// a token), query and fragment.
+// redact removes the parts of an upstream URL that may be secret. Even the user may be a token.
 func redact(upstream string) string {
 	u, err := url.Parse(strings.TrimSpace(upstream))
 	if err != nil {
@@ -89,7 +88,6 @@ func (g *Gateway) servePage(x *exchange, _ resource) {
 	g.page.write(x, g.page.template, data)
 }
 
-// write renders t as an HTML response.
 func (p *page) write(x *exchange, t *template.Template, data any) {
 	var b bytes.Buffer
 	if err := t.Execute(&b, data); err != nil {

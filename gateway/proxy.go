@@ -11,8 +11,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// parseObject returns the object, fill mode and minimum age of a GOPROXY request. It does not validate the
-// object's name, because a memory hit needs no parsing.
+// parseObject parses a GOPROXY path. It leaves the object name unparsed, to keep memory hits cheap.
 func (g *Gateway) parseObject(x *exchange, path string) (resource, bool) {
 	r := x.r
 	name, rooted := strings.CutPrefix(path, "/")
@@ -46,7 +45,6 @@ func (g *Gateway) parseObject(x *exchange, path string) (resource, bool) {
 	return res, true
 }
 
-// serveProxy serves an object from memory or else from the Cache.
 func (g *Gateway) serveProxy(x *exchange, res resource) {
 	// Only names that target.Parse accepted are in memory.
 	if e := g.freshEntry(res.object, x.start); e != nil && scopeOf(e.target, res.mode) == cache.AllVersions && !g.filters(e.target, res) {
@@ -64,8 +62,7 @@ func (g *Gateway) serveProxy(x *exchange, res resource) {
 	}
 }
 
-// identify parses name and records it as the target of x. If it is invalid, identify writes the
-// response and returns false.
+// identify makes name the target of x. If it is invalid, identify responds and returns false.
 func (g *Gateway) identify(x *exchange, name string) bool {
 	t, err := target.Parse(name)
 	if err != nil {
@@ -83,8 +80,7 @@ func (g *Gateway) isPrivate(t target.Target) bool {
 
 var errEncoded = errors.New("path contains a percent-encoded separator")
 
-// hasEncodedSeparator reports whether rawPath contains a percent-encoded slash, backslash or NUL.
-// No valid module request does.
+// hasEncodedSeparator reports whether rawPath has a percent-encoded slash, backslash or NUL.
 func hasEncodedSeparator(rawPath string) bool {
 	for {
 		_, rest, ok := strings.Cut(rawPath, "%")
@@ -99,7 +95,6 @@ func hasEncodedSeparator(rawPath string) bool {
 	}
 }
 
-// noFetch reports whether a Disable-Module-Fetch header forbids fills.
 func noFetch(values []string) bool {
 	return len(values) > 0 && strings.EqualFold(strings.TrimSpace(values[0]), "true")
 }

@@ -12,9 +12,8 @@ import (
 // Purges reports which modules and versions operators have purged.
 type Purges interface{ resolve.Rules }
 
-// Drop removes purged objects from the memory cache, along with the lists, @latest responses and
-// queries that name a purged version. Other entries stay, so that they cannot revert to older
-// responses.
+// Drop removes from memory the purged objects, and the lists, @latest responses and queries that
+// name a purged version. Other entries stay, so that they cannot revert to older responses.
 func (g *Gateway) Drop(purged func(name string) bool) {
 	isPurged := func(e *entry) bool { return purged(e.target.String()) }
 	g.immutable.drop(isPurged)
@@ -23,14 +22,12 @@ func (g *Gateway) Drop(purged func(name string) bool) {
 	g.mutable.drop(func(e *entry) bool { return isPurged(e) || g.namesPurged(e) })
 }
 
-// namesPurged reports whether a mutable entry is purged or names a purged version.
 func (g *Gateway) namesPurged(e *entry) bool {
 	kept, err := resolve.Filter(g.cfg.Purges, e.target, e.body)
 	return err != nil || len(kept) < len(e.body) || g.cfg.Purges.Check(e.target.String()) != nil
 }
 
-// removePurged filters purged versions out of obj, which may come from a node that has not received
-// the purge yet.
+// removePurged filters purged versions out of obj, whose node may not have received the purge yet.
 func (g *Gateway) removePurged(t target.Target, obj *cache.Object) error {
 	if t.Kind.Immutable() || t.Kind.Sumdb() {
 		return nil

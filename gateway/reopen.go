@@ -9,7 +9,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 )
 
-// get is Cache.Get with a Body that continues from a new copy if the local one turns out to be corrupt.
+// get is Cache.Get with a Body that continues from a new copy if the local one is corrupt.
 func (g *Gateway) get(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	obj, err := g.cfg.Cache.Get(ctx, req)
 	if err != nil {

@@ -65,8 +65,7 @@ type check uint8
 const (
 	// checkPublic requires nothing. The response must not name modules.
 	checkPublic check = iota + 1
-	// checkOptional requires nothing, and treats an unknown token as none. The handler filters
-	// its results.
+	// checkOptional requires nothing and ignores unknown tokens. The handler filters its results.
 	checkOptional
 	// checkRead requires read access to the resource that the route's parse function returns.
 	checkRead
@@ -97,8 +96,7 @@ type route struct {
 	match func(*Gateway, *http.Request) bool
 	// fallback selects every request that reaches the row.
 	fallback bool
-	// parse, if set, validates the request before the check. If it returns false, it has
-	// written the response.
+	// parse, if set, validates the request before the check. If it fails, it has responded.
 	parse func(g *Gateway, x *exchange, path string) (resource, bool)
 	// serve writes the response after the check has passed. If it is nil, the route is served by
 	// Config.Handlers[path], and is disabled without one.
@@ -145,7 +143,6 @@ type router struct {
 	maxShort int // length of the longest exact path outside "/-/"
 }
 
-// newRouter binds the handlers in cfg to their rows in table.
 func newRouter(table []route, cfg *Config) (router, error) {
 	handlers := map[string]http.Handler{hookPath: cmp.Or[http.Handler](cfg.Hooks, http.HandlerFunc(hooksDisabled)), publish.Prefix: cfg.Publish}
 	for path, h := range cfg.Handlers {
@@ -187,10 +184,8 @@ func newRouter(table []route, cfg *Config) (router, error) {
 	return r, nil
 }
 
-// mount adapts the handler of another package. It returns nil if h is nil.
-//
-// A handler that filters its results finds the client's permissions in [viewer.FromContext], and
-// receives the path without the prefix of the public URL.
+// mount adapts the handler of another package, or returns nil if h is nil. A handler that filters
+// its results gets the request from withViewer.
 func mount(h http.Handler, c check) func(*Gateway, *exchange, resource) {
 	if h == nil {
 		return nil
@@ -201,7 +196,7 @@ func mount(h http.Handler, c check) func(*Gateway, *exchange, resource) {
 	return func(g *Gateway, x *exchange, _ resource) { h.ServeHTTP(x, g.withViewer(x.r)) }
 }
 
-// withViewer returns a copy of r that carries its viewer, and whose path lacks the public URL's prefix.
+// withViewer returns a copy of r with its viewer, and without the public URL's path prefix.
 func (g *Gateway) withViewer(r *http.Request) *http.Request {
 	ctx, u := r.Context(), *r.URL
 	u.Path, u.RawPath = g.pathOf(r), ""
@@ -210,7 +205,6 @@ func (g *Gateway) withViewer(r *http.Request) *http.Request {
 	return r
 }
 
-// findRoute returns the first route that matches r.
 func (g *Gateway) findRoute(r *http.Request, path string) *route {
 	routes := g.router.all
 	if len(path) > g.router.maxShort && path[1] != '-' {
@@ -224,7 +218,6 @@ func (g *Gateway) findRoute(r *http.Request, path string) *route {
 	panic("the route table has no fallback")
 }
 
-// dispatch routes, parses, authorizes and serves a request, in that order.
 func (g *Gateway) dispatch(x *exchange) {
 	path := g.pathOf(x.r)
 	rt := g.findRoute(x.r, path)

@@ -9,7 +9,6 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// denyByRule responds to a request for a zip that a rule denies.
 func (g *Gateway) denyByRule(x *exchange, mode cache.Mode) {
 	v := x.verdict
 	if v.Undated {
@@ -24,7 +23,6 @@ func (g *Gateway) denyByRule(x *exchange, mode cache.Mode) {
 	x.writeText(http.StatusForbidden, v.Message(v.Module)+"\n", noStore)
 }
 
-// findVersion returns nil if a version exists, which it tests by loading the go.mod file.
 func (g *Gateway) findVersion(x *exchange, v *engine.Verdict, mode cache.Mode) error {
 	mod, err := target.ForVersion(v.Module, target.Mod)
 	if err != nil || g.immutable.get(mod.String()) != nil {
@@ -34,8 +32,7 @@ func (g *Gateway) findVersion(x *exchange, v *engine.Verdict, mode cache.Mode) e
 	return err
 }
 
-// recordVerdict records a rule's decision on a finished request. One that allows the zip counts only
-// if the zip was served.
+// recordVerdict records a rule's decision. One that allows the zip counts only if it was served.
 func (g *Gateway) recordVerdict(x *exchange) {
 	if v := x.verdict; v != nil && (v.Denied || x.status < http.StatusBadRequest) {
 		g.cfg.Policy.Record(v.Module, v.Decision, x.reader)
@@ -44,8 +41,7 @@ func (g *Gateway) recordVerdict(x *exchange) {
 	}
 }
 
-// shortLived rewrites the Cache-Control value of a zip to that of a list, so that an HTTP cache
-// applies a new rule within a minute.
+// shortLived gives a zip a list's Cache-Control, so that HTTP caches apply new rules in a minute.
 func shortLived(values []string) []string {
 	zip, list := &kindHeaders[target.Zip], &kindHeaders[target.List]
 	switch {

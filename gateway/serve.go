@@ -13,8 +13,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// serveMiss serves a request that missed the memory cache. Small files are loaded through a flight;
-// zips and oversized files are read directly from the Cache.
+// serveMiss loads small files through a flight, and streams zips and oversized files directly.
 func (g *Gateway) serveMiss(x *exchange, mode cache.Mode) {
 	if x.target.Kind.Sumdb() && !slices.Contains(g.cfg.Sumdbs, x.target.DB) {
 		x.fail(&cache.Error{Reason: cache.NotFound, Text: "this proxy does not serve that checksum database (see --sumdb)"})
@@ -46,7 +45,6 @@ func (g *Gateway) serveMiss(x *exchange, mode cache.Mode) {
 	g.serveDirect(x, req, q)
 }
 
-// serveSumdbSupported confirms that the gateway proxies a checksum database.
 func (g *Gateway) serveSumdbSupported(x *exchange) {
 	x.setOrigin(origins[cache.Memory])
 	x.writeText(http.StatusOK, "", "public, max-age=60")
@@ -66,8 +64,7 @@ func hasRangeOrCondition(h http.Header) bool {
 	return false
 }
 
-// serveDirect streams an object from the Cache without a flight. Only small, complete and verified
-// zips are added to the memory cache.
+// serveDirect serves an object without a flight. It caches only small, complete and verified zips.
 func (g *Gateway) serveDirect(x *exchange, req cache.Request, q *readahead.Question) {
 	obj, err := g.get(x.r.Context(), req)
 	if err != nil {
@@ -94,7 +91,6 @@ func (g *Gateway) serveDirect(x *exchange, req cache.Request, q *readahead.Quest
 	e.serve(x, o)
 }
 
-// serveObject streams obj as the response.
 func (x *exchange) serveObject(obj *cache.Object) {
 	h := newHeader(x.target.Kind, obj, obj.Private || x.private)
 	dst := x.Header()
@@ -121,8 +117,7 @@ func (x *exchange) serveObject(obj *cache.Object) {
 	x.copyBody(obj)
 }
 
-// serveContent serves a range or conditional request, and aborts the response if the body ends
-// early.
+// serveContent serves a range or conditional request, and aborts if the body ends early.
 func (x *exchange) serveContent(h *header, content io.ReadSeeker) {
 	http.ServeContent(x, x.r, "", h.modTime, content)
 	if x.status != http.StatusOK && x.status != http.StatusPartialContent || x.r.Method == http.MethodHead {
@@ -158,8 +153,7 @@ func (x *exchange) copyBody(obj *cache.Object) {
 	}
 }
 
-// copyAll is like io.Copy, but never calls dst.ReadFrom directly: it uses src.WriteTo if available,
-// and a buffer otherwise.
+// copyAll is like io.Copy, but never calls dst.ReadFrom directly.
 func copyAll(dst io.Writer, src io.Reader) error {
 	if from, ok := src.(io.WriterTo); ok {
 		_, err := from.WriteTo(dst)

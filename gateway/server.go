@@ -12,10 +12,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 )
 
-// Server returns a server for g with limits that suit a public listener: request headers of at most
-// 32 KiB within 10 s, and an idle timeout of 2 minutes. It has no write timeout, because a Gateway
-// extends the write deadline as it sends. Errors from net/http go to logger at debug level; logger
-// may be nil.
+// Server returns a server for g with limits for a public listener: 32 KiB of request headers within
+// 10 s, and an idle timeout of 2 minutes. A Gateway sets its own write deadlines. Errors from
+// net/http go to logger, which may be nil, at debug level.
 func Server(g http.Handler, logger *slog.Logger) *http.Server {
 	logger = cmp.Or(logger, slog.New(slog.DiscardHandler))
 	return &http.Server{
@@ -29,8 +28,7 @@ func Server(g http.Handler, logger *slog.Logger) *http.Server {
 }
 
 // Admin returns the handler of the admin listener, which must not be public. It serves /metrics,
-// /debug/pprof/, /healthz and /readyz. /readyz fails while ready, which may be nil, returns an
-// error.
+// /debug/pprof/, /healthz and /readyz, which fails while the optional ready returns an error.
 func Admin(metrics prometheus.Gatherer, ready func() error) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("/metrics", promhttp.HandlerFor(metrics, promhttp.HandlerOpts{}))

@@ -21,7 +21,6 @@ const (
 	malformedCaching = "max-age=86400"
 )
 
-// errorResponse is the HTTP response for an error.
 type errorResponse struct {
 	status  int
 	caching string // Cache-Control lifetime; empty means no-store
@@ -46,8 +45,7 @@ func responseFor(t target.Target, err error) errorResponse {
 	switch e.Reason {
 	case cache.Purged, cache.Gone:
 		if t.Kind == target.List || t.Kind == target.Latest {
-			// Renovate treats only 404 as "no such major version". After a 410, it skips all major
-			// versions.
+			// Renovate treats only 404 as "no such major version"; after a 410, it skips them all.
 			return errorResponse{http.StatusNotFound, absentMaxAge(e), absent, 0}
 		}
 		return errorResponse{http.StatusGone, absentMaxAge(e), absent, 0}
@@ -97,7 +95,6 @@ func malformedResponse(e *target.Error) errorResponse {
 	return errorResponse{http.StatusNotFound, malformedCaching, "not found: " + e.Error(), 0}
 }
 
-// fail writes the error response for err, or aborts if the client has disconnected.
 func (x *exchange) fail(err error) {
 	if x.clientGone() {
 		x.abort(err)
@@ -140,8 +137,7 @@ func inSeconds(d time.Duration) string {
 	return strconv.FormatInt(int64((d+time.Second-1)/time.Second), 10)
 }
 
-// maxErrorText stays below 648 bytes, because the go command does not display longer lines
-// (cmd/go/internal/web/api.go).
+// maxErrorText is below the 648 bytes that the go command displays (cmd/go/internal/web/api.go).
 const maxErrorText = 640
 
 // oneLine converts text to one printable, newline-terminated line that the go command will display.

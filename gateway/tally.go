@@ -27,7 +27,6 @@ type failure struct {
 	at   time.Time
 }
 
-// tally holds the counters behind Tally.
 type tally struct {
 	requests, failures atomic.Uint64
 	last               atomic.Pointer[failure]
@@ -42,7 +41,6 @@ func (g *Gateway) Tally() Tally {
 	return t
 }
 
-// count records a finished request.
 func (t *tally) count(x *exchange) {
 	if x.kind == kindHealth || x.kind == kindAPI || x.kind == kindVulnDB || x.kind == kindUI || x.abandoned() {
 		return
@@ -65,7 +63,6 @@ func isHostProbe(t target.Target) bool {
 	}
 }
 
-// failureText describes a failed request and its cause.
 func (x *exchange) failureText() string {
 	text := http.StatusText(x.status)
 	if x.err != nil {

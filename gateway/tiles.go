@@ -10,11 +10,9 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// tileLogInterval is the period over which a client's tile requests share one log line.
 const tileLogInterval = time.Minute
 
-// tileLog aggregates the access log lines of checksum database tiles. The go command reads dozens
-// of tiles per module, and their individual lines are noise.
+// tileLog merges a client's log lines for checksum database tiles, which are dozens per module.
 type tileLog struct {
 	log *slog.Logger
 
@@ -30,8 +28,7 @@ type tileSum struct {
 	timer           *time.Timer
 }
 
-// add counts x if it is a successful tile request, and reports whether it did. If so, x needs no
-// log line of its own.
+// add counts x if it is a successful tile request, and reports whether it did.
 func (s *tileLog) add(x *exchange) bool {
 	if x.kind != uint8(target.SumdbTile) || x.status >= http.StatusBadRequest || x.aborted {
 		return false
@@ -49,7 +46,6 @@ func (s *tileLog) add(x *exchange) bool {
 	return true
 }
 
-// flush writes the pending log line for key, if any.
 func (s *tileLog) flush(key tileKey) {
 	s.mu.Lock()
 	sum := s.sums[key]
@@ -68,7 +64,6 @@ func (s *tileLog) flush(key tileKey) {
 	s.log.LogAttrs(context.Background(), slog.LevelInfo, "tiles served", attrs...)
 }
 
-// flushAll writes all pending log lines.
 func (s *tileLog) flushAll() {
 	s.mu.Lock()
 	var all []tileKey

@@ -18,8 +18,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// ParseVanityHost parses the host name that module paths start with. It also accepts a URL or a
-// trailing slash.
+// ParseVanityHost parses the host that module paths start with. It accepts a URL or trailing slash.
 func ParseVanityHost(text string) (string, error) {
 	host := strings.TrimSuffix(text, "/")
 	if _, rest, ok := strings.Cut(host, "://"); ok {
@@ -42,7 +41,6 @@ var vanityHTML string
 
 var vanityPage = template.Must(template.New("vanity").Parse(vanityHTML)) //nolint:gochecknoglobals // never written
 
-// vanityData is the input of vanity.html.
 type vanityData struct {
 	Style        template.CSS
 	Path, Module string // Module contains the package Path
@@ -87,8 +85,7 @@ func (g *Gateway) serveVanity(x *exchange, _ resource) {
 	}
 }
 
-// vanityHost returns the vanity host that r was sent to, or "". A proxy may have replaced the Host
-// header.
+// vanityHost returns the vanity host that r was sent to, possibly through a proxy, or "".
 func (g *Gateway) vanityHost(r *http.Request) string {
 	for _, host := range []string{r.Host, firstValue(r.Header, "X-Forwarded-Host")} {
 		name := strings.ToLower(strings.TrimSuffix((&url.URL{Host: host}).Hostname(), "."))
@@ -99,9 +96,8 @@ func (g *Gateway) vanityHost(r *http.Request) string {
 	return ""
 }
 
-// serveGoImport points the go command to this gateway for a module. A path that is not a module
-// gets no tag: its list may fail while the repository is down, which would break 'go get' for a
-// package of a cached module.
+// serveGoImport points the go command to this gateway. A path that is not a module gets no tag: its
+// list may fail while the repository is down, breaking 'go get' for a cached module's package.
 func (g *Gateway) serveGoImport(x *exchange, list target.Target) {
 	if err := g.findModule(x.r.Context(), x.r.Header, list); err != nil {
 		x.fail(err)
@@ -176,7 +172,6 @@ func (g *Gateway) lookup(ctx context.Context, client http.Header, list target.Ta
 	return err
 }
 
-// cutLast removes the last element of path, and reports whether any remain.
 func cutLast(path string) (before string, more bool) {
 	i := strings.LastIndexByte(path, '/')
 	return path[:max(i, 0)], i > 0

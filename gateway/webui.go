@@ -17,8 +17,7 @@ const (
 	pollHeader = "Ringmod-Live"
 )
 
-// mountUI adapts a handler of the web UI. In addition to what mount provides, the handler finds
-// the gateway's address in [setup.FromContext].
+// mountUI is like mount, but also provides the gateway's address through [setup.FromContext].
 func mountUI(h http.Handler, rt route) func(*Gateway, *exchange, resource) {
 	if rt.check == checkPublic { // an asset
 		return func(g *Gateway, x *exchange, _ resource) {
@@ -48,7 +47,6 @@ func mountUI(h http.Handler, rt route) func(*Gateway, *exchange, resource) {
 	}
 }
 
-// acquirePage takes a slot in g.pages, and reports whether it succeeded.
 func (g *Gateway) acquirePage(x *exchange, wait bool) bool {
 	select {
 	case g.pageSlots <- struct{}{}:
@@ -67,9 +65,8 @@ func (g *Gateway) acquirePage(x *exchange, wait bool) bool {
 	return false
 }
 
-// isUnknownRoute reports whether r is for a path under "/-/", unless it looks like a request of the
-// go command. That must fail with 400, because after a 404 a mistyped prefix such as "/-/ages/7d"
-// would silently select the next proxy.
+// isUnknownRoute matches paths under "/-/" except for requests of the go command. Those must get
+// 400, because after a 404 a typo such as "/-/ages/7d" would silently select the next proxy.
 func (g *Gateway) isUnknownRoute(r *http.Request) bool {
 	path := g.pathOf(r)
 	if path+"/" == agePrefix { // parseObject explains the missing duration

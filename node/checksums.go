@@ -22,7 +22,6 @@ import (
 // headTTL is how long callers may cache a checksum database's latest tree head.
 const headTTL = time.Minute
 
-// getSumdb serves a request for a checksum database that this node proxies.
 func (n *Node) getSumdb(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	t := req.Target
 	db := n.database(t.DB)

@@ -41,7 +41,6 @@ func (n *Node) Holding(ctx context.Context, t target.Target) (*ringmodv1.Holding
 	return h, nil
 }
 
-// copyOf describes a stored or pending immutable object.
 func (n *Node) copyOf(t target.Target) (*ringmodv1.Copy, error) {
 	entry, err := n.cfg.Store.Stat(t.String())
 	if data, proof, ok := n.cfg.Writes.Pending(t.String()); err != nil && ok {
@@ -60,7 +59,6 @@ func (n *Node) copyOf(t target.Target) (*ringmodv1.Copy, error) {
 	return c, nil
 }
 
-// documentCopy describes a stored list, @latest or query.
 func (n *Node) documentCopy(t target.Target) (*ringmodv1.Copy, error) {
 	doc, err := n.cfg.Documents.Document(t.String())
 	if err != nil {
@@ -73,5 +71,4 @@ func (n *Node) documentCopy(t target.Target) (*ringmodv1.Copy, error) {
 	}, nil
 }
 
-// ageOf returns the time since t, or 0 if t is in the future.
 func ageOf(t time.Time) time.Duration { return max(0, time.Since(t)) }

@@ -69,7 +69,8 @@ type Config struct {
 	Archive   Archive // the cluster's permanent store; optional
 	Peers     Peers   // the other nodes; nil without a cluster
 	Purges    Purges  // if nil, nothing is purged
-	// Inventories returns the files of a module on other nodes. If it is nil, an offline node with Peers serves its last list.
+	// Inventories lists a module's files on other nodes. If it is nil, an offline node with Peers
+	// serves its last list.
 	Inventories document.Inventories
 	// Refreshes holds the refresh orders, which invalidate cached responses. If nil, the node
 	// learns of orders only from requests.
@@ -82,11 +83,9 @@ type Config struct {
 	Hot       Area                   // stores copies of popular objects that other nodes own; optional
 	Writes    *WriteBehind           // shared with Databases; if nil, the node creates its own
 	Verifier  *verify.Verifier
-	// Used returns when a version was last requested and a decaying count of its recent requests,
-	// like store.Disk.Used. It is optional.
+	// Used is store.Disk.Used or an equivalent. It is optional.
 	Used func(name string) (last time.Time, recent float64)
-	// Readahead enables prefetch requests, which run only if upstream and the disk have spare
-	// capacity.
+	// Readahead enables prefetches, which run only if upstream and the disk have spare capacity.
 	Readahead bool
 	Usage     func() store.Usage // reports disk usage; if nil, the disk is assumed to have room
 	Private   string             // GOPRIVATE patterns
@@ -153,7 +152,6 @@ func (cfg *Config) setDefaults() {
 	}
 }
 
-// noPurges is the default Purges, in which nothing is purged.
 type noPurges struct{ resolve.None }
 
 func (noPurges) Wait(context.Context) error { return nil }
@@ -167,8 +165,7 @@ func (n *Node) Run(ctx context.Context, grace time.Duration) error {
 	return nil
 }
 
-// Drop cancels the fills of objects that have just been purged. Their requests fail with the purge
-// error, and the fetched data is discarded.
+// Drop cancels the fills of purged objects, whose requests then fail with the purge error.
 func (n *Node) Drop(purged func(name string) bool) { n.fills.Drop(purged) }
 
 // Abandon releases the requests that wait for running fills and refreshes. Call it when the disk is
@@ -208,7 +205,6 @@ func (n *Node) Get(ctx context.Context, req cache.Request) (*cache.Object, error
 	return n.documents.UnlessPackage(ctx, req, n.documents.Get)
 }
 
-// getImmutable serves a .info, .mod or .zip file.
 func (n *Node) getImmutable(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	if obj, err := n.fills.JoinUnreplicated(ctx, req); obj != nil || err != nil {
 		return obj, err
@@ -251,10 +247,9 @@ func (n *Node) Renew(ctx context.Context, t target.Target, number uint64) (body 
 // upstream, such as imports.
 func (n *Node) Name(ctx context.Context, m module.Version) { n.documents.Name(ctx, m) }
 
-// Take stores obj, another node's copy of t, and closes obj. It never replaces an existing
-// immutable object or a newer document. As in a fill, obj is verified against the checksum database
-// unless the other node has already done so. A nil result means that t is stored or is a pending
-// write.
+// Take stores obj, another node's copy of t, and closes obj. It never replaces an immutable object
+// or a newer document. obj is verified against the checksum database unless the other node has done
+// so. On success, t is stored or is a pending write.
 func (n *Node) Take(ctx context.Context, t target.Target, obj *cache.Object) error {
 	return n.take(ctx, t, obj, false)
 }
@@ -285,8 +280,7 @@ func (n *Node) take(ctx context.Context, t target.Target, obj *cache.Object, rep
 	}
 }
 
-// TakeHot is like Take, but stores obj in the hot area, which holds module files that other nodes
-// own.
+// TakeHot is like Take, but stores obj in Config.Hot.
 func (n *Node) TakeHot(ctx context.Context, t target.Target, obj *cache.Object) error {
 	return n.fills.TakeHot(ctx, t, obj)
 }

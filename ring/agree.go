@@ -2,10 +2,9 @@ package ring
 
 import "slices"
 
-// Agree returns s with the number of replicas that most nodes in the table advertise, or the higher
-// number in a tie. Processes with the same table therefore agree regardless of their own
-// configuration, and a node that advertises a different number still owns its share. If no member
-// satisfies [Spec.Places], s is returned unchanged.
+// Agree returns s with the number of replicas that most nodes advertise, or the higher in a tie.
+// Processes with the same table thus agree regardless of their configuration, and a node with a
+// different number still owns its share. If no member satisfies [Spec.Places], s is unchanged.
 func (s Spec) Agree(table *Members) Spec {
 	var nodes [MaxReplicas + 1]int // node count, indexed by advertised number of replicas
 	for _, m := range table.entries {

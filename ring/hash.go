@@ -6,9 +6,8 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// seed is "ringmod" followed by the algorithm number. It must never change: a different seed moves
-// every key to another partition and every partition to other nodes, so no stored object could be
-// found.
+// seed is "ringmod" followed by the algorithm number. It must never change, because every key and
+// partition would move, and no stored object could be found.
 const seed = 0x72696e676d6f6401
 
 // Domain prefixes of the hash inputs. They ensure that no two uses hash the same bytes.
@@ -46,8 +45,7 @@ func hashStrings(parts ...string) uint64 {
 	return d.Sum64()
 }
 
-// hashScore returns the rendezvous hash of a member or region name for partition p (h in the
-// package comment).
+// hashScore returns the rendezvous hash (h in the package comment) of a member or region for p.
 func hashScore(domain byte, p Partition, name string) uint64 {
 	d := newDigest()
 	_, _ = d.Write([]byte{domain, byte(p >> 8), byte(p)})
@@ -55,8 +53,7 @@ func hashScore(domain byte, p Partition, name string) uint64 {
 	return d.Sum64()
 }
 
-// appendString appends s with a length prefix, which makes the encoding of a list of strings
-// unambiguous.
+// appendString appends s with a length prefix, so that a list of strings encodes unambiguously.
 func appendString(b []byte, s string) []byte {
 	b = binary.BigEndian.AppendUint32(b, uint32(len(s)))
 	return append(b, s...)

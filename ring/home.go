@@ -9,8 +9,7 @@ type homeTable struct {
 	order    []string // one row of width regions per partition
 }
 
-// Home returns the home region of p, which fetches from upstream for all regions, or "" if no
-// region is eligible.
+// Home returns the region that fetches p from upstream for all regions, or "" if none is eligible.
 func (t *Table) Home(p Partition) string {
 	if homes := t.Homes(p); len(homes) > 0 {
 		return homes[0]
@@ -18,8 +17,7 @@ func (t *Table) Home(p Partition) string {
 	return ""
 }
 
-// Homes returns the regions that are eligible to be home of p: the home region, then its fallbacks
-// in order.
+// Homes returns the home region of p, followed by its fallbacks in order.
 func (t *Table) Homes(p Partition) []string {
 	all := t.RegionOrder(p)
 	n := min(len(all), t.homes.eligible)

@@ -5,8 +5,7 @@ import (
 	"fmt"
 )
 
-// Limits on the fields of a Member, which must fit in the 512 bytes of gossip metadata. Lengths are
-// in bytes.
+// Limits on the fields of a Member, which must fit in 512 bytes of gossip. Lengths are in bytes.
 const (
 	MaxIDLen     = 64
 	MaxBootLen   = 32
@@ -15,8 +14,7 @@ const (
 	MaxAddrLen   = 128
 	MaxWeight    = 16
 
-	// MaxEpoch is the highest valid epoch. It keeps a corrupt entry from exhausting the range of
-	// uint64.
+	// MaxEpoch is the highest valid epoch. It keeps a corrupt entry from exhausting uint64.
 	MaxEpoch = 1<<62 - 1
 )
 
@@ -80,8 +78,7 @@ func (r Role) String() string {
 }
 
 // Member is an entry of the member table. A member writes only its own entry, each time with a new
-// epoch. The one exception is that another member may mark the latest entry as Forgotten, keeping
-// its epoch.
+// epoch, except that others may mark the latest entry as Forgotten, keeping its epoch.
 type Member struct {
 	ID       string // ring identity: letters, digits, '.', '_' and '-'
 	Boot     string // random for each process start; distinguishes runs of the same ID
@@ -99,8 +96,7 @@ type Member struct {
 	Replicas ReplicaSetting // the cluster-wide replication factor that this node has adopted
 }
 
-// Check validates the entry and returns the first error found. Members.Put rejects entries that
-// fail it.
+// Check returns the first error in the entry. Members.Put rejects entries that fail it.
 func (m Member) Check() error {
 	if err := m.checkStrings(); err != nil {
 		return err
@@ -168,9 +164,8 @@ func CheckName(field, s string, minLen, maxLen int) error {
 	return nil
 }
 
-// compare orders entries with the same ID by precedence; the table keeps the higher one. Epoch and
-// state decide. The other fields only make the order total, so that processes converge even if they
-// received different entries for one epoch.
+// compare orders entries with the same ID by precedence: epoch, then state. The other fields only
+// make the order total, so that processes converge even with different entries for one epoch.
 func (m Member) compare(o Member) int {
 	return cmp.Or(
 		cmp.Compare(m.Epoch, o.Epoch),

@@ -10,20 +10,17 @@ import (
 // never change, because stored objects would no longer be found.
 const Partitions = 4093
 
-// Partition is a fixed part of the key space, from 0 to Partitions-1. It is the
-// unit that moves between nodes.
+// Partition is a fixed part of the key space, from 0 to Partitions-1, that moves as a unit.
 type Partition uint16
 
-// OfVersion returns the partition of a canonical module version. Its .info, .mod and .zip share the
-// partition, so one node can serve all three. Both arguments must be escaped
-// (golang.org/x/mod/module.EscapePath and EscapeVersion). It does not allocate.
+// OfVersion returns the partition of a canonical version's .info, .mod and .zip, so that one node
+// can serve all three. Both arguments must be escaped, as in a URL path. It does not allocate.
 func OfVersion(escapedPath, escapedVersion string) Partition {
 	return partitionOf(domainVersion, escapedPath, "@", escapedVersion)
 }
 
-// OfModule returns the partition of a module's mutable documents: its version list, @latest and
-// version queries. They share a partition so that one node refreshes them all. The path must be
-// escaped. It does not allocate.
+// OfModule returns the partition of a module's list, @latest and queries, so that one node
+// refreshes them all. The path must be escaped. It does not allocate.
 func OfModule(escapedPath string) Partition {
 	return partitionOf(domainModule, escapedPath)
 }

@@ -51,9 +51,8 @@ func rendezvous(cs []contender, weighted bool, hash func(Index) uint64) {
 	slices.SortFunc(cs, contender.compare)
 }
 
-// cost returns -log2(hash/2^64) as a fixed-point number with 32 fractional bits, squaring the
-// mantissa once per bit. It uses only integers, because floating-point logarithms differ between
-// CPU architectures.
+// cost returns -log2(hash/2^64) in fixed point with 32 fractional bits, squaring the mantissa once
+// per bit. It uses only integers, because floating-point logarithms differ between CPUs.
 func cost(hash uint64) uint64 {
 	x := hash | 1
 	zeros := bits.LeadingZeros64(x)

@@ -85,8 +85,7 @@ func (s Spec) validateHomeWeights() error {
 }
 
 // Hash returns a 32-bit fingerprint of s: the XOR of the two halves of H of the canonical encoding.
-// Barring collisions, two specs have the same hash only if they are equivalent. A home weight of 1
-// is equivalent to no entry.
+// Barring collisions, only equivalent specs share a hash. A home weight of 1 equals no entry.
 func (s Spec) Hash() uint32 {
 	h := hasher{}.Sum64(s.append(nil))
 	return uint32(h>>32) ^ uint32(h)

@@ -7,8 +7,7 @@ import (
 	"github.com/buraksezer/consistent"
 )
 
-// maxUnits limits a region's total weight. With fewer than 16 partitions per unit of weight, the
-// distribution is too uneven.
+// maxUnits limits a region's total weight. Fewer than 16 partitions per unit spread too unevenly.
 const maxUnits = Partitions / 16
 
 // Index is the position of a member in View.Members. It is valid only for that view.
@@ -31,9 +30,8 @@ type regionTable struct {
 	ranks    []Index // one row of width ranks per partition
 }
 
-// Ranks returns a region's members in preference order for p: the owner, the other replicas, then
-// the spares. There are Spec.Replicas+3 ranks, or fewer in a smaller region. It returns nil if the
-// region has no members or p is out of range.
+// Ranks returns up to Spec.Replicas+3 of a region's members in preference order for p: the owner,
+// the other replicas, then the spares. It is nil if the region is empty or p is out of range.
 func (t *Table) Ranks(region string, p Partition) []Index {
 	r := t.regions[region]
 	if r == nil || p >= Partitions {
@@ -49,8 +47,7 @@ func (t *Table) Replicas(region string, p Partition) []Index {
 	return ranks[:min(len(ranks), t.ReplicaCount(region))]
 }
 
-// ReplicaCount returns the number of copies that a region keeps: Spec.Replicas, or its number of
-// members if that is lower.
+// ReplicaCount returns the copies that a region keeps: Spec.Replicas, or its size if that is lower.
 func (t *Table) ReplicaCount(region string) int {
 	if r := t.regions[region]; r != nil {
 		return r.replicas
@@ -100,8 +97,7 @@ func (t *Table) Regions() []string { return t.names }
 // Member returns the member at index i.
 func (t *Table) Member(i Index) Member { return t.members[i] }
 
-// newRegionTable places all partitions on one region's nodes, which must be in ID order and not
-// empty.
+// newRegionTable places all partitions on a region's nodes, which must be sorted and not empty.
 func newRegionTable(spec Spec, members []Member, nodes []Index) (*regionTable, error) {
 	owners, err := owners(spec, members, nodes)
 	if err != nil {
@@ -132,8 +128,7 @@ type unit struct {
 
 func (u unit) String() string { return u.name }
 
-// owners returns the owner of each partition, as computed by package consistent. That package
-// panics if it cannot place a partition; owners returns an error instead.
+// owners returns the owner of each partition. It turns a panic of package consistent into an error.
 func owners(spec Spec, members []Member, nodes []Index) (owners []Index, err error) {
 	units := units(members, nodes)
 	if len(units) > maxUnits {
@@ -190,8 +185,7 @@ func newPicker(members []Member, nodes []Index) *picker {
 	return k
 }
 
-// append appends n ranks: the owner, then the members of order whose zone is still unused, then the
-// skipped members.
+// append appends n ranks: the owner, the members of order in unused zones, then the others.
 func (k *picker) append(ranks []Index, n int, owner Index, order []contender) []Index {
 	clear(k.used)
 	k.spare = k.spare[:0]

@@ -10,9 +10,8 @@ import (
 
 const maxMembers = math.MaxUint16 // limited by the size of Index
 
-// View is a snapshot of the placement, computed from a process's member table. It is immutable, so
-// it can be published through an atomic pointer, and its methods take no lock. A nil View has no
-// members.
+// View is a snapshot of the placement, computed from a member table. It is immutable, so it can be
+// published through an atomic pointer and takes no lock. A nil View has no members.
 type View struct {
 	spec    Spec
 	members []Member
@@ -51,13 +50,11 @@ func NewView(spec Spec, table *Members) (*View, error) {
 	return v, nil
 }
 
-// placeable returns the members that take part in placement, sorted by ID.
 func placeable(spec Spec, table *Members) []Member {
 	return slices.DeleteFunc(table.All(), func(m Member) bool { return !spec.Places(m) })
 }
 
-// group returns the indexes of the members whose state satisfies include, by region and in ID
-// order.
+// group returns the indexes of the members whose state satisfies include, by region, in ID order.
 func group(members []Member, include func(State) bool) map[string][]Index {
 	regions := make(map[string][]Index)
 	for i, m := range members {
@@ -138,8 +135,7 @@ func (v *View) Members() []Member {
 	return v.members
 }
 
-// Member returns the member at i. It panics if i is from another view and out of
-// range.
+// Member returns the member at i. It panics if i is from another view and out of range.
 func (v *View) Member(i Index) Member { return v.members[i] }
 
 // Find returns the index of the member with this id.
@@ -150,9 +146,8 @@ func (v *View) Find(id string) (Index, bool) {
 	return Index(i), ok
 }
 
-// Digest identifies the placement: views with equal digests have equal tables. It does not cover
-// fields that placement ignores, such as addresses; Seq reveals changes to those. It returns 0 for
-// a nil View.
+// Digest identifies the placement: views with equal digests have equal tables. It is 0 for a nil
+// View, and omits fields that placement ignores, such as addresses; Seq reveals changes to those.
 func (v *View) Digest() uint64 {
 	if v == nil {
 		return 0

@@ -7,6 +7,5 @@ import (
 	"syscall"
 )
 
-// ignoreSIGTTIN makes terminal reads fail in a background process (ringmod dev &). By default, such
-// a read suspends the process.
+// ignoreSIGTTIN makes a background process's terminal reads fail instead of suspending it.
 func ignoreSIGTTIN() { signal.Ignore(syscall.SIGTTIN) }

@@ -22,7 +22,6 @@ import (
 	"github.com/ringmod/ringmod/internal/sysfile"
 )
 
-// Names of the cluster-wide files that the certs command writes.
 const (
 	caFile     = "ca.pem"
 	caKeyFile  = "ca-key.pem"
@@ -72,8 +71,7 @@ the systemd units expect. Copy its contents to /etc/ringmod on that member's mac
 	return cmd
 }
 
-// certGenerator generates a cluster's certificates and keys. It validates the existing files before
-// it writes any new ones.
+// certGenerator validates a cluster's existing certificates and keys before it writes new ones.
 type certGenerator struct {
 	dir, cluster               string
 	nodes, gateways, operators []string
@@ -83,7 +81,6 @@ type certGenerator struct {
 	report  operate.Table
 }
 
-// pendingFile is a file that has been generated but not yet written.
 type pendingFile struct {
 	name string
 	data []byte
@@ -134,9 +131,8 @@ func (c *certGenerator) generate(out io.Writer) error {
 	return nil
 }
 
-// writeMemberDir copies a member's files to its own directory, under the names that its systemd
-// unit expects. They are group-readable, because they inherit the service's group when copied to
-// /etc/ringmod.
+// writeMemberDir copies a member's files to its own directory, named as its systemd unit expects.
+// They are group-readable because they inherit the service's group in /etc/ringmod.
 func (c *certGenerator) writeMemberDir(ident identity.Identity) error {
 	if ident.Role == identity.Operator {
 		return nil
@@ -220,8 +216,6 @@ func (c *certGenerator) ensureCA() (*identity.CA, error) {
 	return ca, nil
 }
 
-// ensureCertificate issues a certificate for ident if it has none or --renew is set. Otherwise it
-// validates the existing one.
 func (c *certGenerator) ensureCertificate(ca *identity.CA, ident identity.Identity) error {
 	cert, _, err := c.readPair(certFile(ident), keyFile(ident))
 	verb := "renewed"
@@ -265,8 +259,7 @@ func (c *certGenerator) ensureGossipKey() error {
 	return nil
 }
 
-// readPair reads a certificate and its key. It returns nil if neither exists, and an error if only
-// one does.
+// readPair returns nil if neither file exists, and an error if only one does.
 func (c *certGenerator) readPair(certName, keyName string) (cert, key []byte, err error) {
 	cert, certErr := textfile.PEM.ReadFile(c.path(certName))
 	key, keyErr := textfile.PEM.ReadFile(c.path(keyName))
@@ -292,7 +285,6 @@ func (c *certGenerator) addRow(verb, name, description string) {
 
 func formatDate(t time.Time) string { return t.UTC().Format(time.DateOnly) }
 
-// exampleCommand returns ringmod arguments that use the files generated for ident.
 func (c *certGenerator) exampleCommand(ident identity.Identity) string {
 	command := []string{"status"}
 	if ident.Role != identity.Operator {

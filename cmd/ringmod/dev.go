@@ -83,8 +83,7 @@ While the cluster runs, you can enter these commands on standard input:
 	return cmd
 }
 
-// bind adds the flags that all members share, and the listen addresses of the first node and
-// gateway.
+// bind adds the shared flags, and the listen addresses of the first node and gateway.
 func (d *dev) bind(flags *pflag.FlagSet) {
 	o := &d.options
 	o.bindAddrs(flags)
@@ -100,7 +99,6 @@ func (d *dev) bind(flags *pflag.FlagSet) {
 	flags.Lookup("log-level").DefValue = "warn"
 }
 
-// addrOrFreePort returns addr if it can be listened on, and otherwise the same host with port 0.
 func addrOrFreePort(addr string) string {
 	l, err := net.Listen("tcp", addr) //nolint:noctx // a local call that does not block
 	if err != nil {
@@ -130,8 +128,7 @@ func (d *dev) resolve() error {
 	return d.options.Resolve()
 }
 
-// run starts the members in sequence and executes commands from stdin. On a signal or a member's
-// failure, it stops all members.
+// run executes commands from stdin until a signal or a member's failure stops the cluster.
 func (d *dev) run(ctx context.Context, stdin io.Reader, stdout, stderr io.Writer) error {
 	log, out, err := d.options.logger(stderr)
 	if err != nil {
@@ -170,7 +167,6 @@ func (d *dev) run(ctx context.Context, stdin io.Reader, stdout, stderr io.Writer
 	}
 }
 
-// start starts all nodes, then all gateways.
 func (d *dev) start(ctx context.Context, cluster *devCluster) error {
 	for i := range d.nodes + d.gateways {
 		m := d.node(i)
@@ -185,7 +181,6 @@ func (d *dev) start(ctx context.Context, cluster *devCluster) error {
 	return nil
 }
 
-// node returns a member configured as the i-th node, counting from 0.
 func (d *dev) node(i int) *devMember {
 	m := d.member(i, fmt.Sprintf("n%d", i+1))
 	m.Roles = daemon.Roles{Node: true}
@@ -198,7 +193,6 @@ func (d *dev) node(i int) *devMember {
 	return m
 }
 
-// gateway returns a member configured as the i-th gateway, counting from 0.
 func (d *dev) gateway(i int) *devMember {
 	m := d.member(i, fmt.Sprintf("g%d", i+1))
 	m.Roles = daemon.Roles{Gateway: true}
@@ -220,7 +214,6 @@ func (d *dev) member(i int, id string) *devMember {
 	return m
 }
 
-// announce waits until every member has discovered all nodes, then prints the cluster's addresses.
 func (d *dev) announce(ctx context.Context, cluster *devCluster, stdout io.Writer) error {
 	ctx, cancel := context.WithTimeout(ctx, devTimeout)
 	defer cancel()

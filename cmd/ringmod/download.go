@@ -23,7 +23,6 @@ import (
 
 const maxParallel = 256
 
-// downloadRun is one run of the download command.
 type downloadRun struct {
 	download.Downloader
 
@@ -102,7 +101,6 @@ func (r *downloadRun) run(ctx context.Context, args []string, _ io.Reader) (err 
 	return err
 }
 
-// showProgress draws a progress bar on a terminal until stop is called.
 func (r *downloadRun) showProgress() (stop func()) {
 	line := r.terminal.Progress()
 	if !line.IsShown() {

@@ -6,7 +6,6 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// fetchFlag is the --fetch flag of a node.
 type fetchFlag struct{ *ring.FetchMode }
 
 func (f fetchFlag) Set(s string) error { return f.UnmarshalText([]byte(s)) }

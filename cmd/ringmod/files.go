@@ -17,8 +17,7 @@ import (
 	"github.com/ringmod/ringmod/internal/daemon"
 )
 
-// filesCommand is a hidden command for packagers. It generates the supporting files from the
-// command definitions, so that they match the binary.
+// filesCommand generates files from the command definitions, so that they match the binary.
 func filesCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "files DIR",
@@ -85,7 +84,7 @@ func configFile(root *cobra.Command) string {
 	return b.String()
 }
 
-// wrapText breaks text at spaces into lines of at most width bytes. Longer words are not split.
+// wrapText breaks text into lines of at most width bytes. Longer words are not split.
 func wrapText(text string, width int) string {
 	var b strings.Builder
 	length := 0
@@ -104,7 +103,6 @@ func wrapText(text string, width int) string {
 	return b.String()
 }
 
-// manPage returns the man page of cmd in man(7) format.
 func manPage(cmd *cobra.Command) string {
 	name := strings.ReplaceAll(cmd.CommandPath(), " ", "-")
 	var b strings.Builder
@@ -153,8 +151,7 @@ func escapeRoff(text string) string {
 	return strings.Join(lines, "\n")
 }
 
-// unquoteFlagUsage removes the backquotes around argument names in flag descriptions, because shell
-// completions would show them verbatim.
+// unquoteFlagUsage removes the backquotes in flag descriptions, which completions would show.
 func unquoteFlagUsage(root *cobra.Command) {
 	for _, cmd := range root.Commands() {
 		cmd.Flags().VisitAll(func(f *pflag.Flag) { _, f.Usage = pflag.UnquoteUsage(f) })

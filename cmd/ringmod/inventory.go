@@ -14,7 +14,6 @@ const inventoryConnection = `The command queries --gateway or --addr if one is s
 in GOPROXY, otherwise the node on this machine. For a gateway, it takes the token from
 --token-file, RINGMOD_TOKEN, your netrc file or GOAUTH.`
 
-// bindInventory adds the connection and output flags of the inventory commands.
 func bindInventory(cmd *cobra.Command, c *inventory.Client) *cobra.Command {
 	bindClient(cmd, &c.Client)
 	bindGateway(cmd, &c.Flags, "`URL` of a gateway to query, instead of --addr or the gateway in GOPROXY")

@@ -37,8 +37,7 @@ func (o *options) logger(stderr io.Writer) (*slog.Logger, *batchWriter, error) {
 	}
 }
 
-// logDelay is the longest that a log line is buffered. Batching saves a busy gateway one system
-// call per line.
+// logDelay limits how long a line is buffered. Batching saves a system call per line.
 const logDelay = 100 * time.Millisecond
 
 // startupLogDelay is the longest that log lines are buffered during startup. They are dropped if
@@ -59,8 +58,7 @@ func newBatchWriter(w io.Writer) *batchWriter {
 	return &batchWriter{out: w, delay: logDelay, buf: bufio.NewWriterSize(w, 64<<10)}
 }
 
-// Started ends the startup phase and flushes the buffered lines. If err is not nil, it drops the
-// lines that were delayed for startup instead.
+// Started ends the startup phase. It flushes the delayed lines, or drops them if err is not nil.
 func (b *batchWriter) Started(err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -94,8 +92,7 @@ func (b *batchWriter) Flush() {
 	b.flush()
 }
 
-// flush writes the buffer, with b.mu locked. After an error it discards the buffer, because a
-// bufio.Writer that has failed rejects all further writes.
+// flush requires b.mu. It resets the buffer after an error, which bufio.Writer makes permanent.
 func (b *batchWriter) flush() {
 	if b.buf.Flush() != nil {
 		b.buf.Reset(b.out)

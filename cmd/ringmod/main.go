@@ -99,7 +99,6 @@ it across nodes.`,
 	return root
 }
 
-// addGroup adds commands that the help lists under one title.
 func addGroup(root *cobra.Command, id, title string, commands ...*cobra.Command) {
 	root.AddGroup(&cobra.Group{ID: id, Title: title})
 	for _, cmd := range commands {

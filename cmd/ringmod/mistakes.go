@@ -12,10 +12,7 @@ import (
 	"github.com/ringmod/ringmod/internal/config/settings"
 )
 
-// This file reports usage errors, with suggestions for misspelled commands and flags.
-
-// flagError turns a flag parsing error into a usage error. For an unknown flag, it suggests a
-// similar one or names the commands that have it.
+// flagError returns a usage error that suggests a similar flag, or the commands that have it.
 func flagError(cmd *cobra.Command, err error) error {
 	unknown, ok := errors.AsType[*pflag.NotExistError](err)
 	if !ok {
@@ -44,8 +41,7 @@ func flagError(cmd *cobra.Command, err error) error {
 	return settings.Usagef("%s", text)
 }
 
-// commandsWithFlag lists, for an error message, the commands that have flag. It returns "" if there
-// are none or cmd has the flag itself.
+// commandsWithFlag lists the commands that have flag. It returns "" if cmd has it or none does.
 func commandsWithFlag(cmd *cobra.Command, flag string) string {
 	var names []string
 	for _, other := range append(cmd.Root().Commands(), cmd.Root()) {
@@ -62,7 +58,6 @@ func commandsWithFlag(cmd *cobra.Command, flag string) string {
 	return strings.Join(names, "")
 }
 
-// allFlags returns the names of the flags of all commands.
 func allFlags(cmd *cobra.Command) (names []string) {
 	for _, sub := range cmd.Root().Commands() {
 		names = append(names, settings.Names(sub.Flags())...)
@@ -70,14 +65,13 @@ func allFlags(cmd *cobra.Command) (names []string) {
 	return names
 }
 
-// synonyms maps command names that are common in other tools to their ringmod equivalents.
+// synonyms maps the command names of other tools to their ringmod equivalents.
 var synonyms = map[string]string{ //nolint:gochecknoglobals // read-only table
 	"start": "serve", "run": "serve", "proxy": "serve", "ls": "status", "list": "status", "ps": "status", "nodes": "status", "members": "status",
 	"rm": "purge", "remove": "purge", "delete": "purge", "fetch": "warm", "download": "warm", "why": "explain", "demo": "dev", "check": "doctor", "diagnose": "doctor", "test": "doctor",
 }
 
-// rejectUnknownCommand returns a usage error if args is not empty, with a suggestion if args[0]
-// resembles a command. Arguments reach the root command only if they name no subcommand.
+// rejectUnknownCommand checks the root command's arguments, which matched no subcommand.
 func rejectUnknownCommand(root *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil
@@ -109,8 +103,6 @@ func helpCommand() *cobra.Command {
 	}
 }
 
-// argCount returns a validator that fails with usageErr unless there are between minArgs and
-// maxArgs arguments, inclusive.
 func argCount(minArgs, maxArgs int, usageErr error) cobra.PositionalArgs {
 	return func(_ *cobra.Command, args []string) error {
 		if len(args) < minArgs || len(args) > maxArgs {
@@ -120,7 +112,6 @@ func argCount(minArgs, maxArgs int, usageErr error) cobra.PositionalArgs {
 	}
 }
 
-// noArguments rejects positional arguments.
 func noArguments(cmd *cobra.Command, args []string) error {
 	if len(args) > 0 {
 		return settings.Usagef("'%s' takes no arguments, got %q", cmd.CommandPath(), args[0])
@@ -128,8 +119,7 @@ func noArguments(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
-// noArgumentsWithBoolHint is like noArguments, but adds a hint for the common mistake of writing
-// "--offline true" for "--offline=true".
+// noArgumentsWithBoolHint adds a hint for the mistake of "--offline true" for "--offline=true".
 func noArgumentsWithBoolHint(cmd *cobra.Command, args []string) error {
 	if err := noArguments(cmd, args); err != nil {
 		return fmt.Errorf("%w; to set a boolean flag, use =, as in --offline=true", err)

@@ -38,7 +38,6 @@ URLs and module documentation URLs are also accepted.`,
 	}, c)
 }
 
-// requireModule rejects a command line without arguments.
 func requireModule(cmd *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return settings.Usagef("specify a module: ringmod %s", cmd.Use)

@@ -12,10 +12,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// This file defines the admin commands that manage the nodes of a running cluster.
-
-// bindClient adds the connection and output flags of c to cmd, and returns cmd. It sets cmd.PreRunE
-// to read unset flags from the environment and validate them.
+// bindClient adds the flags of c to cmd, and sets cmd.PreRunE to complete and validate them.
 func bindClient(cmd *cobra.Command, c *operate.Client) *cobra.Command {
 	flags := cmd.Flags()
 	flags.SortFlags = false
@@ -125,7 +122,6 @@ the region are up. A forgotten node that comes back rejoins the cluster.`,
 	return cmd
 }
 
-// requireOneNode accepts exactly one argument, a non-empty node ID.
 func requireOneNode(cmd *cobra.Command, args []string) error {
 	if len(args) != 1 || args[0] == "" {
 		return settings.Usagef("specify one node ID, as shown by 'ringmod status'; see '%s --help'", cmd.CommandPath())

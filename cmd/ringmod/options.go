@@ -9,8 +9,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// options holds the settings of a server process, from flags, environment variables and the
-// configuration file.
+// options holds the settings of a server process.
 type options struct {
 	daemon.Options
 
@@ -19,13 +18,12 @@ type options struct {
 	origins             *settings.Origins // sources of the settings that were not on the command line
 }
 
-// Resolve extends [daemon.Options.Resolve] with the default of --cache-dir, which only the gateway command has.
+// Resolve also applies the default of --cache-dir, which only the gateway command has.
 func (o *options) Resolve() error {
 	o.ResolveCacheDir()
 	return o.Options.Resolve()
 }
 
-// bind adds the flags for the roles (node, gateway or both) that o enables.
 func (o *options) bind(flags *pflag.FlagSet) {
 	flags.SortFlags = false
 	o.bindAddrs(flags)

@@ -19,7 +19,6 @@ import (
 	"github.com/ringmod/ringmod/internal/daemon"
 )
 
-// serverHelp is appended to the help of each server command.
 const serverHelp = `
 
 When the server is ready, it prints one line with "ready" and its listen addresses.
@@ -29,7 +28,6 @@ Every flag can also be set by an environment variable (RINGMOD_ADMIN_ADDR for
 environment, which overrides the file. To export OpenTelemetry traces, set
 OTEL_EXPORTER_OTLP_ENDPOINT to the URL of a collector.`
 
-// processCommand makes cmd run a server process with the given roles, and returns cmd.
 func processCommand(cmd *cobra.Command, roles daemon.Roles) *cobra.Command {
 	o := &options{Options: daemon.Options{Roles: roles}}
 	cmd.Long += serverHelp
@@ -42,8 +40,7 @@ func processCommand(cmd *cobra.Command, roles daemon.Roles) *cobra.Command {
 	return cmd
 }
 
-// read fills in unset flags from the environment and the configuration file, then validates the
-// settings. The command line must already be parsed.
+// read completes and validates the settings. The command line must already be parsed.
 func (o *options) read(cmd *cobra.Command) (err error) {
 	if o.origins, err = completeFlags(cmd); err != nil {
 		return err
@@ -55,7 +52,6 @@ func (o *options) read(cmd *cobra.Command) (err error) {
 	return o.origins.Explain(o.Resolve())
 }
 
-// defaultSumdb uses the go command's checksum database unless --sumdb is set.
 func (o *options) defaultSumdb(cmd *cobra.Command) error {
 	if cmd.Flags().Changed("sumdb") {
 		return nil
@@ -63,7 +59,6 @@ func (o *options) defaultSumdb(cmd *cobra.Command) error {
 	return o.UseGoSumdb()
 }
 
-// run runs the server process until it receives a signal, ctx is canceled or the process stops.
 func (o *options) run(ctx context.Context, stdout, stderr io.Writer) error {
 	log, out, err := o.logger(stderr)
 	if err != nil {
@@ -93,18 +88,15 @@ func (o *options) run(ctx context.Context, stdout, stderr io.Writer) error {
 	})
 }
 
-// tuneGC sets the GC target to 150% unless GOGC is set. A gateway's heap contains many small
-// objects, which makes each collection expensive.
+// tuneGC collects less often: a gateway's many small objects make each collection expensive.
 func tuneGC() {
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(150)
 	}
 }
 
-// goEnvCommand returns a shell command that applies env, the settings that point the go command at
-// this gateway. If inEnviron is true, GOPROXY is set in the environment, which overrides 'go env
-// -w', so the command exports the settings instead. The optional host is the gateway's name for
-// other machines.
+// goEnvCommand returns a shell command that applies env. If GOPROXY is in the environment, which
+// overrides 'go env -w', it exports env. host is the gateway's name for other machines, or "".
 func goEnvCommand(sh shell.Shell, env []string, host string, inEnviron bool) string {
 	text, undo := sh.GoEnv(env...), "go env -u GOPROXY"
 	if inEnviron {
@@ -117,7 +109,6 @@ func goEnvCommand(sh shell.Shell, env []string, host string, inEnviron bool) str
 	return text
 }
 
-// logSettingWarnings logs settings that are ignored or may not work as intended.
 func (o *options) logSettingWarnings(ctx context.Context, log *slog.Logger) {
 	for _, name := range o.origins.Unknown {
 		log.WarnContext(ctx, "ignoring unknown environment variable", "variable", name)
@@ -125,10 +116,8 @@ func (o *options) logSettingWarnings(ctx context.Context, log *slog.Logger) {
 	o.LogNotices(ctx, log)
 }
 
-// signalContexts returns two contexts. The first signal cancels graceful, which starts a graceful
-// shutdown. A signal that arrives after graceful is canceled cancels immediate, which aborts the
-// shutdown. SIGHUP, sent when the terminal closes, counts as a signal unless it is ignored, as
-// under nohup.
+// signalContexts returns a context that the first signal cancels, and one that a signal during
+// shutdown cancels. SIGHUP counts unless it is ignored, as under nohup.
 func signalContexts(ctx context.Context) (graceful, immediate context.Context, stop func()) {
 	signals := []os.Signal{syscall.SIGTERM, os.Interrupt}
 	if !signal.Ignored(syscall.SIGHUP) {
@@ -154,8 +143,7 @@ func signalContexts(ctx context.Context) (graceful, immediate context.Context, s
 	}
 }
 
-// completeFlags sets the flags that are not on the command line from the environment and the
-// configuration file, and returns the source of each value.
+// completeFlags sets unset flags from the environment and the configuration file.
 func completeFlags(cmd *cobra.Command) (*settings.Origins, error) {
 	var others []string
 	for _, other := range cmd.Root().Commands() {

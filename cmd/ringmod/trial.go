@@ -12,8 +12,7 @@ import (
 	"github.com/ringmod/ringmod/internal/daemon"
 )
 
-// devCluster runs the members of 'ringmod dev' in this process. They can be stopped and restarted
-// individually.
+// devCluster runs the members of 'ringmod dev' in this process.
 type devCluster struct {
 	abortCtx context.Context //nolint:containedctx // canceling it aborts all members, including those started later
 	fail     context.CancelCauseFunc
@@ -22,8 +21,7 @@ type devCluster struct {
 	members  []*devMember
 }
 
-// devMember is a member of a devCluster. Its options persist across restarts; the other fields
-// belong to its most recent run.
+// devMember keeps its options across restarts. The other fields belong to its latest run.
 type devMember struct {
 	daemon.Options
 
@@ -66,8 +64,7 @@ func (c *devCluster) start(ctx context.Context, m *devMember) error {
 	return nil
 }
 
-// saveAddrs records the member's listen addresses for a restart. It also clears Bootstrap, because
-// a restarted member joins the existing cluster.
+// saveAddrs prepares a restart, which reuses the addresses and joins the existing cluster.
 func (m *devMember) saveAddrs(l *daemon.Listeners) {
 	m.GossipAddr, m.AdminAddr, m.Bootstrap = l.Gossip.Addr().String(), l.Admin.Addr().String(), false
 	if l.GRPC != nil {
@@ -78,7 +75,6 @@ func (m *devMember) saveAddrs(l *daemon.Listeners) {
 	}
 }
 
-// stop shuts the member down gracefully and waits for it to finish.
 func (m *devMember) stop() {
 	m.shutdown()
 	<-m.done
@@ -104,7 +100,6 @@ func (m *devMember) running() bool {
 	}
 }
 
-// member returns the member with the given ID, or nil.
 func (c *devCluster) member(id string) *devMember {
 	if i := slices.IndexFunc(c.members, func(m *devMember) bool { return m.NodeID == id }); i >= 0 {
 		return c.members[i]
@@ -112,8 +107,7 @@ func (c *devCluster) member(id string) *devMember {
 	return nil
 }
 
-// close stops all members and waits for them. It returns the failure that caused the shutdown, or
-// nil if the shutdown was requested.
+// close stops all members and returns the failure that caused the shutdown, if any.
 func (c *devCluster) close(ctx context.Context) error {
 	c.fail(nil)
 	for _, m := range c.members {
@@ -127,7 +121,7 @@ func (c *devCluster) close(ctx context.Context) error {
 	return nil
 }
 
-// killableHandler is a slog.Handler that drops all records once its member has been killed.
+// killableHandler drops all log records once its member has been killed.
 type killableHandler struct {
 	slog.Handler
 

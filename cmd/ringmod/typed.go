@@ -12,11 +12,9 @@ import (
 	"github.com/ringmod/ringmod/internal/config/settings"
 )
 
-// consoleHelp is printed when the dev cluster is ready, and in response to an unknown command.
 const consoleHelp = `Commands: kill n2 (crash), stop n2 (graceful), start n2, add (new node), status. Press Ctrl-C to exit.`
 
-// readLines returns a channel of the lines read from in. The channel is never closed, so the
-// cluster keeps running after EOF.
+// readLines never closes its channel, so the cluster keeps running after EOF.
 func readLines(ctx context.Context, in io.Reader) <-chan string {
 	ignoreSIGTTIN()
 	lines := make(chan string)
@@ -32,7 +30,6 @@ func readLines(ctx context.Context, in io.Reader) <-chan string {
 	return lines
 }
 
-// runLine executes one console command and prints any error.
 func (d *dev) runLine(ctx context.Context, cluster *devCluster, line string) {
 	if words := strings.Fields(line); len(words) > 0 {
 		if err := d.runCommand(ctx, cluster, words[0], words[1:]); err != nil {
@@ -65,7 +62,6 @@ func (d *dev) runCommand(ctx context.Context, cluster *devCluster, verb string, 
 	}
 }
 
-// control applies verb, which is kill, stop or start, to the member with the given ID.
 func (c *devCluster) control(ctx context.Context, verb, id string) error {
 	m := c.member(id)
 	switch {
@@ -100,7 +96,6 @@ func (c *devCluster) runningNodes() (n int) {
 	return n
 }
 
-// add starts a new node, which joins the cluster and receives its share of the data.
 func (d *dev) add(ctx context.Context, cluster *devCluster) error {
 	m := d.node(d.nodes)
 	m.Bootstrap = false
@@ -113,7 +108,6 @@ func (d *dev) add(ctx context.Context, cluster *devCluster) error {
 	return nil
 }
 
-// status prints the output of 'ringmod status', as reported by the first running node.
 func (c *devCluster) status(ctx context.Context) error {
 	i := slices.IndexFunc(c.members, func(m *devMember) bool { return m.Node && m.running() })
 	if i < 0 {

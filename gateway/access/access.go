@@ -1,10 +1,9 @@
-// Package access parses the token file (--auth-file) and matches tokens against module paths.
+// Package access parses the token file (--auth-file) and matches tokens against module paths. See
+// docs/guides/access.md for the format.
 //
-// The same patterns apply to every request that names a module: lists, @latest, queries, version
-// files and checksum lookups. The rest of a checksum database is available to any client that may
-// read some module. A token is sent as a bearer token, or as the Basic authentication password with
-// any user name. It is either listed in the file, or an OIDC token of an issuer that the file trusts.
-// Tokens never appear in errors or logs. See docs/guides/access.md for the format.
+// The patterns apply to every request that names a module, including checksum lookups. The rest of
+// a checksum database is open to any client that may read some module. A token is listed in the
+// file or issued by an OIDC issuer that it trusts. Tokens never appear in errors or logs.
 package access
 
 import (
@@ -120,7 +119,7 @@ func (l *List) Viewer(ctx context.Context, h http.Header) viewer.Viewer {
 	return v
 }
 
-// tokenOf returns a request's bearer token or Basic authentication password.
+// tokenOf returns a request's bearer token, or its Basic password with any user name.
 func tokenOf(h http.Header) (token string, present bool) {
 	if len(h["Authorization"]) == 0 {
 		return "", false

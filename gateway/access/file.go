@@ -158,15 +158,12 @@ func (r *rule) setExpiry(text string) (err error) {
 	return nil
 }
 
-// isInvisible reports whether c is unprintable, such as a byte-order mark left by concatenating
-// files.
+// isInvisible detects characters such as a byte-order mark left by concatenating files.
 func isInvisible(c rune) bool { return !unicode.IsPrint(c) }
 
-// hashPrefix matches the prefix of a hashed token.
 var hashPrefix = regexp.MustCompile(`^(?i)sha-?256[:=]`)
 
-// tokenHash returns the SHA-256 hash for a token field, and whether the field was plaintext rather
-// than a hash.
+// tokenHash returns the hash for a token field, and whether the field was plaintext.
 func tokenHash(token string) (sum [sha256.Size]byte, plaintext bool, err error) {
 	prefix := hashPrefix.FindString(token)
 	switch {
@@ -183,8 +180,7 @@ func tokenHash(token string) (sum [sha256.Size]byte, plaintext bool, err error) 
 	return sha256.Sum256([]byte(token)), true, nil
 }
 
-// parseRule parses the module patterns in text. Its errors quote text only if it is unlikely to be
-// a misplaced token.
+// parseRule parses the patterns in text. Its errors do not quote what may be a misplaced token.
 func parseRule(name, token, text string) (rule, error) {
 	include, exclude, err := patterns.ParseRule(text)
 	if err == nil && include == "" {

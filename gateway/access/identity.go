@@ -22,8 +22,7 @@ const (
 	maxClaimText  = 120 // maximum length of a claim in reader names and errors
 )
 
-// identity is the rules that apply to a token. The first one names the reader. It is empty for an
-// unknown token.
+// identity is the rules for a token, or empty if it is unknown. The first rule names the reader.
 type identity []rule
 
 func (id identity) mayRead(path string) bool {
@@ -34,7 +33,7 @@ func (id identity) mayPublish(path string) bool {
 	return slices.ContainsFunc(id, func(r rule) bool { return allows(r.publish, path) })
 }
 
-// identify returns a token's identity, or the reason why it is rejected, or neither if it is unknown.
+// identify returns a token's identity, or why it is rejected, or neither if it is unknown.
 func (l *List) identify(ctx context.Context, t *table, token string) (identity, error) {
 	sum := sha256.Sum256([]byte(token))
 	id, static := t.readers[sum]

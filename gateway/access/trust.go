@@ -118,8 +118,7 @@ func (t *trust) addCondition(field string) error {
 	return nil
 }
 
-// check rejects a line that would accept tokens issued for other services or to other customers of
-// the issuer.
+// check rejects a line that would accept tokens for other services or the issuer's other customers.
 func (t *trust) check() error {
 	if t.audience == "" || strings.ContainsAny(t.audience, "*,") {
 		return errors.New("an issuer requires one exact audience: add audience= with the gateway's URL")

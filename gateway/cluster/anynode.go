@@ -18,8 +18,7 @@ func (c *Cluster) nearest() []string {
 	return peersync.IDs(peersync.Nearest(c.cfg.View.View(), c.cfg.Region, c.cfg.Peers.Usable))
 }
 
-// callError converts the gRPC error of a call to node id with wire.FromStatus. It logs only at
-// debug level, because the caller can fail over.
+// callError converts the gRPC error from node id. It logs at debug level, as callers can fail over.
 func (c *Cluster) callError(ctx context.Context, method, id string, err error) error {
 	if err = wire.FromStatus(err, id); err != nil {
 		c.log.DebugContext(ctx, "request to node failed", "method", method, "peer", id, "err", err)

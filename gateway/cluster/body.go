@@ -15,11 +15,9 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 )
 
-// maxTakeovers limits the attempts to resume at the same offset. All but the first are preceded by
-// a delay.
+// maxTakeovers limits the attempts to resume at the same offset.
 const maxTakeovers = 4
 
-// errPrefix means that the replacement node's content does not match the bytes already read.
 var errPrefix = errors.New("cannot resume: another node's content differs from the bytes already sent")
 
 // body streams an object and resumes on another node if its source fails. Only one goroutine may
@@ -39,8 +37,7 @@ type body struct {
 	closed bool
 }
 
-// object converts r, the reply to q, to the object that Get returns, adding failover to a streamed
-// body. Canceling ctx aborts the body.
+// object converts r to the result of Get, adding failover to a streamed body, which ends with ctx.
 func (c *Cluster) object(ctx context.Context, q query, r reply) *cache.Object {
 	obj := *r.Object
 	if r.node.far && obj.Source != cache.Inflight && obj.Source != cache.Upstream && obj.Source != cache.Archive {
@@ -133,7 +130,6 @@ func (b *body) source() (reply, error) {
 	return b.src, nil
 }
 
-// swap closes the current source and replaces it with r.
 func (b *body) swap(r reply) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -148,8 +144,7 @@ func (b *body) swap(r reply) error {
 	return nil
 }
 
-// resume switches to another node after src has failed with cause. If that is impossible, it
-// returns cause, converted by asError, or the context's error.
+// resume switches to another node after src has failed with cause, or returns the error for Read.
 func (b *body) resume(src reply, cause error) error {
 	at, ok := positionOf(src)
 	if !ok || !b.q.req.Target.Kind.Immutable() {
@@ -178,9 +173,8 @@ func (b *body) resume(src reply, cause error) error {
 	return asError(cause)
 }
 
-// retryTakeover tries to resume on other nodes, and then on the failed node from. If the object is
-// reported missing, it retries with a refresh to bypass negative caches, because the object existed
-// a moment ago.
+// retryTakeover tries to resume on other nodes, and then on the failed node from. The object
+// existed a moment ago, so a not-found result is retried with a refresh to bypass negative caches.
 func (b *body) retryTakeover(at spool.Position, from string, cause error) (to string, err error) {
 	if b.retryOffset != b.offset {
 		b.retryOffset, b.attempts = b.offset, 0
@@ -198,7 +192,6 @@ func (b *body) retryTakeover(at spool.Position, from string, cause error) (to st
 	return to, err
 }
 
-// positionOf returns the read position of src. It reports false if the body cannot be resumed.
 func positionOf(src reply) (spool.Position, bool) {
 	from, ok := src.Body.(interface {
 		Resume() (wire.Resume, bool)
@@ -214,8 +207,7 @@ func positionOf(src reply) (spool.Position, bool) {
 	return spool.Position{Offset: n, Sum: sum}, true
 }
 
-// takeover runs q, makes the result the source from position at onward, and returns the ID of the
-// new node.
+// takeover runs q, makes the result the source from position at, and returns the new node's ID.
 func (b *body) takeover(at spool.Position, q query) (string, error) {
 	q.slow = b.q.slow
 	r, err := b.c.find(b.ctx, q)
@@ -234,8 +226,7 @@ func (b *body) takeover(at spool.Position, q query) (string, error) {
 	return r.node.id, b.swap(r)
 }
 
-// skip discards the first at.Offset bytes of from and checks that they match the bytes already
-// returned.
+// skip discards the first at.Offset bytes of from and checks them against at.Sum.
 func skip(from io.Reader, at spool.Position) error {
 	sum := sha256.New()
 	switch _, err := io.CopyN(sum, from, at.Offset); {
@@ -249,8 +240,7 @@ func skip(from io.Reader, at spool.Position) error {
 	return nil
 }
 
-// seekBody provides random access to an object of known size and digest. Seek does no I/O; the next
-// Read requests the data at the new offset.
+// seekBody gives random access to an object of known size and digest. Seek itself does no I/O.
 type seekBody struct {
 	b      *body
 	digest [32]byte

@@ -11,10 +11,8 @@ const (
 	callCost = 100
 )
 
-// budget keeps retries and hedges from amplifying overload. Each request earns a fraction of a
-// call, and a hedge or a retry after a busy node needs a whole one. Failing over from a dead node
-// is charged too but never denied, because there are few candidates and breakers soon remove the
-// dead ones.
+// budget keeps retries and hedges from amplifying overload. Failing over from a dead node is
+// charged but never denied, because there are few candidates and breakers soon remove dead ones.
 type budget struct {
 	mu      sync.Mutex
 	retries int
@@ -25,7 +23,6 @@ func newBudget() *budget {
 	return &budget{retries: retryBurst * callCost, hedges: hedgeBurst * callCost}
 }
 
-// earn credits the budget for one request.
 func (b *budget) earn() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -33,8 +30,7 @@ func (b *budget) earn() {
 	b.hedges = min(b.hedges+hedgeShare, hedgeBurst*callCost)
 }
 
-// hedge reports whether the budget allows a hedge and, if so, charges for it. A hedge also counts
-// as a retry.
+// hedge charges for a hedge, which also counts as a retry, and reports whether it is allowed.
 func (b *budget) hedge() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -46,7 +42,7 @@ func (b *budget) hedge() bool {
 	return true
 }
 
-// retry reports whether the budget allows a retry and, if so, charges for it.
+// retry charges for a retry and reports whether it is allowed.
 func (b *budget) retry() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -57,7 +53,7 @@ func (b *budget) retry() bool {
 	return true
 }
 
-// spend charges for a failover, which cannot be denied. The balance stops at zero.
+// spend charges for a failover, which cannot be denied.
 func (b *budget) spend() {
 	b.mu.Lock()
 	defer b.mu.Unlock()

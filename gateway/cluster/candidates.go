@@ -32,8 +32,7 @@ func (n candidate) score() float64 {
 	return float64(n.stats.InFlight+1) * float64(max(n.stats.Latency, minLatency))
 }
 
-// class groups candidates for reading and takes precedence over score. Lower classes are tried
-// first. For a hot object, the first spread ranks all have class 0.
+// class orders candidates for reading, lowest first, and takes precedence over score.
 func (n candidate) class(spread int) int {
 	class := 0
 	if n.rank < spread {
@@ -48,8 +47,7 @@ func (n candidate) class(spread int) int {
 	return class
 }
 
-// distance returns the estimated round-trip time to n, for ordering regions. Unknown distances sort
-// last.
+// distance estimates the round-trip time to n, for ordering regions. Unknown distances sort last.
 func (n candidate) distance() time.Duration {
 	if d := cmp.Or(n.stats.RTT, n.stats.Latency); d > 0 {
 		return d
@@ -64,8 +62,7 @@ const (
 	penaltyLeaving                    // it is draining, and coordinates only if no other node can
 )
 
-// group is a list of one region's candidates in rank order. Either all of them are usable or none
-// is.
+// group lists one region's candidates in rank order. Either all of them are usable or none is.
 type group struct {
 	region string
 	fetch  ring.FetchMode
@@ -83,7 +80,6 @@ func (g group) fetchesForOthers() bool {
 	return g.coordinator().usable && g.fetch != ring.FetchLocal
 }
 
-// without returns a copy of g that excludes the given nodes.
 func (g group) without(ids []string) group {
 	if len(ids) == 0 {
 		return g
@@ -92,10 +88,9 @@ func (g group) without(ids []string) group {
 	return g
 }
 
-// readers returns the candidates in the order in which to read from them: replicas before spare
-// ranks, and within each, the local zone first. For a hot object, the first spread ranks are
-// treated as equal. Ties are shuffled, and the better of the first two is more likely to come
-// first. draw(n) must return a random number in [0, n).
+// readers returns the candidates in reading order: replicas before spare ranks, and within each,
+// the local zone first. The first spread ranks of a hot object count as equal. Ties are shuffled,
+// favoring the better of the first two. draw(n) must return a random number in [0, n).
 func (g group) readers(spread int, draw func(n int) int) []candidate {
 	order := slices.Clone(g.ranks)
 	for i := len(order) - 1; i > 0; i-- {
@@ -124,10 +119,9 @@ type selector struct {
 	assumeUsable string // a node treated as usable regardless of peers.Usable
 }
 
-// group returns a region's candidates for p, split into usable and unusable nodes. The Active
-// replicas of the next table come first, because they fill and receive new copies. The replicas of
-// the current table follow, because they may have the only copies, and then the spare ranks of both
-// tables.
+// group returns a region's usable and unusable candidates for p. The Active replicas of the next
+// table come first, because they fill and receive new copies; then those of the current table,
+// which may have the only copies; then the spare ranks.
 func (a selector) group(v *ring.View, region string, p ring.Partition) (usable, rest group) {
 	nodes := make([]candidate, 0, ring.MaxReplicas+3)
 	var fetch ring.FetchMode
@@ -159,8 +153,7 @@ func (a selector) group(v *ring.View, region string, p ring.Partition) (usable, 
 	return usable, rest
 }
 
-// coordinatorOrder returns a member's rank in the next table plus any penalties. The member with
-// the lowest value coordinates.
+// coordinatorOrder returns a member's rank in the next table plus any penalties.
 func coordinatorOrder(v *ring.View, region string, p ring.Partition, i ring.Index) int {
 	m, rank := v.Member(i), slices.Index(v.Next().Ranks(region, p), i)
 	if rank < 0 {

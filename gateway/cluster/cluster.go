@@ -1,21 +1,15 @@
-// Package cluster routes a gateway's requests to nodes, with failover, hedging and resumed downloads.
-//
-// docs/design/reads.md describes the read path. The package guarantees the following:
+// Package cluster routes a gateway's requests to nodes, with failover, hedging and resumption.
+// docs/design/reads.md describes the read path and its time limits. The package guarantees:
 //
 //   - Two nodes are never allowed to fetch the same object concurrently, even with hedging.
 //   - If a coordinator fails or reports an object as missing, even during a fetch, every node that
 //     may have a copy is tried first. A missing list is reported immediately.
-//   - A request that arrives before any node is known waits for one for up to 5 s. With
-//     Config.Restored, it then uses Config.Upstream, and later requests do not wait.
+//   - Requests wait up to 5 s for the first node to be discovered; see also Config.Restored.
 //   - Config.Upstream is used only if all nodes have been unreachable for 2 s, or were just found
 //     to be. Busy nodes yield cache.Busy instead, so that overload does not shift to the upstream.
-//     Upstream responses are reused for a minute while no node is reachable.
-//   - A request that only unresponsive nodes can serve waits until they have been unresponsive for
-//     15 s. At most 1024 requests wait at a time.
-//   - A download survives the loss of its node. It resumes at the same offset on any node with the
-//     same SHA-256 or, during a fetch, on the next coordinator if its content starts with the bytes
-//     already sent. That coordinator ignores its negative cache. If the content differs or no node
-//     is left, Read returns an error other than io.EOF.
+//   - A download survives the loss of its node. It resumes on any node with the same SHA-256 or,
+//     during a fetch, on the next coordinator if its content starts with the bytes already sent. If
+//     the content differs or no node is left, Read returns an error other than io.EOF.
 //   - With Request.Whole, a body of known size and digest is seekable and is requested on demand.
 package cluster
 
@@ -71,22 +65,18 @@ type Config struct {
 	Region, Zone string // location of this gateway
 	Peers        Peers  // required
 	View         View   // required
-	// Conns is used for read repair, publishing, refreshes and the module index. If nil, read
-	// repair is disabled and the others fail.
+	// Conns is needed for publishing, refreshes and the module index, and enables read repair.
 	Conns Conns
 	// Upstream, if set, is used when no node is reachable.
 	Upstream Upstream
 	// Restored lets Upstream be used while no node is known, from 5 s after New. Set it if the
 	// purges and private patterns were restored from an earlier run.
 	Restored bool
-	// Private lists patterns, in GOPRIVATE syntax, of modules that are never requested from
-	// Upstream.
+	// Private lists GOPRIVATE patterns of modules that are never requested from Upstream.
 	Private string
-	// SpoolDir is the directory for spool files. If empty, the system's temporary directory is
-	// used.
+	// SpoolDir holds the spool files. If empty, the system's temporary directory is used.
 	SpoolDir string
-	// SpoolLimit is the maximum total size of spool files in bytes. Zero means 1 GiB, and a
-	// negative value disables spooling.
+	// SpoolLimit limits spool files, in total bytes. Zero means 1 GiB; negative disables them.
 	SpoolLimit int64
 	Pool       *wire.Pool            // if nil, the Cluster creates its own
 	Metrics    prometheus.Registerer // optional
@@ -112,8 +102,7 @@ type Cluster struct {
 	outageCache outageCache   // recent direct upstream responses
 }
 
-// New returns a Cluster. It does not contact any node. It panics if the metrics are already
-// registered.
+// New returns a Cluster without contacting any node. It panics if metrics are already registered.
 func New(cfg Config) *Cluster {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	cfg.Pool = cmp.Or(cfg.Pool, new(wire.Pool))
@@ -145,8 +134,7 @@ func (c *Cluster) Drop(purged func(name string) bool) {
 	c.outageCache.drop(purged)
 }
 
-// Get returns the requested object. The error is a *cache.Error or the error of ctx. Canceling ctx
-// also aborts the body.
+// Get returns an object, a *cache.Error or the error of ctx. Canceling ctx also aborts the body.
 func (c *Cluster) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	var obj *cache.Object
 	var err error
@@ -159,8 +147,7 @@ func (c *Cluster) Get(ctx context.Context, req cache.Request) (*cache.Object, er
 	return obj, err
 }
 
-// getSmall serves any object other than a zip, within smallTimeout. The body is buffered in memory
-// unless it is unusually large or of unknown size.
+// getSmall serves any object other than a zip, within smallTimeout.
 func (c *Cluster) getSmall(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, smallTimeout, errSmallTimeout)
 	obj, err := c.getSmallWithRetry(ctx, req)
@@ -194,8 +181,7 @@ func (c *Cluster) getSmallWithRetry(ctx context.Context, req cache.Request) (*ca
 }
 
 // getBuffered finds an object and reads it into memory if its size is known and at most limit
-// bytes. from is the reply that was found, even if reading it failed, and zero if the search
-// failed.
+// bytes. from is the reply, even if reading it failed, or zero if the search failed.
 func (c *Cluster) getBuffered(ctx context.Context, q query, limit int64) (obj *cache.Object, from reply, err error) {
 	r, err := c.findOrFetch(ctx, q)
 	if err != nil {
@@ -258,11 +244,9 @@ func (c *Cluster) getZip(ctx context.Context, req cache.Request) (*cache.Object,
 	return obj, err
 }
 
-// overloadError returns the error for a request whose candidates were busy.
 func overloadError(err error) error { return orBusy(err, "the nodes are overloaded") }
 
-// asError converts a transfer error for callers of Get: anything but a context error or a
-// *cache.Error becomes Busy.
+// asError turns any error other than a context error or a *cache.Error into Busy.
 func asError(err error) error {
 	if err == nil || isContextError(err) {
 		return err
@@ -277,7 +261,6 @@ func orBusy(err error, text string) error {
 	return &cache.Error{Reason: cache.Busy, RetryAfter: time.Second, Text: text, Err: err}
 }
 
-// isContextError reports whether err is a cancellation or an expired deadline.
 func isContextError(err error) bool {
 	return errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
 }

@@ -15,21 +15,18 @@ type step uint8
 const (
 	// stepFail returns the error to the client.
 	stepFail step = iota
-	// stepFill follows a miss on one node, which is not conclusive: try the coordinator with
-	// AllowFill.
+	// stepFill follows an inconclusive miss on one node: try the coordinator with AllowFill.
 	stepFill
 	// stepNext follows a node failure: try another node, or the next coordinator if this was one.
 	stepNext
 	// stepRetry follows an overload: try another node if the retry budget allows.
 	stepRetry
-	// stepFindCopy follows a failed fill: look for a cached copy on all other replicas, and return
-	// the error if there is none.
+	// stepFindCopy follows a failed fill: look for a copy on the other replicas, or else fail.
 	stepFindCopy
 )
 
-// steps maps a node's error to the next step. The columns are for OnlyIfCached calls, AllowFill
-// calls for immutable objects, and AllowFill calls for mutable objects. For a mutable object, a
-// definite rejection is preferred over an outdated copy.
+// steps maps a node's error to the next step, for OnlyIfCached calls and for AllowFill calls by
+// kind of object. For a mutable object, a definite rejection is preferred over an outdated copy.
 var steps = [...]struct{ cached, immutable, mutable step }{
 	cache.Internal:  {stepNext, stepNext, stepNext},
 	cache.NotFound:  {stepFill, stepFindCopy, stepFail},
@@ -44,8 +41,7 @@ var steps = [...]struct{ cached, immutable, mutable step }{
 	cache.Purged:    {stepFail, stepFail, stepFail},
 }
 
-// stepAfter returns the step that follows err. Any error other than a *cache.Error is a failure of
-// the node or the network, and implies nothing about the object.
+// stepAfter returns the step that follows err. Only a *cache.Error concerns the object itself.
 func stepAfter(err error, mode cache.Mode, immutable bool) step {
 	if e, ok := errors.AsType[*cache.Error](err); ok {
 		if int(e.Reason) >= len(steps) {
@@ -67,14 +63,12 @@ func stepAfter(err error, mode cache.Mode, immutable bool) step {
 	return stepNext
 }
 
-// isThrottled reports whether err, from the node with that ID, is an upstream's rate limit rather than
-// the node's own overload.
+// isThrottled reports whether err is an upstream's rate limit rather than the overload of node.
 func isThrottled(err error, node string) bool {
 	e, ok := errors.AsType[*cache.Error](err)
 	return ok && e.Reason == cache.Busy && e.Source != "" && e.Source != node
 }
 
-// isOverloaded reports whether err is a *wire.PeerError for a node that is busy rather than down.
 func isOverloaded(err error) bool {
 	e, ok := errors.AsType[*wire.PeerError](err)
 	return ok && e.Code == codes.ResourceExhausted
@@ -98,9 +92,8 @@ func failoverReason(err error) string {
 	}
 }
 
-// canResume reports whether a body that failed with err is worth resuming on another node. It
-// always is if the node was at fault. If a complete copy is known to exist, it also is if the node
-// could not obtain the data.
+// canResume reports whether a body that failed with err is worth resuming on another node: if the
+// node was at fault, or if it could not obtain the data but a complete copy exists.
 func canResume(err error, copyExists bool) bool {
 	if _, ok := errors.AsType[*wire.PeerError](err); ok {
 		return true
@@ -116,8 +109,7 @@ func canResume(err error, copyExists bool) bool {
 	return false
 }
 
-// isFillFailure reports whether err is a coordinator's report that a fill failed, after which only
-// a cached copy can help.
+// isFillFailure reports whether err is from a failed fill, so that only a cached copy can help.
 func isFillFailure(err error) bool {
 	_, ok := errors.AsType[*cache.Error](err)
 	return ok && stepAfter(err, cache.AllowFill, true) == stepFindCopy

@@ -16,9 +16,8 @@ const (
 	maxFanout  = ring.MaxReplicas + 3
 )
 
-// fanouts remembers the number of ranks over which to spread reads of each version that a node has
-// reported as hot. The .info, .mod and .zip of a version share a partition, so they also share an
-// entry.
+// fanouts remembers the versions that nodes have reported as hot. The files of a version share a
+// partition, so they also share an entry.
 type fanouts struct {
 	*lru.Cache[module.Version, hotVersion]
 }
@@ -44,5 +43,4 @@ func (f fanouts) record(t target.Target, ranks uint32) {
 	}
 }
 
-// canSpread reports whether reads of objects of kind k can be spread over extra ranks.
 func canSpread(k target.Kind) bool { return k == target.Info || k == target.Mod || k == target.Zip }

@@ -8,9 +8,8 @@ import (
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 )
 
-// hedged calls first and, if that is slow and the budget allows, also second. The hedge uses
-// OnlyIfCached, so it never starts a fill. If neither succeeds, hedged returns the error from
-// first.
+// hedged calls first and, if that is slow and the budget allows, also second. The hedge never
+// starts a fill. If neither succeeds, hedged returns the error from first.
 func (s *search) hedged(ctx context.Context, first, second candidate, mode cache.Mode) (reply, error) {
 	if second.id == "" {
 		ctx, cancel := context.WithCancel(ctx)
@@ -60,8 +59,7 @@ func (s *search) hedged(ctx context.Context, first, second candidate, mode cache
 	}
 }
 
-// recordHedge records a miss or failure of the hedged node, so that the search does not repeat the
-// call.
+// recordHedge records a miss or failure of the hedge, so that the search does not repeat the call.
 func (s *search) recordHedge(ctx context.Context, o outcome) {
 	switch stepAfter(o.err, cache.OnlyIfCached, s.immutable) {
 	case stepFill:
@@ -87,7 +85,6 @@ const (
 	hedgeFar   = 100 * time.Millisecond // another region
 )
 
-// hedgeDelay returns how long to wait for n before sending a hedged request.
 func hedgeDelay(n candidate) time.Duration {
 	floor := hedgeNear
 	switch {

@@ -28,7 +28,6 @@ type outageEntry struct {
 	at   time.Time
 }
 
-// get returns the named object, or nil if it is missing or expired.
 func (c *outageCache) get(name string) *cache.Object {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -53,7 +52,6 @@ func (c *outageCache) put(name string, data []byte) {
 	c.bytes += len(data)
 }
 
-// drop removes the entries whose names satisfy match.
 func (c *outageCache) drop(match func(string) bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -66,8 +64,7 @@ func (c *outageCache) drop(match func(string) bool) {
 	})
 }
 
-// record returns a body for obj that adds it to the cache once it has been read completely. Objects
-// larger than cache.MaxText are not cached.
+// record returns a body for obj that caches it, up to cache.MaxText, once it is read completely.
 func (c *outageCache) record(name string, obj *cache.Object) io.ReadCloser {
 	if obj.Size > cache.MaxText {
 		return obj.Body

@@ -40,8 +40,7 @@ func (c *Cluster) findOrFetch(ctx context.Context, q query) (reply, error) {
 	return r, err
 }
 
-// awaitNode reports whether any node is known. If none is, it waits for one until the Cluster is
-// limit old.
+// awaitNode reports whether any node is known, waiting for one until limit after New.
 func (c *Cluster) awaitNode(ctx context.Context, limit time.Duration) bool {
 	for len(c.cfg.View.View().Members()) == 0 {
 		if time.Since(c.started) >= limit || work.Sleep(ctx, discoveryPollInterval) != nil {
@@ -51,8 +50,7 @@ func (c *Cluster) awaitNode(ctx context.Context, limit time.Duration) bool {
 	return true
 }
 
-// lastResort fetches the object directly from upstream. If that is not allowed, it reports the
-// nodes as unreachable because of cause.
+// lastResort fetches directly from upstream if allowed, or else reports the nodes as unreachable.
 func (c *Cluster) lastResort(ctx context.Context, q query, cause error) (reply, error) {
 	if c.cfg.Upstream == nil || q.resume != nil || q.req.Mode != cache.AllowFill ||
 		module.MatchPrefixPatterns(c.cfg.Private, q.req.Target.Path) {
@@ -76,8 +74,7 @@ func (c *Cluster) lastResort(ctx context.Context, q query, cause error) (reply, 
 	return reply{Object: obj, release: sync.OnceFunc(func() { <-c.permits })}, nil
 }
 
-// acquirePermit waits for a slot for a direct upstream fetch, so that gateways do not flood
-// upstream during an outage.
+// acquirePermit waits for a slot, so that gateways do not flood upstream during an outage.
 func (c *Cluster) acquirePermit(ctx context.Context, cause error) error {
 	timer := time.NewTimer(permitWait)
 	defer timer.Stop()

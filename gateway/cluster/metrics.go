@@ -18,7 +18,6 @@ type metrics struct {
 	denied    prometheus.Counter
 }
 
-// newMetrics creates the metrics and registers them with reg unless it is nil.
 func newMetrics(reg prometheus.Registerer, ss *spool.Spools) *metrics {
 	to := counts.To(reg)
 	to.Gauge("ringmod_cluster_spool_bytes", "Bytes of temporary disk space reserved for spooling zips to clients.", func() float64 { size, _ := ss.Used(); return float64(size) })

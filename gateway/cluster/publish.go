@@ -25,8 +25,7 @@ const (
 	publishRetryDelay = 200 * time.Millisecond
 )
 
-// Publish sends a version to a node, and to another one if that node fails. Publishing the same
-// content twice is harmless.
+// Publish sends a version to a node, with failover. Publishing the same content twice is harmless.
 func (c *Cluster) Publish(ctx context.Context, m module.Version, zip io.ReaderAt, size int64) (*ringmodv1.PublishResponse, error) {
 	for failed := (time.Time{}); ; {
 		resp, err := c.publishOnce(ctx, m, zip, size)

@@ -19,7 +19,6 @@ type reply struct {
 	release func()    // must be called when Body is no longer needed
 }
 
-// close closes the body and releases the call.
 func (r reply) close() {
 	_ = r.Body.Close()
 	r.release()
@@ -53,8 +52,7 @@ func (r *race) start(ctx context.Context, q query, n candidate, mode cache.Mode)
 	go func() { r.outcomes <- r.c.call(ctx, cancel, q, n, mode) }()
 }
 
-// end cancels all calls except the one to winner, which may be empty, and closes any replies that
-// have not been received.
+// end cancels all calls except that to winner, which may be empty, and closes unreceived replies.
 func (r *race) end(winner string) {
 	for id, cancel := range r.calls {
 		if id != winner {

@@ -22,9 +22,8 @@ const (
 	unreachableRetryAfter = 3 * time.Second
 )
 
-// awaitDiscovery waits until a node is known, because a gateway knows none right after it starts
-// and the go command never retries. It fails only if ctx ends. On timeout it returns nil and leaves
-// it to the search to report the error.
+// awaitDiscovery waits until a node is known, because a new gateway knows none and the go command
+// never retries. It fails only if ctx ends; after a timeout, the search reports the error.
 func (c *Cluster) awaitDiscovery(ctx context.Context) error {
 	for {
 		if slices.ContainsFunc(c.cfg.View.View().Members(), isServing) {
@@ -112,8 +111,7 @@ func errNoNode() error {
 	}
 }
 
-// unreachable returns the error for a request that no node could serve. cause is the most recent
-// node failure, if any.
+// unreachable returns the error when no node can serve. cause is the last node failure, if any.
 func (c *Cluster) unreachable(cause error) error {
 	known, usable := c.nodes()
 	problem := "can serve the request"

@@ -21,7 +21,6 @@ type Conns interface {
 	Conn(id string) (grpc.ClientConnInterface, error)
 }
 
-// Read repair limits.
 const (
 	repairInterval   = time.Minute            // minimum time between repairs of the same object on the same node
 	repairBatchDelay = 100 * time.Millisecond // time to collect repairs into a batch
@@ -41,7 +40,6 @@ type repairs struct {
 
 type repairKey struct{ node, name string }
 
-// repair is a pending notification about one missing copy.
 type repair struct {
 	pair
 
@@ -79,7 +77,6 @@ func (s *search) queueRepairs(r reply) {
 	}
 }
 
-// add queues a repair, unless the same one was made recently or the queue is full.
 func (p *repairs) add(to pair, t target.Target, obj *cache.Object) {
 	if !p.due(repairKey{to.node, t.String()}) {
 		return
@@ -94,8 +91,7 @@ func (p *repairs) add(to pair, t target.Target, obj *cache.Object) {
 	}
 }
 
-// due reports whether repairInterval has passed since the last repair for key and, if so, records a
-// new one.
+// due reports whether repairInterval has passed for key and, if so, records a new repair.
 func (p *repairs) due(key repairKey) bool {
 	now := time.Now()
 	last, known, _ := p.recent.PeekOrAdd(key, now)
@@ -106,7 +102,6 @@ func (p *repairs) due(key repairKey) bool {
 	return true
 }
 
-// run sends queued repairs in batches until ctx is done.
 func (p *repairs) run(ctx context.Context) {
 	for {
 		select {

@@ -13,15 +13,13 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Search limits.
 const (
 	// lastResortDelay is how long a request retries failing nodes before it uses the last resort.
 	// Later requests skip that delay until outageTTL passes without such a failure.
 	lastResortDelay = 2 * time.Second
 	outageTTL       = 10 * time.Second
-	// copyTimeout is how long other replicas have to return a copy after a fill has failed.
-	// Unusable replicas are tried next, with the same timeout, or with unusableCopyTimeout if they
-	// are all in this region.
+	// copyTimeout is how long other replicas have to return a copy after a failed fill. Unusable
+	// ones are tried next, and get only unusableCopyTimeout if they are all in this region.
 	copyTimeout         = 2 * time.Second
 	unusableCopyTimeout = 500 * time.Millisecond
 	maxCopyRequests     = 16 // concurrent requests for a copy
@@ -39,7 +37,6 @@ type query struct {
 	assumeUsable string       // a node that just responded, and so is usable regardless of gossip
 }
 
-// errExhausted means that every candidate was tried and failed.
 var errExhausted = errors.New("no node can serve the request")
 
 // search is the state of one query while it tries nodes.
@@ -68,11 +65,9 @@ func (c *Cluster) newSearch(q query) *search {
 	return s
 }
 
-// errNoCopy means that no node returned a copy.
 var errNoCopy = errors.New("no node has a copy")
 
-// findCopy looks for a cached copy on the replicas of all regions. It is used after a fill has
-// failed in mid-transfer.
+// findCopy looks for a copy on the replicas of all regions after a fill has failed in mid-transfer.
 func (c *Cluster) findCopy(ctx context.Context, q query) (reply, error) {
 	if view := c.cfg.View.View(); view != nil {
 		if r, ok := c.newSearch(q).searchReplicas(ctx, view, ring.OfTarget(q.req.Target)); ok {
@@ -127,8 +122,7 @@ func (c *Cluster) find(ctx context.Context, q query) (reply, error) {
 					return r, nil
 				}
 			}
-			// A node may have an object that upstream lacks, so keep waiting even if the last
-			// resort failed.
+			// A node may have an object that upstream lacks, so keep waiting.
 			if !mayRecover || !w.sleep(ctx) {
 				if waited && cache.ReasonOf(lastResortErr) == cache.Broken && ctx.Err() == nil { // upstream may have recovered meanwhile
 					w.done()
@@ -141,8 +135,7 @@ func (c *Cluster) find(ctx context.Context, q query) (reply, error) {
 	}
 }
 
-// awaitReplicas waits for a replica to recover and return a copy after a spare rank has failed to
-// fill. It waits only if all replicas are unresponsive.
+// awaitReplicas waits for a copy after a spare rank failed to fill, if no replica is responsive.
 func (s *search) awaitReplicas(ctx context.Context, w *waiter, view *ring.View, p ring.Partition) (reply, bool) {
 	if !s.immutable || s.req.Mode != cache.AllowFill || s.req.Ahead {
 		return reply{}, false
@@ -171,8 +164,7 @@ func (s *search) awaitReplicas(ctx context.Context, w *waiter, view *ring.View, 
 	return reply{}, false
 }
 
-// round makes one pass over the candidates of all regions. It returns errExhausted if all of them
-// fail.
+// round makes one pass over the candidates of all regions, and returns errExhausted if all fail.
 func (s *search) round(ctx context.Context, w *waiter) (reply, error) {
 	view := s.cfg.View.View()
 	if view == nil || len(view.Members()) == 0 {
@@ -269,8 +261,7 @@ func (s *search) tryGroup(ctx context.Context, g group) (reply, step, error) {
 	}
 }
 
-// choose returns the next node to call, the node to hedge with, and the mode for the first call. A
-// zero candidate means that there is none.
+// choose returns the next node to call and the node to hedge with (zero if none), and the mode.
 func (s *search) choose(g group, filling bool) (first, second candidate, mode cache.Mode) {
 	g = g.without(s.failed)
 	if len(g.ranks) == 0 {
@@ -313,8 +304,7 @@ func (s *search) recordFailure(ctx context.Context, n candidate, err error, acti
 	}
 }
 
-// allowRetry reports whether the budget allows another call after a node was busy, and charges for
-// it.
+// allowRetry charges for a call after a node was busy, and reports whether the budget allows it.
 func (s *search) allowRetry() bool {
 	s.needsBudget = false
 	if s.budget.retry() {
@@ -324,9 +314,8 @@ func (s *search) allowRetry() bool {
 	return false
 }
 
-// searchReplicas requests a copy from the replicas in all regions that have not yet missed or
-// failed, so that a build does not fail while a copy exists. Unusable nodes are tried last rather
-// than skipped, because gossip may be wrong.
+// searchReplicas requests a copy from the untried replicas of all regions, so that a build does not
+// fail while a copy exists. Unusable nodes are tried too, last, because gossip may be wrong.
 func (s *search) searchReplicas(ctx context.Context, view *ring.View, p ring.Partition) (reply, bool) {
 	usable, rest := s.holders(view, p)
 	if r, ok := s.anyOf(ctx, usable, copyTimeout); ok {
@@ -373,8 +362,7 @@ func (s *search) anyOf(ctx context.Context, nodes []candidate, limit time.Durati
 	return best.reply, best.Object != nil
 }
 
-// holders returns the usable and unusable replicas of all regions that have not yet missed or
-// failed, up to maxCopyRequests of each.
+// holders returns the untried replicas of all regions, up to maxCopyRequests in each result.
 func (s *search) holders(view *ring.View, p ring.Partition) (usable, rest []candidate) {
 	for g := range s.selector.groups(view, p) {
 		for _, n := range g.without(s.failed).without(s.missed).ranks {

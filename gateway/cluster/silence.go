@@ -19,7 +19,6 @@ func (s *search) checkAll(ctx context.Context, view *ring.View, p ring.Partition
 	}
 }
 
-// check starts a health check for each node in g that has not failed and has no check in flight.
 func (s *search) check(ctx context.Context, g group) {
 	if s.checks == nil {
 		s.checks = make(map[string]<-chan bool)
@@ -38,8 +37,7 @@ func (s *search) check(ctx context.Context, g group) {
 	}
 }
 
-// passesCheck waits for the node's health check and reports its result. It returns true if there is
-// no check. Each result is used only once.
+// passesCheck awaits and consumes the result of the node's health check. It is true without one.
 func (s *search) passesCheck(ctx context.Context, id string) bool {
 	check := s.checks[id]
 	if check == nil {

@@ -22,8 +22,7 @@ const (
 // retryBackoff is the delay between a request's attempts to reach a node.
 var retryBackoff = work.Backoff{Min: 250 * time.Millisecond, Max: 750 * time.Millisecond}
 
-// outages records how long requests have been waiting for each node. The zero value is ready to
-// use.
+// outages records how long requests have waited for each node. The zero value is ready to use.
 type outages struct {
 	nodes sync.Map // outage by node ID
 }
@@ -31,8 +30,7 @@ type outages struct {
 type outage struct{ since, last time.Time }
 
 // record notes that a request is waiting for the given nodes and returns the latest start among
-// their outages. An outage that no request has observed for outageTTL may have ended, so it starts
-// over.
+// their outages. An outage that was not observed for outageTTL may have ended, so it starts over.
 func (o *outages) record(ids []string) (since time.Time) {
 	now := time.Now()
 	for _, id := range ids {
@@ -52,8 +50,7 @@ func (o *outages) record(ids []string) (since time.Time) {
 // end records that a node has responded.
 func (o *outages) end(id string) { o.nodes.Delete(id) }
 
-// unresponsive reports whether err means that the node is down, paused or cut off, rather than
-// that it responded with an error.
+// unresponsive reports whether err means that the node is down, paused or cut off.
 func unresponsive(err error) bool {
 	e, ok := errors.AsType[*wire.PeerError](err)
 	return ok && (e.Code == codes.Unavailable || e.Code == codes.DeadlineExceeded || e.Code == codes.Canceled)

@@ -21,7 +21,6 @@ const (
 	maxModules = 16 // ?module= parameters in the webhook URL
 )
 
-// eventOf returns the webhook's event type in lower case, or "" if it has none.
 func eventOf(h http.Header) string {
 	for _, name := range [...]string{"X-GitHub-Event", "X-Gitea-Event", "X-Forgejo-Event", "X-Gogs-Event", "X-Gitlab-Event", "X-Event-Key"} {
 		if event := h.Get(name); event != "" {
@@ -40,7 +39,6 @@ func isPush(event string) bool {
 	return false
 }
 
-// deliveryOf returns the webhook's delivery ID, or "" if it has none.
 func deliveryOf(h http.Header) string {
 	for _, name := range [...]string{"X-GitHub-Delivery", "X-Gitea-Delivery", "X-Forgejo-Delivery", "X-Gogs-Delivery", standardID, "Idempotency-Key", "X-Request-Uuid", "X-Request-Id"} {
 		if id := h.Get(name); id != "" {
@@ -66,14 +64,11 @@ var (
 	errModule = errors.New("?module= must be a module path or path prefix")
 )
 
-// isForm reports whether the body is declared as form-encoded, which some hosts offer instead of
-// JSON.
 func isForm(h http.Header) bool {
 	kind, _, _ := mime.ParseMediaType(h.Get("Content-Type"))
 	return kind == "application/x-www-form-urlencoded"
 }
 
-// payloadOf returns the JSON payload of a webhook.
 func payloadOf(h http.Header, body []byte) []byte {
 	if isForm(h) {
 		form, _ := url.ParseQuery(string(body))            // a partial result is good enough
@@ -84,9 +79,8 @@ func payloadOf(h http.Header, body []byte) []byte {
 	return body
 }
 
-// pathsOf returns the possible module path prefixes of the repository in a push payload. Each host
-// and path is also returned in lower case, because some hosts ignore case, and with the ".git"
-// suffix that can mark the repository root in a module path.
+// pathsOf returns the possible module path prefixes of the repository in a push payload. It adds
+// variants in lower case, as some hosts ignore case, and with ".git", which can mark the root.
 func pathsOf(payload []byte) ([]string, error) {
 	var push struct{ Repository, Project repository }
 	if err := json.Unmarshal(payload, &push); err != nil {
@@ -129,7 +123,6 @@ func pathOf(address string) string {
 	return path
 }
 
-// checkPath returns an error unless path is a valid module path prefix.
 func checkPath(path string) error {
 	if err := (refresh.Subject{Path: path}).Check(); err != nil {
 		return err
@@ -141,7 +134,6 @@ func checkPath(path string) error {
 	return module.CheckImportPath(path)
 }
 
-// modulesOf returns the validated ?module= parameters of the webhook URL.
 func modulesOf(query url.Values) ([]string, error) {
 	all := query["module"]
 	if len(all) > maxModules {

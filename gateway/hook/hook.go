@@ -43,8 +43,7 @@ const (
 // Config configures a Handler.
 type Config struct {
 	Secrets *Secrets // required
-	// Refresh invalidates the cached lists and queries of s. It is required. Its errors are
-	// included in the response.
+	// Refresh (required) invalidates the lists and queries of s. Its errors go into the response.
 	Refresh func(ctx context.Context, s refresh.Subject) error
 	Logger  *slog.Logger // if nil, nothing is logged
 }
@@ -112,7 +111,6 @@ func (h *Handler) handle(w http.ResponseWriter, r *http.Request) response {
 	return h.handleVerified(r, body)
 }
 
-// handleVerified handles a webhook whose signature is valid.
 func (h *Handler) handleVerified(r *http.Request, body []byte) response {
 	event := eventOf(r.Header)
 	if !isPush(event) {

@@ -76,8 +76,7 @@ func candidateSecrets(line []byte, log *slog.Logger) [][]byte {
 	return [][]byte{line, value}
 }
 
-// signatures lists the headers that carry a hex-encoded HMAC-SHA256 of the body, each with the
-// prefix of its value.
+// signatures lists the headers with a hex HMAC-SHA256 of the body, and the prefixes of the values.
 //
 //nolint:gochecknoglobals // a table that never changes
 var signatures = [...]struct{ header, prefix string }{
@@ -110,8 +109,7 @@ func isSigned(h http.Header) bool {
 func (s *Secrets) match(ctx context.Context, h http.Header, body []byte) bool {
 	found := false
 	for _, secret := range s.file.Current(ctx) {
-		// For a form, GitHub signs the whole body, but Gitea and Forgejo sign only the JSON
-		// payload.
+		// For a form, GitHub signs the whole body, but Gitea and Forgejo only the JSON payload.
 		if hasSignature(h, sign(secret, body)) || isForm(h) && hasSignature(h, sign(secret, payloadOf(h, body))) {
 			found = true
 		}
@@ -126,7 +124,6 @@ func (s *Secrets) match(ctx context.Context, h http.Header, body []byte) bool {
 	return found
 }
 
-// hasSignature reports whether any signature header carries sum.
 func hasSignature(h http.Header, sum []byte) bool {
 	found := false
 	for _, sig := range signatures {

@@ -21,7 +21,6 @@ const (
 	seenTTL = 24 * time.Hour
 )
 
-// throttle limits the refreshes of each path to one per refreshInterval.
 type throttle struct {
 	pending  singleflight.Group                // refreshes that are waiting for their limiter, by path
 	limiters *lru.Cache[string, *rate.Limiter] // by path
@@ -45,14 +44,12 @@ func (t *throttle) do(ctx context.Context, path string, send func(context.Contex
 	return err
 }
 
-// deliveries records recent webhook deliveries to detect duplicates.
 type deliveries struct {
 	mu  sync.Mutex
 	all *lru.Cache[[sha256.Size]byte, time.Time] // hash of an ID or body to the time it was seen
 }
 
-// add records a delivery, unless its ID or body was seen before, in which case it reports a replay.
-// forget removes the new record.
+// add records a delivery, or reports a replay if its ID or body was seen before. forget undoes it.
 func (d *deliveries) add(id string, body []byte) (forget func(), replayed bool) {
 	keys := [][sha256.Size]byte{sha256.Sum256(append([]byte("body:"), body...))}
 	if id != "" {

@@ -42,9 +42,8 @@ func (c *run) observeZip(m module.Version) {
 	b.zips = nil
 }
 
-// vote counts the requirements of m, at most once per module. If several modules require the newest
-// known version of a dependency, the main module probably does too, so its zip is prefetched
-// speculatively.
+// vote counts the requirements of m once. If several modules require the newest known version of a
+// dependency, the main module probably does too, so its zip is prefetched speculatively.
 func (c *run) vote(m module.Version, requires []module.Version) {
 	b := &c.build
 	if len(requires) == 0 || b.voters[m] || len(b.voters) >= maxNames {

@@ -10,8 +10,7 @@ import (
 const (
 	// minRoots is the number of root go.mod requests that indicate a module graph is being loaded.
 	minRoots = 32
-	// maxDepth limits the levels of requirements that are followed when only the newest version of
-	// each is predicted.
+	// maxDepth limits the levels of requirements that tentative predictions follow.
 	maxDepth  = 2
 	maxRecent = 64
 	largeZip  = 16 << 20 // assumed size in bytes of a root's zip
@@ -60,8 +59,7 @@ func (c *run) observeMod(m module.Version) {
 	}
 }
 
-// predictRootFiles predicts the .info and, speculatively, the zip of each root, once there are
-// minRoots of them.
+// predictRootFiles predicts the .info and zip of each root, once there are minRoots of them.
 func (c *run) predictRootFiles() {
 	roots := c.graph.roots
 	switch n := len(roots); {
@@ -76,10 +74,9 @@ func (c *run) predictRootFiles() {
 	}
 }
 
-// predictFromMod makes predictions from the content of a go.mod file. If certain is set, the go
-// command loads the file for its graph, and so will request the requirements that modgraph.Mod.Next
-// returns. It requests other requirements only if the main module also has them, often at a newer
-// version, so those predictions are tentative.
+// predictFromMod makes predictions from a go.mod file. If certain is set, the go command loads it
+// for its graph and will request what modgraph.Mod.Next returns. Other requirements are tentative:
+// they are requested only if the main module has them too, often at a newer version.
 func (c *run) predictFromMod(m module.Version, text []byte, depth int, certain bool) {
 	mod, err := modgraph.Parse(text)
 	switch {

@@ -30,13 +30,11 @@ type prediction struct {
 // that may still be started.
 type window struct{ size, limit int }
 
-// initialWindows are the windows of a new run.
 var initialWindows = [numClasses]window{likelyFile: {256, 1024}, tentativeMod: {256, 1024}, likelyZip: {48, 512}, deferredInfo: {512, 1024}, speculativeZip: {64, 256}} //nolint:gochecknoglobals // constant
 
 // grow widens the window after a correct prediction.
 func (w *window) grow() { w.size = min(w.size+4, w.limit) }
 
-// predictions holds a run's pending predictions in one queue per class.
 type predictions struct {
 	requested map[string]bool // targets that the client has requested
 	queues    [numClasses][]prediction
@@ -47,7 +45,6 @@ func newPredictions() predictions {
 	return predictions{requested: make(map[string]bool), windows: initialWindows}
 }
 
-// predict queues a prediction for one file of m.
 func (l *predictions) predict(m module.Version, kind target.Kind, priority class, depth int) {
 	l.put(m, kind, prediction{class: priority, depth: depth})
 }
@@ -66,8 +63,7 @@ func (l *predictions) put(m module.Version, kind target.Kind, p prediction) {
 }
 
 // next removes and returns the highest-priority prediction whose window is open. It discards those
-// that were already requested or that skip rejects. A speculative zip stays queued until canAfford
-// accepts its size.
+// already requested or skipped. A speculative zip stays queued until canAfford accepts its size.
 func (l *predictions) next(skip func(prediction) bool, canAfford func(size int64) bool) (prediction, bool) {
 	for class := range l.queues {
 		for l.windows[class].size > 0 && len(l.queues[class]) > 0 {

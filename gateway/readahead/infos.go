@@ -54,8 +54,7 @@ func (c *run) observeInfo(m module.Version, conn uint64) {
 	}
 }
 
-// predictSelected predicts the .info of each module in the graph after m, in path order, as go list
-// -m all requests them.
+// predictSelected predicts the .info of each module after m, in the order of go list -m all.
 func (c *run) predictSelected(m module.Version) {
 	for _, path := range slices.Sorted(maps.Keys(c.graph.selected)) {
 		if path > m.Path {
@@ -64,8 +63,7 @@ func (c *run) predictSelected(m module.Version) {
 	}
 }
 
-// predictVersions predicts the .info of every version in a list, on the second .info request for
-// its module.
+// predictVersions predicts the .info of all listed versions on a module's second .info request.
 func (c *run) predictVersions(path string, l *listing) {
 	if l.requests++; l.requests != 2 {
 		return

@@ -13,8 +13,7 @@ const (
 	maxItems       = 1 << 16
 )
 
-// ledger enforces the waste budget. It counts the bytes fetched in the last hour, and the
-// prefetched bytes that no client requested.
+// ledger enforces the waste budget by counting the fetched and the unused bytes of the last hour.
 type ledger struct {
 	metrics     *metrics
 	minutes     [60]minute
@@ -34,7 +33,6 @@ type item struct {
 	used   bool
 }
 
-// bucket returns the counters for the minute that contains now.
 func (l *ledger) bucket(now time.Time) *minute {
 	n := now.Unix() / 60
 	m := &l.minutes[n%int64(len(l.minutes))]
@@ -44,20 +42,17 @@ func (l *ledger) bucket(now time.Time) *minute {
 	return m
 }
 
-// overBudget reports whether the unused bytes of the last hour exceed the waste budget.
 func (l *ledger) overBudget(now time.Time) bool {
 	fetched, unused := l.lastHour(now)
 	return unused > fetched/wasteDivisor+wasteAllowance
 }
 
-// canAfford reports whether the budget would cover size more bytes even if all speculative
-// prefetches went unused.
+// canAfford reports whether the budget covers size more bytes even if all speculation is wasted.
 func (l *ledger) canAfford(now time.Time, size int64) bool {
 	fetched, unused := l.lastHour(now)
 	return unused+l.speculative+size <= fetched/wasteDivisor+wasteAllowance
 }
 
-// lastHour returns the totals of the last hour.
 func (l *ledger) lastHour(now time.Time) (fetched, unused int64) {
 	oldest := now.Unix()/60 - int64(len(l.minutes))
 	for _, m := range l.minutes {
@@ -82,7 +77,6 @@ func (l *ledger) has(p prediction) bool {
 	return i != nil
 }
 
-// clearSpeculative stops counting i as speculative.
 func (l *ledger) clearSpeculative(i *item) {
 	if i.class == speculativeZip {
 		l.speculative -= i.size
@@ -135,8 +129,7 @@ func (l *ledger) forget(i *item) {
 	delete(l.items, i.target.String())
 }
 
-// use records a client request. It returns the item if this is the first request for a running or
-// completed prefetch, and nil otherwise.
+// use records a client request, and returns the item if this is the first request for a prefetch.
 func (l *ledger) use(name string) *item {
 	i := l.items[name]
 	if i == nil || i.used {
@@ -150,8 +143,7 @@ func (l *ledger) use(name string) *item {
 	return i
 }
 
-// expire counts as unused the items that are older than unusedAfter, and the oldest ones beyond
-// maxItems.
+// expire counts items as unused if they are older than unusedAfter or beyond maxItems.
 func (l *ledger) expire(now time.Time) {
 	for len(l.order) > 0 && (l.order[0].used || now.Sub(l.order[0].at) > unusedAfter || len(l.order) > maxItems) {
 		i := l.order[0]

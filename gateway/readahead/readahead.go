@@ -1,11 +1,9 @@
-// Package readahead predicts and prefetches the objects that go commands are about to request.
+// Package readahead predicts and prefetches the objects that go commands are about to request. See
+// docs/design/readahead.md for the request patterns.
 //
-// The go command limits its concurrent requests to the number of CPUs, and sends them in a
-// predictable order (see docs/design/readahead.md). A run is a burst of requests from one client,
-// starting at its first miss. Each run has a prefetch window per class of prediction, which grows
-// while predictions are correct and shrinks to zero when they are not.
-//
-// The package guarantees the following:
+// A run is a burst of requests from one client, starting at its first miss. It has a prefetch
+// window per class of prediction, which grows while predictions are correct and otherwise shrinks
+// to zero. The package guarantees:
 //
 //   - Prefetching pauses when unused bytes exceed 5% of all bytes fetched in an hour, plus 4 MiB.
 //   - A run pauses for a second after a prefetch fails, unless the object was merely absent.
@@ -137,12 +135,10 @@ func (r *Reader) touch(c *run) {
 	r.sweep(now)
 }
 
-// Answer records the response. text is its body, or nil for a zip. missed reports that the request
-// waited for a fetch; size is then added to the fetched bytes, so it must be 0 for all but one of
-// the requests that share a fetch.
+// Answer records the response. text is its body, or nil for a zip. If missed, the request waited
+// for a fetch, and size counts as fetched bytes; only one request per fetch may report a size.
 //
-// Answer or Failed must be called for each Question. Later calls only add their size, which lets a
-// caller report it when a transfer ends.
+// Each Question needs a call to Answer or Failed. Later calls, as after a transfer, only add size.
 func (q *Question) Answer(text []byte, size int64, missed bool) {
 	if q == nil {
 		return
@@ -182,8 +178,7 @@ func (r *Reader) Follows(k target.Kind, inMemory bool) bool {
 	return k == target.Info || k == target.Mod || k == target.Zip || k == target.List
 }
 
-// runFor returns the client's run, creating it if necessary. It returns nil if a limit prevents
-// that. r.mu must be held.
+// runFor returns or creates the client's run. It returns nil at a limit. r.mu must be held.
 func (r *Reader) runFor(client uint64) *run {
 	r.sweep(time.Now())
 	c := r.runs[client]
@@ -195,8 +190,7 @@ func (r *Reader) runFor(client uint64) *run {
 	return c
 }
 
-// sweep removes idle runs and expires unused prefetches, at most once per second. r.mu must be
-// held.
+// sweep removes idle runs and expires unused prefetches, at most once a second. r.mu must be held.
 func (r *Reader) sweep(now time.Time) {
 	if now.Sub(r.swept) < backoff {
 		return
@@ -211,8 +205,7 @@ func (r *Reader) sweep(now time.Time) {
 	r.ledger.expire(now)
 }
 
-// startFetches starts as many of c's predictions as the limits and the waste budget allow. r.mu
-// must be held.
+// startFetches starts c's predictions as far as the limits and budget allow. r.mu must be held.
 func (r *Reader) startFetches(c *run) {
 	now := time.Now()
 	r.sweep(now)
@@ -231,7 +224,6 @@ func (r *Reader) startFetches(c *run) {
 	}
 }
 
-// skips reports whether p is already prefetched, rejected by Config.Skip, or obsolete.
 func (r *Reader) skips(c *run, p prediction) bool {
 	return r.ledger.has(p) || r.cfg.Skip(p.target) || p.class == tentativeMod && c.graph.isObsolete(p.target)
 }

@@ -17,7 +17,7 @@ const maxNames = 1 << 13
 type run struct {
 	predictions
 
-	lastRequest time.Time // time of the last request
+	lastRequest time.Time
 	pausedUntil time.Time // no prefetch starts before this time
 	fetching    int
 
@@ -28,7 +28,6 @@ type run struct {
 
 func newRun() *run { return &run{predictions: newPredictions()} }
 
-// observeRequest updates the predictions for a new request.
 func (c *run) observeRequest(t target.Target, conn uint64) {
 	c.lastRequest = time.Now()
 	repeated := c.requested[t.String()] // another client at the same address adds no information
@@ -67,7 +66,6 @@ func (c *run) observeResponse(t target.Target, text []byte) {
 	}
 }
 
-// observePrefetch updates the predictions from a completed prefetch.
 func (c *run) observePrefetch(p prediction, obj Object) {
 	if !obj.Fetched { // already cached, so it does not use up the window
 		c.windows[p.class].size++
@@ -77,8 +75,7 @@ func (c *run) observePrefetch(p prediction, obj Object) {
 	}
 }
 
-// observeError pauses the run after a failed prefetch, for example on an overloaded or full node.
-// An absent object causes no pause.
+// observeError pauses the run after a failed prefetch, as on an overloaded or full node.
 func (c *run) observeError(err error) {
 	if !cache.ReasonOf(err).Absent() {
 		c.pausedUntil = time.Now().Add(backoff)
@@ -93,8 +90,7 @@ func (c *run) names() int {
 // versions maps each module path to its newest known version.
 type versions map[string]string
 
-// update records m if it is the newest known version of its module, and reports whether it did. New
-// paths beyond maxNames are ignored.
+// update records m if it is its module's newest known version, and reports whether it did.
 func (v *versions) update(m module.Version) bool {
 	known, ok := (*v)[m.Path]
 	if ok && semver.Compare(m.Version, known) <= 0 || !ok && len(*v) >= maxNames {

@@ -14,11 +14,9 @@ const (
 	// MaxText is the size limit in bytes for buffering a non-zip object in memory. The longest
 	// version list, that of golang.org/toolchain, is about 400 KiB.
 	MaxText = 2 << 20
-	// MaxSmallZip is the size limit in bytes for buffering a zip in memory. The median zip is 62
-	// KB.
+	// MaxSmallZip limits the bytes of a zip that is buffered in memory. The median zip is 62 KB.
 	MaxSmallZip = 256 << 10
-	// MaxStale is the maximum age of a list, @latest or query that is served while its source is
-	// failing.
+	// MaxStale is the maximum age of a list, @latest or query served while its source is failing.
 	MaxStale = 7 * 24 * time.Hour
 )
 
@@ -33,7 +31,7 @@ const (
 	Peek                     // only read from disk
 )
 
-// Scope restricts a list, @latest or query to cached versions. The values are those of ringmod.v1.Scope.
+// Scope restricts a list, @latest or query to cached versions. Its values match ringmod.v1.Scope.
 type Scope uint8
 
 // All scopes except AllVersions require the mode OnlyIfCached.
@@ -51,15 +49,13 @@ type Request struct {
 	// Whole delays the response until the object is complete and verified, so that its size and
 	// digest are known and Body can seek. HEAD, range and conditional requests need it.
 	Whole bool
-	// Hops is the number of nodes that have forwarded the request. A node forwards a request only
-	// if Hops is 0.
+	// Hops counts the nodes that have forwarded the request. Only a request with 0 is forwarded.
 	Hops int
 	// Refresh is the number of the caller's latest refresh order for the module (see package
 	// refresh), or 0 if there is none. The response does not predate that order.
 	Refresh uint64
-	// Ahead marks a prefetch, which no client is waiting for yet. The node fetches the object at
-	// the lowest priority and only from module proxies, or fails immediately. The Body of a
-	// prefetched zip is empty.
+	// Ahead marks a prefetch, which the node fetches at the lowest priority and only from module
+	// proxies, or else fails immediately. The Body of a prefetched zip is empty.
 	Ahead bool
 }
 
@@ -108,8 +104,7 @@ type Object struct {
 	TTL   time.Duration
 	Stale bool
 
-	// Single reports that --durability 2 requires a second replica, but no other node has accepted
-	// one yet.
+	// Single reports that --durability 2 requires a second replica, which no node has accepted yet.
 	Single bool
 
 	Private bool // matches the private patterns, so shared caches must not store it

@@ -15,7 +15,7 @@ import (
 type Reason uint8
 
 // NotFound and Gone require that every configured source returned 404 or 410. A request that allows
-// a fill may get a 404 or 410 only for those two reasons and for Purged.
+// a fill may get a 404 or 410 only for those two reasons, Malformed and Purged.
 const (
 	Internal  Reason = iota // a fault in ringmod; the zero value, so that an unclassified error is never blamed on others
 	NotFound                // every source returned 404
@@ -58,8 +58,7 @@ type Error struct {
 	// Source is the upstream host, checksum database or node that failed, or empty for this
 	// process. It never contains credentials.
 	Source string
-	// Text describes the failure in one line without control characters, suitable for the
-	// developer's terminal.
+	// Text describes the failure for a terminal, in one line without control characters.
 	Text string
 	// RetryAfter is how long to wait before retrying, or 0 if unknown.
 	RetryAfter time.Duration

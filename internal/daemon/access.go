@@ -10,8 +10,7 @@ import (
 	"github.com/ringmod/ringmod/internal/oidc"
 )
 
-// openAccess reads --auth-file and keeps the keys of its OIDC issuers current. It returns nil if
-// authentication is off.
+// openAccess reads --auth-file and keeps the keys of its OIDC issuers current.
 func (b *base) openAccess() (*access.List, error) {
 	if b.AuthFile == "" {
 		return nil, nil //nolint:nilnil // no authentication

@@ -4,7 +4,6 @@ package daemon
 
 import "syscall"
 
-// System errors from listening on an address.
 const (
 	errSysAddrInUse    = syscall.EADDRINUSE
 	errSysAddrNotAvail = syscall.EADDRNOTAVAIL

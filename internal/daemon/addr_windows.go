@@ -2,8 +2,7 @@ package daemon
 
 import "golang.org/x/sys/windows"
 
-// System errors from listening on an address. The constants in package syscall do not match the
-// codes that Windows returns.
+// The constants in package syscall do not match the codes that Windows returns.
 const (
 	errSysAddrInUse    = windows.WSAEADDRINUSE
 	errSysAddrNotAvail = windows.WSAEADDRNOTAVAIL

@@ -103,7 +103,6 @@ func (b *base) queryCatalogs(ctx context.Context, name string) []ringmodv1.Archi
 	return presences
 }
 
-// addTo adds the archive's operations to the configuration of the admin service.
 func (a nodeArchive) addTo(cfg *admin.Config, readOnly bool) {
 	if a.keeper == nil {
 		return
@@ -132,7 +131,6 @@ func (b *base) databaseOf(dbs []*sumdb.DB, path string) archiver.Database {
 	return archiver.Database{Name: dbs[0].Name(), Key: dbs[0].Key()}
 }
 
-// archiveReport returns the value of admin.Local.Archive.
 func (b *base) archiveReport(a nodeArchive, disk Disk) func() *ringmodv1.ArchiveReport {
 	if a.keeper == nil {
 		return nil
@@ -172,7 +170,6 @@ func (a nodeArchive) wrapDatabase(remote sumdb.Remote) sumdb.Remote {
 	return archivedDatabase{remote, a.keeper, requested}
 }
 
-// maxRememberedRequests is the number of file names that an archivedDatabase remembers.
 const maxRememberedRequests = 4096
 
 // archivedDatabase reads immutable files from the archive first, because it is closer and

@@ -19,8 +19,7 @@ const (
 	probeInterval = 10 * time.Second
 )
 
-// available returns nil if the gateway can serve requests from a node or from upstream, and
-// otherwise the reason why it cannot.
+// available returns why the gateway can serve from neither a node nor upstream, or nil.
 func (g *gatewayRole) available() error {
 	nodeErr := g.ready()
 	if nodeErr == nil || errors.Is(nodeErr, errStopping) {

@@ -66,7 +66,6 @@ type base struct {
 // run adds tasks that Process.Run starts.
 func (b *base) run(tasks ...func(context.Context) error) { b.tasks = append(b.tasks, tasks...) }
 
-// openMember sets up the member's identity, its view of the cluster and its limits for upstream hosts.
 func (b *base) openMember(ctx context.Context, log *slog.Logger) (err error) {
 	if b.creds, err = b.OpenCertificate(log); err != nil {
 		return err
@@ -88,7 +87,6 @@ func (b *base) openMember(ctx context.Context, log *slog.Logger) (err error) {
 	return nil
 }
 
-// drop removes newly purged objects from memory.
 func (b *base) drop(purged func(name string) bool) {
 	for _, dropFunc := range b.drops {
 		dropFunc(purged)

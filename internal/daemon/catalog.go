@@ -24,7 +24,6 @@ import (
 // agesFile, in the data directory, stores the evidence from which version ages are computed.
 const agesFile = "ages"
 
-// serveUsage sets up the storage and replication of download records.
 func (b *base) serveUsage(services grpc.ServiceRegistrar, disk Disk) *usage.Replicator {
 	records := usage.NewStore(disk.Tables(), b.Purges.CheckVersion)
 	replicator := usage.NewReplicator(usage.ReplicatorConfig{
@@ -52,7 +51,6 @@ func (h usageHandover) Left() (objects, bytes int64, known bool) {
 	return objects, bytes, known && (objects > 0 || h.usage.HandedOver())
 }
 
-// serveInventory sets up the listing of the cluster's versions.
 func (b *base) serveInventory(services grpc.ServiceRegistrar, disk Disk, pending listing.Pending, a nodeArchive) *listing.Service {
 	cfg := listing.Config{
 		Cluster: &catalog.Cluster{Self: b.ID, View: b.members.View, Conns: usableConns{b.conns}, Logger: b.log},
@@ -77,7 +75,6 @@ func (b *base) serveInventory(services grpc.ServiceRegistrar, disk Disk, pending
 	return service
 }
 
-// serveImpact sets up the queries for vulnerable versions and their users.
 func (b *base) serveImpact(services grpc.ServiceRegistrar, disk Disk, vulns impact.Database, versions impact.Inventory) {
 	service := impact.New(impact.Config{
 		Self:      b.ID,
@@ -96,7 +93,6 @@ func (b *base) serveImpact(services grpc.ServiceRegistrar, disk Disk, vulns impa
 	b.run(service.Run)
 }
 
-// serveAges sets up the service that determines the age of versions.
 func (b *base) serveAges(services grpc.ServiceRegistrar, disk Disk, c nodeCache, others *peer.Peers) *age.Keeper {
 	cfg := age.Config{
 		File:    filepath.Join(b.DataDir, agesFile),

@@ -50,8 +50,7 @@ func (o *Options) checkArchive() error {
 	return nil
 }
 
-// checkSecurity requires mTLS and gossip encryption on addresses that other machines can reach,
-// unless --insecure is set.
+// checkSecurity requires mTLS and gossip encryption on non-loopback addresses, unless --insecure.
 func (o *Options) checkSecurity() error {
 	hasCerts, err := identity.CheckFiles(o.PeerCert, o.PeerKey, o.PeerCA)
 	if err != nil {
@@ -127,7 +126,6 @@ func (o *Options) checkSeeds() error {
 	return nil
 }
 
-// checkPlacement validates --replicas, --durability, --region, --zone and --weight.
 func (o *Options) checkPlacement() error {
 	if err := o.spec().Validate(); err != nil {
 		return settings.Usagef("--replicas: %w", err)
@@ -144,8 +142,7 @@ func (o *Options) checkPlacement() error {
 	return nil
 }
 
-// checkSources validates the settings for upstreams, credentials, checksum databases and the
-// archive URL. It also makes file paths absolute and clears Sumdbs if it is "off".
+// checkSources also makes file paths absolute, and clears Sumdbs if it is "off".
 func (o *Options) checkSources() error {
 	for _, file := range []*string{&o.Credentials, &o.GitConfig} {
 		if abs, err := filepath.Abs(*file); *file != "" && err == nil {
@@ -184,7 +181,6 @@ func (o *Options) checkSources() error {
 	return nil
 }
 
-// checkHostSettings validates the limits for upstream hosts and the contact address sent to them.
 func (o *Options) checkHostSettings() error {
 	switch {
 	case !(o.HostRate > 0) || o.HostRate > 1e6:

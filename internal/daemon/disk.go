@@ -12,12 +12,10 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// deadDiskTimeout is how long a node waits for an unreadable disk to recover before it exits. By
-// then the other nodes have taken over, and a process that has exited is easier to diagnose than
-// one that fails every request.
+// deadDiskTimeout is how long a node waits for an unreadable disk before it exits. By then others
+// have taken over, and an exit is easier to diagnose than a process that fails every request.
 const deadDiskTimeout = 10 * time.Minute
 
-// checkDataDir returns an error if --data-dir exists and is not a directory.
 func (o *Options) checkDataDir() error {
 	if info, err := os.Stat(o.DataDir); err == nil && !info.IsDir() {
 		return fmt.Errorf("--data-dir %s is a file, not a directory", o.DataDir)
@@ -25,7 +23,6 @@ func (o *Options) checkDataDir() error {
 	return nil
 }
 
-// dataDirError wraps an error from opening the data directory, adding advice for known causes.
 func dataDirError(err error) error {
 	switch {
 	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
@@ -93,7 +90,6 @@ func watchDisk(ctx context.Context, d diskHealth, notify func(readOnly, dead boo
 	return nil
 }
 
-// deadDiskError reports that the disk has been dead for deadDiskTimeout.
 type deadDiskError struct{ err error }
 
 func (e *deadDiskError) Error() string {

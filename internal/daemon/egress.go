@@ -51,9 +51,8 @@ func (b *base) newRoutes(services grpc.ServiceRegistrar, disk Disk) routes {
 	return routes{monitor, monitoredUpstream{b.upstream, monitor}, others}
 }
 
-// coordinates returns a function that reports whether this node coordinates the upstream fetch of a
-// target. It also reports true while there is no coordinator, as on the first node of a new
-// cluster.
+// coordinates returns a function that reports whether this node coordinates a target's fetch. That
+// includes a target without any coordinator, as on the first node of a new cluster.
 func coordinates(others *peer.Peers) func(t target.Target) bool {
 	return func(t target.Target) bool {
 		coordinators := others.Coordinators(t)
@@ -61,7 +60,7 @@ func coordinates(others *peer.Peers) func(t target.Target) bool {
 	}
 }
 
-// upstreamHosts returns the hosts of this node's proxies and checksum databases, or nil without a proxy.
+// upstreamHosts returns the hosts of the proxies and checksum databases, or nil without a proxy.
 func (b *base) upstreamHosts() []string {
 	hosts := b.upstream.Hosts()
 	if len(hosts) == 0 || b.upstream.Offline() {
@@ -88,8 +87,6 @@ func (b *base) sourceOf(t target.Target) egress.Source {
 	return egress.Public
 }
 
-// probe tests the route to source. It requests the latest tree head from a checksum database, and a
-// version list from any other source.
 func (b *base) probe(ctx context.Context, source egress.Source, path string) error {
 	if name, ok := source.Database(); ok {
 		specs := b.specs()
@@ -110,7 +107,6 @@ func (b *base) probe(ctx context.Context, source egress.Source, path string) err
 	return requestList(ctx, b.upstream, path)
 }
 
-// requestList requests the version list of a module and discards it.
 func requestList(ctx context.Context, source Upstream, path string) error {
 	list, err := target.ForModule(path, target.List)
 	if err != nil {

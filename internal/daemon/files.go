@@ -7,10 +7,9 @@ const (
 	reservedFiles = 32   // for listeners, the index, the log and connections to members
 )
 
-// ApplyFileLimit limits concurrency to fit the process's open file limit. Clients may use half of
-// the descriptors, and each needs two: its connection and the file that it reads. A fill needs
-// about five, including its upstream connection, and there may be as many idle connections as
-// fills.
+// ApplyFileLimit limits concurrency to fit the open file limit. Clients may use half of the
+// descriptors, and each needs two: a connection and a file. A fill needs about five, including its
+// upstream connection, and there may be as many idle connections as fills.
 func (o *Options) ApplyFileLimit() {
 	limit := maxFiles()
 	o.fills = node.DefaultFills

@@ -71,7 +71,7 @@ func openGateway(b *base, nodes *nodeClient, localStatus func() *ringmodv1.Statu
 	return g, nil
 }
 
-// apiHandlers returns the handlers of the routes that package gateway does not implement itself.
+// apiHandlers returns the routes that package gateway does not implement itself.
 func (b *base) apiHandlers(nodes *nodeClient, inventory *api.Client, hooks http.Handler, tokens *access.List) map[string]http.Handler {
 	database := b.vulnDBHandler(nodes.vulnDB)
 	return map[string]http.Handler{
@@ -83,7 +83,6 @@ func (b *base) apiHandlers(nodes *nodeClient, inventory *api.Client, hooks http.
 	}
 }
 
-// newFrontend returns the handler of all client requests.
 func (g *gatewayRole) newFrontend(
 	tokens *access.List, inventory *api.Client, status *pagestatus.Source, handlers map[string]http.Handler,
 ) (*gateway.Gateway, error) {

@@ -37,8 +37,7 @@ func (o *Options) identity() (string, error) {
 	return id, os.WriteFile(file, []byte(id+"\n"), 0o644)
 }
 
-// isStandalone reports whether a node has run in the data directory without ever meeting another
-// member.
+// isStandalone reports whether a node has run in the data directory and never met another member.
 func (o *Options) isStandalone() bool {
 	saved, err := member.FileState(filepath.Join(o.DataDir, membershipFile)).Load()
 	return err == nil && saved.Epoch > 0 && len(saved.Seeds) == 0

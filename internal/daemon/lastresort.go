@@ -31,15 +31,13 @@ type lastResort struct {
 	probe    upstreamProbe
 }
 
-// clusterState provides the settings that the gateway has received from nodes. *clusterstate.State
-// implements it.
+// clusterState has the settings received from nodes. *clusterstate.State implements it.
 type clusterState interface {
 	Known() error
 	Private() string
 	Archive() bool // whether a node has an archive, which may contain modules that upstream lacks
 }
 
-// newLastResort returns the gateway's fallback to upstream, or nil if the gateway is offline.
 func (b *base) newLastResort() *lastResort {
 	if b.upstream.Offline() {
 		return nil
@@ -51,8 +49,7 @@ func (b *base) newLastResort() *lastResort {
 	return &lastResort{upstream: b.upstream, specs: specs, state: b.state}
 }
 
-// Get fetches an object from upstream. Errors are of type *cache.Error. The caller must close the
-// body.
+// Get fetches an object from upstream. Errors are *cache.Error. The caller must close the body.
 func (l *lastResort) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	resp, err := l.fetch(ctx, req)
 	if cache.ReasonOf(err).Absent() && !req.Target.Kind.Sumdb() && req.Target.Kind != target.Query && l.state.Archive() {

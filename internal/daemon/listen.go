@@ -130,8 +130,7 @@ func (l *Listeners) String() string {
 	return text
 }
 
-// advertisedAddr returns the address at which other members reach l: the advertise IP address with
-// l's port, or l's own address if advertise is not set.
+// advertisedAddr returns l's address, with its IP address replaced by advertise if that is set.
 func advertisedAddr(l net.Listener, advertise netip.Addr) string {
 	addr, err := netip.ParseAddrPort(l.Addr().String())
 	if err != nil || !advertise.IsValid() {

@@ -19,11 +19,9 @@ import (
 
 const discoveryPollInterval = 20 * time.Millisecond
 
-// localFirst serves a gateway's requests from the node in the same process when possible. Immutable
-// objects on that node's disk go straight from the file to the socket, and a single-node cluster
-// bypasses routing entirely. While the process is still discovering other members, all other
-// requests wait: otherwise the node would act as the only one and fetch objects that others already
-// have.
+// localFirst serves a gateway's requests from the node in its process: immutable objects go from
+// file to socket, and a single-node cluster bypasses routing. Other requests wait for member
+// discovery, or the node would fetch objects that others already have.
 type localFirst struct {
 	node    *node.Node
 	members *member.Membership
@@ -53,7 +51,7 @@ func (l localFirst) Get(ctx context.Context, req cache.Request) (*cache.Object, 
 	return l.cluster.Get(ctx, req)
 }
 
-// alone reports whether no other node can serve: there is none, or all are new and cannot reach the cluster.
+// alone reports whether there is no other node, or all are new and cannot reach the cluster.
 func (l localFirst) alone() bool {
 	view := l.members.View()
 	return len(view.Members()) < 2 || len(view.Current().Regions()) == 0 && l.members.JoinError() != nil

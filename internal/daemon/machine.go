@@ -80,14 +80,12 @@ type Upstream interface {
 	node.Upstream
 	audit.Upstream
 
-	// FetchSumdb requests a checksum database file through the upstream proxies. FetchSumdbFrom
-	// requests it directly from the database at url.
+	// FetchSumdb goes through the upstream proxies, and FetchSumdbFrom directly to url.
 	FetchSumdb(ctx context.Context, t target.Target, url *url.URL) (*upstream.Response, error)
 	FetchSumdbFrom(ctx context.Context, t target.Target, url *url.URL) (*upstream.Response, error)
 	upstreamNames
 }
 
-// upstreamNames describes the configured upstreams.
 type upstreamNames interface {
 	Entries() []string // the entries of --upstream, without credentials or paths
 	Hosts() []string   // the hosts of all proxies, including private ones

@@ -50,7 +50,6 @@ func (o *Options) OpenCertificate(log *slog.Logger) (*identity.Credentials, erro
 	return creds, nil
 }
 
-// openMembership sets up member discovery and the connections to nodes.
 func (b *base) openMembership(ctx context.Context) (err error) {
 	if !b.Node {
 		b.openState(ctx)

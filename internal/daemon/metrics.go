@@ -8,7 +8,6 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// collectMetrics reports the build, the certificates and the view of the cluster.
 func (b *base) collectMetrics(emit counts.Emit) {
 	emit("ringmod_build_info", "Always 1. Labels give the ringmod version and the Go version that built it.",
 		1, "version", "goversion", Version(), runtime.Version())

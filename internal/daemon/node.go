@@ -55,7 +55,6 @@ type lateComponents struct {
 	ages     *age.Keeper
 }
 
-// openNode builds the node role.
 func openNode(ctx context.Context, b *base, log *slog.Logger) (*NodeRole, error) {
 	later := &lateComponents{}
 	stored, err := b.openStorage(log, later) // first: it locks the data directory
@@ -118,7 +117,6 @@ func openNode(ctx context.Context, b *base, log *slog.Logger) (*NodeRole, error)
 	return n, nil
 }
 
-// ready returns the reason why the node is not ready, or nil.
 func (n *NodeRole) ready() error {
 	if err := n.disk.Dead(); err != nil {
 		return err

@@ -91,8 +91,7 @@ func (b *base) newLifecycle(server *rpcServer, comparer *antientropy.Comparer, d
 	})
 }
 
-// servePeers registers the services that other members call. vcs may be nil. It returns the
-// distributor of refreshes, which the admin service shares.
+// servePeers registers the services that other members call. vcs may be nil.
 func (n *NodeRole) servePeers(r replication, vcs *direct.Direct) *admin.Refreshes {
 	hosts := polite.NewKeeper(polite.KeeperConfig{
 		Self:    n.ID,

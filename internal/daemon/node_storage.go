@@ -151,8 +151,8 @@ func (b *base) newReplication(s storage, later *lateComponents) replication {
 	return replication{copier, comparer}
 }
 
-// declines reports whether an announced object should not be replicated here: the disk is
-// read-only, the object is purged, or it was evicted after the other node had stored it.
+// declines refuses a replica if the disk is read-only, the object is purged, or it was evicted here
+// after the other node had stored it.
 func (b *base) declines(disk Disk, t target.Target, theirs *ringmodv1.Copy) bool {
 	if disk.ReadOnly() != nil || b.Purges.Purged(t.String()) {
 		return true
@@ -175,7 +175,6 @@ func (b *base) newScrubber(disk Disk, n *node.Node, others *peer.Peers, copier *
 	return scrubber
 }
 
-// newAuditor sets up the detection of versions that have changed upstream.
 func (b *base) newAuditor(disk Disk, others *peer.Peers) *audit.Auditor {
 	auditor := audit.New(audit.Config{Disk: disk, Upstream: b.upstream, Mine: coordinates(others), Metrics: b.Metrics, Logger: b.log})
 	b.run(auditor.Run)

@@ -147,13 +147,13 @@ func (o *Options) Resolve() error {
 	return o.Check()
 }
 
-// UseGoSumdb takes the checksum database from the go command's settings, for a process
-// that was given no --sumdb. Call it before Resolve.
+// UseGoSumdb uses the go command's checksum database in place of --sumdb. Call it before Resolve.
 func (o *Options) UseGoSumdb() error {
 	switch spec := godefaults.Sumdb(context.Background()); {
 	case spec == "off":
-		// Only a process that stands in for this machine's GOPROXY stops verifying: on a server with its
-		// own --upstream, a stray variable must not. Offline mode contacts no database anyway.
+		// Stop verifying only if the process stands in for this machine's GOPROXY, so that a stray
+		// variable cannot affect a server with its own --upstream. Offline mode contacts no
+		// database.
 		if o.Upstream == "" && !o.Offline {
 			o.Sumdbs = []string{"off"}
 		}
@@ -179,7 +179,7 @@ func (o *Options) readPrivate() (err error) {
 	return err
 }
 
-// ResolveCacheDir replaces the value of --cache-dir with the directory to use, which is "" for none.
+// ResolveCacheDir replaces CacheDir with the directory to use, which is "" for none.
 func (o *Options) ResolveCacheDir() {
 	switch {
 	case o.Node || o.CacheDir == "off":

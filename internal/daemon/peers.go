@@ -37,12 +37,12 @@ func (c usableConns) Conn(id string) (grpc.ClientConnInterface, error) {
 	return c.Set.Conn(id)
 }
 
-// inventories returns the files of a module on other nodes, and whether all nodes that are up responded.
+// inventories returns a module's files on other nodes, and whether all usable nodes responded.
 func (b *base) inventories(ctx context.Context, path string, allRegions bool) (resolve.Inventory, bool) {
 	return b.collectFiles(ctx, path, allRegions, func(resolve.Inventory) bool { return false })
 }
 
-// collectFiles is like inventories, but succeeds as soon as enough is true for the responses so far.
+// collectFiles is like inventories, but succeeds as soon as enough returns true.
 func (b *base) collectFiles(ctx context.Context, path string, allRegions bool, enough func(resolve.Inventory) bool) (resolve.Inventory, bool) {
 	if b.members.View() == nil {
 		return nil, false
@@ -71,8 +71,7 @@ func (b *base) collectFiles(ctx context.Context, path string, allRegions bool, e
 	return all, complete
 }
 
-// regions lets a node build version lists from the versions in all regions. See
-// node.Node.UseRegions.
+// regions lets a node list the versions in all regions; see node.Node.UseRegions.
 type regions struct {
 	b       *base
 	modules *modindex.Keeper

@@ -8,7 +8,6 @@ import (
 	"github.com/ringmod/ringmod/internal/policy/engine"
 )
 
-// openPolicy loads --rules.
 func (b *base) openPolicy(ages policy.Ages, vulns engine.VulnDB) (*engine.Engine, error) {
 	rules, err := engine.New(engine.Config{
 		File:    b.RulesFile,

@@ -117,8 +117,7 @@ func (p *Process) Close() {
 	}
 }
 
-// CloseListeners closes the listeners without notifying other members, as if the process were
-// killed.
+// CloseListeners simulates a kill: it closes the listeners without notifying other members.
 func (p *Process) CloseListeners() { p.Listeners.close() }
 
 // Run serves until ctx is done, the node has left the cluster or a component fails. It then

@@ -19,7 +19,7 @@ const (
 	seedTimeout         = 3 * time.Second
 )
 
-// seeds returns the addresses from which the process discovers the cluster, and the flag that sets them.
+// seeds returns the addresses for discovering the cluster, and the flag that sets them.
 func (o *Options) seeds() (addrs []string, flag string) {
 	if o.Gossips() {
 		return o.Join, "--join"
@@ -27,7 +27,7 @@ func (o *Options) seeds() (addrs []string, flag string) {
 	return o.ViewFrom, "--view-from"
 }
 
-// checkSeedsRemain warns when a gateway reaches nodes, but a new gateway with the same seeds would not.
+// checkSeedsRemain warns if a new gateway with the same seeds would not find the cluster.
 func (b *base) checkSeedsRemain(ctx context.Context) error {
 	seeds, flag := b.seeds()
 	var checked []string
@@ -50,8 +50,7 @@ func (b *base) checkSeedsRemain(ctx context.Context) error {
 	return nil
 }
 
-// memberAddresses returns the addresses of the other members that could be seeds, and that of a node
-// that is up, if there is one.
+// memberAddresses returns the other members' seed addresses, and that of a usable node, or "".
 func (b *base) memberAddresses() (all []string, up string) {
 	for _, m := range b.members.Members() {
 		addr := m.Entry.Addr

@@ -84,9 +84,8 @@ func (b *base) openUpstream(ctx context.Context, vcs *direct.Direct) error {
 	return nil
 }
 
-// gatewayAddrs returns the addresses at which an upstream entry would point back to this gateway. A
-// process without a gateway uses HTTPAddr, which 'ringmod dev' sets to the address of its first
-// gateway.
+// gatewayAddrs returns the addresses at which an upstream entry would point back to this gateway.
+// Without a gateway it uses HTTPAddr, which 'ringmod dev' sets to its first gateway.
 func (b *base) gatewayAddrs() (self []netip.AddrPort) {
 	if b.Listeners.HTTP != nil {
 		if tcp, ok := b.Listeners.HTTP.Addr().(*net.TCPAddr); ok {
@@ -101,7 +100,6 @@ func (b *base) gatewayAddrs() (self []netip.AddrPort) {
 	return self
 }
 
-// openDirect sets up fetching from version control, in a subdirectory of the data directory.
 func (b *base) openDirect(later *lateComponents) (*direct.Direct, error) {
 	if b.machine.Upstream != nil {
 		return nil, nil //nolint:nilnil // a simulation has no version control
@@ -148,7 +146,7 @@ func (o *Options) openCredentials(log *slog.Logger) (*credentials.Credentials, e
 	return c, nil
 }
 
-// openDatabases opens the checksum databases of --sumdb. They consult the other nodes and the archive too.
+// openDatabases opens the databases of --sumdb, which also consult other nodes and the archive.
 func (b *base) openDatabases(r routes, a nodeArchive, files *node.ChecksumFiles, later *lateComponents) ([]*sumdb.DB, error) {
 	var dbs []*sumdb.DB
 	for _, spec := range b.specs() {
@@ -206,8 +204,7 @@ func (r remoteDatabase) fetch(ctx context.Context, t target.Target) (*upstream.R
 	return r.upstream.FetchSumdb(ctx, t, r.spec.URL)
 }
 
-// netrcFile returns the netrc file that the go command would read: $NETRC, or else the one in the
-// home directory (see cmd/go/internal/auth/netrc.go). The file may not exist.
+// netrcFile returns the netrc file that the go command would read, which may not exist.
 func netrcFile() string {
 	if file := os.Getenv("NETRC"); file != "" {
 		if abs, err := filepath.Abs(file); err == nil {
@@ -226,8 +223,7 @@ func netrcFile() string {
 	return file
 }
 
-// warnIfNetrcMissing logs a warning if $NETRC names a missing or inaccessible file. That is not an
-// error, because the file may be created later.
+// warnIfNetrcMissing only warns about a missing $NETRC, because the file may be created later.
 func warnIfNetrcMissing(log *slog.Logger) {
 	file := os.Getenv("NETRC")
 	if file == "" {

@@ -13,7 +13,6 @@ import (
 	"github.com/ringmod/ringmod/internal/config/settings"
 )
 
-// logStartup logs the effective configuration and warns about likely mistakes.
 func (p *Process) logStartup(ctx context.Context) {
 	p.log.InfoContext(ctx, "serving", "addresses", strings.TrimPrefix(p.Listeners.String(), "ready "), "version", Version())
 	if p.Gateway && p.WebUI {
@@ -55,8 +54,6 @@ func (p *Process) logStartup(ctx context.Context) {
 	}
 }
 
-// isGatewayWithoutSeeds reports whether the process has no node and no address at which to find
-// one.
 func (o *Options) isGatewayWithoutSeeds() bool {
 	return !o.Node && len(o.Join) == 0 && len(o.ViewFrom) == 0
 }
@@ -84,9 +81,8 @@ func (b *base) GoEnv() []string {
 	return env
 }
 
-// URL returns the gateway's URL: --public-url, or else one based on the listen address. For a
-// gateway that listens on all addresses, the host is the loopback address or, with TLS, a name from
-// its certificate.
+// URL returns --public-url, or else a URL for the listen address. If that is all addresses, the
+// host is the loopback address or, with TLS, a name from the certificate.
 func (b *base) URL() string {
 	if b.public != nil {
 		return b.public.String()
@@ -112,8 +108,7 @@ func (b *base) Host() string {
 	return name
 }
 
-// LogNotices logs one line for each safeguard that is turned off and for each setting that may not
-// have the intended effect.
+// LogNotices logs each safeguard that is off and each setting that may not work as intended.
 func (o *Options) LogNotices(ctx context.Context, log *slog.Logger) {
 	if o.Node && len(o.Sumdbs) == 0 {
 		log.WarnContext(ctx, "checksum database is off, modules are not verified")
@@ -137,8 +132,7 @@ func (o *Options) LogNotices(ctx context.Context, log *slog.Logger) {
 	}
 }
 
-// hasShellSyntax reports whether path has surrounding quotes or spaces, or a leading ~ or $, which
-// a shell would have removed or expanded.
+// hasShellSyntax reports whether path has anything that a shell would have removed or expanded.
 func hasShellSyntax(path string) bool {
 	return path != settings.Clean(path) || strings.HasPrefix(path, "~") || strings.HasPrefix(path, "$")
 }

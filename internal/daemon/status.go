@@ -54,10 +54,8 @@ func (p *Process) localStatus() *ringmodv1.StatusResponse {
 	return r
 }
 
-// isUp reports whether a member is reachable. This process always counts as reachable.
 func (p *Process) isUp(id string) bool { return id == p.ID || p.members.Up(id) }
 
-// report describes this process.
 func (p *Process) report() *ringmodv1.MemberReport {
 	if p.NodeRole != nil {
 		return p.NodeRole.reporter.Report()

@@ -19,11 +19,9 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// traceFlushTimeout limits how long a stopping process spends exporting its remaining spans.
 const traceFlushTimeout = 3 * time.Second
 
-// setUpTracing exports request traces to the collector that the OTEL_ variables name, if any
-// (https://opentelemetry.io/docs/specs/otel/configuration/sdk-environment-variables/). Invalid
+// setUpTracing exports traces to the collector that the OTEL_ variables name, if any. Invalid
 // variables are logged and do not prevent startup.
 func (b *base) setUpTracing(ctx context.Context) {
 	exporter, err := newExporter(ctx, os.Getenv)
@@ -54,8 +52,7 @@ func (b *base) setUpTracing(ctx context.Context) {
 	})
 }
 
-// newExporter returns the span exporter that the environment selects, or nil if tracing is not
-// configured or is disabled. The exporter reads its remaining OTEL_ variables itself.
+// newExporter returns nil if tracing is off. The exporter reads the other OTEL_ variables itself.
 func newExporter(ctx context.Context, getenv func(string) string) (sdktrace.SpanExporter, error) {
 	kind := getenv("OTEL_TRACES_EXPORTER")
 	name, endpoint := "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", getenv("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT")

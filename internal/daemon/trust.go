@@ -16,9 +16,8 @@ import (
 	"github.com/ringmod/ringmod/node/upstream"
 )
 
-// upstreamTLSConfig returns a TLS configuration that trusts the system's CAs and those in
-// SSL_CERT_FILE. Go reads that variable too, but it silently ignores a missing file and skips
-// certificates in files that an editor has re-encoded, for example with a byte order mark.
+// upstreamTLSConfig trusts the system's CAs and those in SSL_CERT_FILE. Go reads that variable too,
+// but silently ignores a missing file, and certificates that an editor has re-encoded.
 func upstreamTLSConfig(log *slog.Logger) (*tls.Config, error) {
 	cfg := &tls.Config{MinVersion: tls.VersionTLS12}
 	name := os.Getenv("SSL_CERT_FILE")

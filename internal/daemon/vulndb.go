@@ -27,7 +27,6 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// vulnDBFile stores the vulnerability database in the data directory.
 const vulnDBFile = "vulndb"
 
 // vulnDBSource is a gateway's access to the vulnerability database.
@@ -94,14 +93,13 @@ func (b *base) vulnDBHandler(source vulnDBSource) http.Handler {
 	})
 }
 
-// uncachedModules reads modules without the cache, so that they are not archived, listed or indexed.
+// uncachedModules bypasses the cache, so that its modules are not archived, listed or indexed.
 type uncachedModules struct {
 	upstream Upstream
 	dbs      []*sumdb.DB
 	private  string
 }
 
-// latest returns the upstream's latest version of a module.
 func (u uncachedModules) latest(ctx context.Context, path string) (string, time.Time, error) {
 	var info struct {
 		Version string

@@ -14,9 +14,8 @@ import (
 
 func not(p predicate) predicate { return func(m *ringmodv1.MemberStatus) bool { return !p(m) } }
 
-// settingsDiffer finds nodes whose replication factor differs from the cluster's. Older nodes do
-// not report the factor, so the hashes of their placement settings are compared instead. Gateways
-// are ignored.
+// settingsDiffer finds nodes whose replication factor differs from the cluster's. For older nodes,
+// which do not report it, it compares the hashes of the placement settings.
 func settingsDiffer(c *cluster) []finding {
 	var replicas, hashes []uint32
 	for _, m := range c.members(isNode, isUp) {
@@ -69,8 +68,7 @@ func replicasIgnored(c *cluster) []finding {
 	return c.findingFor(all, placeholders{"flag": fmt.Sprint(report.GetIgnoredReplicas()), "setting": fmt.Sprint(report.GetReplicas())})
 }
 
-// portClosed returns a check for unreachable ports of the given kind. Members that cannot reach the
-// same set of peers share one finding.
+// portClosed returns a check with one finding for each set of peers whose port is unreachable.
 func portClosed(kind string) func(*cluster) []finding {
 	return func(c *cluster) (found []finding) {
 		byPeers := make(map[string]*finding) // keyed by the IDs of the unreachable members
@@ -133,7 +131,7 @@ func regionOfOne(c *cluster) (found []finding) {
 		if len(all) != 1 || !isUp(all[0]) || hasNodeIn(forgotten) || hasNodeIn(leaving) { // other reasons cover these
 			continue
 		}
-		if FetchMode(all[0]) != ring.FetchShared { // an office, set up deliberately
+		if FetchMode(all[0]) != ring.FetchShared { // a branch office, where one node is deliberate
 			continue
 		}
 		f := finding{who: c.group(ids(all)...), region: name, values: placeholders{"region": name, "regions": strings.Join(names, ", ")}}
@@ -145,7 +143,6 @@ func regionOfOne(c *cluster) (found []finding) {
 	return found
 }
 
-// regionWithoutNodes finds gateways whose region has no nodes.
 func regionWithoutNodes(c *cluster) (found []finding) {
 	names, byRegion := c.regions(), make(map[string][]string)
 	for _, m := range c.members(not(isNode), isUp) {

@@ -39,7 +39,6 @@ func archiveLate(c *cluster) []finding {
 	return c.findingFor(late, placeholders{"age": formatDuration(maxDuration(late, lag)), "size": plain.Size(size)})
 }
 
-// evictionReportPeriod is how long the eviction of unarchived objects is reported.
 const evictionReportPeriod = 24 * time.Hour
 
 func archiveOf(m *ringmodv1.MemberStatus) *ringmodv1.ArchiveReport { return m.GetReport().GetArchive() }

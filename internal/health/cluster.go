@@ -89,7 +89,6 @@ func isReadOnly(m *ringmodv1.MemberStatus) bool {
 	return m.GetMember().GetReadOnly() || m.GetReport().GetDiskReadOnly()
 }
 
-// isUnresponsive reports whether m is up and has a gRPC address, but did not return a report.
 func isUnresponsive(m *ringmodv1.MemberStatus) bool {
 	return m.GetUp() && m.GetReport() == nil && m.GetMember().GetGrpcAddress() != ""
 }
@@ -117,8 +116,7 @@ func ids(members []*ringmodv1.MemberStatus) []string {
 	return all
 }
 
-// group returns a group of the given members, with the kind node, gateway or, if it has both,
-// member.
+// group returns a group of the kind node, gateway or, if it has both, member.
 func (c *cluster) group(ids ...string) group {
 	gateways := 0
 	for _, id := range ids {
@@ -163,7 +161,6 @@ func (c *cluster) region(name string) *ringmodv1.RegionStatus {
 	return nil
 }
 
-// maxDuration returns the largest value of get among members.
 func maxDuration(members []*ringmodv1.MemberStatus, get func(*ringmodv1.MemberStatus) time.Duration) (longest time.Duration) {
 	for _, m := range members {
 		longest = max(longest, get(m))
@@ -171,8 +168,7 @@ func maxDuration(members []*ringmodv1.MemberStatus, get func(*ringmodv1.MemberSt
 	return longest
 }
 
-// longestSince returns the longest time for which any of members has been in its current up or down
-// state.
+// longestSince returns the longest time that any of members has been up, or down.
 func longestSince(members []*ringmodv1.MemberStatus) time.Duration {
 	return maxDuration(members, func(m *ringmodv1.MemberStatus) time.Duration { return m.GetSince().AsDuration() })
 }
@@ -191,7 +187,6 @@ func mostCommon[V cmp.Ordered](values []V) (best V) {
 	return best
 }
 
-// formatDuration formats d as a rounded number of days, hours, minutes or seconds.
 func formatDuration(d time.Duration) string {
 	for _, unit := range []struct {
 		size time.Duration
@@ -205,7 +200,6 @@ func formatDuration(d time.Duration) string {
 	return plain.Number(max(1, int(d.Round(time.Second)/time.Second)), "second", "seconds")
 }
 
-// formatETA formats the time until an event, such as "in about 5 minutes".
 func formatETA(d time.Duration) string {
 	if d < time.Minute {
 		return "within a minute"

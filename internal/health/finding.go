@@ -42,8 +42,7 @@ func (f finding) withoutModules() finding {
 // which is not redacted, or a group.
 type placeholders map[string]any
 
-// group is a list of named things of one kind. Public text shows only their number, unless
-// publicNames is set.
+// group lists things of one kind. Public text shows only their number, unless publicNames is set.
 type group struct {
 	kind        string // such as "node" or "host"
 	names       []string
@@ -77,7 +76,6 @@ var (
 	braced   = regexp.MustCompile(`\{\w+\}`)
 )
 
-// render converts f to a HealthReason by expanding r's sentences.
 func (r reason) render(f finding, public bool) *ringmodv1.HealthReason {
 	subject := f.region
 	if subject == "" && len(f.who.names) == 1 && (!public || f.who.publicNames) {

@@ -32,7 +32,6 @@ func JudgePublic(r *ringmodv1.StatusResponse, now time.Time) *ringmodv1.Health {
 	return judge(r, now, everyone)
 }
 
-// audience selects how much detail the reasons contain.
 type audience int
 
 const (

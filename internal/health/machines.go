@@ -38,9 +38,8 @@ func diskReadOnly(c *cluster) (found []finding) {
 	return append(found, c.findingFor(unexplained, placeholders{})...)
 }
 
-// isSqueezed reports whether a node has a disk problem, or other files have cut its cache to less
-// than half of the configured size and the rest is very small or nearly full. A shared disk alone
-// is not a problem.
+// isSqueezed reports a disk problem, or a cache that other files have cut to less than half and
+// that is very small or nearly full. A shared disk alone is not a problem.
 func isSqueezed(m *ringmodv1.MemberStatus) bool {
 	r := m.GetReport()
 	limit, configured := r.GetDiskLimit(), r.GetDiskConfigured()
@@ -80,15 +79,13 @@ func certificateExpired(c *cluster) []finding { return c.certificates(memberCert
 
 func certificateExpiring(c *cluster) []finding { return c.certificates(memberCert.expiresSoon) }
 
-// memberCert is a certificate and the ID of the member that uses it.
 type memberCert struct {
 	*ringmodv1.CertificateStatus
 
 	id string
 }
 
-// lifetime returns the length of the validity period, or the maximum duration if its start was not
-// reported.
+// lifetime returns the maximum duration if the start of the validity period was not reported.
 func (h memberCert) lifetime() time.Duration {
 	if h.GetNotBefore() == nil {
 		return math.MaxInt64
@@ -104,7 +101,6 @@ func (h memberCert) expiresSoon(left time.Duration) bool {
 	return !h.isCritical(left) && left <= min(expiryWarning, h.lifetime()/10)
 }
 
-// certificates returns a single finding about all certificates that satisfy match, or nil.
 func (c *cluster) certificates(match func(h memberCert, left time.Duration) bool) []finding {
 	var expiring []memberCert
 	for _, h := range c.allCerts() {
@@ -134,8 +130,7 @@ func (c *cluster) certificates(match func(h memberCert, left time.Duration) bool
 	return []finding{{who: c.group(unique(who)...), values: withExpiry(w, len(expiring), first.Before(c.now), formatDuration(first.Sub(c.now).Abs()))}}
 }
 
-// withExpiry sets the {end} and {s} placeholders for n certificates. when is the time until or
-// since the first expiry.
+// withExpiry sets {end} and {s} for n certificates. when is the time to or since the first expiry.
 func withExpiry(w placeholders, n int, expired bool, when string) placeholders {
 	switch {
 	case expired && n == 1:
@@ -180,7 +175,6 @@ func unique(texts []string) []string {
 	return slices.Compact(slices.Sorted(slices.Values(texts)))
 }
 
-// clock is a member's clock reading.
 type clock struct {
 	id          string
 	offset, rtt time.Duration // offset is relative to cluster.now; rtt is that of the status request

@@ -75,8 +75,7 @@ func nodeDown(c *cluster) (found []finding) {
 	return found
 }
 
-// fewerCopies returns a clause that describes the under-replicated partitions of a region, or "" if
-// there are none.
+// fewerCopies returns a clause about a region's under-replicated partitions, or "".
 func (c *cluster) fewerCopies(name string) string {
 	g := c.region(name)
 	if g.GetPartitionsBelowReplicas() == 0 {
@@ -94,8 +93,7 @@ func (c *cluster) fewerCopies(name string) string {
 	return text
 }
 
-// tooFewNodes finds regions that have fewer nodes than the replication factor after nodes were
-// forgotten.
+// tooFewNodes finds regions with fewer nodes than replicas because nodes were forgotten.
 func tooFewNodes(c *cluster) (found []finding) {
 	want := int(c.GetView().GetSpec().GetReplicas())
 	lost := make(map[string][]string)
@@ -155,8 +153,7 @@ func nodeLeaving(c *cluster) (found []finding) {
 	return append(found, c.findingFor(all, placeholders{"moved": progress(all, " and has transferred %d%%")})...)
 }
 
-// progress formats the percentage of data that a joining or leaving member has moved. It returns ""
-// unless there is exactly one member and it reported its progress.
+// progress formats the percentage that a single joining or leaving member has moved, or "".
 func progress(members []*ringmodv1.MemberStatus, format string) string {
 	if len(members) != 1 || members[0].GetReport() == nil || members[0].GetReport().MovedPerMille == nil {
 		return ""

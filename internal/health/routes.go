@@ -24,13 +24,11 @@ func fetches(mode ring.FetchMode) predicate {
 	return func(m *ringmodv1.MemberStatus) bool { return FetchMode(m) == mode }
 }
 
-// routesIn returns a node's routes that are in a state.
 func routesIn(m *ringmodv1.MemberStatus, state ringmodv1.RouteState) []*ringmodv1.UpstreamRoute {
 	return slices.DeleteFunc(slices.Clone(m.GetReport().GetRoutes()), func(r *ringmodv1.UpstreamRoute) bool { return r.GetState() != state })
 }
 
-// isCovered reports whether m has failing routes, and other nodes fetch from all those sources in
-// its place. Its connection errors then cause no request to fail.
+// isCovered reports whether m has failing routes, and other nodes fetch in its place for them all.
 func (c *cluster) isCovered(m *ringmodv1.MemberStatus) bool {
 	failing := routesIn(m, routeFailing)
 	return len(failing) > 0 && !slices.ContainsFunc(failing, func(r *ringmodv1.UpstreamRoute) bool { return !c.hasSubstitute(m, r.GetSource()) })
@@ -121,7 +119,6 @@ func routeIsSlow(c *cluster) []finding {
 	return found
 }
 
-// fetchDiffers finds regions whose nodes disagree on --fetch.
 func fetchDiffers(c *cluster) (found []finding) {
 	for _, region := range c.regions() {
 		var modes, values []string

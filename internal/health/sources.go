@@ -27,7 +27,6 @@ type observation struct {
 	throttled time.Duration // time until requests resume
 }
 
-// observations is keyed by host or database name.
 type observations map[string]*observation
 
 // add merges one member's report, keeping the most recent error and the longest throttle time.
@@ -74,15 +73,13 @@ func (c *cluster) databases(match func(*ringmodv1.ChecksumDatabase) bool, errorT
 	return all.sorted()
 }
 
-// isDatabase reports whether a host is a checksum database.
 func (c *cluster) isDatabase(host string) bool {
 	return slices.ContainsFunc(c.current, func(m *ringmodv1.MemberStatus) bool {
 		return slices.ContainsFunc(m.GetReport().GetChecksumDatabases(), func(db *ringmodv1.ChecksumDatabase) bool { return db.GetName() == host })
 	})
 }
 
-// unreachable returns a single finding for all the sources, because they usually fail for the same
-// reason.
+// unreachable returns one finding for all the sources, which usually share a cause.
 func (c *cluster) unreachable(kind string, publicNames bool, all []*observation) []finding {
 	if len(all) == 0 {
 		return nil
@@ -146,8 +143,7 @@ func sumdbBehind(c *cluster) []finding {
 	return c.rejectedDatabases(func(cause string) bool { return cause == olderHead })
 }
 
-// rejectedDatabases returns a finding for each checksum database whose responses were rejected for
-// a reason that satisfies match.
+// rejectedDatabases finds the checksum databases whose responses failed for a matching cause.
 func (c *cluster) rejectedDatabases(match func(cause string) bool) (found []finding) {
 	for _, s := range c.databases(
 		func(db *ringmodv1.ChecksumDatabase) bool { return match(db.GetTrouble()) },

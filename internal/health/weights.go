@@ -47,7 +47,7 @@ func (c *cluster) weightAdvice(evicting []*ringmodv1.MemberStatus) string {
 	return plain.List(advice)
 }
 
-// weightsByDisk returns the smallest weights that are proportional to the nodes' disk limits, as far as
+// weightsByDisk returns the smallest weights that are proportional to the disk limits, as far as
 // the range of weights allows. It returns nil if a limit is unknown.
 func weightsByDisk(nodes []*ringmodv1.MemberStatus) []int {
 	limits := make([]float64, len(nodes))

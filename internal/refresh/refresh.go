@@ -1,17 +1,12 @@
-// Package refresh tracks refresh orders: instructions from operators and push webhooks to
-// revalidate modules upstream.
+// Package refresh tracks refresh orders, with which operators and push webhooks revalidate modules.
 //
-// An order covers a module, or all modules below a path. It marks the lists, @latest results,
-// queries and not-found results cached before it as stale, so they are fetched again on their next
-// request. An order therefore costs one upstream request per requested object, regardless of the
-// number of processes.
+// An order covers a module, or all modules below a path. The lists, @latest results, queries and
+// not-found results cached before it are fetched again on their next request, once each regardless
+// of the number of processes. It expires after Retention, when they are stale anyway.
 //
-// Orders are numbered, and the higher number is the later order. A request to another process
-// carries the latest known number for its module, so the response cannot predate that order.
-// Numbers start with the time in milliseconds so that they keep increasing across cluster restarts,
-// but are never used as timestamps.
-//
-// An order expires after Retention, when everything cached before it is stale anyway.
+// Later orders have higher numbers. A request to another process carries the latest known number
+// for its module, so the response cannot predate that order. Numbers start with the time in
+// milliseconds so that they keep increasing across restarts, but are never used as timestamps.
 package refresh
 
 import (
@@ -118,8 +113,7 @@ func (o *Orders) Give(subjects ...Subject) ([]Order, error) {
 }
 
 // Take adds the unexpired orders that are newer than the known ones for their subjects, and returns
-// how many it added. It skips orders that are invalid or do not fit, and returns the first such
-// error.
+// their count. It skips orders that are invalid or do not fit, and returns the first such error.
 func (o *Orders) Take(orders ...Order) (added int, err error) {
 	now := time.Now()
 	o.mu.Lock()
@@ -145,8 +139,7 @@ func (o *Orders) Take(orders ...Order) (added int, err error) {
 	return added, err
 }
 
-// Hear adds orders received from another member, like Take, and logs any error. It does nothing if
-// o is nil.
+// Hear is like Take for orders from another member, but logs errors. It does nothing if o is nil.
 func (o *Orders) Hear(ctx context.Context, log *slog.Logger, orders []*ringmodv1.RefreshOrder) {
 	if o == nil {
 		return
@@ -167,8 +160,7 @@ func (o *Orders) check(order Order, now time.Time) error {
 	return order.Check()
 }
 
-// prune removes expired orders, at most once per Retention/8 unless the set is full. o.mu must be
-// held.
+// prune removes expired orders, at most once per Retention/8 unless o is full. o.mu must be held.
 func (o *Orders) prune(now time.Time) {
 	if now.Sub(o.pruned) < Retention/8 && len(o.all) < maxOrders {
 		return
@@ -178,8 +170,7 @@ func (o *Orders) prune(now time.Time) {
 	o.nonEmpty.Store(len(o.all) > 0)
 }
 
-// Learn records the order number that a request for the module path carried, if it is newer than
-// the known one. It ignores invalid numbers.
+// Learn records the order number that a request for a module carried, if it is newer and valid.
 func (o *Orders) Learn(path string, number uint64) {
 	if number > o.Latest(path).Number {
 		_, _ = o.Take(Order{Subject{Path: path}, number, time.Now()}) // the request is served even if the order is rejected

@@ -21,8 +21,7 @@ func Rename(from, to string) error { return os.Rename(from, to) }
 // Remove is os.Remove.
 func Remove(name string) error { return os.Remove(name) }
 
-// Sync flushes a file to stable storage, including data written through other descriptors. f may be
-// read-only.
+// Sync flushes a file, including data written through other descriptors. f may be read-only.
 func Sync(f *os.File) error { return f.Sync() }
 
 func reopened(f *os.File) (*os.File, error) { return f, nil }

@@ -65,8 +65,7 @@ func rename(dir, from, to string) error {
 	return err
 }
 
-// inDir calls do with the parent directory and base name of a file, retrying on sharing violations.
-// Errors contain the full path.
+// inDir calls do in a file's directory, retrying sharing violations. Errors have the full path.
 func inDir(op, name string, do func(dir *os.Root, base string) error) error {
 	dir, err := os.OpenRoot(filepath.Dir(name))
 	if err == nil {
@@ -81,8 +80,7 @@ func inDir(op, name string, do func(dir *os.Root, base string) error) error {
 	return err
 }
 
-// sharingTimeout is roughly how long to retry while another program, such as a virus scanner, has a
-// file open exclusively.
+// sharingTimeout limits retries while a program such as a virus scanner has a file locked.
 const sharingTimeout = time.Second
 
 func retrySharing(do func() error) error {
@@ -95,8 +93,7 @@ func retrySharing(do func() error) error {
 	}
 }
 
-// Sync flushes a file to stable storage, including data written through other handles. f may be
-// read-only.
+// Sync flushes a file, including data written through other handles. f may be read-only.
 func Sync(f *os.File) error {
 	writable, err := OpenFile(f.Name(), os.O_RDWR, 0)
 	if err != nil {
@@ -127,6 +124,5 @@ func Unlock(f *os.File) error {
 	return windows.UnlockFileEx(windows.Handle(f.Fd()), 0, 1, 0, new(windows.Overlapped))
 }
 
-// SyncFolder does nothing, because the file system's journal preserves the order of directory
-// changes.
+// SyncFolder does nothing, because the journal preserves the order of directory changes.
 func SyncFolder(string) error { return nil }

@@ -127,8 +127,7 @@ func checkElements(name string) error {
 	return nil
 }
 
-// parseFile parses <escaped version>.<ext>. A .info file whose version is not canonical for path is
-// a Query.
+// parseFile parses <escaped version>.<ext>. The .info of a non-canonical version is a Query.
 func parseFile(path, file string) (Target, error) {
 	dot := strings.LastIndexByte(file, '.')
 	if dot < 0 {
@@ -158,8 +157,7 @@ func parseFile(path, file string) (Target, error) {
 	return Target{Kind: kind, Path: path, Version: version}, nil
 }
 
-// checkCanonical returns an error unless version is canonical and matches the major version of the
-// module path.
+// checkCanonical returns an error unless version is canonical and matches path's major version.
 func checkCanonical(path, version string) error {
 	if module.CanonicalVersion(version) != version {
 		return errNotVersion
@@ -209,8 +207,7 @@ func parseLookup(db, escaped string) (Target, error) {
 	return Target{Kind: SumdbLookup, Path: path, Version: version, DB: db, Rest: "lookup/" + escaped}, nil
 }
 
-// checkTile accepts only tile paths, including those of data tiles, that are in the canonical form
-// of golang.org/x/mod/sumdb/tlog and have the height that checksum databases use (8).
+// checkTile accepts only canonical tile paths, including data tiles, of the standard height 8.
 func checkTile(path string) error {
 	tile, err := tlog.ParseTilePath(path)
 	if err != nil || tile.H != 8 || tile.Path() != path {

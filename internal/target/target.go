@@ -21,8 +21,7 @@ import (
 // Kind is the type of object that a target names.
 type Kind uint8
 
-// Info, Mod, Zip and SumdbTile objects are immutable, as is the record in a SumdbLookup. The other
-// kinds can change.
+// Info, Mod, Zip and SumdbTile are immutable, as is the record in a SumdbLookup. Others can change.
 const (
 	List           Kind = iota + 1 // <path>/@v/list
 	Latest                         // <path>/@latest
@@ -79,8 +78,7 @@ func (t Target) String() string { return t.name }
 // Module returns the module path and version of t.
 func (t Target) Module() module.Version { return module.Version{Path: t.Path, Version: t.Version} }
 
-// Describe returns a name for t in messages: module@version, the module path if t has no version,
-// or the escaped target if it has no module.
+// Describe returns a name for messages: module@version, the module path, or else the escaped form.
 func (t Target) Describe() string {
 	switch {
 	case t.Path != "" && t.Version != "":
@@ -92,8 +90,7 @@ func (t Target) Describe() string {
 	}
 }
 
-// Sibling returns the target of the same module version with another kind,
-// which must be Info, Mod or Zip.
+// Sibling returns the Info, Mod or Zip target of the same module version.
 func (t Target) Sibling(kind Kind) (Target, error) { return ForVersion(t.Module(), kind) }
 
 // ForVersion returns the target of kind Info, Mod or Zip of a canonical version.
@@ -142,8 +139,7 @@ func fromParts(prefix, path, suffix string) (Target, error) {
 // Error describes an invalid target. Its message is written for the developer who sent the request.
 type Error struct {
 	Target string // the rejected input
-	// Unrecognized is set if the input does not even have the form of a target, so that it cannot
-	// refer to a module.
+	// Unrecognized is set if the input lacks even the form of a target, and so names no module.
 	Unrecognized bool
 	Suggestion   string // the corrected target, or "" if there is no obvious one
 	Err          error

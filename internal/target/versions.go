@@ -17,8 +17,7 @@ func Versions(list []byte) iter.Seq[string] {
 	}
 }
 
-// VersionOf returns the version in the body of an Info, Latest or Query response, or "" if it has
-// none.
+// VersionOf returns the version in the body of an Info, Latest or Query response, or "".
 func VersionOf(info []byte) string {
 	var parsed struct{ Version string }
 	_ = json.Unmarshal(info, &parsed) // invalid JSON leaves Version empty

@@ -25,9 +25,8 @@ const (
 	maxRead   = 16 << 20 // bytes of a list or go.mod; the go command's limit for go.mod
 )
 
-// startAdvice starts collecting the open audit findings, deprecation and retractions of a module or
-// version, and returns a function that waits up to callTimeout for them. It reads only cached files
-// and never contacts upstream.
+// startAdvice starts collecting the open findings, deprecation and retractions of m from cached
+// files only. wait blocks for up to callTimeout.
 func (s *service) startAdvice(ctx context.Context, v *ring.View, m *ringmodv1.ModuleVersion) (wait func() ([]*ringmodv1.AuditFinding, *ringmodv1.Advice)) {
 	var findings []*ringmodv1.AuditFinding
 	var advice *ringmodv1.Advice
@@ -53,7 +52,6 @@ func (s *service) startAdvice(ctx context.Context, v *ring.View, m *ringmodv1.Mo
 	}
 }
 
-// openFindings returns the open audit findings of all nodes for a module or version.
 func (s *service) openFindings(ctx context.Context, m *ringmodv1.ModuleVersion) []*ringmodv1.AuditFinding {
 	req := &ringmodv1.AuditRequest{Modules: []string{m.GetPath()}, Local: true}
 	var mu sync.Mutex

@@ -66,7 +66,6 @@ func (s *service) Audit(req *ringmodv1.AuditRequest, stream grpc.ServerStreaming
 	return nil
 }
 
-// auditCall returns the call that audits a node, or only lists its findings.
 func (s *service) auditCall(req *ringmodv1.AuditRequest) streamCall[ringmodv1.AuditResponse] {
 	call := streamCall[ringmodv1.AuditResponse]{
 		local: func(ctx context.Context, send func(*ringmodv1.AuditResponse) error) error {
@@ -85,7 +84,6 @@ func (s *service) auditCall(req *ringmodv1.AuditRequest) streamCall[ringmodv1.Au
 	return call
 }
 
-// checkAudit validates the module arguments of an audit.
 func checkAudit(modules []string) error {
 	if len(modules) > maxAuditNames {
 		return malformed("too many modules: name at most 1000, or none to audit all")
@@ -183,8 +181,7 @@ func (s *service) addUses(ctx context.Context, findings []*ringmodv1.AuditFindin
 	}
 }
 
-// MergeFindings returns one finding per target, sorted by target: the most recently checked one,
-// with the earliest time at which any node saw it.
+// MergeFindings returns the latest finding for each target, sorted, with its earliest sighting.
 func MergeFindings(all []*ringmodv1.AuditFinding) []*ringmodv1.AuditFinding {
 	byTarget := make(map[string]*ringmodv1.AuditFinding, len(all))
 	for _, f := range all {

@@ -24,7 +24,6 @@ const callTimeout = 2 * time.Second
 
 var errMismatch = errors.New("the response is from a different member or does not match the request")
 
-// errGateway is the error for a request that only a node can serve.
 func (s *service) errGateway() error {
 	return malformed(s.cfg.Self + " is a gateway and stores no modules")
 }
@@ -41,16 +40,13 @@ func (s *service) nodes() map[string]bool {
 	return nodes
 }
 
-// nodeIDs returns the IDs of all nodes, sorted.
 func (s *service) nodeIDs() []string { return slices.Sorted(maps.Keys(s.nodes())) }
 
-// otherNodeIDs is nodeIDs without this member.
 func (s *service) otherNodeIDs() []string {
 	return slices.DeleteFunc(s.nodeIDs(), func(id string) bool { return id == s.cfg.Self })
 }
 
-// collect sends call, of which only Local and Remote are set, to the members ids and returns the
-// responses by ID. Members that fail or time out are logged and omitted.
+// collect returns the responses by ID, omitting failures. call needs only Local and Remote.
 func collect[T any](ctx context.Context, s *service, ids []string, call fanout.Call[T]) map[string]T {
 	call.Conns, call.Self, call.Timeout, call.Logger = s.cfg.Conns, s.cfg.Self, callTimeout, s.cfg.Logger
 	responses := make(map[string]T, len(ids))
@@ -68,15 +64,14 @@ func collect[T any](ctx context.Context, s *service, ids []string, call fanout.C
 type streamCall[R any] struct {
 	local  func(ctx context.Context, send func(*R) error) error
 	remote func(ctx context.Context, client ringmodv1.AdminServiceClient, id string) (grpc.ServerStreamingClient[R], error)
-	// valid reports whether a message is acceptable from the node id.
-	valid func(r *R, id string) bool
-	// timeout limits each stream, unless it is zero. It is not fanout's Timeout, which would
-	// abandon a local call that may still be sending.
+	valid  func(r *R, id string) bool
+	// timeout, if nonzero, limits each stream. fanout's Timeout would abandon a local call that may
+	// still be sending.
 	timeout time.Duration
 }
 
-// relay runs call on the nodes ids and passes their messages to send, concurrently. When the
-// stream of a node ends, relay yields its last message, or nil, and its error.
+// relay runs call on the nodes ids and passes their messages to send, concurrently. When a node's
+// stream ends, it yields the last message, or nil, and the error.
 func relay[R any](ctx context.Context, s *service, ids []string, call streamCall[R], send func(*R) error) iter.Seq[fanout.Result[*R]] {
 	run := func(ctx context.Context, stream func(context.Context, func(*R) error) error) (last *R, err error) {
 		if call.timeout > 0 {
@@ -102,7 +97,6 @@ func relay[R any](ctx context.Context, s *service, ids []string, call streamCall
 	})
 }
 
-// receive passes the messages of a remote node to send.
 func (c streamCall[R]) receive(ctx context.Context, conn grpc.ClientConnInterface, id string, send func(*R) error) error {
 	stream, err := c.remote(identity.PassOn(ctx), ringmodv1.NewAdminServiceClient(conn), id)
 	for err == nil {

@@ -46,7 +46,6 @@ const (
 	reconnectDelay   = 250 * time.Millisecond
 )
 
-// drainSelf starts draining this node and streams its progress until it has left the cluster.
 func (s *service) drainSelf(req *ringmodv1.DrainRequest, stream grpc.ServerStreamingServer[ringmodv1.DrainResponse]) error {
 	if s.cfg.Leaver == nil {
 		return errDrainGateway(s.cfg.Self)
@@ -91,7 +90,6 @@ func drainProgress(h life.Handover) *ringmodv1.DrainResponse {
 	return r
 }
 
-// forwardDrain forwards the request to the node that it names and relays that node's progress.
 func (s *service) forwardDrain(req *ringmodv1.DrainRequest, stream grpc.ServerStreamingServer[ringmodv1.DrainResponse]) error {
 	ctx, id := stream.Context(), req.GetNodeId()
 	m, known := s.member(id)
@@ -144,8 +142,7 @@ func errDrainGateway(id string) error {
 	return status.Errorf(codes.InvalidArgument, "%s is a gateway and stores no modules: stop it without draining", id)
 }
 
-// SetState implements AdminService. It accepts only FORGOTTEN, because each member sets its other
-// states itself.
+// SetState accepts only FORGOTTEN, because each member sets its other states itself.
 func (s *service) SetState(ctx context.Context, req *ringmodv1.SetStateRequest) (_ *ringmodv1.SetStateResponse, err error) {
 	defer s.finish(ctx, "SetState", &err)
 	id := req.GetMemberId()

@@ -53,8 +53,7 @@ func (s *service) Explain(ctx context.Context, req *ringmodv1.ExplainRequest) (_
 	return resp, nil
 }
 
-// alternatives returns cached names similar to the module of t, and the matching archived versions.
-// It returns nothing if holdings, the nodes' states of the requested targets, contains a copy.
+// alternatives returns similar cached names and archived versions, unless holdings has a copy.
 func (s *service) alternatives(ctx context.Context, t target.Target, holdings map[string][]*ringmodv1.Holding) (near, archived []string) {
 	for _, all := range holdings {
 		if slices.ContainsFunc(all, func(h *ringmodv1.Holding) bool { return h.GetCopy() != nil }) {
@@ -177,7 +176,6 @@ func coordinator(v *ring.View, region string, p ring.Partition, up func(id strin
 
 var errNoSubject = errors.New("the request names neither a module nor a target")
 
-// latestQuery is the version query that maps to the @latest target.
 const latestQuery = "latest"
 
 // explainTargets returns the targets that req names. Its errors are user-facing.

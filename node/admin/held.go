@@ -66,8 +66,7 @@ func nameStrings(names []modname.Name) []string {
 	return all
 }
 
-// cachedVersions returns the versions of n that the nodes ids have cached. If there are none and
-// near is set, it adds similar names from the nodes that responded.
+// cachedVersions merges the nodes' versions of n. If there are none, near adds similar names.
 func (s *service) cachedVersions(ctx context.Context, n modname.Name, near bool, ids []string) *ringmodv1.HeldResponse {
 	responses := s.collectHeld(ctx, ids, &ringmodv1.HeldRequest{Name: n.String(), Local: true})
 	merged := &ringmodv1.HeldResponse{}
@@ -90,7 +89,6 @@ func (s *service) cachedVersions(ctx context.Context, n modname.Name, near bool,
 	return merged
 }
 
-// similarNames returns cached names that are similar to n.
 func (s *service) similarNames(ctx context.Context, n modname.Name, ids []string) []string {
 	responses := s.collectHeld(ctx, ids, &ringmodv1.HeldRequest{Name: n.String(), Near: true, Local: true})
 	return nameStrings(modname.Nearest(n, func(yield func(modname.Name) bool) {
@@ -104,7 +102,6 @@ func (s *service) similarNames(ctx context.Context, n modname.Name, ids []string
 	}, inventory.MostNear))
 }
 
-// collectHeld sends a local HeldRequest to the nodes ids. Those that fail or time out are omitted.
 func (s *service) collectHeld(ctx context.Context, ids []string, req *ringmodv1.HeldRequest) map[string]*ringmodv1.HeldResponse {
 	return collect(ctx, s, ids, fanout.Call[*ringmodv1.HeldResponse]{
 		Local: func(ctx context.Context) (*ringmodv1.HeldResponse, error) { return s.Held(ctx, req) },

@@ -74,8 +74,7 @@ func (s *service) Import(stream grpc.BidiStreamingServer[ringmodv1.ImportRequest
 	return i.checkRetained(ctx)
 }
 
-// checkNotLeaving returns an error if this node is being drained. Its handover could end before it
-// includes the imported files.
+// checkNotLeaving fails during a drain, whose handover could miss the imported files.
 func (s *service) checkNotLeaving() error {
 	for _, m := range s.cfg.Membership.Members() {
 		if m.Entry.ID == s.cfg.Self && (m.Entry.State == ring.Leaving || m.Entry.State == ring.Left) {
@@ -85,7 +84,6 @@ func (s *service) checkNotLeaving() error {
 	return nil
 }
 
-// importer is the state of one Import call.
 type importer struct {
 	*service
 
@@ -144,8 +142,7 @@ func bundleResponse(body io.ReadCloser, size int64) *upstream.Response {
 	return &upstream.Response{Body: body, Size: size, Source: "bundle"}
 }
 
-// importedFile is an upstream.Source that serves one module file and delegates all other targets to
-// a source of proofs.
+// importedFile is an upstream.Source for one module file. Its Source supplies the proofs.
 type importedFile struct {
 	upstream.Source
 
@@ -237,8 +234,7 @@ func (i *importer) receiveZip(ctx context.Context, b *importedFile, in io.Reader
 	return i.store(ctx, b, cleanup)
 }
 
-// store stores the proofs received so far, then starts storing b in the background. It calls done
-// when b is no longer needed.
+// store stores the pending proofs, then b in the background. It calls done when b is not needed.
 func (i *importer) store(ctx context.Context, b *importedFile, done func()) error {
 	if err := i.storeProofs(ctx); err != nil {
 		done()
@@ -271,7 +267,6 @@ func (i *importer) storeProofs(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// storeAndReport calls store to store t and sends the result to the client.
 func (i *importer) storeAndReport(ctx context.Context, t target.Target, store func() (existed bool, err error)) {
 	resp := &ringmodv1.ImportResponse{Target: t.String()}
 	var existed bool
@@ -323,8 +318,7 @@ func (i *importer) send(resp *ringmodv1.ImportResponse) {
 	_ = i.stream.Send(resp) // Recv reports a disconnected client
 }
 
-// recv returns the next message that is part of a file. It passes replies to proof requests to
-// i.requester.
+// recv returns the next message of a file, passing replies to proof requests to i.requester.
 func (i *importer) recv() (*ringmodv1.ImportRequest, error) {
 	for {
 		req, err := i.stream.Recv()
@@ -334,8 +328,7 @@ func (i *importer) recv() (*ringmodv1.ImportRequest, error) {
 	}
 }
 
-// fetchOriginal tries to store upstream's or another node's copy of the generated file b, and
-// reports whether it succeeded.
+// fetchOriginal reports whether it stored upstream's or a node's copy of the generated file b.
 func (i *importer) fetchOriginal(ctx context.Context, b *importedFile) bool {
 	_, err := i.retain(ctx, b, func() (bool, error) {
 		return i.fetch(ctx, cache.Request{Target: b.target, Mode: cache.AllowFill, Whole: true}, nil)
@@ -343,8 +336,7 @@ func (i *importer) fetchOriginal(ctx context.Context, b *importedFile) bool {
 	return err == nil
 }
 
-// storeFile stores b. If the client's proofs may have caused a failure, it retries with the
-// checksum database itself.
+// storeFile retries with the checksum database itself if the client's proofs may be at fault.
 func (i *importer) storeFile(ctx context.Context, b *importedFile) (existed bool, err error) {
 	existed, err = i.get(upstream.WithBundle(ctx, b), b.target, b)
 	if i.requester.mayHaveCaused(err) {

@@ -29,8 +29,7 @@ type Publisher interface {
 	Publish(ctx context.Context, m module.Version, zip io.ReaderAt, size int64) (*ringmodv1.PublishResponse, error)
 }
 
-// Publish implements AdminService. Before it returns, it invalidates the module's lists on all
-// reachable nodes.
+// Publish invalidates the module's lists on all reachable nodes before it returns.
 func (s *service) Publish(stream grpc.ClientStreamingServer[ringmodv1.PublishRequest, ringmodv1.PublishResponse]) (err error) {
 	ctx, cancel := s.withShutdown(stream.Context())
 	defer cancel()
@@ -54,8 +53,7 @@ func (s *service) Publish(stream grpc.ClientStreamingServer[ringmodv1.PublishReq
 	return stream.SendAndClose(resp)
 }
 
-// receiveUpload copies the uploaded zip to w. It fails after the first message if the version
-// cannot be published.
+// receiveUpload copies the zip to w. It fails early if the version cannot be published.
 func (s *service) receiveUpload(ctx context.Context, stream grpc.ClientStreamingServer[ringmodv1.PublishRequest, ringmodv1.PublishResponse], w io.Writer) (m module.Version, tokenName string, size int64, err error) {
 	for first := true; ; first = false {
 		req, err := stream.Recv()
@@ -94,8 +92,7 @@ func (s *service) publish(ctx context.Context, m module.Version, zip io.ReaderAt
 	return resp, nil
 }
 
-// publisherLog returns a logger that identifies who is publishing: an operator, or a token and the
-// member that accepted it. Without certificates, the caller is identified by its address.
+// publisherLog returns a logger that identifies the operator, or the token and the calling member.
 func (s *service) publisherLog(ctx context.Context) *slog.Logger {
 	log := s.operatorLog(ctx)
 	caller, authenticated := identity.Caller(ctx)

@@ -74,7 +74,6 @@ func (s *service) published(ctx context.Context, names []purge.Name) []string {
 	return nil
 }
 
-// addArchived adds the archived versions of n to held.
 func (s *service) addArchived(ctx context.Context, n modname.Name, held *ringmodv1.HeldResponse) {
 	if s.cfg.Archived == nil {
 		return

@@ -63,9 +63,8 @@ func (r *Refreshes) followers() []string {
 
 const maxInvalidations = 256 // per Outdate request; see peer.proto
 
-// Refresh implements AdminService. It broadcasts the invalidation and fetches the objects
-// concurrently. That is safe because each fetch carries the invalidation's number, so a coordinator
-// need not have received the broadcast.
+// Refresh broadcasts the invalidation and fetches the objects concurrently. Each fetch carries the
+// invalidation's number, so a coordinator need not have received the broadcast.
 func (s *service) Refresh(ctx context.Context, req *ringmodv1.RefreshRequest) (_ *ringmodv1.RefreshResponse, err error) {
 	defer s.finish(ctx, "Refresh", &err)
 	if s.cfg.Refreshes == nil {
@@ -117,8 +116,7 @@ func refreshTargets(req *ringmodv1.RefreshRequest) (refresh.Subject, []target.Ta
 	}
 }
 
-// renew fetches t again and describes the result. It returns nil for a @latest that is not cached,
-// unless the request named it explicitly.
+// renew returns nil for a @latest that is not cached, unless the request named it explicitly.
 func (s *service) renew(ctx context.Context, t target.Target, number uint64, explicit bool) (result *ringmodv1.Refreshed) {
 	ctx, cancel := context.WithTimeout(ctx, renewTimeout)
 	defer cancel()
@@ -163,9 +161,7 @@ func (s *service) fetch(ctx context.Context, t target.Target, number uint64) ([]
 	return io.ReadAll(io.LimitReader(obj.Body, maxRead))
 }
 
-// invalidate sends at most maxInvalidations invalidations to all nodes, and returns the members
-// that confirmed them and those that did not. Gateways receive them from the nodes that they
-// follow.
+// invalidate sends at most maxInvalidations orders to all nodes, which pass them to their gateways.
 func (s *service) invalidate(ctx context.Context, orders ...refresh.Order) (confirmed, unconfirmed []string) {
 	notified := map[string]bool{}
 	req := &ringmodv1.OutdateRequest{}

@@ -59,8 +59,8 @@ func (s *service) Replicas(ctx context.Context, req *ringmodv1.ReplicasRequest) 
 
 func isPending(n *ringmodv1.NodeReplicas) bool { return n.GetUp() && !n.GetAdopted() }
 
-// awaitAdoption waits until the replication factor want is in effect and all nodes that are up have
-// adopted it, or until the deadline. Nodes in down count as down unless they adopt it.
+// awaitAdoption waits until want is in effect and adopted by all nodes that are up, or until the
+// deadline. Nodes in down count as down unless they adopt it.
 func (s *service) awaitAdoption(ctx context.Context, want uint32, deadline time.Time, down map[string]bool) *ringmodv1.ReplicasResponse {
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()

@@ -77,8 +77,7 @@ func (s *service) ownShare() float64 {
 	return min(1, float64(view.Spec().Replicas*self.Weight)/float64(max(1, total)))
 }
 
-// retain calls store to store b. It enforces the space limit and retries while the archive is
-// failing or the disk is full; see retention.
+// retain calls store to store b, with the space limit and the retries that retention describes.
 func (i *importer) retain(ctx context.Context, b *importedFile, store func() (existed bool, err error)) (existed bool, err error) {
 	cost := float64(b.size+i.retention.perObject) * i.retention.share
 	if !i.retention.charge(cost) {
@@ -111,7 +110,7 @@ func (r *retention) charge(cost float64) bool {
 	return true
 }
 
-// mayRetry reports whether err comes from the archive or a full disk, and the import has not yet waited too long.
+// mayRetry reports whether to retry an archive or disk error; see importStallTimeout.
 func (r *retention) mayRetry(err error) bool {
 	e, ok := errors.AsType[*cache.Error](err)
 	fromArchive := ok && e.Source == "archive" && (e.Reason == cache.Broken || e.Reason == cache.Slow)

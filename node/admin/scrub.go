@@ -77,8 +77,7 @@ func (s *service) withShutdown(parent context.Context) (context.Context, func())
 	return ctx, func() { cancel(nil) }
 }
 
-// nodesToScrub returns the sorted IDs of the nodes that req names, or of all nodes that are up if
-// it names none.
+// nodesToScrub returns the nodes that req names or, by default, those that are up.
 func (s *service) nodesToScrub(req *ringmodv1.ScrubRequest) ([]string, error) {
 	if req.GetLocal() {
 		if !slices.Equal(req.GetNodeIds(), []string{s.cfg.Self}) || s.cfg.Scrubber == nil {

@@ -67,8 +67,6 @@ func addGossipStatus(members []*ringmodv1.MemberStatus, statuses []member.Status
 	}
 }
 
-// addReports adds each member's own report, except for removed members and those without an
-// address.
 func (s *service) addReports(ctx context.Context, members []*ringmodv1.MemberStatus) {
 	var ids []string
 	for _, m := range members {
@@ -84,7 +82,7 @@ func (s *service) addReports(ctx context.Context, members []*ringmodv1.MemberSta
 	dedupeGateways(members)
 }
 
-// dedupeGateways keeps only the newest report of each gateway, which may have reported to several members.
+// dedupeGateways keeps only the newest report of a gateway that reported to several members.
 func dedupeGateways(members []*ringmodv1.MemberStatus) {
 	type gateway struct{ id, host, address string }
 	newest := make(map[gateway]*ringmodv1.GatewayReport)
@@ -161,13 +159,11 @@ type Local struct {
 	Fills   func() int // number of running fills
 	Streams *Streams
 	Copies  Copies
-	// Compared reports the data that anti-entropy found missing on this node. *antientropy.Comparer
-	// implements it.
+	// Compared reports the data that anti-entropy found missing on this node.
 	Compared interface {
 		Progress() (p antientropy.Progress, known bool)
 	}
-	// Moved returns the progress of the data transfer, in thousandths, while the node joins or
-	// leaves.
+	// Moved returns the progress of the data transfer while the node joins or leaves.
 	Moved     func() (perMille int, ok bool)
 	Hosts     *polite.Hosts
 	Routes    func() []*ringmodv1.UpstreamRoute // network paths to upstream

@@ -15,7 +15,6 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// describeLocal describes each version of a module that this node has cached.
 func (s *service) describeLocal(ctx context.Context, path string) (*ringmodv1.HeldResponse, error) {
 	if s.cfg.Inventory == nil {
 		return nil, s.errGateway()
@@ -35,8 +34,8 @@ func (s *service) describeLocal(ctx context.Context, path string) (*ringmodv1.He
 	return resp, nil
 }
 
-// startVersions starts collecting the cached versions of a module from all nodes, and returns a
-// function that waits for the result. The result is nil if m is nil or names a version.
+// startVersions starts collecting a module's cached versions, and returns a function that waits for
+// them. The result is nil if m is nil or names a version.
 func (s *service) startVersions(ctx context.Context, m *ringmodv1.ModuleVersion) func() *ringmodv1.HeldModule {
 	if m == nil || m.GetVersion() != "" {
 		return func() *ringmodv1.HeldModule { return nil }
@@ -51,8 +50,7 @@ func (s *service) startVersions(ctx context.Context, m *ringmodv1.ModuleVersion)
 	return func() *ringmodv1.HeldModule { return <-found }
 }
 
-// mergeVersions merges the nodes' responses, newest version first. Nodes of older releases return
-// version names without details.
+// mergeVersions sorts the newest version first. Older nodes return names without details.
 func mergeVersions(ids []string, responses map[string]*ringmodv1.HeldResponse) *ringmodv1.HeldModule {
 	all, merged := map[string]*ringmodv1.HeldVersion{}, &ringmodv1.HeldModule{}
 	for _, id := range ids {

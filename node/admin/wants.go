@@ -14,8 +14,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// proofRequester is an upstream.Source that requests checksum database files from an import's
-// client on demand.
+// proofRequester is an upstream.Source that requests proofs from an import's client on demand.
 type proofRequester struct {
 	done <-chan struct{} // closed when the import ends
 	send func(*ringmodv1.ImportResponse)
@@ -57,16 +56,14 @@ func (w *proofRequester) Fetch(ctx context.Context, t target.Target) (*upstream.
 	return noProofs{}.Fetch(ctx, t)
 }
 
-// noProofs is an upstream.Source without checksum database files. Its error makes the node query
-// the database itself.
+// noProofs is an upstream.Source whose error makes the node query the checksum database itself.
 type noProofs struct{}
 
 func (noProofs) Fetch(_ context.Context, t target.Target) (*upstream.Response, error) {
 	return nil, &cache.Error{Reason: cache.NotCached, Source: "import", Text: NotInBundle + t.String(), MissingProof: cache.MissingFile(t), Err: upstream.ErrNotBrought}
 }
 
-// request asks the client for a file and waits for the reply. Concurrent calls for the same name
-// share one request.
+// request waits for a file from the client. Concurrent calls for a name share one request.
 func (w *proofRequester) request(ctx context.Context, name string) ([]byte, error) {
 	w.mu.Lock()
 	req, inFlight := w.pending[name]

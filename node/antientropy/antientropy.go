@@ -68,8 +68,7 @@ type Puller interface {
 	Pull(ctx context.Context, t target.Target, sha256 [32]byte, holder string) (pulled bool, err error)
 }
 
-// Hints tracks members that missed announcements because their backlog overflowed. It is
-// implemented by *copies.Keeper.
+// Hints tracks members whose announcement backlog overflowed. It is implemented by *copies.Keeper.
 type Hints interface {
 	Unsynced(id string) bool
 	// Synced records that the member has been asked to run a round.
@@ -90,8 +89,7 @@ type Config struct {
 	Declines func(t target.Target, theirs *ringmodv1.Copy) bool
 	// Unflushed reports whether fetched objects are waiting to be written to Store. It may be nil.
 	Unflushed func() bool
-	// OnConflict, if set, is called when a peer's copy differs from the local one. It must not
-	// block.
+	// OnConflict, if set, is called when a peer's copy differs from this one. It must not block.
 	OnConflict func(t target.Target, peer string, theirs *ringmodv1.Copy)
 	Orphans    *Orphans // optional; updated with the orphaned partitions after each round
 	// OnView is called when a member's view differs from this node's. Caller returns the ID of the
@@ -103,8 +101,7 @@ type Config struct {
 }
 
 // Place returns the partition of an immutable object, or -1 for any other name. fixed reports
-// whether all copies must be identical. That is not so for checksum lookups, which include the tree
-// head that was current when they were fetched.
+// whether all copies must be identical, unlike checksum lookups, which include a tree head.
 func Place(name string) (partition int, fixed bool) {
 	t, err := target.Parse(name)
 	if err != nil || !t.Kind.Immutable() {
@@ -192,8 +189,7 @@ func (c *Comparer) Run(ctx context.Context) error {
 	return nil
 }
 
-// waitForNextRound returns after pause, or debounceDelay after a call to Wake or a placement
-// change. It never returns immediately unless ctx is done, so rounds cannot run back to back.
+// waitForNextRound returns after pause, or debounceDelay after Wake or a placement change.
 func (c *Comparer) waitForNextRound(ctx context.Context, view *ring.View, pause time.Duration) {
 	timeout := time.After(pause)
 	for woken := false; !woken; {
@@ -214,7 +210,6 @@ func (c *Comparer) waitForNextRound(ctx context.Context, view *ring.View, pause 
 	_ = work.Sleep(ctx, debounceDelay)
 }
 
-// compareViews calls OnView if a member's view differs from this node's.
 func (c *Comparer) compareViews(id string, digest, seq uint64) {
 	if c.cfg.OnView != nil && seq > 0 && digest != c.cfg.View().Digest() {
 		c.cfg.OnView(id, digest, seq)

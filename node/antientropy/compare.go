@@ -11,8 +11,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// compare compares the keys of one partition with a partner's. It records the objects that this
-// node lacks and reports conflicting copies.
+// compare records a partner's objects that this node lacks in one partition, and reports conflicts.
 func (r *round) compare(ctx context.Context, ch check) error {
 	var mismatched []uint64
 	cold := int64(0)
@@ -40,8 +39,7 @@ func (r *round) compare(ctx context.Context, ch check) error {
 	return nil
 }
 
-// reportConflicts fetches the full checksums of objects whose short digests differ, and reports
-// those that really conflict.
+// reportConflicts checks the full checksums of objects whose short digests differ.
 func (r *round) reportConflicts(ctx context.Context, ch check, hashes []uint64) error {
 	return r.copiesOf(ctx, ch.key.peer, ch.key.partition, hashes, func(_ uint64, theirs *ringmodv1.Copy) {
 		t, err := target.Parse(theirs.GetTarget())
@@ -62,8 +60,7 @@ func (r *round) reportConflicts(ctx context.Context, ch check, hashes []uint64) 
 	})
 }
 
-// merge visits, in hash order, every key of a partition that this node or the peer has. The
-// argument for a side that lacks the key is nil.
+// merge visits the local and the peer's keys of a partition in hash order. A missing key is nil.
 func (c *Comparer) merge(ctx context.Context, id string, p ring.Partition, visit func(ours *store.Key, theirs *ringmodv1.Key)) error {
 	next, stop := iter.Pull2(c.ourKeys(ctx, p))
 	defer stop()

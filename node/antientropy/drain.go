@@ -141,8 +141,7 @@ func (c *Comparer) Obstacles() (waiting string, declined int64) {
 	return c.drain.waiting, c.drain.declined
 }
 
-// Lost returns the number of objects that a Leaving node cannot hand over because they were corrupt
-// and have not been repaired.
+// Lost returns the number of corrupt, unrepaired objects that a Leaving node cannot hand over.
 func (c *Comparer) Lost() int64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -166,7 +165,6 @@ func (r *round) checkReachable(id string) bool {
 	return usable
 }
 
-// heirFailed excludes an heir from the rest of the round.
 func (r *round) heirFailed(id string, err error) {
 	r.exclude(id)
 	if s := status.Convert(err); s.Code() == codes.ResourceExhausted { // its pull queue is full
@@ -186,7 +184,6 @@ func (r *round) inspect(ctx context.Context, name string) {
 	}
 }
 
-// countLost returns the number of corrupt objects that have not been repaired.
 func (r *round) countLost() (lost int64, err error) {
 	s, more := r.cfg.Store.(checkedStore)
 	for from := ""; more; more = err == nil && from != "" {
@@ -197,10 +194,9 @@ func (r *round) countLost() (lost int64, err error) {
 	return lost, err
 }
 
-// finishDrainRound makes the heirs check their files, hands over the documents and publishes the
-// result of the round.
+// finishDrainRound has the heirs check their files, hands over documents and publishes the result.
 func (r *round) finishDrainRound(ctx context.Context, left remainder) {
-	// So far only indexes were compared. Files are checked last, to find damage that occurred during the drain.
+	// So far only indexes were compared. Files are checked last, to find damage during the drain.
 	if left.objects == left.recent {
 		r.verifying = true
 		left = r.handOver(ctx)

@@ -40,13 +40,11 @@ func (o *Orphans) ClassOf(fallback func(name string) store.Class) func(name stri
 	}
 }
 
-// heirSums maps each heir that responded to its sums of the partitions that differ from this
-// node's.
+// heirSums maps each heir that responded to its sums that differ from this node's.
 type heirSums map[string]map[ring.Partition]store.Sum
 
-// handOver announces to the heirs of unowned partitions the objects that they lack, and returns the
-// unconfirmed remainder. It marks a partition as orphaned if it has been unowned for orphanGrace
-// and none of its objects is pending.
+// handOver announces unowned partitions to their heirs and returns the unconfirmed remainder. A
+// partition with nothing pending is orphaned once it has been unowned for orphanGrace.
 func (r *round) handOver(ctx context.Context) (left remainder) {
 	sums := heirSums{}
 	for _, id := range sortedIDs(r.plan.heirs) {
@@ -114,8 +112,7 @@ func (r *round) handOverPartition(ctx context.Context, p ring.Partition, sums he
 
 var errNoHeir = errors.New("no new replica is reachable")
 
-// handToAny announces the objects of a partition that none of the given heirs has, and adds those
-// that none confirms to outstanding.
+// handToAny announces the objects that none of ids has, and adds unconfirmed ones to outstanding.
 func (r *round) handToAny(ctx context.Context, p ring.Partition, ids []string, sums heirSums, outstanding unconfirmed) error {
 	ids = slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return sums[id] == nil || r.isExcluded(id) })
 	if len(ids) == 0 {
@@ -136,8 +133,7 @@ func (r *round) handToAny(ctx context.Context, p ring.Partition, ids []string, s
 	return r.announce(ctx, lacking, ids, outstanding)
 }
 
-// isVerified reports whether an heir has recently checked its files for all of this node's objects
-// in a partition.
+// isVerified reports whether an heir recently checked its files for all local objects in p.
 func (r *round) isVerified(id string, p ring.Partition) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -145,8 +141,7 @@ func (r *round) isVerified(id string, p ring.Partition) bool {
 	return ok && v.ours == r.sums[p] && time.Since(v.at) < verifiedTTL
 }
 
-// verify announces every object of a partition to an heir, which checks its files, and adds the
-// unconfirmed ones to outstanding.
+// verify has an heir check its files for all of p, and adds unconfirmed objects to outstanding.
 func (r *round) verify(ctx context.Context, id string, p ring.Partition, outstanding unconfirmed) error {
 	var keys []store.Key
 	for k, err := range r.ourKeys(ctx, p) {
@@ -238,8 +233,7 @@ const (
 	confirmed
 )
 
-// sendAnnouncement fills in the holder and view of req, sends it to one heir and returns a verdict
-// for each copy.
+// sendAnnouncement fills in the holder and view of req, sends it and returns a verdict per copy.
 func (r *round) sendAnnouncement(ctx context.Context, id string, req *ringmodv1.AnnounceRequest) ([]verdict, error) {
 	conn, err := r.cfg.Nodes.Conn(id)
 	if err != nil {
@@ -289,7 +283,7 @@ func (r *round) sendAnnouncement(ctx context.Context, id string, req *ringmodv1.
 	return verdicts, nil
 }
 
-// whyDeclined returns the temporary condition that makes an heir decline objects, or "" if it has none.
+// whyDeclined returns the temporary condition that makes an heir decline objects, or "".
 func (r *round) whyDeclined(id string, resp *ringmodv1.AnnounceResponse) string {
 	view := r.plan.view
 	i, _ := view.Find(id)

@@ -52,15 +52,13 @@ func newMemory() memory {
 	}
 }
 
-// isSettled reports whether the same two sums were settled within settledTTL, so that their keys
-// need not be compared again.
+// isSettled reports whether the same two sums were recently settled, so keys need not be compared.
 func (m *memory) isSettled(key pairKey, ours, theirs store.Sum) bool {
 	p, ok := m.settled[key]
 	return ok && p.ours == ours && p.theirs == theirs && time.Since(p.at) < settledTTL
 }
 
-// prune deletes the settled pairs whose peer has left or whose partition this node has gained or
-// lost.
+// prune deletes settled pairs whose peer has left or whose partition was gained or lost.
 func (m *memory) prune() {
 	for key := range m.settled {
 		_, in := m.plan.view.Find(key.peer)
@@ -70,14 +68,12 @@ func (m *memory) prune() {
 	}
 }
 
-// inBackoff reports whether a pull of the object failed too recently to be retried.
 func (m *memory) inBackoff(hash uint64) bool {
 	f, ok := m.failed[hash]
 	return ok && time.Now().Before(f.until)
 }
 
-// recordFailure starts or extends an object's backoff. If the table is full, it is cleared first.
-// Objects are then retried early, but at most once per round.
+// recordFailure extends a backoff. Clearing a full table only allows early retries, one per round.
 func (m *memory) recordFailure(hash uint64) {
 	if len(m.failed) >= maxFailures {
 		clear(m.failed)

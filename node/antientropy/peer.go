@@ -78,7 +78,6 @@ func (c *Comparer) digests(ctx context.Context, id string, parts []ring.Partitio
 	return differing, nil
 }
 
-// keysOf visits a peer's keys of a partition in hash order.
 func (c *Comparer) keysOf(ctx context.Context, id string, p ring.Partition, visit func(*ringmodv1.Key) error) error {
 	last, n := uint64(0), 0
 	return c.keys(ctx, id, p, nil, func(k *ringmodv1.Key) error {
@@ -90,8 +89,7 @@ func (c *Comparer) keysOf(ctx context.Context, id string, p ring.Partition, visi
 	})
 }
 
-// copiesOf visits a peer's full descriptions of the objects with the given hashes, of which there
-// must be at most maxPage.
+// copiesOf visits a peer's full descriptions of the objects with the given hashes, at most maxPage.
 func (c *Comparer) copiesOf(ctx context.Context, id string, p ring.Partition, hashes []uint64, visit func(hash uint64, theirs *ringmodv1.Copy)) error {
 	n := 0
 	return c.keys(ctx, id, p, hashes, func(k *ringmodv1.Key) error {

@@ -8,8 +8,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// plan lists the partitions that this node compares or hands over in one view, and the peers
-// involved.
+// plan lists the partitions that this node compares or hands over in one view, and with whom.
 type plan struct {
 	view     *ring.View
 	region   string
@@ -44,9 +43,8 @@ func newPlan(view *ring.View, self, region string) *plan {
 	return p
 }
 
-// heirsOf returns the nodes that take over an unowned partition. If all nodes of the region are
-// leaving, these are the partition's replicas in its first remaining region, preferring shared
-// regions to local ones and local regions to remote ones.
+// heirsOf returns the nodes that take over an unowned partition. If the whole region is leaving,
+// they are in the first remaining region, preferring --fetch shared to local and local to remote.
 func (p *plan) heirsOf(part ring.Partition) []ring.Index {
 	next := p.view.Next()
 	if !p.leaving || next.Size(p.region) > 0 {
@@ -62,7 +60,6 @@ func (p *plan) heirsOf(part ring.Partition) []ring.Index {
 	return best
 }
 
-// heirIDs is like heirsOf, but returns member IDs.
 func (p *plan) heirIDs(part ring.Partition) []string {
 	var ids []string
 	for _, i := range p.heirsOf(part) {

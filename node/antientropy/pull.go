@@ -17,8 +17,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// pullAll pulls the wanted objects. It stops early if the placement changes or the store runs out
-// of room.
+// pullAll pulls the wanted objects until the placement changes or the store runs out of room.
 func (r *round) pullAll(ctx context.Context) {
 	wants := r.sorted()
 	var group errgroup.Group
@@ -94,8 +93,6 @@ func (r *round) pullBatch(ctx context.Context, batch []*want) {
 	}
 }
 
-// pullOne pulls an object, unless the holder's description does not match w or Config.Declines
-// rejects it.
 func (r *round) pullOne(ctx context.Context, w *want, theirs *ringmodv1.Copy) {
 	t, sum, ok := w.match(theirs)
 	if !ok || r.cfg.Declines != nil && r.cfg.Declines(t, theirs) {
@@ -115,7 +112,7 @@ func (r *round) pullOne(ctx context.Context, w *want, theirs *ringmodv1.Copy) {
 		}
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		if peerErr, ok := errors.AsType[*wire.PeerError](err); !ok || peerErr.Code != codes.Unavailable { // no backoff if the holder is unavailable: it may have just left, and another node may have the object
+		if peerErr, ok := errors.AsType[*wire.PeerError](err); !ok || peerErr.Code != codes.Unavailable { // no backoff for an unavailable holder: another node may have the object
 			r.mem.recordFailure(w.hash)
 		}
 		r.incomplete = true
@@ -128,8 +125,7 @@ func (r *round) pullOne(ctx context.Context, w *want, theirs *ringmodv1.Copy) {
 	}
 }
 
-// match returns the target and SHA-256 of a peer's copy, and reports whether it is the wanted
-// object.
+// match parses a peer's copy and reports whether it is the wanted object.
 func (w *want) match(theirs *ringmodv1.Copy) (t target.Target, sum [32]byte, ok bool) {
 	t, err := target.Parse(theirs.GetTarget())
 	sum, ok = digestIn(theirs)

@@ -21,8 +21,7 @@ const (
 	pullConcurrency = 4 // the Puller applies its own limit as well
 )
 
-// round is the state of one pass that compares with all partners, pulls missing objects and hands
-// over unowned partitions.
+// round is the state of one pass of comparing, pulling and handing over.
 type round struct {
 	*Comparer
 
@@ -65,8 +64,7 @@ type check struct {
 	ours, theirs store.Sum
 }
 
-// round runs one round. It reports whether nothing is left to retry, and whether the node is
-// Leaving.
+// round runs one round. complete reports whether nothing is left to retry.
 func (c *Comparer) round(ctx context.Context, view *ring.View) (complete, leaving bool) {
 	if c.mem.plan == nil || c.mem.plan.view != view {
 		c.mem.plan = newPlan(view, c.cfg.Self, c.cfg.Region)
@@ -119,8 +117,7 @@ func (r *round) compareWith(ctx context.Context, id string) {
 	}
 	r.metrics.compared.Add(float64(len(parts)))
 	r.metrics.differing.Add(float64(len(differing)))
-	// Ignore cancellation in Each, so that partitions left at the timeout fail instead of being
-	// skipped silently.
+	// Hide the timeout from Each, so that remaining partitions fail instead of being skipped.
 	work.Each(context.WithoutCancel(ctx), concurrency, slices.Collect(maps.Keys(differing)), func(p ring.Partition) {
 		ch := check{pairKey{id, p, false}, r.sums[p], differing[p]}
 		if !r.hasRoom || r.isSettled(ch) {
@@ -132,7 +129,6 @@ func (r *round) compareWith(ctx context.Context, id string) {
 	})
 }
 
-// peerFailed records that a call to a peer failed, which makes the round incomplete.
 func (r *round) peerFailed(ctx context.Context, id string, err error) {
 	r.log.DebugContext(ctx, "anti-entropy comparison failed", "peer", id, "err", err)
 	r.mu.Lock()
@@ -146,7 +142,6 @@ func (r *round) isSettled(ch check) bool {
 	return r.mem.isSettled(ch.key, ch.ours, ch.theirs)
 }
 
-// addWant records an object that a partner has and this node lacks.
 func (r *round) addWant(w *want) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -217,9 +212,8 @@ func (c *Comparer) reduceMissing(n int64) {
 	}
 }
 
-// recordSettled remembers the comparisons that found nothing to pull, so that they are skipped
-// until a sum changes. It records nothing if the store is full, because objects may have been
-// declined for lack of room.
+// recordSettled remembers comparisons that found nothing to pull, to skip them until a sum changes.
+// It does nothing if the store is full, because objects may have been declined for lack of room.
 func (r *round) recordSettled() {
 	if !r.cfg.Store.HasRoom() {
 		return

@@ -91,7 +91,6 @@ func (c *Comparer) Keys(req *ringmodv1.KeysRequest, stream grpc.ServerStreamingS
 	return pages.send()
 }
 
-// keyPager sends keys to a stream in messages of up to size keys.
 type keyPager struct {
 	c      *Comparer
 	stream grpc.ServerStreamingServer[ringmodv1.KeysResponse]
@@ -146,12 +145,10 @@ func unusedDays(used, now time.Time) uint32 {
 	return uint32(min(max(0, now.Sub(used)/day), 1<<20))
 }
 
-// copyBatch is the number of keys per message when they include copies. It keeps messages below 1
-// MiB.
+// copyBatch is the number of keys with copies per message. It keeps messages below 1 MiB.
 const copyBatch = 128
 
-// find returns the key of the first object with the given hash, including its copy, or nil if there
-// is none.
+// find returns the key and copy of the first object with the given hash, or nil.
 func (c *Comparer) find(ctx context.Context, p ring.Partition, hash uint64) (*ringmodv1.Key, error) {
 	page, err := c.cfg.Store.Keys(ctx, int(p), store.Key{Hash: hash}, 1)
 	if err != nil || len(page) == 0 || page[0].Hash != hash {
@@ -177,7 +174,6 @@ func (c *Comparer) copyOf(name string) (*ringmodv1.Copy, error) {
 	}, nil
 }
 
-// digestIn returns the SHA-256 of a copy.
 func digestIn(c *ringmodv1.Copy) (sum [sha256.Size]byte, ok bool) {
 	if len(c.GetSha256()) != len(sum) {
 		return sum, false
@@ -185,8 +181,7 @@ func digestIn(c *ringmodv1.Copy) (sum [sha256.Size]byte, ok bool) {
 	return [sha256.Size]byte(c.GetSha256()), true
 }
 
-// convertError turns *err into a gRPC status. Index errors are logged, and their details are not
-// sent to the caller.
+// convertError turns *err into a gRPC status. Index errors are logged rather than sent.
 func (c *Comparer) convertError(ctx context.Context, err *error) {
 	_, isStatus := status.FromError(*err)
 	_, hasPanicked := errors.AsType[*cache.Error](*err)

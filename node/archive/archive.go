@@ -50,10 +50,9 @@ type Object struct {
 type Store interface {
 	// Open opens the named file. The error matches fs.ErrNotExist if it does not exist.
 	Open(ctx context.Context, name string) (*Object, error)
-	// Create stores content under name unless that file exists, in which case it returns the
-	// existing file. If both results are nil, content was stored. After an error the write may have
-	// succeeded or may still succeed, so a caller that retries and finds an existing file should
-	// compare the content with Same.
+	// Create stores content under name, or returns the existing file. If both results are nil,
+	// content was stored. After an error the write may have succeeded or still succeed, so a caller
+	// that retries and finds a file should compare the content with Same.
 	Create(ctx context.Context, name string, content *io.SectionReader) (existing *Info, err error)
 	// Update replaces a small file with the result of change. old is nil if the file does not
 	// exist. Nothing is written if the content is unchanged. change may be called several times,
@@ -75,8 +74,7 @@ type Config struct {
 	KMSKeyID   string // for "sse-kms"; if empty, the store's default key is used
 }
 
-// Open returns the archive at cfg.URL. It reads local settings but does not contact the store, so
-// it fails only for configuration errors.
+// Open returns the archive at cfg.URL. It reads local settings but does not contact the store.
 func Open(cfg Config) (Store, error) {
 	u, err := url.Parse(sysfile.URL(cfg.URL))
 	if err != nil {

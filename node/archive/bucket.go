@@ -37,10 +37,9 @@ const (
 	// writerKey is the metadata key of a random ID that lets a writer recognize its own object
 	// after a lost response.
 	writerKey = "Ringmod-Writer"
-	// cleanupTimeout limits requests that run even after the caller's context ends: the check
-	// whether a failed PUT took effect, and the removal of a probe object.
+	// cleanupTimeout limits the checks and removals that run even after the caller's context ends.
 	cleanupTimeout = 10 * time.Second
-	// maxMismatches is how often a server may reject the current ETag before an update omits If-Match.
+	// maxMismatches is how often the current ETag may be rejected before Update omits If-Match.
 	maxMismatches = 6
 )
 
@@ -108,7 +107,7 @@ func (b *bucket) Create(ctx context.Context, name string, content *io.SectionRea
 	return existing, b.failure(err)
 }
 
-// create is Create with or without If-None-Match. It reports an existing object only after reading it.
+// create reports an existing object only after reading it. conditional adds If-None-Match.
 func (b *bucket) create(ctx context.Context, name string, content *io.SectionReader, conditional bool) (*Info, error) {
 	key, writer, probe := b.prefix+name, crand.Text(), strings.HasPrefix(name, probeName)
 	opts := minio.PutObjectOptions{UserMetadata: map[string]string{writerKey: writer}}
@@ -158,8 +157,7 @@ func (b *bucket) create(ctx context.Context, name string, content *io.SectionRea
 	}
 }
 
-// Update implements Store. It reads an unconditional write back, because another process may have
-// overwritten it.
+// Update reads an unconditional write back, because another process may have overwritten it.
 func (b *bucket) Update(ctx context.Context, name string, change func([]byte) []byte) error {
 	release, err := b.writing.Lock(ctx, b.prefix+name)
 	if err != nil {

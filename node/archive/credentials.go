@@ -13,7 +13,6 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 )
 
-// credentialsTimeout limits getting credentials from a profile or for a role.
 const credentialsTimeout = 10 * time.Second
 
 // credentialChain finds credentials in the environment, the AWS profile, or the role of the service
@@ -43,9 +42,7 @@ func newCredentialChain(store *url.URL, transport *http.Transport) *credentialCh
 	return s
 }
 
-// stsEndpoint returns the endpoint at which a service account exchanges its token for credentials:
-// AWS_ENDPOINT_URL_STS, or else the store itself. For Amazon S3 the default is "", which selects
-// Amazon STS.
+// stsEndpoint returns where a service account exchanges its token. "" selects Amazon STS.
 func stsEndpoint(store *url.URL) string {
 	endpoint := os.Getenv("AWS_ENDPOINT_URL_STS")
 	if endpoint == "" && !strings.Contains(store.Hostname(), ".amazonaws.com") {

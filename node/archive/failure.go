@@ -24,8 +24,7 @@ var fixes = map[string]string{ //nolint:gochecknoglobals // constant
 
 const checkCredentials = "check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or the AWS profile"
 
-// failure adds the bucket, the endpoint and any known fix to the error of a request. It returns nil
-// if err is nil.
+// failure adds the bucket, the endpoint and any known fix to err, unless it is nil.
 func (b *bucket) failure(err error) error {
 	if err == nil {
 		return nil
@@ -50,7 +49,6 @@ func (b *bucket) failure(err error) error {
 	return &responseError{text: text, cause: err}
 }
 
-// fix returns advice for an error response, or "".
 func (b *bucket) fix(err error) string {
 	resp := responseOf(err)
 	if resp.StatusCode == http.StatusForbidden {
@@ -74,7 +72,6 @@ func (b *bucket) fix(err error) string {
 	return fixes[resp.Code]
 }
 
-// responseError wraps an S3 error response with a message for the operator.
 type responseError struct {
 	text  string
 	cause error

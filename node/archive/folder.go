@@ -66,8 +66,8 @@ func infoOf(name string, info fs.FileInfo) Info {
 	return Info{Name: name, Size: info.Size(), Modified: info.ModTime()}
 }
 
-// failure adds advice to err. If the whole archive directory is missing, the result does not match
-// fs.ErrNotExist, so it is not mistaken for an absent file.
+// failure adds advice to err. A missing archive directory does not match fs.ErrNotExist, so that it
+// is not mistaken for an absent file.
 func (f *dirStore) failure(err error) error {
 	if errors.Is(err, syscall.EROFS) {
 		return fmt.Errorf("%w: mount it read-write; under systemd, add ReadWritePaths=%s to the unit", err, f.root)
@@ -128,7 +128,6 @@ func (f *dirStore) renameNew(ctx context.Context, temp, path string) error {
 	return sysfile.Rename(temp, path)
 }
 
-// writeTemp writes content to a new file in auxDir and syncs it.
 func (f *dirStore) writeTemp(content io.Reader) (temp string, err error) {
 	if err := f.makeAuxDir(); err != nil {
 		return "", err
@@ -194,8 +193,7 @@ const (
 	lockPollInterval = 2 * time.Millisecond
 )
 
-// lock acquires the archive-wide update lock. It also excludes other machines if the file system
-// supports locks.
+// lock acquires the archive-wide lock, which covers other machines if the file system supports it.
 func (f *dirStore) lock(ctx context.Context) (unlock func(), err error) {
 	if err := f.makeAuxDir(); err != nil {
 		return nil, err
@@ -275,7 +273,6 @@ func (f *dirStore) List(ctx context.Context, prefix, after string) iter.Seq2[Inf
 	}
 }
 
-// walk is the state of one List call.
 type walk struct {
 	ctx           context.Context //nolint:containedctx // lives for one List call
 	root          string
@@ -283,8 +280,7 @@ type walk struct {
 	yield         func(Info, error) bool
 }
 
-// dir recursively visits a directory, whose name is "" or ends in a slash. It reports whether to
-// continue.
+// dir visits a tree and reports whether to continue. name is "" or ends in a slash.
 func (w *walk) dir(name string) bool {
 	entries, err := os.ReadDir(filepath.Join(w.root, filepath.FromSlash(name)))
 	if err == nil {

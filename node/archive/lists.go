@@ -17,8 +17,8 @@ import (
 // maxText is the size limit of any file except a zip.
 const maxText = 16 << 20
 
-// AddVersion updates the list and @latest of a module for a version whose three files are archived. info is
-// the content of its .info file. Both are rebuilt from the archived files, which also repairs them.
+// AddVersion rebuilds a module's list and @latest from the archived files, which also repairs them.
+// All three files of m must be archived, and info is the content of its .info file.
 func AddVersion(ctx context.Context, s Store, m module.Version, info []byte) error {
 	return (&rebuild{store: s, path: m.Path, added: m.Version, info: info}).run(ctx)
 }

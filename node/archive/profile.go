@@ -21,7 +21,6 @@ import (
 )
 
 const (
-	// refreshAhead is how early credentials are refreshed before they expire.
 	refreshAhead = 5 * time.Minute
 	// processLifetime is how long the output of a credential_process is used if it has no expiry.
 	processLifetime = 5 * time.Minute
@@ -30,8 +29,7 @@ const (
 var errNoSource = errors.New("the profile has neither aws_access_key_id nor role_arn, credential_process or SSO settings, or does not exist: " +
 	"correct it, or unset AWS_PROFILE to use the role of the machine, container or service account")
 
-// profile gets credentials from a profile of the aws command, through the AWS SDK.
-// Each refresh reads the files again, so rotated keys need no restart.
+// profile gets credentials from an AWS profile. It rereads the files, so rotation needs no restart.
 type profile struct {
 	tls *tls.Config // for STS and SSO; if nil, the system's CAs are trusted
 
@@ -102,13 +100,13 @@ func (p *profile) load(ctx context.Context, name string) (aws.Credentials, error
 	return cfg.Credentials.Retrieve(ctx)
 }
 
-// hasShell reports whether the SDK can run a credential_process. A minimal container image has no shell.
+// hasShell reports whether the SDK can run a credential_process. Minimal images have no shell.
 func hasShell() bool {
 	_, err := exec.LookPath("sh")
 	return err == nil || runtime.GOOS == "windows"
 }
 
-// withoutOutput replaces errors that may quote the output of a credential_process, which contains secrets.
+// withoutOutput replaces errors that may quote a credential_process's secret output.
 func withoutOutput(err error) error {
 	_, process := errors.AsType[*processcreds.ProviderError](err)
 	_, exited := errors.AsType[*exec.ExitError](err)

@@ -19,8 +19,7 @@ import (
 
 var regionName = regexp.MustCompile(`^[\w.-]{1,64}$`)
 
-// inRegion calls request, and calls it again if the server replies that the bucket is in another region.
-// Later requests go to that region directly.
+// inRegion repeats a request that is redirected to another region, and remembers that region.
 func (b *bucket) inRegion(request func(minio.Core) error) error {
 	err := request(minio.Core{Client: b.client.Load()})
 	resp := responseOf(err)
@@ -47,8 +46,7 @@ func (b *bucket) get(ctx context.Context, key string) (body io.ReadCloser, info 
 	return body, info, err
 }
 
-// stat returns an object's metadata. It uses GET, because a 404 to HEAD has no body to distinguish
-// a missing key from a missing bucket.
+// stat uses GET, because a 404 to HEAD does not distinguish a missing key from a missing bucket.
 func (b *bucket) stat(ctx context.Context, key string) (minio.ObjectInfo, error) {
 	body, info, err := b.get(ctx, key)
 	if err == nil {
@@ -57,7 +55,6 @@ func (b *bucket) stat(ctx context.Context, key string) (minio.ObjectInfo, error)
 	return info, err
 }
 
-// putError marks the failure of a PUT request.
 type putError struct{ error }
 
 func (e putError) Unwrap() error { return e.error }
@@ -146,7 +143,7 @@ type retrier struct {
 	failures int
 }
 
-// after waits and reports true if another attempt may succeed. Conflicts are retried until ctx ends.
+// after waits and reports whether to retry. Conflicts are retried until ctx ends.
 func (r *retrier) after(ctx context.Context, err error) bool {
 	if isConflict(err) {
 		return r.pause(ctx)

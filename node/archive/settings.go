@@ -20,8 +20,7 @@ import (
 	"github.com/ringmod/ringmod/internal/config/textfile"
 )
 
-// settings is the S3 configuration, read as by the aws command: environment variables override
-// files.
+// settings is the S3 configuration. As for the aws command, the environment overrides files.
 type settings struct {
 	endpoint *url.URL
 	region   string // if empty, it is requested from the store
@@ -62,7 +61,6 @@ func readSettings(tlsConfig *tls.Config) (*settings, error) {
 }
 
 // checkFileSizes refuses oversized AWS files, which the libraries would read without a limit.
-// Other errors are left to the libraries.
 func checkFileSizes() error {
 	home, _ := os.UserHomeDir()
 	for _, file := range []string{
@@ -78,8 +76,7 @@ func checkFileSizes() error {
 	return nil
 }
 
-// readProfile returns the settings of AWS_PROFILE from the AWS configuration file. The AWS SDK does
-// not expose the settings nested under "s3".
+// readProfile parses AWS_PROFILE's settings, because the SDK hides those nested under "s3".
 func readProfile() map[string]string {
 	file := os.Getenv("AWS_CONFIG_FILE")
 	if home, err := os.UserHomeDir(); file == "" && err == nil {
@@ -119,7 +116,7 @@ func (s *settings) client() (*minio.Client, error) {
 	return client, nil
 }
 
-// parseEncryption returns the server-side encryption to request, or nil. It also accepts the names of the aws command.
+// parseEncryption returns nil for the default. It also accepts the names of the aws command.
 func parseEncryption(mode, keyID string) (encrypt.ServerSide, error) {
 	if strings.ContainsFunc(keyID, func(r rune) bool { return r <= ' ' || r > '~' }) {
 		return nil, fmt.Errorf("--archive-kms-key-id %q is not a key ID, alias or ARN", keyID)
@@ -141,8 +138,7 @@ func parseEncryption(mode, keyID string) (encrypt.ServerSide, error) {
 	return nil, errors.New("--archive-kms-key-id requires --archive-encryption sse-kms")
 }
 
-// withCABundle returns a copy of tlsConfig that also trusts the CAs in file. If file is "", it
-// returns tlsConfig itself.
+// withCABundle returns a copy of tlsConfig that also trusts the CAs in file, if one is named.
 func withCABundle(tlsConfig *tls.Config, file string) (*tls.Config, error) {
 	if file == "" {
 		return tlsConfig, nil

@@ -9,7 +9,6 @@ import (
 	"strings"
 )
 
-// maxErrorBody limits how much of a 404 response is read.
 const maxErrorBody = 64 << 10
 
 // unquotedETag is the context key of an If-Match value to send as is. minio-go always adds quotes.

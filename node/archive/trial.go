@@ -22,8 +22,7 @@ const (
 	probeName = auxDir + "trial"
 	// deleteCheck is deleted before each probe, to find out whether the store allows deletes.
 	deleteCheck = auxDir + "delete-check"
-	// probeSize is the size of the first writer's object. It is meant to exceed the network buffers
-	// between the node and the store.
+	// probeSize is the size of the first writer's object, meant to exceed the network buffers.
 	probeSize = 256 << 10
 	// maxStall limits how long the first writer waits for the second, because some stores block the
 	// second until the first is done.
@@ -109,8 +108,7 @@ func race(ctx context.Context, s Store, name string) error {
 	return err
 }
 
-// stallingReader returns zeros, but blocks in the second half until it is resumed or maxStall
-// passes.
+// stallingReader returns zeros, but blocks in the second half until resumed, or for maxStall.
 type stallingReader struct {
 	once             sync.Once
 	stalled, resumed chan struct{}

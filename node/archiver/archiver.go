@@ -81,13 +81,11 @@ type Config struct {
 	Ready func(ctx context.Context) error
 }
 
-// Keeper manages one node's archive reads, writes and deletions. Its methods are safe for
-// concurrent use.
+// Keeper manages one node's access to the archive. Its methods are safe for concurrent use.
 type Keeper struct {
-	cfg  Config
-	log  *slog.Logger
-	node Node
-	// database returns the checksum database that covers a module.
+	cfg      Config
+	log      *slog.Logger
+	node     Node
 	database func(path string) Database
 	metrics  *metrics
 	store    *guard

@@ -43,8 +43,7 @@ type catalog struct {
 	rewrite bool // the file must be replaced, not appended to
 }
 
-// loadCatalog reads the catalog of the archive at url from path. It discards the catalog of a
-// different archive.
+// loadCatalog discards a catalog file that belongs to an archive other than url.
 func loadCatalog(path, url string, log *slog.Logger) *catalog {
 	c := &catalog{path: path, header: []byte(catalogHeader + url + "\n"), log: log, dirty: work.NewSignal(), entries: map[uint64]struct{}{}}
 	data, err := sysfile.ReadFile(path)
@@ -89,8 +88,7 @@ func (c *catalog) addFile(name string) {
 	}
 }
 
-// presence reports whether the archive may contain t. A module's list and @latest may be present if
-// any of its files is.
+// presence counts a module's list and @latest as possibly present if any of its files is.
 func (c *catalog) presence(t target.Target) ringmodv1.ArchivePresence {
 	key := t.String()
 	if !t.Kind.Immutable() {
@@ -106,8 +104,7 @@ func (c *catalog) presence(t target.Target) ringmodv1.ArchivePresence {
 	}
 }
 
-// persist saves new entries until ctx is done. It runs in its own goroutine so that archive reads
-// never wait for the local disk.
+// persist saves new entries in the background, so that archive reads never wait for the disk.
 func (c *catalog) persist(ctx context.Context) {
 	for c.path != "" && ctx.Err() == nil {
 		select {

@@ -41,8 +41,7 @@ const (
 
 var errContentsFull = fmt.Errorf("the archive has more than %d versions", maxContents)
 
-// provenance is the origin of a version according to its .info file. A higher value replaces a
-// lower one.
+// provenance is a version's origin according to its .info. A higher value replaces a lower one.
 type provenance int64
 
 const (

@@ -38,7 +38,7 @@ type guard struct {
 	id        atomic.Pointer[string] // content of the marker
 }
 
-// check returns an error unless the directory is the archive. The first write to a new archive creates the marker.
+// check fails unless the directory is the archive. The first write creates the marker.
 func (g *guard) check(ctx context.Context, write bool) error {
 	if write && g.readOnly {
 		return errReadOnly

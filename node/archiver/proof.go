@@ -16,8 +16,7 @@ import (
 	"github.com/ringmod/ringmod/node/archive"
 )
 
-// Database identifies the checksum database that covers a module. The zero value means that none
-// does.
+// Database identifies the checksum database that covers a module, or none if it is zero.
 type Database struct{ Name, Key string }
 
 // archiveProofs archives every checksum database file that the go command needs to verify t. It
@@ -60,7 +59,6 @@ func (r *proofOps) name(file string) string {
 	return "sumdb/" + r.db.Name + "/" + strings.TrimPrefix(file, "/")
 }
 
-// save archives a checksum database file, unless it is known to be archived.
 func (r *proofOps) save(file string, data []byte) error {
 	name := r.name(file)
 	if r.keeper.proofs.Contains(name) {

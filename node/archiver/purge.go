@@ -20,9 +20,8 @@ import (
 )
 
 const (
-	// purgeCheckDelay is how long other nodes wait before they delete files that the node that
-	// received a purge left behind. If they also deleted immediately, a slow delete could remove a
-	// version published after a lift.
+	// purgeCheckDelay is how long nodes wait before deleting the leftovers of another node's purge.
+	// If they deleted immediately, a slow delete could remove a version published after a lift.
 	purgeCheckDelay = 30 * time.Second
 	purgeTimeout    = 10 * time.Minute
 )
@@ -35,7 +34,6 @@ type deletion struct {
 	local     bool // this node received the purge command
 }
 
-// deletions holds the pending deletions by name.
 type deletions struct {
 	wake work.Signal
 
@@ -69,7 +67,7 @@ func (d *deletions) take() (due []deletion, delay time.Duration) {
 	return due, delay
 }
 
-// Purge deletes the files that the tombstones cover. After an error it keeps trying in the background.
+// Purge deletes the files that the tombstones cover. After an error it retries in the background.
 func (k *Keeper) Purge(ctx context.Context, tombstones []purge.Tombstone) error {
 	err := k.deleteNow(ctx, tombstones, func(context.Context, purge.Tombstone) error { return nil })
 	if err != nil && !k.cfg.ReadOnly {
@@ -110,8 +108,7 @@ func (k *Keeper) deleteNow(ctx context.Context, tombstones []purge.Tombstone, th
 	return err
 }
 
-// watchPurges schedules a check of the archive for each new purge and, after a restart, for all
-// active ones.
+// watchPurges schedules a check of the archive for each new purge, and at startup for all of them.
 func (k *Keeper) watchPurges(ctx context.Context) {
 	for seq := uint64(0); ctx.Err() == nil; {
 		changed := k.cfg.Purges.Changed()
@@ -127,7 +124,6 @@ func (k *Keeper) watchPurges(ctx context.Context) {
 	}
 }
 
-// deletePurged works through the pending deletions until ctx is done.
 func (k *Keeper) deletePurged(ctx context.Context) {
 	failing := map[purge.Name]bool{}
 	for ctx.Err() == nil {
@@ -197,15 +193,13 @@ func (k *Keeper) delete(ctx context.Context, t purge.Tombstone, local bool) erro
 	return k.rebuildList(ctx, path)
 }
 
-// rebuildList rebuilds the list and @latest of a module without its purged versions.
 func (k *Keeper) rebuildList(ctx context.Context, path string) error {
 	return archive.DropVersions(ctx, k.store, path, func(version string) bool {
 		return k.cfg.Purges.CheckVersion(module.Version{Path: path, Version: version}) != nil
 	})
 }
 
-// covered returns the archived files that n covers, including a file that has only its hash record
-// left.
+// covered returns the archived files that n covers, including one with only its hash record left.
 func (k *Keeper) covered(ctx context.Context, n purge.Name) (names []string, err error) {
 	for file, err := range k.store.List(ctx, n.Name, "") {
 		if err != nil {

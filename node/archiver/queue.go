@@ -20,12 +20,10 @@ type job struct {
 	files map[string]store.Entry
 	due   time.Time
 	tries int
-	// maybeArchived is set if the archive may already have the files, from another node or an
-	// earlier attempt.
+	// maybeArchived means that another node or an earlier attempt may have written the files.
 	maybeArchived bool
 }
 
-// keyOf returns the key of a file's job.
 func keyOf(name string) string { return strings.TrimSuffix(name, path.Ext(name)) }
 
 // queue holds write jobs, ordered by due time.
@@ -42,15 +40,13 @@ func newQueue() *queue {
 	return &queue{wake: work.NewSignal(), byKey: map[string]*job{}, running: map[*job]bool{}}
 }
 
-// isHalfFull reports whether the queue has more than half of maxJobs.
 func (q *queue) isHalfFull() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return len(q.byKey) > maxJobs/2
 }
 
-// add queues a file and reports false if the queue is full. It does nothing if the same content is
-// already being written.
+// add reports false if the queue is full. It skips content that is already being written.
 func (q *queue) add(e store.Entry, due time.Time, maybeArchived bool) (ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -155,7 +151,6 @@ func (q *queue) state() State {
 	return s
 }
 
-// jobHeap is a min-heap of jobs by due time.
 type jobHeap []*job
 
 func (h *jobHeap) Len() int           { return len(*h) }

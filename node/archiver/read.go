@@ -207,8 +207,7 @@ func (k *Keeper) probe(ctx context.Context) {
 	}
 }
 
-// createMarker creates the marker of a new directory archive, so that it is protected before the
-// first write.
+// createMarker protects a new directory archive before its first write.
 func (k *Keeper) createMarker(ctx context.Context) {
 	if k.cfg.ReadOnly || !k.store.mountable || k.catalog.contains(factMarked) {
 		return

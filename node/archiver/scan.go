@@ -19,7 +19,6 @@ const (
 	scanTimeout         = 2 * time.Hour
 )
 
-// scanLoop lists the whole archive into the catalog, at startup and then periodically.
 func (k *Keeper) scanLoop(ctx context.Context) {
 	for failures := 0; ctx.Err() == nil; {
 		files, err := k.scan(ctx)

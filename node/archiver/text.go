@@ -34,8 +34,7 @@ func newTextCache() *textCache {
 	return &textCache{c}
 }
 
-// load returns the cached entry for name if it has not expired and was read at since or later.
-// Otherwise it calls read and caches the result.
+// load calls read unless name has an unexpired entry that was read at since or later.
 func (t *textCache) load(name string, since time.Time, read func() ([]byte, error)) ([]byte, error) {
 	now := time.Now()
 	if entry, ok := t.Get(name); ok && now.Sub(entry.readAt) < textTTL && !entry.readAt.Before(since) {
@@ -105,9 +104,8 @@ func (k *Keeper) readSmall(ctx context.Context, name string, required bool) ([]b
 	return read(ctx, k, name, required, func(ctx context.Context) ([]byte, error) { return archive.Read(ctx, k.store, name, maxText) }, nil)
 }
 
-// Wider returns the first size bytes of an archived partial tile that has the same position as the
-// partial tile t and is at least that large, or nil. The tree grows between writes, so the archive
-// may lack the exact width.
+// Wider returns the first size bytes of an archived partial tile at the position of t, or nil. The
+// tree grows between writes, so the archive may lack the exact width.
 func (k *Keeper) Wider(ctx context.Context, t target.Target, size int) []byte {
 	tile, _, partial := strings.Cut(t.String(), ".p/")
 	if !partial {

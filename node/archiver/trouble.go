@@ -36,7 +36,6 @@ type failureTracker struct {
 	fails   int
 }
 
-// pause returns the time until the next retry.
 func (t *failureTracker) pause() time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -81,8 +80,7 @@ func (t *failureTracker) succeeded(ctx context.Context) {
 
 const (
 	maxProblems = 1024
-	// A problem is no longer reported if it does not recur for this long, because another node may
-	// have repaired the file.
+	// Problems expire unless they recur, because another node may have repaired the file.
 	damageExpiry  = 24 * time.Hour
 	failureExpiry = 10 * time.Minute
 )

@@ -18,8 +18,7 @@ import (
 // maxVersions limits the results of Versions and Matching.
 const maxVersions = 1000
 
-// Versions returns the archived versions of n as MODULE@VERSION, or nil if the archive does not
-// respond quickly.
+// Versions returns the archived versions of n as MODULE@VERSION, or nil if the archive is slow.
 func (k *Keeper) Versions(ctx context.Context, n modname.Name) []string {
 	prefix := n.Escaped() + "/"
 	if !n.Below {
@@ -35,8 +34,7 @@ func (k *Keeper) Matching(ctx context.Context, name string, prefix bool) (versio
 	return k.matching(ctx, name, func(t target.Target) bool { return prefix || t.String() == name })
 }
 
-// Published returns the results of Matching that were published to the archive and so have no other
-// source.
+// Published returns the results of Matching that were published, and so have no other source.
 func (k *Keeper) Published(ctx context.Context, name string, prefix bool) (published []string) {
 	versions, _, _ := k.Matching(ctx, name, prefix)
 	ctx, cancel := context.WithTimeout(ctx, 3*quickTimeout)

@@ -20,8 +20,7 @@ import (
 )
 
 const (
-	// fetchTimeout limits a step that may fetch or hash files, such as a version's missing files or
-	// proofs.
+	// fetchTimeout limits a step that may fetch or hash files.
 	fetchTimeout = 5 * time.Minute
 	maxText      = 16 << 20 // size limit of any file except a zip
 )
@@ -31,7 +30,6 @@ var (
 	jobBackoff  = work.Backoff{Min: minBackoff, Max: sweepInterval}
 )
 
-// writeLoop runs queued jobs until ctx is done.
 func (k *Keeper) writeLoop(ctx context.Context) {
 	for ctx.Err() == nil {
 		if pause := k.writePause(); pause > 0 {
@@ -58,7 +56,6 @@ func (k *Keeper) writeLoop(ctx context.Context) {
 	}
 }
 
-// recordWrite records the outcome of a write for the version with the given key.
 func (k *Keeper) recordWrite(ctx context.Context, key string, err error) {
 	if err == nil {
 		k.failedJob.Store(nil)
@@ -140,7 +137,6 @@ func (k *Keeper) hasSame(ctx context.Context, t target.Target, e store.Entry) (b
 	return h1 != "" && h1 == e.H1, err
 }
 
-// withTransferTimeout returns a context with the timeout for transferring size bytes.
 func withTransferTimeout(ctx context.Context, size int64) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(ctx, archive.Patience(size))
 }
@@ -248,8 +244,8 @@ func (k *Keeper) Secure(ctx context.Context, t target.Target, obj *cache.Object)
 	return nil
 }
 
-// addToList adds the version of t to its module's list once the archive has all three files. The
-// entries in done were just archived. With fetch, a missing .mod or .info is fetched and archived first.
+// addToList lists the version of t once the archive has all three files. done was just archived.
+// With fetch, a missing .mod or .info is fetched and archived first.
 func (k *Keeper) addToList(ctx context.Context, t target.Target, done []store.Entry, fetch bool) error {
 	var info target.Target
 	for _, kind := range []target.Kind{target.Zip, target.Mod, target.Info} {
@@ -285,8 +281,8 @@ func (k *Keeper) addToList(ctx context.Context, t target.Target, done []store.En
 	return archive.AddVersion(ctx, k.store, t.Module(), data)
 }
 
-// applyRetractions updates the list of t's module if the archived go.mod of that incomplete version retracts
-// any version. The go command reads retractions from the latest go.mod without downloading its zip.
+// applyRetractions updates the module's list if the go.mod of t's incomplete version has
+// retractions, which the go command reads without downloading the zip.
 func (k *Keeper) applyRetractions(ctx context.Context, t target.Target, done []store.Entry) error {
 	mod, err := t.Sibling(target.Mod)
 	if err != nil {
@@ -311,7 +307,6 @@ func (k *Keeper) applyRetractions(ctx context.Context, t target.Target, done []s
 	return k.rebuildList(ctx, t.Path)
 }
 
-// has reports whether the archive has t.
 func (k *Keeper) has(ctx context.Context, t target.Target, done []store.Entry) (bool, error) {
 	name := t.String()
 	if slices.ContainsFunc(done, func(e store.Entry) bool { return e.Name == name }) || k.cfg.Disk.IsArchived(name) {
@@ -330,8 +325,7 @@ func (k *Keeper) has(ctx context.Context, t target.Target, done []store.Entry) (
 	return false, nil
 }
 
-// ensureArchived archives a .mod or .info from the cache, fetching it if necessary. It reports
-// false if no source has it.
+// ensureArchived archives a .mod or .info, and reports false if no source has it.
 func (k *Keeper) ensureArchived(ctx context.Context, t target.Target) (bool, error) {
 	_, err := k.putCached(ctx, t)
 	if errors.Is(err, errNotCached) {

@@ -1,30 +1,10 @@
-// Package audit detects cached module versions that have changed or disappeared upstream.
+// Package audit detects cached module versions that have changed or disappeared upstream. It never
+// changes what is served. See docs/design/audit.md.
 //
-// # Schedule
-//
-// Each cached version is checked once per Period (14 days), oldest check first, by the node that
-// Config.Mine selects: its home coordinator. The auditor uses the same sources, order and rate
-// limits as a fill. It reads the .info from a proxy or directory, and the tags of a repository
-// with one "git ls-remote", without cloning. Private names are never sent to a proxy.
-//
-// The auditor waits Config.Rest between requests. Five consecutive failures end a round, and
-// failed checks are retried after a day. It sends no requests in offline mode. Background audits
-// obey the host's robots.txt (see package polite); audits started by an operator do not.
-//
-// # Findings
-//
-//   - Moved: the version's commit (Origin.Hash in its .info) differs from the cached one. A source
-//     that reports no commits can confirm only that the version exists.
-//   - Vanished: every source reports that the version, tag or repository does not exist. An
-//     upstream failure never counts.
-//   - Repository changed: the module path resolves to a different repository (Auditor.Leads).
-//
-// A finding is stored with both commits, the source and the time it was first seen. It is logged
-// and counted when it is new or changes. Open findings are checked daily and closed when upstream
-// matches again. Closed findings, and those for versions that are no longer cached, are deleted
-// after 30 days.
-//
-// The auditor never changes what is served.
+// Each version is checked once per Period, oldest check first, by the node that Config.Mine
+// selects. Checks use the sources and rate limits of a fill, and never send private names to a
+// proxy. An upstream failure never counts as a change. Background audits obey robots.txt (see
+// package polite); audits started by an operator do not.
 package audit
 
 import (

@@ -12,7 +12,6 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// pageSize is the number of findings read at a time.
 const pageSize = 256
 
 // List returns the open and closed findings for modules (see Match), sorted by name. If the index
@@ -84,8 +83,7 @@ func (a *Auditor) record(ctx context.Context, t target.Target, v verdict, cached
 	}
 }
 
-// deleteExpired deletes findings that have not been updated for findingRetention, except open
-// findings for versions that are still cached.
+// deleteExpired applies findingRetention, except to open findings for cached versions.
 func (a *Auditor) deleteExpired(ctx context.Context, now time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

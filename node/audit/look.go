@@ -72,8 +72,7 @@ func (r *round) throttle(ctx context.Context) {
 	}
 }
 
-// check audits one version and records the result. The error is non-nil only if the verdict is
-// failed.
+// check audits one version and records the result. Only the verdict failed has an error.
 func (r *round) check(ctx context.Context, name string) (verdict, error) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
@@ -89,7 +88,6 @@ func (r *round) check(ctx context.Context, name string) (verdict, error) {
 	return v, err
 }
 
-// markChecked records the time of a version's last check.
 func (r *round) markChecked(at time.Time, name string) {
 	if err := r.cfg.Disk.Audited(at, name); err != nil {
 		r.log.Warn("failed to save audit time", "key", name, "err", err)
@@ -212,7 +210,6 @@ func (r *round) tagsOf(ctx context.Context, path, url string) refs {
 	return known
 }
 
-// isAbsent reports whether err is a definitive "not found" from upstream.
 func isAbsent(err error) bool { return cache.ReasonOf(err).Missing() }
 
 func absentReply(err error) upstreamReply {

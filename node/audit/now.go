@@ -6,7 +6,6 @@ import (
 	"time"
 )
 
-// reportInterval is how often AuditNow reports progress.
 const reportInterval = time.Second
 
 // Progress is the progress of AuditNow.

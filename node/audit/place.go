@@ -54,6 +54,5 @@ func (a *Auditor) Leads(ctx context.Context, root, before, now string) {
 	a.recount(ctx)
 }
 
-// isRepositoryChange reports whether f was created by Leads. Checking a version cannot close such a
-// finding.
+// isRepositoryChange reports whether Leads created f. Checking a version cannot close it.
 func isRepositoryChange(f store.Finding) bool { return strings.HasSuffix(f.Name, "/@v/list") }

@@ -21,11 +21,9 @@ const (
 	membershipWait = time.Minute
 )
 
-// callBackoff delays the next announcement after a failed call.
 var callBackoff = work.Backoff{Min: time.Second, Max: 15 * time.Second}
 
-// deliver starts the goroutine that announces b to its member, unless it is already running. ctx is
-// the context of Run. k.mu must be held.
+// deliver starts b's delivery goroutine if necessary. ctx is that of Run. k.mu must be held.
 func (k *Keeper) deliver(ctx context.Context, b *backlog) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -72,8 +70,7 @@ func (k *Keeper) isRemoved(b *backlog) bool {
 	return view != nil && !in && (b.wasMember || len(view.Members()) > 1 || time.Since(k.started) > membershipWait)
 }
 
-// announce sends a batch to b's member and handles the outcomes. After an error, the whole batch
-// must be treated as undelivered.
+// announce sends a batch to b's member. After an error, the whole batch counts as undelivered.
 func (k *Keeper) announce(ctx context.Context, b *backlog, batch []string) (err error) {
 	defer work.Recover(ctx, b.log, "announcing copies", &err)
 	req := k.buildRequest(ctx, b, batch)
@@ -104,9 +101,8 @@ func (k *Keeper) announce(ctx context.Context, b *backlog, batch []string) (err 
 	return nil
 }
 
-// buildRequest returns an announcement of the objects in batch that are still stored here and of
-// which the member is still a replica. Other objects are dropped from b, except that those that
-// cannot be looked up or do not fit in the request are left for a later call.
+// buildRequest announces the objects in batch, and drops from b those that are not stored here or
+// not replicated by the member. Any that cannot be looked up or do not fit are left for later.
 func (k *Keeper) buildRequest(ctx context.Context, b *backlog, batch []string) *ringmodv1.AnnounceRequest {
 	view := k.cfg.View()
 	req := &ringmodv1.AnnounceRequest{Holder: k.cfg.Self, ViewDigest: view.Digest(), ViewSeq: view.Seq()}
@@ -131,9 +127,8 @@ func (k *Keeper) buildRequest(ctx context.Context, b *backlog, batch []string) *
 	return req
 }
 
-// handleOutcome drops an object from b or schedules a retry, depending on the member's response. A
-// declined object is retried if the two views differ, because the member may accept it once they
-// converge.
+// handleOutcome drops an object from b or schedules a retry. A declined object is retried if the
+// two views differ, because the member may accept it once they converge.
 func (k *Keeper) handleOutcome(b *backlog, name string, outcome ringmodv1.Outcome, sameView bool, retries retryTimes) {
 	t, err := target.Parse(name)
 	bestEffort := err != nil || !t.Kind.Immutable()
@@ -148,7 +143,6 @@ func (k *Keeper) handleOutcome(b *backlog, name string, outcome ringmodv1.Outcom
 	}
 }
 
-// compareViews calls OnView if a member's view differs from this node's.
 func (k *Keeper) compareViews(id string, digest, seq uint64) {
 	if k.cfg.OnView != nil && seq > 0 && digest != k.cfg.View().Digest() {
 		k.cfg.OnView(id, digest, seq)

@@ -36,9 +36,8 @@ const (
 	maxBacklogBytes = 64 << 20 // measured as the size of the hint file
 )
 
-// backlog holds the objects that one member has not yet confirmed, and manages their hint file. At
-// most one goroutine delivers a backlog at a time, and only that goroutine writes the file while
-// the Keeper is running.
+// backlog holds the objects that one member has not confirmed. At most one goroutine delivers it at
+// a time, and only that goroutine writes its hint file while the Keeper is running.
 type backlog struct {
 	id   string
 	log  *slog.Logger
@@ -75,8 +74,7 @@ func (b *backlog) add(name string, bestEffort bool) {
 	b.wake.Notify()
 }
 
-// put adds an entry, or restarts the announcements of an existing one. If the backlog exceeds its
-// limits, all entries are dropped and left to anti-entropy.
+// put adds or restarts an entry. An overflow drops all entries and leaves them to anti-entropy.
 func (b *backlog) put(name string, w backlogEntry) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -139,8 +137,7 @@ func (r retryTimes) after(earlier int) time.Time {
 	return r[earlier]
 }
 
-// scheduleRetry schedules another announcement of an object. After maxRetries, it drops the object
-// and returns true.
+// scheduleRetry schedules another announcement or, after maxRetries, drops the object.
 func (b *backlog) scheduleRetry(name string, retries retryTimes) (gaveUp bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -165,8 +162,7 @@ func (b *backlog) postpone(name string) {
 	}
 }
 
-// oldest returns the time at which the oldest unconfirmed object was stored, ignoring best-effort
-// entries.
+// oldest returns when the oldest unconfirmed object was stored, ignoring best-effort entries.
 func (b *backlog) oldest() (since time.Time, ok bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -196,7 +192,6 @@ func (b *backlog) markSynced() {
 	b.unsynced, b.dirty = false, true
 }
 
-// discard empties the backlog of a member that has been removed from the cluster.
 func (b *backlog) discard() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -204,8 +199,7 @@ func (b *backlog) discard() {
 	b.bytes, b.unsynced, b.dirty = 0, false, true
 }
 
-// persistThrottled calls persist, but spends at most a twentieth of the time writing. It is called
-// repeatedly while a member is down.
+// persistThrottled is called repeatedly while a member is down, and writes at most 5% of the time.
 func (b *backlog) persistThrottled() {
 	if start := time.Now(); start.After(b.nextSave) {
 		b.persist()
@@ -287,7 +281,6 @@ func (k *Keeper) hintPath(id string) string {
 	return filepath.Join(k.cfg.Dir, id+hintSuffix)
 }
 
-// loadHints restores the backlogs from the hint files of a previous process.
 func (k *Keeper) loadHints(ctx context.Context) {
 	if k.cfg.Dir == "" {
 		return

@@ -76,8 +76,7 @@ type Config struct {
 // DefaultRate is the default limit for pulls, in bytes per second.
 const DefaultRate = 50 << 20
 
-// Keeper announces one node's objects to other replicas and pulls the objects that they announce.
-// It is safe for concurrent use.
+// Keeper announces a node's objects and pulls those of other nodes. It is safe for concurrent use.
 type Keeper struct {
 	cfg     Config
 	log     *slog.Logger
@@ -112,8 +111,7 @@ func New(cfg Config) *Keeper {
 // k.Documents. Use must be called before Run and Announce.
 func (k *Keeper) Use(n Node) { k.node = n }
 
-// Run announces and pulls objects until ctx is done, and then saves undelivered announcements as
-// hints.
+// Run announces and pulls objects until ctx is done, then saves undelivered announcements as hints.
 func (k *Keeper) Run(ctx context.Context) error {
 	k.loadHints(ctx)
 	k.mu.Lock()
@@ -148,7 +146,6 @@ func (k *Keeper) onStored(name string) {
 	}
 }
 
-// announceToReplicas queues an announcement of t for each other replica in the region.
 func (k *Keeper) announceToReplicas(t target.Target) {
 	view := k.cfg.View()
 	for _, i := range view.Next().Replicas(k.cfg.Region, ring.OfTarget(t)) {
@@ -158,7 +155,6 @@ func (k *Keeper) announceToReplicas(t target.Target) {
 	}
 }
 
-// isReplicated reports whether objects of kind k are copied to other nodes.
 func isReplicated(k target.Kind) bool {
 	return k.Immutable() || k == target.List || k == target.Latest || k == target.Query
 }
@@ -186,8 +182,7 @@ func (k *Keeper) backlog(id string) *backlog {
 	return b
 }
 
-// Lag returns the age of the oldest object that a replica has not confirmed, or 0 if there is none.
-// Members that are not in the view are ignored.
+// Lag returns the age of the oldest object that a replica in the view has not confirmed, or 0.
 func (k *Keeper) Lag() time.Duration {
 	var lag time.Duration
 	for _, b := range k.allBacklogs() {
@@ -225,8 +220,7 @@ func (k *Keeper) Unsynced(id string) bool {
 	return b != nil && b.isUnsynced()
 }
 
-// Synced clears a member's Unsynced mark. It is called once the member has been asked to run
-// anti-entropy.
+// Synced clears a member's Unsynced mark, once the member has been asked to run anti-entropy.
 func (k *Keeper) Synced(id string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -32,8 +32,7 @@ const (
 	yieldPollInterval = 100 * time.Millisecond
 )
 
-// pull is a request to copy one object from another node. It results from an announcement or a call
-// to Pull.
+// pull is a request to copy one object from another node.
 type pull struct {
 	target target.Target
 	digest [32]byte // expected SHA-256
@@ -52,7 +51,6 @@ type pullResult struct {
 	err    error
 }
 
-// pulls tracks the queued and running pulls.
 type pulls struct {
 	rate        *rate.Limiter
 	queue       chan *pull // announced objects
@@ -108,8 +106,7 @@ func (p *pull) addFollowUp(next *pull) {
 	}
 }
 
-// begin marks item as started and returns true, unless it has already been started or another pull
-// of its object is queued or running.
+// begin marks item as started. It returns false if it was already, or its object has another pull.
 func (p *pulls) begin(item *pull) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -143,8 +140,7 @@ func (p *pulls) has(name string) bool {
 	return p.active[name] != nil
 }
 
-// markStoring records that item's object is being stored. isStoring reports this until the pull
-// ends, so that the object is not announced again.
+// markStoring makes isStoring true until the pull ends, so that the object is not announced again.
 func (p *pulls) markStoring(item *pull) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -158,8 +154,7 @@ func (p *pulls) isStoring(name string) bool {
 	return existing != nil && existing.storing
 }
 
-// runPulls runs one pull at a time until ctx is done. Announced objects take priority over requests
-// from Pull.
+// runPulls runs one pull at a time. Announced objects take priority over requests from Pull.
 func (k *Keeper) runPulls(ctx context.Context) {
 	for {
 		select {
@@ -235,7 +230,6 @@ const (
 
 var errChanged = errors.New("content differs from the announced hash")
 
-// pull downloads an object from its holder and stores it on the local node.
 func (k *Keeper) pull(ctx context.Context, p *pull) (result string, err error) {
 	defer work.Recover(ctx, k.log, "pulling a copy", &err, "peer", p.holder)
 	if k.isStoredOrFilling(ctx, p.target) || k.isIntact(ctx, p.target) {
@@ -264,8 +258,6 @@ func (k *Keeper) pull(ctx context.Context, p *pull) (result string, err error) {
 	return pulledOK, nil
 }
 
-// isStoredOrFilling reports whether t is an immutable object that is already stored or being
-// filled.
 func (k *Keeper) isStoredOrFilling(ctx context.Context, t target.Target) bool {
 	if !t.Kind.Immutable() {
 		return false
@@ -292,7 +284,6 @@ func (k *Keeper) isIntact(ctx context.Context, t target.Target) bool {
 // immutable, but include the tree head that was current when they were fetched.
 func hasFixedContent(kind target.Kind) bool { return kind.Immutable() && kind != target.SumdbLookup }
 
-// throttledBody counts the bytes of a pull and applies the rate limit to them.
 type throttledBody struct {
 	io.ReadCloser
 

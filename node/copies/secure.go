@@ -102,7 +102,6 @@ func (k *Keeper) candidates(t target.Target, exclude ...string) []string {
 	return ids
 }
 
-// secureAt asks a member to store c and waits until it has.
 func (k *Keeper) secureAt(ctx context.Context, conn grpc.ClientConnInterface, id string, c *ringmodv1.Copy) (err error) {
 	defer work.Recover(ctx, k.log, "replicating synchronously", &err, "peer", id)
 	if !k.cfg.Nodes.Answers(ctx, id) { // fail fast rather than wait for the whole transfer timeout
@@ -139,7 +138,6 @@ func (k *Keeper) watchHealth(ctx context.Context, id string, cancel context.Canc
 	}
 }
 
-// isUnresponsive reports whether a member was found unresponsive within skipUnresponsiveFor.
 func (k *Keeper) isUnresponsive(id string) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -23,7 +23,6 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// pollBackoff paces the checks for an object that a caller is waiting for.
 var pollBackoff = work.Backoff{Min: 2 * time.Millisecond, Max: 50 * time.Millisecond}
 
 // Announce implements PeerService.Announce.
@@ -53,8 +52,7 @@ func (k *Keeper) Announce(ctx context.Context, req *ringmodv1.AnnounceRequest) (
 	return resp, nil
 }
 
-// handleCopy returns the outcome for one announced object, and queues a pull if the object is
-// wanted.
+// handleCopy returns the outcome for one announced object, and queues a pull if it is wanted.
 func (k *Keeper) handleCopy(ctx context.Context, c *ringmodv1.Copy, req *ringmodv1.AnnounceRequest) ringmodv1.Outcome {
 	holder := req.GetHolder()
 	t, err := target.Parse(c.GetTarget())
@@ -94,8 +92,7 @@ func (k *Keeper) takeDocument(ctx context.Context, t target.Target, c *ringmodv1
 		k.log.WarnContext(ctx, "rejected a document from a draining node", "key", t.String(), "err", err)
 		return ringmodv1.Outcome_OUTCOME_DECLINED
 	}
-	// Take does not report disk errors, so read the document back. Allow one second for rounding in
-	// the index.
+	// Take does not report disk errors, so read the document back, allowing for index rounding.
 	if doc, err := k.cfg.Documents.Document(t.String()); err != nil || doc.Fetched.Before(fetched.Add(-time.Second)) {
 		return ringmodv1.Outcome_OUTCOME_WANTED
 	}
@@ -125,8 +122,7 @@ func (k *Keeper) outcome(t target.Target, c *ringmodv1.Copy, digest [32]byte) ri
 	}
 }
 
-// await waits until each wanted object is stored or is no longer being pulled or filled, and
-// updates outcomes.
+// await updates outcomes once each wanted object is stored or is no longer being pulled or filled.
 func (k *Keeper) await(ctx context.Context, req *ringmodv1.AnnounceRequest, outcomes []ringmodv1.Outcome) error {
 	for i, c := range req.GetCopies() {
 		t, err := target.Parse(c.GetTarget())
@@ -154,16 +150,14 @@ func (k *Keeper) mayHold(t target.Target, urgent bool) bool {
 	return k.isReplica(t, k.cfg.Self) || urgent && in && slices.Contains(view.Next().Ranks(k.cfg.Region, ring.OfTarget(t)), i)
 }
 
-// isReplica reports whether a member is one of this region's replicas of t, in the current or the
-// next placement.
+// isReplica reports whether id is a regional replica of t in the current or the next placement.
 func (k *Keeper) isReplica(t target.Target, id string) bool {
 	view, p := k.cfg.View(), ring.OfTarget(t)
 	i, in := view.Find(id)
 	return in && (slices.Contains(view.Next().Replicas(k.cfg.Region, p), i) || slices.Contains(view.Current().Replicas(k.cfg.Region, p), i))
 }
 
-// isHolder reports whether a member is a node that may be pulled from: one of this region, or of a
-// region whose nodes are all leaving.
+// isHolder reports whether id may be pulled from: it is in this region, or its region is leaving.
 func (k *Keeper) isHolder(id string) bool {
 	view := k.cfg.View()
 	i, in := view.Find(id)

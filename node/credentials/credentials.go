@@ -55,12 +55,10 @@ type Config struct {
 // Entry holds the credentials for the modules that match a pattern.
 type Entry struct {
 	Pattern string
-	// Login and Password are sent to Hosts over HTTPS. They are empty if the entry has only an SSH
-	// key.
+	// Login and Password are sent to Hosts over HTTPS. An SSH-only entry has neither.
 	Login, Password string
 	Hosts           []string // host or host:port
-	// SSHKey is an optional PEM private key. If it is set, repositories are fetched from SSHHost
-	// instead of Hosts.
+	// SSHKey is an optional PEM private key. If set, repositories are fetched from SSHHost.
 	SSHKey           string
 	SSHUser, SSHHost string // SSHHost is host or host:port
 	KnownHosts       string // content of a known_hosts file; if empty, the user's and the system's files apply
@@ -111,7 +109,6 @@ func (c *Credentials) GitConfig(ctx context.Context) []byte {
 	return c.git.Current(ctx)
 }
 
-// checkGit runs git to validate a configuration.
 func checkGit(file string, data []byte) error {
 	git, err := exec.LookPath("git")
 	if err != nil {

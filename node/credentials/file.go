@@ -70,8 +70,7 @@ func (r *reader) parse(data []byte) ([]Entry, error) {
 
 func lineError(node *yaml.Node, text string) error { return fmt.Errorf("line %d: %s", node.Line, text) }
 
-// pattern validates a key and returns its equivalent patterns, starting with the one that was
-// written.
+// pattern validates a key and returns its equivalent patterns, the written one first.
 func (r *reader) pattern(key *yaml.Node) ([]string, error) {
 	spellings, err := patterns.ParseOne(key.Value)
 	switch {
@@ -85,7 +84,6 @@ func (r *reader) pattern(key *yaml.Node) ([]string, error) {
 	return spellings, nil
 }
 
-// entry parses the fields of a pattern into e.
 func (r *reader) entry(e *Entry, key, fields *yaml.Node) error {
 	if fields.Kind != yaml.MappingNode {
 		return lineError(fields, "expected login and password, token or ssh-key for "+e.Pattern)
@@ -172,8 +170,6 @@ func (r *reader) hosts(value *yaml.Node) ([]string, error) {
 	return hosts, nil
 }
 
-// moreSpecific reports whether pattern has more path elements than other or, if they have equally
-// many, more literal characters.
 func moreSpecific(pattern, other string) bool {
 	return cmp.Or(strings.Count(pattern, "/")-strings.Count(other, "/"), literals(pattern)-literals(other)) > 0
 }
@@ -236,8 +232,7 @@ func (r *reader) secret(name string, value *yaml.Node) (string, error) {
 	return text, nil
 }
 
-// normalizeSecret returns a secret in the form that git and ssh accept, or a description of why it
-// is invalid.
+// normalizeSecret returns a secret in the form that git and ssh accept, or why it is invalid.
 func normalizeSecret(name, text string) (secret, problem string) {
 	switch name {
 	case "password", "token":
@@ -255,7 +250,6 @@ func normalizeSecret(name, text string) (secret, problem string) {
 	return text, ""
 }
 
-// secretFile reads the file of a file:PATH reference, and returns its content and resolved path.
 func (r *reader) secretFile(name, file string, value *yaml.Node) (text, path string, err error) {
 	if home, err := os.UserHomeDir(); err == nil && strings.HasPrefix(file, "~/") {
 		file = home + file[1:]

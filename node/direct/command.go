@@ -32,7 +32,6 @@ const (
 	killWaitDelay = 2 * time.Second
 )
 
-// inheritedEnv lists the environment variables that Environ passes on to the go command.
 var inheritedEnv = []string{ //nolint:gochecknoglobals // never written
 	"PATH", "TMPDIR", "TMP", "TEMP", "LANG", "SSL_CERT_FILE", "SSL_CERT_DIR",
 	"HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "http_proxy", "https_proxy", "no_proxy",
@@ -58,8 +57,7 @@ func (d *Direct) prepare() error {
 	if d.prepared {
 		return nil
 	}
-	// Turn off telemetry (golang.org/x/telemetry), or the go command leaves a child process
-	// running.
+	// With telemetry on (golang.org/x/telemetry), the go command leaves a child process running.
 	telemetry := filepath.Join(d.home(), ".config", "go", "telemetry")
 	err := os.RemoveAll(d.visitsDir())                                                // left by a process that was killed
 	if _, statErr := os.Stat(d.privateCaches()); errors.Is(statErr, fs.ErrNotExist) { // older releases kept private and public clones together
@@ -91,8 +89,7 @@ func (d *Direct) linkNetrc() error {
 
 func (d *Direct) home() string { return filepath.Join(d.cfg.Dir, "home") }
 
-// workDir returns the working directory of commands. It contains an empty module, so that the go
-// command ignores any go.mod file above the data directory.
+// workDir contains an empty module, so that commands ignore any go.mod above the data directory.
 func (d *Direct) workDir() string { return filepath.Join(d.cfg.Dir, "work") }
 
 // environ returns the environment of a command. For duplicate names, the last value wins.
@@ -160,15 +157,13 @@ func (d *Direct) run(ctx context.Context, t target.Target, args ...string) (*mod
 	return nil, err
 }
 
-// execute runs a program in the sandbox with the environment of v, and returns its stdout and the
-// beginning of its stderr. Errors are as for pipe.
+// execute is like pipe, but uses the environment of v and returns stdout.
 func (d *Direct) execute(ctx context.Context, t target.Target, v *visit, program string, args ...string) (out []byte, stderr string, err error) {
 	var stdout bytes.Buffer
 	stderr, err = d.pipe(ctx, t, command{program: program, args: args, env: d.environ(v), stdout: &stdout, limit: maxOutput, limitErr: errOutputTooLarge})
 	return stdout.Bytes(), stderr, err
 }
 
-// command describes a program to run in the sandbox.
 type command struct {
 	program  string
 	args     []string
@@ -201,9 +196,8 @@ func (d *Direct) pipe(ctx context.Context, t target.Target, c command) (stderr s
 	return errBuf.String(), err
 }
 
-// diagnose runs git ls-remote with the given scheme for a module path that contains .git, and
-// returns its stderr if it fails. For such paths, the go command tries several protocols and does
-// not report why they failed.
+// diagnose returns the stderr of a failing git ls-remote for a module path that contains .git. For
+// such paths, the go command tries several protocols and does not report why they failed.
 func (d *Direct) diagnose(ctx context.Context, t target.Target, v *visit, scheme string) string {
 	root, _, ok := strings.Cut(t.Path+"/", ".git/")
 	if !ok {
@@ -216,7 +210,6 @@ func (d *Direct) diagnose(ctx context.Context, t target.Target, v *visit, scheme
 	return stderr
 }
 
-// contextError returns the error for a command that was stopped because ctx is done.
 func (d *Direct) contextError(ctx context.Context) error {
 	cause := context.Cause(ctx)
 	if e, ok := errors.AsType[*cache.Error](cause); ok {
@@ -229,8 +222,7 @@ func (d *Direct) contextError(ctx context.Context) error {
 	return &cache.Error{Reason: cache.Slow, Source: source, Text: "request canceled before a response arrived", Err: ctx.Err()}
 }
 
-// limitWriter passes on a limited number of bytes. It discards the rest and calls exceeded instead
-// of failing, so that the command never blocks on its output.
+// limitWriter discards excess bytes and calls exceeded, so that the command never blocks on output.
 type limitWriter struct {
 	w         io.Writer
 	remaining int64
@@ -260,9 +252,8 @@ func asError(err error) error {
 	return internalError("reading the downloaded file", err)
 }
 
-// modCache returns the module cache for a module. Each credentials pattern has its own cache.
-// Otherwise the host of any other module could point to a private repository, and the go command
-// would serve it from the existing clone without authenticating.
+// modCache returns the module cache for path. Each credentials pattern has its own; otherwise any
+// other module's host could point to a private repository and be served from its clone.
 func (d *Direct) modCache(ctx context.Context, path string) string {
 	if e, ok := d.cfg.Credentials.For(ctx, path); ok {
 		return d.cacheOf(&e)
@@ -274,16 +265,13 @@ func (d *Direct) cacheOf(e *credentials.Entry) string {
 	return filepath.Join(d.privateCaches(), fmt.Sprintf("%x", sha256.Sum256([]byte(e.Pattern)))[:16])
 }
 
-// publicCache returns the module cache for modules without a credentials entry.
 func (d *Direct) publicCache() string { return filepath.Join(d.cfg.Dir, "mod") }
 
-// privateCaches returns the directory that contains the module cache of each credentials pattern.
 func (d *Direct) privateCaches() string { return filepath.Join(d.cfg.Dir, "private") }
 
 const cloneKey = "git3:"
 
-// cloneDir returns the directory of the go command's clone of the git repository at url, in the
-// module cache for path.
+// cloneDir returns the go command's clone of the git repository at url in path's module cache.
 func (d *Direct) cloneDir(ctx context.Context, path, url string) string {
 	return filepath.Join(d.modCache(ctx, path), "cache", "vcs", fmt.Sprintf("%x", sha256.Sum256([]byte(cloneKey+url))))
 }

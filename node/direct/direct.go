@@ -1,37 +1,29 @@
 // Package direct fetches modules from version control, like "direct" in GOPROXY, by running the go
-// command in a sandbox.
+// command in a sandbox. See docs/design/version-control.md.
 //
 // # Guarantees
 //
-//   - Requests for .info and .mod files, lists, @latest and queries never build or fetch a zip,
-//     where the version control system allows it.
+//   - Only a zip request builds or fetches a zip, where the version control system allows it.
 //   - A zip contains the files that 'go mod download' would pack with an unconfigured git,
 //     regardless of the operator's git configuration and the installed Go version.
-//   - The go command inherits only what Config passes from the account that runs ringmod. It has
-//     its own HOME, GOPATH and build cache, no GOENV or GOFLAGS, and never switches toolchains. It
-//     does not prompt for passwords or use a checksum database; the caller verifies the result.
-//   - Credentials are written to owner-only files in a temporary directory that is removed when the
-//     command exits. A password is sent only over HTTPS to its configured hosts. An SSH key is used
-//     only with its host, whose host key must be known. Credentials never reach redirect targets,
-//     clones, environment variables or command lines.
-//   - Data fetched with credentials, including clones, serves only modules that match their pattern.
-//   - Clones are kept so that later versions need only an incremental fetch. Their total size stays
-//     below Config.Keep, except for clones in use.
-//   - A command and its child processes are killed on timeout or when the caller's context ends.
-//     Its output is limited in size.
-//   - Commands wait for permission from package polite. The host is the module's origin as reported
-//     by the go command or, until that is known, the first element of the module path.
-//   - The go-import tag for each path is stored and shared with other nodes, and replayed while the
+//   - The go command inherits only what Config passes. It never switches toolchains, prompts for
+//     passwords or uses a checksum database.
+//   - Credentials are written to owner-only files that are removed when the command exits. A
+//     password is sent only over HTTPS to its hosts, and an SSH key only to its host, whose key
+//     must be known. Neither reaches redirect targets, clones, environments or command lines.
+//   - Data fetched with credentials, including clones, serves only modules that match their
+//     pattern.
+//   - Clones are kept for incremental fetches. Except for those in use, they fit in Config.Keep.
+//   - A command and its children are killed on timeout, cancellation or excessive output.
+//   - Commands wait for permission from package polite; see docs/design/upstream-hosts.md.
+//   - The go-import tag for each path is stored, shared with other nodes and replayed while the
 //     host is down. It may then point to a private address only if the module is private.
-//   - Every error is a *cache.Error with a one-line message that contains no credentials or local
-//     paths. A module is reported missing only if the go command says so explicitly; unrecognized
-//     output is a failure.
+//   - Every error is a *cache.Error with a one-line message and no credentials or local paths. A
+//     module is missing only if the go command reports that; unrecognized output is a failure.
 //
 // GOVCS (go.dev/ref/mod) determines the allowed version control systems: by default git and hg for
-// public modules, and all for private ones.
-//
-// The package does not verify content, keep zips or retry. The go command and the version control
-// tools must be in PATH; without the go command, every Fetch returns an error that says so.
+// public modules, and all for private ones. Their tools and the go command must be in PATH. The
+// package does not verify content, keep zips or retry.
 package direct
 
 import (
@@ -78,8 +70,7 @@ type Config struct {
 	Env     []string
 	Private string // GOPRIVATE patterns, which also define "private" for GOVCS
 	Netrc   string // optional absolute path of a netrc file, which need not exist
-	// Credentials, if not nil, provides credentials for private modules. They take precedence over
-	// Netrc.
+	// Credentials, if not nil, provides credentials for private modules and overrides Netrc.
 	Credentials *credentials.Credentials
 	CAFile      string // PEM file of the CAs that git trusts; if empty, the system's
 	AtOnce      int    // limit on concurrent commands; if zero, DefaultAtOnce
@@ -89,14 +80,12 @@ type Config struct {
 	// Status returns the status code of an unauthenticated GET request for an https URL. If nil,
 	// net/http is used with the proxy settings of the process environment.
 	Status func(ctx context.Context, url string) (status int, err error)
-	// Silence is how long a command may run before the module's go-import page is probed. If the
-	// probe gets no response within the same time, the command is canceled. If zero,
-	// DefaultSilence.
+	// Silence is how long a command may run before the module's go-import page is probed, and the
+	// probe's timeout, after which the command is canceled. If zero, DefaultSilence.
 	Silence time.Duration
 	// Hosts enforces per-host limits and backoff. If nil, the Direct creates its own.
 	Hosts *polite.Hosts
-	// Agent is the User-Agent for git; if empty, git's default. The User-Agent of the go command's
-	// own go-import requests cannot be changed.
+	// Agent is git's User-Agent; if empty, the default. The go command's cannot be changed.
 	Agent string
 	// Via is an optional Via header for the go command's go-import requests. A gateway that serves
 	// the vanity host uses it to detect loops. It requires Go 1.24 or later.
@@ -178,7 +167,6 @@ func (d *Direct) Fetch(ctx context.Context, t target.Target) (*upstream.Response
 	return resp, err
 }
 
-// fetch runs the commands that produce t.
 func (d *Direct) fetch(ctx context.Context, t target.Target) (*upstream.Response, error) {
 	defer d.maybeSweep(ctx)
 	switch t.Kind {
@@ -191,7 +179,6 @@ func (d *Direct) fetch(ctx context.Context, t target.Target) (*upstream.Response
 	}
 }
 
-// withSlot waits for a free slot, prepares the sandbox and calls fn.
 func (d *Direct) withSlot(ctx context.Context, fn func() (*upstream.Response, error)) (*upstream.Response, error) {
 	select {
 	case d.slots <- struct{}{}:
@@ -219,7 +206,6 @@ func checkTarget(t target.Target) error {
 	return nil
 }
 
-// source is the Source field of this package's errors and responses.
 const source = "direct"
 
 // moduleInfo is the JSON output of go list -m and go mod download.
@@ -234,7 +220,6 @@ type moduleInfo struct {
 	Error    string // set by go mod download
 }
 
-// nonCanonicalError returns the error for a requested version that resolved to a different one.
 func (f *moduleInfo) nonCanonicalError() error {
 	return &cache.Error{Reason: cache.NotFound, Source: source, Text: "the canonical version is " + f.Version}
 }
@@ -288,7 +273,6 @@ func bytesResponse(data []byte) *upstream.Response {
 	return &upstream.Response{Body: io.NopCloser(bytes.NewReader(data)), Size: int64(len(data)), Source: source}
 }
 
-// inSandbox reports whether name is a path below the sandbox directory.
 func (d *Direct) inSandbox(name string) bool {
 	rel, err := filepath.Rel(d.cfg.Dir, name)
 	return err == nil && filepath.IsLocal(rel) && rel != "."

@@ -37,7 +37,6 @@ var (
 	errDiscovery   = errors.New("go-import discovery failed")
 )
 
-// classify converts the error output of a command for t into a *cache.Error.
 func (d *Direct) classify(ctx context.Context, t target.Target, v *visit, text string) error {
 	text = v.scrub(text)
 	a := d.assess(ctx, t, v, strings.ReplaceAll(text, t.Path+"@"+t.Version, "")) // remove the client-chosen query, which could resemble an error message
@@ -51,9 +50,8 @@ func (d *Direct) classify(ctx context.Context, t target.Target, v *visit, text s
 	return e
 }
 
-// assess classifies error output. If the output does not show whether the repository exists, the
-// result is Denied when the host may be hiding it from this node, because clients treat NotFound as
-// final.
+// assess classifies error output. If the host may be hiding the repository from this node, the
+// result is Denied, because clients treat NotFound as final.
 func (d *Direct) assess(ctx context.Context, t target.Target, v *visit, output string) assessment {
 	if remote := d.remote(ctx, t, output); remote != "" {
 		d.origins.record(t.Path, remote)
@@ -72,8 +70,7 @@ func (d *Direct) assess(ctx context.Context, t target.Target, v *visit, output s
 	return a
 }
 
-// cause returns the underlying error for a, which shows whether a host was unreachable or
-// nonexistent, and whether go-import discovery failed.
+// cause returns the sentinel errors that apply to a: errUnreachable, ErrNoHost and errDiscovery.
 func (d *Direct) cause(ctx context.Context, a assessment) error {
 	err := errors.New("go command failed")
 	if a.unreachable {
@@ -111,7 +108,6 @@ func (d *Direct) remote(ctx context.Context, t target.Target, output string) str
 	return strings.TrimSpace(url)
 }
 
-// assessment is a verdict together with the context of the failed command.
 type assessment struct {
 	verdict
 
@@ -166,17 +162,14 @@ func (a assessment) advice() string {
 const maxLine = 300 // limits the command output in an error message, in bytes
 
 var (
-	// urlCredentials matches the user name and password in a URL.
 	urlCredentials = regexp.MustCompile(`://[^/\s]*@`)
 	// inClone matches the go command's report of a VCS command that failed in a clone.
 	inClone = regexp.MustCompile(`\b(git|hg|svn|bzr|fossil) [^\n]* in \S*/vcs/[0-9a-f]{64}: exit status \d+`)
-	// boilerplate matches uninformative lines: separators, progress messages, and the generic
-	// advice of git and the go command.
+	// boilerplate matches separators, progress messages and generic advice.
 	boilerplate = regexp.MustCompile(`^(remote: *)?=*$|^downloading |^Please make sure you have the correct|^and the repository exists|^Confirm the import path|^If this is a private repo`)
 )
 
-// summarize reduces the error output of a command for t to one line, without local paths or
-// credentials in URLs.
+// summarize reduces error output to one line, without local paths or credentials in URLs.
 func (d *Direct) summarize(t target.Target, text string) string {
 	text = strings.ReplaceAll(inClone.ReplaceAllString(text, "$1"), d.cfg.Dir, "…")
 	var parts []string

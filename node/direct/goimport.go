@@ -26,7 +26,7 @@ type goImport struct {
 	Prefix, VCS, URL, Subdir string
 }
 
-// importRecord is the tag that a vanity host last served for one import path. Longer paths may have their own.
+// importRecord is the tag last served for one import path. Longer paths may have their own.
 type importRecord struct {
 	goImport
 
@@ -42,12 +42,11 @@ var (
 	foundTag = regexp.MustCompile(`(?m)^get ` + quoted + `: found meta tag \w+\.metaImport\{Prefix:` + quoted + `, VCS:` + quoted +
 		`, RepoRoot:` + quoted + `(?:, SubDir:` + quoted + `)?\} at `)
 	discoveryLog = regexp.MustCompile(`(?m)^get ` + quoted + `: (found meta tag|verifying non-authoritative meta tag).*\n?`)
-	// probeLog matches the go command's log of failed attempts to detect a repository's scheme, up
-	// to the start of its error message.
+	// probeLog matches the go command's failed probes of a repository's scheme, up to its error.
 	probeLog = regexp.MustCompile(`(?ms)^# cd .*?^(go: )`)
 )
 
-// cutTag returns the tag that the go command logged for path, or the zero value, and stderr without the discovery log.
+// cutTag returns the tag logged for path, or the zero value, and stderr without the discovery log.
 func cutTag(stderr, path string) (tag goImport, rest string) {
 	rest = probeLog.ReplaceAllString(discoveryLog.ReplaceAllString(stderr, ""), "$1")
 	fields := foundTag.FindStringSubmatch(stderr)
@@ -100,9 +99,8 @@ func (d *Direct) loadImport(path string) (r importRecord, ok bool) {
 	return r, ok
 }
 
-// storeImport stores the tag that the go command accepted for path, unless the tag was replayed.
-// The go command has checked that the prefix's page serves the same tag, so it is stored for the
-// prefix too.
+// storeImport stores the tag that the go command accepted for path, unless it was replayed. The tag
+// is also stored for its prefix, whose page the go command has checked.
 func (d *Direct) storeImport(ctx context.Context, path string, tag goImport, isModule bool) {
 	if tag.Prefix == "" || replayFrom(ctx) != nil {
 		return

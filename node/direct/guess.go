@@ -17,9 +17,8 @@ import (
 	"github.com/ringmod/ringmod/node/upstream"
 )
 
-// guessesDir holds repository locations that older releases guessed from module paths. They do not
-// record the module for which they were written, and their root may be shorter than the tag's
-// prefix.
+// guessesDir holds repository locations that older releases guessed from module paths. A guess does
+// not record its module, and its root may be shorter than the tag's prefix.
 const guessesDir = "places"
 
 func (d *Direct) loadGuess(root string) (p location, ok bool) {
@@ -27,8 +26,7 @@ func (d *Direct) loadGuess(root string) (p location, ok bool) {
 	return p, ok
 }
 
-// confirm returns nil if the guessed repository to which the replay proxy in ctx points contains
-// the module of t.
+// confirm returns nil if the guessed repository of the replay proxy in ctx contains t's module.
 func (d *Direct) confirm(ctx context.Context, t target.Target) error {
 	w := *replayFrom(ctx)
 	key := [2]any{t.Path, w.location}
@@ -36,8 +34,7 @@ func (d *Direct) confirm(ctx context.Context, t target.Target) error {
 		return nil
 	}
 	_, err := d.withHostLimits(ctx, t, false, func() (_ *upstream.Response, err error) {
-		// The go command caches versions by module path, so data from a wrong repository must not
-		// enter the shared module cache.
+		// Versions are cached by module path, so a wrong repository would poison the shared cache.
 		if w.modCache, err = os.MkdirTemp(d.visitsDir(), ""); err != nil {
 			return nil, internalError("creating a temporary module cache", err)
 		}
@@ -50,7 +47,7 @@ func (d *Direct) confirm(ctx context.Context, t target.Target) error {
 	return err
 }
 
-// checkDeclared returns nil if the latest version has a go.mod file that declares the module path of t.
+// checkDeclared returns nil if the latest version has a go.mod file that declares t's module path.
 func (d *Direct) checkDeclared(ctx context.Context, t target.Target) error {
 	f, err := d.goList(ctx, t, "-retracted", t.Path+"@latest")
 	if err != nil {
@@ -63,8 +60,7 @@ func (d *Direct) checkDeclared(ctx context.Context, t target.Target) error {
 	if _, major, _ := module.SplitPathVersion(t.Path); major != "" && major[0] == '/' {
 		return nil // the go command requires a go.mod file for these
 	}
-	// For other paths, the go command synthesizes a go.mod for any directory, so check that the
-	// file exists.
+	// For other paths, the go command synthesizes a missing go.mod, so check that the file exists.
 	o := f.origin()
 	clone := filepath.Join(replayFrom(ctx).modCache, "cache", "vcs", fmt.Sprintf("%x", sha256.Sum256([]byte(cloneKey+o.URL))))
 	if _, _, err := d.execute(ctx, t, &visit{}, "git", "--git-dir", clone, "cat-file", "-e", o.Hash+":"+path.Join(o.Subdir, "go.mod")); err != nil {
@@ -73,8 +69,8 @@ func (d *Direct) checkDeclared(ctx context.Context, t target.Target) error {
 	return nil
 }
 
-// fetchedFrom reports whether the module cache has a version of a module from the repository at url. That is the
-// only evidence for a module without a go.mod file.
+// fetchedFrom reports whether the module cache has a version of a module from the repository at
+// url. That is the only evidence for a module without a go.mod file.
 func (d *Direct) fetchedFrom(ctx context.Context, modPath, url string) bool {
 	escaped, err := module.EscapePath(modPath)
 	if err != nil {

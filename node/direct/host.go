@@ -23,14 +23,11 @@ const (
 	maxOrigins  = 4096             // limits the size of the origins map
 )
 
-// errNotSent marks an error for which no command was run, usually because of a host's backoff or
-// rate limit.
+// errNotSent marks an error for which no command was run, usually because of a host's limits.
 var errNotSent = errors.New("no request was sent to the host")
 
-// withHostLimits calls fn once the hosts involved in fetching t may be contacted, and reports the
-// outcome to them. If needsDiscovery is set, they include the HTTPS server that serves the
-// go-import tag. It is tracked separately from the repository host, because many hosts offer git
-// only over SSH.
+// withHostLimits calls fn once the hosts for t may be contacted, and reports the outcome to them.
+// The go-import server is tracked separately, because many hosts offer git only over SSH.
 func (d *Direct) withHostLimits(ctx context.Context, t target.Target, needsDiscovery bool, fn func() (*upstream.Response, error)) (*upstream.Response, error) {
 	if err := d.checkRobots(ctx, t.Path, needsDiscovery); err != nil {
 		return nil, d.waitError(ctx, err)
@@ -62,8 +59,7 @@ func (d *Direct) withHostLimits(ctx context.Context, t target.Target, needsDisco
 	return resp, err
 }
 
-// checkRobots returns nil if robots.txt allows the HTTP requests of a command for module: the
-// go-import page and, if its URL is known, the repository.
+// checkRobots checks robots.txt for a module's go-import page and, if known, its repository.
 func (d *Direct) checkRobots(ctx context.Context, module string, needsDiscovery bool) error {
 	remote := d.origins.find(module)
 	if needsDiscovery || remote == nil {
@@ -125,9 +121,8 @@ var errDiscoveryTimeout = &cache.Error{
 	Text: "timed out looking up the module's repository (go-import discovery)",
 }
 
-// watchDiscovery returns a context that is canceled if the vanity host of t hangs, because the go
-// command would wait for it indefinitely. After Config.Silence it requests the go-import page
-// itself, and cancels the context if that times out too. The caller must call done.
+// watchDiscovery returns a context that is canceled if the vanity host of t hangs (see
+// Config.Silence), because the go command would wait indefinitely. The caller must call done.
 func (d *Direct) watchDiscovery(ctx context.Context, t target.Target) (cmdCtx context.Context, done func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	timer := time.AfterFunc(d.cfg.Silence, func() {
@@ -157,9 +152,8 @@ func (d *Direct) waitError(ctx context.Context, err error) error {
 	return asError(err)
 }
 
-// report updates the state of host with the outcome of a command. responsible is whether a failure
-// is attributed to this host. A nonexistent host is not marked down, nor is one whose repository is
-// too large to fetch before the timeout.
+// report records a command's outcome at host. responsible is whether a failure counts against it. A
+// nonexistent host is not marked down, nor is one whose repository is too large to fetch in time.
 func report(ctx context.Context, t target.Target, host *polite.Host, began time.Time, err error, responsible bool) {
 	e, ok := errors.AsType[*cache.Error](err)
 	switch {
@@ -190,7 +184,6 @@ type origins struct {
 	urls map[string]*url.URL // by module path
 }
 
-// record stores the repository URL of a module.
 func (o *origins) record(module, remote string) {
 	u, err := url.Parse(remote)
 	if err != nil || u.Hostname() == "" {
@@ -204,7 +197,6 @@ func (o *origins) record(module, remote string) {
 	o.urls[module] = u
 }
 
-// find returns the repository URL of a module, or nil if it is unknown.
 func (o *origins) find(module string) *url.URL {
 	o.mu.Lock()
 	defer o.mu.Unlock()

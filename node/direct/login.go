@@ -18,14 +18,11 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// helperTimeout limits the run time of git credential helpers.
 const helperTimeout = 10 * time.Second
 
-// writeLogins writes the netrc file for a module that has no --credentials entry. It contains the
-// operator's netrc entries and, for a private module, any login that a git credential helper has
-// for its host. The go command would consult helpers only after being denied access, but for a
-// module in a subgroup, GitLab gives unauthenticated clients the wrong repository instead of an
-// error.
+// writeLogins writes the netrc file for a module without a --credentials entry: the operator's
+// entries and, for a private module, any login from a git credential helper. The go command uses
+// helpers only after a denial, but for subgroups GitLab names the wrong repository instead.
 func (d *Direct) writeLogins(ctx context.Context, t target.Target, v *visit, useHelpers bool) error {
 	data, _ := textfile.Netrc.ReadFile(d.cfg.Netrc) // it may be missing
 	machines := netrc.Parse(data)
@@ -73,8 +70,8 @@ func (d *Direct) credentialFill(ctx context.Context, t target.Target, v *visit, 
 	return m, err == nil && m.Login != "" && m.Password != ""
 }
 
-// decodeNetrc gives git a normalized copy of the netrc file if the file needs decoding, for example
-// because of a byte-order mark or UTF-16, which git cannot read. On Windows it always makes a copy.
+// decodeNetrc gives git a plain copy of a netrc file that it cannot read, such as one with a
+// byte-order mark or in UTF-16. On Windows it always makes a copy.
 func (v *visit) decodeNetrc(file string) error {
 	data, err := textfile.Netrc.ReadFile(file)
 	if file == "" || errors.Is(err, fs.ErrNotExist) {

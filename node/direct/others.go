@@ -12,7 +12,6 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// placeTimeout limits a Place request to another node.
 const placeTimeout = time.Second
 
 // Place implements PeerService.Place: it returns the repository locations stored on this node.
@@ -34,8 +33,7 @@ func (d *Direct) Place(_ context.Context, req *ringmodv1.PlaceRequest) (*ringmod
 	return resp, nil
 }
 
-// syncRecords stores the records that other nodes have for path and its parents, if they are newer
-// than the local ones.
+// syncRecords stores the newer records that other nodes have for path and its parents.
 func (d *Direct) syncRecords(ctx context.Context, path string) {
 	if d.cfg.Others == nil {
 		return

@@ -55,7 +55,6 @@ func (d *Direct) detectLostTag(ctx context.Context, t target.Target, err error) 
 	}
 }
 
-// longestGuess returns the guessed location with the longest root that covers path.
 func (d *Direct) longestGuess(path string) location {
 	for root := range prefixes(path) {
 		if p, ok := d.loadGuess(root); ok {
@@ -65,8 +64,7 @@ func (d *Direct) longestGuess(path string) location {
 	return location{}
 }
 
-// locate returns the repository for path, or the zero value if it is uncertain. A guessed location
-// must be confirmed before use.
+// locate returns the repository for path, or the zero value if uncertain. A guess needs confirming.
 func (d *Direct) locate(path string) (p location, guessed bool) {
 	own, known := d.loadImport(path)
 	// Without a record for path, use that of the nearest parent, unless its prefix is a whole host:
@@ -85,7 +83,7 @@ func (d *Direct) locate(path string) (p location, guessed bool) {
 	if !isRemote(p.URL) {
 		return location{}, false
 	}
-	// A different tag that was served later for a parent path within the root may apply to this path too.
+	// A different, newer tag for a parent path within the root may apply to this path too.
 	for parent := range prefixes(path) {
 		r, ok := d.loadImport(parent)
 		if ok && len(parent) >= len(p.Root) && (known && r.Seen > own.Seen && r.goImport != own.goImport || !known && r.URL != p.URL) {
@@ -96,8 +94,7 @@ func (d *Direct) locate(path string) (p location, guessed bool) {
 }
 
 // fetchFromLastLocation fetches t from its last known repository after go-import discovery failed
-// with err. If no repository is known, or it fails for any reason other than a missing file, err is
-// returned.
+// with err. It returns err unless that repository has the file or reports it missing.
 func (d *Direct) fetchFromLastLocation(ctx context.Context, t target.Target, err error) (*upstream.Response, error) {
 	site, _, _ := strings.Cut(t.Path, "/")
 	d.syncRecords(ctx, t.Path)

@@ -44,16 +44,13 @@ func (d *Direct) Refs(ctx context.Context, path, url string) (map[string]string,
 	return refs, err
 }
 
-// isDiscovered reports whether this node's go command has found the repository at url for some
-// module, in which case the URL is stored next to the clone (cmd/go/internal/modfetch/codehost,
-// WorkDir). A URL from a proxy is otherwise untrusted: it could name a host that only this node can
-// reach.
+// isDiscovered reports whether the go command has cloned url (cmd/go/internal/modfetch/codehost,
+// WorkDir). Other URLs from a proxy are untrusted: they could name a host only this node can reach.
 func (d *Direct) isDiscovered(ctx context.Context, path, url string) bool {
 	data, err := os.ReadFile(d.cloneDir(ctx, path, url) + ".info")
 	return err == nil && strings.TrimSpace(string(data)) == cloneKey+url
 }
 
-// lsRemote lists the tags of the repository at url.
 func (d *Direct) lsRemote(ctx context.Context, t target.Target, url string) (map[string]string, error) {
 	v, err := d.startVisit(ctx, t)
 	if err != nil {
@@ -70,8 +67,7 @@ func (d *Direct) lsRemote(ctx context.Context, t target.Target, url string) (map
 	return parseRefs(out), nil
 }
 
-// parseRefs parses the output of git ls-remote. An annotated tag has a second line whose ref ends
-// in "^{}"; that line has the commit hash and takes precedence.
+// parseRefs parses git ls-remote output. An annotated tag's commit is on its extra "^{}" line.
 func parseRefs(out []byte) map[string]string {
 	refs := make(map[string]string)
 	for line := range bytes.Lines(out) {

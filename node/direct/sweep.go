@@ -11,11 +11,9 @@ import (
 	"time"
 )
 
-// sweepInterval is the minimum time between checks of the module caches' size.
 const sweepInterval = 10 * time.Minute
 
-// maybeSweep starts a sweep if one is due. The sweep runs in the background because it may need
-// every slot, including the caller's.
+// maybeSweep starts a due sweep in the background, because it may need the caller's slot too.
 func (d *Direct) maybeSweep(ctx context.Context) {
 	d.mu.Lock()
 	due := time.Since(d.lastSweep) > sweepInterval
@@ -35,9 +33,8 @@ type cacheDir struct {
 	modified time.Time
 }
 
-// sweep enforces Config.Keep. If the limit is exceeded, it takes every slot so that no command is
-// running, and removes the least recently modified directories until at most 7/8 of the limit is
-// used.
+// sweep enforces Config.Keep. It takes every slot, so that no command is running, and removes the
+// least recently modified directories until at most 7/8 of the limit is used.
 func (d *Direct) sweep(ctx context.Context) {
 	all, total := d.cacheDirs()
 	if total <= d.cfg.Keep || !d.sweeping.TryLock() {
@@ -68,8 +65,7 @@ func (d *Direct) sweep(ctx context.Context) {
 	}
 }
 
-// cacheDirs returns the removable directories of all module caches, and their total size. These are
-// the clones (cache/vcs/<hash>) and the .info and .mod files of each host (cache/download/<host>).
+// cacheDirs returns the removable directories of all module caches, and their total size.
 func (d *Direct) cacheDirs() (all []cacheDir, total int64) {
 	dirs, _ := filepath.Glob(filepath.Join(d.privateCaches(), "*", "cache", "*"))
 	for _, dir := range append(dirs, filepath.Join(d.publicCache(), "cache", "vcs"), filepath.Join(d.publicCache(), "cache", "download")) {

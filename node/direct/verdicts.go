@@ -12,11 +12,9 @@ type verdict struct {
 	reason  cache.Reason
 	pattern *regexp.Regexp
 	// ambiguous marks messages that hosts use both for missing repositories and for hidden ones.
-	ambiguous bool
-	// unreachable marks failures to connect to the host.
+	ambiguous   bool
 	unreachable bool
-	// hint, if set, tells the operator how to fix a problem on this node. $1 and so on refer to
-	// submatches of pattern.
+	// hint, if set, tells the operator how to fix this node. It may use submatches such as $1.
 	hint string
 }
 
@@ -105,7 +103,6 @@ func anyOf(patterns ...string) *regexp.Regexp { return regexp.MustCompile(string
 // remoteLines matches the lines in which git relays messages from the host.
 var remoteLines = regexp.MustCompile(`(?m)^\s*remote: .*$`)
 
-// matchVerdict returns the first verdict that matches output. Unrecognized output is Broken.
 func matchVerdict(output string) verdict {
 	local := remoteLines.ReplaceAllString(output, "")
 	for _, v := range verdicts {

@@ -18,9 +18,8 @@ import (
 	"github.com/ringmod/ringmod/node/credentials"
 )
 
-// visit is the private environment of one command: a temporary directory with the configuration and
-// credentials for one module, which is removed when the command exits. Credentials are passed in
-// files because other users can read environments and command lines.
+// visit is the environment of one command: a temporary directory with one module's configuration
+// and credentials. They are in files because other users can read environments and command lines.
 type visit struct {
 	dir      string
 	env      []string
@@ -30,7 +29,6 @@ type visit struct {
 	secrets  []string           // strings to remove from error messages
 }
 
-// visitsDir returns the parent of the commands' temporary directories.
 func (d *Direct) visitsDir() string { return filepath.Join(d.cfg.Dir, "visits") }
 
 // startVisit prepares the environment of a command for t. The caller must call endVisit.
@@ -71,7 +69,6 @@ func (d *Direct) startVisit(ctx context.Context, t target.Target) (*visit, error
 	return v, nil
 }
 
-// catCommand returns the platform's command for printing a file.
 func catCommand() string {
 	if runtime.GOOS == "windows" {
 		return "cmd /c type"
@@ -94,7 +91,6 @@ func (v *visit) writeVia(t target.Target, via string) error {
 	return v.write("via", text+"\n")
 }
 
-// endVisit removes the directory of v.
 func (d *Direct) endVisit(ctx context.Context, v *visit) {
 	if err := os.RemoveAll(v.dir); err != nil {
 		d.log.ErrorContext(ctx, "failed to remove temporary credential files", "err", err)
@@ -133,9 +129,8 @@ func (v *visit) gitConfig(caFile, operatorConfig string) string {
 	return text
 }
 
-// writePassword writes the entry's login and password to a netrc file for the go command, and to a
-// credential store for git. Git must not read a netrc file, because it would also send those logins
-// over HTTP and to any port. HOME is therefore set to v.dir, which has no .netrc.
+// writePassword writes the entry's login to a netrc file for the go command and to a credential
+// store for git. HOME hides any .netrc from git, which would send it over HTTP and to any port.
 func (v *visit) writePassword() error {
 	e := v.entry
 	if e.Password == "" {
@@ -180,7 +175,6 @@ func (v *visit) writeSSH() error {
 		v.write("ssh_config", config))
 }
 
-// scrub removes the secrets of v from text.
 func (v *visit) scrub(text string) string {
 	for _, secret := range v.secrets {
 		text = strings.ReplaceAll(text, secret, "…")
@@ -190,12 +184,10 @@ func (v *visit) scrub(text string) string {
 
 func quoteShell(text string) string { return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'" }
 
-// quoteGit quotes a value for a git configuration file.
 func quoteGit(text string) string {
 	return `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace(text) + `"`
 }
 
-// quoteSSH quotes a file name for an SSH configuration file.
 func quoteSSH(text string) string {
 	return `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`, `%`, `%%`).Replace(text) + `"`
 }

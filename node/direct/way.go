@@ -92,8 +92,7 @@ func (w *replayProxy) environ() []string {
 	return env
 }
 
-// gitConfig returns the configuration that makes git use the operator's proxy, if any, instead of
-// w.
+// gitConfig returns the configuration that makes git use the operator's proxy, if any, and not w.
 func (w *replayProxy) gitConfig() string {
 	if w.operatorProxy == nil {
 		return ""
@@ -113,7 +112,6 @@ func (w *replayProxy) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// connect handles git's CONNECT request by tunneling it to the repository host.
 func (w *replayProxy) connect(rw http.ResponseWriter, r *http.Request) {
 	addr, err := w.resolve(r.Context(), r.URL.Hostname())
 	var remote net.Conn
@@ -140,8 +138,7 @@ func (w *replayProxy) connect(rw http.ResponseWriter, r *http.Request) {
 
 var errInternalAddress = errors.New("refusing to connect to a private address for a public module: if the module is private, add it to --private")
 
-// resolve returns the first address of host that the module may use: any address for a private
-// module, and a public one otherwise.
+// resolve returns the first address of host that the module may use; see w.private.
 func (w *replayProxy) resolve(ctx context.Context, host string) (string, error) {
 	addrs, err := w.lookup(ctx, host)
 	if err != nil {

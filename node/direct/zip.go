@@ -25,9 +25,8 @@ import (
 	"github.com/ringmod/ringmod/node/upstream"
 )
 
-// zip returns the module zip for t. For git repositories it builds the zip itself from the go
-// command's clone, because the go command would reject a module that requires a newer Go, and git
-// would apply the operator's filters.
+// zip builds the zip of a git module from the go command's clone, because the go command would
+// reject a module that requires a newer Go, and git would apply the operator's filters.
 func (d *Direct) zip(ctx context.Context, t target.Target) (*upstream.Response, error) {
 	for range 2 {
 		f, err := d.goList(ctx, t, t.Path+"@"+t.Version)
@@ -47,8 +46,7 @@ func (d *Direct) zip(ctx context.Context, t target.Target) (*upstream.Response, 
 		if !errors.Is(err, errNoCommit) {
 			return nil, asError(err)
 		}
-		// The clone was removed, but the go command used its cached .info file. Remove the file to
-		// force a fetch.
+		// The clone was removed, but the go command used its cached .info file. Force a fetch.
 		if err := os.Remove(strings.TrimSuffix(f.GoMod, ".mod") + ".info"); err != nil {
 			break
 		}
@@ -64,8 +62,7 @@ func (f *moduleInfo) origin() (o origin) {
 	return o
 }
 
-// download has the go command build the zip, for version control systems other than git. The go
-// command also extracts the zip, and those files are discarded.
+// download has the go command build the zip when archive cannot, usually for a VCS other than git.
 func (d *Direct) download(ctx context.Context, t target.Target) (*upstream.Response, error) {
 	f, err := d.run(ctx, t, "mod", "download", "-json", t.Path+"@"+t.Version)
 	if err != nil {
@@ -82,8 +79,7 @@ func (d *Direct) download(ctx context.Context, t target.Target) (*upstream.Respo
 	return zipResponse(file)
 }
 
-// discard removes the downloaded zip and its extracted files. The zip remains readable through open
-// file descriptors.
+// discard removes the downloaded zip and its extracted files. An open zip remains readable.
 func (d *Direct) discard(ctx context.Context, f *moduleInfo) {
 	for _, name := range []string{f.Zip, strings.TrimSuffix(f.Zip, ".zip") + ".ziphash", f.Dir} {
 		if !d.inSandbox(name) {
@@ -200,7 +196,6 @@ func (c *commit) addLicense(ctx context.Context, files []modzip.File) ([]modzip.
 	return append(files, entry{license, info, func() (io.ReadCloser, error) { return os.Open(c.file(license)) }}), err
 }
 
-// pack creates the module zip from files.
 func (c *commit) pack(ctx context.Context, files []modzip.File) (*upstream.Response, error) {
 	file, err := os.Create(c.file("module.zip"))
 	if err != nil {
@@ -220,7 +215,6 @@ func (c *commit) pack(ctx context.Context, files []modzip.File) (*upstream.Respo
 	return zipResponse(file)
 }
 
-// contextWriter fails all writes once ctx is done.
 type contextWriter struct {
 	ctx context.Context //nolint:containedctx // x/mod/zip takes no context
 	io.Writer
@@ -233,8 +227,7 @@ func (w contextWriter) Write(p []byte) (int, error) {
 	return w.Writer.Write(p)
 }
 
-// zipResponse returns a response that reads from file. On error, for example if the zip is too
-// large, it closes file.
+// zipResponse returns a response that reads from file. On error, it closes file.
 func zipResponse(file *os.File) (*upstream.Response, error) {
 	info, err := file.Stat()
 	if err == nil && info.Size() > upstream.Limit(target.Zip) {
@@ -247,11 +240,9 @@ func zipResponse(file *os.File) (*upstream.Response, error) {
 	return &upstream.Response{Body: file, Size: info.Size(), Source: source}, nil
 }
 
-// commit reads a git commit through a temporary bare repository that contains nothing but a
-// reference to the objects of the go command's clone. Git therefore sees no configuration (such as
-// git-lfs or git-crypt filters, or core.autocrlf), no replacement objects, and no attributes from
-// outside the commit. Every node reads the same bytes as 'go mod download' would with an
-// unconfigured git.
+// commit reads a git commit through a temporary bare repository that only borrows the clone's
+// objects. Git then sees no configuration (such as git-lfs filters or core.autocrlf), replacement
+// objects or outside attributes, so every node reads the same bytes as an unconfigured git.
 type commit struct {
 	d    *Direct
 	t    target.Target
@@ -309,8 +300,7 @@ func (c *commit) write(name, content string) error {
 	return os.WriteFile(c.file(name), []byte(content), 0o600)
 }
 
-// git runs git in the temporary repository. It returns errTooLarge if the output exceeds limit
-// bytes.
+// git runs git in the temporary repository. Output beyond limit bytes causes errTooLarge.
 func (c *commit) git(ctx context.Context, stdout io.Writer, limit int64, args ...string) error {
 	stderr, err := c.d.pipe(ctx, c.t, command{program: "git", args: args, env: c.env, stdout: stdout, limit: limit, limitErr: errTooLarge})
 	if _, failed := errors.AsType[*exec.ExitError](err); failed {

@@ -58,8 +58,7 @@ type Nodes interface {
 
 // Node is the local node. It is implemented by *node.Node.
 type Node interface {
-	// TakeHot verifies an object received from another node, stores it in the hot area and closes
-	// its body.
+	// TakeHot verifies another node's object, stores it in the hot area and closes its body.
 	TakeHot(ctx context.Context, t target.Target, obj *cache.Object) error
 }
 
@@ -87,7 +86,6 @@ type Keys struct {
 	hot   atomic.Pointer[map[module.Version]*hotVersion]
 }
 
-// hotVersion is the state of a version that is hot.
 type hotVersion struct {
 	ranks int          // number of ranks over which callers may spread requests
 	since time.Time    // when ranks was set
@@ -134,8 +132,7 @@ func (k *Keys) Sent(t target.Target, size int64) int {
 	return k.updateRanks(t, current, load, now)
 }
 
-// updateRanks decides and returns the fanout of a version that is hot or has just become hot, in
-// which case current is nil.
+// updateRanks returns the new fanout of a hot version. current is nil if it has just become hot.
 func (k *Keys) updateRanks(t target.Target, current *hotVersion, load float64, now time.Time) int {
 	next := k.cfg.View().Next()
 	replicas, maxRanks := next.ReplicaCount(k.cfg.Region), len(next.Ranks(k.cfg.Region, ring.OfTarget(t)))
@@ -185,7 +182,6 @@ func (k *Keys) set(key module.Version, ranks int, now time.Time) int {
 	return ranks
 }
 
-// count returns the number of hot versions.
 func (k *Keys) count() int {
 	n := 0
 	for _, v := range *k.hot.Load() {

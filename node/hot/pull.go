@@ -24,7 +24,6 @@ const (
 	retryDelay  = 5 * time.Second // after a failed pull
 )
 
-// pulls tracks the objects that are queued, are being pulled or have failed recently.
 type pulls struct {
 	queue chan target.Target
 

@@ -33,7 +33,6 @@ func (l *Life) JoinError() error {
 	return l.admission.err
 }
 
-// sinceAdmitted returns how long the node has been able to reach the cluster.
 func (l *Life) sinceAdmitted() time.Duration { return time.Since(l.started) - l.admission.blockedFor }
 
 // admitted reports whether a Joining node can copy its share, so that its progress is meaningful.

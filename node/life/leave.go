@@ -43,8 +43,7 @@ func (l *Life) isLeaving() bool {
 	return state == ring.Leaving || state == ring.Left
 }
 
-// Handover returns the progress of the drain. It returns ErrEnded if Run returned before the node
-// left.
+// Handover returns the progress of the drain, and ErrEnded if Run returned before the node left.
 func (l *Life) Handover() (Handover, error) {
 	l.mu.Lock()
 	h := l.handover
@@ -92,7 +91,6 @@ func (l *Life) tryLeave(ctx context.Context) bool {
 	return true
 }
 
-// hasSuccessor reports whether another active node is up in any region.
 func (l *Life) hasSuccessor() bool {
 	spec := l.cfg.Membership.View().Spec()
 	return slices.ContainsFunc(l.cfg.Membership.Members(), func(s member.Status) bool {
@@ -124,7 +122,6 @@ func (l *Life) handedOver() bool {
 	return known && objects == 0
 }
 
-// finishStreams waits until no stream is running, or at most streamTimeout.
 func (l *Life) finishStreams(ctx context.Context) {
 	l.mu.Lock()
 	limit := l.streamTimeout

@@ -68,8 +68,7 @@ type Conns interface {
 type Copies interface {
 	// Progress reports how much of this node's share of recently used objects it has.
 	Progress() (p antientropy.Progress, known bool)
-	// Left returns the number and size of the local objects that some successor has not yet
-	// confirmed.
+	// Left returns the number and size of local objects that some successor has not confirmed.
 	Left() (objects, bytes int64, known bool)
 	// Wake requests an anti-entropy round soon.
 	Wake()
@@ -133,14 +132,12 @@ type Handover struct {
 // ErrLast is returned by Drain if no other node can take over the data.
 var ErrLast = errors.New("no other active node in the cluster is up to take over its data")
 
-// ErrEnded is returned by Life.Handover if the process is stopping before the node has left. The
-// drain resumes after a restart.
+// ErrEnded is returned by Life.Handover if the process is stopping before the node has left.
 var ErrEnded = errors.New("the node is shutting down; the drain resumes when it restarts")
 
 var errStarting = errors.New("starting")
 
-// New returns a Life, which does nothing until Run is called. It panics if its metrics are already
-// registered.
+// New returns a Life, which is idle until Run. It panics if its metrics are already registered.
 func New(cfg Config) *Life {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	if cfg.Streams == nil {
@@ -180,12 +177,10 @@ func (l *Life) register() {
 	})
 }
 
-// Gone returns a channel that is closed when the node has left the cluster and its streams have
-// finished or timed out.
+// Gone returns a channel that is closed when the node has left and its streams ended or timed out.
 func (l *Life) Gone() <-chan struct{} { return l.gone }
 
-// Run advances the node's state until ctx is done or the node has left. It must be called only
-// once.
+// Run advances the node's state until ctx is done or the node has left. Call it only once.
 func (l *Life) Run(ctx context.Context) error {
 	defer close(l.ended)
 	for ctx.Err() == nil {
@@ -206,8 +201,7 @@ func (l *Life) Run(ctx context.Context) error {
 	return nil
 }
 
-// step does the work of the current state and returns the delay until the next step, or 0 if there
-// is nothing more to do.
+// step does the work of the current state and returns the delay until the next step, or 0 to stop.
 func (l *Life) step(ctx context.Context) time.Duration {
 	switch l.cfg.Membership.Entry().State {
 	case ring.Joining:
@@ -226,7 +220,6 @@ func (l *Life) step(ctx context.Context) time.Duration {
 	}
 }
 
-// tryActivate makes a Joining node Active if its join is complete.
 func (l *Life) tryActivate(ctx context.Context) {
 	if !l.admitted(ctx) {
 		return
@@ -276,8 +269,7 @@ func (l *Life) metCluster() bool {
 	}
 }
 
-// viewIsCurrent reports whether the view, which is built asynchronously, matches the nodes in the
-// member table.
+// viewIsCurrent reports whether the view, which is built asynchronously, matches the member table.
 func (l *Life) viewIsCurrent() bool {
 	view := l.cfg.Membership.View()
 	for _, s := range l.cfg.Membership.Members() {
@@ -289,8 +281,7 @@ func (l *Life) viewIsCurrent() bool {
 	return true
 }
 
-// countOthers returns the number of other nodes in the region that are up, have a compatible spec
-// and are in one of the given states.
+// countOthers counts the region's other placed nodes that are up and in one of the given states.
 func (l *Life) countOthers(states ...ring.State) int {
 	n, spec := 0, l.cfg.Membership.View().Spec()
 	for _, s := range l.cfg.Membership.Members() {
@@ -302,8 +293,7 @@ func (l *Life) countOthers(states ...ring.State) int {
 	return n
 }
 
-// requestCompare requests an anti-entropy round if the placement has changed or compareInterval has
-// passed since the last request.
+// requestCompare requests an anti-entropy round after a placement change or compareInterval.
 func (l *Life) requestCompare() {
 	if l.cfg.Copies == nil || !l.viewIsCurrent() {
 		return
@@ -338,7 +328,6 @@ func (l *Life) Moved() (perMille int, ok bool) {
 	return int(max(0, total-remaining) * 1000 / total), true
 }
 
-// progressError describes the state and progress of a node that is not Active.
 func (l *Life) progressError(state ring.State) error {
 	moved, _ := l.Moved()
 	return fmt.Errorf("the node is %s, %d%% done", state, moved/10)

@@ -21,8 +21,7 @@ const (
 	maxQueried       = 8 // nodes queried to find them
 	queryTimeout     = time.Second
 
-	// gossipDelay is the time that gossip needs to reach the other members, especially gateways,
-	// which cannot be queried.
+	// gossipDelay is the time for gossip to reach all members; gateways cannot be queried.
 	gossipDelay = 2 * time.Second
 )
 
@@ -39,7 +38,6 @@ func (l *Life) Ready() error {
 	return l.notReady
 }
 
-// updateReadiness reruns the readiness checks, unless the node is already ready.
 func (l *Life) updateReadiness(ctx context.Context) {
 	l.mu.Lock()
 	prev := l.notReady
@@ -100,8 +98,7 @@ func (l *Life) check(ctx context.Context) error {
 	return nil
 }
 
-// partitions returns the number of partitions of which this node is a replica in the next
-// placement.
+// partitions counts the partitions of which this node is a replica in the next placement.
 func (l *Life) partitions() int {
 	view, n := l.cfg.Membership.View(), 0
 	self, _ := view.Find(l.self)

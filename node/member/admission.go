@@ -34,7 +34,6 @@ type seedReport struct {
 	blocked  bool                       // some address is unreachable or has rejected this process
 }
 
-// err returns an error that lists the failures.
 func (s *seedReport) err() error {
 	if len(s.failures) == 0 {
 		return errors.New("no node in --join has responded yet")
@@ -46,7 +45,6 @@ func (s *seedReport) err() error {
 	return errors.New(text)
 }
 
-// publish stores a new seedReport with the results of the attempts to join the wanted addresses.
 func (r *rejoiner) publish(wanted []netip.AddrPort) {
 	isOwn := func(a netip.AddrPort) bool { return slices.Contains(r.own, a) }
 	s := &seedReport{resolved: true, addrs: r.seedAddrs, outcomes: make(map[netip.AddrPort]outcome), self: slices.ContainsFunc(r.seedAddrs, isOwn)}
@@ -97,13 +95,11 @@ func (m *Membership) JoinError() error {
 
 // admitted reports whether a Joining node has met an existing cluster or may start a new one.
 //
-// A seed that is not running may still belong to an existing cluster. A node with seeds therefore
-// starts a cluster only if it is a seed itself, if a seed is another new node, or if it has met
-// another member (such as a gateway) and every seed has responded.
-//
-// The new nodes must also outnumber the seeds that are untried, unreachable or reject this node. A
-// host that is off looks like one behind a firewall, so only the first seed ignores unreachable
-// seeds.
+// A seed that is not running may belong to an existing cluster. A node with seeds therefore starts
+// a cluster only if it is a seed itself, if a seed is another new node, or if it has met another
+// member (such as a gateway) and every seed has responded. The new nodes must also outnumber the
+// seeds that are untried, unreachable or reject this node. A host that is off looks like one behind
+// a firewall, so only the first seed ignores unreachable seeds.
 func (m *Membership) admitted(seeds *seedReport, members []Status) bool {
 	select {
 	case <-m.Joined():

@@ -70,7 +70,6 @@ func (m *Membership) Closed() []ClosedPort {
 	return closed
 }
 
-// probePorts periodically probes the gossip ports of all live members until ctx is done.
 func (m *Membership) probePorts(ctx context.Context, list *memberlist.Memberlist) {
 	for work.Sleep(ctx, portProbeTick) == nil {
 		var probes errgroup.Group
@@ -84,8 +83,7 @@ func (m *Membership) probePorts(ctx context.Context, list *memberlist.Memberlist
 					_, err := list.Ping(to, net.UDPAddrFromAddrPort(in.gossip))
 					return err
 				},
-				// The probe is a claim to this process's ID, which other members of any version
-				// ignore.
+				// The probe is a claim to this process's ID, which members of any version ignore.
 				GossipTCP: func() error {
 					return list.SendReliable(&memberlist.Node{Name: to, Addr: in.gossip.Addr().AsSlice(), Port: in.gossip.Port()},
 						claim{m.id, bootNumber(m.boot), bootNumber(in.boot), time.Since(m.started)}.encode())
@@ -103,7 +101,6 @@ func (m *Membership) probePorts(ctx context.Context, list *memberlist.Memberlist
 	}
 }
 
-// retain deletes the state of all ports that do not belong to one of others.
 func (ps *portMonitor) retain(others []instance) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
@@ -119,7 +116,6 @@ func (ps *portMonitor) due(p portKey, interval time.Duration) bool {
 	return t == nil || t.failures > 0 || time.Since(t.lastProbe) >= interval
 }
 
-// record stores the result of a probe.
 func (ps *portMonitor) record(p portKey, in instance, err error) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()

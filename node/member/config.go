@@ -60,8 +60,7 @@ func (c *Config) advertise() (netip.AddrPort, error) {
 // maxVersionLen limits the length in bytes of the version in the gossip metadata.
 const maxVersionLen = 48
 
-// checkMetaSize returns an error if the entry could grow beyond memberlist's metadata limit, which
-// would make memberlist panic.
+// checkMetaSize rejects an entry that could outgrow the metadata limit and make memberlist panic.
 func checkMetaSize(e ring.Member, version string) error {
 	e.Epoch, e.ReadOnly, e.State = ring.MaxEpoch, true, ring.Forgotten
 	e.Replicas = ring.ReplicaSetting{Count: ring.MaxReplicas, Generation: ring.MaxEpoch}

@@ -73,10 +73,8 @@ func (d delegate) NotifyMsg(b []byte) {
 
 func (d delegate) GetBroadcasts(int, int) [][]byte { return nil }
 
-// LocalState returns the whole table.
 func (d delegate) LocalState(bool) []byte { return d.encode(d.m.Snapshot()) }
 
-// MergeRemoteState merges the table of another member.
 func (d delegate) MergeRemoteState(b []byte, _ bool) {
 	v, err := decodeView(b)
 	if err != nil {
@@ -94,7 +92,6 @@ func (d delegate) NotifyPingComplete(n *memberlist.Node, rtt time.Duration, _ []
 	d.m.setRTT(n.Name, rtt)
 }
 
-// decodeNode returns a node's gossip address and decoded metadata.
 func decodeNode(n *memberlist.Node) (netip.AddrPort, meta, error) {
 	ip, ok := netip.AddrFromSlice(n.Addr)
 	ip = ip.Unmap()

@@ -59,7 +59,6 @@ func Watch(ctx context.Context, conn grpc.ClientConnInterface, self string, hand
 	}
 }
 
-// followAttempt is the most recent attempt to follow an address.
 type followAttempt struct {
 	last time.Time
 	err  string // kept so that a repeated error is logged only once
@@ -87,7 +86,6 @@ func (f *Follower) Run(ctx context.Context) error {
 	return nil
 }
 
-// explainFollowError appends advice to the text of a connection error if it recognizes the cause.
 func explainFollowError(text string) string {
 	switch {
 	case strings.Contains(text, "server preface"), strings.Contains(text, "HTTP/1"):
@@ -154,7 +152,6 @@ func (r *race) tryWin(accept func() error) error {
 	return nil
 }
 
-// attempt follows c if it responds first, and logs the outcome.
 func (f *Follower) attempt(ctx context.Context, r *race, c candidate, t *followAttempt) {
 	followed, err := f.follow(ctx, r, c)
 	switch {
@@ -171,9 +168,8 @@ func (f *Follower) attempt(ctx context.Context, r *race, c candidate, t *followA
 	}
 }
 
-// candidates returns the seeds and the known nodes, or the saved addresses if no member is known
-// yet. The least recently tried come first, and nodes that are down come last. It also prunes
-// f.history to these addresses.
+// candidates returns the seeds and the known nodes, or else the saved addresses, and prunes
+// f.history to them. The least recently tried come first, and nodes that are down come last.
 func (f *Follower) candidates(ctx context.Context) []candidate {
 	var all []candidate
 	for _, a := range f.seeds.resolve(ctx) {
@@ -209,8 +205,7 @@ func (f *Follower) candidates(ctx context.Context) []candidate {
 	return all
 }
 
-// follow applies the messages of one member until the watch fails. followed reports whether the
-// member won the race and at least one message was applied.
+// follow applies c's messages until the watch fails. followed reports whether c won the race.
 func (f *Follower) follow(ctx context.Context, r *race, c candidate) (followed bool, err error) {
 	conn, err := f.dial(c)
 	if err != nil {
@@ -240,8 +235,7 @@ func (f *Follower) follow(ctx context.Context, r *race, c candidate) (followed b
 	return followed, err
 }
 
-// markJoined publishes the first view and then closes the Joined channel, so that waiters see that
-// view.
+// markJoined publishes the first view before it closes Joined, so that waiters see that view.
 func (f *Follower) markJoined(ctx context.Context) {
 	select {
 	case <-f.joined.Opened():

@@ -21,8 +21,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// authoritativeAfter is how long a member must be followed before its table replaces the local one
-// instead of being merged into it.
+// authoritativeAfter is how long a member is followed before its table replaces the local one.
 const authoritativeAfter = 5 * time.Minute
 
 // FollowerConfig configures a Follower.
@@ -31,8 +30,7 @@ type FollowerConfig struct {
 	Cluster string
 	// From lists the gRPC addresses (host:port) of the members to contact first. Required.
 	From []string
-	// Saved are the gRPC addresses of nodes known before a restart. They are tried after From, until
-	// any member has responded.
+	// Saved lists gRPC addresses from before a restart, tried after From until a member responds.
 	Saved []string
 	// Credentials returns the transport credentials for a connection to a member. id and role are
 	// zero if only the address is known. If Credentials is nil, connections are not encrypted.
@@ -41,15 +39,13 @@ type FollowerConfig struct {
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 	// Resolver resolves the host names in From. If nil, net.DefaultResolver is used.
 	Resolver Resolver
-	// Self is this process's ID, which the followed member lists in Membership.Watchers unless it
-	// is empty.
+	// Self is this process's optional ID, which the followed member lists in Membership.Watchers.
 	Self string
 	// OnTombstones, if set, receives the purge tombstones that the followed member sends.
 	OnTombstones func(ctx context.Context, tombstones []*ringmodv1.Tombstone)
 	// Refreshes, if set, receives the refresh commands that the followed member sends.
 	Refreshes *refresh.Orders
-	// OnPrivate, if set, is called repeatedly with the followed member's private module patterns
-	// (GOPRIVATE).
+	// OnPrivate, if set, is called repeatedly with the followed member's GOPRIVATE patterns.
 	OnPrivate func(patterns string)
 	// OnArchive, if set, is called repeatedly with whether the followed member has an archive.
 	OnArchive func(exists bool)
@@ -57,18 +53,15 @@ type FollowerConfig struct {
 	OnMessage func(ctx context.Context, msg *ringmodv1.WatchViewResponse)
 	// NewView builds views. If nil, ring.NewView is used.
 	NewView func(ring.Spec, *ring.Members) (*ring.View, error)
-	// Logger is optional.
-	Logger *slog.Logger
+	Logger  *slog.Logger
 }
 
-// Follower tracks the cluster through one member's WatchView stream, without being a member itself.
-// It is for gateways that must not have the gossip key. If the followed member stops responding,
-// the Follower switches to another configured or discovered one, and keeps its last view until it
-// finds one. It is safe for concurrent use.
+// Follower tracks the cluster through one member's WatchView stream, for gateways that must not
+// have the gossip key. If that member stops responding, it keeps its last view while it finds
+// another. It is safe for concurrent use.
 //
-// A member that has just started may have an incomplete table. Its entries are therefore merged by
-// epoch at first, and replace the local table only after 5 min. Replacing removes stale entries if
-// the cluster was recreated under the same name.
+// A new member's table may be incomplete, so it is merged by epoch for the first 5 min. It then
+// replaces the local one, which removes stale entries if the cluster was recreated.
 type Follower struct {
 	*roster
 
@@ -175,8 +168,7 @@ func (f *Follower) checkCluster(v *ringmodv1.View) error {
 	return fmt.Errorf("the member belongs to cluster %q, not %q", v.GetCluster(), f.cfg.Cluster)
 }
 
-// addEntries adds the entries of v to ws. It skips and counts those that are invalid or exceed
-// maxEntries.
+// addEntries adds the entries of v to ws, rejecting those that are invalid or exceed maxEntries.
 func (f *Follower) addEntries(ws *watchState, v *ringmodv1.View) {
 	for _, p := range v.GetMembers() {
 		e, err := decodeMember(p)
@@ -193,9 +185,8 @@ func (f *Follower) addEntries(ws *watchState, v *ringmodv1.View) {
 	ws.members.Observe(v.GetViewSeq())
 }
 
-// updateSpec sets the placement spec from p, which is required in the first message and optional
-// later. It rejects a spec that fewer than half of the nodes share, because a view built from it
-// would exclude most of the cluster.
+// updateSpec sets the spec from p, which only the first message must have. It rejects a spec that
+// fewer than half of the nodes share, because its view would exclude most of the cluster.
 func (ws *watchState) updateSpec(p *ringmodv1.RingSpec, known *ring.Members) error {
 	if ws.initialized && p == nil {
 		return nil
@@ -222,9 +213,8 @@ func (ws *watchState) updateSpec(p *ringmodv1.RingSpec, known *ring.Members) err
 	return nil
 }
 
-// commit applies ws to the roster. up has the reported liveness by member ID. Members missing from
-// it keep their status or, if they are new and not tombstones, count as up. The caller must hold
-// mu.
+// commit applies ws to the roster. up has the reported liveness by ID. Members not in it keep their
+// status or, if new and not tombstones, count as up. The caller must hold mu.
 func (f *Follower) commit(ws *watchState, up map[string]bool) {
 	before := f.members.All()
 	specChanged := f.spec.Hash() != ws.spec.Hash()

@@ -25,7 +25,6 @@ const (
 	maxCertificates  = 8 // per report
 )
 
-// gatewayReports holds the latest status report of each gateway that reports to this member.
 type gatewayReports struct {
 	mu  sync.Mutex
 	all map[gatewayKey]receivedReport
@@ -39,8 +38,7 @@ type receivedReport struct {
 	at     time.Time
 }
 
-// ReportGateway implements ClusterService. An authenticated caller may report only under its own
-// ID.
+// ReportGateway implements ClusterService. An authenticated caller must report under its own ID.
 func (s *service) ReportGateway(ctx context.Context, req *ringmodv1.ReportGatewayRequest) (*ringmodv1.ReportGatewayResponse, error) {
 	r := req.GetReport()
 	if err := ring.CheckName("gateway id", r.GetId(), 1, ring.MaxIDLen); err != nil {
@@ -55,8 +53,7 @@ func (s *service) ReportGateway(ctx context.Context, req *ringmodv1.ReportGatewa
 	return &ringmodv1.ReportGatewayResponse{}, nil
 }
 
-// add stores a sanitized copy of r. It returns false if r is from a new gateway and maxGateways is
-// reached.
+// add stores a sanitized copy of r. It returns false if there is no room for a new gateway.
 func (g *gatewayReports) add(r *ringmodv1.GatewayReport) bool {
 	r = proto.CloneOf(r)
 	for _, text := range []*string{&r.Region, &r.Version, &r.LastError, &r.Host, &r.Address} {
@@ -85,8 +82,7 @@ func (g *gatewayReports) expire() {
 	maps.DeleteFunc(g.all, func(_ gatewayKey, h receivedReport) bool { return time.Since(h.at) >= gatewayReportTTL })
 }
 
-// Gateways returns the latest report of each gateway that has reported to this member in the last
-// minute.
+// Gateways returns each gateway's latest report to this member, if it is less than a minute old.
 func (m *Membership) Gateways() []*ringmodv1.GatewayReport {
 	m.gateways.mu.Lock()
 	defer m.gateways.mu.Unlock()

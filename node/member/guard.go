@@ -89,8 +89,7 @@ func (t *table) handleClaim(c claim, age time.Duration) error {
 	return nil
 }
 
-// dueDuplicates returns the other instances with this node ID that are due for a claim, by boot ID,
-// and records the claims as sent.
+// dueDuplicates returns the duplicates that are due for a claim, by boot ID, and marks it as sent.
 func (t *table) dueDuplicates(ctx context.Context) map[uint64]memberlist.Node {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -116,10 +115,9 @@ func (t *table) dueDuplicates(ctx context.Context) map[uint64]memberlist.Node {
 	return due
 }
 
-// mustRewrite reports whether the local entry needs a new epoch, because the table has lost or
-// replaced it, or because it must adopt a replica setting or an inherited state. If a live
-// duplicate replaced it, the conflict first gets duplicateGrace to resolve, so that the two
-// processes do not keep overwriting each other.
+// mustRewrite reports whether the local entry needs a new epoch: the table has lost or replaced it,
+// or it must adopt a replica setting or an inherited state. A conflict with a live duplicate first
+// gets duplicateGrace to resolve, so that the two do not keep overwriting each other.
 func (t *table) mustRewrite() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -184,9 +182,8 @@ func (m *Membership) rewrite(ctx context.Context) {
 	m.log.InfoContext(ctx, "local member entry updated", "state", own.State.String(), "epoch", own.Epoch, "epoch_before", oldEpoch)
 }
 
-// broadcastMeta makes memberlist broadcast the current metadata and waits up to wait for it to be
-// sent. Only a process that is about to stop needs to wait; others pass 1 ns, because 0 means no
-// limit.
+// broadcastMeta broadcasts the metadata and waits up to wait for it to be sent. Only a stopping
+// process needs to wait; others pass 1 ns, because 0 means no limit.
 func (m *Membership) broadcastMeta(ctx context.Context, list *memberlist.Memberlist, wait time.Duration) {
 	m.updating.lock()
 	defer m.updating.unlock()

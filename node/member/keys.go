@@ -55,7 +55,6 @@ func (k *keyring) refresh(ctx context.Context) {
 
 func (k *keyring) primary() []byte { return k.ring.GetPrimaryKey() }
 
-// reload reads the file and applies its keys if it has changed.
 func (k *keyring) reload() error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -77,9 +76,8 @@ func (k *keyring) reload() error {
 	return nil
 }
 
-// apply sets the ring's keys to want, with want[0] as the primary key. It always removes the last
-// key, because memberlist removes keys in place and a concurrent decryption would otherwise see
-// them shift.
+// apply sets the ring's keys to want, with want[0] as the primary. It only ever removes the last
+// key, because memberlist removes in place and a concurrent decryption would see keys shift.
 func (k *keyring) apply(want [][]byte) error {
 	err := k.addAll(want)
 	if err == nil {
@@ -103,7 +101,6 @@ func (k *keyring) addAll(keys [][]byte) error {
 	return nil
 }
 
-// parseKeys parses one key per line. It skips empty lines and lines that start with #.
 func parseKeys(text string) ([][]byte, error) {
 	var keys [][]byte
 	n := 0

@@ -67,8 +67,7 @@ func joinFailure(err error, addr string) (outcome, string) {
 	}
 }
 
-// logWriter forwards memberlist's log lines to slog. Remote input triggers most of them, so lines
-// above debug level are limited to 20 per 10 s, and identical warnings and errors to one per hour.
+// logWriter forwards memberlist's log to slog. It is rate-limited, because peers can trigger lines.
 type logWriter struct {
 	log   *slog.Logger
 	limit logLimiter
@@ -102,17 +101,14 @@ func (w *logWriter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// isBenign reports whether a memberlist message is expected in normal operation. That covers errors
-// caused by a process stopping, pings for the previous instance of a process that restarted
-// quickly, and streams without a label, which come from health probes or misdirected clients and
-// never from members.
+// isBenign reports whether a message is expected in normal operation: errors from a stopping
+// process, pings for a previous instance, and unlabeled streams, which never come from members.
 func isBenign(text string) bool {
 	return strings.Contains(text, net.ErrClosed.Error()) || strings.Contains(text, "Got ping for unexpected node") ||
 		strings.HasSuffix(text, "Failed fallback TCP ping: EOF") || strings.Contains(text, `unacceptable label ""`)
 }
 
-// withoutPort truncates a line before the remote port, which differs for each connection and would
-// hide repeats.
+// withoutPort cuts a line before the remote port, which would hide repeats.
 func withoutPort(text string) string {
 	if i := strings.Index(text, "from="); i >= 0 {
 		return text[:max(i, strings.LastIndexByte(text, ':'))]
@@ -120,8 +116,7 @@ func withoutPort(text string) string {
 	return text
 }
 
-// logLimiter allows 20 lines per 10 s and suppresses repeats for an hour. The zero value is ready
-// for use.
+// logLimiter limits the rate of log lines and suppresses repeats. The zero value is ready for use.
 type logLimiter struct {
 	mu          sync.Mutex
 	lastSeen    map[string]time.Time
@@ -130,9 +125,8 @@ type logLimiter struct {
 	dropped     int
 }
 
-// allow reports whether a line may be logged. For the first line of a window, it also returns the
-// number of lines that the rate limit dropped in the previous one. An empty text is never treated
-// as a repeat.
+// allow reports whether a line may be logged and, for the first line of a window, how many the rate
+// limit dropped in the previous one. An empty text is never a repeat.
 func (l *logLimiter) allow(text string) (dropped int, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -160,8 +154,6 @@ func (l *logLimiter) allow(text string) (dropped int, ok bool) {
 
 var logLine = regexp.MustCompile(`^[^\[]*\[(DEBUG|INFO|WARN|ERR)(?:OR)?\] (?:memberlist: )?(.*)$`)
 
-// parseLine returns the level and text of a memberlist log line. A line without a level is a
-// warning.
 func parseLine(line string) (level slog.Level, text string) {
 	level, text = slog.LevelWarn, plain.Line(line, logLineMax)
 	if m := logLine.FindStringSubmatch(text); m != nil {

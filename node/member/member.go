@@ -58,8 +58,7 @@ var (
 	ErrSelf    = errors.New("a member cannot forget itself")
 )
 
-// Transport carries gossip. Listen opens a real one, and package membertest provides a simulated
-// one.
+// Transport carries gossip. Listen opens a real one, and package membertest simulates one.
 type Transport interface {
 	memberlist.NodeAwareTransport
 	// Addr returns the listening address.
@@ -77,8 +76,7 @@ type Tombstones interface {
 
 // Config configures a Membership.
 type Config struct {
-	// Cluster is the cluster's name, 1 to 255 bytes. Packets with a different name are dropped.
-	// Required.
+	// Cluster is the required cluster name, 1 to 255 bytes. Packets with another name are dropped.
 	Cluster string
 	// Entry is the initial local entry. ID, State, Role and Region are required, and a node also
 	// needs Addr. A zero Weight means 1. New sets Boot, Epoch and Spec.
@@ -100,16 +98,13 @@ type Config struct {
 	// bytes in base64. The first key encrypts, and all of them decrypt. The file is reloaded when
 	// it changes. If empty, gossip is neither encrypted nor authenticated.
 	KeyFile string
-	// Seeds are the gossip addresses (host:port) of members to join. If empty, the process waits
-	// for others to join it.
+	// Seeds are the gossip addresses (host:port) to join. If empty, others must join this process.
 	Seeds []string
 	// Resolver resolves the host names in Seeds. If nil, net.DefaultResolver is used.
 	Resolver Resolver
-	// State persists the epoch, the lifecycle state and the last known members across restarts. If
-	// nil, as for gateways, nothing is saved.
+	// State persists the membership state across restarts. If nil, as for gateways, none is saved.
 	State State
-	// OutAfter is how long a member may be down before it is marked Forgotten. The default is 10
-	// min.
+	// OutAfter is how long a member may be down before it is Forgotten. The default is 10 min.
 	OutAfter time.Duration
 	// Tombstones, if set, are sent to all WatchView clients.
 	Tombstones Tombstones
@@ -119,11 +114,9 @@ type Config struct {
 	Private string
 	// Archive reports to WatchView clients whether this member has an archive.
 	Archive bool
-	// NewView builds views. If nil, ring.NewView is used. The simulator sets it to share identical
-	// views between processes.
+	// NewView builds views. If nil, ring.NewView is used. The simulator sets it to share views.
 	NewView func(ring.Spec, *ring.Members) (*ring.View, error)
-	// Logger is optional.
-	Logger *slog.Logger
+	Logger  *slog.Logger
 }
 
 // Status is a member's entry together with its locally observed condition.
@@ -231,15 +224,13 @@ func (m *Membership) Seeks() bool {
 // GossipAddr returns the advertised gossip address.
 func (m *Membership) GossipAddr() netip.AddrPort { return m.advertise }
 
-// SetState changes the state of the local entry and announces it. It does not wait for other
-// members to receive it.
+// SetState changes the local entry's state and announces it, without waiting for other members.
 func (m *Membership) SetState(ctx context.Context, state ring.State) error {
 	m.disableInherit()
 	return m.write(ctx, func(e *ring.Member) { e.State = state })
 }
 
-// SetReadOnly sets whether this member has stopped storing new objects. The entry is rewritten only
-// if the value changes.
+// SetReadOnly sets whether this member has stopped storing new objects.
 func (m *Membership) SetReadOnly(ctx context.Context, readOnly bool) error {
 	if m.Entry().ReadOnly == readOnly {
 		return nil
@@ -247,10 +238,9 @@ func (m *Membership) SetReadOnly(ctx context.Context, readOnly bool) error {
 	return m.write(ctx, func(e *ring.Member) { e.ReadOnly = readOnly })
 }
 
-// Forget marks a member that is down as Forgotten without waiting for Config.OutAfter. The change
-// reaches the other members within seconds. With force, it also accepts a member that appears to be
-// up. A forgotten member that is still running, or starts again, simply rejoins. The error matches
-// ErrUp, ErrUnknown or ErrSelf.
+// Forget marks a member as Forgotten without waiting for Config.OutAfter. The member must be down
+// unless force is set. The change reaches the others within seconds, and a forgotten member that is
+// running or restarts rejoins. The error matches ErrUp, ErrUnknown or ErrSelf.
 func (m *Membership) Forget(ctx context.Context, id string, force bool) error {
 	if err := m.forgetByOperator(ctx, id, force); err != nil {
 		return fmt.Errorf("forgetting %q: %w", id, err)
@@ -286,8 +276,7 @@ func (m *Membership) Stats() Stats {
 	return s
 }
 
-// ReloadKeys reloads the key file, which also happens automatically every 5 s. If the file is
-// invalid, the current keys remain in use.
+// ReloadKeys reloads the key file, as Run does every 5 s. An invalid file changes nothing.
 func (m *Membership) ReloadKeys() error {
 	if m.keys == nil {
 		return errors.New("no gossip key file is configured")
@@ -295,8 +284,7 @@ func (m *Membership) ReloadKeys() error {
 	return m.keys.reload()
 }
 
-// write applies change to the local entry and gives it a new epoch. The epoch and state are saved
-// before the entry is announced.
+// write applies change to the local entry with a new epoch, which it saves before announcing it.
 func (m *Membership) write(ctx context.Context, change func(*ring.Member)) error {
 	m.writing.Lock()
 	defer m.writing.Unlock()

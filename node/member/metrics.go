@@ -21,8 +21,7 @@ func NewCollector(o Observed) prometheus.Collector {
 	return counts.Live(func(emit counts.Emit) { collectMembers(o, emit) })
 }
 
-// collectMembers emits the metrics. It includes zero counts for states and roles without members,
-// so that a series drops to 0 instead of disappearing.
+// collectMembers includes zero counts, so that a series drops to 0 instead of disappearing.
 func collectMembers(o Observed, emit counts.Emit) {
 	type group struct {
 		state ring.State

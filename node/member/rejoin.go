@@ -63,9 +63,8 @@ func (r *rejoiner) run(ctx context.Context, join func(addr string) error) {
 	}
 }
 
-// round tries to join each wanted address whose backoff has expired. It always tries the least
-// recently attempted one, so that a long network partition does not take another rejoinMaxBackoff
-// to heal.
+// round tries each wanted address whose backoff has expired, and always the least recently tried
+// one, so that a long network partition does not take another rejoinMaxBackoff to heal.
 func (r *rejoiner) round(ctx context.Context, join func(addr string) error) {
 	wanted := r.wanted(ctx)
 	maps.DeleteFunc(r.attempts, func(a netip.AddrPort, _ attempt) bool { return !slices.Contains(wanted, a) })
@@ -97,8 +96,7 @@ func (r *rejoiner) round(ctx context.Context, join func(addr string) error) {
 	}
 }
 
-// fail records a failed attempt. Only seeds cause a warning, once; members that are down are
-// logged elsewhere.
+// fail records a failure. Only seeds cause a warning; members that are down are logged elsewhere.
 func (r *rejoiner) fail(ctx context.Context, addr netip.AddrPort, a *attempt, err error) {
 	r.failures.Add(1)
 	a.failures++
@@ -141,8 +139,7 @@ func removedAt(members []Status, addr netip.AddrPort) (id string) {
 	return id
 }
 
-// wanted resolves the seeds and returns the distinct addresses to join: seeds, members that are
-// down and saved members, except those that are alive or belong to this process.
+// wanted returns the addresses to join: seeds and known members that are not alive or this process.
 func (r *rejoiner) wanted(ctx context.Context) []netip.AddrPort {
 	r.seedAddrs = r.seeds.resolve(ctx)
 	if r.table.hasMerged() {

@@ -20,7 +20,7 @@ func (m *Membership) SetReplicas(ctx context.Context, count int) error {
 }
 
 // IgnoredReplicas returns the node's configured replication factor (Config.Spec) if it was edited
-// after the node adopted the cluster-wide setting and differs from that setting. Otherwise it returns 0.
+// after the node adopted the cluster-wide setting and differs from it, and 0 otherwise.
 func (m *Membership) IgnoredReplicas() int {
 	saved, flag := m.persister.saved.Load(), m.cfg.Spec.Replicas
 	if saved == nil || saved.Replicas.Generation == 0 || flag == saved.Replicas.Count || flag == saved.ReplicasFlag {
@@ -29,7 +29,6 @@ func (m *Membership) IgnoredReplicas() int {
 	return flag
 }
 
-// logReplicas logs that the node has adopted a setting.
 func (m *Membership) logReplicas(ctx context.Context, setting ring.ReplicaSetting) {
 	level, flag := slog.LevelInfo, m.cfg.Spec.Replicas
 	if m.IgnoredReplicas() > 0 || flag != setting.Count && flag != ring.DefaultSpec().Replicas {
@@ -39,8 +38,7 @@ func (m *Membership) logReplicas(ctx context.Context, setting ring.ReplicaSettin
 		"replicas", setting.Count, "generation", setting.Generation, "flag", flag)
 }
 
-// noteReplicas records a validated setting if it is the newest. It does nothing on a gateway. The
-// caller must hold mu.
+// noteReplicas records a validated setting on a node if it is the newest. The caller must hold mu.
 func (t *table) noteReplicas(setting ring.ReplicaSetting) {
 	if t.own.Role == ring.Node && setting.Compare(t.replicas) > 0 {
 		t.replicas = setting
@@ -48,7 +46,6 @@ func (t *table) noteReplicas(setting ring.ReplicaSetting) {
 	}
 }
 
-// restoreReplicas restores the setting that was saved before a restart, unless it is invalid.
 func (t *table) restoreReplicas(setting ring.ReplicaSetting) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

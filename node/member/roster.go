@@ -14,8 +14,7 @@ import (
 
 const debounce = 250 * time.Millisecond // delays view builds, because joins come in bursts
 
-// roster holds the member table, the members' liveness and the view built from the table.
-// Membership and Follower both embed it.
+// roster holds the member table, liveness and view of a Membership or Follower.
 type roster struct {
 	log     *slog.Logger
 	newView func() (*ring.View, error) // builds a view from the current table
@@ -72,8 +71,7 @@ func (k *roster) Member(id string) (ring.Member, bool) {
 	return e, ok && !e.State.IsTombstone()
 }
 
-// Addr returns a member's gRPC address. It reports false if the member is unknown, is a tombstone
-// or has no address.
+// Addr returns a member's gRPC address, or false if it has none, is unknown or is a tombstone.
 func (k *roster) Addr(id string) (string, bool) {
 	e, ok := k.Member(id)
 	return e.Addr, ok && e.Addr != ""
@@ -103,8 +101,7 @@ func (k *roster) clone() *ring.Members {
 	return k.members.Clone()
 }
 
-// setUp records whether a member is up and reports whether that is a change. The caller must hold
-// mu.
+// setUp records a member's liveness and reports whether it changed. The caller must hold mu.
 func (k *roster) setUp(id string, up bool) bool {
 	r := k.records[id]
 	if r.Up == up {
@@ -115,7 +112,6 @@ func (k *roster) setUp(id string, up bool) bool {
 	return true
 }
 
-// reject counts invalid input from another member and logs it, subject to rate limiting.
 func (k *roster) reject(msg string, err error) {
 	k.refused.Add(1)
 	k.warnLimited(msg, err)
@@ -149,8 +145,7 @@ func (k *roster) publish(ctx context.Context) {
 	}
 }
 
-// rebuild builds and publishes a view from the current table. On failure, it keeps the previous
-// view.
+// rebuild publishes a view of the current table. On failure, it keeps the previous one.
 func (k *roster) rebuild(ctx context.Context) {
 	k.building.Lock()
 	defer k.building.Unlock()

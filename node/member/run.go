@@ -69,7 +69,6 @@ func (m *Membership) Run(ctx context.Context) error {
 	return err
 }
 
-// initialState returns the state to start in, based on the configuration and the saved state.
 func (m *Membership) initialState(saved Saved) ring.State {
 	switch {
 	case m.cfg.Entry.State != ring.Joining:
@@ -85,8 +84,7 @@ func (m *Membership) initialState(saved Saved) ring.State {
 	}
 }
 
-// shutdown announces that this process is stopping, so that the others need not wait for failure
-// detection, and shuts down memberlist.
+// shutdown announces the stop, so that the others need not wait for failure detection.
 func (m *Membership) shutdown(list *memberlist.Memberlist) {
 	m.leaving.lock()
 	defer m.leaving.unlock()
@@ -99,9 +97,8 @@ func (m *Membership) shutdown(list *memberlist.Memberlist) {
 	}
 }
 
-// Leave permanently removes this member from the cluster. It sets the state to Left, announces it,
-// and waits 2 s to respond to probes in flight. The caller must have handed over the data first.
-// Run continues until its context is done.
+// Leave permanently removes this member, which must have handed over its data. It announces the
+// state Left and waits 2 s to respond to probes in flight. Run continues until its context is done.
 func (m *Membership) Leave(ctx context.Context) error {
 	if err := m.SetState(ctx, ring.Left); err != nil {
 		return err
@@ -126,13 +123,10 @@ func (m *Membership) announceLeave(ctx context.Context, list *memberlist.Memberl
 	return list.Leave(leaveTimeout)
 }
 
-// housekeep periodically sweeps the table, reloads the gossip keys and saves the addresses of live
-// members, until ctx is done.
 func (m *Membership) housekeep(ctx context.Context) {
 	last, saved := time.Now(), time.Now()
 	for work.Sleep(ctx, sweepInterval) == nil {
-		// Time during which this process was suspended must not count as observed downtime of
-		// others.
+		// Time during which this process was suspended must not count as others' downtime.
 		dt := min(time.Since(last), 2*sweepInterval)
 		last = time.Now()
 		m.sweep(ctx, dt, m.cfg.OutAfter)
@@ -146,9 +140,8 @@ func (m *Membership) housekeep(ctx context.Context) {
 	}
 }
 
-// gossipConfig returns the memberlist configuration. The values were chosen by measurement: a dead
-// member is detected in 9 to 12 s, and a 300 ms round trip with 20% packet loss causes no false
-// positives.
+// gossipConfig uses values chosen by measurement: a dead member is detected in 9 to 12 s, and a 300
+// ms round trip with 20% packet loss causes no false positives.
 func (m *Membership) gossipConfig() *memberlist.Config {
 	c := memberlist.DefaultLANConfig()
 	c.Name = gossipName(m.id, m.boot)

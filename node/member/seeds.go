@@ -18,8 +18,7 @@ type Resolver interface {
 	LookupNetIP(ctx context.Context, network, host string) ([]netip.Addr, error)
 }
 
-// seeds is a list of seed addresses whose names are resolved on every use. It is not safe for
-// concurrent use.
+// seeds is a list of addresses that are resolved on every use. It is not safe for concurrent use.
 type seeds struct {
 	log      *slog.Logger
 	resolver Resolver
@@ -35,7 +34,6 @@ type seed struct {
 	err   error
 }
 
-// newSeeds parses a list of host:port addresses. If resolver is nil, net.DefaultResolver is used.
 func newSeeds(names []string, resolver Resolver, log *slog.Logger) (*seeds, error) {
 	s := &seeds{log: log, resolver: resolver}
 	if resolver == nil {

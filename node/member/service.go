@@ -28,7 +28,6 @@ func Register(server grpc.ServiceRegistrar, m *Membership) {
 	ringmodv1.RegisterClusterServiceServer(server, &service{m: m})
 }
 
-// service implements ClusterService.
 type service struct {
 	ringmodv1.UnimplementedClusterServiceServer
 
@@ -46,8 +45,7 @@ func (s *service) GetView(_ context.Context, req *ringmodv1.GetViewRequest) (*ri
 	return &ringmodv1.GetViewResponse{View: v}, nil
 }
 
-// WatchView implements ClusterService. Changes are coalesced, so a slow client receives fewer,
-// larger messages.
+// WatchView implements ClusterService. Changes are coalesced for a slow client.
 func (s *service) WatchView(req *ringmodv1.WatchViewRequest, stream grpc.ServerStreamingServer[ringmodv1.WatchViewResponse]) error {
 	defer s.watchers.Add(-1)
 	if s.watchers.Add(1) > maxWatchers {
@@ -83,9 +81,8 @@ func (s *service) WatchView(req *ringmodv1.WatchViewRequest, stream grpc.ServerS
 	}
 }
 
-// delta returns the changes since the table sent, or the whole table if sent is nil. It also
-// returns the IDs of the members that are down, excluding tombstones, and the table to pass as sent
-// next time.
+// delta returns the changes since the table sent (everything if it is nil), the IDs of the members
+// that are down, and the table to pass as sent next time.
 func (m *Membership) delta(sent *ring.Members) (v *ringmodv1.View, down []string, current *ring.Members) {
 	current = m.clone()
 	v = &ringmodv1.View{Cluster: m.cfg.Cluster, ViewDigest: m.View().Digest(), ViewSeq: current.Seq()}
@@ -115,8 +112,6 @@ type feed[T any] struct {
 	pending []T
 }
 
-// changed returns a channel that is closed when the source has new items, or nil if there is no
-// source.
 func (f *feed[T]) changed() <-chan struct{} {
 	if f.source == nil {
 		return nil
@@ -131,7 +126,6 @@ func (f *feed[T]) load() {
 	}
 }
 
-// next loads new items, then dequeues and returns up to maxBatch of the pending ones.
 func (f *feed[T]) next() []T {
 	f.load()
 	n := min(maxBatch, len(f.pending))

@@ -83,8 +83,7 @@ type persister struct {
 	saved  atomic.Pointer[Saved]
 }
 
-// load returns the state saved by the previous run. Unreadable state is logged and ignored, because
-// the other members know the epochs.
+// load ignores unreadable state, because the other members know the epochs.
 func (p *persister) load(ctx context.Context) (s Saved) {
 	if p.state != nil {
 		var err error
@@ -133,8 +132,7 @@ func (p *persister) saveSeeds(ctx context.Context, live []netip.AddrPort) {
 	})
 }
 
-// update calls change with a copy of the saved state and saves the result if change returns true. A
-// failure to save is only logged.
+// update saves a changed copy of the state if change returns true. A failure is only logged.
 func (p *persister) update(ctx context.Context, change func(*Saved) bool) {
 	if p.state == nil {
 		return

@@ -42,7 +42,6 @@ type Syncer struct {
 	busy  int // number of fetches in progress
 }
 
-// syncPeer is the fetch state of a member that has reported a different view.
 type syncPeer struct {
 	digest  uint64
 	wanted  bool // a fetch is pending
@@ -57,8 +56,7 @@ func NewSyncer(table Table, conn func(id string) (grpc.ClientConnInterface, erro
 	return &Syncer{table: table, conn: conn, log: log, wake: work.NewSignal(), peers: make(map[string]*syncPeer)}
 }
 
-// Observe records the digest and sequence number of a member's view, and schedules a fetch if that
-// view is different and not older. It does not block.
+// Observe schedules a fetch if a member's view is different and not older. It does not block.
 func (s *Syncer) Observe(id string, digest, seq uint64) {
 	if own := s.table.View(); seq == 0 || digest == own.Digest() || seq < own.Seq() {
 		return
@@ -107,8 +105,7 @@ func (s *Syncer) Run(ctx context.Context) error {
 	return nil
 }
 
-// next marks the members that are due for a fetch as busy and returns them, along with the time
-// until the next one is due.
+// next marks and returns the members that are due for a fetch, and the time until another is due.
 func (s *Syncer) next() (ids []string, wait time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

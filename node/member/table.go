@@ -39,8 +39,7 @@ type table struct {
 	own         ring.Member // the local entry as last written; a merge may have replaced it in members
 	provisional bool        // own still has the initial epoch set by New
 	mayInherit  bool        // own may still inherit the state of a previous run
-	// previous is the newest entry with this ID and another boot ID that was received from other
-	// members. It is recorded even if own takes precedence over it.
+	// previous is the newest entry received with this ID and another boot ID, even if own wins.
 	previous ring.Member
 	replicas ring.ReplicaSetting         // the newest seen in any entry; zero on a gateway
 	merged   bool                        // a table from another member has been merged
@@ -56,7 +55,6 @@ type instance struct {
 	dup      duplicate // used only if the instance has this process's node ID
 }
 
-// droppedTombstone records the epoch of a tombstone that was removed from the table, and when.
 type droppedTombstone struct {
 	epoch uint64
 	at    time.Time
@@ -119,9 +117,8 @@ func (t *table) put(m ring.Member) error {
 	return nil
 }
 
-// plausible reports whether an epoch is acceptable, which keeps other members from exhausting the
-// epochs. Before the first merge there is no reference, so it only requires that half of the range
-// remains.
+// plausible keeps other members from exhausting the epochs. Before the first merge there is no
+// reference, so it only requires that half of the range remains.
 func (t *table) plausible(epoch uint64) bool {
 	if !t.merged {
 		return epoch <= ring.MaxEpoch/2
@@ -182,7 +179,6 @@ func (t *table) leave(name string) {
 	}
 }
 
-// merge merges another member's table, skipping invalid entries.
 func (t *table) merge(cluster string, v *ringmodv1.View) error {
 	if v.GetCluster() != cluster {
 		t.refused.Add(1)
@@ -207,7 +203,7 @@ func (t *table) merge(cluster string, v *ringmodv1.View) error {
 	return nil
 }
 
-// observe raises the sequence number to an epoch saved by the previous run, if it is plausible.
+// observe raises the sequence number to a plausible epoch saved by the previous run.
 func (t *table) observe(epoch uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -254,8 +250,7 @@ func (t *table) ownMeta() meta {
 	return meta{t.own, uint32(r.Disk), uint32(r.Load), r.Version}
 }
 
-// inherit sets the state of e with inheritedState if other members have reported a previous run.
-// The state is inherited at most once.
+// inherit applies inheritedState to e, at most once, if other members have reported a previous run.
 func (t *table) inherit(e *ring.Member) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -265,7 +260,6 @@ func (t *table) inherit(e *ring.Member) {
 	}
 }
 
-// disableInherit prevents the state of a previous run from overriding the local state.
 func (t *table) disableInherit() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -297,7 +291,6 @@ func (t *table) setLoad(disk, load int) (changed bool) {
 	return changed
 }
 
-// setRTT adds a probe's round-trip time to the member's moving average, with a weight of 1/8.
 func (t *table) setRTT(name string, rtt time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -308,8 +301,7 @@ func (t *table) setRTT(name string, rtt time.Duration) {
 	}
 }
 
-// RTT returns the smoothed round-trip time of gossip probes to a member, or 0 if it was never
-// probed.
+// RTT returns the smoothed round-trip time of gossip probes to a member, or 0 if there were none.
 func (t *table) RTT(id string) time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -380,8 +372,7 @@ func (t *table) drop(e ring.Member, r *record) {
 	t.entriesChanged.Notify()
 }
 
-// downMinusUp returns, by region, the number of nodes that are down minus the number that are up,
-// ignoring tombstones. The caller must hold mu.
+// downMinusUp returns the excess of down over up nodes in each region. The caller must hold mu.
 func (t *table) downMinusUp() map[string]int {
 	diff := make(map[string]int)
 	for _, e := range t.members.All() {
@@ -415,7 +406,6 @@ func (t *table) others() []instance {
 	return all
 }
 
-// liveAddrs returns the sorted gossip addresses of all other live instances.
 func (t *table) liveAddrs() []netip.AddrPort {
 	var addrs []netip.AddrPort
 	for _, in := range t.others() {
@@ -425,9 +415,8 @@ func (t *table) liveAddrs() []netip.AddrPort {
 	return addrs
 }
 
-// downAddrs returns the last gossip addresses of the members that are down and have not left. It
-// includes forgotten members, so that two halves of a cluster that have forgotten each other can
-// reconnect without their seeds.
+// downAddrs returns the last gossip addresses of members that are down and have not left. Forgotten
+// ones count, so that two halves of a cluster can reconnect without their seeds.
 func (t *table) downAddrs() []netip.AddrPort {
 	var addrs []netip.AddrPort
 	for _, s := range t.Members() {

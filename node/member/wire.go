@@ -21,10 +21,8 @@ const (
 	maxStateSize    = 4 << 20 // limit in bytes on an encoded table; enough for maxEntries
 )
 
-// bootString formats a boot ID for gossip names and ring.Member.Boot.
 func bootString(boot uint64) string { return fmt.Sprintf("%016x", boot) }
 
-// bootNumber is the inverse of bootString.
 func bootNumber(boot string) uint64 {
 	n, _ := strconv.ParseUint(boot, 16, 64)
 	return n
@@ -46,7 +44,6 @@ func encodeMember(m ring.Member) *ringmodv1.Member {
 	}
 }
 
-// decodeMember converts an entry from its wire format and validates it with ring.Member.Check.
 func decodeMember(p *ringmodv1.Member) (ring.Member, error) {
 	var zero ring.Member
 	switch {
@@ -69,7 +66,6 @@ func decodeMember(p *ringmodv1.Member) (ring.Member, error) {
 	return m, m.Check()
 }
 
-// meta is a decoded NodeMeta.
 type meta struct {
 	entry      ring.Member
 	disk, load uint32
@@ -127,7 +123,6 @@ func encodeSpec(s ring.Spec) *ringmodv1.RingSpec {
 	return p
 }
 
-// decodeSpec converts a spec from its wire format and validates it.
 func decodeSpec(p *ringmodv1.RingSpec) (ring.Spec, error) {
 	if p == nil {
 		return ring.Spec{}, errors.New("placement settings are missing")

@@ -40,8 +40,7 @@ func (k *Keeper) followAll(ctx context.Context) {
 	}})
 }
 
-// follow merges another node's index and its later additions, until an error occurs or
-// streamLifetime ends.
+// follow merges another node's index and its later additions, for up to streamLifetime.
 func (k *Keeper) follow(ctx context.Context, id string) (err error) {
 	defer work.Recover(ctx, k.log, "following the module index", &err, "peer", id)
 	ctx, cancel := context.WithTimeout(ctx, work.Jitter(streamLifetime, 0.25))

@@ -128,7 +128,6 @@ func countIn(hours map[uint32]hourSum, f store.First, delta int) {
 	}
 }
 
-// advanceTick ages the recent entries by one tick.
 func (x *index) advanceTick() {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -137,8 +136,7 @@ func (x *index) advanceTick() {
 	x.ages[0] = span{}
 }
 
-// add appends locally stored versions to the index in the given order. See localTime for the times
-// they get.
+// add appends locally stored versions in the given order; see localTime.
 func (x *index) add(all []store.First) error {
 	return x.put(all, x.localTime)
 }
@@ -157,8 +155,7 @@ func (x *index) localTime(f store.First, known int64) int64 {
 	}
 }
 
-// tryAdd is like add for one version, but waits at most addTimeout for other writers. It reports
-// whether it succeeded.
+// tryAdd is like add, but waits at most addTimeout for other writers. It reports success.
 func (x *index) tryAdd(f store.First) bool {
 	timer := time.NewTimer(addTimeout)
 	defer timer.Stop()
@@ -186,8 +183,7 @@ func (x *index) merge(all []store.First) error {
 	})
 }
 
-// next returns the current time, or a later one if necessary to follow all entries. x.mu must be
-// held.
+// next returns the current time, or a later one that follows all entries. x.mu must be held.
 func (x *index) next() int64 { return max(time.Now().UnixMicro(), x.latest+1) }
 
 // put adds entries at the times that decide returns, and skips those for which it returns 0. decide
@@ -198,8 +194,7 @@ func (x *index) put(all []store.First, decide func(f store.First, known int64) i
 	return x.putLocked(newest(all), decide)
 }
 
-// putLocked is like put, but the caller must hold x.writing, and all must not contain a version
-// twice.
+// putLocked is like put, but the caller must hold x.writing, and versions must be distinct.
 func (x *index) putLocked(all []store.First, decide func(f store.First, known int64) int64) error {
 	names := make([]string, len(all))
 	for i, f := range all {
@@ -244,7 +239,6 @@ func (x *index) times(versions []string) ([]int64, error) {
 	return times, err
 }
 
-// save writes the unsaved entries to disk.
 func (x *index) save() error {
 	x.saving <- struct{}{}
 	defer func() { <-x.saving }()
@@ -322,8 +316,7 @@ func (x *index) since(n int) (added []store.First, more <-chan struct{}, ok bool
 	return x.feed[len(x.feed)-behind:], x.changed.Wait(), true
 }
 
-// sums returns a consistent snapshot of the sequence number, the hourly sums and the unsaved
-// entries.
+// sums returns a consistent snapshot.
 func (x *index) sums() (seq int, hours map[uint32]hourSum, unsaved []store.First) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -333,8 +326,7 @@ func (x *index) sums() (seq int, hours map[uint32]hourSum, unsaved []store.First
 	return x.seq, maps.Clone(x.hours), unsaved
 }
 
-// visibleEnd returns the time of the earliest entry that is too recent or not yet saved. Readers
-// may see only entries before it.
+// visibleEnd returns the time of the earliest entry that is too recent or unsaved for readers.
 func (x *index) visibleEnd() int64 {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -350,7 +342,6 @@ func (x *index) visibleEnd() int64 {
 	return end
 }
 
-// count returns the number of indexed versions.
 func (x *index) count() (n int) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -360,8 +351,7 @@ func (x *index) count() (n int) {
 	return n
 }
 
-// read returns a page of saved entries with times in [from, end), and the time at which to
-// continue, or 0 if there are no more.
+// read returns a page of saved entries in [from, end), and where to continue, or 0 at the end.
 func (x *index) read(from, end int64) (batch []store.First, next int64, err error) {
 	batch, next, err = x.disk.Firsts(from, pageSize)
 	if i := slices.IndexFunc(batch, func(f store.First) bool { return f.Time >= end }); i >= 0 {

@@ -1,10 +1,9 @@
-// Package modindex maintains the module index, a feed of versions in the order the cluster first cached them.
+// Package modindex maintains a feed of versions in the order the cluster first cached them.
 //
-// Tools such as pkgsite, scanners and update bots poll it. Every node has the whole index and
-// streams updates from all other nodes. A node appends a version when it stores the zip of a version
-// that is not yet indexed. Readers see it a few seconds later, after earlier entries from other
-// nodes have arrived. An entry that arrives too late, for example after a network partition, gets
-// a new time: readers may see it twice, but never miss it.
+// Tools such as pkgsite poll it. Every node has the whole index and streams updates from all
+// others. A node appends a version when it first stores its zip. Readers see it a few seconds
+// later, after earlier entries from other nodes have arrived. An entry that arrives too late, as
+// after a network partition, gets a new time: readers may see it twice, but never miss it.
 package modindex
 
 import (
@@ -38,8 +37,7 @@ type Nodes interface {
 	Usable(id string) bool
 }
 
-// Objects is the node's store, which holds both the index and the cached objects. It is implemented
-// by *store.Disk.
+// Objects holds both the index and the cached objects. *store.Disk implements it.
 type Objects interface {
 	Disk
 	Walk(ctx context.Context, prefix string, visit func(store.Entry) bool) error
@@ -96,9 +94,8 @@ func New(cfg Config) *Keeper {
 	return k
 }
 
-// Add indexes a version that the cluster has just acquired, even if no node has stored it yet. So
-// that the entry survives the loss of this node, Add releases it to followers before returning. If
-// the index is busy or not ready, the version is queued instead.
+// Add indexes a newly acquired version, even if no node has stored it yet. Followers can read the
+// entry before Add returns, so that it survives this node, unless the index is busy or not ready.
 func (k *Keeper) Add(m module.Version) {
 	f := store.First{Version: m.String(), Time: time.Now().UnixMicro()}
 	if !k.ready.IsOpen() || !k.index.tryAdd(f) {
@@ -144,7 +141,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 }
 
 // awaitSync waits until a peer has sent its whole index, or until no message has arrived for
-// startupTimeout. A node that expects no peers does not wait.
+// peersync.StartupTimeout. A node that expects no peers does not wait.
 func (k *Keeper) awaitSync(ctx context.Context) {
 	if len(k.peers.Others()) == 0 && !k.cfg.Seeded {
 		k.ready.Open()
@@ -174,7 +171,6 @@ func (k *Keeper) tickLoop(ctx context.Context) {
 	}
 }
 
-// saveLoop writes new entries to disk, retrying after failures, until ctx is done.
 func (k *Keeper) saveLoop(ctx context.Context) {
 	for ctx.Err() == nil {
 		select {

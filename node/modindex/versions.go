@@ -7,9 +7,9 @@ import (
 	"github.com/ringmod/ringmod/node/internal/indexorder"
 )
 
-// Versions returns the versions of a module whose zips the cluster has stored at some time, including
-// purged and evicted ones, in any order and possibly repeated. It contacts no other node. ok is false
-// if the index cannot be read or has not caught up with the cluster yet.
+// Versions returns the versions of a module whose zips the cluster has ever stored, including
+// purged ones, unordered and possibly repeated. It contacts no other node. ok is false if the index
+// cannot be read or has not caught up with the cluster yet.
 func (k *Keeper) Versions(path string) (versions []string, ok bool) {
 	disk, ok := k.cfg.Disk.(interface{ Tables() table.DB })
 	if !ok || !k.ready.IsOpen() {

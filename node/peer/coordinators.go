@@ -10,7 +10,6 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// coordinatorsPerRegion is the maximum number of coordinators of an object in each region.
 const coordinatorsPerRegion = 2
 
 // preference ranks the candidates for fetching from upstream; lower is better. Candidates with
@@ -108,8 +107,7 @@ func (p *Peers) ranked(view *ring.View, region string, partition ring.Partition)
 	return append(writable, readOnly...)
 }
 
-// regionCoordinators returns the nodes of a region that coordinate a partition while upstream is
-// reachable.
+// regionCoordinators returns a region's coordinators of a partition while upstream is reachable.
 func (p *Peers) regionCoordinators(view *ring.View, region string, partition ring.Partition) []ring.Member {
 	nodes := p.ranked(view, region, partition)
 	return nodes[:min(len(nodes), coordinatorsPerRegion)]
@@ -119,7 +117,6 @@ func (p *Peers) mayCoordinate(node ring.Member) bool {
 	return node.State == ring.Active && (node.ID == p.cfg.Self || p.cfg.Nodes.Usable(node.ID))
 }
 
-// self returns this node's entry, if it is in the view.
 func (p *Peers) self(view *ring.View) (ring.Member, bool) {
 	i, ok := view.Find(p.cfg.Self)
 	if !ok {

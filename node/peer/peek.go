@@ -28,9 +28,8 @@ func (p *Peers) PeekFormerHomes(ctx context.Context, t target.Target) (*cache.Ob
 	return p.peekAt(ctx, t, nil, p.formerHomes(t, route.Searched(ctx)), anyCopy)
 }
 
-// formerHomes returns the nodes that PeekFormerHomes queries, skipping the region searched.
-// Querying them delays a fetch by a round trip, so regions that have always had equally good,
-// working routes do not query each other.
+// formerHomes returns the nodes for PeekFormerHomes, skipping the region searched. A query costs a
+// round trip, so regions that have always had equally good, working routes skip each other.
 func (p *Peers) formerHomes(t target.Target, searched string) []string {
 	view, partition := p.cfg.View(), ring.OfTarget(t)
 	self, ok := p.self(view)
@@ -111,14 +110,13 @@ func (p *Peers) peekAt(ctx context.Context, t target.Target, near, far []string,
 	return best.obj, nil
 }
 
-// peekResult is the result of querying one node.
 type peekResult struct {
 	cancel context.CancelFunc
 	obj    *cache.Object
 	err    error
 }
 
-// discard closes the result's body, if any, and cancels its call. It does nothing if a is nil.
+// discard closes the body, if any, and cancels the call. a may be nil.
 func (a *peekResult) discard() {
 	if a == nil {
 		return
@@ -129,16 +127,14 @@ func (a *peekResult) discard() {
 	a.cancel()
 }
 
-// peekNode queries one node. A panic while handling the response is returned as an error.
 func (p *Peers) peekNode(ctx context.Context, id string, t target.Target, timeout time.Duration) (obj *cache.Object, err error) {
 	defer work.Recover(ctx, p.cfg.Logger, "peeking at a node", &err, "key", t.String(), "peer", id)
 	return p.cfg.Nodes.Get(ctx, id, cache.Request{Target: t, Mode: cache.Peek, Hops: 1}, wire.Options{First: timeout})
 }
 
-// holders returns the IDs of the other usable nodes in the region that may have t. These are its
-// ranks, its recent replicas and, for a tile that proves a forwarded lookup, the lookup's
-// coordinators. A process that started too recently to know the earlier replicas adds other nodes,
-// up to a total of maxPeeksAfterStart.
+// holders returns the other usable nodes in the region that may have t: its ranks, its recent
+// replicas and, for a tile that proves a forwarded lookup, the lookup's coordinators. A process too
+// young to know the earlier replicas adds other nodes, up to a total of maxPeeksAfterStart.
 func (p *Peers) holders(ctx context.Context, t target.Target) []string {
 	view := p.cfg.View()
 	if view == nil {
@@ -175,9 +171,8 @@ func (p *Peers) holders(ctx context.Context, t target.Target) []string {
 	return ids
 }
 
-// remoteHolders returns the coordinators of t in the other regions that may have objects missing
-// from this one: all regions if this node is read-only, and otherwise those that were recently
-// unreachable.
+// remoteHolders returns the coordinators of t in other regions that may have objects that this one
+// lacks: all regions if this node is read-only, and otherwise the recently unreachable ones.
 func (p *Peers) remoteHolders(t target.Target) []string {
 	view := p.cfg.View()
 	if view == nil {
@@ -196,7 +191,6 @@ func (p *Peers) remoteHolders(t target.Target) []string {
 	return ids
 }
 
-// cancelOnClose is a response body that cancels its call when it is closed.
 type cancelOnClose struct {
 	io.ReadCloser
 

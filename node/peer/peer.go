@@ -1,16 +1,13 @@
-// Package peer selects the nodes that a node contacts on a cache miss. It implements route.Peers
-// and the routes to checksum databases through other members, and skips nodes that are down.
+// Package peer selects the nodes that a node contacts on a cache miss, skipping those that are
+// down. It implements route.Peers and the routes to checksum databases through other members.
 //
-// A search for a copy concurrently queries the partition's ranks in the region, including spare
-// ones, in the current and next tables, and its replicas of the last 30 min. A process younger
-// than that queries up to 16 nodes of its region. For 30 min after a region becomes reachable
-// again, its coordinators are queried too, because it may have fetched the object in the
-// meantime. A node with a read-only disk queries the coordinators of all regions. A search never
-// waits for a fill and never queries a node twice.
+// A search for a copy queries nodes concurrently, never twice, and never waits for a fill. For 30
+// min after a region becomes reachable again, it includes that region's coordinators, which may
+// have fetched the object in the meantime.
 //
-// The coordinators of an object are the two lowest active and usable ranks of each region. They are
-// ordered by fetch mode and by the state of their routes to upstream (see preference), and then home
-// region first. Nodes may briefly disagree on the first one, which at worst causes an extra fill.
+// The coordinators of an object are the two lowest active and usable ranks of each region. Nodes
+// may briefly disagree on the first one, which at worst causes an extra fill. See
+// docs/design/fills.md for their order and for the nodes that a search covers.
 package peer
 
 import (
@@ -112,8 +109,7 @@ func (p *Peers) trackUnreachable(now time.Time) {
 }
 
 // recentViews records any change of the view and returns the views replaced within historyWindow,
-// newest first. incomplete reports whether the process is younger than historyWindow and so may
-// have missed some.
+// newest first. incomplete means that the process is too young to have seen them all.
 func (p *Peers) recentViews(now time.Time) (views []*ring.View, incomplete bool) {
 	view := p.cfg.View()
 	p.mu.Lock()
@@ -130,7 +126,6 @@ func (p *Peers) recentViews(now time.Time) (views []*ring.View, incomplete bool)
 	return views, now.Sub(p.started) <= historyWindow
 }
 
-// wasUnreachable reports whether a region was unreachable within the last historyWindow.
 func (p *Peers) wasUnreachable(region string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -106,7 +106,6 @@ func (r copies) Fetch(ctx context.Context, t target.Target) (data []byte, err er
 	return data, err
 }
 
-// copyOf returns the content of t from a copy on another node, if Peek finds one.
 func (p *Peers) copyOf(ctx context.Context, t target.Target) ([]byte, bool) {
 	obj, err := p.Peek(ctx, t)
 	if err != nil {

@@ -26,8 +26,7 @@ var ErrDisallowed = errors.New("disallowed by robots.txt")
 
 type backgroundKey struct{}
 
-// WithBackground marks ctx as background work, for which no client is waiting and to which
-// robots.txt applies.
+// WithBackground marks ctx as work for which no client is waiting, so that robots.txt applies.
 func WithBackground(ctx context.Context) context.Context {
 	return context.WithValue(ctx, backgroundKey{}, true)
 }
@@ -40,7 +39,6 @@ type GetRobots func(ctx context.Context, host string) (status int, body []byte, 
 // it, Host.Crawl rejects all requests marked by WithBackground.
 func (s *Hosts) UseRobots(get GetRobots) { s.robots = get }
 
-// robotsState caches a host's robots.txt and tracks its Crawl-delay.
 type robotsState struct {
 	lock    chan struct{} // guards the other fields
 	rules   *Rules        // nil if robots.txt has not been read successfully
@@ -188,8 +186,7 @@ var (
 	unreserved = regexp.MustCompile(`^[\w.~-]$`)
 )
 
-// normalize returns the canonical form of a path or pattern: unreserved characters are decoded, and
-// anything but printable ASCII is percent-encoded.
+// normalize decodes unreserved characters and percent-encodes anything but printable ASCII.
 func normalize(path string) string {
 	return encoded.ReplaceAllStringFunc(path, func(s string) string {
 		if s[0] != '%' {
@@ -215,8 +212,7 @@ func (r *Rules) Allow(path string) bool {
 	return allow
 }
 
-// matches reports whether pattern matches a prefix of path. In the pattern, * matches any
-// characters and a final $ matches the end of the path.
+// matches reports whether pattern matches a prefix of path. * is a wildcard; a final $ anchors it.
 func matches(pattern, path string) bool {
 	pattern, whole := strings.CutSuffix(pattern, "$")
 	if !whole {

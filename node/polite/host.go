@@ -95,10 +95,9 @@ func (h *Host) limit() int {
 	return max(int(float64(concurrency)*h.share()), 1)
 }
 
-// Enter waits for a concurrency slot. If the host's backoff lasts past deadline, or the host is
-// down and not due for a probe, it fails immediately like Turn. A prefetch (gate.Ahead) fails
-// whenever the host is throttled or down. The caller must call leave when it has finished with the
-// body; further calls have no effect.
+// Enter waits for a concurrency slot, but fails immediately like Turn if the host is in backoff. A
+// prefetch (gate.WithPrefetch) fails whenever the host is throttled or down. The caller must call
+// leave when it has finished with the body; further calls have no effect.
 func (h *Host) Enter(ctx context.Context, large bool, deadline time.Time) (leave func(), err error) {
 	select {
 	case <-h.set.ready:
@@ -149,8 +148,7 @@ func (h *Host) wait(ctx context.Context, deadline time.Time, paced bool) error {
 	}
 }
 
-// tryTurn returns zero if the request may be sent now, or else how long to wait before trying
-// again. paced applies the rate limit.
+// tryTurn returns how long to wait, or zero to send now. paced applies the rate limit.
 func (h *Host) tryTurn(deadline time.Time, paced, prefetch bool) (time.Duration, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -216,8 +214,7 @@ func (h *Host) prefetchLimitError() error {
 	return &cache.Error{Reason: cache.Busy, Source: h.name, Text: "this node's share of the host's limits is too small for prefetching (--host-rate, --host-requests)"}
 }
 
-// backoffError returns an error if the host is throttled past deadline, or is down and not due for
-// a probe. For a prefetch, any throttling or outage is an error. h.mu must be held.
+// backoffError returns an error if the host's backoff rules out a request. h.mu must be held.
 func (h *Host) backoffError(now, deadline time.Time, prefetch bool) error {
 	left := h.until.Sub(now)
 	switch {
@@ -300,10 +297,8 @@ func (h *Host) Refused(d time.Duration, hasDelay bool, text string) time.Duratio
 	return d
 }
 
-// Failed records that a request has failed after all its attempts, the last of which started at
-// began. If connected is set, a connection was established, so the failure does not count toward
-// marking the host down. The host is marked down when three different requests fail to connect with
-// no response in between.
+// Failed records that a request failed after all its attempts, the last of which started at began.
+// Only failures without a connection (connected is false) count toward marking the host down.
 func (h *Host) Failed(request string, began time.Time, connected bool, err *cache.Error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -333,7 +328,6 @@ func (h *Host) Failed(request string, began time.Time, connected bool, err *cach
 	h.set.markChanged(h.name)
 }
 
-// addFailure adds request to failed, unless it is already there or the list is full.
 func addFailure(failed []string, request string) []string {
 	if len(failed) == failureThreshold || slices.Contains(failed, request) {
 		return failed
@@ -363,7 +357,6 @@ func (h *Host) backOff(state State, until time.Time, err *cache.Error) {
 	h.drainTokens = h.drainTokens || state == Held
 }
 
-// learn merges the state that another process reported at the given time.
 func (h *Host) learn(at time.Time, hold Hold) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -393,8 +386,7 @@ func (h *Host) current() Hold {
 	return Hold{Host: h.name, State: h.state, Left: left, Error: h.err}
 }
 
-// isIdle reports whether h can be evicted: it is not a proxy, and has no backoff or requests in
-// progress.
+// isIdle reports whether h can be evicted.
 func (h *Host) isIdle() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -25,7 +25,7 @@ const (
 	syncInterval    = 15 * time.Second
 	retryDelay      = 5 * time.Second // after a failed exchange
 	maxHolds        = 1024            // per message
-	maxHostNameLen  = 255             // length of a host name, in bytes
+	maxHostNameLen  = 255             // bytes
 )
 
 // Nodes provides connections to the other nodes. *conns.Set implements it.
@@ -49,14 +49,13 @@ type KeeperConfig struct {
 	Logger *slog.Logger // optional
 }
 
-// Keeper synchronizes host states between the nodes of a cluster. It sends changes immediately. It
-// also fetches all states from each node that starts, and from a random node every 15 seconds in
-// case messages were lost.
+// Keeper synchronizes host states between nodes. It sends changes immediately, and fetches all
+// states from each node that starts and, in case messages were lost, from a random one every 15 s.
 type Keeper struct {
 	cfg   KeeperConfig
 	log   *slog.Logger
 	peers peersync.Cluster
-	ready *work.Latch // open when requests to hosts may start
+	ready *work.Latch // opened when upstream requests may start
 }
 
 // NewKeeper returns a Keeper. It must be called before cfg.Hosts is used. It does no I/O.
@@ -93,8 +92,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	}
 }
 
-// broadcast sends the changed host states to the nodes in this region. Other regions receive only
-// those of throttled hosts.
+// broadcast sends the changed host states to this region, and only throttled hosts to the others.
 func (k *Keeper) broadcast(ctx context.Context, group *errgroup.Group) {
 	changes := k.cfg.Hosts.takeChanges()
 	if len(changes) == 0 {
@@ -141,8 +139,7 @@ func (k *Keeper) exchange(ctx context.Context, m ring.Member, holds []*ringmodv1
 }
 
 // Exchange implements PeerService.Hosts. It merges the caller's states and returns the hosts that
-// are throttled or down. It does not forward the states, because the caller notifies every node
-// itself.
+// are throttled or down. It forwards nothing, because the caller notifies every node itself.
 func (k *Keeper) Exchange(_ context.Context, req *ringmodv1.HostsRequest) (*ringmodv1.HostsResponse, error) {
 	k.cfg.Hosts.Learn(time.Now(), decode(req.GetHolds(), true))
 	resp := &ringmodv1.HostsResponse{}
@@ -169,8 +166,7 @@ func encode(hold Hold) *ringmodv1.HostHold {
 	return p
 }
 
-// decode converts received states, skipping invalid host names. From another region, it accepts
-// only throttled hosts.
+// decode skips invalid host names and, from another region, hosts that are not throttled.
 func decode(all []*ringmodv1.HostHold, sameRegion bool) []Hold {
 	var holds []Hold
 	for _, p := range all[:min(len(all), maxHolds)] {
@@ -191,8 +187,7 @@ func decode(all []*ringmodv1.HostHold, sameRegion bool) []Hold {
 	return holds
 }
 
-// holdError returns the error for requests to the host of hold. Its reason is never NotFound or
-// Gone, whatever the peer sent.
+// holdError returns the error for requests to hold's host. A peer cannot make it NotFound or Gone.
 func holdError(hold Hold, detail *ringmodv1.ErrorDetail) *cache.Error {
 	e := &cache.Error{Reason: cache.Broken, Source: hold.Host, Text: wire.Line(detail.GetText())}
 	switch {
@@ -208,9 +203,8 @@ func holdError(hold Hold, detail *ringmodv1.ErrorDetail) *cache.Error {
 // it only during a network partition.
 const remoteShare = 0.1
 
-// Share returns a node's part of the cluster's limits. Regions get equal parts, except for those
-// with --fetch remote, and divide them by node weight. It is 1 for a node that is alone or not in
-// the view.
+// Share returns a node's fraction of the cluster's limits, or 1 if it is not in the view. Regions
+// get equal parts, except for those with --fetch remote, and divide them by node weight.
 func Share(view *ring.View, self string) float64 {
 	i, ok := view.Find(self)
 	if !ok {
@@ -232,9 +226,8 @@ func Share(view *ring.View, self string) float64 {
 	return regionShare * float64(own.Weight) / float64(weights[own.Region])
 }
 
-// ShareOfGateway returns the fraction of the cluster's limits for a gateway that fetches from
-// upstream because it cannot reach any node. It is the share of one additional node of equal
-// weight.
+// ShareOfGateway returns the fraction of the cluster's limits for a gateway that reaches no node
+// and fetches from upstream itself: that of one additional node of equal weight.
 func ShareOfGateway(view *ring.View) float64 {
 	if view == nil {
 		return 1

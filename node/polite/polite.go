@@ -1,34 +1,26 @@
 // Package polite limits a cluster's requests to upstream hosts. It enforces rate limits, honors
-// Retry-After and robots.txt, and backs off from unreachable hosts.
+// Retry-After and robots.txt, and backs off from unreachable hosts. docs/design/upstream-hosts.md
+// describes the timings and how nodes share host states.
 //
 // # Guarantees
 //
-//   - A host that returns 429, or 503 with Retry-After, is throttled (Held): no node sends it a
-//     request until the given time. After a 429 without a time, the delay is 10 seconds and doubles
-//     on each repeat, up to 10 minutes. The only exceptions are requests already in flight and
-//     those that other nodes send before the notification reaches them.
+//   - A host that returns 429, or 503 with Retry-After, is throttled (Held): once notified, no node
+//     sends it a request until the given time, and requests then resume without a burst. Without a
+//     time, the delay is 10 seconds and doubles on each repeat, up to 10 minutes.
 //   - A host is Down after 3 different requests fail to connect with no response in between.
-//     Further requests fail immediately with the same error. After 1 second, doubling on each
-//     failure up to 30 seconds, one request probes the host; the others do not wait for it. Any
-//     response clears the state. A request that connects and then fails or is slow does not mark
-//     the host down, but after 3 such failures in a row requests are no longer retried.
-//   - Rate and concurrency limits apply to the whole cluster. Each node takes a part equal to its
-//     share of the fills (Config.Share). Shares count all members, including those that are down,
-//     so the total holds during a network partition. Every node gets at least one concurrent
-//     request and a nonzero rate.
-//   - Background requests (WithBackground) follow the host's robots.txt rules for "ringmod",
-//     including Crawl-delay. Client requests are not crawling (RFC 9309, section 1) and are subject
-//     only to the limits.
-//   - Requests resume at the normal rate after throttling, without a burst.
+//     Requests then fail immediately with the same error, except for one probe after each backoff.
+//     Any response clears the state. Failures after connecting do not mark the host down, but after
+//     3 in a row requests are no longer retried.
+//   - Rate and concurrency limits apply to the whole cluster. Each node takes a part (Config.Share)
+//     that counts members that are down too, so the total holds during a network partition. Every
+//     node gets at least one concurrent request and a nonzero rate.
+//   - Background requests (WithBackground) follow robots.txt, including Crawl-delay. Client
+//     requests are not crawling (RFC 9309, section 1) and are subject only to the limits.
+//   - One disconnected node cannot stop the others: its Down reports stay within its region, expire
+//     quickly and yield to a recent response.
 //
-// Keeper sends the Held state to all nodes. It sends the Down state only within the region, because
-// another region may have a working route. A node trusts a peer's Down report for at most 5 seconds,
-// and ignores it if the host responded within the last 10 seconds, so that one disconnected node
-// cannot stop the others. An isolated node follows its own share and the responses it receives.
-//
-// The package sends no upstream requests and knows nothing about modules. Because clients choose
-// repository host names, it tracks at most 4096 of them and evicts the least recently used healthy
-// ones first.
+// The package sends no upstream requests. Because clients choose repository host names, it tracks
+// at most 4096 of them and evicts the least recently used healthy ones first.
 package polite
 
 import (
@@ -50,13 +42,11 @@ const (
 	// DefaultRate is the default limit on requests per second to a module proxy. Public proxies
 	// tolerate this rate; 'go mod download' of 100 modules makes 500 requests.
 	DefaultRate = 500
-	// DefaultAtOnce is the default limit on concurrent requests to a module proxy, including those
-	// whose body is being read. The go command has no limit, and public proxies tolerate a few
-	// dozen.
+	// DefaultAtOnce is the default limit on concurrent requests to a module proxy, including bodies
+	// being read. The go command has no limit, and public proxies tolerate a few dozen.
 	DefaultAtOnce = 48
 
-	// Repository hosts have lower limits, because each request is a go command that runs several
-	// git operations.
+	// Repository hosts have lower limits, because each request runs several git operations.
 	repositoryRate        = 20
 	repositoryConcurrency = 16
 )
@@ -98,7 +88,7 @@ type Hosts struct {
 	log    *slog.Logger
 	wake   work.Signal // signaled when a host is added to changed
 	robots GetRobots
-	ready  <-chan struct{} // closed when hosts may be asked
+	ready  <-chan struct{} // closed when upstream requests may start
 
 	labels atomic.Int32 // counts attempts to give a repository host its own metric label
 
@@ -160,8 +150,7 @@ func (s *Hosts) limits(kind Kind) (rate float64, concurrency int) {
 	return s.cfg.Rate, s.cfg.AtOnce
 }
 
-// evict removes up to maxHosts/4 of the least recently used idle hosts if the set is full. s.mu
-// must be held.
+// evict removes the least recently used idle hosts if the set is full. s.mu must be held.
 func (s *Hosts) evict() {
 	if len(s.hosts) < maxHosts {
 		return
@@ -173,7 +162,6 @@ func (s *Hosts) evict() {
 	}
 }
 
-// all returns the hosts in unspecified order.
 func (s *Hosts) all() []*Host {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -221,8 +209,7 @@ func (s *Hosts) Learn(at time.Time, holds []Hold) {
 }
 
 // Heed throttles the source of e, an error from a node, if e is Busy with a retry delay and s
-// already tracks that host. This is the only way in which a gateway learns of throttling from
-// nodes.
+// already tracks that host. Gateways learn of throttling from nodes in no other way.
 func (s *Hosts) Heed(e *cache.Error) {
 	if e.Reason != cache.Busy || e.RetryAfter <= 0 {
 		return

@@ -21,8 +21,7 @@ type Report struct {
 	Troubled time.Time     // time of that error
 }
 
-// Reports returns the status of at most limit hosts: first those that are throttled or down, then
-// those with the most requests.
+// Reports returns at most limit hosts: those that are throttled or down, then the most requested.
 func (s *Hosts) Reports(limit int) []Report {
 	var all []Report
 	for _, h := range s.all() {
@@ -52,7 +51,6 @@ const (
 	otherHost = "other"
 )
 
-// label returns the host's metric label.
 func (h *Host) label() string {
 	h.mu.Lock()
 	defer h.mu.Unlock()

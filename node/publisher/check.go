@@ -49,8 +49,7 @@ type version struct {
 	report  ringmodv1.PublishResponse // only the file lists are set
 }
 
-// prepare normalizes an uploaded zip and validates it against the go command's rules and the
-// checksum database.
+// prepare normalizes an uploaded zip and validates it as the go command would.
 func (p *Publisher) prepare(ctx context.Context, m module.Version, content io.ReaderAt, size int64) (*version, error) {
 	t, err := target.ForVersion(m, target.Zip)
 	if err != nil {
@@ -77,8 +76,7 @@ func (p *Publisher) prepare(ctx context.Context, m module.Version, content io.Re
 	return v, nil
 }
 
-// checkSumDB rejects a version that is covered by a checksum database but not confirmed by it,
-// because the go command would reject it too.
+// checkSumDB rejects, as clients would, a version that its checksum database does not confirm.
 func (p *Publisher) checkSumDB(ctx context.Context, v *version) error {
 	_, err := p.cfg.Node.Vet(ctx, v.zip, v.h1)
 	if err == nil || ctx.Err() != nil {

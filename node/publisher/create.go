@@ -21,7 +21,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// attempt is the state of one publication across its retries. Errors that are not a *cache.Error are retried.
+// attempt is one publication across its retries. Errors other than *cache.Error are retried.
 type attempt struct {
 	*Publisher
 	*version
@@ -101,8 +101,7 @@ func (a *attempt) create(ctx context.Context) (h1 string, err error) {
 	return h1, a.complete(ctx, h1, existing, published)
 }
 
-// existingFiles returns the files of the version that the cluster, the archive or upstream has,
-// with their hashes.
+// existingFiles returns the hashes of the version's files in the cluster, archive or upstream.
 func (a *attempt) existingFiles(ctx context.Context) map[target.Kind]string {
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
@@ -130,7 +129,7 @@ func (a *attempt) get(ctx context.Context, kind target.Kind) (*cache.Object, err
 	return a.cfg.Node.Get(ctx, cache.Request{Target: a.file(kind), Whole: true, Refresh: a.refresh})
 }
 
-// adopt archives the version that the cluster or upstream has and returns its hash, or "" if no source has its zip.
+// adopt archives an existing version and returns its hash, or "" if no source has its zip.
 func (a *attempt) adopt(ctx context.Context) (h1 string, err error) {
 	for _, kind := range kinds {
 		hash, err := a.archiveExisting(ctx, kind)
@@ -223,8 +222,7 @@ func (p *Publisher) lastPurge(m module.Version) time.Time {
 	return time.Time{}
 }
 
-// checkPurged returns an error if the version is purged or was purged since the attempt began, even
-// if that purge has been lifted.
+// checkPurged also fails if the version was purged since the attempt began, even after a lift.
 func (a *attempt) checkPurged() error {
 	err := a.cfg.Purges.CheckVersion(a.Version)
 	if err == nil && !a.lastPurge(a.Version).Equal(a.purgedAt) {

@@ -61,8 +61,7 @@ type Config struct {
 
 	// Guarded is Archive wrapped by archiver.Keeper.Archive. If nil, Archive is used directly.
 	Guarded archive.Store
-	// Secure archives a cached file; see archiver.Keeper.Secure. If nil, such files are left to the
-	// archiver.
+	// Secure is archiver.Keeper.Secure. If nil, cached files are left to the archiver.
 	Secure   func(ctx context.Context, t target.Target, obj *cache.Object) error
 	ReadOnly bool // the archive must not be written
 }
@@ -111,8 +110,7 @@ func (p *Publisher) Run(ctx context.Context) error {
 	return nil
 }
 
-// prefetch caches a published version on the nodes that own it, so that it appears in admin
-// commands.
+// prefetch caches a published version on its owners, so that it appears in admin commands.
 func (p *Publisher) prefetch(ctx context.Context, zip target.Target) {
 	ctx, cancel := context.WithTimeout(ctx, prefetchTimeout)
 	defer cancel()
@@ -130,8 +128,7 @@ func (p *Publisher) prefetch(ctx context.Context, zip target.Target) {
 	}
 }
 
-// checkEnabled returns an error if publishing is not possible. It probes the archive if there is no
-// verdict yet.
+// checkEnabled fails if publishing is not possible. Without a verdict, it probes the archive.
 func (p *Publisher) checkEnabled(ctx context.Context) error {
 	if p.cfg.Archive == nil {
 		return &cache.Error{Reason: cache.Denied, Text: "publishing is disabled: the nodes have no archive (--archive)"}
@@ -190,7 +187,6 @@ func (p *Publisher) Publish(ctx context.Context, m module.Version, zip io.Reader
 	return resp, nil
 }
 
-// createWithRetries creates v, retrying archive failures for up to retryWindow.
 func (p *Publisher) createWithRetries(ctx context.Context, v *version) (*ringmodv1.PublishResponse, error) {
 	a := &attempt{Publisher: p, version: v, purgedAt: p.lastPurge(v.Version)}
 	for firstFailure := (time.Time{}); ; {

@@ -16,15 +16,16 @@ import (
 )
 
 const (
-	applyTimeout       = 5 * time.Second // for a node to apply a purge that it receives
+	applyTimeout       = 5 * time.Second // for saving tombstones and deleting their objects
 	exchangeTimeout    = 10 * time.Second
-	exchangeInterval   = time.Minute // ±25%
+	exchangeInterval   = time.Minute // with 25% jitter
 	exchangeRetryDelay = 5 * time.Second
-	maxExchanges       = 8 // running concurrently
+	maxExchanges       = 8 // concurrent exchanges
 	cleanupInterval    = time.Minute
 )
 
-// Run synchronizes purges with the other nodes until ctx is done. The node may serve after the first exchange.
+// Run synchronizes purges with the other nodes until ctx is done. Wait returns after the first
+// exchange, after peersync.StartupTimeout, or immediately if no peers are expected.
 func (k *Keeper) Run(ctx context.Context) error {
 	var group errgroup.Group
 	group.Go(func() error { return k.cleanupLoop(ctx) })
@@ -77,7 +78,7 @@ func (k *Keeper) exchange(ctx context.Context, peer ring.Member) error {
 // peerReply is the result of a Tombstones call.
 type peerReply struct {
 	known []Tombstone             // the peer's tombstones, if its set differs from the local one
-	held  *ringmodv1.HeldVersions // versions that the peer had of the tombstones sent to it; nil if unknown
+	held  *ringmodv1.HeldVersions // the peer's cached versions that the sent tombstones cover; nil if unknown
 }
 
 func (k *Keeper) callPeer(ctx context.Context, conn grpc.ClientConnInterface, id string, send []Tombstone) (reply peerReply, err error) {

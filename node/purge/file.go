@@ -35,8 +35,7 @@ type State struct {
 	Heard      time.Time // time of the first sync with another node; zero if there has been none
 }
 
-// record is one line of the file: a tombstone if Name is set, and otherwise the Epoch and Heard
-// fields of the State.
+// record is one line of the file: a tombstone if Name is set, or else State.Epoch and State.Heard.
 type record struct {
 	Name   string    `json:"name,omitempty"`
 	Prefix bool      `json:"prefix,omitempty"`
@@ -177,7 +176,6 @@ func Restore(s State) *Set {
 	return set
 }
 
-// state returns a snapshot of s for saving.
 func (s *Set) state() State {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -27,12 +27,10 @@ type Follower struct {
 	Nodes   Nodes
 	// Told has the same meaning as Config.Told.
 	Told func(purged func(name string) bool)
-	// Self is this gateway's ID. Refreshes, if set, receives the refresh commands that nodes send
-	// on the same stream.
+	// Self is this gateway's ID. Refreshes, if set, receives the nodes' refresh commands.
 	Self      string
 	Refreshes *refresh.Orders
-	// OnPrivate, if set, is called with the node's private module patterns, before Heard becomes
-	// true.
+	// OnPrivate, if set, is called with the node's GOPRIVATE patterns before Heard becomes true.
 	OnPrivate func(patterns string)
 	// OnArchive, if set, is called with whether the node has an archive.
 	OnArchive func(exists bool)
@@ -77,7 +75,6 @@ func (f *Follower) choose() (id string) {
 	return id
 }
 
-// follow applies a node's messages until the stream fails.
 func (f *Follower) follow(ctx context.Context, id string) error {
 	conn, err := f.Nodes.Conn(id)
 	if err != nil {

@@ -50,8 +50,7 @@ type Config struct {
 	Changed func() <-chan struct{}
 	Nodes   Nodes
 	Disk    Disk
-	// Seeded reports that other nodes are expected, so the node waits for an initial sync even if
-	// it has never had one.
+	// Seeded reports that peers are expected, so even a node that never synced waits for a sync.
 	Seeded bool
 	// Told, if set, is called with a predicate that matches newly purged names, before they are
 	// deleted from disk, so that copies in memory can be dropped. It must not block.
@@ -59,12 +58,10 @@ type Config struct {
 	// Held lists the versions cached on this node, as inventory.Inventory.Matching does. If nil,
 	// the versions that a purge deletes here are reported as unknown.
 	Held Counter
-	// Archived is like Held for the archive, which all nodes share. It is nil if there is no
-	// archive.
+	// Archived is like Held for the archive, which all nodes share. It is nil if there is none.
 	Archived Counter
-	// DeleteArchived deletes the files covered by new purges from the archive, and LiftArchived
-	// prepares the archive for lifting purges; see archiver.Keeper. Both are nil if there is no
-	// archive.
+	// DeleteArchived deletes the files that new purges cover from the archive, and LiftArchived
+	// prepares it for lifting purges; see archiver.Keeper. Both are nil without an archive.
 	DeleteArchived, LiftArchived func(ctx context.Context, purges []Tombstone) error
 	// Stat describes a stored object. If it is set, a node that missed a purge and receives only
 	// its lift deletes its older unverified copies.
@@ -77,8 +74,7 @@ type Config struct {
 // a name that starts with it. more reports whether the list is truncated.
 type Counter func(ctx context.Context, name string, prefix bool) (versions []string, more bool, err error)
 
-// Keeper applies purges on one node and exchanges them with the other nodes. It is safe for
-// concurrent use.
+// Keeper applies a node's purges and exchanges them with its peers. It is safe for concurrent use.
 type Keeper struct {
 	cfg      Config
 	peers    peersync.Cluster
@@ -116,8 +112,7 @@ func New(cfg Config) *Keeper {
 	return k
 }
 
-// Wait blocks until the node may serve requests; see Run. If ctx is done first, it returns the
-// cause.
+// Wait blocks until the node may serve requests (see Run), or returns the cause of ctx if it ends.
 func (k *Keeper) Wait(ctx context.Context) error {
 	select {
 	case <-k.ready.Opened():
@@ -132,14 +127,12 @@ func (k *Keeper) Wait(ctx context.Context) error {
 	}
 }
 
-// learn merges tombstones into the Set and returns those that are new.
 func (k *Keeper) learn(ctx context.Context, all []Tombstone) (added []Tombstone, err error) {
 	added, err = k.cfg.Set.learn(k.cfg.Told, all)
 	k.recordAdded(ctx, added)
 	return added, err
 }
 
-// recordAdded logs new tombstones, marks the file as out of date and calls Config.Told.
 func (k *Keeper) recordAdded(ctx context.Context, added []Tombstone) {
 	if len(added) == 0 {
 		return
@@ -168,8 +161,7 @@ func (s *Set) learn(notify func(purged func(name string) bool), all []Tombstone)
 	return added, err
 }
 
-// notifyPurged calls notify with a predicate that matches the names that added purges. It does
-// nothing if added has only lifts.
+// notifyPurged calls notify with a predicate for the names that added purges, if there are any.
 func notifyPurged(notify func(purged func(name string) bool), added []Tombstone) {
 	var purged []*Tombstone
 	for _, t := range added {
@@ -183,7 +175,7 @@ func notifyPurged(notify func(purged func(name string) bool), added []Tombstone)
 }
 
 // apply saves the Set and deletes the objects that added covers. It returns an error if that fails
-// or takes longer than purgeTimeout; cleanupLoop then finishes the work.
+// or takes longer than applyTimeout; cleanupLoop then finishes the work.
 func (k *Keeper) apply(ctx context.Context, added []Tombstone) error {
 	k.queue(added)
 	ctx, cancel := context.WithTimeout(ctx, applyTimeout)
@@ -195,7 +187,6 @@ func (k *Keeper) apply(ctx context.Context, added []Tombstone) error {
 	return err
 }
 
-// queue schedules the deletions for added for the next flush, skipping superseded tombstones.
 func (k *Keeper) queue(added []Tombstone) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -219,8 +210,6 @@ func (k *Keeper) flush(ctx context.Context) error {
 	return errors.Join(k.removeAll(ctx, true), k.save(ctx), k.removeAll(ctx, false))
 }
 
-// pendingTombstones returns the pending tombstones that have expired or, if expired is false, those
-// that have not.
 func (k *Keeper) pendingTombstones(expired bool) (all []Tombstone) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -311,8 +300,7 @@ func (k *Keeper) predates(name string, t Tombstone) bool {
 	return err == nil && !e.Verified && e.Stored.Before(t.Made)
 }
 
-// filterStoredList removes purged versions from a list on disk, for the benefit of programs that
-// read the data directory directly.
+// filterStoredList removes purged versions from a list, for programs that read the data directory.
 func (k *Keeper) filterStoredList(name string) error {
 	doc, err := k.cfg.Disk.Document(name)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -325,8 +313,7 @@ func (k *Keeper) filterStoredList(name string) error {
 	if len(body) == len(doc.Body) {
 		return nil
 	}
-	// The body no longer matches upstream's, so it must not be revalidated with upstream's
-	// validators.
+	// The body no longer matches upstream's validators.
 	doc.Body, doc.ETag, doc.LastModified = body, "", ""
 	if err = k.cfg.Disk.PutDocument(name, doc); errors.Is(err, store.ErrPurged) {
 		return nil
@@ -334,7 +321,6 @@ func (k *Keeper) filterStoredList(name string) error {
 	return err
 }
 
-// decodeAll decodes a page of tombstones, logging and skipping invalid ones.
 func decodeAll(ctx context.Context, log *slog.Logger, page []*ringmodv1.Tombstone) []Tombstone {
 	var all []Tombstone
 	for _, p := range page {

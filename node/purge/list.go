@@ -36,8 +36,7 @@ func (k *Keeper) List() []*ringmodv1.PurgeRecord {
 	return records
 }
 
-// coversWhole reports whether t is one of the tombstones of a purge of m, and the same command
-// wrote all the others.
+// coversWhole reports whether t and all other tombstones of a purge of m come from one command.
 func (t Tombstone) coversWhole(m module.Version, all map[Name]Tombstone) bool {
 	names, err := Names(m)
 	return err == nil && slices.Contains(names, t.Name) && !slices.ContainsFunc(names, func(n Name) bool {

@@ -6,7 +6,6 @@ import (
 	"github.com/ringmod/ringmod/internal/telemetry/counts"
 )
 
-// metrics counts the objects deleted by purges.
 type metrics struct{ objects, bytes prometheus.Counter }
 
 func newMetrics(reg prometheus.Registerer, set *Set) *metrics {

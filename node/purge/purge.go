@@ -58,8 +58,7 @@ type Tombstone struct {
 	Text   string    // the reason that the operator gave
 	Made   time.Time // by the local clock; only meaningful as an age
 
-	// Operator is the name of the operator who ran the command. It is empty if unknown, which
-	// includes tombstones relayed by a node that runs an older release.
+	// Operator is who ran the command. It is empty if unknown, as when an older node relayed it.
 	Operator string
 }
 
@@ -108,7 +107,6 @@ func (t Tombstone) supersedes(o Tombstone) bool {
 	}
 }
 
-// compare orders tombstones by ascending epoch, then by name.
 func (t Tombstone) compare(o Tombstone) int {
 	order := cmp.Or(cmp.Compare(t.Epoch, o.Epoch), strings.Compare(t.Name.Name, o.Name.Name))
 	if order == 0 && t.Prefix != o.Prefix {
@@ -122,7 +120,6 @@ func (t Tombstone) compare(o Tombstone) int {
 
 func (t Tombstone) hasExpired() bool { return ageOf(t.Made) >= tombstoneTTL }
 
-// err returns the error for a request that t blocks.
 func (t Tombstone) err() *cache.Error {
 	text := "purged by an operator of this cache"
 	if t.Text != "" {
@@ -131,8 +128,7 @@ func (t Tombstone) err() *cache.Error {
 	return &cache.Error{Reason: cache.Purged, Text: text}
 }
 
-// CleanText sanitizes the reason for a purge: the result is one line of printable text of at most
-// MaxText bytes.
+// CleanText reduces a purge's reason to one line of printable text of at most MaxText bytes.
 func CleanText(text string) string { return clean(text, MaxText) }
 
 func clean(text string, limit int) string {

@@ -108,8 +108,7 @@ func (s *Set) CheckVersion(m module.Version) error {
 	return nil
 }
 
-// List removes the purged versions from the version list of a module. If there are none, it returns
-// list itself.
+// List removes purged versions from a module's version list. If there are none, it returns list.
 func (s *Set) List(path string, list []byte) []byte {
 	dir, ok := versionPrefix(path)
 	if !ok {

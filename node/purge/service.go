@@ -31,8 +31,7 @@ const (
 	archiveTimeout = 30 * time.Second // for deleting from the archive; the rest continues in the background
 	archiveName    = "the archive"    // stands for the archive in lists of node IDs
 
-	// maxWrites limits how many times a purge is written, each time with a higher epoch, if other
-	// nodes have tombstones that supersede it.
+	// maxWrites limits the writes of a purge, each with a higher epoch, while peers supersede it.
 	maxWrites = 3
 )
 
@@ -78,7 +77,6 @@ type outcome struct {
 	err  error
 }
 
-// applyReceived merges and applies tombstones sent by another node.
 func (k *Keeper) applyReceived(ctx context.Context, received []Tombstone) outcome {
 	added, err := k.learn(ctx, received)
 	var held *ringmodv1.HeldVersions
@@ -88,7 +86,6 @@ func (k *Keeper) applyReceived(ctx context.Context, received []Tombstone) outcom
 	return outcome{held, errors.Join(err, k.apply(ctx, added))}
 }
 
-// purgedNames returns the names of the tombstones that are not lifts.
 func purgedNames(all []Tombstone) (names []Name) {
 	for _, t := range all {
 		if !t.Lifted {
@@ -176,7 +173,7 @@ func (k *Keeper) Purge(ctx context.Context, names []Name, lift bool, text string
 
 type forceKey struct{}
 
-// WithForce returns a context in which Purge lifts a purge even if its files may remain in the archive.
+// WithForce returns a context in which Purge lifts a purge even if its files may still be archived.
 func WithForce(ctx context.Context) context.Context { return context.WithValue(ctx, forceKey{}, true) }
 
 // liftArchived ensures that lifting names does not bring purged files back from the archive.
@@ -208,13 +205,11 @@ func withArchive(h *ringmodv1.HeldResponse, archived *ringmodv1.HeldVersions) *r
 	return h
 }
 
-// isSuperseded reports whether the Set has a tombstone that wins over t.
 func (k *Keeper) isSuperseded(t Tombstone) bool {
 	current, _ := k.cfg.Set.Get(t.Name)
 	return current.supersedes(t)
 }
 
-// report combines the nodes' outcomes into the response to the operator.
 func (k *Keeper) report(ctx context.Context, all []Tombstone, outcomes map[string]outcome, lift bool) *ringmodv1.PurgeResponse {
 	resp := &ringmodv1.PurgeResponse{}
 	for _, t := range all {
@@ -241,8 +236,7 @@ func (k *Keeper) report(ctx context.Context, all []Tombstone, outcomes map[strin
 	return resp
 }
 
-// check validates an operator's request. A lift requires a purge in force under at least one of the
-// names.
+// check validates an operator's request. A lift requires a purge in force for one of the names.
 func (k *Keeper) check(names []Name, lift bool) error {
 	inForce := false
 	for _, n := range names {

@@ -21,8 +21,7 @@ import (
 // ErrFull is returned when a Set already has MaxTombstones unexpired tombstones.
 var ErrFull = errors.New("too many purges; each is kept for 30 days: purge a common prefix instead")
 
-// Set is a set of tombstones. It is safe for concurrent use, and checking whether something is
-// purged takes no lock.
+// Set is a set of tombstones. It is safe for concurrent use, and checks for purges take no lock.
 type Set struct {
 	rules   atomic.Pointer[rules]
 	changed work.Broadcast
@@ -34,7 +33,6 @@ type Set struct {
 	dropped Tombstone // newest expired tombstone that was evicted; older ones are not accepted again
 }
 
-// setEntry is a tombstone with the sequence number at which it was added.
 type setEntry struct {
 	Tombstone
 
@@ -91,8 +89,7 @@ func (s *Set) room() int {
 	return room
 }
 
-// shrink evicts the oldest expired tombstones until at most MaxTombstones remain. s.mu must be
-// held.
+// shrink evicts the oldest expired tombstones beyond MaxTombstones. s.mu must be held.
 func (s *Set) shrink() {
 	excess := len(s.all) - MaxTombstones
 	if excess <= 0 {

@@ -135,8 +135,7 @@ func (p *pass) check(ctx context.Context, o store.Stale) (v checkResult, cause e
 	return v, cause
 }
 
-// pace sleeps after n bytes were read, long enough to satisfy both the sleep ratio and the rate
-// limit.
+// pace sleeps after n bytes were read, to satisfy both the sleep ratio and the rate limit.
 func (p *pass) pace(ctx context.Context, n int) error {
 	p.bytes += int64(n)
 	p.metrics.bytes.Add(float64(n))
@@ -153,9 +152,8 @@ func (p *pass) pace(ctx context.Context, n int) error {
 	return err
 }
 
-// checkSumdb looks up an unverified hash in the checksum database, because the file may have been
-// added manually, and quarantines the object on a mismatch. If the database is unavailable, the
-// object passes.
+// checkSumdb looks up an unverified hash, because the file may have been added manually, and
+// quarantines the object on a mismatch. If the checksum database is unavailable, the object passes.
 func (p *pass) checkSumdb(ctx context.Context, o store.Stale) error {
 	t, err := target.Parse(o.Name)
 	if err != nil || o.Verified {
@@ -171,7 +169,6 @@ func (p *pass) checkSumdb(ctx context.Context, o store.Stale) error {
 	return &store.CorruptError{Name: o.Name, Err: err}
 }
 
-// saveCheckTimes records the check time of the objects that have passed since the last call.
 func (p *pass) saveCheckTimes() {
 	if err := p.cfg.Disk.Checked(time.Now(), p.passed...); err != nil {
 		p.log.Warn("failed to save scrub times", "err", err)

@@ -41,9 +41,8 @@ type conflict struct {
 	stored int64 // when the peer stored it, in Unix milliseconds by the local clock
 }
 
-// Conflict reports that the node holder has different content for t than this node, and queues a
-// resolution. It never blocks. If the queue is full, the report is dropped, and anti-entropy will
-// find the conflict again.
+// Conflict queues the resolution of a conflict with the node holder's copy of t. It never blocks:
+// if the queue is full, anti-entropy will find the conflict again.
 func (s *Scrubber) Conflict(t target.Target, holder string, theirs *ringmodv1.Copy) {
 	if len(theirs.GetSha256()) != sha256.Size || !t.Kind.Immutable() || !hasFixedContent(t) {
 		return
@@ -63,7 +62,6 @@ func (s *Scrubber) Conflict(t target.Target, holder string, theirs *ringmodv1.Co
 	}
 }
 
-// resolve resolves a conflict, and counts and logs the outcome.
 func (s *Scrubber) resolve(ctx context.Context, c conflict) {
 	limited, cancel := context.WithTimeout(ctx, conflictTimeout)
 	defer cancel()
@@ -75,8 +73,7 @@ func (s *Scrubber) resolve(ctx context.Context, c conflict) {
 	s.log.ErrorContext(ctx, "conflicting replicas compared", "key", c.target.String(), "peer", c.holder, "theirs", fmt.Sprintf("%x", c.sum), "outcome", end, "err", err)
 }
 
-// decide picks the winning copy and acts on the decision. An empty outcome means that the conflict
-// no longer exists.
+// decide picks the winning copy and acts on it. An empty outcome means that the conflict is gone.
 func (s *Scrubber) decide(ctx context.Context, c conflict) (end string, err error) {
 	t, name := c.target, c.target.String()
 	err = s.cfg.Disk.Check(ctx, name, func(int, time.Duration) error { return nil })

@@ -156,7 +156,6 @@ func (n *onDemandScrub) addLosses(ctx context.Context) error {
 	})
 }
 
-// maybeReport sends a report if reportInterval has passed since the last one.
 func (n *onDemandScrub) maybeReport() {
 	if time.Since(n.reported) >= reportInterval {
 		n.sendReport()

@@ -56,7 +56,7 @@ func (s *Scrubber) enqueueRepair(l store.Loss) *repair {
 	return r
 }
 
-// watchLosses queues repairs periodically and after each new loss, until ctx is done.
+// watchLosses queues repairs periodically and after each new loss.
 func (s *Scrubber) watchLosses(ctx context.Context) {
 	tick := time.NewTicker(lossPollInterval)
 	defer tick.Stop()
@@ -174,8 +174,7 @@ func (s *Scrubber) restore(ctx context.Context, l store.Loss) (origin string, er
 // the exception, because it includes the tree head at the time of the request.
 func hasFixedContent(t target.Target) bool { return t.Kind != target.SumdbLookup }
 
-// restoreFromPeer stores a peer's copy that has the recorded content, or any copy if the content is
-// not fixed. It reports whether it succeeded.
+// restoreFromPeer stores a peer's copy with the recorded content, or any copy if it is not fixed.
 func (s *Scrubber) restoreFromPeer(ctx context.Context, t target.Target, l store.Loss) bool {
 	var obj *cache.Object
 	var err error
@@ -230,9 +229,8 @@ func (s *Scrubber) adoptDifferentCopy(ctx context.Context, t target.Target, l st
 	return err == nil
 }
 
-// fetch restores an object from upstream. It goes through the coordinators like any fill, because
-// other nodes may be fetching their lost copies too. The store rejects content that differs from
-// the recorded hash.
+// fetch restores an object from upstream. It uses the coordinators like any fill, because other
+// nodes may be fetching their lost copies too. The store rejects content with a different hash.
 func (s *Scrubber) fetch(ctx context.Context, t target.Target, l store.Loss) error {
 	obj, err := s.cfg.Node.Get(ctx, cache.Request{Target: t, Mode: cache.AllowFill})
 	if err != nil {
@@ -250,8 +248,7 @@ func (s *Scrubber) fetch(ctx context.Context, t target.Target, l store.Loss) err
 	return s.awaitStored(ctx, l.Name)
 }
 
-// awaitStored waits up to commitTimeout for an object to appear in the store. A fill can serve an
-// object before committing it.
+// awaitStored waits for an object's commit, because a fill can serve an object before that.
 func (s *Scrubber) awaitStored(ctx context.Context, name string) error {
 	for start := time.Now(); ; {
 		_, err := s.cfg.Disk.Stat(name)

@@ -1,37 +1,20 @@
-// Package scrub periodically verifies a node's objects and repairs corrupt ones.
+// Package scrub periodically verifies a node's objects and repairs corrupt ones. See
+// docs/design/scrub.md.
 //
-// # Verification
+// An object is due 18 to 24 days after its last check, depending on its name, which spreads out
+// objects that were stored together. Unverified hashes are also sent to the checksum database. To
+// yield to a busy disk, a background scrub sleeps four times as long as it reads, and ScrubNow
+// equally long. The scrubber removes only objects that it found corrupt or has replaced.
 //
-// Every object is compared with its index entry (size, CRC-32C of each chunk, SHA-256) at least
-// every 30 days, oldest check first. Unverified hashes are also sent to the checksum database. An
-// object is due after 18 to 24 days, depending on its name, which spreads out objects that were
-// stored together. After each chunk, the background scrub sleeps four times as long as the read
-// took, so it yields to a busy disk. It never exceeds Config.Rate. Check times are kept in the index.
-//
-// ScrubNow immediately checks all objects, or those not checked in the last day. It sleeps as long
-// as it reads.
-//
-// # Repair
-//
-// The store quarantines a corrupt object, whether a scrub or a read found it, and records a
-// store.Loss. The scrubber then tries these sources in order:
-//
+// The store quarantines a corrupt object and records a store.Loss. Clients see a cache miss and
+// never wait for the repair, which tries these sources, with backoff, for 30 days:
 //  1. A node in the region that has the recorded content.
 //  2. A node that has different content, unless the checksum database contradicts it.
 //  3. Upstream, if no node has a copy. Only the recorded content is accepted.
 //
-// Failed repairs are retried with backoff for 30 days. Clients never wait for a repair: the object
-// is a cache miss on this node.
-//
-// # Conflicts
-//
-// If two nodes have different content for one name (Conflict), the copy that the checksum database
-// confirms wins. If both or neither are confirmed, the older copy wins. The losing node fetches and
-// verifies the winning copy and quarantines its own. The winning node announces its copy, so that
-// the other node reaches the same decision. Both copies stay until a decision is possible. Every
-// conflict is counted and logged as an error.
-//
-// The scrubber removes only objects that it found corrupt or has replaced.
+// In a Conflict between two nodes, the copy that the checksum database confirms wins; if both or
+// neither are confirmed, the older one does. The winner announces its copy, so that the other node
+// reaches the same decision. Both copies stay until a decision is possible.
 package scrub
 
 import (
@@ -108,8 +91,7 @@ type Config struct {
 	Node   Node
 	Copies Copies
 	Nodes  Nodes
-	// Announce optionally notifies a member of an object that is stored on this node. It must not
-	// block.
+	// Announce, if set, notifies a member of an object on this node. It must not block.
 	Announce func(member, name string)
 	Rate     int64                 // read limit in bytes per second; 0 means DefaultRate
 	Metrics  prometheus.Registerer // optional
@@ -169,7 +151,6 @@ func (s *Scrubber) Run(ctx context.Context) error {
 	return nil
 }
 
-// consume calls do for each value received from queue, until ctx is done.
 func consume[T any](ctx context.Context, queue <-chan T, do func(context.Context, T)) {
 	for {
 		select {

@@ -24,7 +24,6 @@ const (
 	markJitterDays = 8
 )
 
-// archiveMarker builds the marks for one archive.
 type archiveMarker struct{ urlHash uint32 }
 
 // newArchiveMarker returns nil if url is empty.
@@ -42,7 +41,6 @@ func (m *archiveMarker) prefix(e *Entry) []byte {
 	return append(binary.LittleEndian.AppendUint32([]byte{archivedVersion}, m.urlHash), e.SHA256[:8]...)
 }
 
-// isArchived reports whether e has a matching mark that has not expired.
 func (s *snapshot) isArchived(m *archiveMarker, e *Entry) bool {
 	day, ok := bytes.CutPrefix(s.get(bucketArchived, e.Name), m.prefix(e))
 	if !ok || len(day) != 4 {
@@ -54,8 +52,7 @@ func (s *snapshot) isArchived(m *archiveMarker, e *Entry) bool {
 var errArchived = errors.New("already archived")
 
 // Unarchived examines up to limit index entries in name order, starting at from, and returns the
-// module files among them that are not known to be archived. next is the name at which to continue,
-// or "" at the end.
+// module files not known to be archived. next is the name at which to continue, or "" at the end.
 func (d *Disk) Unarchived(from string, limit int) (entries []Entry, next string, err error) {
 	if d.archive == nil {
 		return nil, "", nil

@@ -12,8 +12,7 @@ func (d *Disk) Unaudited(ctx context.Context, before time.Time, limit int, match
 	return d.backlog(ctx, bucketAudits, before, limit, match)
 }
 
-// Audited records when the named objects were compared with upstream. It does nothing on a
-// read-only disk.
+// Audited records when objects were compared with upstream. It does nothing on a read-only disk.
 func (d *Disk) Audited(at time.Time, names ...string) error {
 	return d.saveTimes(bucketAudits, at, names)
 }

@@ -17,15 +17,12 @@ var (
 )
 
 const (
-	// Eviction starts above highWatermark and stops at lowWatermark. Both are fractions of the
-	// limit.
+	// Eviction starts above highWatermark and stops at lowWatermark, as fractions of the limit.
 	highWatermark = 0.90
 	lowWatermark  = 0.85
-	// spareWatermark is how far prefetching may fill the disk. It is below highWatermark to leave
-	// space for concurrent writes.
+	// spareWatermark limits prefetching. The gap to highWatermark is for concurrent writes.
 	spareWatermark = 0.88
-	// overhead estimates the space an object needs beyond its content: the rest of its last block
-	// and its index entry.
+	// overhead estimates an object's extra space: its index entry and the rest of its last block.
 	overhead = 4 << 10
 	// reserveStep is the reservation increment for objects of unknown length.
 	reserveStep = 4 << 20
@@ -60,8 +57,7 @@ func newBudget(limit Limit, used func() int64, space func() (space, error), evic
 	return &budget{limit: limit, used: used, space: space, evict: evict}
 }
 
-// capacity returns the current limit in bytes, or math.MaxInt64 if there is none. A percentage
-// limit depends on how much space other files use.
+// capacity returns the current limit in bytes, or math.MaxInt64 if there is none.
 func (b *budget) capacity() int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -111,8 +107,7 @@ func (b *budget) taken() (taken, reserved int64) {
 	return b.used() + b.reserved, b.reserved
 }
 
-// reserve reserves n bytes, waiting up to reserveTimeout for space to be freed. It returns ErrFull
-// if they do not fit.
+// reserve reserves n bytes, waiting up to reserveTimeout for space, or returns ErrFull.
 func (b *budget) reserve(n int64) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -140,8 +135,7 @@ func (b *budget) reserve(n int64) error {
 	}
 }
 
-// reserveSpare reserves n bytes only if that would not trigger eviction, and reports whether it
-// did.
+// reserveSpare reserves n bytes unless that would trigger eviction, and reports whether it did.
 func (b *budget) reserveSpare(n int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -153,8 +147,7 @@ func (b *budget) reserveSpare(n int64) bool {
 	return spare
 }
 
-// waitLocked releases b.mu, waits for space to change and reports whether it did before the
-// deadline.
+// waitLocked temporarily releases b.mu and reports whether space changed before the deadline.
 func (b *budget) waitLocked(n int64, deadline <-chan time.Time) bool {
 	b.requested += n
 	changed := b.changed.Wait()
@@ -181,8 +174,7 @@ func (b *budget) wrote(n int64) {
 	b.written += n
 }
 
-// release ends a reservation whose data has been committed or deleted. written is the total that
-// was passed to wrote for it.
+// release ends a reservation. written is the total that was passed to wrote for it.
 func (b *budget) release(reserved, written int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -216,9 +208,8 @@ func (b *budget) evicted(freed bool) {
 	b.changed.Notify()
 }
 
-// shortfall returns how many bytes must be evicted to stay within the limit and satisfy blocked
-// writers, or 0 if there is enough space. It adds 1% of the limit so that the next writers do not
-// block too.
+// shortfall returns how many bytes to evict to stay within the limit and satisfy blocked writers,
+// plus 1% of the limit so that the next writers do not block too. It is 0 if there is enough space.
 func (b *budget) shortfall() int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -230,8 +221,7 @@ func (b *budget) shortfall() int64 {
 	return 0
 }
 
-// excess returns how many bytes to evict, or 0 if usage is within highWatermark and blocked writers
-// fit.
+// excess returns the bytes to evict: 0 if usage is within highWatermark and blocked writers fit.
 func (b *budget) excess() int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()

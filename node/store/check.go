@@ -145,9 +145,8 @@ func (d *Disk) verifyFile(ctx context.Context, name, path string, pace func(int,
 	return err
 }
 
-// SetAside quarantines an object that matches its index entry but whose content has been proven
-// wrong. No Loss is recorded, so different content can replace it. A missing object is not an
-// error.
+// SetAside quarantines an object, if it exists, that matches its index entry but has been proven
+// wrong. No Loss is recorded, so different content can replace it.
 func (d *Disk) SetAside(ctx context.Context, name string, cause error) error {
 	path, release, err := d.lockPath(ctx, "check", name)
 	if err != nil {

@@ -75,7 +75,6 @@ func (r *record) encode() []byte {
 	return b
 }
 
-// write returns the index write that stores r.
 func (r *record) write() *indexWrite {
 	return &indexWrite{bucket: bucketObjects, name: r.Name, value: seal(bucketObjects, r.Name, r.encode())}
 }
@@ -125,7 +124,6 @@ func decodeDocument(b []byte) (Document, error) {
 	return doc, nil
 }
 
-// readEntry reads the fields that follow the version. Version 1 has no verified byte.
 func readEntry(d *codec.Decoder, name string, hasVerified bool) Entry {
 	e := Entry{Name: name, Size: int64(d.Uvarint()), Stored: d.Time(), Proof: Proof{H1: d.Text()}}
 	if hasVerified {

@@ -22,8 +22,7 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 )
 
-// format is the version of the data directory layout. Increment it when an older ringmod would
-// damage the new layout.
+// format is the data directory's layout version. Increment it if older releases would damage it.
 const format = 1
 
 // DiskConfig configures a Disk.
@@ -42,9 +41,8 @@ type DiskConfig struct {
 	Purged func(name string) bool
 	// Class returns the eviction class of a module file. If nil, all module files are Public.
 	Class func(name string) Class
-	// Archive is the URL of the archive, or "" if there is none. Objects not yet reported to
-	// Archived are evicted last, only if writes would otherwise fail, and never if they are
-	// Private.
+	// Archive is the URL of the archive, if any. Objects not yet reported to Archived are evicted
+	// only if writes would otherwise fail, and never if they are Private.
 	Archive string
 	// Archiving is optionally called when unarchived files hold up eviction. It should request that
 	// they be archived now, and report whether eviction should wait for that. It must not block.
@@ -124,7 +122,6 @@ type Disk struct {
 	names    work.KeyLock // per object name; held while the file and its index entry may disagree
 	removing sync.Mutex   // held while several names are locked
 
-	// Signals for the background goroutines and for LossNews.
 	rebuild   work.Signal // requests an index rebuild
 	evictNow  work.Signal // requests an eviction pass
 	flush     work.Signal // requests that uses be saved
@@ -137,9 +134,8 @@ type Disk struct {
 	closing sync.Once
 }
 
-// OpenDisk opens the data directory, creating it if necessary. It fails if the directory is not
-// writable, is in use by another process or was written by a newer ringmod. The errors are suitable
-// for showing to users.
+// OpenDisk opens or creates the data directory. It fails with an error suitable for users if the
+// directory is not writable, is in use by another process or was written by a newer ringmod.
 func OpenDisk(cfg DiskConfig) (*Disk, error) {
 	d := &Disk{
 		dir: cfg.Dir, inspect: cfg.Inspect, purged: cfg.Purged, logger: cfg.Logger, class: cfg.Class, archive: newArchiveMarker(cfg.Archive), archiving: cfg.Archiving,
@@ -239,7 +235,6 @@ var (
 	errNoDir       = errors.New("not a directory")
 )
 
-// explain translates common failures of OpenDisk into clearer errors.
 func explain(err error) error {
 	switch {
 	case errors.Is(err, bolterrors.ErrTimeout):
@@ -292,8 +287,7 @@ func (d *Disk) checkFormat() error {
 	}
 }
 
-// ReplaceFile atomically and durably writes data to path. After a crash, the file has either the
-// old or the new content.
+// ReplaceFile writes data to path atomically and durably, even across a crash.
 func ReplaceFile(path string, data []byte) error {
 	if err := sysfile.WriteAtomic(path, data, 0o644); err != nil {
 		return err
@@ -309,8 +303,7 @@ func (d *Disk) step(name string) error {
 	return nil
 }
 
-// createTemp creates a file in a subdirectory of the data directory. Unlike os.CreateTemp, it uses
-// a mode that lets other users read the committed object.
+// createTemp, unlike os.CreateTemp, uses a mode that lets other users read the committed object.
 func (d *Disk) createTemp(subdir string) (*os.File, error) {
 	if err := d.step("create"); err != nil {
 		return nil, err

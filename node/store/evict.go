@@ -59,8 +59,7 @@ func (v *version) compare(w *version) int {
 	return cmp.Or(cmp.Compare(v.class, w.class), cmp.Compare(v.score, w.score))
 }
 
-// evictLoop keeps the disk within its limit and periodically saves uses to the index, until ctx is
-// done.
+// evictLoop keeps the disk within its limit and periodically saves uses to the index.
 func (d *Disk) evictLoop(ctx context.Context) {
 	check, flush := time.NewTicker(evictionInterval), time.NewTicker(useFlushInterval)
 	defer check.Stop()
@@ -211,14 +210,12 @@ func (d *Disk) evictAll(ctx context.Context, names []string) error {
 	return err
 }
 
-// archiveWait is how long writers wait for the archiver before unarchived public files are evicted.
-// It is shorter than reserveTimeout.
+// archiveWait, which must be below reserveTimeout, delays the eviction of unarchived files.
 const archiveWait = 3 * time.Second
 
 var errAwaitingArchive = errors.New("waiting for files to be archived")
 
-// awaitsArchive requests that pending files be archived, and reports whether eviction should wait
-// for that.
+// awaitsArchive requests archival and reports whether eviction should wait for it.
 func (d *Disk) awaitsArchive() bool {
 	if d.archiving == nil || !d.archiving() {
 		return false
@@ -376,14 +373,12 @@ const maxScore = 20
 
 type evictedCount struct{ objects, bytes atomic.Int64 }
 
-// evictionRecord holds when a version was evicted and how long it had been unused.
 type evictionRecord struct {
 	at     time.Time
 	unused time.Duration
 }
 
-// recordEviction records v as the latest eviction. It ignores orphaned versions, because their idle
-// time does not indicate whether the disk is too small.
+// recordEviction ignores orphans, whose idle time does not show whether the disk is too small.
 func (d *Disk) recordEviction(v *version) {
 	if v.class != Orphaned {
 		d.lastEviction.Store(&evictionRecord{time.Now(), max(0, time.Since(v.used))})
@@ -408,9 +403,8 @@ func (n evictedNames) add(name string) { n.Add(xxhash.Sum64String(name), time.No
 
 func (n evictedNames) forget(name string) { n.Remove(xxhash.Sum64String(name)) }
 
-// Evicted returns when the named object was evicted, if that was within the last day and it has not
-// been stored since. Otherwise it returns the zero time. The record is bounded and does not survive
-// a restart.
+// Evicted returns when the object was evicted, or the zero time if that was over a day ago or it
+// has been stored since. The record is bounded and does not survive a restart.
 func (d *Disk) Evicted(name string) time.Time {
 	if at, ok := d.recentlyEvicted.Peek(xxhash.Sum64String(name)); ok && time.Since(at) < evictedNameTTL {
 		return at

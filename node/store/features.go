@@ -49,8 +49,7 @@ func (d *Disk) DropFinding(name string) error {
 	return findings.Delete(tables{disk: d, ignoreReadOnly: true}, name)
 }
 
-// Findings returns up to limit findings in name order, and the name at which to continue, or "" at
-// the end.
+// Findings returns up to limit findings in name order. next is where to continue, or "" at the end.
 func (d *Disk) Findings(from string, limit int) (all []Finding, next string, err error) {
 	all, next, err = findings.Scan(d.Tables(), from, limit)
 	return slices.DeleteFunc(all, func(f Finding) bool { return d.purged(f.Name) }), next, err

@@ -71,9 +71,8 @@ func (t *tree) checkPath(key []byte) {
 	}
 }
 
-// check panics if a cursor moving through the keys between from and to could reach a page twice or
-// exceed maxDepth. A nil key leaves that end unbounded. It reads the branch pages in the range,
-// about 1% of the pages.
+// check panics if a cursor between from and to could reach a page twice or exceed maxDepth. A nil
+// key leaves that end unbounded. It reads only branch pages, about 1% of the range.
 func (t *tree) check(from, to []byte) {
 	if t.root == 0 {
 		return
@@ -100,8 +99,7 @@ func (t *tree) check(from, to []byte) {
 	}
 }
 
-// branch reads a branch page, which is valid until the next read. It returns nil for other page
-// types.
+// branch returns a branch page, which is valid until the next read, or nil for other page types.
 func (t *tree) branch(id uint64) branchPage {
 	p := t.read(id, 1)
 	if binary.LittleEndian.Uint16(p[8:])&branchFlag == 0 {

@@ -62,10 +62,9 @@ func (h *health) state() (writeErr, readErr error) {
 	return h.writeErr, h.readErr
 }
 
-// ReadOnly returns an error wrapping ErrReadOnly if the disk refuses writes, and nil otherwise. The
-// disk becomes read-only when a write fails because it is full or failing, when a write probe takes
-// more than 10 s, or while it is Dead. It is probed every 15 s and becomes writable again when the
-// probes succeed.
+// ReadOnly returns an error wrapping ErrReadOnly if the disk refuses writes: after a write fails
+// because it is full or failing, after a write probe takes more than 10 s, or while it is Dead. It
+// becomes writable again when a probe, run every 15 s, succeeds.
 func (d *Disk) ReadOnly() error {
 	if cause := cmp.Or(d.health.state()); cause != nil {
 		return fmt.Errorf("%w: %w", ErrReadOnly, cause)
@@ -73,9 +72,8 @@ func (d *Disk) ReadOnly() error {
 	return nil
 }
 
-// Dead returns an error wrapping ErrDead if the disk is unreadable, and nil otherwise. The disk is
-// dead while a probe, run every 15 s, cannot read a small file within 10 s. During that time, Open,
-// Stat and most other reads immediately return this error.
+// Dead returns an error wrapping ErrDead while a probe, run every 15 s, cannot read a small file
+// within 10 s. During that time, Open, Stat and most other reads immediately return this error.
 func (d *Disk) Dead() error {
 	if _, dead := d.health.state(); dead != nil {
 		return fmt.Errorf("%w: %w", ErrDead, dead)
@@ -83,8 +81,7 @@ func (d *Disk) Dead() error {
 	return nil
 }
 
-// WatchHealth calls notify with the results of ReadOnly and Dead, immediately and after each
-// change, until ctx is done.
+// WatchHealth passes ReadOnly and Dead to notify now and after each change, until ctx is done.
 func (d *Disk) WatchHealth(ctx context.Context, notify func(readOnly, dead error)) {
 	for ctx.Err() == nil {
 		changed := d.health.changed.Wait()
@@ -99,8 +96,7 @@ func (d *Disk) WatchHealth(ctx context.Context, notify func(readOnly, dead error
 // Trouble describes a problem with the disk and its fix for an operator, or returns "".
 func (d *Disk) Trouble() string { return joinProblem(d.problem()) }
 
-// joinProblem joins a problem and its fix into one line, which older peers split at the first
-// colon.
+// joinProblem formats one line, which older peers split at the first colon.
 func joinProblem(problem, fix string) string {
 	if problem == "" {
 		return ""
@@ -130,7 +126,6 @@ func (d *Disk) problem() (problem, fix string) {
 		"free space there, choose another --data-dir or set --disk-limit in bytes"
 }
 
-// stripPath reduces err to its errno, if it has one, which omits the file name.
 func stripPath(err error) error {
 	if errno, ok := errors.AsType[syscall.Errno](err); ok {
 		return errno
@@ -138,8 +133,7 @@ func stripPath(err error) error {
 	return err
 }
 
-// isDiskError reports whether err indicates a problem with the whole disk rather than with one
-// object.
+// isDiskError reports whether err affects the whole disk rather than one object.
 func isDiskError(err error) bool {
 	return isFull(err) || isOneOf(err, append(failing(), errProbeTimeout, errReadBack, fs.ErrPermission))
 }
@@ -158,8 +152,7 @@ func (d *Disk) checkWriteError(err error) error {
 	return err
 }
 
-// checkReadError probes the disk if err is a disk error. If the probe fails, it marks the disk dead
-// and returns an ErrDead. Otherwise it returns err unchanged.
+// checkReadError returns err, or ErrDead if err is a disk error and a probe finds the disk dead.
 func (d *Disk) checkReadError(err error) error {
 	if isDiskError(err) {
 		if dead := d.probeRead(); dead != nil {
@@ -179,8 +172,7 @@ func (d *Disk) markDead(cause error) {
 // errCrowdedOut is the cause of read-only mode when other files leave no space for the cache.
 var errCrowdedOut = fmt.Errorf("other files fill the file system: %w", syscall.ENOSPC)
 
-// probeLoop periodically tests writing and reading until ctx is done. A hung probe delays the next
-// round, but does not block Close.
+// probeLoop tests writing and reading. A hung probe delays the next round, but not Close.
 func (d *Disk) probeLoop(ctx context.Context) {
 	for work.Sleep(ctx, probeInterval) == nil {
 		var wg sync.WaitGroup
@@ -190,7 +182,6 @@ func (d *Disk) probeLoop(ctx context.Context) {
 	}
 }
 
-// checkWritable runs the write probe and enters or leaves read-only mode accordingly.
 func (d *Disk) checkWritable(ctx context.Context) {
 	runProbe(ctx, d.probeWrite, func(err error) {
 		if err != nil {
@@ -202,7 +193,6 @@ func (d *Disk) checkWritable(ctx context.Context) {
 	})
 }
 
-// checkReadable runs the read probe and marks the disk dead or alive accordingly.
 func (d *Disk) checkReadable(ctx context.Context) {
 	runProbe(ctx, d.probeRead, func(err error) {
 		if err != nil {
@@ -213,9 +203,8 @@ func (d *Disk) checkReadable(ctx context.Context) {
 	})
 }
 
-// runProbe passes the result of probe to report, or errProbeTimeout if it takes longer than
-// probeTimeout. After a timeout, it still waits until probe returns or ctx is done, and discards
-// the result.
+// runProbe reports the result of probe, or errProbeTimeout. After a timeout, it still waits until
+// probe returns or ctx is done.
 func runProbe(ctx context.Context, probe func() error, report func(error)) {
 	done := make(chan error, 1)
 	go func() { done <- probe() }()
@@ -233,8 +222,7 @@ func runProbe(ctx context.Context, probe func() error, report func(error)) {
 	}
 }
 
-// probeRead reads a small file, bypassing the page cache where possible. It returns only disk
-// errors.
+// probeRead reads a small file, bypassing the page cache if possible. It returns only disk errors.
 func (d *Disk) probeRead() error {
 	if err := d.step("pulse"); err != nil {
 		return err
@@ -251,8 +239,7 @@ func (d *Disk) probeRead() error {
 	return nil
 }
 
-// probeWrite writes a file and reads it back. If the disk is read-only, it also tests an index
-// write.
+// probeWrite writes a file and reads it back. On a read-only disk, it also tests an index write.
 func (d *Disk) probeWrite() error {
 	if err := d.step("probe"); err != nil {
 		return err
@@ -281,8 +268,7 @@ func (d *Disk) probeWrite() error {
 	return d.index.put(bucketState, "probe", nil)
 }
 
-// checkFreeSpace returns ENOSPC if cause means that the disk was full, and so little space is free
-// that it would immediately fill up again.
+// checkFreeSpace returns ENOSPC if the disk was full and would immediately fill up again.
 func (d *Disk) checkFreeSpace(cause error) error {
 	if !isFull(cause) {
 		return nil

@@ -14,8 +14,7 @@ import (
 	"github.com/ringmod/ringmod/internal/sysfile"
 )
 
-// The store's own buckets. bucketState contains keyComplete while the index has an entry for
-// every object.
+// The store's own buckets. bucketState has keyComplete while every object has an index entry.
 const (
 	bucketObjects   = "objects"
 	bucketDocuments = "documents"
@@ -80,8 +79,7 @@ func openIndex(path string, partition Place, logger *slog.Logger, replaced func(
 	return ix, nil
 }
 
-// close waits for running transactions and closes the file. Later reads and writes return
-// fs.ErrClosed.
+// close waits for running transactions. Later reads and writes return fs.ErrClosed.
 func (ix *index) close() error {
 	close(ix.stop)
 	<-ix.stopped
@@ -94,8 +92,7 @@ func (ix *index) close() error {
 	return guard(ix.file.bolt.Close)
 }
 
-// readOne reads and decodes one value. The payload is valid only during the call to decode. A
-// missing or corrupt value yields fs.ErrNotExist.
+// readOne decodes one value, as a rowDecoder does. A missing or corrupt one yields fs.ErrNotExist.
 func readOne[T any](ix *index, bucket, name string, decode func(name string, payload []byte) (T, error)) (value T, err error) {
 	err = ix.view(func(s *snapshot) (err error) {
 		payload := s.get(bucket, name)
@@ -152,14 +149,12 @@ func (ix *index) transact(writes []*indexWrite) error {
 	}
 }
 
-// view runs fn in a read transaction. If the file turns out to be corrupt, fn runs again on its
-// replacement.
+// view runs fn in a read transaction, and again if the file is replaced because it is corrupt.
 func (ix *index) view(fn func(*snapshot) error) error {
 	return ix.withFile(func(f *indexFile) error { return f.view(fn) })
 }
 
-// withFile runs fn under guard on the current file. If the file is corrupt or was closed, it
-// retries on the replacement, for up to three attempts.
+// withFile runs fn under guard. If the file is corrupt or closed, it retries on the replacement.
 func (ix *index) withFile(fn func(*indexFile) error) error {
 	var err error
 	for range 3 {
@@ -283,8 +278,7 @@ type snapshot struct {
 // has reports false for a table that has not been created.
 func (s *snapshot) has(bucket string) bool { return !isNewTable(s.tx, bucket) }
 
-// get returns a value's payload, or nil if it is missing or corrupt. The payload is valid only
-// during the transaction.
+// get returns a payload, valid only during the transaction, or nil if it is missing or corrupt.
 func (s *snapshot) get(bucket, name string) []byte {
 	b := s.validated[bucket]
 	if b == nil {

@@ -111,8 +111,7 @@ func (f *indexFile) bucket(tx *bolt.Tx, bucket, name string) *bolt.Bucket {
 	return b
 }
 
-// span returns a bucket after checking that it is safe to iterate between two keys. A nil key
-// leaves that end unbounded.
+// span returns a bucket that is safe to iterate between two keys. A nil key means no bound.
 func (f *indexFile) span(tx *bolt.Tx, bucket string, from, to []byte) *bolt.Bucket {
 	b, tree := f.tree(tx, bucket)
 	tree.check(from, to)
@@ -183,8 +182,7 @@ func (f *indexFile) apply(batch []*indexWrite) error {
 	})
 }
 
-// isNewTable reports whether bucket is a table that does not exist yet. If one of ownBuckets is
-// missing, the index is corrupt instead.
+// isNewTable reports whether bucket is an uncreated table. Missing ownBuckets mean corruption.
 func isNewTable(tx *bolt.Tx, bucket string) bool {
 	return !slices.Contains(ownBuckets, bucket) && tx.Bucket([]byte(bucket)) == nil
 }
@@ -200,7 +198,6 @@ func createTables(tx *bolt.Tx, batch []*indexWrite) error {
 	return nil
 }
 
-// putOrDelete stores value under key, or deletes the key if value is nil.
 func putOrDelete(b *bolt.Bucket, key, value []byte) error {
 	if value == nil {
 		return b.Delete(key)
@@ -208,8 +205,7 @@ func putOrDelete(b *bolt.Bucket, key, value []byte) error {
 	return b.Put(key, value)
 }
 
-// fullCheckThreshold is the number of keys from which checking all branch pages of a bucket is
-// cheaper than checking the path to each key.
+// fullCheckThreshold is the key count from which a whole-bucket check is cheaper than one per key.
 const fullCheckThreshold = 64
 
 // checkSearches panics unless it is safe to look up every name in batch.

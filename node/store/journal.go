@@ -88,7 +88,6 @@ func (j *Journal) Write(o Draft) {
 	_ = j.disk.checkWriteError(err)
 }
 
-// open creates the journal file on first use.
 func (j *Journal) open() error {
 	if j.last != nil {
 		return nil
@@ -104,8 +103,7 @@ func (j *Journal) open() error {
 	return err
 }
 
-// End deletes the journal's files and releases their space. Call it once the drafts have been
-// committed or given up.
+// End deletes the journal's files. Call it once the drafts have been committed or given up.
 func (j *Journal) End() {
 	if j == nil {
 		return

@@ -78,6 +78,5 @@ type space struct{ used, free int64 }
 
 func (s space) total() int64 { return s.used + s.free }
 
-// available returns the space that other files do not use, given that the store occupies taken
-// bytes.
+// available returns the space that other files do not use, if the store occupies taken bytes.
 func (s space) available(taken int64) int64 { return min(s.total(), s.free+taken) }

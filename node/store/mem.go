@@ -41,7 +41,6 @@ func (m *Mem) Refuse(purged func(name string) bool) {
 	m.purged = purged
 }
 
-// find returns the named object unless it is purged.
 func (m *Mem) find(op, name string) (memObject, error) {
 	if err := checkName(op, name); err != nil {
 		return memObject{}, err
@@ -159,7 +158,6 @@ func (m *Mem) Keys(ctx context.Context, partition int, after Key, limit int) ([]
 	return keys[:min(limit, len(keys))], ctx.Err()
 }
 
-// forEachPlaced visits the objects that belong to a partition.
 func (m *Mem) forEachPlaced(visit func(partition int, key Key, sum Sum)) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -301,7 +299,6 @@ type memData struct {
 	bytes []byte
 }
 
-// memFile is a File that reads from a memData.
 type memFile struct {
 	data *memData
 
@@ -310,8 +307,7 @@ type memFile struct {
 	closed bool
 }
 
-// withReader calls fn with a reader of the data written so far, positioned at f's offset, and saves
-// the new offset.
+// withReader calls fn with a reader at f's offset, and saves the new offset.
 func (f *memFile) withReader(fn func(r *bytes.Reader) error) error {
 	f.data.mu.RLock()
 	r := bytes.NewReader(f.data.bytes)

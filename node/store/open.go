@@ -47,8 +47,7 @@ func (d *Disk) Open(ctx context.Context, name string) (*Object, error) {
 }
 
 // openSlow locks the name and opens a file that is missing or needs verification. If a complete
-// index has no entry for it, the file is probably missing, so the caller waits only briefly for a
-// slow disk.
+// index has no entry for it, it is probably missing, so the caller waits only briefly for the disk.
 func (d *Disk) openSlow(ctx context.Context, name, path string) (*Object, error) {
 	_, err := d.record(name)
 	likelyMiss := errors.Is(err, fs.ErrNotExist) && d.complete()
@@ -69,9 +68,8 @@ func (d *Disk) openSlow(ctx context.Context, name, path string) (*Object, error)
 	return open()
 }
 
-// lockForOpen locks name, giving up if the disk is dead or, for a likely miss, if earlier opens are
-// overdue. It reports progress while it waits, because a commit may hold the lock during a slow
-// fsync.
+// lockForOpen locks name, unless the disk is dead or, for a likely miss, opens are overdue. It
+// reports progress while it waits, because a commit may hold the lock during a slow fsync.
 func (d *Disk) lockForOpen(ctx context.Context, name string, likelyMiss bool) (release func(), err error) {
 	checkDisk := func() error {
 		if likelyMiss && d.health.overdue.Load() > 0 {
@@ -91,8 +89,7 @@ func (d *Disk) lockForOpen(ctx context.Context, name string, likelyMiss bool) (r
 // Patience is the timeout for disk operations whose callers have a fallback.
 const Patience = time.Second
 
-// openWithTimeout returns the result of open, or an ErrDead if it takes longer than Patience. In
-// that case, it counts in health.overdue until open returns.
+// openWithTimeout returns the result of open, or an ErrDead if it takes longer than Patience.
 func (d *Disk) openWithTimeout(ctx context.Context, name string, open func() (*Object, error)) (*Object, error) {
 	o, err := work.Within(Patience, func() (o *Object, err error) {
 		defer work.Recover(ctx, d.logger, "opening "+name, &err, "key", name)
@@ -114,7 +111,6 @@ func (d *Disk) openWithTimeout(ctx context.Context, name string, open func() (*O
 // shorter than any caller's disk timeout.
 const progressInterval = 500 * time.Millisecond
 
-// lockPath locks a name and returns its path.
 func (d *Disk) lockPath(ctx context.Context, op, name string) (path string, release func(), err error) {
 	if path, err = d.path(op, name); err == nil {
 		release, err = d.names.Lock(ctx, name)
@@ -122,9 +118,8 @@ func (d *Disk) lockPath(ctx context.Context, op, name string) (path string, rele
 	return path, release, err
 }
 
-// openChecked opens a file that has a valid cached verification, and otherwise returns nil. It
-// needs no lock: the entry and the file's identity were cached together, so a concurrent commit or
-// removal yields either nil or the previous object.
+// openChecked opens a file that has a valid cached verification, or returns nil. It needs no lock,
+// because entry and identity are cached together: a race yields nil or the previous object.
 func (d *Disk) openChecked(name, path string) *Object {
 	c, ok := d.checked.lookup(name)
 	if !ok {
@@ -144,8 +139,7 @@ func (d *Disk) openChecked(name, path string) *Object {
 	return &Object{Entry: c.Entry, File: d.verified(name, f, c.record)}
 }
 
-// openSmall is openChecked for small files, which are served from memory while the file on disk is
-// unchanged. It returns nil if the content does not match the entry's SHA-256.
+// openSmall is openChecked for small files, which are served from memory while they are unchanged.
 func (d *Disk) openSmall(c checkedFile, path string) *Object {
 	info, err := os.Stat(path)
 	if err != nil || identityOf(info) != c.id {
@@ -190,8 +184,7 @@ func (d *Disk) openUnchecked(ctx context.Context, name, path string) (*Object, e
 	return nil, d.handleVerifyError(ctx, name, path, err)
 }
 
-// handleVerifyError quarantines the file if err is a *badCopyError, unless the whole disk is
-// unreadable. Other errors are returned unchanged.
+// handleVerifyError quarantines the file for a *badCopyError, unless the whole disk is unreadable.
 func (d *Disk) handleVerifyError(ctx context.Context, name, path string, err error) error {
 	bad, ok := errors.AsType[*badCopyError](err)
 	if !ok {
@@ -203,7 +196,6 @@ func (d *Disk) handleVerifyError(ctx context.Context, name, path string, err err
 	return d.quarantineObject(ctx, name, path, bad.err)
 }
 
-// isMissing reports whether err means that the file does not exist.
 func isMissing(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) || errors.Is(err, syscall.ENAMETOOLONG)
 }
@@ -225,8 +217,7 @@ func (d *Disk) record(name string) (*record, error) {
 	return readOne(d.index, bucketObjects, name, decodeRecord)
 }
 
-// verifyOrAdopt verifies or adopts f, caches the result and returns its record. It retries if the
-// file changes during the check.
+// verifyOrAdopt verifies or adopts f and caches the result. It retries if f changes meanwhile.
 func (d *Disk) verifyOrAdopt(ctx context.Context, name string, f *os.File) (*record, error) {
 	for range 3 {
 		start := time.Now()
@@ -312,9 +303,8 @@ func (d *Disk) adopt(ctx context.Context, name string, f *os.File, id identity) 
 	return r, nil
 }
 
-// quarantineObject moves a corrupt file to the quarantine, records a Loss if it had an index entry,
-// and returns a *CorruptError. The caller must have locked the name, so that no commit can replace
-// the file that was verified.
+// quarantineObject moves a corrupt file to the quarantine, records a Loss if it was indexed, and
+// returns a *CorruptError. The name must be locked, so that no commit replaces the verified file.
 func (d *Disk) quarantineObject(ctx context.Context, name, path string, cause error) error {
 	d.checked.Remove(name)
 	d.logger.ErrorContext(ctx, "quarantined corrupt object", "key", name, "err", cause)

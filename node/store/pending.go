@@ -128,7 +128,6 @@ func (p *pending) releaseSpace() {
 	p.reserved, p.written = 0, 0
 }
 
-// release frees the reservation and unpins the version, once the file is committed or deleted.
 func (p *pending) release() {
 	p.releaseSpace()
 	p.disk.uses.unpin(p.name)
@@ -256,8 +255,7 @@ func (p *pending) commit(f *os.File, r *record) error {
 	return p.publish(f, r)
 }
 
-// publish writes the index entry and renames the file into place. The caller must have locked the
-// name.
+// publish writes the index entry and renames the file into place. The name must be locked.
 func (p *pending) publish(f *os.File, r *record) error {
 	d := p.disk
 	if d.purged(p.name) {
@@ -302,8 +300,7 @@ func (p *pending) publish(f *os.File, r *record) error {
 	return nil
 }
 
-// quarantineReplaced keeps a link to a module file in the quarantine if r is about to replace it
-// with different content.
+// quarantineReplaced links a module file into the quarantine before different content replaces it.
 func (d *Disk) quarantineReplaced(path string, old, r *record) error {
 	if old == nil || old.SHA256 == r.SHA256 || versionOf(r.Name) == r.Name {
 		return nil
@@ -316,8 +313,7 @@ func (d *Disk) quarantineReplaced(path string, old, r *record) error {
 	return nil
 }
 
-// rename moves the temporary file to p.path and closes it. From then on, Open reads the committed
-// object.
+// rename moves the temporary file to p.path and closes it. Open then reads the committed object.
 func (p *pending) rename(f *os.File) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()

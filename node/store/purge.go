@@ -14,8 +14,7 @@ import (
 	"github.com/ringmod/ringmod/node/internal/findings"
 )
 
-// ErrPurged means that an object or document was not stored because DiskConfig.Purged matches its
-// name.
+// ErrPurged means that an object or document was not stored because DiskConfig.Purged matches it.
 var ErrPurged = errors.New("purged by an operator")
 
 // Purged counts the objects that a purge removed.
@@ -76,8 +75,7 @@ func (d *Disk) PurgeObject(ctx context.Context, name string) (removed Purged, er
 	return removed, d.purge(ctx, []string{name}, func(other string) bool { return other == name })
 }
 
-// purge removes the files and index records of names, and the hot and quarantined copies that
-// satisfy match.
+// purge removes names from disk and index, and the hot and quarantined copies that satisfy match.
 func (d *Disk) purge(ctx context.Context, names []string, match func(name string) bool) error {
 	d.hot.purge(match)
 	for batch := range slices.Chunk(names, purgeBatch) {
@@ -108,7 +106,6 @@ func (d *Disk) removeAll(ctx context.Context, names []string, buckets ...string)
 	return d.removeLocked(names, buckets...)
 }
 
-// lockAll locks all names until release is called.
 func (d *Disk) lockAll(ctx context.Context, names []string) (release func(), err error) {
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)

@@ -30,8 +30,7 @@ type quarantine struct {
 	last int64 // timestamp in the newest file's name, in Unix nanoseconds
 }
 
-// add quarantines the file at path. transfer is sysfile.Rename to move the file, or os.Link to
-// leave it in place as well.
+// add quarantines the file at path. transfer is sysfile.Rename, or os.Link to keep the original.
 func (q *quarantine) add(path, name string, transfer func(from, to string) error) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -15,7 +15,7 @@ import (
 
 // checksums describes the expected content of a file, which may still be growing.
 type checksums interface {
-	// at returns the size of the content and, if off is below it, the CRC-32C of the chunk that contains off.
+	// at returns the size and, if off is below it, the CRC-32C of the chunk that contains off.
 	at(off int64) (size int64, sum uint32)
 }
 
@@ -50,7 +50,6 @@ type verifiedFile struct {
 	sum   uint32           // CRC-32C of those bytes
 }
 
-// verified wraps f, an open file of the named object.
 func (d *Disk) verified(name string, f *os.File, want checksums) *verifiedFile {
 	return &verifiedFile{file: f, want: want, buffers: &d.buffers, corrupt: func(cause error) { d.quarantineOpen(name, f, cause) }}
 }
@@ -118,8 +117,7 @@ func (f *verifiedFile) ReadAt(p []byte, off int64) (n int, err error) {
 		return n, err
 	}
 	f.corrupt(err)
-	// Do not return a *CorruptError: a caller in the middle of a read must not treat this as a
-	// missing object.
+	// A *CorruptError would make a caller in the middle of a read treat the object as missing.
 	return n, &fs.PathError{Op: "read", Path: f.Name(), Err: fmt.Errorf("%w: %w", cache.ErrCorrupt, err)}
 }
 

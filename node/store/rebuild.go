@@ -23,8 +23,7 @@ func (d *Disk) complete() (complete bool) {
 	return complete
 }
 
-// rebuildLoop indexes the existing files each time the index is replaced or found incomplete, until
-// ctx is done.
+// rebuildLoop indexes the existing files each time the index is replaced or found incomplete.
 func (d *Disk) rebuildLoop(ctx context.Context) {
 	for {
 		select {
@@ -47,9 +46,8 @@ func (d *Disk) rebuildLoop(ctx context.Context) {
 	}
 }
 
-// adoptAll adopts or quarantines every file that has no index entry. It sleeps about as long as it
-// works, to leave disk bandwidth for readers. Files that it has not reached yet count against the
-// limit.
+// adoptAll adopts or quarantines every unindexed file. It sleeps about as long as it works, to
+// leave disk bandwidth for readers. Files that it has not reached yet count against the limit.
 func (d *Disk) adoptAll(ctx context.Context) (adopted int, err error) {
 	defer d.unindexed.Store(0)
 	var remaining int64
@@ -72,7 +70,6 @@ func (d *Disk) adoptAll(ctx context.Context) (adopted int, err error) {
 	return adopted, err
 }
 
-// walkUnindexed visits the object files that have no index entry.
 func (d *Disk) walkUnindexed(ctx context.Context, visit func(name string, size int64) error) error {
 	return d.walkFiles(ctx, d.dirs.root, func(name string, size int64) error {
 		if _, err := d.record(name); err == nil || isListFile(name) {
@@ -140,7 +137,6 @@ func (d *Disk) recentEntries(ctx context.Context) (entries []Entry, err error) {
 	return entries, err
 }
 
-// dropMissing deletes the index entry for name if its file is missing.
 func (d *Disk) dropMissing(ctx context.Context, name string) error {
 	path, release, err := d.lockPath(ctx, "open", name)
 	if err != nil {

@@ -32,8 +32,7 @@ func scan[T any](ctx context.Context, ix *index, bucket, prefix string, read row
 	}
 }
 
-// readPage reads up to limit rows, starting at from, and returns their values and the name at which
-// to continue, or "" at the end.
+// readPage decodes up to limit rows, starting at from. next is where to continue, or "" at the end.
 func readPage[T any](ix *index, bucket, prefix, from string, limit int, read rowDecoder[T]) (page []T, next string, err error) {
 	err = ix.view(func(s *snapshot) error {
 		page, next = pageOf(s, bucket, prefix, from, limit, read)
@@ -62,7 +61,6 @@ func pageOf[T any](s *snapshot, bucket, prefix, from string, limit int, read row
 	return page, ""
 }
 
-// valueOnly adapts a decode function that does not need the snapshot.
 func valueOnly[T any](decode func(name string, payload []byte) (T, error)) rowDecoder[T] {
 	return func(_ *snapshot, name string, payload []byte) (T, error) { return decode(name, payload) }
 }

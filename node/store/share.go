@@ -69,10 +69,9 @@ func keyAndSum(e Entry, fixed bool) (Key, Sum) {
 	return key, Sum{1, e.Size, binary.BigEndian.Uint64(hash[:]), binary.BigEndian.Uint64(hash[8:])}
 }
 
-// partitionSums holds the Sum of every partition. The sums are computed in memory on the first call
-// to Sums or Keys, which takes 0.2 s of CPU time per 100,000 objects, and are then updated
-// incrementally. Persisting them would cost an extra page write per commit, and an error would
-// outlive the process.
+// partitionSums holds the Sum of every partition. The first call to Sums or Keys computes them, in
+// 0.2 s of CPU time per 100,000 objects, and writes then update them. Persisting them would cost an
+// extra page write per commit, and an error would outlive the process.
 //
 // Keys must be listed by partition, so they are persisted in bucketKeys, in the same transaction as
 // the object's entry. An older index may lack keys; the initial count adds them.
@@ -80,8 +79,7 @@ type partitionSums struct {
 	partition Place       // if nil, no object is in a partition
 	counted   atomic.Bool // the initial count is complete
 
-	// countMu serializes write transactions with the pages of the initial count, until counted is
-	// set.
+	// countMu serializes writes with the pages of the initial count, until counted is set.
 	countMu sync.Mutex
 	next    []byte // first name that has not been counted yet
 
@@ -96,9 +94,8 @@ type sumDelta struct {
 	add, sub  Sum
 }
 
-// updateKey writes or deletes an object's row in bucketKeys and returns the change to its
-// partition's Sum. old and value are the sealed entries before and after the write, or nil if there
-// is none.
+// updateKey writes or deletes an object's row in bucketKeys and returns the change to its Sum. old
+// and value are the sealed entries before and after the write, or nil if there is none.
 func (s *partitionSums) updateKey(f *indexFile, tx *bolt.Tx, name string, old, value []byte) (m sumDelta, err error) {
 	if m = (sumDelta{name: name, partition: -1}); s.partition == nil {
 		return m, nil
@@ -189,7 +186,6 @@ func (d *Disk) Sums(ctx context.Context) ([]Sum, error) {
 	return slices.Clone(s.sums), nil
 }
 
-// ensureCounted completes the initial count, if necessary, and returns the sums.
 func (d *Disk) ensureCounted(ctx context.Context) (s *partitionSums, err error) {
 	for ctx.Err() == nil {
 		var missing []*indexWrite
@@ -238,8 +234,7 @@ func (f *indexFile) countPage() (missing []*indexWrite, err error) {
 	return missing, err
 }
 
-// count adds an object to its partition's Sum and returns its bucketKeys key, or nil if it has no
-// partition or its entry is corrupt.
+// count adds an object to its Sum and returns its key, or nil if it has no partition or is corrupt.
 func (s *partitionSums) count(name string, value []byte) (at []byte) {
 	p, fixed := s.partition(name)
 	e, err := unsealEntry(name, value)
@@ -282,9 +277,8 @@ func (d *Disk) Keys(ctx context.Context, partition int, after Key, limit int) ([
 	return page, err
 }
 
-// Backdate moves an object's Stored time back to used, so that a new replica keeps the time of its
-// last use on another node. It does nothing if used is not earlier, and returns fs.ErrNotExist for
-// a missing object.
+// Backdate moves an object's Stored time back to used, if that is earlier, so that a new replica
+// keeps the time of its last use on another node. It returns fs.ErrNotExist for a missing object.
 func (d *Disk) Backdate(name string, used time.Time) error {
 	release, err := d.names.Lock(context.Background(), name)
 	if err != nil {

@@ -44,8 +44,7 @@ type File interface {
 
 type unusedKey struct{}
 
-// Unused returns a context in which Open does not count as a use of the object, for replication and
-// existence checks.
+// Unused returns a context in which Open does not count as a use, as for replication.
 func Unused(ctx context.Context) context.Context { return context.WithValue(ctx, unusedKey{}, true) }
 
 type progressKey struct{}
@@ -137,8 +136,7 @@ type Document struct {
 	Source       string    // where it was fetched from
 }
 
-// Documents stores documents by name. Disk and Mem both implement it. Documents and objects have
-// separate namespaces.
+// Documents stores documents, in a namespace separate from objects. Disk and Mem implement it.
 type Documents interface {
 	// Document returns the named document, or fs.ErrNotExist. The caller owns its Body.
 	Document(name string) (Document, error)
@@ -173,8 +171,7 @@ func checkName(op, name string) error {
 	return nil
 }
 
-// isListFile reports whether name is a version list. Its file is written from a document, so it
-// cannot be an object.
+// isListFile reports whether name is a version list, whose file is written from a document.
 func isListFile(name string) bool { return strings.HasSuffix(name, "/@v/list") }
 
 func notExist(name string) error {

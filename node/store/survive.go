@@ -33,7 +33,6 @@ func Survive(p Pending, proof Proof) error {
 	}
 }
 
-// unwrap returns the innermost Pending.
 func unwrap(p Pending) Pending {
 	for {
 		wrapper, ok := p.(interface{ Unwrap() Pending })

@@ -12,8 +12,7 @@ import (
 	"github.com/ringmod/ringmod/internal/sysfile"
 )
 
-// full returns the errors that indicate a full disk. Windows itself never returns the syscall
-// constants.
+// full returns the errors of a full disk. Windows itself never returns the syscall constants.
 func full() []error {
 	return []error{syscall.ENOSPC, syscall.EDQUOT, windows.ERROR_DISK_FULL, windows.ERROR_HANDLE_DISK_FULL, windows.ERROR_DISK_QUOTA_EXCEEDED}
 }
@@ -42,7 +41,6 @@ func readOnce(*os.File) {}
 // uncache does nothing, because Windows bypasses the cache only for reads of whole sectors.
 func uncache(*os.File) {}
 
-// spaceOf returns the usage of the file system that contains dir.
 func spaceOf(dir string) (space, error) {
 	name, err := windows.UTF16PtrFromString(dir)
 	if err != nil {

@@ -41,9 +41,8 @@ func (u Usage) EvictedLately() bool {
 	return !u.LastEvicted.IsZero() && time.Since(u.LastEvicted) < time.Hour
 }
 
-// Spare returns nil if the disk can prefetch size bytes. Otherwise it returns ErrDead, ErrReadOnly
-// or ErrFull. A nearly full disk yields ErrFull unless the last evicted version had been unused for
-// at least a day.
+// Spare returns ErrDead, ErrReadOnly or ErrFull if the disk cannot prefetch size bytes. A nearly
+// full disk yields ErrFull unless the last evicted version had been unused for at least a day.
 func (u Usage) Spare(size int64) error {
 	const day = 24 * time.Hour
 	switch {
@@ -88,8 +87,7 @@ func (d *Disk) Usage() Usage {
 	return u
 }
 
-// space returns the file system's usage. On a dead disk, it fails without making the system call,
-// which could hang.
+// space returns the file system's usage. It avoids the system call on a dead disk, which may hang.
 func (d *Disk) space() (space, error) {
 	if err := d.Dead(); err != nil {
 		return space{}, err
@@ -116,8 +114,7 @@ type total struct{ objects, bytes int64 }
 
 const keyTotal = "tally" // in bucketState
 
-// loadTotal loads the saved total and reports whether it was valid. If it was not, it recounts the
-// entries.
+// loadTotal loads the saved total, or recounts the entries and reports false if it is invalid.
 func (f *indexFile) loadTotal(tx *bolt.Tx) (found bool) {
 	payload, _ := unseal(bucketState, keyTotal, tx.Bucket([]byte(bucketState)).Get([]byte(keyTotal))) // nil if missing or corrupt
 	d := codec.Decoder{Rest: payload}

@@ -33,7 +33,6 @@ func scoreAt(t time.Time) float64 { return float64(t.UnixMilli()) / float64(half
 
 func usedAt(t time.Time) useStats { return useStats{t, scoreAt(t)} }
 
-// merge returns the combined uses of u and v.
 func (u useStats) merge(v useStats) useStats {
 	if v.last.After(u.last) {
 		u.last = v.last
@@ -87,8 +86,7 @@ const (
 	useFlushInterval = time.Minute
 )
 
-// useTracker holds the uses that are not yet saved in the index, and the versions that are pinned
-// against eviction.
+// useTracker holds unsaved uses and the versions that are pinned against eviction.
 type useTracker struct {
 	flush func() // requests that the uses be saved; must not block
 
@@ -97,7 +95,6 @@ type useTracker struct {
 	pinned  map[string]int      // pin count by version
 }
 
-// record counts a use of name's version.
 func (u *useTracker) record(name string) {
 	version := versionOf(name)
 	now := usedAt(time.Now())
@@ -124,7 +121,6 @@ func (u *useTracker) addLocked(version string, stats useStats) {
 	}
 }
 
-// take returns and clears the unsaved uses.
 func (u *useTracker) take() map[string]useStats {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -160,7 +156,6 @@ func (u *useTracker) unpin(name string) {
 	}
 }
 
-// get returns a version's unsaved uses and whether it is pinned.
 func (u *useTracker) get(version string) (unsaved useStats, pinned bool) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -192,8 +187,7 @@ func (d *Disk) flushUses() error {
 	return err
 }
 
-// mergeUses returns the writes that add unsaved to the saved uses. It skips versions that are no
-// longer stored.
+// mergeUses returns the writes that save the uses of the versions that are still stored.
 func (d *Disk) mergeUses(unsaved map[string]useStats) (writes []*indexWrite, err error) {
 	err = d.index.view(func(s *snapshot) error {
 		writes = nil

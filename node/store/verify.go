@@ -28,7 +28,6 @@ var (
 	errSum      = errors.New("wrong checksum")
 )
 
-// hasher computes the size, SHA-256 and per-chunk CRC-32Cs of the data added to it.
 type hasher struct {
 	size   int64
 	sha256 hash.Hash
@@ -69,8 +68,7 @@ func (b *buffers) get() *[chunkSize]byte {
 	return new([chunkSize]byte)
 }
 
-// read calls visit for each chunk in the first size bytes of f. It reports read errors as a
-// *badCopyError.
+// read visits each chunk in the first size bytes of f. Read errors become a *badCopyError.
 func (b *buffers) read(ctx context.Context, f *os.File, size int64, visit func(i int, chunk []byte) error) error {
 	buf := b.get()
 	defer b.pool.Put(buf)
@@ -95,8 +93,7 @@ func (b *buffers) read(ctx context.Context, f *os.File, size int64, visit func(i
 	return nil
 }
 
-// check verifies f's size and chunk checksums against r. If visit is not nil, it is called with
-// each verified chunk.
+// check verifies f's size and chunk checksums against r, passing each chunk to the optional visit.
 func (b *buffers) check(ctx context.Context, f *os.File, r *record, visit func(chunk []byte) error) error {
 	id, err := stat(f)
 	if err == nil && id.size != r.Size {
@@ -140,7 +137,6 @@ const (
 	maxChecked = 1 << 16        // entries take about 300 bytes each, plus 4 per chunk
 )
 
-// checkedFiles is an LRU cache of verifications by object name.
 type checkedFiles struct {
 	*lru.Cache[string, checkedFile]
 }
@@ -160,7 +156,6 @@ func (f checkedFiles) remember(c checkedFile) {
 	}
 }
 
-// lookup returns the cached verification for name. ok is false if there is none or it has expired.
 func (f checkedFiles) lookup(name string) (c checkedFile, ok bool) {
 	c, ok = f.Get(name)
 	return c, ok && time.Since(c.at) < checkTTL
@@ -190,7 +185,6 @@ func newSmallFiles() *smallFiles {
 	return s
 }
 
-// get returns the cached content of the file with the given identity, or nil.
 func (s *smallFiles) get(name string, id identity) []byte {
 	s.mu.Lock()
 	defer s.mu.Unlock()

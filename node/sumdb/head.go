@@ -40,7 +40,7 @@ func (d *DB) Latest(ctx context.Context) ([]byte, error) {
 	return newest.msg, nil
 }
 
-// Size returns the number of records in the latest tree. Unlike Latest, it fails if the database is unreachable.
+// Size returns the size of the latest tree. Unlike Latest, it fails if the database is unreachable.
 func (d *DB) Size(ctx context.Context) (int64, error) {
 	if err := d.refresh(ctx, latestMaxAge); err != nil {
 		return 0, err
@@ -97,8 +97,7 @@ func (d *DB) beginRefresh(maxAge time.Duration) (bool, error) {
 // treePair is two trees of which older is a prefix of newer.
 type treePair struct{ newer, older tlog.Tree }
 
-// open verifies and parses a signed tree head. Results are cached, because many records share a
-// head.
+// open verifies and parses a signed tree head. It caches results, as many records share a head.
 func (d *DB) open(msg []byte) (*head, error) {
 	if h, ok := d.signedHeads.Get(string(msg)); ok {
 		return h, nil
@@ -121,8 +120,7 @@ func (d *DB) open(msg []byte) (*head, error) {
 	return h, nil
 }
 
-// current returns the newest head, loading it from Config.Heads on first use. If there is none, it
-// returns the empty tree.
+// current returns the newest head, or the empty tree. The first call loads it from Config.Heads.
 func (d *DB) current(ctx context.Context) (*head, error) {
 	if h := d.head.Load(); h != nil {
 		return h, nil
@@ -168,8 +166,7 @@ func (d *DB) merge(ctx context.Context, h *head) error {
 	}
 }
 
-// advance replaces the head from with to and stores it. It returns false if from is no longer the
-// newest head.
+// advance stores to as the newest head. It reports false if from is no longer the newest.
 func (d *DB) advance(ctx context.Context, from, to *head) bool {
 	d.headMu.Lock()
 	defer d.headMu.Unlock()
@@ -186,9 +183,8 @@ func (d *DB) advance(ctx context.Context, from, to *head) bool {
 	return true
 }
 
-// checkContains proves that older's tree is a prefix of newer's. As a side effect, it stores the
-// tiles at the right edge of older at their width in newer, on which the package's replay guarantee
-// depends.
+// checkContains proves that older's tree is a prefix of newer's. It also stores the tiles at the
+// right edge of older at their width in newer, on which the package's replay guarantee depends.
 func (d *DB) checkContains(ctx context.Context, newer, older *head) error {
 	if newer.Tree == older.Tree {
 		return nil

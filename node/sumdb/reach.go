@@ -10,7 +10,6 @@ import (
 // probeInterval is how often Run requests the head while the database is unreachable.
 const probeInterval = 15 * time.Second
 
-// reachability tracks whether requests for the head reach the database.
 type reachability struct {
 	lastSuccess  time.Time
 	firstFailure time.Time // zero if the database is reachable or has not been tried
@@ -48,7 +47,6 @@ func (d *DB) Run(ctx context.Context) error {
 	}
 }
 
-// triggerProbe makes Run check whether the database is reachable, if err suggests that it is not.
 func (d *DB) triggerProbe(err error) {
 	if reason := cache.ReasonOf(err); reason == cache.Broken || reason == cache.Slow {
 		d.probe.Notify()

@@ -18,7 +18,6 @@ import (
 	"github.com/ringmod/ringmod/node/internal/route"
 )
 
-// record is a parsed lookup response.
 type record struct {
 	id   int64
 	text []byte // go.sum lines
@@ -91,7 +90,6 @@ func (d *DB) Relay(ctx context.Context, t target.Target) ([]byte, error) {
 	return d.cfg.Remote.Fetch(route.WithRelay(ctx), t)
 }
 
-// storedRecord returns the record of m from storage, if it exists and parses.
 func (d *DB) storedRecord(ctx context.Context, m module.Version, rest string) ([]byte, record, bool) {
 	data := d.load(ctx, rest)
 	if data == nil {
@@ -190,9 +188,8 @@ func (d *DB) verify(ctx context.Context, rec record) error {
 	return nil
 }
 
-// recheckStored reports whether a stored record may be served. It returns false, so that the record
-// is fetched again, only if verification finds a mismatch. Other failures suspend these checks for
-// recheckBackoff.
+// recheckStored reports whether a stored record may be served, which is true unless verification
+// finds a mismatch. Other failures suspend these checks for recheckBackoff.
 func (d *DB) recheckStored(ctx context.Context, rest string, rec record) bool {
 	if _, ok := d.verified.Get(rest); ok {
 		return true
@@ -281,8 +278,7 @@ func (d *DB) text(ctx context.Context, m module.Version) ([]byte, error) {
 	return text, err
 }
 
-// hashes returns the h1: hashes that the go.sum lines in text list for version, which has the form
-// "v1.2.3" or "v1.2.3/go.mod".
+// hashes returns the h1: hashes in go.sum lines for a version such as v1.2.3 or v1.2.3/go.mod.
 func hashes(text []byte, path, version string) []string {
 	var found []string
 	prefix := []byte(path + " " + version + " h1:")

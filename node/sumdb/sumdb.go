@@ -64,9 +64,8 @@ type Remote interface {
 }
 
 // Storage stores verified responses under their target names, such as
-// "sumdb/sum.golang.org/tile/8/0/001". A name is rewritten with different content only if the
-// stored file was corrupt, or if a record arrived concurrently by two routes with different tree
-// heads.
+// "sumdb/sum.golang.org/tile/8/0/001". A name gets different content only if its file was corrupt,
+// or if a record arrived concurrently by two routes with different tree heads.
 type Storage interface {
 	// ReadFile returns a stored file, or an error that matches fs.ErrNotExist.
 	ReadFile(ctx context.Context, name string) ([]byte, error)
@@ -76,8 +75,7 @@ type Storage interface {
 
 // Heads persists the latest signed tree head of each database.
 type Heads interface {
-	// Head returns the head of db. If there is none, it returns no data or an error that matches
-	// fs.ErrNotExist.
+	// Head returns the head of db. If there is none, it returns no data or fs.ErrNotExist.
 	Head(db string) ([]byte, error)
 	SetHead(db string, msg []byte) error
 }
@@ -102,10 +100,8 @@ type Config struct {
 }
 
 // DB is a client of one checksum database. It is safe for concurrent use. Returned slices are
-// shared and must not be modified.
-//
-// Concurrent calls for the same name share one operation, which continues even if the first caller
-// is canceled.
+// shared and must not be modified. Concurrent calls for the same name share one operation, which
+// continues even if the first caller is canceled.
 type DB struct {
 	cfg       Config
 	name      string
@@ -185,9 +181,8 @@ func (d *DB) Name() string { return d.name }
 // Key returns the verifier key for the database's signatures.
 func (d *DB) Key() string { return d.cfg.Spec.Key }
 
-// shared runs do once for all concurrent callers with the same key, which is a path within the
-// database, optionally prefixed with the kind of operation. Canceling ctx ends only the caller's
-// wait; do is limited by workTimeout.
+// shared runs do once for all concurrent callers with the same key, a path within the database with
+// an optional prefix. Canceling ctx ends only the caller's wait; do is limited by workTimeout.
 func (d *DB) shared(ctx context.Context, key string, do func(context.Context) ([]byte, error)) ([]byte, error) {
 	if d.cfg.Brought(ctx) {
 		key = "brought " + key
@@ -239,7 +234,6 @@ func (d *DB) fetch(ctx context.Context, r Remote, rest string) ([]byte, error) {
 	return r.Fetch(ctx, t)
 }
 
-// file returns the storage name of a path within the database.
 func (d *DB) file(rest string) string { return "sumdb/" + d.name + "/" + rest }
 
 // load returns a stored file, or nil if it is missing or unreadable.

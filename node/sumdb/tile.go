@@ -84,8 +84,7 @@ func (d *DB) proven(ctx context.Context, tile tlog.Tile) ([]byte, error) {
 	return r.proven[posOf(tile)][:size:size], nil
 }
 
-// covering returns the newest tree once it contains the whole tile, refreshing the head up to
-// twice.
+// covering returns the newest tree once it contains all of tile. It refreshes the head up to twice.
 func (d *DB) covering(ctx context.Context, tile tlog.Tile) (_ tlog.Tree, err error) {
 	for try := range 3 {
 		if try == 2 {
@@ -115,8 +114,7 @@ func (d *DB) tooFar(tile tlog.Tile) error {
 	return &cache.Error{Reason: cache.NotFound, Source: d.name, Text: tile.Path() + " is outside the tree"}
 }
 
-// stored returns a hash tile from memory or storage, cutting it from a wider one if necessary. It
-// returns nil if there is none.
+// stored returns a hash tile from memory or storage, possibly cut from a wider one, or else nil.
 func (d *DB) stored(ctx context.Context, tile tlog.Tile) []byte {
 	size := tile.W * tlog.HashSize
 	if data, ok := d.tiles.Get(posOf(tile)); ok && len(data) >= size {
@@ -132,9 +130,8 @@ func (d *DB) stored(ctx context.Context, tile tlog.Tile) []byte {
 	return nil
 }
 
-// widths returns the widths at which tile or a wider version of it may be stored, in the order to
-// try them. Partial tiles are always stored at their width in the newest tree, so no other widths
-// are needed.
+// widths returns the widths, in the order to try them, at which tile may be stored. Partial tiles
+// are always stored at their width in the newest tree, so no others are needed.
 func (d *DB) widths(ctx context.Context, tile tlog.Tile) []int {
 	widths := []int{tile.W}
 	if newest, err := d.current(ctx); err == nil {
@@ -148,9 +145,8 @@ func (d *DB) widths(ctx context.Context, tile tlog.Tile) []int {
 	return widths
 }
 
-// prove calls read with a reader of tree's hashes, whose tiles are verified against tree. If stored
-// tiles turn out to be corrupt, it retries with freshly fetched ones. On success, the caller must
-// call finish on the result.
+// prove calls read with a reader of hashes that are verified against tree. If stored tiles are
+// corrupt, it retries with fetched ones. On success, the caller must call finish on the result.
 func (d *DB) prove(ctx context.Context, tree tlog.Tree, read func(tlog.HashReader) error) (*tileReader, error) {
 	r := &tileReader{ctx: ctx, db: d}
 	err := read(tlog.TileHashReader(tree, r))
@@ -170,10 +166,9 @@ func (d *DB) prove(ctx context.Context, tree tlog.Tree, read func(tlog.HashReade
 	return nil, d.mismatch("tiles do not match the signed tree head", err)
 }
 
-// tileReader is the tlog.TileReader for one proof. It stores a context because that interface
-// passes none.
+// tileReader is the tlog.TileReader for one proof.
 type tileReader struct {
-	ctx     context.Context //nolint:containedctx // see above
+	ctx     context.Context //nolint:containedctx // the interface passes no context
 	db      *DB
 	refetch bool // ignore stored and cached tiles
 	proven  map[tilePos][]byte
@@ -248,8 +243,7 @@ func (r *tileReader) keep(tile tlog.Tile) {
 	r.db.tiles.Add(posOf(tile), data)
 }
 
-// fetchTile fetches a hash tile without verifying it. Unless refetch is set, it first checks
-// whether a concurrent proof has already fetched the tile.
+// fetchTile fetches an unverified hash tile. Unless refetch is set, it may reuse another proof's.
 func (d *DB) fetchTile(ctx context.Context, tile tlog.Tile, refetch bool) ([]byte, error) {
 	size := tile.W * tlog.HashSize
 	fromBundle := d.cfg.Brought(ctx)
@@ -272,8 +266,7 @@ func (d *DB) fetchTile(ctx context.Context, tile tlog.Tile, refetch bool) ([]byt
 	return data[:size], nil
 }
 
-// fetchWide fetches a tile, falling back to the full tile if a partial one is no longer served. It
-// also returns which tile it fetched.
+// fetchWide fetches a tile, or the full tile if a partial one is no longer served.
 func (d *DB) fetchWide(ctx context.Context, tile tlog.Tile) ([]byte, tlog.Tile, error) {
 	data, err := d.fetch(ctx, d.cfg.Remote, tile.Path())
 	full := posOf(tile).at(fullWidth)

@@ -48,7 +48,6 @@ func (d *DB) State(ctx context.Context) (records int64, t Trouble) {
 	}
 }
 
-// recordMismatch logs an inconsistent response and records it for State.
 func (d *DB) recordMismatch(ctx context.Context, work string, err error) {
 	d.log.ErrorContext(ctx, "checksum database returned inconsistent data", "work", work, "err", err)
 	t := Trouble{Why: Altered, Text: err.Error(), At: time.Now()}

@@ -21,9 +21,8 @@ import (
 	"github.com/ringmod/ringmod/node/verify"
 )
 
-// checkContent verifies that resp is plausible content for t, and not a login page for example, so
-// that a bad response counts as a failure of its entry. Small files are read into memory, and a
-// version list loses the lines that the go command would skip. On error, the body is closed.
+// checkContent rejects content that is implausible for t, such as a login page, and then closes the
+// body. Small files are read into memory, and version lists are filtered by versionLines.
 func checkContent(t target.Target, resp *Response) (*Response, *cache.Error) {
 	var err error
 	switch {
@@ -74,10 +73,8 @@ func checkForm(t target.Target, data []byte) (err error) {
 	return nil
 }
 
-// versionLines returns the lines of a list that begin with a valid version for the module path.
-// Some proxies list every major version of a repository under each path, or tags that are not
-// versions. If no line resembles a version, data is returned unchanged so that checkForm rejects
-// it.
+// versionLines keeps the lines that begin with a valid version for path: some proxies also list
+// other major versions or other tags. Data that is not a list is left for checkForm to reject.
 func versionLines(path string, data []byte) []byte {
 	_, major, _ := module.SplitPathVersion(path)
 	var lines []byte
@@ -133,8 +130,7 @@ func (h *prefixedBody) Close() error {
 	return h.ReadCloser.Close()
 }
 
-// decode decompresses a gzip body, which some CDNs send even if it was not requested, and rejects
-// any other content encoding.
+// decode decompresses gzip, which some CDNs send unrequested, and rejects other encodings.
 func decode(source string, resp *http.Response) *cache.Error {
 	encoding := strings.ToLower(strings.TrimSpace(resp.Header.Get("Content-Encoding")))
 	switch encoding {
@@ -164,7 +160,7 @@ type decodedBody struct {
 	io.Closer
 }
 
-// encodingError returns an error if err shows that the body is not valid gzip, and nil otherwise.
+// encodingError returns an error only if err shows that the body is not valid gzip.
 func encodingError(source string, err error) *cache.Error {
 	_, corrupt := errors.AsType[flate.CorruptInputError](err)
 	if !corrupt && !errors.Is(err, gzip.ErrHeader) && !errors.Is(err, gzip.ErrChecksum) {
@@ -173,9 +169,8 @@ func encodingError(source string, err error) *cache.Error {
 	return broken(source, err, "response body does not match its Content-Encoding")
 }
 
-// latestFromList resolves @latest, an optional endpoint, for a source that lacks it, by selecting
-// from the version list as the go command would. If no version can be selected, it returns
-// fetchErr, the error of the @latest request.
+// latestFromList resolves the optional @latest endpoint from the version list, as the go command
+// would. If no version can be selected, it returns fetchErr, the error of the @latest request.
 func (c *Client) latestFromList(ctx context.Context, e entry, path string, fetchErr *cache.Error) (*Response, *cache.Error) {
 	list, ok := c.readFile(ctx, e, path, "", target.List)
 	if !ok {

@@ -36,7 +36,6 @@ type source struct {
 	host *polite.Host
 }
 
-// newSource returns the source at base, moving any credentials from the URL to source.auth.
 func (c *Client) newSource(base *url.URL) *source {
 	clean := *base
 	clean.User = nil
@@ -94,14 +93,12 @@ func checkRedirect(req *http.Request, via []*http.Request) error {
 	return nil
 }
 
-// request identifies a file at a source.
 type request struct {
 	src  *source
 	kind target.Kind
 	name string // relative to src.base
 }
 
-// failure is a failed attempt.
 type failure struct {
 	err           *cache.Error
 	retry         bool         // another attempt may succeed
@@ -111,10 +108,9 @@ type failure struct {
 	host          *polite.Host // the host that failed, which may be a redirect target or forward proxy
 }
 
-// send requests r with the extra fields in header, retrying transient failures within the retry
-// budget. The response has status 200, or 206 or 304 if header makes a range or conditional
-// request. Its body has a stall timeout and returns unclassified errors. An error from send itself
-// is a *cache.Error.
+// send requests r with the extra header fields, retrying transient failures. The response has
+// status 200, or 206 or 304 if header allows them. Errors are *cache.Error values, but the body,
+// which has a stall timeout, returns unclassified ones.
 func (c *Client) send(ctx context.Context, r request, header http.Header) (*http.Response, error) {
 	h := r.src.host
 	deadline := time.Now()
@@ -151,7 +147,6 @@ func (c *Client) send(ctx context.Context, r request, header http.Header) (*http
 	}
 }
 
-// waitError converts an error from waiting for permission to send to h into a *cache.Error.
 func waitError(ctx context.Context, h *polite.Host, err error) error {
 	if ctx.Err() != nil {
 		return contextError(ctx, h.Name())
@@ -166,7 +161,6 @@ func (c *Client) backoff(n int) time.Duration {
 	return work.Backoff{Min: budget / 25, Max: budget / 2}.Delay(n - 1)
 }
 
-// attempt sends the request once.
 func (c *Client) attempt(ctx context.Context, r request, header http.Header) (*http.Response, *failure) {
 	name := r.src.host.Name()
 	ctx, span := spans.Start(ctx, trace.SpanKindClient, "upstream GET", spans.Key.String(r.name), semconv.ServerAddress(name))
@@ -203,8 +197,7 @@ func (c *Client) attempt(ctx context.Context, r request, header http.Header) (*h
 	return resp, nil
 }
 
-// classify returns the failure that resp represents, or nil for a success, and updates the state of
-// the host that sent it.
+// classify returns the failure that resp represents, or nil, and updates its sender's state.
 func (c *Client) classify(ctx context.Context, r request, resp *http.Response, header http.Header, auth string) *failure {
 	hop, _ := c.transport.hop(resp.Request)
 	f := checkResponse(r, hop, resp, header)
@@ -264,8 +257,7 @@ func checkResponse(r request, last *hop, resp *http.Response, header http.Header
 	return nil
 }
 
-// stallReader wraps the body of one attempt. A read that blocks for longer than limit cancels the
-// attempt and returns a *timeoutError.
+// stallReader cancels its attempt with a *timeoutError if a read blocks for longer than limit.
 type stallReader struct {
 	ctx    context.Context //nolint:containedctx // the attempt's context lives as long as its body
 	rc     io.ReadCloser
@@ -298,8 +290,7 @@ func (w *stallReader) Close() error {
 	return w.rc.Close()
 }
 
-// authorization returns the Authorization header for s, or "" if there is none. Credentials in the
-// URL take precedence over the current netrc file.
+// authorization returns the Authorization header for s, or "". The URL overrides the netrc file.
 func (c *Client) authorization(ctx context.Context, s *source) string {
 	if s.auth != "" || !maySendCredentials(s.base) {
 		return s.auth
@@ -314,8 +305,7 @@ func basicAuth(login, password string) string {
 	return "Basic " + base64.StdEncoding.EncodeToString([]byte(login+":"+password))
 }
 
-// explainDenial adds to the error of f which credentials were sent. It makes f retryable if the
-// netrc entry has changed since the request was sent.
+// explainDenial notes in f which credentials were sent, and makes f retryable if they have changed.
 func (c *Client) explainDenial(ctx context.Context, f *failure, s *source, status int, sent string) {
 	f.retry = c.authorization(ctx, s) != sent
 	switch {

@@ -95,7 +95,7 @@ func (b *body) Read(p []byte) (int, error) {
 	return 0, b.err
 }
 
-// advance records that p is being returned to the caller, and enforces the size limits.
+// advance records that p is being returned, and enforces the size limits.
 func (b *body) advance(p []byte) {
 	b.off += int64(len(p))
 	b.sum.Write(p)
@@ -108,7 +108,7 @@ func (b *body) advance(p []byte) {
 	}
 }
 
-// handleEnd handles the error that ended an attempt's body. It resumes the download or sets b.err.
+// handleEnd resumes the download after the read error err, or sets b.err.
 func (b *body) handleEnd(err error) {
 	if errors.Is(err, io.EOF) && b.size < 0 || b.off == b.size {
 		b.fail(io.EOF)
@@ -137,7 +137,6 @@ func (b *body) handleEnd(err error) {
 	}
 }
 
-// interruptedError returns the error for a download that can no longer be resumed.
 func (b *body) interruptedError(err error) error {
 	if b.ctx.Err() != nil {
 		return contextError(b.ctx, b.src.host.Name())
@@ -159,7 +158,6 @@ func (b *body) fail(err error) {
 	b.release()
 }
 
-// requestRest requests the remaining range if there is a validator, or else the whole file.
 func (b *body) requestRest(err error) (*http.Response, error) {
 	b.c.cfg.Logger.DebugContext(b.ctx, "upstream download interrupted, resuming", "upstream", b.src.host.Name(), "key", b.name, "bytes", b.off, "err", err)
 	if b.resumes > 1 && work.Sleep(b.ctx, b.c.backoff(b.resumes-1)) != nil {

@@ -12,9 +12,8 @@ import (
 )
 
 const (
-	// fallbackDivisor shortens the timeouts for an address while its host has more addresses to
-	// try. Addresses are tried in sequence, and some may drop packets or accept connections and
-	// never respond.
+	// fallbackDivisor shortens an address's timeouts while its host has more addresses to try,
+	// because they are tried in sequence and some may never respond.
 	fallbackDivisor = 3
 	maxKnown        = 4096 // limits the size of dialer.known
 )
@@ -30,7 +29,6 @@ type dialer struct {
 	known map[string]*addressState
 }
 
-// addressState records the results of connecting to one address.
 type addressState struct {
 	failed    time.Time // time of the last failure; zero if none since the last response
 	responded bool      // the last result was a response
@@ -62,8 +60,7 @@ func (d *dialer) dialPlain(ctx context.Context, network, addr string) (net.Conn,
 	})
 }
 
-// dialTLS opens a TLS connection. An address that accepts connections but does not complete the
-// handshake counts as failed, and the next one is tried.
+// dialTLS treats a failed handshake as a failure of the address, and tries the next one.
 func (d *dialer) dialTLS(ctx context.Context, network, addr string) (net.Conn, error) {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -100,8 +97,7 @@ func (d *dialer) handshake(ctx context.Context, conn net.Conn, host string, hasF
 	return tlsConn, causeOf(ctx, tlsConn.HandshakeContext(ctx))
 }
 
-// withTimeout is like context.WithTimeout, with a *timeoutError as the cause. If hasFallback is
-// set, the limit is divided by fallbackDivisor.
+// withTimeout is like context.WithTimeout, but the cause is a *timeoutError.
 func withTimeout(ctx context.Context, limit time.Duration, hasFallback bool, what string) (context.Context, context.CancelFunc) {
 	if hasFallback {
 		limit /= fallbackDivisor
@@ -109,7 +105,6 @@ func withTimeout(ctx context.Context, limit time.Duration, hasFallback bool, wha
 	return context.WithTimeoutCause(ctx, limit, &timeoutError{text: fmt.Sprintf("%s within %v", what, limit), retry: true})
 }
 
-// causeOf replaces a non-nil err with the cause of ctx if ctx is done.
 func causeOf(ctx context.Context, err error) error {
 	if err != nil && ctx.Err() != nil {
 		return context.Cause(ctx)
@@ -117,7 +112,6 @@ func causeOf(ctx context.Context, err error) error {
 	return err
 }
 
-// dialError adds the address that failed to an error.
 type dialError struct {
 	addr  string
 	tried int // number of addresses tried
@@ -134,8 +128,7 @@ func (e *dialError) where() string {
 	return e.addr
 }
 
-// tryAddresses calls open with each address of a host, previously failed ones last, until a call
-// succeeds.
+// tryAddresses calls open with each address of a host, failed ones last, until one succeeds.
 func (d *dialer) tryAddresses(ctx context.Context, addr string, open func(addr string, hasFallback bool) (net.Conn, error)) (net.Conn, error) {
 	all, err := d.resolve(ctx, addr)
 	if err != nil {
@@ -158,7 +151,6 @@ func (d *dialer) tryAddresses(ctx context.Context, addr string, open func(addr s
 	return nil, &net.DNSError{Err: "no address", Name: addr, IsNotFound: true}
 }
 
-// resolve looks up the host in addr and returns its addresses, each with the port of addr.
 func (d *dialer) resolve(ctx context.Context, addr string) ([]string, error) {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil || d.lookup == nil {
@@ -174,8 +166,7 @@ func (d *dialer) resolve(ctx context.Context, addr string) ([]string, error) {
 	return all, causeOf(ctx, err)
 }
 
-// order registers the addresses of a host and sorts them so that failed ones come last, ending with
-// the most recent failure.
+// order registers a host's addresses and sorts failed ones last, by the time of their failure.
 func (d *dialer) order(all []string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -191,8 +182,7 @@ func (d *dialer) order(all []string) {
 	slices.SortStableFunc(all, func(a, b string) int { return d.known[a].failed.Compare(d.known[b].failed) })
 }
 
-// isUnproven reports whether addr is not known to respond while its host has another address that
-// has not failed.
+// isUnproven reports whether addr is not known to respond and has a sibling that has not failed.
 func (d *dialer) isUnproven(addr string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

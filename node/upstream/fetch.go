@@ -24,7 +24,7 @@ import (
 //
 // If every entry that was tried returns 404 or 410, the error's reason is NotFound, or Gone if any
 // returned 410. NotCached means that the list ended before any request was sent, or that a prefetch
-// (gate.Ahead) reached "direct": version control is not used for prefetching.
+// (gate.WithPrefetch) reached "direct", which is not used for prefetching.
 func (c *Client) Fetch(ctx context.Context, t target.Target, v Validators) (*Response, error) {
 	if t.Kind.Sumdb() || t.Path == "" {
 		return nil, &cache.Error{Reason: cache.Malformed, Text: "not a module file: " + t.String()}
@@ -80,7 +80,6 @@ func (c *Client) Refs(ctx context.Context, path, url string) (map[string]string,
 	}
 }
 
-// listFor returns the entries to try for a module.
 func (c *Client) listFor(path string) []entry {
 	switch {
 	case path == egress.PublicProbe:
@@ -107,7 +106,6 @@ func (c *Client) SourceOf(path string) egress.Source {
 	return egress.Public
 }
 
-// isUnproxied reports whether a module uses the private list.
 func (c *Client) isUnproxied(path string) bool {
 	if c.cfg.Unproxied != nil {
 		return c.cfg.Unproxied(path)
@@ -145,8 +143,7 @@ func isNotFoundStatus(err *cache.Error) bool {
 	return err.Reason.Absent() || errors.Is(err, errFalseNotFound)
 }
 
-// fetchEntry fetches t from one entry. Unless the entry is a checksum database itself, it rejects
-// implausible content.
+// fetchEntry fetches t from e and, unless e is a checksum database, rejects implausible content.
 func (c *Client) fetchEntry(ctx context.Context, e entry, t target.Target, v Validators) (*Response, *cache.Error) {
 	var resp *Response
 	var err *cache.Error
@@ -171,8 +168,7 @@ func (c *Client) fetchEntry(ctx context.Context, e entry, t target.Target, v Val
 	return c.latestFromList(ctx, e, t.Path, err)
 }
 
-// get fetches r. The response body occupies one of the host's concurrency slots until it ends or is
-// closed.
+// get fetches r. The body occupies one of the host's slots until it ends or is closed.
 func (c *Client) get(ctx context.Context, r request, v Validators) (*Response, *cache.Error) {
 	release := func() {}
 	if !egress.IsProbe(ctx) { // probes take no slot, because stalled requests may hold them all
@@ -262,7 +258,6 @@ func (c *Client) fromVCS(ctx context.Context, best *cache.Error, t target.Target
 	}
 }
 
-// noDirectError returns the error for reaching "direct" when Config.Direct is nil.
 func noDirectError(best *cache.Error, t target.Target) *cache.Error {
 	switch {
 	case best == nil:
@@ -277,7 +272,6 @@ func noDirectError(best *cache.Error, t target.Target) *cache.Error {
 	}
 }
 
-// asError returns err as a *cache.Error. Any other type of error is wrapped with reason Internal.
 func asError(err error) *cache.Error {
 	if e, ok := err.(*cache.Error); ok { //nolint:errorlint // this package never wraps a *cache.Error
 		return e
@@ -301,8 +295,8 @@ func WithoutBundle(ctx context.Context) context.Context {
 // HasBundle reports whether ctx has a bundle set by WithBundle.
 func HasBundle(ctx context.Context) bool { return bundleOf(ctx) != nil }
 
-// HasProofs reports whether ctx has a bundle that supplies checksum database files. A bundle is
-// assumed to supply them unless it has a HasProofs method that returns false.
+// HasProofs reports whether ctx has a bundle that supplies checksum database files, which is
+// assumed unless the bundle has a HasProofs method that returns false.
 func HasProofs(ctx context.Context) bool {
 	b := bundleOf(ctx)
 	prover, ok := b.(interface{ HasProofs() bool })

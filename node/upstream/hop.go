@@ -17,9 +17,8 @@ import (
 	"github.com/ringmod/ringmod/node/polite"
 )
 
-// hopTransport sends the requests of one attempt: the initial request and any redirects. A redirect
-// target or forward proxy has its own backoff state, and errors name it rather than the original
-// host.
+// hopTransport sends the requests of one attempt, including redirects. A redirect target or forward
+// proxy has its own backoff state, and errors name it instead of the original host.
 type hopTransport struct {
 	*http.Transport
 
@@ -96,13 +95,11 @@ func (h *hopTransport) startTimer(hp *hop, cancel context.CancelCauseFunc) *time
 	})
 }
 
-// connection returns the remote address, and whether a connection was established.
 func (hp *hop) connection() (addr string, ok bool) {
 	addr, ok = hp.addr.Load().(string)
 	return addr, ok
 }
 
-// hop returns the description of req.
 func (h *hopTransport) hop(req *http.Request) (*hop, error) {
 	hp := &hop{host: h.hosts.Host(req.URL.Host, polite.Repository), hostname: req.URL.Hostname()}
 	for r := req.Response; r != nil; r = r.Request.Response {
@@ -118,8 +115,7 @@ func (h *hopTransport) hop(req *http.Request) (*hop, error) {
 	return hp, err
 }
 
-// waitForHosts waits until the redirect target and the forward proxy, if any, may be contacted. The
-// caller has waited only for the original host.
+// waitForHosts waits for the redirect target and forward proxy. The caller covers the first host.
 func (h *hopTransport) waitForHosts(ctx context.Context, hp *hop) error {
 	deadline := time.Now().Add(h.dialer.timeouts.Retry)
 	if hp.from != "" {
@@ -194,7 +190,6 @@ func proxyVariable(u *url.URL) string {
 	return ""
 }
 
-// forwardProxy describes the forward proxy for error messages.
 func (hp *hop) forwardProxy() string {
 	name := "forward proxy " + hp.proxy.Name()
 	if hp.proxyEnv != "" {
@@ -225,7 +220,6 @@ func checkTunnel(_ context.Context, proxy *url.URL, _ *http.Request, resp *http.
 	return e
 }
 
-// proxyAuthHint explains a 407 response: the proxy's credentials are missing or were rejected.
 func proxyAuthHint(proxy *url.URL) string {
 	if proxy.User != nil {
 		return ": the proxy rejected the credentials in its URL"

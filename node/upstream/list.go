@@ -41,8 +41,7 @@ func (e entry) isPublic() bool {
 	return e.kind == proxyEntry && strings.HasSuffix(strings.ToLower(strings.TrimSuffix(e.base.Hostname(), ".")), ".golang.org")
 }
 
-// parseList follows proxyList in cmd/go/internal/modfetch/proxy.go, except that
-// an empty list is allowed here.
+// parseList follows proxyList in cmd/go/internal/modfetch/proxy.go, but allows an empty list.
 func parseList(list string) ([]entry, error) {
 	items := goenv.Split(list)
 	if len(items) == 0 && list != "" {
@@ -129,8 +128,7 @@ func isLoopback(hostname string) bool {
 	return err == nil && ip.Unmap().IsLoopback()
 }
 
-// redact reduces an entry to its scheme and host. The entry need not be a valid URL: everything
-// between the scheme and the last "@" is removed.
+// redact reduces an entry, which need not be a valid URL, to its scheme and host.
 func redact(text string) string {
 	scheme := ""
 	if name, rest, ok := strings.Cut(text, "://"); ok && !strings.Contains(name, "@") {
@@ -162,14 +160,12 @@ func DropSelf(list string, self []netip.AddrPort) (kept string, dropped []string
 	return dropSelf(list, machine{ownName, ownIPs, lookupHost}, self)
 }
 
-// machine holds the local host name and IP addresses.
 type machine struct {
 	name   string
 	ips    []netip.Addr
 	lookup func(host string) []netip.Addr // if nil, names are not resolved
 }
 
-// lookupHost returns the addresses of a host, or nil if the lookup fails or takes over a second.
 func lookupHost(host string) []netip.Addr {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()

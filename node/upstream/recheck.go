@@ -9,12 +9,10 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 )
 
-// recheckInterval is how often proxies that are down are probed. Backoff in package polite may skip
-// some of the probes.
+// recheckInterval is how often proxies that are down are probed, subject to their backoff.
 const recheckInterval = 5 * time.Second
 
-// Run probes the proxies that are down until ctx is done, so that their recovery is noticed even
-// without client requests.
+// Run probes proxies that are down until ctx is done, to notice recovery without client requests.
 func (c *Client) Run(ctx context.Context) error {
 	probe := target.MustParse("sumdb/sum.golang.org/supported") // small, and any proxy can respond to it
 	for work.Sleep(ctx, recheckInterval) == nil {

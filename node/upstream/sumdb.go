@@ -16,14 +16,12 @@ import (
 // decisionTTL is how long the route to a checksum database is cached.
 const decisionTTL = 10 * time.Minute
 
-// sumdbRoute caches the route to a checksum database.
 type sumdbRoute struct {
 	lock    chan struct{} // guards the other fields: one caller finds the route while the others wait
 	via     entry         // a list entry, or the database itself
 	expires time.Time
 }
 
-// databaseEntry returns an entry that contacts the checksum database at base directly.
 func (c *Client) databaseEntry(base *url.URL) entry {
 	s := c.newSource(base)
 	return entry{kind: sumdbEntry, source: s, name: s.host.Name()}
@@ -79,7 +77,6 @@ func (c *Client) fetchSumdb(ctx context.Context, t target.Target, find func() (e
 	return resp, nil
 }
 
-// routeTo returns the cached route to db, or finds it if none is cached.
 func (c *Client) routeTo(ctx context.Context, db string, direct *url.URL) (route entry, routeErr *cache.Error) {
 	c.mu.Lock()
 	d := c.dbs[db]
@@ -104,8 +101,7 @@ func (c *Client) routeTo(ctx context.Context, db string, direct *url.URL) (route
 	return route, routeErr
 }
 
-// findRoute returns the first entry that supports db, or else an entry for direct. cacheable is
-// false if an entry failed.
+// findRoute returns the first entry that supports db, or else direct. A failure prevents caching.
 func (c *Client) findRoute(ctx context.Context, db string, direct *url.URL) (route entry, cacheable bool, routeErr *cache.Error) {
 	supported, err := target.ForSumdb(db, "supported")
 	if err != nil {

@@ -45,7 +45,6 @@ type redirectError string
 
 func (e redirectError) Error() string { return string(e) }
 
-// contextError returns the error to report when the caller's context is done.
 func contextError(ctx context.Context, source string) *cache.Error {
 	text := "request canceled before a response arrived"
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
@@ -81,8 +80,7 @@ func requestFailure(host *polite.Host, err, cause error) *failure {
 	return f
 }
 
-// transportError classifies and describes an error below the HTTP layer. cause is the cause of the
-// attempt's context, if it is done.
+// transportError is like requestFailure for an error below the HTTP layer.
 func transportError(source string, err, cause error) *failure {
 	if u, ok := errors.AsType[*url.Error](err); ok {
 		err = u.Err // drop the URL, which may contain a signature
@@ -164,8 +162,7 @@ func issuerName(chain []*x509.Certificate) string {
 	return oneLine(cmp.Or(name.CommonName, strings.Join(name.Organization, " "), name.String()))
 }
 
-// statusError classifies an error response and quotes one line of its body. In the GOPROXY
-// protocol, only 404 and 410 mean that a file does not exist.
+// statusError classifies an error response. Only 404 and 410 mean that a file does not exist.
 func statusError(source string, resp *http.Response) *failure {
 	body := bodyText(resp)
 	line := oneLine(body)
@@ -226,8 +223,7 @@ func parseRetryAfter(value string, now time.Time) (d time.Duration, ok bool) {
 // messagePattern matches the title of an HTML page or the message of a JSON error document.
 var messagePattern = regexp.MustCompile(`(?is)<title[^>]*>(.*?)</title>|"(?:message|error|detail)"\s*:\s*("(?:[^"\\]|\\.)*")`)
 
-// bodyText extracts the message from an error body: the beginning of plain text, the title of an
-// HTML page, or the message field of a JSON document.
+// bodyText extracts the message from a plain text, HTML or JSON error body.
 func bodyText(resp *http.Response) string {
 	mediaType, params, err := mime.ParseMediaType(resp.Header.Get("Content-Type"))
 	if c := strings.ToLower(params["charset"]); c != "" && c != "utf-8" && c != "us-ascii" {
@@ -249,8 +245,8 @@ func bodyText(resp *http.Response) string {
 	return cmp.Or(message, html.UnescapeString(string(found[1])))
 }
 
-// oneLine returns the first non-blank line of s, joined with the next for as long as a line ends in
-// a colon. The result is truncated and safe to print on a terminal.
+// oneLine returns the first non-blank line of s, continued while lines end in a colon. The result
+// is truncated and safe to print on a terminal.
 func oneLine(s string) string {
 	s = strings.TrimSpace(s)
 	end := 0
@@ -278,7 +274,6 @@ var failurePhrases = []string{ //nolint:gochecknoglobals // never written
 	"no space left", "out of memory", "cannot allocate memory", "signal: killed",
 }
 
-// failureLine returns the first line of text that contains one of failurePhrases, or "".
 func failureLine(text string) string {
 	for line := range strings.Lines(text) {
 		lower := strings.ToLower(line)

@@ -5,29 +5,23 @@
 //
 //   - A body that ends with io.EOF has the declared length and comes from a single revision of the
 //     file. Package verify checks its content.
-//   - Entries are tried as in cmd/go (go/modfetch/proxy.go, TryProxies): 404 and 410 fall through
-//     to the next entry, and other errors do so only after "|". NotFound and Gone are returned only
-//     if every entry that was tried reported the file missing.
-//   - Every error, including those from reading a body, is a *cache.Error with a one-line message
-//     that contains no credentials. If the caller's context ends, the reason is Slow and the error
-//     matches the context's error.
-//   - An implausible response, such as a login page or a list with another module's versions,
-//     counts as an error of that entry. So does a 404 whose body reports a failure. For a source
-//     without @latest, the version is selected from its list.
-//   - Connection time, time to the response header, idle time in a body, redirects and size are
-//     limited. The timeouts allow for slow public proxies. A body that keeps arriving has no
-//     overall time limit.
-//   - A failure applies to one request at one address; a host's other addresses are tried.
-//     Redirect targets and forward proxies are reported and backed off from separately.
-//   - Connection errors, 502, 503 and 504 are retried within a short time budget. An interrupted
-//     body is resumed at the same offset.
-//   - Requests wait for permission from package polite.
+//   - As in cmd/go (go/modfetch/proxy.go, TryProxies), 404 and 410 fall through to the next entry,
+//     and other errors only after "|". A file is absent only if every entry tried reported that.
+//   - Errors, including those of a body, are *cache.Error values with a one-line message and no
+//     credentials. If the context ends, the reason is Slow and the error matches the context's.
+//   - An implausible response, such as a login page or a 404 whose body reports a failure, is an
+//     error of that entry. For a source without @latest, the version is selected from its list.
+//   - Redirects, size and each phase of a request are limited (see Timeouts), but a body that keeps
+//     arriving has no overall time limit. The defaults allow for slow public proxies.
+//   - If one address of a host fails, the others are tried. Redirect targets and forward proxies
+//     have their own errors and backoff.
+//   - Requests wait for permission from package polite. Connection errors, 408, 429, 502, 503 and
+//     504 are retried within Timeouts.Retry, and an interrupted body is resumed.
 //   - Private module paths are never sent to a checksum database, or to an HTTP or HTTPS entry
 //     unless Config.Unproxied allows it.
 //
-// The package never writes to disk or buffers a zip in memory. It delegates version control to
-// Config.Direct, and sends no requests if the list is empty or "off". HTTP_PROXY, HTTPS_PROXY and
-// NO_PROXY apply as they do for the go command.
+// The package never writes to disk or buffers a zip in memory. It sends no requests if the list is
+// empty or "off". HTTP_PROXY, HTTPS_PROXY and NO_PROXY apply as they do for the go command.
 package upstream
 
 import (
@@ -73,14 +67,11 @@ type Config struct {
 	Contact string
 	// Version is the optional ringmod version in the User-Agent.
 	Version string
-	// Via is an optional Via header for each request, such as "1.1 ringmod-7f3a". Gateways use it
-	// to detect loops.
+	// Via is an optional Via header, such as "1.1 ringmod-7f3a", by which gateways detect loops.
 	Via string
-	// Hosts enforces per-host limits and backoff. If nil, the client creates its own, which allows
-	// PerHost concurrent requests to each host.
-	Hosts   *polite.Hosts
-	PerHost int // if zero, polite.DefaultAtOnce
-	// Timeouts limits the phases of a request.
+	// Hosts enforces per-host limits and backoff. If nil, the client creates one from PerHost.
+	Hosts    *polite.Hosts
+	PerHost  int // concurrent requests; if zero, polite.DefaultAtOnce
 	Timeouts Timeouts
 	// Dial opens connections. If nil, a net.Dialer is used.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
@@ -89,26 +80,22 @@ type Config struct {
 	LookupHost func(ctx context.Context, host string) ([]string, error)
 	// Proxy returns the forward proxy for a request. If nil, http.ProxyFromEnvironment is used.
 	Proxy func(*http.Request) (*url.URL, error)
-	// TLS is the TLS client configuration. If nil, the client requires TLS 1.2 or later and trusts
-	// the system roots.
+	// TLS configures the client. If nil, it requires TLS 1.2 or later and trusts the system roots.
 	TLS *tls.Config
 	// Observer, if not nil, is called after each attempt with the entry's host, the status code (0
 	// if there was no response) and the time until the response header.
 	Observer func(host string, status int, d time.Duration)
-	// Direct fetches from version control, for the "direct" entry and for private modules. If nil,
-	// reaching that entry is an error.
+	// Direct fetches from version control. If nil, reaching the "direct" entry is an error.
 	Direct Source
 	// Logger, if not nil, logs retries and resumed downloads at debug level.
 	Logger *slog.Logger
 }
 
-// ErrNoHost is wrapped by an error from Config.Direct if the host in the module path does not exist
-// (NXDOMAIN). If the preceding proxies reported the module missing, Fetch returns their error
-// instead.
+// ErrNoHost is wrapped by an error from Config.Direct if the module's host does not exist
+// (NXDOMAIN). Fetch returns a preceding proxy's not-found error instead, if there is one.
 var ErrNoHost = errors.New("the host of the module does not exist")
 
-// Source provides files from somewhere other than a proxy or directory: version control
-// (*direct.Direct) or a bundle.
+// Source provides files from version control (*direct.Direct) or a bundle.
 type Source interface {
 	// Fetch returns the file t. Errors are *cache.Error values.
 	Fetch(ctx context.Context, t target.Target) (*Response, error)
@@ -195,12 +182,10 @@ func UserAgent(version, contact string) string {
 	return agent
 }
 
-// Offline reports whether the list is "off" or empty, in which case Fetch and FetchSumdb send no
-// requests.
+// Offline reports whether the list is "off" or empty, so that no requests are sent.
 func (c *Client) Offline() bool { return len(c.entries) == 0 || c.entries[0].kind == offEntry }
 
-// Entries returns the list's entries for display. Proxy URLs omit the credentials and the path, in
-// which some hosts put a token.
+// Entries returns the list for display. Proxy URLs omit credentials and paths, which may be secret.
 func (c *Client) Entries() []string {
 	names := make([]string, len(c.entries))
 	for i, e := range c.entries {

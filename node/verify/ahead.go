@@ -22,9 +22,8 @@ const (
 )
 
 // Download hashes a zip's entries while the zip arrives, so that little work remains after its last
-// byte. This is only an optimization. Zip trusts the central directory alone, and reuses a streamed
-// hash only if the entry's offset, method, sizes and CRC match the directory. It hashes all other
-// entries itself.
+// byte. Zip trusts the central directory alone, and reuses a streamed hash only if the entry's
+// offset, method, sizes and CRC match the directory.
 //
 // Advance, Zip and Close must be called from a single goroutine.
 type Download struct {
@@ -81,7 +80,6 @@ func (d *Download) Close() {
 	}
 }
 
-// startOrWake starts the streaming goroutine, if necessary, and notifies it of new data.
 func (d *Download) startOrWake() {
 	if !d.started {
 		d.started = true
@@ -102,8 +100,7 @@ func (d *Download) finish(size int64) {
 	close(d.done)
 }
 
-// run hashes entries in file order until it reaches the central directory or an entry that it
-// cannot stream.
+// run hashes entries in file order, up to the central directory or an entry it cannot stream.
 func (d *Download) run() {
 	defer close(d.done)
 	defer func() { d.panicValue = recover() }() // Zip panics again on the caller's goroutine, where it can be handled

@@ -27,8 +27,7 @@ type item struct {
 	sum    [sha256.Size]byte
 }
 
-// hash stops streaming, hashes the remaining files and returns the h1: hash, which is the SHA-256
-// of one line per file, sorted by name.
+// hash stops streaming, hashes the remaining files and returns the zip's h1: hash.
 func (d *Download) hash(ctx context.Context, src *source, files []*zip.File) (string, error) {
 	d.stopStreaming.Store(true)
 	select {
@@ -74,8 +73,7 @@ func (v *Verifier) hashAll(ctx context.Context, src *source, items []*item) erro
 	return group.Wait()
 }
 
-// hashEntries hashes one group of items. It holds a worker slot only for that group, so that
-// concurrent fills take turns.
+// hashEntries holds a worker slot for only one group, so that concurrent fills take turns.
 func (v *Verifier) hashEntries(ctx context.Context, src *source, items []*item) error {
 	release, err := v.slots.Enter(ctx, false)
 	if err != nil {
@@ -171,8 +169,7 @@ func (s *scratch) content(it *item) (io.Reader, error) {
 // descriptorFlag marks an entry whose data is followed by a data descriptor (APPNOTE.TXT 4.4.4).
 const descriptorFlag = 0x8
 
-// checkDescriptor compares the CRC in the data descriptor, if there is one, with the CRC in the
-// central directory, as archive/zip does.
+// checkDescriptor compares the CRCs of the data descriptor and the directory, as archive/zip does.
 func (it *item) checkDescriptor(src io.ReaderAt) error {
 	if it.Flags&descriptorFlag == 0 {
 		return nil

@@ -11,8 +11,7 @@ import (
 	"github.com/klauspost/compress/flate"
 )
 
-// errStopStreaming stops streaming and is never returned to callers. The remaining entries are
-// hashed after the download.
+// errStopStreaming leaves the remaining entries until after the download. Callers never see it.
 var errStopStreaming = errors.New("zip cannot be hashed sequentially")
 
 // streamReader hashes the entries of a zip in file order, using their local headers.
@@ -46,8 +45,7 @@ func (s *streamReader) Read(p []byte) (int, error) {
 	}
 }
 
-// pause releases the worker slot to other fills, waits for c unless it is nil, and acquires a slot
-// again.
+// pause yields the worker slot to other fills, waits for c unless it is nil, and takes a new slot.
 func (s *streamReader) pause(c <-chan struct{}) error {
 	s.release()
 	s.release = nil
@@ -107,8 +105,7 @@ func (s *streamReader) next() (e streamedEntry, err error) {
 	return e, s.content(&e)
 }
 
-// readZip64Sizes reads the sizes from the zip64 extra field (APPNOTE.TXT 4.5.3) if the header
-// defers to it.
+// readZip64Sizes reads the sizes that the header leaves to the zip64 field (APPNOTE.TXT 4.5.3).
 func (e *streamedEntry) readZip64Sizes(extra []byte) {
 	const zip64Marker = math.MaxUint32
 	if e.compressedSize != zip64Marker && e.size != zip64Marker {
@@ -159,8 +156,7 @@ func (s *streamReader) content(e *streamedEntry) error {
 	return nil
 }
 
-// sum hashes r and sets e's size, CRC and hash. It fails if r exceeds the declared size or the
-// limit for the whole zip.
+// sum sets e's size, CRC and hash from r. It enforces the declared size and the whole zip's limit.
 func (s *streamReader) sum(r io.Reader, e *streamedEntry) error {
 	limit := s.remaining
 	if !e.hasDescriptor {
@@ -176,9 +172,8 @@ func (s *streamReader) sum(r io.Reader, e *streamedEntry) error {
 	return nil
 }
 
-// skipDescriptor checks and skips the data descriptor that follows an entry whose header has no
-// sizes. It consists of an optional signature, the CRC and two sizes of 4 or 8 bytes each
-// (APPNOTE.TXT 4.3.9).
+// skipDescriptor checks and skips the data descriptor that follows an entry: an optional signature,
+// the CRC and two sizes of 4 or 8 bytes each (APPNOTE.TXT 4.3.9).
 func (e *streamedEntry) skipDescriptor(r *bufio.Reader) error {
 	b, err := r.Peek(24) // the longest form; a shorter one is always followed by enough other bytes
 	if err != nil {

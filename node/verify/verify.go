@@ -1,16 +1,12 @@
-// Package verify validates go.mod files, .info files, version lists and module zips before they
-// are stored or served.
+// Package verify validates go.mod files, .info files, version lists and module zips before they are
+// stored or served.
 //
 // Anything that passes is acceptable to the go command for the requested target. The package
-// computes the h1: hashes used by go.sum and checksum databases, but does not use the network;
-// package sumdb decides whether a hash is correct.
-//
-// Download hashes a zip while it arrives. The result is the same, because the zip's central
-// directory is still checked once the download is complete.
+// computes h1: hashes without using the network; package sumdb decides whether they are correct.
 //
 // All input is untrusted. No check panics, relies on a declared size, or uses memory in proportion
-// to the uncompressed size. Entries stream through a fixed buffer, and decompression stops at the
-// declared size. Declared sizes may total 500 MiB, and the central directory may be 32 MiB.
+// to the uncompressed size, and decompression stops at the declared size. Declared sizes may total
+// 500 MiB, and the central directory may be 32 MiB.
 //
 // Invalid content yields a *cache.Error with reason Broken. Local I/O errors have reason Internal.
 package verify
@@ -32,17 +28,14 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// maxText limits the bytes of untrusted text in an error message, which is shown as one line in a
-// terminal.
+// maxText limits the bytes of untrusted text in a one-line error message.
 const maxText = 300
 
-// Published is the value of Origin.VCS in the .info file of a version that was published directly
-// to the cluster.
+// Published is the Origin.VCS in the .info of a version published directly to the cluster.
 const Published = "ringmod"
 
 // revision has the fields that the go command decodes from a .info file (cmd/go's modfetch/repo.go
-// and codehost/codehost.go), so that a field of the wrong type is an error here too. Other fields
-// are ignored.
+// and codehost/codehost.go), so that a field of the wrong type is an error here too.
 type revision struct {
 	Version string
 	Time    time.Time
@@ -112,7 +105,6 @@ func Form(t target.Target, data []byte) error {
 	}
 }
 
-// broken returns a cache.Broken error, which means that upstream sent invalid content.
 func broken(err error, format string, args ...any) error {
 	return &cache.Error{Reason: cache.Broken, Text: plain.Line(fmt.Sprintf(format, args...), maxText), Err: err}
 }

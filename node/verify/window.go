@@ -7,8 +7,7 @@ import (
 )
 
 const (
-	// windowSize is how much of a zip is read in one call. A typical module file takes about 3 KB
-	// compressed.
+	// windowSize is the size of one read. A typical module file takes about 3 KB compressed.
 	windowSize = 256 << 10
 	// descriptorSize is how many bytes checkDescriptor reads after an entry's data.
 	descriptorSize = 8
@@ -21,8 +20,7 @@ type window struct {
 	data []byte // reused across loads
 }
 
-// load caches the range that contains the data of items, which must be sorted by offset. If the
-// range is too large, it leaves the window empty.
+// load caches the data of items, which must be sorted by offset, unless the range is too large.
 func (w *window) load(src *source, items []*item) error {
 	w.src, w.at, w.data = src, items[0].offset, w.data[:0]
 	last := items[len(items)-1]
@@ -59,8 +57,7 @@ func (w *window) ReadAt(p []byte, off int64) (int, error) {
 	return w.src.ReadAt(p, off)
 }
 
-// end returns the offset after the item's data plus descriptorSize, or math.MaxInt64 if that
-// overflows.
+// end returns the offset after the item's data and descriptor, or math.MaxInt64 on overflow.
 func (it *item) end() int64 {
 	const maxEnd = math.MaxInt64 - descriptorSize
 	if it.CompressedSize64 > uint64(maxEnd-max(0, it.offset)) { //nolint:gosec // offset is below maxEnd

@@ -38,9 +38,8 @@ var (
 	errOffset    = errors.New("offset is outside the zip file")
 )
 
-// Verifier checks module zips. All calls share a fixed number of worker slots, which bounds the CPU
-// use of concurrent fills. Work that a client is waiting for has priority over prefetches (see
-// gate.Ahead). A Verifier is safe for concurrent use.
+// Verifier checks module zips. It is safe for concurrent use. All calls share a fixed number of
+// worker slots, which bounds their CPU use. Prefetches (see gate.WithPrefetch) have low priority.
 type Verifier struct {
 	workers int
 	slots   gate.Gate // a slot must be held for CPU-intensive work
@@ -57,9 +56,8 @@ type scratch struct {
 	inflate io.Reader // decompresses from cached or raw
 }
 
-// New returns a Verifier with the given number of worker slots. If workers is 0 or less, it uses
-// GOMAXPROCS-1, but at least 1. That leaves one CPU to poll the network, so that verification does
-// not slow down cache hits.
+// New returns a Verifier with the given number of worker slots. If workers is not positive, it uses
+// GOMAXPROCS-1, but at least 1, leaving one CPU to poll the network and serve cache hits.
 func New(workers int) *Verifier {
 	if workers <= 0 {
 		workers = max(1, runtime.GOMAXPROCS(0)-1)
@@ -140,7 +138,6 @@ func (v *Verifier) open(ctx context.Context, m module.Version, src *source, name
 
 func (v *Verifier) getScratch() *scratch { return v.pool.Get().(*scratch) } //nolint:errcheck // the pool has one type
 
-// putScratch returns s to the pool, after dropping its references to the zip.
 func (v *Verifier) putScratch(s *scratch) {
 	s.raw.Reset(nil)
 	s.cached.Reset(nil)
@@ -220,7 +217,6 @@ func ensureFile(r io.ReaderAt, size int64) (name string, remove func(), err erro
 	return f.Name(), remove, nil
 }
 
-// namedFile is implemented by *os.File and by its wrappers.
 type namedFile interface {
 	Name() string
 	Stat() (fs.FileInfo, error)

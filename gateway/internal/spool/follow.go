@@ -27,8 +27,7 @@ type spool struct {
 	idleSince time.Time // when the last client left
 }
 
-// state is a snapshot of a spool. obj is set when the response header arrives, and done when the
-// download ends.
+// state is a snapshot of a spool. obj is set when the response header arrives.
 type state struct {
 	obj     *cache.Object // metadata only; Body is nil
 	data    []byte        // the content of a small zip, instead of file
@@ -48,8 +47,7 @@ func (st state) readable() int64 {
 	return st.written
 }
 
-// isIdle reports whether s has finished and has no clients, so it is retained only for later
-// requests.
+// isIdle reports whether s is retained only for later requests.
 func (s *spool) isIdle() bool { return s.done && s.clients == 0 }
 
 // update applies a state change and wakes all clients. Spools.mu must be held.
@@ -59,8 +57,7 @@ func (s *spool) update(apply func()) {
 	s.changed = make(chan struct{})
 }
 
-// await waits until the state of s satisfies ready or is final. It returns the spool's error, or
-// that of ctx.
+// await waits until the state of s is ready or final. It returns the error of the spool or of ctx.
 func (ss *Spools) await(ctx context.Context, s *spool, ready func(state) bool) (state, error) {
 	for {
 		ss.mu.Lock()
@@ -106,7 +103,6 @@ type section struct{ *io.SectionReader }
 
 func (section) Close() error { return nil }
 
-// completeBody reads a spool that is complete.
 type completeBody struct {
 	file
 
@@ -156,8 +152,7 @@ func (f *follower) wait() (int64, error) {
 	}
 }
 
-// detach requests the rest of the zip for this client alone, after it has read everything in a
-// failed spool file.
+// detach requests the rest of the zip for this client alone, at the end of a failed spool file.
 func (f *follower) detach(obj *cache.Object) (err error) {
 	at := Position{Offset: f.offset}
 	if obj.SHA256 != [32]byte{} {

@@ -34,8 +34,7 @@ const (
 	maxPassed  = 4096 // size limit of Spools.passed
 )
 
-// errSpool means that the spool file could not be created or written. Each client then continues
-// without it.
+// errSpool means that the spool file failed, so each client continues without it.
 var errSpool = errors.New("spooling")
 
 // Source provides the content of a spool.
@@ -47,8 +46,7 @@ type Source struct {
 	Rest func(size int64, at Position) (io.ReadCloser, error)
 }
 
-// Spools manages the zips that are being downloaded or were downloaded recently. It is safe for
-// concurrent use.
+// Spools manages running and recent zip downloads. It is safe for concurrent use.
 type Spools struct {
 	dir   string
 	limit int64
@@ -87,9 +85,8 @@ func (ss *Spools) Used() (size int64, files int) {
 	return ss.used, ss.files
 }
 
-// Get serves req from an existing spool, which it reports as joined, or starts one from src. A nil
-// object without an error means that no spool is available, and the caller must request the zip
-// directly.
+// Get serves req from an existing spool (joined), or starts one from src. It returns a nil object
+// and error if no spool is available; the caller must then request the zip directly.
 func (ss *Spools) Get(ctx context.Context, req cache.Request, src Source) (obj *cache.Object, joined bool, err error) {
 	s, joined := ss.join(ctx, req, &src)
 	if s == nil {
@@ -147,9 +144,8 @@ func (ss *Spools) newObject(ctx context.Context, s *spool, st state, joined bool
 	return &obj
 }
 
-// join adds the caller as a client of the spool for req. If there is none, it starts one from src,
-// or returns nil if src is nil or there is no room. A download continues until its last client
-// leaves.
+// join adds a client to the spool for req. If there is none, it starts one, or returns nil if src
+// is nil or there is no room. A download continues until its last client leaves.
 func (ss *Spools) join(ctx context.Context, req cache.Request, src *Source) (s *spool, joined bool) {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
@@ -220,16 +216,14 @@ func (ss *Spools) Close() {
 	ss.running.Wait()
 }
 
-// Purge cancels the downloads of purged zips and drops their idle spools. Clients that are
-// following such a download get an error.
+// Purge cancels the downloads of purged zips, failing their clients, and drops their idle spools.
 func (ss *Spools) Purge(purged func(name string) bool) {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
 	ss.invalidate(purged)
 }
 
-// invalidate makes the spools whose names match unjoinable, cancels their downloads, and drops idle
-// ones. ss.mu must be held.
+// invalidate is like Purge, but ss.mu must be held.
 func (ss *Spools) invalidate(match func(string) bool) {
 	for key, s := range ss.all {
 		switch {
@@ -245,8 +239,7 @@ func (ss *Spools) invalidate(match func(string) bool) {
 	}
 }
 
-// releaseIfUnused cleans up s if it has no clients. A complete spool is retained for later
-// requests. ss.mu must be held.
+// releaseIfUnused cleans up s if it has no clients, or retains it if complete. ss.mu must be held.
 func (ss *Spools) releaseIfUnused(s *spool) {
 	switch {
 	case s.clients > 0:
@@ -292,7 +285,6 @@ func (ss *Spools) expire(s *spool) {
 	}
 }
 
-// leave removes a client from s.
 func (ss *Spools) leave(s *spool) {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
@@ -300,8 +292,7 @@ func (ss *Spools) leave(s *spool) {
 	ss.releaseIfUnused(s)
 }
 
-// reserve sets the reservation of s to size bytes and reports whether it succeeded. If necessary,
-// it evicts idle spools, longest idle first.
+// reserve tries to set the reservation of s to size bytes, evicting the longest-idle spools.
 func (ss *Spools) reserve(s *spool, size int64) bool {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
@@ -326,8 +317,7 @@ func (ss *Spools) reserve(s *spool, size int64) bool {
 	return true
 }
 
-// create gives s an unlinked file, whose disk space is freed when it is closed, even if the process
-// crashes.
+// create gives s an unlinked file, whose disk space is freed even if the process crashes.
 func (ss *Spools) create(s *spool, meta *cache.Object) error {
 	if !ss.reserve(s, max(meta.Size, reserveStep)) {
 		return errSpool

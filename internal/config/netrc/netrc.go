@@ -27,8 +27,7 @@ type Machine struct {
 // Machines holds the entries of a netrc file, in file order.
 type Machines []Machine
 
-// InHome returns the path at which the go command looks for a netrc file in the given home
-// directory.
+// InHome returns the path of the go command's netrc file in a home directory.
 func InHome(home string) string {
 	if runtime.GOOS == "windows" {
 		return filepath.Join(home, "_netrc")
@@ -58,13 +57,9 @@ func Open(path string, log *slog.Logger) (*reload.File[Machines], error) {
 	return f, nil
 }
 
-// Parse parses a netrc file like cmd/go/internal/auth/netrc.go: tokens are key-value pairs within a
-// line, an entry is complete once it has a login and a password, a macro ends at an empty line, and
-// unknown keys are skipped with their values. The "default" entry is ignored too, because
-// credentials for all hosts are not intended for a module proxy.
-//
-// Parse also accepts two forms that the go command misreads: double-quoted values, as in curl, and
-// a URL as the machine name.
+// Parse parses a netrc file like cmd/go/internal/auth/netrc.go. It ignores the "default" entry,
+// because credentials for all hosts are not intended for a module proxy. It also accepts two forms
+// that the go command misreads: double-quoted values, as in curl, and a URL as the machine name.
 func Parse(data []byte) Machines {
 	var machines Machines
 	var m Machine
@@ -129,8 +124,7 @@ func hostOf(name string) string {
 	return name
 }
 
-// For returns the first entry for u's host and port or, if there is none, the first for its host
-// alone.
+// For returns the first entry for u's host and port, or else the first for its host alone.
 func (ms Machines) For(u *url.URL) (m Machine, ok bool) {
 	port := cmp.Or(u.Port(), map[string]string{"http": "80", "https": "443"}[u.Scheme])
 	for _, name := range []string{net.JoinHostPort(u.Hostname(), port), u.Host, u.Hostname()} {

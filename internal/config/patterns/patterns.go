@@ -1,10 +1,9 @@
-// Package patterns parses and validates lists of module patterns.
+// Package patterns parses and validates lists of GOPRIVATE patterns.
 //
-// The syntax is that of GOPRIVATE. module.MatchPrefixPatterns silently ignores a pattern that
-// cannot match, such as one with a space, or with an uppercase letter or a port in its host, which
-// would expose the modules that it was meant to protect. All user-supplied patterns therefore pass
-// through this package. It normalizes unambiguous input, rejects patterns that cannot match with a
-// suggested spelling, and never changes the meaning of a valid pattern.
+// module.MatchPrefixPatterns silently ignores a pattern that cannot match, such as one with a port,
+// which would expose the modules that it was meant to protect. All user-supplied patterns therefore
+// pass through this package. It normalizes unambiguous input, rejects patterns that cannot match
+// with a suggested spelling, and never changes the meaning of a valid pattern.
 package patterns
 
 import (
@@ -65,7 +64,6 @@ func ParseRule(text string) (include, exclude string, err error) {
 	return join(in), join(out), nil
 }
 
-// emptyElement matches a separator at either end of a list or next to another separator.
 var emptyElement = regexp.MustCompile(`(^|[,;])([,;]|$)`)
 
 // ParseOne parses a single pattern as strictly as ParseRule. It returns the pattern and, if it ends
@@ -162,7 +160,6 @@ func gitVariants(pattern string) []string {
 	return []string{pattern}
 }
 
-// join joins the patterns with commas, omitting duplicates.
 func join(list []string) string {
 	seen := make(map[string]bool)
 	return strings.Join(slices.DeleteFunc(list, func(p string) bool {
@@ -172,14 +169,12 @@ func join(list []string) string {
 	}), ",")
 }
 
-// matchable reports whether a pattern can match a module path.
 func matchable(pattern string) bool { return check(pattern) == nil }
 
 // check returns an error if pattern cannot match any module path. It never rejects a pattern that
 // can match, but accepts a few that cannot, such as com[1-9], a name reserved on Windows.
 func check(pattern string) error { return module.CheckPath(samplePath(pattern)) }
 
-// wildcards are the metacharacters of a pattern.
 const wildcards = `*?[\`
 
 // special matches an escape, a character class or a wildcard.
@@ -191,10 +186,9 @@ const anyChar = "?"
 // anyCharAtEdge matches anyChar at the start or end of a path element.
 var anyCharAtEdge = regexp.MustCompile(`(^|/)\?|\?(/|$)`)
 
-// samplePath returns a stand-in for the paths that pattern matches, which is an invalid module path
-// if pattern can match none. Wildcards become the letter q, which is valid anywhere. They may also
-// supply the dot that a host needs, except for a single-character wildcard at the start or end of
-// an element.
+// samplePath returns a stand-in for the paths that pattern matches, which is invalid if there are
+// none. Wildcards become the letter q, which is valid anywhere, and may supply the dot that a host
+// needs, except for a single character at the start or end of an element.
 func samplePath(pattern string) string {
 	path := special.ReplaceAllStringFunc(pattern, func(s string) string {
 		switch s[0] {
@@ -215,7 +209,6 @@ func samplePath(pattern string) string {
 	return strings.ReplaceAll(path, anyChar, "q.q") + "/q.v1" // gopkg.in paths need a .vN suffix
 }
 
-// sampleClass returns samplePath's replacement for a character class.
 func sampleClass(class string) string {
 	has := func(chars string) bool {
 		return strings.ContainsFunc(chars, func(c rune) bool {

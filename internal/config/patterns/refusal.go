@@ -10,8 +10,6 @@ import (
 	"github.com/ringmod/ringmod/internal/modules/modname"
 )
 
-// invalidPatternError returns the error for a pattern that cannot match, with a suggested
-// replacement if there is one.
 func invalidPatternError(text string) error {
 	text = withoutLogin(text)
 	suggested, name := suggestion(text), moduleName(text)
@@ -42,8 +40,7 @@ func invalidPatternError(text string) error {
 	return fmt.Errorf("%q cannot match any module path: %w", text, reason)
 }
 
-// abbreviate shortens text for an error message. It drops everything after "=", which may be a
-// token.
+// abbreviate shortens text for an error, and drops everything after "=", which may be a token.
 func abbreviate(text string) string {
 	if key, _, ok := strings.Cut(text, "="); ok {
 		text = key + "=…"
@@ -76,8 +73,7 @@ func example(path string) string {
 	return "git.example.com"
 }
 
-// globReplacer converts regular expression syntax and the go command's "..." wildcard to glob
-// syntax, and removes stray quotes.
+// globReplacer converts regular expression syntax and "..." to globs, and removes stray quotes.
 var globReplacer = strings.NewReplacer("...", "*", "…", "*", "[^/]*", "*", "[^/]+", "*", ".*", "*", ".+", "*", `\.`, ".",
 	"^", "", "$", "", `"`, "", "'", "", "“", "", "”", "")
 

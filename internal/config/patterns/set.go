@@ -23,7 +23,7 @@ func (s Set) excludes(path string) bool {
 	return module.MatchPrefixPatterns(s.Exclude, path) || module.MatchPrefixPatterns(strings.ToLower(s.Exclude), Alias(path))
 }
 
-// Alias returns a module path in lowercase and without .git suffixes. Match it against lowercase patterns.
+// Alias returns a module path in lowercase and without .git suffixes, for lowercase patterns.
 func Alias(path string) string {
 	if strings.Contains(path, ".git") {
 		path = strings.TrimSuffix(strings.ReplaceAll(path+"/", ".git/", "/"), "/")

@@ -8,8 +8,7 @@ import (
 	"strings"
 )
 
-// markerPattern matches BEGIN and END lines, even if a word processor has replaced "--" with
-// dashes.
+// markerPattern matches BEGIN and END lines, even with a word processor's dashes.
 var markerPattern = regexp.MustCompile(`\p{Pd}{2,} ?(BEGIN|END) ([A-Z0-9. ]+?) ?\p{Pd}{2,5}`)
 
 // marker is a BEGIN or END line at text[from:to].
@@ -52,8 +51,7 @@ func parseBlocks(text []byte) (all []block, err error) {
 	return all, nil
 }
 
-// findMarkers returns the markers in text. If a marker was pasted twice in a row, only the second
-// is kept.
+// findMarkers returns the markers in text, dropping the first of one that was pasted twice.
 func findMarkers(text []byte) (all []marker) {
 	end := 0 // end of the previous marker
 	for _, at := range markerPattern.FindAllSubmatchIndex(text, -1) {
@@ -82,8 +80,7 @@ func isComment(line, gap []byte) bool {
 	return before != "" && before != "-" && !strings.ContainsAny(before[len(before)-1:], ":=,[")
 }
 
-// decode decodes the text between two markers. Line breaks may have been replaced by spaces or a
-// literal \n.
+// decode decodes a block's body, whose line breaks may have become spaces or a literal \n.
 func decode(kind string, body []byte) (b block, ok bool) {
 	if kind == "ENCRYPTED PRIVATE KEY" || bytes.Contains(body, []byte("4,ENCRYPTED")) {
 		return block{kind: kind, encrypted: true}, true

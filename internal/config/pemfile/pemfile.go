@@ -114,7 +114,6 @@ func encode(kind string, der []byte) []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der})
 }
 
-// parseFile groups the PEM blocks in data by type.
 func parseFile(name string, data []byte) (*file, error) {
 	text := textfile.Decode(data)
 	if inner, err := base64.StdEncoding.DecodeString(string(bytes.TrimSpace(text))); err == nil && markerPattern.Match(inner) {
@@ -147,7 +146,6 @@ func parseFile(name string, data []byte) (*file, error) {
 	return f, nil
 }
 
-// missingError returns an error that names the wanted kind of block and what f contains instead.
 func (f *file) missingError(want string) error {
 	instead := strings.ToLower(f.other)
 	switch {
@@ -176,8 +174,7 @@ func notPEMError(name string, data []byte) error {
 	return errors.New("contains no PEM certificate or key, which starts with a line such as -----BEGIN CERTIFICATE-----")
 }
 
-// detectFormat returns the binary certificate or key format of data, and a command that converts
-// FILE to PEM. Both are empty if the format is unknown.
+// detectFormat returns the binary format of data, or "", and a command that converts FILE to PEM.
 func detectFormat(data []byte) (format, command string) {
 	if bytes.HasPrefix(data, []byte("\xfe\xed\xfe\xed")) {
 		return "a Java keystore", "keytool -importkeystore -srckeystore FILE -destkeystore NEW.p12 -deststoretype PKCS12, then openssl pkcs12 -in NEW.p12 -nodes -out NEW.pem"

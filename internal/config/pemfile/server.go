@@ -72,9 +72,8 @@ func (s *Server) Validity() (from, to time.Time) {
 	return leaf.NotBefore, leaf.NotAfter
 }
 
-// Run reloads the files every 5 seconds until ctx is done. New connections use the new certificate.
-// While the files are invalid or do not match, the previous certificate stays in use. An error is
-// logged only on its second occurrence, because the two files are not replaced atomically.
+// Run reloads the files until ctx is done; see [reload.Files.Watch]. While they are invalid or do
+// not match, the previous certificate stays in use.
 func (s *Server) Run(ctx context.Context, log *slog.Logger) error {
 	s.files.Watch(ctx, func(changed bool, err error) {
 		if changed {

@@ -28,8 +28,7 @@ type Files struct {
 	contents [][]byte   // the contents that Apply last accepted
 }
 
-// Reload reads the files and applies their contents if they differ from those in use. It reports
-// whether it did.
+// Reload applies the contents of the files if they have changed, and reports whether it did.
 func (f *Files) Reload() (changed bool, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

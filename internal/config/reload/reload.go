@@ -30,18 +30,15 @@ type Config[T any] struct {
 	Parse    func([]byte) (T, error)
 	Interval time.Duration // minimum time between checks; if 0, the file is checked on every use
 	Logger   *slog.Logger  // optional
-	// Optional allows the file to be missing at first. The value is the zero T until the file
-	// appears.
+	// Optional allows the file to be missing at first. The value is the zero T until it appears.
 	Optional bool
-	// Always calls Parse on every check, even if the file is unchanged. Use it for files that refer
-	// to other files.
+	// Always calls Parse even if the file is unchanged, for files that refer to other files.
 	Always bool
 	// Settle is how long a change must last before it is used, so that a file that is being written
 	// in place is not loaded in part. It does not apply to Open, and must not exceed Interval.
 	Settle time.Duration
 }
 
-// errUnsettled means that the file changed less than Config.Settle ago.
 var errUnsettled = errors.New("the file may still be changing")
 
 // File holds the parsed content of a file. It is safe for concurrent use.
@@ -99,8 +96,6 @@ func (f *File[T]) check(ctx context.Context) {
 	}
 }
 
-// read loads the file. Unless Config.Always is set, it skips a file whose identity, size and
-// modification time are unchanged.
 func (f *File[T]) read() error {
 	info, err := os.Stat(f.cfg.File)
 	if f.cfg.Optional && f.loaded == nil && errors.Is(err, fs.ErrNotExist) {

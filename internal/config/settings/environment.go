@@ -27,8 +27,7 @@ func variableName(varPrefix, flag string) string {
 	return varPrefix + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
-// defaultFile returns the file named by RINGMOD_DEFAULT_CONFIG, or "" if the variable is unset or
-// the file does not exist.
+// defaultFile returns the file named by RINGMOD_DEFAULT_CONFIG, or "" if it does not exist.
 func defaultFile(environ []string) string {
 	for _, entry := range environ {
 		if file, ok := strings.CutPrefix(entry, variableName(defaultPrefix, "config")+"="); ok {
@@ -40,12 +39,10 @@ func defaultFile(environ []string) string {
 	return ""
 }
 
-// kubernetesVariable matches the variables that Kubernetes injects for a Service whose name starts
-// with ringmod.
+// kubernetesVariable matches the variables that Kubernetes injects for a Service named ringmod*.
 var kubernetesVariable = regexp.MustCompile(`_SERVICE_HOST$|_SERVICE_PORT(_[A-Z0-9_]+)?$|^RINGMOD_(.+_)?PORT(_[0-9]+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)?$`)
 
-// fromEnvironment sets unset flags from the variables that start with varPrefix, which is prefix or
-// defaultPrefix.
+// fromEnvironment sets unset flags from the variables that start with varPrefix.
 func (o *Origins) fromEnvironment(flags *pflag.FlagSet, others, environ []string, varPrefix string) error {
 	variables := make(map[string]*pflag.Flag)
 	flags.VisitAll(func(f *pflag.Flag) {

@@ -61,8 +61,7 @@ func Typo(name string, names []string) (found string) {
 	return found
 }
 
-// distance returns the number of insertions, deletions, substitutions and adjacent transpositions
-// that turn a into b (the optimal string alignment distance).
+// distance returns the optimal string alignment distance: a transposition counts as one edit.
 func distance(a, b string) int {
 	prevPrev, prev := make([]int, len(b)+1), make([]int, len(b)+1)
 	for j := range prev {

@@ -23,16 +23,15 @@ import (
 
 // Origins records the source of each setting that did not come from the command line.
 type Origins struct {
-	// Unknown lists the RINGMOD_* variables that no command recognizes, each with a suggestion if
-	// there is one.
+	// Unknown lists the RINGMOD_* variables that no command recognizes, with any suggestions.
 	Unknown []string
 
 	sources map[string]string // by flag name
 }
 
 // Complete sets the flags that the command line left unset. In order of precedence, it uses environ
-// (NAME=value), the file named by --config, and variables such as RINGMOD_DEFAULT_HTTP_ADDR.
-// Settings for others, the flags of the other commands, are ignored.
+// (NAME=value), the file named by --config, and variables such as RINGMOD_DEFAULT_HTTP_ADDR. others
+// names the flags of other commands, whose settings are ignored.
 func Complete(flags *pflag.FlagSet, others []string, environ []string) (*Origins, error) {
 	o := &Origins{sources: make(map[string]string)}
 	if err := o.fromEnvironment(flags, others, environ, prefix); err != nil {

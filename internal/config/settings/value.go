@@ -17,8 +17,7 @@ import (
 )
 
 // Lenient makes pflag's scalar flags accept quotes, surrounding white space and common spellings
-// such as "yes" or "1 min". It does not affect pflag's list flags or this package's flag types,
-// which do their own parsing.
+// such as "yes" or "1 min". Lists and this package's flag types do their own parsing.
 func Lenient(flags *pflag.FlagSet) {
 	flags.VisitAll(func(f *pflag.Flag) {
 		if normalize := normalizers[f.Value.Type()]; normalize != nil {
@@ -27,7 +26,6 @@ func Lenient(flags *pflag.FlagSet) {
 	})
 }
 
-// lenientValue normalizes input before passing it to the wrapped Value.
 type lenientValue struct {
 	pflag.Value
 
@@ -55,8 +53,7 @@ var normalizers = map[string]func(string) (string, error){ //nolint:gochecknoglo
 	"duration": normalizeDuration,
 }
 
-// Clean removes surrounding white space and one pair of quotes, which env files and pasted text
-// often leave.
+// Clean removes the surrounding white space and pair of quotes that env files often leave.
 func Clean(text string) string { return trim(textfile.Unquote(trim(text))) }
 
 // trim removes white space and invisible characters, such as a byte-order mark.
@@ -104,8 +101,7 @@ func normalizeFloat(text string) (string, error) {
 // longUnits matches spelled-out time units, which time.ParseDuration rejects.
 var longUnits = regexp.MustCompile(`(?i)(\d)(?:(s)(?:econds?|ecs?)|(m)(?:inutes?|ins?)|(h)(?:ours?|rs?))`)
 
-// normalizeDuration accepts time.ParseDuration's syntax, spelled-out units, and a bare number of
-// seconds.
+// normalizeDuration also accepts spelled-out units and a bare number of seconds.
 func normalizeDuration(text string) (string, error) {
 	if _, err := time.ParseDuration(text); err == nil {
 		return text, nil
@@ -121,7 +117,6 @@ func normalizeDuration(text string) (string, error) {
 	return short, nil
 }
 
-// stringValue is a pflag.Value for a string with custom parsing.
 type stringValue struct {
 	to    *string
 	kind  string
@@ -150,14 +145,12 @@ func Text(to *string) pflag.Value {
 	return &stringValue{to, "text", func(raw string) (string, error) { return raw, nil }}
 }
 
-// Lines returns a flag value for a comma-separated string that may also be written with one item
-// per line.
+// Lines returns a flag value for a comma-separated string that may also have one item per line.
 func Lines(to *string) pflag.Value {
 	return &stringValue{to, "lines", func(raw string) (string, error) { return strings.Join(split(raw, isLineEnd), ","), nil }}
 }
 
-// Path returns a flag value for a file or directory name. A leading "~/" expands to the home
-// directory.
+// Path returns a flag value for a file name. A leading "~/" expands to the home directory.
 func Path(to *string) pflag.Value { return &stringValue{to, "path", parsePath} }
 
 // Switch returns a boolean flag value that is written as on or off.
@@ -241,8 +234,7 @@ func Words(to *[]string) pflag.Value {
 	return &list{to: to, isSep: func(r rune) bool { return isItemSeparator(r) || unicode.IsSpace(r) }}
 }
 
-// Items returns a repeatable flag value whose items are separated by commas, semicolons or line
-// breaks.
+// Items returns a repeatable flag value with items separated by commas, semicolons or newlines.
 func Items(to *[]string) pflag.Value { return &list{to: to, isSep: isItemSeparator} }
 
 func isItemSeparator(r rune) bool { return r == ',' || r == ';' || isLineEnd(r) }
@@ -269,7 +261,6 @@ func (l *list) Set(raw string) error {
 	return nil
 }
 
-// split splits text at separators and returns the cleaned, non-empty items.
 func split(text string, isSep func(r rune) bool) []string {
 	items := strings.FieldsFunc(Clean(text), isSep)
 	for i, item := range items {

@@ -71,8 +71,7 @@ func parseLink(text string) (l link, err *Error) {
 	return l, err
 }
 
-// cutScheme sets l.scheme, inferring it from scp syntax or a port if necessary, and returns the
-// rest of text.
+// cutScheme sets l.scheme, which scp syntax or a port may imply, and returns the rest of text.
 func (l *link) cutScheme(text string) string {
 	if scheme, rest, ok := strings.Cut(text, "://"); ok {
 		l.scheme = strings.ToLower(scheme)
@@ -88,7 +87,6 @@ func (l *link) cutScheme(text string) string {
 	return text
 }
 
-// web reports whether the scheme is http or https.
 func (l *link) web() bool { return l.scheme == "http" || l.scheme == "https" }
 
 // suggestParsed returns the normalized form of text as a suggestion, or nil if text is invalid.
@@ -156,8 +154,7 @@ func (l *link) name() (Name, *Error) {
 	return l.module(text)
 }
 
-// moduleStart returns the index of the element at which the module path starts. It skips the host
-// of a proxy or documentation site.
+// moduleStart returns the index of the module path, after any proxy or documentation host.
 func (l *link) moduleStart() int {
 	hasPublicHost := false
 	if len(l.elements) > 2 && l.web() {
@@ -175,8 +172,7 @@ func (l *link) moduleStart() int {
 	}
 }
 
-// errOtherKind means that the link is not of the kind that a method parses, so the caller should
-// try the next kind.
+// errOtherKind means that the caller should try to parse the link as the next kind.
 var errOtherKind = &Error{}
 
 // request parses l as the path or URL of a GOPROXY request.

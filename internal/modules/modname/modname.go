@@ -39,8 +39,7 @@ func (n Name) String() string {
 	}
 }
 
-// Escaped returns Path as it appears in requests, with each uppercase letter replaced by ! and its
-// lowercase form.
+// Escaped returns Path as in requests, with each uppercase letter as ! and its lowercase form.
 func (n Name) Escaped() string {
 	var b strings.Builder
 	for _, r := range n.Path {
@@ -53,8 +52,7 @@ func (n Name) Escaped() string {
 	return b.String()
 }
 
-// IsCanonical reports whether n's version is empty or canonical, rather than a query such as a
-// branch or latest.
+// IsCanonical reports whether n's version is empty or canonical, rather than a query.
 func (n Name) IsCanonical() bool {
 	return n.Version == "" || module.CanonicalVersion(n.Version) == n.Version && module.Check(n.Path, n.Version) == nil
 }
@@ -123,8 +121,7 @@ func parse(text string) (Name, *Error) {
 	return l.name()
 }
 
-// unwrap removes surrounding white space, invisible characters, and pairs of quotes or angle
-// brackets.
+// unwrap removes surrounding white space, invisible characters, quotes and angle brackets.
 func unwrap(text string) string {
 	for {
 		text = strings.Trim(strings.TrimSpace(text), "\u200b\u200e\u200f\ufeff")
@@ -171,8 +168,7 @@ func newName(path, version string) (Name, *Error) {
 	return Name{Path: path, Version: version}, nil
 }
 
-// newPrefix returns the Name for all modules at or below dir. dir need not be a module path; it may
-// be just a host.
+// newPrefix returns the Name for all modules at or below dir, which may be just a host.
 func newPrefix(dir string) (Name, *Error) {
 	dir, err := normalizePath(dir)
 	if err != nil {
@@ -209,8 +205,7 @@ func rootCause(err error) string {
 	return err.Error()
 }
 
-// newRequest returns the Name of a request for a module's file. Both path and file may be escaped
-// or unescaped.
+// newRequest returns the Name of a request for a module's file. Both parts may be escaped.
 func newRequest(path, file string) (Name, *Error) {
 	if file == "/@v" {
 		return Name{}, &Error{Reason: "no version after @v"}

@@ -10,8 +10,7 @@ import (
 	"golang.org/x/mod/semver"
 )
 
-// similarity is the way in which two names resemble each other. Lower values are better
-// suggestions.
+// similarity is how two names resemble each other. Lower values are better suggestions.
 type similarity uint8
 
 const (
@@ -110,13 +109,11 @@ func (q *nameQuery) classify(path string) similarity {
 	}
 }
 
-// firstElements returns at most the given number of leading elements of path.
 func firstElements(path string, elements int) string {
 	all := strings.SplitN(path, "/", elements+1)
 	return strings.Join(all[:min(len(all), elements)], "/")
 }
 
-// commonElements returns the number of leading elements that two paths share.
 func commonElements(a, b string) (n int) {
 	as, bs := strings.Split(a, "/"), strings.Split(b, "/")
 	for n < min(len(as), len(bs)) && as[n] == bs[n] {
@@ -132,8 +129,7 @@ func commonPrefixLen(a, b string) (n int) {
 	return n
 }
 
-// isTypo reports whether a and b differ by at most one insertion, deletion, substitution or
-// adjacent transposition.
+// isTypo reports whether a and b differ by at most one edit or adjacent transposition.
 func isTypo(a, b string) bool {
 	if len(a) > len(b) {
 		a, b = b, a

@@ -68,7 +68,6 @@ func slashError(path, tag string) *Error {
 	}
 }
 
-// majorMismatch explains why a canonical version does not match the major version of path.
 func majorMismatch(path, version string) string {
 	if _, major, _ := module.SplitPathVersion(path); major != "" {
 		return "versions of this path must be " + strings.Trim(major, "/.") + ".x.y"
@@ -76,8 +75,7 @@ func majorMismatch(path, version string) string {
 	return fmt.Sprintf("%s should be v0 or v1: from v2 on, the module path must end in the major version", version)
 }
 
-// suggestMajors returns the module@version forms that would be valid for a version that does not
-// match path.
+// suggestMajors returns the valid module@version forms for a version that does not match path.
 func suggestMajors(path, version string) []string {
 	prefix, _, _ := module.SplitPathVersion(path)
 	major, release := semver.Major(version), strings.TrimSuffix(version, "+incompatible")
@@ -96,8 +94,7 @@ func suggestMajors(path, version string) []string {
 	return all
 }
 
-// suggest returns the normalized form of path@version or, if that is invalid, the suggestions for
-// it.
+// suggest returns the normalized path@version or, if that is invalid, the suggestions for it.
 func suggest(path, version string) []string {
 	n, err := newName(path, version)
 	if err != nil {

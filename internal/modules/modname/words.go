@@ -13,12 +13,10 @@ var leadingWords = map[string]bool{
 	"git": true, "clone": true, "require": true, "module": true, "import": true, "go:": true, "downloading": true, "-": true, "*": true, "GET": true,
 }
 
-// flagOrVariable matches a command-line flag or an environment variable assignment.
 var flagOrVariable = regexp.MustCompile(`^(-|[A-Z_]+=)`)
 
 // ParseAll parses command-line arguments. Besides names, it accepts "MODULE VERSION" pairs, pasted
-// commands, and lines from go.mod or go.sum. A blank argument is an error, as is input without any
-// name.
+// commands, and lines from go.mod or go.sum. A blank argument or no name at all is an error.
 func ParseAll(args []string) ([]Name, error) {
 	var texts []string
 	for _, arg := range args {
@@ -45,7 +43,6 @@ func ParseAll(args []string) ([]Name, error) {
 	return names, nil
 }
 
-// argContaining returns the first argument that contains text, or text if there is none.
 func argContaining(args []string, text string) string {
 	if i := slices.IndexFunc(args, func(arg string) bool { return strings.Contains(arg, text) }); i >= 0 {
 		return args[i]

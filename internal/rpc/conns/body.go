@@ -11,8 +11,7 @@ import (
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 )
 
-// Body wraps a wire.Body and records the outcome of the call in the peer's breaker and metrics. See
-// wire.Body for Resume and Prefix.
+// Body wraps a wire.Body and records the outcome of the call in the peer's breaker and metrics.
 type Body struct {
 	*wire.Body
 
@@ -85,7 +84,6 @@ const (
 	resultCanceled = "canceled"
 )
 
-// resultOf classifies the outcome of a call. nil and io.EOF are successes.
 func resultOf(err error) string {
 	if err == nil || errors.Is(err, io.EOF) {
 		return resultOK

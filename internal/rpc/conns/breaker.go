@@ -99,7 +99,6 @@ func (b *breaker) trip() bool {
 	return true
 }
 
-// probeSucceeded makes an open breaker half-open and reports whether it was open.
 func (b *breaker) probeSucceeded() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -38,7 +38,6 @@ func (s *Set) Closed() []Closed {
 	return all
 }
 
-// addressState records the results of dialing a peer.
 type addressState struct {
 	mu           sync.Mutex
 	lastOK       time.Time // last successful dial, or else the first attempt
@@ -52,7 +51,6 @@ func (d *addressState) status() (since time.Time, err error, closed bool) {
 	return d.lastOK, d.err, !d.failingSince.IsZero() && time.Since(d.failingSince) >= closedAfter
 }
 
-// connect dials the peer and records the result in p.address.
 func (p *peer) connect(ctx context.Context) (net.Conn, error) {
 	began := time.Now()
 	conn, err := p.set.cfg.Dial(ctx, p.instance.addr)

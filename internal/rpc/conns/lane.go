@@ -22,8 +22,7 @@ type laneState struct {
 	unsupported bool      // the peer does not implement GetSmall
 }
 
-// lane returns the open lane on l, opening one if l is connected. It returns nil if no lane is
-// available.
+// lane returns the open lane on l, opening one if l is connected, or nil if none is available.
 func (s *Set) lane(l *link, id string) *wire.Lane {
 	l.lanes.mu.RLock()
 	open := l.lanes.open
@@ -61,8 +60,7 @@ func (l *laneState) ended(err error) {
 	l.unsupported = l.unsupported || status.Code(err) == codes.Unimplemented
 }
 
-// spawn runs work in a goroutine that Run waits for. It reports false, and does nothing, if the Set
-// is closed.
+// spawn runs work in a goroutine that Run waits for. If the Set is closed, it only returns false.
 func (s *Set) spawn(work func()) bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

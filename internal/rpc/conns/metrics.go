@@ -10,8 +10,6 @@ import (
 	"github.com/ringmod/ringmod/internal/telemetry/counts"
 )
 
-// newMetrics returns the counters for requests and health checks, and registers them with reg
-// unless it is nil.
 func newMetrics(reg prometheus.Registerer, s *Set) (requests, probes *prometheus.CounterVec) {
 	to := counts.To(reg)
 	to.Add(counts.Live(s.collectPeers))

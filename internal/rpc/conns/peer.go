@@ -22,12 +22,10 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// links is the number of connections to a peer. Two give more throughput than one, and more add
-// little.
+// links is the number of connections to a peer. Two increase throughput, and more add little.
 const links = 2
 
-// instance identifies one incarnation of a member. If any field changes, the member's connections
-// and statistics are discarded.
+// instance identifies an incarnation of a member. A change discards its connections and statistics.
 type instance struct {
 	addr, boot, region string
 	role               ring.Role
@@ -82,8 +80,7 @@ func (p *peer) dialAll(to *[links]*link, m ring.Member, d wire.Distance) error {
 	return nil
 }
 
-// dial creates a client that connects on its first call. The gRPC target is only a label; the
-// dialer uses the member's address.
+// dial creates a client that connects on its first call. The gRPC target is only a label.
 func (p *peer) dial(m ring.Member, d wire.Distance) (*grpc.ClientConn, error) {
 	s := p.set
 	var creds credentials.TransportCredentials
@@ -117,8 +114,7 @@ func (p *peer) idle() bool {
 // all returns all links, possibly with duplicates.
 func (p *peer) all() []*link { return append(p.links[:links:links], p.narrow[:]...) }
 
-// leastBusy returns the link with the fewest calls, preferring connected ones, and whether it is
-// connected.
+// leastBusy returns the link with the fewest calls, preferring connected (ready) ones.
 func leastBusy(from *[links]*link) (best *link, ready bool) {
 	best, ready = from[0], from[0].ready()
 	for _, l := range from[1:] {
@@ -130,8 +126,7 @@ func leastBusy(from *[links]*link) (best *link, ready bool) {
 	return best, ready
 }
 
-// pick returns the least busy link. If that is already in use, it also starts connecting the idle
-// links for later calls.
+// pick returns the least busy link. If that is in use, it connects the idle links for later calls.
 func pick(from *[links]*link) *link {
 	best, ready := leastBusy(from)
 	if ready && best.calls.Load() > 0 {
@@ -192,8 +187,7 @@ func (p *peer) request(ctx context.Context, l *link, req cache.Request, o wire.O
 	return wire.Get(ctx, l, req, o)
 }
 
-// isShortTimeout reports whether a call timed out too early to count as a failure of the peer, as
-// happens when the caller sets a short Options.First.
+// isShortTimeout reports whether a short Options.First expired too early to blame the peer.
 func isShortTimeout(err error, connected bool, took time.Duration) bool {
 	limit := time.Second // gateways always wait at least this long
 	if !connected {
@@ -202,8 +196,7 @@ func isShortTimeout(err error, connected bool, took time.Duration) bool {
 	return errors.Is(err, wire.ErrSilent) && took < limit
 }
 
-// isLocalLookup reports whether the peer responded from its own memory or disk, or with a plain
-// miss, so that the response time reflects only the peer.
+// isLocalLookup reports whether the response time reflects only the peer, and not a fill.
 func isLocalLookup(obj *cache.Object, err error) bool {
 	if err != nil {
 		return cache.ReasonOf(err) == cache.NotCached
@@ -266,7 +259,6 @@ func (c conn) NewStream(ctx context.Context, desc *grpc.StreamDesc, method strin
 	return pick(&p.links).NewStream(ctx, desc, method, opts...)
 }
 
-// asStatus converts an error from Set.peer to a gRPC status.
 func asStatus(err error) error {
 	code := codes.Unknown
 	if e, ok := errors.AsType[*wire.PeerError](err); ok {

@@ -1,10 +1,10 @@
-// Package conns manages a process's gRPC connections to nodes and tracks their health.
+// Package conns manages a process's gRPC connections to nodes and tracks their health. It never
+// retries or fails over, and an open breaker rejects no calls; see Usable.
 //
-// A member is dialed on first use, and a second time when that connection is busy, so that packet
-// loss on one stream does not stall all others. Small objects in the same region are requested
-// over a wire.Lane, with a regular call as the fallback. When a member's address, boot ID, role
-// or region changes, it is dialed again and its state is reset. The old connections close after
-// their last call.
+// A member is dialed on first use, and again when that connection is busy, so that packet loss on
+// one stream does not stall all others. Small objects in the same region are requested over a
+// wire.Lane. When a member's address, boot ID, role or region changes, it is dialed again and its
+// state is reset. The old connections close after their last call.
 //
 // # Circuit breakers
 //
@@ -13,26 +13,19 @@
 //   - Success: the object, any *cache.Error, or a body that the caller closes early.
 //   - Failure: a *wire.PeerError.
 //   - Flaw: a *wire.PeerError with DataLoss, for a corrupt copy or an invalid response.
-//   - None: overload (ResourceExhausted, wire.ErrCrowded) or a canceled context.
+//   - None: overload (ResourceExhausted, wire.ErrStreamLimit) or a canceled context.
 //
 // A breaker opens after 5 consecutive failures, not counting flaws, or when 10 of the last 20
-// outcomes were failures or flaws. Run then sends health checks, the first within 1 s, backing
-// off to 10 s. A response makes the breaker half-open: the peer is usable, a success closes the
-// breaker and a failure opens it again. Calls that began before a state change are ignored.
+// outcomes were failures or flaws. Run then sends health checks, the first within 1 s, backing off
+// to 10 s. A response makes the breaker half-open: the peer is usable, a success closes the breaker
+// and a failure opens it again. Calls that began before a state change are ignored.
 //
-// A call that is canceled before the peer responds, as in hedging, is not a failure. Neither is
-// a first-message timeout below 1 s, or below wire.Silence without an established connection.
-// In these cases Run sends a health check within a second, and a timeout opens the breaker.
+// A call that is canceled before the peer responds, as in hedging, is not a failure. Neither is a
+// first-message timeout below 1 s, or below wire.Silence without an established connection. In
+// these cases Run sends a health check within a second, and a timeout opens the breaker.
 //
-// # Frozen peers
-//
-// A frozen peer keeps its connections open but sends nothing. If a response is pending and no
-// data arrives on any connection for 0.1 s, the peer gets a health check. After another 0.3 s
-// plus four round trips without data, the breaker opens and all pending Get calls fail with
-// wire.ErrSilent, so that callers fail over. Later calls use their own timeouts. The breaker
-// becomes half-open as soon as the peer responds.
-//
-// An open breaker is advisory and rejects no calls; see Usable. A Set never retries or fails over.
+// A frozen peer (see "Failure detection" in docs/design/reads.md) also opens the breaker, until it
+// responds. Pending Get calls fail with wire.ErrSilent; later ones use their own timeouts.
 package conns
 
 import (
@@ -57,8 +50,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// ErrUnknown is returned, wrapped in a *wire.PeerError, for an ID that is not a cluster member, has
-// no address, or is this process.
+// ErrUnknown is wrapped in a *wire.PeerError for an ID that is unknown, has no address, or is Self.
 var ErrUnknown = errors.New("unknown member, or member without a gRPC address")
 
 // ErrClosed is returned, wrapped in a *wire.PeerError, after Run has returned.
@@ -79,8 +71,7 @@ type Config struct {
 	Self   string // this process's member ID, which is never dialed
 	Region string // this process's region
 	View   View   // required
-	// Credentials returns the credentials for dialing a member. If nil, connections are
-	// unencrypted.
+	// Credentials returns the credentials for a member. If nil, connections are unencrypted.
 	Credentials func(id string, role ring.Role) credentials.TransportCredentials
 	// Dial connects to a member's address. If nil, TCP is used.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
@@ -135,11 +126,8 @@ func New(cfg Config) *Set {
 	return s
 }
 
-// Get requests an object from a member, like wire.Get, and records the outcome. It fills in the
-// node name, pool, view and region in o; o.OnHeader is still called.
-//
-// The caller must close the body, which is an io.ReadSeeker if the whole object was sent in the
-// header, and a *Body if it is streamed.
+// Get is like wire.Get, but records the outcome and fills in the node name, pool, view and region
+// in o. The caller must close the body, which is a *Body if it is streamed.
 func (s *Set) Get(ctx context.Context, id string, req cache.Request, o wire.Options) (*cache.Object, error) {
 	p, err := s.peer(id)
 	if err != nil {
@@ -198,7 +186,6 @@ func (s *Set) Answers(ctx context.Context, id string) bool {
 	return err == nil
 }
 
-// completeOptions fills in the options that the Set is responsible for.
 func (s *Set) completeOptions(id string, o wire.Options) wire.Options {
 	view := s.cfg.View.View()
 	o.Template = &ringmodv1.GetRequest{
@@ -252,8 +239,7 @@ func (s *Set) peer(id string) (*peer, error) {
 	return kept, err
 }
 
-// register stores p, retiring any previous instance. If a concurrent call has already stored the
-// same instance, it returns that peer instead.
+// register stores p and retires any previous instance, or returns an equal peer if there is one.
 func (s *Set) register(p *peer) (*peer, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -26,12 +26,10 @@ const (
 	failFastTicks = 2  // ticks after a detection during which new calls also fail
 )
 
-// errFrozen is logged when the failure detector opens a breaker.
 var errFrozen = errors.New("the peer is unresponsive, even to health checks")
 
-// failureDetector detects a frozen peer within about 0.4 s while a response from it is pending. A
-// peer that is only slow, because of its disk, its upstream or CPU load, still responds to health
-// checks and is not affected.
+// failureDetector detects a frozen peer within about 0.4 s while a response is pending. A peer that
+// is only slow still responds to health checks and is not affected.
 type failureDetector struct {
 	reads   atomic.Uint64              // number of reads that returned data
 	ticking atomic.Bool                // a tick is scheduled
@@ -59,14 +57,12 @@ func (d *failureDetector) renew() {
 	d.alive.Store(&generation{ctx, cancel})
 }
 
-// startDetector schedules a tick unless one is already scheduled.
 func (p *peer) startDetector() {
 	if !p.detector.ticking.Load() && !p.detector.ticking.Swap(true) {
 		time.AfterFunc(tickInterval, p.tick)
 	}
 }
 
-// hasPending reports whether a Get or a health check is in flight.
 func (p *peer) hasPending() bool { return p.inFlight.Load()+p.detector.checks.Load() > 0 }
 
 // tick runs one step of the failure detector, and reschedules itself while there is work to do.
@@ -101,7 +97,6 @@ func (p *peer) tick() {
 	time.AfterFunc(tickInterval, p.tick)
 }
 
-// observe resets quiet if data has arrived, and otherwise increments it unless the tick is late.
 func (d *failureDetector) observe(late bool) {
 	reads := d.reads.Load()
 	if reads == d.lastReads {
@@ -133,8 +128,7 @@ func graceScale() int {
 	return max(scale, 1)
 }
 
-// probe sends a health check to provoke a response. If that succeeds while the breaker is open, the
-// breaker becomes half-open immediately.
+// probe sends a health check to provoke a response. Success makes an open breaker half-open.
 func (p *peer) probe() {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -152,9 +146,8 @@ func (p *peer) markFrozen() {
 	p.detector.renewIn = failFastTicks
 }
 
-// monitoredCreds reports all incoming data to a failure detector. It wraps the connection after the
-// handshake, above TLS, rather than in the dialer, because gRPC sets socket options on the dialed
-// connection.
+// monitoredCreds reports incoming data to a failure detector. It wraps the connection above TLS
+// rather than in the dialer, because gRPC sets socket options on the dialed connection.
 type monitoredCreds struct {
 	credentials.TransportCredentials
 

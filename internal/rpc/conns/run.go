@@ -18,8 +18,7 @@ import (
 
 const (
 	sweepInterval = time.Second
-	// checkTimeout limits the health check in Answers. The failure detector ends it sooner if the
-	// peer sends no data at all.
+	// checkTimeout limits the health check in Answers. The failure detector may end it sooner.
 	checkTimeout = wire.Silence / 2
 
 	// probeTimeout is long so that a probe is almost always pending at a frozen peer, and completes
@@ -62,8 +61,7 @@ func (s *Set) shutdown() {
 	s.running.Wait()
 }
 
-// sweep retires peers whose member has left or changed, redials unreachable ones, and closes
-// retired peers that are idle.
+// sweep retires departed or changed peers, redials unreachable ones, and closes idle retired ones.
 func (s *Set) sweep() {
 	s.mu.Lock()
 	for id, p := range s.peers {
@@ -87,8 +85,7 @@ func (s *Set) sweep() {
 	}
 }
 
-// watchAll starts a watch goroutine for each peer that is suspected or has an open breaker, unless
-// one is running.
+// watchAll ensures that each peer that is suspected or has an open breaker is being watched.
 func (s *Set) watchAll(ctx context.Context, watchers *sync.WaitGroup) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -86,7 +86,6 @@ var callers = map[string][]Role{
 	reflectionalphapb.ServerReflection_ServerReflectionInfo_FullMethodName: all,
 }
 
-// authorize returns a gRPC error unless the caller's role may call method.
 func authorize(ctx context.Context, method string) error {
 	id, ok := Caller(ctx)
 	if !ok {
@@ -98,9 +97,8 @@ func authorize(ctx context.Context, method string) error {
 	return nil
 }
 
-// ServerOptions returns the transport credentials and interceptors for a member's server. Calls
-// that the caller's role may not make fail with PermissionDenied. If c is nil, it returns no
-// options.
+// ServerOptions returns the credentials and interceptors for a member's server, or nothing if c is
+// nil. Calls that the caller's role may not make fail with PermissionDenied.
 func (c *Credentials) ServerOptions() []grpc.ServerOption {
 	if c == nil {
 		return nil

@@ -19,8 +19,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// warnBefore is how long before this process's certificate expires a warning is logged. For
-// short-lived certificates, the period is limited to a tenth of the lifetime.
+// warnBefore is how long before expiry a warning is logged, up to a tenth of the lifetime.
 const warnBefore = 30 * 24 * time.Hour
 
 // Config names a process's certificate files.
@@ -114,8 +113,7 @@ func (c *Credentials) Run(ctx context.Context) error {
 	return nil
 }
 
-// warnExpiry logs one warning shortly before the certificate expires, and one error after it has
-// expired.
+// warnExpiry logs one warning shortly before the certificate expires, and one error afterward.
 func (c *Credentials) warnExpiry(ctx context.Context) {
 	leaf := c.current.Load().cert.Leaf
 	lead := min(warnBefore, leaf.NotAfter.Sub(leaf.NotBefore)/10)
@@ -181,8 +179,7 @@ func (c *Credentials) parse(files [][]byte) (*material, error) {
 	return m, nil
 }
 
-// setExpiry records the expiry times of a valid chain. If it has several paths to a CA, the
-// longest-lived one is used.
+// setExpiry records the expiry times of a valid chain, using its longest-lived path to a CA.
 func (m *material) setExpiry(chain []*x509.Certificate) {
 	paths, _ := m.verify(chain, x509.ExtKeyUsageClientAuth)
 	last := time.Time{}
@@ -213,7 +210,6 @@ func parseCA(name string, b []byte) (*x509.CertPool, error) {
 	return roots, nil
 }
 
-// identify verifies chain for usage and returns the identity in its leaf.
 func (m *material) identify(chain []*x509.Certificate, usage x509.ExtKeyUsage) (Identity, error) {
 	leaf := chain[0]
 	id, err := Of(leaf)
@@ -229,7 +225,6 @@ func (m *material) identify(chain []*x509.Certificate, usage x509.ExtKeyUsage) (
 	return id, nil
 }
 
-// verify returns the valid paths from the first certificate in chain to a trusted CA.
 func (m *material) verify(chain []*x509.Certificate, usage x509.ExtKeyUsage) ([][]*x509.Certificate, error) {
 	options := x509.VerifyOptions{Roots: m.roots, Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{usage}}
 	for _, intermediate := range chain[1:] {
@@ -260,7 +255,7 @@ func explain(id Identity, leaf *x509.Certificate, err error) error {
 
 func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
-// matches returns an error if i differs from want. Empty fields in want match anything.
+// matches returns an error if i differs from the non-empty fields of want.
 func (i Identity) matches(want Identity) error {
 	switch {
 	case want.Cluster != "" && i.Cluster != want.Cluster:

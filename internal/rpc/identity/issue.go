@@ -74,8 +74,7 @@ func ReadCA(certName string, cert []byte, keyName string, key []byte) (*CA, erro
 	return &CA{cert: pair.Leaf, key: signer}, nil
 }
 
-// Cluster returns the cluster that the CA was created for, or "" if its certificate does not name
-// one.
+// Cluster returns the cluster that the CA's certificate names, or "".
 func (ca *CA) Cluster() string {
 	if len(ca.cert.URIs) != 1 || ca.cert.URIs[0].Scheme != "spiffe" {
 		return ""

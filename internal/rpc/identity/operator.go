@@ -10,8 +10,7 @@ import (
 // OperatorKey is the log attribute that names the operator who issued an admin command.
 const OperatorKey = "operator"
 
-// operatorMetadata is the gRPC metadata key in which a node names the operator of a command that it
-// relays.
+// operatorMetadata is the gRPC metadata key that names the operator of a relayed command.
 const operatorMetadata = "ringmod-operator"
 
 // OperatorOf returns the name of the operator behind an incoming call: the caller itself, or the
@@ -31,8 +30,7 @@ func OperatorOf(ctx context.Context) string {
 	return ""
 }
 
-// PassOn returns a context for relaying the incoming call in ctx to another node on behalf of the
-// same operator.
+// PassOn returns a context for relaying the incoming call to another node as the same operator.
 func PassOn(ctx context.Context) context.Context {
 	if name := OperatorOf(ctx); name != "" {
 		return metadata.AppendToOutgoingContext(ctx, operatorMetadata, name)

@@ -25,15 +25,13 @@ const (
 	rejectLogMaxHosts     = 256         // hosts remembered
 )
 
-// Server returns transport credentials for a member's server. They require a client certificate
-// from the same cluster.
+// Server returns server credentials that require a client certificate from the same cluster.
 func (c *Credentials) Server() credentials.TransportCredentials {
 	return c.transport(x509.ExtKeyUsageClientAuth, Identity{})
 }
 
-// Client returns transport credentials that accept only the member with the given ID and role as
-// the server. An empty id accepts any member with that role, for callers that know only an address.
-// A zero role accepts both nodes and gateways.
+// Client returns credentials that accept only the member with the given ID and role as the server.
+// An empty id accepts any member with that role, and a zero role both nodes and gateways.
 func (c *Credentials) Client(id string, role ring.Role) credentials.TransportCredentials {
 	want := Identity{ID: id}
 	if role != 0 {
@@ -42,8 +40,7 @@ func (c *Credentials) Client(id string, role ring.Role) credentials.TransportCre
 	return c.transport(x509.ExtKeyUsageServerAuth, want)
 }
 
-// transport returns credentials that require the peer's certificate to be valid for usage and to
-// match want.
+// transport returns credentials that require a peer certificate for usage that matches want.
 func (c *Credentials) transport(usage x509.ExtKeyUsage, want Identity) credentials.TransportCredentials {
 	if c == nil {
 		return insecure.NewCredentials()
@@ -61,7 +58,6 @@ func (c *Credentials) transport(usage x509.ExtKeyUsage, want Identity) credentia
 	})}
 }
 
-// verify returns an error if the peer's certificate is not acceptable.
 func (c *Credentials) verify(s tls.ConnectionState, usage x509.ExtKeyUsage, want Identity) error {
 	if len(s.PeerCertificates) == 0 {
 		return errors.New("the peer presented no certificate")
@@ -128,8 +124,7 @@ func (t *transport) Clone() credentials.TransportCredentials {
 	return &transport{TransportCredentials: t.TransportCredentials.Clone(), c: t.c}
 }
 
-// withIdentity adds the peer's identity to info. The handshake has already verified the
-// certificate.
+// withIdentity adds the peer's identity, which the handshake has verified, to info.
 func withIdentity(conn net.Conn, info credentials.AuthInfo) (net.Conn, credentials.AuthInfo, error) {
 	tlsInfo, ok := info.(credentials.TLSInfo)
 	if !ok || len(tlsInfo.State.PeerCertificates) == 0 {

@@ -16,12 +16,10 @@ import (
 
 func newHash() hash.Cloner { return sha256.New().(hash.Cloner) } //nolint:errcheck // all standard library hashes implement hash.Cloner
 
-// Body streams an object from a node. It implements io.Reader and io.WriterTo. Only one goroutine
-// may read it, but any may close it.
+// Body streams an object from a node. Only one goroutine may read it, but any may close it.
 //
-// io.EOF means that all bytes passed verification and the node ended the stream normally. Any other
-// error is a *cache.Error from the node, a *PeerError, the context's error or fs.ErrClosed. Errors
-// are permanent.
+// io.EOF means that all bytes were verified and the stream ended normally. Other errors are a
+// *cache.Error from the node, a *PeerError, the context's error or fs.ErrClosed, and are permanent.
 type Body struct {
 	stream *stream
 	pool   *Pool
@@ -59,9 +57,8 @@ func cloneOf(h hash.Cloner) hash.Cloner {
 	return c
 }
 
-// Resume returns the position from which another stream can continue, even if this one has failed
-// or is closed. ok is false if the object's digest is unknown, as during a fill. Resume must not be
-// called concurrently with Read.
+// Resume returns the position from which another stream can continue, even after a failure or
+// Close. ok is false if the digest is unknown, as during a fill. Do not call it during a Read.
 func (b *Body) Resume() (r Resume, ok bool) {
 	return Resume{Offset: b.offset, SHA256: b.sum, hash: cloneOf(b.hash)}, b.sum != [32]byte{}
 }
@@ -114,7 +111,6 @@ func (b *Body) WriteTo(w io.Writer) (int64, error) {
 	return io.CopyBuffer(struct{ io.Writer }{w}, struct{ io.Reader }{b}, *buf)
 }
 
-// take moves bytes from the first ready buffer to p.
 func (b *Body) take(p []byte) int {
 	first := b.ready[0]
 	n := copy(p, first.ReadOnlyData()[b.skip:])
@@ -151,7 +147,6 @@ func (b *Body) fill() error {
 	return nil
 }
 
-// receive reads and handles one message.
 func (b *Body) receive() error {
 	m, err := b.stream.next()
 	switch {
@@ -181,7 +176,6 @@ func (b *Body) finish() error {
 	}
 }
 
-// accept validates a chunk and appends it to ready.
 func (b *Body) accept(c *inChunk) error {
 	if err := b.check(c); err != nil {
 		c.data.Free()
@@ -215,8 +209,7 @@ func (b *Body) check(c *inChunk) error {
 	return nil
 }
 
-// verify checks the trailer against the received data and expects the stream to end after it. It
-// returns io.EOF on success.
+// verify checks the trailer and that the stream ends after it. It returns io.EOF on success.
 func (b *Body) verify(m *message) error {
 	t := m.trailer
 	if t.GetSize() != uint64(b.received) || (b.size >= 0 && b.received != b.size) {
@@ -240,8 +233,7 @@ func (b *Body) verify(m *message) error {
 	return b.stream.protocolError("unexpected message after the trailer")
 }
 
-// digest returns the SHA-256 of all bytes received or, if only CRCs are checked, the digest from
-// the header.
+// digest returns the SHA-256 of all bytes received, or the header's if only CRCs are checked.
 func (b *Body) digest() [32]byte {
 	h := cloneOf(b.hash)
 	if h == nil {
@@ -258,8 +250,7 @@ type inlineBody struct{ *bytes.Reader }
 
 func (inlineBody) Close() error { return nil }
 
-// inline verifies an object that was sent in the header, checks that the stream ends there, and
-// returns its body.
+// inline verifies an object that was sent in the header, and that the stream ends there.
 func (s *stream) inline(obj *cache.Object, data []byte, from Resume) (io.ReadCloser, error) {
 	h := cloneOf(from.hash)
 	if h == nil && from.Offset == 0 { // inline data has no CRC, but is cheap to hash

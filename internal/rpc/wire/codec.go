@@ -54,8 +54,7 @@ type outChunk struct {
 	data   mem.Buffer
 }
 
-// head returns the part of the encoding that precedes the data. The data field is encoded last, so
-// that its buffer can be sent without copying.
+// head returns the encoding up to the data, which comes last so that it need not be copied.
 func (c outChunk) head() []byte {
 	n := c.data.Len()
 	size := 1 + protowire.SizeVarint(c.offset) + 1 + 4 + 1 + protowire.SizeBytes(n)
@@ -70,8 +69,7 @@ func (c outChunk) head() []byte {
 	return protowire.AppendVarint(b, uint64(n))
 }
 
-// maxHead is the maximum length of head's result: 4 tags, 2 lengths below 2^28, the offset and the
-// CRC.
+// maxHead limits the length of head: 4 tags, 2 lengths below 2^28, the offset and the CRC.
 const maxHead = 4 + 2*4 + binary.MaxVarintLen64 + 4
 
 // inChunk is an incoming chunk. The receiver must free data.
@@ -81,16 +79,14 @@ type inChunk struct {
 	data   mem.BufferSlice
 }
 
-// message is an incoming GetResponse. At most one field is set; if none is, the message is a
-// heartbeat.
+// message is an incoming GetResponse. At most one field is set; a heartbeat has none.
 type message struct {
 	header  *ringmodv1.Header
 	trailer *ringmodv1.Trailer
 	chunk   *inChunk
 }
 
-// unmarshal decodes a chunk in the layout that head produces without copying its data. It passes
-// all other messages to the protobuf codec.
+// unmarshal decodes a message, without copying the data of a chunk in the layout of head.
 func (m *message) unmarshal(data mem.BufferSlice) error {
 	*m = message{}
 	var head [maxHead]byte
@@ -171,14 +167,12 @@ func tail(data mem.BufferSlice, start int) mem.BufferSlice {
 	return out
 }
 
-// crcOf updates a CRC-32C with data, using hardware acceleration if available.
 func crcOf(crc uint32, data []byte) uint32 {
 	return crc32.Update(crc, crc32.MakeTable(crc32.Castagnoli), data)
 }
 
-// SendChunk sends buf as the chunk of an object at the given offset. It takes ownership of buf and
-// returns it to pool once it is written. The server must use ServerOptions, and buf must contain
-// between 1 and ChunkSize bytes.
+// SendChunk sends buf, of 1 to ChunkSize bytes, as the chunk at offset. It takes ownership of buf
+// and returns it to pool once it is written. The server must use ServerOptions.
 func SendChunk(stream grpc.ServerStream, pool *Pool, offset uint64, buf *[]byte) error {
 	if len(*buf) == 0 || len(*buf) > ChunkSize {
 		return fmt.Errorf("invalid chunk size %d", len(*buf))
@@ -186,8 +180,7 @@ func SendChunk(stream grpc.ServerStream, pool *Pool, offset uint64, buf *[]byte)
 	return stream.SendMsg(outChunk{offset: offset, crc: crcOf(0, *buf), data: chunkBuffer(pool, buf)})
 }
 
-// chunkBuffer wraps buf for sending. A mostly empty buf is copied to a smaller buffer, so that it
-// does not tie up memory in the send queue.
+// chunkBuffer wraps buf for sending. It copies a mostly empty buf to save memory in the send queue.
 func chunkBuffer(pool *Pool, buf *[]byte) mem.Buffer {
 	if len(*buf) > cap(*buf)/4 {
 		return mem.NewBuffer(buf, pool)

@@ -18,8 +18,7 @@ import (
 // maxText is the maximum length in bytes of an ErrorDetail's text and source (error.proto).
 const maxText = 512
 
-// reasons maps each cache.Reason to its wire value and gRPC code (error.proto). It is used for both
-// encoding and decoding.
+// reasons maps each cache.Reason to its wire value and gRPC code (error.proto).
 var reasons = [...]struct {
 	wire ringmodv1.Reason
 	code codes.Code
@@ -37,7 +36,6 @@ var reasons = [...]struct {
 	cache.Purged:    {ringmodv1.Reason_REASON_PURGED, codes.NotFound},
 }
 
-// knownReason returns r, or Internal if r is not in the reasons table.
 func knownReason(r cache.Reason) cache.Reason {
 	if int(r) < len(reasons) {
 		return r
@@ -50,15 +48,13 @@ var (
 	// ErrSilent means that the node sent no message in time, so it is probably down or frozen. A
 	// slow upstream does not cause it, because the node keeps sending heartbeats.
 	ErrSilent = errors.New("no heartbeat received")
-	// ErrStreamLimit means that the connection is up but all of its streams are in use: the node is
-	// busy, not down.
+	// ErrStreamLimit means that all of the connection's streams are in use, so the node is busy.
 	ErrStreamLimit = errors.New("no stream available")
 	// ErrProtocol means that the node sent an invalid message or corrupt data.
 	ErrProtocol = errors.New("invalid response")
 )
 
-// PeerError is a failure of a node or of the connection to it. It implies nothing about the
-// requested object, and in particular never means that the object is missing.
+// PeerError is a failure of a node or of the connection. It never means that an object is missing.
 type PeerError struct {
 	Node string // the caller's name for the node; may be empty
 	// Code is the gRPC status code, received or generated locally. ResourceExhausted means that the
@@ -149,8 +145,7 @@ func FromStatus(err error, node string) error {
 	return &PeerError{Node: node, Code: st.Code(), Err: err}
 }
 
-// fromDetail converts d to a *cache.Error. It returns nil if code contradicts the reason in d.
-// Unknown reasons become Internal.
+// fromDetail converts d, or returns nil if code contradicts it. Unknown reasons become Internal.
 func fromDetail(d *ringmodv1.ErrorDetail, code codes.Code, node string) error {
 	e := &cache.Error{Reason: cache.Internal, Source: Line(d.GetSource()), Text: Line(d.GetText()), RetryAfter: duration(d.GetRetryAfter())}
 	e.Source, e.MissingProof, e.Unreachable = cmp.Or(e.Source, node), MissingProof(d), d.GetUnreachable()

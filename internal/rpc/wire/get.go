@@ -36,20 +36,16 @@ type Options struct {
 	// Narrow indicates that the body may be read slowly and should use a connection with small
 	// flow-control windows. It is a hint for the code that selects the connection; Get ignores it.
 	Narrow bool
-	// Silence is the longest wait for a message before the call fails with ErrSilent. Zero means
-	// the package's Silence constant.
+	// Silence is the longest wait for a message, after which ErrSilent results. Zero means 3 s.
 	Silence time.Duration
 	// Fanout is the number of ranks over which the caller spreads a hot object. It is set only in
 	// requests that such spreading sends to a spare rank.
 	Fanout int
-	// First replaces Silence for the first message, and includes the time to connect. Zero means
-	// the same as Silence.
+	// First, unless zero, replaces Silence for the first message. It includes the time to connect.
 	First time.Duration
-	// Alive is canceled when a failure detector finds the node unresponsive. The call then fails
-	// with ErrSilent.
+	// Alive is canceled by a failure detector, which fails the call with ErrSilent.
 	Alive context.Context //nolint:containedctx // shared by all calls to the node
-	// OnHeader is called with the header before Get returns, for callers that need its view or
-	// fanout.
+	// OnHeader is called with the header before Get returns.
 	OnHeader func(*ringmodv1.Header)
 }
 
@@ -62,11 +58,10 @@ type Resume struct {
 }
 
 // Get requests an object from the node at cc and returns once the header arrives. The caller must
-// close the body, which is an io.ReadSeeker if the whole object was sent in the header, and a *Body
-// if it is streamed. With Options.Resume, the body contains only the remaining bytes, but Size is
-// still the size of the whole object.
+// close the body: an io.ReadSeeker if the whole object was in the header, or a *Body if streamed.
+// With Options.Resume, the body has only the remaining bytes, but Size is still the total.
 //
-// The error is a *cache.Error from the node, a *PeerError, or the error of ctx. Canceling ctx also
+// The error is a *cache.Error from the node, a *PeerError, or that of ctx. Canceling ctx also
 // aborts the body.
 func Get(ctx context.Context, cc grpc.ClientConnInterface, req cache.Request, o Options) (*cache.Object, error) {
 	if o.Silence == 0 {
@@ -142,7 +137,6 @@ type stream struct {
 	msg         message
 }
 
-// open starts the call and sends the request.
 func open(parent context.Context, cc grpc.ClientConnInterface, req *ringmodv1.GetRequest, o Options) (*stream, error) {
 	ctx, cancel := context.WithCancelCause(parent)
 	_, hasDeadline := parent.Deadline()
@@ -185,8 +179,7 @@ func atStreamLimit(cc grpc.ClientConnInterface) bool {
 	return ok && c.GetState() == connectivity.Ready
 }
 
-// next receives one message. It returns io.EOF if the node ended the stream normally. Any other
-// error is final and already translated.
+// next receives one message. It returns io.EOF at a normal end, or a final, translated error.
 func (s *stream) next() (*message, error) {
 	if s.started { // the timer for the first message was started by open
 		s.timer.Reset(s.silence)
@@ -200,8 +193,7 @@ func (s *stream) next() (*message, error) {
 	return &s.msg, err
 }
 
-// translate converts a gRPC error for the caller. A local timeout or cancellation takes precedence
-// over the status.
+// translate converts a gRPC error. A local timeout or cancellation overrides the status.
 func (s *stream) translate(err error) error {
 	switch cause := s.ctxErr(); {
 	case cause == ErrSilent: //nolint:errorlint // the cause is never wrapped
@@ -217,7 +209,6 @@ func (s *stream) translate(err error) error {
 	return err
 }
 
-// close cancels the call. It is safe for concurrent use.
 func (s *stream) close(cause error) {
 	s.timer.Stop()
 	if s.stopAlive != nil {
@@ -226,18 +217,15 @@ func (s *stream) close(cause error) {
 	s.cancel(cause)
 }
 
-// fail cancels the call and returns err.
 func (s *stream) fail(err error) error {
 	s.close(err)
 	return err
 }
 
-// protocolError returns a *PeerError that wraps ErrProtocol.
 func (s *stream) protocolError(format string, args ...any) error {
 	return &PeerError{Node: s.node, Code: codes.DataLoss, Err: fmt.Errorf("%w: "+format, append([]any{ErrProtocol}, args...)...)}
 }
 
-// object waits for the header and builds the object from it.
 func (s *stream) object(o Options) (*cache.Object, error) {
 	header, err := s.header()
 	if err != nil {
@@ -285,7 +273,6 @@ func (s *stream) header() (*ringmodv1.Header, error) {
 	}
 }
 
-// parseHeader validates h and converts it to an object without a body.
 func (s *stream) parseHeader(h *ringmodv1.Header) (*cache.Object, error) {
 	obj := &cache.Object{
 		Size: -1, Age: duration(h.GetAge()), TTL: duration(h.GetTtl()), Stale: h.GetStale(), Private: h.GetPrivate(), Single: h.GetSingle(),

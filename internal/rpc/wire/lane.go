@@ -24,8 +24,7 @@ const (
 )
 
 // Lane multiplexes requests for small, immutable objects on a node's disk over one GetSmall stream,
-// which is several times cheaper than a Get call for each. Callers fall back to Get for anything
-// that the lane cannot serve. A Lane is safe for concurrent use.
+// which is several times cheaper than a Get call for each. It is safe for concurrent use.
 type Lane struct {
 	node string
 	out  chan *ringmodv1.GetSmallRequest
@@ -53,8 +52,7 @@ func CanUseLane(req cache.Request, o Options) bool {
 		o.Resume == nil
 }
 
-// Run opens the stream on cc and dispatches responses until the stream ends or ctx is done. It
-// returns the reason. Run must be called only once.
+// Run serves the lane on cc until the stream or ctx ends, and returns the reason. Call it once.
 func (l *Lane) Run(ctx context.Context, cc grpc.ClientConnInterface) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var sending sync.WaitGroup
@@ -80,7 +78,6 @@ func (l *Lane) Run(ctx context.Context, cc grpc.ClientConnInterface) error {
 	}
 }
 
-// send writes queued requests to the stream until l is closed.
 func (l *Lane) send(ctx context.Context, stream grpc.ClientStream) {
 	for {
 		select {
@@ -115,7 +112,6 @@ func (l *Lane) Closed() bool {
 	return l.closing
 }
 
-// deliver passes a response to its caller, if that is still waiting.
 func (l *Lane) deliver(id uint64, h *ringmodv1.Header) {
 	l.mu.Lock()
 	reply := l.pending[id]
@@ -144,7 +140,6 @@ func (l *Lane) enqueue(req *ringmodv1.GetRequest) (id uint64, reply <-chan *ring
 	return l.lastID, c
 }
 
-// abandon forgets a pending request. A timeout also starts the cooldown.
 func (l *Lane) abandon(id uint64, timedOut bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -154,8 +149,7 @@ func (l *Lane) abandon(id uint64, timedOut bool) {
 	}
 }
 
-// Get returns the complete object, or nil if the caller must fall back to the package's Get
-// function. The request must satisfy CanUseLane.
+// Get returns the object, or nil if the caller must fall back to [Get]. CanUseLane must be true.
 func (l *Lane) Get(ctx context.Context, req cache.Request, o Options) *cache.Object {
 	id, reply := l.enqueue(request(req, o))
 	if reply == nil {
@@ -175,8 +169,7 @@ func (l *Lane) Get(ctx context.Context, req cache.Request, o Options) *cache.Obj
 	return nil
 }
 
-// object builds an object from an inline header. It returns nil for a miss or an invalid response,
-// and leaves it to the fallback call to report the error.
+// object converts an inline header, or returns nil to leave a miss or error to the fallback call.
 func (l *Lane) object(h *ringmodv1.Header, o Options) *cache.Object {
 	if h == nil || h.Inline == nil || len(h.GetInline()) > MaxInline {
 		return nil

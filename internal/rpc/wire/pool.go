@@ -7,9 +7,8 @@ import (
 	"google.golang.org/grpc/mem"
 )
 
-// Pool is a mem.BufferPool that does not zero its buffers; gRPC's default pool zeroes up to 1 MiB
-// for each chunk. Its size classes are the powers of two from 4 KiB to ChunkSize, and larger
-// buffers are not pooled. The zero value is ready to use.
+// Pool is a mem.BufferPool that does not zero buffers, whereas gRPC's zeroes up to 1 MiB per chunk.
+// It pools powers of two from 4 KiB to ChunkSize. The zero value is ready to use.
 type Pool struct {
 	tiers [maxTier - minTier + 1]sync.Pool
 }

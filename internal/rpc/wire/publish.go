@@ -26,8 +26,7 @@ func TokenName(ctx context.Context) string {
 	return name
 }
 
-// Publish uploads zip to the member at cc, to be published as version m. It returns gRPC errors and
-// errors from reading zip unchanged.
+// Publish uploads zip to the member at cc as version m. It returns gRPC and read errors unchanged.
 func Publish(ctx context.Context, cc grpc.ClientConnInterface, m module.Version, zip io.Reader) (*ringmodv1.PublishResponse, error) {
 	ctx, cancel := context.WithCancel(ctx) // on error, abort the stream so that a partial upload does not look complete
 	defer cancel()

@@ -1,15 +1,12 @@
 // Package wire implements the CacheService.Get protocol between members: the stream codec, gRPC
-// options, error mapping and the client side of a stream.
-//
-// It guarantees the following:
+// options, error mapping and the client side of a stream. It guarantees:
 //
 //   - Messages are standard ringmod.v1 protobuf, compatible with any gRPC client or server.
-//     The codec only avoids copying chunk data.
-//   - A body returned by Get reaches io.EOF only if the stream ended normally and the order,
-//     CRC-32C, size and SHA-256 of the data are correct. If the size is known, the last bytes
-//     are withheld until then.
-//   - An object is missing only if the node says so explicitly. Any other failure is a
-//     *PeerError, after which the caller should try the next rank.
+//   - A body reaches io.EOF only if the stream ended normally and the order, CRC-32C, size and
+//     SHA-256 (but see Options.CRCOnly) are correct. If the size is known, the last bytes are
+//     withheld until then.
+//   - An object is missing only if the node reports that explicitly. A failure of the node or the
+//     connection is a *PeerError, after which the caller should try the next rank.
 //   - A stream buffers at most one chunk beyond gRPC's flow-control windows.
 //
 // The package does not retry, select nodes, manage connections or read from disk.

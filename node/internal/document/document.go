@@ -1,9 +1,8 @@
 // Package document serves mutable module data: version lists, @latest and queries.
 //
-// Each response is cached as a document, which is fresh for one minute. After that it is served
-// stale if a refresh is slow, and for up to a week if upstream fails. If there is no document, or
-// upstream is disabled or no longer has the module, package resolve computes the response from the
-// available versions.
+// Each response is cached as a document, which is fresh for a minute and may be served stale for a
+// week. Without a document, or if upstream is disabled or no longer has the module, package resolve
+// computes the response from the available versions. See docs/design/lists.md.
 package document
 
 import (
@@ -76,8 +75,7 @@ func New(cfg Config) *Documents {
 	}
 }
 
-// response is a document as it is served. If Fetched is zero, it was resolved among the available
-// versions.
+// response is a document as served. If Fetched is zero, it was resolved among available versions.
 type response struct {
 	store.Document
 
@@ -111,8 +109,7 @@ func (d *Documents) Get(ctx context.Context, req cache.Request) (*cache.Object, 
 	return obj, nil
 }
 
-// getFiltered returns the response without purged versions, or an error if the module or the
-// selected version is purged.
+// getFiltered omits purged versions. It fails if the module or the selected version is purged.
 func (d *Documents) getFiltered(ctx context.Context, req cache.Request) (response, error) {
 	t := req.Target
 	a, err := d.getUnfiltered(ctx, req)
@@ -126,8 +123,7 @@ func (d *Documents) getFiltered(ctx context.Context, req cache.Request) (respons
 	return a, err
 }
 
-// getUnfiltered returns the response including purged versions. It adds newly available versions to
-// a stale list.
+// getUnfiltered includes purged versions, and adds newly available ones to a stale list.
 func (d *Documents) getUnfiltered(ctx context.Context, req cache.Request) (response, error) {
 	a, err := d.getOrRefresh(ctx, req)
 	if err == nil && req.Target.Kind == target.List && a.stale && !a.Fetched.IsZero() && req.Mode != cache.Peek {
@@ -136,8 +132,7 @@ func (d *Documents) getUnfiltered(ctx context.Context, req cache.Request) (respo
 	return a, err
 }
 
-// getOrRefresh returns the stored document, a refreshed one, or a response resolved without
-// upstream.
+// getOrRefresh returns the stored document, a refreshed one, or one resolved without upstream.
 func (d *Documents) getOrRefresh(ctx context.Context, req cache.Request) (response, error) {
 	t := req.Target
 	doc := d.stored(ctx, t)
@@ -187,8 +182,7 @@ func (d *Documents) getOrRefresh(ctx context.Context, req cache.Request) (respon
 }
 
 // await waits up to limit for r and reports whether it finished. It gives up early for a module
-// that was published to the archive. That check is repeated at growing intervals, because the
-// archive may be busy.
+// that was published to the archive, and repeats that check because the archive may be busy.
 func (d *Documents) await(ctx context.Context, t target.Target, r *flight, limit time.Duration, mode cache.Mode) bool {
 	for pause := publishedWait; mode != cache.Coordinate && pause < limit; pause *= 3 {
 		if r.wait(ctx, pause) {
@@ -230,8 +224,7 @@ func refreshWait(usable, failed bool, age time.Duration, mode cache.Mode) time.D
 	}
 }
 
-// refreshed returns the response after the refresh r has finished, falling back to old or the
-// available versions if it failed.
+// refreshed returns the result of the finished refresh r, or a fallback if it failed.
 func (d *Documents) refreshed(ctx context.Context, req cache.Request, old store.Document, r *flight, started bool) (response, error) {
 	source := cache.Inflight
 	if started {

@@ -61,7 +61,6 @@ func (f *facts) addPeerFiles(ctx context.Context, allRegions bool) bool {
 	return complete
 }
 
-// available returns the files that can be served.
 func (f *facts) available() resolve.Inventory {
 	all := resolve.Inventory{}
 	all.Merge(f.cached)
@@ -128,7 +127,6 @@ func infoOf(m *resolve.Module, version string) []byte {
 	return m.Read(version, resolve.Info)
 }
 
-// storedList returns the stored list of a module, or the zero document.
 func (d *Documents) storedList(ctx context.Context, path string) store.Document {
 	t, err := target.ForModule(path, target.List)
 	if err != nil {

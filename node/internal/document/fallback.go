@@ -12,11 +12,9 @@ import (
 )
 
 // withoutUpstream returns the response when upstream has supplied no new document. cause is the
-// reason, or nil if upstream was not contacted.
-//
-// If upstream is off or no longer has the module, the response is resolved among the available
-// versions. During an outage the last document is served instead, so that no client silently gets
-// an older version.
+// reason, or nil if upstream was not contacted. If upstream is off or no longer has the module, the
+// response is resolved among the available versions. During an outage the last document is served
+// instead, so that no client silently gets an older version.
 func (d *Documents) withoutUpstream(ctx context.Context, req cache.Request, doc store.Document, cause error) (response, error) {
 	t, reason, usable := req.Target, cache.ReasonOf(cause), d.isUsable(doc)
 	offline, final := reason == cache.NotCached, reason.Absent()
@@ -96,8 +94,7 @@ func (d *Documents) withoutUpstream(ctx context.Context, req cache.Request, doc 
 	return response{}, failure
 }
 
-// bodyOf returns the resolver's response for t, or nil if it has none, and the version that a query
-// or @latest selects.
+// bodyOf returns the resolver's response for t, or nil, and the version that it selected, if any.
 func bodyOf(m *resolve.Module, t target.Target) (body []byte, selected string) {
 	switch t.Kind {
 	case target.List:

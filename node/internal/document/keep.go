@@ -34,8 +34,7 @@ func (d *Documents) save(ctx context.Context, t target.Target, doc store.Documen
 	}
 }
 
-// merge returns the newer of two documents, with the retained versions added if it is a list. old
-// may be zero.
+// merge returns the newer document, with retained versions added to a list. old may be zero.
 func (d *Documents) merge(ctx context.Context, t target.Target, old, doc store.Document) store.Document {
 	if old.Fetched.After(doc.Fetched) && !old.Fetched.After(time.Now()) { // a future time means that the clock was set back
 		old, doc = doc, old
@@ -67,8 +66,7 @@ func isSame(a, b store.Document) bool {
 
 var errReplaced = errors.New("the document was replaced concurrently")
 
-// replace stores doc in place of old. It returns errReplaced if the stored document is no longer
-// old.
+// replace stores doc, or returns errReplaced if the stored document is no longer old.
 func (d *Documents) replace(ctx context.Context, t target.Target, old, doc store.Document) (store.Document, error) {
 	release, _ := d.replaceLock.Lock(context.WithoutCancel(ctx), t.String())
 	defer release()

@@ -15,7 +15,6 @@ func isPurgedLatest(t target.Target, err error) bool {
 	return t.Kind == target.Latest && cache.ReasonOf(err) == cache.Purged
 }
 
-// list returns the version list of req's module.
 func (d *Documents) list(ctx context.Context, req cache.Request) (_ response, err error) {
 	if req.Target, err = target.ForModule(req.Target.Path, target.List); err != nil {
 		return response{}, err
@@ -23,8 +22,7 @@ func (d *Documents) list(ctx context.Context, req cache.Request) (_ response, er
 	return d.getFiltered(ctx, req)
 }
 
-// nextLatest resolves @latest from the list when upstream's @latest is purged. It returns cause if
-// it finds no other version.
+// nextLatest resolves @latest from the list when upstream's is purged, or else returns cause.
 func (d *Documents) nextLatest(ctx context.Context, req cache.Request, cause error) (response, error) {
 	a, err := d.list(ctx, req)
 	if err != nil {

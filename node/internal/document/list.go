@@ -47,7 +47,7 @@ func (d *Documents) withArchived(ctx context.Context, t target.Target, list, pre
 	return withLines(list, additions(list, archived))
 }
 
-// withAvailable adds to a stale list the versions that were cached or archived since, and stores the result.
+// withAvailable adds newly cached or archived versions to a stale list and stores the result.
 func (d *Documents) withAvailable(ctx context.Context, t target.Target, doc store.Document) store.Document {
 	f := d.factsOf(ctx, t.Path, nil)
 	d.Routes.ReadArchiveVersions(ctx, t, false, f.archived)
@@ -90,9 +90,8 @@ func (d *Documents) Name(ctx context.Context, m module.Version) {
 	d.save(ctx, t, doc)
 }
 
-// retained returns the versions that are missing from the list current although a node has their
-// zips. Builds can still use them, so they stay listed. The candidates come from the module index
-// and from the previous list, old.
+// retained returns the versions that the list current lacks although a node has their zips, so that
+// builds can still use them. Candidates come from the module index and the previous list, old.
 func (d *Documents) retained(ctx context.Context, path string, old, current []byte) []string {
 	previous := resolve.CompleteInventory(versionsOf(old)...)
 	unlisted := additions(current, resolve.CompleteInventory(d.indexed(ctx, path)...))

@@ -34,8 +34,7 @@ type key struct {
 	direct bool
 }
 
-// flight is one refresh of a document, from upstream or through its coordinators. All requests that
-// wait for it share it.
+// flight is one shared refresh of a document, from upstream or through its coordinators.
 type flight struct {
 	key
 
@@ -54,9 +53,8 @@ type flight struct {
 	err    error
 }
 
-// refresh joins the running refresh for req or starts one. As with fills, a request from another
-// node joins only a direct refresh, which fetches from upstream. A refresh that began before the
-// latest refresh order is not joined.
+// refresh joins the running refresh for req, unless it predates the latest refresh order, or starts
+// one. As with fills, a request from another node joins only a direct refresh.
 func (d *Documents) refresh(ctx context.Context, req cache.Request, old store.Document) (r *flight, started bool, err error) {
 	t, first := req.Target, d.Routes.First(req)
 	d.mu.Lock()
@@ -110,8 +108,7 @@ func (d *Documents) finish(r *flight, err error, haveOld bool) {
 	close(r.done)
 }
 
-// wait blocks until r is done or abandoned, ctx ends, or limit has passed since r began. It reports
-// whether r is done.
+// wait waits for r until limit has passed since r began, and reports whether r is done.
 func (r *flight) wait(ctx context.Context, limit time.Duration) bool {
 	timer := time.NewTimer(limit - time.Since(r.began))
 	defer timer.Stop()
@@ -129,9 +126,8 @@ func (r *flight) wait(ctx context.Context, limit time.Duration) bool {
 	}
 }
 
-// backoffState reports whether the last refresh of t failed, in which case requests do not wait for
-// the next one, and whether it is still too early to retry. A later refresh order clears both.
-// Failures are recorded only for documents that can be served stale.
+// backoffState reports whether the last refresh of t failed, and whether it is still too early to
+// retry. A later refresh order clears both.
 func (d *Documents) backoffState(t target.Target) (failed, backingOff bool) {
 	ordered := d.Jobs.Orders.Latest(t.Path).Given
 	d.mu.Lock()
@@ -181,8 +177,7 @@ func (d *Documents) fetchUpstream(ctx context.Context, t target.Target, old stor
 	if d.Routes.Upstream.Offline() {
 		return fault.Offline(t)
 	}
-	// Count the age from the request, because a slow response may already be out of date when it
-	// arrives.
+	// Count the age from the request, because a slow response may be outdated on arrival.
 	requested := time.Now()
 	validators := upstream.Validators{ETag: old.ETag, LastModified: old.LastModified}
 	if t.Kind == target.Latest && d.Routes.Archive != nil { // older releases stored an archived version under upstream's validators
@@ -210,9 +205,8 @@ func (d *Documents) fetchUpstream(ctx context.Context, t target.Target, old stor
 	return nil
 }
 
-// demote prepares r for forwarding to another node, after which requests from nodes no longer join
-// it. It reports false if only such requests have joined, because their senders fail over
-// themselves.
+// demote prepares r for forwarding, after which requests from nodes no longer join it. It reports
+// false if only such requests have joined, because their senders fail over themselves.
 func (d *Documents) demote(r *flight) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -257,8 +251,7 @@ func (d *Documents) receive(ctx context.Context, t target.Target, s *route.Suppl
 	return nil
 }
 
-// read reads and validates another node's document. Fetched is derived from the age that the node
-// reported.
+// read reads and validates another node's document.
 func read(t target.Target, s *route.Supply) (store.Document, error) {
 	doc := store.Document{Fetched: time.Now().Add(-s.Object.Age)}
 	var err error
@@ -290,8 +283,7 @@ func mentions(t target.Target, body []byte, version string) bool {
 	return false
 }
 
-// Abandon releases the requests that wait for running refreshes. It is called when the disk is
-// unreadable, because a refresh may be blocked for as long as the disk hangs.
+// Abandon releases the requests that wait for refreshes, which an unreadable disk may block.
 func (d *Documents) Abandon() {
 	d.mu.Lock()
 	defer d.mu.Unlock()

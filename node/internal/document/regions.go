@@ -45,8 +45,7 @@ func (d *Documents) indexed(ctx context.Context, path string) []string {
 	})
 }
 
-// fromOtherNode returns doc if it is usable. Otherwise it stores and returns another node's
-// document for t, if there is one.
+// fromOtherNode returns doc if it is usable, and otherwise tries to get and store another node's.
 func (d *Documents) fromOtherNode(ctx context.Context, t target.Target, doc store.Document) store.Document {
 	if d.isUsable(doc) {
 		return doc

@@ -11,12 +11,10 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// maxRenewed limits the size of Documents.renewed. When the map is full it is cleared, which costs
-// one extra refresh for each document.
+// maxRenewed bounds Documents.renewed. Clearing the full map costs one refresh per document.
 const maxRenewed = 64 << 10
 
-// isFresh reports whether doc may be served without a refresh: it is younger than FreshFor and was
-// requested after the latest refresh order.
+// isFresh reports whether doc is younger than FreshFor and postdates the latest refresh order.
 func (d *Documents) isFresh(t target.Target, doc store.Document) bool {
 	if age := time.Since(doc.Fetched); age < 0 || age >= FreshFor {
 		return false
@@ -30,8 +28,7 @@ func (d *Documents) isFresh(t target.Target, doc store.Document) bool {
 	return d.renewed[t.String()] >= number
 }
 
-// markRenewed records that a document was fetched under the refresh order with the given number.
-// The caller must hold d.mu.
+// markRenewed records the refresh order under which a document was fetched. It requires d.mu.
 func (d *Documents) markRenewed(name string, number uint64) {
 	if number <= d.renewed[name] {
 		return
@@ -42,13 +39,9 @@ func (d *Documents) markRenewed(name string, number uint64) {
 	d.renewed[name] = number
 }
 
-// getter sends a request to a node.
 type getter func(context.Context, cache.Request) (*cache.Object, error)
 
-// Renew makes t's coordinator fetch t from upstream immediately, under the refresh order with the
-// given number. It returns the document and whether it changed. self is used if this node is the
-// coordinator. An @latest that the coordinator has not cached is skipped, because most modules are
-// used without it. Errors are *cache.Error.
+// Renew implements node.Node.Renew, which documents it. It calls self if this node coordinates t.
 func (d *Documents) Renew(ctx context.Context, t target.Target, number uint64, self getter) (body []byte, changed bool, err error) {
 	failover := d.Routes.Failover()
 	err = failover.Run(ctx, t, failover.First(t), func(c route.Coordinator) (err error) {

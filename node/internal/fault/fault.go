@@ -11,15 +11,13 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// Errors caused by this node. ErrDisk is wrapped by errors that report a failed write to the local
-// disk.
+// Errors caused by this node. Errors that report a failed write to the local disk wrap ErrDisk.
 var (
 	ErrStopping = errors.New("the node is shutting down")
 	ErrDisk     = errors.New("local write failed")
 )
 
-// DiskRetry is the retry delay suggested after a disk error. The disk is probed at least once in
-// that time.
+// DiskRetry is the retry delay after a disk error. The disk is probed at least once in that time.
 const DiskRetry = 30 * time.Second
 
 // NotCached returns the error for a cache miss in a request that may not fetch t.

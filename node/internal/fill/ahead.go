@@ -12,11 +12,9 @@ import (
 	"github.com/ringmod/ringmod/node/internal/route"
 )
 
-// maxQueuedPrefetches limits the prefetches that have not started yet.
 const maxQueuedPrefetches = 1024
 
-// prefetchState is the state of a flight that was created as a prefetch. It is zero for other
-// flights.
+// prefetchState is zero for a flight that was not created as a prefetch.
 type prefetchState struct {
 	demand       context.Context    //nolint:containedctx // canceled when a client starts waiting
 	signalDemand context.CancelFunc // cancels demand
@@ -49,7 +47,6 @@ func (f *flight) isQueued() bool {
 	return f.wasPrefetch() && f.demand.Err() == nil && !f.dequeued.Load()
 }
 
-// prioritize gives a prefetch normal priority, because a client is now waiting for it.
 func (f *flight) prioritize() {
 	if f.wasPrefetch() {
 		f.signalDemand()
@@ -62,7 +59,6 @@ func (f *flight) needsRetry(req cache.Request, err error) bool {
 	return err != nil && f.wasPrefetch() && !req.Ahead && !cache.ReasonOf(err).Missing() && cache.ReasonOf(err) != cache.Purged
 }
 
-// prefetchError converts the error of a failed prefetch to a *cache.Error.
 func prefetchError(err error) error {
 	if _, ok := errors.AsType[*cache.Error](err); ok {
 		return err

@@ -31,17 +31,14 @@ import (
 
 const (
 	timeout = 30 * time.Minute // for one fill: 500 MiB at 300 KiB/s
-	// maxAttempts limits the fills for one request, for example if the object keeps being evicted
-	// before it can be opened.
-	maxAttempts = 3
-	// maxRemotePrefetches limits concurrent prefetch requests to other nodes.
+	// maxAttempts limits the fills per request, in case the object keeps being evicted first.
+	maxAttempts         = 3
 	maxRemotePrefetches = 64
 )
 
 // Copier replicates stored objects to other nodes. *copies.Keeper implements it.
 type Copier interface {
-	// Secure returns nil once another node of the region has stored t durably. It returns an error
-	// when it gives up.
+	// Secure waits until another node of the region has stored t durably, or returns an error.
 	Secure(ctx context.Context, t target.Target) error
 }
 
@@ -107,7 +104,6 @@ func (f *Fills) Get(ctx context.Context, req cache.Request) (obj *cache.Object, 
 	return obj, err
 }
 
-// join returns the running fill for req's target, or starts one if req allows it.
 func (f *Fills) join(ctx context.Context, req cache.Request) (running *flight, started bool, err error) {
 	t, direct := req.Target, req.Mode == cache.Coordinate
 	if running := f.findRunning(req); running != nil {
@@ -140,9 +136,8 @@ func (f *Fills) join(ctx context.Context, req cache.Request) (running *flight, s
 	return running, started, err
 }
 
-// findRunning returns the running fill for req's target, or nil. It ignores a fill that began
-// before the latest refresh order and has no source yet; that fill continues for its current
-// followers.
+// findRunning returns the running fill for req's target, or nil. A fill that began before the
+// latest refresh order and has no source yet is ignored, but continues for its current followers.
 func (f *Fills) findRunning(req cache.Request) *flight {
 	if order := f.Jobs.Orders.Latest(req.Target.Path); order.Number > 0 {
 		f.flights.outdate(req.Target.String(), order.Given)
@@ -150,7 +145,6 @@ func (f *Fills) findRunning(req cache.Request) *flight {
 	return f.flights.join(req)
 }
 
-// run executes a flight and publishes its result.
 func (f *Fills) run(t target.Target, fl *flight) {
 	ctx, span := spans.Start(fl.ctx, trace.SpanKindInternal, "fill", spans.Key.String(t.String()))
 	var o local.Small
@@ -239,9 +233,8 @@ func (f *Fills) coordinate(ctx context.Context, t target.Target, fl *flight, use
 	return nil, f.fetchExternal(ctx, t, use)
 }
 
-// fetchExternal gets t from the archive or upstream. It reports t as missing only if both confirm
-// that. If no checksum database covers t, the archive determines the correct content, so upstream
-// is used only if ArchiveRead.AllowsUpstream permits it.
+// fetchExternal gets t from the archive or upstream, and reports it as missing only if both do. If
+// no checksum database covers t, the archive determines the correct content.
 func (f *Fills) fetchExternal(ctx context.Context, t target.Target, use func(*route.Supply) error) error {
 	if !f.Routes.HasSource() {
 		return fault.Offline(t)
@@ -280,8 +273,7 @@ func (f *Fills) fetchExternal(ctx context.Context, t target.Target, use func(*ro
 	}
 }
 
-// fetchFromBundle gets t from the bundle being imported. It rejects content that differs from the
-// archive's.
+// fetchFromBundle gets t from the imported bundle. Content that differs from the archive's fails.
 func (f *Fills) fetchFromBundle(ctx context.Context, t target.Target, use func(*route.Supply) error) (err error) {
 	f.startLookup(ctx, t)
 	h1 := ""
@@ -293,19 +285,16 @@ func (f *Fills) fetchFromBundle(ctx context.Context, t target.Target, use func(*
 	return f.fetchUpstream(ctx, t, h1, use)
 }
 
-// startLookup queries the checksum database that covers t in the background.
+// startLookup queries the checksum database during the download; check reuses the result.
 func (f *Fills) startLookup(ctx context.Context, t target.Target) {
 	if db := f.database(t); db != nil && t.Kind != target.Info {
-		// Overlap the lookup with the download; check reuses the result.
 		f.Jobs.GoSubtask(ctx, t, func() error { _, err := db.Lookup(ctx, t.Module()); return err })
-		// Clients may have a newer tree head than the one in the record, and request its tiles
-		// first.
+		// Clients may have a newer tree head than the record's, and request its tiles first.
 		f.Jobs.GoSubtask(ctx, t, func() error { _, err := db.Latest(ctx); return err })
 	}
 }
 
-// fetchUpstream fetches t from upstream and passes it to use. Unless h1 is empty, the content must
-// have that hash.
+// fetchUpstream passes upstream's t to use. Unless h1 is empty, the content must have that hash.
 func (f *Fills) fetchUpstream(ctx context.Context, t target.Target, h1 string, use func(*route.Supply) error) error {
 	resp, err := f.Routes.Upstream.Fetch(ctx, t, upstream.Validators{})
 	if err != nil {
@@ -345,9 +334,7 @@ func (f *Fills) check(ctx context.Context, t target.Target, s *route.Supply, h1 
 	return store.Proof{H1: h1, Verified: t.Kind != target.Info}, nil
 }
 
-// Vet checks h1 against the checksum database and reports whether it is confirmed. It returns false
-// and nil if no database covers t. The error has the reason cache.Mismatch if the database has a
-// different hash; any other error means that the lookup failed.
+// Vet implements node.Node.Vet, which documents the results.
 func (f *Fills) Vet(ctx context.Context, t target.Target, h1 string) (confirmed bool, err error) {
 	db := f.database(t)
 	if db == nil || h1 == "" || t.Kind != target.Zip && t.Kind != target.Mod {
@@ -357,9 +344,8 @@ func (f *Fills) Vet(ctx context.Context, t target.Target, h1 string) (confirmed 
 	return err == nil, err
 }
 
-// isDuplicate reports whether t was stored during this fill, which can happen when a direct and a
-// forwarded fill run concurrently. The first copy is kept, because other nodes may already have its
-// digest.
+// isDuplicate reports whether t was stored during this fill, for example by a concurrent direct or
+// forwarded fill. The first copy is kept, because other nodes may already have its digest.
 func (f *Fills) isDuplicate(ctx context.Context, t target.Target) bool {
 	if f.Routes.Peers == nil || !f.Files.Has(ctx, t) {
 		return false
@@ -368,8 +354,7 @@ func (f *Fills) isDuplicate(ctx context.Context, t target.Target) bool {
 	return true
 }
 
-// replicate waits until a second node has t, which fl has stored locally. If that fails, it marks
-// fl as having a single copy.
+// replicate waits until a second node has t, which must already be stored locally.
 func (f *Fills) replicate(ctx context.Context, t target.Target, fl *flight) {
 	if f.Copier == nil {
 		return
@@ -380,9 +365,8 @@ func (f *Fills) replicate(ctx context.Context, t target.Target, fl *flight) {
 	}
 }
 
-// JoinUnreplicated serves req from a running fill if a Copier is configured, because the object may
-// be on disk already but not yet replicated. It returns nil, nil if the caller should read the disk
-// instead.
+// JoinUnreplicated serves req from a running fill if there is a Copier, because a stored object may
+// not be replicated yet. It returns nil, nil if the caller should read the disk instead.
 func (f *Fills) JoinUnreplicated(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	if f.Copier == nil || req.Mode == cache.Peek && req.Hops > 0 { // let the replica read its copy
 		return nil, nil //nolint:nilnil // documented result

@@ -65,8 +65,7 @@ func (fs *flights) find(name string, directOnly bool) *flight {
 	return f
 }
 
-// outdate stops requests from joining the fills of name that began before the given time and have
-// no source yet, so that a new fill can start.
+// outdate closes to new requests the fills of name that began earlier and have no source yet.
 func (fs *flights) outdate(name string, before time.Time) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
@@ -101,8 +100,7 @@ func (fs *flights) start(ctx context.Context, req cache.Request, first route.Coo
 	return f, true, nil
 }
 
-// promote makes f the direct fill for its object and returns nil. If there already is another
-// direct fill, it returns that instead.
+// promote makes f the direct fill for its object, or returns the other fill that already is.
 func (fs *flights) promote(f *flight) (other *flight) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
@@ -121,9 +119,8 @@ func (fs *flights) promote(f *flight) (other *flight) {
 	return nil
 }
 
-// demote prepares f for forwarding to another node, after which requests from nodes no longer join
-// it. It reports false if only such requests have joined, because their senders fail over
-// themselves.
+// demote prepares f for forwarding, after which requests from nodes no longer join it. It reports
+// false if only such requests have joined, because their senders fail over themselves.
 func (fs *flights) demote(f *flight) bool {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
@@ -225,8 +222,7 @@ func (f *flight) update(apply func()) {
 	f.changed = make(chan struct{})
 }
 
-// finish ends the flight with the small object o, with the zip in pending if o is empty, or with
-// err. Only the first call has an effect.
+// finish ends the flight with err, o or, if o is empty, the zip. Later calls have no effect.
 func (f *flight) finish(o local.Small, err error) {
 	f.update(func() {
 		if f.done {
@@ -255,8 +251,7 @@ func (f *flight) leave() {
 	f.closeFileIfUnused()
 }
 
-// closeFileIfUnused closes the zip once the flight is done and has no followers. The caller must
-// hold f.mu.
+// closeFileIfUnused must be called with f.mu held.
 func (f *flight) closeFileIfUnused() {
 	if f.done && f.followers == 0 && f.file != nil {
 		_ = f.file.Close()
@@ -296,8 +291,7 @@ func (f *Fills) Running() int {
 	return len(f.flights.running)
 }
 
-// Followers returns the number of requests that follow the fill of name, and whether there is such
-// a fill.
+// Followers returns how many requests follow the fill of name, and whether there is such a fill.
 func (f *Fills) Followers(name string) (int, bool) {
 	f.flights.mu.Lock()
 	running := f.flights.find(name, false)

@@ -56,13 +56,11 @@ func (f *Fills) follow(ctx context.Context, fl *flight, req cache.Request, start
 	}
 }
 
-// errUnstored means that a fetched object is not in the store, because the write failed or the
-// object was evicted immediately.
+// errUnstored means that the write of a fetched object failed or that it was evicted immediately.
 var errUnstored = errors.New("not stored")
 
 // openCompleted opens the result of a finished fill. It prefers the flight's open zip file, which
-// is readable even if the zip could not be stored or has been evicted. Otherwise it reads the
-// store, where a missing object means that storing it failed.
+// is readable even if the zip could not be stored or has been evicted.
 func (f *Fills) openCompleted(ctx context.Context, fl *flight, t target.Target) (*cache.Object, error) {
 	fl.mu.Lock()
 	entry, file := fl.entry, fl.file
@@ -97,9 +95,8 @@ func (s *sharedFile) Close() error {
 	return nil
 }
 
-// openStreaming returns an object that reads the zip while it is being written. It returns nil if
-// the file cannot be opened, usually because it was just committed or aborted; the caller then
-// waits for the next state.
+// openStreaming returns an object that reads the zip while it is being written, or nil if the file
+// cannot be opened, usually because it was just committed or aborted.
 func (f *Fills) openStreaming(ctx context.Context, fl *flight, s *state, t target.Target, source cache.Source) *cache.Object {
 	r := &fillReader{ctx: ctx, flight: fl, generation: s.generation}
 	if !r.switchTo(s.pending) {
@@ -195,14 +192,12 @@ func (r *fillReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// WriteTo writes the bytes as they arrive. It bypasses w's ReadFrom, which would allocate a buffer
-// for every call.
+// WriteTo bypasses w's ReadFrom, which would allocate a buffer for every call.
 func (r *fillReader) WriteTo(w io.Writer) (int64, error) {
 	return io.CopyBuffer(struct{ io.Writer }{w}, struct{ io.Reader }{r}, make([]byte, 64<<10))
 }
 
-// Proof implements the optional method of cache.Object.Body. The result is valid after Read has
-// returned io.EOF.
+// Proof implements the optional method of cache.Object.Body. It is valid only after io.EOF.
 func (r *fillReader) Proof() (h1 string, verified bool) {
 	p := r.flight.snapshot().proof
 	return p.H1, p.Verified

@@ -19,7 +19,6 @@ import (
 	"github.com/ringmod/ringmod/node/verify"
 )
 
-// inspectTimeout limits the checksum database lookup of one inspection.
 const inspectTimeout = 10 * time.Second
 
 // Inspector validates files that the store finds without an index entry, because the index was lost
@@ -30,8 +29,7 @@ type Inspector struct {
 	public        atomic.Pointer[coverage]
 }
 
-// coverage is a checksum database, which is never nil, and the patterns of the private modules that
-// must not be looked up in it.
+// coverage is a non-nil checksum database and the patterns of modules not to look up in it.
 type coverage struct {
 	db      *sumdb.DB
 	private string
@@ -42,8 +40,7 @@ func NewInspector(v *verify.Verifier) *Inspector {
 	return &Inspector{verifier: v, lookupTimeout: inspectTimeout}
 }
 
-// Use makes i also verify files against the first of dbs, except for modules that match the private
-// patterns.
+// Use makes i also verify files against the first of dbs, except those of private modules.
 func (i *Inspector) Use(dbs []*sumdb.DB, private string) {
 	if len(dbs) > 0 {
 		i.public.Store(&coverage{dbs[0], private})
@@ -98,7 +95,6 @@ func (i *Inspector) checkFormat(ctx context.Context, t target.Target, f *os.File
 	}
 }
 
-// checkSumdbFile validates the format of a checksum database file.
 func checkSumdbFile(t target.Target, data []byte) (err error) {
 	switch t.Kind {
 	case target.SumdbSupported:

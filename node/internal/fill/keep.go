@@ -12,15 +12,13 @@ import (
 	"github.com/ringmod/ringmod/node/internal/route"
 )
 
-// unstoredZips holds zips that could not be written to disk, until they expire or their memory is
-// needed.
+// unstoredZips holds zips that the disk rejected, until they expire or their memory is needed.
 type unstoredZips struct {
 	mu   sync.Mutex
 	zips map[string]*flight
 }
 
-// add keeps the zip of f in memory for local.KeepUnstored, so that the node that takes over the
-// fill can copy it. After that time it calls onExpiry and releases the zip.
+// add keeps the zip of f in memory for local.KeepUnstored, then calls onExpiry and releases it.
 func (u *unstoredZips) add(name string, f *flight, onExpiry func()) {
 	u.mu.Lock()
 	defer u.mu.Unlock()

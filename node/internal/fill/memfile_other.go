@@ -4,6 +4,5 @@ package fill
 
 import "os"
 
-// memoryFile returns a temporary file. Zips are verified by file name, and this platform has no
-// named files in memory.
+// memoryFile returns a temporary file, because this platform has no named files in memory.
 func memoryFile() (f *os.File, remove func(), err error) { return temporaryFile() }

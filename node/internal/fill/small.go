@@ -53,8 +53,7 @@ func (f *Fills) fillSmall(ctx context.Context, t target.Target, fl *flight) (o l
 	return o, nil
 }
 
-// readSmall reads and verifies a .info or .mod file from s. It skips the checksum database if the
-// sending node has already confirmed the same hash.
+// readSmall reads and verifies a .info or .mod, trusting a hash that the sending node confirmed.
 func (f *Fills) readSmall(ctx context.Context, t target.Target, s *route.Supply) (local.Small, error) {
 	data, err := s.ReadAll(t)
 	if err != nil {

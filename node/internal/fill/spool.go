@@ -28,7 +28,6 @@ const (
 	spoolStep    = 4 << 20 // reservation increment for a zip of unknown length
 )
 
-// spoolMemory is the memory budget that all spools share.
 type spoolMemory struct {
 	limit    int64
 	budget   *semaphore.Weighted
@@ -48,11 +47,9 @@ func (m *spoolMemory) acquire(ctx context.Context, size int64) error {
 	return m.budget.Acquire(ctx, size)
 }
 
-// spool is a store.Pending that buffers a zip in memory when it cannot be written to disk. It is
-// reference counted: the fill, which is the only writer, holds a reference until Commit or Abort,
-// and each open reader holds another.
-//
-// The buffer is an operating system file, because zips are verified by file name.
+// spool is a store.Pending that buffers a zip in memory when it cannot be written to disk. The
+// fill, which is the only writer, holds a reference until Commit or Abort, and each open reader
+// holds another. The buffer is an operating system file, because zips are verified by file name.
 type spool struct {
 	ctx      context.Context //nolint:containedctx // the fill's context
 	memory   *spoolMemory
@@ -67,8 +64,7 @@ type spool struct {
 	refs int // readers plus the fill; the memory is freed at 0
 }
 
-// newSpool returns an empty spool with size bytes reserved, or none if size is -1. It may wait for
-// other spools to free memory.
+// newSpool reserves size bytes, or none if size is -1. It may wait for other spools' memory.
 func newSpool(ctx context.Context, m *spoolMemory, size int64) (*spool, error) {
 	file, remove, err := memoryFile()
 	if err != nil {
@@ -82,7 +78,6 @@ func newSpool(ctx context.Context, m *spoolMemory, size int64) (*spool, error) {
 	return s, nil
 }
 
-// temporaryFile is the fallback for memoryFile on systems without memory-backed files.
 func temporaryFile() (f *os.File, remove func(), err error) {
 	f, err = sysfile.CreateTemp("", "ringmod-spool-*.zip")
 	if err != nil {
@@ -148,8 +143,7 @@ func (s *spool) Open() (store.File, error) {
 	return &spoolFile{File: file, release: sync.OnceFunc(s.release)}, nil
 }
 
-// Commit implements store.Pending. It stores nothing: the content is discarded when the last reader
-// closes.
+// Commit implements store.Pending. It stores nothing; the content lasts until its readers close.
 func (s *spool) Commit(p store.Proof) (store.Entry, error) {
 	defer s.Abort()
 	entry := store.Entry{Size: s.size.Load(), Proof: p}
@@ -172,7 +166,6 @@ func (s *spool) release() {
 	}
 }
 
-// spoolFile reads a spool.
 type spoolFile struct {
 	*os.File
 

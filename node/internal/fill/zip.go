@@ -24,10 +24,7 @@ const copyBuffer = 256 << 10
 
 // zipFill writes a zip to disk while followers read it. If a source fails partway, the next one is
 // compared with the bytes already written, so that followers are not interrupted and two different
-// zips are never mixed.
-//
-// If the disk fails, writing continues in a spool, also without interrupting followers. Replicas,
-// which have no followers, fail instead.
+// zips are never mixed. If the disk fails, writing continues in a spool, except for replicas.
 type zipFill struct {
 	fills   *Fills
 	target  target.Target
@@ -179,8 +176,7 @@ func (z *zipFill) switchFile(ctx context.Context, keep, size int64, writeErr err
 	return nil
 }
 
-// create creates a pending file on disk. Unless z is a replica, it times out, so that clients do
-// not wait for a hung disk.
+// create creates a pending file. Except for a replica, it times out to spare clients a hung disk.
 func (z *zipFill) create() (store.Pending, error) {
 	create := func() (store.Pending, error) { return z.area.Create(z.target.String()) }
 	if z.replica {
@@ -193,8 +189,7 @@ func (z *zipFill) create() (store.Pending, error) {
 	})
 }
 
-// prepare reserves space in p, copies the first keep bytes of the current file to it, and opens it
-// for reading. It aborts p on failure.
+// prepare copies the first keep bytes of the current file to p and opens p, or else aborts it.
 func (z *zipFill) prepare(p store.Pending, keep, size int64) (file store.File, err error) {
 	err = p.Reserve(max(0, size))
 	if err == nil && keep > 0 {
@@ -215,8 +210,7 @@ func (z *zipFill) maySpool(ctx context.Context, err error) bool {
 	return !z.replica && !errors.Is(err, fs.ErrClosed) && !errors.Is(err, store.ErrPurged)
 }
 
-// startHashing starts hashing the bytes written so far and those that follow. It does nothing if
-// hashing has already started.
+// startHashing starts hashing from the beginning of the file, unless it has already started.
 func (z *zipFill) startHashing(ctx context.Context) {
 	if z.download == nil {
 		z.download = z.fills.Verifier.Follow(ctx, z.file)
@@ -287,7 +281,6 @@ func (z *zipFill) writeAt(ctx context.Context, s *route.Supply, offset int64, b 
 	return nil
 }
 
-// matches reports whether the file contains want at offset.
 func (z *zipFill) matches(offset int64, want []byte) bool {
 	if len(want) == 0 {
 		return true
@@ -297,9 +290,8 @@ func (z *zipFill) matches(offset int64, want []byte) bool {
 	return n == len(want) && bytes.Equal(got, want)
 }
 
-// bufferSize returns the buffer size for a body of size bytes, or of unknown length if size is -1.
-// Most zips are smaller than copyBuffer, and smaller buffers reduce garbage collection during a
-// burst. The extra byte lets a single Read reach EOF.
+// bufferSize returns the buffer size for a body of size bytes (-1 if unknown). Small buffers reduce
+// garbage collection during a burst, and the extra byte lets a single Read reach EOF.
 func bufferSize(size int64) int64 {
 	if size < 0 {
 		return copyBuffer

@@ -15,8 +15,7 @@ func WithPrefetch(ctx, demand context.Context) context.Context {
 	return context.WithValue(ctx, demandKey{}, demand)
 }
 
-// demandOf returns the demand context that was passed to WithPrefetch, or nil if ctx is not, or no
-// longer, a prefetch.
+// demandOf returns the demand passed to WithPrefetch, or nil if ctx is not currently a prefetch.
 func demandOf(ctx context.Context) context.Context {
 	w, _ := ctx.Value(demandKey{}).(context.Context)
 	if w != nil && w.Err() != nil {
@@ -52,8 +51,7 @@ func WithClientTimeout(ctx context.Context, d time.Duration) (context.Context, c
 	return cancelAfterDemand(ctx, func(ctx context.Context) { _ = work.Sleep(ctx, d) })
 }
 
-// cancelAfterDemand returns a child of ctx. When a client starts waiting for the prefetch, it calls
-// delay and then cancels the child.
+// cancelAfterDemand returns a child of ctx that is canceled after a client waits and delay returns.
 func cancelAfterDemand(ctx context.Context, delay func(context.Context)) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	w := demandOf(ctx)

@@ -35,8 +35,7 @@ type job struct {
 	admitted        chan struct{} // closed when the job has a slot
 }
 
-// Enter waits for a slot. The caller must call leave exactly once to release it. The error is
-// ctx.Err() or ErrNoPrefetchSlots.
+// Enter waits for a slot; call leave exactly once. The error is ctx.Err() or ErrNoPrefetchSlots.
 func (g *Gate) Enter(ctx context.Context, large bool) (leave func(), err error) {
 	j := &job{large, IsPrefetch(ctx), make(chan struct{})}
 	g.update(func() {
@@ -72,7 +71,6 @@ func (g *Gate) update(change func()) {
 	g.admit()
 }
 
-// prioritize gives a queued prefetch the priority of a client's job.
 func (g *Gate) prioritize(j *job) {
 	g.update(func() {
 		if slices.Contains(g.waiting, j) {
@@ -91,8 +89,7 @@ func (g *Gate) cancel(j *job) {
 	})
 }
 
-// admit gives free slots to queued jobs in order of priority. The caller must hold g.mu, as for
-// admitIf, hasRoom, maxActive and add.
+// admit fills the free slots in order of priority. It and the methods it calls require g.mu.
 func (g *Gate) admit() {
 	if len(g.waiting) == 0 || g.active >= g.limit {
 		return
@@ -117,7 +114,6 @@ func (g *Gate) admitIf(chosen func(*job) bool) {
 	})
 }
 
-// hasRoom reports whether j can be admitted now.
 func (g *Gate) hasRoom(j *job) bool {
 	if j.prefetch && !g.ShortJobs {
 		return g.active < g.limit*3/4 && (!j.large || g.large+g.largePrefetches < g.maxActive(j))

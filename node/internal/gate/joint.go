@@ -13,8 +13,8 @@ type SharedWork struct {
 }
 
 type operation struct {
-	demand       context.Context    //nolint:containedctx // canceled when a client starts waiting
-	signalDemand context.CancelFunc // cancels demand
+	demand       context.Context //nolint:containedctx // canceled when a client starts waiting
+	signalDemand context.CancelFunc
 	callers      int
 }
 

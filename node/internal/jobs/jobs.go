@@ -46,8 +46,7 @@ type Jobs struct {
 	closed  bool // set by Run; no new jobs may start
 }
 
-// New returns a Jobs that runs up to limit jobs that fetch from upstream, plus up to limit jobs
-// that forward to other nodes.
+// New returns a Jobs that runs up to limit upstream fetches plus up to limit forwarded jobs.
 func New(limit int, orders *refresh.Orders, metrics *Metrics, log *slog.Logger) *Jobs {
 	ctx, stop := context.WithCancelCause(context.Background())
 	accepting, beginShutdown := context.WithCancel(ctx)
@@ -97,8 +96,7 @@ func (j *Jobs) Go(job func()) error {
 	return nil
 }
 
-// GoSubtask runs part of the job for t in a new goroutine and discards its error. It must be called
-// from a running job.
+// GoSubtask runs subtask in a new goroutine, ignoring its error. Only a running job may call it.
 func (j *Jobs) GoSubtask(ctx context.Context, t target.Target, subtask func() error) {
 	j.running.Go(func() {
 		var err error
@@ -141,9 +139,8 @@ func (j *Jobs) Do(ctx context.Context, t target.Target, direct bool, timeout tim
 	return err
 }
 
-// logResult logs one line per job. Three kinds of error are logged only at debug level: missing
-// objects, which are normal; upstream backoff, which is logged elsewhere; and import errors, which
-// the importer receives.
+// logResult logs one line per job. It uses the debug level for missing objects, which are normal,
+// and for upstream backoff and import errors, which are reported elsewhere.
 func (j *Jobs) logResult(ctx context.Context, t target.Target, err error, took time.Duration) {
 	if err == nil {
 		j.log.DebugContext(ctx, "filled", "key", t.String(), "duration_ms", float64(took.Microseconds())/1000)
@@ -168,8 +165,7 @@ type Slot struct {
 	leave  func() // nil if the slot is not held
 }
 
-// Switch exchanges s for a slot in the pool for upstream fetches (direct) or for forwarding,
-// waiting if necessary. It does nothing if s is already in that pool.
+// Switch waits to exchange s for a slot in the direct or the forwarding pool, unless it has one.
 func (s *Slot) Switch(ctx context.Context, direct bool) (err error) {
 	if s.leave == nil || s.direct != direct {
 		s.release()

@@ -56,8 +56,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	return m
 }
 
-// initSeries creates all known series with the value 0, because increase() would otherwise miss
-// their first event.
+// initSeries creates all series at 0, because increase() would otherwise miss their first event.
 func (m *Metrics) initSeries() {
 	results := append(cache.Reasons(), "ok")
 	for kind := target.List; kind <= target.SumdbTile; kind++ {
@@ -84,8 +83,7 @@ func (m *Metrics) UpstreamRequest(host string, status int, _ time.Duration) {
 	}
 }
 
-// SumdbServed creates the rejection counters of checksum database db with the value 0, one for each
-// reason.
+// SumdbServed creates a rejection counter at 0 for checksum database db and each reason.
 func (m *Metrics) SumdbServed(db string, reasons ...string) {
 	for _, reason := range reasons {
 		m.refused.WithLabelValues(db, reason)
@@ -113,8 +111,7 @@ func (m *Metrics) observeFill(kind target.Kind, err error, took time.Duration) {
 	m.duration.WithLabelValues(kind.String()).Observe(took.Seconds())
 }
 
-// Ahead counts a completed prefetch. A failure is not counted if ctx is done, because the prefetch
-// was then abandoned.
+// Ahead counts a completed prefetch. If ctx is done, a failure means abandonment and is ignored.
 func (m *Metrics) Ahead(ctx context.Context, kind target.Kind, err error) {
 	result := "failed"
 	switch reason := cache.ReasonOf(err); {

@@ -98,9 +98,8 @@ func (j *Jobs) CachedNotFound(t target.Target) error {
 	return &absence
 }
 
-// ClearNotFound removes from the negative cache t and the files of those versions of its module for
-// which exists is true. It iterates over the cache rather than the versions, because a list can
-// have many thousands of lines.
+// ClearNotFound removes t, and the files of its module's versions that exist, from the negative
+// cache. It iterates over the cache, because a list can have many thousands of versions.
 func (j *Jobs) ClearNotFound(t target.Target, exists func(version string) bool) {
 	escaped, err := module.EscapePath(t.Path)
 	if err != nil {

@@ -8,8 +8,7 @@ import (
 )
 
 // DiskWait tracks whether an RPC is blocked on the disk. Heartbeats stop while the disk hangs, so
-// that the caller fails over. They continue while the disk makes progress, for example when a large
-// file is being verified.
+// that the caller fails over, but continue while it makes progress, as when verifying a large file.
 type DiskWait struct {
 	waits      atomic.Int32
 	progressed atomic.Bool // the disk has returned data since IsStuck last checked
@@ -23,8 +22,7 @@ func (w *DiskWait) With(ctx context.Context) context.Context {
 	return context.WithValue(ctx, diskWaitKey{}, w)
 }
 
-// BeginDiskWait marks the RPC of ctx as waiting for the disk until done is called. It does nothing
-// if ctx has no DiskWait.
+// BeginDiskWait marks the DiskWait of ctx, if any, as waiting for the disk until done is called.
 func BeginDiskWait(ctx context.Context) (done func()) {
 	w, ok := ctx.Value(diskWaitKey{}).(*DiskWait)
 	if !ok {
@@ -34,6 +32,5 @@ func BeginDiskWait(ctx context.Context) (done func()) {
 	return func() { w.waits.Add(-1) }
 }
 
-// IsStuck reports whether the RPC is waiting for the disk and the disk has made no progress since
-// the previous check.
+// IsStuck reports whether the RPC is waiting for a disk that made no progress since the last call.
 func (w *DiskWait) IsStuck() bool { return w.waits.Load() > 0 && !w.progressed.Swap(false) }

@@ -18,8 +18,7 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// Area is a location that stores objects: a store.Store, or a *store.HotArea for copies of objects
-// that other nodes own.
+// Area is a store.Store, or a *store.HotArea for copies of objects that other nodes own.
 type Area interface {
 	Open(ctx context.Context, name string) (*store.Object, error)
 	Create(name string) (store.Pending, error)
@@ -45,8 +44,7 @@ func (f *Files) IsPrivate(t target.Target) bool {
 	return t.Path != "" && module.MatchPrefixPatterns(f.Private, t.Path)
 }
 
-// Open returns t from the pending writes, the store or the hot area. It returns fs.ErrNotExist if
-// none of them has it.
+// Open returns t from the pending writes, the store or the hot area, or else fs.ErrNotExist.
 func (f *Files) Open(ctx context.Context, t target.Target) (*cache.Object, error) {
 	if data, proof, ok := f.Writes.Pending(t.String()); ok {
 		return f.Object(t, Small{data, proof}, cache.Disk), nil
@@ -71,8 +69,7 @@ func (f *Files) Open(ctx context.Context, t target.Target) (*cache.Object, error
 	}, nil
 }
 
-// Has reports whether t is stored and readable, or is a pending write. Copies in the hot area do
-// not count.
+// Has reports whether t is stored and readable, or is a pending write. Hot copies do not count.
 func (f *Files) Has(ctx context.Context, t target.Target) bool {
 	if _, _, ok := f.Writes.Pending(t.String()); ok {
 		return true
@@ -93,7 +90,6 @@ func (f *Files) Object(t target.Target, o Small, source cache.Source) *cache.Obj
 	}
 }
 
-// body is a seekable object body in memory.
 type body struct{ *bytes.Reader }
 
 func (body) Close() error { return nil }
@@ -121,8 +117,8 @@ func Put(to Area, name string, o Small) error {
 	return err
 }
 
-// LogStoreError logs a failure to store an object. ErrReadOnly is logged only at debug level,
-// because the store has already reported it.
+// LogStoreError logs a failure to store an object. It uses the debug level for ErrPurged, which is
+// expected, and for ErrReadOnly, which the store has already reported.
 func LogStoreError(ctx context.Context, log *slog.Logger, name string, err error) {
 	level := slog.LevelError
 	switch {

@@ -20,7 +20,6 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// Limits for pending writes.
 const (
 	writeBehindBytes   = 64 << 20
 	writeBehindWorkers = 16 // concurrent commits, which share index transactions
@@ -70,7 +69,6 @@ type Journaling interface {
 	Journal() *store.Journal
 }
 
-// write is a pending object.
 type write struct {
 	store.Draft
 
@@ -78,8 +76,7 @@ type write struct {
 	dropped *atomic.Bool    // set by Drop
 }
 
-// weight returns o's share of the byte budget. It is capped so that an oversized object can still
-// acquire it.
+// weight returns o's share of the byte budget, capped so that an oversized object can acquire it.
 func (o write) weight() int64 { return min(int64(len(o.Data)), writeBehindBytes) }
 
 // NewWriteBehind returns a WriteBehind that commits to s. log may be nil.
@@ -142,8 +139,7 @@ func (w *WriteBehind) flushNew() {
 	w.flush(journal, 0)
 }
 
-// flush collects a batch and commits it. The first journaled objects of the queue are already in
-// journal.
+// flush collects and commits a batch, whose first journaled objects are already in journal.
 func (w *WriteBehind) flush(journal *store.Journal, journaled int) {
 	defer journal.End()
 	work.Each(context.Background(), writeBehindWorkers, w.collectBatch(journal, journaled), w.commit)
@@ -195,8 +191,7 @@ func (w *WriteBehind) queued(complete bool) ([]write, bool) {
 	return queue, complete
 }
 
-// Stir reports activity that has no object to queue, such as a zip fill. It delays the current
-// batch as a Put would.
+// Stir delays the current batch as a Put would, for activity such as a zip fill.
 func (w *WriteBehind) Stir() { w.stirs.Add(1) }
 
 // Pending returns an object that has been queued but not yet committed.
@@ -207,8 +202,7 @@ func (w *WriteBehind) Pending(name string) (data []byte, proof store.Proof, ok b
 	return o.Data, o.Proof, ok
 }
 
-// Drop discards purged objects that are not yet committed. Otherwise they would be stored if the
-// purge were lifted soon afterwards.
+// Drop discards uncommitted purged objects, so that they are not stored if the purge is lifted.
 func (w *WriteBehind) Drop(purged func(name string) bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -230,8 +224,7 @@ func (w *WriteBehind) Names(prefix string) []string {
 	return slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, prefix) })
 }
 
-// Wait commits all pending objects and returns when each has been stored or has failed. Later calls
-// to Put fail.
+// Wait commits all pending objects and waits for the results. Later calls to Put fail.
 func (w *WriteBehind) Wait() {
 	w.mu.Lock()
 	w.closed = true

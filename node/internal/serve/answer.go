@@ -80,7 +80,6 @@ func (s *sender) stop() {
 	s.stopLocked()
 }
 
-// stopLocked is like stop, but the caller must hold the lock.
 func (s *sender) stopLocked() {
 	if s.heartbeat != nil {
 		s.heartbeat.Stop()
@@ -118,7 +117,6 @@ func (s *sender) trailer(size int64, sum []byte, p store.Proof) error {
 	})
 }
 
-// sendObject sends obj inline or in chunks, starting at the offset in req.
 func sendObject(out *sender, req *ringmodv1.GetRequest, kind target.Kind, obj *cache.Object) error {
 	complete := obj.SHA256 != [32]byte{} && obj.Size >= 0
 	offset := int64(req.GetOffset())
@@ -167,7 +165,6 @@ func headerOf(obj *cache.Object, kind target.Kind) *ringmodv1.Header {
 	return h
 }
 
-// skip advances body to offset.
 func skip(body io.Reader, offset int64) error {
 	if offset == 0 {
 		return nil
@@ -180,7 +177,6 @@ func skip(body io.Reader, offset int64) error {
 	return err
 }
 
-// sendInline sends a small object as part of the header.
 func sendInline(out *sender, header *ringmodv1.Header, obj *cache.Object, offset int64) error {
 	header.Inline = make([]byte, obj.Size-offset)
 	if _, err := io.ReadFull(obj.Body, header.Inline); err != nil {
@@ -189,7 +185,6 @@ func sendInline(out *sender, header *ringmodv1.Header, obj *cache.Object, offset
 	return out.header(header, false)
 }
 
-// sendComplete sends a complete object in chunks of the maximum size, followed by the trailer.
 func sendComplete(out *sender, obj *cache.Object, offset int64) error {
 	for offset < obj.Size {
 		buf := out.Pool.Get(int(min(wire.ChunkSize, obj.Size-offset)))
@@ -205,8 +200,7 @@ func sendComplete(out *sender, obj *cache.Object, offset int64) error {
 	return out.trailer(obj.Size, obj.SHA256[:], fill.ProofOf(obj))
 }
 
-// sendFill streams an object while it is being filled, followed by a trailer with its size and
-// hashes.
+// sendFill streams an object while it is being filled.
 func sendFill(out *sender, header *ringmodv1.Header, obj *cache.Object) error {
 	if err := out.header(header, true); err != nil {
 		return err
@@ -234,8 +228,7 @@ func sendFill(out *sender, header *ringmodv1.Header, obj *cache.Object) error {
 	}
 }
 
-// readError converts an error from reading the local copy to DataLoss, so that the caller tries the
-// next rank. A *cache.Error is passed through.
+// readError converts a local read error to DataLoss, so that the caller tries the next rank.
 func readError(err error) error {
 	if e, ok := errors.AsType[*cache.Error](err); ok {
 		return e

@@ -19,7 +19,6 @@ import (
 // read until a worker is free; their callers wait only briefly.
 const maxSmallWorkers = 64
 
-// smallStream is the server side of a GetSmall stream.
 type smallStream struct {
 	*service
 
@@ -62,8 +61,7 @@ func (s *service) GetSmall(stream grpc.BidiStreamingServer[ringmodv1.GetSmallReq
 	}
 }
 
-// serve handles requests until the stream ends. Workers are reused, because each new goroutine
-// would have to grow its stack.
+// serve handles requests until the stream ends. Reusing workers avoids growing new stacks.
 func (l *smallStream) serve(ctx context.Context) {
 	for req := range l.work {
 		if req.GetId() != 0 {
@@ -72,8 +70,7 @@ func (l *smallStream) serve(ctx context.Context) {
 	}
 }
 
-// notifyShutdown sends a response with ID 0 if this member starts shutting down before done is
-// closed.
+// notifyShutdown sends a response with ID 0 if shutdown begins before done is closed.
 func (l *smallStream) notifyShutdown(done <-chan struct{}) {
 	select {
 	case <-done:

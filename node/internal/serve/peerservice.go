@@ -29,8 +29,7 @@ type Invalidator interface {
 	Outdate(ctx context.Context, req *ringmodv1.OutdateRequest) (*ringmodv1.OutdateResponse, error)
 }
 
-// HostExchanger exchanges the states of upstream hosts with other nodes. *polite.Keeper implements
-// it.
+// HostExchanger shares upstream host states with other nodes. *polite.Keeper implements it.
 type HostExchanger interface {
 	Exchange(ctx context.Context, req *ringmodv1.HostsRequest) (*ringmodv1.HostsResponse, error)
 }
@@ -45,8 +44,7 @@ type Finder interface {
 	Place(ctx context.Context, req *ringmodv1.PlaceRequest) (*ringmodv1.PlaceResponse, error)
 }
 
-// PeerParts holds the handlers that make up PeerService. The RPCs of a nil handler return
-// Unimplemented.
+// PeerParts holds the handlers of PeerService. The RPCs of a nil handler return Unimplemented.
 type PeerParts struct {
 	Announcer Announcer
 	Comparer  Comparer
@@ -57,8 +55,7 @@ type PeerParts struct {
 	Finder    Finder
 }
 
-// RegisterPeer registers PeerService with server. Authorization is left to the server's
-// interceptors.
+// RegisterPeer registers PeerService with server, whose interceptors must authorize the calls.
 func RegisterPeer(server grpc.ServiceRegistrar, parts PeerParts) {
 	var none unimplemented
 	s := &peerService{none, none, none, none, none, none, none, parts.Visitor}

@@ -1,5 +1,4 @@
-// Package serve exposes a node over gRPC: CacheService for gateways and nodes, and PeerService for
-// nodes only.
+// Package serve provides the gRPC CacheService, for gateways and nodes, and PeerService, for nodes.
 package serve
 
 import (
@@ -36,14 +35,12 @@ type Holder interface {
 	Holding(ctx context.Context, t target.Target) (*ringmodv1.Holding, error)
 }
 
-// HotTracker detects objects that are too popular for their replicas alone. *hot.Keys implements
-// it.
+// HotTracker detects objects that are too popular for their replicas. *hot.Keys implements it.
 type HotTracker interface {
 	// Sent records that size bytes of t are being sent. It returns the number of ranks over which
 	// callers may spread requests for t during the next minute, or 0 to use only the replicas.
 	Sent(t target.Target, size int64) int
-	// Lacks records a cache miss for t from a caller that spreads its requests over the given
-	// number of ranks. It does not block.
+	// Lacks records a miss for t, which the caller spreads over that many ranks. It never blocks.
 	Lacks(t target.Target, ranks int)
 }
 
@@ -55,8 +52,7 @@ type Config struct {
 	Index   Index         // if nil, ModuleIndex is unimplemented
 	Metrics *jobs.Metrics // optional
 	Pool    *wire.Pool    // the pool passed to wire.ServerOptions; if nil, a new one is used
-	// View returns the digest and sequence number of this member's view, which are included in
-	// responses. It is optional.
+	// View, if set, returns this member's view digest and sequence number for responses.
 	View func() (digest, seq uint64)
 	// OnView, if set, is called for each request whose view digest differs from this member's, so
 	// that the outdated side can catch up. caller is the calling member's ID, or "" if unknown.
@@ -64,8 +60,7 @@ type Config struct {
 	OnView func(caller string, digest, seq uint64)
 	// Caller returns the ID of the member that is making a call. It is optional.
 	Caller func(ctx context.Context) string
-	// OnDamaged, if set, is called with the name of an object whose local copy could not be read
-	// completely. It must not block.
+	// OnDamaged, if set, is called when reading a local copy fails. It must not block.
 	OnDamaged func(name string)
 	Ending    <-chan struct{} // optional; closed at shutdown to make callers close their GetSmall streams
 	Logger    *slog.Logger    // if nil, nothing is logged
@@ -76,8 +71,7 @@ type Index interface {
 	ModuleIndex(ctx context.Context, req *ringmodv1.ModuleIndexRequest) (*ringmodv1.ModuleIndexResponse, error)
 }
 
-// Register registers CacheService with server, which must have been created with
-// wire.ServerOptions.
+// Register registers CacheService with server, which must use wire.ServerOptions.
 func Register(server grpc.ServiceRegistrar, cfg Config) {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	cfg.Pool = cmp.Or(cfg.Pool, new(wire.Pool))
@@ -141,8 +135,7 @@ func (s *service) Get(req *ringmodv1.GetRequest, stream grpc.ServerStreamingServ
 	return err
 }
 
-// reportHotMiss notifies the HotTracker of a miss for an object that the caller is spreading over
-// spare ranks.
+// reportHotMiss reports a miss for an object that the caller is spreading over spare ranks.
 func (s *service) reportHotMiss(parsed cache.Request, req *ringmodv1.GetRequest, err error) {
 	if s.cfg.Heat != nil && req.GetFanout() > 0 && parsed.Mode == cache.OnlyIfCached && cache.ReasonOf(err) == cache.NotCached {
 		s.cfg.Heat.Lacks(parsed.Target, int(req.GetFanout()))
@@ -186,7 +179,6 @@ func (s *service) Stat(ctx context.Context, req *ringmodv1.StatRequest) (_ *ring
 	return resp, nil
 }
 
-// compareView calls OnView if the caller's view differs from this member's.
 func (s *service) compareView(ctx context.Context, digest, seq uint64) {
 	if s.cfg.OnView == nil || seq == 0 {
 		return
@@ -210,9 +202,8 @@ func (s *service) toStatus(ctx context.Context, method string, err *error) {
 	*err = wire.Status(*err)
 }
 
-// parseGet validates req. Only an invalid target is the client's fault and yields a *cache.Error.
-// Any other violation is a protocol error between members and must not look like a result for the
-// object.
+// parseGet validates req. Only an invalid target yields a *cache.Error. Other violations are
+// protocol errors between members and must not look like a result for the object.
 func parseGet(req *ringmodv1.GetRequest) (cache.Request, error) {
 	t, err := parseTarget(req.GetTarget())
 	if err != nil {
@@ -248,8 +239,7 @@ func invalid(format string, args ...any) error {
 	return status.Errorf(codes.InvalidArgument, format, args...)
 }
 
-// modeOf converts a protocol mode. An unknown mode becomes OnlyIfCached, which never starts a
-// fetch.
+// modeOf converts a protocol mode. An unknown one becomes OnlyIfCached, which never fetches.
 func modeOf(m ringmodv1.Mode) cache.Mode {
 	switch m {
 	case ringmodv1.Mode_MODE_ALLOW_FILL:

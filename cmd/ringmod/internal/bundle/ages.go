@@ -78,7 +78,7 @@ type exportedAges struct {
 	sightings map[module.Version][]*ringmodv1.Sighting
 }
 
-// ages fetches the evidence for the zips among targets. A failure only produces a warning, because
+// ages fetches the evidence for the zips among targets. A failure is only a warning, because
 // missing evidence makes versions count as younger, never as older.
 func (x *Exporter) ages(ctx context.Context, targets []target.Target) exportedAges {
 	var nodes, versions []string
@@ -122,7 +122,6 @@ func (x *Exporter) ages(ctx context.Context, targets []target.Target) exportedAg
 	return all
 }
 
-// add keeps the sightings of e, and its observations of the database with the given key.
 func (a *exportedAges) add(e *ringmodv1.AgeEvidence, key string) {
 	for _, s := range e.GetSightings() {
 		m := module.Version{Path: s.GetModule(), Version: s.GetVersion()}
@@ -148,7 +147,6 @@ func (a *exportedAges) take(t target.Target) *ringmodv1.AgeEvidence {
 	return e
 }
 
-// importedAges is the evidence that was read from bundles.
 type importedAges struct {
 	trees     [][]*ringmodv1.TreeObservation // by bundle
 	sightings []*ringmodv1.Sighting

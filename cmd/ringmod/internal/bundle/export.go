@@ -75,8 +75,7 @@ func (x *Exporter) Export(ctx context.Context, args []string, stdin io.Reader) e
 		if err := x.fetchProofs(ctx, &sumdbReader{nodes: nodes, spec: x.spec, onRead: b.addProof, has: b.has}, todo.Modules(), report); err != nil {
 			return err
 		}
-		// Prefetch concurrently, because the files are written sequentially. Errors are reported by
-		// the loop below.
+		// Prefetch concurrently. The loop below writes sequentially and reports the errors.
 		work.Each(ctx, x.Parallel, targets, func(t target.Target) {
 			if !skip[t.String()] {
 				_, _, _ = warm(ctx, nodes, t)
@@ -109,7 +108,6 @@ func (x *Exporter) Export(ctx context.Context, args []string, stdin io.Reader) e
 	return err
 }
 
-// earlierTargets returns the set of targets in the --since bundles.
 func (x *Exporter) earlierTargets() (map[string]bool, error) {
 	targets := map[string]bool{}
 	for _, name := range x.Since {
@@ -129,7 +127,6 @@ func (x *Exporter) earlierTargets() (map[string]bool, error) {
 	return targets, nil
 }
 
-// bundler writes a bundle.
 type bundler struct {
 	// skip is the set of targets in the earlier bundles, plus the proofs written so far.
 	skip        map[string]bool
@@ -148,8 +145,7 @@ func (b *bundler) has(t target.Target) bool {
 	return b.skip[t.String()]
 }
 
-// addProof writes a checksum database file, unless it is mutable or is already in this bundle or an
-// earlier one. It is safe for concurrent use.
+// addProof writes an immutable proof that is not in b.skip. It is safe for concurrent use.
 func (b *bundler) addProof(t target.Target, data []byte) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -180,14 +176,12 @@ func (b *bundler) writeHeader(name string, size int64, modified time.Time, ages 
 	return b.tar.WriteHeader(h)
 }
 
-// sinceRecord is the PAX record that lists the base names of a bundle's --since bundles, separated
-// by slashes.
+// sinceRecord is the PAX record with the slash-separated base names of the --since bundles.
 const sinceRecord = "RINGMOD.since"
 
 var errPrivate = errors.New("the module is private, and anyone who has the bundle could read it; use --with-private to include it")
 
-// addFile fetches a module file, writes it to the bundle and returns its size. If an error leaves
-// the bundle unusable, it also sets b.err.
+// addFile returns the file's size. If an error leaves the bundle unusable, it also sets b.err.
 func (b *bundler) addFile(ctx context.Context, nodes *cluster.Cluster, t target.Target) (int64, error) {
 	if b.skip[t.String()] {
 		return 0, nil
@@ -231,8 +225,7 @@ type file struct {
 	since   []string // names of the --since bundles; set only on the first file
 }
 
-// walkBundle calls do for each file of a bundle, and vulns, if not nil, for its vulnerability
-// database.
+// walkBundle calls do for each file, and the optional vulns for the vulnerability database.
 func walkBundle(r io.Reader, vulns func(*tar.Header, io.Reader) error, do func(file) error) error {
 	archive := tar.NewReader(r)
 	for n := 0; ; n++ {

@@ -22,9 +22,8 @@ const (
 	zipWeight   = 4  // a zip counts as this many files toward maxInFlight
 )
 
-// ImportDir uploads the module versions in a directory to a node, which stores those that it can
-// verify. The node requests checksum database files as it needs them. Files that it already has are
-// skipped.
+// ImportDir uploads the module versions in a directory that the node lacks. The node requests
+// checksum database files as it needs them, and stores the versions that it can verify.
 func ImportDir(ctx context.Context, c *operate.Client, name string) error {
 	dir, err := modfolder.Open(ctx, name)
 	if err != nil {
@@ -76,7 +75,6 @@ func ImportDir(ctx context.Context, c *operate.Client, name string) error {
 	return err
 }
 
-// dirImporter holds the state of one ImportDir call.
 type dirImporter struct {
 	dir         *modfolder.Dir
 	report      *reporter
@@ -93,7 +91,6 @@ type dirImporter struct {
 	waiting map[string]chan *ringmodv1.ImportResponse // unacknowledged files by target; guarded by mu
 }
 
-// countFiles walks the directory to find the total for the progress bar, if one is shown.
 func (i *dirImporter) countFiles(ctx context.Context) {
 	if !i.report.progress.IsShown() {
 		return
@@ -107,7 +104,6 @@ func (i *dirImporter) countFiles(ctx context.Context) {
 	i.report.setEstimate(total)
 }
 
-// importVersions imports all versions in the directory concurrently.
 func (i *dirImporter) importVersions(ctx context.Context) error {
 	queue := make(chan *dirVersion)
 	var workers sync.WaitGroup
@@ -141,8 +137,7 @@ func (i *dirImporter) importVersions(ctx context.Context) error {
 	return i.enqueue(ctx, batch, queue)
 }
 
-// enqueue looks up which files of batch the node already has, and queues the versions that still
-// have files to upload.
+// enqueue queues the versions of batch that have files that the node needs.
 func (i *dirImporter) enqueue(ctx context.Context, batch []*dirVersion, queue chan<- *dirVersion) error {
 	var names []string
 	for _, v := range batch {
@@ -183,8 +178,7 @@ func (i *dirImporter) enqueue(ctx context.Context, batch []*dirVersion, queue ch
 	return nil
 }
 
-// importVersion uploads the files of v in order. It stops at the first failure, because each file
-// is useless without the ones before it.
+// importVersion uploads the files of v in order, and stops at the first failure.
 func (i *dirImporter) importVersion(ctx context.Context, v *dirVersion) {
 	for n, t := range v.files {
 		size, resp, err := i.upload(ctx, t, v.open)
@@ -214,9 +208,8 @@ func (i *dirImporter) importVersion(ctx context.Context, v *dirVersion) {
 	}
 }
 
-// fetchFromUpstream makes the node fetch a file that is corrupt in the directory, and reports
-// whether that succeeded. It uploads an empty file marked as generated, for which the node prefers
-// upstream's copy.
+// fetchFromUpstream reports whether the node could fetch a file that is corrupt in the directory.
+// It uploads an empty file marked as generated, for which the node prefers upstream's copy.
 func (i *dirImporter) fetchFromUpstream(ctx context.Context, t target.Target) bool {
 	_, resp, err := i.upload(ctx, t, func(target.Kind) (*content, error) {
 		empty := contentOf(nil)
@@ -265,8 +258,7 @@ func (i *dirImporter) upload(ctx context.Context, t target.Target, open func(tar
 	}
 }
 
-// sendContent sends all chunks of a file. After a read error, it makes the node discard the partial
-// file.
+// sendContent sends a file. After a read error, it makes the node discard the partial file.
 func (i *dirImporter) sendContent(t target.Target, c *content) error {
 	i.fileMu.Lock()
 	defer i.fileMu.Unlock()
@@ -289,8 +281,7 @@ func (i *dirImporter) send(req *ringmodv1.ImportRequest) error {
 	return i.stream.Send(req)
 }
 
-// receive delivers the node's responses to the waiting uploads, and serves its requests for
-// checksum database files.
+// receive delivers responses to the waiting uploads, and serves the node's requests for proofs.
 func (i *dirImporter) receive() error {
 	for {
 		resp, err := i.stream.Recv()

@@ -23,7 +23,6 @@ import (
 // maxKinds is the maximum number of files per version: .mod, .zip and .info.
 const maxKinds = 3
 
-// dirVersion is a module version that is being imported from a directory.
 type dirVersion struct {
 	modfolder.Version
 
@@ -56,8 +55,8 @@ func filesOf(v modfolder.Version) (files []target.Target, err error) {
 	return files, nil
 }
 
-// restoreCase replaces v's module path and version with those in its zip if they differ only in
-// case or escaping, which some file systems and tools lose. It reports whether v changed.
+// restoreCase adopts the module path and version in v's zip if they differ only in case or
+// escaping, which some file systems and tools lose. It reports whether v changed.
 func (v *dirVersion) restoreCase() bool {
 	actual := v.Version
 	actual.Module = v.dir.ZipModule(v.Version)
@@ -69,7 +68,6 @@ func (v *dirVersion) restoreCase() bool {
 	return true
 }
 
-// fold returns m in lower case, without the escape characters "!" and "_".
 func fold(m module.Version) string {
 	return strings.ToLower(strings.NewReplacer("!", "", "_", "").Replace(m.String()))
 }
@@ -83,7 +81,6 @@ func (v *dirVersion) withPath(t target.Target, err error) error {
 	return fmt.Errorf("%w (%s)", err, name)
 }
 
-// content is the data and metadata of a file to upload.
 type content struct {
 	io.ReadCloser
 
@@ -96,8 +93,7 @@ func contentOf(data []byte) *content {
 	return &content{ReadCloser: io.NopCloser(bytes.NewReader(data)), size: int64(len(data))}
 }
 
-// open returns the content of one of v's files. A missing .mod or .info is derived from the zip or
-// the version.
+// open derives a missing .mod or .info from the zip or the version.
 func (v *dirVersion) open(kind target.Kind) (*content, error) {
 	switch kind {
 	case target.Zip:
@@ -129,9 +125,8 @@ func (v *dirVersion) read(name string, kind target.Kind) (*content, error) {
 	return &content{ReadCloser: file, size: size}, nil
 }
 
-// info returns the directory's .info file if it is valid, and otherwise generates one. A generated
-// file has a time only for a pseudo-version, because file and zip timestamps do not show when a
-// version was created.
+// info returns the .info file if it is valid, and otherwise generates one. Only a pseudo-version
+// then has a time, because file and zip timestamps do not show when a version was created.
 func (v *dirVersion) info() (*content, error) {
 	type info struct {
 		Version string
@@ -154,8 +149,6 @@ func (v *dirVersion) info() (*content, error) {
 	return c, err
 }
 
-// mod returns the directory's .mod file. If that is missing or unusable, it falls back to the
-// go.mod in the zip.
 func (v *dirVersion) mod() (*content, error) {
 	if v.Mod == "" {
 		return v.modInZip()
@@ -167,8 +160,7 @@ func (v *dirVersion) mod() (*content, error) {
 	return c, err
 }
 
-// modInZip returns the go.mod in the zip. If there is none, it synthesizes one as the go command
-// does.
+// modInZip returns the go.mod in the zip, or synthesizes one as the go command does.
 func (v *dirVersion) modInZip() (*content, error) {
 	file, size, err := v.dir.Open(v.Zip)
 	if err != nil {
@@ -192,8 +184,7 @@ func (v *dirVersion) modInZip() (*content, error) {
 	return contentOf(data), err
 }
 
-// compare returns an error if the node's copy of a zip has different content than the directory's.
-// It ignores other kinds of file, and zips that cannot be read.
+// compare returns an error if the node's copy of a readable zip has different content.
 func (v *dirVersion) compare(kind target.Kind, cached *ringmodv1.Copy) error {
 	if kind != target.Zip || cached.GetH1() == "" {
 		return nil

@@ -21,12 +21,10 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Import uploads the files of bundles to a node, skipping those that it already has. The name "-"
-// means stdin.
+// Import uploads the files of bundles that a node lacks. The name "-" means stdin.
 //
-// Checksum proofs from all bundles are sent first, so the order of the bundles does not matter. A
-// pipe cannot be read twice, so it is sent in full and in order, after the proofs of the other
-// bundles.
+// All proofs are sent first, so the order of the bundles does not matter. A pipe cannot be read
+// twice, so it is sent in full, after the proofs of the other bundles.
 func Import(ctx context.Context, c *operate.Client, names []string, stdin io.Reader) error {
 	i := &importer{report: newReporter(c, "stored"), unverified: newUnverifiedSet(names, "")}
 	defer i.close()
@@ -64,7 +62,6 @@ func Import(ctx context.Context, c *operate.Client, names []string, stdin io.Rea
 	return err
 }
 
-// importer holds the state of one Import call.
 type importer struct {
 	report      *reporter
 	unverified  *unverifiedSet
@@ -140,8 +137,7 @@ func (i *importer) send(ctx context.Context) error {
 	return errors.Join(append(errs, i.stream.CloseSend())...)
 }
 
-// sendProofs makes the first pass over a seekable bundle. It sends the checksum database files,
-// looks up which module files the node has, and rewinds the bundle.
+// sendProofs sends a seekable bundle's proofs, sets s.holdings and rewinds the bundle.
 func (i *importer) sendProofs(ctx context.Context, s *source) error {
 	var modules []string
 	err := walkBundle(s.file, i.readVulnDB, func(f file) error {
@@ -165,8 +161,8 @@ func (i *importer) sendProofs(ctx context.Context, s *source) error {
 
 const maxStat = 256 // targets per Stat request (see cache.proto)
 
-// statTargets returns the node's state for each target. Errors are ignored: a target without an
-// entry is uploaded, and the node then reports whether it already had the file.
+// statTargets ignores errors: a target without an entry is uploaded, and the node then reports
+// whether it already had the file.
 func statTargets(ctx context.Context, node ringmodv1.CacheServiceClient, targets []string) map[string]*ringmodv1.Holding {
 	holdings := map[string]*ringmodv1.Holding{}
 	for batch := range slices.Chunk(targets, maxStat) {
@@ -181,8 +177,7 @@ func statTargets(ctx context.Context, node ringmodv1.CacheServiceClient, targets
 	return holdings
 }
 
-// sendModules sends the module files of a bundle that the node needs. For a pipe, it also sends the
-// proofs.
+// sendModules sends the module files that the node needs and, for a pipe, the proofs.
 func (i *importer) sendModules(s *source) error {
 	from := s.file
 	var vulns func(*tar.Header, io.Reader) error
@@ -215,8 +210,7 @@ func sendFile(stream grpc.BidiStreamingClient[ringmodv1.ImportRequest, ringmodv1
 
 var errFileTruncated = errors.New("the file was truncated while being read")
 
-// sendChunks sends size bytes from r in chunks, using req as the first message. An empty file is
-// sent as one message with Last set.
+// sendChunks sends size bytes from r, starting with req. An empty file takes one message.
 func sendChunks(req *ringmodv1.ImportRequest, size int64, r io.Reader, send func(*ringmodv1.ImportRequest) error) error {
 	name, buf := req.GetTarget(), make([]byte, min(wire.ChunkSize, size))
 	for left := size; ; {

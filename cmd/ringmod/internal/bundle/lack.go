@@ -24,8 +24,7 @@ import (
 // file of its version failed. Except in JSON output, such files are not reported individually.
 type deferredError struct{ error }
 
-// unverifiedSet collects the versions that an import could not verify, so that it can explain which
-// proofs are missing.
+// unverifiedSet collects the versions that an import could not verify, and their missing proofs.
 type unverifiedSet struct {
 	names []string // bundles being imported
 	dir   string   // directory being imported; empty for bundles
@@ -41,14 +40,12 @@ func newUnverifiedSet(names []string, dir string) *unverifiedSet {
 	return &unverifiedSet{names: names, dir: dir, since: map[string]bool{}, databases: map[string]bool{}, modules: map[module.Version]missingProof{}}
 }
 
-// missingProof describes why a version could not be verified.
 type missingProof struct {
 	database string
 	record   bool // true if the version's record is missing, false if a tile is
 	unknown  bool // the database does not contain the version
 }
 
-// observe records the --since names and the checksum database of a bundle file.
 func (u *unverifiedSet) observe(f file) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -103,7 +100,6 @@ func (u *unverifiedSet) add(t target.Target, e *ringmodv1.ErrorDetail) bool {
 // maxUnverified limits the versions recorded for a directory import, which can be very large.
 const maxUnverified = 10_000
 
-// explain prints the unverified versions, grouped by cause, with advice for each group.
 func (u *unverifiedSet) explain(out io.Writer) {
 	groups := map[missingProof][]string{}
 	for m, missing := range u.modules {
@@ -121,7 +117,6 @@ func (u *unverifiedSet) explain(out io.Writer) {
 	}
 }
 
-// advice describes the missing proof and how to supply it.
 func (u *unverifiedSet) advice(missing missingProof) string {
 	var others []string // --since bundles that are not part of this import
 	for _, name := range slices.Sorted(maps.Keys(u.since)) {

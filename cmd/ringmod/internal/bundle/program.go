@@ -84,7 +84,6 @@ func inMajorVersion(arg string) (modname.Name, bool) {
 	return modname.Name{}, false
 }
 
-// inspect reads the named version of the module at modulePath.
 func (a *argument) inspect(ctx context.Context, nodes objectGetter, modulePath string) (err error) {
 	n := modname.Name{Path: modulePath, Version: a.name.Version}
 	if a.module = (module.Version{Path: n.Path, Version: n.Version}); !n.IsCanonical() {
@@ -117,7 +116,7 @@ func (a *argument) addTo(todo *modlist.List, report *reporter) error {
 	return nil
 }
 
-// classify reads the zip of a module and classifies one directory. dir is empty or begins with a slash.
+// classify classifies a directory of a module's zip. dir is empty or begins with a slash.
 func classify(ctx context.Context, nodes objectGetter, m module.Version, dir string) (packageKind, error) {
 	t, err := target.ForVersion(m, target.Zip)
 	if err != nil {
@@ -164,7 +163,7 @@ func isSource(name string) bool {
 // maxHeader is how far into a source file the package clause is searched.
 const maxHeader = 256 << 10
 
-// isMain reports whether a source file belongs to a main package. Code generators marked "ignore" do not.
+// isMain reports whether f is in a main package. Code generators marked "ignore" are not.
 func isMain(f *zip.File) bool {
 	r, err := f.Open()
 	if err != nil {

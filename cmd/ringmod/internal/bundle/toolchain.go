@@ -29,7 +29,7 @@ func checkPlatforms(platforms []string) error {
 	return nil
 }
 
-// addToolchains adds the required toolchains for each platform, and a note for each one that does not exist.
+// addToolchains adds the required toolchains for each platform, and notes those that do not exist.
 // Without platforms, it adds this machine's, and any failure is only noted.
 func addToolchains(ctx context.Context, nodes objectGetter, todo *modlist.List, platforms []string) error {
 	if slices.Contains(platforms, noPlatform) {

@@ -16,8 +16,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// reporter counts the results of a warm, export or import, and prints progress, per-file results
-// and a summary.
+// reporter prints the progress, results and summary of a warm, export or import.
 type reporter struct {
 	json     bool
 	out      io.Writer
@@ -76,7 +75,6 @@ func (r *reporter) done(t target.Target, cached bool, size int64, err error) {
 	}
 }
 
-// progressText returns a progress bar, or only a count while the total is unknown.
 func (r *reporter) progressText() string {
 	if r.estimate < 0 {
 		return fmt.Sprintf("%d done, counting files", r.processed)
@@ -98,8 +96,7 @@ func (r *reporter) printJSONResult(t target.Target, cached bool, size int64, err
 	r.printResult(t.String(), result, size, err)
 }
 
-// setRequired sets the files that must be fetched and the modules that must have proofs. Failures
-// of other files are reported as skipped.
+// setRequired sets the required files and proofs. Other failures are reported as skipped.
 func (r *reporter) setRequired(targets []target.Target, modules []module.Version) {
 	r.required = make(map[string]bool, len(targets)+len(modules))
 	for _, t := range targets {
@@ -117,9 +114,8 @@ func (r *reporter) isRequired(t target.Target, err error) bool {
 		(t.Kind.Sumdb() || t.Kind == target.Info && isTemporary(err)) && r.required[t.Module().String()]
 }
 
-// expect adds a bundle file to the totals before its result is known. Proofs are counted
-// separately, because the node may already have stored one while verifying another, which would
-// distort the counts.
+// expect adds a bundle file to the totals. Proofs are counted separately, because the node may have
+// stored one while verifying another, which would distort the counts.
 func (r *reporter) expect(t target.Target, size int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -138,7 +134,6 @@ func (r *reporter) expect(t target.Target, size int64) {
 	}
 }
 
-// addVersion adds a version with the given number of files to the totals.
 func (r *reporter) addVersion(files int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -149,7 +144,6 @@ func (r *reporter) addVersion(files int) {
 	}
 }
 
-// fetchedInstead reports that t was fetched from upstream because the local file failed with err.
 func (r *reporter) fetchedInstead(t target.Target, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -158,8 +152,6 @@ func (r *reporter) fetchedInstead(t target.Target, err error) {
 	}
 }
 
-// streamError returns the error to show when the import stream fails, including how many files were
-// processed.
 func (r *reporter) streamError(conn *operate.Conn, err error) error {
 	r.progress.Clear()
 	if r.processed == 0 {
@@ -173,8 +165,6 @@ func (r *reporter) streamError(conn *operate.Conn, err error) error {
 	return fmt.Errorf("%w; %d files were processed; run the command again to resume", err, r.processed)
 }
 
-// setEstimate sets the expected total number of files. A negative value means that they are still
-// being counted.
 func (r *reporter) setEstimate(files int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -191,8 +181,7 @@ func (r *reporter) fail(name string, err error) {
 	r.printResult(name, "failed", 0, err)
 }
 
-// isIgnorable reports whether err is an expected failure of a checksum database lookup: the module
-// is private, or the database is not served.
+// isIgnorable reports whether a lookup failed for a private module or an unserved database.
 func isIgnorable(t target.Target, err error) bool {
 	reason := cache.ReasonOf(err)
 	return t.Kind == target.SumdbLookup && (reason == cache.Denied || reason == cache.NotCached)

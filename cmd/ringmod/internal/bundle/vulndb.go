@@ -18,14 +18,13 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// vulnDBEntry names the vulnerability database in a bundle. It is the last entry, so releases that do not
-// know it import all modules and then quote this name in their error.
+// vulnDBEntry names the vulnerability database in a bundle. It is the last entry, so older releases
+// import all modules and then quote this name in their error.
 const vulnDBEntry = "vulndb/requires-ringmod-with-vulndb-support"
 
 // vulnDBTimeout allows for a cluster's first download of the database.
 const vulnDBTimeout = 15 * time.Minute
 
-// downloadVulnDB returns the cluster's vulnerability database.
 func downloadVulnDB(ctx context.Context, c *operate.Client) (*vulndb.Snapshot, error) {
 	conn, err := c.Dial()
 	if err != nil {
@@ -84,7 +83,6 @@ func (i *importer) readVulnDB(h *tar.Header, content io.Reader) error {
 	return nil
 }
 
-// uploadVulnDB imports the database, if the bundles have one.
 func (i *importer) uploadVulnDB(ctx context.Context, conn *operate.Conn) error {
 	if i.vulns == nil {
 		return nil
@@ -107,7 +105,6 @@ func (i *importer) uploadVulnDB(ctx context.Context, conn *operate.Conn) error {
 	return nil
 }
 
-// vulnDB prints the result for the vulnerability database.
 func (r *reporter) vulnDB(result string, size int, info *ringmodv1.VulnDBInfo) {
 	if r.json {
 		r.printResult("vulndb", result, int64(size), nil)

@@ -42,8 +42,7 @@ type Warmer struct {
 
 	Database string // checksum database to fetch proofs from, in GOSUMDB syntax; if empty, the cluster's
 	Parallel int    // number of files to fetch concurrently
-	// Platforms lists the GOOS/GOARCH pairs to fetch toolchains for, or "none". If empty, this
-	// machine's platform is used.
+	// Platforms lists GOOS/GOARCH pairs for toolchains, or "none". It defaults to this machine.
 	Platforms []string
 
 	spec    sumdb.Spec       // parsed Database, or the cluster's database
@@ -79,8 +78,7 @@ func (w *Warmer) Warm(ctx context.Context, args []string, stdin io.Reader) error
 	return errors.Join(report.finish(), err)
 }
 
-// parseArgs validates the flags and reads args. It returns the versions listed in files, and the
-// PATH@VERSION arguments.
+// parseArgs returns the versions listed in files, and the PATH@VERSION arguments.
 func (w *Warmer) parseArgs(args []string, stdin io.Reader) (todo *modlist.List, names []modname.Name, err error) {
 	if w.Parallel < 1 || w.Parallel > 256 {
 		return nil, nil, settings.Usagef("--parallel must be between 1 and 256, got %d", w.Parallel)
@@ -99,7 +97,6 @@ func (w *Warmer) parseArgs(args []string, stdin io.Reader) (todo *modlist.List, 
 	return todo, names, err
 }
 
-// printNotes prints and removes the notes of a list.
 func (w *Warmer) printNotes(todo *modlist.List) {
 	for _, note := range todo.Notes {
 		fmt.Fprintf(w.ErrOut, "ringmod: %s\n", operate.Sanitize(note))
@@ -155,7 +152,6 @@ func (w *Warmer) expand(ctx context.Context, nodes objectGetter, todo *modlist.L
 	return ctx.Err()
 }
 
-// targets returns all files to fetch.
 func (w *Warmer) targets(ctx context.Context, nodes objectGetter, todo *modlist.List, names []modname.Name, report *reporter) ([]target.Target, error) {
 	err := w.expand(ctx, nodes, todo, names, report)
 	report.progress.Clear()
@@ -178,8 +174,7 @@ func (w *Warmer) targets(ctx context.Context, nodes objectGetter, todo *modlist.
 	return targets, err
 }
 
-// fetchProofs fetches the checksum database records and tiles that the go command needs to verify
-// modules.
+// fetchProofs fetches the records and tiles that the go command needs to verify modules.
 func (w *Warmer) fetchProofs(ctx context.Context, s *sumdbReader, modules []module.Version, report *reporter) error {
 	if w.spec.Off() {
 		return nil
@@ -219,8 +214,8 @@ func warm(ctx context.Context, nodes *cluster.Cluster, t target.Target) (cached 
 	return false, size, err
 }
 
-// join connects to the cluster of the member at --addr. The returned client routes requests like a
-// gateway in that member's region. The caller must call stop.
+// join returns a client that routes requests like a gateway in the region of the member at --addr.
+// The caller must call stop.
 func (w *Warmer) join(ctx context.Context) (nodes *cluster.Cluster, stop func(), err error) {
 	name, region, err := w.discover(ctx)
 	if err != nil {
@@ -261,8 +256,7 @@ func (w *Warmer) join(ctx context.Context) (nodes *cluster.Cluster, stop func(),
 	return nil, nil, err
 }
 
-// discover returns the cluster name and region of the member at --addr. If --sumdb is not set, it
-// also sets w.spec to the member's checksum database.
+// discover queries the member at --addr. Without --sumdb, it also sets w.spec.
 func (w *Warmer) discover(ctx context.Context) (name, region string, err error) {
 	conn, err := w.Dial()
 	if err != nil {
@@ -291,8 +285,7 @@ func (w *Warmer) discover(ctx context.Context) (name, region string, err error) 
 	return view.GetView().GetCluster(), self.GetMember().GetRegion(), err
 }
 
-// databaseOf returns the checksum database that a member verifies modules against, or the zero Spec
-// if it has none.
+// databaseOf returns the checksum database that a member verifies against, or the zero Spec.
 func databaseOf(self *ringmodv1.MemberStatus) (sumdb.Spec, error) {
 	all := self.GetReport().GetChecksumDatabases()
 	if len(all) == 0 {
@@ -357,13 +350,11 @@ func parseNames(words []string) ([]modname.Name, error) {
 	return names, nil
 }
 
-// isTemporary reports whether err is a transient failure, as opposed to a definitive response such
-// as "not found".
+// isTemporary distinguishes transient failures from definitive responses such as "not found".
 func isTemporary(err error) bool {
 	return err != nil && slices.Contains([]cache.Reason{cache.Internal, cache.Busy, cache.Broken, cache.Slow}, cache.ReasonOf(err))
 }
 
-// readVersion reads the .info or .mod file of a version.
 func readVersion(ctx context.Context, nodes objectGetter, m module.Version, kind target.Kind) ([]byte, error) {
 	t, err := target.ForVersion(m, kind)
 	if err != nil {

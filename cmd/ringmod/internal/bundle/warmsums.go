@@ -19,9 +19,8 @@ import (
 	ownsumdb "github.com/ringmod/ringmod/node/sumdb"
 )
 
-// The go command verifies each checksum database record with tiles. Which tiles it needs depends on
-// the tree size in that record and in the records that it has seen before. Fetching only the
-// records is therefore not enough: this file replays the verification to fetch the tiles too.
+// The go command verifies each record with tiles that depend on the tree size in that record and in
+// those it has seen before. This file replays the verification to fetch those tiles too.
 
 // record describes a cached checksum database lookup.
 type record struct {
@@ -35,8 +34,7 @@ func (s *sumdbReader) lookup(ctx context.Context, t target.Target, m module.Vers
 	return record{m, treeSize(data)}, int64(len(data)), err
 }
 
-// treeSize returns the size of the signed tree in a lookup response, or 0 if the response is
-// malformed.
+// treeSize returns 0 if the lookup response is malformed.
 func treeSize(lookup []byte) int64 {
 	_, _, head, _ := tlog.ParseRecord(lookup)
 	tree, _ := tlog.ParseTree(head)
@@ -69,7 +67,6 @@ type sumdbReader struct {
 	has    func(t target.Target) bool         // reports whether a file was already present; if nil, all count as present
 }
 
-// objectGetter fetches objects. *cluster.Cluster implements it.
 type objectGetter interface {
 	Get(ctx context.Context, req cache.Request) (*cache.Object, error)
 }
@@ -139,6 +136,5 @@ func (c *sumdbOps) WriteCache(string, []byte) {}
 
 func (c *sumdbOps) Log(string) {}
 
-// SecurityError implements sumdb.ClientOps. It does nothing, because the client also returns an
-// error.
+// SecurityError does nothing, because the client also returns an error.
 func (c *sumdbOps) SecurityError(string) {}

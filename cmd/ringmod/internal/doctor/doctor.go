@@ -1,7 +1,5 @@
-// Package doctor diagnoses a client machine's proxy setup. It checks the settings of the go
-// command and the gateways in GOPROXY, and suggests commands that fix the problems it finds.
-//
-// It contacts no other hosts, such as repositories or public proxies, and changes nothing.
+// Package doctor checks a client machine's go command settings and the gateways in GOPROXY, and
+// suggests fixes. It contacts no other hosts and changes nothing.
 package doctor
 
 import (
@@ -67,7 +65,6 @@ type Finding struct {
 	Fix     string // shell command that fixes the problem; may be empty
 }
 
-// checker holds the state of one Examine call.
 type checker struct {
 	*Machine
 
@@ -80,8 +77,7 @@ func (c *checker) report(v Verdict, subject, fix, format string, args ...any) {
 	c.findings = append(c.findings, Finding{v, subject, fmt.Sprintf(format, args...), fix})
 }
 
-// Examine runs all checks and returns their findings. If module (PATH or PATH@VERSION) is not
-// empty, it also checks that the module can be downloaded.
+// Examine runs all checks. If module (PATH or PATH@VERSION) is not empty, it also downloads it.
 func Examine(ctx context.Context, m *Machine, module string) []Finding {
 	c := &checker{Machine: m}
 	c.http = c.newClient()
@@ -97,8 +93,7 @@ func Examine(ctx context.Context, m *Machine, module string) []Finding {
 	return c.findings
 }
 
-// Print writes each finding on one line, with its fix on the next. It reports whether a build would
-// fail.
+// Print writes the findings with their fixes, and reports whether a build would fail.
 func Print(out io.Writer, findings []Finding) (failing bool) {
 	for _, f := range findings {
 		fmt.Fprintf(out, "%-4s  %s: %s\n", f.Verdict, f.Subject, f.Text)
@@ -110,8 +105,8 @@ func Print(out io.Writer, findings []Finding) (failing bool) {
 	return failing
 }
 
-// setCommand returns the shell command that changes a Go setting. If the setting is in the
-// environment, which overrides 'go env -w', the command changes the environment variable.
+// setCommand returns the shell command that changes a Go setting. It changes the environment
+// variable if that is set, because the variable overrides 'go env -w'.
 func (m *Machine) setCommand(name, value string) string {
 	if m.Getenv(name) != "" {
 		return m.Shell.Export(name + "=" + value)
@@ -119,7 +114,6 @@ func (m *Machine) setCommand(name, value string) string {
 	return m.Shell.GoEnv(name + "=" + value)
 }
 
-// unsetCommand returns the shell command that resets a Go setting to its default.
 func (m *Machine) unsetCommand(name string) string {
 	if m.Getenv(name) != "" {
 		return m.Shell.Unset(name)

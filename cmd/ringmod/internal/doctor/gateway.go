@@ -42,8 +42,7 @@ func (g *gateway) String() string { return g.url.Redacted() }
 // base returns the gateway without the prefixes that apply only to module requests.
 func (g *gateway) base() *gateway { return &gateway{url: gatewayclient.BaseURL(g.url)} }
 
-// failureVerdict returns the verdict for a failure of g. It is only a note if g is followed by "|"
-// and another entry, because the go command then falls back.
+// failureVerdict returns Note if the go command falls back after any failure of g.
 func (g *gateway) failureVerdict() Verdict {
 	if g.hasFallback && g.Sep == "|" {
 		return Note
@@ -51,7 +50,6 @@ func (g *gateway) failureVerdict() Verdict {
 	return Fail
 }
 
-// response is a gateway's HTTP response.
 type response struct {
 	status int
 	header http.Header
@@ -59,11 +57,9 @@ type response struct {
 	tls    *tls.ConnectionState
 }
 
-// text returns the body as one printable line.
 func (r *response) text() string { return plain.Line(string(r.body), 640) }
 
-// get requests name from g as the go command would: through the HTTP proxy, if one is set, and with
-// credentials only over HTTPS.
+// get requests name as the go command would: via any HTTP proxy, with credentials only on HTTPS.
 func (c *checker) get(ctx context.Context, g *gateway, name string) (*response, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, g.url.Scheme+"://"+g.url.Host+g.url.Path+"/"+name, nil)
 	if err != nil {
@@ -98,7 +94,7 @@ func (c *checker) httpProxy(u *url.URL) (*url.URL, error) {
 	return config.ProxyFunc()(u)
 }
 
-// newClient returns a client that tries the netrc file even if GOAUTH omits it, unless GOAUTH is off.
+// newClient returns a client that also tries the netrc file, unless GOAUTH is off.
 func (c *checker) newClient() *httpclient.Client {
 	t := httpclient.NewTransport()
 	t.DialContext, t.DisableKeepAlives = c.Dial, true
@@ -107,8 +103,7 @@ func (c *checker) newClient() *httpclient.Client {
 	return httpclient.New(httpclient.Config{GOAUTH: cmp.Or(c.GoEnv["GOAUTH"], "netrc") + ";netrc", Netrc: c.Netrc, Transport: t, LikeGo: true})
 }
 
-// checkGateway checks connectivity, TLS and authentication for g, and records its capabilities in
-// g.
+// checkGateway checks connectivity, TLS and authentication, and records g's capabilities.
 func (c *checker) checkGateway(ctx context.Context, g *gateway) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -143,7 +138,6 @@ func (c *checker) checkGateway(ctx context.Context, g *gateway) {
 	}
 }
 
-// checkReady checks the gateway's /readyz endpoint.
 func (c *checker) checkReady(ctx context.Context, g *gateway) {
 	g.usable = true
 	resp, err := c.get(ctx, g.base(), "readyz")
@@ -157,7 +151,6 @@ func (c *checker) checkReady(ctx context.Context, g *gateway) {
 	}
 }
 
-// checkClock compares the local time with the Date header of a gateway's response.
 func (c *checker) checkClock(resp *response) {
 	gatewayTime, err := http.ParseTime(resp.header.Get("Date"))
 	if skew := c.Now().Sub(gatewayTime).Round(time.Minute); err == nil && skew.Abs() >= maxClockSkew {

@@ -17,8 +17,7 @@ type entry struct {
 	index int // in the result of goenv.Split
 }
 
-// entries parses a GOPROXY list as the go command does, ignoring everything after "direct" or
-// "off".
+// entries parses GOPROXY as the go command does, ignoring everything after "direct" or "off".
 func entries(list string) (all []entry) {
 	for i, e := range goenv.Split(list) {
 		if all = append(all, entry{e, i}); !e.IsProxy() {
@@ -28,13 +27,11 @@ func entries(list string) (all []entry) {
 	return all
 }
 
-// publicProxies lists well-known public proxies. Doctor never contacts them, or the hosts in the
-// default GOPROXY.
+// publicProxies are never contacted, nor are the hosts in the default GOPROXY.
 var publicProxies = []string{ //nolint:gochecknoglobals // read-only table
 	"goproxy.io", "goproxy.cn", "goproxy.dev", "mirrors.aliyun.com", "mirrors.cloud.tencent.com", "athens.azurefd.net", "gocenter.io",
 }
 
-// isPublic reports whether host is in publicProxies or the default GOPROXY.
 func (m *Machine) isPublic(host string) bool {
 	return slices.Contains(publicProxies, strings.TrimPrefix(host, "www.")) ||
 		slices.ContainsFunc(entries(m.DefaultProxy), func(e entry) bool {
@@ -57,14 +54,12 @@ func (e entry) url() *url.URL {
 	return u
 }
 
-// replaceEntryCommand returns the shell command that replaces e with text in GOPROXY.
 func (c *checker) replaceEntryCommand(e entry, text string) string {
 	list := goenv.Split(c.GoEnv["GOPROXY"])
 	list[e.index].Text = text
 	return c.setCommand("GOPROXY", goenv.Join(list))
 }
 
-// checkProxies checks each gateway in GOPROXY, and the order and separators of the list.
 func (c *checker) checkProxies(ctx context.Context) {
 	all := entries(c.GoEnv["GOPROXY"])
 	for i, e := range all {

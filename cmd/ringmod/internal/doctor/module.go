@@ -12,7 +12,6 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// checkModule checks that the module named by text can be downloaded through the gateways.
 func (c *checker) checkModule(ctx context.Context, text string) {
 	n, err := modname.Parse(text)
 	if err == nil && n.Below {
@@ -38,8 +37,7 @@ func (c *checker) checkModule(ctx context.Context, text string) {
 	}
 }
 
-// checkModuleAt downloads n from g and reports the result as a finding. It returns false if the go
-// command would fall back to the next GOPROXY entry.
+// checkModuleAt returns false if the go command would fall back to the next GOPROXY entry.
 func (c *checker) checkModuleAt(ctx context.Context, g *gateway, n modname.Name) bool {
 	version, resp, err := c.download(ctx, g, n)
 	switch missing := err == nil && (resp.status == http.StatusNotFound || resp.status == http.StatusGone); {
@@ -80,8 +78,7 @@ func (c *checker) download(ctx context.Context, g *gateway, n modname.Name) (ver
 	return info.Version, resp, err
 }
 
-// checkLookup checks that g serves the checksum of a downloaded version, if the go command would
-// request it there.
+// checkLookup checks that g serves a version's checksum, if the go command would request it there.
 func (c *checker) checkLookup(ctx context.Context, g *gateway, n modname.Name, version string) {
 	database, _, _ := strings.Cut(c.database(), "+")
 	lookup, _ := target.ForLookup(database, module.Version{Path: n.Path, Version: version}) // download has validated the path and version

@@ -33,8 +33,6 @@ func (c *checker) reportAuthFailure(g *gateway, resp *response) {
 	}
 }
 
-// checkNetrc checks that the netrc file exists if NETRC is set, and that other users cannot access
-// it.
 func (c *checker) checkNetrc() {
 	info, err := os.Stat(c.Netrc)
 	switch {

@@ -9,8 +9,7 @@ import (
 	"strings"
 )
 
-// checkRules lists the ways in which this machine bypasses the rules of the first gateway that has
-// any.
+// checkRules lists how this machine bypasses the rules of the first gateway that has any.
 func (c *checker) checkRules(ctx context.Context) {
 	for _, g := range c.gateways {
 		if g.isRingmod && g.usable && c.hasRules(ctx, g) {

@@ -8,7 +8,6 @@ import (
 	"golang.org/x/mod/module"
 )
 
-// checkPrivate reports the GONOPROXY or GOPRIVATE patterns that bypass the gateway.
 func (c *checker) checkPrivate() {
 	patterns := c.GoEnv["GONOPROXY"] // GOPRIVATE is its default
 	if len(c.gateways) == 0 || patterns == "" || patterns == "none" {
@@ -34,7 +33,6 @@ func (c *checker) database() string {
 	return cmp.Or(name, "sum.golang.org")
 }
 
-// checkSumdb checks the settings that control checksum verification.
 func (c *checker) checkSumdb() {
 	if c.Getenv("GONOSUMCHECK") != "" {
 		c.report(Note, "GONOSUMCHECK", c.Shell.Unset("GONOSUMCHECK"), "the go command ignores this variable; use GONOSUMDB with module patterns")
@@ -55,7 +53,6 @@ func (c *checker) checkSumdb() {
 	}
 }
 
-// checkGoFlags reports GOFLAGS entries that are invalid or bypass the gateway.
 func (c *checker) checkGoFlags() {
 	var rest []string
 	all := strings.Fields(c.GoEnv["GOFLAGS"])

@@ -11,7 +11,6 @@ import (
 	"time"
 )
 
-// reportUnreachable diagnoses the DNS, network or TLS error of a request to g.
 func (c *checker) reportUnreachable(ctx context.Context, g *gateway, err error) {
 	report := func(fix, format string, args ...any) { c.report(g.failureVerdict(), "GOPROXY", fix, format, args...) }
 	workaround := c.unsetCommand("GOPROXY") + "    # until the gateway is reachable"
@@ -43,8 +42,6 @@ func (c *checker) reportUnreachable(ctx context.Context, g *gateway, err error) 
 	}
 }
 
-// reportHostnameMismatch lists the names that cert is valid for, and suggests the first one unless
-// it is a wildcard.
 func (c *checker) reportHostnameMismatch(g *gateway, cert *x509.Certificate) {
 	names := cert.DNSNames
 	for _, ip := range cert.IPAddresses {
@@ -69,8 +66,7 @@ func (c *checker) checkExpiry(g *gateway, expiry time.Time) {
 
 func formatTime(t time.Time) string { return t.UTC().Format("2006-01-02 15:04") }
 
-// usesTLS reports whether the port of an http:// gateway completes a TLS handshake. It sends no
-// request or credentials.
+// usesTLS reports whether g's port completes a TLS handshake. It sends no request or credentials.
 func (c *checker) usesTLS(ctx context.Context, g *gateway) bool {
 	addr := g.url.Host
 	if g.url.Port() == "" {

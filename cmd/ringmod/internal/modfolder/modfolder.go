@@ -31,8 +31,7 @@ type Dir struct {
 	stores []store // stores found so far, innermost first; guarded by mu
 }
 
-// storeSubdirs lists where the modules are kept within a GOPATH, a GOMODCACHE, its cache
-// subdirectory, and a node's data directory.
+// storeSubdirs locates the modules in a GOPATH, a GOMODCACHE, its cache, and a data directory.
 var storeSubdirs = []string{"pkg/mod/cache/download", "cache/download", "download", "objects"} //nolint:gochecknoglobals // constant
 
 // Open opens a directory that is a module store, contains stores, or is part of one.
@@ -84,7 +83,6 @@ func isStoreRoot(ctx context.Context, dir string) bool {
 	return !w.hasDir("@v") && (!errors.Is(w.walkDir("."), errFound) || d.stores[0].prefix == "")
 }
 
-// hasDir reports whether name is a directory in d.
 func (d *Dir) hasDir(name string) bool {
 	info, err := d.root.Stat(filepath.FromSlash(name))
 	return err == nil && info.IsDir()

@@ -15,16 +15,14 @@ import (
 	modzip "golang.org/x/mod/zip"
 )
 
-// store is a directory tree in which paths are module paths. It may be the whole Dir, be inside it,
-// or contain it.
+// store is a tree in which paths are module paths. It may be the Dir, be in it, or contain it.
 type store struct {
 	dir    string   // the store's root relative to the Dir; empty unless the store is inside it
 	prefix string   // if the Dir is inside the store, its escaped module path prefix with a trailing slash
 	sums   *os.Root // directory that contains the store's sumdb directory
 }
 
-// pathOf derives the module path of v from its directory. It returns false if v is outside s or the
-// path is invalid.
+// pathOf derives v's module path from its directory. It fails if that is invalid or outside s.
 func (s store) pathOf(v Version) (path string, ok bool) {
 	rest, ok := strings.CutPrefix(v.dir+"/", strings.TrimPrefix(s.dir+"/", "/"))
 	if v.dir == "." {
@@ -36,8 +34,7 @@ func (s store) pathOf(v Version) (path string, ok bool) {
 
 var errFound = errors.New("found")
 
-// findFirstStore uses the first zip that matches its directory to locate a store. If there is none,
-// the Dir itself is the store.
+// findFirstStore locates a store by the first zip that matches its directory, or else uses d.
 func (d *Dir) findFirstStore(ctx context.Context) error {
 	w := &walk{Dir: d, ctx: ctx, locating: true, onError: func(string, error) {}}
 	w.do = func(v Version) error {
@@ -56,8 +53,7 @@ func (d *Dir) findFirstStore(ctx context.Context) error {
 	return err
 }
 
-// pathOf returns the module path of v, adding a new store if no known one fits. It returns "" if
-// the directory does not correspond to a valid module path.
+// pathOf returns v's module path, or "" if it is invalid. It adds a store if no known one fits.
 func (d *Dir) pathOf(v Version) string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -74,8 +70,8 @@ func (d *Dir) pathOf(v Version) string {
 	return ""
 }
 
-// addStore locates and records the store that contains v, by aligning v's directory with the module
-// path in its zip or go.mod. It reports whether they match.
+// addStore records the store that contains v, by aligning v's directory with its declared module
+// path. It reports whether they match.
 func (d *Dir) addStore(v Version) bool {
 	dir := strings.ReplaceAll(v.dir, "%21", "!")
 	path := d.declaredPath(v)
@@ -97,7 +93,7 @@ func (d *Dir) addStore(v Version) bool {
 	return false
 }
 
-// isSumdbDir reports whether the named directory holds checksum database files rather than modules.
+// isSumdbDir reports whether a directory holds checksum database files rather than modules.
 func (d *Dir) isSumdbDir(name string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -107,8 +103,7 @@ func (d *Dir) isSumdbDir(name string) bool {
 	return slices.ContainsFunc(d.stores, func(s store) bool { return name == s.dir+"/sumdb" })
 }
 
-// cutPathSuffix removes the path elements of suffix from the end of full, and reports whether they
-// were present.
+// cutPathSuffix is like strings.CutSuffix for whole path elements.
 func cutPathSuffix(full, suffix string) (start string, ok bool) {
 	if suffix == "" || suffix == "." {
 		return full, true
@@ -117,8 +112,7 @@ func cutPathSuffix(full, suffix string) (start string, ok bool) {
 	return strings.Trim(start, "/"), ok
 }
 
-// sumsAt opens the root of a store inside d, which contains its checksum database files. It falls
-// back to d's own root.
+// sumsAt opens the root of a store inside d. It falls back to d's own root.
 func (d *Dir) sumsAt(store string) *os.Root {
 	if store == "" {
 		return d.root
@@ -139,8 +133,7 @@ func (d *Dir) sumsAbove(prefix string) *os.Root {
 	return d.root
 }
 
-// declaredPath returns the module path in v's zip or, if v has no zip, in its go.mod. It returns ""
-// if the file cannot be read.
+// declaredPath returns the module path in v's zip, or else in its go.mod, or "" on an error.
 func (d *Dir) declaredPath(v Version) string {
 	if v.Zip == "" {
 		data, _ := d.ReadFile(v.Mod, modzip.MaxGoMod)

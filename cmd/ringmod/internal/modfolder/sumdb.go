@@ -43,7 +43,6 @@ func (s store) proof(t target.Target) []byte {
 	return nil
 }
 
-// maxSumFileSize is an upper bound, in bytes, on a record or hash tile.
 const maxSumFileSize = 64 << 10
 
 func (s store) readSum(name string) ([]byte, error) {
@@ -54,8 +53,7 @@ func (s store) readSum(name string) ([]byte, error) {
 	return s.sums.ReadFile(name)
 }
 
-// widerTiles returns candidate file names for wider tiles at the position of tile. The full tile is
-// last and may not exist.
+// widerTiles names the wider tiles at tile's position. The full tile is last and may not exist.
 func (s store) widerTiles(t target.Target, tile tlog.Tile) (names []string) {
 	full := tile
 	full.W = 1 << tile.H

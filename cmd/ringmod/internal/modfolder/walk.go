@@ -17,8 +17,7 @@ import (
 	"github.com/ringmod/ringmod/internal/plain"
 )
 
-// Version is a module version and the paths of its files, relative to the Dir. The path of a
-// missing file is empty.
+// Version is a module version and the paths of its files in the Dir, empty for missing files.
 type Version struct {
 	Module module.Version
 
@@ -87,8 +86,7 @@ func (w *walk) walkDir(dir string) error {
 	return nil
 }
 
-// isModuleCache reports whether dir is a GOMODCACHE. Only its cache/download subdirectory is
-// searched, because the rest is extracted source code.
+// isModuleCache reports whether dir is a GOMODCACHE, most of which is extracted source code.
 func (w *walk) isModuleCache(dir string, entries []fs.DirEntry) bool {
 	if !slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == "cache" }) {
 		return false
@@ -97,15 +95,13 @@ func (w *walk) isModuleCache(dir string, entries []fs.DirEntry) bool {
 	return err == nil && info.Mode().IsRegular() && w.mayBeDir(path.Join(dir, "cache/download"))
 }
 
-// mayBeDir reports whether name is a directory or cannot be examined, as with a link that points
-// outside the Dir. It returns false if name does not exist.
+// mayBeDir reports whether name is a directory or cannot be examined, like a link out of the Dir.
 func (w *walk) mayBeDir(name string) bool {
 	info, err := w.root.Stat(name)
 	return err != nil && !errors.Is(err, fs.ErrNotExist) || err == nil && info.IsDir()
 }
 
-// isTargetWalked reports whether a symbolic link points to a directory that the walk visits anyway:
-// one that is inside the Dir and not hidden.
+// isTargetWalked reports whether a link's target is visited anyway: in the Dir and not hidden.
 func (w *walk) isTargetWalked(link string) bool {
 	top, err := filepath.EvalSymlinks(w.Name)
 	if err != nil {
@@ -119,7 +115,6 @@ func (w *walk) isTargetWalked(link string) bool {
 	return err == nil && filepath.IsLocal(resolved) && (resolved == "." || !strings.Contains("/"+filepath.ToSlash(resolved), "/."))
 }
 
-// visitProxyDir visits the versions in an @v directory of the GOPROXY layout.
 func (w *walk) visitProxyDir(module, dir string, entries []fs.DirEntry) error {
 	found := map[string]*Version{}
 	for _, e := range entries {
@@ -154,8 +149,7 @@ func (w *walk) visitProxyDir(module, dir string, entries []fs.DirEntry) error {
 	return nil
 }
 
-// isAthens reports whether a directory with this base name and these entries is a version in Athens
-// storage.
+// isAthens reports whether a directory is a version in Athens storage.
 func isAthens(base string, entries []fs.DirEntry) bool {
 	if version := unescapeVersion(base); module.CanonicalVersion(version) != version || version == "" {
 		return false
@@ -181,8 +175,7 @@ func (w *walk) visitAthensDir(dir string, entries []fs.DirEntry) error {
 	return w.visitVersion(v, path.Base(dir))
 }
 
-// visitVersion sets v.Module from v's directory and the escaped version name, then calls w.do. It
-// skips non-canonical versions and those with neither a go.mod nor a zip.
+// visitVersion sets v.Module from v's directory and the escaped version name, then calls w.do.
 func (w *walk) visitVersion(v *Version, name string) error {
 	v.Module.Version = unescapeVersion(name)
 	if module.CanonicalVersion(v.Module.Version) != v.Module.Version {
@@ -204,8 +197,7 @@ func (w *walk) visitVersion(v *Version, name string) error {
 	return w.do(*v)
 }
 
-// unescapePath converts a directory name to a module path. Stores escape capital letters with "!"
-// or "%21", or not at all.
+// unescapePath accepts capital letters that are escaped with "!" or "%21", or not at all.
 func unescapePath(name string) string {
 	name = strings.ReplaceAll(name, "%21", "!")
 	if unescaped, err := module.UnescapePath(name); err == nil {

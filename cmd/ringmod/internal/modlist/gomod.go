@@ -20,7 +20,6 @@ import (
 )
 
 var (
-	// directive matches a line that starts with a go.mod directive.
 	directive = regexp.MustCompile(`^(module|require|replace|exclude|retract|godebug|tool|ignore|toolchain)(\s+\S+|\s*\()|^go\s+[0-9]`)
 	// use matches a use directive, which occurs only in a go.work.
 	use = regexp.MustCompile(`^use(\s+\S+|\s*\()`)
@@ -31,8 +30,7 @@ func isWork(lines []line) bool {
 		use.MatchString(lines[0].text)
 }
 
-// isGoMod reports whether lines look like a go.mod. A first line such as "module version" is
-// skipped, because it may be the header of a list.
+// isGoMod skips a first line such as "module version", which may be the header of a list.
 func isGoMod(lines []line) bool {
 	if isHeader(strings.Fields(lines[0].text)) && len(lines) > 1 {
 		lines = lines[1:]
@@ -89,8 +87,8 @@ func findWork(dir string) string {
 	}
 }
 
-// addGoSum reads the go.sum beside a go.mod. It has the modules that "go mod tidy" reads although no
-// build needs them: those that tests of dependencies import.
+// addGoSum reads the go.sum beside a go.mod. It has the modules that tests of dependencies import,
+// which "go mod tidy" needs although no build does.
 func (l *List) addGoSum(goMod string, f *modfile.File) error {
 	err := l.addSums(filepath.Join(filepath.Dir(goMod), "go.sum"))
 	if !errors.Is(err, fs.ErrNotExist) {
@@ -124,7 +122,6 @@ type member struct {
 	file *modfile.File
 }
 
-// readWorkspace parses a go.work and reads the go.mod of each of its modules.
 func readWorkspace(name string, data []byte) (*build, *modfile.WorkFile, []member, error) {
 	work, err := modfile.ParseWork(name, data, nil)
 	if err != nil {

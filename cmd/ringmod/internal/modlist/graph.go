@@ -38,7 +38,6 @@ func newBuild() *build {
 	return &build{mains: map[string]bool{}, excluded: map[module.Version]bool{}}
 }
 
-// addMain adds a main module whose go.mod is in dir.
 func (b *build) addMain(dir string, f *modfile.File) *build {
 	unpruned := f.Go == nil || !modgraph.Prunes(f.Go.Version)
 	b.unpruned = b.unpruned || unpruned
@@ -67,7 +66,6 @@ func (b *build) addReplacements(dir string, all []*modfile.Replace) {
 	b.replaced = append(b.replaced, replaced)
 }
 
-// relativeTo resolves a directory that is named in a go.mod or go.work in dir.
 func relativeTo(dir, name string) string {
 	if name = filepath.FromSlash(name); filepath.IsAbs(name) {
 		return name
@@ -88,10 +86,10 @@ func (b *build) actual(m module.Version) module.Version {
 }
 
 // Graph adds the files that the go command needs for each main module, workspace and program: the
-// go.mod of every version in the graph (go.dev/ref/mod#graph-pruning), the .info of every version in the
-// build list, and the zip of every version that can provide a package. It reads up to parallel go.mod
-// files concurrently and skips those that fail, because fetching them later reports the cause.
-// It calls progress often, from the caller's goroutine.
+// go.mod of every version in the graph (go.dev/ref/mod#graph-pruning), the .info of those in the
+// build list, and the zip of those that can provide a package. It reads up to parallel go.mod files
+// concurrently and skips failures, which fetching them later reports. It calls progress often, from
+// the caller's goroutine.
 func (l *List) Graph(ctx context.Context, parallel int, fetch FetchMod, progress func()) error {
 	read := map[module.Version]modgraph.Mod{}
 	for _, b := range l.builds {
@@ -135,8 +133,7 @@ func (w *walk) traverse(ctx context.Context, parallel int, fetch FetchMod, progr
 	return providers
 }
 
-// step is a go.mod file to read. If unpruned is true, its requirements are followed even if it
-// supports graph pruning; see [modgraph.Mod.Next].
+// step is a go.mod to read. If unpruned is true, it is not pruned; see [modgraph.Mod.Next].
 type step struct {
 	module   module.Version
 	unpruned bool
@@ -170,9 +167,9 @@ func (w *walk) enqueue(s step) {
 	w.todo = append(w.todo, s)
 }
 
-// providers returns the paths of the modules that can provide packages, and queues those whose go.mod
-// is still unread. A go.mod names all providers only for the versions that it requires: if a higher
-// version is selected, as is usual in a workspace, that version's requirements are providers too.
+// providers returns the paths of the modules that can provide packages, and queues their unread
+// go.mod files. If a higher version than the required one is selected, as is usual in a workspace,
+// its requirements are providers too, because the main go.mod does not name them.
 func (w *walk) providers() map[string]bool {
 	providers, expanded := map[string]bool{}, map[string]bool{}
 	var visit func(m module.Version, incomplete bool)
@@ -198,7 +195,6 @@ func (w *walk) providers() map[string]bool {
 	return providers
 }
 
-// wantBuildList lists the files of the selected versions.
 func (w *walk) wantBuildList(providers map[string]bool) {
 	zips := maps.Clone(providers)
 	if w.workspace || w.program {
@@ -226,8 +222,7 @@ func (w *walk) wantBuildList(providers map[string]bool) {
 	}
 }
 
-// run reads the queued go.mod files breadth-first, with up to parallel concurrent fetches. After
-// ctx is canceled, it drains the queue without starting new fetches.
+// run reads the queued go.mod files breadth-first. Once ctx is canceled, it starts no new fetches.
 func (w *walk) run(ctx context.Context, parallel int, fetch FetchMod, progress func()) {
 	results := make(chan func())
 	for running := 0; running > 0 || len(w.todo) > 0; progress() {
@@ -258,7 +253,6 @@ func (w *walk) run(ctx context.Context, parallel int, fetch FetchMod, progress f
 	}
 }
 
-// readDirectory reads the go.mod of a replacement directory.
 func (w *walk) readDirectory(dir string) (mod modgraph.Mod) {
 	data, err := textfile.List.ReadFile(filepath.Join(dir, "go.mod"))
 	if err == nil {
@@ -270,8 +264,6 @@ func (w *walk) readDirectory(dir string) (mod modgraph.Mod) {
 	return mod
 }
 
-// addRequirements records a parsed go.mod, adds its requirements to the graph, and queues those
-// whose go.mod must be read.
 func (w *walk) addRequirements(s step, mod modgraph.Mod) {
 	w.read[w.actual(s.module)] = mod
 	for _, r := range mod.Require {

@@ -16,7 +16,6 @@ import (
 	"github.com/ringmod/ringmod/internal/modules/modname"
 )
 
-// line is one line of an input file.
 type line struct {
 	n    int    // line number, starting at 1
 	raw  string // the line without surrounding white space
@@ -49,7 +48,6 @@ func stripComment(text string) string {
 	return strings.TrimSpace(text)
 }
 
-// headerWords lists the column names that identify the header row of a table.
 var headerWords = []string{"module", "modules", "path", "name", "package", "dependency", "version", "sum", "hash", "license", "url", "indirect"}
 
 func isHeader(fields []string) bool {
@@ -59,8 +57,6 @@ func isHeader(fields []string) bool {
 // annotation matches the fields that commands such as "go list -m -u all" print after a version.
 var annotation = regexp.MustCompile(`^(\[.*\]|\((deprecated|retracted)\)|\[?v[^ ]*\]|true|false)$`)
 
-// fieldsOf splits a line at white space, commas, semicolons and "|". It removes quotes and drops
-// annotations.
 func fieldsOf(text string) []string {
 	fields := strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune(" \t,;|", r) })
 	for i, f := range fields {
@@ -69,8 +65,7 @@ func fieldsOf(text string) []string {
 	return slices.DeleteFunc(fields, func(f string) bool { return f == "" || annotation.MatchString(f) })
 }
 
-// addLines reads a go.sum, the output of "go list -m all", or a list of "module version" or
-// "module@version" lines.
+// addLines reads a go.sum, "go list -m all" output, or a list with one version per line.
 func (l *List) addLines(lines []line) error {
 	var mains []line // leading lines without a version, assumed to be main modules
 	seenVersion := false
@@ -102,7 +97,6 @@ func (l *List) addLines(lines []line) error {
 	return nil
 }
 
-// addSumLines reads a go.sum.
 func (l *List) addSumLines(lines []line) error {
 	if err := l.addLines(lines); err != nil {
 		return err
@@ -130,7 +124,6 @@ func isBare(fields []string) bool {
 
 var errLine = errors.New(`expected a go.sum line or "module version"`)
 
-// addFields adds the versions that a line names.
 func (l *List) addFields(fields []string) error {
 	if len(fields) == 3 && strings.HasPrefix(fields[2], "h1:") {
 		fields = fields[:2]
@@ -165,8 +158,7 @@ func isCanonical(m module.Version) bool {
 	return module.CanonicalVersion(m.Version) == m.Version && module.Check(m.Path, m.Version) == nil
 }
 
-// isGraph reports whether lines look like the output of "go mod graph": a module and one of its
-// requirements per line.
+// isGraph reports whether lines look like the output of "go mod graph".
 func isGraph(lines []line) bool {
 	fields := strings.Fields(lines[0].text)
 	if len(fields) != 2 {
@@ -176,8 +168,7 @@ func isGraph(lines []line) bool {
 	return ok && path != "" && version != ""
 }
 
-// addGraph reads the output of "go mod graph". It adds the highest version of each module in full,
-// and only the go.mod of the others.
+// addGraph adds the highest version of each module in full, and only the go.mod of the others.
 func (l *List) addGraph(lines []line) error {
 	highest := map[string]string{}
 	var all []module.Version
@@ -207,8 +198,7 @@ func (l *List) addGraph(lines []line) error {
 	return nil
 }
 
-// binaryDeps converts the output of "go version -m" to a list of its dependencies. It returns any
-// other input unchanged.
+// binaryDeps reduces "go version -m" output to its dependencies. Other input is unchanged.
 func binaryDeps(lines []line) []line {
 	if !slices.ContainsFunc(lines, func(l line) bool { return strings.HasPrefix(l.text, "dep\t") }) {
 		return lines
@@ -228,8 +218,7 @@ func binaryDeps(lines []line) []line {
 	return all
 }
 
-// addJSON reads the -json output of go commands: objects that describe modules, packages or go.mod
-// files, either concatenated or in an array.
+// addJSON reads the -json output of go commands: concatenated objects, or an array of them.
 func (l *List) addJSON(data []byte) error {
 	dec := json.NewDecoder(bytes.NewReader(data))
 	for {
@@ -271,7 +260,6 @@ func (l *List) addValue(v any) error {
 	}
 }
 
-// addText parses a module name with a version or query, and adds it.
 func (l *List) addText(text string) error {
 	n, err := modname.Parse(text)
 	if err != nil {
@@ -280,8 +268,7 @@ func (l *List) addText(text string) error {
 	return l.AddName(n)
 }
 
-// addObject adds the module that a JSON object describes, or the modules that a package, binary or
-// go.mod object refers to.
+// addObject adds a module object, or the modules of a package, binary or go.mod object.
 func (l *List) addObject(o map[string]any) error {
 	if replacement, ok := o["Replace"].(map[string]any); ok {
 		o = replacement
@@ -309,7 +296,6 @@ func (l *List) addObject(o map[string]any) error {
 	return nil
 }
 
-// firstString returns the value of the first of keys that has a string value in o, or "".
 func firstString(o map[string]any, keys ...string) string {
 	for _, key := range keys {
 		if s, ok := o[key].(string); ok {

@@ -115,8 +115,7 @@ func (l *List) AddName(n modname.Name) error {
 	return nil
 }
 
-// Add parses the contents of the named file and adds its versions. A file without versions is an
-// error, unless it is a go.mod or go.work.
+// Add adds the versions in a file. Only a go.mod or go.work may have none.
 func (l *List) Add(name string, data []byte) error {
 	data = textfile.Decode(data)
 	if bytes.IndexByte(data, 0) >= 0 {
@@ -162,7 +161,6 @@ const (
 	maxJSONValues = 2_000_000
 )
 
-// checkSize refuses text with too many lines or JSON values, or with a line that is too long and not JSON.
 func checkSize(name string, data []byte) error {
 	if bytes.Count(data, []byte("\n")) > maxLines {
 		return fmt.Errorf("%s has more than %d lines: split it into several files", name, maxLines)
@@ -182,7 +180,6 @@ func checkSize(name string, data []byte) error {
 	return nil
 }
 
-// errorAt prefixes err with the name of the current file and a line number.
 func (l *List) errorAt(line int, err error) error { return fmt.Errorf("%s:%d: %w", l.file, line, err) }
 
 // Modules returns all versions, sorted by path and version.
@@ -193,8 +190,7 @@ func (l *List) Modules() []module.Version {
 	return versions
 }
 
-// Targets returns the files to fetch. The .info and .mod files precede the zips, because the go
-// command requests them first.
+// Targets returns the files to fetch, with the zips last, as the go command requests them.
 func (l *List) Targets() ([]target.Target, error) {
 	var all, zips []target.Target
 	for _, m := range l.Modules() {

@@ -41,7 +41,7 @@ func (l *List) Toolchains() []Toolchain {
 	return all
 }
 
-// toolchainName returns the toolchain that an older go command switches to, or "" if it does not switch.
+// toolchainName returns the toolchain that an older go command switches to, or "" if none.
 func toolchainName(goLine *modfile.Go, toolchainLine *modfile.Toolchain) string {
 	name := ""
 	if goLine != nil {

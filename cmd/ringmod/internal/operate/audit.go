@@ -18,9 +18,8 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Audit prints the cached versions that were retagged or deleted upstream. modules is the result of
-// [Modules]; if it is empty, all modules are included. If now is true, the nodes check upstream
-// first.
+// Audit prints the cached versions of modules (see [Modules]; all if empty) that were retagged or
+// deleted upstream. If now is true, the nodes check upstream first.
 func (c *Client) Audit(ctx context.Context, modules []string, now bool) error {
 	v := &auditView{json: c.JSON, now: now, out: c.Out, nodes: map[string]*ringmodv1.AuditResponse{}}
 	if now {
@@ -36,8 +35,7 @@ func (c *Client) Audit(ctx context.Context, modules []string, now bool) error {
 	return v.finish()
 }
 
-// Modules parses the arguments of the audit command, which are module paths without versions. It
-// returns nil if there are none.
+// Modules parses the module paths that the audit command takes. It returns nil if there are none.
 func Modules(args []string) ([]string, error) {
 	if len(args) == 0 {
 		return nil, nil
@@ -90,8 +88,6 @@ func (c *Client) uncachedNotes(ctx context.Context, modules []string) (lines []s
 	return slices.DeleteFunc(lines, func(line string) bool { return line == "" }), len(modules) > 0 && int(uncached.Load()) == len(modules), err
 }
 
-// auditView prints the progress and findings of an audit. With --json, it prints one line per
-// response.
 type auditView struct {
 	json, now bool
 	out       io.Writer
@@ -151,8 +147,6 @@ func (v *auditView) finish() error {
 	return nil
 }
 
-// print prints a table of open findings, followed by repository changes, closed findings and a
-// summary.
 func (v *auditView) print() {
 	t := newTable("MODULE", "VERSION", "CHANGE", "CACHED COMMIT", "UPSTREAM COMMIT", "FIRST SEEN", "LAST REQUEST", "REQUESTS", "SOURCE")
 	var closed, repoChanges []string
@@ -203,5 +197,4 @@ func changeOf(f *ringmodv1.AuditFinding) string {
 	return "moved"
 }
 
-// shortCommit abbreviates a commit hash to 12 characters.
 func shortCommit(hash string) string { return Sanitize(hash[:min(len(hash), 12)]) }

@@ -53,8 +53,7 @@ func (c *Client) Check() error {
 	return nil
 }
 
-// Credentials loads the mTLS files. If none are set, it returns nil, which is a valid
-// *identity.Credentials for plaintext connections.
+// Credentials loads the mTLS files. If none are set, it returns nil, which is valid for plaintext.
 func (c *Client) Credentials() (*identity.Credentials, error) {
 	if c.PeerCert == "" {
 		return nil, nil //nolint:nilnil // nil credentials are valid
@@ -90,8 +89,7 @@ func (c *Client) Dial() (*Conn, error) {
 	return conn, err
 }
 
-// Explain converts the error of a call into a one-line message, with a suggested fix where
-// possible.
+// Explain converts the error of a call into a one-line message, with a fix where possible.
 func (c *Conn) Explain(err error) error {
 	err = wire.FromStatus(err, "")
 	if cacheErr, ok := errors.AsType[*cache.Error](err); ok {
@@ -141,8 +139,7 @@ var (
 	errUnsupported = errors.New("request not supported")
 )
 
-// watch makes a server-streaming call and passes each message to show. It fails if no message
-// arrives for c.Timeout.
+// watch passes each message of a stream to show. It fails if none arrives for c.Timeout.
 func watch[Req, R any](ctx context.Context, c *Client, call method[Req, grpc.ServerStreamingClient[R]], req Req, show func(*R) error) error {
 	conn, err := c.Dial()
 	if err != nil {
@@ -174,8 +171,7 @@ func watch[Req, R any](ctx context.Context, c *Client, call method[Req, grpc.Ser
 	}
 }
 
-// marshal encodes m as JSON with the field names from the .proto files. protojson deliberately
-// varies its white space, so the output is not stable.
+// marshal returns JSON that is not stable, because protojson deliberately varies its white space.
 func marshal(m proto.Message) ([]byte, error) {
 	data, err := protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true}.Marshal(m)
 	return escapeControls(data), err

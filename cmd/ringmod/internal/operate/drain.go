@@ -72,8 +72,7 @@ func seedAdvice(nodes ...string) string {
 	return "Remove " + Sanitize(strings.Join(nodes, ", ")) + " from any --join and --view-from lists of the other members."
 }
 
-// drainView prints the progress of a drain: as one updating line on a terminal, and otherwise as
-// one line per change. With --json, it prints one line per response.
+// drainView prints a drain's progress: in place on a terminal, and otherwise one line per change.
 type drainView struct {
 	json     bool
 	out      io.Writer

@@ -39,8 +39,7 @@ func explainRequest(n modname.Name) (*ringmodv1.ExplainRequest, error) {
 	}
 }
 
-// printExplain prints a summary of the objects of n, grouping those with the same state, followed
-// by the details of each object.
+// printExplain prints a summary, which groups objects with the same state, and then the details.
 func printExplain(out io.Writer, n modname.Name, r *ringmodv1.ExplainResponse) {
 	subject := n.String()
 	wholeModule := n.Version == "" && n.Target == ""
@@ -142,7 +141,6 @@ func describeCopies(x *ringmodv1.Explanation) []string {
 	}
 }
 
-// nodeIDs returns the sanitized IDs of the nodes for which match returns true.
 func nodeIDs(x *ringmodv1.Explanation, match func(*ringmodv1.Rank) bool) (ids []string) {
 	for _, r := range x.GetRanks() {
 		if match(r) {
@@ -160,7 +158,6 @@ func describeFills(x *ringmodv1.Explanation) []string {
 	return []string{"being fetched by " + joinNames(ids)}
 }
 
-// latest returns the matching rank with the smallest age, or nil if none matches.
 func latest(x *ringmodv1.Explanation, match func(*ringmodv1.Rank) bool, age func(*ringmodv1.Rank) *durationpb.Duration) (last *ringmodv1.Rank) {
 	for _, r := range x.GetRanks() {
 		if match(r) && (last == nil || age(r).AsDuration() < age(last).AsDuration()) {
@@ -170,33 +167,28 @@ func latest(x *ringmodv1.Explanation, match func(*ringmodv1.Rank) bool, age func
 	return last
 }
 
-// latestNotFound returns the node with the most recent cached "not found" response, or nil.
 func latestNotFound(x *ringmodv1.Explanation) *ringmodv1.Rank {
 	return latest(x, func(r *ringmodv1.Rank) bool { return r.GetHolding().GetNegative() != nil },
 		func(r *ringmodv1.Rank) *durationpb.Duration { return r.GetHolding().GetNegative().GetAge() })
 }
 
-// latestFailure returns the node with the most recent unresolved fetch error, or nil.
 func latestFailure(x *ringmodv1.Explanation) *ringmodv1.Rank {
 	return latest(x, hasUnresolvedError, (*ringmodv1.Rank).GetLastErrorAge)
 }
 
-// hasUnresolvedError reports whether hasDistinctError is true and the node has not stored the
-// object since the error.
+// hasUnresolvedError also requires that the node has not stored the object since the error.
 func hasUnresolvedError(r *ringmodv1.Rank) bool {
 	cached := r.GetHolding().GetCopy()
 	stored := cached != nil && cached.GetStoredAge().AsDuration() < r.GetLastErrorAge().AsDuration()
 	return hasDistinctError(r) && !stored
 }
 
-// hasDistinctError reports whether the node has a last fetch error with a different reason than its
-// cached "not found" response, if any.
+// hasDistinctError reports whether a node's last error differs from its cached "not found".
 func hasDistinctError(r *ringmodv1.Rank) bool {
 	negative := r.GetHolding().GetNegative()
 	return r.GetLastError() != nil && (negative == nil || negative.GetError().GetReason() != r.GetLastError().GetReason())
 }
 
-// describeUnreachable lists the nodes that are down or did not respond.
 func describeUnreachable(x *ringmodv1.Explanation) []string {
 	unresponsive := nodeIDs(x, func(r *ringmodv1.Rank) bool { return r.GetHolding() == nil && r.GetUp() })
 	down := nodeIDs(x, func(r *ringmodv1.Rank) bool { return r.GetHolding() == nil && !r.GetUp() })
@@ -228,7 +220,6 @@ func FormatError(e *ringmodv1.ErrorDetail) string {
 	return strings.TrimSuffix(text, ".")
 }
 
-// printObject prints an object's placement, a table row for each node, and notes.
 func printObject(out io.Writer, x *ringmodv1.Explanation) {
 	home := Sanitize(x.GetHomeRegion())
 	home = cmp.Or(home, "none")
@@ -289,11 +280,9 @@ func cachedCell(r *ringmodv1.Rank) string {
 	}
 }
 
-// shortHash returns the first 6 bytes of sum in hex.
 func shortHash(sum []byte) string { return hex.EncodeToString(sum[:min(len(sum), 6)]) }
 
-// notes returns the details that do not fit in the table: the origin and hash of the copies, once
-// per distinct value, and each node's errors.
+// notes returns the copies' distinct origins and each node's errors, which do not fit the table.
 func notes(x *ringmodv1.Explanation) []string {
 	var lines []string
 	origins := map[string][]string{} // node IDs by origin text
@@ -323,8 +312,6 @@ func notes(x *ringmodv1.Explanation) []string {
 	return lines
 }
 
-// origin describes a copy's upstream, hash and verification status. It returns "" if none of them
-// is known.
 func origin(c *ringmodv1.Copy) string {
 	var parts []string
 	add := func(part string) { parts = append(parts, part) }
@@ -342,8 +329,7 @@ func origin(c *ringmodv1.Copy) string {
 	return strings.Join(parts, ", ")
 }
 
-// advisories returns one line for each audit finding, deprecation and retraction in r, or a line
-// that explains why retractions are unknown.
+// advisories returns one line for each audit finding, deprecation and retraction in r.
 func advisories(subject string, r *ringmodv1.ExplainResponse) []string {
 	var lines []string
 	for _, f := range r.GetFindings() {
@@ -381,8 +367,7 @@ func advisories(subject string, r *ringmodv1.ExplainResponse) []string {
 	return lines
 }
 
-// describeFinding describes an upstream change as the rest of a sentence that starts with the
-// module or version.
+// describeFinding completes a sentence that starts with the module or version.
 func describeFinding(f *ringmodv1.AuditFinding) string {
 	if f.GetModule().GetVersion() == "" { // the finding is about the repository that the module path resolves to
 		if f.GetClosedAge() != nil {

@@ -14,8 +14,7 @@ import (
 // maxShown limits the versions that a message lists by name.
 const maxShown = 5
 
-// describeMatches describes the cached versions that a purge of n matches. h is nil if the queried
-// member is too old to report them.
+// describeMatches describes the versions that a purge of n matches. h is nil for an older member.
 func describeMatches(n modname.Name, h *ringmodv1.HeldResponse) string {
 	versions := sanitizeAll(h.GetVersions())
 	switch {
@@ -40,8 +39,6 @@ func describeMatches(n modname.Name, h *ringmodv1.HeldResponse) string {
 	return fmt.Sprintf("%s matches %s.", n, count)
 }
 
-// describeNotCached reports that n is not cached, and names any nodes that gave no information and
-// any similar cached entries.
 func describeNotCached(n modname.Name, h *ringmodv1.HeldResponse) string {
 	if len(h.GetUnknown()) > 0 {
 		return fmt.Sprintf("No information about %s from %s; no other node has it cached.", n, joinNames(sanitizeAll(h.GetUnknown()))) + describeSimilar(h.GetNear())
@@ -52,8 +49,7 @@ func describeNotCached(n modname.Name, h *ringmodv1.HeldResponse) string {
 	return fmt.Sprintf("No version of %s is cached.", n) + describeSimilar(h.GetNear())
 }
 
-// describeSimilar returns a sentence, with a leading space, that lists similar cached entries. It
-// returns "" if there are none.
+// describeSimilar returns a sentence with a leading space, or "" if near is empty.
 func describeSimilar(near []string) string {
 	if len(near) == 0 {
 		return ""
@@ -65,8 +61,7 @@ func describeSimilar(near []string) string {
 	return text
 }
 
-// cachedVersions queries the cached versions of n. It returns nil, nil if the member is too old to
-// support the request.
+// cachedVersions returns nil, nil if the member is too old to support the request.
 func (c *Client) cachedVersions(ctx context.Context, n modname.Name) (*ringmodv1.HeldResponse, error) {
 	h, err := invoke(ctx, c, ringmodv1.AdminServiceClient.Held, &ringmodv1.HeldRequest{Name: n.String(), Near: true})
 	if errors.Is(err, errUnsupported) {

@@ -15,8 +15,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// membersTable returns a row for each member and each gateway that uses --view-from. Empty columns
-// are omitted.
+// membersTable has a row for each member and each gateway that uses --view-from.
 func membersTable(r *ringmodv1.StatusResponse) *Table {
 	t := newTable("MEMBER", "ROLE", "REGION", "ZONE", "STATE", "UP", "RTT", "VERSION", "DISK", "OBJECTS", "REQUESTS", "ERRORS", "RULES")
 	gateways := gatewaysOf(r)
@@ -51,8 +50,7 @@ func membersTable(r *ringmodv1.StatusResponse) *Table {
 	return t.Compact()
 }
 
-// backlogTable returns a row for each member that has a different view, quarantined files, or a
-// replication or archive backlog.
+// backlogTable lists the members with a different view, quarantined files or a backlog.
 func backlogTable(r *ringmodv1.StatusResponse) *Table {
 	t := newTable("MEMBER", "VIEW", "QUARANTINED", "HINTS", "REPLICATION LAG", "MISSING", "PARTITIONS", "UNARCHIVED", "ARCHIVE LAG")
 	for _, m := range r.GetMembers() {
@@ -69,7 +67,6 @@ func backlogTable(r *ringmodv1.StatusResponse) *Table {
 	return t.Compact()
 }
 
-// archiveCells returns the size and lag of a node's archive backlog.
 func archiveCells(a *ringmodv1.ArchiveReport) []string {
 	if a.GetObjects() == 0 {
 		return make([]string, 2)
@@ -77,7 +74,6 @@ func archiveCells(a *ringmodv1.ArchiveReport) []string {
 	return []string{Size(a.GetBytes()), Age(a.GetLag())}
 }
 
-// gatewaysOf returns the gateways' reports by ID.
 func gatewaysOf(r *ringmodv1.StatusResponse) map[string]*ringmodv1.GatewayReport {
 	all := make(map[string]*ringmodv1.GatewayReport)
 	for _, g := range health.Gateways(r) {
@@ -86,7 +82,6 @@ func gatewaysOf(r *ringmodv1.StatusResponse) map[string]*ringmodv1.GatewayReport
 	return all
 }
 
-// storageCells returns a node's disk usage and object count.
 func storageCells(m *ringmodv1.MemberStatus) []string {
 	r := m.GetReport()
 	if m.GetMember().GetRole() != ringmodv1.Role_ROLE_NODE || r == nil {
@@ -107,7 +102,6 @@ func trafficCells(g *ringmodv1.GatewayReport) []string {
 	return []string{strconv.FormatUint(g.GetRequests(), 10), strconv.FormatUint(g.GetFailures(), 10)}
 }
 
-// formatNonZero formats n, or returns "" if it is 0.
 func formatNonZero(n uint64) string {
 	if n == 0 {
 		return ""
@@ -115,8 +109,7 @@ func formatNonZero(n uint64) string {
 	return strconv.FormatUint(n, 10)
 }
 
-// rebalanceProgress returns the percentage of data that a joining or leaving member has moved, with
-// a leading space, or "".
+// rebalanceProgress returns a joining or leaving member's percentage with a leading space, or "".
 func rebalanceProgress(m *ringmodv1.MemberStatus) string {
 	r := m.GetReport()
 	if r == nil || r.MovedPerMille == nil {
@@ -125,8 +118,6 @@ func rebalanceProgress(m *ringmodv1.MemberStatus) string {
 	return fmt.Sprintf(" %d%%", min(r.GetMovedPerMille(), 1000)/10)
 }
 
-// versionCell returns a member's ringmod version, or "no response" if it is up but returned no
-// report.
 func versionCell(m *ringmodv1.MemberStatus) string {
 	if m.GetUp() && m.GetReport() == nil && m.GetMember().GetGrpcAddress() != "" {
 		return "no response"
@@ -134,8 +125,7 @@ func versionCell(m *ringmodv1.MemberStatus) string {
 	return shortVersion(cmp.Or(m.GetReport().GetVersion(), m.GetVersion()))
 }
 
-// shortVersion abbreviates a long version, normally that of an untagged build, to the commit hash
-// after its last dash.
+// shortVersion abbreviates the long version of an untagged build to its commit hash.
 func shortVersion(version string) string {
 	const maxLen = 16
 	if i := strings.LastIndexByte(version, '-'); len(version) > maxLen && i >= 0 {
@@ -144,8 +134,7 @@ func shortVersion(version string) string {
 	return version
 }
 
-// viewCell returns a member's view digest if it differs from that of the queried member, and
-// otherwise "".
+// viewCell returns a member's view digest only if it differs from that of the queried member.
 func viewCell(r *ringmodv1.StatusResponse, m *ringmodv1.MemberStatus) string {
 	report, seq := m.GetReport(), r.GetView().GetViewSeq()
 	if report == nil || seq == 0 || report.GetViewDigest() == r.GetView().GetViewDigest() && report.GetViewSeq() > 0 {
@@ -164,7 +153,6 @@ func formatView(digest, seq uint64) string {
 // maxHostRows limits the rows of the upstream host table. JSON output includes all hosts.
 const maxHostRows = 16
 
-// hostsTable returns the state of the upstream hosts, aggregated over all members.
 func hostsTable(r *ringmodv1.StatusResponse) *Table {
 	t := newTable("UPSTREAM HOST", "STATE", "RETRY IN", "REQUESTS", "PER SECOND", "LAST ERROR", "ERROR AGE")
 	hosts := aggregateHosts(r)
@@ -182,9 +170,7 @@ func hostsTable(r *ringmodv1.StatusResponse) *Table {
 	return t.Compact()
 }
 
-// aggregateHosts merges the members' reports for each host. It sums the requests and keeps the
-// worst state, the longest throttling delay and the latest error. The result is sorted by state,
-// worst first, then by request count.
+// aggregateHosts merges the members' reports for each host, and sorts the worst state first.
 func aggregateHosts(r *ringmodv1.StatusResponse) []*ringmodv1.HostReport {
 	sums := make(map[string]*ringmodv1.HostReport)
 	for _, m := range r.GetMembers() {
@@ -208,8 +194,7 @@ func aggregateHosts(r *ringmodv1.StatusResponse) []*ringmodv1.HostReport {
 	})
 }
 
-// isMoreRecent reports whether age a is smaller than age b. A nil age means that the event never
-// happened.
+// isMoreRecent compares two ages. A nil age means that the event never happened.
 func isMoreRecent(a, b *durationpb.Duration) bool {
 	return a != nil && (b == nil || a.AsDuration() < b.AsDuration())
 }

@@ -23,8 +23,7 @@ type PurgeOptions struct {
 	Lift   bool
 	Force  bool // lift even if the archive may still contain the purged files
 	DryRun bool
-	// Confirm supplies the user's confirmation before the only copy of a published version is
-	// deleted. If nil, there is no prompt.
+	// Confirm, if not nil, supplies the reply to a prompt before a published version is deleted.
 	Confirm io.Reader
 }
 
@@ -51,8 +50,7 @@ func (c *Client) Purge(ctx context.Context, n modname.Name, o PurgeOptions) erro
 	return fmt.Errorf("%w %s", errUnconfirmed, joinNames(sanitizeAll(r.GetUnconfirmed())))
 }
 
-// preview prints what a dry run would delete. For a real purge, it prompts for confirmation if
-// published versions would be deleted.
+// preview prints a dry run, or prompts for confirmation if published versions would be deleted.
 func (c *Client) preview(ctx context.Context, n modname.Name, o PurgeOptions) error {
 	n.Target = ""
 	cached, err := invoke(ctx, c, ringmodv1.AdminServiceClient.Held, &ringmodv1.HeldRequest{Name: n.String(), Near: o.DryRun, Archive: true})
@@ -129,8 +127,6 @@ func purgeRequest(n modname.Name, reason string, lift bool) (*ringmodv1.PurgeReq
 	return req, nil
 }
 
-// printPurge prints the matching versions, the tombstones, the nodes that confirmed the purge, and
-// the consequences for those that did not.
 func printPurge(out io.Writer, n modname.Name, lift bool, r *ringmodv1.PurgeResponse) {
 	outcome := "no longer purged"
 	if !lift {

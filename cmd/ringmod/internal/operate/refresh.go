@@ -64,7 +64,6 @@ func refreshRequest(n modname.Name) *ringmodv1.RefreshRequest {
 	}
 }
 
-// printRefresh prints the result for each refreshed object, and which members were notified.
 func printRefresh(out io.Writer, subject string, resp *ringmodv1.RefreshResponse) {
 	if len(resp.GetObjects()) == 0 {
 		fmt.Fprintf(out, "%s: will be refetched on the next request.\n", subject)

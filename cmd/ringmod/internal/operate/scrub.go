@@ -22,8 +22,6 @@ func (c *Client) Scrub(ctx context.Context, req *ringmodv1.ScrubRequest) error {
 	return v.finish()
 }
 
-// scrubView prints the progress and findings of a scrub. With --json, it prints one line per
-// response.
 type scrubView struct {
 	json     bool
 	out      io.Writer
@@ -74,8 +72,6 @@ func (v *scrubView) drawProgress() {
 		objects, Number(int(totalObjects), "object", "objects"), Number(v.found, "copy", "copies"), nodesDone, Number(len(v.nodes), "node", "nodes"))
 }
 
-// finish prints the summary. It returns an error if a copy was not repaired, a node did not finish,
-// or no node is up.
 func (v *scrubView) finish() error {
 	v.progress.Clear()
 	var problems []string

@@ -20,10 +20,8 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// This file formats responses for people. All text from a member must pass through Sanitize before
-// it is printed.
+// All text from a member must pass through Sanitize before it is printed.
 
-// emptyCell is the placeholder for a table cell without a value.
 const emptyCell = "-"
 
 // Table is a list of rows that are printed in aligned columns. The first row is usually the header.
@@ -64,8 +62,7 @@ func (t *Table) Print(out io.Writer, indent string) {
 	}
 }
 
-// Sanitize makes untrusted text safe to print on one terminal line, by replacing control characters
-// and runs of white space with one space.
+// Sanitize makes untrusted text safe to print on one terminal line.
 func Sanitize(text string) string { return plain.Line(text, math.MaxInt) }
 
 func sanitizeAll(texts []string) []string {
@@ -101,7 +98,6 @@ func formatUnits(large int64, unit string, small int64, smaller string) string {
 	return fmt.Sprintf("%d%s%d%s", large, unit, small, smaller)
 }
 
-// formatRTT formats d in milliseconds, with one decimal below 10 ms.
 func formatRTT(d *durationpb.Duration) string {
 	ms := float64(d.AsDuration()) / float64(time.Millisecond)
 	switch {
@@ -123,11 +119,9 @@ func enumName(name, prefix string) string {
 	return strings.ToLower(strings.ReplaceAll(strings.TrimPrefix(name, prefix), "_", " "))
 }
 
-// joinNames formats names as "a, b and c". A long list ends with the number of omitted names.
 func joinNames(names []string) string { return plain.List(names) }
 
-// JoinSanitized sanitizes untrusted names and formats them as "a, b and c", abbreviating a long
-// list.
+// JoinSanitized formats untrusted names as "a, b and c", abbreviating a long list.
 func JoinSanitized(names []string) string { return joinNames(sanitizeAll(names)) }
 
 // Number formats n with the singular or plural noun, as in "2 files".
@@ -139,8 +133,7 @@ type Progress struct {
 	drawn time.Time
 }
 
-// Progress returns a progress line on c.ErrOut. It is disabled with --json or if c.ErrOut is not a
-// terminal.
+// Progress returns a progress line on c.ErrOut. It is shown only on a terminal, without --json.
 func (c *Client) Progress() Progress {
 	if c.JSON || !IsTerminal(c.ErrOut) {
 		return Progress{}
@@ -173,8 +166,7 @@ func (p *Progress) Printf(format string, args ...any) {
 // IsShown reports whether progress is enabled.
 func (p *Progress) IsShown() bool { return p.out != nil }
 
-// IsDue reports whether progress is enabled and was last drawn more than 100 ms ago. Callers use it
-// to limit frequent updates.
+// IsDue reports whether progress is enabled and was last drawn more than 100 ms ago.
 func (p *Progress) IsDue() bool { return p.out != nil && time.Since(p.drawn) > 100*time.Millisecond }
 
 // Bar returns a progress bar for a completed fraction between 0 and 1.

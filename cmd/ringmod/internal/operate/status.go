@@ -16,14 +16,12 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// ErrFailing is returned by Status if the cluster is failing. The details have already been
-// printed.
+// ErrFailing means that the cluster's clients receive errors. Status has printed the details.
 var ErrFailing = errors.New("the cluster is failing")
 
 const watchInterval = 2 * time.Second
 
-// Status prints the cluster's members and health. It returns ErrFailing if the overall status is
-// "failing", which means that clients receive errors.
+// Status prints the cluster's members and health. It returns ErrFailing if the cluster is failing.
 func (c *Client) Status(ctx context.Context) error {
 	r, err := c.status(ctx)
 	if err != nil {
@@ -65,8 +63,7 @@ func (c *Client) Watch(ctx context.Context) error {
 	return nil
 }
 
-// status requests the cluster status. If the member is too old to report health, it is computed
-// locally.
+// status computes the health locally if the member is too old to report it.
 func (c *Client) status(ctx context.Context) (*ringmodv1.StatusResponse, error) {
 	r, err := invoke(ctx, c, ringmodv1.AdminServiceClient.Status, &ringmodv1.StatusRequest{})
 	if err == nil && r.GetHealth() == nil {
@@ -75,8 +72,7 @@ func (c *Client) status(ctx context.Context) (*ringmodv1.StatusResponse, error) 
 	return r, err
 }
 
-// printStatus prints the status tables and the health summary. The summary is colored and wrapped
-// at width columns, unless width is 0.
+// printStatus colors the health summary and wraps it at width columns, unless width is 0.
 func printStatus(out io.Writer, r *ringmodv1.StatusResponse, width int) {
 	v := r.GetView()
 	fmt.Fprintf(out, "cluster %s, reported by %s, view %s\n", Sanitize(v.GetCluster()), Sanitize(r.GetMemberId()), formatView(v.GetViewDigest(), v.GetViewSeq()))
@@ -89,8 +85,6 @@ func printStatus(out io.Writer, r *ringmodv1.StatusResponse, width int) {
 	printHealth(out, r, width)
 }
 
-// printHealth prints a paragraph for each health problem, with its severity, impact and fix, or one
-// "ok" paragraph.
 func printHealth(out io.Writer, r *ringmodv1.StatusResponse, width int) {
 	if len(r.GetHealth().GetReasons()) == 0 {
 		printVerdict(out, ringmodv1.HealthVerdict_HEALTH_VERDICT_OK, width, healthySummary(r)...)
@@ -116,8 +110,6 @@ func printVerdict(out io.Writer, v ringmodv1.HealthVerdict, width int, sentences
 	}
 }
 
-// healthySummary returns the sentences for a healthy cluster, with advice for regions that have
-// fewer nodes than the replication factor.
 func healthySummary(r *ringmodv1.StatusResponse) []string {
 	up := len(*membersTable(r)) - 1
 	for _, m := range r.GetMembers() {
@@ -136,8 +128,7 @@ func healthySummary(r *ringmodv1.StatusResponse) []string {
 	return sentences
 }
 
-// fetchesRemotely reports whether a region has --fetch remote, so that other regions have its
-// modules too.
+// fetchesRemotely reports whether other regions fetch, and so also have, a region's modules.
 func fetchesRemotely(r *ringmodv1.StatusResponse, region string) bool {
 	return slices.ContainsFunc(r.GetMembers(), func(m *ringmodv1.MemberStatus) bool {
 		return m.GetMember().GetRegion() == region && health.FetchMode(m) == ring.FetchRemote

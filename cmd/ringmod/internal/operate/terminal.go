@@ -10,15 +10,13 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// verdictColors maps health verdicts to ANSI color sequences.
 var verdictColors = map[ringmodv1.HealthVerdict]string{ //nolint:gochecknoglobals // constant
 	ringmodv1.HealthVerdict_HEALTH_VERDICT_OK:       "\x1b[1;32m",
 	ringmodv1.HealthVerdict_HEALTH_VERDICT_DEGRADED: "\x1b[1;33m",
 	ringmodv1.HealthVerdict_HEALTH_VERDICT_FAILING:  "\x1b[1;31m",
 }
 
-// terminalWidth returns the number of columns of w, but at least 40. It returns 0 if w is not a
-// terminal.
+// terminalWidth returns 0 if w is not a terminal.
 func terminalWidth(w io.Writer) int {
 	f, ok := w.(*os.File)
 	if !ok {
@@ -31,12 +29,10 @@ func terminalWidth(w io.Writer) int {
 	return max(width, 40)
 }
 
-// unbreakable matches a word or a `quoted command`, which stays on one line so that it can be
-// copied.
+// unbreakable matches a word or a `quoted command`, which stays on one line for copying.
 var unbreakable = regexp.MustCompile("`[^`]*`[^ ]*|[^ ]+")
 
-// wrap breaks text into lines of at most width columns, without splitting words or quoted commands.
-// If width is not positive, it returns one line.
+// wrap breaks text into lines of at most width columns, or one line if width is not positive.
 func wrap(text string, width int) (lines []string) {
 	if width <= 0 {
 		return []string{text}

@@ -11,8 +11,6 @@ import (
 // maxVersions limits the rows of the version table. JSON output includes all versions.
 const maxVersions = 20
 
-// printVersions prints the cached versions of a module, newest first. Older members do not report
-// them.
 func printVersions(out io.Writer, path string, r *ringmodv1.ExplainResponse) {
 	h := r.GetHeld()
 	all := h.GetVersions()
