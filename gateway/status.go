@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/plain"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/textfmt"
 )
 
 // statusClientGone is logged, but never sent, if the client disconnected before the response.
@@ -141,4 +141,4 @@ func inSeconds(d time.Duration) string {
 const maxErrorText = 640
 
 // oneLine converts text to one printable, newline-terminated line that the go command will display.
-func oneLine(text string) string { return plain.Line(text, maxErrorText-1) + "\n" }
+func oneLine(text string) string { return textfmt.Line(text, maxErrorText-1) + "\n" }

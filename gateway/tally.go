@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/plain"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/textfmt"
 )
 
 // Tally counts client requests since the gateway started. It excludes health checks, the API, the
@@ -71,7 +71,7 @@ func (x *exchange) failureText() string {
 	if x.target.Path != "" {
 		text = x.target.Describe() + ": " + text
 	}
-	return plain.Line(text, maxErrorText)
+	return textfmt.Line(text, maxErrorText)
 }
 
 // abandoned reports whether the client disconnected or stalled before the end of the response. It

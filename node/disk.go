@@ -7,7 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/telemetry/counts"
+	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 	"github.com/ringmod/ringmod/node/store"
 )
 
@@ -26,10 +26,10 @@ func ClassOf(private string) func(name string) store.Class {
 
 // RegisterDisk registers disk metrics, which call usage whenever they are collected.
 func RegisterDisk(reg prometheus.Registerer, usage func() store.Usage) {
-	reg.MustRegister(counts.Live(func(report counts.Emit) { reportDisk(usage(), report) }))
+	reg.MustRegister(promutil.Live(func(report promutil.Emit) { reportDisk(usage(), report) }))
 }
 
-func reportDisk(u store.Usage, report counts.Emit) {
+func reportDisk(u store.Usage, report promutil.Emit) {
 	report("ringmod_disk_objects", "Number of objects stored on disk.", float64(u.Objects))
 	report("ringmod_disk_bytes", "Bytes counted against the disk limit, including objects, the index and reservations.", float64(u.Taken))
 	report("ringmod_disk_reserved_bytes", "Bytes reserved for writes in progress.", float64(u.Reserved))

@@ -12,13 +12,13 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/bundle"
-	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
 	"github.com/ringmod/ringmod/internal/config/settings"
 )
 
 func warmCommand() *cobra.Command {
-	w := &bundle.Warmer{Client: &operate.Client{}}
+	w := &bundle.Warmer{Client: &admincmd.Client{}}
 	cmd := &cobra.Command{
 		Use:   "warm FILE|MODULE@VERSION...",
 		Short: "Prefetch modules into the cache",
@@ -52,7 +52,7 @@ Exit status: 1 if a required file could not be fetched, 0 otherwise.`,
 
 // interruptible adapts do to cobra. The first SIGINT or SIGTERM cancels do's context, and a second
 // kills the process. On Windows, it also expands ~ and wildcards in the arguments.
-func interruptible(c *operate.Client, do func(ctx context.Context, args []string, stdin io.Reader) error) func(*cobra.Command, []string) error {
+func interruptible(c *admincmd.Client, do func(ctx context.Context, args []string, stdin io.Reader) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
 		defer stop()
@@ -81,7 +81,7 @@ func bindWarm(cmd *cobra.Command, w *bundle.Warmer) {
 }
 
 func exportCommand() *cobra.Command {
-	x := &bundle.Exporter{Warmer: bundle.Warmer{Client: &operate.Client{}}}
+	x := &bundle.Exporter{Warmer: bundle.Warmer{Client: &admincmd.Client{}}}
 	cmd := &cobra.Command{
 		Use:   "export --output BUNDLE FILE|MODULE@VERSION...",
 		Short: "Write modules to a bundle for an air-gapped network",
@@ -115,7 +115,7 @@ and the exit status is 1.`,
 }
 
 func importCommand() *cobra.Command {
-	c := &operate.Client{}
+	c := &admincmd.Client{}
 	cmd := &cobra.Command{
 		Use:   "import BUNDLE|DIR...",
 		Short: "Import bundles, module caches or another proxy's storage",

@@ -15,7 +15,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/config/textfile"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
@@ -78,7 +78,7 @@ type certGenerator struct {
 	renew, memberDirs          bool
 
 	pending []pendingFile
-	report  operate.Table
+	report  admincmd.Table
 }
 
 type pendingFile struct {

@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/daemon"
 )
@@ -234,7 +234,7 @@ func (d *dev) announce(ctx context.Context, cluster *devCluster, stdout io.Write
 	first := *cluster.members[0].process.Listeners
 	first.HTTP = cluster.members[d.nodes].process.Listeners.HTTP
 	fmt.Fprintln(stdout, &first)
-	if operate.IsTerminal(stdout) {
+	if admincmd.IsTerminal(stdout) {
 		fmt.Fprintln(stdout, consoleHelp)
 	}
 	return nil

@@ -102,7 +102,7 @@ func metricTable(t *testing.T) string {
 	common := regexp.MustCompile(`"(ringmod_[a-z_]*)" ?\+ ?name`)
 	metric := regexp.MustCompile(`"([a-z0-9_]+)",\s+(?:Help:\s+)?"([A-Z0-9][^"]+\.)"`)
 	goFiles(t, ".go", func(_, text string) {
-		if !strings.Contains(text, `client_golang/prometheus"`) && !strings.Contains(text, `internal/telemetry/counts"`) || strings.Contains(text, "\t\"testing\"\n") {
+		if !strings.Contains(text, `client_golang/prometheus"`) && !strings.Contains(text, `internal/telemetry/promutil"`) || strings.Contains(text, "\t\"testing\"\n") {
 			return
 		}
 		prefix := ""

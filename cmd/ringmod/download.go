@@ -12,13 +12,13 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/download"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/modcache"
-	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/proxyclient"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/daemon"
-	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/internal/textfmt"
 )
 
 const maxParallel = 256
@@ -26,7 +26,7 @@ const maxParallel = 256
 type downloadRun struct {
 	download.Downloader
 
-	terminal operate.Client // only its output streams are used
+	terminal admincmd.Client // only its output streams are used
 	verbose  bool
 }
 
@@ -82,13 +82,13 @@ func (r *downloadRun) run(ctx context.Context, args []string, _ io.Reader) (err 
 	stopProgress()
 	summary := summarize(result, r.Progress.Bytes.Load())
 	if unreadable, ok := errors.AsType[*download.ProjectError](err); ok {
-		summary = "Left all modules to the go command (" + plain.Line(unreadable.Error(), 300) + ")"
+		summary = "Left all modules to the go command (" + textfmt.Line(unreadable.Error(), 300) + ")"
 	} else if err != nil {
 		return err
 	}
 	if r.verbose {
 		for _, s := range result.Skipped {
-			fmt.Fprintln(r.terminal.ErrOut, plain.Line(fmt.Sprintf("%s: %v", s.Module, s.Reason), 1000))
+			fmt.Fprintln(r.terminal.ErrOut, textfmt.Line(fmt.Sprintf("%s: %v", s.Module, s.Reason), 1000))
 		}
 	}
 
@@ -114,7 +114,7 @@ func (r *downloadRun) showProgress() (stop func()) {
 				return
 			case <-tick:
 				done, total := r.Progress.Done.Load(), r.Progress.Total.Load()
-				line.Printf("%s %d/%d modules, %s", operate.Bar(float64(done)/float64(max(total, 1))), done, total, plain.Size(uint64(r.Progress.Bytes.Load())))
+				line.Printf("%s %d/%d modules, %s", admincmd.Bar(float64(done)/float64(max(total, 1))), done, total, textfmt.Size(uint64(r.Progress.Bytes.Load())))
 			}
 		}
 	}()
@@ -125,7 +125,7 @@ func (r *downloadRun) showProgress() (stop func()) {
 }
 
 func summarize(r download.Result, bytes int64) string {
-	text := fmt.Sprintf("Downloaded %s (%s)", plain.Number(r.Downloaded, "module", "modules"), plain.Size(uint64(bytes)))
+	text := fmt.Sprintf("Downloaded %s (%s)", textfmt.Number(r.Downloaded, "module", "modules"), textfmt.Size(uint64(bytes)))
 	if r.Cached > 0 {
 		text += fmt.Sprintf(", %d already cached", r.Cached)
 	}

@@ -5,8 +5,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/inventory"
-	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
 	"github.com/ringmod/ringmod/internal/config/settings"
 )
 
@@ -120,7 +120,7 @@ Exit status: 1 if the query fails or a partial result is empty, 0 otherwise.`,
 			"  ringmod uses golang.org/x/net@v0.22.0 --all-versions",
 		Args: requireModule,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			n, err := operate.OneModule(cmd.Use, args)
+			n, err := admincmd.OneModule(cmd.Use, args)
 			if err != nil {
 				return err
 			}

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/internal/config/settings"
 )
 
@@ -28,7 +28,7 @@ func (o *options) logger(stderr io.Writer) (*slog.Logger, *batchWriter, error) {
 		batch.delay = startupLogDelay
 	}
 	switch {
-	case format == "text", format == "" && operate.IsTerminal(stderr):
+	case format == "text", format == "" && admincmd.IsTerminal(stderr):
 		return slog.New(slog.NewTextHandler(batch, opts)), batch, nil
 	case format == "json", format == "":
 		return slog.New(slog.NewJSONHandler(batch, opts)), batch, nil

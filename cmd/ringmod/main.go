@@ -17,8 +17,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/inventory"
-	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/rules"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/winsvc"
 	"github.com/ringmod/ringmod/internal/config/settings"
@@ -54,7 +54,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	if err == nil {
 		return 0
 	}
-	if errors.Is(err, operate.ErrFailing) {
+	if errors.Is(err, admincmd.ErrFailing) {
 		return 1
 	}
 	if errors.Is(err, inventory.ErrFindings) || errors.Is(err, rules.ErrDenied) {

@@ -6,13 +6,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 )
 
 func explainCommand() *cobra.Command {
-	c := &operate.Client{}
+	c := &admincmd.Client{}
 	return bindClient(&cobra.Command{
 		Use:   "explain MODULE[@VERSION]",
 		Short: "Show where a module is cached and why a fetch failed",
@@ -29,7 +29,7 @@ URLs and module documentation URLs are also accepted.`,
 			"  ringmod explain golang.org/x/mod@v0.42.0 --json",
 		Args: requireModule,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			n, err := operate.OneModule(cmd.Use, args)
+			n, err := admincmd.OneModule(cmd.Use, args)
 			if err != nil {
 				return err
 			}
@@ -46,8 +46,8 @@ func requireModule(cmd *cobra.Command, args []string) error {
 }
 
 func purgeCommand() *cobra.Command {
-	c := &operate.Client{}
-	var o operate.PurgeOptions
+	c := &admincmd.Client{}
+	var o admincmd.PurgeOptions
 	var list, yes bool
 	cmd := &cobra.Command{
 		Use:   "purge MODULE[@VERSION]",
@@ -85,14 +85,14 @@ Exit status: 0 if all nodes and the archive confirmed, 1 otherwise.`,
 			if list {
 				return c.Purges(cmd.Context(), args)
 			}
-			n, err := operate.ParsePurgeName(cmd.Use, args)
+			n, err := admincmd.ParsePurgeName(cmd.Use, args)
 			if err != nil {
 				return err
 			}
 			if o.Force && !o.Lift {
 				return settings.Usagef("--force applies only to --lift; to skip the confirmation, use --yes")
 			}
-			if in, ok := cmd.InOrStdin().(*os.File); ok && !yes && !c.JSON && operate.IsTerminal(in) && operate.IsTerminal(c.ErrOut) {
+			if in, ok := cmd.InOrStdin().(*os.File); ok && !yes && !c.JSON && admincmd.IsTerminal(in) && admincmd.IsTerminal(c.ErrOut) {
 				o.Confirm = in
 			}
 			return c.Purge(cmd.Context(), n, o)
@@ -113,7 +113,7 @@ Exit status: 0 if all nodes and the archive confirmed, 1 otherwise.`,
 }
 
 func refreshCommand() *cobra.Command {
-	c := &operate.Client{}
+	c := &admincmd.Client{}
 	return bindClient(&cobra.Command{
 		Use:   "refresh MODULE...",
 		Short: "Refresh cached version lists from upstream",
@@ -142,7 +142,7 @@ member was not notified; 0 otherwise.`,
 }
 
 func auditCommand() *cobra.Command {
-	c := &operate.Client{}
+	c := &admincmd.Client{}
 	var modules []string
 	var now bool
 	cmd := &cobra.Command{
@@ -163,7 +163,7 @@ Findings do not affect the exit status.`,
 			"  ringmod audit --now example.com/lib example.com/team/...\n" +
 			"  ringmod audit --json | jq '.findings[] | select(.closed_age == null)'",
 		Args: func(_ *cobra.Command, args []string) (err error) {
-			modules, err = operate.Modules(args)
+			modules, err = admincmd.Modules(args)
 			return err
 		},
 		RunE: func(cmd *cobra.Command, _ []string) error {

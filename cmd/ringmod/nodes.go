@@ -6,14 +6,14 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/node/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
 // bindClient adds the flags of c to cmd, and sets cmd.PreRunE to complete and validate them.
-func bindClient(cmd *cobra.Command, c *operate.Client) *cobra.Command {
+func bindClient(cmd *cobra.Command, c *admincmd.Client) *cobra.Command {
 	flags := cmd.Flags()
 	flags.SortFlags = false
 	flags.StringVar(&c.Addr, "addr", "127.0.0.1:8082", "gRPC `host:port` of any cluster member, or a comma-separated list; the first to respond is used")
@@ -34,7 +34,7 @@ func bindClient(cmd *cobra.Command, c *operate.Client) *cobra.Command {
 }
 
 func statusCommand() *cobra.Command {
-	c := &operate.Client{}
+	c := &admincmd.Client{}
 	watch := false
 	cmd := bindClient(&cobra.Command{
 		Use:   "status",
@@ -66,7 +66,7 @@ Exit status: 1 if the cluster is failing or no member responds, 0 otherwise.`,
 }
 
 func drainCommand() *cobra.Command {
-	c := &operate.Client{}
+	c := &admincmd.Client{}
 	var streamTimeout time.Duration
 	cmd := &cobra.Command{
 		Use:   "drain NODE",
@@ -96,7 +96,7 @@ a script must not retry a failed drain and then delete the data directory.`,
 }
 
 func forgetCommand() *cobra.Command {
-	c := &operate.Client{}
+	c := &admincmd.Client{}
 	var force bool
 	cmd := &cobra.Command{
 		Use:   "forget NODE...",
@@ -130,7 +130,7 @@ func requireOneNode(cmd *cobra.Command, args []string) error {
 }
 
 func scrubCommand() *cobra.Command {
-	c := &operate.Client{}
+	c := &admincmd.Client{}
 	req := &ringmodv1.ScrubRequest{}
 	var rate string
 	cmd := &cobra.Command{

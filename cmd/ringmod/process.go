@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/shell"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/daemon"
@@ -79,7 +79,7 @@ func (o *options) run(ctx context.Context, stdout, stderr io.Writer) error {
 		o.logSettingWarnings(ctx, log)
 		out.Flush()
 		fmt.Fprintln(stdout, p.Listeners)
-		if p.Gateway && operate.IsTerminal(stdout) {
+		if p.Gateway && admincmd.IsTerminal(stdout) {
 			fmt.Fprintln(stdout, goEnvCommand(shell.Default(), p.GoEnv(), p.Host(), os.Getenv("GOPROXY") != ""))
 			if p.WebUI {
 				fmt.Fprintf(stdout, "Web UI: %s/\n", p.URL())

@@ -5,14 +5,14 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/gatewayclient"
-	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
 	"github.com/ringmod/ringmod/internal/config/settings"
 )
 
 func publishCommand() *cobra.Command {
-	c := &operate.Client{}
-	var opts operate.PublishOptions
+	c := &admincmd.Client{}
+	var opts admincmd.PublishOptions
 	cmd := &cobra.Command{
 		Use:   "publish DIR MODULE@VERSION",
 		Short: "Publish a directory as a module version",

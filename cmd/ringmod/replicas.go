@@ -5,14 +5,14 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
 
 func replicasCommand() *cobra.Command {
-	c, req := &operate.Client{}, &ringmodv1.ReplicasRequest{}
+	c, req := &admincmd.Client{}, &ringmodv1.ReplicasRequest{}
 	return bindClient(&cobra.Command{
 		Use:   "replicas [N]",
 		Short: "Show or set the replication factor",

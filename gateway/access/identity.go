@@ -12,7 +12,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/config/textfile"
 	"github.com/ringmod/ringmod/internal/oidc"
-	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/internal/textfmt"
 )
 
 const (
@@ -123,7 +123,7 @@ func subject(token *oidc.Token) string {
 	return ""
 }
 
-func claimText(values []string) string { return plain.Line(strings.Join(values, ","), maxClaimText) }
+func claimText(values []string) string { return textfmt.Line(strings.Join(values, ","), maxClaimText) }
 
 func (r *rule) expired() bool { return !r.expires.IsZero() && !time.Now().Before(r.expires) }
 

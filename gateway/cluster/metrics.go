@@ -5,7 +5,7 @@ import (
 
 	"github.com/ringmod/ringmod/gateway/internal/spool"
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/telemetry/counts"
+	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 )
 
 type metrics struct {
@@ -19,7 +19,7 @@ type metrics struct {
 }
 
 func newMetrics(reg prometheus.Registerer, ss *spool.Spools) *metrics {
-	to := counts.To(reg)
+	to := promutil.To(reg)
 	to.Gauge("ringmod_cluster_spool_bytes", "Bytes of temporary disk space reserved for spooling zips to clients.", func() float64 { size, _ := ss.Used(); return float64(size) })
 	to.Gauge("ringmod_cluster_spools", "Temporary files in use for spooling zips to clients.", func() float64 { _, files := ss.Used(); return float64(files) })
 	m := &metrics{

@@ -29,10 +29,10 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/modules/modpack"
-	"github.com/ringmod/ringmod/internal/plain"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/sysfile"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -95,7 +95,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if refused.status == http.StatusUnauthorized {
 			w.Header().Set("Www-Authenticate", `Basic realm="ringmod"`)
 		}
-		reply.Write(w, r, refused.status, plain.Line(refused.text, maxLine))
+		reply.Write(w, r, refused.status, textfmt.Line(refused.text, maxLine))
 		return
 	}
 	resp, a := h.take(w, r, t, tokenName)
@@ -109,7 +109,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
-	lines := append([]string{plain.Line(a.text, maxLine)}, modpack.Lines(resp)...)
+	lines := append([]string{textfmt.Line(a.text, maxLine)}, modpack.Lines(resp)...)
 	reply.Write(w, r, a.status, strings.Join(lines, "\n"))
 }
 

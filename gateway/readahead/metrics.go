@@ -7,13 +7,13 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/internal/telemetry/counts"
+	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 )
 
 type metrics struct{ objects, bytes *prometheus.CounterVec }
 
 func newMetrics(reg prometheus.Registerer, r *Reader) *metrics {
-	factory := counts.To(reg)
+	factory := promutil.To(reg)
 	factory.Gauge("ringmod_readahead_paused", "Whether readahead is paused (1) because too much data prefetched in the last hour went unused.", func() float64 {
 		r.mu.Lock()
 		defer r.mu.Unlock()

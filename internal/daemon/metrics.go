@@ -3,12 +3,12 @@ package daemon
 import (
 	"runtime"
 
-	"github.com/ringmod/ringmod/internal/telemetry/counts"
+	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 	"github.com/ringmod/ringmod/node/admin"
 	"github.com/ringmod/ringmod/ring"
 )
 
-func (b *base) collectMetrics(emit counts.Emit) {
+func (b *base) collectMetrics(emit promutil.Emit) {
 	emit("ringmod_build_info", "Always 1. Labels give the ringmod version and the Go version that built it.",
 		1, "version", "goversion", Version(), runtime.Version())
 	emit("ringmod_process_info", "Always 1. Labels give the member ID and its region.", 1, "node", "region", b.ID, b.Region)

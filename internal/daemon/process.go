@@ -24,7 +24,7 @@ import (
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/refresh"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
-	"github.com/ringmod/ringmod/internal/telemetry/counts"
+	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/purge"
 )
@@ -71,7 +71,7 @@ func New(ctx context.Context, o *Options, m Machine, log *slog.Logger) (_ *Proce
 		}
 	}
 	p.closers = append(p.closers, p.Listeners.close)
-	p.Metrics.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), counts.Live(p.collectMetrics))
+	p.Metrics.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), promutil.Live(p.collectMetrics))
 	p.nodeMetrics = node.NewMetrics(p.Metrics)
 	if o.Node {
 		p.NodeRole, err = openNode(ctx, p.base, log)

@@ -14,7 +14,7 @@ import (
 	"github.com/ringmod/ringmod/internal/health"
 	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
-	"github.com/ringmod/ringmod/internal/telemetry/counts"
+	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 	"github.com/ringmod/ringmod/node/admin"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -136,7 +136,7 @@ func (b *base) reportGateway(front *gateway.Gateway, nodes *nodeClient, rules *e
 		Rules:        rules.Status,
 		Nodes:        nodes.reportTo,
 	})
-	b.Metrics.MustRegister(counts.Live(func(emit counts.Emit) {
+	b.Metrics.MustRegister(promutil.Live(func(emit promutil.Emit) {
 		digest := health.RulesLabel(&ringmodv1.GatewayReport{Rules: rules.Status()})
 		emit("ringmod_rules_info", "Always 1 on a gateway. The digest label identifies its rules, or is none.", 1, "digest", digest)
 	}))

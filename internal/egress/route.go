@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -169,7 +169,7 @@ func (m *Monitor) assess(r *route, best baseline) (State, string) {
 	case r.probed && best.latency > 0 && r.latency > limit:
 		return Slow, fmt.Sprintf("responses take %v, and %v in the fastest region", r.latency.Round(time.Millisecond), best.latency.Round(time.Millisecond))
 	case len(r.rates) > 1 && best.rate > 0 && perMiB(rate) > slowLimit(perMiB(best.rate)):
-		return Slow, fmt.Sprintf("downloads run at %s/s, and at %s/s in the fastest region", plain.Size(rate), plain.Size(best.rate))
+		return Slow, fmt.Sprintf("downloads run at %s/s, and at %s/s in the fastest region", textfmt.Size(rate), textfmt.Size(best.rate))
 	}
 	return OK, ""
 }

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -85,7 +85,7 @@ func portClosed(kind string) func(*cluster) []finding {
 				f.who = c.group(append(f.who.names, m.GetMember().GetId())...)
 			} else if key != "" {
 				byPeers[key] = &finding{who: c.group(m.GetMember().GetId()), values: placeholders{
-					"others": c.group(unique(peers)...), "addresses": plain.List(unique(addrs)), "error": lastErr,
+					"others": c.group(unique(peers)...), "addresses": textfmt.List(unique(addrs)), "error": lastErr,
 				}}
 			}
 		}
@@ -153,7 +153,7 @@ func regionWithoutNodes(c *cluster) (found []finding) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(byRegion)) {
 		if len(names) > 0 && !slices.Contains(names, name) {
-			found = append(found, finding{who: c.group(unique(byRegion[name])...), values: placeholders{"region": name, "regions": plain.List(names)}})
+			found = append(found, finding{who: c.group(unique(byRegion[name])...), values: placeholders{"region": name, "regions": textfmt.List(names)}})
 		}
 	}
 	return found

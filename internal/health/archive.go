@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -36,7 +36,7 @@ func archiveLate(c *cluster) []finding {
 	for _, m := range late {
 		size += m.GetReport().GetArchive().GetBytes()
 	}
-	return c.findingFor(late, placeholders{"age": formatDuration(maxDuration(late, lag)), "size": plain.Size(size)})
+	return c.findingFor(late, placeholders{"age": formatDuration(maxDuration(late, lag)), "size": textfmt.Size(size)})
 }
 
 const evictionReportPeriod = 24 * time.Hour

@@ -11,7 +11,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -194,10 +194,10 @@ func formatDuration(d time.Duration) string {
 	}{{24 * time.Hour, "day"}, {time.Hour, "hour"}, {time.Minute, "minute"}} {
 		if d >= 2*unit.size || d >= unit.size && unit.size > time.Minute {
 			n := int((d + unit.size/2) / unit.size)
-			return plain.Number(n, unit.name, unit.name+"s")
+			return textfmt.Number(n, unit.name, unit.name+"s")
 		}
 	}
-	return plain.Number(max(1, int(d.Round(time.Second)/time.Second)), "second", "seconds")
+	return textfmt.Number(max(1, int(d.Round(time.Second)/time.Second)), "second", "seconds")
 }
 
 func formatETA(d time.Duration) string {

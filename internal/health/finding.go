@@ -10,7 +10,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -60,7 +60,7 @@ func (g group) text(public bool) string {
 	case n == 1:
 		return g.kind + " " + g.names[0]
 	default:
-		return g.kind + "s " + plain.List(g.names)
+		return g.kind + "s " + textfmt.List(g.names)
 	}
 }
 

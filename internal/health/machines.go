@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -54,9 +54,9 @@ func cacheSqueezed(c *cluster) []finding {
 	worst := slices.MinFunc(all, func(a, b *ringmodv1.MemberStatus) int {
 		return cmp.Compare(a.GetReport().GetDiskLimit(), b.GetReport().GetDiskLimit())
 	})
-	room := plain.Size(worst.GetReport().GetDiskLimit())
+	room := textfmt.Size(worst.GetReport().GetDiskLimit())
 	if configured := worst.GetReport().GetDiskConfigured(); configured > 0 {
-		room += " of the configured " + plain.Size(configured)
+		room += " of the configured " + textfmt.Size(configured)
 	}
 	return c.findingFor(all, placeholders{"room": room})
 }
@@ -126,7 +126,7 @@ func (c *cluster) certificates(match func(h memberCert, left time.Duration) bool
 		}
 	}
 	first := expiring[0].GetNotAfter().AsTime()
-	w := placeholders{"s": "", "files": plain.List(files), "issuer": plain.List(unique(issuers)), "refused": plain.List(unique(refused))}
+	w := placeholders{"s": "", "files": textfmt.List(files), "issuer": textfmt.List(unique(issuers)), "refused": textfmt.List(unique(refused))}
 	return []finding{{who: c.group(unique(who)...), values: withExpiry(w, len(expiring), first.Before(c.now), formatDuration(first.Sub(c.now).Abs()))}}
 }
 

@@ -5,14 +5,14 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/ringmod/ringmod/internal/telemetry/counts"
+	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
 // Metric returns a collector for ringmod_health, which is 1 for each reason that currently needs
 // attention and 0 for all others. It calls status on every scrape.
 func Metric(status func() *ringmodv1.StatusResponse) prometheus.Collector {
-	return counts.Live(func(emit counts.Emit) {
+	return promutil.Live(func(emit promutil.Emit) {
 		values := make(map[string]float64)
 		for _, r := range Judge(status(), time.Now()).GetReasons() {
 			if r.GetVerdict() == ok {

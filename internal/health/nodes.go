@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -68,7 +68,7 @@ func nodeDown(c *cluster) (found []finding) {
 		case len(down) > len(up):
 			f.cure = "Restart {them}. While most nodes in region {region} are down, none is forgotten automatically[; to remove one, run `ringmod forget {first}`]."
 		case len(up) < want:
-			f.cure = "Restart {them}, or add a node to region {region}, which has too few for " + plain.Number(want, "replica", "replicas") + "."
+			f.cure = "Restart {them}, or add a node to region {region}, which has too few for " + textfmt.Number(want, "replica", "replicas") + "."
 		}
 		found = append(found, f)
 	}
@@ -105,7 +105,7 @@ func tooFewNodes(c *cluster) (found []finding) {
 	for _, name := range c.regions() {
 		if n := len(c.members(isNode, inRegion(name))); n < want && len(lost[name]) > 0 {
 			found = append(found, finding{who: c.group(lost[name]...), values: placeholders{
-				"region": name, "nodes": plain.Number(n, "node", "nodes"), "copies": plain.Number(n, "replica", "replicas"), "want": fmt.Sprint(want),
+				"region": name, "nodes": textfmt.Number(n, "node", "nodes"), "copies": textfmt.Number(n, "replica", "replicas"), "want": fmt.Sprint(want),
 			}})
 		}
 	}
@@ -169,7 +169,7 @@ func copiesMissing(c *cluster) []finding {
 	for _, m := range all {
 		size += m.GetReport().GetBytesLacking()
 	}
-	return c.findingFor(all, placeholders{"size": plain.Size(size)})
+	return c.findingFor(all, placeholders{"size": textfmt.Size(size)})
 }
 
 func copiesLate(c *cluster) []finding {

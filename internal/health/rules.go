@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -62,7 +62,7 @@ func rulesDiffer(c *cluster) []finding {
 	if len(outliers) == 0 {
 		return nil
 	}
-	return []finding{{who: group{kind: "gateway", names: outliers}, verdict: verdict, values: placeholders{"values": plain.List(values) + ", " + common + " on the others"}}}
+	return []finding{{who: group{kind: "gateway", names: outliers}, verdict: verdict, values: placeholders{"values": textfmt.List(values) + ", " + common + " on the others"}}}
 }
 
 func rulesWithoutVulnDB(c *cluster) []finding {

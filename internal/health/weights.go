@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -44,7 +44,7 @@ func (c *cluster) weightAdvice(evicting []*ringmodv1.MemberStatus) string {
 	for _, weight := range slices.Sorted(maps.Keys(changes)) {
 		advice = append(advice, fmt.Sprintf("--weight %d on %s", weight, strings.Join(changes[weight], ", ")))
 	}
-	return plain.List(advice)
+	return textfmt.List(advice)
 }
 
 // weightsByDisk returns the smallest weights that are proportional to the disk limits, as far as

@@ -14,7 +14,7 @@ import (
 	gooidc "github.com/coreos/go-oidc/v3/oidc"
 	"github.com/go-jose/go-jose/v4"
 
-	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/internal/textfmt"
 )
 
 const maxDocument = 1 << 20
@@ -66,7 +66,7 @@ func download(ctx context.Context, transport http.RoundTripper, issuer string) (
 		err = provider.Claims(&document)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("discovery: %s", plain.Line(err.Error(), 300)) // it may contain the whole response
+		return nil, fmt.Errorf("discovery: %s", textfmt.Line(err.Error(), 300)) // it may contain the whole response
 	}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, document.Keys, nil)
 	if err != nil {

@@ -25,7 +25,7 @@ import (
 	"github.com/go-jose/go-jose/v4"
 	"github.com/go-jose/go-jose/v4/jwt"
 
-	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/internal/textfmt"
 )
 
 // Skew is the tolerated difference between the clocks of the issuer and this process.
@@ -152,7 +152,7 @@ func (v *Verifier) Verify(ctx context.Context, raw string, trusted []string) (*T
 	}
 	switch now := time.Now(); {
 	case !slices.Contains(trusted, t.Issuer):
-		return nil, fmt.Errorf("%w, %q: ask the proxy's operator to add it to --auth-file", ErrIssuer, plain.Line(t.Issuer, 100))
+		return nil, fmt.Errorf("%w, %q: ask the proxy's operator to add it to --auth-file", ErrIssuer, textfmt.Line(t.Issuer, 100))
 	case !now.Before(t.Expiry.Add(Skew)):
 		return nil, fmt.Errorf("%w at %s: request a new one, or use 'ringmod auth' in GOAUTH", ErrExpired, t.Expiry.UTC().Format(time.RFC3339))
 	case now.Add(Skew).Before(t.notBefore):

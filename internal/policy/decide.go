@@ -9,7 +9,7 @@ import (
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/semver"
 
-	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/internal/vulndb"
 )
 
@@ -215,7 +215,7 @@ func knownSince(r *vulndb.Record) time.Time {
 }
 
 func describe(v vulndb.Match) string {
-	return plain.Line(strings.TrimSuffix(v.ID+": "+v.Summary, ": "), 300)
+	return textfmt.Line(strings.TrimSuffix(v.ID+": "+v.Summary, ": "), 300)
 }
 
 func (e *evaluation) young(age time.Duration) bool {

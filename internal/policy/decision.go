@@ -8,7 +8,7 @@ import (
 	"golang.org/x/mod/module"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -67,7 +67,7 @@ func (d Decision) Message(m module.Version) string {
 	}
 	rule := "the minimum age in the GOPROXY URL"
 	if d.Line > 0 {
-		rule = fmt.Sprintf("the %s rule in line %d (%s)", strings.Replace(d.Kind.String(), "malware", "vulnerable", 1), d.Line, plain.Line(d.Rule, 70))
+		rule = fmt.Sprintf("the %s rule in line %d (%s)", strings.Replace(d.Kind.String(), "malware", "vulnerable", 1), d.Line, textfmt.Line(d.Rule, 70))
 	}
 	verdict, reason, advice := "is denied by "+rule, d.Reason, d.advice(m)
 	switch {
@@ -86,8 +86,8 @@ func (d Decision) Message(m module.Version) string {
 	// The advice is never cut. The name and the reason share the remaining space.
 	tail := strings.Join(advice, "\n")
 	space := maxMessage - len(verdict) - len(tail) - len(" .\n\n")
-	name := plain.Line(m.String(), max(space/2, space-len(reason)-len(" …")))
-	return strings.TrimSpace(name + " " + verdict + ".\n" + plain.Line(reason, space-len(name)) + "\n" + tail)
+	name := textfmt.Line(m.String(), max(space/2, space-len(reason)-len(" …")))
+	return strings.TrimSpace(name + " " + verdict + ".\n" + textfmt.Line(reason, space-len(name)) + "\n" + tail)
 }
 
 // advice returns the way forward, one sentence or command per line.
@@ -100,7 +100,7 @@ func (d Decision) advice(m module.Version) []string {
 		if len(path)+len(version) > 200 {
 			path = "MODULE"
 		}
-		arg := plain.Line(path+"@"+version, 210)
+		arg := textfmt.Line(path+"@"+version, 210)
 		if strings.HasPrefix(version, ">") {
 			arg = `"` + arg + `"` // double quotes work in sh, PowerShell and cmd
 		}

@@ -18,7 +18,7 @@ import (
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/config/textfile"
 	"github.com/ringmod/ringmod/internal/config/yamlfile"
-	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/internal/textfmt"
 )
 
 // MaxFile is the size limit of a rules file in bytes.
@@ -48,12 +48,12 @@ func (e *Error) Error() string { return fmt.Sprintf("line %d: %v", e.Line, e.Err
 
 func (e *Error) Unwrap() error { return e.Err }
 
-func quote(text string) string { return strconv.Quote(plain.Line(text, 80)) }
+func quote(text string) string { return strconv.Quote(textfmt.Line(text, 80)) }
 
 // Parse parses a rules file. Errors give the line, the cause and the fix.
 func Parse(data []byte) (*Rules, error) {
 	if len(data) > MaxFile {
-		return nil, fmt.Errorf("the file is larger than %s: combine rules by listing several modules in each", plain.Size(MaxFile))
+		return nil, fmt.Errorf("the file is larger than %s: combine rules by listing several modules in each", textfmt.Size(MaxFile))
 	}
 	pairs, err := yamlfile.Keys(data)
 	if errors.Is(err, yamlfile.ErrList) {
@@ -116,7 +116,7 @@ func (p *parser) resolve(n *yaml.Node) *yaml.Node {
 		p.fail(n.Line, `YAML reserves ! at the start of a value: quote the value, as in "!example.com/lib"`)
 	}
 	if p.size += len(n.Value) + 1; p.size > 2*MaxFile {
-		p.fail(n.Line, "YAML aliases expand to more than %s: use fewer aliases", plain.Size(2*MaxFile))
+		p.fail(n.Line, "YAML aliases expand to more than %s: use fewer aliases", textfmt.Size(2*MaxFile))
 	}
 	if p.err != nil {
 		return nil
@@ -128,7 +128,7 @@ func (p *parser) resolve(n *yaml.Node) *yaml.Node {
 func (p *parser) fields(pairs []*yaml.Node, known []string) map[string]*yaml.Node {
 	values := map[string]*yaml.Node{}
 	for pair := range slices.Chunk(pairs, 2) {
-		line, key := pair[0].Line, strings.ToLower(plain.Line(pair[0].Value, 80))
+		line, key := pair[0].Line, strings.ToLower(textfmt.Line(pair[0].Value, 80))
 		switch {
 		case p.err != nil:
 			return nil
@@ -235,7 +235,7 @@ func (p *parser) selector(n *yaml.Node, f map[string]*yaml.Node) *rule {
 		all, texts = append(all, s...), append(texts, text)
 		return err
 	})
-	r.versions, r.versionsText = newVersionSet(all...), plain.Line(strings.Join(texts, " || "), 60)
+	r.versions, r.versionsText = newVersionSet(all...), textfmt.Line(strings.Join(texts, " || "), 60)
 	if slices.Equal(r.versions, allVersions) {
 		if len(texts) > 1 {
 			p.fail(f["versions"].Line, `versions: the list matches every version, because its items are alternatives: write a range as one value, such as ">=v1.2.0 <v1.4.0"`)
@@ -268,7 +268,7 @@ func (r *rule) addPatterns(list string) error {
 }
 
 func (r *rule) setReason(text string) error {
-	r.reason = plain.Line(text, 1000)
+	r.reason = textfmt.Line(text, 1000)
 	if _, ok := booleans[strings.ToLower(text)]; ok || r.reason == "" {
 		return fmt.Errorf("%s is not a reason: write the text that developers will see, or remove the key", quote(text))
 	}

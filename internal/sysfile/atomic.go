@@ -9,7 +9,7 @@ import (
 )
 
 // WriteAtomic replaces a file so that readers, even after a crash, see either the old or the new
-// content. To make the new name durable, call SyncFolder afterwards.
+// content. To make the new name durable, call SyncDir afterwards.
 func WriteAtomic(path string, data []byte, mode fs.FileMode) error {
 	return FillAtomic(path, mode, func(to io.Writer) error {
 		_, err := to.Write(data)

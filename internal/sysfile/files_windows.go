@@ -124,5 +124,5 @@ func Unlock(f *os.File) error {
 	return windows.UnlockFileEx(windows.Handle(f.Fd()), 0, 1, 0, new(windows.Overlapped))
 }
 
-// SyncFolder does nothing, because the journal preserves the order of directory changes.
-func SyncFolder(string) error { return nil }
+// SyncDir does nothing, because the journal preserves the order of directory changes.
+func SyncDir(string) error { return nil }

@@ -13,5 +13,5 @@ func TryLock(*os.File) (bool, error) { return false, errors.ErrUnsupported }
 // Unlock does nothing.
 func Unlock(*os.File) error { return nil }
 
-// SyncFolder does nothing, because not all of these systems can sync a directory.
-func SyncFolder(string) error { return nil }
+// SyncDir does nothing, because not all of these systems can sync a directory.
+func SyncDir(string) error { return nil }

@@ -22,8 +22,8 @@ func TryLock(f *os.File) (bool, error) {
 // starting still has a copy of the descriptor.
 func Unlock(f *os.File) error { return syscall.Flock(int(f.Fd()), syscall.LOCK_UN) }
 
-// SyncFolder flushes a directory's entries to stable storage.
-func SyncFolder(name string) error {
+// SyncDir flushes a directory's entries to stable storage.
+func SyncDir(name string) error {
 	f, err := os.Open(name)
 	if err != nil {
 		return err

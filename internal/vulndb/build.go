@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/config/textfile"
-	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/internal/textfmt"
 )
 
 // Source describes where records came from.
@@ -45,14 +45,14 @@ func (u *usage) add(e *entry) error {
 	case u.records > MaxRecords:
 		return fmt.Errorf("%w: more than %d records", ErrTooLarge, MaxRecords)
 	case u.compressed > MaxSize:
-		return fmt.Errorf("%w: more than %s compressed", ErrTooLarge, plain.Size(MaxSize))
+		return fmt.Errorf("%w: more than %s compressed", ErrTooLarge, textfmt.Size(MaxSize))
 	case u.decompressed > MaxDecompressedSize:
-		return fmt.Errorf("%w: more than %s of records", ErrTooLarge, plain.Size(MaxDecompressedSize))
+		return fmt.Errorf("%w: more than %s of records", ErrTooLarge, textfmt.Size(MaxDecompressedSize))
 	}
 	return nil
 }
 
-var errRecordSize = fmt.Errorf("%w: a record exceeds %s", ErrTooLarge, plain.Size(MaxRecordSize))
+var errRecordSize = fmt.Errorf("%w: a record exceeds %s", ErrTooLarge, textfmt.Size(MaxRecordSize))
 
 // Builder collects the records of one source.
 type Builder struct {

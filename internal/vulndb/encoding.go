@@ -14,7 +14,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/internal/textfmt"
 )
 
 // An encoded snapshot has these parts. Integers are big-endian, times are int64 Unix nanoseconds, and
@@ -34,7 +34,7 @@ const (
 	maxHeaderSize = 1 << 20
 )
 
-var errSnapshotSize = fmt.Errorf("%w: the snapshot exceeds %s", ErrTooLarge, plain.Size(MaxSize))
+var errSnapshotSize = fmt.Errorf("%w: the snapshot exceeds %s", ErrTooLarge, textfmt.Size(MaxSize))
 
 type sourceHeader struct {
 	Source

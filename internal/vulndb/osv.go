@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/internal/textfmt"
 )
 
 // ErrOtherEcosystem is returned for a valid record that names no Go module.
@@ -181,4 +181,4 @@ func jsonError(data []byte, err error) error {
 	return err
 }
 
-func short(text string) string { return plain.Line(text, 100) }
+func short(text string) string { return textfmt.Line(text, 100) }

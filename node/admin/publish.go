@@ -11,11 +11,11 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/peer"
 
-	"github.com/ringmod/ringmod/internal/plain"
 	"github.com/ringmod/ringmod/internal/refresh"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/sysfile"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -65,7 +65,7 @@ func (s *service) receiveUpload(ctx context.Context, stream grpc.ClientStreaming
 		}
 		if first {
 			m = module.Version{Path: req.GetModule().GetPath(), Version: req.GetModule().GetVersion()}
-			tokenName = plain.Line(req.GetTokenName(), maxTokenName)
+			tokenName = textfmt.Line(req.GetTokenName(), maxTokenName)
 			if err := s.cfg.Publisher.Check(ctx, m); err != nil {
 				return m, tokenName, size, err
 			}

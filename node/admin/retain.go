@@ -13,9 +13,9 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/fanout"
-	"github.com/ringmod/ringmod/internal/plain"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/internal/fault"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -83,7 +83,7 @@ func (i *importer) retain(ctx context.Context, b *importedFile, store func() (ex
 	if !i.retention.charge(cost) {
 		if h, err := i.cfg.Holder.Holding(ctx, b.target); err != nil || h.GetCopy() == nil {
 			return false, &cache.Error{Reason: cache.Busy, Text: "the import does not fit: node " + i.cfg.Self + " had room for " +
-				plain.Size(uint64(max(0, i.retention.room))) + " without evicting recently used modules; raise --disk-limit, add nodes or configure --archive"}
+				textfmt.Size(uint64(max(0, i.retention.room))) + " without evicting recently used modules; raise --disk-limit, add nodes or configure --archive"}
 		}
 		cost = 0
 	}

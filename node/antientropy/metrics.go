@@ -3,7 +3,7 @@ package antientropy
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/ringmod/ringmod/internal/telemetry/counts"
+	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 )
 
 type metrics struct {
@@ -11,7 +11,7 @@ type metrics struct {
 }
 
 func newMetrics(reg prometheus.Registerer, c *Comparer) *metrics {
-	to := counts.To(reg)
+	to := promutil.To(reg)
 	to.Gauge("ringmod_antientropy_missing_bytes", "Bytes of recently used objects that are not yet replicated to this node.", func() float64 {
 		p, _ := c.Progress()
 		return float64(p.Missing)

@@ -7,7 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
-	"github.com/ringmod/ringmod/internal/telemetry/counts"
+	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 )
 
 type metrics struct {
@@ -35,7 +35,7 @@ func newMetrics(reg prometheus.Registerer, k *Keeper) *metrics {
 		bytes:   factory.NewCounter(prometheus.CounterOpts{Name: "ringmod_archive_written_bytes_total", Help: "Bytes written to the archive by this node."}),
 		reads:   factory.NewCounterVec(prometheus.CounterOpts{Name: "ringmod_archive_reads_total", Help: "Archive reads, by result (ok, absent, failed)."}, []string{"result"}),
 	}
-	counts.Init(m.reads, "ok", "absent", "failed")
+	promutil.Init(m.reads, "ok", "absent", "failed")
 	return m
 }
 

@@ -19,7 +19,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/internal/telemetry/counts"
+	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/polite"
 	"github.com/ringmod/ringmod/node/store"
@@ -187,7 +187,7 @@ type metrics struct {
 }
 
 func newMetrics(reg prometheus.Registerer) *metrics {
-	to := counts.To(reg)
+	to := promutil.To(reg)
 	return &metrics{
 		checks: to.Counters("ringmod_audit_looks_total",
 			"Versions audited against upstream, by result (same, there: exists but the commit is unknown, untold: no source has information, moved, vanished, gone: no longer cached, trouble: upstream error).",

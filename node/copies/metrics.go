@@ -8,7 +8,7 @@ import (
 
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 
-	"github.com/ringmod/ringmod/internal/telemetry/counts"
+	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 )
 
 type metrics struct {
@@ -17,8 +17,8 @@ type metrics struct {
 }
 
 func newMetrics(reg prometheus.Registerer, k *Keeper) *metrics {
-	to := counts.To(reg)
-	to.Add(counts.Live(k.collectHints))
+	to := promutil.To(reg)
+	to.Add(promutil.Live(k.collectHints))
 	to.Gauge("ringmod_replication_lag_seconds", "Age of the oldest stored object that a replica has not confirmed.", func() float64 { return k.Lag().Seconds() })
 	return &metrics{
 		announcements: to.Counters("ringmod_replication_announcements_total",
@@ -50,7 +50,7 @@ func (m *metrics) secured(err error) {
 	m.secures.WithLabelValues(result).Inc()
 }
 
-func (k *Keeper) collectHints(emit counts.Emit) {
+func (k *Keeper) collectHints(emit promutil.Emit) {
 	for _, b := range k.allBacklogs() {
 		if n := b.hints(); n > 0 {
 			emit("ringmod_replication_hints", "Objects waiting to be replicated to a member that was down.", float64(n), "member", b.id)

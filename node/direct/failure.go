@@ -18,8 +18,8 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/egress"
-	"github.com/ringmod/ringmod/internal/plain"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/node/upstream"
 )
 
@@ -179,7 +179,7 @@ func (d *Direct) summarize(t target.Target, text string) string {
 			parts = append(parts, strings.TrimRight(strings.TrimPrefix(part, "remote: "), ".:"))
 		}
 	}
-	line := plain.Line(urlCredentials.ReplaceAllString(strings.ToValidUTF8(strings.Join(parts, ": "), ""), "://"), maxLine)
+	line := textfmt.Line(urlCredentials.ReplaceAllString(strings.ToValidUTF8(strings.Join(parts, ": "), ""), "://"), maxLine)
 	return cmp.Or(line, "the go command failed with no output")
 }
 

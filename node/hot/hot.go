@@ -28,7 +28,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/internal/telemetry/counts"
+	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 	"github.com/ringmod/ringmod/ring"
 )
 
@@ -95,7 +95,7 @@ type hotVersion struct {
 // New returns a Keys with no hot versions. It panics if the metrics are already registered.
 func New(cfg Config) *Keys {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
-	to := counts.To(cfg.Metrics)
+	to := promutil.To(cfg.Metrics)
 	k := &Keys{
 		cfg: cfg, log: cfg.Logger, sketch: newSketch(time.Now()), pulls: pulls{queue: make(chan target.Target, maxPulls), known: map[string]time.Time{}},
 		pulled: to.Counters("ringmod_hot_pulls_total", "Pulls of hot objects from other nodes, by result (ok, failed).", "result", "ok", "failed"),

@@ -37,7 +37,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 
-	"github.com/ringmod/ringmod/internal/telemetry/counts"
+	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/antientropy"
 	"github.com/ringmod/ringmod/node/member"
@@ -162,7 +162,7 @@ func New(cfg Config) *Life {
 }
 
 func (l *Life) register() {
-	to := counts.To(l.cfg.Metrics)
+	to := promutil.To(l.cfg.Metrics)
 	to.Gauge("ringmod_node_ready", "Whether a rollout may continue with the next node (1) or not (0), as reported by /readyz.", func() float64 {
 		if l.Ready() != nil {
 			return 0

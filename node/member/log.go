@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/internal/textfmt"
 )
 
 const (
@@ -155,7 +155,7 @@ func (l *logLimiter) allow(text string) (dropped int, ok bool) {
 var logLine = regexp.MustCompile(`^[^\[]*\[(DEBUG|INFO|WARN|ERR)(?:OR)?\] (?:memberlist: )?(.*)$`)
 
 func parseLine(line string) (level slog.Level, text string) {
-	level, text = slog.LevelWarn, plain.Line(line, logLineMax)
+	level, text = slog.LevelWarn, textfmt.Line(line, logLineMax)
 	if m := logLine.FindStringSubmatch(text); m != nil {
 		text = m[2]
 		level = map[string]slog.Level{"DEBUG": slog.LevelDebug, "INFO": slog.LevelInfo, "WARN": slog.LevelWarn, "ERR": slog.LevelError}[m[1]]

@@ -5,7 +5,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/ringmod/ringmod/internal/telemetry/counts"
+	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 	"github.com/ringmod/ringmod/ring"
 )
 
@@ -18,11 +18,11 @@ type Observed interface {
 
 // NewCollector returns a collector for the membership metrics of o, which are read on each scrape.
 func NewCollector(o Observed) prometheus.Collector {
-	return counts.Live(func(emit counts.Emit) { collectMembers(o, emit) })
+	return promutil.Live(func(emit promutil.Emit) { collectMembers(o, emit) })
 }
 
 // collectMembers includes zero counts, so that a series drops to 0 instead of disappearing.
-func collectMembers(o Observed, emit counts.Emit) {
+func collectMembers(o Observed, emit promutil.Emit) {
 	type group struct {
 		state ring.State
 		role  ring.Role

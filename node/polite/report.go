@@ -7,7 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/ringmod/ringmod/internal/telemetry/counts"
+	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 )
 
 // Report is the status of a host as observed by one process.
@@ -64,9 +64,9 @@ func (h *Host) label() string {
 }
 
 // Register adds the metrics of s to reg.
-func (s *Hosts) Register(reg prometheus.Registerer) { reg.MustRegister(counts.Live(s.collect)) }
+func (s *Hosts) Register(reg prometheus.Registerer) { reg.MustRegister(promutil.Live(s.collect)) }
 
-func (s *Hosts) collect(emit counts.Emit) {
+func (s *Hosts) collect(emit promutil.Emit) {
 	sums := make(map[string]Report)
 	for _, h := range s.all() {
 		r, label := h.report(), h.label()

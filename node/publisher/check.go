@@ -11,15 +11,15 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/modules/modpack"
-	"github.com/ringmod/ringmod/internal/plain"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
 const maxLine = 400 // bytes of an error message for the client
 
 func malformed(format string, args ...any) error {
-	return &cache.Error{Reason: cache.Malformed, Text: plain.Line(fmt.Sprintf(format, args...), maxLine)}
+	return &cache.Error{Reason: cache.Malformed, Text: textfmt.Line(fmt.Sprintf(format, args...), maxLine)}
 }
 
 // Check returns an error if m cannot be published, regardless of its content. Errors are
@@ -86,7 +86,7 @@ func (p *Publisher) checkSumDB(ctx context.Context, v *version) error {
 	if cacheErr, _ := errors.AsType[*cache.Error](err); cacheErr == nil || cacheErr.Reason != cache.Mismatch && !cache.ReasonOf(cacheErr.Err).Missing() {
 		reason, problem = cache.Busy, "is unavailable"
 	}
-	return &cache.Error{Reason: reason, Err: err, Text: plain.Line(fmt.Sprintf(
+	return &cache.Error{Reason: reason, Err: err, Text: textfmt.Line(fmt.Sprintf(
 		"the module is not private, and the checksum database %s: add %s to --private on all nodes and gateways (%v)", problem, v.Path, err), maxLine)}
 }
 

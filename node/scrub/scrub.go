@@ -31,7 +31,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/internal/telemetry/counts"
+	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 	"github.com/ringmod/ringmod/node/store"
 )
 
@@ -172,7 +172,7 @@ type metrics struct {
 }
 
 func newMetrics(reg prometheus.Registerer) *metrics {
-	to := counts.To(reg)
+	to := promutil.To(reg)
 	m := &metrics{
 		objects: to.Counters("ringmod_scrub_objects_total", "Objects scrubbed, by result (good, bad, gone, unreadable).", "result",
 			string(resultGood), string(resultCorrupt), string(resultMissing), string(resultSkipped)),

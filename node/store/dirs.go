@@ -42,7 +42,7 @@ func (d *dirs) ensure(dir string) error {
 	if err := os.MkdirAll(dir, 0o777); err != nil { // even root may have been deleted
 		return err
 	}
-	if err := sysfile.SyncFolder(parent); err != nil {
+	if err := sysfile.SyncDir(parent); err != nil {
 		return fmt.Errorf("syncing %s: %w", parent, err)
 	}
 	d.durable.Add(dir, struct{}{})

@@ -224,7 +224,7 @@ func (d *Disk) open(partition Place) error {
 			return err
 		}
 	}
-	return sysfile.SyncFolder(d.dir)
+	return sysfile.SyncDir(d.dir)
 }
 
 // ErrInUse is wrapped by the error of OpenDisk when another process has locked the directory.
@@ -292,7 +292,7 @@ func ReplaceFile(path string, data []byte) error {
 	if err := sysfile.WriteAtomic(path, data, 0o644); err != nil {
 		return err
 	}
-	return sysfile.SyncFolder(filepath.Dir(path))
+	return sysfile.SyncDir(filepath.Dir(path))
 }
 
 // step calls the fault injection hook, if there is one, before the named I/O step.

@@ -292,7 +292,7 @@ func (d *Disk) adopt(ctx context.Context, name string, f *os.File, id identity) 
 	}
 	r := sum.record(name, proof)
 	// Another program may have written the file without syncing it.
-	err = errors.Join(sysfile.Sync(f), sysfile.SyncFolder(filepath.Dir(f.Name())))
+	err = errors.Join(sysfile.Sync(f), sysfile.SyncDir(filepath.Dir(f.Name())))
 	if err == nil {
 		err = d.index.put(bucketObjects, name, r.encode())
 	}

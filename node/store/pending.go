@@ -290,7 +290,7 @@ func (p *pending) publish(f *os.File, r *record) error {
 	if d.purged(p.name) { // a concurrent purge may have missed the new file
 		return d.removePurged(p.name)
 	}
-	if err := sysfile.SyncFolder(filepath.Dir(p.path)); err != nil {
+	if err := sysfile.SyncDir(filepath.Dir(p.path)); err != nil {
 		return err
 	}
 	// Stat the path rather than the handle, to confirm that the path still refers to this file.

@@ -147,7 +147,7 @@ func (d *Disk) removeLocked(names []string, buckets ...string) error {
 		writes = append(writes, deleteWrites(name, buckets)...)
 	}
 	for dir := range dirs {
-		if err := sysfile.SyncFolder(dir); err != nil && !isMissing(err) {
+		if err := sysfile.SyncDir(dir); err != nil && !isMissing(err) {
 			return err
 		}
 	}

@@ -24,8 +24,8 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/modules/modhash"
-	"github.com/ringmod/ringmod/internal/plain"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/textfmt"
 )
 
 // maxText limits the bytes of untrusted text in a one-line error message.
@@ -86,7 +86,7 @@ func List(t target.Target, data []byte) error {
 	for line := range bytes.Lines(data) {
 		fields := bytes.Fields(line)
 		if len(fields) > 0 && !semver.IsValid(string(fields[0])) {
-			return broken(nil, "list of %s contains invalid version %q", t.Describe(), plain.Line(string(fields[0]), maxText))
+			return broken(nil, "list of %s contains invalid version %q", t.Describe(), textfmt.Line(string(fields[0]), maxText))
 		}
 	}
 	return nil
@@ -106,5 +106,5 @@ func Form(t target.Target, data []byte) error {
 }
 
 func broken(err error, format string, args ...any) error {
-	return &cache.Error{Reason: cache.Broken, Text: plain.Line(fmt.Sprintf(format, args...), maxText), Err: err}
+	return &cache.Error{Reason: cache.Broken, Text: textfmt.Line(fmt.Sprintf(format, args...), maxText), Err: err}
 }

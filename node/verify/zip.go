@@ -21,7 +21,7 @@ import (
 	modzip "golang.org/x/mod/zip"
 
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/node/internal/gate"
 )
 
@@ -90,7 +90,7 @@ func (v *Verifier) Zip(ctx context.Context, m module.Version, f io.ReaderAt, siz
 // passed to Follow, and must be called at most once.
 func (d *Download) Zip(m module.Version, size int64) (h1 string, err error) {
 	if err := module.Check(m.Path, m.Version); err != nil {
-		return "", &cache.Error{Reason: cache.Malformed, Text: plain.Line(err.Error(), maxText), Err: err}
+		return "", &cache.Error{Reason: cache.Malformed, Text: textfmt.Line(err.Error(), maxText), Err: err}
 	}
 	if size > modzip.MaxZipFile {
 		return "", broken(nil, "zip for %s is too large (%d bytes, limit %d)", m, size, modzip.MaxZipFile)

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/internal/textfmt"
 )
 
 const (
@@ -66,6 +66,6 @@ func writeError(w http.ResponseWriter, r *http.Request, err error) {
 	if r.ContentLength != 0 && r.ProtoMajor == 1 {
 		w.Header().Set("Connection", "close") // the body may not have been read
 	}
-	body, _ := json.Marshal(map[string]map[string]string{"error": {"code": e.code, "message": plain.Line(e.message, maxMessage)}})
+	body, _ := json.Marshal(map[string]map[string]string{"error": {"code": e.code, "message": textfmt.Line(e.message, maxMessage)}})
 	write(w, r, e.status, body)
 }

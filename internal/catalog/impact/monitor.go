@@ -16,7 +16,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/fanout"
-	"github.com/ringmod/ringmod/internal/telemetry/counts"
+	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 	"github.com/ringmod/ringmod/internal/viewer"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/internal/work"
@@ -38,7 +38,7 @@ type monitor struct {
 }
 
 func (s *Service) registerMetrics() {
-	to := counts.To(s.cfg.Metrics)
+	to := promutil.To(s.cfg.Metrics)
 	to.Gauge("ringmod_vuln_new_findings", "Vulnerability findings that the cluster first found in the last 24 hours. All nodes report the same number.",
 		func() float64 { return float64(s.monitor.recent.Load()) })
 	findings := prometheus.NewDesc("ringmod_vuln_findings", "Pairs of a vulnerability record and an affected version in use. Exported by the node that checks for findings.", nil, nil)

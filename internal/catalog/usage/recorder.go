@@ -17,7 +17,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/internal/telemetry/counts"
+	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -64,7 +64,7 @@ type Recorder struct {
 func NewRecorder(cfg RecorderConfig) *Recorder {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	r := &Recorder{cfg: cfg, seed: maphash.MakeSeed(), seen: new([seenBuckets][seenWays]atomic.Uint64), pending: make(map[download]struct{})}
-	to := counts.To(cfg.Metrics)
+	to := promutil.To(cfg.Metrics)
 	r.dropped = to.Counter("ringmod_gateway_usage_dropped_total", "Downloads that were not recorded because too many records were waiting for a node.")
 	to.Gauge("ringmod_gateway_usage_pending", "Download records that no node has stored yet.", func() float64 { return float64(r.backlog()) })
 	return r

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/internal/vulndb"
 )
 
@@ -38,7 +38,7 @@ func (c *collector) add(ctx context.Context, name string, modified time.Time, op
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	name = plain.Line(name, 300)
+	name = textfmt.Line(name, 300)
 	f, err := open()
 	if err != nil {
 		return fmt.Errorf("%s: %w", name, err)

@@ -14,8 +14,8 @@ import (
 
 	gomodule "golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/plain"
 	"github.com/ringmod/ringmod/internal/sysfile"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/internal/vulndb"
 )
 
@@ -134,7 +134,7 @@ func (w *walker) entry(ctx context.Context, name string, isLink bool) error {
 		return nil
 	}
 	if w.size += info.Size(); w.size > maxDirSize {
-		return fmt.Errorf("%w: the directory exceeds %s", vulndb.ErrTooLarge, plain.Size(maxDirSize))
+		return fmt.Errorf("%w: the directory exceeds %s", vulndb.ErrTooLarge, textfmt.Size(maxDirSize))
 	}
 	modified := info.ModTime()
 	if modified.After(w.now) {

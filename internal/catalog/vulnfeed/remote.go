@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/internal/vulndb"
 )
 
@@ -35,7 +35,7 @@ func (r *refresh) readURL(ctx context.Context, src source) (*vulndb.Database, er
 		return nil, err
 	}
 	// A gateway's ETag also changes with its extra directories, which the time does not cover.
-	revision := modified.Format(time.RFC3339Nano) + " " + plain.Line(etag, 200)
+	revision := modified.Format(time.RFC3339Nano) + " " + textfmt.Line(etag, 200)
 	if r.unchanged(src, revision) {
 		return r.old[0], nil
 	}
@@ -85,7 +85,7 @@ func (r *refresh) get(ctx context.Context, src source, file string, limit int64)
 			return data, resp.Header.Get("ETag"), err
 		}
 	}
-	return nil, "", fmt.Errorf("%w: the file exceeds %s", vulndb.ErrTooLarge, plain.Size(uint64(limit)))
+	return nil, "", fmt.Errorf("%w: the file exceeds %s", vulndb.ErrTooLarge, textfmt.Size(uint64(limit)))
 }
 
 func readIndex(r io.Reader) (time.Time, error) {
@@ -141,7 +141,7 @@ func (r *refresh) readZip(ctx context.Context, z *zip.Reader, prefix string, src
 		}
 	}
 	if len(files) > vulndb.MaxRecords || total > vulndb.MaxDecompressedSize {
-		return nil, fmt.Errorf("%w: the zip has more than %d records or %s", vulndb.ErrTooLarge, vulndb.MaxRecords, plain.Size(vulndb.MaxDecompressedSize))
+		return nil, fmt.Errorf("%w: the zip has more than %d records or %s", vulndb.ErrTooLarge, vulndb.MaxRecords, textfmt.Size(vulndb.MaxDecompressedSize))
 	}
 	c := r.newCollector(src.Name)
 	for _, f := range files {

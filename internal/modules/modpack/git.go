@@ -18,8 +18,8 @@ import (
 
 	"golang.org/x/text/unicode/norm"
 
-	"github.com/ringmod/ringmod/internal/plain"
 	"github.com/ringmod/ringmod/internal/sysfile"
+	"github.com/ringmod/ringmod/internal/textfmt"
 )
 
 // checkout is a directory in a git working tree.
@@ -50,7 +50,7 @@ func run(cmd *exec.Cmd) (string, error) {
 	}
 	cmd.Stderr = &stderr
 	if err := cmd.Run(); err != nil {
-		return "", fmt.Errorf("git: %w%s", err, strings.TrimSuffix(": "+plain.Line(stderr.String(), 600), ": "))
+		return "", fmt.Errorf("git: %w%s", err, strings.TrimSuffix(": "+textfmt.Line(stderr.String(), 600), ": "))
 	}
 	return stdout.String(), nil
 }

@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -28,7 +28,7 @@ func (c *Contents) Report(resp *ringmodv1.PublishResponse, limit int) {
 func Lines(resp *ringmodv1.PublishResponse) (lines []string) {
 	add := func(verb string, files []*ringmodv1.PublishedFile) {
 		for _, f := range files {
-			lines = append(lines, plain.Line(verb+" "+f.GetPath()+": "+f.GetReason(), math.MaxInt))
+			lines = append(lines, textfmt.Line(verb+" "+f.GetPath()+": "+f.GetReason(), math.MaxInt))
 		}
 	}
 	add("omitted", resp.GetOmitted())

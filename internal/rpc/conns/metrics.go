@@ -7,19 +7,19 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/telemetry/counts"
+	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 )
 
 func newMetrics(reg prometheus.Registerer, s *Set) (requests, probes *prometheus.CounterVec) {
-	to := counts.To(reg)
-	to.Add(counts.Live(s.collectPeers))
+	to := promutil.To(reg)
+	to.Add(promutil.Live(s.collectPeers))
 	probes = to.Counters("ringmod_peer_probes_total", "Health checks of unresponsive peers, by result: ok, failed.", "result", resultOK, resultFailed)
 	requests = to.Counters("ringmod_peer_requests_total", "Object requests to peers, by result: ok, failed, flawed, overloaded, canceled or the peer's error reason.",
 		"result", append(cache.Reasons(), resultOK, resultFailed, resultFlaw, resultBusy, resultCanceled)...)
 	return requests, probes
 }
 
-func (s *Set) collectPeers(emit counts.Emit) {
+func (s *Set) collectPeers(emit promutil.Emit) {
 	s.mu.RLock()
 	peers := slices.Collect(maps.Values(s.peers))
 	s.mu.RUnlock()

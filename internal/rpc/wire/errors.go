@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -166,7 +166,7 @@ func MissingProof(d *ringmodv1.ErrorDetail) cache.MissingProof {
 }
 
 // Line reduces text to one printable line that fits into an ErrorDetail.
-func Line(text string) string { return plain.Line(text, maxText) }
+func Line(text string) string { return textfmt.Line(text, maxText) }
 
 // duration converts d, returning 0 if it is nil or negative. It saturates on overflow.
 func duration(d *durationpb.Duration) time.Duration { return max(0, d.AsDuration()) }

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/plain"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/internal/webui/page"
 	"github.com/ringmod/ringmod/internal/webui/render"
 )
@@ -169,9 +169,9 @@ func (h *Handler) execute(name string, data any) (template.HTML, error) {
 
 func fragmentFuncs() template.FuncMap {
 	return template.FuncMap{
-		"text":  func(s string) string { return plain.Line(s, 2000) },
+		"text":  func(s string) string { return textfmt.Line(s, 2000) },
 		"size":  formatSize,
-		"count": plain.Number,
+		"count": textfmt.Number,
 		"lines": numberLines,
 	}
 }

@@ -10,7 +10,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/internal/textfmt"
 )
 
 const (
@@ -28,9 +28,9 @@ const maxText = 2000
 func funcs() template.FuncMap {
 	return template.FuncMap{
 		"moduleURL": ModuleURL,
-		"text":      func(s string) string { return plain.Line(s, maxText) }, // for untrusted text
+		"text":      func(s string) string { return textfmt.Line(s, maxText) }, // for untrusted text
 		"size":      Size,
-		"count":     plain.Number,
+		"count":     textfmt.Number,
 		"number":    Number,
 		"ago":       func(t *timestamppb.Timestamp) template.HTML { return Ago(timeOf(t), time.Now()) },
 		"day":       func(t *timestamppb.Timestamp) template.HTML { return Day(timeOf(t), time.Now()) },
@@ -57,7 +57,7 @@ func signInURL(base string, r *http.Request) string {
 
 // Size formats a number of bytes with a binary unit, such as "28.7 MiB".
 func Size(n uint64) string {
-	short := plain.Size(n)
+	short := textfmt.Size(n)
 	number, unit := short[:len(short)-1], short[len(short)-1:]
 	if unit != "B" {
 		unit += "iB"
@@ -95,11 +95,11 @@ func Ago(t, now time.Time) template.HTML {
 	case d < time.Minute:
 		text = "just now"
 	case d < time.Hour:
-		text = plain.Number(int(d/time.Minute), "minute", "minutes") + " ago"
+		text = textfmt.Number(int(d/time.Minute), "minute", "minutes") + " ago"
 	case d < day:
-		text = plain.Number(int(d/time.Hour), "hour", "hours") + " ago"
+		text = textfmt.Number(int(d/time.Hour), "hour", "hours") + " ago"
 	case d < 30*day:
-		text = plain.Number(int(d/day), "day", "days") + " ago"
+		text = textfmt.Number(int(d/day), "day", "days") + " ago"
 	}
 	return template.HTML(`<time datetime="` + t.Format(time.RFC3339) + `" title="` + t.Format("2006-01-02 15:04 UTC") + `">` + text + `</time>`) //nolint:gosec // formatted times only
 }

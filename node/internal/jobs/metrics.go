@@ -10,7 +10,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/internal/telemetry/counts"
+	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 )
 
 // Metrics holds a node's Prometheus metrics. Only UpstreamRequest and SumdbRefused may be called on
@@ -33,7 +33,7 @@ type Metrics struct {
 
 // NewMetrics returns the node's metrics, registered with reg unless reg is nil.
 func NewMetrics(reg prometheus.Registerer) *Metrics {
-	to := counts.To(reg)
+	to := promutil.To(reg)
 	count := to.CountersBy
 	m := &Metrics{
 		served: count("ringmod_node_answers_total", "Objects served by this node, by kind and source (disk, inflight, peer, region, upstream, archive).", "kind", "source"),
@@ -73,7 +73,7 @@ func (m *Metrics) initSeries() {
 			m.supplies.WithLabelValues(kind.String(), origin)
 		}
 	}
-	counts.Init(m.forwards, append(results, "trouble")...)
+	promutil.Init(m.forwards, append(results, "trouble")...)
 }
 
 // UpstreamRequest counts one request to an upstream. Status 0 means that there was no response.

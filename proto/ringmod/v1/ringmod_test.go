@@ -13,9 +13,9 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// TestNodeMetaFits checks that the largest NodeMeta fits in memberlist's limit of 512 bytes. The
+// TestLargestNodeMetaFitsMemberlistLimit checks that the largest NodeMeta fits in memberlist's limit of 512 bytes. The
 // string lengths are the limits that Member documents.
-func TestNodeMetaFits(t *testing.T) {
+func TestLargestNodeMetaFitsMemberlistLimit(t *testing.T) {
 	t.Parallel()
 	limits := map[protoreflect.Name]int{"id": 64, "region": 32, "zone": 32, "grpc_address": 128}
 	meta := &ringmodv1.NodeMeta{Member: &ringmodv1.Member{}, DiskClass: math.MaxUint32, LoadClass: math.MaxUint32, Version: strings.Repeat("v", 48)}
@@ -61,9 +61,9 @@ func largest(t *testing.T, field protoreflect.FieldDescriptor, limits map[protor
 	}
 }
 
-// TestReasonsMirrorCache checks that the wire enum matches cache.Reason. Wire values are one
+// TestWireReasonsMatchCacheReasons checks that the wire enum matches cache.Reason. Wire values are one
 // higher, because 0 means unspecified.
-func TestReasonsMirrorCache(t *testing.T) {
+func TestWireReasonsMatchCacheReasons(t *testing.T) {
 	t.Parallel()
 	for number, name := range ringmodv1.Reason_name {
 		if number == 0 {
@@ -79,7 +79,7 @@ func TestReasonsMirrorCache(t *testing.T) {
 	}
 }
 
-func TestSourcesMirrorCache(t *testing.T) {
+func TestWireSourcesMatchCacheSources(t *testing.T) {
 	t.Parallel()
 	for number, name := range ringmodv1.Source_name {
 		if number == 0 {

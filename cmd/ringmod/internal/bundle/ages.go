@@ -19,7 +19,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/target"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -113,7 +113,7 @@ func (x *Exporter) ages(ctx context.Context, targets []target.Target) exportedAg
 				why = "the nodes do not support them; upgrade the nodes"
 			}
 			if ctx.Err() == nil {
-				fmt.Fprintf(x.ErrOut, "ringmod: version ages are missing from the bundle, so min-age rules may count from its import: %s\n", operate.Sanitize(why))
+				fmt.Fprintf(x.ErrOut, "ringmod: version ages are missing from the bundle, so min-age rules may count from its import: %s\n", admincmd.Sanitize(why))
 			}
 			break
 		}
@@ -171,7 +171,7 @@ func (a *importedAges) read(t target.Target, h *tar.Header) {
 
 // upload sends the evidence to a node. An older node, or one that rejects the evidence because its
 // clock is behind, only causes a warning: the modules are usable without ages.
-func (a *importedAges) upload(ctx context.Context, conn *operate.Conn, warnings io.Writer) error {
+func (a *importedAges) upload(ctx context.Context, conn *admincmd.Conn, warnings io.Writer) error {
 	var parts []*ringmodv1.AgeEvidence
 	for _, trees := range a.trees {
 		parts = append(parts, &ringmodv1.AgeEvidence{Trees: trees})
@@ -188,7 +188,7 @@ func (a *importedAges) upload(ctx context.Context, conn *operate.Conn, warnings 
 			break
 		}
 		if status.Code(err) == codes.InvalidArgument {
-			fmt.Fprintf(warnings, "ringmod: some version ages were not imported: %s\n", operate.Sanitize(status.Convert(err).Message()))
+			fmt.Fprintf(warnings, "ringmod: some version ages were not imported: %s\n", admincmd.Sanitize(status.Convert(err).Message()))
 		} else if err != nil {
 			return fmt.Errorf("cannot import version ages: %w", conn.Explain(err))
 		}

@@ -13,7 +13,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
@@ -25,7 +25,7 @@ import (
 //
 // All proofs are sent first, so the order of the bundles does not matter. A pipe cannot be read
 // twice, so it is sent in full, after the proofs of the other bundles.
-func Import(ctx context.Context, c *operate.Client, names []string, stdin io.Reader) error {
+func Import(ctx context.Context, c *admincmd.Client, names []string, stdin io.Reader) error {
 	i := &importer{report: newReporter(c, "stored"), unverified: newUnverifiedSet(names, "")}
 	defer i.close()
 	if err := i.open(names, stdin); err != nil {
@@ -245,7 +245,7 @@ func (i *importer) receive() error {
 		}
 		var fileErr error
 		if resp.GetError() != nil {
-			fileErr = errors.New(operate.FormatError(resp.GetError()))
+			fileErr = errors.New(admincmd.FormatError(resp.GetError()))
 		}
 		if i.unverified.add(t, resp.GetError()) {
 			fileErr = &deferredError{fileErr}
@@ -255,7 +255,7 @@ func (i *importer) receive() error {
 }
 
 // ImportAll imports the bundles among names with [Import], then each directory with [ImportDir].
-func ImportAll(ctx context.Context, c *operate.Client, names []string, stdin io.Reader) error {
+func ImportAll(ctx context.Context, c *admincmd.Client, names []string, stdin io.Reader) error {
 	var bundles []string
 	var dirs []string
 	for _, name := range names {
@@ -278,7 +278,7 @@ func ImportAll(ctx context.Context, c *operate.Client, names []string, stdin io.
 	for _, name := range dirs {
 		if ctx.Err() == nil {
 			if len(names) > 1 && !c.JSON {
-				fmt.Fprintf(c.Out, "%s:\n", operate.Sanitize(name))
+				fmt.Fprintf(c.Out, "%s:\n", admincmd.Sanitize(name))
 			}
 			errs = append(errs, ImportDir(ctx, c, name))
 		}

@@ -8,8 +8,8 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/modlist"
-	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
@@ -41,7 +41,7 @@ func addRetractions(ctx context.Context, nodes objectGetter, todo *modlist.List,
 	})
 	if len(unknown) > 0 && ctx.Err() == nil {
 		slices.Sort(unknown)
-		todo.Notef("retractions are not included for modules whose latest version could not be read: %s", operate.JoinSanitized(unknown))
+		todo.Notef("retractions are not included for modules whose latest version could not be read: %s", admincmd.JoinSanitized(unknown))
 	}
 }
 

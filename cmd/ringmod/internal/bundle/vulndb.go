@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/internal/catalog/vulnsync"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -25,7 +25,7 @@ const vulnDBEntry = "vulndb/requires-ringmod-with-vulndb-support"
 // vulnDBTimeout allows for a cluster's first download of the database.
 const vulnDBTimeout = 15 * time.Minute
 
-func downloadVulnDB(ctx context.Context, c *operate.Client) (*vulndb.Snapshot, error) {
+func downloadVulnDB(ctx context.Context, c *admincmd.Client) (*vulndb.Snapshot, error) {
 	conn, err := c.Dial()
 	if err != nil {
 		return nil, err
@@ -40,12 +40,12 @@ func downloadVulnDB(ctx context.Context, c *operate.Client) (*vulndb.Snapshot, e
 	return s, nil
 }
 
-func explainVulnDB(conn *operate.Conn, err error) error {
+func explainVulnDB(conn *admincmd.Conn, err error) error {
 	switch s := status.Convert(err); s.Code() {
 	case codes.Unimplemented:
 		return errors.New("the node does not support the vulnerability database; upgrade it or set --addr to an upgraded node")
 	case codes.FailedPrecondition, codes.InvalidArgument:
-		return errors.New(operate.Sanitize(s.Message()))
+		return errors.New(admincmd.Sanitize(s.Message()))
 	case codes.Unknown:
 		return err
 	default:
@@ -83,7 +83,7 @@ func (i *importer) readVulnDB(h *tar.Header, content io.Reader) error {
 	return nil
 }
 
-func (i *importer) uploadVulnDB(ctx context.Context, conn *operate.Conn) error {
+func (i *importer) uploadVulnDB(ctx context.Context, conn *admincmd.Conn) error {
 	if i.vulns == nil {
 		return nil
 	}
@@ -114,5 +114,5 @@ func (r *reporter) vulnDB(result string, size int, info *ringmodv1.VulnDBInfo) {
 		result = "not replaced, the node has the same or a newer one"
 	}
 	fmt.Fprintf(r.out, "Vulnerability database %s: from %s, last changed %s.\n", result,
-		operate.Sanitize(strings.Join(info.GetSources(), ", ")), info.GetModified().AsTime().Format("2006-01-02 15:04 MST"))
+		admincmd.Sanitize(strings.Join(info.GetSources(), ", ")), info.GetModified().AsTime().Format("2006-01-02 15:04 MST"))
 }

@@ -21,8 +21,8 @@ import (
 	"golang.org/x/mod/module"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/modlist"
-	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
 	"github.com/ringmod/ringmod/gateway/cluster"
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/config/settings"
@@ -38,7 +38,7 @@ import (
 
 // Warmer prefetches modules into a cluster.
 type Warmer struct {
-	*operate.Client
+	*admincmd.Client
 
 	Database string // checksum database to fetch proofs from, in GOSUMDB syntax; if empty, the cluster's
 	Parallel int    // number of files to fetch concurrently
@@ -99,7 +99,7 @@ func (w *Warmer) parseArgs(args []string, stdin io.Reader) (todo *modlist.List, 
 
 func (w *Warmer) printNotes(todo *modlist.List) {
 	for _, note := range todo.Notes {
-		fmt.Fprintf(w.ErrOut, "ringmod: %s\n", operate.Sanitize(note))
+		fmt.Fprintf(w.ErrOut, "ringmod: %s\n", admincmd.Sanitize(note))
 	}
 	todo.Notes = nil
 }
@@ -293,7 +293,7 @@ func databaseOf(self *ringmodv1.MemberStatus) (sumdb.Spec, error) {
 	}
 	spec, err := sumdb.ParseSpec(cmp.Or(all[0].GetKey(), all[0].GetName()))
 	if err != nil {
-		return spec, fmt.Errorf("the member did not report the key of the checksum database %s; set --sumdb NAME+HASH+KEY", operate.Sanitize(all[0].GetName()))
+		return spec, fmt.Errorf("the member did not report the key of the checksum database %s; set --sumdb NAME+HASH+KEY", admincmd.Sanitize(all[0].GetName()))
 	}
 	return spec, nil
 }

@@ -14,7 +14,7 @@ import (
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/gatewayclient"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/httpclient"
-	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/internal/textfmt"
 )
 
 const (
@@ -57,7 +57,7 @@ type response struct {
 	tls    *tls.ConnectionState
 }
 
-func (r *response) text() string { return plain.Line(string(r.body), 640) }
+func (r *response) text() string { return textfmt.Line(string(r.body), 640) }
 
 // get requests name as the go command would: via any HTTP proxy, with credentials only on HTTPS.
 func (c *checker) get(ctx context.Context, g *gateway, name string) (*response, error) {

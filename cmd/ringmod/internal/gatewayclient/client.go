@@ -20,7 +20,7 @@ import (
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/httpclient"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/proxyclient"
 	"github.com/ringmod/ringmod/internal/goenv"
-	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/internal/work"
 )
 
@@ -197,7 +197,7 @@ type APIError struct {
 	Message string `json:"message"`
 }
 
-func (e *APIError) Error() string { return plain.Line(e.Message, maxMessage) }
+func (e *APIError) Error() string { return textfmt.Line(e.Message, maxMessage) }
 
 func (c *Client) call(ctx context.Context, method string, u *url.URL, body []byte, result proto.Message) error {
 	resp, err := c.do(ctx, method, u, body)
@@ -213,7 +213,7 @@ func (c *Client) call(ctx context.Context, method string, u *url.URL, body []byt
 		return c.statusError(resp, data)
 	}
 	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(data, result); err != nil {
-		return fmt.Errorf("%s returned an invalid response: %s", c.url, plain.Line(err.Error(), maxMessage))
+		return fmt.Errorf("%s returned an invalid response: %s", c.url, textfmt.Line(err.Error(), maxMessage))
 	}
 	return nil
 }
@@ -226,14 +226,14 @@ func (c *Client) statusError(resp *http.Response, body []byte) error {
 	case status == http.StatusUnauthorized && resp.Request.Header.Get("Authorization") == "":
 		return fmt.Errorf("%s requires a token: %s", c.url, TokenHint)
 	case status == http.StatusUnauthorized:
-		return fmt.Errorf("%s rejected the token from --token-file, RINGMOD_TOKEN, your netrc file or GOAUTH: %s", c.url, plain.Line(string(body), maxMessage))
+		return fmt.Errorf("%s rejected the token from --token-file, RINGMOD_TOKEN, your netrc file or GOAUTH: %s", c.url, textfmt.Line(string(body), maxMessage))
 	case status/100 == 3:
-		return fmt.Errorf("%s redirects to %s; set --gateway to the gateway's own URL", c.url, plain.Line(resp.Header.Get("Location"), maxMessage))
+		return fmt.Errorf("%s redirects to %s; set --gateway to the gateway's own URL", c.url, textfmt.Line(resp.Header.Get("Location"), maxMessage))
 	case status == http.StatusNotFound || status == http.StatusMethodNotAllowed:
 		return fmt.Errorf("%s does not serve /-/api/v1/: upgrade the gateway, or forward that path to it", c.url)
 	case len(body) == 0:
 		return fmt.Errorf("%s returned %d", c.url, status)
 	default:
-		return fmt.Errorf("%s returned %d: %s", c.url, status, plain.Line(string(body), maxMessage))
+		return fmt.Errorf("%s returned %d: %s", c.url, status, textfmt.Line(string(body), maxMessage))
 	}
 }

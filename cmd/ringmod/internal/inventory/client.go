@@ -14,8 +14,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/gatewayclient"
-	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -23,7 +23,7 @@ const pageSize = 1000
 
 // Client queries a cluster through a node or a gateway and prints the results.
 type Client struct {
-	operate.Client
+	admincmd.Client
 	gatewayclient.Flags
 
 	UseNode bool // the user selected a node, so GOPROXY is ignored
@@ -58,7 +58,7 @@ func (c *Client) connect(ctx context.Context) (service, error) {
 
 type nodeService struct {
 	client  *Client
-	conn    *operate.Conn
+	conn    *admincmd.Conn
 	skipped error // why no gateway is used, if the node is only the default
 }
 
@@ -71,7 +71,7 @@ func callNode[Req, Resp any](ctx context.Context, n *nodeService, method func(co
 	case err == nil:
 		return resp, nil
 	case responded.Addr != nil && slices.Contains([]codes.Code{codes.Unavailable, codes.FailedPrecondition, codes.InvalidArgument, codes.NotFound}, code):
-		return resp, errors.New(operate.Sanitize(status.Convert(err).Message()))
+		return resp, errors.New(admincmd.Sanitize(status.Convert(err).Message()))
 	case n.skipped != nil && code == codes.Unavailable:
 		return resp, fmt.Errorf("%w; to query a gateway, use --gateway (%w)", n.conn.Explain(err), n.skipped)
 	default:

@@ -18,7 +18,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -63,7 +63,7 @@ func (f *fakeNode) client(t *testing.T) (*Client, *bytes.Buffer) {
 	go func() { _ = server.Serve(listener) }()
 	t.Cleanup(server.Stop)
 	out := &bytes.Buffer{}
-	return &Client{UseNode: true, Client: operate.Client{Addr: listener.Addr().String(), Timeout: time.Minute, Out: out, ErrOut: t.Output()}}, out
+	return &Client{UseNode: true, Client: admincmd.Client{Addr: listener.Addr().String(), Timeout: time.Minute, Out: out, ErrOut: t.Output()}}, out
 }
 
 func TestVulnSucceedsOnlyOnACompleteCleanResult(t *testing.T) {

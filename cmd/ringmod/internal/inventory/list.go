@@ -5,11 +5,11 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/internal/config/patterns"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/modules/modname"
-	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -89,12 +89,12 @@ func versionRows(versions []*ringmodv1.InventoryVersion) [][]string {
 }
 
 func (c *Client) showVersions(versions []*ringmodv1.InventoryVersion) {
-	t := &operate.Table{{"MODULE", "VERSION", "SIZE", "FIRST SEEN", "LAST USED", "REPLICAS", "STATE"}}
+	t := &admincmd.Table{{"MODULE", "VERSION", "SIZE", "FIRST SEEN", "LAST USED", "REPLICAS", "STATE"}}
 	modules := map[string]bool{}
 	for _, v := range versions {
 		size := ""
 		if v.GetSize() > 0 {
-			size = plain.Size(uint64(v.GetSize()))
+			size = textfmt.Size(uint64(v.GetSize()))
 		}
 		var state []string
 		for i, set := range []bool{v.GetCached(), v.GetArchived(), v.GetPublished(), v.GetInUse()} {
@@ -106,5 +106,5 @@ func (c *Client) showVersions(versions []*ringmodv1.InventoryVersion) {
 		modules[v.GetModule()] = true
 	}
 	c.printTable(t)
-	c.notef("%s of %s.", plain.Number(len(versions), "version", "versions"), plain.Number(len(modules), "module", "modules"))
+	c.notef("%s of %s.", textfmt.Number(len(versions), "version", "versions"), textfmt.Number(len(modules), "module", "modules"))
 }

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -36,7 +36,7 @@ func (c *Client) output(result proto.Message, rows func() [][]string, show func(
 // csvCell removes control characters and keeps spreadsheets from evaluating text as a formula.
 // Some locales split rows at semicolons, so the text after each one is treated as a cell too.
 func csvCell(text string) string {
-	parts := strings.Split(operate.Sanitize(text), ";")
+	parts := strings.Split(admincmd.Sanitize(text), ";")
 	for i, part := range parts {
 		if strings.IndexAny(strings.TrimLeft(part, ` "`), "=+-@＝＋－＠") == 0 {
 			parts[i] = "'" + part
@@ -51,11 +51,11 @@ func (c *Client) notef(format string, args ...any) {
 	if c.JSON || c.CSV {
 		out = c.ErrOut
 	}
-	fmt.Fprintln(out, operate.Sanitize(fmt.Sprintf(format, args...)))
+	fmt.Fprintln(out, admincmd.Sanitize(fmt.Sprintf(format, args...)))
 }
 
 // printTable prints a table and an empty line, unless the table has only a header.
-func (c *Client) printTable(t *operate.Table) {
+func (c *Client) printTable(t *admincmd.Table) {
 	if len(*t) > 1 {
 		t.Print(c.Out, "")
 		fmt.Fprintln(c.Out)
@@ -85,7 +85,7 @@ func (c *Client) checkCoverage(coverage *ringmodv1.Coverage, rows int) error {
 	if slices.Sort(causes); len(causes) == 0 {
 		causes = []string{"some versions were not checked"}
 	}
-	c.Warn("the result is partial: %s", operate.JoinSanitized(slices.Compact(causes)))
+	c.Warn("the result is partial: %s", admincmd.JoinSanitized(slices.Compact(causes)))
 	if rows == 0 {
 		return ErrInconclusive
 	}

@@ -4,7 +4,7 @@ import (
 	"context"
 	"strconv"
 
-	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -68,7 +68,7 @@ func useRows(path string, r *ringmodv1.UsesResponse) [][]string {
 }
 
 func (c *Client) showUses(r *ringmodv1.UsesResponse) {
-	requirements := &operate.Table{{"REQUIRED BY", "REQUIRES", "KIND"}}
+	requirements := &admincmd.Table{{"REQUIRED BY", "REQUIRES", "KIND"}}
 	for _, q := range r.GetRequirements() {
 		kind := "direct"
 		if q.GetIndirect() {
@@ -83,7 +83,7 @@ func (c *Client) showUses(r *ringmodv1.UsesResponse) {
 		requirements.Row(versionName(q.GetBy()), q.GetRequires().GetVersion(), kind)
 	}
 	c.printTable(requirements)
-	readers := &operate.Table{{"READER", "VERSION", "LAST DOWNLOAD"}}
+	readers := &admincmd.Table{{"READER", "VERSION", "LAST DOWNLOAD"}}
 	for _, v := range r.GetReaders() {
 		readers.Row(readerName(v.GetReader()), v.GetVersion(), v.GetReader().GetLastDay())
 	}

@@ -13,8 +13,8 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
-	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -40,7 +40,7 @@ func (c *Client) Vuln(ctx context.Context, args []string, stdin io.Reader, maxAg
 		}
 	}
 	for _, note := range sub.notes {
-		c.Warn("%s", operate.Sanitize(note))
+		c.Warn("%s", admincmd.Sanitize(note))
 	}
 	s, err := c.connect(ctx)
 	if err != nil {
@@ -64,7 +64,7 @@ func (c *Client) Vuln(ctx context.Context, args []string, stdin io.Reader, maxAg
 	err = c.checkCoverage(result.GetCoverage(), found)
 	switch age := result.GetDatabase().GetAge(); {
 	case maxAge > 0 && age.AsDuration() > maxAge:
-		return fmt.Errorf("%w: it last changed %s ago, and --max-db-age is %s; check the nodes' --vulndb sources", ErrStale, operate.Age(age), operate.Age(durationpb.New(maxAge)))
+		return fmt.Errorf("%w: it last changed %s ago, and --max-db-age is %s; check the nodes' --vulndb sources", ErrStale, admincmd.Age(age), admincmd.Age(durationpb.New(maxAge)))
 	case found > 0:
 		return ErrFindings
 	}
@@ -153,9 +153,9 @@ func findingRows(r *ringmodv1.VulnsResponse) [][]string {
 }
 
 func (c *Client) showFindings(r *ringmodv1.VulnsResponse, sub *subject) {
-	t := &operate.Table{{"MODULE", "VERSION", "ID", "FIXED IN", "LAST USED", "USERS", "PACKAGES", "SUMMARY"}}
+	t := &admincmd.Table{{"MODULE", "VERSION", "ID", "FIXED IN", "LAST USED", "USERS", "PACKAGES", "SUMMARY"}}
 	for _, f := range r.GetFindings() {
-		summary := plain.Line(f.GetSummary(), maxSummary)
+		summary := textfmt.Line(f.GetSummary(), maxSummary)
 		switch {
 		case f.GetMalware():
 			summary = "[malware] " + summary
@@ -164,10 +164,10 @@ func (c *Client) showFindings(r *ringmodv1.VulnsResponse, sub *subject) {
 		}
 		var lastUsed, users, packages string
 		if sub.name == "" {
-			lastUsed, users = day(f.GetLastUsed()), plain.List(append(names(f.GetReaders(), readerName), names(f.GetRequiredBy(), versionName)...))
+			lastUsed, users = day(f.GetLastUsed()), textfmt.List(append(names(f.GetReaders(), readerName), names(f.GetRequiredBy(), versionName)...))
 		}
 		if sub.id != "" {
-			packages = plain.List(f.GetPackages())
+			packages = textfmt.List(f.GetPackages())
 		}
 		t.Row(f.GetModule(), f.GetVersion(), f.GetId(), cmp.Or(f.GetFixed(), "no fix"), lastUsed, users, packages, summary)
 	}
@@ -177,10 +177,10 @@ func (c *Client) showFindings(r *ringmodv1.VulnsResponse, sub *subject) {
 func (c *Client) explainFindings(r *ringmodv1.VulnsResponse, sub *subject) {
 	scope := "the versions in use"
 	if sub.name != "" {
-		scope = plain.Number(len(sub.versions)-int(r.GetUnchecked()), "version", "versions") + " from " + sub.name
+		scope = textfmt.Number(len(sub.versions)-int(r.GetUnchecked()), "version", "versions") + " from " + sub.name
 	}
 	if n := len(r.GetFindings()); n > 0 {
-		c.notef("%s in %s.", plain.Number(n, "finding", "findings"), scope)
+		c.notef("%s in %s.", textfmt.Number(n, "finding", "findings"), scope)
 		c.notef("A finding means that a build requires an affected version, not that it calls the vulnerable code.")
 		c.notef("To check calls and the standard library, run govulncheck.")
 	} else {
@@ -190,8 +190,8 @@ func (c *Client) explainFindings(r *ringmodv1.VulnsResponse, sub *subject) {
 		c.notef("%s has been withdrawn and affects no version.", sub.id)
 	}
 	if n := int(r.GetUnchecked()); n > 0 {
-		c.Warn("skipped %s that your token cannot read; use a token with access to all dependencies", plain.Number(n, "version", "versions"))
+		c.Warn("skipped %s that your token cannot read; use a token with access to all dependencies", textfmt.Number(n, "version", "versions"))
 	}
 	db := r.GetDatabase()
-	c.notef("Database: %s; last changed %s (%s ago).", strings.Join(db.GetSources(), ", "), day(db.GetModified()), operate.Age(db.GetAge()))
+	c.notef("Database: %s; last changed %s (%s ago).", strings.Join(db.GetSources(), ", "), day(db.GetModified()), admincmd.Age(db.GetAge()))
 }

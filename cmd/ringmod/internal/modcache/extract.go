@@ -23,7 +23,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ringmod/ringmod/internal/modules/modhash"
-	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/node/verify"
 )
 
@@ -36,7 +36,7 @@ const (
 // InvalidZipError reports a zip that is corrupt or breaks the rules of golang.org/x/mod/zip.
 type InvalidZipError struct{ Err error }
 
-func (e *InvalidZipError) Error() string { return "invalid zip: " + plain.Line(e.Err.Error(), 500) }
+func (e *InvalidZipError) Error() string { return "invalid zip: " + textfmt.Line(e.Err.Error(), 500) }
 func (e *InvalidZipError) Unwrap() error { return e.Err }
 
 // classify returns an *InvalidZipError, unless err is a local failure.

@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/internal/textfmt"
 )
 
 // Version is a module version and the paths of its files in the Dir, empty for missing files.
@@ -191,7 +191,7 @@ func (w *walk) visitVersion(v *Version, name string) error {
 		v.Module.Path = unescapePath(v.dir)
 	}
 	if err := module.Check(v.Module.Path, v.Module.Version); err != nil {
-		w.onError(cmp.Or(v.Zip, v.Mod), fmt.Errorf("%w: %s", errPath, plain.Line(err.Error(), 300)))
+		w.onError(cmp.Or(v.Zip, v.Mod), fmt.Errorf("%w: %s", errPath, textfmt.Line(err.Error(), 300)))
 		return nil
 	}
 	return w.do(*v)

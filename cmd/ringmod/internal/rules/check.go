@@ -13,13 +13,13 @@ import (
 	"golang.org/x/mod/module"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/gatewayclient"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/modlist"
-	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/config/textfile"
-	"github.com/ringmod/ringmod/internal/plain"
 	"github.com/ringmod/ringmod/internal/policy"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -33,7 +33,7 @@ const versionsPerRequest = 1000
 
 // Checker evaluates rules for a project and prints the result.
 type Checker struct {
-	operate.Client // only for output and the timeout
+	admincmd.Client // only for output and the timeout
 	gatewayclient.Flags
 
 	// File is a rules file to use instead of the gateway's rules.
@@ -47,7 +47,7 @@ func (c *Checker) Validate() error {
 		return err
 	}
 	return c.Print(&ringmodv1.RulesStatus{Digest: rules.Digest(), Count: uint32(rules.Len())}, func() { //nolint:gosec // limited by policy.MaxFile
-		c.printf("%s is valid: %s, digest %s. No project was checked.", c.File, plain.Number(rules.Len(), "rule", "rules"), rules.Digest())
+		c.printf("%s is valid: %s, digest %s. No project was checked.", c.File, textfmt.Number(rules.Len(), "rule", "rules"), rules.Digest())
 	})
 }
 
@@ -171,7 +171,7 @@ func gapsOf(result *ringmodv1.CheckRulesResponse, sources *modlist.Sources) (gap
 		gaps = append(gaps, "indirect dependencies are unknown, so run 'go mod tidy'")
 	}
 	if n := int(result.GetUnchecked()); n > 0 {
-		gaps = append(gaps, "your token cannot read "+plain.Number(n, "version", "versions")+", so use one with access to all dependencies")
+		gaps = append(gaps, "your token cannot read "+textfmt.Number(n, "version", "versions")+", so use one with access to all dependencies")
 	}
 	if result.GetDatabaseMissing() {
 		gaps = append(gaps, "the gateway has no vulnerability database, so ask its operator to check --vulndb")

@@ -10,20 +10,20 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/proxyclient"
 	"github.com/ringmod/ringmod/internal/goenv"
-	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
 // printf prints a line without control characters.
 func (c *Checker) printf(format string, args ...any) {
-	fmt.Fprintln(c.Out, operate.Sanitize(fmt.Sprintf(format, args...)))
+	fmt.Fprintln(c.Out, admincmd.Sanitize(fmt.Sprintf(format, args...)))
 }
 
 func (c *Checker) show(r *ringmodv1.CheckRulesResponse, versions int) {
-	t := &operate.Table{{"MODULE", "VERSION", "RESULT", "RULE", "LINE", "UNTIL", "FIXED IN"}}
+	t := &admincmd.Table{{"MODULE", "VERSION", "RESULT", "RULE", "LINE", "UNTIL", "FIXED IN"}}
 	denied := 0
 	for _, d := range r.GetDecisions() {
 		result := "grace period"
@@ -45,7 +45,7 @@ func (c *Checker) show(r *ringmodv1.CheckRulesResponse, versions int) {
 	for _, d := range r.GetDecisions() {
 		indent := ""
 		for line := range strings.Lines(d.GetMessage()) {
-			fmt.Fprintln(c.Out, indent+operate.Sanitize(line))
+			fmt.Fprintln(c.Out, indent+admincmd.Sanitize(line))
 			indent = "  "
 		}
 		fmt.Fprintln(c.Out)
@@ -62,9 +62,9 @@ func (c *Checker) show(r *ringmodv1.CheckRulesResponse, versions int) {
 		c.printf("%s@%s is retracted by %s. The rules hide that version, so the go command may not warn about it.", h.GetModule(), h.GetVersion(), h.GetDeclaredBy())
 	}
 	if db := r.GetDatabase(); db != nil {
-		c.printf("The vulnerability database last changed %s ago.", operate.Age(db.GetAge()))
+		c.printf("The vulnerability database last changed %s ago.", admincmd.Age(db.GetAge()))
 	}
-	c.printf("Checked %s: %d denied.", plain.Number(versions-int(r.GetUnchecked()), "version", "versions"), denied)
+	c.printf("Checked %s: %d denied.", textfmt.Number(versions-int(r.GetUnchecked()), "version", "versions"), denied)
 }
 
 func until(d *ringmodv1.PolicyDecision) string {
@@ -91,6 +91,6 @@ func (c *Checker) warnOfBypasses(ctx context.Context, gateway *url.URL, versions
 		}
 	}
 	if len(direct) > 0 {
-		c.Warn("because of GONOPROXY or GOPRIVATE, builds on this machine bypass the rules for %s", plain.List(direct))
+		c.Warn("because of GONOPROXY or GOPRIVATE, builds on this machine bypass the rules for %s", textfmt.List(direct))
 	}
 }

@@ -168,7 +168,7 @@ func (f *file) write(r *record) error {
 		return err
 	}
 	f.sum = sha256.Sum256(data)
-	_ = sysfile.SyncFolder(dir) // not every file system supports it
+	_ = sysfile.SyncDir(dir) // not every file system supports it
 	return nil
 }
 
@@ -178,7 +178,7 @@ func (f *file) discard() error {
 		return nil
 	}
 	if sysfile.Remove(f.path) == nil {
-		_ = sysfile.SyncFolder(filepath.Dir(f.path))
+		_ = sysfile.SyncDir(filepath.Dir(f.path))
 		return nil
 	}
 	_ = os.Chmod(f.path, 0o600) // Truncate reports a failure

@@ -12,7 +12,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/internal/webui/render/content"
 	"github.com/ringmod/ringmod/internal/webui/render/source"
 	"github.com/ringmod/ringmod/internal/webui/render/ziptree"
@@ -63,7 +63,7 @@ func (p *Package) Render() (*content.Package, error) {
 	out := p.Plain()
 	files, skipped := p.parse()
 	if len(skipped) > 0 {
-		out.Limit = "Files that have syntax errors or exceed 16 MiB are omitted: " + plain.List(skipped) + "."
+		out.Limit = "Files that have syntax errors or exceed 16 MiB are omitted: " + textfmt.List(skipped) + "."
 	}
 	if len(files) == 0 {
 		return out, nil
@@ -167,7 +167,7 @@ func (p *Package) decl(node ast.Decl, text string) content.Decl {
 func (p *Package) values(values []*doc.Value) (decls []content.Decl) {
 	for _, v := range values {
 		d := p.decl(v.Decl, v.Doc)
-		d.Name = plain.Line(strings.Join(v.Names, ", "), maxSignature)
+		d.Name = textfmt.Line(strings.Join(v.Names, ", "), maxSignature)
 		d.Signature = v.Decl.Tok.String() + " " + d.Name
 		decls = append(decls, d)
 	}
@@ -179,7 +179,7 @@ func (p *Package) funcs(idPrefix string, funcs []*doc.Func) (decls []content.Dec
 	for _, f := range funcs {
 		d := p.decl(f.Decl, f.Doc)
 		d.ID, d.Name, d.Recv = idPrefix+f.Name, f.Name, f.Recv
-		d.Signature = oneLine.Replace(plain.Line(p.print(f.Decl), maxSignature))
+		d.Signature = oneLine.Replace(textfmt.Line(p.print(f.Decl), maxSignature))
 		d.Examples = p.examples(d.ID, f.Examples)
 		decls = append(decls, d)
 	}

@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/internal/webui/render/content"
 	"github.com/ringmod/ringmod/internal/webui/render/source"
 	"github.com/ringmod/ringmod/internal/webui/render/ziptree"
@@ -102,7 +102,7 @@ func find(t *ziptree.Tree, d *ziptree.Dir, links content.Links, tests bool) (con
 				continue
 			}
 			if s.Synopsis == "" {
-				s.Synopsis = plain.Line(new(doc.Package).Synopsis(h.doc[:min(len(h.doc), 4*maxSynopsis)]), maxSynopsis)
+				s.Synopsis = textfmt.Line(new(doc.Package).Synopsis(h.doc[:min(len(h.doc), 4*maxSynopsis)]), maxSynopsis)
 			}
 			s.Deprecated = s.Deprecated || deprecated(h.doc)
 		}

@@ -1,0 +1,221 @@
+// Package admincmd implements the admin commands: it calls a running cluster and prints the results.
+package admincmd
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"sync/atomic"
+	"time"
+	"unicode"
+	"unicode/utf16"
+	"unicode/utf8"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/rpc/identity"
+	"github.com/ringmod/ringmod/internal/rpc/wire"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// Client runs admin commands against a cluster through one of its members.
+type Client struct {
+	Addr                      string // gRPC host:port of a member, or a comma-separated list
+	PeerCert, PeerKey, PeerCA string // mTLS files; if empty, the connection is neither encrypted nor authenticated
+	Timeout                   time.Duration
+	JSON                      bool // print results as JSON
+
+	Out    io.Writer // receives results
+	ErrOut io.Writer // receives warnings and, if it is a terminal, progress
+}
+
+// Check validates the client's settings and returns a usage error if one is invalid.
+func (c *Client) Check() error {
+	if err := c.checkAddrs(); err != nil {
+		return err
+	}
+	if c.Timeout <= 0 {
+		return settings.Usagef("--timeout must be positive, got %v", c.Timeout)
+	}
+	if _, err := identity.CheckFiles(c.PeerCert, c.PeerKey, c.PeerCA); err != nil {
+		return settings.Usagef("%w", err)
+	}
+	return nil
+}
+
+// Credentials loads the mTLS files. If none are set, it returns nil, which is valid for plaintext.
+func (c *Client) Credentials() (*identity.Credentials, error) {
+	if c.PeerCert == "" {
+		return nil, nil //nolint:nilnil // nil credentials are valid
+	}
+	creds, err := identity.Open(identity.Config{Cert: c.PeerCert, Key: c.PeerKey, CA: c.PeerCA})
+	if err != nil {
+		return nil, settings.Usagef("--peer-cert, --peer-key, --peer-ca: %w", err)
+	}
+	return creds, nil
+}
+
+// Conn is a gRPC connection to a member at one of the Client's addresses.
+type Conn struct {
+	*grpc.ClientConn
+
+	client  *Client
+	dialErr atomic.Pointer[error] // result of the latest dial, which gRPC reports only as text
+}
+
+// Dial returns a connection that is established by its first call.
+func (c *Client) Dial() (*Conn, error) {
+	creds, err := c.Credentials()
+	if err != nil {
+		return nil, err
+	}
+	conn := &Conn{client: c}
+	dial := func(ctx context.Context, addr string) (net.Conn, error) {
+		netConn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
+		conn.dialErr.Store(&err)
+		return netConn, err
+	}
+	conn.ClientConn, err = c.connect(dial, append(wire.DialOptions(new(wire.Pool), wire.Near), grpc.WithTransportCredentials(creds.Client("", 0)))...)
+	return conn, err
+}
+
+// Explain converts the error of a call into a one-line message, with a fix where possible.
+func (c *Conn) Explain(err error) error {
+	err = wire.FromStatus(err, "")
+	if cacheErr, ok := errors.AsType[*cache.Error](err); ok {
+		return errors.New(cacheErr.Text)
+	}
+	peerErr, ok := errors.AsType[*wire.PeerError](err)
+	if !ok {
+		return err
+	}
+	addr, message := c.client.Addr, Sanitize(status.Convert(peerErr.Err).Message())
+	dialErr := c.dialErr.Load()
+	switch {
+	case dialErr != nil && *dialErr != nil:
+		return fmt.Errorf("cannot connect to %s: %w; set --addr to the gRPC address of a running node", addr, *dialErr)
+	case peerErr.Code == codes.Unavailable && c.client.PeerCert == "":
+		return fmt.Errorf("%s closed the connection; set --addr to the gRPC address of a running node, and --peer-cert, --peer-key and --peer-ca if the cluster uses mTLS", addr)
+	case peerErr.Code == codes.Unavailable:
+		return fmt.Errorf("cannot connect to %s: %s; set --addr to the gRPC address of a running node", addr, message)
+	case peerErr.Code == codes.DeadlineExceeded:
+		return fmt.Errorf("no response from %s within %v; check --addr or increase --timeout", addr, c.client.Timeout)
+	case peerErr.Code == codes.Unimplemented:
+		return fmt.Errorf("%s is not a ringmod member or runs a different version: %w; check --addr", addr, errUnsupported)
+	default:
+		return fmt.Errorf("%s returned an error: %s", addr, message)
+	}
+}
+
+// method is a method expression of AdminServiceClient, such as AdminServiceClient.Status.
+type method[Req, Resp any] func(ringmodv1.AdminServiceClient, context.Context, Req, ...grpc.CallOption) (Resp, error)
+
+func invoke[Req, Resp any](ctx context.Context, c *Client, call method[Req, Resp], req Req) (resp Resp, err error) {
+	conn, err := c.Dial()
+	if err != nil {
+		return resp, err
+	}
+	defer func() { _ = conn.Close() }()
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+	defer cancel()
+	if resp, err = call(ringmodv1.NewAdminServiceClient(conn), ctx, req); err != nil {
+		err = conn.Explain(err)
+	}
+	return resp, err
+}
+
+var (
+	errIdleTimeout = errors.New("progress timeout")
+	errUnsupported = errors.New("request not supported")
+)
+
+// watch passes each message of a stream to show. It fails if none arrives for c.Timeout.
+func watch[Req, R any](ctx context.Context, c *Client, call method[Req, grpc.ServerStreamingClient[R]], req Req, show func(*R) error) error {
+	conn, err := c.Dial()
+	if err != nil {
+		return err
+	}
+	defer func() { _ = conn.Close() }()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	idle := time.AfterFunc(c.Timeout, func() { cancel(errIdleTimeout) })
+	defer idle.Stop()
+	stream, err := call(ringmodv1.NewAdminServiceClient(conn), ctx, req)
+	for err == nil {
+		var r *R
+		if r, err = stream.Recv(); err != nil {
+			break
+		}
+		idle.Reset(c.Timeout)
+		if err := show(r); err != nil {
+			return err
+		}
+	}
+	switch {
+	case errors.Is(err, io.EOF):
+		return nil
+	case errors.Is(context.Cause(ctx), errIdleTimeout):
+		return fmt.Errorf("no response from %s within %v; increase --timeout", c.Addr, c.Timeout)
+	default:
+		return conn.Explain(err)
+	}
+}
+
+// marshal returns JSON that is not stable, because protojson deliberately varies its white space.
+func marshal(m proto.Message) ([]byte, error) {
+	data, err := protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true}.Marshal(m)
+	return escapeControls(data), err
+}
+
+// escapeControls escapes the characters that JSON allows in strings but terminals interpret, such as
+// C1 controls and bidirectional overrides.
+func escapeControls(data []byte) []byte {
+	escaped := make([]byte, 0, len(data))
+	for _, r := range string(data) {
+		if r < '\x7f' || unicode.IsGraphic(r) {
+			escaped = utf8.AppendRune(escaped, r)
+			continue
+		}
+		for _, unit := range utf16.AppendRune(nil, r) {
+			escaped = fmt.Appendf(escaped, `\u%04x`, unit)
+		}
+	}
+	return escaped
+}
+
+func printJSONLine(out io.Writer, m proto.Message) error {
+	line, err := marshal(m)
+	if err == nil {
+		_, err = fmt.Fprintf(out, "%s\n", line)
+	}
+	return err
+}
+
+// Print writes m as JSON with --json, and calls show otherwise.
+func (c *Client) Print(m proto.Message, show func()) error {
+	if !c.JSON {
+		show()
+		return nil
+	}
+	compact, err := marshal(m)
+	if err != nil {
+		return err
+	}
+	var b bytes.Buffer
+	if err := json.Indent(&b, compact, "", "  "); err != nil {
+		return err
+	}
+	b.WriteByte('\n')
+	_, err = c.Out.Write(b.Bytes())
+	return err
+}

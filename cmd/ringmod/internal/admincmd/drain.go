@@ -1,0 +1,132 @@
+package admincmd
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// Drain decommissions a node and shows its progress until it has left. streamTimeout is how long
+// active downloads may continue after the handoff.
+func (c *Client) Drain(ctx context.Context, node string, streamTimeout time.Duration) error {
+	v := &drainView{json: c.JSON, out: c.Out, progress: c.Progress(), node: node}
+	defer v.progress.Clear()
+	req := &ringmodv1.DrainRequest{NodeId: node, StreamTimeout: durationpb.New(streamTimeout)}
+	err := watch(ctx, c, ringmodv1.AdminServiceClient.Drain, req, v.show)
+	if err == nil && !v.left {
+		err = fmt.Errorf("%s stopped reporting progress before %s left; see 'ringmod status'", c.Addr, node)
+	}
+	if err == nil && v.declined > 0 {
+		err = fmt.Errorf("other nodes declined %s of %s, probably for lack of space: keep its data directory, and add disk space and import its objects directory if you need them",
+			Number(int(v.declined), "object", "objects"), node)
+	}
+	return err
+}
+
+// Forget removes nodes that will not come back, and stops at the first failure. With force, it also
+// removes nodes that are up. If any name is unknown, it removes none.
+func (c *Client) Forget(ctx context.Context, nodes []string, force bool) error {
+	if len(nodes) > 1 {
+		if err := c.checkMembers(ctx, nodes); err != nil {
+			return err
+		}
+	}
+	for _, node := range nodes {
+		req := &ringmodv1.SetStateRequest{MemberId: node, State: ringmodv1.MemberState_MEMBER_STATE_FORGOTTEN, Force: force}
+		r, err := invoke(ctx, c, ringmodv1.AdminServiceClient.SetState, req)
+		if err == nil {
+			err = c.Print(r, func() { fmt.Fprintf(c.Out, "%s was removed from the cluster.\n", Sanitize(r.GetMember().GetId())) })
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if !c.JSON {
+		fmt.Fprintln(c.Out, "Any remaining nodes of the same region start re-replicating within seconds; see 'ringmod status'.")
+		fmt.Fprintln(c.Out, seedAdvice(nodes...))
+	}
+	return nil
+}
+
+func (c *Client) checkMembers(ctx context.Context, ids []string) error {
+	r, err := c.status(ctx)
+	if err != nil {
+		return err
+	}
+	for _, id := range ids {
+		if !slices.ContainsFunc(r.GetMembers(), func(m *ringmodv1.MemberStatus) bool { return m.GetMember().GetId() == id }) {
+			return fmt.Errorf("unknown member %q: no node was removed; see 'ringmod status' for the IDs", id)
+		}
+	}
+	return nil
+}
+
+func seedAdvice(nodes ...string) string {
+	return "Remove " + Sanitize(strings.Join(nodes, ", ")) + " from any --join and --view-from lists of the other members."
+}
+
+// drainView prints a drain's progress: in place on a terminal, and otherwise one line per change.
+type drainView struct {
+	json     bool
+	out      io.Writer
+	progress Progress
+	node     string
+	last     string
+	left     bool
+	declined uint64
+}
+
+func (v *drainView) show(r *ringmodv1.DrainResponse) error {
+	v.left = v.left || r.GetState() == ringmodv1.MemberState_MEMBER_STATE_LEFT
+	v.declined = r.GetObjectsDeclined()
+	if v.json {
+		return printJSONLine(v.out, r)
+	}
+	text := v.text(r)
+	var err error
+	switch {
+	case v.progress.out != nil && !v.left:
+		v.progress.Printf("%s", text)
+	case text != v.last:
+		v.progress.Clear()
+		_, err = fmt.Fprintln(v.out, text)
+	}
+	v.last = text
+	return err
+}
+
+func (v *drainView) text(r *ringmodv1.DrainResponse) string {
+	node, streams := Sanitize(v.node), ""
+	if n := r.GetStreamsLeft(); n > 0 {
+		streams = ", " + Number(int(n), "active download", "active downloads")
+	}
+	switch {
+	case v.left && r.GetObjectsLost() > 0:
+		return fmt.Sprintf("%s has left without handing off %s that it could not repair. Its log names the corrupt files; restore them from a backup if you need them.\n%s",
+			node, Number(int(r.GetObjectsLost()), "object", "objects"), seedAdvice(v.node))
+	case v.left && v.declined > 0:
+		return node + " has left, but some of its data is not fully replicated.\n" + seedAdvice(v.node)
+	case v.left && !r.GetReplicated():
+		return node + " has left, but did not confirm that its data is fully replicated: it runs an older release, or had already left.\n" +
+			"Keep its data directory if it may have modules that neither upstream nor an archive has.\n" + seedAdvice(v.node)
+	case v.left:
+		return node + " has left and all its data is on other nodes. You can delete its data directory.\n" + seedAdvice(v.node)
+	case r.GetWaiting() != "":
+		return node + " is waiting: " + Sanitize(r.GetWaiting())
+	case v.declined > 0:
+		return fmt.Sprintf("%s is leaving: other nodes declined %s%s", node, Number(int(v.declined), "object", "objects"), streams)
+	case !r.GetCounted():
+		return node + " is leaving: counting objects to hand off" + streams
+	case r.GetObjectsLeft() > 0:
+		return fmt.Sprintf("%s is leaving: %s (%s) to hand off%s", node, Number(int(r.GetObjectsLeft()), "object", "objects"), Size(r.GetBytesLeft()), streams)
+	default:
+		return node + " is leaving: handoff complete" + streams
+	}
+}

@@ -1,0 +1,211 @@
+package admincmd
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/ringmod/ringmod/internal/health"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
+)
+
+// membersTable has a row for each member and each gateway that uses --view-from.
+func membersTable(r *ringmodv1.StatusResponse) *Table {
+	t := newTable("MEMBER", "ROLE", "REGION", "ZONE", "STATE", "UP", "RTT", "VERSION", "DISK", "OBJECTS", "REQUESTS", "ERRORS", "RULES")
+	gateways := gatewaysOf(r)
+	anyRules := health.AnyRules(slices.Collect(maps.Values(gateways)))
+	rules := func(g *ringmodv1.GatewayReport) []string {
+		if g == nil || !anyRules {
+			return []string{""}
+		}
+		return []string{health.RulesLabel(g)}
+	}
+	for _, m := range r.GetMembers() {
+		e, state := m.GetMember(), stateName(m.GetMember().GetState())+rebalanceProgress(m)
+		if e.GetReadOnly() || m.GetReport().GetDiskReadOnly() {
+			state += ", read-only"
+		}
+		if mode := health.FetchMode(m); mode != ring.FetchShared {
+			state += ", fetch " + mode.String()
+		}
+		up := "up "
+		if !m.GetUp() {
+			up = "DOWN "
+		}
+		row := []string{e.GetId(), enumName(e.GetRole().String(), "ROLE_"), e.GetRegion(), e.GetZone(), state, up + Age(m.GetSince()), formatRTT(m.GetRtt()), versionCell(m)}
+		t.Row(slices.Concat(row, storageCells(m), trafficCells(gateways[e.GetId()]), rules(gateways[e.GetId()]))...)
+		delete(gateways, e.GetId())
+	}
+	for _, id := range slices.Sorted(maps.Keys(gateways)) {
+		g := gateways[id]
+		row := []string{id, "gateway", g.GetRegion(), "", "following", "up " + emptyCell, "", shortVersion(g.GetVersion())}
+		t.Row(slices.Concat(row, storageCells(nil), trafficCells(g), rules(g))...)
+	}
+	return t.Compact()
+}
+
+// backlogTable lists the members with a different view, quarantined files or a backlog.
+func backlogTable(r *ringmodv1.StatusResponse) *Table {
+	t := newTable("MEMBER", "VIEW", "QUARANTINED", "HINTS", "REPLICATION LAG", "MISSING", "PARTITIONS", "UNARCHIVED", "ARCHIVE LAG")
+	for _, m := range r.GetMembers() {
+		report, missing := m.GetReport(), ""
+		if report.GetPartitionsLacking() > 0 {
+			missing = Size(report.GetBytesLacking())
+		}
+		row := []string{viewCell(r, m), formatNonZero(report.GetQuarantined()), formatNonZero(report.GetHints()), Age(report.GetReplicationLag()), missing, formatNonZero(uint64(report.GetPartitionsLacking()))}
+		row = append(row, archiveCells(report.GetArchive())...)
+		if slices.ContainsFunc(row, func(cell string) bool { return cell != "" && cell != emptyCell }) {
+			t.Row(slices.Concat([]string{m.GetMember().GetId()}, row)...)
+		}
+	}
+	return t.Compact()
+}
+
+func archiveCells(a *ringmodv1.ArchiveReport) []string {
+	if a.GetObjects() == 0 {
+		return make([]string, 2)
+	}
+	return []string{Size(a.GetBytes()), Age(a.GetLag())}
+}
+
+func gatewaysOf(r *ringmodv1.StatusResponse) map[string]*ringmodv1.GatewayReport {
+	all := make(map[string]*ringmodv1.GatewayReport)
+	for _, g := range health.Gateways(r) {
+		all[g.GetId()] = g
+	}
+	return all
+}
+
+func storageCells(m *ringmodv1.MemberStatus) []string {
+	r := m.GetReport()
+	if m.GetMember().GetRole() != ringmodv1.Role_ROLE_NODE || r == nil {
+		return make([]string, 2)
+	}
+	disk := Size(r.GetDiskUsed())
+	if r.GetDiskLimit() > 0 {
+		disk += " of " + Size(r.GetDiskLimit())
+	}
+	return []string{disk, strconv.FormatUint(r.GetObjects(), 10)}
+}
+
+// trafficCells returns a gateway's request and failure counts for the last 5 minutes.
+func trafficCells(g *ringmodv1.GatewayReport) []string {
+	if g == nil {
+		return make([]string, 2)
+	}
+	return []string{strconv.FormatUint(g.GetRequests(), 10), strconv.FormatUint(g.GetFailures(), 10)}
+}
+
+func formatNonZero(n uint64) string {
+	if n == 0 {
+		return ""
+	}
+	return strconv.FormatUint(n, 10)
+}
+
+// rebalanceProgress returns a joining or leaving member's percentage with a leading space, or "".
+func rebalanceProgress(m *ringmodv1.MemberStatus) string {
+	r := m.GetReport()
+	if r == nil || r.MovedPerMille == nil {
+		return ""
+	}
+	return fmt.Sprintf(" %d%%", min(r.GetMovedPerMille(), 1000)/10)
+}
+
+func versionCell(m *ringmodv1.MemberStatus) string {
+	if m.GetUp() && m.GetReport() == nil && m.GetMember().GetGrpcAddress() != "" {
+		return "no response"
+	}
+	return shortVersion(cmp.Or(m.GetReport().GetVersion(), m.GetVersion()))
+}
+
+// shortVersion abbreviates the long version of an untagged build to its commit hash.
+func shortVersion(version string) string {
+	const maxLen = 16
+	if i := strings.LastIndexByte(version, '-'); len(version) > maxLen && i >= 0 {
+		return version[i+1:]
+	}
+	return version
+}
+
+// viewCell returns a member's view digest only if it differs from that of the queried member.
+func viewCell(r *ringmodv1.StatusResponse, m *ringmodv1.MemberStatus) string {
+	report, seq := m.GetReport(), r.GetView().GetViewSeq()
+	if report == nil || seq == 0 || report.GetViewDigest() == r.GetView().GetViewDigest() && report.GetViewSeq() > 0 {
+		return ""
+	}
+	return formatView(report.GetViewDigest(), report.GetViewSeq()) + " DIFFERS"
+}
+
+func formatView(digest, seq uint64) string {
+	if seq == 0 {
+		return "none"
+	}
+	return fmt.Sprintf("%08x", digest>>32)
+}
+
+// maxHostRows limits the rows of the upstream host table. JSON output includes all hosts.
+const maxHostRows = 16
+
+func hostsTable(r *ringmodv1.StatusResponse) *Table {
+	t := newTable("UPSTREAM HOST", "STATE", "RETRY IN", "REQUESTS", "PER SECOND", "LAST ERROR", "ERROR AGE")
+	hosts := aggregateHosts(r)
+	for _, h := range hosts[:min(len(hosts), maxHostRows)] {
+		retryIn := ""
+		if h.GetHeld() != nil {
+			retryIn = Age(h.GetHeld())
+		}
+		t.Row(h.GetHost(), hostState(h.GetState()), retryIn, strconv.FormatUint(h.GetRequests(), 10), fmt.Sprintf("%.1f", h.GetRate()),
+			h.GetLastError(), Age(h.GetLastErrorAge()))
+	}
+	if more := len(hosts) - maxHostRows; more > 0 {
+		t.Row(fmt.Sprintf("(%d more)", more), "", "", "", "", "", "")
+	}
+	return t.Compact()
+}
+
+// aggregateHosts merges the members' reports for each host, and sorts the worst state first.
+func aggregateHosts(r *ringmodv1.StatusResponse) []*ringmodv1.HostReport {
+	sums := make(map[string]*ringmodv1.HostReport)
+	for _, m := range r.GetMembers() {
+		for _, h := range m.GetReport().GetHosts() {
+			sum := sums[h.GetHost()]
+			if sum == nil {
+				sum = &ringmodv1.HostReport{Host: h.GetHost()}
+				sums[h.GetHost()] = sum
+			}
+			sum.State, sum.Requests, sum.Rate = max(sum.GetState(), h.GetState()), sum.GetRequests()+h.GetRequests(), sum.GetRate()+h.GetRate()
+			if h.GetHeld().AsDuration() > sum.GetHeld().AsDuration() {
+				sum.Held = h.GetHeld()
+			}
+			if isMoreRecent(h.GetLastErrorAge(), sum.GetLastErrorAge()) {
+				sum.LastError, sum.LastErrorAge = h.GetLastError(), h.GetLastErrorAge()
+			}
+		}
+	}
+	return slices.SortedFunc(maps.Values(sums), func(a, b *ringmodv1.HostReport) int {
+		return cmp.Or(cmp.Compare(b.GetState(), a.GetState()), cmp.Compare(b.GetRequests(), a.GetRequests()), cmp.Compare(a.GetHost(), b.GetHost()))
+	})
+}
+
+// isMoreRecent compares two ages. A nil age means that the event never happened.
+func isMoreRecent(a, b *durationpb.Duration) bool {
+	return a != nil && (b == nil || a.AsDuration() < b.AsDuration())
+}
+
+func hostState(s ringmodv1.HostState) string {
+	switch s {
+	case ringmodv1.HostState_HOST_STATE_HELD:
+		return "throttled"
+	case ringmodv1.HostState_HOST_STATE_DOWN:
+		return "DOWN"
+	default:
+		return "up"
+	}
+}

@@ -1,0 +1,95 @@
+package admincmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+
+	"golang.org/x/mod/module"
+	"google.golang.org/protobuf/encoding/protojson"
+
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/gatewayclient"
+	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/textfmt"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+const maxPublishResponse = 8 << 20
+
+// publishGateway publishes over HTTP with a token.
+type publishGateway struct{ *gatewayclient.Client }
+
+func (c *Client) publishGateway(ctx context.Context, opts PublishOptions) (*publishGateway, error) {
+	client, err := gatewayclient.Open(ctx, opts.Flags, c.Warn)
+	if err != nil {
+		return nil, err
+	}
+	g := &publishGateway{client}
+	if !g.CanAuthenticate() {
+		return nil, g.noToken()
+	}
+	return g, nil
+}
+
+func (g *publishGateway) noToken() error {
+	return settings.Usagef("no token for %s: %s", g.URL().Host, gatewayclient.TokenHint)
+}
+
+// put uploads the zip of m, whose hash is h1.
+func (g *publishGateway) put(ctx context.Context, m module.Version, content *io.SectionReader, h1 string) (*ringmodv1.PublishResponse, error) {
+	t, err := target.ForVersion(m, target.Zip)
+	if err != nil {
+		return nil, err
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodPut, g.URL().JoinPath("-/publish", t.String()).String(), content)
+	if err != nil {
+		return nil, err
+	}
+	req.ContentLength = content.Size()
+	req.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(io.NewSectionReader(content.Outer())), nil }
+	req.Close = true // otherwise net/http uploads the body after a refusal, to reuse the connection
+	req.Header.Set("Content-Type", "application/zip")
+	req.Header.Set("Accept", "application/json")
+	req.Header.Set("Expect", "100-continue") // a refused request then costs no upload
+	resp, err := g.Do(req)
+	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return nil, fmt.Errorf("no response from %s within --timeout; it is safe to run the command again", g.URL())
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+	body, err := io.ReadAll(io.LimitReader(resp.Body, maxPublishResponse))
+	if err != nil {
+		return nil, fmt.Errorf("reading the response of %s: %w", g.URL(), err)
+	}
+	return g.result(resp, body, h1)
+}
+
+func (g *publishGateway) result(resp *http.Response, body []byte, h1 string) (*ringmodv1.PublishResponse, error) {
+	result := &ringmodv1.PublishResponse{}
+	err := protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(body, result)
+	if err == nil && result.GetH1() != "" {
+		return result, nil
+	}
+	// Older gateways respond only with text. The hash distinguishes them from a login page.
+	confirmed := strings.Contains(string(body), h1)
+	switch status := resp.StatusCode; {
+	case status == http.StatusCreated && confirmed:
+		return &ringmodv1.PublishResponse{Outcome: ringmodv1.PublishOutcome_PUBLISH_OUTCOME_CREATED, H1: h1}, nil
+	case status == http.StatusOK && confirmed:
+		return &ringmodv1.PublishResponse{Outcome: ringmodv1.PublishOutcome_PUBLISH_OUTCOME_HELD, H1: h1}, nil
+	case status == http.StatusUnauthorized && resp.Request.Header.Get("Authorization") == "":
+		return nil, g.noToken()
+	case status < http.StatusMultipleChoices:
+		return nil, fmt.Errorf("%s returned %d but did not confirm the hash; check that --gateway is the URL of a ringmod gateway", g.URL(), status)
+	case status < http.StatusBadRequest:
+		return nil, fmt.Errorf("%s redirects to %s; set --gateway to the gateway's own URL", g.URL(), Sanitize(resp.Header.Get("Location")))
+	default:
+		return nil, fmt.Errorf("%s returned %d: %s", g.URL(), status, textfmt.Line(string(body), 600))
+	}
+}

@@ -1,0 +1,167 @@
+package admincmd
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/modules/modname"
+	"github.com/ringmod/ringmod/node/purge"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// errUnconfirmed makes the exit status show that a purge is not complete.
+var errUnconfirmed = errors.New("the purge was not confirmed by")
+
+// PurgeOptions modify Purge.
+type PurgeOptions struct {
+	Reason string // shown to developers
+	Lift   bool
+	Force  bool // lift even if the archive may still contain the purged files
+	DryRun bool
+	// Confirm, if not nil, supplies the reply to a prompt before a published version is deleted.
+	Confirm io.Reader
+}
+
+// Purge removes n from all nodes and the archive and blocks it, or lifts such a purge. It returns an
+// error unless all of them confirm.
+func (c *Client) Purge(ctx context.Context, n modname.Name, o PurgeOptions) error {
+	req, err := purgeRequest(n, o.Reason, o.Lift)
+	if err != nil {
+		return err
+	}
+	req.Force = o.Force
+	if o.DryRun || o.Confirm != nil && !o.Lift {
+		if err := c.preview(ctx, n, o); err != nil || o.DryRun {
+			return err
+		}
+	}
+	r, err := invoke(ctx, c, ringmodv1.AdminServiceClient.Purge, req)
+	if err != nil {
+		return err
+	}
+	if err := c.Print(r, func() { printPurge(c.Out, n, o.Lift, r) }); err != nil || len(r.GetUnconfirmed()) == 0 {
+		return err
+	}
+	return fmt.Errorf("%w %s", errUnconfirmed, joinNames(sanitizeAll(r.GetUnconfirmed())))
+}
+
+// preview prints a dry run, or prompts for confirmation if published versions would be deleted.
+func (c *Client) preview(ctx context.Context, n modname.Name, o PurgeOptions) error {
+	n.Target = ""
+	cached, err := invoke(ctx, c, ringmodv1.AdminServiceClient.Held, &ringmodv1.HeldRequest{Name: n.String(), Near: o.DryRun, Archive: true})
+	warning := "Warning: a purge deletes the only copy of " + publishedVersions(cached) + "."
+	switch {
+	case o.DryRun && err != nil:
+		return err
+	case o.DryRun:
+		return c.Print(cached, func() {
+			fmt.Fprintln(c.Out, describeMatches(n, cached))
+			if len(cached.GetPublished()) > 0 {
+				fmt.Fprintln(c.Out, warning)
+			}
+			fmt.Fprintln(c.Out, "Dry run: nothing was purged.")
+		})
+	case err != nil && !errors.Is(err, errUnsupported):
+		return fmt.Errorf("nothing was purged: cannot check for published versions (--yes skips the check): %w", err)
+	case len(cached.GetPublished()) == 0:
+		return nil
+	}
+	fmt.Fprintf(c.ErrOut, "%s --lift does not restore it.\nContinue? [y/N] ", warning)
+	reply, _ := bufio.NewReader(o.Confirm).ReadString('\n')
+	if reply = strings.ToLower(strings.TrimSpace(reply)); reply != "y" && reply != "yes" {
+		return errors.New("nothing was purged")
+	}
+	return nil
+}
+
+func publishedVersions(cached *ringmodv1.HeldResponse) string {
+	versions := sanitizeAll(cached.GetPublished())
+	count := Number(len(versions), "published version", "published versions")
+	if more := len(versions) - maxShown; more > 0 {
+		versions = append(versions[:maxShown], Number(more, "other", "others"))
+	}
+	return count + " (" + strings.Join(versions, ", ") + ")"
+}
+
+// ParsePurgeName is like OneModule, but rejects input that could purge more than intended: a
+// trailing space without a version, or a version that is not canonical.
+func ParsePurgeName(usage string, args []string) (modname.Name, error) {
+	n, err := OneModule(usage, args)
+	if err != nil {
+		return n, err
+	}
+	last := args[len(args)-1]
+	if n.Version == "" && n.Target == "" && strings.HasSuffix(last, " ") && !strings.HasPrefix(last, " ") {
+		return n, fmt.Errorf("%q: missing version after the space; to purge the whole module, remove the space", last)
+	}
+	if n.Target != "" {
+		return n, nil
+	}
+	return n, n.Canonical()
+}
+
+func purgeRequest(n modname.Name, reason string, lift bool) (*ringmodv1.PurgeRequest, error) {
+	if len(reason) > purge.MaxText {
+		return nil, settings.Usagef("--reason is %d bytes long; the limit is %d", len(reason), purge.MaxText)
+	}
+	req := &ringmodv1.PurgeRequest{Text: reason, Lift: lift}
+	name := purge.Name{Name: n.Target}
+	switch {
+	case n.Target != "":
+		req.Subject = &ringmodv1.PurgeRequest_Target{Target: n.Target}
+	case n.Below:
+		name = purge.Name{Name: n.Escaped() + "/", Prefix: true}
+		req.Subject = &ringmodv1.PurgeRequest_Prefix{Prefix: name.Name}
+	default:
+		req.Subject = &ringmodv1.PurgeRequest_Module{Module: versionOf(n)}
+		return req, nil
+	}
+	if err := name.Check(); err != nil {
+		return nil, fmt.Errorf("%s cannot be purged: %w", n, err)
+	}
+	return req, nil
+}
+
+func printPurge(out io.Writer, n modname.Name, lift bool, r *ringmodv1.PurgeResponse) {
+	outcome := "no longer purged"
+	if !lift {
+		outcome = "purged"
+		fmt.Fprintln(out, describeMatches(n, r.GetHeld()))
+	}
+	fmt.Fprintf(out, "%s is %s.\n", n, outcome)
+	for _, t := range r.GetTombstones() {
+		name := Sanitize(t.GetName())
+		if t.GetPrefix() {
+			name += "*"
+		}
+		fmt.Fprintf(out, "  %s\n", name)
+	}
+	confirmed := "no node"
+	if ids := sanitizeAll(r.GetConfirmed()); len(ids) > 0 {
+		confirmed = joinNames(ids)
+	}
+	fmt.Fprintf(out, "Confirmed by %s.\n", confirmed)
+	unconfirmed := r.GetUnconfirmed()
+	if r.GetArchiveError() != "" && len(unconfirmed) > 0 {
+		unconfirmed = unconfirmed[:len(unconfirmed)-1]
+		fmt.Fprintf(out, "NOT DELETED from the archive: %s\nThe files are not served. Run the purge again to confirm their deletion.\n", Sanitize(r.GetArchiveError()))
+	}
+	if ids := sanitizeAll(unconfirmed); len(ids) > 0 {
+		consequence := "These nodes can serve the files until they reconnect to another node.\nRun 'ringmod explain' to see which nodes still have a copy."
+		if lift {
+			consequence = "These nodes keep blocking it until they reconnect to another node."
+		}
+		fmt.Fprintf(out, "NOT CONFIRMED by %s. %s\n", joinNames(ids), consequence)
+	}
+	if len(r.GetHeld().GetPublished()) > 0 {
+		fmt.Fprintf(out, "Warning: this purge deletes the only copy of %s.\nTo restore it, lift the purge and publish again.\n", publishedVersions(r.GetHeld()))
+	}
+	if lift && len(unconfirmed) == 0 {
+		fmt.Fprintln(out, "Versions that upstream has are fetched on the next request and listed within two minutes.\nPublish or import any others again.")
+	}
+}

@@ -1,0 +1,84 @@
+package admincmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/ringmod/ringmod/internal/modules/modname"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// Purges lists the cluster's purges. If args names a module, it lists only those that overlap it.
+func (c *Client) Purges(ctx context.Context, args []string) error {
+	var filter modname.Name
+	if len(args) > 0 {
+		var err error
+		if filter, err = OneModule("purge --list [MODULE]", args); err != nil {
+			return err
+		}
+	}
+	all := &ringmodv1.PurgesResponse{}
+	err := watch(ctx, c, ringmodv1.AdminServiceClient.Purges, &ringmodv1.PurgesRequest{}, func(r *ringmodv1.PurgesResponse) error {
+		all.Purges = append(all.Purges, r.GetPurges()...)
+		return nil
+	})
+	if errors.Is(err, errUnsupported) {
+		return fmt.Errorf("%s cannot list purges: it runs an older version or is not a ringmod node; set --addr to another node, or check one module with 'ringmod explain MODULE'", c.Addr)
+	}
+	if err != nil {
+		return err
+	}
+	all.Purges = slices.DeleteFunc(all.GetPurges(), func(p *ringmodv1.PurgeRecord) bool { return !overlaps(p.GetName(), filter) })
+	return c.Print(all, func() { printPurges(c.Out, filter, all.GetPurges()) })
+}
+
+// overlaps reports whether a purge covers any part of n. The zero Name overlaps every purge.
+func overlaps(purged string, n modname.Name) bool {
+	p, err := modname.Parse(purged)
+	if n.Path == "" || err != nil {
+		return true // never hide a purge because its name cannot be parsed
+	}
+	within := func(path string, parent modname.Name) bool {
+		return path == parent.Path || parent.Below && strings.HasPrefix(path, parent.Path+"/")
+	}
+	return (within(n.Path, p) || within(p.Path, n)) && (p.Version == "" || n.Version == "" || p.Version == n.Version)
+}
+
+func printPurges(out io.Writer, filter modname.Name, all []*ringmodv1.PurgeRecord) {
+	t := newTable("NAME", "STATE", "ISSUED", "OPERATOR", "REASON")
+	active, lifted, expired := 0, 0, 0
+	for _, p := range all {
+		state := "expires in " + Age(p.GetLeft())
+		switch {
+		case p.GetLifted():
+			state = "LIFTED"
+			lifted++
+		case p.GetLeft() == nil:
+			expired++
+			continue
+		default:
+			active++
+		}
+		t.Row(p.GetName(), state, Age(p.GetAge())+" ago", p.GetOperator(), p.GetText())
+	}
+	if len(*t) > 1 {
+		t.Print(out, "")
+		fmt.Fprintln(out)
+	}
+	scope := ""
+	if filter.Path != "" {
+		scope = " for " + filter.String()
+	}
+	line := Number(active, "active purge", "active purges") + scope
+	if lifted > 0 {
+		line += fmt.Sprintf(", %d lifted in the last 30 days", lifted)
+	}
+	if expired > 0 {
+		line += fmt.Sprintf(", %d expired (see --json)", expired)
+	}
+	fmt.Fprintln(out, line+".")
+}

@@ -1,0 +1,136 @@
+package admincmd
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ringmod/ringmod/internal/health"
+	"github.com/ringmod/ringmod/internal/work"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
+)
+
+// ErrFailing means that the cluster's clients receive errors. Status has printed the details.
+var ErrFailing = errors.New("the cluster is failing")
+
+const watchInterval = 2 * time.Second
+
+// Status prints the cluster's members and health. It returns ErrFailing if the cluster is failing.
+func (c *Client) Status(ctx context.Context) error {
+	r, err := c.status(ctx)
+	if err != nil {
+		return err
+	}
+	if err := c.Print(r, func() { printStatus(c.Out, r, terminalWidth(c.Out)) }); err != nil {
+		return err
+	}
+	if r.GetHealth().GetVerdict() == ringmodv1.HealthVerdict_HEALTH_VERDICT_FAILING {
+		return ErrFailing
+	}
+	return nil
+}
+
+// Watch prints the status every 2 seconds until ctx is canceled, redrawing it in place on a
+// terminal. If no member responds, it prints the error and continues.
+func (c *Client) Watch(ctx context.Context) error {
+	for ctx.Err() == nil {
+		var page bytes.Buffer
+		buffered := *c
+		buffered.Out = &page
+		r, err := c.status(ctx)
+		switch {
+		case err != nil:
+			fmt.Fprintf(&page, "%s\n", err)
+		case c.JSON:
+			_ = buffered.Print(r, nil) // writes to a buffer
+		default:
+			printStatus(&page, r, terminalWidth(c.Out))
+		}
+		if IsTerminal(c.Out) {
+			page = *bytes.NewBufferString("\x1b[H" + strings.ReplaceAll(page.String(), "\n", "\x1b[K\n") + "\x1b[J")
+		}
+		if _, err := c.Out.Write(page.Bytes()); err != nil {
+			return err
+		}
+		_ = work.Sleep(ctx, watchInterval)
+	}
+	return nil
+}
+
+// status computes the health locally if the member is too old to report it.
+func (c *Client) status(ctx context.Context) (*ringmodv1.StatusResponse, error) {
+	r, err := invoke(ctx, c, ringmodv1.AdminServiceClient.Status, &ringmodv1.StatusRequest{})
+	if err == nil && r.GetHealth() == nil {
+		r.Health = health.Judge(r, time.Now())
+	}
+	return r, err
+}
+
+// printStatus colors the health summary and wraps it at width columns, unless width is 0.
+func printStatus(out io.Writer, r *ringmodv1.StatusResponse, width int) {
+	v := r.GetView()
+	fmt.Fprintf(out, "cluster %s, reported by %s, view %s\n", Sanitize(v.GetCluster()), Sanitize(r.GetMemberId()), formatView(v.GetViewDigest(), v.GetViewSeq()))
+	for _, t := range []*Table{membersTable(r), backlogTable(r), hostsTable(r)} {
+		if len(*t) > 1 {
+			fmt.Fprintln(out)
+			t.Print(out, "")
+		}
+	}
+	printHealth(out, r, width)
+}
+
+func printHealth(out io.Writer, r *ringmodv1.StatusResponse, width int) {
+	if len(r.GetHealth().GetReasons()) == 0 {
+		printVerdict(out, ringmodv1.HealthVerdict_HEALTH_VERDICT_OK, width, healthySummary(r)...)
+	}
+	for _, reason := range r.GetHealth().GetReasons() {
+		printVerdict(out, reason.GetVerdict(), width, reason.GetText()+" ("+reason.GetCode()+")", reason.GetEffect(), reason.GetCure())
+	}
+}
+
+func printVerdict(out io.Writer, v ringmodv1.HealthVerdict, width int, sentences ...string) {
+	const column = 10
+	word := enumName(v.String(), "HEALTH_VERDICT_")
+	prefix := word + strings.Repeat(" ", max(1, column-len(word)))
+	if width > 0 {
+		prefix = verdictColors[v] + prefix + "\x1b[0m"
+	}
+	fmt.Fprintln(out)
+	for _, sentence := range sentences {
+		for _, line := range wrap(Sanitize(sentence), width-column) {
+			fmt.Fprintf(out, "%s%s\n", prefix, line)
+			prefix = strings.Repeat(" ", column)
+		}
+	}
+}
+
+func healthySummary(r *ringmodv1.StatusResponse) []string {
+	up := len(*membersTable(r)) - 1
+	for _, m := range r.GetMembers() {
+		if !m.GetUp() || ring.State(m.GetMember().GetState()).IsTombstone() { // down, or has left the cluster
+			up--
+		}
+	}
+	sentences := []string{fmt.Sprintf("%s up, and all modules are fully replicated.", Number(up, "member is", "members are"))}
+	want := r.GetView().GetSpec().GetReplicas()
+	for _, g := range r.GetRegions() {
+		if n := g.GetNodes(); n < want && !fetchesRemotely(r, g.GetRegion()) {
+			sentences = append(sentences, fmt.Sprintf("Add a node to region %s to keep %s of each module there and tolerate a node failure.",
+				g.GetRegion(), Number(int(n)+1, "copy", "copies")))
+		}
+	}
+	return sentences
+}
+
+// fetchesRemotely reports whether other regions fetch, and so also have, a region's modules.
+func fetchesRemotely(r *ringmodv1.StatusResponse, region string) bool {
+	return slices.ContainsFunc(r.GetMembers(), func(m *ringmodv1.MemberStatus) bool {
+		return m.GetMember().GetRegion() == region && health.FetchMode(m) == ring.FetchRemote
+	})
+}

@@ -1,0 +1,81 @@
+package admincmd
+
+import (
+	"bytes"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+
+	"golang.org/x/tools/txtar"
+
+	"github.com/ringmod/ringmod/internal/health"
+	"github.com/ringmod/ringmod/internal/health/healthtest"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+var verdicts = regexp.MustCompile(`(?m)^(ok|degraded|failing) `)
+
+func TestStatusOfEachHealthProblemMatchesGoldenFile(t *testing.T) {
+	t.Parallel()
+	const file = "testdata/troubles/status.txtar"
+	archive := &txtar.Archive{Comment: []byte("What status prints of a well cluster, and of the same in each kind of trouble.\n\n")}
+	for _, state := range append([]healthtest.State{{Name: "ok", Status: healthtest.Healthy()}}, healthtest.States()...) {
+		var out bytes.Buffer
+		r := state.Status
+		r.Health = health.Judge(r, healthtest.Now)
+		printStatus(&out, r, 0)
+		archive.Files = append(archive.Files, txtar.File{Name: state.Name, Data: out.Bytes()})
+		found := verdicts.FindAllString(out.String(), -1)
+		if healthy := state.Name == "ok"; len(found) != 1 || healthy != (found[0] == "ok ") {
+			t.Errorf("%s: the verdicts are %q", state.Name, found)
+		}
+		for _, reason := range r.GetHealth().GetReasons() {
+			for _, sentence := range []string{reason.GetText(), reason.GetEffect(), reason.GetCure()} {
+				if sentence == "" || !strings.Contains(out.String(), sentence) {
+					t.Errorf("%s: no %q in\n%s", state.Name, sentence, &out)
+				}
+			}
+		}
+	}
+	got := txtar.Format(archive)
+	if *update {
+		if err := os.WriteFile(file, got, 0o666); err != nil {
+			t.Fatal(err)
+		}
+	}
+	want, err := os.ReadFile(file)
+	if err != nil || !bytes.Equal(got, want) {
+		t.Errorf("%s (go test -update writes it): %v, got\n%s", file, err, got)
+	}
+}
+
+func TestStatusDoesNotCountDepartedNodeAsUp(t *testing.T) {
+	t.Parallel()
+	var out bytes.Buffer
+	r := healthtest.Healthy()
+	left := healthtest.Healthy().GetMembers()[3]
+	left.Member.Id, left.Member.State, left.Up = "us-3", ringmodv1.MemberState_MEMBER_STATE_LEFT, false
+	r.Members = append(r.Members, left)
+	r.Health = health.Judge(r, healthtest.Now)
+	printStatus(&out, r, 0)
+	if !strings.Contains(out.String(), "6 members are up,") { // four nodes, two gateways
+		t.Errorf("got\n%s", &out)
+	}
+}
+
+func TestWrapKeepsQuotedCommandsOnOneLine(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		width int
+		want  string
+	}{
+		{0, "Others copy it, or now by `ringmod forget n3`; wait."},
+		{24, "Others copy it, or now|by `ringmod forget n3`;|wait."},
+		{10, "Others|copy it,|or now by|`ringmod forget n3`;|wait."},
+	} {
+		if got := strings.Join(wrap("Others copy it, or now by `ringmod forget n3`; wait.", test.width), "|"); got != test.want {
+			t.Errorf("%d columns: got %q, want %q", test.width, got, test.want)
+		}
+	}
+}

@@ -1,0 +1,53 @@
+package admincmd
+
+import (
+	"fmt"
+	"io"
+
+	"github.com/ringmod/ringmod/internal/modules/modname"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// maxVersions limits the rows of the version table. JSON output includes all versions.
+const maxVersions = 20
+
+func printVersions(out io.Writer, path string, r *ringmodv1.ExplainResponse) {
+	h := r.GetHeld()
+	all := h.GetVersions()
+	switch {
+	case h == nil:
+		fmt.Fprintln(out, "Cached versions are unknown: the queried member runs an older ringmod version.")
+		return
+	case len(all) == 0:
+		fmt.Fprintln(out, describeNotCached(modname.Name{Path: path}, &ringmodv1.HeldResponse{Unknown: h.GetUnknown(), Near: r.GetNear()}))
+		return
+	}
+	t := newTable("CACHED VERSION", "FILES", "SIZE", "LAST REQUEST", "NODES")
+	for _, v := range all[:min(len(all), maxVersions)] {
+		files, size, used := "all", emptyCell, emptyCell
+		if !v.GetZip() {
+			files = "no zip"
+		}
+		if v.GetSize() > 0 {
+			size = Size(v.GetSize())
+		} else {
+			files = emptyCell
+		}
+		if v.GetUsedAge() != nil {
+			used = Age(v.GetUsedAge()) + " ago"
+		}
+		t.Row(v.GetVersion(), files, size, used, joinNames(sanitizeAll(v.GetNodeIds())))
+	}
+	fmt.Fprintln(out)
+	t.Print(out, "")
+	if n := len(all) - maxVersions; n > 0 {
+		fmt.Fprintf(out, "%s not shown; use --json to list all.\n", Number(n, "older version is", "older versions are"))
+	}
+	if h.GetMore() {
+		fmt.Fprintln(out, "The list is incomplete: a node runs an older ringmod version.")
+	}
+	if ids := sanitizeAll(h.GetUnknown()); len(ids) > 0 {
+		fmt.Fprintf(out, "Versions cached on %s are unknown (no response, or an older ringmod version).\n", joinNames(ids))
+	}
+	fmt.Fprintf(out, "For details of a version, run 'ringmod explain %s@%s'.\n", path, Sanitize(all[0].GetVersion()))
+}

@@ -1,0 +1,314 @@
+package bundle
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+
+	"golang.org/x/sync/semaphore"
+	"google.golang.org/grpc"
+
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/modfolder"
+	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/target"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+const (
+	maxInFlight = 32 // limit on unacknowledged files (see admin.proto)
+	zipWeight   = 4  // a zip counts as this many files toward maxInFlight
+)
+
+// ImportDir uploads the module versions in a directory that the node lacks. The node requests
+// checksum database files as it needs them, and stores the versions that it can verify.
+func ImportDir(ctx context.Context, c *admincmd.Client, name string) error {
+	dir, err := modfolder.Open(ctx, name)
+	if err != nil {
+		return settings.Usagef("%w", err)
+	}
+	defer func() { _ = dir.Close() }()
+	conn, err := c.Dial()
+	if err != nil {
+		return err
+	}
+	defer func() { _ = conn.Close() }()
+	streamCtx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	i := &dirImporter{
+		dir: dir, report: newReporter(c, "stored"), unverified: newUnverifiedSet(nil, dir.Name), cacheClient: ringmodv1.NewCacheServiceClient(conn),
+		slots: semaphore.NewWeighted(maxInFlight), waiting: map[string]chan *ringmodv1.ImportResponse{},
+	}
+	if i.stream, err = ringmodv1.NewAdminServiceClient(conn).Import(streamCtx); err != nil {
+		return conn.Explain(err)
+	}
+	received := make(chan error, 1)
+	go func() {
+		received <- i.receive()
+		cancel() // unblock goroutines that wait for a response
+	}()
+	var counting sync.WaitGroup
+	counting.Go(func() { i.countFiles(streamCtx) })
+	if err = i.importVersions(streamCtx); err == nil {
+		err = i.stream.CloseSend()
+	} else {
+		cancel()
+	}
+	recvErr := <-received
+	counting.Wait()
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case recvErr != nil && (err == nil || errors.Is(err, context.Canceled) || errors.Is(err, io.EOF)):
+		return i.report.streamError(conn, recvErr)
+	case err != nil:
+		return err
+	case i.report.total == 0 && i.report.failed == 0:
+		return settings.Usagef("%s contains no module versions; specify a module cache, another proxy's storage directory, or a bundle", dir.Name)
+	}
+	err = i.report.finish()
+	if !c.JSON {
+		i.unverified.explain(c.Out)
+	}
+	return err
+}
+
+type dirImporter struct {
+	dir         *modfolder.Dir
+	report      *reporter
+	unverified  *unverifiedSet
+	cacheClient ringmodv1.CacheServiceClient
+	slots       *semaphore.Weighted // limits unacknowledged files to maxInFlight
+
+	fileMu    sync.Mutex // keeps the chunks of different files from interleaving
+	sendMu    sync.Mutex // serializes stream.Send
+	stream    grpc.BidiStreamingClient[ringmodv1.ImportRequest, ringmodv1.ImportResponse]
+	sentFirst bool // the first message, which sets Answers, was sent; guarded by fileMu
+
+	mu      sync.Mutex
+	waiting map[string]chan *ringmodv1.ImportResponse // unacknowledged files by target; guarded by mu
+}
+
+func (i *dirImporter) countFiles(ctx context.Context) {
+	if !i.report.progress.IsShown() {
+		return
+	}
+	i.report.setEstimate(-1)
+	total := 0
+	_ = i.dir.Each(ctx, func(v modfolder.Version) error {
+		total += len(kindsOf(v))
+		return nil
+	}, func(string, error) {})
+	i.report.setEstimate(total)
+}
+
+func (i *dirImporter) importVersions(ctx context.Context) error {
+	queue := make(chan *dirVersion)
+	var workers sync.WaitGroup
+	for range maxInFlight {
+		workers.Go(func() {
+			for v := range queue {
+				i.importVersion(ctx, v)
+			}
+		})
+	}
+	defer workers.Wait()
+	defer close(queue)
+	var batch []*dirVersion
+	err := i.dir.Each(ctx, func(found modfolder.Version) error {
+		v, err := newDirVersion(i.dir, found)
+		if err != nil {
+			i.report.fail(found.Module.String(), err)
+			return nil
+		}
+		i.report.addVersion(len(v.files))
+		if batch = append(batch, v); len(batch) < maxStat/maxKinds {
+			return nil
+		}
+		err = i.enqueue(ctx, batch, queue)
+		batch = nil
+		return err
+	}, i.report.fail)
+	if err != nil || len(batch) == 0 {
+		return err
+	}
+	return i.enqueue(ctx, batch, queue)
+}
+
+// enqueue queues the versions of batch that have files that the node needs.
+func (i *dirImporter) enqueue(ctx context.Context, batch []*dirVersion, queue chan<- *dirVersion) error {
+	var names []string
+	for _, v := range batch {
+		for _, t := range v.files {
+			names = append(names, t.String())
+		}
+	}
+	holdings := statTargets(ctx, i.cacheClient, names)
+	var renamed []*dirVersion
+	for _, v := range batch {
+		if holdings[v.files[0].String()].GetCopy() == nil && v.restoreCase() {
+			renamed = append(renamed, v)
+			continue
+		}
+		remaining := v.files[:0]
+		for _, t := range v.files {
+			h := holdings[t.String()]
+			if h.GetCopy() == nil {
+				remaining = append(remaining, t)
+			} else if conflict := v.compare(t.Kind, h.GetCopy()); conflict == nil && h.GetUnarchived() {
+				remaining = append(remaining, t) // sending it makes the node archive it
+			} else {
+				i.report.done(t, true, 0, v.withPath(t, conflict))
+			}
+		}
+		if v.files = remaining; len(remaining) == 0 {
+			continue
+		}
+		select {
+		case queue <- v:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	if len(renamed) > 0 {
+		return i.enqueue(ctx, renamed, queue)
+	}
+	return nil
+}
+
+// importVersion uploads the files of v in order, and stops at the first failure.
+func (i *dirImporter) importVersion(ctx context.Context, v *dirVersion) {
+	for n, t := range v.files {
+		size, resp, err := i.upload(ctx, t, v.open)
+		damaged := err != nil || resp.GetError().GetReason() == ringmodv1.Reason_REASON_UPSTREAM_BROKEN
+		if err == nil && resp.GetError() != nil {
+			err = errors.New(admincmd.FormatError(resp.GetError()))
+		}
+		if i.unverified.add(t, resp.GetError()) {
+			err = &deferredError{err}
+		} else if err != nil {
+			err = v.withPath(t, err)
+			if damaged && i.fetchFromUpstream(ctx, t) {
+				i.report.fetchedInstead(t, err)
+				err = nil
+			}
+		}
+		if ctx.Err() != nil {
+			return
+		}
+		i.report.done(t, resp.GetHeld(), size, err)
+		if err != nil {
+			for _, rest := range v.files[n+1:] {
+				i.report.done(rest, false, 0, &deferredError{fmt.Errorf("skipped because the %s was not stored", t.Kind)})
+			}
+			return
+		}
+	}
+}
+
+// fetchFromUpstream reports whether the node could fetch a file that is corrupt in the directory.
+// It uploads an empty file marked as generated, for which the node prefers upstream's copy.
+func (i *dirImporter) fetchFromUpstream(ctx context.Context, t target.Target) bool {
+	_, resp, err := i.upload(ctx, t, func(target.Kind) (*content, error) {
+		empty := contentOf(nil)
+		empty.generated = true
+		return empty, nil
+	})
+	return err == nil && resp.GetError() == nil
+}
+
+// upload sends a file and waits for the node's response. It also returns the file's size.
+func (i *dirImporter) upload(ctx context.Context, t target.Target, open func(target.Kind) (*content, error)) (int64, *ringmodv1.ImportResponse, error) {
+	weight := int64(1)
+	if t.Kind == target.Zip {
+		weight = zipWeight
+	}
+	if err := i.slots.Acquire(ctx, weight); err != nil {
+		return 0, nil, err
+	}
+	defer i.slots.Release(weight)
+	content, err := open(t.Kind)
+	if err != nil {
+		return 0, nil, err
+	}
+	defer content.Close()
+	result := make(chan *ringmodv1.ImportResponse, 1)
+	i.mu.Lock()
+	_, duplicate := i.waiting[t.String()]
+	if !duplicate {
+		i.waiting[t.String()] = result
+	}
+	i.mu.Unlock()
+	if duplicate { // the same target is being uploaded from a differently escaped path
+		return 0, &ringmodv1.ImportResponse{Held: true}, nil
+	}
+	if err := i.sendContent(t, content); err != nil {
+		i.mu.Lock()
+		delete(i.waiting, t.String())
+		i.mu.Unlock()
+		return 0, nil, err
+	}
+	select {
+	case resp := <-result:
+		return content.size, resp, nil
+	case <-ctx.Done():
+		return 0, nil, ctx.Err()
+	}
+}
+
+// sendContent sends a file. After a read error, it makes the node discard the partial file.
+func (i *dirImporter) sendContent(t target.Target, c *content) error {
+	i.fileMu.Lock()
+	defer i.fileMu.Unlock()
+	first := &ringmodv1.ImportRequest{Target: t.String(), H1: c.h1, Made: c.generated, Answers: !i.sentFirst}
+	i.sentFirst = true
+	var sendErr error
+	err := sendChunks(first, c.size, c, func(req *ringmodv1.ImportRequest) error {
+		sendErr = i.send(req)
+		return sendErr
+	})
+	if err != nil && sendErr == nil {
+		_ = i.send(&ringmodv1.ImportRequest{Absent: true})
+	}
+	return err
+}
+
+func (i *dirImporter) send(req *ringmodv1.ImportRequest) error {
+	i.sendMu.Lock()
+	defer i.sendMu.Unlock()
+	return i.stream.Send(req)
+}
+
+// receive delivers responses to the waiting uploads, and serves the node's requests for proofs.
+func (i *dirImporter) receive() error {
+	for {
+		resp, err := i.stream.Recv()
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		if resp.GetWanted() {
+			i.sendProof(resp.GetTarget())
+			continue
+		}
+		i.mu.Lock()
+		if result := i.waiting[resp.GetTarget()]; result != nil {
+			delete(i.waiting, resp.GetTarget())
+			result <- resp
+		}
+		i.mu.Unlock()
+	}
+}
+
+func (i *dirImporter) sendProof(name string) {
+	req := &ringmodv1.ImportRequest{Target: name, Last: true}
+	if t, err := target.Parse(name); err == nil && t.Kind.Sumdb() {
+		req.Data = i.dir.Proof(t)
+	}
+	req.Absent = req.Data == nil
+	_ = i.send(req) // if the stream is broken, receive fails
+}

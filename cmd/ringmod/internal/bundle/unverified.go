@@ -1,0 +1,144 @@
+package bundle
+
+import (
+	"fmt"
+	"io"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+
+	"golang.org/x/mod/module"
+
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node/admin"
+	"github.com/ringmod/ringmod/node/sumdb"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// deferredError marks a file that was not stored because a checksum proof is missing or an earlier
+// file of its version failed. Except in JSON output, such files are not reported individually.
+type deferredError struct{ error }
+
+// unverifiedSet collects the versions that an import could not verify, and their missing proofs.
+type unverifiedSet struct {
+	names []string // bundles being imported
+	dir   string   // directory being imported; empty for bundles
+
+	mu        sync.Mutex                      // guards the fields below
+	overflow  int                             // rejected files not recorded in modules because of maxUnverified
+	since     map[string]bool                 // names of the bundles that export was given as --since
+	databases map[string]bool                 // checksum databases that the bundles have proofs from
+	modules   map[module.Version]missingProof // unverified versions
+}
+
+func newUnverifiedSet(names []string, dir string) *unverifiedSet {
+	return &unverifiedSet{names: names, dir: dir, since: map[string]bool{}, databases: map[string]bool{}, modules: map[module.Version]missingProof{}}
+}
+
+type missingProof struct {
+	database string
+	record   bool // true if the version's record is missing, false if a tile is
+	unknown  bool // the database does not contain the version
+}
+
+func (u *unverifiedSet) observe(f file) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	for _, name := range f.since {
+		u.since[name] = true
+	}
+	if f.Kind.Sumdb() {
+		u.databases[f.DB] = true
+	}
+}
+
+// missingProofOf reports whether e is a rejection for a missing proof, and which part is missing.
+func missingProofOf(e *ringmodv1.ErrorDetail) (missing missingProof, ok bool) {
+	p := wire.MissingProof(e)
+	if p.Part == 0 {
+		p = legacyMissingProof(e.GetText())
+	}
+	return missingProof{database: p.Database, record: p.Part == cache.ProofRecord, unknown: p.Part == cache.ProofUnknownVersion}, p.Part != 0
+}
+
+// legacyMissingProof reads the error text of nodes that predate ErrorDetail.missing_proof.
+func legacyMissingProof(text string) cache.MissingProof {
+	if text, ok := strings.CutSuffix(text, sumdb.IfPrivate); ok {
+		database, _, _ := strings.Cut(strings.TrimPrefix(text, "checksum database "), " ")
+		return cache.MissingProof{Database: database, Part: cache.ProofUnknownVersion}
+	}
+	if name, ok := strings.CutPrefix(text, admin.NotInBundle); ok {
+		if t, err := target.Parse(name); err == nil {
+			return cache.MissingFile(t)
+		}
+	}
+	return cache.MissingProof{}
+}
+
+// add reports whether e rejects t for a missing proof, and if so records its version.
+func (u *unverifiedSet) add(t target.Target, e *ringmodv1.ErrorDetail) bool {
+	missing, ok := missingProofOf(e)
+	if !ok {
+		return false
+	}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	switch {
+	case u.dir != "" && len(u.modules) >= maxUnverified:
+		u.overflow++
+	case t.Path != "":
+		u.modules[t.Module()] = missing
+	}
+	return true
+}
+
+// maxUnverified limits the versions recorded for a directory import, which can be very large.
+const maxUnverified = 10_000
+
+func (u *unverifiedSet) explain(out io.Writer) {
+	groups := map[missingProof][]string{}
+	for m, missing := range u.modules {
+		groups[missing] = append(groups[missing], m.String())
+	}
+	for missing, modules := range groups {
+		slices.Sort(modules)
+		fmt.Fprintf(out, "NOT STORED because they cannot be verified yet: %s.\n%s\n", admincmd.JoinSanitized(modules), u.advice(missing))
+	}
+	if u.overflow > 0 {
+		fmt.Fprintf(out, "%d more were also not stored.\n", u.overflow)
+	}
+	if len(u.modules) > 0 {
+		fmt.Fprintln(out, "Use --json to list every file.")
+	}
+}
+
+func (u *unverifiedSet) advice(missing missingProof) string {
+	var others []string // --since bundles that are not part of this import
+	for _, name := range slices.Sorted(maps.Keys(u.since)) {
+		if !slices.ContainsFunc(u.names, func(given string) bool { return filepath.Base(given) == name }) {
+			others = append(others, name)
+		}
+	}
+	database := admincmd.Sanitize(missing.database)
+	switch {
+	case missing.unknown:
+		return fmt.Sprintf("They are not in the checksum database %s. If they are private, add their paths to --private on the nodes.", database)
+	case u.dir != "":
+		return fmt.Sprintf("The node cannot reach the checksum database %s, and %s has no proofs for them. Import them into a cluster with internet access, then transfer them with 'ringmod export'. If they are private, add their paths to --private on the nodes.", database, admincmd.Sanitize(u.dir))
+	case len(u.databases) > 0 && !u.databases[missing.database]:
+		return fmt.Sprintf("The nodes verify against %s, but the bundles have proofs from %s. Export them again with --sumdb %[1]s, or start the nodes with the --sumdb of the bundles.",
+			database, admincmd.JoinSanitized(slices.Sorted(maps.Keys(u.databases))))
+	case len(others) > 0:
+		return fmt.Sprintf("Their proofs are in %s, which was passed to export as --since. Import the bundles together: ringmod import %s %s",
+			admincmd.JoinSanitized(others), strings.Join(others, " "), strings.Join(u.names, " "))
+	case missing.record:
+		return fmt.Sprintf("No bundle has their records from the checksum database %s. Export them again without --sumdb off. If they are private, add their paths to --private on the nodes.", database)
+	default:
+		return fmt.Sprintf("Proofs from the checksum database %s are missing. Import these bundles and the earlier ones in a single command.", database)
+	}
+}

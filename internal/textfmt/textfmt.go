@@ -1,0 +1,32 @@
+// Package textfmt formats lists, counts and sizes, and sanitizes untrusted text for terminals, logs
+// and protobuf.
+package textfmt
+
+import (
+	"strings"
+	"unicode"
+	"unicode/utf8"
+)
+
+// Line returns text as one line of at most limit bytes. Runs of white space and non-graphic
+// characters become one space, invalid UTF-8 becomes U+FFFD, and truncated text ends in an
+// ellipsis. The go command discards a message that contains any non-graphic character.
+func Line(text string, limit int) string {
+	var b strings.Builder
+	gap := false
+	for _, r := range text {
+		if unicode.IsSpace(r) || !unicode.IsGraphic(r) {
+			gap = b.Len() > 0
+			continue
+		}
+		if b.Len()+len(" ")+utf8.RuneLen(r)+len("…") > limit {
+			return b.String() + "…"
+		}
+		if gap {
+			b.WriteByte(' ')
+			gap = false
+		}
+		b.WriteRune(r)
+	}
+	return b.String()
+}

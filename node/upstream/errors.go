@@ -1,0 +1,287 @@
+package upstream
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"html"
+	"io"
+	"mime"
+	"net"
+	"net/http"
+	"net/url"
+	"regexp"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/textfmt"
+	"github.com/ringmod/ringmod/node/polite"
+)
+
+const (
+	maxErrorBody = 4 << 10 // bytes read from an error response
+	maxText      = 400     // bytes of it included in an error message
+
+	maxRetryAfter = time.Hour // caps the Retry-After header
+)
+
+// timeoutError is the cause with which a request is canceled when a source takes too long.
+type timeoutError struct {
+	text  string
+	retry bool // another attempt may succeed
+}
+
+func (s *timeoutError) Error() string { return s.text }
+
+// redirectError describes a redirect that is not followed.
+type redirectError string
+
+func (e redirectError) Error() string { return string(e) }
+
+func contextError(ctx context.Context, source string) *cache.Error {
+	text := "request canceled before a response arrived"
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		text = "no response before the request deadline"
+	}
+	return slow(source, ctx.Err(), text)
+}
+
+// broken returns an error with reason Broken. It replaces io.EOF with io.ErrUnexpectedEOF so that a
+// lost connection cannot be mistaken for the end of the body.
+func broken(source string, err error, format string, args ...any) *cache.Error {
+	if errors.Is(err, io.EOF) {
+		err = io.ErrUnexpectedEOF
+	}
+	return &cache.Error{Reason: cache.Broken, Source: source, Text: fmt.Sprintf(format, args...), Err: err}
+}
+
+func slow(source string, err error, text string) *cache.Error {
+	return &cache.Error{Reason: cache.Slow, Source: source, Text: text, Err: err}
+}
+
+// requestFailure classifies an error from http.Client.Do for an attempt at host. cause is the cause
+// of the attempt's context, if it is done.
+func requestFailure(host *polite.Host, err, cause error) *failure {
+	if e, ok := errors.AsType[*hopError](err); ok {
+		return e.failure(cause)
+	}
+	if backoffErr, ok := errors.AsType[*cache.Error](err); ok { // backing off from a redirect target or forward proxy
+		return &failure{err: backoffErr, host: host}
+	}
+	f := transportError(host.Name(), err, cause)
+	f.host, f.connected = host, true
+	return f
+}
+
+// transportError is like requestFailure for an error below the HTTP layer.
+func transportError(source string, err, cause error) *failure {
+	if u, ok := errors.AsType[*url.Error](err); ok {
+		err = u.Err // drop the URL, which may contain a signature
+	}
+	if strings.HasPrefix(err.Error(), "failed to parse Location header") { // this net/http message also quotes the URL
+		err = redirectError("redirected to an invalid URL")
+	}
+	for _, err := range []error{cause, err} {
+		if s, ok := errors.AsType[*timeoutError](err); ok {
+			return &failure{err: slow(source, err, s.text), retry: s.retry, unavailable: true}
+		}
+	}
+	if dns, ok := errors.AsType[*net.DNSError](err); ok {
+		return dnsError(source, dns, err)
+	}
+	if e := tlsError(source, err); e != nil {
+		return &failure{err: e, unavailable: true}
+	}
+	if redirect, ok := errors.AsType[redirectError](err); ok {
+		return &failure{err: broken(source, err, "%s", string(redirect))}
+	}
+	if errno, ok := errors.AsType[syscall.Errno](err); ok {
+		return &failure{err: broken(source, err, "%s", errnoText(errno)), retry: true, unavailable: true}
+	}
+	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+		return &failure{err: broken(source, err, "connection closed without a response"), retry: true, unavailable: true}
+	}
+	text := oneLine(strings.TrimPrefix(err.Error(), "net/http: "))
+	if t, ok := errors.AsType[net.Error](err); ok && t.Timeout() {
+		return &failure{err: slow(source, err, text), retry: true, unavailable: true}
+	}
+	return &failure{err: broken(source, err, "%s", text), retry: true, unavailable: true}
+}
+
+// errnoText returns the message of errno as a phrase. On Windows it is a full sentence.
+func errnoText(errno syscall.Errno) string {
+	text := errno.Error()
+	if short, ok := strings.CutSuffix(text, "."); ok {
+		return strings.ToLower(short[:1]) + short[1:]
+	}
+	return text
+}
+
+func dnsError(source string, dns *net.DNSError, err error) *failure {
+	switch {
+	case dns.IsNotFound:
+		return &failure{err: broken(source, err, "no such host"), unavailable: true}
+	case dns.IsTimeout:
+		return &failure{err: slow(source, err, "no response from DNS"), retry: true, unavailable: true}
+	default:
+		return &failure{err: broken(source, err, "DNS: %s", oneLine(dns.Err)), retry: true, unavailable: true}
+	}
+}
+
+// tlsError describes a TLS error. It returns nil for other errors.
+func tlsError(source string, err error) *cache.Error {
+	if e, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
+		if _, unknown := errors.AsType[x509.UnknownAuthorityError](e.Err); unknown {
+			return broken("the connection to "+source, err, "certificate is signed by untrusted CA %q: set SSL_CERT_FILE on the cache to a file that contains this CA", issuerName(e.UnverifiedCertificates))
+		}
+		return broken(source, err, "certificate verification failed: %s", oneLine(strings.TrimPrefix(e.Err.Error(), "x509: ")))
+	}
+	if e, ok := errors.AsType[tls.AlertError](err); ok {
+		return broken(source, err, "TLS: %s", oneLine(e.Error()))
+	}
+	_, noTLS := errors.AsType[tls.RecordHeaderError](err)
+	if noTLS || errors.Is(err, http.ErrSchemeMismatch) {
+		return broken(source, err, "server does not use HTTPS on this port")
+	}
+	return nil
+}
+
+// issuerName returns the name of the CA that issued the last certificate in chain.
+func issuerName(chain []*x509.Certificate) string {
+	if len(chain) == 0 {
+		return "?"
+	}
+	name := chain[len(chain)-1].Issuer
+	return oneLine(cmp.Or(name.CommonName, strings.Join(name.Organization, " "), name.String()))
+}
+
+// statusError classifies an error response. Only 404 and 410 mean that a file does not exist.
+func statusError(source string, resp *http.Response) *failure {
+	body := bodyText(resp)
+	line := oneLine(body)
+	text := strings.TrimSpace(fmt.Sprintf("%d %s", resp.StatusCode, http.StatusText(resp.StatusCode)))
+	if line != "" && !strings.Contains(text, line) {
+		text += ": " + line
+	}
+	e := &cache.Error{Reason: cache.Broken, Source: source, Text: text}
+	var retry, unavailable bool
+	after, hasRetryAfter := parseRetryAfter(resp.Header.Get("Retry-After"), time.Now())
+	switch status := resp.StatusCode; status {
+	case http.StatusNotFound:
+		e.Reason = cache.NotFound
+	case http.StatusGone:
+		e.Reason = cache.Gone
+	case http.StatusTooManyRequests:
+		e.Reason, e.RetryAfter, retry = cache.Busy, after, true
+	case http.StatusServiceUnavailable:
+		if hasRetryAfter {
+			e.Reason, e.RetryAfter = cache.Busy, after
+		}
+		retry, unavailable = true, !hasRetryAfter
+	case http.StatusRequestTimeout, http.StatusBadGateway, http.StatusGatewayTimeout:
+		retry = true
+	case http.StatusProxyAuthRequired:
+	default:
+		if status >= 400 && status < 500 { // a retry would get the same response
+			e.Reason = cache.Denied
+		}
+	}
+	if failed := failureLine(body); e.Reason.Absent() && failed != "" {
+		e.Reason, e.Err, e.Text = cache.Broken, errFalseNotFound, fmt.Sprintf("%d %s: %s", resp.StatusCode, http.StatusText(resp.StatusCode), failed)
+	}
+	if e.Reason.Absent() && line != "" {
+		e.Text = line // omit the status, which the reason already conveys
+	}
+	if e.Reason.Absent() && strings.Contains(body, "terminal prompts disabled") { // the upstream's git needed credentials
+		e.Text += "; if the module is private, ask the proxy operator to add it to --private"
+	}
+	return &failure{err: e, retry: retry, unavailable: unavailable, hasRetryAfter: hasRetryAfter}
+}
+
+// parseRetryAfter parses a delay in seconds or a date (RFC 9110, 10.2.3), capped at maxRetryAfter.
+func parseRetryAfter(value string, now time.Time) (d time.Duration, ok bool) {
+	if value == "" {
+		return 0, false
+	}
+	if seconds, err := strconv.ParseUint(value, 10, 31); err == nil {
+		return min(time.Duration(seconds)*time.Second, maxRetryAfter), true
+	}
+	t, err := http.ParseTime(value)
+	if err != nil {
+		return 0, false
+	}
+	return min(max(t.Sub(now), 0), maxRetryAfter), true
+}
+
+// messagePattern matches the title of an HTML page or the message of a JSON error document.
+var messagePattern = regexp.MustCompile(`(?is)<title[^>]*>(.*?)</title>|"(?:message|error|detail)"\s*:\s*("(?:[^"\\]|\\.)*")`)
+
+// bodyText extracts the message from a plain text, HTML or JSON error body.
+func bodyText(resp *http.Response) string {
+	mediaType, params, err := mime.ParseMediaType(resp.Header.Get("Content-Type"))
+	if c := strings.ToLower(params["charset"]); c != "" && c != "utf-8" && c != "us-ascii" {
+		return ""
+	}
+	data, _ := io.ReadAll(io.LimitReader(resp.Body, maxErrorBody)) // a partial body is enough
+	if err != nil {
+		mediaType, _, _ = strings.Cut(http.DetectContentType(data), ";")
+	}
+	if mediaType == "text/plain" {
+		return string(data)
+	}
+	found := messagePattern.FindSubmatch(data)
+	if found == nil {
+		return ""
+	}
+	var message string
+	_ = json.Unmarshal(found[2], &message)
+	return cmp.Or(message, html.UnescapeString(string(found[1])))
+}
+
+// oneLine returns the first non-blank line of s, continued while lines end in a colon. The result
+// is truncated and safe to print on a terminal.
+func oneLine(s string) string {
+	s = strings.TrimSpace(s)
+	end := 0
+	for line := range strings.Lines(s) {
+		if end += len(line); !strings.HasSuffix(strings.TrimSpace(line), ":") {
+			break
+		}
+	}
+	return textfmt.Line(strings.ToValidUTF8(s[:end], ""), maxText)
+}
+
+// errFalseNotFound is wrapped by the error for a 404 or 410 whose body reports a failure. It falls
+// through to the next entry like any 404, but does not mean that the file is absent.
+var errFalseNotFound = errors.New("not-found response that reports an upstream failure")
+
+// failurePhrases appear in the 404 responses of module proxies that could not determine whether a
+// file exists. Each contains a space or colon, so that no module path can match one.
+var failurePhrases = []string{ //nolint:gochecknoglobals // never written
+	"timed out", "i/o timeout", "handshake timeout", "gateway timeout", "timeout was reached", "timeout exceeded", "deadline exceeded",
+	"bad upstream", "bad gateway", "service unavailable", "temporarily unavailable", "internal server error", "returned error: 5",
+	"too many requests", "rate limit exceeded",
+	"failed to connect", "could not connect", "couldn't connect", "connection refused", "connection reset", "connection closed",
+	"network is unreachable", "no route to host", "unexpected eof", "early eof", "hung up unexpectedly",
+	"server misbehaving", "temporary failure", "x509: ", "ssl certificate problem",
+	"no space left", "out of memory", "cannot allocate memory", "signal: killed",
+}
+
+func failureLine(text string) string {
+	for line := range strings.Lines(text) {
+		lower := strings.ToLower(line)
+		for _, phrase := range failurePhrases {
+			if strings.Contains(lower, phrase) {
+				return oneLine(line)
+			}
+		}
+	}
+	return ""
+}
