@@ -11,7 +11,7 @@ import (
 )
 
 func TestEndIdleToleratesAConnectionThatClosesConcurrently(t *testing.T) { //nolint:paralleltest // inspects all goroutines
-	// A pending handshake blocks endIdle in isHTTP2, after it has seen the connection.
+	// A pending handshake blocks closeIdle in isHTTP2, after it has seen the connection.
 	near, far := net.Pipe()
 	conn := tls.Client(near, &tls.Config{ServerName: "example.com"})
 	go func() { _ = conn.HandshakeContext(t.Context()) }()

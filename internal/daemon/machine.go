@@ -51,7 +51,7 @@ type Machine struct {
 
 // Disk is a node's storage. *store.Disk implements it.
 //
-//nolint:interfacebloat // each part of a node has a small interface: this is all of them
+//nolint:interfacebloat // the union of the small interfaces of all components
 type Disk interface {
 	store.Store
 	store.Documents

@@ -1,5 +1,5 @@
 // Package audit detects cached module versions that have changed or disappeared upstream. It never
-// changes what is served. See docs/design/audit.md.
+// changes what is served. See docs/operate/integrity.md.
 //
 // Each version is checked once per Period, oldest check first, by the node that Config.Mine
 // selects. Checks use the sources and rate limits of a fill, and never send private names to a

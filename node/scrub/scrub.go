@@ -1,5 +1,5 @@
 // Package scrub periodically verifies a node's objects and repairs corrupt ones. See
-// docs/design/scrub.md.
+// docs/operate/integrity.md.
 //
 // An object is due 18 to 24 days after its last check, depending on its name, which spreads out
 // objects that were stored together. Unverified hashes are also sent to the checksum database. To

@@ -2,5 +2,5 @@
 
 package sim
 
-// raced says that the race detector looks on, which makes a seed ten times as long.
+// raced reports whether the race detector is on, which makes a seed ten times slower.
 const raced = true

@@ -10,7 +10,7 @@ import (
 	compose "github.com/compose-spec/compose-go/v2/types"
 )
 
-// TestComposeIsRead loads deploy/compose.yaml with Docker Compose's library, whose schema rejects
+// TestComposeFileMatchesSchema loads deploy/compose.yaml with Docker Compose's library, whose schema rejects
 // unknown keys.
 func TestComposeFileMatchesSchema(t *testing.T) {
 	t.Parallel()

@@ -82,7 +82,7 @@ func TestManifestsDecodeStrictly(t *testing.T) {
 	}
 }
 
-// TestChart checks that options which the example manifests do not use render valid manifests, and
+// TestChartRendersValidValuesAndRejectsInvalidOnes checks that options which the example manifests do not use render valid manifests, and
 // that invalid values are rejected.
 func TestChartRendersValidValuesAndRejectsInvalidOnes(t *testing.T) {
 	t.Parallel()
@@ -111,7 +111,7 @@ func TestChartRendersValidValuesAndRejectsInvalidOnes(t *testing.T) {
 	}
 }
 
-// TestChartWritesWhatIsMeant checks that the chart correctly renders values that are easy to
+// TestChartRendersAmbiguousYAMLValuesCorrectly checks that the chart correctly renders values that are easy to
 // mangle, such as off, large numbers and null.
 func TestChartRendersAmbiguousYAMLValuesCorrectly(t *testing.T) {
 	t.Parallel()

@@ -5,7 +5,7 @@ package archivetest
 import (
 	"bufio"
 	"bytes"
-	"crypto/md5" //nolint:gosec // ETags are
+	"crypto/md5" //nolint:gosec // S3 ETags are MD5 sums
 	"encoding/base64"
 	"encoding/xml"
 	"fmt"
