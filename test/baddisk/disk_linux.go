@@ -16,13 +16,13 @@ import (
 type Disk struct {
 	Dir string // where it is mounted
 
-	t    testing.TB
-	back string // folder with the files
-	fd   int    // of /dev/fuse
+	t       testing.TB
+	backing string // folder with the files
+	fd      int    // of /dev/fuse
 
 	mu      sync.Mutex
-	writes  mood
-	reads   mood
+	writes  fault
+	reads   fault
 	paths   map[uint64]string // by node, below back
 	nodes   map[string]uint64 // the other way round
 	last    uint64            // node or handle
@@ -30,7 +30,7 @@ type Disk struct {
 }
 
 // mood is what becomes of an operation.
-type mood struct {
+type fault struct {
 	errno syscall.Errno
 	until chan struct{} // it hangs that long; nil: not
 }
@@ -40,7 +40,7 @@ type mood struct {
 func New(t testing.TB) *Disk {
 	t.Helper()
 	d := &Disk{
-		Dir: t.TempDir(), t: t, back: t.TempDir(), paths: map[uint64]string{nodeRoot: ""}, nodes: map[string]uint64{"": nodeRoot},
+		Dir: t.TempDir(), t: t, backing: t.TempDir(), paths: map[uint64]string{nodeRoot: ""}, nodes: map[string]uint64{"": nodeRoot},
 		last: nodeRoot, handles: map[uint64]*os.File{},
 	}
 	if err := d.mount(); err != nil {
@@ -77,23 +77,23 @@ func (d *Disk) mount() error {
 }
 
 // FailWrites makes everything fail that would change something.
-func (d *Disk) FailWrites(errno syscall.Errno) { d.feel(mood{errno: errno}, mood{}) }
+func (d *Disk) FailWrites(errno syscall.Errno) { d.setFaults(fault{errno: errno}, fault{}) }
 
 // Fail makes everything fail.
-func (d *Disk) Fail(errno syscall.Errno) { d.feel(mood{errno: errno}, mood{errno: errno}) }
+func (d *Disk) Fail(errno syscall.Errno) { d.setFaults(fault{errno: errno}, fault{errno: errno}) }
 
 // Hang makes everything wait until the disk is well again, as it is when the test ends:
 // a process that waits for it could not be ended.
 func (d *Disk) Hang() {
 	d.t.Cleanup(d.Heal)
 	until := make(chan struct{})
-	d.feel(mood{until: until}, mood{until: until})
+	d.setFaults(fault{until: until}, fault{until: until})
 }
 
 // Heal ends all that.
-func (d *Disk) Heal() { d.feel(mood{}, mood{}) }
+func (d *Disk) Heal() { d.setFaults(fault{}, fault{}) }
 
-func (d *Disk) feel(writes, reads mood) {
+func (d *Disk) setFaults(writes, reads fault) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.writes.until != nil {
@@ -103,21 +103,21 @@ func (d *Disk) feel(writes, reads mood) {
 }
 
 // suffer lets an operation wait, and returns how it is to fail.
-func (d *Disk) suffer(op uint32) error {
+func (d *Disk) applyFault(op uint32) error {
 	d.mu.Lock()
-	var m mood
+	var f fault
 	switch op {
 	case opSetattr, opMkdir, opUnlink, opRmdir, opRename, opRename2, opLink, opWrite, opFsync, opFsyncdir, opCreate:
-		m = d.writes
+		f = d.writes
 	case opLookup, opGetattr, opOpen, opRead, opOpendir, opReaddir:
-		m = d.reads
+		f = d.reads
 	}
 	d.mu.Unlock()
-	if m.until != nil {
-		<-m.until
+	if f.until != nil {
+		<-f.until
 	}
-	if m.errno != 0 {
-		return m.errno
+	if f.errno != 0 {
+		return f.errno
 	}
 	return nil
 }
@@ -135,7 +135,7 @@ func (d *Disk) serve() {
 		switch {
 		case errors.Is(err, syscall.EINTR), errors.Is(err, syscall.ENOENT), errors.Is(err, syscall.EAGAIN):
 			continue
-		case err != nil || n < headSize:
+		case err != nil || n < headerSize:
 			return
 		}
 		r := parse(b[:n])
@@ -148,7 +148,7 @@ func (d *Disk) handle(r *request) {
 	case opForget, opBatchForget, opInterrupt:
 		return // without an answer
 	}
-	err := d.suffer(r.op)
+	err := d.applyFault(r.op)
 	var body reply
 	if err == nil {
 		body, err = d.do(r)
@@ -180,14 +180,14 @@ func (d *Disk) do(r *request) (out reply, err error) {
 	case opOpen, opOpendir, opCreate:
 		return d.open(r)
 	case opRead, opWrite, opFsync, opFsyncdir, opReaddir:
-		return d.use(r)
+		return d.handleIO(r)
 	case opRelease, opReleasedir:
 		return nil, d.release(r.u64(0))
 	case opFlush:
 		return nil, nil
 	case opMkdir:
 		path := d.path(r.node, r.names(8)[0])
-		if err := os.Mkdir(d.real(path), os.FileMode(r.u32(0)&0o777)); err != nil {
+		if err := os.Mkdir(d.backingPath(path), os.FileMode(r.u32(0)&0o777)); err != nil {
 			return nil, err
 		}
 		return d.entry(path)
@@ -199,7 +199,7 @@ func (d *Disk) do(r *request) (out reply, err error) {
 		return nil, d.rename(r, 16)
 	case opLink:
 		path := d.path(r.node, r.names(8)[0])
-		if err := os.Link(d.real(d.path(r.u64(0), "")), d.real(path)); err != nil {
+		if err := os.Link(d.backingPath(d.path(r.u64(0), "")), d.backingPath(path)); err != nil {
 			return nil, err
 		}
 		return d.entry(path)
@@ -208,7 +208,7 @@ func (d *Disk) do(r *request) (out reply, err error) {
 	}
 }
 
-func (d *Disk) real(path string) string { return filepath.Join(d.back, path) }
+func (d *Disk) backingPath(path string) string { return filepath.Join(d.backing, path) }
 
 // path returns what is called name in a folder, or the node itself.
 func (d *Disk) path(node uint64, name string) string {
@@ -219,7 +219,7 @@ func (d *Disk) path(node uint64, name string) string {
 
 // entry answers with the node of a path.
 func (d *Disk) entry(path string) (out reply, err error) {
-	info, err := os.Lstat(d.real(path))
+	info, err := os.Lstat(d.backingPath(path))
 	if err != nil {
 		return nil, err
 	}
@@ -236,7 +236,7 @@ func (d *Disk) entry(path string) (out reply, err error) {
 }
 
 func (d *Disk) attr(r *request) (out reply, err error) {
-	file, f := d.real(d.path(r.node, "")), (*os.File)(nil)
+	file, f := d.backingPath(d.path(r.node, "")), (*os.File)(nil)
 	if r.op == opGetattr && r.u32(0)&fhGiven != 0 {
 		f = d.file(r.u64(8))
 	}
@@ -268,7 +268,7 @@ func (d *Disk) open(r *request) (out reply, err error) {
 	if r.op == opCreate {
 		path, flags, mode = d.path(r.node, r.names(16)[0]), flags|os.O_CREATE, os.FileMode(r.u32(4)&0o777)
 	}
-	f, err := os.OpenFile(d.real(path), flags, mode)
+	f, err := os.OpenFile(d.backingPath(path), flags, mode)
 	if err != nil {
 		return nil, err
 	}
@@ -297,7 +297,7 @@ func (d *Disk) release(handle uint64) error {
 	return f.Close()
 }
 
-func (d *Disk) use(r *request) (out reply, err error) {
+func (d *Disk) handleIO(r *request) (out reply, err error) {
 	f := d.file(r.u64(0))
 	if f == nil {
 		return nil, syscall.EBADF
@@ -329,7 +329,7 @@ func (d *Disk) list(f *os.File, from, size int) (out reply, err error) {
 	}
 	for i, e := range all[min(from, len(all)):] {
 		name := e.Name()
-		padded := (direntry + len(name) + 7) &^ 7
+		padded := (direntSize + len(name) + 7) &^ 7
 		if len(out)+padded > size {
 			break
 		}
@@ -337,14 +337,14 @@ func (d *Disk) list(f *os.File, from, size int) (out reply, err error) {
 		binary.LittleEndian.PutUint64(entry, ^uint64(0)) // an inode that says nothing
 		binary.LittleEndian.PutUint64(entry[8:], uint64(from+i+1))
 		binary.LittleEndian.PutUint32(entry[16:], uint32(len(name)))
-		copy(entry[direntry:], name)
+		copy(entry[direntSize:], name)
 		out = append(out, entry...)
 	}
 	return out, nil
 }
 
 func (d *Disk) remove(path string) error {
-	if err := os.Remove(d.real(path)); err != nil {
+	if err := os.Remove(d.backingPath(path)); err != nil {
 		return err
 	}
 	d.mu.Lock()
@@ -356,7 +356,7 @@ func (d *Disk) remove(path string) error {
 func (d *Disk) rename(r *request, at int) error {
 	names := r.names(at)
 	from, to := d.path(r.node, names[0]), d.path(r.u64(0), names[1])
-	if err := os.Rename(d.real(from), d.real(to)); err != nil {
+	if err := os.Rename(d.backingPath(from), d.backingPath(to)); err != nil {
 		return err
 	}
 	d.mu.Lock()
@@ -370,7 +370,7 @@ func (d *Disk) rename(r *request, at int) error {
 
 func (d *Disk) statfs() (out reply, err error) {
 	var st syscall.Statfs_t
-	if err := syscall.Statfs(d.back, &st); err != nil {
+	if err := syscall.Statfs(d.backing, &st); err != nil {
 		return nil, err
 	}
 	out.u64(st.Blocks, st.Bfree, st.Bavail, st.Files, st.Ffree)

@@ -12,7 +12,7 @@ import (
 	"github.com/ringmod/ringmod/test/baddisk"
 )
 
-func TestDiskFailsAsTold(t *testing.T) {
+func TestDiskFailsHangsAndRecoversOnDemand(t *testing.T) {
 	t.Parallel()
 	d := baddisk.New(t)
 	dir := filepath.Join(d.Dir, "a", "b")
@@ -51,7 +51,7 @@ func TestDiskFailsAsTold(t *testing.T) {
 	go func() { _, err := os.Stat(file); done <- err }()
 	select {
 	case err := <-done:
-		t.Errorf("a disk that hangs answers: %v", err)
+		t.Errorf("Stat returned while the disk hangs: %v", err)
 	case <-time.After(50 * time.Millisecond):
 	}
 	d.Heal()

@@ -37,13 +37,13 @@ const (
 )
 
 const (
-	headSize  = 40 // of a request
-	maxWrite  = 128 << 10
-	setSize   = 8 // of setattr's valid: the size is
-	fhGiven   = 1 // of getattr's flags: by handle
-	direntry  = 24
-	nodeRoot  = 1
-	fuseMinor = 31
+	headerSize = 40 // of a request
+	maxWrite   = 128 << 10
+	setSize    = 8 // of setattr's valid: the size is
+	fhGiven    = 1 // of getattr's flags: by handle
+	direntSize = 24
+	nodeRoot   = 1
+	fuseMinor  = 31
 )
 
 // request is what the kernel asks.
@@ -57,7 +57,7 @@ type request struct {
 func parse(b []byte) request {
 	return request{
 		op: binary.LittleEndian.Uint32(b[4:]), unique: binary.LittleEndian.Uint64(b[8:]), node: binary.LittleEndian.Uint64(b[16:]),
-		body: b[headSize:],
+		body: b[headerSize:],
 	}
 }
 

@@ -85,12 +85,12 @@ func filesOfVariant(t *testing.T, m upstreamtest.Module, variant int) map[string
 type bucketFault = func(*archivetest.Server, http.ResponseWriter, *http.Request) bool
 
 // archiveMisfortunes returns the faults of the bucket, each with uploads during it, and uploads on their own.
-func (c *chaos) archiveMisfortunes() []misfortune {
+func (c *chaos) archiveEvents() []event {
 	slowDown := archivetest.RefuseWith(http.StatusServiceUnavailable, "SlowDown")
-	fault := func(name string, f bucketFault) misfortune {
-		return misfortune{name, func() { c.breakArchive(name, f) }}
+	fault := func(name string, f bucketFault) event {
+		return event{name, func() { c.breakArchive(name, f) }}
 	}
-	return []misfortune{
+	return []event{
 		{"publish", c.publish},
 		{"import", c.importModules},
 		fault("archive is down", slowDown),
@@ -113,7 +113,7 @@ func (c *chaos) archiveMisfortunes() []misfortune {
 func (c *chaos) breakArchive(name string, fault bucketFault) {
 	c.logf("%s", name)
 	c.archive.Trouble(fault)
-	c.broken["archive"] = trouble{heal: func() { c.archive.Trouble(nil) }}
+	c.broken["archive"] = activeFault{heal: func() { c.archive.Trouble(nil) }}
 	c.publish()
 	c.importModules()
 }
@@ -151,9 +151,9 @@ func (c *chaos) importModules() {
 			}
 		}
 	}
-	node := c.cluster.Member(c.choose(plain))
+	node := c.cluster.Member(c.choose(plainDisk))
 	c.archive.uploads.Go(func() {
-		ctx, cancel := context.WithTimeout(c.t.Context(), ordered)
+		ctx, cancel := context.WithTimeout(c.t.Context(), commandTimeout)
 		defer cancel()
 		status, text := node.Command(ctx, "import", dir)
 		c.logf("import at %s exits with status %d: %.300q", node.Name, status, text)
@@ -204,9 +204,9 @@ func (c *chaos) watchUploads(stop <-chan struct{}, random *rand.Rand) {
 				c.t.Errorf("A2 %s: %s serves other content for %s than was acknowledged", start.Format(clockLayout), gateway.Name, f.name)
 			}
 		case http.StatusNotFound, http.StatusGone:
-			c.takedowns.mu.Lock()
-			missed := c.takedowns.hindered(f.begun, f.end)
-			c.takedowns.mu.Unlock()
+			c.purges.mu.Lock()
+			missed := c.purges.outageDuring(f.begun, f.end)
+			c.purges.mu.Unlock()
 			if !missed || start.Sub(f.end) > cachedAbsence {
 				c.t.Errorf("A3 %s: %s returns %d for %s, which was acknowledged: %s", start.Format(clockLayout), gateway.Name, status, f.name, body)
 			}
@@ -234,7 +234,7 @@ func (c *chaos) checkUploads(purged []string) {
 			systest.Within(c.t, cachedAbsence, "A1 "+f.name+" to be served", func() error { return systest.FetchAndVerify(gateway, f.name, f.sum) })
 		}
 	}
-	systest.Within(c.t, whole, "A4 purged files to be deleted from the archive", func() error {
+	systest.Within(c.t, replicationTimeout, "A4 purged files to be deleted from the archive", func() error {
 		stored := c.archive.Files()
 		if i := slices.IndexFunc(purged, func(name string) bool { return stored[chaosBucket+"/"+name] > 0 }); i >= 0 {
 			return fmt.Errorf("it has %s", purged[i])

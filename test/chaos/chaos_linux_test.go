@@ -24,41 +24,41 @@ import (
 type chaos struct {
 	*wan.WAN
 
-	Sites    []*wan.Site // of the members: the WAN's sites except internet
-	internet *wan.Site   // of the public upstream
-	upstream string      // its URL
-	offline  int         // the region of the last upstream fault
+	Sites       []*wan.Site // of the members: the WAN's sites except internet
+	internet    *wan.Site   // of the public upstream
+	upstream    string      // its URL
+	faultRegion int         // the region of the last upstream fault
 
-	t        *testing.T
-	random   *rand.Rand
-	cluster  *harness.Cluster
-	fake     *upstreamtest.Server
-	doors    []string // URL of the private upstream at each site
-	gateways []*harness.Process
-	begun    int               // nodes
-	nodes    []string          // that are to stay
-	berths   map[string]*berth // by node
-	deck     []misfortune      // still to come
-	decks    int               // that were begun
-	broken   map[string]trouble
-	cut      int // links that are not well
+	t                *testing.T
+	random           *rand.Rand
+	cluster          *harness.Cluster
+	fake             *upstreamtest.Server
+	privateUpstreams []string // URL of the private upstream at each site
+	gateways         []*harness.Process
+	nodeCount        int                  // nodes
+	nodes            []string             // that are to stay
+	nodeHosts        map[string]*nodeHost // by node
+	pending          []event              // still to come
+	rounds           int                  // that were begun
+	broken           map[string]activeFault
+	linkFaults       int // links that are not well
 
-	stock     stock
-	held      systest.Objects
-	takedowns *takedowns
-	archive   *chaosArchive
+	workload workload
+	cached   systest.Objects
+	purges   *purgeHistory
+	archive  *chaosArchive
 }
 
 // usual is the path between sites that are well.
-var usual = wan.Path{Delay: time.Millisecond} //nolint:gochecknoglobals // a constant in all but name
+var healthyPath = wan.Path{Delay: time.Millisecond} //nolint:gochecknoglobals // a constant in all but name
 
 const (
 	maxNodes   = 8
 	maxFetches = 6 // of one object: coordinators may fail in a row
 	// whole is how long the copies may take to be where they belong when everything is
 	// well: nodes compare every 5 min what a pull that has failed did not bring.
-	whole       = 12 * time.Minute
-	clockLayout = "15:04:05.000"
+	replicationTimeout = 12 * time.Minute
+	clockLayout        = "15:04:05.000"
 )
 
 // TestChaos lets random faults happen to real processes for CHAOSTIME, drawn
@@ -93,20 +93,20 @@ func newChaos(t *testing.T, seed uint64) *chaos {
 	// With checksums, public modules must be served while the archive is down.
 	cluster := harness.NewCluster(t, "--sumdb", fake.SumdbKey(), "--private", chaosPrivate)
 	c := &chaos{
-		WAN: wan.New(t, 4, usual, seed), t: t, random: rand.New(rand.NewPCG(seed, 0)),
-		cluster: cluster, fake: fake, berths: make(map[string]*berth), broken: make(map[string]trouble),
+		WAN: wan.New(t, 4, healthyPath, seed), t: t, random: rand.New(rand.NewPCG(seed, 0)),
+		cluster: cluster, fake: fake, nodeHosts: make(map[string]*nodeHost), broken: make(map[string]activeFault),
 		archive: &chaosArchive{Server: archivetest.NewServer(t)},
 	}
 	t.Cleanup(c.archive.uploads.Wait) // they log
 	c.Sites, c.internet = c.WAN.Sites[:3], c.WAN.Sites[3]
 	c.upstream = systest.ServeAt(t, c.internet, slow(c.fake))
 	for _, site := range c.Sites {
-		c.doors = append(c.doors, systest.ServeAt(t, site, slow(c.fake)))
+		c.privateUpstreams = append(c.privateUpstreams, systest.ServeAt(t, site, slow(c.fake)))
 		c.archive.endpoints = append(c.archive.endpoints, systest.ServeAt(t, site, c.archive))
 	}
 	// Sites take turns, the third is a region of its own.
-	for i, kind := range []diskKind{failing, plain, failing, plain, tiny, plain} {
-		c.begin(i%len(c.Sites), kind)
+	for i, kind := range []diskKind{faultyDisk, plainDisk, faultyDisk, plainDisk, smallDisk, plainDisk} {
+		c.addNode(i%len(c.Sites), kind)
 	}
 	for i := range c.Sites {
 		s := c.spec(fmt.Sprintf("g%d", i+1), i)
@@ -117,14 +117,14 @@ func newChaos(t *testing.T, seed uint64) *chaos {
 		c.gateways = append(c.gateways, c.cluster.StartGateway(s))
 	}
 	c.cluster.WaitConverged()
-	c.held = systest.ObjectsOf(c.fake, systest.AddModules(t, c.fake, "held", 40, 300<<10))
-	c.stock = stock{fake: c.fake, held: c.held.Any(), fresh: systest.Objects{}}
-	c.takedowns = newTakedowns(t, c.fake, 40)
+	c.cached = systest.ObjectsOf(c.fake, systest.AddModules(t, c.fake, "held", 40, 300<<10))
+	c.workload = workload{fake: c.fake, cached: c.cached.Any(), fresh: systest.Objects{}}
+	c.purges = newPurgeHistory(t, c.fake, 40)
 	for _, gateway := range c.gateways {
-		systest.ReadConcurrently(t, gateway, c.held)
-		systest.ReadConcurrently(t, gateway, c.takedowns.sums)
+		systest.ReadConcurrently(t, gateway, c.cached)
+		systest.ReadConcurrently(t, gateway, c.purges.sums)
 	}
-	c.copied()
+	c.waitReplicated()
 	c.fake.Reset()
 	return c
 }
@@ -136,65 +136,65 @@ func (c *chaos) spec(name string, site int) harness.Spec {
 
 func (c *chaos) run(length time.Duration) {
 	t := c.t
-	l := systest.StartLoad(t, 12, c.stock.next, c.gateways...)
+	l := systest.StartLoad(t, 12, c.workload.next, c.gateways...)
 	lists := &history{fake: c.fake}
 	lists.publish()
 	stop := make(chan struct{})
 	var watching sync.WaitGroup
 	for i := range 4 {
 		watching.Go(func() { lists.watch(stop, rand.New(rand.NewPCG(uint64(i), 1)), c.gateways) })
-		watching.Go(func() { c.takedowns.watch(stop, rand.New(rand.NewPCG(uint64(i), 2)), c.gateways) })
+		watching.Go(func() { c.purges.watch(stop, rand.New(rand.NewPCG(uint64(i), 2)), c.gateways) })
 	}
 	watching.Go(func() { c.watchUploads(stop, rand.New(rand.NewPCG(0, 3))) })
 	start := time.Now()
-	for time.Since(start) < length || c.decks < 2 && len(c.deck) > 0 || c.decks == 0 {
+	for time.Since(start) < length || c.rounds < 2 && len(c.pending) > 0 || c.rounds == 0 {
 		c.step()
 		if c.random.IntN(4) == 0 {
 			lists.publish()
 		}
 		// What lasts is noticed; the first deck shows that there is everything.
-		time.Sleep(time.Duration(c.random.Int64N(int64(min(2*c.decks, 5)) * int64(time.Second))))
+		time.Sleep(time.Duration(c.random.Int64N(int64(min(2*c.rounds, 5)) * int64(time.Second))))
 	}
 	c.settle()
 	c.cluster.WaitConverged()
 	c.archive.uploads.Wait()
 	l.More(t, 500)
-	gone := c.takedowns.settle(t, c.gateways)
-	asked := len(c.fake.Requests())
+	purged := c.purges.settle(t, c.gateways)
+	requests := len(c.fake.Requests())
 	l.Finish(t)
 	close(stop)
 	watching.Wait()
 	l.Report(t, "chaos", start, time.Now(), nil)
-	c.judge(lists)
-	c.away(gone, asked)
-	c.checkUploads(gone)
+	c.check(lists)
+	c.checkPurged(purged, requests)
+	c.checkUploads(purged)
 }
 
 // judge looks at what clients were told, and at what the nodes hold in the end.
-func (c *chaos) judge(lists *history) {
+func (c *chaos) check(lists *history) {
 	t := c.t
-	for _, bad := range slices.Concat(lists.judge(), c.takedowns.judge()) {
-		t.Error(bad)
+	for _, violation := range slices.Concat(lists.check(), c.purges.check()) {
+		t.Error(violation)
 	}
-	t.Logf("%d answers about %d versions of %s, %d about %d that were purged", len(lists.told), len(lists.published), growing, len(c.takedowns.told), len(c.takedowns.orders))
+	t.Logf("%d responses for %d versions of %s, %d responses for %d purged versions", len(lists.responses), len(lists.published), growingModule, len(c.purges.observations), len(c.purges.commands))
 	for _, gateway := range c.gateways {
-		systest.ReadConcurrently(t, gateway, c.held)
-		systest.ReadConcurrently(t, gateway, c.stock.fresh)
+		systest.ReadConcurrently(t, gateway, c.cached)
+		systest.ReadConcurrently(t, gateway, c.workload.fresh)
 	}
 	for _, p := range c.cluster.Running() {
 		if strings.Contains(p.Log(), "panic") {
 			t.Errorf("%s has panicked", p.Name)
 		}
 	}
-	c.count(c.held)
-	c.count(c.stock.fresh)
-	c.copied()
-	c.compare()
+	c.checkFetchCounts(c.cached)
+	c.checkFetchCounts(c.workload.fresh)
+	c.waitReplicated()
+	c.checkDiskContents()
 }
 
 // count holds the number of upstream requests for each object against what
 // failing coordinators explain.
-func (c *chaos) count(objects systest.Objects) {
+func (c *chaos) checkFetchCounts(objects systest.Objects) {
 	c.t.Helper()
 	all := map[string]int{}
 	for _, request := range c.fake.Requests() {
@@ -204,7 +204,7 @@ func (c *chaos) count(objects systest.Objects) {
 	for name := range objects {
 		n := all[name]
 		if times[n]++; n > maxFetches {
-			c.t.Errorf("upstream was asked %d times for %s", n, name)
+			c.t.Errorf("upstream received %d requests for %s", n, name)
 		}
 	}
 	c.t.Logf("objects by number of upstream requests: %v", times)
@@ -216,21 +216,21 @@ func (c *chaos) step() {
 		c.heal(systest.Pick(c.random, slices.Sorted(maps.Keys(c.broken))))
 		return
 	}
-	if len(c.deck) == 0 {
-		c.deck = c.misfortunes()
-		c.random.Shuffle(len(c.deck), func(i, j int) { c.deck[i], c.deck[j] = c.deck[j], c.deck[i] })
-		c.decks++
+	if len(c.pending) == 0 {
+		c.pending = c.events()
+		c.random.Shuffle(len(c.pending), func(i, j int) { c.pending[i], c.pending[j] = c.pending[j], c.pending[i] })
+		c.rounds++
 	}
-	next := c.deck[0]
-	c.deck = c.deck[1:]
-	next.strike()
+	next := c.pending[0]
+	c.pending = c.pending[1:]
+	next.inject()
 }
 
 // trouble is something that is broken.
-type trouble struct {
+type activeFault struct {
 	heal func()
 	// lasting is what others need not wait for, as it takes no copy away.
-	lasting bool
+	benign bool
 }
 
 func (c *chaos) heal(what string) {
@@ -241,9 +241,9 @@ func (c *chaos) heal(what string) {
 }
 
 // calm heals all that could keep a member from its work.
-func (c *chaos) calm() {
+func (c *chaos) healDisruptive() {
 	for _, what := range slices.Sorted(maps.Keys(c.broken)) {
-		if t, still := c.broken[what]; still && !t.lasting {
+		if t, ok := c.broken[what]; ok && !t.benign {
 			c.heal(what)
 		}
 	}
@@ -253,15 +253,15 @@ func (c *chaos) calm() {
 // one may be lost.
 func (c *chaos) settle() {
 	c.t.Helper()
-	c.calm()
+	c.healDisruptive()
 	start := time.Now()
 	for _, name := range c.nodes {
-		c.cluster.Member(name).WaitReady(whole)
+		c.cluster.Member(name).WaitReady(replicationTimeout)
 	}
-	systest.Within(c.t, whole, "all to be well", func() error {
+	systest.Within(c.t, replicationTimeout, "the cluster to be healthy", func() error {
 		status, text := c.cluster.Member(c.nodes[0]).Command(c.t.Context(), "status")
-		for _, trouble := range []string{"MISSING", "joining", "leaving", "read-only"} {
-			if strings.Contains(text, trouble) {
+		for _, symptom := range []string{"MISSING", "joining", "leaving", "read-only"} {
+			if strings.Contains(text, symptom) {
 				status = 1
 			}
 		}
@@ -271,7 +271,7 @@ func (c *chaos) settle() {
 		}
 		return nil
 	})
-	c.logf("all is well after %v", time.Since(start).Round(time.Millisecond))
+	c.logf("healthy after %v", time.Since(start).Round(time.Millisecond))
 }
 
 func (c *chaos) logf(format string, args ...any) {

@@ -15,30 +15,30 @@ import (
 )
 
 // misfortune is a kind of what may happen.
-type misfortune struct {
+type event struct {
 	name   string
-	strike func()
+	inject func()
 }
 
 // misfortunes returns a deck of all that may happen.
-func (c *chaos) misfortunes() []misfortune {
-	ill := func(what string, ill func(*baddisk.Disk)) misfortune {
-		return misfortune{what, func() { c.sicken(what, ill) }}
+func (c *chaos) events() []event {
+	diskFault := func(name string, ill func(*baddisk.Disk)) event {
+		return event{name, func() { c.breakDisk(name, ill) }}
 	}
-	return slices.Concat(c.archiveMisfortunes(), c.upstreamMisfortunes(), []misfortune{
+	return slices.Concat(c.archiveEvents(), c.upstreamEvents(), []event{
 		{"kill", c.kill},
 		{"freeze", c.freeze},
 		{"restart", c.restart},
-		{"links", c.spoil},
+		{"links", c.breakLinks},
 		{"join", c.join},
-		{"disk full", c.fill},
-		ill("disk fails to write", func(d *baddisk.Disk) { d.FailWrites(syscall.EIO) }),
-		ill("disk fails", func(d *baddisk.Disk) { d.Fail(syscall.EIO) }),
-		ill("disk hangs", (*baddisk.Disk).Hang),
+		{"disk full", c.fillDisk},
+		diskFault("disk fails to write", func(d *baddisk.Disk) { d.FailWrites(syscall.EIO) }),
+		diskFault("disk fails", func(d *baddisk.Disk) { d.Fail(syscall.EIO) }),
+		diskFault("disk hangs", (*baddisk.Disk).Hang),
 		{"drain", c.drain},
 		{"lose", c.lose},
-		{"empty", c.empty},
-		{"rot", c.rot},
+		{"empty", c.wipe},
+		{"rot", c.corrupt},
 		{"upgrade", c.upgrade},
 		{"purge", c.purge},
 		{"purge", c.purge},
@@ -49,16 +49,16 @@ func (c *chaos) misfortunes() []misfortune {
 type diskKind int
 
 const (
-	plain   diskKind = iota
-	failing          // it may fail and hang
-	tiny             // it may be full
+	plainDisk  diskKind = iota
+	faultyDisk          // it may fail and hang
+	smallDisk           // it may be full
 )
 
 // roomy is the size in bytes of a small disk that is not full.
-const roomy = 1 << 30
+const smallDiskSize = 1 << 30
 
 // berth is where a node runs.
-type berth struct {
+type nodeHost struct {
 	site   int
 	kind   diskKind
 	disk   *baddisk.Disk // that may fail
@@ -67,42 +67,42 @@ type berth struct {
 }
 
 // begin starts a node that was not there before, and returns its name.
-func (c *chaos) begin(site int, kind diskKind) string {
-	c.begun++
-	name, b := fmt.Sprintf("n%d", c.begun), &berth{site: site, kind: kind}
+func (c *chaos) addNode(site int, kind diskKind) string {
+	c.nodeCount++
+	name, host := fmt.Sprintf("n%d", c.nodeCount), &nodeHost{site: site, kind: kind}
 	switch kind {
-	case failing:
-		b.disk = baddisk.New(c.t)
-		b.dir = b.disk.Dir
-	case tiny:
-		b.dir = c.t.TempDir()
-		b.resize = systest.MountTmpfs(c.t, b.dir, roomy)
+	case faultyDisk:
+		host.disk = baddisk.New(c.t)
+		host.dir = host.disk.Dir
+	case smallDisk:
+		host.dir = c.t.TempDir()
+		host.resize = systest.MountTmpfs(c.t, host.dir, smallDiskSize)
 	}
 	s := c.spec(name, site)
-	s.Flags = append(s.Flags, "--archive", "s3://"+chaosBucket, "--private-upstream", c.doors[site])
+	s.Flags = append(s.Flags, "--archive", "s3://"+chaosBucket, "--private-upstream", c.privateUpstreams[site])
 	s.Env = append(c.archive.Environ(), "AWS_ENDPOINT_URL="+c.archive.endpoints[site])
-	if b.dir != "" {
-		if err := os.Symlink(b.dir, c.cluster.DataDir(name)); err != nil {
+	if host.dir != "" {
+		if err := os.Symlink(host.dir, c.cluster.DataDir(name)); err != nil {
 			c.t.Fatal(err)
 		}
 		s.Flags = append(s.Flags, "--disk-limit", "1TiB")
 	}
-	c.berths[name] = b
-	c.reaching()
+	c.nodeHosts[name] = host
+	c.recordStart()
 	c.cluster.StartNode(s)
 	c.nodes = append(c.nodes, name)
 	return name
 }
 
 // reaching notes a node that begins while links are broken.
-func (c *chaos) reaching() {
-	if c.cut > 0 && c.takedowns != nil {
-		c.takedowns.begun()
+func (c *chaos) recordStart() {
+	if c.linkFaults > 0 && c.purges != nil {
+		c.purges.recordIsolatedStart()
 	}
 }
 
-func (c *chaos) again(name string) {
-	c.reaching()
+func (c *chaos) restartNode(name string) {
+	c.recordStart()
 	c.cluster.Restart(name)
 }
 
@@ -114,14 +114,14 @@ func (c *chaos) remove(name string) {
 // choose draws a node that is well and has a disk of that kind; plain: any. Where there is none
 // one is healed.
 func (c *chaos) choose(kind diskKind) string {
-	fits := slices.DeleteFunc(slices.Clone(c.nodes), func(name string) bool { return kind != plain && c.berths[name].kind != kind })
-	isWell := func(name string) bool { _, ill := c.broken[name]; return !ill }
-	well := slices.DeleteFunc(slices.Clone(fits), func(name string) bool { return !isWell(name) })
-	if len(well) > 0 {
-		fits = well
+	candidates := slices.DeleteFunc(slices.Clone(c.nodes), func(name string) bool { return kind != plainDisk && c.nodeHosts[name].kind != kind })
+	isHealthy := func(name string) bool { _, broken := c.broken[name]; return !broken }
+	healthy := slices.DeleteFunc(slices.Clone(candidates), func(name string) bool { return !isHealthy(name) })
+	if len(healthy) > 0 {
+		candidates = healthy
 	}
-	name := systest.Pick(c.random, fits)
-	if !isWell(name) {
+	name := systest.Pick(c.random, candidates)
+	if !isHealthy(name) {
 		c.heal(name)
 	}
 	c.keepFetcher(name)
@@ -129,64 +129,64 @@ func (c *chaos) choose(kind diskKind) string {
 }
 
 func (c *chaos) kill() {
-	name := c.choose(plain)
+	name := c.choose(plainDisk)
 	c.logf("kill %s", name)
 	c.cluster.Member(name).Kill()
-	c.broken[name] = trouble{heal: func() { c.again(name) }}
+	c.broken[name] = activeFault{heal: func() { c.restartNode(name) }}
 }
 
 func (c *chaos) freeze() {
-	name := c.choose(plain)
+	name := c.choose(plainDisk)
 	c.logf("freeze %s", name)
-	p, end := c.cluster.Member(name), c.takedowns.hinder()
+	p, end := c.cluster.Member(name), c.purges.beginOutage()
 	p.Freeze()
-	c.broken[name] = trouble{heal: func() {
+	c.broken[name] = activeFault{heal: func() {
 		p.Thaw()
 		end()
 	}}
 }
 
 func (c *chaos) restart() {
-	name := c.choose(plain)
+	name := c.choose(plainDisk)
 	c.logf("restart %s", name)
 	c.cluster.Member(name).Stop()
-	c.again(name)
+	c.restartNode(name)
 }
 
 // join lets one more node in, while there are not too many.
 func (c *chaos) join() {
 	if len(c.nodes) < maxNodes {
-		c.logf("join %s", c.begin(c.random.IntN(len(c.Sites)), plain))
+		c.logf("join %s", c.addNode(c.random.IntN(len(c.Sites)), plainDisk))
 	}
 }
 
 // fill leaves a small disk without room.
-func (c *chaos) fill() {
-	name := c.choose(tiny)
-	b := c.berths[name]
+func (c *chaos) fillDisk() {
+	name := c.choose(smallDisk)
+	host := c.nodeHosts[name]
 	c.logf("disk full: %s", name)
 	systest.Within(c.t, time.Minute, "a disk to be full", func() error {
 		var st syscall.Statfs_t
-		if err := syscall.Statfs(b.dir, &st); err != nil {
+		if err := syscall.Statfs(host.dir, &st); err != nil {
 			return err
 		}
-		return b.resize(int64(st.Blocks-st.Bfree) * st.Bsize) // fails when more was written meanwhile
+		return host.resize(int64(st.Blocks-st.Bfree) * st.Bsize) // fails when more was written meanwhile
 	})
-	c.broken[name] = trouble{heal: func() {
-		if err := b.resize(roomy); err != nil {
+	c.broken[name] = activeFault{heal: func() {
+		if err := host.resize(smallDiskSize); err != nil {
 			c.t.Error(err)
 		}
 	}}
 }
 
 // sicken makes a disk fail or hang.
-func (c *chaos) sicken(what string, ill func(*baddisk.Disk)) {
-	name := c.choose(failing)
+func (c *chaos) breakDisk(what string, inject func(*baddisk.Disk)) {
+	name := c.choose(faultyDisk)
 	c.logf("%s: %s", what, name)
-	d, end := c.berths[name].disk, c.takedowns.hinder()
+	d, end := c.nodeHosts[name].disk, c.purges.beginOutage()
 	c.t.Cleanup(d.Heal) // or else the process could not be ended
-	ill(d)
-	c.broken[name] = trouble{heal: func() {
+	inject(d)
+	c.broken[name] = activeFault{heal: func() {
 		d.Heal()
 		end()
 	}}
@@ -194,7 +194,7 @@ func (c *chaos) sicken(what string, ill func(*baddisk.Disk)) {
 
 // spoil cuts a site off, wholly, in one direction or for one protocol, or makes its
 // links bad.
-func (c *chaos) spoil() {
+func (c *chaos) breakLinks() {
 	c.restoreUpstream()
 	links := func(i int) string { return fmt.Sprintf("links of site %d", i+1) }
 	i := c.random.IntN(len(c.Sites))
@@ -202,40 +202,40 @@ func (c *chaos) spoil() {
 		c.heal(links(i))
 	}
 	site, others := c.Sites[i], slices.Delete(slices.Clone(c.Sites), i, i+1)
-	bad := systest.Pick(c.random, []struct {
+	fault := systest.Pick(c.random, []struct {
 		name      string
 		out, back wan.Path
 	}{
 		{"cut", wan.Path{Cut: wan.Everything}, wan.Path{Cut: wan.Everything}},
-		{"cut outwards", wan.Path{Cut: wan.Everything}, usual},
-		{"cut inwards", usual, wan.Path{Cut: wan.Everything}},
+		{"cut outwards", wan.Path{Cut: wan.Everything}, healthyPath},
+		{"cut inwards", healthyPath, wan.Path{Cut: wan.Everything}},
 		{"cut for TCP", wan.Path{Cut: wan.TCP}, wan.Path{Cut: wan.TCP}},
 		{"cut for UDP", wan.Path{Cut: wan.UDP}, wan.Path{Cut: wan.UDP}},
-		{"lossy and far", wan.Path{Loss: 0.05, Delay: 100 * time.Millisecond}, wan.Path{Loss: 0.05, Delay: 100 * time.Millisecond}},
-		{"thin", wan.Path{Rate: 1 << 20}, wan.Path{Rate: 1 << 20}},
+		{"lossy with high latency", wan.Path{Loss: 0.05, Delay: 100 * time.Millisecond}, wan.Path{Loss: 0.05, Delay: 100 * time.Millisecond}},
+		{"low bandwidth", wan.Path{Rate: 1 << 20}, wan.Path{Rate: 1 << 20}},
 	})
-	c.logf("%s: %s", links(i), bad.name)
+	c.logf("%s: %s", links(i), fault.name)
 	set := func(out, back wan.Path) {
 		for _, other := range others {
 			c.Set(site, other, out)
 			c.Set(other, site, back)
 		}
 	}
-	set(bad.out, bad.back)
-	end := c.takedowns.hinder()
-	c.cut++
-	c.broken[links(i)] = trouble{heal: func() {
-		set(usual, usual)
-		c.cut--
+	set(fault.out, fault.back)
+	end := c.purges.beginOutage()
+	c.linkFaults++
+	c.broken[links(i)] = activeFault{heal: func() {
+		set(healthyPath, healthyPath)
+		c.linkFaults--
 		end()
 	}}
 }
 
 // well returns the nodes that run and have nothing wrong, the asked one first.
-func (c *chaos) well(first string) []*harness.Process {
+func (c *chaos) healthyNodes(first string) []*harness.Process {
 	all := []*harness.Process{c.cluster.Member(first)}
-	for _, name := range slices.Sorted(maps.Keys(c.berths)) {
-		if _, ill := c.broken[name]; !ill && name != first && slices.Contains(c.nodes, name) {
+	for _, name := range slices.Sorted(maps.Keys(c.nodeHosts)) {
+		if _, broken := c.broken[name]; !broken && name != first && slices.Contains(c.nodes, name) {
 			all = append(all, c.cluster.Member(name))
 		}
 	}

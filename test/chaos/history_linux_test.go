@@ -25,12 +25,12 @@ type history struct {
 
 	mu        sync.Mutex
 	published []time.Time // of version v1.<i>.0
-	told      []telling
+	responses []listResponse
 }
 
 // telling is an answer to a client that asked for the list, or for the latest version, which
 // stands for a list that ends with it.
-type telling struct {
+type listResponse struct {
 	gateway    string
 	latest     bool
 	start, end time.Time
@@ -40,16 +40,16 @@ type telling struct {
 }
 
 const (
-	growing = "example.com/growing"
+	growingModule = "example.com/growing"
 	// freshFor is how old a list may be that is not marked stale, with
 	// what the way and a busy machine take.
-	freshFor = time.Minute + 5*time.Second
+	maxFreshAge = time.Minute + 5*time.Second
 )
 
 func (h *history) publish() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.fake.Add(upstreamtest.Module{Path: growing, Version: fmt.Sprintf("v1.%d.0", len(h.published))})
+	h.fake.Add(upstreamtest.Module{Path: growingModule, Version: fmt.Sprintf("v1.%d.0", len(h.published))})
 	h.published = append(h.published, time.Now())
 }
 
@@ -61,17 +61,17 @@ func (h *history) watch(stop <-chan struct{}, random *rand.Rand, gateways []*har
 			return
 		case <-time.After(time.Duration(random.Int64N(int64(400 * time.Millisecond)))):
 		}
-		h.ask(systest.Pick(random, gateways), random.IntN(3) == 0)
+		h.request(systest.Pick(random, gateways), random.IntN(3) == 0)
 	}
 }
 
 // ask notes what a gateway answers. Who has no answer is for the load to tell.
-func (h *history) ask(gateway *harness.Process, latest bool) {
-	told, path := telling{gateway: gateway.Name, latest: latest, start: time.Now()}, "/@v/list"
+func (h *history) request(gateway *harness.Process, latest bool) {
+	r, path := listResponse{gateway: gateway.Name, latest: latest, start: time.Now()}, "/@v/list"
 	if latest {
 		path = "/@latest"
 	}
-	resp, err := gateway.Client().Get(gateway.URL() + "/" + growing + path)
+	resp, err := gateway.Client().Get(gateway.URL() + "/" + growingModule + path)
 	if err != nil {
 		return
 	}
@@ -80,21 +80,21 @@ func (h *history) ask(gateway *harness.Process, latest bool) {
 	if err != nil || resp.StatusCode != http.StatusOK {
 		return
 	}
-	told.end, told.versions = time.Now(), strings.Fields(string(body))
+	r.end, r.versions = time.Now(), strings.Fields(string(body))
 	if latest {
-		told.versions = upTo(body)
+		r.versions = versionsUpTo(body)
 	}
-	told.stale = strings.Contains(resp.Header.Get("Cache-Status"), "fwd=stale")
+	r.stale = strings.Contains(resp.Header.Get("Cache-Status"), "fwd=stale")
 	if seconds, err := strconv.Atoi(resp.Header.Get("Age")); err == nil {
-		told.age = time.Duration(seconds) * time.Second
+		r.age = time.Duration(seconds) * time.Second
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.told = append(h.told, told)
+	h.responses = append(h.responses, r)
 }
 
 // upTo returns the versions up to that of an info.
-func upTo(body []byte) (versions []string) {
+func versionsUpTo(body []byte) (versions []string) {
 	var info struct{ Version string }
 	if err := json.Unmarshal(body, &info); err != nil {
 		return []string{string(body)}
@@ -111,60 +111,60 @@ func upTo(body []byte) (versions []string) {
 
 // judge checks that no client was told what upstream never said, or what is
 // older than promised without a mark, and no gateway went back from what was fresh.
-func (h *history) judge() (bad []string) {
+func (h *history) check() (violations []string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	slices.SortFunc(h.told, func(a, b telling) int { return a.end.Compare(b.end) })
-	for i, a := range h.told {
-		n, clock := len(a.versions), a.start.Format(clockLayout)
-		for v, text := range a.versions {
+	slices.SortFunc(h.responses, func(a, b listResponse) int { return a.end.Compare(b.end) })
+	for i, r := range h.responses {
+		n, clock := len(r.versions), r.start.Format(clockLayout)
+		for v, text := range r.versions {
 			if text != fmt.Sprintf("v1.%d.0", v) || n > len(h.published) {
-				bad = append(bad, fmt.Sprintf("%s %s: I1 upstream never said %q", clock, a.gateway, a.versions))
+				violations = append(violations, fmt.Sprintf("%s %s: I1 upstream never said %q", clock, r.gateway, r.versions))
 				break
 			}
 		}
 		switch {
-		case a.stale:
-		case a.age > freshFor:
-			bad = append(bad, fmt.Sprintf("%s %s: I9 not marked stale at the age of %v", clock, a.gateway, a.age))
-		case n < len(h.published) && a.start.Sub(h.published[n]) > freshFor:
-			bad = append(bad, fmt.Sprintf("%s %s: I9 not marked stale with %d versions, though there was another one at %s",
-				clock, a.gateway, n, h.published[n].Format(clockLayout)))
+		case r.stale:
+		case r.age > maxFreshAge:
+			violations = append(violations, fmt.Sprintf("%s %s: I9 not marked stale at the age of %v", clock, r.gateway, r.age))
+		case n < len(h.published) && r.start.Sub(h.published[n]) > maxFreshAge:
+			violations = append(violations, fmt.Sprintf("%s %s: I9 not marked stale with %d versions, though there was another one at %s",
+				clock, r.gateway, n, h.published[n].Format(clockLayout)))
 		}
-		for _, before := range h.told[:i] {
-			if before.gateway == a.gateway && before.latest == a.latest && !before.stale && before.end.Before(a.start) && len(before.versions) > n {
-				bad = append(bad, fmt.Sprintf("%s %s: I9 went back from %d versions to %d", clock, a.gateway, len(before.versions), n))
+		for _, before := range h.responses[:i] {
+			if before.gateway == r.gateway && before.latest == r.latest && !before.stale && before.end.Before(r.start) && len(before.versions) > n {
+				violations = append(violations, fmt.Sprintf("%s %s: I9 went back from %d versions to %d", clock, r.gateway, len(before.versions), n))
 				break
 			}
 		}
 	}
-	return bad
+	return violations
 }
 
-func TestHistoryFindsFaults(t *testing.T) {
+func TestListHistoryCheckDetectsViolations(t *testing.T) {
 	t.Parallel()
 	start := time.Now()
 	at := func(seconds int) time.Time { return start.Add(time.Duration(seconds) * time.Second) }
 	lists := [][]string{{"v1.0.0"}, {"v1.0.0", "v1.1.0"}, {"v1.1.0"}, {"v1.0.0", "v1.1.0", "v1.2.0"}}
 	for name, tt := range map[string]struct {
-		told []telling
-		want string // "" for a history without fault
+		responses []listResponse
+		want      string // "" for a history without fault
 	}{
-		"all well":         {[]telling{{"g", false, at(50), at(51), 0, false, lists[0]}, {"g", false, at(90), at(91), 0, false, lists[1]}}, ""},
-		"never said":       {[]telling{{"g", false, at(50), at(51), 0, false, lists[2]}}, "I1"},
-		"not there yet":    {[]telling{{"g", false, at(50), at(51), 0, false, lists[3]}}, "I1"},
-		"too old":          {[]telling{{"g", false, at(50), at(51), 70 * time.Second, false, lists[0]}}, "at the age of"},
-		"behind":           {[]telling{{"g", false, at(110), at(111), 0, false, lists[0]}}, "there was another one"},
-		"behind, marked":   {[]telling{{"g", false, at(110), at(111), 0, true, lists[0]}}, ""},
-		"went back":        {[]telling{{"g", false, at(50), at(51), 0, false, lists[1]}, {"g", false, at(52), at(53), 0, false, lists[0]}}, "went back"},
-		"another answer":   {[]telling{{"g", false, at(50), at(51), 0, false, lists[1]}, {"g", true, at(52), at(53), 0, false, lists[0]}}, ""},
-		"latest went back": {[]telling{{"g", true, at(50), at(51), 0, false, upTo([]byte(`{"Version":"v1.1.0"}`))}, {"g", true, at(52), at(53), 0, false, upTo([]byte(`{"Version":"v1.0.0"}`))}}, "went back"},
-		"another gateway":  {[]telling{{"g", false, at(50), at(51), 0, false, lists[1]}, {"h", false, at(52), at(53), 0, false, lists[0]}}, ""},
+		"no violation":                           {[]listResponse{{"g", false, at(50), at(51), 0, false, lists[0]}, {"g", false, at(90), at(91), 0, false, lists[1]}}, ""},
+		"list that upstream never returned":      {[]listResponse{{"g", false, at(50), at(51), 0, false, lists[2]}}, "I1"},
+		"unpublished version":                    {[]listResponse{{"g", false, at(50), at(51), 0, false, lists[3]}}, "I1"},
+		"Age header exceeds the freshness limit": {[]listResponse{{"g", false, at(50), at(51), 70 * time.Second, false, lists[0]}}, "at the age of"},
+		"outdated list not marked stale":         {[]listResponse{{"g", false, at(110), at(111), 0, false, lists[0]}}, "there was another one"},
+		"outdated list marked stale":             {[]listResponse{{"g", false, at(110), at(111), 0, true, lists[0]}}, ""},
+		"older list after a newer one":           {[]listResponse{{"g", false, at(50), at(51), 0, false, lists[1]}, {"g", false, at(52), at(53), 0, false, lists[0]}}, "went back"},
+		"latest lags behind the list":            {[]listResponse{{"g", false, at(50), at(51), 0, false, lists[1]}, {"g", true, at(52), at(53), 0, false, lists[0]}}, ""},
+		"older latest after a newer one":         {[]listResponse{{"g", true, at(50), at(51), 0, false, versionsUpTo([]byte(`{"Version":"v1.1.0"}`))}, {"g", true, at(52), at(53), 0, false, versionsUpTo([]byte(`{"Version":"v1.0.0"}`))}}, "went back"},
+		"older list from another gateway":        {[]listResponse{{"g", false, at(50), at(51), 0, false, lists[1]}, {"h", false, at(52), at(53), 0, false, lists[0]}}, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			h := &history{published: []time.Time{at(0), at(40)}, told: tt.told}
-			if got := strings.Join(h.judge(), "\n"); (got == "") != (tt.want == "") || !strings.Contains(got, tt.want) {
+			h := &history{published: []time.Time{at(0), at(40)}, responses: tt.responses}
+			if got := strings.Join(h.check(), "\n"); (got == "") != (tt.want == "") || !strings.Contains(got, tt.want) {
 				t.Errorf("got %q, want %q", got, tt.want)
 			}
 		})

@@ -17,21 +17,21 @@ import (
 )
 
 // ordered is how long what an operator orders may take once everything else is healed.
-const ordered = 15 * time.Minute
+const commandTimeout = 15 * time.Minute
 
 // order gives an order about a node to one member after the other until one of them says
 // that it was done.
-func (c *chaos) order(ctx context.Context, node, done string, args ...string) error {
-	said := ""
+func (c *chaos) retryCommand(ctx context.Context, node, wantOutput string, args ...string) error {
+	lastFailure := ""
 	for ctx.Err() == nil {
 		for _, p := range c.cluster.Running() {
 			if p.GRPC == "" || p.Name == node || ctx.Err() != nil {
 				continue
 			}
-			if status, text := p.Command(ctx, args...); status == 0 && strings.Contains(text, done) {
+			if status, text := p.Command(ctx, args...); status == 0 && strings.Contains(text, wantOutput) {
 				return nil
 			} else if ctx.Err() == nil {
-				said = fmt.Sprintf("%s says with status %d: %s", p.Name, status, text)
+				lastFailure = fmt.Sprintf("%s: exit status %d: %s", p.Name, status, text)
 			}
 		}
 		select {
@@ -39,19 +39,19 @@ func (c *chaos) order(ctx context.Context, node, done string, args ...string) er
 		case <-time.After(500 * time.Millisecond):
 		}
 	}
-	return fmt.Errorf("ringmod %s: %w; %s", strings.Join(args, " "), ctx.Err(), said)
+	return fmt.Errorf("ringmod %s: %w; %s", strings.Join(args, " "), ctx.Err(), lastFailure)
 }
 
 // operate gives an order while other things go on. It is done when, in the end, everything
 // else was healed.
-func (c *chaos) operate(what, node, done string, after func(), args ...string) {
+func (c *chaos) startCommand(what, node, wantOutput string, after func(), args ...string) {
 	ctx, cancel := context.WithCancel(c.t.Context())
 	c.t.Cleanup(cancel)
 	outcome := make(chan error, 1)
-	go func() { outcome <- c.order(ctx, node, done, args...) }()
-	c.broken[what] = trouble{heal: func() {
-		c.calm()
-		timer := time.AfterFunc(ordered, cancel)
+	go func() { outcome <- c.retryCommand(ctx, node, wantOutput, args...) }()
+	c.broken[what] = activeFault{heal: func() {
+		c.healDisruptive()
+		timer := time.AfterFunc(commandTimeout, cancel)
 		defer timer.Stop()
 		if err := <-outcome; err != nil {
 			c.t.Fatal(err)
@@ -62,21 +62,21 @@ func (c *chaos) operate(what, node, done string, after func(), args ...string) {
 
 // drain takes a node out by order while another one joins, unless there are many.
 func (c *chaos) drain() {
-	name, other := c.choose(plain), "no node"
-	b := c.berths[name]
-	near := 0
+	name, other := c.choose(plainDisk), "no node"
+	host := c.nodeHosts[name]
+	inRegion := 0
 	for _, n := range c.nodes {
-		if c.berths[n].site/2 == b.site/2 {
-			near++
+		if c.nodeHosts[n].site/2 == host.site/2 {
+			inRegion++
 		}
 	}
-	if len(c.nodes) < maxNodes || b.kind != plain || near < 4 {
-		other = c.begin(b.site, b.kind)
+	if len(c.nodes) < maxNodes || host.kind != plainDisk || inRegion < 4 {
+		other = c.addNode(host.site, host.kind)
 	}
 	c.remove(name)
 	c.logf("drain %s, %s joins", name, other)
 	p := c.cluster.Member(name)
-	c.operate("drain of "+name, name, "has left", func() {
+	c.startCommand("drain of "+name, name, "has left", func() {
 		if err := p.Wait(); err != nil {
 			c.t.Errorf("%s ended with %v after it has left", name, err)
 		}
@@ -87,19 +87,19 @@ func (c *chaos) drain() {
 // lose kills a node for good, once all have their copies, and has it forgotten.
 func (c *chaos) lose() {
 	c.settle()
-	name := c.choose(plain)
-	b := c.berths[name]
+	name := c.choose(plainDisk)
+	host := c.nodeHosts[name]
 	c.cluster.Member(name).Kill()
 	c.cluster.Remove(name)
 	c.remove(name)
-	c.logf("lose %s, %s joins", name, c.begin(b.site, b.kind))
-	c.operate("loss of "+name, name, "was removed from the cluster", func() {}, "forget", name)
+	c.logf("lose %s, %s joins", name, c.addNode(host.site, host.kind))
+	c.startCommand("loss of "+name, name, "was removed from the cluster", func() {}, "forget", name)
 }
 
 // empty kills a node, once all have their copies, and starts it with an empty disk.
-func (c *chaos) empty() {
+func (c *chaos) wipe() {
 	c.settle()
-	name := c.choose(plain)
+	name := c.choose(plainDisk)
 	c.logf("empty %s", name)
 	c.cluster.Member(name).Kill()
 	dir := c.cluster.DataDir(name)
@@ -110,29 +110,29 @@ func (c *chaos) empty() {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	c.again(name)
+	c.restartNode(name)
 }
 
 // rot flips a bit in every other object of a node, once all have their copies, and has the
 // node scrubbed in the end.
-func (c *chaos) rot() {
+func (c *chaos) corrupt() {
 	c.settle()
-	name := c.choose(plain)
-	n, some := 0, 0
+	name := c.choose(plainDisk)
+	n, flipped := 0, 0
 	c.eachObject(name, func(path, _ string) {
-		if n++; n%2 == 0 && flip(path) == nil {
-			some++
+		if n++; n%2 == 0 && flipBit(path) == nil {
+			flipped++
 		}
 	})
-	c.logf("rot %d objects of %s", some, name)
-	c.broken["rot of "+name] = trouble{heal: func() {
+	c.logf("rot %d objects of %s", flipped, name)
+	c.broken["rot of "+name] = activeFault{heal: func() {
 		if !slices.Contains(c.nodes, name) {
 			return // it leaves
 		}
-		c.calm()
-		ctx, cancel := context.WithTimeout(c.t.Context(), ordered)
+		c.healDisruptive()
+		ctx, cancel := context.WithTimeout(c.t.Context(), commandTimeout)
 		defer cancel()
-		systest.Eventually(c.t, "the disk of "+name+" to take what is repaired", func() bool { return c.cluster.Member(name).Metric("ringmod_disk_read_only") == 0 })
+		systest.Eventually(c.t, "the disk of "+name+" to be writable", func() bool { return c.cluster.Member(name).Metric("ringmod_disk_read_only") == 0 })
 		if status, text := c.cluster.Member(name).Command(ctx, "scrub", name, "--all"); status != 0 {
 			c.t.Errorf("ringmod scrub ended with %d:\n%s", status, text)
 		}
@@ -140,7 +140,7 @@ func (c *chaos) rot() {
 }
 
 // flip changes a bit in the middle of a file, in place.
-func flip(path string) error {
+func flipBit(path string) error {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
 		return err
@@ -177,47 +177,47 @@ func (c *chaos) upgrade() {
 	c.settle()
 	for _, name := range c.nodes {
 		c.cluster.Member(name).Stop()
-		ready := c.cluster.Restart(name).WaitReady(whole)
+		ready := c.cluster.Restart(name).WaitReady(replicationTimeout)
 		c.logf("upgrade %s, ready after %v", name, ready.Round(time.Millisecond))
 	}
 }
 
 // purge takes a version down, and mostly lifts that later.
 func (c *chaos) purge() {
-	if len(c.takedowns.orders) == len(c.takedowns.paths) {
+	if len(c.purges.commands) == len(c.purges.paths) {
 		return
 	}
-	path, asked, stays := c.takedowns.paths[len(c.takedowns.orders)], c.choose(plain), c.random.IntN(3) == 0
-	c.decree(path, asked, false)
-	if stays {
+	path, node, permanent := c.purges.paths[len(c.purges.commands)], c.choose(plainDisk), c.random.IntN(3) == 0
+	c.sendPurge(path, node, false)
+	if permanent {
 		return
 	}
-	c.broken["purge of "+path] = trouble{lasting: true, heal: func() { c.decree(path, c.choose(plain), true) }}
+	c.broken["purge of "+path] = activeFault{benign: true, heal: func() { c.sendPurge(path, c.choose(plainDisk), true) }}
 }
 
 // decree purges a version or lifts that, by the first of the nodes that can.
-func (c *chaos) decree(path, asked string, lift bool) {
-	args, text := []string{"purge", path + "@" + doomed, "--timeout", "30s", "--reason", whyGone}, ""
+func (c *chaos) sendPurge(path, node string, lift bool) {
+	args, text := []string{"purge", path + "@" + purgedVersion, "--timeout", "30s", "--reason", purgeReason}, ""
 	if lift {
 		args = append(args, "--lift")
 	}
-	for _, p := range c.well(asked) {
-		taken := c.takedowns.give(path, lift)
+	for _, p := range c.healthyNodes(node) {
+		finish := c.purges.recordCommand(path, lift)
 		var status int
 		if status, text = p.Command(c.t.Context(), args...); strings.Contains(text, "Confirmed by") {
-			taken(c.complete(text))
-			c.logf("purge %s (lift: %v), %s says with status %d: %s", path, lift, p.Name, status, strings.Join(strings.Fields(text), " "))
+			finish(c.allConfirmed(text))
+			c.logf("purge %s (lift: %v) at %s: exit status %d: %s", path, lift, p.Name, status, strings.Join(strings.Fields(text), " "))
 			return
 		}
 		if strings.Contains(text, "nothing was lifted") {
-			c.takedowns.retract(path)
+			c.purges.dropLastCommand(path)
 		}
 	}
-	c.logf("no node takes %v: %s", args, text)
+	c.logf("no node accepted %v: %s", args, text)
 }
 
 // complete tells whether all nodes that run have confirmed.
-func (c *chaos) complete(text string) bool {
+func (c *chaos) allConfirmed(text string) bool {
 	_, missing, _ := strings.Cut(text, "NOT CONFIRMED by ")
 	missing, _, _ = strings.Cut(missing, ". ")
 	absent := strings.FieldsFunc(missing, func(r rune) bool { return r == ' ' || r == ',' })
@@ -225,11 +225,11 @@ func (c *chaos) complete(text string) bool {
 }
 
 // copied waits until what any node of a region has is at all nodes that should have it there.
-func (c *chaos) copied() {
+func (c *chaos) waitReplicated() {
 	c.t.Helper()
-	took := systest.Within(c.t, whole, "copies to be where they belong", func() error {
-		for name, by := range c.holders() {
-			for region, nodes := range by {
+	took := systest.Within(c.t, replicationTimeout, "copies to be where they belong", func() error {
+		for name, byRegion := range c.holders() {
+			for region, nodes := range byRegion {
 				for _, want := range c.cluster.Replicas(region, name) {
 					if !slices.Contains(nodes, want) {
 						time.Sleep(time.Second)
@@ -247,7 +247,7 @@ func (c *chaos) copied() {
 func (c *chaos) holders() map[string]map[string][]string {
 	all := map[string]map[string][]string{}
 	for _, node := range c.nodes {
-		region := systest.RegionName(c.berths[node].site / 2)
+		region := systest.RegionName(c.nodeHosts[node].site / 2)
 		c.eachObject(node, func(_, name string) {
 			if all[name] == nil {
 				all[name] = map[string][]string{}
@@ -259,10 +259,10 @@ func (c *chaos) holders() map[string]map[string][]string {
 }
 
 // compare holds what is on the disks against what upstream has.
-func (c *chaos) compare() {
-	sums := maps.Clone(c.held)
-	maps.Copy(sums, c.stock.fresh)
-	maps.Copy(sums, c.takedowns.sums)
+func (c *chaos) checkDiskContents() {
+	sums := maps.Clone(c.cached)
+	maps.Copy(sums, c.workload.fresh)
+	maps.Copy(sums, c.purges.sums)
 	for _, node := range c.nodes {
 		c.eachObject(node, func(path, name string) {
 			want, ours := sums[name]
@@ -275,7 +275,7 @@ func (c *chaos) compare() {
 }
 
 // away fails the test when a node holds what was purged, or upstream was asked for it.
-func (c *chaos) away(names []string, asked int) {
+func (c *chaos) checkPurged(names []string, skip int) {
 	for _, node := range c.nodes {
 		c.eachObject(node, func(_, name string) {
 			if slices.Contains(names, name) {
@@ -283,9 +283,9 @@ func (c *chaos) away(names []string, asked int) {
 			}
 		})
 	}
-	for _, request := range c.fake.Requests()[asked:] {
+	for _, request := range c.fake.Requests()[skip:] {
 		if slices.Contains(names, strings.TrimPrefix(request, "GET /")) {
-			c.t.Errorf("I10 upstream was asked for what was purged: %s", request)
+			c.t.Errorf("I10 upstream received a request for a purged file: %s", request)
 		}
 	}
 }

@@ -14,9 +14,9 @@ import (
 
 // stock is what clients of a chaos ask for: what is held from the start, and now
 // and then a version that has just been published.
-type stock struct {
-	fake *upstreamtest.Server
-	held systest.Chooser
+type workload struct {
+	fake   *upstreamtest.Server
+	cached systest.Chooser
 
 	mu     sync.Mutex
 	fresh  systest.Objects
@@ -25,36 +25,36 @@ type stock struct {
 }
 
 const (
-	freshSize  = 1 << 20
-	freshEvery = 2 * time.Second // at most: disks are finite
-	maxRecent  = 12
-	perFresh   = 100 // requests for each new version
-	perRecent  = 5   // requests for each that is for a recent one
-	slowStep   = 64 << 10
-	slowPause  = 10 * time.Millisecond // for each slowStep of upstream's bodies
+	freshSize       = 1 << 20
+	publishInterval = 2 * time.Second // at most: disks are finite
+	maxRecent       = 12
+	perFresh        = 100 // requests for each new version
+	perRecent       = 5   // requests for each that is for a recent one
+	slowStep        = 64 << 10
+	slowPause       = 10 * time.Millisecond // for each slowStep of upstream's bodies
 )
 
 // next is a choice.
-func (s *stock) next(random *rand.Rand) (string, [32]byte) {
+func (s *workload) next(random *rand.Rand) (string, [32]byte) {
 	switch {
 	case random.IntN(perFresh) == 0:
 		s.publish()
 	case random.IntN(perRecent) != 0:
-		return s.held(random)
+		return s.cached(random)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.recent) == 0 {
-		return s.held(random)
+		return s.cached(random)
 	}
 	name := systest.Pick(random, s.recent)
 	return name, s.fresh[name]
 }
 
-func (s *stock) publish() {
+func (s *workload) publish() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if time.Since(s.last) < freshEvery {
+	if time.Since(s.last) < publishInterval {
 		return
 	}
 	s.last = time.Now()

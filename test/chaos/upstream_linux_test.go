@@ -10,9 +10,9 @@ import (
 
 const (
 	// upstreamTrouble is the key of an upstream fault in chaos.broken.
-	upstreamTrouble = "upstream"
+	upstreamFaultKey = "upstream"
 	// upstreamFaultTime is the minimum length of a fault, in which the load requests several new versions.
-	upstreamFaultTime = 5 * freshEvery
+	upstreamFaultTime = 5 * publishInterval
 )
 
 // regionOf returns the number of a site's region.
@@ -28,11 +28,11 @@ func (c *chaos) setUpstreamPath(region int, path wan.Path) {
 }
 
 // upstreamMisfortunes returns the faults of one region's route to upstream.
-func (c *chaos) upstreamMisfortunes() []misfortune {
-	fault := func(name string, path wan.Path) misfortune {
-		return misfortune{name, func() { c.breakUpstream(name, path) }}
+func (c *chaos) upstreamEvents() []event {
+	fault := func(name string, path wan.Path) event {
+		return event{name, func() { c.breakUpstream(name, path) }}
 	}
-	return []misfortune{
+	return []event{
 		fault("connections to upstream are refused", wan.Path{Cut: wan.Refused}),
 		fault("packets to upstream are dropped", wan.Path{Cut: wan.Everything}),
 		fault("upstream is slow", wan.Path{Delay: 250 * time.Millisecond, Rate: 2 << 20}),
@@ -42,20 +42,20 @@ func (c *chaos) upstreamMisfortunes() []misfortune {
 // breakUpstream starts a fault in one region of a healthy cluster. No request may fail, so the fault
 // ends before a later one separates the regions or takes the last healthy node of the other region.
 func (c *chaos) breakUpstream(name string, path wan.Path) {
-	c.calm()
+	c.healDisruptive()
 	c.cluster.WaitConverged()
 	region := c.random.IntN(regionOf(len(c.Sites)-1) + 1)
 	c.logf("%s in region %s", name, systest.RegionName(region))
 	c.setUpstreamPath(region, path)
-	c.offline = region
-	c.broken[upstreamTrouble] = trouble{heal: func() { c.setUpstreamPath(region, usual) }}
+	c.faultRegion = region
+	c.broken[upstreamFaultKey] = activeFault{heal: func() { c.setUpstreamPath(region, healthyPath) }}
 	time.Sleep(upstreamFaultTime)
 }
 
 // restoreUpstream ends the upstream fault, if there is one.
 func (c *chaos) restoreUpstream() {
-	if _, broken := c.broken[upstreamTrouble]; broken {
-		c.heal(upstreamTrouble)
+	if _, broken := c.broken[upstreamFaultKey]; broken {
+		c.heal(upstreamFaultKey)
 	}
 }
 
@@ -63,7 +63,7 @@ func (c *chaos) restoreUpstream() {
 func (c *chaos) keepFetcher(except string) {
 	if !slices.ContainsFunc(c.nodes, func(name string) bool {
 		_, broken := c.broken[name]
-		return !broken && name != except && regionOf(c.berths[name].site) != c.offline
+		return !broken && name != except && regionOf(c.nodeHosts[name].site) != c.faultRegion
 	}) {
 		c.restoreUpstream()
 	}

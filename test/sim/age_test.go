@@ -30,19 +30,19 @@ const ageSettling = 30 * time.Second
 type ageWorld struct {
 	*World
 
-	settled map[module.Version]time.Time // the ages on which the gateways last agreed
-	bad     []string
+	settled    map[module.Version]time.Time // the ages on which the gateways last agreed
+	violations []string
 }
 
 // newAgeWorld starts four nodes and two gateways in two regions. Without a checksum database, ages
 // count from the first sight. If outside is not nil, the cluster shares its upstream versions.
-func newAgeWorld(t *testing.T, seed uint64, database bool, outside *ageWorld) *ageWorld {
+func newAgeWorld(t *testing.T, seed uint64, database bool, exporter *ageWorld) *ageWorld {
 	t.Helper()
 	w := &ageWorld{World: newWorld(t, seed, ring.DefaultSpec()), settled: map[module.Version]time.Time{}}
-	w.delays(500*time.Microsecond, 40*time.Millisecond)
-	w.limit = 2 << 20
-	if outside != nil {
-		w.sums, w.out.published = outside.sums, outside.out.published
+	w.setDelays(500*time.Microsecond, 40*time.Millisecond)
+	w.diskLimit = 2 << 20
+	if exporter != nil {
+		w.sumdb, w.origin.published = exporter.sumdb, exporter.origin.published
 	}
 	if !database {
 		w.configure = func(_ *process, o *daemon.Options, _ *daemon.Machine) { o.Sumdbs = nil }
@@ -57,18 +57,18 @@ func newAgeWorld(t *testing.T, seed uint64, database bool, outside *ageWorld) *a
 }
 
 func (w *ageWorld) failf(format string, args ...any) {
-	w.bad = append(w.bad, fmt.Sprintf(format, args...)+fmt.Sprintf(" (at %v)", w.since()))
+	w.violations = append(w.violations, fmt.Sprintf(format, args...)+fmt.Sprintf(" (at %v)", w.elapsed()))
 }
 
 func (w *ageWorld) await() {
-	if _, err := w.converge(converging); err != nil {
+	if _, err := w.converge(convergeTimeout); err != nil {
 		w.failf("I5 %v", err)
 	}
 }
 
 // versions returns the published versions of a module.
 func (w *ageWorld) versions(mod int) (versions []string) {
-	for n := range w.out.count(mod) {
+	for n := range w.origin.count(mod) {
 		versions = append(versions, versionOf(n))
 	}
 	return versions
@@ -77,8 +77,8 @@ func (w *ageWorld) versions(mod int) (versions []string) {
 // release publishes a version of each module and downloads it through a gateway.
 func (w *ageWorld) release(gateway *machine) {
 	for mod := range zipSizes {
-		w.out.publish(mod)
-		w.clients.get(gateway, file(mod, w.out.count(mod)-1, ".zip"), how{})
+		w.origin.publish(mod)
+		w.clients.get(gateway, file(mod, w.origin.count(mod)-1, ".zip"), requestOptions{})
 	}
 }
 
@@ -86,17 +86,17 @@ func (w *ageWorld) release(gateway *machine) {
 func (w *ageWorld) ages(gateway *machine) map[module.Version]time.Time {
 	all := map[module.Version]time.Time{}
 	for mod := range zipSizes {
-		ctx, cancel := context.WithTimeout(w.t.Context(), patience)
+		ctx, cancel := context.WithTimeout(w.t.Context(), requestTimeout)
 		ages, err := gateway.running.Ages().Ages(ctx, policy.AgeQuery{Path: modulePath(mod), Versions: w.versions(mod), Download: true})
 		cancel()
 		if err != nil {
-			w.note("%s has no ages for %s: %v", gateway.id, modulePath(mod), err)
+			w.logEvent("%s has no ages for %s: %v", gateway.id, modulePath(mod), err)
 			continue
 		}
 		for n, age := range ages {
 			m := module.Version{Path: modulePath(mod), Version: versionOf(n)}
 			all[m] = age.Since
-			if published, _ := w.out.publishedAt(mod, n); !age.Since.IsZero() && age.Since.Before(published) {
+			if published, _ := w.origin.publishedAt(mod, n); !age.Since.IsZero() && age.Since.Before(published) {
 				w.failf("G1 %s dates %s to %v, but it was published at %v", gateway.id, m, age.Since, published)
 			}
 			if was, ok := w.settled[m]; ok && (age.Since.IsZero() || age.Since.After(was)) {
@@ -107,14 +107,14 @@ func (w *ageWorld) ages(gateway *machine) map[module.Version]time.Time {
 	return all
 }
 
-func (w *ageWorld) askAll() {
+func (w *ageWorld) queryAll() {
 	for _, gateway := range w.gateways() {
 		w.ages(gateway)
 	}
 }
 
 // agree checks G3 and records the ages for G2.
-func (w *ageWorld) agree() {
+func (w *ageWorld) checkAgreement() {
 	a, b := w.ages(w.machines["g1"]), w.ages(w.machines["g2"])
 	for mod := range zipSizes {
 		for _, version := range w.versions(mod) {
@@ -133,9 +133,9 @@ func (w *ageWorld) settle() {
 	w.heal()
 	w.await()
 	w.sleep(30 * time.Second) // for circuit breakers
-	w.askAll()
+	w.queryAll()
 	w.sleep(ageSettling)
-	w.agree()
+	w.checkAgreement()
 }
 
 // reboot restarts machines together, which empties their memory.
@@ -161,7 +161,7 @@ func (w *ageWorld) loseDisks(nodes ...*machine) {
 
 func (w *ageWorld) splitRegions() {
 	in := func(region, gateway string) []*machine { return append(w.nodes(region), w.machines[gateway]) }
-	w.sever(cut{from: in("r1", "g1"), to: in("r2", "g2"), both: true, kind: membertest.All})
+	w.addCut(cut{from: in("r1", "g1"), to: in("r2", "g2"), both: true, kind: membertest.All})
 }
 
 // disturb applies each fault once, in random order, and publishes versions during each.
@@ -169,7 +169,7 @@ func (w *ageWorld) disturb(r *rand.Rand) {
 	for _, fault := range r.Perm(5) {
 		nodes, gateway := w.nodes(""), w.gateways()[r.IntN(2)]
 		victim := nodes[r.IntN(len(nodes))]
-		w.note("fault %d at %s, downloads through %s", fault, victim.id, gateway.id)
+		w.logEvent("fault %d at %s, downloads through %s", fault, victim.id, gateway.id)
 		w.reboot(gateway)
 		switch fault {
 		case 0:
@@ -186,7 +186,7 @@ func (w *ageWorld) disturb(r *rand.Rand) {
 		w.release(gateway)
 		w.ages(gateway)
 		w.sleep(30 * time.Second)
-		w.askAll()
+		w.queryAll()
 		w.settle()
 	}
 }
@@ -209,7 +209,7 @@ func (w *ageWorld) call(m *machine, f func(context.Context, ringmodv1.AgeService
 		w.t.Fatal(err)
 	}
 	defer func() { _ = conn.Close() }()
-	ctx, cancel := context.WithTimeout(w.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(w.t.Context(), requestTimeout)
 	defer cancel()
 	if err := f(ctx, ringmodv1.NewAgeServiceClient(conn)); err != nil {
 		w.failf("call to %s: %v", m.id, err)
@@ -237,8 +237,8 @@ func (w *ageWorld) importAt(m *machine, evidence *ringmodv1.AgeEvidence) {
 }
 
 // inherit checks G4.
-func (w *ageWorld) inherit(outside *ageWorld) {
-	for m, want := range outside.settled {
+func (w *ageWorld) checkInherited(exporter *ageWorld) {
+	for m, want := range exporter.settled {
 		if got := w.settled[m]; !got.Equal(want) {
 			w.failf("G4 %s is dated to %v, but to %v in the exporting cluster", m, got, want)
 		}
@@ -248,9 +248,9 @@ func (w *ageWorld) inherit(outside *ageWorld) {
 // finish ends the cluster. The violations must include the invariant want, or be absent if it is empty.
 func (w *ageWorld) finish(want string) {
 	w.t.Helper()
-	bad := slices.Concat(w.bad, w.end())
-	if want == "" && len(bad) > 0 || want != "" && !slices.ContainsFunc(bad, func(s string) bool { return strings.HasPrefix(s, want) }) {
-		w.t.Errorf("want violations %q\n%s\n%s", want, strings.Join(w.diary, "\n"), strings.Join(bad[:min(len(bad), 20)], "\n"))
+	violations := slices.Concat(w.violations, w.shutdown())
+	if want == "" && len(violations) > 0 || want != "" && !slices.ContainsFunc(violations, func(s string) bool { return strings.HasPrefix(s, want) }) {
+		w.t.Errorf("want violations %q\n%s\n%s", want, strings.Join(w.timeline, "\n"), strings.Join(violations[:min(len(violations), 20)], "\n"))
 		printLogs(w.t, w.World)
 	}
 }
@@ -270,41 +270,41 @@ func TestSeedsWithAges(t *testing.T) {
 		seed := *first + uint64(i)
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) { playAges(t, seed) })
+			synctest.Test(t, func(t *testing.T) { runAgeSeed(t, seed) })
 		})
 	}
 }
 
-func playAges(t *testing.T, seed uint64) {
+func runAgeSeed(t *testing.T, seed uint64) {
 	t.Helper()
 	r, database := rand.New(rand.NewPCG(seed, 3)), seed%2 == 1
-	outside := newAgeWorld(t, seed, database, nil)
-	outside.release(outside.machines["g1"])
-	outside.settle()
-	outside.disturb(r)
-	if !outside.evicted() {
+	exporter := newAgeWorld(t, seed, database, nil)
+	exporter.release(exporter.machines["g1"])
+	exporter.settle()
+	exporter.disturb(r)
+	if !exporter.evicted() {
 		t.Error("no zip was evicted from all nodes")
 	}
-	evidence := outside.exportAt(outside.nodes("")[r.IntN(4)])
-	outside.finish("")
+	evidence := exporter.exportAt(exporter.nodes("")[r.IntN(4)])
+	exporter.finish("")
 
-	inside := newAgeWorld(t, seed, database, outside)
-	inside.askAll()
-	receiver := inside.nodes("")[r.IntN(4)]
-	inside.importAt(receiver, evidence)
-	inside.settle()
-	inside.inherit(outside)
-	inside.loseDisks(receiver)
-	inside.reboot(inside.gateways()...)
-	inside.settle()
-	inside.finish("")
+	importer := newAgeWorld(t, seed, database, exporter)
+	importer.queryAll()
+	receiver := importer.nodes("")[r.IntN(4)]
+	importer.importAt(receiver, evidence)
+	importer.settle()
+	importer.checkInherited(exporter)
+	importer.loseDisks(receiver)
+	importer.reboot(importer.gateways()...)
+	importer.settle()
+	importer.finish("")
 }
 
 func TestAgeChecksDetectViolations(t *testing.T) {
 	t.Parallel()
 	for invariant, violate := range map[string]func(w *ageWorld){
 		"G1": func(w *ageWorld) {
-			backdated := &ringmodv1.TreeObservation{Key: w.sums.key, Size: 1, Time: timestamppb.New(w.start.Add(-time.Hour))}
+			backdated := &ringmodv1.TreeObservation{Key: w.sumdb.key, Size: 1, Time: timestamppb.New(w.start.Add(-time.Hour))}
 			w.importAt(w.machines["n1"], &ringmodv1.AgeEvidence{Trees: []*ringmodv1.TreeObservation{backdated}})
 			w.settle()
 		},
@@ -318,14 +318,14 @@ func TestAgeChecksDetectViolations(t *testing.T) {
 			w.release(w.machines["g1"])
 			w.ages(w.machines["g1"])
 			w.sleep(ageSettling)
-			w.agree()
+			w.checkAgreement()
 		},
 		"G4": func(w *ageWorld) {
-			inside := newAgeWorld(w.t, 1, true, w)
-			inside.settle()
-			inside.inherit(w)
-			w.bad, inside.bad = inside.bad, nil
-			inside.finish("")
+			importer := newAgeWorld(w.t, 1, true, w)
+			importer.settle()
+			importer.checkInherited(w)
+			w.violations, importer.violations = importer.violations, nil
+			importer.finish("")
 		},
 	} {
 		t.Run(invariant, func(t *testing.T) {
@@ -333,8 +333,8 @@ func TestAgeChecksDetectViolations(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newAgeWorld(t, 1, true, nil)
 				w.release(w.machines["g1"])
-				if w.settle(); len(w.bad) > 0 {
-					t.Errorf("before the violation: %q", w.bad)
+				if w.settle(); len(w.violations) > 0 {
+					t.Errorf("before the violation: %q", w.violations)
 				}
 				violate(w)
 				w.finish(invariant)

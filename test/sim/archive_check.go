@@ -23,9 +23,9 @@ const (
 
 const (
 	// propagation is how long a publish or purge may take to reach the gateways of a stable cluster.
-	propagation = 3 * time.Second
+	propagationDelay = 3 * time.Second
 	// abandoned is how long a node may continue an upload whose caller saw it fail.
-	abandoned = 2 * time.Minute
+	abandonedUploadTime = 2 * time.Minute
 )
 
 // violation is a breach of an invariant.
@@ -35,13 +35,13 @@ type violation struct{ invariant, text string }
 type checker struct {
 	*ledger
 
-	book  *book
-	found []violation
+	journal *journal
+	found   []violation
 }
 
 // checkLedger returns the violations of a run that ended with a healthy cluster at end.
-func checkLedger(l *ledger, b *book, end time.Time) []violation {
-	c := &checker{ledger: l, book: b}
+func checkLedger(l *ledger, j *journal, end time.Time) []violation {
+	c := &checker{ledger: l, journal: j}
 	l.record(func() {
 		for _, d := range l.downloads {
 			c.checkDownload(d)
@@ -63,20 +63,20 @@ func (c *checker) report(invariant, format string, args ...any) {
 }
 
 func (c *checker) describe(d download) string {
-	return fmt.Sprintf("%s to %s %s got %d for %s [%s]", c.book.at(d.from), c.book.at(d.to), d.gateway, d.status, d.target, d.detail)
+	return fmt.Sprintf("%s to %s %s got %d for %s [%s]", c.journal.at(d.from), c.journal.at(d.to), d.gateway, d.status, d.target, d.detail)
 }
 
 func (c *checker) describeUpload(u *upload) string {
-	return fmt.Sprintf("the %s of variant %d from %s to %s", u.command, u.variant, c.book.at(u.from), c.book.at(u.to))
+	return fmt.Sprintf("the %s of variant %d from %s to %s", u.command, u.variant, c.journal.at(u.from), c.journal.at(u.to))
 }
 
 // stable reports whether all members could reach each other and upstream during p, and long enough
 // before it to have heard of every purge.
 func (c *checker) stable(p period) bool {
-	return c.book.always(p.from.Add(-hearing), p.to, func(e epoch) bool {
-		for a := range c.book.w.machines {
-			for b := range c.book.w.machines {
-				if e.known(a) && e.known(b) && (!e.close(a, b) || !e.out[a]) {
+	return c.journal.always(p.from.Add(-purgePropagation), p.to, func(e epoch) bool {
+		for a := range c.journal.w.machines {
+			for b := range c.journal.w.machines {
+				if e.expected(a) && e.expected(b) && (!e.fullyConnected(a, b) || !e.reachesUpstream[a]) {
 					return false
 				}
 			}
@@ -98,12 +98,12 @@ func (c *checker) removalsOf(t target.Target) (all []*removal) {
 // mayBePurged reports whether the gateway may have considered the target of d purged.
 func (c *checker) mayBePurged(d download) bool {
 	return slices.ContainsFunc(c.removalsOf(d.target), func(r *removal) bool {
-		return !r.purge.from.After(d.to) && !(r.lifted && r.lift.endedBefore(d.from.Add(-hearing)) && c.stable(d.period))
+		return !r.purge.from.After(d.to) && !(r.lifted && r.lift.endedBefore(d.from.Add(-purgePropagation)) && c.stable(d.period))
 	})
 }
 
 // stands reports whether u was acknowledged and no purge up to time at can have removed it.
-func (c *checker) stands(u *upload, at time.Time) bool {
+func (c *checker) inEffect(u *upload, at time.Time) bool {
 	return u.acked && !slices.ContainsFunc(c.removalsOf(u.target), func(r *removal) bool {
 		return !r.purge.from.After(at) && !(r.lifted && r.lift.endedBefore(u.from))
 	})
@@ -112,8 +112,8 @@ func (c *checker) stands(u *upload, at time.Time) bool {
 // acknowledged returns the earliest upload that d must find. Lists name only complete versions.
 func (c *checker) acknowledged(d download) *upload {
 	for _, u := range c.uploads {
-		listed := d.target.Kind == target.List && u.target.Path == d.target.Path && c.wholeVersionStands(u.target.Module(), d)
-		if (u.target == d.target || listed) && u.endedBefore(d.from) && c.stands(u, d.to) {
+		listed := d.target.Kind == target.List && u.target.Path == d.target.Path && c.allFilesAcknowledged(u.target.Module(), d)
+		if (u.target == d.target || listed) && u.endedBefore(d.from) && c.inEffect(u, d.to) {
 			return u
 		}
 	}
@@ -128,7 +128,7 @@ func (c *checker) checkDownload(d download) {
 		c.checkList(d)
 	case c.mayBePurged(d):
 	case d.status == http.StatusNotFound || d.status == http.StatusGone:
-		if why := c.notAbsent(d); why != "" {
+		if why := c.checkAbsence(d); why != "" {
 			c.report(invariantAbsence, "%s: %s", c.describe(d), why)
 		}
 		c.checkRetrievable(d)
@@ -140,12 +140,12 @@ func (c *checker) checkDownload(d download) {
 
 // healthy reports whether nothing has failed for long enough that d must reflect all earlier uploads.
 func (c *checker) healthy(d download) bool {
-	return c.stable(d.period) && !c.archiveFaults.during(d.from.Add(-hearing), d.to)
+	return c.stable(d.period) && !c.archiveFaults.during(d.from.Add(-purgePropagation), d.to)
 }
 
 // checkRetrievable is A1 for a request that failed.
 func (c *checker) checkRetrievable(d download) {
-	if u := c.acknowledged(d); u != nil && u.endedBefore(d.from.Add(-negative)) && c.healthy(d) {
+	if u := c.acknowledged(d); u != nil && u.endedBefore(d.from.Add(-negativeTTL)) && c.healthy(d) {
 		c.report(invariantLoss, "%s: %s was acknowledged", c.describe(d), c.describeUpload(u))
 	}
 }
@@ -156,14 +156,14 @@ func (c *checker) checkList(d download) {
 		return
 	}
 	for _, u := range c.uploads {
-		if u.target.Path == d.target.Path && u.target.Kind == target.Zip && u.endedBefore(d.from.Add(-negative)) && c.stands(u, d.to) &&
-			c.wholeVersionStands(u.target.Module(), d) && !slices.Contains(d.versions, u.target.Version) {
+		if u.target.Path == d.target.Path && u.target.Kind == target.Zip && u.endedBefore(d.from.Add(-negativeTTL)) && c.inEffect(u, d.to) &&
+			c.allFilesAcknowledged(u.target.Module(), d) && !slices.Contains(d.versions, u.target.Version) {
 			c.report(invariantLoss, "%s: the list lacks %s, but %s was acknowledged", c.describe(d), u.target.Version, c.describeUpload(u))
 		}
 	}
 }
 
-func (c *checker) wholeVersionStands(m module.Version, d download) bool {
+func (c *checker) allFilesAcknowledged(m module.Version, d download) bool {
 	for _, d.target = range filesOf(m) {
 		if c.acknowledged(d) == nil || c.mayBePurged(d) {
 			return false
@@ -174,7 +174,7 @@ func (c *checker) wholeVersionStands(m module.Version, d download) bool {
 
 // checkUpload is A1 for the archive, which must hold the file when the run ends, and A4 for a conflict.
 func (c *checker) checkUpload(u *upload, end time.Time) {
-	if s, ok := c.archive.throughout(u.target, end, end); c.stands(u, end) && (!ok || u.exact && s.variant != u.variant) {
+	if s, ok := c.archive.throughout(u.target, end, end); c.inEffect(u, end) && (!ok || u.exact && s.variant != u.variant) {
 		c.report(invariantLoss, "the archive lacks %s, but %s was acknowledged", u.target, c.describeUpload(u))
 	}
 	if !u.conflict {
@@ -201,10 +201,10 @@ func (c *checker) offers(t target.Target, v variant) (all periods) {
 		case u.acked || u.conflict:
 			all = append(all, u.period)
 		default:
-			all = append(all, period{u.from, u.to.Add(abandoned)})
+			all = append(all, period{u.from, u.to.Add(abandonedUploadTime)})
 		}
 	}
-	if s, seeded := c.archive.throughout(t, c.book.w.start, c.book.w.start); seeded && s.variant == v {
+	if s, seeded := c.archive.throughout(t, c.journal.w.start, c.journal.w.start); seeded && s.variant == v {
 		all = append(all, period{s.from, s.from})
 	}
 	return all
@@ -212,7 +212,7 @@ func (c *checker) offers(t target.Target, v variant) (all periods) {
 
 // firstOffer returns when a content first existed, or a time after the run if it never did.
 func (c *checker) firstOffer(t target.Target, v variant) time.Time {
-	first := c.book.w.start.Add(24 * time.Hour)
+	first := c.journal.w.start.Add(24 * time.Hour)
 	for _, p := range c.offers(t, v) {
 		if p.from.Before(first) {
 			first = p.from
@@ -241,13 +241,13 @@ func (c *checker) checkBytes(d download) {
 	if !c.stable(d.period) {
 		return
 	}
-	if r := c.purgeOf(d.target, d.variant, period{d.from.Add(-propagation), d.to}); r != nil {
-		c.report(invariantPurge, "%s: variant %d was purged at %s", c.describe(d), d.variant, c.book.at(r.purge.to))
+	if r := c.purgeOf(d.target, d.variant, period{d.from.Add(-propagationDelay), d.to}); r != nil {
+		c.report(invariantPurge, "%s: variant %d was purged at %s", c.describe(d), d.variant, c.journal.at(r.purge.to))
 		return
 	}
 	for _, r := range c.removalsOf(d.target) {
-		if r.complete && !r.forgotten && r.purge.endedBefore(d.from.Add(-propagation)) && (r.lift.from.IsZero() || r.lift.from.After(d.to)) {
-			c.report(invariantPurge, "%s: the purge of %s is in force", c.describe(d), c.book.at(r.purge.to))
+		if r.complete && !r.forgotten && r.purge.endedBefore(d.from.Add(-propagationDelay)) && (r.lift.from.IsZero() || r.lift.from.After(d.to)) {
+			c.report(invariantPurge, "%s: the purge of %s is in force", c.describe(d), c.journal.at(r.purge.to))
 		}
 	}
 }
@@ -259,16 +259,16 @@ func (c *checker) checkRemoval(r *removal, end time.Time) {
 	}
 	for _, t := range filesOf(r.version) {
 		if _, ok := c.archive.throughout(t, r.purge.from, r.purge.to); ok {
-			c.report(invariantPurge, "the purge of %s reported success at %s, but the archive still had it", t, c.book.at(r.purge.to))
+			c.report(invariantPurge, "the purge of %s reported success at %s, but the archive still had it", t, c.journal.at(r.purge.to))
 		} else if s, ok := c.archive.throughout(t, end, end); ok && (r.lift.from.IsZero() && !r.forgotten || c.purgeOf(t, s.variant, period{end, end}) == r) {
-			c.report(invariantPurge, "variant %d of %s was purged at %s and archived again at %s", s.variant, t, c.book.at(r.purge.to), c.book.at(s.from))
+			c.report(invariantPurge, "variant %d of %s was purged at %s and archived again at %s", s.variant, t, c.journal.at(r.purge.to), c.journal.at(s.from))
 		}
 	}
 }
 
 // notAbsent is A3. It returns why a 404 or 410 is false, or "".
-func (c *checker) notAbsent(d download) string {
-	if u := c.acknowledged(d); u != nil && u.command == "publish" && u.endedBefore(d.from.Add(-propagation)) && c.stable(period{u.from, d.to}) {
+func (c *checker) checkAbsence(d download) string {
+	if u := c.acknowledged(d); u != nil && u.command == "publish" && u.endedBefore(d.from.Add(-propagationDelay)) && c.stable(period{u.from, d.to}) {
 		return c.describeUpload(u) + " was acknowledged"
 	}
 	if !c.confirmed(c.upstreamMisses, d) {
@@ -282,16 +282,16 @@ func (c *checker) notAbsent(d download) string {
 
 // confirmed reports whether a source called the target of d absent recently enough to be cached.
 func (c *checker) confirmed(m misses, d download) bool {
-	return slices.ContainsFunc(m[d.target.String()], func(at time.Time) bool { return !at.Before(d.from.Add(-negative)) && !at.After(d.to) })
+	return slices.ContainsFunc(m[d.target.String()], func(at time.Time) bool { return !at.Before(d.from.Add(-negativeTTL)) && !at.After(d.to) })
 }
 
 // absentInOutage reports whether the nodes may have answered for the failing archive from their
 // catalogs, and were right: at some time of a recent fault, the archive did not have the target of d.
 func (c *checker) absentInOutage(d download) bool {
-	since := d.from.Add(-negative)
+	since := d.from.Add(-negativeTTL)
 	return slices.ContainsFunc(c.archiveFaults, func(fault period) bool {
 		from := slices.MaxFunc([]time.Time{since, fault.from}, time.Time.Compare)
-		to := slices.MinFunc([]time.Time{d.to, cmp.Or(fault.to, d.to).Add(settling)}, time.Time.Compare)
+		to := slices.MinFunc([]time.Time{d.to, cmp.Or(fault.to, d.to).Add(gracePeriod)}, time.Time.Compare)
 		_, present := c.archive.throughout(d.target, from, to)
 		return !from.After(to) && !present
 	})
@@ -299,7 +299,7 @@ func (c *checker) absentInOutage(d download) bool {
 
 // checkPublic is A5 for a request that failed with neither 404 nor 410.
 func (c *checker) checkPublic(d download) {
-	if isPrivate(d.target.Path) || !c.stable(d.period) || c.upstreamFaults.during(d.from.Add(-settling), d.to) {
+	if isPrivate(d.target.Path) || !c.stable(d.period) || c.upstreamFaults.during(d.from.Add(-gracePeriod), d.to) {
 		return
 	}
 	file := d.target
@@ -341,7 +341,7 @@ func (c *checker) checkContents() {
 		}
 	}
 	for _, t := range files {
-		if s, seeded := c.archive.throughout(t, c.book.w.start, c.book.w.start); seeded {
+		if s, seeded := c.archive.throughout(t, c.journal.w.start, c.journal.w.start); seeded {
 			add(t, sighting{s.variant, s.from, fmt.Sprintf("the archive had variant %d from the start", s.variant)})
 		}
 		c.checkSightings(t, sightings[t])

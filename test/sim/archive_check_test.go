@@ -29,7 +29,7 @@ func (s script) span(from, to float64) period {
 
 // has records that a source had a variant; to is 0 if it still does.
 func (s script) has(source contents, v variant, from, to float64) {
-	source[s.file.String()] = append(source[s.file.String()], stay{s.span(from, to), v})
+	source[s.file.String()] = append(source[s.file.String()], contentPeriod{s.span(from, to), v})
 }
 
 // lacks records that the sources reported the file as absent.
@@ -162,7 +162,7 @@ func TestArchiveInvariantsDetectViolations(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := script{newHistory(t), newLedger(), tt.file}
 				tt.write(s)
-				found := checkLedger(s.ledger, s.book, s.at(1000))
+				found := checkLedger(s.ledger, s.journal, s.at(1000))
 				if (len(found) == 0) != (tt.want == "") || slices.ContainsFunc(found, func(v violation) bool { return v.invariant != tt.want }) {
 					t.Errorf("got %q, want only %q", found, tt.want)
 				}
@@ -175,18 +175,18 @@ func TestArchiveInvariantsDetectViolations(t *testing.T) {
 func TestArchivePlansReachEvictionAndReadahead(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		p := &archivePlan{readahead: true, plan: &plan{replicas: 1, limit: smallDisk, rate: 0.01, length: time.Minute}}
-		p.enlist(0, false, false)
-		p.enlist(0, true, false)
+		p := &archivePlan{readahead: true, plan: &plan{replicas: 1, diskLimit: smallDisk, rate: 0.01, length: time.Minute}}
+		p.addMember(0, false, false)
+		p.addMember(0, true, false)
 		var prefetched, evicted bool
-		p.acts = []act{{do: func(*World) {
+		p.actions = []action{{do: func(*World) {
 			w, node, gw := p.world, p.world.machines["n1"], p.world.machines["g1"]
 			w.build(gw, 0)
 			w.publish(gw, publishedFamily.version(0, 0), 1)
 			w.importVersions(node, slices.Concat(retiredFamily.all(), importedFamily.all()), 0)
 			evicted = slices.ContainsFunc(importedFamily.all(), func(m module.Version) bool { return !node.disk.has(filesOf(m)[2].String()) })
 		}}}
-		w, found := playArchive(t, p)
+		w, found := runArchivePlan(t, p)
 		for _, d := range w.ledger.downloads {
 			prefetched = prefetched || strings.Contains(d.detail, "detail=readahead")
 		}

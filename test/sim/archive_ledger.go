@@ -38,22 +38,22 @@ func (p *periods) set(holds bool) {
 }
 
 func (p *periods) during(from, to time.Time) bool {
-	return slices.ContainsFunc(*p, func(each period) bool { return each.overlaps(from, to) })
+	return slices.ContainsFunc(*p, func(other period) bool { return other.overlaps(from, to) })
 }
 
 // stay is a period during which a source had one content of a file.
-type stay struct {
+type contentPeriod struct {
 	period
 
 	variant variant
 }
 
 // contents is the history of a source, by file name.
-type contents map[string][]stay
+type contents map[string][]contentPeriod
 
 func (c contents) add(t target.Target, v variant) {
 	c.remove(t)
-	c[t.String()] = append(c[t.String()], stay{period{from: time.Now()}, v})
+	c[t.String()] = append(c[t.String()], contentPeriod{period{from: time.Now()}, v})
 }
 
 func (c contents) remove(t target.Target) {
@@ -63,13 +63,13 @@ func (c contents) remove(t target.Target) {
 }
 
 // throughout returns the stay of a file that covers a period.
-func (c contents) throughout(t target.Target, from, to time.Time) (stay, bool) {
+func (c contents) throughout(t target.Target, from, to time.Time) (contentPeriod, bool) {
 	for _, s := range c[t.String()] {
 		if s.covers(from, to) {
 			return s, true
 		}
 	}
-	return stay{}, false
+	return contentPeriod{}, false
 }
 
 // download is one client request and its response.
@@ -132,12 +132,12 @@ func (l *ledger) record(f func()) {
 	f()
 }
 
-func (l *ledger) missed(m misses, name string) {
+func (l *ledger) recordMiss(m misses, name string) {
 	l.record(func() { m[name] = append(m[name], time.Now()) })
 }
 
 // archived records a write to the archive, or a delete if data is nil.
-func (l *ledger) archived(name string, data []byte) {
+func (l *ledger) recordArchiveWrite(name string, data []byte) {
 	t, err := target.Parse(name)
 	if err != nil || t.Kind.Sumdb() {
 		return
@@ -158,7 +158,7 @@ func (l *ledger) archived(name string, data []byte) {
 func (l *ledger) tag(m module.Version, v variant) {
 	l.record(func() {
 		for _, t := range filesOf(m) {
-			l.upstream.add(t, v.of(t))
+			l.upstream.add(t, v.forFile(t))
 		}
 	})
 }
@@ -175,7 +175,7 @@ func (l *ledger) untag(m module.Version) {
 // beginUpload records the start of an upload of a version, and returns the records of its files.
 func (l *ledger) beginUpload(command string, m module.Version, v variant) (files []*upload) {
 	for _, t := range filesOf(m) {
-		files = append(files, &upload{period: period{from: time.Now()}, command: command, target: t, variant: v.of(t)})
+		files = append(files, &upload{period: period{from: time.Now()}, command: command, target: t, variant: v.forFile(t)})
 	}
 	l.record(func() { l.uploads = append(l.uploads, files...) })
 	return files

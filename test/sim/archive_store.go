@@ -105,7 +105,7 @@ func (a *memoryArchive) inject(f *archiveFault) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.faults = append(a.faults, f)
-	a.noteHealth()
+	a.recordHealth()
 }
 
 // clear ends a fault.
@@ -117,7 +117,7 @@ func (a *memoryArchive) clear(f *archiveFault) {
 
 func (a *memoryArchive) clearLocked(f *archiveFault) {
 	a.faults = slices.DeleteFunc(a.faults, func(other *archiveFault) bool { return other == f })
-	a.noteHealth()
+	a.recordHealth()
 }
 
 // truncate damages the objects that match, or restores them as an operator would from a backup.
@@ -129,7 +129,7 @@ func (a *memoryArchive) truncate(match func(name string) bool, truncated bool) {
 			o.truncated = truncated
 		}
 	}
-	a.noteHealth()
+	a.recordHealth()
 }
 
 // heal ends all faults.
@@ -140,7 +140,7 @@ func (a *memoryArchive) heal() {
 	a.truncate(func(string) bool { return true }, false)
 }
 
-func (a *memoryArchive) noteHealth() {
+func (a *memoryArchive) recordHealth() {
 	damaged := slices.ContainsFunc(slices.Collect(maps.Values(a.objects)), func(o *object) bool { return o.truncated })
 	a.ledger.record(func() { a.ledger.archiveFaults.set(damaged || len(a.faults) > 0) })
 }
@@ -200,7 +200,7 @@ func (a *memoryArchive) put(e effects, name string, data []byte) {
 		a.view(e)[name] = &object{data: data, modified: time.Now()}
 	}
 	if !e.unmounted {
-		a.ledger.archived(name, data)
+		a.ledger.recordArchiveWrite(name, data)
 	}
 }
 
@@ -263,7 +263,7 @@ func (a *memoryArchive) open(e effects, name string) (*archive.Object, error) {
 	defer a.mu.Unlock()
 	o := a.view(e)[name]
 	if !e.unmounted && (o == nil || len(o.data) == 0) { // an empty list also says that there is no version
-		a.ledger.missed(a.ledger.archiveMisses, name)
+		a.ledger.recordMiss(a.ledger.archiveMisses, name)
 	}
 	if o == nil {
 		return nil, &fs.PathError{Op: "open", Path: name, Err: fs.ErrNotExist}

@@ -16,10 +16,10 @@ func TestSlowArchiveReadDoesNotOutlivePurgeAndLift(t *testing.T) {
 		m := publishedFamily.version(0, 0)
 		gomod := filesOf(m)[1]
 		p := &archivePlan{archived: []module.Version{m}, plan: &plan{replicas: 1, rate: 1, length: time.Nanosecond}}
-		p.enlist(0, false, false)
-		p.enlist(0, true, false)
-		p.enlist(0, true, false)
-		p.acts = []act{{do: func(*World) {
+		p.addMember(0, false, false)
+		p.addMember(0, true, false)
+		p.addMember(0, true, false)
+		p.actions = []action{{do: func(*World) {
 			w, node, gw := p.world, p.world.machines["n1"], p.world.machines["g1"]
 			time.Sleep(10 * time.Second) // a node without peers waits before it serves
 			w.archive.inject(&archiveFault{kind: faultSlow, prefix: gomod.String(), delay: 8 * time.Second, calls: 2})
@@ -29,7 +29,7 @@ func TestSlowArchiveReadDoesNotOutlivePurgeAndLift(t *testing.T) {
 			w.download(w.machines["g2"], gomod)
 			w.liftPurge(node, w.purgeVersion(node, m))
 		}}}
-		if w, found := playArchive(t, p); len(found) > 0 {
+		if w, found := runArchivePlan(t, p); len(found) > 0 {
 			t.Errorf("violations %q\n%s", found, strings.Join(w.events, "\n"))
 		}
 	})

@@ -8,15 +8,15 @@ import (
 
 func TestSeedsWithArchive(t *testing.T) {
 	t.Parallel()
-	eachSeed(t, 12, playArchiveSeed)
+	eachSeed(t, 12, runArchiveSeed)
 }
 
 // playArchiveSeed runs the plan of a seed, and prints it with its timeline if it fails.
-func playArchiveSeed(t *testing.T, seed uint64) {
+func runArchiveSeed(t *testing.T, seed uint64) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		p := drawArchive(seed)
-		w, found := playArchive(t, p)
+		p := generateArchivePlan(seed)
+		w, found := runArchivePlan(t, p)
 		if len(found) == 0 {
 			return
 		}
@@ -27,10 +27,10 @@ func playArchiveSeed(t *testing.T, seed uint64) {
 }
 
 // In this seed, the gateway remembers a list whose node then loses its disk.
-func TestGatewayListsVersionPublishedAfterItsRememberedList(t *testing.T) {
+func TestGatewayListsVersionPublishedAfterItCachedTheList(t *testing.T) {
 	t.Parallel()
 	if testing.Short() && raced {
 		t.Skip("seeds run without the race detector in make test")
 	}
-	playArchiveSeed(t, 7142)
+	runArchiveSeed(t, 7142)
 }

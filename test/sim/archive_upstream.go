@@ -77,7 +77,7 @@ const (
 )
 
 // of returns the variant that a file of this variant counts as.
-func (v variant) of(t target.Target) variant {
+func (v variant) forFile(t target.Target) variant {
 	if t.Kind == target.Info {
 		return 0
 	}
@@ -87,7 +87,7 @@ func (v variant) of(t target.Target) variant {
 // content returns the bytes of a file.
 func (v variant) content(t target.Target) []byte {
 	once := sync.OnceValue(func() []byte {
-		m := upstreamtest.Module{Path: t.Path, Version: t.Version, Time: madeAt}
+		m := upstreamtest.Module{Path: t.Path, Version: t.Version, Time: infoTime}
 		gomod := fmt.Appendf(nil, "module %s\n\ngo 1.16\n\n// %s variant %d\n", t.Path, t.Version, v)
 		for _, f := range families {
 			var n int
@@ -106,7 +106,7 @@ func (v variant) content(t target.Target) []byte {
 		}
 		return data
 	})
-	f, _ := made.LoadOrStore(fmt.Sprint(t, " ", v), once)
+	f, _ := contentCache.LoadOrStore(fmt.Sprint(t, " ", v), once)
 	return f.(func() []byte)()
 }
 
@@ -188,10 +188,10 @@ func (l *ledger) fetch(t target.Target) ([]byte, error) {
 	})
 	switch {
 	case failing:
-		return nil, trouble(cache.Broken, "answered 500")
+		return nil, upstreamError(cache.Broken, "answered 500")
 	case data == nil:
-		l.missed(l.upstreamMisses, t.String())
-		return nil, trouble(cache.NotFound, "404")
+		l.recordMiss(l.upstreamMisses, t.String())
+		return nil, upstreamError(cache.NotFound, "404")
 	}
 	return data, nil
 }

@@ -33,7 +33,7 @@ const (
 
 // request sends one HTTP request to a gateway. The status is 0 if no complete response arrives.
 func (w *World) request(gateway netip.Addr, client *http.Client, path string, put []byte) (status int, body []byte, detail string) {
-	method, timeout := http.MethodGet, patience
+	method, timeout := http.MethodGet, requestTimeout
 	if put != nil {
 		method, timeout = http.MethodPut, commandTimeout
 	}
@@ -99,7 +99,7 @@ func (w *archiveWorld) publish(gw *machine, m module.Version, v variant) int {
 }
 
 // admitOperator opens the port from which admin connects.
-func (w *World) admitOperator() {
+func (w *World) openOperatorPort() {
 	var err error
 	if w.operator, err = w.net.Listen(netip.MustParseAddrPort("10.1.1.250:1")); err != nil {
 		w.t.Fatal(err)

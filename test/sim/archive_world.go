@@ -40,8 +40,8 @@ func newArchiveWorld(t *testing.T, p *archivePlan) *archiveWorld {
 	spec.Replicas = p.replicas
 	w := &archiveWorld{World: newWorld(t, p.seed, spec), ledger: newLedger()}
 	w.archive = newMemoryArchive(w.ledger)
-	w.memory, w.limit = p.memory, p.limit
-	w.delays(p.near, p.far)
+	w.memory, w.diskLimit = p.memory, p.diskLimit
+	w.setDelays(p.near, p.far)
 	authFile := filepath.Join(w.dir, "tokens")
 	if err := os.WriteFile(authFile, []byte(tokens), 0o600); err != nil {
 		t.Fatal(err)
@@ -50,7 +50,7 @@ func newArchiveWorld(t *testing.T, p *archivePlan) *archiveWorld {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.admitOperator()
+	w.openOperatorPort()
 	w.configure = func(proc *process, o *daemon.Options, m *daemon.Machine) {
 		o.Private, o.Readahead = privateHost, p.readahead
 		m.Upstream = ledgerSource{proc.source, w.ledger, bundles}
@@ -67,27 +67,27 @@ func newArchiveWorld(t *testing.T, p *archivePlan) *archiveWorld {
 func (w *archiveWorld) event(format string, args ...any) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.events = append(w.events, fmt.Sprintf("%8.3fs ", w.since().Seconds())+fmt.Sprintf(format, args...))
+	w.events = append(w.events, fmt.Sprintf("%8.3fs ", w.elapsed().Seconds())+fmt.Sprintf(format, args...))
 }
 
 // playArchive runs a plan in the current bubble and returns its violations.
-func playArchive(t *testing.T, p *archivePlan) (*archiveWorld, []violation) {
+func runArchivePlan(t *testing.T, p *archivePlan) (*archiveWorld, []violation) {
 	t.Helper()
 	w := newArchiveWorld(t, p)
 	p.world = w
-	w.stock(p)
+	w.populate(p)
 	for _, m := range p.members {
 		w.run(w.add(m.id, m.region, m.zone, m.role))
 		time.Sleep(100 * time.Millisecond)
 	}
 	var found []violation
 	converge := func() {
-		if _, err := w.converge(converging); err != nil {
+		if _, err := w.converge(convergeTimeout); err != nil {
 			found = append(found, violation{"I5", err.Error()})
 		}
 	}
 	converge()
-	w.book.begin()
+	w.journal.resetEpochs()
 	w.event("the plan starts")
 	for i, gw := range w.gateways() {
 		w.users.Go(func() { w.load(gw, p, rand.New(rand.NewPCG(p.seed, uint64(i)))) })
@@ -100,19 +100,19 @@ func playArchive(t *testing.T, p *archivePlan) (*archiveWorld, []violation) {
 	w.heal()
 	converge()
 	w.users.Wait()
-	w.sleep(negative + time.Second)
+	w.sleep(negativeTTL + time.Second)
 	w.readBack()
 	end := time.Now()
 
-	for _, text := range w.end() {
+	for _, text := range w.shutdown() {
 		invariant, text, _ := strings.Cut(text, " ")
 		found = append(found, violation{invariant, text})
 	}
-	return w, append(checkLedger(w.ledger, w.book, end), found...)
+	return w, append(checkLedger(w.ledger, w.journal, end), found...)
 }
 
 // stock fills upstream, and the archive as an earlier cluster has left it.
-func (w *archiveWorld) stock(p *archivePlan) {
+func (w *archiveWorld) populate(p *archivePlan) {
 	for _, m := range slices.Concat(upstreamFamily.all(), taggedFamily.all()) {
 		w.ledger.tag(m, 0)
 	}

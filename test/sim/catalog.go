@@ -19,10 +19,10 @@ import (
 var zipSizes = [...]int64{3 << 10, 180 << 10, 700 << 10, 20 << 10, 90 << 10, 300 << 10} //nolint:gochecknoglobals // never written
 
 // madeAt is the time in all .info files.
-var madeAt = time.Date(2024, 1, 2, 3, 4, 5, 0, time.UTC) //nolint:gochecknoglobals // never written
+var infoTime = time.Date(2024, 1, 2, 3, 4, 5, 0, time.UTC) //nolint:gochecknoglobals // never written
 
 // made keeps the files of all versions for all seeds: they are the same bytes.
-var made sync.Map //nolint:gochecknoglobals // a memo of a pure function
+var contentCache sync.Map //nolint:gochecknoglobals // a memo of a pure function
 
 func modulePath(i int) string { return fmt.Sprintf("example.com/m%d", i) }
 
@@ -33,7 +33,7 @@ func contentOf(m module.Version, size int64, ext string) []byte {
 	once := sync.OnceValue(func() []byte {
 		text := fmt.Sprintf("package m // %s\n", m)
 		data, err := upstreamtest.Module{
-			Path: m.Path, Version: m.Version, Time: madeAt, Pad: size,
+			Path: m.Path, Version: m.Version, Time: infoTime, Pad: size,
 			Files: map[string]string{"go.mod": "module " + m.Path + "\n// " + m.Version + "\n", "m.go": text},
 		}.File(ext)
 		if err != nil {
@@ -41,7 +41,7 @@ func contentOf(m module.Version, size int64, ext string) []byte {
 		}
 		return data
 	})
-	f, _ := made.LoadOrStore(fmt.Sprint(m, size, ext), once)
+	f, _ := contentCache.LoadOrStore(fmt.Sprint(m, size, ext), once)
 	return f.(func() []byte)()
 }
 
@@ -78,7 +78,7 @@ func (c *catalog) publishedAt(i, n int) (time.Time, bool) {
 
 // place returns the number of t's module and version, -1 for an unknown module, and
 // for a target without a version of ours.
-func place(t target.Target) (mod, version int) {
+func indexOf(t target.Target) (mod, version int) {
 	if _, err := fmt.Sscanf(t.Path, "example.com/m%d", &mod); err != nil || mod < 0 || mod >= len(zipSizes) {
 		return -1, -1
 	}
@@ -90,7 +90,7 @@ func place(t target.Target) (mod, version int) {
 
 // lookup returns what upstream has of t now, nil if nothing.
 func (c *catalog) lookup(t target.Target) []byte {
-	mod, version := place(t)
+	mod, version := indexOf(t)
 	if mod < 0 {
 		return nil
 	}
@@ -127,10 +127,10 @@ func mutableContent(t target.Target, mod, n int) []byte {
 
 // state returns how many versions were published when upstream said body of t, -1
 // if it never did.
-func state(t target.Target, body []byte) int {
+func versionCountOf(t target.Target, body []byte) int {
 	if t.Kind == target.List {
 		n := strings.Count(string(body), "\n")
-		if mod, _ := place(t); mod >= 0 && string(mutableContent(t, mod, n)) == string(body) {
+		if mod, _ := indexOf(t); mod >= 0 && string(mutableContent(t, mod, n)) == string(body) {
 			return n
 		}
 		return -1

@@ -16,123 +16,123 @@ import (
 const (
 	// settling is how long members may act on what they knew before a fault or its
 	// end: breakers, the rejoin loop, suspicion.
-	settling = time.Minute
+	gracePeriod = time.Minute
 	// negative is how long an absence may be repeated, by the node that heard it and by
 	// another that heard it from there, and a little for the way.
-	negative = 2*time.Minute + 10*time.Second
+	negativeTTL = 2*time.Minute + 10*time.Second
 	// fresh is how old a mutable answer may be that is not marked stale, likewise.
-	fresh = time.Minute + 2*time.Second
+	maxFreshAge = time.Minute + 2*time.Second
 	// patienceNear and patienceFar are how long an object may take that a rank of the
 	// own region, and one elsewhere, has.
-	patienceNear = 10 * time.Second
-	patienceFar  = 20 * time.Second
+	maxLocalLatency  = 10 * time.Second
+	maxRemoteLatency = 20 * time.Second
 	// lingering is how long a request may fare as those before it, whose fill it
 	// joins.
-	lingering = 30 * time.Second
+	sharedFillWindow = 30 * time.Second
 )
 
 // check holds what happened against the invariants, and returns what does not fit.
-func (b *book) check() []string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	var bad []string
-	for _, a := range b.answers {
-		if why := b.judge(a); why != "" {
-			bad = append(bad, b.describe(a)+": "+why)
+func (j *journal) check() []string {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	var violations []string
+	for _, r := range j.responses {
+		if why := j.checkResponse(r); why != "" {
+			violations = append(violations, j.describe(r)+": "+why)
 		}
 	}
-	bad = append(bad, b.backwards()...)
-	fetches := b.w.out.history()
-	bad = append(bad, b.needless(fetches)...)
-	bad = append(bad, b.repeated(fetches)...)
-	bad = append(bad, b.rush()...)
-	return append(bad, b.hops()...)
+	violations = append(violations, j.checkMonotonic()...)
+	fetches := j.w.origin.history()
+	violations = append(violations, j.checkUnneededFetches(fetches)...)
+	violations = append(violations, j.checkRepeatedFetches(fetches)...)
+	violations = append(violations, j.checkPullRate()...)
+	return append(violations, j.checkHops()...)
 }
 
-func (b *book) at(t time.Time) string {
-	return fmt.Sprintf("%.3fs", t.Sub(b.w.start).Seconds())
+func (j *journal) at(t time.Time) string {
+	return fmt.Sprintf("%.3fs", t.Sub(j.w.start).Seconds())
 }
 
-func (b *book) describe(a answer) string {
-	what := fmt.Sprintf("%d", a.status)
-	if !a.whole {
+func (j *journal) describe(r response) string {
+	what := fmt.Sprintf("%d", r.status)
+	if !r.complete {
 		what += " broken off"
 	}
-	return fmt.Sprintf("%s to %s %s asked for %s, got %s [%s] %s", b.at(a.start), b.at(a.end), a.gateway, a.target, what, a.source, a.text)
+	return fmt.Sprintf("%s to %s %s asked for %s, got %s [%s] %s", j.at(r.start), j.at(r.end), r.gateway, r.target, what, r.cacheStatus, r.errorText)
 }
 
 // judge holds one answer against the invariants.
-func (b *book) judge(a answer) string {
+func (j *journal) checkResponse(r response) string {
 	switch {
-	case a.left:
+	case r.disconnected:
 		return ""
-	case a.wrong != "" && !b.passedOn(a):
-		return "I1/I2 " + a.wrong
-	case a.wrong != "":
+	case r.mismatch != "" && !j.relayedCorruptFetch(r):
+		return "I1/I2 " + r.mismatch
+	case r.mismatch != "":
 		return ""
-	case a.astray && !b.deceived(a):
+	case r.badPrefix && !j.overlapsCorruptFetch(r):
 		return "I1/I2 broken off after bytes that upstream never sent"
-	case a.astray: // nothing can be put behind what has gone out
+	case r.badPrefix: // nothing can be put behind what has gone out
 		return ""
-	case a.whole && a.status == 200 && a.cached && !a.target.Kind.Immutable():
-		return cmp.Or(b.judgePurged(a), b.judgeDownloadable(a), b.judgeTime(a))
-	case a.whole && a.status == 200:
-		return cmp.Or(b.judgePurged(a), b.judgeAge(a), b.judgeTime(a))
-	case a.whole && (a.status == 404 || a.status == 410):
-		return b.judgeAbsence(a)
+	case r.complete && r.status == 200 && r.cachedOnly && !r.target.Kind.Immutable():
+		return cmp.Or(j.checkNotPurged(r), j.checkDownloadable(r), j.checkLatency(r))
+	case r.complete && r.status == 200:
+		return cmp.Or(j.checkNotPurged(r), j.checkFreshness(r), j.checkLatency(r))
+	case r.complete && (r.status == 404 || r.status == 410):
+		return j.checkAbsence(r)
 	}
-	if why := b.mustSucceed(a); why != "" {
-		return fmt.Sprintf("no object and no word of upstream, although %s (%v)", why, a.err)
+	if why := j.mustSucceed(r); why != "" {
+		return fmt.Sprintf("no object and no word of upstream, although %s (%v)", why, r.err)
 	}
 	return ""
 }
 
 // passedOn tells whether the gateway had no node but upstream to ask, which sent
 // something wrong: that is for the go command to find out. It is repeated for a minute.
-func (b *book) passedOn(a answer) bool {
-	return slices.ContainsFunc(b.w.out.history(), func(f fetch) bool {
-		return f.by == a.gateway && f.target == a.target && f.bad && !f.start.After(a.end) && !f.end.Before(a.start.Add(-time.Minute-time.Second))
+func (j *journal) relayedCorruptFetch(r response) bool {
+	return slices.ContainsFunc(j.w.origin.history(), func(f fetch) bool {
+		return f.by == r.gateway && f.target == r.target && f.corrupt && !f.start.After(r.end) && !f.end.Before(r.start.Add(-time.Minute-time.Second))
 	})
 }
 
 // deceived tells whether upstream sent something wrong to anybody meanwhile.
-func (b *book) deceived(a answer) bool {
-	return slices.ContainsFunc(b.w.out.history(), func(f fetch) bool {
-		return f.target == a.target && f.bad && !f.start.After(a.end) && (f.end.IsZero() || !f.end.Before(a.start.Add(-time.Second)))
+func (j *journal) overlapsCorruptFetch(r response) bool {
+	return slices.ContainsFunc(j.w.origin.history(), func(f fetch) bool {
+		return f.target == r.target && f.corrupt && !f.start.After(r.end) && (f.end.IsZero() || !f.end.Before(r.start.Add(-time.Second)))
 	})
 }
 
 // judgeAge is I9: what is not marked stale is at most as old as promised.
-func (b *book) judgeAge(a answer) string {
-	if a.target.Kind.Immutable() || a.stale {
+func (j *journal) checkFreshness(r response) string {
+	if r.target.Kind.Immutable() || r.stale {
 		return ""
 	}
-	mod, _ := place(a.target)
-	if b.maybePurged(a.target, a.start, a.end) { // the newest is another one
+	mod, _ := indexOf(r.target)
+	if j.maybePurged(r.target, r.start, r.end) { // the newest is another one
 		return ""
 	}
-	next, superseded := b.w.out.publishedAt(mod, a.state)
+	next, superseded := j.w.origin.publishedAt(mod, r.versionCount)
 	switch {
-	case a.age > fresh:
-		return fmt.Sprintf("I9 not marked stale at the age of %s", a.age)
-	case b.isOfHeld(a):
+	case r.age > maxFreshAge:
+		return fmt.Sprintf("I9 not marked stale at the age of %s", r.age)
+	case j.mayBeBuiltFromCache(r):
 		return ""
-	case a.state < 1:
-		return fmt.Sprint("I1 upstream never said this: ", a.versions)
-	case superseded && next.Before(a.start.Add(-fresh)):
-		return "I9 not marked stale, but upstream has said something else since " + b.at(next)
+	case r.versionCount < 1:
+		return fmt.Sprint("I1 upstream never said this: ", r.versions)
+	case superseded && next.Before(r.start.Add(-maxFreshAge)):
+		return "I9 not marked stale, but upstream has said something else since " + j.at(next)
 	}
 	return ""
 }
 
 // extendedState is like state for a list of upstream that was extended with later versions whose zips
 // the cluster has had. It returns -1 for any other list.
-func (b *book) extendedState(t target.Target, versions []string) int {
-	mod, _ := place(t)
-	b.mu.Lock()
-	nodes := b.nodes
-	b.mu.Unlock()
-	n, published := 0, b.w.out.count(mod)
+func (j *journal) extendedVersionCount(t target.Target, versions []string) int {
+	mod, _ := indexOf(t)
+	j.mu.Lock()
+	nodes := j.nodes
+	j.mu.Unlock()
+	n, published := 0, j.w.origin.count(mod)
 	for n < published && slices.Contains(versions, versionOf(n)) {
 		n++
 	}
@@ -150,11 +150,11 @@ func (b *book) extendedState(t target.Target, versions []string) int {
 }
 
 // judgeDownloadable checks that a client that forbids fetching is offered only versions whose zip the cluster has had.
-func (b *book) judgeDownloadable(a answer) string {
-	for _, version := range a.versions {
-		zip, err := target.ForVersion(module.Version{Path: a.target.Path, Version: version}, target.Zip)
-		fetched := slices.ContainsFunc(b.w.out.history(), func(f fetch) bool { return f.target == zip && !f.start.After(a.end) })
-		if err != nil || !fetched && !slices.ContainsFunc(b.nodes, func(m *machine) bool { return m.disk.hasHad(zip.String()) }) {
+func (j *journal) checkDownloadable(r response) string {
+	for _, version := range r.versions {
+		zip, err := target.ForVersion(module.Version{Path: r.target.Path, Version: version}, target.Zip)
+		fetched := slices.ContainsFunc(j.w.origin.history(), func(f fetch) bool { return f.target == zip && !f.start.After(r.end) })
+		if err != nil || !fetched && !slices.ContainsFunc(j.nodes, func(m *machine) bool { return m.disk.hasHad(zip.String()) }) {
 			return "I13 offered " + version + ", whose zip no node has had"
 		}
 	}
@@ -163,18 +163,18 @@ func (b *book) judgeDownloadable(a answer) string {
 
 // judgeTime holds the time that an object took against what its seeker may have to wait
 // for, 3 s for each node that is silent: all that were, in the region and elsewhere.
-func (b *book) judgeTime(a answer) string {
-	took := a.end.Sub(a.start)
-	if took <= patienceNear || !b.always(a.start, a.end, func(e epoch) bool { return e.alive[a.gateway] == a.boot }) {
+func (j *journal) checkLatency(r response) string {
+	took := r.end.Sub(r.start)
+	if took <= maxLocalLatency || !j.always(r.start, r.end, func(e epoch) bool { return e.alive[r.gateway] == r.boot }) {
 		return ""
 	}
-	id := b.copyFor(a)
+	id := j.copyFor(r)
 	switch {
 	case id == "":
 		return ""
-	case b.w.machines[id].region == b.w.machines[a.gateway].region:
+	case j.w.machines[id].region == j.w.machines[r.gateway].region:
 		return fmt.Sprintf("took %s, although %s of its region had a copy all the time", took, id)
-	case took > patienceFar && !b.waited(a):
+	case took > maxRemoteLatency && !j.upstreamWasSlow(r):
 		return fmt.Sprintf("took %s, although %s had a copy all the time", took, id)
 	default:
 		return ""
@@ -183,76 +183,76 @@ func (b *book) judgeTime(a answer) string {
 
 // waited tells whether upstream was slow to answer or to fail, as it is too for a member that is cut
 // off from it in the middle of a body: it is waited for before other regions are asked.
-func (b *book) waited(a answer) bool {
-	mod, _ := place(a.target)
-	return !b.always(a.start.Add(-lingering), a.end, func(e epoch) bool {
+func (j *journal) upstreamWasSlow(r response) bool {
+	mod, _ := indexOf(r.target)
+	return !j.always(r.start.Add(-sharedFillWindow), r.end, func(e epoch) bool {
 		for id := range e.alive {
-			if !e.out[id] {
+			if !e.reachesUpstream[id] {
 				return false
 			}
 		}
-		return !slices.Contains([]mood{moodSlow, moodHang, moodStall}, e.moods[mod])
+		return !slices.Contains([]upstreamState{upstreamSlow, upstreamHangs, upstreamStalls}, e.upstreamStates[mod])
 	})
 }
 
 // judgeAbsence holds a "no" against what upstream said of late.
-func (b *book) judgeAbsence(a answer) string {
-	if a.cached || b.maybePurged(a.target, a.start, a.end) {
+func (j *journal) checkAbsence(r response) string {
+	if r.cachedOnly || j.maybePurged(r.target, r.start, r.end) {
 		return ""
 	}
-	if strings.Contains(a.source, "not_cached") {
+	if strings.Contains(r.cacheStatus, "not_cached") {
 		return "a client that may fill was told what is for those that may not"
 	}
-	mod, version := place(a.target)
-	if !a.target.Kind.Immutable() {
+	mod, version := indexOf(r.target)
+	if !r.target.Kind.Immutable() {
 		version = 0
 	}
-	from := a.start.Add(-negative)
-	published, there := b.w.out.publishedAt(mod, version)
-	if there && published.Before(from) && !b.mayBeLost(mod, from, a.end) {
-		return "a false no: it is there since " + b.at(published)
+	from := r.start.Add(-negativeTTL)
+	published, exists := j.w.origin.publishedAt(mod, version)
+	if exists && published.Before(from) && !j.wasNotFound(mod, from, r.end) {
+		return "a false no: it is there since " + j.at(published)
 	}
 	return ""
 }
 
 // mayBeLost tells whether upstream has said meanwhile that there is no such module.
-func (b *book) mayBeLost(mod int, from, to time.Time) bool {
-	return !b.always(from, to, func(e epoch) bool { return e.moods[mod] != moodLost })
+func (j *journal) wasNotFound(mod int, from, to time.Time) bool {
+	return !j.always(from, to, func(e epoch) bool { return e.upstreamStates[mod] != upstreamNotFound })
 }
 
 // isOfHeld tells whether a may be made of the versions that are held, as upstream has said of late that there is no
 // such module.
-func (b *book) isOfHeld(a answer) bool {
-	mod, _ := place(a.target)
-	return b.mayBeLost(mod, a.start.Add(-fresh), a.end) && !slices.ContainsFunc(a.versions, func(version string) bool {
+func (j *journal) mayBeBuiltFromCache(r response) bool {
+	mod, _ := indexOf(r.target)
+	return j.wasNotFound(mod, r.start.Add(-maxFreshAge), r.end) && !slices.ContainsFunc(r.versions, func(version string) bool {
 		var n int
 		_, err := fmt.Sscanf(version, "v1.%d.0", &n)
-		_, there := b.w.out.publishedAt(mod, n)
-		return err != nil || !there
+		_, exists := j.w.origin.publishedAt(mod, n)
+		return err != nil || !exists
 	})
 }
 
 // mustSucceed tells why a request had to end well; "" if it had not.
-func (b *book) mustSucceed(a answer) string {
-	if a.cached || !b.always(a.start, a.end, func(e epoch) bool { return e.alive[a.gateway] == a.boot }) {
+func (j *journal) mustSucceed(r response) string {
+	if r.cachedOnly || !j.always(r.start, r.end, func(e epoch) bool { return e.alive[r.gateway] == r.boot }) {
 		return ""
 	}
-	if id := b.copyFor(a); id != "" {
+	if id := j.copyFor(r); id != "" {
 		return id + " had a copy all the time"
 	}
-	return b.upstreamFor(a)
+	return j.upstreamFor(r)
 }
 
 // copyFor returns a node that has held the target all the time, as a rank of its
 // region and within reach of the gateway.
-func (b *book) copyFor(a answer) string {
-	if !a.target.Kind.Immutable() {
+func (j *journal) copyFor(r response) string {
+	if !r.target.Kind.Immutable() {
 		return ""
 	}
-	for _, m := range b.w.nodes("") {
-		since, ok := a.held.since[m.id]
-		if ok && since.Before(a.start) && b.always(a.start.Add(-settling), a.end, func(e epoch) bool {
-			return e.close(a.gateway, m.id) && slices.Contains(b.askable(e, m.region, a), m.id) && !e.blind[m.id]
+	for _, m := range j.w.nodes("") {
+		since, ok := r.holders.since[m.id]
+		if ok && since.Before(r.start) && j.always(r.start.Add(-gracePeriod), r.end, func(e epoch) bool {
+			return e.fullyConnected(r.gateway, m.id) && slices.Contains(j.candidates(e, m.region, r), m.id) && !e.unreadable[m.id]
 		}) {
 			return m.id
 		}
@@ -262,29 +262,29 @@ func (b *book) copyFor(a answer) string {
 
 // askable returns the nodes that are asked for a copy in a region: all ranks in the gateway's
 // own, and the replicas elsewhere.
-func (b *book) askable(e epoch, region string, a answer) []string {
-	if region != b.w.machines[a.gateway].region {
-		return e.replicas(region, a.target)
+func (j *journal) candidates(e epoch, region string, r response) []string {
+	if region != j.w.machines[r.gateway].region {
+		return e.replicas(region, r.target)
 	}
-	return e.ranks(region, a.target)
+	return e.ranks(region, r.target)
 }
 
 // upstreamFor tells by which way upstream could have been asked all the time.
-func (b *book) upstreamFor(a answer) string {
-	mod, _ := place(a.target)
+func (j *journal) upstreamFor(r response) string {
+	mod, _ := indexOf(r.target)
 	healthy := func(e epoch) bool {
 		for id := range e.alive {
-			if !e.out[id] {
+			if !e.reachesUpstream[id] {
 				return false
 			}
 		}
-		return e.moods[mod] == moodOK || e.moods[mod] == moodSlow
+		return e.upstreamStates[mod] == upstreamOK || e.upstreamStates[mod] == upstreamSlow
 	}
-	if !b.always(a.start.Add(-max(settling, lingering)), a.end, healthy) {
+	if !j.always(r.start.Add(-max(gracePeriod, sharedFillWindow)), r.end, healthy) {
 		return ""
 	}
-	for _, m := range b.w.nodes("") {
-		if b.always(a.start.Add(-settling), a.end, func(e epoch) bool { return e.connected(a.gateway, m.id) && !e.blind[m.id] }) {
+	for _, m := range j.w.nodes("") {
+		if j.always(r.start.Add(-gracePeriod), r.end, func(e epoch) bool { return e.connected(r.gateway, m.id) && !e.unreadable[m.id] }) {
 			return "upstream was well and " + m.id + " could be asked"
 		}
 	}
@@ -292,37 +292,37 @@ func (b *book) upstreamFor(a answer) string {
 }
 
 // includes reports whether a list has all versions of another, in any order.
-func (a *answer) includes(other answer) bool {
-	return len(other.versions) > 0 && !slices.ContainsFunc(other.versions, func(v string) bool { return !slices.Contains(a.versions, v) })
+func (r *response) includes(other response) bool {
+	return len(other.versions) > 0 && !slices.ContainsFunc(other.versions, func(v string) bool { return !slices.Contains(r.versions, v) })
 }
 
 // backwards is the second half of I9: no gateway goes back. What is stale may be made
 // of what is held, of which the age is not known, so that it only must not
 // follow what was fresh.
-func (b *book) backwards() []string {
+func (j *journal) checkMonotonic() []string {
 	type key struct {
 		gateway, target string
 		boot            int
 	}
-	by := make(map[key][]answer)
-	for _, a := range b.answers {
-		if a.whole && a.status == 200 && !a.cached && !a.target.Kind.Immutable() && !b.maybePurged(a.target, b.w.start, a.end) {
-			k := key{a.gateway, a.target.String(), a.boot}
-			by[k] = append(by[k], a)
+	groups := make(map[key][]response)
+	for _, r := range j.responses {
+		if r.complete && r.status == 200 && !r.cachedOnly && !r.target.Kind.Immutable() && !j.maybePurged(r.target, j.w.start, r.end) {
+			k := key{r.gateway, r.target.String(), r.boot}
+			groups[k] = append(groups[k], r)
 		}
 	}
-	var bad []string
-	for _, all := range by {
-		slices.SortFunc(all, func(a, b answer) int { return a.end.Compare(b.end) })
+	var violations []string
+	for _, all := range groups {
+		slices.SortFunc(all, func(a, b response) int { return a.end.Compare(b.end) })
 		for i, late := range all {
 			for _, early := range all[:i] {
-				if !early.stale && early.end.Before(late.start) && late.state < early.state && !b.isOfHeld(late) && !late.includes(early) {
-					bad = append(bad, fmt.Sprintf("%s: I9 went back from %d to %d %v, which was said at %s", b.describe(late), early.state, late.state, late.versions, b.at(early.end)))
+				if !early.stale && early.end.Before(late.start) && late.versionCount < early.versionCount && !j.mayBeBuiltFromCache(late) && !late.includes(early) {
+					violations = append(violations, fmt.Sprintf("%s: I9 went back from %d to %d %v, which was said at %s", j.describe(late), early.versionCount, late.versionCount, late.versions, j.at(early.end)))
 					break
 				}
 			}
 		}
 	}
-	slices.Sort(bad)
-	return bad
+	slices.Sort(violations)
+	return violations
 }

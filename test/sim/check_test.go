@@ -21,8 +21,8 @@ import (
 type history struct {
 	*World
 
-	end  time.Time
-	held map[string]time.Time // by machine, of aZip
+	end      time.Time
+	storedAt map[string]time.Time // by machine, of aZip
 }
 
 func newHistory(t *testing.T) *history {
@@ -38,12 +38,12 @@ func newHistory(t *testing.T) *history {
 		m.running = &process{}
 	}
 	for mod := range zipSizes {
-		w.out.publish(mod)
-		w.out.published[mod][0] = w.start.Add(-2 * time.Hour)
+		w.origin.publish(mod)
+		w.origin.published[mod][0] = w.start.Add(-2 * time.Hour)
 	}
-	w.book.begin()
-	w.book.epochs[0].at = w.start.Add(-time.Hour)
-	return &history{World: w, end: w.start, held: make(map[string]time.Time)}
+	w.journal.resetEpochs()
+	w.journal.epochs[0].at = w.start.Add(-time.Hour)
+	return &history{World: w, end: w.start, storedAt: make(map[string]time.Time)}
 }
 
 func (h *history) at(seconds float64) time.Time {
@@ -51,311 +51,311 @@ func (h *history) at(seconds float64) time.Time {
 }
 
 // answered notes a good answer that took a second.
-func (h *history) answered(name string, begin float64, edit func(*answer)) {
-	a := answer{
+func (h *history) responded(name string, begin float64, edit func(*response)) {
+	r := response{
 		gateway: "g1", boot: 1, target: target.MustParse(name), start: h.at(begin), end: h.at(begin + 1),
-		status: 200, whole: true, state: 1, source: "ringmod; hit", held: h.holders(),
+		status: 200, complete: true, versionCount: 1, cacheStatus: "ringmod; hit", holders: h.holders(),
 	}
 	if edit != nil {
-		edit(&a)
+		edit(&r)
 	}
-	h.book.answer(a)
+	h.journal.recordResponse(r)
 }
 
 func (h *history) fetched(by, name string, begin, end float64, err error) {
-	h.out.fetches = append(h.out.fetches, &fetch{by: by, boot: 1, region: "r1", target: target.MustParse(name), start: h.at(begin), end: h.at(end), err: err, holders: h.holders()})
+	h.origin.fetches = append(h.origin.fetches, &fetch{by: by, boot: 1, region: "r1", target: target.MustParse(name), start: h.at(begin), end: h.at(end), err: err, holders: h.holders()})
 }
 
 // holds gives aZip to a node.
-func (h *history) holds(id string, since float64) {
-	h.held[id] = h.at(since)
+func (h *history) stored(id string, since float64) {
+	h.storedAt[id] = h.at(since)
 }
 
-func (h *history) holders() holders { return holders{since: maps.Clone(h.held)} }
+func (h *history) holders() holders { return holders{since: maps.Clone(h.storedAt)} }
 
 // purged notes a purge of aZip's version.
-func (h *history) purged(edit func(*takedown)) {
-	d := &takedown{mod: 1}
-	h.book.takeDown(d)
-	d.began, d.ended = h.at(-890), h.at(-889)
-	edit(d)
+func (h *history) purged(edit func(*purgeRecord)) {
+	rec := &purgeRecord{mod: 1}
+	h.journal.recordPurge(rec)
+	rec.began, rec.ended = h.at(-890), h.at(-889)
+	edit(rec)
 }
 
 // lost has upstream say for a while that there is no such module.
-func (h *history) lost(from, to float64) {
-	h.since(from, func() { h.out.setMood(1, moodLost) })
-	h.since(to, func() { h.out.setMood(1, moodOK) })
+func (h *history) notFound(from, to float64) {
+	h.changeAt(from, func() { h.origin.setState(1, upstreamNotFound) })
+	h.changeAt(to, func() { h.origin.setState(1, upstreamOK) })
 }
 
 // since begins an epoch.
-func (h *history) since(begin float64, change func()) {
+func (h *history) changeAt(begin float64, change func()) {
 	change()
-	h.book.observe(1)
-	h.book.epochs[len(h.book.epochs)-1].at = h.at(begin)
+	h.journal.beginEpoch(1)
+	h.journal.epochs[len(h.journal.epochs)-1].at = h.at(begin)
 }
 
 const (
-	aZip  = "example.com/m1/@v/v1.0.0.zip"
-	aList = "example.com/m1/@v/list"
+	testZip  = "example.com/m1/@v/v1.0.0.zip"
+	testList = "example.com/m1/@v/list"
 )
 
-func failed(a *answer) { a.status, a.text = 502, "broken" }
+func failed(r *response) { r.status, r.errorText = 502, "broken" }
 
-func absent(a *answer) {
-	a.status, a.text, a.source = 404, "not found", "ringmod; fwd=miss; detail=not_found"
+func absent(r *response) {
+	r.status, r.errorText, r.cacheStatus = 404, "not found", "ringmod; fwd=miss; detail=not_found"
 }
 
 // replicas are those of aZip.
 func (h *history) replicas() (owner, other string) {
-	r := h.book.epochs[0].ranks("r1", target.MustParse(aZip))
+	r := h.journal.epochs[0].ranks("r1", target.MustParse(testZip))
 	return r[0], r[1]
 }
 
-func TestCheckFindsFaults(t *testing.T) {
+func TestJournalChecksDetectViolations(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		write func(h *history)
 		want  string // "" for a history without fault
 	}{
-		"all well": {func(h *history) {
+		"no violation": {func(h *history) {
 			owner, other := h.replicas()
-			h.fetched(owner, aZip, -900, -899, nil)
-			h.holds(owner, -899)
-			h.holds(other, -899)
-			h.answered(aZip, -800, nil)
-			h.answered(aList, -800, nil)
-			h.answered("example.com/m1/@v/v1.1.0.zip", -700, absent)
-			h.fetched(owner, aList, -900, -899, nil)
-			h.fetched(owner, aList, -840, -839, nil)
+			h.fetched(owner, testZip, -900, -899, nil)
+			h.stored(owner, -899)
+			h.stored(other, -899)
+			h.responded(testZip, -800, nil)
+			h.responded(testList, -800, nil)
+			h.responded("example.com/m1/@v/v1.1.0.zip", -700, absent)
+			h.fetched(owner, testList, -900, -899, nil)
+			h.fetched(owner, testList, -840, -839, nil)
 		}, ""},
-		"wrong bytes": {func(h *history) { h.answered(aZip, -800, func(a *answer) { a.wrong = "7 bytes" }) }, "I1/I2"},
-		"wrong bytes of upstream, without any node": {func(h *history) {
-			h.fetched("g1", aZip, -800, -799.5, nil)
-			h.out.fetches[0].bad = true
-			h.since(-900, func() {
+		"wrong bytes": {func(h *history) { h.responded(testZip, -800, func(r *response) { r.mismatch = "7 bytes" }) }, "I1/I2"},
+		"gateway without nodes relays wrong upstream bytes": {func(h *history) {
+			h.fetched("g1", testZip, -800, -799.5, nil)
+			h.origin.fetches[0].corrupt = true
+			h.changeAt(-900, func() {
 				h.cuts = append(h.cuts, cut{from: h.gateways(), to: h.nodes(""), kind: membertest.All})
-				h.redraw()
+				h.applyCuts()
 			})
-			h.answered(aZip, -800, func(a *answer) { a.wrong = "7 bytes" })
+			h.responded(testZip, -800, func(r *response) { r.mismatch = "7 bytes" })
 		}, ""},
-		"wrong bytes of upstream, kept": {func(h *history) {
-			h.fetched("g1", aZip, -900, -899.5, nil)
-			h.out.fetches[0].bad = true
-			h.answered(aZip, -800, func(a *answer) { a.wrong = "7 bytes" })
+		"gateway keeps wrong upstream bytes for too long": {func(h *history) {
+			h.fetched("g1", testZip, -900, -899.5, nil)
+			h.origin.fetches[0].corrupt = true
+			h.responded(testZip, -800, func(r *response) { r.mismatch = "7 bytes" })
 		}, "I1/I2"},
-		"wrong list": {func(h *history) { h.answered(aList, -800, func(a *answer) { a.state = -1 }) }, "I1"},
+		"wrong list": {func(h *history) { h.responded(testList, -800, func(r *response) { r.versionCount = -1 }) }, "I1"},
 		"fetched twice": {func(h *history) {
-			h.fetched("n1", aZip, -800, -790, nil)
-			h.fetched("n2", aZip, -795, -790, nil)
+			h.fetched("n1", testZip, -800, -790, nil)
+			h.fetched("n2", testZip, -795, -790, nil)
 		}, "I3"},
-		"fetched twice as the first has failed": {func(h *history) {
-			h.fetched("n1", aZip, -800, -796, trouble(0, "500"))
-			h.fetched("n2", aZip, -795, -790, nil)
+		"fetched again after the first fetch failed": {func(h *history) {
+			h.fetched("n1", testZip, -800, -796, upstreamError(0, "500"))
+			h.fetched("n2", testZip, -795, -790, nil)
 		}, ""},
-		"fetched twice as the first has died": {func(h *history) {
-			h.fetched("n1", aZip, -800, -790, nil)
-			h.since(-796, func() { h.machines["n1"].running = nil })
-			h.fetched("n2", aZip, -795, -790, nil)
+		"fetched again after the first node died": {func(h *history) {
+			h.fetched("n1", testZip, -800, -790, nil)
+			h.changeAt(-796, func() { h.machines["n1"].running = nil })
+			h.fetched("n2", testZip, -795, -790, nil)
 		}, ""},
 		"list fetched too soon": {func(h *history) {
-			h.fetched("n1", aList, -800, -799, nil)
-			h.fetched("n2", aList, -760, -759, nil)
+			h.fetched("n1", testList, -800, -799, nil)
+			h.fetched("n2", testList, -760, -759, nil)
 		}, "I3"},
-		"fetched what another has": {func(h *history) {
+		"fetched although a peer has a copy": {func(h *history) {
 			owner, other := h.replicas()
-			h.holds(other, -900)
-			h.fetched(owner, aZip, -800, -799, nil)
+			h.stored(other, -900)
+			h.fetched(owner, testZip, -800, -799, nil)
 		}, "I4"},
-		"fetched what another has, which was away": {func(h *history) {
+		"fetched after the peer with a copy was frozen": {func(h *history) {
 			owner, other := h.replicas()
-			h.holds(other, -900)
-			h.since(-850, func() { h.machines[other].frozen = true })
-			h.since(-820, func() { h.machines[other].frozen = false })
-			h.fetched(owner, aZip, -800, -799, nil)
+			h.stored(other, -900)
+			h.changeAt(-850, func() { h.machines[other].frozen = true })
+			h.changeAt(-820, func() { h.machines[other].frozen = false })
+			h.fetched(owner, testZip, -800, -799, nil)
 		}, ""},
-		"fetched what another has, of which a third may have told wrongly": {func(h *history) {
+		"fetched after a partitioned node may have reported the peer dead": {func(h *history) {
 			owner, other := h.replicas()
-			h.holds(other, -900)
+			h.stored(other, -900)
 			third := slices.DeleteFunc(h.nodes(""), func(m *machine) bool { return m.id == owner || m.id == other })
-			h.since(-850, func() {
+			h.changeAt(-850, func() {
 				h.cuts = append(h.cuts, cut{from: third, to: []*machine{h.machines[other]}, both: true, kind: membertest.All})
-				h.redraw()
+				h.applyCuts()
 			})
-			h.since(-820, func() { h.cuts = nil; h.redraw() })
-			h.fetched(owner, aZip, -800, -799, nil)
+			h.changeAt(-820, func() { h.cuts = nil; h.applyCuts() })
+			h.fetched(owner, testZip, -800, -799, nil)
 		}, ""},
-		"fetched what another has, of which a third may tell wrongly as it wakes up": {func(h *history) {
+		"fetched after a thawed node may have reported the peer dead": {func(h *history) {
 			owner, other := h.replicas()
-			h.holds(other, -900)
+			h.stored(other, -900)
 			far := h.add("n9", "r2", "", ring.Node)
 			far.boots.Store(1)
-			h.since(-950, func() { far.running = &process{} })
-			h.since(-850, func() { far.frozen = true })
-			h.since(-820, func() { far.frozen = false })
-			h.fetched(owner, aZip, -800, -799, nil)
+			h.changeAt(-950, func() { far.running = &process{} })
+			h.changeAt(-850, func() { far.frozen = true })
+			h.changeAt(-820, func() { far.frozen = false })
+			h.fetched(owner, testZip, -800, -799, nil)
 		}, ""},
-		"fetched what another has while another region is cut off": {func(h *history) {
+		"fetched although a peer has a copy, with another region partitioned": {func(h *history) {
 			owner, other := h.replicas()
-			h.holds(other, -900)
-			h.since(-850, func() {
+			h.stored(other, -900)
+			h.changeAt(-850, func() {
 				far := h.add("n9", "r2", "", ring.Node)
 				far.boots.Store(1)
 				far.running = &process{}
 				h.cuts = append(h.cuts, cut{from: []*machine{far}, to: h.nodes("r1"), both: true, kind: membertest.All})
-				h.redraw()
+				h.applyCuts()
 			})
-			h.fetched(owner, aZip, -780, -779, nil)
+			h.fetched(owner, testZip, -780, -779, nil)
 		}, "I4"},
-		"the gateway fetched by itself": {func(h *history) { h.fetched("g1", aZip, -800, -799, nil) }, "I4 by itself"},
-		"the gateway had no node": {func(h *history) {
-			h.since(-900, func() {
+		"gateway fetched although nodes were reachable": {func(h *history) { h.fetched("g1", testZip, -800, -799, nil) }, "I4 by itself"},
+		"gateway fetched while no node was reachable": {func(h *history) {
+			h.changeAt(-900, func() {
 				h.cuts = append(h.cuts, cut{from: h.gateways(), to: h.nodes(""), kind: membertest.All})
-				h.redraw()
+				h.applyCuts()
 			})
-			h.fetched("g1", aZip, -800, -799, nil)
+			h.fetched("g1", testZip, -800, -799, nil)
 		}, ""},
-		"the gateway had only nodes that cannot read": {func(h *history) {
-			h.since(-850, func() {
+		"gateway fetched while all disks failed reads": {func(h *history) {
+			h.changeAt(-850, func() {
 				for _, m := range h.nodes("") {
-					m.disk.noReads.Store(true)
+					m.disk.failReads.Store(true)
 				}
 			})
-			h.fetched("g1", aZip, -800, -799, nil)
+			h.fetched("g1", testZip, -800, -799, nil)
 		}, ""},
-		"error though upstream is well": {func(h *history) { h.answered(aZip, -800, failed) }, "upstream was well"},
-		"error as upstream is not well": {func(h *history) {
-			h.since(-850, func() { h.out.setMood(1, moodFail) })
-			h.answered(aZip, -800, failed)
+		"error although upstream is healthy": {func(h *history) { h.responded(testZip, -800, failed) }, "upstream was well"},
+		"error while upstream fails": {func(h *history) {
+			h.changeAt(-850, func() { h.origin.setState(1, upstreamFails) })
+			h.responded(testZip, -800, failed)
 		}, ""},
-		"error though there is a copy": {func(h *history) {
+		"error although a node has a copy": {func(h *history) {
 			_, other := h.replicas()
-			h.holds(other, -900)
-			h.since(-850, func() { h.out.setMood(1, moodFail) })
-			h.answered(aZip, -780, failed)
+			h.stored(other, -900)
+			h.changeAt(-850, func() { h.origin.setState(1, upstreamFails) })
+			h.responded(testZip, -780, failed)
 		}, "had a copy"},
-		"slow though a node of the region has it": {func(h *history) {
+		"slow although the region has a copy": {func(h *history) {
 			owner, _ := h.replicas()
-			h.holds(owner, -900)
-			h.answered(aZip, -800, func(a *answer) { a.end = a.start.Add(11 * time.Second) })
+			h.stored(owner, -900)
+			h.responded(testZip, -800, func(r *response) { r.end = r.start.Add(11 * time.Second) })
 		}, "took 11s"},
-		"slow as no node has it": {func(h *history) {
-			h.answered(aZip, -800, func(a *answer) { a.end = a.start.Add(11 * time.Second) })
+		"slow while no node has a copy": {func(h *history) {
+			h.responded(testZip, -800, func(r *response) { r.end = r.start.Add(11 * time.Second) })
 		}, ""},
-		"broken off": {func(h *history) { h.answered(aZip, -800, func(a *answer) { a.whole = false }) }, "upstream was well"},
-		"broken off astray": {func(h *history) {
-			h.answered(aZip, -800, func(a *answer) { a.whole, a.astray = false, true })
+		"interrupted body": {func(h *history) { h.responded(testZip, -800, func(r *response) { r.complete = false }) }, "upstream was well"},
+		"interrupted body with wrong bytes": {func(h *history) {
+			h.responded(testZip, -800, func(r *response) { r.complete, r.badPrefix = false, true })
 		}, "never sent"},
-		"broken off as upstream was wrong": {func(h *history) {
-			h.since(-850, func() { h.out.setMood(1, moodWrong) })
-			h.fetched("n1", aZip, -800, -799, nil)
-			h.out.fetches[len(h.out.fetches)-1].bad = true
-			h.answered(aZip, -800, func(a *answer) { a.whole, a.astray = false, true })
+		"interrupted body while upstream sends wrong bytes": {func(h *history) {
+			h.changeAt(-850, func() { h.origin.setState(1, upstreamCorrupts) })
+			h.fetched("n1", testZip, -800, -799, nil)
+			h.origin.fetches[len(h.origin.fetches)-1].corrupt = true
+			h.responded(testZip, -800, func(r *response) { r.complete, r.badPrefix = false, true })
 		}, ""},
-		"broken off as the gateway died": {func(h *history) {
-			h.since(-799.5, func() { h.machines["g1"].running = nil })
-			h.answered(aZip, -800, func(a *answer) { a.whole = false })
+		"interrupted body because the gateway died": {func(h *history) {
+			h.changeAt(-799.5, func() { h.machines["g1"].running = nil })
+			h.responded(testZip, -800, func(r *response) { r.complete = false })
 		}, ""},
-		"false no": {func(h *history) { h.answered(aZip, -800, absent) }, "a false no"},
-		"no of upstream": {func(h *history) {
-			h.since(-850, func() { h.out.setMood(1, moodLost) })
-			h.since(-840, func() { h.out.setMood(1, moodOK) })
-			h.answered(aZip, -800, absent)
+		"false 404": {func(h *history) { h.responded(testZip, -800, absent) }, "a false no"},
+		"404 after a recent upstream 404": {func(h *history) {
+			h.changeAt(-850, func() { h.origin.setState(1, upstreamNotFound) })
+			h.changeAt(-840, func() { h.origin.setState(1, upstreamOK) })
+			h.responded(testZip, -800, absent)
 		}, ""},
-		"told what others are told": {func(h *history) {
-			h.answered("example.com/m1/@v/v1.1.0.zip", -800, func(a *answer) { absent(a); a.source = "ringmod; fwd=miss; detail=not_cached" })
+		"not_cached response to a client that allows fetching": {func(h *history) {
+			h.responded("example.com/m1/@v/v1.1.0.zip", -800, func(r *response) { absent(r); r.cacheStatus = "ringmod; fwd=miss; detail=not_cached" })
 		}, "may fill"},
-		"too old": {func(h *history) {
-			h.out.published[1] = append(h.out.published[1], h.at(-900))
-			h.answered(aList, -800, nil)
+		"outdated list not marked stale": {func(h *history) {
+			h.origin.published[1] = append(h.origin.published[1], h.at(-900))
+			h.responded(testList, -800, nil)
 		}, "I9 not marked"},
-		"what is held of a module that upstream has lost": {func(h *history) {
-			h.out.published[1] = append(h.out.published[1], h.at(-900))
-			h.answered(aList, -860, func(a *answer) { a.state = 2 })
-			h.lost(-850, -840)
-			h.answered(aList, -800, func(a *answer) { a.state, a.versions = -1, []string{"v1.1.0"} })
+		"list of cached versions after a recent upstream 404": {func(h *history) {
+			h.origin.published[1] = append(h.origin.published[1], h.at(-900))
+			h.responded(testList, -860, func(r *response) { r.versionCount = 2 })
+			h.notFound(-850, -840)
+			h.responded(testList, -800, func(r *response) { r.versionCount, r.versions = -1, []string{"v1.1.0"} })
 		}, ""},
-		"what was held of a module that upstream had lost before": {func(h *history) {
-			h.lost(-890, -880)
-			h.answered(aList, -800, func(a *answer) { a.state, a.versions = -1, []string{"v1.0.0"} })
+		"list of cached versions long after an upstream 404": {func(h *history) {
+			h.notFound(-890, -880)
+			h.responded(testList, -800, func(r *response) { r.versionCount, r.versions = -1, []string{"v1.0.0"} })
 		}, "I1 upstream never said this"},
-		"what no upstream had of a module that is lost": {func(h *history) {
-			h.lost(-850, -840)
-			h.answered(aList, -800, func(a *answer) { a.state, a.versions = -1, []string{"v1.9.0"} })
+		"unpublished version listed after an upstream 404": {func(h *history) {
+			h.notFound(-850, -840)
+			h.responded(testList, -800, func(r *response) { r.versionCount, r.versions = -1, []string{"v1.9.0"} })
 		}, "I1 upstream never said this"},
 		"cached-only list with a version that was never cached": {func(h *history) {
-			h.answered(aList, -800, func(a *answer) { a.cached, a.versions = true, []string{"v1.9.0"} })
+			h.responded(testList, -800, func(r *response) { r.cachedOnly, r.versions = true, []string{"v1.9.0"} })
 		}, "I13"},
-		"old and marked": {func(h *history) {
-			h.out.published[1] = append(h.out.published[1], h.at(-900))
-			h.answered(aList, -800, func(a *answer) { a.stale = true })
+		"outdated list marked stale": {func(h *history) {
+			h.origin.published[1] = append(h.origin.published[1], h.at(-900))
+			h.responded(testList, -800, func(r *response) { r.stale = true })
 		}, ""},
-		"says that it is too old": {func(h *history) { h.answered(aList, -800, func(a *answer) { a.age = 70 * time.Second }) }, "I9 not marked"},
-		"went back": {func(h *history) {
-			h.out.published[1] = append(h.out.published[1], h.at(-820))
-			h.answered(aList, -810, func(a *answer) { a.state = 2 })
-			h.answered(aList, -800, nil)
+		"Age header exceeds the freshness limit": {func(h *history) { h.responded(testList, -800, func(r *response) { r.age = 70 * time.Second }) }, "I9 not marked"},
+		"older list after a newer one": {func(h *history) {
+			h.origin.published[1] = append(h.origin.published[1], h.at(-820))
+			h.responded(testList, -810, func(r *response) { r.versionCount = 2 })
+			h.responded(testList, -800, nil)
 		}, "I9 went back"},
 		"pulled too fast": {func(h *history) {
 			for i := range 20 {
-				h.book.pull(pulled{"n1", 1, 2 << 20, h.at(-800 + float64(i)/100)})
+				h.journal.recordPull(pullRecord{"n1", 1, 2 << 20, h.at(-800 + float64(i)/100)})
 			}
 		}, "I8"},
-		"pulled as fast as may be": {func(h *history) {
+		"pulled at the rate limit": {func(h *history) {
 			for i := range 200 {
-				h.book.pull(pulled{"n1", 1, 512 << 10, h.at(-800 + float64(i)/100)})
+				h.journal.recordPull(pullRecord{"n1", 1, 512 << 10, h.at(-800 + float64(i)/100)})
 			}
 		}, ""},
-		"served what was purged": {func(h *history) {
-			h.purged(func(*takedown) {})
-			h.answered(aZip, -780, nil)
+		"purged version served": {func(h *history) {
+			h.purged(func(*purgeRecord) {})
+			h.responded(testZip, -780, nil)
 		}, "I10 it was purged"},
-		"listed what was purged": {func(h *history) {
-			h.purged(func(*takedown) {})
-			h.answered(aList, -780, func(a *answer) { a.versions = []string{"v1.0.0"} })
+		"purged version listed": {func(h *history) {
+			h.purged(func(*purgeRecord) {})
+			h.responded(testList, -780, func(r *response) { r.versions = []string{"v1.0.0"} })
 		}, "I10 the list"},
-		"served what was purged and lifted": {func(h *history) {
-			h.purged(func(d *takedown) { d.lifted, d.clear = h.at(-785), h.at(-784) })
-			h.answered(aZip, -780, nil)
+		"version served after a lift": {func(h *history) {
+			h.purged(func(rec *purgeRecord) { rec.liftBegan, rec.liftEnded = h.at(-785), h.at(-784) })
+			h.responded(testZip, -780, nil)
 		}, ""},
-		"served what was purged beyond a cut": {func(h *history) {
-			h.purged(func(*takedown) {})
-			h.since(-850, func() {
+		"purged version served during a partition": {func(h *history) {
+			h.purged(func(*purgeRecord) {})
+			h.changeAt(-850, func() {
 				h.cuts = append(h.cuts, cut{from: h.gateways(), to: h.nodes("")[:1], both: true, kind: membertest.All})
-				h.redraw()
+				h.applyCuts()
 			})
-			h.answered(aZip, -780, nil)
+			h.responded(testZip, -780, nil)
 		}, ""},
-		"no to what is purged": {func(h *history) {
-			h.purged(func(*takedown) {})
-			h.answered(aZip, -780, absent)
+		"404 for a purged version": {func(h *history) {
+			h.purged(func(*purgeRecord) {})
+			h.responded(testZip, -780, absent)
 		}, ""},
-		"no to what is purged no more": {func(h *history) {
-			h.purged(func(d *takedown) { d.lifted, d.clear = h.at(-885), h.at(-884) })
-			h.answered(aZip, -780, absent)
+		"404 long after a lift": {func(h *history) {
+			h.purged(func(rec *purgeRecord) { rec.liftBegan, rec.liftEnded = h.at(-885), h.at(-884) })
+			h.responded(testZip, -780, absent)
 		}, "a false no"},
-		"fetched twice as the copy was lost": {func(h *history) {
-			h.fetched("n1", aZip, -800, -790, nil)
-			h.fetched("n2", aZip, -780, -770, nil)
-			h.out.fetches[1].lost = 1
+		"fetched again after the copy was lost": {func(h *history) {
+			h.fetched("n1", testZip, -800, -790, nil)
+			h.fetched("n2", testZip, -780, -770, nil)
+			h.origin.fetches[1].lost = 1
 		}, ""},
-		"fetched twice as the disk failed": {func(h *history) {
-			h.since(-850, func() { h.machines["n1"].disk.noWrites.Store(true) })
-			h.fetched("n1", aZip, -700, -690, nil)
-			h.fetched("n1", aZip, -680, -670, nil)
+		"fetched again while disk writes fail": {func(h *history) {
+			h.changeAt(-850, func() { h.machines["n1"].disk.failWrites.Store(true) })
+			h.fetched("n1", testZip, -700, -690, nil)
+			h.fetched("n1", testZip, -680, -670, nil)
 		}, ""},
-		"fetched what one has that cannot read it": {func(h *history) {
+		"fetched while the peer with a copy fails reads": {func(h *history) {
 			owner, other := h.replicas()
-			h.holds(other, -900)
-			h.since(-850, func() { h.machines[other].disk.noReads.Store(true) })
-			h.fetched(owner, aZip, -800, -799, nil)
+			h.stored(other, -900)
+			h.changeAt(-850, func() { h.machines[other].disk.failReads.Store(true) })
+			h.fetched(owner, testZip, -800, -799, nil)
 		}, ""},
-		"too many hops": {func(h *history) { h.book.call(call{node: "n1", target: aZip, hops: 3, at: h.at(-800)}) }, "I6"},
+		"too many hops": {func(h *history) { h.journal.recordCall(call{node: "n1", target: testZip, hops: 3, at: h.at(-800)}) }, "I6"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			h := newHistory(t)
 			tt.write(h)
-			got := strings.Join(h.book.check(), "\n")
+			got := strings.Join(h.journal.check(), "\n")
 			if (got == "") != (tt.want == "") || !strings.Contains(got, tt.want) {
 				t.Errorf("got %q, want %q", got, tt.want)
 			}
@@ -364,84 +364,84 @@ func TestCheckFindsFaults(t *testing.T) {
 }
 
 // spoil lets all copies turn bad.
-func (d *disk) spoil() error {
-	_, err := d.rot(func() bool { return true })
+func (d *disk) corruptAll() error {
+	_, err := d.corruptObjects(func() bool { return true })
 	return err
 }
 
 // TestSettleFindsFaults holds the checks of what lies on disks against disks that are
 // not as they should be.
-func TestSettleFindsFaults(t *testing.T) {
+func TestDiskChecksDetectViolations(t *testing.T) {
 	t.Parallel()
-	owner := func(w *World) *machine { return w.machines[w.look().replicas("r1", target.MustParse(aZip))[0]] }
-	path := func(m *machine) string { return filepath.Join(m.disk.dir, "objects", filepath.FromSlash(aZip)) }
+	owner := func(w *World) *machine { return w.machines[w.snapshot().replicas("r1", target.MustParse(testZip))[0]] }
+	path := func(m *machine) string { return filepath.Join(m.disk.dir, "objects", filepath.FromSlash(testZip)) }
 	for name, tt := range map[string]struct {
-		harm func(w *World) error
-		find func(w *World) []string
-		want string
+		violate func(w *World) error
+		find    func(w *World) []string
+		want    string
 	}{
-		"nothing": {func(*World) error { return nil }, func(w *World) []string {
-			return slices.Concat(w.misplaced(), w.rotten(), w.machines["n1"].disk.over)
+		"no violation": {func(*World) error { return nil }, func(w *World) []string {
+			return slices.Concat(w.misplaced(), w.corruptCopies(), w.machines["n1"].disk.violations)
 		}, ""},
 		"a copy is missing": {func(w *World) error {
-			w.give(owner(w), 1, 0)
+			w.storeVersion(owner(w), 1, 0)
 			return nil
 		}, (*World).misplaced, "lacks example.com/m1/@v/v1.0.0.zip"},
 		"a node that is gone is not forgotten": {func(w *World) error {
 			w.kill(w.machines["n3"])
-			w.machines["n3"].away = true
+			w.machines["n3"].gone = true
 			return nil
 		}, (*World).misplaced, "not forgotten"},
-		"a copy is bad": {func(w *World) error {
-			w.give(owner(w), 1, 0)
-			return owner(w).disk.flip(path(owner(w)))
-		}, (*World).rotten, "I7 the copy of example.com/m1/@v/v1.0.0.zip"},
+		"a copy is corrupt": {func(w *World) error {
+			w.storeVersion(owner(w), 1, 0)
+			return owner(w).disk.flipBit(path(owner(w)))
+		}, (*World).corruptCopies, "I7 the copy of example.com/m1/@v/v1.0.0.zip"},
 		"a scrub cannot repair": {func(w *World) error {
-			w.give(owner(w), 1, 0)
-			w.out.setMood(-1, moodFail)
+			w.storeVersion(owner(w), 1, 0)
+			w.origin.setState(-1, upstreamFails)
 			time.Sleep(time.Minute) // until others have copies
-			return errors.Join(w.machines["n1"].disk.spoil(), w.machines["n2"].disk.spoil(), w.machines["n3"].disk.spoil())
+			return errors.Join(w.machines["n1"].disk.corruptAll(), w.machines["n2"].disk.corruptAll(), w.machines["n3"].disk.corruptAll())
 		}, (*World).scrub, "did not repair"},
-		"a purge is not known": {func(w *World) error {
-			w.book.takeDown(&takedown{mod: 1})
-			w.book.takedowns[0].ended = time.Now()
+		"a node lacks a tombstone": {func(w *World) error {
+			w.journal.recordPurge(&purgeRecord{mod: 1})
+			w.journal.purges[0].ended = time.Now()
 			return nil
 		}, (*World).misplaced, "does not know"},
-		"what is purged is there": {func(w *World) error {
-			w.give(owner(w), 1, 0)
-			w.book.takeDown(&takedown{mod: 1})
-			w.book.takedowns[0].ended = time.Now()
+		"a purged file is still on disk": {func(w *World) error {
+			w.storeVersion(owner(w), 1, 0)
+			w.journal.recordPurge(&purgeRecord{mod: 1})
+			w.journal.purges[0].ended = time.Now()
 			return nil
 		}, (*World).misplaced, "which is purged"},
 		"a disk is above its limit": {func(w *World) error {
 			d := owner(w).disk
 			d.limit = 1 << 20
 			err := os.WriteFile(filepath.Join(d.dir, "objects", "big"), make([]byte, 3<<20), 0o600)
-			d.note(aZip)
+			d.recordStored(testZip)
 			return err
-		}, func(w *World) []string { return owner(w).disk.over }, "I12"},
+		}, func(w *World) []string { return owner(w).disk.violations }, "I12"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t, 1, ring.DefaultSpec())
 				for mod := range zipSizes {
-					w.out.publish(mod)
+					w.origin.publish(mod)
 				}
 				for _, id := range []string{"n1", "n2", "n3"} {
 					w.run(w.add(id, "r1", "", ring.Node))
 				}
-				if _, err := w.converge(converging); err != nil {
+				if _, err := w.converge(convergeTimeout); err != nil {
 					t.Fatal(err)
 				}
-				if err := tt.harm(w); err != nil {
+				if err := tt.violate(w); err != nil {
 					t.Fatal(err)
 				}
 				got := strings.Join(tt.find(w), "\n")
 				if (got == "") != (tt.want == "") || !strings.Contains(got, tt.want) {
 					t.Errorf("got %q, want %q", got, tt.want)
 				}
-				w.end()
+				w.shutdown()
 			})
 		})
 	}

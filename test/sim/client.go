@@ -20,7 +20,7 @@ import (
 )
 
 // patience is how long a client waits for the end of an answer.
-const patience = 90 * time.Second
+const requestTimeout = 90 * time.Second
 
 // clients are developers, each near a gateway.
 type clients struct {
@@ -59,7 +59,7 @@ func (c *clients) client(gw *machine) *http.Client {
 }
 
 // end stops all load, waits for what is still asked, and closes everything.
-func (c *clients) end() {
+func (c *clients) shutdown() {
 	c.stop()
 	c.running.Wait()
 	for _, client := range c.byHost {
@@ -71,72 +71,72 @@ func (c *clients) end() {
 }
 
 // how a client asks.
-type how struct {
-	cached bool // nothing may be fetched
-	leave  bool // before the end
-	part   bool // not all of it
+type requestOptions struct {
+	cachedOnly bool // nothing may be fetched
+	disconnect bool // before the end
+	ranged     bool // not all of it
 }
 
 // get asks a gateway for a target and writes down what came.
-func (c *clients) get(gw *machine, t target.Target, h how) answer {
-	a := answer{gateway: gw.id, boot: int(gw.boots.Load()), target: t, cached: h.cached, left: h.leave, part: h.part, start: time.Now()}
-	a.held = c.w.book.holders(t)
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.ctx), patience)
+func (c *clients) get(gw *machine, t target.Target, opts requestOptions) response {
+	r := response{gateway: gw.id, boot: int(gw.boots.Load()), target: t, cachedOnly: opts.cachedOnly, disconnected: opts.disconnect, ranged: opts.ranged, start: time.Now()}
+	r.holders = c.w.journal.holders(t)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.ctx), requestTimeout)
 	defer cancel()
-	body, err := c.ask(ctx, gw, &a)
-	a.end, a.err, a.whole = time.Now(), err, err == nil && !h.leave
-	a.astray = err != nil && a.status == http.StatusOK && strays(body, t)
-	if a.whole {
-		a.judge(body)
-		if a.state < 0 && a.status == http.StatusOK && t.Kind == target.List {
-			a.state = c.w.book.purgedState(t, string(body))
+	body, err := c.send(ctx, gw, &r)
+	r.end, r.err, r.complete = time.Now(), err, err == nil && !opts.disconnect
+	r.badPrefix = err != nil && r.status == http.StatusOK && hasBadPrefix(body, t)
+	if r.complete {
+		r.verify(body)
+		if r.versionCount < 0 && r.status == http.StatusOK && t.Kind == target.List {
+			r.versionCount = c.w.journal.filteredVersionCount(t, string(body))
 		}
 		if t.Kind == target.List {
-			a.versions = strings.Fields(string(body))
+			r.versions = strings.Fields(string(body))
 		}
-		if a.state < 0 && a.status == http.StatusOK && t.Kind == target.List {
-			a.state = c.w.book.extendedState(t, a.versions)
+		if r.versionCount < 0 && r.status == http.StatusOK && t.Kind == target.List {
+			r.versionCount = c.w.journal.extendedVersionCount(t, r.versions)
 		}
 	}
-	if !a.whole || a.status != http.StatusOK {
-		a.held = a.held.and(c.w.book.holders(t))
+	if !r.complete || r.status != http.StatusOK {
+		r.holders = r.holders.intersect(c.w.journal.holders(t))
 	}
-	c.w.book.answer(a)
-	return a
+	c.w.journal.recordResponse(r)
+	return r
 }
 
 // and leaves those that are holders at another time, too.
-func (h holders) and(other holders) holders {
+func (h holders) intersect(other holders) holders {
 	maps.DeleteFunc(h.since, func(id string, _ time.Time) bool {
-		_, still := other.since[id]
-		return !still
+		_, ok := other.since[id]
+		return !ok
 	})
 	return h
 }
 
-func (c *clients) ask(ctx context.Context, gw *machine, a *answer) ([]byte, error) {
-	url := fmt.Sprintf("http://%s/%s", netip.AddrPortFrom(gw.host, httpPort), a.target)
+func (c *clients) send(ctx context.Context, gw *machine, r *response) ([]byte, error) {
+	url := fmt.Sprintf("http://%s/%s", netip.AddrPortFrom(gw.host, httpPort), r.target)
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, http.NoBody)
 	if err != nil {
 		return nil, err
 	}
-	if a.cached {
+	if r.cachedOnly {
 		req.Header.Set("Disable-Module-Fetch", "true")
 	}
-	if a.part {
-		req.Header.Set("Range", fmt.Sprintf("bytes=%d-%d", partFrom, partTo-1))
+	if r.ranged {
+		req.Header.Set("Range", fmt.Sprintf("bytes=%d-%d", rangeStart, rangeEnd-1))
 	}
 	resp, err := c.client(gw).Do(req)
 	if err != nil {
 		return nil, err
 	}
 	defer resp.Body.Close()
-	a.status, a.source = resp.StatusCode, resp.Header.Get("Cache-Status")
-	a.stale = strings.Contains(a.source, "fwd=stale")
+	r.status, r.cacheStatus = resp.StatusCode, resp.Header.Get("Cache-Status")
+	r.stale = strings.Contains(r.cacheStatus, "fwd=stale")
 	if seconds, err := strconv.Atoi(resp.Header.Get("Age")); err == nil {
-		a.age = time.Duration(seconds) * time.Second
+		r.age = time.Duration(seconds) * time.Second
 	}
-	if a.left {
+	if r.disconnected {
 		_, err = io.CopyN(io.Discard, resp.Body, 1000)
 		return nil, err
 	}
@@ -144,39 +144,39 @@ func (c *clients) ask(ctx context.Context, gw *machine, a *answer) ([]byte, erro
 }
 
 // The part that some clients ask for.
-const partFrom, partTo = 1000, 2500
+const rangeStart, rangeEnd = 1000, 2500
 
 // judge compares a whole body with what upstream has. An answer with the part that was
 // asked for counts as 200.
-func (a *answer) judge(body []byte) {
-	mod, _ := place(a.target)
+func (r *response) verify(body []byte) {
+	mod, _ := indexOf(r.target)
 	switch {
-	case a.status != http.StatusOK && a.status != http.StatusPartialContent:
-		a.text = strings.TrimSpace(string(body))
-	case a.target.Kind == target.SumdbLookup:
-		if record, err := gosum(a.target.Path, a.target.Version); err != nil || !bytes.Contains(body, record) {
-			a.wrong = "no record of the database"
+	case r.status != http.StatusOK && r.status != http.StatusPartialContent:
+		r.errorText = strings.TrimSpace(string(body))
+	case r.target.Kind == target.SumdbLookup:
+		if record, err := gosum(r.target.Path, r.target.Version); err != nil || !bytes.Contains(body, record) {
+			r.mismatch = "no record of the database"
 		}
-	case !a.target.Kind.Immutable():
-		a.state = state(a.target, body)
-	case a.status == http.StatusPartialContent:
-		a.status = http.StatusOK
-		if !a.part || !bytes.Equal(body, immutableContent(a.target, mod)[partFrom:partTo]) {
-			a.wrong = "another part"
+	case !r.target.Kind.Immutable():
+		r.versionCount = versionCountOf(r.target, body)
+	case r.status == http.StatusPartialContent:
+		r.status = http.StatusOK
+		if !r.ranged || !bytes.Equal(body, immutableContent(r.target, mod)[rangeStart:rangeEnd]) {
+			r.mismatch = "another part"
 		}
-	case !bytes.Equal(body, immutableContent(a.target, mod)):
-		a.wrong = whose(body, a.target)
+	case !bytes.Equal(body, immutableContent(r.target, mod)):
+		r.mismatch = identify(body, r.target)
 	}
 }
 
 // strays tells whether a broken body is not how the object begins.
-func strays(body []byte, t target.Target) bool {
-	mod, _ := place(t)
+func hasBadPrefix(body []byte, t target.Target) bool {
+	mod, _ := indexOf(t)
 	return t.Kind.Immutable() && t.Kind != target.SumdbLookup && !bytes.HasPrefix(immutableContent(t, mod), body)
 }
 
 // whose tells which object a body is that is not t.
-func whose(body []byte, t target.Target) string {
+func identify(body []byte, t target.Target) string {
 	for mod := range zipSizes {
 		for version := range maxVersions {
 			for _, ext := range []string{".info", ".mod", ".zip"} {
@@ -201,30 +201,30 @@ func (c *clients) load(gw *machine, rate float64, r *rand.Rand) {
 				return
 			case <-time.After(time.Duration(r.ExpFloat64() / rate * float64(time.Second))):
 			}
-			t, h := c.draw(r, int(zipf.Uint64()))
-			c.running.Go(func() { c.get(gw, t, h) })
+			t, opts := c.randomRequest(r, int(zipf.Uint64()))
+			c.running.Go(func() { c.get(gw, t, opts) })
 		}
 	})
 }
 
 // draw picks what a developer wants of a module.
-func (c *clients) draw(r *rand.Rand, mod int) (target.Target, how) {
-	h := how{cached: r.IntN(30) == 0, leave: r.IntN(30) == 0}
-	version := c.w.out.count(mod) - 1 - min(r.IntN(3), r.IntN(3))
+func (c *clients) randomRequest(r *rand.Rand, mod int) (target.Target, requestOptions) {
+	opts := requestOptions{cachedOnly: r.IntN(30) == 0, disconnect: r.IntN(30) == 0}
+	version := c.w.origin.count(mod) - 1 - min(r.IntN(3), r.IntN(3))
 	switch r.IntN(20) {
 	case 0:
-		version = c.w.out.count(mod) // not there yet
+		version = c.w.origin.count(mod) // not there yet
 	case 1, 2, 3:
-		return target.MustParse(modulePath(mod) + "/@v/list"), h
+		return target.MustParse(modulePath(mod) + "/@v/list"), opts
 	case 4, 5:
-		return target.MustParse(modulePath(mod) + "/@latest"), h
+		return target.MustParse(modulePath(mod) + "/@latest"), opts
 	case 6:
-		return target.MustParse(modulePath(mod) + "/@v/master.info"), h
+		return target.MustParse(modulePath(mod) + "/@v/master.info"), opts
 	case 7:
-		return target.MustParse(fmt.Sprintf("sumdb/%s/lookup/%s@%s", sumsName, modulePath(mod), versionOf(max(version, 0)))), h
+		return target.MustParse(fmt.Sprintf("sumdb/%s/lookup/%s@%s", sumdbName, modulePath(mod), versionOf(max(version, 0)))), opts
 	case 8:
-		h.part = true
-		return file(mod, max(version, 0), ".zip"), h
+		opts.ranged = true
+		return file(mod, max(version, 0), ".zip"), opts
 	}
-	return file(mod, max(version, 0), []string{".info", ".mod", ".zip", ".zip"}[r.IntN(4)]), h
+	return file(mod, max(version, 0), []string{".info", ".mod", ".zip", ".zip"}[r.IntN(4)]), opts
 }

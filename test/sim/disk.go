@@ -25,23 +25,23 @@ type disk struct {
 	dir   string
 	limit int64 // bytes; 0 = none
 
-	noWrites, noReads atomic.Bool                   // they fail
-	hung              atomic.Pointer[chan struct{}] // closed when it goes on; nil: it does not hang
+	failWrites, failReads atomic.Bool                   // they fail
+	hung                  atomic.Pointer[chan struct{}] // closed when it goes on; nil: it does not hang
 
-	mu     sync.Mutex // guards what follows
-	opened *store.Disk
-	held   map[string]time.Time // since when objects are here
-	lost   map[string]int       // how often one was here and is not any more
-	over   []string             // what I12 has to say
+	mu         sync.Mutex // guards what follows
+	opened     *store.Disk
+	storedAt   map[string]time.Time // since when objects are here
+	lost       map[string]int       // how often one was here and is not any more
+	violations []string             // what I12 has to say
 }
 
 func newDisk(dir string) *disk {
-	return &disk{dir: dir, held: make(map[string]time.Time), lost: make(map[string]int)}
+	return &disk{dir: dir, storedAt: make(map[string]time.Time), lost: make(map[string]int)}
 }
 
 // scratch makes a folder for the disks of a world, in memory where there is one for
 // that: what is synced need not last.
-func scratch() (string, error) {
+func makeTempDir() (string, error) {
 	const memory = "/dev/shm"
 	base := ""
 	if info, err := os.Stat(memory); err == nil && info.IsDir() {
@@ -52,7 +52,7 @@ func scratch() (string, error) {
 
 // open opens the folder for a process.
 func (d *disk) open(cfg store.DiskConfig) (*handle, error) {
-	if err := d.recall(); err != nil {
+	if err := d.restoreHints(); err != nil {
 		return nil, err
 	}
 	cfg.Limit.Bytes, cfg.Fault = d.limit, d.fault
@@ -67,23 +67,23 @@ func (d *disk) open(cfg store.DiskConfig) (*handle, error) {
 }
 
 // hints is where a node keeps what others are still to be told.
-func (d *disk) hints() string { return filepath.Join(d.dir, "hints") }
+func (d *disk) hintsDir() string { return filepath.Join(d.dir, "hints") }
 
 // knowsMembers tells whether a process here has known others.
-func (d *disk) knowsMembers() bool {
+func (d *disk) hasSavedSeeds() bool {
 	saved, err := member.FileState(filepath.Join(d.dir, "members.json")).Load()
 	return err == nil && len(saved.Seeds) > 0
 }
 
 // seal keeps from a process that is killed what it would still write as it ends.
-func (d *disk) seal() { _ = os.Rename(d.hints(), d.hints()+".sealed") }
+func (d *disk) hideHints() { _ = os.Rename(d.hintsDir(), d.hintsDir()+".sealed") }
 
 // recall undoes seal.
-func (d *disk) recall() error {
-	if _, err := os.Stat(d.hints() + ".sealed"); errors.Is(err, fs.ErrNotExist) {
+func (d *disk) restoreHints() error {
+	if _, err := os.Stat(d.hintsDir() + ".sealed"); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	return errors.Join(os.RemoveAll(d.hints()), os.Rename(d.hints()+".sealed", d.hints()))
+	return errors.Join(os.RemoveAll(d.hintsDir()), os.Rename(d.hintsDir()+".sealed", d.hintsDir()))
 }
 
 // fault is store.DiskConfig.Fault.
@@ -92,7 +92,7 @@ func (d *disk) fault(step string) error {
 		<-*hung
 	}
 	reads := step == "open" || step == "check" || step == "pulse"
-	if reads && d.noReads.Load() || !reads && d.noWrites.Load() {
+	if reads && d.failReads.Load() || !reads && d.failWrites.Load() {
 		return &fs.PathError{Op: step, Path: d.dir, Err: syscall.EIO}
 	}
 	return nil
@@ -101,7 +101,7 @@ func (d *disk) fault(step string) error {
 // hang has all that reads and writes wait until goOn.
 func (d *disk) hang() { d.hung.Store(new(make(chan struct{}))) }
 
-func (d *disk) goOn() {
+func (d *disk) resume() {
 	if hung := d.hung.Swap(nil); hung != nil {
 		close(*hung)
 	}
@@ -111,26 +111,26 @@ func (d *disk) goOn() {
 func (d *disk) wipe() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for name := range d.held {
+	for name := range d.storedAt {
 		d.lost[name]++
 	}
-	clear(d.held)
+	clear(d.storedAt)
 	return os.RemoveAll(d.dir)
 }
 
 // rot flips a bit of each object that is drawn, and returns how many there were.
-func (d *disk) rot(drawn func() bool) (n int, err error) {
+func (d *disk) corruptObjects(selected func() bool) (n int, err error) {
 	root := filepath.Join(d.dir, "objects")
 	err = filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error {
-		if err != nil || !e.Type().IsRegular() || strings.HasSuffix(path, "/@v/list") || !drawn() {
+		if err != nil || !e.Type().IsRegular() || strings.HasSuffix(path, "/@v/list") || !selected() {
 			return nil //nolint:nilerr // it was evicted meanwhile
 		}
-		if err := d.flip(path); err != nil {
+		if err := d.flipBit(path); err != nil {
 			return err
 		}
 		n++
 		local, err := filepath.Rel(root, path)
-		d.forget(filepath.ToSlash(local))
+		d.recordLost(filepath.ToSlash(local))
 		return err
 	})
 	return n, err
@@ -139,14 +139,14 @@ func (d *disk) rot(drawn func() bool) (n int, err error) {
 // flip puts a file in the place of another one that differs by a bit: a bit that is
 // flipped in place would not be seen where the clock of the file system ticks less
 // often than ours.
-func (d *disk) flip(path string) error {
+func (d *disk) flipBit(path string) error {
 	data, err := os.ReadFile(path)
 	if err != nil || len(data) == 0 {
 		return err
 	}
 	data[len(data)/3] ^= 1
-	bad := filepath.Join(d.dir, "rotten")
-	return errors.Join(os.WriteFile(bad, data, 0o600), os.Rename(bad, path))
+	tmp := filepath.Join(d.dir, "rotten")
+	return errors.Join(os.WriteFile(tmp, data, 0o600), os.Rename(tmp, path))
 }
 
 // has tells whether there is a file for an object, whatever is known of it.
@@ -156,39 +156,39 @@ func (d *disk) has(name string) bool {
 }
 
 // forget notes that an object is not here any more.
-func (d *disk) forget(name string) {
+func (d *disk) recordLost(name string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.forgetLocked(name)
+	d.recordLostLocked(name)
 }
 
-func (d *disk) forgetLocked(name string) {
-	if _, held := d.held[name]; held {
-		delete(d.held, name)
+func (d *disk) recordLostLocked(name string) {
+	if _, ok := d.storedAt[name]; ok {
+		delete(d.storedAt, name)
 		d.lost[name]++
 	}
 }
 
 // heldSince returns since when the process that runs has held an object, and how
 // often one was lost here.
-func (d *disk) heldSince(name string) (at time.Time, held bool, lost int) {
+func (d *disk) storedSince(name string) (at time.Time, stored bool, lost int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.opened == nil {
 		return at, false, d.lost[name]
 	}
 	if _, err := d.opened.Stat(name); errors.Is(err, fs.ErrNotExist) {
-		d.forgetLocked(name)
+		d.recordLostLocked(name)
 	}
-	at, held = d.held[name]
-	return at, held, d.lost[name]
+	at, stored = d.storedAt[name]
+	return at, stored, d.lost[name]
 }
 
 // heldBefore returns the objects that were stored before a time.
-func (d *disk) heldBefore(at time.Time) (names []string) {
+func (d *disk) storedBefore(at time.Time) (names []string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for name, since := range d.held {
+	for name, since := range d.storedAt {
 		if since.Before(at) {
 			names = append(names, name)
 		}
@@ -200,34 +200,34 @@ func (d *disk) heldBefore(at time.Time) (names []string) {
 func (d *disk) hasHad(name string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	_, held := d.held[name]
-	return held || d.lost[name] > 0
+	_, stored := d.storedAt[name]
+	return stored || d.lost[name] > 0
 }
 
-func (d *disk) note(name string) {
+func (d *disk) recordStored(name string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if _, known := d.held[name]; !known {
-		d.held[name] = time.Now()
+	if _, known := d.storedAt[name]; !known {
+		d.storedAt[name] = time.Now()
 	}
-	d.weighLocked()
+	d.checkLimitLocked()
 }
 
 // weighLocked is I12: more than an object above the limit there never is.
-func (d *disk) weighLocked() {
-	if d.limit == 0 || len(d.over) > 0 || d.opened == nil {
+func (d *disk) checkLimitLocked() {
+	if d.limit == 0 || len(d.violations) > 0 || d.opened == nil {
 		return
 	}
-	if taken := usage(d.dir); taken > d.limit+largest {
-		d.over = append(d.over, fmt.Sprintf("I12 the disk takes %d bytes, its limit is %d", taken, d.limit))
+	if taken := diskUsage(d.dir); taken > d.limit+maxObjectSize {
+		d.violations = append(d.violations, fmt.Sprintf("I12 the disk takes %d bytes, its limit is %d", taken, d.limit))
 	}
 }
 
 // largest is more than any object takes.
-const largest = 1 << 20
+const maxObjectSize = 1 << 20
 
 // usage is what files take below dir, in bytes.
-func usage(dir string) (bytes int64) {
+func diskUsage(dir string) (bytes int64) {
 	_ = filepath.WalkDir(dir, func(_ string, e fs.DirEntry, err error) error {
 		if err == nil && e.Type().IsRegular() {
 			if info, err := e.Info(); err == nil {
@@ -256,7 +256,7 @@ func (d *disk) put(name string, data []byte, h1 string) error {
 		return nil
 	}
 	if err == nil {
-		d.note(name)
+		d.recordStored(name)
 	}
 	return err
 }
@@ -293,7 +293,7 @@ func (h *handle) names() []string {
 
 // Open implements store.Store.
 func (h *handle) Open(ctx context.Context, name string) (*store.Object, error) {
-	if h.disk.noReads.Load() {
+	if h.disk.failReads.Load() {
 		return nil, cmp.Or(h.Dead(), h.disk.fault("check"))
 	}
 	obj, err := h.Disk.Open(ctx, name)
@@ -388,7 +388,7 @@ func (p *pending) Commit(proof store.Proof) (store.Entry, error) {
 	defer p.end()
 	entry, err := p.Pending.Commit(proof)
 	if err == nil {
-		p.handle.disk.note(p.name)
+		p.handle.disk.recordStored(p.name)
 	}
 	return entry, err
 }

@@ -10,16 +10,16 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-func TestRetiredRegionLeavesItsZipsExpiredListsAndRecords(t *testing.T) {
+func TestRetiredRegionHandsOverZipsExpiredListsAndUsage(t *testing.T) {
 	t.Parallel()
-	withDownloads(t, 2, func(s *story) {
+	withDownloads(t, 2, func(s *scenario) {
 		const list, versions = "example.com/imported/@v/list", "v1.0.0\n"
 		retiring := s.nodes("r1")
 		expired := store.Document{Body: []byte(versions), Fetched: time.Now().Add(-30 * 24 * time.Hour)}
 		if err := retiring[0].running.handle.PutDocument(list, expired); err != nil {
 			s.t.Fatal(err)
 		}
-		s.enlist("r2", 3, 0)
+		s.addMembers("r2", 3, 0)
 		for _, m := range retiring {
 			if err := m.running.NodeRole.Life.Drain(s.t.Context(), 0); err != nil {
 				s.t.Fatal(err)

@@ -38,24 +38,24 @@ func ids(all []*machine) string {
 }
 
 // sever adds a cut.
-func (w *World) sever(c cut) {
+func (w *World) addCut(c cut) {
 	w.cuts = append(w.cuts, c)
-	w.redraw()
-	w.book.observe(2) // both sides go on
+	w.applyCuts()
+	w.journal.beginEpoch(2) // both sides go on
 }
 
 // mend takes a cut out again.
-func (w *World) mend(c cut) {
+func (w *World) removeCut(c cut) {
 	w.cuts = slices.DeleteFunc(w.cuts, func(other cut) bool { return other.String() == c.String() })
-	w.redraw()
-	w.book.observe(1)
+	w.applyCuts()
+	w.journal.beginEpoch(1)
 }
 
 // redraw makes the network what the cuts say.
-func (w *World) redraw() {
+func (w *World) applyCuts() {
 	w.net.Heal()
 	for _, c := range w.cuts {
-		w.draw(c)
+		w.applyCut(c)
 	}
 	for _, m := range w.machines {
 		if m.off {
@@ -64,10 +64,10 @@ func (w *World) redraw() {
 	}
 }
 
-func (w *World) draw(c cut) {
+func (w *World) applyCut(c cut) {
 	to := hosts(c.to)
 	if c.upstream {
-		to = []netip.AddrPort{membertest.Host(w.out.host)}
+		to = []netip.AddrPort{membertest.Host(w.origin.host)}
 	}
 	for _, a := range hosts(c.from) {
 		for _, b := range to {
@@ -91,7 +91,7 @@ func hosts(all []*machine) []netip.AddrPort {
 func (w *World) freeze(m *machine) {
 	m.frozen = true
 	w.net.Freeze(m.host)
-	w.book.observe(1)
+	w.journal.beginEpoch(1)
 }
 
 // thaw lets it go on.
@@ -101,7 +101,7 @@ func (w *World) thaw(m *machine) {
 	}
 	m.frozen = false
 	w.net.Thaw(m.host)
-	w.book.observe(1)
+	w.journal.beginEpoch(1)
 }
 
 // restart starts a process again on a machine without one.
@@ -110,7 +110,7 @@ func (w *World) restart(m *machine) {
 		<-m.ended[n-1].down
 	}
 	m.off = false
-	w.redraw()
+	w.applyCuts()
 	w.run(m)
 }
 
@@ -120,30 +120,30 @@ func (w *World) move(m *machine) {
 	b[2] += 2 // 0 and 1 are those of machines that have not moved and of clients
 	m.host = netip.AddrFrom4(b)
 	w.byHost.Store(m.host, m.id)
-	w.redraw()
+	w.applyCuts()
 }
 
 // heal ends all faults, and starts what does not run.
 func (w *World) heal() {
-	w.setMood(-1, moodOK)
+	w.setUpstreamState(-1, upstreamOK)
 	w.cuts = nil
-	w.out.setFaults(nil)
+	w.origin.setFaults(nil)
 	for _, id := range w.order {
 		m := w.machines[id]
 		w.thaw(m)
-		m.disk.noWrites.Store(false)
-		m.disk.noReads.Store(false)
-		m.disk.goOn()
-		if m.running == nil && !m.away {
+		m.disk.failWrites.Store(false)
+		m.disk.failReads.Store(false)
+		m.disk.resume()
+		if m.running == nil && !m.gone {
 			w.restart(m)
 		}
 	}
-	w.redraw()
-	w.book.observe(1)
+	w.applyCuts()
+	w.journal.beginEpoch(1)
 }
 
 // setMood changes how upstream treats module mod, all of them if it is -1.
-func (w *World) setMood(mod int, m mood) {
-	w.out.setMood(mod, m)
-	w.book.observe(0)
+func (w *World) setUpstreamState(mod int, state upstreamState) {
+	w.origin.setState(mod, state)
+	w.journal.beginEpoch(0)
 }

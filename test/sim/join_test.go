@@ -16,7 +16,7 @@ func TestBlockedNewNodeWaitsAndThenCopiesItsShare(t *testing.T) {
 	for name, port := range map[string]uint16{"all ports": 0, "gRPC only": grpcPort} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			withFourNodes(t, func(s *story) {
+			withFourNodes(t, func(s *scenario) {
 				others, m := s.nodes(""), s.add("n5", "r1", "", ring.Node)
 				for _, other := range others {
 					s.net.Cut(membertest.Host(m.host), netip.AddrPortFrom(other.host, port), membertest.All)
@@ -27,12 +27,12 @@ func TestBlockedNewNodeWaitsAndThenCopiesItsShare(t *testing.T) {
 					return c.Status(s.t.Context(), &ringmodv1.StatusRequest{})
 				})
 				reported := slices.ContainsFunc(status.GetHealth().GetReasons(), func(r *ringmodv1.HealthReason) bool { return r.GetCode() == "join-failed" })
-				if ready := m.running.NodeRole.Life.Ready(); m.life() != ring.Joining || ready == nil || !reported {
-					s.t.Fatalf("the blocked node is %s, Ready returns %v, and its health is %v", m.life(), ready, status.GetHealth())
+				if ready := m.running.NodeRole.Life.Ready(); m.currentState() != ring.Joining || ready == nil || !reported {
+					s.t.Fatalf("the blocked node is %s, Ready returns %v, and its health is %v", m.currentState(), ready, status.GetHealth())
 				}
 
 				s.net.Heal()
-				for end := time.Now().Add(3 * time.Minute); m.life() == ring.Joining; time.Sleep(time.Millisecond) {
+				for end := time.Now().Add(3 * time.Minute); m.currentState() == ring.Joining; time.Sleep(time.Millisecond) {
 					if time.Now().After(end) {
 						s.t.Fatalf("still joining: %v", m.running.NodeRole.Life.Ready())
 					}

@@ -31,14 +31,14 @@ type process struct {
 	boot int
 	log  *slog.Logger
 
-	gossip, data, admin, front *membertest.Transport // data is for gRPC, front a gateway's
-	handle                     *handle               // of a node
-	source                     *source
-	dead                       chan struct{} // closed when nothing of it matters any more
-	down                       chan struct{} // closed when its addresses are free
-	done                       chan struct{} // closed when all of it has ended
+	gossip, data, admin, frontend *membertest.Transport // data is for gRPC, front a gateway's
+	handle                        *handle               // of a node
+	source                        *source
+	dead                          chan struct{} // closed when nothing of it matters any more
+	down                          chan struct{} // closed when its addresses are free
+	done                          chan struct{} // closed when all of it has ended
 
-	stop, hurry context.CancelFunc // as the first and the second SIGTERM
+	stop, forceStop context.CancelFunc // as the first and the second SIGTERM
 }
 
 // boot makes and runs a process.
@@ -46,19 +46,19 @@ func (w *World) boot(m *machine) (*process, error) {
 	p := &process{
 		w: w, m: m, boot: int(m.boots.Load()), log: w.logger(m), dead: make(chan struct{}), down: make(chan struct{}), done: make(chan struct{}),
 	}
-	p.source = &source{out: w.out, sums: w.sums, id: m.id, region: m.region, boot: p.boot, host: m.host, dead: p.dead}
+	p.source = &source{origin: w.origin, sumdb: w.sumdb, id: m.id, region: m.region, boot: p.boot, host: m.host, dead: p.dead}
 	listeners, err := p.listen()
 	if err != nil {
 		return nil, err
 	}
 	options := &daemon.Options{
-		Roles: daemon.Roles{Node: m.node(), Gateway: !m.node()}, Cluster: "sim", NodeID: m.id, Region: m.region, Zone: m.zone, Weight: 1,
-		Replicas: w.spec.Replicas, Durability: 1, DataDir: m.disk.dir, Join: w.seeds(m), Sumdbs: []string{w.sums.key},
+		Roles: daemon.Roles{Node: m.isNode(), Gateway: !m.isNode()}, Cluster: "sim", NodeID: m.id, Region: m.region, Zone: m.zone, Weight: 1,
+		Replicas: w.spec.Replicas, Durability: 1, DataDir: m.disk.dir, Join: w.seeds(m), Sumdbs: []string{w.sumdb.key},
 		HostRate: polite.DefaultRate, HostRequests: polite.DefaultAtOnce, Fetch: w.modes[m.region],
 	}
 	parts := daemon.Machine{
 		Listeners: listeners, Dial: p.data.Dial, OpenDisk: p.openDisk, Upstream: p.source, NewView: ringtest.SharedView, Caller: w.caller,
-		Intercept: p.listenIn, Pulls: func(nodes copies.Nodes) copies.Nodes { return metered{nodes, p} }, PullRate: w.rate, Memory: w.memory,
+		Intercept: p.recordCalls, Pulls: func(nodes copies.Nodes) copies.Nodes { return meteredNodes{nodes, p} }, PullRate: w.pullRate, Memory: w.memory,
 	}
 	if w.configure != nil {
 		w.configure(p, options, &parts)
@@ -67,11 +67,11 @@ func (w *World) boot(m *machine) (*process, error) {
 		return nil, err
 	}
 	ctx, stop := context.WithCancel(w.t.Context())
-	now, hurry := context.WithCancel(context.WithoutCancel(ctx))
-	p.stop, p.hurry = stop, hurry
+	forceCtx, forceStop := context.WithCancel(context.WithoutCancel(ctx))
+	p.stop, p.forceStop = stop, forceStop
 	go func() {
 		defer close(p.done)
-		if err := p.Run(ctx, now, func() {}); err != nil && !p.isDead() {
+		if err := p.Run(ctx, forceCtx, func() {}); err != nil && !p.isDead() {
 			p.log.ErrorContext(ctx, "the process ended", "err", err)
 		}
 		p.Close()
@@ -87,17 +87,17 @@ func (p *process) listen() (*daemon.Listeners, error) {
 		return t
 	}
 	p.gossip, p.data, p.admin = open(gossipPort), open(grpcPort), open(adminPort)
-	if !p.m.node() {
-		p.front = open(httpPort)
+	if !p.m.isNode() {
+		p.frontend = open(httpPort)
 	}
 	if err := errors.Join(errs...); err != nil {
 		return nil, err
 	}
 	l := &daemon.Listeners{Gossip: p.gossip, Admin: p.admin.Listener()}
-	if p.m.node() {
+	if p.m.isNode() {
 		l.GRPC = p.data.Listener()
 	} else {
-		l.HTTP = p.front.Listener()
+		l.HTTP = p.frontend.Listener()
 	}
 	return l, nil
 }
@@ -119,15 +119,15 @@ func (p *process) isDead() bool {
 // kill ends a process as kill -9 does: its connections break, no other hears a word,
 // and what it has not stored is gone.
 func (w *World) kill(m *machine) {
-	p := w.unplug(m)
-	m.disk.seal()
-	p.cutOff()
+	p := w.detach(m)
+	m.disk.hideHints()
+	p.disconnect()
 	p.stop()
-	p.hurry()
+	p.forceStop()
 }
 
 // cutOff ends what a process can still do to others.
-func (p *process) cutOff() {
+func (p *process) disconnect() {
 	close(p.dead)
 	for _, t := range p.transports() {
 		_ = t.Shutdown()
@@ -141,12 +141,12 @@ func (p *process) cutOff() {
 // crash ends a process as the loss of power does: not even its connections break.
 func (w *World) crash(m *machine) {
 	m.off = true
-	w.redraw()
+	w.applyCuts()
 	w.kill(m)
 }
 
 // unplug takes the process off its machine.
-func (w *World) unplug(m *machine) *process {
+func (w *World) detach(m *machine) *process {
 	w.t.Helper()
 	p := m.running
 	if p == nil {
@@ -154,29 +154,29 @@ func (w *World) unplug(m *machine) *process {
 	}
 	m.running = nil
 	m.ended = append(m.ended, p)
-	w.book.observe(1)
+	w.journal.beginEpoch(1)
 	return p
 }
 
 func (p *process) transports() []*membertest.Transport {
 	all := []*membertest.Transport{p.gossip, p.data, p.admin}
-	if p.front != nil {
-		all = append(all, p.front)
+	if p.frontend != nil {
+		all = append(all, p.frontend)
 	}
 	return all
 }
 
 // stop ends a process as SIGTERM does. It does not wait for its end.
 func (w *World) stop(m *machine) {
-	p := w.unplug(m)
+	p := w.detach(m)
 	go func() {
 		p.stop()
 		select {
 		case <-p.done:
 		case <-time.After(time.Minute): // it is frozen
 		}
-		p.cutOff()
-		p.hurry()
+		p.disconnect()
+		p.forceStop()
 	}()
 }
 
@@ -210,30 +210,30 @@ func (p *process) metric(name string) float64 {
 }
 
 // metered is the way to the nodes that copies are pulled by. It counts their bytes.
-type metered struct {
+type meteredNodes struct {
 	copies.Nodes
 
 	process *process
 }
 
 // Get implements copies.Nodes.
-func (m metered) Get(ctx context.Context, id string, req cache.Request, o wire.Options) (*cache.Object, error) {
+func (m meteredNodes) Get(ctx context.Context, id string, req cache.Request, o wire.Options) (*cache.Object, error) {
 	obj, err := m.Nodes.Get(ctx, id, req, o)
 	if err == nil {
-		obj.Body = &meter{obj.Body, m.process}
+		obj.Body = &meteredBody{obj.Body, m.process}
 	}
 	return obj, err
 }
 
-type meter struct {
+type meteredBody struct {
 	io.ReadCloser
 
 	process *process
 }
 
-func (m *meter) Read(p []byte) (int, error) {
+func (m *meteredBody) Read(p []byte) (int, error) {
 	n, err := m.ReadCloser.Read(p)
-	m.process.w.book.pull(pulled{m.process.m.id, m.process.boot, n, time.Now()})
+	m.process.w.journal.recordPull(pullRecord{m.process.m.id, m.process.boot, n, time.Now()})
 	return n, err
 }
 

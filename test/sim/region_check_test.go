@@ -22,9 +22,9 @@ func newRegionHistory(t *testing.T) *regionHistory {
 	m := h.add("n4", "r2", "", ring.Node)
 	m.boots.Store(1)
 	m.running = &process{}
-	began := h.book.epochs[0].at
-	h.book.begin()
-	h.book.epochs[0].at = began
+	began := h.journal.epochs[0].at
+	h.journal.resetEpochs()
+	h.journal.epochs[0].at = began
 	h.modes = map[string]ring.FetchMode{}
 	return &regionHistory{h, &regionWorld{World: h.World}}
 }
@@ -35,54 +35,54 @@ func (h *regionHistory) broken(region string, state routeState, hitAt float64) {
 	for _, m := range h.nodes(region) {
 		f.hits[incarnation{m.id, 1}] = slices.Repeat([]time.Time{h.at(hitAt)}, 10)
 	}
-	h.since(-900, func() { h.out.setFaults(append(h.out.activeFaults(), f)) })
+	h.changeAt(-900, func() { h.origin.setFaults(append(h.origin.activeFaults(), f)) })
 }
 
 func (h *regionHistory) drained(id string, holders ...string) {
-	h.checker.drains = []*drain{{node: h.machines[id], period: period{from: h.at(-900), to: h.at(-800)}, copies: map[string][]string{aZip: holders}}}
+	h.checker.drains = []*drain{{node: h.machines[id], period: period{from: h.at(-900), to: h.at(-800)}, copies: map[string][]string{testZip: holders}}}
 }
 
 func TestRegionChecksFindViolations(t *testing.T) {
 	t.Parallel()
-	limited := trouble(cache.Busy, "429")
-	late := func(a *answer) { a.end = a.start.Add(prompt + time.Second) }
+	limited := upstreamError(cache.Busy, "429")
+	late := func(r *response) { r.end = r.start.Add(maxHealthyLatency + time.Second) }
 	for name, tt := range map[string]struct {
 		write func(h *regionHistory)
 		want  string // "" for none
 	}{
 		"failure although another region can fetch": {func(h *regionHistory) {
 			h.broken("r1", routeRefused, -900)
-			h.answered(aZip, -899, failed)
+			h.responded(testZip, -899, failed)
 		}, "R1"},
 		"failure while the other region is local": {func(h *regionHistory) {
 			h.modes["r2"] = ring.FetchLocal
 			h.broken("r1", routeRefused, -900)
-			h.answered(aZip, -899, failed)
+			h.responded(testZip, -899, failed)
 		}, ""},
 		"failure after a 429": {func(h *regionHistory) {
-			h.fetched("n4", aZip, -800, -799.5, limited)
-			h.answered(aZip, -800, failed)
+			h.fetched("n4", testZip, -800, -799.5, limited)
+			h.responded(testZip, -800, failed)
 		}, ""},
 		"waiting for a known fault": {func(h *regionHistory) {
 			h.broken("r2", routeDropped, -850)
-			h.answered(aZip, -800, late)
+			h.responded(testZip, -800, late)
 		}, "R3"},
 		"waiting for a new fault": {func(h *regionHistory) {
 			h.broken("r2", routeDropped, -800)
-			h.answered(aZip, -800, late)
+			h.responded(testZip, -800, late)
 		}, ""},
 		"slow region fetches for a fast one": {func(h *regionHistory) {
 			h.broken("r2", routeSlow, -850)
-			h.fetched("n4", aZip, -800, -799, nil)
+			h.fetched("n4", testZip, -800, -799, nil)
 		}, "R3"},
 		"healthy regions fetch twice": {func(h *regionHistory) {
-			h.fetched("n4", aZip, -900, -899, nil)
-			h.fetched("n1", aZip, -800, -799, nil)
+			h.fetched("n4", testZip, -900, -899, nil)
+			h.fetched("n1", testZip, -800, -799, nil)
 		}, "R4"},
 		"429 retried from another region": {func(h *regionHistory) {
-			h.fetched("n4", aZip, -800, -799.8, limited)
-			h.fetched("n1", aZip, -799.7, -799.5, nil)
-			h.answered(aZip, -800, nil)
+			h.fetched("n4", testZip, -800, -799.8, limited)
+			h.fetched("n1", testZip, -799.7, -799.5, nil)
+			h.responded(testZip, -800, nil)
 		}, "R5"},
 		"drain leaves two copies":          {func(h *regionHistory) { h.drained("n1", "n2", "n3") }, ""},
 		"drain leaves one in its region":   {func(h *regionHistory) { h.drained("n1", "n2", "n4") }, "R6"},
@@ -90,16 +90,16 @@ func TestRegionChecksFindViolations(t *testing.T) {
 		"retired region leaves no copy":    {func(h *regionHistory) { h.drained("n4") }, "R6"},
 		"local region fetches for another": {func(h *regionHistory) {
 			h.modes["r2"] = ring.FetchLocal
-			h.fetched("n4", aZip, -800, -799, nil)
+			h.fetched("n4", testZip, -800, -799, nil)
 		}, "R8"},
 		"remote region fetches": {func(h *regionHistory) {
 			h.modes["r1"] = ring.FetchRemote
-			h.fetched("n1", aZip, -800, -799, nil)
+			h.fetched("n1", testZip, -800, -799, nil)
 		}, "R8"},
 		"remote region fetches as the last resort": {func(h *regionHistory) {
 			h.modes["r1"] = ring.FetchRemote
 			h.broken("r2", routeRefused, -900)
-			h.fetched("n1", aZip, -800, -799, nil)
+			h.fetched("n1", testZip, -800, -799, nil)
 		}, ""},
 	} {
 		t.Run(name, func(t *testing.T) {

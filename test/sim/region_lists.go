@@ -38,14 +38,14 @@ type listing struct {
 	detail   string
 }
 
-func (w *regionWorld) stockLists() {
+func (w *regionWorld) populateLists() {
 	for _, m := range []module.Version{upstreamFamily.version(0, 0), upstreamFamily.version(1, 0), deletedTag} {
 		w.ledger.tag(m, 0)
 	}
 }
 
 // change records that the list of a module may change until the returned function is called.
-func (w *regionWorld) change(path string) (done func()) {
+func (w *regionWorld) beginChange(path string) (done func()) {
 	set := func(at time.Time) {
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -57,7 +57,7 @@ func (w *regionWorld) change(path string) (done func()) {
 
 func (w *regionWorld) importVersion(node *machine, m module.Version) {
 	w.users.Go(func() {
-		defer w.change(m.Path)()
+		defer w.beginChange(m.Path)()
 		files, results := w.ledger.beginUpload("import", m, 0), map[string]*ringmodv1.ImportResponse{}
 		err := w.admin(node, func(ctx context.Context, client ringmodv1.AdminServiceClient) error {
 			stream, err := client.Import(ctx)
@@ -80,7 +80,7 @@ func (w *regionWorld) importVersion(node *machine, m module.Version) {
 // useTag lists and downloads deletedTag.
 func (w *regionWorld) useTag(gw *machine) {
 	w.users.Go(func() {
-		defer w.change(deletedTag.Path)()
+		defer w.beginChange(deletedTag.Path)()
 		for _, t := range append([]target.Target{listOf(deletedTag.Path)}, filesOf(deletedTag)...) {
 			w.request(gw.host, w.clients.client(gw), t.String(), nil)
 		}
@@ -88,7 +88,7 @@ func (w *regionWorld) useTag(gw *machine) {
 }
 
 func (w *regionWorld) deleteTag() {
-	defer w.change(deletedTag.Path)()
+	defer w.beginChange(deletedTag.Path)()
 	w.ledger.untag(deletedTag)
 }
 
@@ -96,9 +96,9 @@ func (w *regionWorld) deleteTag() {
 func (w *regionWorld) watchLists() {
 	for running := true; running; {
 		running = w.wait(35 * time.Second)
-		w.book.mu.Lock()
-		gateways := w.book.gateways
-		w.book.mu.Unlock()
+		w.journal.mu.Lock()
+		gateways := w.journal.gateways
+		w.journal.mu.Unlock()
 		for _, m := range []module.Version{unknownImport, unlistedImport, deletedTag} {
 			w.mu.Lock()
 			_, changed := w.changed[m.Path]
@@ -116,25 +116,25 @@ func (w *regionWorld) compareLists(gateways []*machine, t target.Target, last bo
 	began := time.Now()
 	all := w.listings(gateways, t, last)
 	w.mu.Lock()
-	recent, want := w.changed[t.Path].After(began.Add(-negative)), ""
+	recent, want := w.changed[t.Path].After(began.Add(-negativeTTL)), ""
 	for _, i := range w.imports {
 		if i.version.Path == t.Path && !w.lost[i.region] {
 			want = i.version.Version
 		}
 	}
 	w.mu.Unlock()
-	w.book.mu.Lock()
-	connected := w.book.always(began.Add(-negative), time.Now(), epoch.whole) && w.book.disturbances(began.Add(-negative), time.Now()) == 0
-	w.book.mu.Unlock()
+	w.journal.mu.Lock()
+	connected := w.journal.always(began.Add(-negativeTTL), time.Now(), epoch.healthy) && w.journal.disturbances(began.Add(-negativeTTL), time.Now()) == 0
+	w.journal.mu.Unlock()
 	if recent || !connected {
 		return
 	}
 	for _, l := range all {
 		switch {
 		case want != "" && !slices.Contains(l.versions, want):
-			w.violate("R7", "%s %s: %s, without the imported %s", w.book.at(began), t, l, want)
+			w.violate("R7", "%s %s: %s, without the imported %s", w.journal.at(began), t, l, want)
 		case !slices.Equal(l.versions, all[0].versions):
-			w.violate("R7", "%s %s: %s, but %s", w.book.at(began), t, l, all[0])
+			w.violate("R7", "%s %s: %s, but %s", w.journal.at(began), t, l, all[0])
 		}
 	}
 }
@@ -148,7 +148,7 @@ func (w *regionWorld) listings(gateways []*machine, t target.Target, last bool) 
 	all := make([]listing, len(gateways))
 	var requests sync.WaitGroup
 	for i, gw := range gateways {
-		if !w.book.now().up(gw.id) {
+		if !w.journal.current().up(gw.id) {
 			continue
 		}
 		requests.Go(func() {

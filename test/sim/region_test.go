@@ -8,19 +8,19 @@ import (
 
 func TestSeedsWithRegions(t *testing.T) {
 	t.Parallel()
-	eachSeed(t, 6, playRegionSeed)
+	eachSeed(t, 6, runRegionSeed)
 }
 
 // playRegionSeed runs the plan of a seed, and prints it with its timeline if it fails.
-func playRegionSeed(t *testing.T, seed uint64) {
+func runRegionSeed(t *testing.T, seed uint64) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		p := drawRegions(seed)
-		w, found := playRegions(t, p)
+		p := generateRegionPlan(seed)
+		w, found := runRegionPlan(t, p)
 		if len(found) == 0 {
 			return
 		}
-		t.Errorf("%s\ntimeline:\n%s", p, strings.Join(w.diary, "\n"))
+		t.Errorf("%s\ntimeline:\n%s", p, strings.Join(w.timeline, "\n"))
 		printViolations(t, seed, found)
 		printLogs(t, w.World)
 	})

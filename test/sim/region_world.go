@@ -67,7 +67,7 @@ func newRegionWorld(t *testing.T, p *regionPlan) *regionWorld {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.admitOperator()
+	w.openOperatorPort()
 	w.configure = func(proc *process, o *daemon.Options, m *daemon.Machine) {
 		m.Upstream = regionSource{ledgerSource{proc.source, w.ledger, bundles}}
 		if seeds := w.joins[proc.m.region]; seeds != nil {
@@ -77,33 +77,33 @@ func newRegionWorld(t *testing.T, p *regionPlan) *regionWorld {
 			o.CacheDir = proc.m.disk.dir
 		}
 	}
-	w.stockLists()
+	w.populateLists()
 	return w
 }
 
 // playRegions runs a plan in the current bubble and returns its violations.
-func playRegions(t *testing.T, p *regionPlan) (*regionWorld, []violation) {
+func runRegionPlan(t *testing.T, p *regionPlan) (*regionWorld, []violation) {
 	t.Helper()
 	w := newRegionWorld(t, p)
 	general := w.launch(p.plan)
 	w.users.Go(w.watchLists)
 	w.perform(p.plan)
-	general = append(general, w.recover()...)
+	general = append(general, w.healAndCheck()...)
 
 	// The routes have recovered, so new files are fetched once again.
-	w.sleep(recovering - converging + time.Second)
+	w.sleep(routeRecoveryTime - convergeTimeout + time.Second)
 	for range 4 {
 		version := w.release(0)
 		for i := range w.gatewaysUp() {
 			w.build(i, 0, version)
 		}
 	}
-	general = append(general, w.settle(false)...)
+	general = append(general, w.awaitReplication(false)...)
 	close(w.ending)
 	w.users.Wait()
 	w.checkImports()
-	general = append(general, w.end()...)
-	general = append(general, w.book.check()...)
+	general = append(general, w.shutdown()...)
+	general = append(general, w.journal.check()...)
 	w.check()
 	return w, append(w.found, classify(general)...)
 }
@@ -126,8 +126,8 @@ func (w *regionWorld) wait(d time.Duration) bool {
 
 // release publishes the next version of a module and returns its number.
 func (w *regionWorld) release(mod int) int {
-	w.out.publish(mod)
-	return w.out.count(mod) - 1
+	w.origin.publish(mod)
+	return w.origin.count(mod) - 1
 }
 
 // build requests the files of a version in the background, from the nth running gateway.
@@ -138,7 +138,7 @@ func (w *regionWorld) build(n, mod, version int) {
 	}
 	w.clients.running.Go(func() {
 		for _, ext := range []string{".info", ".mod", ".zip"} {
-			w.clients.get(gateways[n%len(gateways)], file(mod, version, ext), how{})
+			w.clients.get(gateways[n%len(gateways)], file(mod, version, ext), requestOptions{})
 		}
 	})
 }
@@ -151,10 +151,10 @@ func (w *regionWorld) interruptZip(gateway int, f *routeFault) {
 	zip := file(large, version, ".zip")
 	for range 200 {
 		time.Sleep(20 * time.Millisecond)
-		for _, running := range w.out.history() {
+		for _, running := range w.origin.history() {
 			if running.target == zip && running.end.IsZero() && time.Since(running.start) > 60*time.Millisecond {
 				f.scope = w.machines[running.by].region
-				w.note("that region is %s", f.scope)
+				w.logEvent("that region is %s", f.scope)
 				w.breakRoute(f)
 				return
 			}
@@ -165,7 +165,7 @@ func (w *regionWorld) interruptZip(gateway int, f *routeFault) {
 // addRegion starts the nodes and the gateway of a new region, with all remaining nodes as seeds.
 func (w *regionWorld) addRegion(region string, nodes int) {
 	for _, m := range w.nodes("") {
-		if !m.away {
+		if !m.gone {
 			w.joins[region] = append(w.joins[region], netip.AddrPortFrom(m.host, gossipPort).String())
 		}
 	}
@@ -184,17 +184,17 @@ func (w *regionWorld) loseRegion(region string) {
 	w.mu.Unlock()
 	for _, id := range w.order {
 		if m := w.machines[id]; m.region == region {
-			if m.away = true; m.running != nil {
+			if m.gone = true; m.running != nil {
 				w.crash(m)
 			}
 		}
 	}
-	w.book.observe(0)
+	w.journal.beginEpoch(0)
 }
 
 // drain drains nodes one after another in the background. The operator repeats a command that fails.
 func (w *regionWorld) drain(ids ...string) {
-	nodes, handedOver := w.named(ids), map[*machine]func() time.Time{}
+	nodes, handedOver := w.machinesByID(ids), map[*machine]func() time.Time{}
 	for _, m := range nodes {
 		handedOver[m] = watchHandover(m)
 	}
@@ -204,7 +204,7 @@ func (w *regionWorld) drain(ids ...string) {
 			w.mu.Lock()
 			w.drains = append(w.drains, d)
 			w.mu.Unlock()
-			for d.err = w.sendDrain(m); d.err != nil && !w.book.now().away[m.id]; d.err = w.sendDrain(m) {
+			for d.err = w.sendDrain(m); d.err != nil && !w.journal.current().gone[m.id]; d.err = w.sendDrain(m) {
 				if !w.wait(5 * time.Second) {
 					return
 				}
@@ -252,11 +252,11 @@ func (w *regionWorld) sendDrain(m *machine) error {
 // otherCopies returns the other holders of each object that a drained node had to hand over.
 func (w *regionWorld) otherCopies(d *drain, handedOver time.Time) map[string][]string {
 	const tooNew = 11 * time.Second // a busy node does not wait for its last 10 s of fetches
-	w.book.mu.Lock()
-	nodes := w.book.nodes
-	w.book.mu.Unlock()
+	w.journal.mu.Lock()
+	nodes := w.journal.nodes
+	w.journal.mu.Unlock()
 	copies := map[string][]string{}
-	for _, name := range d.node.disk.heldBefore(slices.MaxFunc([]time.Time{d.from, handedOver.Add(-tooNew)}, time.Time.Compare)) {
+	for _, name := range d.node.disk.storedBefore(slices.MaxFunc([]time.Time{d.from, handedOver.Add(-tooNew)}, time.Time.Compare)) {
 		copies[name] = nil
 		for _, m := range nodes {
 			if m != d.node && m.disk.has(name) {

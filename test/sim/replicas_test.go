@@ -18,21 +18,21 @@ import (
 )
 
 // withFourNodes runs f in a cluster with the default replication factor that has cached all zips.
-func withFourNodes(t *testing.T, f func(s *story)) {
+func withFourNodes(t *testing.T, f func(s *scenario)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		s := &story{World: newWorld(t, 1, ring.DefaultSpec())}
+		s := &scenario{World: newWorld(t, 1, ring.DefaultSpec())}
 		defer func() {
-			for _, bad := range s.end() {
-				t.Error(bad)
+			for _, violation := range s.shutdown() {
+				t.Error(violation)
 			}
 		}()
-		s.delays(500*time.Microsecond, 40*time.Millisecond)
-		s.enlist("r1", 4, 1)
+		s.setDelays(500*time.Microsecond, 40*time.Millisecond)
+		s.addMembers("r1", 4, 1)
 		for mod := range zipSizes {
-			s.out.publish(mod)
-			if a := s.ask("g1", file(mod, 0, ".zip").String()); a.status != http.StatusOK {
-				t.Fatalf("module %d: status %d", mod, a.status)
+			s.origin.publish(mod)
+			if r := s.get("g1", file(mod, 0, ".zip").String()); r.status != http.StatusOK {
+				t.Fatalf("module %d: status %d", mod, r.status)
 			}
 		}
 		s.sleep(5 * time.Second)
@@ -41,7 +41,7 @@ func withFourNodes(t *testing.T, f func(s *story)) {
 }
 
 // callAdmin connects to a node from its own machine.
-func callAdmin[R any](s *story, id string, call func(ringmodv1.AdminServiceClient) (R, error)) R {
+func callAdmin[R any](s *scenario, id string, call func(ringmodv1.AdminServiceClient) (R, error)) R {
 	s.t.Helper()
 	m := s.machines[id]
 	conn, err := grpc.NewClient("passthrough:///"+netip.AddrPortFrom(m.host, grpcPort).String(),
@@ -58,7 +58,7 @@ func callAdmin[R any](s *story, id string, call func(ringmodv1.AdminServiceClien
 }
 
 // setReplicas returns the factor in effect, and the nodes that are down and have not adopted it.
-func (s *story) setReplicas(id string, n uint32) (inEffect uint32, down []string) {
+func (s *scenario) setReplicas(id string, n uint32) (inEffect uint32, down []string) {
 	s.t.Helper()
 	resp := callAdmin(s, id, func(c ringmodv1.AdminServiceClient) (*ringmodv1.ReplicasResponse, error) {
 		return c.Replicas(s.t.Context(), &ringmodv1.ReplicasRequest{Replicas: &n})
@@ -72,7 +72,7 @@ func (s *story) setReplicas(id string, n uint32) (inEffect uint32, down []string
 }
 
 // wantReplicas waits until all members place by n replicas, and all nodes advertise n.
-func (s *story) wantReplicas(when string, n int) {
+func (s *scenario) wantReplicas(when string, n int) {
 	s.t.Helper()
 	spec := ring.DefaultSpec()
 	spec.Replicas = n
@@ -80,14 +80,14 @@ func (s *story) wantReplicas(when string, n int) {
 		view := p.Membership.View()
 		return view.Spec().Replicas != n || slices.ContainsFunc(view.Members(), func(m ring.Member) bool { return m.Spec != spec.Hash() })
 	}
-	for end := time.Now().Add(converging); s.disagreement() != "" || slices.ContainsFunc(s.live(), differs); s.sleep(time.Second) {
+	for end := time.Now().Add(convergeTimeout); s.disagreement() != "" || slices.ContainsFunc(s.live(), differs); s.sleep(time.Second) {
 		if time.Now().After(end) {
 			s.t.Fatalf("%s: the members do not all use %d replicas (%s)", when, n, s.disagreement())
 		}
 	}
 }
 
-func (s *story) reportsIgnoredReplicas() bool {
+func (s *scenario) reportsIgnoredReplicas() bool {
 	s.t.Helper()
 	resp := callAdmin(s, "n1", func(c ringmodv1.AdminServiceClient) (*ringmodv1.StatusResponse, error) {
 		return c.Status(s.t.Context(), &ringmodv1.StatusRequest{})
@@ -104,7 +104,7 @@ func (s *story) reportsIgnoredReplicas() bool {
 
 func TestReplicationFactorReachesEveryNodeAndSurvivesRestarts(t *testing.T) {
 	t.Parallel()
-	withFourNodes(t, func(s *story) {
+	withFourNodes(t, func(s *scenario) {
 		s.kill(s.machines["n4"])
 		s.sleep(30 * time.Second)
 		if got, down := s.setReplicas("n2", 3); got != 3 || !slices.Equal(down, []string{"n4"}) {
@@ -142,16 +142,16 @@ func TestReplicationFactorReachesEveryNodeAndSurvivesRestarts(t *testing.T) {
 
 func TestReplicationFactorsSetDuringAPartitionConverge(t *testing.T) {
 	t.Parallel()
-	withFourNodes(t, func(s *story) {
+	withFourNodes(t, func(s *scenario) {
 		nodes := s.nodes("")
 		split := cut{from: nodes[:1], to: append(slices.Clone(nodes[1:]), s.gateways()...), both: true, kind: membertest.All}
-		s.sever(split)
+		s.addCut(split)
 		s.sleep(time.Minute)
 		if got, down := s.setReplicas("n1", 4); got != 2 || len(down) != 3 {
 			s.t.Errorf("in the minority: %d replicas, not adopted by %q; want 2 and three nodes", got, down)
 		}
 		s.setReplicas("n2", 3)
-		s.mend(split)
+		s.removeCut(split)
 		s.wantReplicas("after the partition", 4)
 		s.setReplicas("n3", 1)
 		s.wantReplicas("after a later command", 1)
@@ -160,7 +160,7 @@ func TestReplicationFactorsSetDuringAPartitionConverge(t *testing.T) {
 
 func TestEditedReplicasFlagIsReportedOnceItIsOverridden(t *testing.T) {
 	t.Parallel()
-	withFourNodes(t, func(s *story) {
+	withFourNodes(t, func(s *scenario) {
 		s.setReplicas("n1", 3)
 		for _, step := range []struct {
 			flag    int

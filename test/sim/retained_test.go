@@ -37,7 +37,7 @@ func runRetained(t *testing.T, offline bool, test func(w retainedWorld)) {
 		w := retainedWorld{newArchiveWorld(t, &archivePlan{plan: &plan{seed: 1, replicas: 1, near: 500 * time.Microsecond, far: retainedDelay}})}
 		defer func() {
 			_ = w.operator.Shutdown()
-			for _, leak := range w.end() {
+			for _, leak := range w.shutdown() {
 				t.Error(leak)
 			}
 		}()
@@ -65,7 +65,7 @@ func (w retainedWorld) addRegions(regions ...string) {
 
 // settle waits until all members agree and earlier responses have expired.
 func (w retainedWorld) settle() {
-	if _, err := w.converge(converging); err != nil {
+	if _, err := w.converge(convergeTimeout); err != nil {
 		w.t.Fatal(err)
 	}
 	w.sleep(documentExpiry)
@@ -80,7 +80,7 @@ func (w retainedWorld) isolate(region string) {
 			c.to = append(c.to, m)
 		}
 	}
-	w.sever(c)
+	w.addCut(c)
 }
 
 // resolve returns the sorted versions in a gateway's response, or else its status, and the latency.

@@ -112,26 +112,26 @@ func (e epoch) route(m *machine) routeState {
 	return routeOK
 }
 
-func (o *outside) activeFaults() []*routeFault {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.faults
+func (u *fakeUpstream) activeFaults() []*routeFault {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return u.faults
 }
 
-func (o *outside) setFaults(faults []*routeFault) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.faults = faults
+func (u *fakeUpstream) setFaults(faults []*routeFault) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.faults = faults
 }
 
 func (w *World) breakRoute(f *routeFault) {
-	w.out.setFaults(append(slices.Clone(w.out.activeFaults()), f))
-	w.book.observe(0)
+	w.origin.setFaults(append(slices.Clone(w.origin.activeFaults()), f))
+	w.journal.beginEpoch(0)
 }
 
 func (w *World) restoreRoute(f *routeFault) {
-	w.out.setFaults(slices.DeleteFunc(slices.Clone(w.out.activeFaults()), func(other *routeFault) bool { return other == f }))
-	w.book.observe(0)
+	w.origin.setFaults(slices.DeleteFunc(slices.Clone(w.origin.activeFaults()), func(other *routeFault) bool { return other == f }))
+	w.journal.beginEpoch(0)
 }
 
 // connect takes the time until a host's response begins, or fails as node/upstream does.
@@ -143,10 +143,10 @@ func (s *source) connect(ctx context.Context, host upstreamHosts) error {
 	if err := s.pause(ctx, latency); err != nil {
 		return err
 	}
-	if s.cut() {
-		return s.late(ctx, upstreamDial, cache.Broken, "cannot be reached")
+	if s.unreachable() {
+		return s.failAfter(ctx, upstreamDialTimeout, cache.Broken, "cannot be reached")
 	}
-	f, err := s.pass(ctx, host, func(f *routeFault) time.Duration { return f.delay })
+	f, err := s.awaitRoute(ctx, host, func(f *routeFault) time.Duration { return f.delay })
 	switch {
 	case f == nil:
 		return err
@@ -159,7 +159,7 @@ func (s *source) connect(ctx context.Context, host upstreamHosts) error {
 
 // transfer applies the route's fault to one read of a body.
 func (s *source) transfer(ctx context.Context) error {
-	f, err := s.pass(ctx, moduleHost, func(*routeFault) time.Duration { return stallTimeout })
+	f, err := s.awaitRoute(ctx, moduleHost, func(*routeFault) time.Duration { return stallTimeout })
 	if f != nil && f.state == routeSlow {
 		return s.pause(ctx, slowRead)
 	}
@@ -168,9 +168,9 @@ func (s *source) transfer(ctx context.Context) error {
 
 // pass waits while packets are dropped, up to the timeout. It returns an error if the host is
 // unreachable, and otherwise the remaining fault, if any.
-func (s *source) pass(ctx context.Context, host upstreamHosts, timeout func(*routeFault) time.Duration) (*routeFault, error) {
+func (s *source) awaitRoute(ctx context.Context, host upstreamHosts, timeout func(*routeFault) time.Duration) (*routeFault, error) {
 	for began := time.Now(); ; {
-		f := worstFault(s.out.activeFaults(), s.id, s.region, host)
+		f := worstFault(s.origin.activeFaults(), s.id, s.region, host)
 		if f != nil {
 			f.hit(incarnation{s.id, s.boot})
 		}
@@ -178,9 +178,9 @@ func (s *source) pass(ctx context.Context, host upstreamHosts, timeout func(*rou
 		case f == nil || f.state < routeRefused:
 			return f, nil
 		case f.state == routeRefused:
-			return nil, trouble(cache.Broken, "connection refused")
+			return nil, upstreamError(cache.Broken, "connection refused")
 		case time.Since(began) >= timeout(f):
-			return nil, trouble(cache.Slow, "timed out")
+			return nil, upstreamError(cache.Slow, "timed out")
 		}
 		if err := s.pause(ctx, retransmit); err != nil {
 			return nil, err

@@ -12,15 +12,15 @@ import (
 
 // play runs a plan in the bubble that it is called in, and returns what does not fit
 // the invariants, and the world, to look further.
-func play(t *testing.T, p *plan) (*World, []string) {
+func runPlan(t *testing.T, p *plan) (*World, []string) {
 	t.Helper()
 	w := worldFor(t, p)
-	bad := w.launch(p)
+	violations := w.launch(p)
 	w.perform(p)
-	bad = append(bad, w.recover()...)
-	bad = append(bad, w.settle(p.patient)...)
-	bad = append(bad, w.end()...)
-	return w, append(bad, w.book.check()...)
+	violations = append(violations, w.healAndCheck()...)
+	violations = append(violations, w.awaitReplication(p.autoForget)...)
+	violations = append(violations, w.shutdown()...)
+	return w, append(violations, w.journal.check()...)
 }
 
 // worldFor returns an empty world with the settings of a plan.
@@ -29,8 +29,8 @@ func worldFor(t *testing.T, p *plan) *World {
 	spec := ring.DefaultSpec()
 	spec.Replicas = p.replicas
 	w := newWorld(t, p.seed, spec)
-	w.memory, w.limit, w.rate = p.memory, p.limit, p.pulls
-	w.delays(p.near, p.far)
+	w.memory, w.diskLimit, w.pullRate = p.memory, p.diskLimit, p.pullRate
+	w.setDelays(p.near, p.far)
 	return w
 }
 
@@ -39,36 +39,36 @@ func (w *World) launch(p *plan) []string {
 	r := rand.New(rand.NewPCG(p.seed, 1))
 	for mod, n := range p.published {
 		for range n {
-			w.out.publish(mod)
+			w.origin.publish(mod)
 		}
 	}
 	for _, m := range p.members {
 		w.run(w.add(m.id, m.region, m.zone, m.role))
 		time.Sleep(time.Duration(r.Int64N(int64(300 * time.Millisecond))))
 	}
-	var bad []string
-	if _, err := w.converge(converging); err != nil {
-		bad = append(bad, "I5 in the beginning: "+err.Error())
+	var violations []string
+	if _, err := w.converge(convergeTimeout); err != nil {
+		violations = append(violations, "I5 in the beginning: "+err.Error())
 	}
-	w.place(r, p.held)
+	w.seedCopies(r, p.cachedShare)
 	w.net.SetLoss(p.loss)
-	w.book.begin()
+	w.journal.resetEpochs()
 	for i, gw := range w.gateways() {
 		w.clients.load(gw, p.rate, rand.New(rand.NewPCG(p.seed, uint64(i+2))))
 	}
-	return bad
+	return violations
 }
 
 // perform lets happen what is planned, until its end.
 func (w *World) perform(p *plan) {
 	begin := time.Now()
-	for _, a := range p.acts {
+	for _, a := range p.actions {
 		if a.at >= p.length {
 			break
 		}
 		w.sleep(a.at - time.Since(begin))
 		if a.text != "" {
-			w.note("%s", a.text)
+			w.logEvent("%s", a.text)
 		}
 		a.do(w)
 	}
@@ -77,44 +77,44 @@ func (w *World) perform(p *plan) {
 
 // recover heals everything and holds the cluster to what it has promised then (I5, and
 // that all there is can be had from everywhere).
-func (w *World) recover() []string {
-	w.note("heal")
+func (w *World) healAndCheck() []string {
+	w.logEvent("heal")
 	w.net.SetLoss(0)
 	w.heal()
 	healed := time.Now()
-	var bad []string
-	took, err := w.converge(converging)
+	var violations []string
+	took, err := w.converge(convergeTimeout)
 	if err != nil {
-		bad = append(bad, "I5 "+err.Error())
+		violations = append(violations, "I5 "+err.Error())
 	} else {
-		w.note("one view after %s", took)
+		w.logEvent("one view after %s", took)
 	}
-	w.sleep(converging - time.Since(healed))
+	w.sleep(convergeTimeout - time.Since(healed))
 	for _, gw := range w.gatewaysUp() {
 		for mod := range zipSizes {
 			for _, t := range []string{"/@v/list", "/@latest", "/@v/" + versionOf(0) + ".zip", "/@v/" + versionOf(0) + ".info"} {
-				if a := w.clients.get(gw, target.MustParse(modulePath(mod)+t), how{}); (a.status != 200 || !a.whole) && !w.mayLack(a) {
-					bad = append(bad, "after healing: "+w.book.describe(a)+fmt.Sprint(" ", a.err))
+				if r := w.clients.get(gw, target.MustParse(modulePath(mod)+t), requestOptions{}); (r.status != 200 || !r.complete) && !w.isPurgeRefusal(r) {
+					violations = append(violations, "after healing: "+w.journal.describe(r)+fmt.Sprint(" ", r.err))
 				}
 			}
 		}
 	}
-	return bad
+	return violations
 }
 
 // mayLack tells whether a no is a good answer, because of a purge.
-func (w *World) mayLack(a answer) bool {
-	w.book.mu.Lock()
-	defer w.book.mu.Unlock()
-	return a.whole && (a.status == 404 || a.status == 410) && w.book.maybePurged(a.target, a.start, a.end)
+func (w *World) isPurgeRefusal(r response) bool {
+	w.journal.mu.Lock()
+	defer w.journal.mu.Unlock()
+	return r.complete && (r.status == 404 || r.status == 410) && w.journal.maybePurged(r.target, r.start, r.end)
 }
 
 // place puts copies on ranks, as replication will: of what is held, all replicas mostly
 // have it, else a single rank.
-func (w *World) place(r *rand.Rand, share float64) {
+func (w *World) seedCopies(r *rand.Rand, share float64) {
 	view := w.placement()
 	for mod := range zipSizes {
-		for version := range w.out.count(mod) {
+		for version := range w.origin.count(mod) {
 			for _, region := range w.regions() {
 				if r.Float64() >= share {
 					continue
@@ -129,7 +129,7 @@ func (w *World) place(r *rand.Rand, share float64) {
 					holders = ranks[r.IntN(len(ranks)):][:1]
 				}
 				for _, i := range holders {
-					w.give(w.machines[view.Member(i).ID], mod, version)
+					w.storeVersion(w.machines[view.Member(i).ID], mod, version)
 				}
 			}
 		}
@@ -137,7 +137,7 @@ func (w *World) place(r *rand.Rand, share float64) {
 }
 
 // give stores a version on a machine.
-func (w *World) give(m *machine, mod, version int) {
+func (w *World) storeVersion(m *machine, mod, version int) {
 	w.t.Helper()
 	for _, ext := range []string{".info", ".mod", ".zip"} {
 		t := file(mod, version, ext)
@@ -152,6 +152,6 @@ func (w *World) give(m *machine, mod, version int) {
 }
 
 // note writes into the diary.
-func (w *World) note(format string, args ...any) {
-	w.diary = append(w.diary, fmt.Sprintf("%7.1fs ", w.since().Seconds())+fmt.Sprintf(format, args...))
+func (w *World) logEvent(format string, args ...any) {
+	w.timeline = append(w.timeline, fmt.Sprintf("%7.1fs ", w.elapsed().Seconds())+fmt.Sprintf(format, args...))
 }

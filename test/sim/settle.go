@@ -20,36 +20,36 @@ import (
 const (
 	// A comparison begins every 6 min at the latest. What could not be pulled while all
 	// was broken is not tried again for up to 4 min, and then found by the next one.
-	replicating = 15 * time.Minute
+	replicationTimeout = 15 * time.Minute
 	// forgetting is when a member that does not come back is out, if no operator says so:
 	// member.Config.OutAfter, and a minute.
-	forgetting = 11 * time.Minute
+	forgetTimeout = 11 * time.Minute
 )
 
 // settle is I7: it waits until copies are where they belong.
-func (w *World) settle(patient bool) []string {
-	limit := replicating
+func (w *World) awaitReplication(autoForget bool) []string {
+	limit := replicationTimeout
 	for _, m := range w.nodes("") {
-		if m.away && !m.forgot && m.boots.Load() > 0 {
-			if patient && w.mostRun(m.region) {
-				limit = replicating + forgetting
+		if m.gone && !m.forgotten && m.boots.Load() > 0 {
+			if autoForget && w.hasQuorum(m.region) {
+				limit = replicationTimeout + forgetTimeout
 			} else {
 				w.forget(m)
 			}
 		}
 	}
-	bad := w.scrub()
+	violations := w.scrub()
 	for began := time.Now(); ; w.sleep(5 * time.Second) {
-		why := w.misplaced()
-		if len(why) == 0 {
-			w.note("copies in place after %s", time.Since(began))
-			return append(bad, w.rotten()...)
+		problems := w.misplaced()
+		if len(problems) == 0 {
+			w.logEvent("copies in place after %s", time.Since(began))
+			return append(violations, w.corruptCopies()...)
 		}
 		if time.Since(began) > limit {
-			for _, each := range why[:min(len(why), 10)] {
-				bad = append(bad, fmt.Sprintf("I7 %s after healing: %s (1 of %d)", limit, each, len(why)))
+			for _, text := range problems[:min(len(problems), 10)] {
+				violations = append(violations, fmt.Sprintf("I7 %s after healing: %s (1 of %d)", limit, text, len(problems)))
 			}
-			return bad
+			return violations
 		}
 	}
 }
@@ -57,25 +57,25 @@ func (w *World) settle(patient bool) []string {
 // mostRun tells whether at least half of the nodes of a region that are in run. Else
 // they cannot know that they are not cut off themselves, and leave it to an operator to
 // forget the others (node/member).
-func (w *World) mostRun(region string) bool {
-	in, up := 0, 0
+func (w *World) hasQuorum(region string) bool {
+	total, up := 0, 0
 	for _, m := range w.nodes(region) {
 		switch {
 		case m.running != nil:
-			in, up = in+1, up+1
-		case m.boots.Load() > 0 && !m.forgot && !m.life().IsTombstone():
-			in++
+			total, up = total+1, up+1
+		case m.boots.Load() > 0 && !m.forgotten && !m.currentState().IsTombstone():
+			total++
 		}
 	}
-	return 2*up >= in
+	return 2*up >= total
 }
 
 // scrub lets an operator have everything checked.
-func (w *World) scrub() (bad []string) {
+func (w *World) scrub() (violations []string) {
 	var mu sync.Mutex
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	for _, p := range w.nodesUp("") {
-		all.Go(func() {
+		wg.Go(func() {
 			var text []string
 			err := p.NodeRole.Scrubber.ScrubNow(w.t.Context(), 0, true, func(at scrub.Progress) error {
 				for _, f := range at.Findings {
@@ -89,15 +89,15 @@ func (w *World) scrub() (bad []string) {
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
-				bad = append(bad, fmt.Sprintf("I7 scrub of %s: %v", p.m.id, err))
+				violations = append(violations, fmt.Sprintf("I7 scrub of %s: %v", p.m.id, err))
 			}
-			if len(text) > 0 && w.limit == 0 {
-				bad = append(bad, fmt.Sprintf("I7 scrub of %s did not repair %d, %s", p.m.id, len(text), text[0]))
+			if len(text) > 0 && w.diskLimit == 0 {
+				violations = append(violations, fmt.Sprintf("I7 scrub of %s did not repair %d, %s", p.m.id, len(text), text[0]))
 			}
 		})
 	}
-	all.Wait()
-	return bad
+	wg.Wait()
+	return violations
 }
 
 // nodesUp returns the processes of the nodes of a region, of all for "".
@@ -112,48 +112,48 @@ func (w *World) nodesUp(region string) []*process {
 }
 
 // misplaced tells which copies are not where they belong.
-func (w *World) misplaced() (why []string) {
+func (w *World) misplaced() (problems []string) {
 	for _, m := range w.nodes("") {
 		switch {
-		case m.running != nil && m.life() != ring.Active:
-			why = append(why, fmt.Sprintf("%s is %s", m.id, m.life()))
-		case m.away && !m.forgot && !m.life().IsTombstone():
-			why = append(why, m.id+" is not forgotten")
+		case m.running != nil && m.currentState() != ring.Active:
+			problems = append(problems, fmt.Sprintf("%s is %s", m.id, m.currentState()))
+		case m.gone && !m.forgotten && !m.currentState().IsTombstone():
+			problems = append(problems, m.id+" is not forgotten")
 		}
 	}
-	if why = append(why, w.broughtBack()...); len(why) > 0 {
-		return why
+	if problems = append(problems, w.incompletePurges()...); len(problems) > 0 {
+		return problems
 	}
 	view := w.live()[0].Membership.View()
 	for _, region := range w.regions() {
-		here := make(map[string]map[string]bool) // by process and name
+		stored := make(map[string]map[string]bool) // by process and name
 		for _, p := range w.nodesUp(region) {
-			here[p.m.id] = make(map[string]bool)
+			stored[p.m.id] = make(map[string]bool)
 			for _, name := range p.handle.names() {
-				here[p.m.id][name] = true
+				stored[p.m.id][name] = true
 			}
 		}
-		for id, names := range here {
+		for id, names := range stored {
 			for name := range names {
-				if lacking := w.lacking(view, region, name, here); lacking != "" {
-					why = append(why, fmt.Sprintf("%s lacks %s, which %s has", lacking, name, id))
+				if lacking := w.replicaWithout(view, region, name, stored); lacking != "" {
+					problems = append(problems, fmt.Sprintf("%s lacks %s, which %s has", lacking, name, id))
 				}
 			}
 		}
 	}
-	slices.Sort(why)
-	return why
+	slices.Sort(problems)
+	return problems
 }
 
 // lacking returns a replica that lacks an object though it could hold it.
-func (w *World) lacking(view *ring.View, region, name string, here map[string]map[string]bool) string {
+func (w *World) replicaWithout(view *ring.View, region, name string, stored map[string]map[string]bool) string {
 	t, err := target.Parse(name)
 	if err != nil || !t.Kind.Immutable() {
 		return ""
 	}
 	for _, i := range view.Next().Replicas(region, ring.OfTarget(t)) {
 		id := view.Member(i).ID
-		if here[id][name] {
+		if stored[id][name] {
 			continue
 		}
 		p := w.machines[id].running
@@ -165,21 +165,21 @@ func (w *World) lacking(view *ring.View, region, name string, here map[string]ma
 }
 
 // rotten tells which copies are not what they should be, after all.
-func (w *World) rotten() (bad []string) {
+func (w *World) corruptCopies() (violations []string) {
 	for _, p := range w.nodesUp("") {
 		for _, name := range p.handle.names() {
-			if why := rot(p, name); why != "" {
-				bad = append(bad, fmt.Sprintf("I7 the copy of %s at %s: %s", name, p.m.id, why))
+			if why := verifyCopy(p, name); why != "" {
+				violations = append(violations, fmt.Sprintf("I7 the copy of %s at %s: %s", name, p.m.id, why))
 			}
 		}
 	}
-	return bad
+	return violations
 }
 
-func rot(p *process, name string) string {
+func verifyCopy(p *process, name string) string {
 	t := target.MustParse(name)
 	obj, err := p.handle.Open(p.w.t.Context(), name)
-	if corrupt, is := errors.AsType[*store.CorruptError](err); is {
+	if corrupt, ok := errors.AsType[*store.CorruptError](err); ok {
 		return corrupt.Error()
 	}
 	if err != nil {
@@ -187,7 +187,7 @@ func rot(p *process, name string) string {
 	}
 	defer obj.File.Close()
 	data, err := io.ReadAll(obj.File)
-	mod, version := place(t)
+	mod, version := indexOf(t)
 	if err != nil || !t.Kind.Sumdb() && version >= 0 && !bytes.Equal(data, immutableContent(t, mod)) {
 		return fmt.Sprintf("is not what it should be (%v)", err)
 	}

@@ -10,9 +10,9 @@ import (
 )
 
 var (
-	seeds = flag.Int("seeds", 0, "how many seeds the TestSeeds tests play; 0 = 2000, or a few with -short, or none with -short under the race detector")
-	first = flag.Uint64("first", 1, "the first of them")
-	logs  = flag.Bool("logs", false, "print what the members of a seed that fails have logged")
+	seeds = flag.Int("seeds", 0, "number of seeds for the TestSeeds tests; 0 means 2000, a few with -short, or none with -short and the race detector")
+	first = flag.Uint64("first", 1, "first seed to run")
+	logs  = flag.Bool("logs", false, "print the members' logs if a seed fails")
 )
 
 // A world is garbage soon: to collect it less often saves a fifth of the time.
@@ -28,45 +28,45 @@ var regressions = []struct {
 	seed  uint64
 	found string
 }{
-	{4, "a write to a broken stream failed while its end was on the way, and grpc-go spun (node/member/membertest)"},
-	{44, "the NotCached of a node that was only to look became the answer when all coordinators were gone (gateway/cluster)"},
-	{135, "upstream broke off in mid-fill, and no member looked for copies in other regions (gateway/cluster)"},
-	{185, "upstream sent something shorter, likewise (gateway/cluster)"},
-	{18, "a coordinator that was back looked up at the database what a node of its region had (node/peer)"},
-	{27, "likewise (node/peer)"},
-	{2077, "a lookup was asked of the coordinator of another region before the own one (node/peer)"},
-	{3067, "what a gateway without nodes got from a broken upstream stayed in its memory (gateway)"},
-	{1036, "a purge let a gateway forget what it had said of other modules, and say something older (gateway)"},
-	{1078, "likewise (gateway)"},
+	{4, "a write to a broken stream failed before the reader saw the error, and grpc-go spun (node/member/membertest)"},
+	{44, "NotCached from a cache-only request was returned to the client when all coordinators were down (gateway/cluster)"},
+	{135, "upstream disconnected during a fill, and no member looked for copies in other regions (gateway/cluster)"},
+	{185, "upstream sent shorter content, and no member looked for copies in other regions (gateway/cluster)"},
+	{18, "a returning coordinator fetched a checksum record that a node in its region had (node/peer)"},
+	{27, "a returning coordinator fetched a checksum record that a node in its region had (node/peer)"},
+	{2077, "a checksum lookup went to another region's coordinator before the local one (node/peer)"},
+	{3067, "a gateway without nodes kept corrupt upstream content in memory (gateway)"},
+	{1036, "a purge made a gateway drop its responses for other modules and return older ones (gateway)"},
+	{1078, "a purge made a gateway drop its responses for other modules and return older ones (gateway)"},
 	{1487, "the age of a list was counted from the end of a slow body (node)"},
-	{1769, "two nodes that had lost the same copies fetched them from upstream, each for itself (node/scrub)"},
-	{1936, "a node that was killed and moved in its first minute knew none but its seeds, which were gone (node/member)"},
-	{1970, "a node fetched again what it had lost, and another region had it (node/scrub)"},
-	{2537, "a client that joined a fill that ended in trouble was not given the copy that had come before (gateway/cluster)"},
-	{2712, "most nodes of a region were lost, which only an operator may forget: the simulated one did not (test/sim)"},
-	{2327, "a zip was cut off as upstream had sent something else, after too much of it to be mended from a copy (test/sim)"},
-	{3396, "the disk of a node failed under a fill of what upstream sent wrong, and no member looked for a copy (gateway/cluster)"},
-	{850, "a zip was evicted as soon as it was stored, again and again, before the client that waited could open it (node)"},
-	{4599, "a cut towards upstream stalled a fill, which was waited for as when upstream stalls by itself (test/sim)"},
-	{4259, "a node that had moved to an empty machine was given only seeds that had left for good (test/sim)"},
-	{4319, "the coordinator of another region fetched the .info of the version below a purged one, which the region that asked had (node)"},
-	{1448, "a gateway went upstream by itself while the only node that answered was dead by hearsay (gateway/cluster)"},
+	{1769, "two nodes that had lost the same copies each fetched them from upstream (node/scrub)"},
+	{1936, "a node that was killed and moved in its first minute had saved only its seeds, which were gone (node/member)"},
+	{1970, "a node fetched a lost copy from upstream although another region had it (node/scrub)"},
+	{2537, "a client that joined a failing fill was not served the copy that had arrived earlier (gateway/cluster)"},
+	{2712, "a region lost most of its nodes, and the simulated operator did not forget them (test/sim)"},
+	{2327, "a corrupt zip was aborted after too much was sent to resume from a copy (test/sim)"},
+	{3396, "a disk failed during a fill of corrupt content, and no member looked for a copy (gateway/cluster)"},
+	{850, "a zip was repeatedly evicted before the waiting client could open it (node)"},
+	{4599, "the latency check did not allow for a fill stalled by a partition from upstream (test/sim)"},
+	{4259, "a node that had moved to an empty machine was given only seeds that were permanently gone (test/sim)"},
+	{4319, "a remote coordinator fetched the .info of the version before a purged one, although the requesting region had it (node)"},
+	{1448, "a gateway fetched from upstream because gossip reported the only responsive node as dead (gateway/cluster)"},
 	{4774, "a coordinator's disk failed in the middle of a fill, and the next one remembered that the new version was absent (gateway/cluster)"},
-	{431, "a node that woke up told others that one was dead which was not (test/sim)"},
-	{987, "a coordinator that had just become one asked upstream, which was called needless until all had seen the change (test/sim)"},
+	{431, "a thawed node gossiped that a live node was dead (test/sim)"},
+	{987, "a new coordinator's fetch was reported as unneeded before all members had seen the change (test/sim)"},
 }
 
-func TestRegressions(t *testing.T) {
+func TestPreviouslyFailingSeedsSatisfyInvariants(t *testing.T) {
 	t.Parallel()
 	if testing.Short() && raced {
-		t.Skip("they are played without the race detector (make test), which would take minutes")
+		t.Skip("takes minutes with the race detector; make test runs it without")
 	}
 	for _, r := range regressions {
 		t.Run(fmt.Sprint(r.seed), func(t *testing.T) {
 			t.Parallel()
-			playSeed(t, r.seed)
+			runSeed(t, r.seed)
 			if t.Failed() {
-				t.Logf("this seed has once found that %s", r.found)
+				t.Logf("this seed previously failed because %s", r.found)
 			}
 		})
 	}
@@ -74,17 +74,17 @@ func TestRegressions(t *testing.T) {
 
 func TestSeeds(t *testing.T) {
 	t.Parallel()
-	eachSeed(t, 22, playSeed)
+	eachSeed(t, 22, runSeed)
 }
 
 // eachSeed plays the seeds that the flags select; short is their default number with -short.
-func eachSeed(t *testing.T, short int, play func(*testing.T, uint64)) {
+func eachSeed(t *testing.T, short int, run func(*testing.T, uint64)) {
 	t.Helper()
 	n := *seeds
 	switch {
 	case n != 0:
 	case testing.Short() && raced:
-		t.Skip("what is drawn at random is for make test-long")
+		t.Skip("random seeds run with the race detector only in make test-long")
 	case testing.Short():
 		n = short
 	default:
@@ -94,25 +94,25 @@ func eachSeed(t *testing.T, short int, play func(*testing.T, uint64)) {
 		seed := *first + uint64(i)
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
-			play(t, seed)
+			run(t, seed)
 		})
 	}
 }
 
 // playSeed plays what a seed draws, and prints it when it fails.
-func playSeed(t *testing.T, seed uint64) {
+func runSeed(t *testing.T, seed uint64) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		p := draw(seed)
-		w, bad := play(t, p)
-		if len(bad) == 0 {
+		p := generatePlan(seed)
+		w, violations := runPlan(t, p)
+		if len(violations) == 0 {
 			return
 		}
 		t.Errorf("%s", p)
-		for _, each := range bad[:min(len(bad), 20)] {
-			t.Errorf("  %s", each)
+		for _, text := range violations[:min(len(violations), 20)] {
+			t.Errorf("  %s", text)
 		}
-		if more := len(bad) - 20; more > 0 {
+		if more := len(violations) - 20; more > 0 {
 			t.Errorf("  and %d more", more)
 		}
 		printLogs(t, w)

@@ -17,11 +17,11 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-var update = flag.Bool("update", false, "write the transcripts anew")
+var update = flag.Bool("update", false, "rewrite the golden transcripts in testdata")
 
 // story is a run that a person has thought out. What it tells is compared with
 // testdata: only what must be the same each time.
-type story struct {
+type scenario struct {
 	*World
 
 	lines   []string
@@ -30,18 +30,18 @@ type story struct {
 
 // tell runs f in a world of its own and compares what it tells with testdata/name.txt.
 // All invariants must hold too.
-func tell(t *testing.T, name string, f func(s *story)) {
+func runScenario(t *testing.T, name string, f func(s *scenario)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1, ring.DefaultSpec())
-		w.delays(500*time.Microsecond, 40*time.Millisecond)
+		w.setDelays(500*time.Microsecond, 40*time.Millisecond)
 		for mod := range zipSizes {
-			w.out.publish(mod)
+			w.origin.publish(mod)
 		}
-		s := &story{World: w}
+		s := &scenario{World: w}
 		f(s)
-		for _, bad := range slices.Concat(w.end(), w.book.check()) {
-			t.Error(bad)
+		for _, violation := range slices.Concat(w.shutdown(), w.journal.check()) {
+			t.Error(violation)
 		}
 		path := filepath.Join("testdata", name+".txt")
 		got := strings.Join(s.lines, "\n") + "\n"
@@ -66,12 +66,12 @@ func tell(t *testing.T, name string, f func(s *story)) {
 	})
 }
 
-func (s *story) say(format string, args ...any) {
+func (s *scenario) printf(format string, args ...any) {
 	s.lines = append(s.lines, fmt.Sprintf(format, args...))
 }
 
 // enlist starts nodes and gateways of a region and waits until all see all.
-func (s *story) enlist(region string, nodes, gateways int) {
+func (s *scenario) addMembers(region string, nodes, gateways int) {
 	s.t.Helper()
 	for range nodes {
 		s.run(s.add(fmt.Sprintf("n%d", len(s.nodes(""))+1), region, "", ring.Node))
@@ -79,72 +79,72 @@ func (s *story) enlist(region string, nodes, gateways int) {
 	for range gateways {
 		s.run(s.add(fmt.Sprintf("g%d", len(s.gateways())+1), region, "", ring.Gateway))
 	}
-	if _, err := s.converge(converging); err != nil {
+	if _, err := s.converge(convergeTimeout); err != nil {
 		s.t.Fatal(err)
 	}
-	s.book.begin()
-	s.say("region %s: %d nodes, %d gateways", region, nodes, gateways)
+	s.journal.resetEpochs()
+	s.printf("region %s: %d nodes, %d gateways", region, nodes, gateways)
 }
 
 // hand gives a version of a module to all replicas of a region.
-func (s *story) hand(region string, mod int) {
+func (s *scenario) seedReplicas(region string, mod int) {
 	var holders []string
 	for _, id := range s.replicas(region, file(mod, 0, ".zip").String()) {
-		s.give(s.machines[id], mod, 0)
+		s.storeVersion(s.machines[id], mod, 0)
 		holders = append(holders, id)
 	}
-	s.say("%s@%s is held by %s", modulePath(mod), versionOf(0), strings.Join(holders, " and "))
+	s.printf("%s@%s is held by %s", modulePath(mod), versionOf(0), strings.Join(holders, " and "))
 }
 
 // replicas returns the ids of a target's replicas in a region, the owner first.
-func (s *story) replicas(region, name string) []string {
-	e := s.look()
+func (s *scenario) replicas(region, name string) []string {
+	e := s.snapshot()
 	ranks := e.ranks(region, target.MustParse(name))
 	return ranks[:min(len(ranks), s.spec.Replicas)]
 }
 
 // ask gets a target through a gateway and tells what came, and which nodes fetched it.
-func (s *story) ask(gw, name string) answer {
-	a := s.clients.get(s.machines[gw], target.MustParse(name), how{})
-	s.say("%s %s: %s%s", gw, short(name), outcome(a), s.newFetches())
-	return a
+func (s *scenario) get(gw, name string) response {
+	r := s.clients.get(s.machines[gw], target.MustParse(name), requestOptions{})
+	s.printf("%s %s: %s%s", gw, short(name), outcome(r), s.newFetches())
+	return r
 }
 
-func outcome(a answer) string {
+func outcome(r response) string {
 	switch {
-	case a.err != nil:
+	case r.err != nil:
 		return "broken off"
-	case a.status == 200 && a.wrong == "":
+	case r.status == 200 && r.mismatch == "":
 		return "200, whole"
 	default:
-		return fmt.Sprintf("%d %s%s", a.status, a.text, a.wrong)
+		return fmt.Sprintf("%d %s%s", r.status, r.errorText, r.mismatch)
 	}
 }
 
 func short(name string) string { return strings.TrimPrefix(name, "example.com/") }
 
 // newFetches tells which members asked upstream for modules since it was called last.
-func (s *story) newFetches() string {
-	all := s.out.history()[s.fetched:]
+func (s *scenario) newFetches() string {
+	all := s.origin.history()[s.fetched:]
 	s.fetched += len(all)
 	var text strings.Builder
 	for _, f := range all {
 		if f.target.Kind.Sumdb() {
 			continue
 		}
-		how := ""
+		suffix := ""
 		if f.err != nil {
-			how = ", in vain"
+			suffix = ", in vain"
 		}
-		fmt.Fprintf(&text, "; %s fetched %s%s", f.by, short(f.target.String()), how)
+		fmt.Fprintf(&text, "; %s fetched %s%s", f.by, short(f.target.String()), suffix)
 	}
 	return text.String()
 }
 
 // crowd lets clients ask all gateways for held versions until stop is called, which
 // tells how many requests there were, and how many failed.
-func (s *story) crowd(mods int) (stop func()) {
-	begin := len(s.book.answers)
+func (s *scenario) startLoad(mods int) (stop func()) {
+	begin := len(s.journal.responses)
 	stopped := make(chan struct{})
 	var loops []chan struct{}
 	for i, gw := range s.gateways() {
@@ -158,7 +158,7 @@ func (s *story) crowd(mods int) (stop func()) {
 				case <-stopped:
 					return
 				case <-time.After(100 * time.Millisecond):
-					s.clients.get(gw, file(r.IntN(mods), 0, []string{".info", ".mod", ".zip"}[r.IntN(3)]), how{})
+					s.clients.get(gw, file(r.IntN(mods), 0, []string{".info", ".mod", ".zip"}[r.IntN(3)]), requestOptions{})
 				}
 			}
 		}()
@@ -168,201 +168,201 @@ func (s *story) crowd(mods int) (stop func()) {
 		for _, ended := range loops {
 			<-ended
 		}
-		bad := 0
-		for _, a := range s.book.answers[begin:] {
-			if a.status != 200 || !a.whole || a.wrong != "" {
-				bad++
-				s.t.Error(s.book.describe(a), a.err)
+		failures := 0
+		for _, r := range s.journal.responses[begin:] {
+			if r.status != 200 || !r.complete || r.mismatch != "" {
+				failures++
+				s.t.Error(s.journal.describe(r), r.err)
 			}
 		}
-		s.say("clients: %d failed%s", bad, s.newFetches())
+		s.printf("clients: %d failed%s", failures, s.newFetches())
 	}
 }
 
 // agree waits until all see all and place alike again, and tells whether that took
 // longer than it may.
-func (s *story) agree() {
+func (s *scenario) awaitConvergence() {
 	const limit = 30 * time.Second
 	took, err := s.converge(limit)
 	if err != nil {
-		s.say("no one view within %s", limit)
+		s.printf("no one view within %s", limit)
 		s.t.Error(err)
 		return
 	}
 	s.t.Logf("one view after %s", took)
-	s.say("one view within %s", limit)
+	s.printf("one view within %s", limit)
 }
 
-func TestKillOwner(t *testing.T) {
+func TestCachedFilesAreServedAfterTheirOwnerIsKilled(t *testing.T) {
 	t.Parallel()
-	tell(t, "kill_owner", func(s *story) {
-		s.enlist("r1", 4, 2)
-		s.hand("r1", 2)
+	runScenario(t, "kill_owner", func(s *scenario) {
+		s.addMembers("r1", 4, 2)
+		s.seedReplicas("r1", 2)
 		const zip = "example.com/m2/@v/v1.0.0.zip"
-		s.ask("g1", zip)
+		s.get("g1", zip)
 		owner := s.replicas("r1", zip)[0]
 		s.kill(s.machines[owner])
-		s.say("kill %s, the owner", owner)
-		s.ask("g1", zip)
-		s.ask("g2", zip)
-		s.ask("g2", "example.com/m2/@v/v1.0.0.info")
-		s.ask("g1", "example.com/m3/@v/v1.0.0.zip")
+		s.printf("kill %s, the owner", owner)
+		s.get("g1", zip)
+		s.get("g2", zip)
+		s.get("g2", "example.com/m2/@v/v1.0.0.info")
+		s.get("g1", "example.com/m3/@v/v1.0.0.zip")
 		time.Sleep(time.Minute)
-		s.say("a minute later")
-		s.ask("g1", zip)
+		s.printf("a minute later")
+		s.get("g1", zip)
 		s.restart(s.machines[owner])
-		s.say("%s is back", owner)
-		s.agree()
-		s.ask("g2", zip)
+		s.printf("%s is back", owner)
+		s.awaitConvergence()
+		s.get("g2", zip)
 	})
 }
 
-func TestFreezeCoordinatorInMidFill(t *testing.T) {
+func TestDownloadCompletesWhenCoordinatorFreezesMidFill(t *testing.T) {
 	t.Parallel()
-	tell(t, "freeze_coordinator", func(s *story) {
-		s.enlist("r1", 4, 1)
+	runScenario(t, "freeze_coordinator", func(s *scenario) {
+		s.addMembers("r1", 4, 1)
 		const zip = "example.com/m2/@v/v1.0.0.zip"
-		s.setMood(2, moodSlow)
+		s.setUpstreamState(2, upstreamSlow)
 		owner := s.replicas("r1", zip)[0]
 		time.AfterFunc(7*time.Second, func() { s.freeze(s.machines[owner]) })
-		s.say("upstream is slow; %s, the owner, freezes when it has sent half of the zip", owner)
-		a := s.ask("g1", zip)
-		if took := a.end.Sub(a.start); took > 30*time.Second {
+		s.printf("upstream is slow; %s, the owner, freezes when it has sent half of the zip", owner)
+		r := s.get("g1", zip)
+		if took := r.end.Sub(r.start); took > 30*time.Second {
 			t.Errorf("took %s", took)
 		}
 		s.thaw(s.machines[owner])
-		s.say("%s thaws", owner)
-		s.agree()
-		s.ask("g1", zip)
+		s.printf("%s thaws", owner)
+		s.awaitConvergence()
+		s.get("g1", zip)
 	})
 }
 
 // A coordinator that stops delays no held file by more than 0.5 s and no new one by more than
 // 1.5 s, and asks for nothing when it goes on that others have got meanwhile.
-func TestFreezeIsNoticedSoon(t *testing.T) {
+func TestFrozenCoordinatorDelaysRequestsOnlyBriefly(t *testing.T) {
 	t.Parallel()
-	tell(t, "freeze_is_noticed", func(s *story) {
-		s.enlist("r1", 3, 1)
-		s.hand("r1", 2)
-		const held = "example.com/m2/@v/v1.0.0"
-		owner := s.replicas("r1", held+".zip")[0]
-		fresh := -1
+	runScenario(t, "freeze_is_noticed", func(s *scenario) {
+		s.addMembers("r1", 3, 1)
+		s.seedReplicas("r1", 2)
+		const cached = "example.com/m2/@v/v1.0.0"
+		owner := s.replicas("r1", cached+".zip")[0]
+		uncached := -1
 		for mod := range zipSizes {
 			if mod != 2 && s.replicas("r1", file(mod, 0, ".zip").String())[0] == owner {
-				fresh = mod
+				uncached = mod
 			}
 		}
-		s.ask("g1", held+".info")
+		s.get("g1", cached+".info")
 		s.freeze(s.machines[owner])
-		s.say("%s, the owner, freezes", owner)
-		for _, each := range []struct {
+		s.printf("%s, the owner, freezes", owner)
+		for _, tt := range []struct {
 			name  string
 			limit time.Duration
 		}{
-			{file(fresh, 0, ".mod").String(), 1500 * time.Millisecond},
-			{held + ".zip", 500 * time.Millisecond},
-			{held + ".mod", 500 * time.Millisecond},
-			{file(fresh, 0, ".zip").String(), 1500 * time.Millisecond},
+			{file(uncached, 0, ".mod").String(), 1500 * time.Millisecond},
+			{cached + ".zip", 500 * time.Millisecond},
+			{cached + ".mod", 500 * time.Millisecond},
+			{file(uncached, 0, ".zip").String(), 1500 * time.Millisecond},
 		} {
-			a := s.ask("g1", each.name)
-			if took := a.end.Sub(a.start); took > each.limit {
-				t.Errorf("%s took %v, want %v at most", each.name, took, each.limit)
+			r := s.get("g1", tt.name)
+			if took := r.end.Sub(r.start); took > tt.limit {
+				t.Errorf("%s took %v, want %v at most", tt.name, took, tt.limit)
 			}
 		}
 		s.thaw(s.machines[owner])
-		s.say("%s thaws", owner)
-		s.agree()
-		s.ask("g1", file(fresh, 0, ".zip").String())
+		s.printf("%s thaws", owner)
+		s.awaitConvergence()
+		s.get("g1", file(uncached, 0, ".zip").String())
 	})
 }
 
-func TestSplitHeals(t *testing.T) {
+func TestNetworkPartitionHealsWithoutChangingPlacement(t *testing.T) {
 	t.Parallel()
-	tell(t, "split", func(s *story) {
-		s.enlist("r1", 6, 2)
-		s.hand("r1", 1)
-		s.hand("r1", 2)
-		half := s.named([]string{"n1", "n2", "n3", "g1"})
-		other := s.named([]string{"n4", "n5", "n6", "g2"})
+	runScenario(t, "split", func(s *scenario) {
+		s.addMembers("r1", 6, 2)
+		s.seedReplicas("r1", 1)
+		s.seedReplicas("r1", 2)
+		half := s.machinesByID([]string{"n1", "n2", "n3", "g1"})
+		other := s.machinesByID([]string{"n4", "n5", "n6", "g2"})
 		before := s.live()[0].Membership.View().Digest()
 		c := cut{from: half, to: other, both: true, kind: membertest.All}
-		s.sever(c)
-		s.say("cut %s", c)
+		s.addCut(c)
+		s.printf("cut %s", c)
 		time.Sleep(time.Minute)
-		s.say("a minute later no node has moved data: %v", s.disagreement() != "" && s.sameDigest(before))
-		s.mend(c)
-		s.say("mend")
-		s.agree()
-		s.say("no node has moved data: %v", s.sameDigest(before))
-		s.ask("g1", "example.com/m2/@v/v1.0.0.zip")
-		s.ask("g2", "example.com/m2/@v/v1.0.0.zip")
+		s.printf("a minute later no node has moved data: %v", s.disagreement() != "" && s.sameDigest(before))
+		s.removeCut(c)
+		s.printf("mend")
+		s.awaitConvergence()
+		s.printf("no node has moved data: %v", s.sameDigest(before))
+		s.get("g1", "example.com/m2/@v/v1.0.0.zip")
+		s.get("g2", "example.com/m2/@v/v1.0.0.zip")
 	})
 }
 
-func (s *story) sameDigest(digest uint64) bool {
+func (s *scenario) sameDigest(digest uint64) bool {
 	return !slices.ContainsFunc(s.live(), func(p *process) bool { return p.Membership.View().Digest() != digest })
 }
 
-func TestRegionCutOff(t *testing.T) {
+func TestIsolatedRegionKeepsServingAndFetching(t *testing.T) {
 	t.Parallel()
-	tell(t, "region_cut", func(s *story) {
-		s.enlist("r1", 2, 1)
-		s.enlist("r2", 2, 1)
-		s.enlist("r3", 2, 1)
-		s.hand("r3", 2)
+	runScenario(t, "region_cut", func(s *scenario) {
+		s.addMembers("r1", 2, 1)
+		s.addMembers("r2", 2, 1)
+		s.addMembers("r3", 2, 1)
+		s.seedReplicas("r3", 2)
 		time.Sleep(time.Minute)
-		c := cut{from: s.named([]string{"n5", "n6", "g3"}), to: s.named([]string{"n1", "n2", "g1", "n3", "n4", "g2"}), both: true, kind: membertest.All}
-		s.sever(c)
-		s.say("cut %s", c)
-		s.ask("g3", "example.com/m2/@v/v1.0.0.zip")
-		s.ask("g3", "example.com/m1/@v/v1.0.0.mod")
-		s.ask("g1", "example.com/m1/@v/v1.0.0.mod")
-		s.ask("g2", "example.com/m1/@v/v1.0.0.mod")
+		c := cut{from: s.machinesByID([]string{"n5", "n6", "g3"}), to: s.machinesByID([]string{"n1", "n2", "g1", "n3", "n4", "g2"}), both: true, kind: membertest.All}
+		s.addCut(c)
+		s.printf("cut %s", c)
+		s.get("g3", "example.com/m2/@v/v1.0.0.zip")
+		s.get("g3", "example.com/m1/@v/v1.0.0.mod")
+		s.get("g1", "example.com/m1/@v/v1.0.0.mod")
+		s.get("g2", "example.com/m1/@v/v1.0.0.mod")
 		time.Sleep(time.Minute)
-		s.mend(c)
-		s.say("a minute later: mend")
-		s.agree()
+		s.removeCut(c)
+		s.printf("a minute later: mend")
+		s.awaitConvergence()
 		for _, gw := range []string{"g1", "g2", "g3"} {
-			s.ask(gw, "example.com/m1/@v/v1.0.0.mod")
-			s.ask(gw, "example.com/m2/@v/v1.0.0.zip")
+			s.get(gw, "example.com/m1/@v/v1.0.0.mod")
+			s.get(gw, "example.com/m2/@v/v1.0.0.zip")
 		}
 	})
 }
 
-func TestRollingRestart(t *testing.T) {
+func TestRollingRestartFailsNoRequestsAndKeepsPlacement(t *testing.T) {
 	t.Parallel()
-	tell(t, "rolling_restart", func(s *story) {
-		s.enlist("r1", 4, 2)
+	runScenario(t, "rolling_restart", func(s *scenario) {
+		s.addMembers("r1", 4, 2)
 		for mod := range 3 {
-			s.hand("r1", mod)
+			s.seedReplicas("r1", mod)
 		}
 		digest := s.live()[0].Membership.View().Digest()
-		stop := s.crowd(3)
+		stop := s.startLoad(3)
 		for _, m := range s.nodes("") {
 			s.World.stop(m)
 			time.Sleep(3 * time.Second)
 			s.restart(m)
 			time.Sleep(5 * time.Second)
-			s.say("%s has stopped and begun again", m.id)
+			s.printf("%s has stopped and begun again", m.id)
 		}
 		stop()
-		s.agree()
-		s.say("no node has moved data: %v", s.sameDigest(digest))
+		s.awaitConvergence()
+		s.printf("no node has moved data: %v", s.sameDigest(digest))
 	})
 }
 
-func TestGatewayBeforeNodes(t *testing.T) {
+func TestGatewayWithoutUpstreamReturns503UntilANodeStarts(t *testing.T) {
 	t.Parallel()
-	tell(t, "gateway_first", func(s *story) {
+	runScenario(t, "gateway_first", func(s *scenario) {
 		n := s.add("n1", "r1", "", ring.Node)
 		g := s.add("g1", "r1", "", ring.Gateway)
-		s.sever(cut{from: s.gateways(), upstream: true, kind: membertest.All})
+		s.addCut(cut{from: s.gateways(), upstream: true, kind: membertest.All})
 		s.run(g)
-		s.say("g1 runs, no node does, and upstream is out of its reach")
-		s.ask("g1", "example.com/m1/@v/v1.0.0.mod")
+		s.printf("g1 runs, no node does, and upstream is out of its reach")
+		s.get("g1", "example.com/m1/@v/v1.0.0.mod")
 		s.run(n)
-		s.say("n1 runs")
-		s.agree()
-		s.ask("g1", "example.com/m1/@v/v1.0.0.mod")
+		s.printf("n1 runs")
+		s.awaitConvergence()
+		s.get("g1", "example.com/m1/@v/v1.0.0.mod")
 	})
 }

@@ -23,21 +23,21 @@ import (
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
 
-const sumsName = "sum.sim.test"
+const sumdbName = "sum.sim.test"
 
 // sums is the checksum database of the modules: what upstream sends wrongly does
 // not pass it.
-type sums struct {
+type fakeSumdb struct {
 	key    string // as in --sumdb
 	server http.Handler
 }
 
-func newSums() (*sums, error) {
-	signer, verifier, err := note.GenerateKey(rand.NewChaCha8([32]byte{}), sumsName)
+func newFakeSumdb() (*fakeSumdb, error) {
+	signer, verifier, err := note.GenerateKey(rand.NewChaCha8([32]byte{}), sumdbName)
 	if err != nil {
 		return nil, err
 	}
-	return &sums{key: verifier, server: modsumdb.NewServer(modsumdb.NewTestServer(signer, gosum))}, nil
+	return &fakeSumdb{key: verifier, server: modsumdb.NewServer(modsumdb.NewTestServer(signer, gosum))}, nil
 }
 
 // gosum is what the database says of a version. It knows those of tomorrow too.
@@ -45,7 +45,7 @@ func gosum(path, version string) ([]byte, error) {
 	if strings.HasPrefix(path, publicHost+"/") && path != probedPath {
 		return publicSum(module.Version{Path: path, Version: version})
 	}
-	mod, number := place(target.MustParse(path + "/@v/" + version + ".zip"))
+	mod, number := indexOf(target.MustParse(path + "/@v/" + version + ".zip"))
 	if mod < 0 || number < 0 {
 		return nil, fs.ErrNotExist
 	}
@@ -83,10 +83,10 @@ func hashOf(m module.Version, mod int, ext string) (string, error) {
 func (s *source) FetchSumdb(ctx context.Context, t target.Target, _ *url.URL) (*upstream.Response, error) {
 	f := &fetch{by: s.id, boot: s.boot, region: regionOf(ctx), target: t}
 	if t.Kind == target.SumdbLookup {
-		s.out.begin(f)
+		s.origin.begin(f)
 	}
-	data, err := s.askSums(ctx, t)
-	s.out.finish(f, err)
+	data, err := s.querySumdb(ctx, t)
+	s.origin.finish(f, err)
 	if err != nil {
 		return nil, err
 	}
@@ -98,19 +98,19 @@ func (s *source) FetchSumdbFrom(ctx context.Context, t target.Target, at *url.UR
 	return s.FetchSumdb(ctx, t, at)
 }
 
-func (s *source) askSums(ctx context.Context, t target.Target) ([]byte, error) {
+func (s *source) querySumdb(ctx context.Context, t target.Target) ([]byte, error) {
 	if err := s.connect(ctx, sumdbHost); err != nil {
 		return nil, err
 	}
-	path := strings.TrimPrefix(t.String(), "sumdb/"+sumsName)
+	path := strings.TrimPrefix(t.String(), "sumdb/"+sumdbName)
 	rec := httptest.NewRecorder()
-	s.sums.server.ServeHTTP(rec, httptest.NewRequestWithContext(ctx, http.MethodGet, path, http.NoBody))
+	s.sumdb.server.ServeHTTP(rec, httptest.NewRequestWithContext(ctx, http.MethodGet, path, http.NoBody))
 	switch rec.Code {
 	case http.StatusOK:
 		return bytes.Clone(rec.Body.Bytes()), nil
 	case http.StatusNotFound:
-		return nil, trouble(cache.NotFound, "404")
+		return nil, upstreamError(cache.NotFound, "404")
 	default:
-		return nil, trouble(cache.Broken, rec.Result().Status)
+		return nil, upstreamError(cache.Broken, rec.Result().Status)
 	}
 }

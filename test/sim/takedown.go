@@ -16,93 +16,93 @@ import (
 
 // hearing is how long gateways and nodes that can be reached may go on with what was
 // purged, once the operator's call has returned: their next question.
-const hearing = 90 * time.Second
+const purgePropagation = 90 * time.Second
 
 // takedown is a version that an operator has purged.
-type takedown struct {
-	mod, version  int
-	began, ended  time.Time // of the operator's call; ended is zero while it runs
-	unconfirmed   []string
-	lifted, clear time.Time // likewise of the call that lifts it
+type purgeRecord struct {
+	mod, version         int
+	began, ended         time.Time // of the operator's call; ended is zero while it runs
+	unconfirmed          []string
+	liftBegan, liftEnded time.Time // likewise of the call that lifts it
 }
 
 // covers tells whether t may be kept away by it.
-func (d *takedown) covers(t target.Target) bool {
-	mod, version := place(t)
-	return !t.Kind.Sumdb() && mod == d.mod && version == d.version
+func (rec *purgeRecord) covers(t target.Target) bool {
+	mod, version := indexOf(t)
+	return !t.Kind.Sumdb() && mod == rec.mod && version == rec.version
 }
 
 // purge draws a version that is purged, and mostly lifted again.
-func (d *drawer) purge() {
-	mod, version := d.IntN(len(zipSizes)), d.IntN(3)
-	at, lifted := d.when(), d.IntN(3) == 0
-	after := d.span(1, 60)
-	for _, other := range d.purged {
+func (g *generator) purge() {
+	mod, version := g.IntN(len(zipSizes)), g.IntN(3)
+	at, lifted := g.randomTime(), g.IntN(3) == 0
+	after := g.randomDuration(1, 60)
+	for _, other := range g.purged {
 		if other.mod == mod && other.version == version {
 			return
 		}
 	}
-	down := &takedown{mod: mod, version: version}
-	d.purged = append(d.purged, down)
+	rec := &purgeRecord{mod: mod, version: version}
+	g.purged = append(g.purged, rec)
 	name := modulePath(mod) + "@" + versionOf(version)
-	d.add(at, "purge "+name, func(w *World) { w.purge(down) })
+	g.add(at, "purge "+name, func(w *World) { w.purge(rec) })
 	if lifted {
-		d.add(at+after, "lift the purge of "+name, func(w *World) { w.lift(down) })
+		g.add(at+after, "lift the purge of "+name, func(w *World) { w.lift(rec) })
 	}
 }
 
 // someone returns a node that an operator may reach.
-func (w *World) someone() *process {
+func (w *World) activeNode() *process {
 	for _, p := range w.nodesUp("") {
-		if !p.m.frozen && p.m.life() == ring.Active {
+		if !p.m.frozen && p.m.currentState() == ring.Active {
 			return p
 		}
 	}
 	return nil
 }
 
-func (d *takedown) names() []purge.Name {
-	names, err := purge.Names(module.Version{Path: modulePath(d.mod), Version: versionOf(d.version)})
+func (rec *purgeRecord) names() []purge.Name {
+	names, err := purge.Names(module.Version{Path: modulePath(rec.mod), Version: versionOf(rec.version)})
 	if err != nil {
 		panic(err)
 	}
 	return names
 }
 
-func (w *World) purge(d *takedown) {
-	p := w.someone()
+func (w *World) purge(rec *purgeRecord) {
+	p := w.activeNode()
 	if p == nil {
 		return
 	}
-	w.book.takeDown(d)
+	w.journal.recordPurge(rec)
 	w.clients.running.Go(func() {
-		resp, err := p.NodeRole.Purger.Purge(context.WithoutCancel(w.t.Context()), d.names(), false, "sim")
-		w.book.mu.Lock()
-		defer w.book.mu.Unlock()
+		resp, err := p.NodeRole.Purger.Purge(context.WithoutCancel(w.t.Context()), rec.names(), false, "sim")
+		w.journal.mu.Lock()
+		defer w.journal.mu.Unlock()
 		if err == nil {
-			d.ended, d.unconfirmed = time.Now(), resp.GetUnconfirmed()
+			rec.ended, rec.unconfirmed = time.Now(), resp.GetUnconfirmed()
 		}
 	})
 }
 
 // lift undoes a purge that has ended, at a node that knows it.
-func (w *World) lift(d *takedown) {
-	w.book.mu.Lock()
-	ended := !d.ended.IsZero()
-	w.book.mu.Unlock()
-	p := w.someone()
-	if !ended || p == nil || !p.Purges.Purged(file(d.mod, d.version, ".zip").String()) {
+func (w *World) lift(rec *purgeRecord) {
+	w.journal.mu.Lock()
+	ended := !rec.ended.IsZero()
+	w.journal.mu.Unlock()
+	p := w.activeNode()
+	if !ended || p == nil || !p.Purges.Purged(file(rec.mod, rec.version, ".zip").String()) {
 		return
 	}
-	w.book.mu.Lock()
-	d.lifted = time.Now()
-	w.book.mu.Unlock()
+	w.journal.mu.Lock()
+	rec.liftBegan = time.Now()
+	w.journal.mu.Unlock()
 	w.clients.running.Go(func() {
-		_, err := p.NodeRole.Purger.Purge(context.WithoutCancel(w.t.Context()), d.names(), true, "sim")
-		w.book.mu.Lock()
-		defer w.book.mu.Unlock()
+		_, err := p.NodeRole.Purger.Purge(context.WithoutCancel(w.t.Context()), rec.names(), true, "sim")
+		w.journal.mu.Lock()
+		defer w.journal.mu.Unlock()
 		if err == nil {
-			d.clear = time.Now()
+			rec.liftEnded = time.Now()
 		}
 	})
 }
@@ -110,39 +110,39 @@ func (w *World) lift(d *takedown) {
 // losePurges ends the purges that were known alone to the node whose disk is lost: the operator has
 // read that no other one had confirmed them.
 func (w *World) losePurges(lost *machine) {
-	others := slices.DeleteFunc(slices.Clone(w.nodes("")), func(m *machine) bool { return m == lost || m.away })
-	w.book.mu.Lock()
-	defer w.book.mu.Unlock()
-	for _, d := range w.book.takedowns {
-		if !d.ended.IsZero() && d.lifted.IsZero() && !slices.ContainsFunc(others, d.isKnownTo) {
-			d.lifted = time.Now()
+	others := slices.DeleteFunc(slices.Clone(w.nodes("")), func(m *machine) bool { return m == lost || m.gone })
+	w.journal.mu.Lock()
+	defer w.journal.mu.Unlock()
+	for _, rec := range w.journal.purges {
+		if !rec.ended.IsZero() && rec.liftBegan.IsZero() && !slices.ContainsFunc(others, rec.isKnownTo) {
+			rec.liftBegan = time.Now()
 		}
 	}
 }
 
 // isKnownTo tells whether a node may know of the purge.
-func (d *takedown) isKnownTo(m *machine) bool {
+func (rec *purgeRecord) isKnownTo(m *machine) bool {
 	if m.running != nil {
-		return m.running.Purges.Purged(file(d.mod, d.version, ".zip").String())
+		return m.running.Purges.Purged(file(rec.mod, rec.version, ".zip").String())
 	}
-	return !slices.Contains(d.unconfirmed, m.id)
+	return !slices.Contains(rec.unconfirmed, m.id)
 }
 
-func (b *book) takeDown(d *takedown) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	d.began = time.Now()
-	b.takedowns = append(b.takedowns, d)
+func (j *journal) recordPurge(rec *purgeRecord) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	rec.began = time.Now()
+	j.purges = append(j.purges, rec)
 }
 
 // inForce returns what must be away from now on, everywhere.
-func (b *book) inForce() []takedown {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	var all []takedown
-	for _, d := range b.takedowns {
-		if !d.ended.IsZero() && d.lifted.IsZero() {
-			all = append(all, *d)
+func (j *journal) inForce() []purgeRecord {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	var all []purgeRecord
+	for _, rec := range j.purges {
+		if !rec.ended.IsZero() && rec.liftBegan.IsZero() {
+			all = append(all, *rec)
 		}
 	}
 	return all
@@ -150,89 +150,89 @@ func (b *book) inForce() []takedown {
 
 // maybePurged tells whether a purge may have something to do with an answer about t of
 // that time.
-func (b *book) maybePurged(t target.Target, from, to time.Time) bool {
-	mod, version := place(t)
-	return slices.ContainsFunc(b.takedowns, func(d *takedown) bool {
-		same := d.mod == mod && (d.version == version || !t.Kind.Immutable())
-		return same && !t.Kind.Sumdb() && d.began.Before(to) && (d.clear.IsZero() || d.clear.After(from.Add(-hearing)))
+func (j *journal) maybePurged(t target.Target, from, to time.Time) bool {
+	mod, version := indexOf(t)
+	return slices.ContainsFunc(j.purges, func(rec *purgeRecord) bool {
+		same := rec.mod == mod && (rec.version == version || !t.Kind.Immutable())
+		return same && !t.Kind.Sumdb() && rec.began.Before(to) && (rec.liftEnded.IsZero() || rec.liftEnded.After(from.Add(-purgePropagation)))
 	})
 }
 
 // judgePurged is I10: no client gets what was purged, once all that are within reach have
 // heard of it. It looks at purges after which nothing went wrong any more.
-func (b *book) judgePurged(a answer) string {
-	for _, d := range b.takedowns {
-		from := d.ended.Add(hearing)
-		if d.ended.IsZero() || !d.lifted.IsZero() && d.lifted.Before(a.end) || a.start.Before(from) {
+func (j *journal) checkNotPurged(r response) string {
+	for _, rec := range j.purges {
+		from := rec.ended.Add(purgePropagation)
+		if rec.ended.IsZero() || !rec.liftBegan.IsZero() && rec.liftBegan.Before(r.end) || r.start.Before(from) {
 			continue
 		}
-		quiet := b.always(a.start.Add(-hearing), a.end, func(e epoch) bool {
-			for id := range b.w.machines {
-				if e.known(id) && !e.close(a.gateway, id) {
+		connected := j.always(r.start.Add(-purgePropagation), r.end, func(e epoch) bool {
+			for id := range j.w.machines {
+				if e.expected(id) && !e.fullyConnected(r.gateway, id) {
 					return false
 				}
 			}
 			return true
 		})
-		if !quiet {
+		if !connected {
 			continue
 		}
-		if d.covers(a.target) {
-			return "I10 it was purged at " + b.at(d.began)
+		if rec.covers(r.target) {
+			return "I10 it was purged at " + j.at(rec.began)
 		}
-		if a.target.Kind == target.List && slices.Contains(a.versions, versionOf(d.version)) && a.target.Path == modulePath(d.mod) {
-			return "I10 the list has what was purged at " + b.at(d.began)
+		if r.target.Kind == target.List && slices.Contains(r.versions, versionOf(rec.version)) && r.target.Path == modulePath(rec.mod) {
+			return "I10 the list has what was purged at " + j.at(rec.began)
 		}
 	}
 	return ""
 }
 
 // known tells whether a member should be there.
-func (e epoch) known(id string) bool { return !e.away[id] }
+func (e epoch) expected(id string) bool { return !e.gone[id] }
 
 // broughtBack tells which nodes hold what was purged (I10).
-func (w *World) broughtBack() (why []string) {
-	for _, d := range w.book.inForce() {
+func (w *World) incompletePurges() (problems []string) {
+	for _, rec := range w.journal.inForce() {
 		for _, p := range w.live() {
 			for _, ext := range []string{".info", ".mod", ".zip"} {
-				name := file(d.mod, d.version, ext).String()
+				name := file(rec.mod, rec.version, ext).String()
 				if !p.Purges.Purged(name) {
-					why = append(why, fmt.Sprintf("I10 %s does not know that %s is purged", p.m.id, name))
+					problems = append(problems, fmt.Sprintf("I10 %s does not know that %s is purged", p.m.id, name))
 				}
-				if p.m.node() && p.m.disk.has(name) {
-					why = append(why, fmt.Sprintf("I10 %s holds %s, which is purged", p.m.id, name))
+				if p.m.isNode() && p.m.disk.has(name) {
+					problems = append(problems, fmt.Sprintf("I10 %s holds %s, which is purged", p.m.id, name))
 				}
 			}
 		}
 	}
-	return why
+	return problems
 }
 
 // purgedState returns how many versions were published when upstream said a list that lacks
 // some which were purged, the most that it can be; -1 for a list that it never said.
-func (b *book) purgedState(t target.Target, body string) int {
-	mod, _ := place(t)
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	away := make(map[int]bool)
-	for _, d := range b.takedowns {
-		if d.mod == mod {
-			away[d.version] = true
+func (j *journal) filteredVersionCount(t target.Target, body string) int {
+	mod, _ := indexOf(t)
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	purged := make(map[int]bool)
+	for _, rec := range j.purges {
+		if rec.mod == mod {
+			purged[rec.version] = true
 		}
 	}
-	if len(away) == 0 {
+	if len(purged) == 0 {
 		return -1
 	}
-	there := make(map[string]bool)
+	listed := make(map[string]bool)
 	for v := range strings.FieldsSeq(body) {
-		there[v] = true
+		listed[v] = true
 	}
 	n := 0
-	for ; n < maxVersions && (there[versionOf(n)] || away[n]); n++ {
-		delete(there, versionOf(n))
+	for ; n < maxVersions && (listed[versionOf(n)] || purged[n]); n++ {
+		delete(listed, versionOf(n))
 	}
-	if len(there) > 0 {
+	if len(listed) > 0 {
 		return -1
 	}
-	return min(n, max(1, b.w.out.count(mod)))
+	return min(n, max(1, j.w.origin.count(mod)))
 }

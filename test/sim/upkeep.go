@@ -10,95 +10,95 @@ import (
 )
 
 // upkeep draws what copies have to outlive.
-func (d *drawer) upkeep() {
-	if d.IntN(6) == 0 {
-		d.plan.limit = []int64{2 << 20, 3 << 20}[d.IntN(2)]
+func (g *generator) storageEvents() {
+	if g.IntN(6) == 0 {
+		g.plan.diskLimit = []int64{2 << 20, 3 << 20}[g.IntN(2)]
 	}
-	if d.IntN(4) == 0 {
-		d.plan.pulls = 512 << 10
+	if g.IntN(4) == 0 {
+		g.plan.pullRate = 512 << 10
 	}
-	d.plan.patient = d.IntN(8) == 0
-	for range max(0, d.IntN(8)-3) {
-		d.harm()
+	g.plan.autoForget = g.IntN(8) == 0
+	for range max(0, g.IntN(8)-3) {
+		g.storageEvent()
 	}
 }
 
 // harm draws what takes copies away, or moves where they belong.
-func (d *drawer) harm() {
-	switch d.IntN(13) {
+func (g *generator) storageEvent() {
+	switch g.IntN(13) {
 	case 0, 1:
-		d.loss()
+		g.loseNode()
 	case 2:
-		d.wipe()
+		g.wipe()
 	case 3, 4:
-		d.failure()
+		g.diskFailure()
 	case 5, 6:
-		d.rot()
+		g.corruption()
 	case 7:
-		for range 1 + d.IntN(3) {
-			d.join()
+		for range 1 + g.IntN(3) {
+			g.join()
 		}
 	case 8, 9:
-		d.leave()
+		g.drain()
 	case 10, 11:
-		d.purge()
+		g.purge()
 	default:
-		d.fashion()
+		g.hotObject()
 	}
 }
 
 // goner draws a node that its region and the seeds of the others can do without; "" for
 // none.
-func (d *drawer) goner() string {
-	id := pick(d, d.plan.of(ring.Node, "")[1:])
-	for _, m := range d.plan.members {
+func (g *generator) expendableNode() string {
+	id := pick(g, g.plan.memberIDs(ring.Node, "")[1:])
+	for _, m := range g.plan.members {
 		if m.id != id {
 			continue
 		}
-		left := len(d.plan.of(ring.Node, m.region))
-		for _, gone := range d.gone {
-			if gone.id == id {
+		remaining := len(g.plan.memberIDs(ring.Node, m.region))
+		for _, removed := range g.removed {
+			if removed.id == id {
 				return ""
 			}
-			if gone.region == m.region {
-				left--
+			if removed.region == m.region {
+				remaining--
 			}
 		}
-		if left < 2 {
+		if remaining < 2 {
 			return ""
 		}
-		d.gone = append(d.gone, m)
+		g.removed = append(g.removed, m)
 	}
 	return id
 }
 
 // loss draws a node that never comes back.
-func (d *drawer) loss() {
-	if len(d.plan.of(ring.Node, "")) < 2 {
+func (g *generator) loseNode() {
+	if len(g.plan.memberIDs(ring.Node, "")) < 2 {
 		return
 	}
-	id, at := d.goner(), d.when()
-	ordered, after := d.IntN(2) == 0, d.span(1, 60)
+	id, at := g.expendableNode(), g.randomTime()
+	forget, after := g.IntN(2) == 0, g.randomDuration(1, 60)
 	if id == "" {
 		return
 	}
-	d.add(at, "lose "+id, func(w *World) {
+	g.add(at, "lose "+id, func(w *World) {
 		m := w.machines[id]
 		if m.running != nil {
 			w.kill(m)
 		}
-		m.away = true
+		m.gone = true
 		w.losePurges(m)
 	})
-	if ordered {
-		d.add(at+after, "an operator forgets "+id, func(w *World) { w.forget(w.machines[id]) })
+	if forget {
+		g.add(at+after, "an operator forgets "+id, func(w *World) { w.forget(w.machines[id]) })
 	}
 }
 
 // wipe draws a node that begins again with an empty disk.
-func (d *drawer) wipe() {
-	id, at := pick(d, d.plan.of(ring.Node, "")), d.when()
-	d.add(at, "kill "+id+", its disk is lost", func(w *World) {
+func (g *generator) wipe() {
+	id, at := pick(g, g.plan.memberIDs(ring.Node, "")), g.randomTime()
+	g.add(at, "kill "+id+", its disk is lost", func(w *World) {
 		m := w.machines[id]
 		if m.running != nil {
 			w.kill(m)
@@ -106,57 +106,57 @@ func (d *drawer) wipe() {
 		w.wipe(m)
 		w.losePurges(m)
 	})
-	d.start(at+d.span(0.5, 60), id)
+	g.start(at+g.randomDuration(0.5, 60), id)
 }
 
 // failure draws a disk that fails for a time.
-func (d *drawer) failure() {
-	id, at, kind := pick(d, d.plan.of(ring.Node, "")), d.when(), d.IntN(4)
+func (g *generator) diskFailure() {
+	id, at, kind := pick(g, g.plan.memberIDs(ring.Node, "")), g.randomTime(), g.IntN(4)
 	what := []string{"writes", "writes", "reads", "reads and writes"}[kind]
-	d.add(at, what+" fail at "+id, func(w *World) { w.fail(w.machines[id], kind != 2, kind >= 2) })
-	d.add(at+d.span(1, 60), what+" succeed again at "+id, func(w *World) { w.fail(w.machines[id], false, false) })
+	g.add(at, what+" fail at "+id, func(w *World) { w.setDiskFaults(w.machines[id], kind != 2, kind >= 2) })
+	g.add(at+g.randomDuration(1, 60), what+" succeed again at "+id, func(w *World) { w.setDiskFaults(w.machines[id], false, false) })
 }
 
 // rot draws copies that turn bad where they lie, at one node.
-func (d *drawer) rot() {
-	id, share, seed := pick(d, d.plan.of(ring.Node, "")), []float64{0.05, 0.3, 1}[d.IntN(3)], d.Uint64()
-	d.add(d.when(), fmt.Sprintf("%.0f %% of the copies at %s turn bad", share*100, id), func(w *World) {
+func (g *generator) corruption() {
+	id, share, seed := pick(g, g.plan.memberIDs(ring.Node, "")), []float64{0.05, 0.3, 1}[g.IntN(3)], g.Uint64()
+	g.add(g.randomTime(), fmt.Sprintf("%.0f %% of the copies at %s turn bad", share*100, id), func(w *World) {
 		r := rand.New(rand.NewPCG(seed, 0))
-		n, err := w.machines[id].disk.rot(func() bool { return r.Float64() < share })
+		n, err := w.machines[id].disk.corruptObjects(func() bool { return r.Float64() < share })
 		if err != nil {
 			w.t.Error(err)
 		}
-		w.note("these are %d", n)
+		w.logEvent("these are %d", n)
 	})
 }
 
 // leave draws a node that is drained.
-func (d *drawer) leave() {
-	if len(d.plan.of(ring.Node, "")) < 2 {
+func (g *generator) drain() {
+	if len(g.plan.memberIDs(ring.Node, "")) < 2 {
 		return
 	}
-	id, at := d.goner(), d.when()
+	id, at := g.expendableNode(), g.randomTime()
 	if id == "" {
 		return
 	}
-	d.add(at, "drain "+id, func(w *World) {
+	g.add(at, "drain "+id, func(w *World) {
 		if p := w.machines[id].running; p != nil {
 			if err := p.NodeRole.Life.Drain(w.t.Context(), 0); err != nil {
-				w.note("%s is not drained: %v", id, err)
+				w.logEvent("%s is not drained: %v", id, err)
 			}
 		}
 	})
 }
 
 // fashion draws what all want at once, for some seconds.
-func (d *drawer) fashion() {
-	t, at := file(pick(d, []int{1, 3, 4}), 0, ".zip"), d.when()
-	d.add(at, "all want "+t.String(), func(w *World) {
+func (g *generator) hotObject() {
+	t, at := file(pick(g, []int{1, 3, 4}), 0, ".zip"), g.randomTime()
+	g.add(at, "all want "+t.String(), func(w *World) {
 		for _, gw := range w.gateways() {
 			w.clients.running.Go(func() {
 				for range 200 {
 					time.Sleep(15 * time.Millisecond)
-					w.clients.running.Go(func() { w.clients.get(gw, t, how{}) })
+					w.clients.running.Go(func() { w.clients.get(gw, t, requestOptions{}) })
 				}
 			})
 		}
@@ -164,9 +164,9 @@ func (d *drawer) fashion() {
 }
 
 // start begins a process again, unless it runs or its machine is gone for good.
-func (d *drawer) start(at time.Duration, id string) {
-	d.add(at, "start "+id, func(w *World) {
-		if m := w.machines[id]; m.running == nil && !m.away {
+func (g *generator) start(at time.Duration, id string) {
+	g.add(at, "start "+id, func(w *World) {
+		if m := w.machines[id]; m.running == nil && !m.gone {
 			w.restart(m)
 		}
 	})
@@ -175,11 +175,11 @@ func (d *drawer) start(at time.Duration, id string) {
 // forget lets an operator say that a machine does not come back.
 func (w *World) forget(m *machine) {
 	for _, p := range w.live() {
-		if p.m.node() && !p.m.frozen {
+		if p.m.isNode() && !p.m.frozen {
 			if err := p.Membership.Forget(w.t.Context(), m.id, true); err != nil {
-				w.note("%s is not forgotten: %v", m.id, err)
+				w.logEvent("%s is not forgotten: %v", m.id, err)
 			}
-			w.book.observe(1) // others hear of it later, see watch
+			w.journal.beginEpoch(1) // others hear of it later, see watch
 			return
 		}
 	}
@@ -197,8 +197,8 @@ func (w *World) wipe(m *machine) {
 }
 
 // fail sets what of a disk fails.
-func (w *World) fail(m *machine, writes, reads bool) {
-	m.disk.noWrites.Store(writes)
-	m.disk.noReads.Store(reads)
-	w.book.observe(1)
+func (w *World) setDiskFaults(m *machine, writes, reads bool) {
+	m.disk.failWrites.Store(writes)
+	m.disk.failReads.Store(reads)
+	w.journal.beginEpoch(1)
 }

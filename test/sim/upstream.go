@@ -17,40 +17,40 @@ import (
 )
 
 // mood is how upstream treats requests.
-type mood uint8
+type upstreamState uint8
 
 const (
-	moodOK    mood = iota
-	moodSlow       // answers late and trickles
-	moodHang       // takes the request and says nothing
-	moodStall      // says nothing more from the middle of the body on
-	moodFail       // 500
-	moodCut        // the body ends in the middle
-	moodWrong      // other bytes
-	moodLost       // 404 for everything
+	upstreamOK        upstreamState = iota
+	upstreamSlow                    // answers late and trickles
+	upstreamHangs                   // takes the request and says nothing
+	upstreamStalls                  // says nothing more from the middle of the body on
+	upstreamFails                   // 500
+	upstreamTruncates               // the body ends in the middle
+	upstreamCorrupts                // other bytes
+	upstreamNotFound                // 404 for everything
 )
 
-var moodNames = [...]string{"ok", "slow", "hang", "stall", "500", "cut", "wrong", "404"} //nolint:gochecknoglobals // never written
+var upstreamStateNames = [...]string{"ok", "slow", "hang", "stall", "500", "cut", "wrong", "404"} //nolint:gochecknoglobals // never written
 
-func (m mood) String() string { return moodNames[m] }
+func (state upstreamState) String() string { return upstreamStateNames[state] }
 
 // What node/upstream does to an upstream that keeps silent.
 const (
-	upstreamHeader = 20 * time.Second
-	upstreamStall  = 15 * time.Second
-	upstreamDial   = 5 * time.Second
+	upstreamHeaderTimeout = 20 * time.Second
+	upstreamStallTimeout  = 15 * time.Second
+	upstreamDialTimeout   = 5 * time.Second
 )
 
 // fetch is one request to upstream.
 type fetch struct {
-	by     string // the member
-	boot   int
-	region string // of the caller on whose behalf; "" if that is not known
-	target target.Target
-	start  time.Time
-	end    time.Time // zero while it runs
-	err    error     // how it failed
-	bad    bool      // it got bytes that no member must take
+	by      string // the member
+	boot    int
+	region  string // of the caller on whose behalf; "" if that is not known
+	target  target.Target
+	start   time.Time
+	end     time.Time // zero while it runs
+	err     error     // how it failed
+	corrupt bool      // it got bytes that no member must take
 	holders
 }
 
@@ -62,7 +62,7 @@ type holders struct {
 
 // failed reports whether f brought nothing, by the time at.
 func (f *fetch) failed(at time.Time) bool {
-	return (f.err != nil || f.bad) && !f.end.IsZero() && !f.end.After(at)
+	return (f.err != nil || f.corrupt) && !f.end.IsZero() && !f.end.After(at)
 }
 
 func (f *fetch) String() string {
@@ -70,7 +70,7 @@ func (f *fetch) String() string {
 }
 
 // outside is the upstream of all members.
-type outside struct {
+type fakeUpstream struct {
 	net  *membertest.Network
 	host netip.Addr
 	catalog
@@ -78,57 +78,57 @@ type outside struct {
 	holders func(t target.Target) holders
 
 	mu      sync.Mutex // guards what follows
-	moods   map[int]mood
+	states  map[int]upstreamState
 	faults  []*routeFault // active now; replaced on change, because epochs share it
 	fetches []*fetch
 }
 
-func newOutside(net *membertest.Network, host netip.Addr) *outside {
-	return &outside{net: net, host: host, moods: make(map[int]mood)}
+func newFakeUpstream(net *membertest.Network, host netip.Addr) *fakeUpstream {
+	return &fakeUpstream{net: net, host: host, states: make(map[int]upstreamState)}
 }
 
 // setMood changes how module mod is treated, all of them if it is -1.
-func (o *outside) setMood(mod int, m mood) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
+func (u *fakeUpstream) setState(mod int, state upstreamState) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
 	if mod < 0 {
-		clear(o.moods)
+		clear(u.states)
 		for i := range zipSizes {
-			o.moods[i] = m
+			u.states[i] = state
 		}
 		return
 	}
-	o.moods[mod] = m
+	u.states[mod] = state
 }
 
-func (o *outside) moodOf(mod int) mood {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.moods[mod]
+func (u *fakeUpstream) stateOf(mod int) upstreamState {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return u.states[mod]
 }
 
-func (o *outside) begin(f *fetch) {
-	f.holders = o.holders(f.target)
-	o.mu.Lock()
-	defer o.mu.Unlock()
+func (u *fakeUpstream) begin(f *fetch) {
+	f.holders = u.holders(f.target)
+	u.mu.Lock()
+	defer u.mu.Unlock()
 	f.start = time.Now()
-	o.fetches = append(o.fetches, f)
+	u.fetches = append(u.fetches, f)
 }
 
-func (o *outside) finish(f *fetch, err error) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
+func (u *fakeUpstream) finish(f *fetch, err error) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
 	if f.end.IsZero() {
 		f.end, f.err = time.Now(), err
 	}
 }
 
 // history returns copies of all fetches so far.
-func (o *outside) history() []fetch {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	all := make([]fetch, len(o.fetches))
-	for i, f := range o.fetches {
+func (u *fakeUpstream) history() []fetch {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	all := make([]fetch, len(u.fetches))
+	for i, f := range u.fetches {
 		all[i] = *f
 	}
 	return all
@@ -136,8 +136,8 @@ func (o *outside) history() []fetch {
 
 // source is upstream as one boot of a member sees it: a daemon.Upstream.
 type source struct {
-	out    *outside
-	sums   *sums
+	origin *fakeUpstream
+	sumdb  *fakeSumdb
 	id     string
 	region string
 	boot   int
@@ -156,74 +156,74 @@ func (s *source) Hosts() []string { return nil }
 
 // FetchListed implements audit.Upstream. Audits begin later than a run ends.
 func (s *source) FetchListed(context.Context, target.Target) (*upstream.Response, bool, error) {
-	return nil, false, trouble(cache.Broken, "is not audited")
+	return nil, false, upstreamError(cache.Broken, "is not audited")
 }
 
 // Refs implements audit.Upstream.
 func (s *source) Refs(context.Context, string, string) (map[string]string, error) {
-	return nil, trouble(cache.Broken, "is not audited")
+	return nil, upstreamError(cache.Broken, "is not audited")
 }
 
 // Fetch implements node.Upstream, with the errors that node/upstream has.
 func (s *source) Fetch(ctx context.Context, t target.Target, v upstream.Validators) (*upstream.Response, error) {
-	mod, _ := place(t)
-	m := s.out.moodOf(mod)
-	f := &fetch{by: s.id, boot: s.boot, region: regionOf(ctx), target: t, bad: m == moodWrong}
+	mod, _ := indexOf(t)
+	state := s.origin.stateOf(mod)
+	f := &fetch{by: s.id, boot: s.boot, region: regionOf(ctx), target: t, corrupt: state == upstreamCorrupts}
 	if t.Path != routeProbe {
-		s.out.begin(f)
+		s.origin.begin(f)
 	}
-	resp, err := s.fetch(ctx, t, v, m)
+	resp, err := s.fetch(ctx, t, v, state)
 	if err != nil {
-		s.out.finish(f, err)
+		s.origin.finish(f, err)
 		return nil, err
 	}
 	if resp.NotModified {
-		s.out.finish(f, nil)
+		s.origin.finish(f, nil)
 	}
 	body := resp.Body
-	resp.Body = &endReader{Reader: body, end: func(err error) { s.out.finish(f, err) }}
+	resp.Body = &endReader{Reader: body, end: func(err error) { s.origin.finish(f, err) }}
 	return resp, nil
 }
 
-func (s *source) fetch(ctx context.Context, t target.Target, v upstream.Validators, m mood) (*upstream.Response, error) {
+func (s *source) fetch(ctx context.Context, t target.Target, v upstream.Validators, state upstreamState) (*upstream.Response, error) {
 	if err := s.connect(ctx, moduleHost); err != nil {
 		return nil, err
 	}
-	switch m {
-	case moodSlow:
+	switch state {
+	case upstreamSlow:
 		if err := s.pause(ctx, 4*time.Second); err != nil {
 			return nil, err
 		}
-	case moodHang:
-		return nil, s.late(ctx, upstreamHeader, cache.Slow, "does not answer")
-	case moodFail:
-		return nil, trouble(cache.Broken, "answered 500")
+	case upstreamHangs:
+		return nil, s.failAfter(ctx, upstreamHeaderTimeout, cache.Slow, "does not answer")
+	case upstreamFails:
+		return nil, upstreamError(cache.Broken, "answered 500")
 	}
-	data := s.out.lookup(t)
-	if data == nil || m == moodLost {
-		return nil, trouble(cache.NotFound, "404")
+	data := s.origin.lookup(t)
+	if data == nil || state == upstreamNotFound {
+		return nil, upstreamError(cache.NotFound, "404")
 	}
-	return s.answer(ctx, t, v, m, data), nil
+	return s.respond(ctx, t, v, state, data), nil
 }
 
-func (s *source) answer(ctx context.Context, t target.Target, v upstream.Validators, m mood, data []byte) *upstream.Response {
+func (s *source) respond(ctx context.Context, t target.Target, v upstream.Validators, state upstreamState, data []byte) *upstream.Response {
 	etag := fmt.Sprintf("%x", sha256.Sum256(data))
 	resp := &upstream.Response{Source: "upstream.test", Size: int64(len(data)), Validators: upstream.Validators{ETag: etag}}
-	if v.ETag == etag && m != moodWrong {
+	if v.ETag == etag && state != upstreamCorrupts {
 		resp.NotModified, resp.Body = true, io.NopCloser(bytes.NewReader(nil))
 		return resp
 	}
-	b := &trickle{source: s, ctx: ctx, left: data, step: 64 << 10, pause: 10 * time.Millisecond}
-	switch m {
-	case moodSlow:
+	b := &pacedBody{source: s, ctx: ctx, remaining: data, step: 64 << 10, pause: 10 * time.Millisecond}
+	switch state {
+	case upstreamSlow:
 		b.step, b.pause = max(len(data)/8, 1), time.Second
-	case moodStall:
-		b.bad, b.left = moodStall, data[:len(data)/2]
-	case moodCut:
-		b.bad, b.left = moodCut, data[:len(data)/2]
-	case moodWrong:
-		b.left = wrong(t, data)
-		resp.Size = int64(len(b.left))
+	case upstreamStalls:
+		b.ending, b.remaining = upstreamStalls, data[:len(data)/2]
+	case upstreamTruncates:
+		b.ending, b.remaining = upstreamTruncates, data[:len(data)/2]
+	case upstreamCorrupts:
+		b.remaining = corruptContent(t, data)
+		resp.Size = int64(len(b.remaining))
 	}
 	resp.Body = io.NopCloser(b)
 	return resp
@@ -232,12 +232,12 @@ func (s *source) answer(ctx context.Context, t target.Target, v upstream.Validat
 // wrong returns what a broken upstream may send in place of data: a page for people,
 // or the file of another version, which only a checksum database tells from the right
 // one.
-func wrong(t target.Target, data []byte) []byte {
-	mod, version := place(t)
+func corruptContent(t target.Target, data []byte) []byte {
+	mod, version := indexOf(t)
 	if t.Kind == target.Zip && version%2 == 1 {
-		bad := bytes.Clone(data)
-		bad[len(bad)/2] ^= 1
-		return bad
+		flipped := bytes.Clone(data)
+		flipped[len(flipped)/2] ^= 1
+		return flipped
 	}
 	if t.Kind == target.Mod && version%2 == 1 {
 		return []byte("module " + modulePath(mod) + "\n// moved\n")
@@ -246,9 +246,9 @@ func wrong(t target.Target, data []byte) []byte {
 }
 
 // cut tells whether the member cannot reach upstream.
-func (s *source) cut() bool {
-	here, there := membertest.Host(s.host), membertest.Host(s.out.host)
-	return s.out.net.Blocked(here, there, membertest.Streams) || s.out.net.Blocked(there, here, membertest.Streams)
+func (s *source) unreachable() bool {
+	here, there := membertest.Host(s.host), membertest.Host(s.origin.host)
+	return s.origin.net.Blocked(here, there, membertest.Streams) || s.origin.net.Blocked(there, here, membertest.Streams)
 }
 
 // pause passes time, and waits while the member is frozen.
@@ -258,70 +258,70 @@ func (s *source) pause(ctx context.Context, d time.Duration) error {
 	select {
 	case <-timer.C:
 	case <-ctx.Done():
-		return ended(ctx)
+		return canceledError(ctx)
 	case <-s.dead:
-		return trouble(cache.Broken, "the member is dead")
+		return upstreamError(cache.Broken, "the member is dead")
 	}
-	for thawed := s.out.net.Frozen(s.host); thawed != nil; thawed = s.out.net.Frozen(s.host) {
+	for thawed := s.origin.net.Frozen(s.host); thawed != nil; thawed = s.origin.net.Frozen(s.host) {
 		select {
 		case <-thawed:
 		case <-s.dead:
-			return trouble(cache.Broken, "the member is dead")
+			return upstreamError(cache.Broken, "the member is dead")
 		}
 	}
 	return nil
 }
 
 // late fails after a while.
-func (s *source) late(ctx context.Context, after time.Duration, reason cache.Reason, text string) error {
+func (s *source) failAfter(ctx context.Context, after time.Duration, reason cache.Reason, text string) error {
 	if err := s.pause(ctx, after); err != nil {
 		return err
 	}
-	return trouble(reason, text)
+	return upstreamError(reason, text)
 }
 
-func trouble(reason cache.Reason, text string) error {
+func upstreamError(reason cache.Reason, text string) error {
 	return &cache.Error{Reason: reason, Source: "upstream.test", Text: text}
 }
 
-func ended(ctx context.Context) error {
+func canceledError(ctx context.Context) error {
 	return &cache.Error{Reason: cache.Slow, Source: "upstream.test", Text: "gave up waiting", Err: context.Cause(ctx)}
 }
 
 // trickle is a body.
-type trickle struct {
-	source *source
-	ctx    context.Context //nolint:containedctx // of the fetch, which bounds the body
-	left   []byte
-	step   int
-	pause  time.Duration
-	bad    mood // how it ends, ok for well
+type pacedBody struct {
+	source    *source
+	ctx       context.Context //nolint:containedctx // of the fetch, which bounds the body
+	remaining []byte
+	step      int
+	pause     time.Duration
+	ending    upstreamState // how it ends, ok for well
 }
 
-func (b *trickle) Read(p []byte) (int, error) {
-	if len(b.left) == 0 {
-		return 0, b.last()
+func (b *pacedBody) Read(p []byte) (int, error) {
+	if len(b.remaining) == 0 {
+		return 0, b.finalError()
 	}
 	if err := b.source.pause(b.ctx, b.pause); err != nil {
 		return 0, err
 	}
-	if b.source.cut() {
-		return 0, b.source.late(b.ctx, upstreamStall, cache.Slow, "stalled")
+	if b.source.unreachable() {
+		return 0, b.source.failAfter(b.ctx, upstreamStallTimeout, cache.Slow, "stalled")
 	}
 	if err := b.source.transfer(b.ctx); err != nil {
 		return 0, err
 	}
-	n := copy(p, b.left[:min(b.step, len(b.left))])
-	b.left = b.left[n:]
+	n := copy(p, b.remaining[:min(b.step, len(b.remaining))])
+	b.remaining = b.remaining[n:]
 	return n, nil
 }
 
-func (b *trickle) last() error {
-	switch b.bad {
-	case moodStall:
-		return b.source.late(b.ctx, upstreamStall, cache.Slow, "stalled")
-	case moodCut:
-		return trouble(cache.Broken, "broke off")
+func (b *pacedBody) finalError() error {
+	switch b.ending {
+	case upstreamStalls:
+		return b.source.failAfter(b.ctx, upstreamStallTimeout, cache.Slow, "stalled")
+	case upstreamTruncates:
+		return upstreamError(cache.Broken, "broke off")
 	default:
 		return io.EOF
 	}

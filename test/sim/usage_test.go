@@ -17,21 +17,21 @@ import (
 )
 
 // withDownloads runs f after every module's zip was downloaded through g1.
-func withDownloads(t *testing.T, nodes int, f func(s *story)) {
+func withDownloads(t *testing.T, nodes int, f func(s *scenario)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		s := &story{World: newWorld(t, 1, ring.DefaultSpec())}
+		s := &scenario{World: newWorld(t, 1, ring.DefaultSpec())}
 		defer func() {
-			for _, bad := range s.end() {
-				t.Error(bad)
+			for _, violation := range s.shutdown() {
+				t.Error(violation)
 			}
 		}()
-		s.delays(500*time.Microsecond, 40*time.Millisecond)
-		s.enlist("r1", nodes, 1)
+		s.setDelays(500*time.Microsecond, 40*time.Millisecond)
+		s.addMembers("r1", nodes, 1)
 		for mod := range zipSizes {
-			s.out.publish(mod)
-			if a := s.ask("g1", file(mod, 0, ".zip").String()); a.status != http.StatusOK {
-				t.Fatalf("module %d: status %d", mod, a.status)
+			s.origin.publish(mod)
+			if r := s.get("g1", file(mod, 0, ".zip").String()); r.status != http.StatusOK {
+				t.Fatalf("module %d: status %d", mod, r.status)
 			}
 		}
 		f(s)
@@ -39,7 +39,7 @@ func withDownloads(t *testing.T, nodes int, f func(s *story)) {
 }
 
 // wantUsage checks that the running replicas of each version have its record.
-func (s *story) wantUsage(when string) {
+func (s *scenario) wantUsage(when string) {
 	s.t.Helper()
 	for _, region := range s.regions() {
 		for mod := range zipSizes {
@@ -59,7 +59,7 @@ func (s *story) wantUsage(when string) {
 
 func TestUsageSurvivesALostIndexAndReachesNewRegions(t *testing.T) {
 	t.Parallel()
-	withDownloads(t, 3, func(s *story) {
+	withDownloads(t, 3, func(s *scenario) {
 		s.sleep(2 * time.Second)
 		s.wantUsage("after the downloads")
 		for _, m := range s.nodes("r1") {
@@ -73,7 +73,7 @@ func TestUsageSurvivesALostIndexAndReachesNewRegions(t *testing.T) {
 			s.sleep(30 * time.Second)
 			s.wantUsage("after " + m.id + " lost its index")
 		}
-		s.enlist("r2", 1, 0)
+		s.addMembers("r2", 1, 0)
 		s.sleep(10 * time.Second)
 		s.wantUsage("with a new region")
 	})
@@ -81,10 +81,10 @@ func TestUsageSurvivesALostIndexAndReachesNewRegions(t *testing.T) {
 
 func TestUsageSurvivesTheReplacementOfAllNodes(t *testing.T) {
 	t.Parallel()
-	withDownloads(t, 3, func(s *story) {
+	withDownloads(t, 3, func(s *scenario) {
 		for i, m := range s.nodes("r1") {
 			s.run(s.add(fmt.Sprint("new", i), "r1", "", ring.Node))
-			if _, err := s.converge(converging); err != nil {
+			if _, err := s.converge(convergeTimeout); err != nil {
 				s.t.Fatal(err)
 			}
 			if err := m.running.NodeRole.Life.Drain(s.t.Context(), 0); err != nil {
@@ -102,7 +102,7 @@ func TestUsageSurvivesTheReplacementOfAllNodes(t *testing.T) {
 
 func TestUsageIsSentWhenAGatewayStops(t *testing.T) {
 	t.Parallel()
-	withDownloads(t, 2, func(s *story) {
+	withDownloads(t, 2, func(s *scenario) {
 		s.stop(s.machines["g1"])
 		s.sleep(time.Minute)
 		s.wantUsage("after the gateway stopped")

@@ -36,11 +36,11 @@ const vulnInterval = 5 * time.Minute
 type vulnWorld struct {
 	*World
 
-	source  vulndbtest.Server
-	epoch   time.Time
-	newest  int
-	highest map[string]int // by machine, the highest version that it has served
-	bad     []string
+	source     vulndbtest.Server
+	epoch      time.Time
+	newest     int
+	highest    map[string]int // by machine, the highest version that it has served
+	violations []string
 
 	mu      sync.Mutex
 	blocked map[string]bool // nodes that cannot reach the source
@@ -96,14 +96,14 @@ func (w *vulnWorld) takeChecks() (checks []time.Time) {
 // version returns the version that a member serves, or 0. Asking a gateway counts as use.
 func (w *vulnWorld) version(m *machine) int {
 	var db struct{ Modified time.Time }
-	if m.node() {
+	if m.isNode() {
 		age := m.running.metric("ringmod_vulndb_age_seconds")
 		if age < 0 {
 			return 0
 		}
 		db.Modified = time.Now().Add(-time.Duration(age) * time.Second)
 	} else {
-		ctx, cancel := context.WithTimeout(w.t.Context(), patience)
+		ctx, cancel := context.WithTimeout(w.t.Context(), requestTimeout)
 		defer cancel()
 		req, _ := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+netip.AddrPortFrom(m.host, httpPort).String()+"/-/vulndb/index/db.json", nil)
 		resp, err := w.clients.client(m).Do(req)
@@ -127,7 +127,7 @@ func (w *vulnWorld) observe(d time.Duration) {
 			}
 			n := w.version(p.m)
 			if n < w.highest[p.m.id] {
-				w.bad = append(w.bad, fmt.Sprintf("V2 %s went from version %d to %d at %v", p.m.id, w.highest[p.m.id], n, w.since()))
+				w.violations = append(w.violations, fmt.Sprintf("V2 %s went from version %d to %d at %v", p.m.id, w.highest[p.m.id], n, w.elapsed()))
 			}
 			w.highest[p.m.id] = n
 		}
@@ -142,10 +142,10 @@ func (w *vulnWorld) importAt(m *machine, n int) {
 	}
 	defer func() { _ = conn.Close() }()
 	modified, records := w.database(n)
-	ctx, cancel := context.WithTimeout(w.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(w.t.Context(), requestTimeout)
 	defer cancel()
 	if _, err := vulnsync.Upload(ctx, conn, vulndbtest.Snapshot(w.t, modified, records...)); err != nil {
-		w.bad = append(w.bad, fmt.Sprintf("import at %s: %v", m.id, err))
+		w.violations = append(w.violations, fmt.Sprintf("import at %s: %v", m.id, err))
 	}
 }
 
@@ -155,7 +155,7 @@ func (w *vulnWorld) disturb(r *rand.Rand) {
 	nodes := w.nodes("")
 	r.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
 	victim, fault, sourceFault := nodes[0], r.IntN(5), r.IntN(4)
-	w.note("fault %d at %s, source fault %d", fault, victim.id, sourceFault)
+	w.logEvent("fault %d at %s, source fault %d", fault, victim.id, sourceFault)
 	switch fault {
 	case 0:
 		w.kill(victim)
@@ -169,9 +169,9 @@ func (w *vulnWorld) disturb(r *rand.Rand) {
 	case 2:
 		w.freeze(victim)
 	case 3:
-		w.sever(cut{from: nodes[:1], to: nodes[1:], both: r.IntN(2) == 0, kind: membertest.All})
+		w.addCut(cut{from: nodes[:1], to: nodes[1:], both: r.IntN(2) == 0, kind: membertest.All})
 	case 4:
-		w.sever(cut{from: w.gateways(), to: nodes, both: true, kind: membertest.All})
+		w.addCut(cut{from: w.gateways(), to: nodes, both: true, kind: membertest.All})
 	}
 	w.newest += 2
 	w.serve(w.newest)
@@ -207,17 +207,17 @@ func TestSeedsWithVulnDB(t *testing.T) {
 		seed := *first + uint64(i)
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) { playVulnDB(t, seed) })
+			synctest.Test(t, func(t *testing.T) { runVulnDBSeed(t, seed) })
 		})
 	}
 }
 
-func playVulnDB(t *testing.T, seed uint64) {
+func runVulnDBSeed(t *testing.T, seed uint64) {
 	t.Helper()
 	w := &vulnWorld{
 		World: newWorld(t, seed, ring.DefaultSpec()), epoch: time.Now().AddDate(-1, 0, 0), newest: 1, highest: map[string]int{}, blocked: map[string]bool{},
 	}
-	w.delays(500*time.Microsecond, 40*time.Millisecond)
+	w.setDelays(500*time.Microsecond, 40*time.Millisecond)
 	w.configure = func(p *process, o *daemon.Options, m *daemon.Machine) {
 		o.VulnDB, m.VulnDBTransport, m.VulnDBInterval = vulndbtest.SourceName, vulnTransport{w, p}, vulnInterval
 	}
@@ -226,16 +226,16 @@ func playVulnDB(t *testing.T, seed uint64) {
 		w.run(w.add(fmt.Sprintf("n%d", i+1), region, "", ring.Node))
 	}
 	w.run(w.add("g1", "r1", "", ring.Gateway))
-	if _, err := w.converge(converging); err != nil {
-		w.bad = append(w.bad, "I5 "+err.Error())
+	if _, err := w.converge(convergeTimeout); err != nil {
+		w.violations = append(w.violations, "I5 "+err.Error())
 	}
 	time.Sleep(90 * time.Second)
 	if n := len(w.takeChecks()); n != 0 {
-		w.bad = append(w.bad, fmt.Sprintf("V1 %d checks before the first use", n))
+		w.violations = append(w.violations, fmt.Sprintf("V1 %d checks before the first use", n))
 	}
 	w.observe(time.Minute)
 	if n := len(w.takeChecks()); n != 1 {
-		w.bad = append(w.bad, fmt.Sprintf("V4 %d checks for the first use", n))
+		w.violations = append(w.violations, fmt.Sprintf("V4 %d checks for the first use", n))
 	}
 	r := rand.New(rand.NewPCG(seed, 2))
 	for range 5 {
@@ -248,21 +248,21 @@ func playVulnDB(t *testing.T, seed uint64) {
 	w.observe(vulnInterval + 3*time.Minute)
 	for _, p := range w.live() {
 		if n := w.highest[p.m.id]; n != w.newest {
-			w.bad = append(w.bad, fmt.Sprintf("V3 %s has version %d, want %d", p.m.id, n, w.newest))
+			w.violations = append(w.violations, fmt.Sprintf("V3 %s has version %d, want %d", p.m.id, n, w.newest))
 		}
 	}
 	w.observe(vulnInterval)
 	checks := w.takeChecks()
 	if len(checks) < 2 {
-		w.bad = append(w.bad, fmt.Sprintf("V4 %d checks in two intervals", len(checks)))
+		w.violations = append(w.violations, fmt.Sprintf("V4 %d checks in two intervals", len(checks)))
 	}
 	for i := 1; i < len(checks); i++ {
 		if gap := checks[i].Sub(checks[i-1]); gap < vulnInterval {
-			w.bad = append(w.bad, fmt.Sprintf("V4 two checks within %v", gap))
+			w.violations = append(w.violations, fmt.Sprintf("V4 two checks within %v", gap))
 		}
 	}
-	if bad := append(w.bad, w.end()...); len(bad) > 0 {
-		t.Errorf("%s\n%s", strings.Join(w.diary, "\n"), strings.Join(bad[:min(len(bad), 20)], "\n"))
+	if violations := append(w.violations, w.shutdown()...); len(violations) > 0 {
+		t.Errorf("%s\n%s", strings.Join(w.timeline, "\n"), strings.Join(violations[:min(len(violations), 20)], "\n"))
 		printLogs(t, w.World)
 	}
 }

@@ -27,7 +27,7 @@ const (
 )
 
 // converging is the time allowed for membership to converge after all faults have ended (invariant I5).
-const converging = time.Minute
+const convergeTimeout = time.Minute
 
 // machine is where a member runs, with what outlives its processes.
 type machine struct {
@@ -37,73 +37,73 @@ type machine struct {
 	disk             *disk
 	logs             *logBuffer
 
-	boots   atomic.Int64 // clients read it while it grows
-	running *process     // nil while there is none
-	frozen  bool
-	off     bool       // without power
-	away    bool       // for good: lost or left
-	state   ring.State // as the node had it last, 0 before
-	forgot  bool       // by the others
-	by      int        // how many of these have forgotten it so far
-	ended   []*process
+	boots       atomic.Int64 // clients read it while it grows
+	running     *process     // nil while there is none
+	frozen      bool
+	off         bool       // without power
+	gone        bool       // for good: lost or left
+	state       ring.State // as the node had it last, 0 before
+	forgotten   bool       // by the others
+	forgottenBy int        // how many of these have forgotten it so far
+	ended       []*process
 }
 
 // node reports whether the machine holds data.
-func (m *machine) node() bool { return m.role == ring.Node }
+func (m *machine) isNode() bool { return m.role == ring.Node }
 
 // World is a cluster in virtual time. Its methods are for one goroutine, that of the
 // test; what runs inside has locks of its own.
 type World struct {
 	t       *testing.T
 	net     *membertest.Network
-	out     *outside
-	sums    *sums
+	origin  *fakeUpstream
+	sumdb   *fakeSumdb
 	spec    ring.Spec
-	book    *book
+	journal *journal
 	start   time.Time
 	clients *clients
 
 	// configure changes the settings of a process before it starts; nil = no changes.
 	configure func(*process, *daemon.Options, *daemon.Machine)
 
-	modes    map[string]ring.FetchMode // by region; set before the first process starts
-	operator *membertest.Transport     // of admin commands; see admitOperator
-	machines map[string]*machine
-	order    []string // of machines: as they were added
-	cuts     []cut
-	dir      string   // of the disks
-	memory   int64    // of a gateway, in bytes; 0 = what it takes by itself
-	limit    int64    // of a disk, likewise none
-	rate     int64    // of pulls, in bytes per second; 0 = what copies take by themselves
-	diary    []string // what happened
-	byHost   sync.Map // ids of machines by netip.Addr
+	modes     map[string]ring.FetchMode // by region; set before the first process starts
+	operator  *membertest.Transport     // of admin commands; see admitOperator
+	machines  map[string]*machine
+	order     []string // of machines: as they were added
+	cuts      []cut
+	dir       string   // of the disks
+	memory    int64    // of a gateway, in bytes; 0 = what it takes by itself
+	diskLimit int64    // of a disk, likewise none
+	pullRate  int64    // of pulls, in bytes per second; 0 = what copies take by themselves
+	timeline  []string // what happened
+	byHost    sync.Map // ids of machines by netip.Addr
 }
 
 // newWorld returns an empty world; it must be made in a bubble, and ended with end.
 func newWorld(t *testing.T, seed uint64, spec ring.Spec) *World {
 	t.Helper()
 	net := membertest.New(seed)
-	sums, err := newSums()
+	sumdb, err := newFakeSumdb()
 	if err != nil {
 		t.Fatal(err)
 	}
-	dir, err := scratch()
+	dir, err := makeTempDir()
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	w := &World{
-		t: t, net: net, out: newOutside(net, netip.AddrFrom4([4]byte{10, 9, 9, 9})), sums: sums,
+		t: t, net: net, origin: newFakeUpstream(net, netip.AddrFrom4([4]byte{10, 9, 9, 9})), sumdb: sumdb,
 		spec: spec, start: time.Now(), dir: dir, machines: make(map[string]*machine),
 	}
-	w.book = newBook(w)
-	w.out.holders = w.book.holders
+	w.journal = newJournal(w)
+	w.origin.holders = w.journal.holders
 	w.clients = newClients(w)
 	return w
 }
 
 // delays sets the time of one way inside a region and between regions.
-func (w *World) delays(near, far time.Duration) {
+func (w *World) setDelays(near, far time.Duration) {
 	w.net.SetDelays(func(from, to netip.Addr) time.Duration {
 		a, b := from.As4(), to.As4()
 		if a[1] == b[1] {
@@ -114,7 +114,7 @@ func (w *World) delays(near, far time.Duration) {
 }
 
 // since returns the virtual time since the beginning.
-func (w *World) since() time.Duration { return time.Since(w.start) }
+func (w *World) elapsed() time.Duration { return time.Since(w.start) }
 
 // add makes a machine known. Its address tells its region, so that clients, which are
 // in the network of their gateway, are as far away as it is.
@@ -130,7 +130,7 @@ func (w *World) add(id, region, zone string, role ring.Role) *machine {
 		logs: new(logBuffer),
 	}
 	m.disk = newDisk(filepath.Join(w.dir, id))
-	m.disk.limit = w.limit
+	m.disk.limit = w.diskLimit
 	w.machines[id] = m
 	w.byHost.Store(m.host, id)
 	w.order = append(w.order, id)
@@ -147,7 +147,7 @@ func regionNumber(region string) byte {
 }
 
 // each returns the machines of a role, in the order they were added.
-func (w *World) each(role ring.Role) []*machine {
+func (w *World) withRole(role ring.Role) []*machine {
 	var all []*machine
 	for _, id := range w.order {
 		if m := w.machines[id]; m.role == role {
@@ -159,11 +159,11 @@ func (w *World) each(role ring.Role) []*machine {
 
 // nodes returns the nodes of a region, of all regions for "".
 func (w *World) nodes(region string) []*machine {
-	return slices.DeleteFunc(w.each(ring.Node), func(m *machine) bool { return region != "" && m.region != region })
+	return slices.DeleteFunc(w.withRole(ring.Node), func(m *machine) bool { return region != "" && m.region != region })
 }
 
 // gateways returns all gateways.
-func (w *World) gateways() []*machine { return w.each(ring.Gateway) }
+func (w *World) gateways() []*machine { return w.withRole(ring.Gateway) }
 
 // gatewaysUp returns the gateways that have a process.
 func (w *World) gatewaysUp() []*machine {
@@ -183,10 +183,10 @@ func (w *World) regions() []string {
 // seeds returns where a process finds the others: the first two nodes. Who replaces an
 // empty machine and knows no other any more is given two that are not gone for good, as
 // a fellow that has moved as well could not find it either.
-func (w *World) seeds(of *machine) []string {
+func (w *World) seeds(joiner *machine) []string {
 	nodes := w.nodes("")
-	if of.node() && of.boots.Load() > 1 && !of.disk.knowsMembers() {
-		nodes = slices.DeleteFunc(nodes, func(m *machine) bool { return m == of || m.away })
+	if joiner.isNode() && joiner.boots.Load() > 1 && !joiner.disk.hasSavedSeeds() {
+		nodes = slices.DeleteFunc(nodes, func(m *machine) bool { return m == joiner || m.gone })
 	}
 	var all []string
 	for _, m := range nodes[:min(2, len(nodes))] {
@@ -206,12 +206,12 @@ func (w *World) run(m *machine) {
 	if err != nil {
 		w.t.Fatalf("starting %s: %v", m.id, err)
 	}
-	m.running, m.forgot, m.away = p, false, false
-	w.book.observe(1)
+	m.running, m.forgotten, m.gone = p, false, false
+	w.journal.beginEpoch(1)
 }
 
 // life returns the state of a node as it has it now, or had last.
-func (m *machine) life() ring.State {
+func (m *machine) currentState() ring.State {
 	if p := m.running; p != nil && p.Process != nil {
 		m.state = p.Membership.Entry().State
 	}
@@ -219,13 +219,13 @@ func (m *machine) life() ring.State {
 }
 
 // watching is how often watch looks.
-const watching = time.Second
+const watchInterval = time.Second
 
 // sleep passes time, and sees meanwhile how the states of the nodes change, and which
 // have left.
 func (w *World) sleep(d time.Duration) {
 	for end := time.Now().Add(d); time.Until(end) > 0; w.watch() {
-		time.Sleep(min(watching, time.Until(end)))
+		time.Sleep(min(watchInterval, time.Until(end)))
 	}
 }
 
@@ -233,34 +233,34 @@ func (w *World) watch() {
 	changed := false
 	for _, m := range w.nodes("") {
 		was := m.state
-		changed = m.life() != was && m.boots.Load() > 0 || changed
+		changed = m.currentState() != was && m.boots.Load() > 0 || changed
 		if p := m.running; p != nil {
 			select {
 			case <-p.NodeRole.Life.Gone():
-				w.note("%s has left", m.id)
-				m.away = true
+				w.logEvent("%s has left", m.id)
+				m.gone = true
 				w.stop(m)
 			default:
 			}
-		} else if m.away && !m.forgot {
-			by := w.forgetters(m)
-			changed = by != m.by || changed // placement has changed for some
-			m.by, m.forgot = by, by == len(w.live())
+		} else if m.gone && !m.forgotten {
+			n := w.countForgotten(m)
+			changed = n != m.forgottenBy || changed // placement has changed for some
+			m.forgottenBy, m.forgotten = n, n == len(w.live())
 		}
 	}
 	if changed {
-		w.book.observe(1)
+		w.journal.beginEpoch(1)
 	}
 }
 
 // forgetters returns how many of the others have forgotten a machine.
-func (w *World) forgetters(m *machine) (by int) {
+func (w *World) countForgotten(m *machine) (n int) {
 	for _, p := range w.live() {
 		if e, known := p.Membership.Member(m.id); !known || e.State.IsTombstone() {
-			by++
+			n++
 		}
 	}
-	return by
+	return n
 }
 
 // live returns the processes that run, frozen ones too.
@@ -279,7 +279,7 @@ func (w *World) live() []*process {
 func (w *World) disagreement() string {
 	live := w.live()
 	for _, p := range live {
-		if p.m.life() == ring.Joining {
+		if p.m.currentState() == ring.Joining {
 			return p.m.id + " is still joining"
 		}
 		var down []string
@@ -291,7 +291,7 @@ func (w *World) disagreement() string {
 		if len(down) > 0 {
 			return fmt.Sprintf("%s does not see %s", p.m.id, strings.Join(down, " "))
 		}
-		if id := p.behind(live); id != "" {
+		if id := p.outdatedNode(live); id != "" {
 			return fmt.Sprintf("%s has not placed %s as it is", p.m.id, id)
 		}
 		a, b := p.Membership.View(), live[0].Membership.View()
@@ -304,10 +304,10 @@ func (w *World) disagreement() string {
 
 // behind returns a node whose state is not what the view of p has: views are built a
 // moment later.
-func (p *process) behind(live []*process) string {
+func (p *process) outdatedNode(live []*process) string {
 	view := p.Membership.View()
 	for _, other := range live {
-		if i, in := view.Find(other.m.id); other.m.node() && (!in || view.Member(i).State != other.m.life()) {
+		if i, in := view.Find(other.m.id); other.m.isNode() && (!in || view.Member(i).State != other.m.currentState()) {
 			return other.m.id
 		}
 	}
@@ -332,11 +332,11 @@ func (w *World) converge(limit time.Duration) (time.Duration, error) {
 
 // end kills everything and waits until nothing is left, which is for the bubble to
 // see. It returns what was left open.
-func (w *World) end() []string {
+func (w *World) shutdown() []string {
 	if w.operator != nil {
 		_ = w.operator.Shutdown()
 	}
-	w.clients.end()
+	w.clients.shutdown()
 	for _, id := range w.order {
 		w.thaw(w.machines[id])
 	}
@@ -344,13 +344,13 @@ func (w *World) end() []string {
 		w.kill(p.m)
 	}
 	time.Sleep(2 * time.Minute) // for timers, of memberlist above all
-	var left []string
+	var violations []string
 	for _, id := range w.order {
 		for _, p := range w.machines[id].ended {
 			<-p.done
-			left = append(left, p.leaks()...)
+			violations = append(violations, p.leaks()...)
 		}
-		left = append(left, w.machines[id].disk.over...)
+		violations = append(violations, w.machines[id].disk.violations...)
 	}
-	return left
+	return violations
 }

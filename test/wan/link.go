@@ -56,13 +56,13 @@ type link struct {
 	mu     sync.Mutex
 	path   Path
 	random *rand.Rand
-	free   time.Time // when the wire will have sent all that it was given
-	queue  []parcel  // by due
+	idleAt time.Time      // when the wire will have sent all that it was given
+	queue  []queuedPacket // by due
 	stats  Stats
 }
 
 // parcel is a packet under way.
-type parcel struct {
+type queuedPacket struct {
 	packet []byte
 	due    time.Time
 }
@@ -97,7 +97,7 @@ func (l *link) send(packet []byte) {
 		l.stats.Lost++
 		return
 	}
-	l.queue = append(l.queue, parcel{packet, due})
+	l.queue = append(l.queue, queuedPacket{packet, due})
 	select {
 	case l.wake <- struct{}{}:
 	default:
@@ -112,14 +112,14 @@ func (l *link) schedule(packet []byte) (time.Time, bool) {
 	}
 	sent := now
 	if l.path.Rate > 0 {
-		if l.free.Sub(now) > maxBacklog {
+		if l.idleAt.Sub(now) > maxBacklog {
 			return now, false
 		}
-		if l.free.After(now) {
-			sent = l.free
+		if l.idleAt.After(now) {
+			sent = l.idleAt
 		}
 		sent = sent.Add(time.Duration(int64(len(packet)) * int64(time.Second) / l.path.Rate))
-		l.free = sent
+		l.idleAt = sent
 	}
 	due := sent.Add(l.path.Delay)
 	if n := len(l.queue); n > 0 && l.queue[n-1].due.After(due) { // the path was slower
@@ -133,11 +133,11 @@ func (l *link) run(ctx context.Context) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
-		arrived, next, some := l.take()
+		arrived, next, more := l.take()
 		for _, p := range arrived {
 			l.deliver(p.packet)
 		}
-		if some {
+		if more {
 			timer.Reset(time.Until(next))
 		}
 		select {
@@ -151,7 +151,7 @@ func (l *link) run(ctx context.Context) {
 
 // take removes what has arrived, and tells when the next packet does, if there
 // is one.
-func (l *link) take() (arrived []parcel, next time.Time, some bool) {
+func (l *link) take() (arrived []queuedPacket, next time.Time, more bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now, n := time.Now(), 0
@@ -192,11 +192,11 @@ func (s *Stats) count(packet []byte) {
 
 // The parts of an IPv4 header that matter here.
 const (
-	minHeader   = 20
-	protocolAt  = 9
-	toAt        = 16
-	protocolTCP = 6
-	protocolUDP = 17
+	minHeader         = 20
+	protocolOffset    = 9
+	destinationOffset = 16
+	protocolTCP       = 6
+	protocolUDP       = 17
 )
 
 // destination returns where a packet wants to go; false if it is not IPv4.
@@ -204,7 +204,7 @@ func destination(packet []byte) (netip.Addr, bool) {
 	if len(packet) < minHeader || packet[0]>>4 != 4 {
 		return netip.Addr{}, false
 	}
-	return netip.AddrFrom4([4]byte(packet[toAt:])), true
+	return netip.AddrFrom4([4]byte(packet[destinationOffset:])), true
 }
 
 // kindOf returns what a packet is, to be cut.
@@ -212,9 +212,9 @@ func kindOf(packet []byte) Cut {
 	switch {
 	case len(packet) < minHeader:
 		return Other
-	case packet[protocolAt] == protocolTCP:
+	case packet[protocolOffset] == protocolTCP:
 		return TCP
-	case packet[protocolAt] == protocolUDP:
+	case packet[protocolOffset] == protocolUDP:
 		return UDP
 	default:
 		return Other

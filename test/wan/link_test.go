@@ -17,16 +17,16 @@ type arrival struct {
 }
 
 // lane is a link whose other end is a list, in virtual time.
-type lane struct {
+type testLink struct {
 	*link
 
 	start    time.Time
 	arrivals []arrival
 }
 
-func newLane(t *testing.T, path Path) *lane {
+func newTestLink(t *testing.T, path Path) *testLink {
 	t.Helper()
-	l := &lane{start: time.Now()}
+	l := &testLink{start: time.Now()}
 	l.link = newLink(1, func(packet []byte) {
 		l.arrivals = append(l.arrivals, arrival{packet[len(packet)-1], time.Since(l.start)})
 	})
@@ -41,45 +41,45 @@ func newLane(t *testing.T, path Path) *lane {
 // packet makes an IPv4 packet of size bytes that ends with id.
 func packet(protocol, id byte, from, to uint16, size int) []byte {
 	p := make([]byte, size)
-	p[0], p[protocolAt] = 0x45, protocol
+	p[0], p[protocolOffset] = 0x45, protocol
 	binary.BigEndian.PutUint16(p[minHeader:], from)
 	binary.BigEndian.PutUint16(p[minHeader+2:], to)
 	p[size-1] = id
 	return p
 }
 
-func (l *lane) sendTCP(id byte, size int) { l.send(packet(protocolTCP, id, 40000, 8082, size)) }
+func (l *testLink) sendTCP(id byte, size int) { l.send(packet(protocolTCP, id, 40000, 8082, size)) }
 
 // pass lets d pass, and all happen that does until then.
-func pass(d time.Duration) {
+func advance(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
 }
 
-func (l *lane) want(t *testing.T, want ...arrival) {
+func (l *testLink) want(t *testing.T, want ...arrival) {
 	t.Helper()
-	pass(time.Minute)
+	advance(time.Minute)
 	if !slices.Equal(l.arrivals, want) {
 		t.Errorf("arrivals %v, want %v", l.arrivals, want)
 	}
 }
 
-func TestDelayHoldsBackEachPacket(t *testing.T) {
+func TestDelayAppliesToEachPacket(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l := newLane(t, Path{Delay: 80 * time.Millisecond})
+		l := newTestLink(t, Path{Delay: 80 * time.Millisecond})
 		l.sendTCP(1, 100)
-		pass(30 * time.Millisecond)
+		advance(30 * time.Millisecond)
 		l.sendTCP(2, 1500)
 		l.sendTCP(3, 40)
 		l.want(t, arrival{1, 80 * time.Millisecond}, arrival{2, 110 * time.Millisecond}, arrival{3, 110 * time.Millisecond})
 	})
 }
 
-func TestOrderStaysWhenTheDelayFalls(t *testing.T) {
+func TestPacketOrderIsPreservedWhenDelayDecreases(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l := newLane(t, Path{Delay: time.Second})
+		l := newTestLink(t, Path{Delay: time.Second})
 		l.sendTCP(1, 100)
 		l.set(Path{})
 		l.sendTCP(2, 100)
@@ -87,22 +87,22 @@ func TestOrderStaysWhenTheDelayFalls(t *testing.T) {
 	})
 }
 
-func TestRateBoundsALink(t *testing.T) {
+func TestRateLimitsThroughputWithoutBursts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l := newLane(t, Path{Rate: 10_000, Delay: time.Second})
+		l := newTestLink(t, Path{Rate: 10_000, Delay: time.Second})
 		l.sendTCP(1, 1000)
 		l.sendTCP(2, 500)
-		pass(time.Minute) // what was not used is not saved up
+		advance(time.Minute) // what was not used is not saved up
 		l.sendTCP(3, 1000)
 		l.want(t, arrival{1, 1100 * time.Millisecond}, arrival{2, 1150 * time.Millisecond}, arrival{3, 61100 * time.Millisecond})
 	})
 }
 
-func TestBacklogIsBounded(t *testing.T) {
+func TestPacketsBeyondMaxBacklogAreDropped(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l := newLane(t, Path{Rate: 10_000})
+		l := newTestLink(t, Path{Rate: 10_000})
 		for id := range byte(10) {
 			l.sendTCP(id, 1000)
 		}
@@ -118,11 +118,11 @@ func TestLossIsTheSameForTheSameSeed(t *testing.T) {
 	const packets = 10_000
 	run := func() (arrived []byte) {
 		synctest.Test(t, func(t *testing.T) {
-			l := newLane(t, Path{Loss: 0.1})
+			l := newTestLink(t, Path{Loss: 0.1})
 			for i := range packets {
 				l.sendTCP(byte(i), 100)
 			}
-			pass(time.Second)
+			advance(time.Second)
 			for _, a := range l.arrivals {
 				arrived = append(arrived, a.id)
 			}
@@ -142,7 +142,7 @@ func TestLossIsTheSameForTheSameSeed(t *testing.T) {
 	}
 }
 
-func TestCutLinkCarriesNothing(t *testing.T) {
+func TestCutDropsOnlyItsProtocolsIncludingPacketsInFlight(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name string
@@ -155,7 +155,7 @@ func TestCutLinkCarriesNothing(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				l := newLane(t, Path{Delay: time.Second})
+				l := newTestLink(t, Path{Delay: time.Second})
 				all := func() {
 					l.sendTCP(1, 100)
 					l.send(packet(protocolUDP, 2, 7, 7, 100))
@@ -164,7 +164,7 @@ func TestCutLinkCarriesNothing(t *testing.T) {
 				all() // is on its way when the cut comes
 				l.set(Path{Cut: test.cut})
 				all()
-				pass(time.Minute)
+				advance(time.Minute)
 				var got []byte
 				for _, a := range l.arrivals {
 					got = append(got, a.id)
@@ -181,15 +181,15 @@ func TestCutLinkCarriesNothing(t *testing.T) {
 	}
 }
 
-func TestPortsAreCounted(t *testing.T) {
+func TestStatsCountOnlyTCPBytesByPort(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l := newLane(t, Path{})
+		l := newTestLink(t, Path{})
 		l.send(packet(protocolTCP, 1, 40000, 8082, 100))
 		l.send(packet(protocolTCP, 1, 8082, 40001, 1000))
 		l.send(packet(protocolUDP, 1, 8082, 8082, 500))
 		l.send([]byte{0x4f, 0, 0, 0, 0, 0, 0, 0, 0, protocolTCP, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0}) // header beyond its end
-		pass(time.Second)
+		advance(time.Second)
 		s := l.snapshot()
 		if got, want := s.Ports[8082], int64(1100); got != want || len(s.Ports) != 3 {
 			t.Errorf("port 8082: %d bytes, want %d; ports %v", got, want, s.Ports)

@@ -22,7 +22,7 @@ func resetFor(packet []byte) []byte {
 	}
 	reset := make([]byte, minHeader+tcpHeader)
 	ip, out := reset[:minHeader], reset[minHeader:]
-	ip[0], ip[3], ip[8], ip[protocolAt] = 0x45, byte(len(reset)), 64, protocolTCP
+	ip[0], ip[3], ip[8], ip[protocolOffset] = 0x45, byte(len(reset)), 64, protocolTCP
 	copy(ip[12:16], packet[16:20]) // addresses
 	copy(ip[16:20], packet[12:16])
 	binary.BigEndian.PutUint16(ip[10:], checksum(0, ip))

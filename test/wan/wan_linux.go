@@ -53,7 +53,7 @@ func NewAt(t testing.TB, addrs []netip.Addr, path Path, seed uint64) *WAN {
 	t.Helper()
 	w, err := open(addrs, path, seed)
 	if err != nil {
-		unable(t, err)
+		skipOrFail(t, err)
 	}
 	t.Cleanup(w.Close)
 	return w
@@ -81,7 +81,7 @@ func open(addrs []netip.Addr, path Path, seed uint64) (*WAN, error) {
 }
 
 // unable ends a test that has no permission, or no device, to make namespaces.
-func unable(t testing.TB, err error) {
+func skipOrFail(t testing.TB, err error) {
 	t.Helper()
 	if os.Getenv("CI") != "true" && (errors.Is(err, fs.ErrPermission) || errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.EINVAL)) {
 		t.Skipf("network namespaces need root (CAP_SYS_ADMIN, CAP_NET_ADMIN) and /dev/net/tun: %v", err)
@@ -162,17 +162,17 @@ func (s *Site) IP() netip.Addr { return s.addr }
 // leave is called. What it opens or starts meanwhile stays there for good. If
 // leave fails, the goroutine must end without unlocking the thread.
 func (s *Site) Enter() (leave func() error, err error) {
-	home, err := currentNamespace()
+	original, err := currentNamespace()
 	if err != nil {
 		return nil, err
 	}
 	if err := s.ns.join(); err != nil {
-		home.Close()
+		original.Close()
 		return nil, err
 	}
 	return func() error {
-		defer home.Close()
-		return unix.Setns(int(home.Fd()), unix.CLONE_NEWNET)
+		defer original.Close()
+		return unix.Setns(int(original.Fd()), unix.CLONE_NEWNET)
 	}, nil
 }
 

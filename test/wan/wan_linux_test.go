@@ -58,7 +58,7 @@ func dial(t *testing.T, from *Site, addr string) net.Conn {
 	return conn
 }
 
-func TestSitesAreFarApart(t *testing.T) {
+func TestDelayAppliesToTCPHandshakeAndData(t *testing.T) {
 	t.Parallel()
 	const delay = 40 * time.Millisecond
 	w := New(t, 2, Path{Delay: delay}, 1)
@@ -103,7 +103,7 @@ func TestRefusedLinkResetsNewAndEstablishedConnections(t *testing.T) {
 
 func FuzzResetFor(f *testing.F) {
 	syn := make([]byte, minHeader+tcpHeader)
-	syn[0], syn[protocolAt], syn[minHeader+13] = 0x45, protocolTCP, flagSYN
+	syn[0], syn[protocolOffset], syn[minHeader+13] = 0x45, protocolTCP, flagSYN
 	f.Add(syn)
 	f.Fuzz(func(t *testing.T, packet []byte) {
 		if reset := resetFor(packet); reset != nil && (checksum(0, reset[:minHeader]) != 0 || resetFor(reset) != nil) {
@@ -142,7 +142,7 @@ func portOf(t *testing.T, addr string) int {
 	return tcp.Port
 }
 
-func TestCutAndHeal(t *testing.T) {
+func TestTCPConnectionResumesAfterACutEnds(t *testing.T) {
 	t.Parallel()
 	w := New(t, 2, Path{}, 1)
 	addr := serve(t, w.Sites[1], echo)
@@ -164,7 +164,7 @@ func TestCutAndHeal(t *testing.T) {
 
 // TestSiteReachesNoOtherHost holds a site to its word: it reaches neither the machine nor its
 // loopback.
-func TestSiteReachesNoOtherHost(t *testing.T) {
+func TestSiteCannotReachHostLoopbackOrExternalAddresses(t *testing.T) {
 	t.Parallel()
 	w := New(t, 1, Path{}, 1)
 	machine, err := net.Listen("tcp", "127.0.0.1:0")
@@ -182,7 +182,7 @@ func TestSiteReachesNoOtherHost(t *testing.T) {
 	}
 }
 
-func TestProcessInside(t *testing.T) {
+func TestProcessStartedAtASiteSeesOnlyItsInterfaces(t *testing.T) {
 	t.Parallel()
 	w := New(t, 1, Path{}, 1)
 	var devices []byte
@@ -209,7 +209,7 @@ func TestProcessInside(t *testing.T) {
 }
 
 // TestEndedWANLeavesNothingOpen makes and ends WANs: no descriptor and no goroutine is left.
-func TestEndedWANLeavesNothingOpen(t *testing.T) { //nolint:paralleltest // counts what is open
+func TestClosedWANLeaksNoDescriptorsOrGoroutines(t *testing.T) { //nolint:paralleltest // counts what is open
 	count := func() (files, goroutines int) {
 		entries, err := os.ReadDir("/proc/self/fd")
 		if err != nil {
