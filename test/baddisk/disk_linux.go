@@ -12,31 +12,31 @@ import (
 	"testing"
 )
 
-// Disk is a mounted file system.
+// Disk is a mounted FUSE file system that can be made to fail or hang.
 type Disk struct {
-	Dir string // where it is mounted
+	Dir string // mount point
 
 	t       testing.TB
-	backing string // folder with the files
-	fd      int    // of /dev/fuse
+	backing string // directory that stores the files
+	fd      int    // descriptor of /dev/fuse
 
 	mu      sync.Mutex
 	writes  fault
 	reads   fault
-	paths   map[uint64]string // by node, below back
-	nodes   map[string]uint64 // the other way round
-	last    uint64            // node or handle
+	paths   map[uint64]string // path relative to backing, by FUSE node ID
+	nodes   map[string]uint64 // inverse of paths
+	last    uint64            // last node ID or file handle allocated
 	handles map[uint64]*os.File
 }
 
-// mood is what becomes of an operation.
+// fault is the failure injected into a class of operations. The zero value means none.
 type fault struct {
 	errno syscall.Errno
-	until chan struct{} // it hangs that long; nil: not
+	until chan struct{} // if not nil, operations block until it is closed
 }
 
-// New mounts a disk that is well. Where that is not permitted the test is skipped, and fails
-// in CI. The test unmounts it.
+// New mounts a healthy disk, and unmounts it when the test ends. If mounting fails, the test is
+// skipped, except in CI, where it fails.
 func New(t testing.TB) *Disk {
 	t.Helper()
 	d := &Disk{
@@ -76,21 +76,21 @@ func (d *Disk) mount() error {
 	return nil
 }
 
-// FailWrites makes everything fail that would change something.
+// FailWrites makes all modifying operations fail with errno. Reads succeed.
 func (d *Disk) FailWrites(errno syscall.Errno) { d.setFaults(fault{errno: errno}, fault{}) }
 
-// Fail makes everything fail.
+// Fail makes reads and writes fail with errno.
 func (d *Disk) Fail(errno syscall.Errno) { d.setFaults(fault{errno: errno}, fault{errno: errno}) }
 
-// Hang makes everything wait until the disk is well again, as it is when the test ends:
-// a process that waits for it could not be ended.
+// Hang blocks reads and writes until the disk is healed or given another fault. It also registers
+// Heal as a test cleanup, because a process that is blocked on the disk cannot be killed.
 func (d *Disk) Hang() {
 	d.t.Cleanup(d.Heal)
 	until := make(chan struct{})
 	d.setFaults(fault{until: until}, fault{until: until})
 }
 
-// Heal ends all that.
+// Heal ends the current fault and unblocks waiting operations.
 func (d *Disk) Heal() { d.setFaults(fault{}, fault{}) }
 
 func (d *Disk) setFaults(writes, reads fault) {
@@ -102,7 +102,7 @@ func (d *Disk) setFaults(writes, reads fault) {
 	d.writes, d.reads = writes, reads
 }
 
-// suffer lets an operation wait, and returns how it is to fail.
+// applyFault blocks while the disk hangs, and returns the error to inject for op, if any.
 func (d *Disk) applyFault(op uint32) error {
 	d.mu.Lock()
 	var f fault
@@ -122,11 +122,11 @@ func (d *Disk) applyFault(op uint32) error {
 	return nil
 }
 
-// serve answers the kernel until the file system is unmounted.
+// serve handles kernel requests until the file system is unmounted.
 func (d *Disk) serve() {
 	var running sync.WaitGroup
 	defer func() {
-		running.Wait() // or late answers would go to whoever is given the number next
+		running.Wait() // otherwise late replies could be written to a reused descriptor
 		_ = syscall.Close(d.fd)
 	}()
 	for {
@@ -146,7 +146,7 @@ func (d *Disk) serve() {
 func (d *Disk) handle(r *request) {
 	switch r.op {
 	case opForget, opBatchForget, opInterrupt:
-		return // without an answer
+		return // these operations have no reply
 	}
 	err := d.applyFault(r.op)
 	var body reply
@@ -163,7 +163,7 @@ func (d *Disk) handle(r *request) {
 	out := make(reply, 0, 16+len(body))
 	out.u32(uint32(16+len(body)), uint32(-int32(errno)))
 	out.u64(r.unique)
-	_, _ = syscall.Write(d.fd, append(out, body...)) // the asker may be gone
+	_, _ = syscall.Write(d.fd, append(out, body...)) // the requesting process may have exited
 }
 
 func (d *Disk) do(r *request) (out reply, err error) {
@@ -210,14 +210,14 @@ func (d *Disk) do(r *request) (out reply, err error) {
 
 func (d *Disk) backingPath(path string) string { return filepath.Join(d.backing, path) }
 
-// path returns what is called name in a folder, or the node itself.
+// path returns the relative path of name in the directory node, or of node itself if name is empty.
 func (d *Disk) path(node uint64, name string) string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return filepath.Join(d.paths[node], name)
 }
 
-// entry answers with the node of a path.
+// entry returns the lookup reply for path, allocating a node ID if necessary.
 func (d *Disk) entry(path string) (out reply, err error) {
 	info, err := os.Lstat(d.backingPath(path))
 	if err != nil {
@@ -321,7 +321,7 @@ func (d *Disk) handleIO(r *request) (out reply, err error) {
 	}
 }
 
-// list answers with the names in a folder from one on, as many as fit.
+// list returns the readdir reply for f, starting at index from and limited to size bytes.
 func (d *Disk) list(f *os.File, from, size int) (out reply, err error) {
 	all, err := os.ReadDir(f.Name())
 	if err != nil {
@@ -334,7 +334,7 @@ func (d *Disk) list(f *os.File, from, size int) (out reply, err error) {
 			break
 		}
 		entry := make([]byte, padded)
-		binary.LittleEndian.PutUint64(entry, ^uint64(0)) // an inode that says nothing
+		binary.LittleEndian.PutUint64(entry, ^uint64(0)) // placeholder inode number
 		binary.LittleEndian.PutUint64(entry[8:], uint64(from+i+1))
 		binary.LittleEndian.PutUint32(entry[16:], uint32(len(name)))
 		copy(entry[direntSize:], name)

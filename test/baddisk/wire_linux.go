@@ -6,8 +6,7 @@ import (
 	"syscall"
 )
 
-// Operations of the FUSE protocol (linux/fuse.h), version 7.31. Those that are missing here
-// are answered with ENOSYS.
+// Opcodes of the FUSE protocol (linux/fuse.h), version 7.31. All others fail with ENOSYS.
 const (
 	opLookup      = 1
 	opForget      = 2
@@ -37,16 +36,16 @@ const (
 )
 
 const (
-	headerSize = 40 // of a request
+	headerSize = 40 // size of a request header
 	maxWrite   = 128 << 10
-	setSize    = 8 // of setattr's valid: the size is
-	fhGiven    = 1 // of getattr's flags: by handle
+	setSize    = 8 // FATTR_SIZE: setattr changes the size
+	fhGiven    = 1 // FUSE_GETATTR_FH: getattr has a file handle
 	direntSize = 24
 	nodeRoot   = 1
 	fuseMinor  = 31
 )
 
-// request is what the kernel asks.
+// request is a FUSE request from the kernel.
 type request struct {
 	op     uint32
 	unique uint64
@@ -64,7 +63,7 @@ func parse(b []byte) request {
 func (r *request) u32(at int) uint32 { return binary.LittleEndian.Uint32(r.body[at:]) }
 func (r *request) u64(at int) uint64 { return binary.LittleEndian.Uint64(r.body[at:]) }
 
-// names returns the strings from at on.
+// names returns the NUL-terminated strings in the body, starting at offset at.
 func (r *request) names(at int) (names []string) {
 	from := at
 	for i := at; i < len(r.body); i++ {
@@ -73,10 +72,10 @@ func (r *request) names(at int) (names []string) {
 			from = i + 1
 		}
 	}
-	return append(names, "", "") // of a request without them
+	return append(names, "", "") // padding, so that callers can index a request without names
 }
 
-// reply is what the kernel gets.
+// reply is an encoded FUSE reply.
 type reply []byte
 
 func (p *reply) u32(values ...uint32) {
@@ -91,9 +90,10 @@ func (p *reply) u64(values ...uint64) {
 	}
 }
 
-// attr describes a file; the kernel is to believe it at no time later.
+// attr appends the attributes of a file. Callers send a validity period of zero, so that the kernel
+// does not cache them.
 func (p *reply) attr(info os.FileInfo) {
-	st := info.Sys().(*syscall.Stat_t) //nolint:forcetypeassert // package os has nothing else here
+	st := info.Sys().(*syscall.Stat_t) //nolint:forcetypeassert // always a *syscall.Stat_t on Linux
 	p.u64(st.Ino, uint64(st.Size), uint64(st.Blocks), uint64(st.Atim.Sec), uint64(st.Mtim.Sec), uint64(st.Ctim.Sec))
 	p.u32(uint32(st.Atim.Nsec), uint32(st.Mtim.Nsec), uint32(st.Ctim.Nsec), st.Mode, uint32(st.Nlink), st.Uid, st.Gid, 0, 4096, 0)
 }

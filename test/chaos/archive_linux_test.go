@@ -34,9 +34,9 @@ const (
 type chaosArchive struct {
 	*archivetest.Server
 
-	endpoints []string       // by site
-	modules   int            // published or imported so far
-	uploads   sync.WaitGroup // in progress
+	endpoints []string       // URL of the bucket at each site
+	modules   int            // number of modules published or imported so far
+	uploads   sync.WaitGroup // uploads in progress
 
 	mu    sync.Mutex // guards acked
 	acked []ackedFile
@@ -67,7 +67,7 @@ func (a *chaosArchive) newModule() upstreamtest.Module {
 	return upstreamtest.Module{Path: fmt.Sprintf("%s/m%d", chaosPrivate, a.modules), Version: "v1.0.0", Pad: 200 << 10}
 }
 
-// filesOfVariant returns the .mod and .zip of one content of a module, by name.
+// filesOfVariant returns the .mod and .zip files of one variant of m, by object name.
 func filesOfVariant(t *testing.T, m upstreamtest.Module, variant int) map[string][]byte {
 	t.Helper()
 	m.Files = map[string]string{"go.mod": fmt.Sprintf("module %s\n\n// variant %d\n", m.Path, variant)}
@@ -84,7 +84,8 @@ func filesOfVariant(t *testing.T, m upstreamtest.Module, variant int) map[string
 
 type bucketFault = func(*archivetest.Server, http.ResponseWriter, *http.Request) bool
 
-// archiveMisfortunes returns the faults of the bucket, each with uploads during it, and uploads on their own.
+// archiveEvents returns a publish, an import, and the bucket faults. Each fault also starts a
+// publish and an import.
 func (c *chaos) archiveEvents() []event {
 	slowDown := archivetest.RefuseWith(http.StatusServiceUnavailable, "SlowDown")
 	fault := func(name string, f bucketFault) event {
@@ -118,7 +119,8 @@ func (c *chaos) breakArchive(name string, fault bucketFault) {
 	c.importModules()
 }
 
-// publish sends a different content of one version to each gateway. At most one may succeed.
+// publish concurrently publishes one version through all gateways, each with different content. At
+// most one may succeed.
 func (c *chaos) publish() {
 	m, begun := c.archive.newModule(), time.Now()
 	name := m.Path + "/@v/" + m.Version + ".zip"
@@ -166,7 +168,8 @@ func (c *chaos) importModules() {
 	})
 }
 
-// chaosRequest returns status 0 and the error text if no complete response arrives.
+// chaosRequest sends a request with the publish token. It returns status 0 and the error text if no
+// complete response arrives.
 func chaosRequest(ctx context.Context, gateway *harness.Process, method, path string, content []byte) (status int, body []byte) {
 	req, err := http.NewRequestWithContext(ctx, method, gateway.URL()+"/"+path, bytes.NewReader(content))
 	if err != nil {

@@ -19,15 +19,15 @@ import (
 	"github.com/ringmod/ringmod/test/wan"
 )
 
-// chaos is a cluster at three sites, of which two are one region, that
-// misfortunes befall one after the other while clients read.
+// chaos is a cluster at three sites, two of which form one region. It injects random events, one at
+// a time, while clients send requests.
 type chaos struct {
 	*wan.WAN
 
-	Sites       []*wan.Site // of the members: the WAN's sites except internet
-	internet    *wan.Site   // of the public upstream
-	upstream    string      // its URL
-	faultRegion int         // the region of the last upstream fault
+	Sites       []*wan.Site // sites that run members: all except internet
+	internet    *wan.Site   // site of the public upstream
+	upstream    string      // URL of the public upstream
+	faultRegion int         // region of the last upstream fault
 
 	t                *testing.T
 	random           *rand.Rand
@@ -35,13 +35,13 @@ type chaos struct {
 	fake             *upstreamtest.Server
 	privateUpstreams []string // URL of the private upstream at each site
 	gateways         []*harness.Process
-	nodeCount        int                  // nodes
-	nodes            []string             // that are to stay
-	nodeHosts        map[string]*nodeHost // by node
-	pending          []event              // still to come
-	rounds           int                  // that were begun
+	nodeCount        int                  // number of nodes ever added
+	nodes            []string             // current nodes, excluding lost and draining ones
+	nodeHosts        map[string]*nodeHost // by node name
+	pending          []event              // remaining events of the current round
+	rounds           int                  // number of rounds started
 	broken           map[string]activeFault
-	linkFaults       int // links that are not well
+	linkFaults       int // number of sites with faulty links
 
 	workload workload
 	cached   systest.Objects
@@ -49,22 +49,22 @@ type chaos struct {
 	archive  *chaosArchive
 }
 
-// usual is the path between sites that are well.
-var healthyPath = wan.Path{Delay: time.Millisecond} //nolint:gochecknoglobals // a constant in all but name
+// healthyPath is the path between sites when there is no fault.
+var healthyPath = wan.Path{Delay: time.Millisecond} //nolint:gochecknoglobals // read-only
 
 const (
 	maxNodes   = 8
-	maxFetches = 6 // of one object: coordinators may fail in a row
-	// whole is how long the copies may take to be where they belong when everything is
-	// well: nodes compare every 5 min what a pull that has failed did not bring.
+	maxFetches = 6 // per object; several coordinators may fail in a row
+	// replicationTimeout is how long a healthy cluster may take to restore all replicas. Failed
+	// pulls are retried by anti-entropy, which runs every 5 min.
 	replicationTimeout = 12 * time.Minute
 	clockLayout        = "15:04:05.000"
 )
 
-// TestChaos lets random faults happen to real processes for CHAOSTIME, drawn
-// from CHAOSSEED, and checks all that the clients get. Each kind of fault happens
-// once at least, however long that takes.
-func TestChaos(t *testing.T) { //nolint:paralleltest // takes the whole machine
+// TestChaos injects random faults into a cluster of real processes for CHAOSTIME, and checks every
+// response. CHAOSSEED seeds the choice of faults. The test runs past CHAOSTIME if necessary to
+// inject each kind of fault once.
+func TestChaos(t *testing.T) { //nolint:paralleltest // needs the whole machine
 	if testing.Short() {
 		t.Skip("see make chaos")
 	}
@@ -97,14 +97,14 @@ func newChaos(t *testing.T, seed uint64) *chaos {
 		cluster: cluster, fake: fake, nodeHosts: make(map[string]*nodeHost), broken: make(map[string]activeFault),
 		archive: &chaosArchive{Server: archivetest.NewServer(t)},
 	}
-	t.Cleanup(c.archive.uploads.Wait) // they log
+	t.Cleanup(c.archive.uploads.Wait) // uploads log to t, so they must end before the test does
 	c.Sites, c.internet = c.WAN.Sites[:3], c.WAN.Sites[3]
 	c.upstream = systest.ServeAt(t, c.internet, slow(c.fake))
 	for _, site := range c.Sites {
 		c.privateUpstreams = append(c.privateUpstreams, systest.ServeAt(t, site, slow(c.fake)))
 		c.archive.endpoints = append(c.archive.endpoints, systest.ServeAt(t, site, c.archive))
 	}
-	// Sites take turns, the third is a region of its own.
+	// Nodes are assigned to the sites round-robin. The third site is a separate region.
 	for i, kind := range []diskKind{faultyDisk, plainDisk, faultyDisk, plainDisk, smallDisk, plainDisk} {
 		c.addNode(i%len(c.Sites), kind)
 	}
@@ -129,7 +129,7 @@ func newChaos(t *testing.T, seed uint64) *chaos {
 	return c
 }
 
-// spec places a member.
+// spec returns the configuration of a member at a site.
 func (c *chaos) spec(name string, site int) harness.Spec {
 	return harness.Spec{Name: name, Region: systest.RegionName(regionOf(site)), Host: c.Sites[site], Flags: []string{"--upstream", c.upstream}}
 }
@@ -152,7 +152,8 @@ func (c *chaos) run(length time.Duration) {
 		if c.random.IntN(4) == 0 {
 			lists.publish()
 		}
-		// What lasts is noticed; the first deck shows that there is everything.
+		// Pause so that the cluster notices the fault. Pauses are shorter in the first round, which
+		// only has to cover every kind of event.
 		time.Sleep(time.Duration(c.random.Int64N(int64(min(2*c.rounds, 5)) * int64(time.Second))))
 	}
 	c.settle()
@@ -170,7 +171,7 @@ func (c *chaos) run(length time.Duration) {
 	c.checkUploads(purged)
 }
 
-// judge looks at what clients were told, and at what the nodes hold in the end.
+// check verifies the recorded responses and the final contents of the nodes' disks.
 func (c *chaos) check(lists *history) {
 	t := c.t
 	for _, violation := range slices.Concat(lists.check(), c.purges.check()) {
@@ -192,8 +193,7 @@ func (c *chaos) check(lists *history) {
 	c.checkDiskContents()
 }
 
-// count holds the number of upstream requests for each object against what
-// failing coordinators explain.
+// checkFetchCounts checks that upstream received at most maxFetches requests for each object.
 func (c *chaos) checkFetchCounts(objects systest.Objects) {
 	c.t.Helper()
 	all := map[string]int{}
@@ -210,7 +210,8 @@ func (c *chaos) checkFetchCounts(objects systest.Objects) {
 	c.t.Logf("objects by number of upstream requests: %v", times)
 }
 
-// step breaks something, or heals something that is broken.
+// step either heals an active fault or injects the next event. Each round contains all events in
+// random order.
 func (c *chaos) step() {
 	if n := len(c.broken); n > 0 && c.random.IntN(6) < n {
 		c.heal(systest.Pick(c.random, slices.Sorted(maps.Keys(c.broken))))
@@ -226,10 +227,10 @@ func (c *chaos) step() {
 	next.inject()
 }
 
-// trouble is something that is broken.
+// activeFault is a fault or operation that is in progress, with the function that ends it.
 type activeFault struct {
 	heal func()
-	// lasting is what others need not wait for, as it takes no copy away.
+	// benign is set if the fault does not impair any member, so healDisruptive leaves it active.
 	benign bool
 }
 
@@ -240,7 +241,7 @@ func (c *chaos) heal(what string) {
 	heal()
 }
 
-// calm heals all that could keep a member from its work.
+// healDisruptive heals all active faults that are not benign.
 func (c *chaos) healDisruptive() {
 	for _, what := range slices.Sorted(maps.Keys(c.broken)) {
 		if t, ok := c.broken[what]; ok && !t.benign {
@@ -249,8 +250,8 @@ func (c *chaos) healDisruptive() {
 	}
 }
 
-// settle heals everything and waits until all is well and every copy is where it belongs: then
-// one may be lost.
+// settle heals all disruptive faults and waits until the cluster is healthy and fully replicated,
+// so that one copy can then be lost safely.
 func (c *chaos) settle() {
 	c.t.Helper()
 	c.healDisruptive()

@@ -14,13 +14,13 @@ import (
 	"github.com/ringmod/ringmod/test/wan"
 )
 
-// misfortune is a kind of what may happen.
+// event is a kind of fault or operation that the test can inject.
 type event struct {
 	name   string
 	inject func()
 }
 
-// misfortunes returns a deck of all that may happen.
+// events returns the events of one round.
 func (c *chaos) events() []event {
 	diskFault := func(name string, ill func(*baddisk.Disk)) event {
 		return event{name, func() { c.breakDisk(name, ill) }}
@@ -45,28 +45,28 @@ func (c *chaos) events() []event {
 	})
 }
 
-// diskKind is what kind of disk a node has, of which it depends what may happen to that.
+// diskKind determines which faults can be injected into a node's disk.
 type diskKind int
 
 const (
 	plainDisk  diskKind = iota
-	faultyDisk          // it may fail and hang
-	smallDisk           // it may be full
+	faultyDisk          // a baddisk.Disk, which can fail or hang
+	smallDisk           // a tmpfs, which can be made full
 )
 
-// roomy is the size in bytes of a small disk that is not full.
+// smallDiskSize is the size in bytes of a smallDisk while it is not full.
 const smallDiskSize = 1 << 30
 
-// berth is where a node runs.
+// nodeHost is the site and disk of a node.
 type nodeHost struct {
 	site   int
 	kind   diskKind
-	disk   *baddisk.Disk // that may fail
-	dir    string        // where a small disk is
+	disk   *baddisk.Disk // set for a faultyDisk
+	dir    string        // mount point; empty for a plainDisk
 	resize func(bytes int64) error
 }
 
-// begin starts a node that was not there before, and returns its name.
+// addNode starts a new node and returns its name.
 func (c *chaos) addNode(site int, kind diskKind) string {
 	c.nodeCount++
 	name, host := fmt.Sprintf("n%d", c.nodeCount), &nodeHost{site: site, kind: kind}
@@ -94,7 +94,8 @@ func (c *chaos) addNode(site int, kind diskKind) string {
 	return name
 }
 
-// reaching notes a node that begins while links are broken.
+// recordStart records that a node is starting while links are faulty, in which case it may miss
+// purges.
 func (c *chaos) recordStart() {
 	if c.linkFaults > 0 && c.purges != nil {
 		c.purges.recordIsolatedStart()
@@ -106,13 +107,13 @@ func (c *chaos) restartNode(name string) {
 	c.cluster.Restart(name)
 }
 
-// remove takes a node from those that are to stay.
+// remove removes a node from c.nodes.
 func (c *chaos) remove(name string) {
 	c.nodes = slices.DeleteFunc(c.nodes, func(n string) bool { return n == name })
 }
 
-// choose draws a node that is well and has a disk of that kind; plain: any. Where there is none
-// one is healed.
+// choose returns a random healthy node with the given kind of disk, where plainDisk matches any. If
+// none is healthy, it heals one.
 func (c *chaos) choose(kind diskKind) string {
 	candidates := slices.DeleteFunc(slices.Clone(c.nodes), func(name string) bool { return kind != plainDisk && c.nodeHosts[name].kind != kind })
 	isHealthy := func(name string) bool { _, broken := c.broken[name]; return !broken }
@@ -153,14 +154,14 @@ func (c *chaos) restart() {
 	c.restartNode(name)
 }
 
-// join lets one more node in, while there are not too many.
+// join adds a node at a random site, unless the cluster already has maxNodes.
 func (c *chaos) join() {
 	if len(c.nodes) < maxNodes {
 		c.logf("join %s", c.addNode(c.random.IntN(len(c.Sites)), plainDisk))
 	}
 }
 
-// fill leaves a small disk without room.
+// fillDisk shrinks a smallDisk until it has no free space.
 func (c *chaos) fillDisk() {
 	name := c.choose(smallDisk)
 	host := c.nodeHosts[name]
@@ -170,7 +171,7 @@ func (c *chaos) fillDisk() {
 		if err := syscall.Statfs(host.dir, &st); err != nil {
 			return err
 		}
-		return host.resize(int64(st.Blocks-st.Bfree) * st.Bsize) // fails when more was written meanwhile
+		return host.resize(int64(st.Blocks-st.Bfree) * st.Bsize) // fails if more was written since Statfs
 	})
 	c.broken[name] = activeFault{heal: func() {
 		if err := host.resize(smallDiskSize); err != nil {
@@ -179,12 +180,12 @@ func (c *chaos) fillDisk() {
 	}}
 }
 
-// sicken makes a disk fail or hang.
+// breakDisk applies a fault to a faultyDisk.
 func (c *chaos) breakDisk(what string, inject func(*baddisk.Disk)) {
 	name := c.choose(faultyDisk)
 	c.logf("%s: %s", what, name)
 	d, end := c.nodeHosts[name].disk, c.purges.beginOutage()
-	c.t.Cleanup(d.Heal) // or else the process could not be ended
+	c.t.Cleanup(d.Heal) // a process that is blocked on the disk cannot be killed
 	inject(d)
 	c.broken[name] = activeFault{heal: func() {
 		d.Heal()
@@ -192,8 +193,8 @@ func (c *chaos) breakDisk(what string, inject func(*baddisk.Disk)) {
 	}}
 }
 
-// spoil cuts a site off, wholly, in one direction or for one protocol, or makes its
-// links bad.
+// breakLinks partitions a random site from the others (completely, in one direction or for one
+// protocol), or makes its links lossy or slow.
 func (c *chaos) breakLinks() {
 	c.restoreUpstream()
 	links := func(i int) string { return fmt.Sprintf("links of site %d", i+1) }
@@ -231,7 +232,7 @@ func (c *chaos) breakLinks() {
 	}}
 }
 
-// well returns the nodes that run and have nothing wrong, the asked one first.
+// healthyNodes returns the node named first, followed by all other nodes without an active fault.
 func (c *chaos) healthyNodes(first string) []*harness.Process {
 	all := []*harness.Process{c.cluster.Member(first)}
 	for _, name := range slices.Sorted(maps.Keys(c.nodeHosts)) {

@@ -18,18 +18,18 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// history is what clients were told of the versions of one module while these were
-// published. It is judged when all is over.
+// history records the list and @latest responses for one module while new versions of it are
+// published. It is checked at the end of the test.
 type history struct {
 	fake *upstreamtest.Server
 
 	mu        sync.Mutex
-	published []time.Time // of version v1.<i>.0
+	published []time.Time // published[i] is when v1.<i>.0 was published
 	responses []listResponse
 }
 
-// telling is an answer to a client that asked for the list, or for the latest version, which
-// stands for a list that ends with it.
+// listResponse is a response for the list or @latest. An @latest response is represented as the
+// list that ends with its version.
 type listResponse struct {
 	gateway    string
 	latest     bool
@@ -41,8 +41,8 @@ type listResponse struct {
 
 const (
 	growingModule = "example.com/growing"
-	// freshFor is how old a list may be that is not marked stale, with
-	// what the way and a busy machine take.
+	// maxFreshAge is the maximum age of a list that is not marked stale, including a margin for
+	// latency and a busy machine.
 	maxFreshAge = time.Minute + 5*time.Second
 )
 
@@ -53,7 +53,7 @@ func (h *history) publish() {
 	h.published = append(h.published, time.Now())
 }
 
-// watch lets a client ask gateways for the list, until stop is closed.
+// watch requests the list or @latest from random gateways until stop is closed.
 func (h *history) watch(stop <-chan struct{}, random *rand.Rand, gateways []*harness.Process) {
 	for {
 		select {
@@ -65,7 +65,7 @@ func (h *history) watch(stop <-chan struct{}, random *rand.Rand, gateways []*har
 	}
 }
 
-// ask notes what a gateway answers. Who has no answer is for the load to tell.
+// request records one response from a gateway. It ignores failures, which the main load detects.
 func (h *history) request(gateway *harness.Process, latest bool) {
 	r, path := listResponse{gateway: gateway.Name, latest: latest, start: time.Now()}, "/@v/list"
 	if latest {
@@ -93,7 +93,7 @@ func (h *history) request(gateway *harness.Process, latest bool) {
 	h.responses = append(h.responses, r)
 }
 
-// upTo returns the versions up to that of an info.
+// versionsUpTo returns all versions up to and including the one in an .info body.
 func versionsUpTo(body []byte) (versions []string) {
 	var info struct{ Version string }
 	if err := json.Unmarshal(body, &info); err != nil {
@@ -109,8 +109,8 @@ func versionsUpTo(body []byte) (versions []string) {
 	return versions
 }
 
-// judge checks that no client was told what upstream never said, or what is
-// older than promised without a mark, and no gateway went back from what was fresh.
+// check verifies that every response is one that upstream has given (I1), that outdated responses
+// are marked stale, and that no gateway returned an older response after a fresh one (I9).
 func (h *history) check() (violations []string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -148,7 +148,7 @@ func TestListHistoryCheckDetectsViolations(t *testing.T) {
 	lists := [][]string{{"v1.0.0"}, {"v1.0.0", "v1.1.0"}, {"v1.1.0"}, {"v1.0.0", "v1.1.0", "v1.2.0"}}
 	for name, tt := range map[string]struct {
 		responses []listResponse
-		want      string // "" for a history without fault
+		want      string // substring of the expected violation; "" for none
 	}{
 		"no violation":                           {[]listResponse{{"g", false, at(50), at(51), 0, false, lists[0]}, {"g", false, at(90), at(91), 0, false, lists[1]}}, ""},
 		"list that upstream never returned":      {[]listResponse{{"g", false, at(50), at(51), 0, false, lists[2]}}, "I1"},

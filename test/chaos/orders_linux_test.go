@@ -16,11 +16,11 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// ordered is how long what an operator orders may take once everything else is healed.
+// commandTimeout is how long an admin command may take once all other faults are healed.
 const commandTimeout = 15 * time.Minute
 
-// order gives an order about a node to one member after the other until one of them says
-// that it was done.
+// retryCommand runs an admin command against each node except the given one in turn, until it
+// succeeds with wantOutput in its output or ctx ends.
 func (c *chaos) retryCommand(ctx context.Context, node, wantOutput string, args ...string) error {
 	lastFailure := ""
 	for ctx.Err() == nil {
@@ -42,8 +42,8 @@ func (c *chaos) retryCommand(ctx context.Context, node, wantOutput string, args 
 	return fmt.Errorf("ringmod %s: %w; %s", strings.Join(args, " "), ctx.Err(), lastFailure)
 }
 
-// operate gives an order while other things go on. It is done when, in the end, everything
-// else was healed.
+// startCommand runs an admin command in the background and registers it as an active fault. Healing
+// it heals all disruptive faults, waits for the command to succeed, and calls after.
 func (c *chaos) startCommand(what, node, wantOutput string, after func(), args ...string) {
 	ctx, cancel := context.WithCancel(c.t.Context())
 	c.t.Cleanup(cancel)
@@ -60,7 +60,8 @@ func (c *chaos) startCommand(what, node, wantOutput string, after func(), args .
 	}}
 }
 
-// drain takes a node out by order while another one joins, unless there are many.
+// drain drains a random node. It first adds a replacement, unless the cluster is at maxNodes, the
+// node has a plainDisk and its region has at least four nodes.
 func (c *chaos) drain() {
 	name, other := c.choose(plainDisk), "no node"
 	host := c.nodeHosts[name]
@@ -84,7 +85,8 @@ func (c *chaos) drain() {
 	}, "drain", name)
 }
 
-// lose kills a node for good, once all have their copies, and has it forgotten.
+// lose waits for full replication, kills a node permanently, adds a replacement, and runs 'ringmod
+// forget'.
 func (c *chaos) lose() {
 	c.settle()
 	name := c.choose(plainDisk)
@@ -96,7 +98,7 @@ func (c *chaos) lose() {
 	c.startCommand("loss of "+name, name, "was removed from the cluster", func() {}, "forget", name)
 }
 
-// empty kills a node, once all have their copies, and starts it with an empty disk.
+// wipe waits for full replication, kills a node, and restarts it with an empty disk.
 func (c *chaos) wipe() {
 	c.settle()
 	name := c.choose(plainDisk)
@@ -113,8 +115,8 @@ func (c *chaos) wipe() {
 	c.restartNode(name)
 }
 
-// rot flips a bit in every other object of a node, once all have their copies, and has the
-// node scrubbed in the end.
+// corrupt waits for full replication and flips a bit in every second object of a node. Healing the
+// fault scrubs the node.
 func (c *chaos) corrupt() {
 	c.settle()
 	name := c.choose(plainDisk)
@@ -127,7 +129,7 @@ func (c *chaos) corrupt() {
 	c.logf("rot %d objects of %s", flipped, name)
 	c.broken["rot of "+name] = activeFault{heal: func() {
 		if !slices.Contains(c.nodes, name) {
-			return // it leaves
+			return // the node has since been drained or lost
 		}
 		c.healDisruptive()
 		ctx, cancel := context.WithTimeout(c.t.Context(), commandTimeout)
@@ -139,7 +141,7 @@ func (c *chaos) corrupt() {
 	}}
 }
 
-// flip changes a bit in the middle of a file, in place.
+// flipBit flips one bit in the middle of a file, in place.
 func flipBit(path string) error {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
@@ -159,8 +161,8 @@ func flipBit(path string) error {
 	return err
 }
 
-// eachObject calls do for the files of versions that a node holds, in order. They come and go
-// meanwhile.
+// eachObject calls do for each .info, .mod and .zip file on a node, in lexical order. It ignores
+// errors, because files may be added or removed during the walk.
 func (c *chaos) eachObject(node string, do func(path, name string)) {
 	root := filepath.Join(c.cluster.DataDir(node), "objects")
 	_ = filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error {
@@ -172,7 +174,7 @@ func (c *chaos) eachObject(node string, do func(path, name string)) {
 	})
 }
 
-// upgrade restarts all nodes, each as soon as the one before is ready.
+// upgrade performs a rolling restart, waiting for each node to be ready before it stops the next.
 func (c *chaos) upgrade() {
 	c.settle()
 	for _, name := range c.nodes {
@@ -182,7 +184,8 @@ func (c *chaos) upgrade() {
 	}
 }
 
-// purge takes a version down, and mostly lifts that later.
+// purge purges the next module's version. In two thirds of the cases, a later step may lift the
+// purge.
 func (c *chaos) purge() {
 	if len(c.purges.commands) == len(c.purges.paths) {
 		return
@@ -195,7 +198,8 @@ func (c *chaos) purge() {
 	c.broken["purge of "+path] = activeFault{benign: true, heal: func() { c.sendPurge(path, c.choose(plainDisk), true) }}
 }
 
-// decree purges a version or lifts that, by the first of the nodes that can.
+// sendPurge purges a version or lifts its purge. It tries node first, and then the other healthy
+// nodes until one accepts the command.
 func (c *chaos) sendPurge(path, node string, lift bool) {
 	args, text := []string{"purge", path + "@" + purgedVersion, "--timeout", "30s", "--reason", purgeReason}, ""
 	if lift {
@@ -216,7 +220,8 @@ func (c *chaos) sendPurge(path, node string, lift bool) {
 	c.logf("no node accepted %v: %s", args, text)
 }
 
-// complete tells whether all nodes that run have confirmed.
+// allConfirmed reports whether the output of 'ringmod purge' shows that all running nodes confirmed
+// it.
 func (c *chaos) allConfirmed(text string) bool {
 	_, missing, _ := strings.Cut(text, "NOT CONFIRMED by ")
 	missing, _, _ = strings.Cut(missing, ". ")
@@ -224,7 +229,8 @@ func (c *chaos) allConfirmed(text string) bool {
 	return !slices.ContainsFunc(absent, func(name string) bool { return slices.Contains(c.nodes, name) && c.cluster.Member(name).Running() })
 }
 
-// copied waits until what any node of a region has is at all nodes that should have it there.
+// waitReplicated waits until every object that exists in a region is on all of that region's
+// replicas.
 func (c *chaos) waitReplicated() {
 	c.t.Helper()
 	took := systest.Within(c.t, replicationTimeout, "copies to be where they belong", func() error {
@@ -243,7 +249,7 @@ func (c *chaos) waitReplicated() {
 	c.logf("all copies are where they belong after %v", took.Round(time.Millisecond))
 }
 
-// holders returns the nodes that hold each object, by region.
+// holders returns the nodes that have each object, by object name and region.
 func (c *chaos) holders() map[string]map[string][]string {
 	all := map[string]map[string][]string{}
 	for _, node := range c.nodes {
@@ -258,7 +264,7 @@ func (c *chaos) holders() map[string]map[string][]string {
 	return all
 }
 
-// compare holds what is on the disks against what upstream has.
+// checkDiskContents checks that the files on the nodes' disks match upstream's.
 func (c *chaos) checkDiskContents() {
 	sums := maps.Clone(c.cached)
 	maps.Copy(sums, c.workload.fresh)
@@ -274,7 +280,8 @@ func (c *chaos) checkDiskContents() {
 	}
 }
 
-// away fails the test when a node holds what was purged, or upstream was asked for it.
+// checkPurged checks that no node has the purged files, and that upstream received no request for
+// them after its first skip requests.
 func (c *chaos) checkPurged(names []string, skip int) {
 	for _, node := range c.nodes {
 		c.eachObject(node, func(_, name string) {

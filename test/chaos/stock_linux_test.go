@@ -12,29 +12,29 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// stock is what clients of a chaos ask for: what is held from the start, and now
-// and then a version that has just been published.
+// workload chooses the objects that clients request: mostly ones that are cached from the start,
+// and sometimes newly published ones.
 type workload struct {
 	fake   *upstreamtest.Server
 	cached systest.Chooser
 
 	mu     sync.Mutex
 	fresh  systest.Objects
-	recent []string // of fresh
+	recent []string // names of the newest objects in fresh
 	last   time.Time
 }
 
 const (
 	freshSize       = 1 << 20
-	publishInterval = 2 * time.Second // at most: disks are finite
+	publishInterval = 2 * time.Second // minimum time between new versions, to limit disk usage
 	maxRecent       = 12
-	perFresh        = 100 // requests for each new version
-	perRecent       = 5   // requests for each that is for a recent one
+	perFresh        = 100 // one in this many requests publishes a new version
+	perRecent       = 5   // one in this many requests is for a recent version
 	slowStep        = 64 << 10
-	slowPause       = 10 * time.Millisecond // for each slowStep of upstream's bodies
+	slowPause       = 10 * time.Millisecond // delay after each slowStep bytes of an upstream body
 )
 
-// next is a choice.
+// next is a systest.Chooser.
 func (s *workload) next(random *rand.Rand) (string, [32]byte) {
 	switch {
 	case random.IntN(perFresh) == 0:
@@ -67,8 +67,7 @@ func (s *workload) publish() {
 	s.recent = s.recent[max(0, len(s.recent)-maxRecent):]
 }
 
-// slow is an upstream that takes its time over what is large, so that fills are
-// under way when their node dies.
+// slow delays large responses from h, so that node failures are likely to interrupt fills.
 func slow(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { h.ServeHTTP(slowWriter{w}, r) })
 }

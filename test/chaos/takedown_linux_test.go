@@ -18,31 +18,31 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// takedowns is what operators have ordered about versions, and what clients were told
-// of these meanwhile. It is judged when all is over.
+// purgeHistory records purge and lift commands, and the responses that clients received for the
+// affected versions. It is checked at the end of the test.
 type purgeHistory struct {
 	sums  systest.Objects
-	paths []string // of modules with a version that is purged, and an older one
+	paths []string // modules that each have purgedVersion and keptVersion
 
 	mu             sync.Mutex
-	commands       map[string][]purgeCommand // by path, one after the other
+	commands       map[string][]purgeCommand // by module path, in chronological order
 	outages        []period
-	isolatedStarts []time.Time // when a node has begun that may not have reached others
+	isolatedStarts []time.Time // when a node started that may not have reached its peers
 	observations   []observation
 	failures       []string
 }
 
-// order is a purge, or the end of one.
+// purgeCommand records a purge or a lift.
 type purgeCommand struct {
 	lift         bool
-	began, ended time.Time // ended is zero where it is unknown whether it was taken
-	complete     bool      // by all nodes that ran
+	began, ended time.Time // ended is zero if it is unknown whether the command took effect
+	complete     bool      // all running nodes confirmed it
 }
 
-// period is when not every member could be told everything; to is zero while it lasts.
+// period is an interval during which commands may not reach every member. to is zero until it ends.
 type period struct{ from, to time.Time }
 
-// word is what a client was told: that the version is gone, or not.
+// observation records whether a gateway's response showed a version as purged.
 type observation struct {
 	gateway, path, what string
 	start, end          time.Time
@@ -53,14 +53,14 @@ const (
 	purgedVersion = "v1.1.0"
 	keptVersion   = "v1.0.0"
 	purgeReason   = "taken down by chaos"
-	// prompt is how long gateways may go on after all nodes have confirmed.
+	// gatewayDelay is how long gateways may ignore a command after all nodes have confirmed it.
 	gatewayDelay = 20 * time.Second
-	// hearing is how long it may take nodes to ask each other, and their gateways
-	// to hear of it.
+	// propagationDelay is how long a command may take to spread through the nodes' periodic
+	// exchange and on to the gateways.
 	propagationDelay = 90 * time.Second
 )
 
-// newTakedowns publishes so many modules.
+// newPurgeHistory publishes n modules with two versions each.
 func newPurgeHistory(t *testing.T, fake *upstreamtest.Server, n int) *purgeHistory {
 	t.Helper()
 	all := systest.AddModules(t, fake, "doomed", n, 100<<10)
@@ -75,7 +75,7 @@ func newPurgeHistory(t *testing.T, fake *upstreamtest.Server, n int) *purgeHisto
 	return h
 }
 
-// hinder notes that from now on not every member can be told everything.
+// beginOutage records that commands may not reach every member until end is called.
 func (h *purgeHistory) beginOutage() (end func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -88,14 +88,15 @@ func (h *purgeHistory) beginOutage() (end func()) {
 	}
 }
 
-// begun notes that a node has begun while it may not have reached others.
+// recordIsolatedStart records that a node is starting and may not reach its peers.
 func (h *purgeHistory) recordIsolatedStart() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.isolatedStarts = append(h.isolatedStarts, time.Now())
 }
 
-// give notes an order, and returns what is to be called with its outcome.
+// recordCommand records the start of a purge or lift, and returns a function to call if a node
+// accepts it.
 func (h *purgeHistory) recordCommand(path string, lift bool) (finish func(complete bool)) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -109,14 +110,14 @@ func (h *purgeHistory) recordCommand(path string, lift bool) (finish func(comple
 	}
 }
 
-// retract forgets the last order, which no node has taken.
+// dropLastCommand removes the last command for path, because it had no effect.
 func (h *purgeHistory) dropLastCommand(path string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.commands[path] = h.commands[path][:len(h.commands[path])-1]
 }
 
-// watch lets a client ask gateways, until stop is closed.
+// watch sends random requests for the modules to random gateways until stop is closed.
 func (h *purgeHistory) watch(stop <-chan struct{}, random *rand.Rand, gateways []*harness.Process) {
 	for {
 		select {
@@ -128,17 +129,18 @@ func (h *purgeHistory) watch(stop <-chan struct{}, random *rand.Rand, gateways [
 	}
 }
 
-// choose draws a module, mostly one about which there was an order.
+// choose returns a random module, usually one that has been purged.
 func (h *purgeHistory) choose(random *rand.Rand) string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if n := len(h.commands); n > 0 && random.IntN(4) > 0 {
-		return h.paths[random.IntN(n)] // they are purged in this order
+		return h.paths[random.IntN(n)] // modules are purged in the order of paths
 	}
 	return systest.Pick(random, h.paths)
 }
 
-// ask notes what a gateway says of a module.
+// request records whether a gateway shows a module's version as purged. what is a file extension,
+// "list" or "latest".
 func (h *purgeHistory) request(gateway *harness.Process, path, what string) {
 	obs := observation{gateway: gateway.Name, path: path, what: what, start: time.Now()}
 	gone, err := h.isGone(gateway, path, what)
@@ -193,8 +195,8 @@ func (h *purgeHistory) isGone(gateway *harness.Process, path, what string) (bool
 	return false, fmt.Errorf("%s: %s with %.200q", gateway.Name, resp.Status, text)
 }
 
-// judge checks that what was purged is not served, and that no client is told of a purge
-// that there was not.
+// check verifies that no request failed, that purged versions were not served, and that no other
+// version was reported as purged.
 func (h *purgeHistory) check() (violations []string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -211,8 +213,8 @@ func (h *purgeHistory) check() (violations []string) {
 	return violations
 }
 
-// allowed tells what a client may be told: what the last order says that must be known, or
-// any later one. Lists are allowed to lag behind the end of a purge.
+// allowed reports which results are valid for obs: that of the last command that all members must
+// have received, or that of any later command. Lists and @latest may lag behind a lift.
 func (h *purgeHistory) allowed(obs observation) (present, gone bool) {
 	present = true
 	for _, cmd := range h.commands[obs.path] {
@@ -229,9 +231,9 @@ func (h *purgeHistory) allowed(obs observation) (present, gone bool) {
 	return present, gone
 }
 
-// known tells whether every member must know an order: soon where all nodes have taken it and
-// nothing went wrong meanwhile; else when nothing has gone wrong for as long as it takes them to
-// ask each other.
+// propagated reports whether every member must have received cmd before obs. That takes
+// gatewayDelay if all nodes confirmed it and no outage or isolated start interfered. Otherwise it
+// takes propagationDelay without an outage.
 func (h *purgeHistory) propagated(cmd purgeCommand, obs observation) bool {
 	switch {
 	case cmd.ended.IsZero() || obs.start.Before(cmd.ended.Add(gatewayDelay)):
@@ -247,7 +249,8 @@ func (h *purgeHistory) outageDuring(from, to time.Time) bool {
 	return slices.ContainsFunc(h.outages, func(p period) bool { return p.from.Before(to) && (p.to.IsZero() || p.to.After(from)) })
 }
 
-// settle waits until all gateways say what was ordered last.
+// settle waits until all gateways reflect the last command for each module, and returns the files
+// that remain purged.
 func (h *purgeHistory) settle(t *testing.T, gateways []*harness.Process) (gone []string) {
 	t.Helper()
 	for path, commands := range h.commands {
@@ -278,7 +281,7 @@ func TestPurgeHistoryCheckDetectsViolations(t *testing.T) {
 	t.Parallel()
 	start := time.Now()
 	at := func(seconds int) time.Time { return start.Add(time.Duration(seconds) * time.Second) }
-	// It is purged from 100 s to 101 s, and lifted from 300 s to 301 s.
+	// The purge runs from 100 s to 101 s, and the lift from 300 s to 301 s.
 	observed := func(what string, second int, gone bool) observation {
 		return observation{"g", "m", what, at(second), at(second + 1), gone}
 	}
@@ -286,8 +289,8 @@ func TestPurgeHistoryCheckDetectsViolations(t *testing.T) {
 		obs            observation
 		outages        []period
 		isolatedStarts []time.Time
-		unconfirmed    bool   // not all nodes have taken the purge
-		want           string // "" for no fault
+		unconfirmed    bool   // some nodes did not confirm the purge
+		want           string // substring of the expected violation; "" for none
 	}{
 		"served before the purge":                             {obs: observed(".zip", 50, false)},
 		"gone before the purge":                               {obs: observed(".zip", 50, true), want: "is said to be purged"},

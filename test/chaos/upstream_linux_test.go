@@ -9,9 +9,10 @@ import (
 )
 
 const (
-	// upstreamTrouble is the key of an upstream fault in chaos.broken.
+	// upstreamFaultKey is the key of an upstream fault in chaos.broken.
 	upstreamFaultKey = "upstream"
-	// upstreamFaultTime is the minimum length of a fault, in which the load requests several new versions.
+	// upstreamFaultTime is the minimum duration of a fault. It is long enough for the load to
+	// request several new versions.
 	upstreamFaultTime = 5 * publishInterval
 )
 
@@ -27,7 +28,7 @@ func (c *chaos) setUpstreamPath(region int, path wan.Path) {
 	}
 }
 
-// upstreamMisfortunes returns the faults of one region's route to upstream.
+// upstreamEvents returns the faults of one region's route to upstream.
 func (c *chaos) upstreamEvents() []event {
 	fault := func(name string, path wan.Path) event {
 		return event{name, func() { c.breakUpstream(name, path) }}
@@ -39,8 +40,9 @@ func (c *chaos) upstreamEvents() []event {
 	}
 }
 
-// breakUpstream starts a fault in one region of a healthy cluster. No request may fail, so the fault
-// ends before a later one separates the regions or takes the last healthy node of the other region.
+// breakUpstream heals the cluster and starts a route fault in one region. No request may fail, so
+// later events end this fault before they separate the regions or disable the other region's last
+// healthy node.
 func (c *chaos) breakUpstream(name string, path wan.Path) {
 	c.healDisruptive()
 	c.cluster.WaitConverged()

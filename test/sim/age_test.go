@@ -26,7 +26,7 @@ import (
 // ageSettling is the time allowed for evidence to reach all members.
 const ageSettling = 30 * time.Second
 
-// ageWorld is a cluster whose gateways are asked for the age of every published version.
+// ageWorld is a cluster whose gateways are queried for the age of every published version.
 type ageWorld struct {
 	*World
 
@@ -34,8 +34,9 @@ type ageWorld struct {
 	violations []string
 }
 
-// newAgeWorld starts four nodes and two gateways in two regions. Without a checksum database, ages
-// count from the first sight. If outside is not nil, the cluster shares its upstream versions.
+// newAgeWorld starts four nodes and two gateways in two regions. Without a checksum database, a
+// version's age counts from when the cluster first saw it. If exporter is not nil, the new cluster
+// uses its published versions and checksum database.
 func newAgeWorld(t *testing.T, seed uint64, database bool, exporter *ageWorld) *ageWorld {
 	t.Helper()
 	w := &ageWorld{World: newWorld(t, seed, ring.DefaultSpec()), settled: map[module.Version]time.Time{}}
@@ -113,7 +114,7 @@ func (w *ageWorld) queryAll() {
 	}
 }
 
-// agree checks G3 and records the ages for G2.
+// checkAgreement checks G3 and records the ages for G2.
 func (w *ageWorld) checkAgreement() {
 	a, b := w.ages(w.machines["g1"]), w.ages(w.machines["g2"])
 	for mod := range zipSizes {
@@ -128,17 +129,17 @@ func (w *ageWorld) checkAgreement() {
 	}
 }
 
-// settle ends all faults and waits until the gateways must agree.
+// settle ends all faults, waits for evidence to propagate, and checks that the gateways agree.
 func (w *ageWorld) settle() {
 	w.heal()
 	w.await()
-	w.sleep(30 * time.Second) // for circuit breakers
+	w.sleep(30 * time.Second) // let circuit breakers close
 	w.queryAll()
 	w.sleep(ageSettling)
 	w.checkAgreement()
 }
 
-// reboot restarts machines together, which empties their memory.
+// reboot restarts machines simultaneously, which clears their in-memory state.
 func (w *ageWorld) reboot(machines ...*machine) {
 	for _, m := range machines {
 		w.kill(m)
@@ -191,7 +192,7 @@ func (w *ageWorld) disturb(r *rand.Rand) {
 	}
 }
 
-// evicted reports whether the zip of a dated version is on no node.
+// evicted reports whether any version with an agreed age has no zip on any node.
 func (w *ageWorld) evicted() bool {
 	for m := range w.settled {
 		if !slices.ContainsFunc(w.nodes(""), func(n *machine) bool { return n.disk.has(m.Path + "/@v/" + m.Version + ".zip") }) {
@@ -236,7 +237,7 @@ func (w *ageWorld) importAt(m *machine, evidence *ringmodv1.AgeEvidence) {
 	})
 }
 
-// inherit checks G4.
+// checkInherited checks G4.
 func (w *ageWorld) checkInherited(exporter *ageWorld) {
 	for m, want := range exporter.settled {
 		if got := w.settled[m]; !got.Equal(want) {
@@ -245,7 +246,8 @@ func (w *ageWorld) checkInherited(exporter *ageWorld) {
 	}
 }
 
-// finish ends the cluster. The violations must include the invariant want, or be absent if it is empty.
+// finish shuts the cluster down. It fails the test unless a violation of invariant want was found
+// or, if want is empty, no violation was.
 func (w *ageWorld) finish(want string) {
 	w.t.Helper()
 	violations := slices.Concat(w.violations, w.shutdown())

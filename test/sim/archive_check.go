@@ -12,7 +12,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// The invariants of plans with an archive; see the package comment.
+// Invariants of plans with an archive; see the package comment.
 const (
 	invariantLoss     = "A1 loss"
 	invariantContents = "A2 two contents"
@@ -22,9 +22,10 @@ const (
 )
 
 const (
-	// propagation is how long a publish or purge may take to reach the gateways of a stable cluster.
+	// propagationDelay is how long a publish or purge may take to reach the gateways of a stable
+	// cluster.
 	propagationDelay = 3 * time.Second
-	// abandoned is how long a node may continue an upload whose caller saw it fail.
+	// abandonedUploadTime is how long a node may continue an upload after its caller saw it fail.
 	abandonedUploadTime = 2 * time.Minute
 )
 
@@ -39,7 +40,7 @@ type checker struct {
 	found   []violation
 }
 
-// checkLedger returns the violations of a run that ended with a healthy cluster at end.
+// checkLedger returns the violations of a run. The cluster must have been healthy at time end.
 func checkLedger(l *ledger, j *journal, end time.Time) []violation {
 	c := &checker{ledger: l, journal: j}
 	l.record(func() {
@@ -70,8 +71,8 @@ func (c *checker) describeUpload(u *upload) string {
 	return fmt.Sprintf("the %s of variant %d from %s to %s", u.command, u.variant, c.journal.at(u.from), c.journal.at(u.to))
 }
 
-// stable reports whether all members could reach each other and upstream during p, and long enough
-// before it to have heard of every purge.
+// stable reports whether all members could reach each other and upstream during p, and for long
+// enough before it to have received every purge.
 func (c *checker) stable(p period) bool {
 	return c.journal.always(p.from.Add(-purgePropagation), p.to, func(e epoch) bool {
 		for a := range c.journal.w.machines {
@@ -85,7 +86,7 @@ func (c *checker) stable(p period) bool {
 	})
 }
 
-// removalsOf returns the purges of a file, or those of any version in a list.
+// removalsOf returns the purges of t's version or, if t is mutable, of any version of its module.
 func (c *checker) removalsOf(t target.Target) (all []*removal) {
 	for _, r := range c.removals {
 		if r.version.Path == t.Path && (r.version.Version == t.Version || !t.Kind.Immutable()) {
@@ -102,14 +103,15 @@ func (c *checker) mayBePurged(d download) bool {
 	})
 }
 
-// stands reports whether u was acknowledged and no purge up to time at can have removed it.
+// inEffect reports whether u was acknowledged and no purge up to time at can have removed it.
 func (c *checker) inEffect(u *upload, at time.Time) bool {
 	return u.acked && !slices.ContainsFunc(c.removalsOf(u.target), func(r *removal) bool {
 		return !r.purge.from.After(at) && !(r.lifted && r.lift.endedBefore(u.from))
 	})
 }
 
-// acknowledged returns the earliest upload that d must find. Lists name only complete versions.
+// acknowledged returns the earliest upload that download d must reflect, or nil. Lists include only
+// complete versions.
 func (c *checker) acknowledged(d download) *upload {
 	for _, u := range c.uploads {
 		listed := d.target.Kind == target.List && u.target.Path == d.target.Path && c.allFilesAcknowledged(u.target.Module(), d)
@@ -143,14 +145,14 @@ func (c *checker) healthy(d download) bool {
 	return c.stable(d.period) && !c.archiveFaults.during(d.from.Add(-purgePropagation), d.to)
 }
 
-// checkRetrievable is A1 for a request that failed.
+// checkRetrievable checks A1 for a failed request.
 func (c *checker) checkRetrievable(d download) {
 	if u := c.acknowledged(d); u != nil && u.endedBefore(d.from.Add(-negativeTTL)) && c.healthy(d) {
 		c.report(invariantLoss, "%s: %s was acknowledged", c.describe(d), c.describeUpload(u))
 	}
 }
 
-// checkList is A1 for lists: the go command finds versions through them.
+// checkList checks A1 for lists, through which the go command finds versions.
 func (c *checker) checkList(d download) {
 	if d.target.Kind != target.List || !c.healthy(d) {
 		return
@@ -172,7 +174,8 @@ func (c *checker) allFilesAcknowledged(m module.Version, d download) bool {
 	return true
 }
 
-// checkUpload is A1 for the archive, which must hold the file when the run ends, and A4 for a conflict.
+// checkUpload checks that the archive has an acknowledged file when the run ends (A1), and that
+// purged content did not cause a conflict (A4).
 func (c *checker) checkUpload(u *upload, end time.Time) {
 	if s, ok := c.archive.throughout(u.target, end, end); c.inEffect(u, end) && (!ok || u.exact && s.variant != u.variant) {
 		c.report(invariantLoss, "the archive lacks %s, but %s was acknowledged", u.target, c.describeUpload(u))
@@ -188,7 +191,8 @@ func (c *checker) checkUpload(u *upload, end time.Time) {
 	c.report(invariantPurge, "%s: %s was refused, but no other content exists that is not purged", u.target, c.describeUpload(u))
 }
 
-// offers returns the periods during which the cluster could obtain a content from outside.
+// offers returns the periods during which upstream, an upload or the initial archive supplied
+// variant v of t.
 func (c *checker) offers(t target.Target, v variant) (all periods) {
 	for _, s := range c.upstream[t.String()] {
 		if s.variant == v {
@@ -210,7 +214,7 @@ func (c *checker) offers(t target.Target, v variant) (all periods) {
 	return all
 }
 
-// firstOffer returns when a content first existed, or a time after the run if it never did.
+// firstOffer returns when variant v of t first existed, or a time after the run if it never did.
 func (c *checker) firstOffer(t target.Target, v variant) time.Time {
 	first := c.journal.w.start.Add(24 * time.Hour)
 	for _, p := range c.offers(t, v) {
@@ -221,7 +225,8 @@ func (c *checker) firstOffer(t target.Target, v variant) time.Time {
 	return first
 }
 
-// purgeOf returns a purge that was complete before p, after which nobody offered the content again.
+// purgeOf returns a purge of t that completed before p, provided that variant v was not supplied
+// again by the end of p. Otherwise it returns nil.
 func (c *checker) purgeOf(t target.Target, v variant, p period) *removal {
 	offers := c.offers(t, v)
 	for _, r := range c.removalsOf(t) {
@@ -232,7 +237,7 @@ func (c *checker) purgeOf(t target.Target, v variant, p period) *removal {
 	return nil
 }
 
-// checkBytes is A2 and A4 for a file that was served.
+// checkBytes checks A2 and A4 for a file that was served.
 func (c *checker) checkBytes(d download) {
 	if d.variant == corrupt {
 		c.report(invariantContents, "%s: no author produced these bytes", c.describe(d))
@@ -252,7 +257,7 @@ func (c *checker) checkBytes(d download) {
 	}
 }
 
-// checkRemoval is A4 for the archive.
+// checkRemoval checks A4 for the archive.
 func (c *checker) checkRemoval(r *removal, end time.Time) {
 	if !r.complete {
 		return
@@ -266,7 +271,7 @@ func (c *checker) checkRemoval(r *removal, end time.Time) {
 	}
 }
 
-// notAbsent is A3. It returns why a 404 or 410 is false, or "".
+// checkAbsence checks A3. It returns the reason why a 404 or 410 is false, or "".
 func (c *checker) checkAbsence(d download) string {
 	if u := c.acknowledged(d); u != nil && u.command == "publish" && u.endedBefore(d.from.Add(-propagationDelay)) && c.stable(period{u.from, d.to}) {
 		return c.describeUpload(u) + " was acknowledged"
@@ -280,13 +285,14 @@ func (c *checker) checkAbsence(d download) string {
 	return ""
 }
 
-// confirmed reports whether a source called the target of d absent recently enough to be cached.
+// confirmed reports whether a source reported d's target as absent recently enough for that result
+// to be cached.
 func (c *checker) confirmed(m misses, d download) bool {
 	return slices.ContainsFunc(m[d.target.String()], func(at time.Time) bool { return !at.Before(d.from.Add(-negativeTTL)) && !at.After(d.to) })
 }
 
-// absentInOutage reports whether the nodes may have answered for the failing archive from their
-// catalogs, and were right: at some time of a recent fault, the archive did not have the target of d.
+// absentInOutage reports whether the nodes may have correctly used their catalogs in place of the
+// failing archive: at some point during a recent fault, the archive did not have d's target.
 func (c *checker) absentInOutage(d download) bool {
 	since := d.from.Add(-negativeTTL)
 	return slices.ContainsFunc(c.archiveFaults, func(fault period) bool {
@@ -297,7 +303,7 @@ func (c *checker) absentInOutage(d download) bool {
 	})
 }
 
-// checkPublic is A5 for a request that failed with neither 404 nor 410.
+// checkPublic checks A5 for a request that failed with a status other than 404 or 410.
 func (c *checker) checkPublic(d download) {
 	if isPrivate(d.target.Path) || !c.stable(d.period) || c.upstreamFaults.during(d.from.Add(-gracePeriod), d.to) {
 		return
@@ -313,14 +319,14 @@ func (c *checker) checkPublic(d download) {
 	}
 }
 
-// sighting is evidence that a file had a content.
+// sighting is evidence that a file had a certain variant at a certain time.
 type sighting struct {
 	variant variant
 	at      time.Time
 	text    string
 }
 
-// checkContents is A2.
+// checkContents checks A2.
 func (c *checker) checkContents() {
 	sightings := map[target.Target][]sighting{}
 	var files []target.Target
@@ -360,8 +366,9 @@ func (c *checker) checkSightings(t target.Target, all []sighting) {
 	}
 }
 
-// mayDiffer reports whether two contents of a file are legitimate: a purge lies between them, or the
-// tag moved before the archive had the file. Downloads do not wait for the archive to be written.
+// mayDiffer reports whether two sightings of a file may have different content: either a purge lies
+// between them, or the tag moved before the archive had the file. The latter is possible because
+// downloads do not wait for archive writes.
 func (c *checker) mayDiffer(t target.Target, early, late sighting) bool {
 	older, newer := c.firstOffer(t, early.variant), c.firstOffer(t, late.variant)
 	if newer.Before(older) {

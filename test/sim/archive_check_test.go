@@ -12,7 +12,8 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// script writes a ledger about one file without running a cluster. Times are in seconds; the run ends at 1000.
+// script builds a ledger for one file without running a cluster. Times are in seconds; the run ends
+// at 1000.
 type script struct {
 	*history
 	*ledger
@@ -54,7 +55,7 @@ func (s script) conflict(at float64, v variant) {
 	u.acked, u.exact, u.conflict = false, false, true
 }
 
-// removed records a complete purge at second 20; lift is 0 if it stays in force.
+// removed records a complete purge at 20 s, and a lift at the given time unless that is 0.
 func (s script) removed(lift float64) *removal {
 	r := &removal{version: s.file.Module(), purge: s.span(20, 21), complete: true}
 	if lift > 0 {
@@ -64,7 +65,8 @@ func (s script) removed(lift float64) *removal {
 	return r
 }
 
-// published records a publish at 10 s whose file stays in the archive until a time.
+// published records a publish at 10 s. The file stays in the archive until the given time, or
+// permanently if that is 0.
 func (s script) published(until float64) {
 	s.acked("publish", 10, 1)
 	s.has(s.archive, 1, 10, until)
@@ -79,7 +81,7 @@ func TestArchiveInvariantsDetectViolations(t *testing.T) {
 		name  string
 		file  target.Target
 		write func(s script)
-		want  string // "" = no violation
+		want  string // "" for no violation
 	}{
 		{"published and served", private, func(s script) { s.published(0); s.got(500, 200, 1) }, ""},
 		{"import never archived", private, func(s script) { s.acked("import", 10, 0) }, invariantLoss},
@@ -171,7 +173,8 @@ func TestArchiveInvariantsDetectViolations(t *testing.T) {
 	}
 }
 
-// The plans would pass without testing much if uploads always failed, nothing was evicted or nothing was prefetched.
+// Guards against vacuous archive plans, in which uploads always fail or nothing is evicted or
+// prefetched.
 func TestArchivePlansReachEvictionAndReadahead(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

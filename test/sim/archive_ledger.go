@@ -41,14 +41,14 @@ func (p *periods) during(from, to time.Time) bool {
 	return slices.ContainsFunc(*p, func(other period) bool { return other.overlaps(from, to) })
 }
 
-// stay is a period during which a source had one content of a file.
+// contentPeriod is a period during which a source had one variant of a file.
 type contentPeriod struct {
 	period
 
 	variant variant
 }
 
-// contents is the history of a source, by file name.
+// contents is the history of a source (upstream or the archive), by file name.
 type contents map[string][]contentPeriod
 
 func (c contents) add(t target.Target, v variant) {
@@ -62,7 +62,7 @@ func (c contents) remove(t target.Target) {
 	}
 }
 
-// throughout returns the stay of a file that covers a period.
+// throughout returns the contentPeriod of t that covers the whole interval, if there is one.
 func (c contents) throughout(t target.Target, from, to time.Time) (contentPeriod, bool) {
 	for _, s := range c[t.String()] {
 		if s.covers(from, to) {
@@ -79,8 +79,8 @@ type download struct {
 	gateway  string
 	target   target.Target
 	status   int      // 0 if no complete response arrived
-	variant  variant  // of a file with status 200
-	versions []string // of a list with status 200
+	variant  variant  // set for a file with status 200
+	versions []string // set for a list with status 200
 	detail   string   // Cache-Status and error text
 }
 
@@ -92,20 +92,21 @@ type upload struct {
 	target   target.Target
 	variant  variant
 	acked    bool // reported as successful
-	exact    bool // acked, and the response says that the file has this content
+	exact    bool // acked, and the response confirms that the file has this variant
 	conflict bool // refused because the version has other content
 }
 
 // removal is the purge of one version, and the lift that may follow.
 type removal struct {
 	version     module.Version
-	purge, lift period // of the calls; lift.from is zero without one
+	purge, lift period // durations of the calls; lift.from is zero if there was no lift
 	complete    bool   // all nodes and the archive confirmed the purge
 	lifted      bool   // the lift succeeded
-	forgotten   bool   // every disk that recorded the purge may be lost
+	forgotten   bool   // every disk that recorded the purge may have been lost
 }
 
-// ledger records what the sources had and what clients and operators were told in a plan with an archive.
+// ledger records the contents of upstream and the archive, and the responses that clients and
+// operators received, in a plan with an archive.
 type ledger struct {
 	mu sync.Mutex // guards all fields
 
@@ -136,7 +137,7 @@ func (l *ledger) recordMiss(m misses, name string) {
 	l.record(func() { m[name] = append(m[name], time.Now()) })
 }
 
-// archived records a write to the archive, or a delete if data is nil.
+// recordArchiveWrite records a write to the archive, or a delete if data is empty.
 func (l *ledger) recordArchiveWrite(name string, data []byte) {
 	t, err := target.Parse(name)
 	if err != nil || t.Kind.Sumdb() {
@@ -154,7 +155,7 @@ func (l *ledger) recordArchiveWrite(name string, data []byte) {
 	})
 }
 
-// tag gives a version this content upstream.
+// tag sets the content of version m upstream to variant v.
 func (l *ledger) tag(m module.Version, v variant) {
 	l.record(func() {
 		for _, t := range filesOf(m) {

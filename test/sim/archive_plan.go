@@ -22,21 +22,21 @@ type archivePlan struct {
 	*plan
 
 	readahead bool
-	archived  []module.Version // before the cluster starts
-	world     *archiveWorld    // that runs the plan
+	archived  []module.Version // versions in the archive before the cluster starts
+	world     *archiveWorld    // set when the plan runs
 }
 
-// archiveDrawer draws the acts of an archivePlan.
+// archiveGenerator generates the random actions of an archivePlan.
 type archiveGenerator struct {
 	*generator
 
 	p           *archivePlan
-	variants    map[module.Version]variant // the last one drawn
+	variants    map[module.Version]variant // the last variant generated for each version
 	purged      map[module.Version]bool
-	remountedAt time.Duration // from when on the archive stays mounted
+	remountedAt time.Duration // when the last faultUnmounted ends
 }
 
-// drawArchive returns the plan of a seed.
+// generateArchivePlan returns the archive plan for a seed.
 func generateArchivePlan(seed uint64) *archivePlan {
 	r := rand.New(rand.NewPCG(seed, 0x61726368697665))
 	p := &archivePlan{readahead: r.IntN(2) == 0, plan: &plan{
@@ -76,7 +76,7 @@ func (p *archivePlan) String() string {
 	return fmt.Sprintf("%s  readahead %v, archived before the start: %v", p.plan, p.readahead, p.archived)
 }
 
-// do adds an act that takes no time.
+// do adds an action that runs synchronously and is recorded in the timeline.
 func (g *archiveGenerator) do(at time.Duration, text string, run func(w *archiveWorld)) {
 	g.add(at, text, func(*World) {
 		g.p.world.event("%s", text)
@@ -84,7 +84,7 @@ func (g *archiveGenerator) do(at time.Duration, text string, run func(w *archive
 	})
 }
 
-// user adds an act that runs in the background, with a node and a gateway to talk to.
+// user adds an action that runs in the background against a random node and gateway.
 func (g *archiveGenerator) user(at time.Duration, text string, run func(w *archiveWorld, node, gw *machine)) {
 	nodeID, gatewayID := pick(g.generator, g.plan.memberIDs(ring.Node, "")), pick(g.generator, g.plan.memberIDs(ring.Gateway, ""))
 	g.do(at, text, func(w *archiveWorld) {
@@ -95,7 +95,7 @@ func (g *archiveGenerator) user(at time.Duration, text string, run func(w *archi
 
 func (g *archiveGenerator) version(f family) module.Version { return pick(g.generator, f.all()) }
 
-// newVariant returns a content that the version has not had yet, while there is one.
+// newVariant returns the next unused variant of m, or the last one if all are used.
 func (g *archiveGenerator) newVariant(m module.Version) variant {
 	g.variants[m] = min(g.variants[m]+1, maxVariants-1)
 	return g.variants[m]
@@ -108,7 +108,7 @@ func (g *archiveGenerator) read(at time.Duration, m module.Version) {
 	})
 }
 
-// publishRace draws up to three publishers of one version, each with its own content.
+// publishRace adds up to three competing publishers of one version, each with different content.
 func (g *archiveGenerator) publishRace(at time.Duration) module.Version {
 	m := g.version(publishedFamily)
 	for range 1 + g.IntN(3) {
@@ -124,7 +124,7 @@ func (g *archiveGenerator) publishRace(at time.Duration) module.Version {
 	return m
 }
 
-// republish draws a publish, purge, lift and second publish, often without a pause.
+// republish adds a publish, a purge, a lift and usually a second publish, often without pauses.
 func (g *archiveGenerator) republish(at time.Duration) module.Version {
 	m := g.version(publishedFamily)
 	if g.purged[m] {
@@ -143,7 +143,7 @@ func (g *archiveGenerator) republish(at time.Duration) module.Version {
 			time.Sleep(pause)
 			w.liftPurge(node, r)
 			time.Sleep(pause)
-			if again && w.publish(gw, m, second) == http.StatusGone { // the gateway may not know of the lift yet
+			if again && w.publish(gw, m, second) == http.StatusGone { // the lift may not have reached the gateway yet
 				time.Sleep(propagationDelay)
 				w.publish(gw, m, second)
 			}
@@ -153,7 +153,7 @@ func (g *archiveGenerator) republish(at time.Duration) module.Version {
 	return m
 }
 
-// purgeAny draws the purge of a version that was just downloaded, and sometimes a lift.
+// purgeAny adds a download of a random version, followed by its purge and sometimes a lift.
 func (g *archiveGenerator) purgeAny(at time.Duration) module.Version {
 	m := g.version(pick(g.generator, families))
 	if g.purged[m] {
@@ -179,24 +179,24 @@ func (g *archiveGenerator) importAll(at time.Duration, versions []module.Version
 	return pick(g.generator, versions)
 }
 
-// importBulk draws an import that exceeds a small disk.
+// importBulk adds an import that is larger than smallDisk.
 func (g *archiveGenerator) importBulk(at time.Duration) module.Version {
 	return g.importAll(at, importedFamily.all(), 0)
 }
 
-// importRetired draws an import of public versions that upstream no longer has.
+// importRetired adds an import of public versions that upstream no longer has.
 func (g *archiveGenerator) importRetired(at time.Duration) module.Version {
 	return g.importAll(at, retiredFamily.all()[retiredFamily.versions:], 0)
 }
 
-// importOther draws an import of new content for a version that may be published.
+// importOther adds an import of new content for a version that may already be published.
 func (g *archiveGenerator) importOther(at time.Duration) module.Version {
 	m := g.version(publishedFamily)
 	g.read(at+g.randomDuration(0.1, 20), m)
 	return g.importAll(at, []module.Version{m}, g.newVariant(m))
 }
 
-// moveTag draws a private tag that moves shortly before it is downloaded.
+// moveTag adds a private tag that moves shortly before it is downloaded.
 func (g *archiveGenerator) moveTag(at time.Duration) module.Version {
 	m := g.version(taggedFamily)
 	v, moved := g.newVariant(m), max(0, at-g.randomDuration(0, 5))
@@ -208,7 +208,7 @@ func (g *archiveGenerator) moveTag(at time.Duration) module.Version {
 	return m
 }
 
-// loseVersion draws a version that upstream deletes shortly before it is downloaded.
+// loseVersion adds an upstream deletion of a version, followed by its download.
 func (g *archiveGenerator) loseVersion(at time.Duration) module.Version {
 	m := g.version(pick(g.generator, []family{upstreamFamily, taggedFamily}))
 	g.do(at, "upstream: "+m.String()+" is deleted", func(w *archiveWorld) { w.ledger.untag(m) })
@@ -225,7 +225,7 @@ func (g *archiveGenerator) build(at time.Duration) module.Version {
 	return upstreamFamily.version(0, n)
 }
 
-// archiveFault draws a fault of the archive. Faults of a single object affect m.
+// archiveFault adds a random archive fault. Single-object faults affect the files of m.
 func (g *archiveGenerator) archiveFault(at time.Duration, m module.Version) {
 	until, object := at+g.randomDuration(2, 45), pick(g.generator, filesOf(m)).String()
 	if g.IntN(9) == 0 {
@@ -259,7 +259,7 @@ func (g *archiveGenerator) archiveFault(at time.Duration, m module.Version) {
 	g.do(until, "archive: end of "+text, func(w *archiveWorld) { w.archive.clear(&f) })
 }
 
-// diskLoss draws a node that restarts with an empty disk.
+// diskLoss adds a node restart with an empty disk.
 func (g *archiveGenerator) diskLoss() {
 	id, at := pick(g.generator, g.plan.memberIDs(ring.Node, "")), g.randomTime()
 	if at < g.remountedAt {

@@ -37,10 +37,10 @@ func (k faultKind) String() string {
 // archiveFault is a fault and the calls that it affects.
 type archiveFault struct {
 	kind   faultKind
-	node   string        // "" = all nodes
-	prefix string        // of object names; "" = all objects
-	calls  int           // the fault ends after so many calls; 0 = no limit
-	delay  time.Duration // of faultSlow
+	node   string        // if empty, all nodes
+	prefix string        // object name prefix; if empty, all objects
+	calls  int           // number of calls after which the fault ends; 0 means no limit
+	delay  time.Duration // latency of faultSlow
 }
 
 // operation is a class of calls to the store.
@@ -92,7 +92,7 @@ type memoryArchive struct {
 
 	mu         sync.Mutex // guards the following fields
 	objects    map[string]*object
-	mountPoint map[string]*object // what nodes see and write while the store is unmounted
+	mountPoint map[string]*object // replaces objects while the store is unmounted
 	faults     []*archiveFault
 }
 
@@ -145,7 +145,7 @@ func (a *memoryArchive) recordHealth() {
 	a.ledger.record(func() { a.ledger.archiveFaults.set(damaged || len(a.faults) > 0) })
 }
 
-// seed stores a file that an earlier cluster has archived.
+// seed stores a file as if an earlier cluster had archived it.
 func (a *memoryArchive) seed(name string, data []byte) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -213,7 +213,7 @@ var (
 	errLostResponse = errors.New("connection reset before the response")
 )
 
-// archiveClient is the archive as one process reaches it.
+// archiveClient is one process's archive.Store, backed by the shared memoryArchive.
 type archiveClient struct {
 	*memoryArchive
 
@@ -262,7 +262,7 @@ func (a *memoryArchive) open(e effects, name string) (*archive.Object, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	o := a.view(e)[name]
-	if !e.unmounted && (o == nil || len(o.data) == 0) { // an empty list also says that there is no version
+	if !e.unmounted && (o == nil || len(o.data) == 0) { // an empty list also reports that no version exists
 		a.ledger.recordMiss(a.ledger.archiveMisses, name)
 	}
 	if o == nil {
@@ -329,7 +329,7 @@ func (c archiveClient) Update(ctx context.Context, name string, change func(old 
 	}
 }
 
-// swap replaces an object unless another writer was first.
+// swap replaces an object, unless it has changed since the caller read it as before.
 func (a *memoryArchive) swap(e effects, name string, before *object, data []byte) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -9,7 +9,8 @@ import (
 	"golang.org/x/mod/module"
 )
 
-// A publish orders a refresh, after which new requests no longer join the fill that is in progress.
+// The publish triggers a refresh, so the second download does not join the fill that is still in
+// progress.
 func TestSlowArchiveReadDoesNotOutlivePurgeAndLift(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -11,7 +11,7 @@ func TestSeedsWithArchive(t *testing.T) {
 	eachSeed(t, 12, runArchiveSeed)
 }
 
-// playArchiveSeed runs the plan of a seed, and prints it with its timeline if it fails.
+// runArchiveSeed runs the archive plan of a seed. On failure, it prints the plan and its timeline.
 func runArchiveSeed(t *testing.T, seed uint64) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -26,7 +26,7 @@ func runArchiveSeed(t *testing.T, seed uint64) {
 	})
 }
 
-// In this seed, the gateway remembers a list whose node then loses its disk.
+// With this seed, a gateway caches a list from a node that then loses its disk.
 func TestGatewayListsVersionPublishedAfterItCachedTheList(t *testing.T) {
 	t.Parallel()
 	if testing.Short() && raced {

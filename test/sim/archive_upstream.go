@@ -23,7 +23,7 @@ import (
 // Hosts of the modules in plans with an archive.
 const (
 	publicHost  = "public.example.com"  // the checksum database has every version
-	privateHost = "private.example.com" // --private
+	privateHost = "private.example.com" // matched by --private
 )
 
 // A family is a group of modules, numbered from 0, that reach the cluster in the same way.
@@ -33,13 +33,13 @@ type family struct {
 	zipSize           int64
 }
 
-//nolint:gochecknoglobals // never written
+//nolint:gochecknoglobals // read-only
 var (
-	upstreamFamily  = family{publicHost + "/dep", 4, 3, 2 << 10}   // each requires the next, for readahead
-	retiredFamily   = family{publicHost + "/old", 5, 3, 100 << 10} // not upstream: archived, or imported and more than smallDisk
-	taggedFamily    = family{privateHost + "/tag", 3, 3, 70 << 10} // upstream, with tags that move
+	upstreamFamily  = family{publicHost + "/dep", 4, 3, 2 << 10}   // each module requires the next, to trigger readahead
+	retiredFamily   = family{publicHost + "/old", 5, 3, 100 << 10} // missing upstream; archived or imported; the import exceeds smallDisk
+	taggedFamily    = family{privateHost + "/tag", 3, 3, 70 << 10} // private modules that upstream has, with tags that move
 	publishedFamily = family{privateHost + "/lib", 3, 3, 2 << 10}
-	importedFamily  = family{privateHost + "/bulk", 4, 6, 100 << 10} // more than twice smallDisk
+	importedFamily  = family{privateHost + "/bulk", 4, 6, 100 << 10} // totals more than twice smallDisk
 
 	families = []family{upstreamFamily, retiredFamily, taggedFamily, publishedFamily, importedFamily}
 )
@@ -73,10 +73,10 @@ type variant int
 
 const (
 	maxVariants         = 8
-	corrupt     variant = -1 // bytes of no variant
+	corrupt     variant = -1 // content that matches no variant
 )
 
-// of returns the variant that a file of this variant counts as.
+// forFile returns the variant to record for t: 0 for an .info file, and otherwise v.
 func (v variant) forFile(t target.Target) variant {
 	if t.Kind == target.Info {
 		return 0
@@ -84,7 +84,7 @@ func (v variant) forFile(t target.Target) variant {
 	return v
 }
 
-// content returns the bytes of a file.
+// content returns the bytes of file t in this variant.
 func (v variant) content(t target.Target) []byte {
 	once := sync.OnceValue(func() []byte {
 		m := upstreamtest.Module{Path: t.Path, Version: t.Version, Time: infoTime}
@@ -110,9 +110,9 @@ func (v variant) content(t target.Target) []byte {
 	return f.(func() []byte)()
 }
 
-// variantOf identifies the bytes of a file.
+// variantOf returns the variant of t that data matches, or corrupt.
 func variantOf(t target.Target, data []byte) variant {
-	if t.Kind == target.Info { // publishing generates its own
+	if t.Kind == target.Info { // the gateway generates the .info of a published version
 		var info struct{ Version string }
 		if json.Unmarshal(data, &info) != nil || info.Version != t.Version {
 			return corrupt
@@ -138,13 +138,13 @@ func publicSum(m module.Version) ([]byte, error) {
 	return fmt.Appendf(nil, "%[1]s %[2]s %[3]s\n%[1]s %[2]s/go.mod %[4]s\n", m.Path, m.Version, zip, gomod), err
 }
 
-// ledgerSource is the upstream of a member in a plan with an archive. It serves what the ledger
-// says that upstream has.
+// ledgerSource is a member's upstream in a plan with an archive. It serves the ledger's current
+// upstream contents.
 type ledgerSource struct {
 	*source
 
 	ledger  *ledger
-	bundles *upstream.Client // offline; reads the files that an import brings
+	bundles *upstream.Client // offline client that reads the files supplied by an import
 }
 
 // Fetch implements node.Upstream.
@@ -177,7 +177,7 @@ func (s ledgerSource) FetchSumdbFrom(ctx context.Context, t target.Target, at *u
 	return s.FetchSumdb(ctx, t, at)
 }
 
-// fetch answers a request to upstream.
+// fetch returns upstream's current response for t, and records a miss if it is absent.
 func (l *ledger) fetch(t target.Target) ([]byte, error) {
 	var data []byte
 	var failing bool

@@ -31,7 +31,8 @@ const (
 	importWindow = 15
 )
 
-// request sends one HTTP request to a gateway. The status is 0 if no complete response arrives.
+// request sends a GET request to a gateway, or a PUT if put is not nil. The status is 0 if no
+// complete response arrives.
 func (w *World) request(gateway netip.Addr, client *http.Client, path string, put []byte) (status int, body []byte, detail string) {
 	method, timeout := http.MethodGet, requestTimeout
 	if put != nil {
@@ -98,7 +99,7 @@ func (w *archiveWorld) publish(gw *machine, m module.Version, v variant) int {
 	return status
 }
 
-// admitOperator opens the port from which admin connects.
+// openOperatorPort opens the network endpoint from which admin dials.
 func (w *World) openOperatorPort() {
 	var err error
 	if w.operator, err = w.net.Listen(netip.MustParseAddrPort("10.1.1.250:1")); err != nil {
@@ -149,7 +150,7 @@ func (w *archiveWorld) importVersions(node *machine, versions []module.Version, 
 	w.event("import of %s... variant %d at %s: %d of %d files acknowledged, error %v %s", versions[0], v, node.id, acked, len(files), err, refusal)
 }
 
-// sendFiles runs the import protocol until the node ends the call. It brings no checksum records.
+// sendFiles runs the import protocol until the node ends the call. It supplies no checksum records.
 func sendFiles(stream ringmodv1.AdminService_ImportClient, files []*upload, results map[string]*ringmodv1.ImportResponse) error {
 	for sent := 0; ; {
 		for ; sent < len(files) && sent-len(results) < importWindow; sent++ {

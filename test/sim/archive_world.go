@@ -19,7 +19,8 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// probedPath is a package of a public module: go get asks whether it is a module itself.
+// probedPath is a package inside a public module. The go command probes such paths to find the
+// enclosing module.
 const probedPath = publicHost + "/dep0/pkg"
 
 // archiveWorld is a World whose nodes share an archive.
@@ -31,7 +32,7 @@ type archiveWorld struct {
 	users   sync.WaitGroup // downloads and commands in progress
 
 	mu     sync.Mutex // guards events
-	events []string   // results of commands
+	events []string   // timeline of actions and their results
 }
 
 func newArchiveWorld(t *testing.T, p *archivePlan) *archiveWorld {
@@ -70,7 +71,7 @@ func (w *archiveWorld) event(format string, args ...any) {
 	w.events = append(w.events, fmt.Sprintf("%8.3fs ", w.elapsed().Seconds())+fmt.Sprintf(format, args...))
 }
 
-// playArchive runs a plan in the current bubble and returns its violations.
+// runArchivePlan runs a plan in the current synctest bubble and returns its violations.
 func runArchivePlan(t *testing.T, p *archivePlan) (*archiveWorld, []violation) {
 	t.Helper()
 	w := newArchiveWorld(t, p)
@@ -111,7 +112,7 @@ func runArchivePlan(t *testing.T, p *archivePlan) (*archiveWorld, []violation) {
 	return w, append(checkLedger(w.ledger, w.journal, end), found...)
 }
 
-// stock fills upstream, and the archive as an earlier cluster has left it.
+// populate fills upstream, and seeds the archive with p.archived.
 func (w *archiveWorld) populate(p *archivePlan) {
 	for _, m := range slices.Concat(upstreamFamily.all(), taggedFamily.all()) {
 		w.ledger.tag(m, 0)

@@ -15,64 +15,64 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// answer is what a client got for one request.
+// response records one client request and its result.
 type response struct {
 	gateway      string
-	boot         int // of the gateway
+	boot         int // the gateway's boot count
 	target       target.Target
-	cachedOnly   bool // the client forbade fetching
-	disconnected bool // the client left before the end
-	ranged       bool // the client wanted a part
+	cachedOnly   bool // the request set Disable-Module-Fetch
+	disconnected bool // the client disconnected before the end of the body
+	ranged       bool // the request had a Range header
 	start        time.Time
 	end          time.Time
 
-	status       int    // of HTTP, 0 for none
-	cacheStatus  string // Cache-Status
+	status       int // HTTP status; 0 if no response arrived
+	cacheStatus  string
 	stale        bool
 	age          time.Duration
-	complete     bool     // the body came to its end
-	mismatch     string   // what is not right with a whole body
-	badPrefix    bool     // what came of a broken body is not how the object begins
-	versionCount int      // of a mutable target: see state
-	errorText    string   // of an answer that is no object
-	holders      holders  // at the start; at the end too
-	versions     []string // of a list
-	err          error    // none came, or not to its end
+	complete     bool     // the body was read to its end
+	mismatch     string   // how a complete body differs from the true content, or ""
+	badPrefix    bool     // an interrupted body was not a prefix of the true content
+	versionCount int      // for a mutable target; see versionCountOf
+	errorText    string   // body of an error response
+	holders      holders  // nodes with a copy at the start and, if the request failed, also at the end
+	versions     []string // set for a list
+	err          error    // error from sending the request or reading the body
 }
 
-// call is one request that a node's service took.
+// call records one Get request that a node received.
 type call struct {
 	node   string
 	target string
 	mode   ringmodv1.Mode
-	hops   uint32 // that were left
-	region string // of the caller
+	hops   uint32 // remaining hops
+	region string // the caller's region
 	at     time.Time
 }
 
-// epoch is how things were from one change to the next.
+// epoch is the state of the simulated world between two changes. Its maps are keyed by member ID.
 type epoch struct {
 	at              time.Time
-	alive           map[string]int                // boot of what runs and is not frozen
-	frozen          map[string]bool               // what is frozen
-	links           map[[2]string]membertest.Kind // what passes from the first to the second
-	reachesUpstream map[string]bool               // what reaches upstream
-	unreadable      map[string]bool               // whose disk cannot be read
-	gone            map[string]bool               // for good
-	unwritable      map[string]bool               // whose disk takes nothing, or may have no room
-	view            *ring.View                    // of the members that ought to be in
+	alive           map[string]int // boot count of each member that is running and not frozen
+	frozen          map[string]bool
+	links           map[[2]string]membertest.Kind // kinds of traffic that pass from the first member to the second
+	reachesUpstream map[string]bool
+	unreadable      map[string]bool // disk reads fail
+	gone            map[string]bool // permanently lost, drained or never started
+	unwritable      map[string]bool // disk writes fail, or the disk has a limit and may be full
+	view            *ring.View      // the placement on which the members should converge
 	upstreamStates  [len(zipSizes)]upstreamState
 	faults          []*routeFault
-	// weight is how many more opinions about coordinators the change may have
-	// brought into the cluster.
+	// weight is the number of disturbances (see I3) that the change which began this epoch counts
+	// as.
 	weight int
 }
 
-// book keeps what happened, for the checks.
+// journal records the history of a run for the invariant checks.
 type journal struct {
 	w *World
 
-	mu        sync.Mutex // guards what follows
+	mu        sync.Mutex // guards the following fields
 	responses []response
 	calls     []call
 	epochs    []epoch
@@ -82,7 +82,7 @@ type journal struct {
 	purges    []*purgeRecord
 }
 
-// pulled are bytes that one node has got from another in the background.
+// pullRecord records n bytes that a node pulled from another for replication.
 type pullRecord struct {
 	by   string
 	boot int
@@ -104,7 +104,7 @@ func (j *journal) recordCall(c call) {
 	j.calls = append(j.calls, c)
 }
 
-// pull notes what was pulled; what comes at the same time is one.
+// recordPull records p, merging it into the previous record if that has the same process and time.
 func (j *journal) recordPull(p pullRecord) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -115,7 +115,7 @@ func (j *journal) recordPull(p pullRecord) {
 	j.pulls = append(j.pulls, p)
 }
 
-// holders tells where an object is now. What is mutable is nowhere.
+// holders returns the nodes that currently have t. It returns none for a mutable target.
 func (j *journal) holders(t target.Target) holders {
 	h := holders{since: make(map[string]time.Time)}
 	if !t.Kind.Immutable() {
@@ -133,7 +133,7 @@ func (j *journal) holders(t target.Target) holders {
 	return h
 }
 
-// observe begins an epoch, see epoch.weight.
+// beginEpoch records the current state as a new epoch with the given weight.
 func (j *journal) beginEpoch(weight int) {
 	e := j.w.snapshot()
 	e.weight = weight
@@ -144,14 +144,15 @@ func (j *journal) beginEpoch(weight int) {
 	j.epochs = append(j.epochs, e)
 }
 
-// now returns the current epoch.
+// current returns the latest epoch.
 func (j *journal) current() epoch {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.epochs[len(j.epochs)-1]
 }
 
-// begin forgets how things came to be as they are.
+// resetEpochs replaces all epochs with the current state, so that the checks ignore the cluster's
+// startup.
 func (j *journal) resetEpochs() {
 	e := j.w.snapshot()
 	j.mu.Lock()
@@ -159,7 +160,7 @@ func (j *journal) resetEpochs() {
 	j.epochs = []epoch{e}
 }
 
-// look tells how things are.
+// snapshot returns the current state of the world as an epoch.
 func (w *World) snapshot() epoch {
 	e := epoch{
 		at: time.Now(), alive: make(map[string]int), frozen: make(map[string]bool), links: make(map[[2]string]membertest.Kind), reachesUpstream: make(map[string]bool),
@@ -196,8 +197,8 @@ func (w *World) snapshot() epoch {
 	return e
 }
 
-// placement is what all members place by once they agree: nodes that were ever started
-// are in, in the state that they had last, until they have left or are forgotten.
+// placement returns the view on which all members should converge. It includes every node that was
+// ever started, in its last known state, until the node has left or is forgotten.
 func (w *World) placement() *ring.View {
 	table := &ring.Members{}
 	for _, m := range w.nodes("") {
@@ -219,7 +220,7 @@ func (w *World) placement() *ring.View {
 	return view
 }
 
-// during returns the epochs that overlap a time.
+// during returns the epochs that overlap an interval.
 func (j *journal) during(from, to time.Time) []epoch {
 	for i, e := range slices.Backward(j.epochs) {
 		if !e.at.After(from) {
@@ -238,7 +239,7 @@ func until(epochs []epoch, to time.Time) []epoch {
 	return epochs
 }
 
-// always tells whether something was so all the time.
+// always reports whether cond held in every epoch that overlaps an interval.
 func (j *journal) always(from, to time.Time, cond func(epoch) bool) bool {
 	for _, e := range j.during(from, to) {
 		if !cond(e) {
@@ -248,11 +249,11 @@ func (j *journal) always(from, to time.Time, cond func(epoch) bool) bool {
 	return true
 }
 
-// connected tells whether two members could talk, whichever began.
+// connected reports whether two members are up and streams pass between them in both directions.
 func (e epoch) connected(a, b string) bool { return e.linked(a, b, membertest.Streams) }
 
-// close tells whether two members could talk, and gossip: without that they take each
-// other for dead sooner or later, and ask each other only when no other is left.
+// fullyConnected is like connected, but also requires gossip packets to pass. Without them, members
+// eventually consider each other dead and use each other only as a last resort.
 func (e epoch) fullyConnected(a, b string) bool { return e.linked(a, b, membertest.All) }
 
 func (e epoch) linked(a, b string, kinds membertest.Kind) bool {
@@ -262,13 +263,13 @@ func (e epoch) linked(a, b string, kinds membertest.Kind) bool {
 
 func (e epoch) up(id string) bool { return e.alive[id] > 0 }
 
-// ranks returns the ids of the ranks of a target in a region: those that are ranks both
-// now and when those that join or leave have done so.
+// ranks returns the IDs of the nodes that are ranks of t in a region, in both the current and the
+// next placement.
 func (e epoch) ranks(region string, t target.Target) []string {
 	return e.inBothTables(region, t, (*ring.Table).Ranks)
 }
 
-// replicas are those that should hold it, likewise.
+// replicas is like ranks, but returns only the nodes that should store t.
 func (e epoch) replicas(region string, t target.Target) []string {
 	return e.inBothTables(region, t, (*ring.Table).Replicas)
 }
@@ -284,7 +285,8 @@ func (e epoch) inBothTables(region string, t target.Target, lookup func(*ring.Ta
 	return all
 }
 
-// region carries the region of the caller in the context of a fill.
+// regionKey is the context key for the recordingStream from which regionOf reads the caller's
+// region.
 type regionKey struct{}
 
 func regionOf(ctx context.Context) string {
@@ -295,7 +297,7 @@ func regionOf(ctx context.Context) string {
 	return c.region
 }
 
-// listenIn is an interceptor that writes down what a node is asked.
+// recordCalls is a gRPC stream interceptor that records a node's Get requests in the journal.
 func (p *process) recordCalls(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
 	s := &recordingStream{ServerStream: stream, process: p}
 	return handler(srv, s)

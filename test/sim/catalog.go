@@ -13,22 +13,22 @@ import (
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
 
-// zipSizes are of the zips of the modules, in bytes, the most popular module
-// first: below and above what a header carries, what a gateway holds in memory,
-// what is held back, and what takes many chunks.
-var zipSizes = [...]int64{3 << 10, 180 << 10, 700 << 10, 20 << 10, 90 << 10, 300 << 10} //nolint:gochecknoglobals // never written
+// zipSizes are the zip sizes of the modules in bytes, most popular module first. They fall on both
+// sides of the thresholds for inlining in a gRPC header, caching in gateway memory, withholding the
+// end of a response, and splitting into chunks.
+var zipSizes = [...]int64{3 << 10, 180 << 10, 700 << 10, 20 << 10, 90 << 10, 300 << 10} //nolint:gochecknoglobals // read-only
 
-// madeAt is the time in all .info files.
-var infoTime = time.Date(2024, 1, 2, 3, 4, 5, 0, time.UTC) //nolint:gochecknoglobals // never written
+// infoTime is the timestamp in all .info files.
+var infoTime = time.Date(2024, 1, 2, 3, 4, 5, 0, time.UTC) //nolint:gochecknoglobals // read-only
 
-// made keeps the files of all versions for all seeds: they are the same bytes.
-var contentCache sync.Map //nolint:gochecknoglobals // a memo of a pure function
+// contentCache memoizes generated files, which are identical for all seeds.
+var contentCache sync.Map //nolint:gochecknoglobals // memoizes a pure function
 
 func modulePath(i int) string { return fmt.Sprintf("example.com/m%d", i) }
 
 func versionOf(n int) string { return fmt.Sprintf("v1.%d.0", n) }
 
-// contentOf returns the one true content of a file of a version.
+// contentOf returns the correct content of one file of version m.
 func contentOf(m module.Version, size int64, ext string) []byte {
 	once := sync.OnceValue(func() []byte {
 		text := fmt.Sprintf("package m // %s\n", m)
@@ -45,13 +45,13 @@ func contentOf(m module.Version, size int64, ext string) []byte {
 	return f.(func() []byte)()
 }
 
-// catalog is what upstream has, by time: versions are published and stay.
+// catalog records when each upstream version was published. Versions are never removed.
 type catalog struct {
-	mu        sync.Mutex // guards what follows
+	mu        sync.Mutex // guards published
 	published [len(zipSizes)][]time.Time
 }
 
-// publish makes the next version of module i known.
+// publish publishes the next version of module i.
 func (c *catalog) publish(i int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -65,8 +65,7 @@ func (c *catalog) count(i int) int {
 	return len(c.published[i])
 }
 
-// publishedAt returns when the n-th version of module i was published; false if it
-// was not.
+// publishedAt returns when version n of module i was published, and whether it has been.
 func (c *catalog) publishedAt(i, n int) (time.Time, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -76,8 +75,8 @@ func (c *catalog) publishedAt(i, n int) (time.Time, bool) {
 	return c.published[i][n], true
 }
 
-// place returns the number of t's module and version, -1 for an unknown module, and
-// for a target without a version of ours.
+// indexOf returns the numbers of t's module and version. Both are -1 for a module that is not in
+// the catalog. The version is -1 if t is mutable or its version is not of the form v1.N.0.
 func indexOf(t target.Target) (mod, version int) {
 	if _, err := fmt.Sscanf(t.Path, "example.com/m%d", &mod); err != nil || mod < 0 || mod >= len(zipSizes) {
 		return -1, -1
@@ -88,7 +87,7 @@ func indexOf(t target.Target) (mod, version int) {
 	return mod, version
 }
 
-// lookup returns what upstream has of t now, nil if nothing.
+// lookup returns upstream's current content for t, or nil if it has none.
 func (c *catalog) lookup(t target.Target) []byte {
 	mod, version := indexOf(t)
 	if mod < 0 {
@@ -104,13 +103,13 @@ func (c *catalog) lookup(t target.Target) []byte {
 	return immutableContent(t, mod)
 }
 
-// immutableContent returns the true bytes of t, published or not.
+// immutableContent returns the correct content of t, whether or not it has been published.
 func immutableContent(t target.Target, mod int) []byte {
 	name := t.String()
 	return contentOf(t.Module(), zipSizes[mod], name[strings.LastIndexByte(name, '.'):])
 }
 
-// mutableContent returns what upstream says of t once n versions are published.
+// mutableContent returns upstream's response for t when n versions are published.
 func mutableContent(t target.Target, mod, n int) []byte {
 	if n == 0 {
 		return nil
@@ -125,8 +124,8 @@ func mutableContent(t target.Target, mod, n int) []byte {
 	return []byte(list.String())
 }
 
-// state returns how many versions were published when upstream said body of t, -1
-// if it never did.
+// versionCountOf returns the number of published versions at which upstream returns body for the
+// mutable target t, or -1 if there is no such number.
 func versionCountOf(t target.Target, body []byte) int {
 	if t.Kind == target.List {
 		n := strings.Count(string(body), "\n")
@@ -146,10 +145,10 @@ func versionCountOf(t target.Target, body []byte) int {
 	return n + 1
 }
 
-// file names a file of a version, such as ".zip".
+// file returns the target for one file of a version. ext is ".info", ".mod" or ".zip".
 func file(mod, version int, ext string) target.Target {
 	return target.MustParse(modulePath(mod) + "/@v/" + versionOf(version) + ext)
 }
 
-// maxVersions is how many versions of a module there ever are.
+// maxVersions limits the versions of a module in the basic plans.
 const maxVersions = 12

@@ -12,26 +12,27 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// Times that the checks allow for.
+// Tolerances of the invariant checks.
 const (
-	// settling is how long members may act on what they knew before a fault or its
-	// end: breakers, the rejoin loop, suspicion.
+	// gracePeriod is how long members may act on outdated state after a fault starts or ends,
+	// because of circuit breakers, the rejoin loop and gossip suspicion.
 	gracePeriod = time.Minute
-	// negative is how long an absence may be repeated, by the node that heard it and by
-	// another that heard it from there, and a little for the way.
+	// negativeTTL is how long a "not found" may be cached: once by the node that received it from
+	// upstream and once by a second node, plus a margin for latency.
 	negativeTTL = 2*time.Minute + 10*time.Second
-	// fresh is how old a mutable answer may be that is not marked stale, likewise.
+	// maxFreshAge is the maximum age of a mutable response that is not marked stale, including a
+	// margin for latency.
 	maxFreshAge = time.Minute + 2*time.Second
-	// patienceNear and patienceFar are how long an object may take that a rank of the
-	// own region, and one elsewhere, has.
+	// maxLocalLatency limits a request for an object that a rank in the gateway's region has.
+	// maxRemoteLatency applies if only another region has it.
 	maxLocalLatency  = 10 * time.Second
 	maxRemoteLatency = 20 * time.Second
-	// lingering is how long a request may fare as those before it, whose fill it
-	// joins.
+	// sharedFillWindow is how long a request may share the outcome of an earlier request by joining
+	// its fill.
 	sharedFillWindow = 30 * time.Second
 )
 
-// check holds what happened against the invariants, and returns what does not fit.
+// check returns the invariant violations in the recorded history.
 func (j *journal) check() []string {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -61,7 +62,7 @@ func (j *journal) describe(r response) string {
 	return fmt.Sprintf("%s to %s %s asked for %s, got %s [%s] %s", j.at(r.start), j.at(r.end), r.gateway, r.target, what, r.cacheStatus, r.errorText)
 }
 
-// judge holds one answer against the invariants.
+// checkResponse returns the invariant violation in one response, or "".
 func (j *journal) checkResponse(r response) string {
 	switch {
 	case r.disconnected:
@@ -72,7 +73,7 @@ func (j *journal) checkResponse(r response) string {
 		return ""
 	case r.badPrefix && !j.overlapsCorruptFetch(r):
 		return "I1/I2 broken off after bytes that upstream never sent"
-	case r.badPrefix: // nothing can be put behind what has gone out
+	case r.badPrefix: // bytes that were already sent cannot be corrected
 		return ""
 	case r.complete && r.status == 200 && r.cachedOnly && !r.target.Kind.Immutable():
 		return cmp.Or(j.checkNotPurged(r), j.checkDownloadable(r), j.checkLatency(r))
@@ -87,28 +88,31 @@ func (j *journal) checkResponse(r response) string {
 	return ""
 }
 
-// passedOn tells whether the gateway had no node but upstream to ask, which sent
-// something wrong: that is for the go command to find out. It is repeated for a minute.
+// relayedCorruptFetch reports whether the gateway itself fetched corrupt content for r's target, as
+// it may when it reaches no node. It reuses such content for a minute, and leaves verification to
+// the go command.
 func (j *journal) relayedCorruptFetch(r response) bool {
 	return slices.ContainsFunc(j.w.origin.history(), func(f fetch) bool {
 		return f.by == r.gateway && f.target == r.target && f.corrupt && !f.start.After(r.end) && !f.end.Before(r.start.Add(-time.Minute-time.Second))
 	})
 }
 
-// deceived tells whether upstream sent something wrong to anybody meanwhile.
+// overlapsCorruptFetch reports whether upstream sent corrupt content for r's target to any member
+// during r.
 func (j *journal) overlapsCorruptFetch(r response) bool {
 	return slices.ContainsFunc(j.w.origin.history(), func(f fetch) bool {
 		return f.target == r.target && f.corrupt && !f.start.After(r.end) && (f.end.IsZero() || !f.end.Before(r.start.Add(-time.Second)))
 	})
 }
 
-// judgeAge is I9: what is not marked stale is at most as old as promised.
+// checkFreshness checks the first half of I9: a response that is not marked stale is at most
+// maxFreshAge old.
 func (j *journal) checkFreshness(r response) string {
 	if r.target.Kind.Immutable() || r.stale {
 		return ""
 	}
 	mod, _ := indexOf(r.target)
-	if j.maybePurged(r.target, r.start, r.end) { // the newest is another one
+	if j.maybePurged(r.target, r.start, r.end) { // a purge can change the newest version
 		return ""
 	}
 	next, superseded := j.w.origin.publishedAt(mod, r.versionCount)
@@ -125,8 +129,8 @@ func (j *journal) checkFreshness(r response) string {
 	return ""
 }
 
-// extendedState is like state for a list of upstream that was extended with later versions whose zips
-// the cluster has had. It returns -1 for any other list.
+// extendedVersionCount is like versionCountOf for an upstream list that was extended with later
+// versions whose zips the cluster has had. It returns -1 for any other list.
 func (j *journal) extendedVersionCount(t target.Target, versions []string) int {
 	mod, _ := indexOf(t)
 	j.mu.Lock()
@@ -149,7 +153,8 @@ func (j *journal) extendedVersionCount(t target.Target, versions []string) int {
 	return n
 }
 
-// judgeDownloadable checks that a client that forbids fetching is offered only versions whose zip the cluster has had.
+// checkDownloadable checks I13: a client that disables fetching is offered only versions whose zip
+// the cluster has had.
 func (j *journal) checkDownloadable(r response) string {
 	for _, version := range r.versions {
 		zip, err := target.ForVersion(module.Version{Path: r.target.Path, Version: version}, target.Zip)
@@ -161,8 +166,8 @@ func (j *journal) checkDownloadable(r response) string {
 	return ""
 }
 
-// judgeTime holds the time that an object took against what its seeker may have to wait
-// for, 3 s for each node that is silent: all that were, in the region and elsewhere.
+// checkLatency checks the latency invariant. Its limits allow 3 s for each unresponsive node that a
+// request may have to try, in any region.
 func (j *journal) checkLatency(r response) string {
 	took := r.end.Sub(r.start)
 	if took <= maxLocalLatency || !j.always(r.start, r.end, func(e epoch) bool { return e.alive[r.gateway] == r.boot }) {
@@ -181,8 +186,8 @@ func (j *journal) checkLatency(r response) string {
 	}
 }
 
-// waited tells whether upstream was slow to answer or to fail, as it is too for a member that is cut
-// off from it in the middle of a body: it is waited for before other regions are asked.
+// upstreamWasSlow reports whether upstream was slow, hanging or unreachable from any member during
+// or shortly before r. Members wait for upstream before they try other regions.
 func (j *journal) upstreamWasSlow(r response) bool {
 	mod, _ := indexOf(r.target)
 	return !j.always(r.start.Add(-sharedFillWindow), r.end, func(e epoch) bool {
@@ -195,7 +200,7 @@ func (j *journal) upstreamWasSlow(r response) bool {
 	})
 }
 
-// judgeAbsence holds a "no" against what upstream said of late.
+// checkAbsence checks that a 404 or 410 agrees with upstream's recent responses.
 func (j *journal) checkAbsence(r response) string {
 	if r.cachedOnly || j.maybePurged(r.target, r.start, r.end) {
 		return ""
@@ -215,13 +220,14 @@ func (j *journal) checkAbsence(r response) string {
 	return ""
 }
 
-// mayBeLost tells whether upstream has said meanwhile that there is no such module.
+// wasNotFound reports whether upstream returned 404 for the whole module at any time in an
+// interval.
 func (j *journal) wasNotFound(mod int, from, to time.Time) bool {
 	return !j.always(from, to, func(e epoch) bool { return e.upstreamStates[mod] != upstreamNotFound })
 }
 
-// isOfHeld tells whether a may be made of the versions that are held, as upstream has said of late that there is no
-// such module.
+// mayBeBuiltFromCache reports whether r may have been built from cached versions because upstream
+// recently returned 404 for the module. Every version in r must have been published.
 func (j *journal) mayBeBuiltFromCache(r response) bool {
 	mod, _ := indexOf(r.target)
 	return j.wasNotFound(mod, r.start.Add(-maxFreshAge), r.end) && !slices.ContainsFunc(r.versions, func(version string) bool {
@@ -232,7 +238,8 @@ func (j *journal) mayBeBuiltFromCache(r response) bool {
 	})
 }
 
-// mustSucceed tells why a request had to end well; "" if it had not.
+// mustSucceed returns the reason why a request should have succeeded, or "" if it was allowed to
+// fail.
 func (j *journal) mustSucceed(r response) string {
 	if r.cachedOnly || !j.always(r.start, r.end, func(e epoch) bool { return e.alive[r.gateway] == r.boot }) {
 		return ""
@@ -243,8 +250,8 @@ func (j *journal) mustSucceed(r response) string {
 	return j.upstreamFor(r)
 }
 
-// copyFor returns a node that has held the target all the time, as a rank of its
-// region and within reach of the gateway.
+// copyFor returns a node that had r's target and was a reachable candidate for the gateway
+// throughout r and the preceding grace period, or "".
 func (j *journal) copyFor(r response) string {
 	if !r.target.Kind.Immutable() {
 		return ""
@@ -260,8 +267,8 @@ func (j *journal) copyFor(r response) string {
 	return ""
 }
 
-// askable returns the nodes that are asked for a copy in a region: all ranks in the gateway's
-// own, and the replicas elsewhere.
+// candidates returns the nodes of a region that are checked for a copy: all ranks in the gateway's
+// region, and only the replicas elsewhere.
 func (j *journal) candidates(e epoch, region string, r response) []string {
 	if region != j.w.machines[r.gateway].region {
 		return e.replicas(region, r.target)
@@ -269,7 +276,8 @@ func (j *journal) candidates(e epoch, region string, r response) []string {
 	return e.ranks(region, r.target)
 }
 
-// upstreamFor tells by which way upstream could have been asked all the time.
+// upstreamFor describes how r's target could have been fetched from upstream throughout r and the
+// preceding grace period, or returns "".
 func (j *journal) upstreamFor(r response) string {
 	mod, _ := indexOf(r.target)
 	healthy := func(e epoch) bool {
@@ -296,9 +304,9 @@ func (r *response) includes(other response) bool {
 	return len(other.versions) > 0 && !slices.ContainsFunc(other.versions, func(v string) bool { return !slices.Contains(r.versions, v) })
 }
 
-// backwards is the second half of I9: no gateway goes back. What is stale may be made
-// of what is held, of which the age is not known, so that it only must not
-// follow what was fresh.
+// checkMonotonic checks the second half of I9: after a fresh response, a gateway never returns an
+// older one. Stale responses set no lower bound, because they may be built from cached versions of
+// unknown age.
 func (j *journal) checkMonotonic() []string {
 	type key struct {
 		gateway, target string

@@ -16,13 +16,14 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// history is a book that is written by hand: two nodes and a gateway of one region, all
-// well for an hour. Times are in seconds from its end.
+// history builds a journal without running a cluster. It has three nodes and a gateway in one
+// region, which are healthy for the hour before end. Times are in seconds relative to end, so they
+// are usually negative.
 type history struct {
 	*World
 
 	end      time.Time
-	storedAt map[string]time.Time // by machine, of aZip
+	storedAt map[string]time.Time // when each node stored testZip
 }
 
 func newHistory(t *testing.T) *history {
@@ -50,7 +51,8 @@ func (h *history) at(seconds float64) time.Time {
 	return h.end.Add(time.Duration(seconds * float64(time.Second)))
 }
 
-// answered notes a good answer that took a second.
+// responded records a successful response that took one second. If edit is not nil, it modifies the
+// response first.
 func (h *history) responded(name string, begin float64, edit func(*response)) {
 	r := response{
 		gateway: "g1", boot: 1, target: target.MustParse(name), start: h.at(begin), end: h.at(begin + 1),
@@ -66,14 +68,14 @@ func (h *history) fetched(by, name string, begin, end float64, err error) {
 	h.origin.fetches = append(h.origin.fetches, &fetch{by: by, boot: 1, region: "r1", target: target.MustParse(name), start: h.at(begin), end: h.at(end), err: err, holders: h.holders()})
 }
 
-// holds gives aZip to a node.
+// stored records that a node has had testZip since the given time.
 func (h *history) stored(id string, since float64) {
 	h.storedAt[id] = h.at(since)
 }
 
 func (h *history) holders() holders { return holders{since: maps.Clone(h.storedAt)} }
 
-// purged notes a purge of aZip's version.
+// purged records a purge of testZip's version at -890 s.
 func (h *history) purged(edit func(*purgeRecord)) {
 	rec := &purgeRecord{mod: 1}
 	h.journal.recordPurge(rec)
@@ -81,13 +83,13 @@ func (h *history) purged(edit func(*purgeRecord)) {
 	edit(rec)
 }
 
-// lost has upstream say for a while that there is no such module.
+// notFound makes upstream return 404 for testZip's module during an interval.
 func (h *history) notFound(from, to float64) {
 	h.changeAt(from, func() { h.origin.setState(1, upstreamNotFound) })
 	h.changeAt(to, func() { h.origin.setState(1, upstreamOK) })
 }
 
-// since begins an epoch.
+// changeAt applies change and begins a new epoch at the given time.
 func (h *history) changeAt(begin float64, change func()) {
 	change()
 	h.journal.beginEpoch(1)
@@ -105,7 +107,7 @@ func absent(r *response) {
 	r.status, r.errorText, r.cacheStatus = 404, "not found", "ringmod; fwd=miss; detail=not_found"
 }
 
-// replicas are those of aZip.
+// replicas returns the first two ranks of testZip.
 func (h *history) replicas() (owner, other string) {
 	r := h.journal.epochs[0].ranks("r1", target.MustParse(testZip))
 	return r[0], r[1]
@@ -115,7 +117,7 @@ func TestJournalChecksDetectViolations(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		write func(h *history)
-		want  string // "" for a history without fault
+		want  string // substring of the expected violation; "" for none
 	}{
 		"no violation": {func(h *history) {
 			owner, other := h.replicas()
@@ -363,14 +365,11 @@ func TestJournalChecksDetectViolations(t *testing.T) {
 	}
 }
 
-// spoil lets all copies turn bad.
 func (d *disk) corruptAll() error {
 	_, err := d.corruptObjects(func() bool { return true })
 	return err
 }
 
-// TestSettleFindsFaults holds the checks of what lies on disks against disks that are
-// not as they should be.
 func TestDiskChecksDetectViolations(t *testing.T) {
 	t.Parallel()
 	owner := func(w *World) *machine { return w.machines[w.snapshot().replicas("r1", target.MustParse(testZip))[0]] }
@@ -399,7 +398,7 @@ func TestDiskChecksDetectViolations(t *testing.T) {
 		"a scrub cannot repair": {func(w *World) error {
 			w.storeVersion(owner(w), 1, 0)
 			w.origin.setState(-1, upstreamFails)
-			time.Sleep(time.Minute) // until others have copies
+			time.Sleep(time.Minute) // let the other replicas copy it
 			return errors.Join(w.machines["n1"].disk.corruptAll(), w.machines["n2"].disk.corruptAll(), w.machines["n3"].disk.corruptAll())
 		}, (*World).scrub, "did not repair"},
 		"a node lacks a tombstone": {func(w *World) error {

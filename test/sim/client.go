@@ -19,13 +19,13 @@ import (
 	"github.com/ringmod/ringmod/node/member/membertest"
 )
 
-// patience is how long a client waits for the end of an answer.
+// requestTimeout is how long a client waits for a complete response.
 const requestTimeout = 90 * time.Second
 
-// clients are developers, each near a gateway.
+// clients simulates developers, with one HTTP client in each gateway's region.
 type clients struct {
 	w       *World
-	ctx     context.Context //nolint:containedctx // the life of all load
+	ctx     context.Context //nolint:containedctx // bounds the lifetime of the background load
 	stop    context.CancelFunc
 	running sync.WaitGroup
 
@@ -39,7 +39,7 @@ func newClients(w *World) *clients {
 	return &clients{w: w, ctx: ctx, stop: stop, byHost: make(map[string]*http.Client)}
 }
 
-// client returns the client near a gateway.
+// client returns the HTTP client for a gateway, creating it on first use.
 func (c *clients) client(gw *machine) *http.Client {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -50,7 +50,7 @@ func (c *clients) client(gw *machine) *http.Client {
 	host[2] = 1
 	port, err := c.w.net.Listen(netip.AddrPortFrom(netip.AddrFrom4(host), httpPort))
 	if err != nil {
-		panic(err) // each gateway has an address of its own
+		panic(err) // cannot happen: each gateway has a unique address
 	}
 	c.ports = append(c.ports, port)
 	dial := func(ctx context.Context, _, addr string) (net.Conn, error) { return port.Dial(ctx, addr) }
@@ -58,7 +58,7 @@ func (c *clients) client(gw *machine) *http.Client {
 	return c.byHost[gw.id]
 }
 
-// end stops all load, waits for what is still asked, and closes everything.
+// shutdown stops the load, waits for pending requests and closes all connections.
 func (c *clients) shutdown() {
 	c.stop()
 	c.running.Wait()
@@ -70,14 +70,14 @@ func (c *clients) shutdown() {
 	}
 }
 
-// how a client asks.
+// requestOptions modifies a client request.
 type requestOptions struct {
-	cachedOnly bool // nothing may be fetched
-	disconnect bool // before the end
-	ranged     bool // not all of it
+	cachedOnly bool // set Disable-Module-Fetch
+	disconnect bool // disconnect before the end of the body
+	ranged     bool // request only a byte range
 }
 
-// get asks a gateway for a target and writes down what came.
+// get requests t from a gateway and records the response in the journal.
 func (c *clients) get(gw *machine, t target.Target, opts requestOptions) response {
 	r := response{gateway: gw.id, boot: int(gw.boots.Load()), target: t, cachedOnly: opts.cachedOnly, disconnected: opts.disconnect, ranged: opts.ranged, start: time.Now()}
 	r.holders = c.w.journal.holders(t)
@@ -105,7 +105,7 @@ func (c *clients) get(gw *machine, t target.Target, opts requestOptions) respons
 	return r
 }
 
-// and leaves those that are holders at another time, too.
+// intersect removes the nodes that are not also in other. It modifies h.since.
 func (h holders) intersect(other holders) holders {
 	maps.DeleteFunc(h.since, func(id string, _ time.Time) bool {
 		_, ok := other.since[id]
@@ -143,11 +143,11 @@ func (c *clients) send(ctx context.Context, gw *machine, r *response) ([]byte, e
 	return io.ReadAll(resp.Body)
 }
 
-// The part that some clients ask for.
+// The byte range of ranged requests; the end is exclusive.
 const rangeStart, rangeEnd = 1000, 2500
 
-// judge compares a whole body with what upstream has. An answer with the part that was
-// asked for counts as 200.
+// verify compares a complete body with upstream's content and stores the result in r. A 206
+// response for an immutable file is recorded as 200.
 func (r *response) verify(body []byte) {
 	mod, _ := indexOf(r.target)
 	switch {
@@ -169,13 +169,13 @@ func (r *response) verify(body []byte) {
 	}
 }
 
-// strays tells whether a broken body is not how the object begins.
+// hasBadPrefix reports whether an interrupted body is not a prefix of t's content.
 func hasBadPrefix(body []byte, t target.Target) bool {
 	mod, _ := indexOf(t)
 	return t.Kind.Immutable() && t.Kind != target.SumdbLookup && !bytes.HasPrefix(immutableContent(t, mod), body)
 }
 
-// whose tells which object a body is that is not t.
+// identify describes a body that does not match t, naming the file that it does match, if any.
 func identify(body []byte, t target.Target) string {
 	for mod := range zipSizes {
 		for version := range maxVersions {
@@ -190,8 +190,8 @@ func identify(body []byte, t target.Target) string {
 	return fmt.Sprintf("%d bytes that upstream never had", len(body))
 }
 
-// load lets developers ask a gateway for this and that, some times per second, until
-// end.
+// load sends random requests to a gateway in the background, at an average of rate per second,
+// until shutdown is called.
 func (c *clients) load(gw *machine, rate float64, r *rand.Rand) {
 	zipf := rand.NewZipf(r, 1.3, 2, uint64(len(zipSizes)-1))
 	c.running.Go(func() {
@@ -207,13 +207,13 @@ func (c *clients) load(gw *machine, rate float64, r *rand.Rand) {
 	})
 }
 
-// draw picks what a developer wants of a module.
+// randomRequest returns a random target of module mod, and random options.
 func (c *clients) randomRequest(r *rand.Rand, mod int) (target.Target, requestOptions) {
 	opts := requestOptions{cachedOnly: r.IntN(30) == 0, disconnect: r.IntN(30) == 0}
 	version := c.w.origin.count(mod) - 1 - min(r.IntN(3), r.IntN(3))
 	switch r.IntN(20) {
 	case 0:
-		version = c.w.origin.count(mod) // not there yet
+		version = c.w.origin.count(mod) // not published yet
 	case 1, 2, 3:
 		return target.MustParse(modulePath(mod) + "/@v/list"), opts
 	case 4, 5:

@@ -20,27 +20,27 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// disk is what outlives the processes of a node: a folder, and what ails it.
+// disk is a node's data directory and its injected faults. It outlives the node's processes.
 type disk struct {
 	dir   string
-	limit int64 // bytes; 0 = none
+	limit int64 // in bytes; 0 means no limit
 
-	failWrites, failReads atomic.Bool                   // they fail
-	hung                  atomic.Pointer[chan struct{}] // closed when it goes on; nil: it does not hang
+	failWrites, failReads atomic.Bool
+	hung                  atomic.Pointer[chan struct{}] // non-nil while the disk hangs; closed when it resumes
 
-	mu         sync.Mutex // guards what follows
+	mu         sync.Mutex // guards the following fields
 	opened     *store.Disk
-	storedAt   map[string]time.Time // since when objects are here
-	lost       map[string]int       // how often one was here and is not any more
-	violations []string             // what I12 has to say
+	storedAt   map[string]time.Time // when each present object was stored
+	lost       map[string]int       // how many times each object was lost
+	violations []string             // violations of I12
 }
 
 func newDisk(dir string) *disk {
 	return &disk{dir: dir, storedAt: make(map[string]time.Time), lost: make(map[string]int)}
 }
 
-// scratch makes a folder for the disks of a world, in memory where there is one for
-// that: what is synced need not last.
+// makeTempDir creates the directory for a world's disks. It prefers /dev/shm, because the data need
+// not be durable.
 func makeTempDir() (string, error) {
 	const memory = "/dev/shm"
 	base := ""
@@ -50,7 +50,7 @@ func makeTempDir() (string, error) {
 	return os.MkdirTemp(base, "ringmod-sim-")
 }
 
-// open opens the folder for a process.
+// open opens the disk for a new process.
 func (d *disk) open(cfg store.DiskConfig) (*handle, error) {
 	if err := d.restoreHints(); err != nil {
 		return nil, err
@@ -66,19 +66,20 @@ func (d *disk) open(cfg store.DiskConfig) (*handle, error) {
 	return &handle{Disk: opened, disk: d}, nil
 }
 
-// hints is where a node keeps what others are still to be told.
+// hintsDir returns the directory in which a node saves undelivered announcements.
 func (d *disk) hintsDir() string { return filepath.Join(d.dir, "hints") }
 
-// knowsMembers tells whether a process here has known others.
+// hasSavedSeeds reports whether an earlier process saved the addresses of other members.
 func (d *disk) hasSavedSeeds() bool {
 	saved, err := member.FileState(filepath.Join(d.dir, "members.json")).Load()
 	return err == nil && len(saved.Seeds) > 0
 }
 
-// seal keeps from a process that is killed what it would still write as it ends.
+// hideHints moves the hints directory aside, so that a killed process cannot add to it while it
+// shuts down.
 func (d *disk) hideHints() { _ = os.Rename(d.hintsDir(), d.hintsDir()+".sealed") }
 
-// recall undoes seal.
+// restoreHints undoes hideHints, and discards any hints written in between.
 func (d *disk) restoreHints() error {
 	if _, err := os.Stat(d.hintsDir() + ".sealed"); errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -86,9 +87,9 @@ func (d *disk) restoreHints() error {
 	return errors.Join(os.RemoveAll(d.hintsDir()), os.Rename(d.hintsDir()+".sealed", d.hintsDir()))
 }
 
-// fault is store.DiskConfig.Fault.
+// fault implements store.DiskConfig.Fault.
 func (d *disk) fault(step string) error {
-	if hung := d.hung.Load(); hung != nil && step != "indexed" && step != "renamed" { // which come under locks
+	if hung := d.hung.Load(); hung != nil && step != "indexed" && step != "renamed" { // the store holds locks during these two steps
 		<-*hung
 	}
 	reads := step == "open" || step == "check" || step == "pulse"
@@ -98,7 +99,7 @@ func (d *disk) fault(step string) error {
 	return nil
 }
 
-// hang has all that reads and writes wait until goOn.
+// hang blocks reads and writes until resume is called.
 func (d *disk) hang() { d.hung.Store(new(make(chan struct{}))) }
 
 func (d *disk) resume() {
@@ -107,7 +108,7 @@ func (d *disk) resume() {
 	}
 }
 
-// wipe empties the folder.
+// wipe deletes the data directory and records all its objects as lost.
 func (d *disk) wipe() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -118,12 +119,13 @@ func (d *disk) wipe() error {
 	return os.RemoveAll(d.dir)
 }
 
-// rot flips a bit of each object that is drawn, and returns how many there were.
+// corruptObjects flips one bit in each object, except lists, for which selected returns true. It
+// returns the number of corrupted objects.
 func (d *disk) corruptObjects(selected func() bool) (n int, err error) {
 	root := filepath.Join(d.dir, "objects")
 	err = filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error {
 		if err != nil || !e.Type().IsRegular() || strings.HasSuffix(path, "/@v/list") || !selected() {
-			return nil //nolint:nilerr // it was evicted meanwhile
+			return nil //nolint:nilerr // the file may have been evicted during the walk
 		}
 		if err := d.flipBit(path); err != nil {
 			return err
@@ -136,9 +138,8 @@ func (d *disk) corruptObjects(selected func() bool) (n int, err error) {
 	return n, err
 }
 
-// flip puts a file in the place of another one that differs by a bit: a bit that is
-// flipped in place would not be seen where the clock of the file system ticks less
-// often than ours.
+// flipBit replaces a file with a copy that differs in one bit. The store could miss an in-place
+// change, because file timestamps are coarser than virtual time.
 func (d *disk) flipBit(path string) error {
 	data, err := os.ReadFile(path)
 	if err != nil || len(data) == 0 {
@@ -149,13 +150,13 @@ func (d *disk) flipBit(path string) error {
 	return errors.Join(os.WriteFile(tmp, data, 0o600), os.Rename(tmp, path))
 }
 
-// has tells whether there is a file for an object, whatever is known of it.
+// has reports whether an object's file exists, regardless of the index.
 func (d *disk) has(name string) bool {
 	_, err := os.Lstat(filepath.Join(d.dir, "objects", filepath.FromSlash(name)))
 	return err == nil
 }
 
-// forget notes that an object is not here any more.
+// recordLost records that an object is no longer on the disk.
 func (d *disk) recordLost(name string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -169,8 +170,8 @@ func (d *disk) recordLostLocked(name string) {
 	}
 }
 
-// heldSince returns since when the process that runs has held an object, and how
-// often one was lost here.
+// storedSince returns when an object was stored, whether it is still present, and how many times it
+// was lost. All objects count as absent while no process has the disk open.
 func (d *disk) storedSince(name string) (at time.Time, stored bool, lost int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -184,7 +185,7 @@ func (d *disk) storedSince(name string) (at time.Time, stored bool, lost int) {
 	return at, stored, d.lost[name]
 }
 
-// heldBefore returns the objects that were stored before a time.
+// storedBefore returns the objects that were stored before the given time.
 func (d *disk) storedBefore(at time.Time) (names []string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -213,7 +214,7 @@ func (d *disk) recordStored(name string) {
 	d.checkLimitLocked()
 }
 
-// weighLocked is I12: more than an object above the limit there never is.
+// checkLimitLocked checks I12: the disk never exceeds its limit by more than maxObjectSize.
 func (d *disk) checkLimitLocked() {
 	if d.limit == 0 || len(d.violations) > 0 || d.opened == nil {
 		return
@@ -223,10 +224,10 @@ func (d *disk) checkLimitLocked() {
 	}
 }
 
-// largest is more than any object takes.
+// maxObjectSize is an upper bound on the size of any simulated object.
 const maxObjectSize = 1 << 20
 
-// usage is what files take below dir, in bytes.
+// diskUsage returns the total size of the files under dir.
 func diskUsage(dir string) (bytes int64) {
 	_ = filepath.WalkDir(dir, func(_ string, e fs.DirEntry, err error) error {
 		if err == nil && e.Type().IsRegular() {
@@ -239,7 +240,7 @@ func diskUsage(dir string) (bytes int64) {
 	return bytes
 }
 
-// put stores a copy without anybody's doing. One that has no room is left out.
+// put stores an object directly, bypassing the node. It does nothing if the disk is full.
 func (d *disk) put(name string, data []byte, h1 string) error {
 	d.mu.Lock()
 	opened := d.opened
@@ -261,7 +262,7 @@ func (d *disk) put(name string, data []byte, h1 string) error {
 	return err
 }
 
-// handle is a disk as one process has it open. It counts what is open.
+// handle is a disk opened by one process. It tracks open files and pending objects to detect leaks.
 type handle struct {
 	*store.Disk
 
@@ -270,7 +271,7 @@ type handle struct {
 	pending atomic.Int64
 }
 
-// Close lets the folder go: nothing that the process still does changes it.
+// Close closes the store, after which the process can no longer change the directory.
 func (h *handle) Close() error {
 	h.disk.mu.Lock()
 	if h.disk.opened == h.Disk {
@@ -280,7 +281,7 @@ func (h *handle) Close() error {
 	return h.Disk.Close()
 }
 
-// names returns what is held, by the index.
+// names returns the sorted names of the objects in the index.
 func (h *handle) names() []string {
 	var names []string
 	_ = h.Walk(context.Background(), "", func(e store.Entry) bool {

@@ -1,16 +1,16 @@
 // Package sim simulates a multi-region cluster in virtual time and checks its invariants.
 //
 // Nodes and gateways use real membership, gRPC and HTTP over an in-memory network
-// (node/member/membertest), with real disks, a checksum database and an unreliable upstream, all in one
-// testing/synctest bubble. Each node runs the components that internal/daemon wires together: fills,
-// replication, anti-entropy, scrubs, purges, hot keys and the lifecycle from joining to leaving. Minutes
-// of cluster time take about a second.
+// (node/member/membertest), with real disks, a checksum database and an unreliable upstream, all in
+// one testing/synctest bubble. Each node runs the components that internal/daemon wires together:
+// fills, replication, anti-entropy, scrubs, purges, hot keys and the lifecycle from joining to
+// leaving. Minutes of cluster time take about a second.
 //
 // # Seeds
 //
-// A seed determines the plan (see draw): members, regions, zones, initial cache contents, requests,
-// faults, joins, upstream behavior and publication times. It does not determine goroutine scheduling,
-// so a failing seed may pass on the next run. To repeat one:
+// A seed determines the plan (see generatePlan): members, regions, zones, initial cache contents,
+// requests, faults, joins, upstream behavior and publication times. It does not determine goroutine
+// scheduling, so a failing seed may pass on the next run. To repeat one:
 //
 //	go test ./test/sim -run TestSeeds -first 17 -seeds 1 -count 20 -logs
 //
@@ -19,25 +19,26 @@
 //
 // # Simulated events
 //
-//   - kill: like SIGKILL. Connections are reset, peers are not notified, unsaved state is lost and the
-//     disk is kept. The process restarts on the same address with a new boot ID.
-//   - power: like kill, but connections are not reset.
+//   - kill: like SIGKILL. Connections are reset, peers are not notified, unsaved state is lost and
+//     the disk is kept. The process restarts on the same address with a new boot ID.
+//   - crash: like kill, but connections are not reset.
 //   - stop: like SIGTERM, with the shutdown order of internal/daemon.
 //   - freeze: like SIGSTOP. The process has no visible effects, and data sent to it is not lost.
-//   - cut: a partition of packets, streams or both, in one or both directions, between any two groups
-//     of members or toward upstream. An affected stream never recovers.
-//   - upstream faults: see mood.
+//   - cut: a partition of packets, streams or both, in one or both directions, between any two
+//     groups of members or toward upstream. An affected stream never recovers.
+//   - upstream faults: see upstreamState.
 //   - lose: like kill, but the machine never returns. An operator forgets the node at some point or
 //     after healing, or its peers do after 10 min.
 //   - drain, join: as an operator would perform them. Several nodes may join concurrently.
 //   - empty disk: a node is killed and restarts with an empty data directory.
 //   - failing disk: every write step, every read, or both fail (store's DiskConfig.Fault) until the
-//     fault ends. A node that cannot read reports that it is not serving, and the checks treat it as
-//     unreachable until one minute after it recovers.
-//   - rot: object files are replaced by copies with one bit flipped.
+//     fault ends. A node that cannot read reports that it is not serving, and the checks treat it
+//     as unreachable until one minute after it recovers.
+//   - corruption: object files are replaced by copies with one bit flipped.
 //   - disk limit: some plans limit disks to 2 or 3 MiB, less than the total size of the objects.
 //   - purge and lift: an operator sends the command to a reachable node.
-//   - crowds: each gateway receives 66 requests per second for an object that no node has, or that all have.
+//   - hot object: each gateway receives 66 requests per second for an object that no node has, or
+//     that all have.
 //
 // A killed process still closes its disk cleanly; node/store tests the effects of power loss. Hints
 // that the process had not yet written are lost.
@@ -49,119 +50,127 @@
 //
 //   - I1, I2: Every complete response body matches upstream's content for that name. A gateway that
 //     reaches no node relays exactly what upstream sent.
-//   - I3: The k-th fetch of an immutable object satisfies k <= 1 + failures + opinions, so without
-//     faults an object is fetched once. Failures are earlier failed fetches of the object, lost copies
-//     (evicted, purged, corrupted or lost with a disk), and fetches that the node's disk did not or may
-//     not have stored. Opinions are events that can make members disagree about the coordinator, from one
-//     minute before the first fetch until the k-th. A partition counts 2, because both sides continue.
-//     The end of a partition counts 1, as does a process that dies, stops, starts, freezes, thaws or
-//     changes state, or whose disk starts or stops failing. After a failed fetch, one more is allowed
-//     for each additional region: when a remote coordinator reports an upstream failure, the regions
-//     fetch independently and possibly concurrently. Without such events, a mutable response is fetched
-//     once per minute.
-//   - I4: No member fetches an immutable object if a rank in the requesting region has it and, for one
-//     minute, has been up and reachable by streams and packets from every member that may have looked
-//     for it. A thawed member is exempt for one minute, because it completes requests that others have
-//     handled since. After a partition or freeze, a member's stale gossip is briefly believed, so the
-//     minute starts after that too. A gateway never fetches from upstream itself if it has been able to
-//     reach a rank for one minute, whatever gossip says.
+//   - I3: The k-th fetch of an immutable object satisfies k <= 1 + failures + disturbances, so
+//     without faults an object is fetched once. Failures are earlier failed fetches of the object,
+//     lost copies (evicted, purged, corrupted or lost with a disk), and fetches that the node's
+//     disk did not or may not have stored. Disturbances are events that can make members disagree
+//     about the coordinator, from one minute before the first fetch until the k-th. A partition
+//     counts 2, because both sides continue. The end of a partition counts 1, as does a process
+//     that dies, stops, starts, freezes, thaws or changes state, or whose disk starts or stops
+//     failing. After a failed fetch, one more is allowed for each additional region: when a remote
+//     coordinator reports an upstream failure, the regions fetch independently and possibly
+//     concurrently. Without such events, a mutable response is fetched once per minute.
+//   - I4: No member fetches an immutable object if a rank in the requesting region has it and, for
+//     one minute, has been up and reachable by streams and packets from every member that may have
+//     looked for it. A thawed member is exempt for one minute, because it completes requests that
+//     others have handled since. After a partition or freeze, a member's stale gossip is briefly
+//     accepted, so the minute starts after that too. A gateway never fetches from upstream itself
+//     if it has been able to reach a rank for one minute, regardless of gossip.
 //   - I5: One minute after healing, all members see each other and agree on placement.
 //   - I6: No request takes more than two hops.
-//   - I7: After healing, an operator's scrub repairs all corrupt copies (in plans without a disk limit;
-//     checksum database responses are fetched again on demand). Within 15 more minutes, every node is
-//     active or gone, and any object that a node has is stored intact on all replicas in its region.
-//     That is, one surviving copy restores R. A replica need not have an object that it evicted or has
-//     no room for, and other nodes may keep extra copies. The 15 min cover two anti-entropy rounds of at
-//     most 6 min each, plus the backoff after pulls that failed during the faults. If no operator
-//     forgets the lost nodes, 11 more minutes are allowed.
-//   - I8: A node's pulls stay below its rate limit in every window, measured as a token bucket whose
-//     burst is what pullers read before they are charged: 50 ms plus 5 reads of 64 KiB. Some plans set
-//     the limit to 512 KiB/s so that it takes effect. Scrub repairs and hot copies are not counted.
-//   - I9: A mutable response that is not marked stale is at most one minute old, judged by both its Age
-//     header and upstream's later publications. A gateway never reverts to an older response. While
-//     upstream reports that the module does not exist, the response may be built from cached versions.
-//     A list may also include cached versions that were published after upstream's response.
-//   - I10: From 90 s after a purge, a gateway that has reached all members for 90 s neither serves nor
-//     lists the version. After healing, all members know the purge and no disk has its files, so no node
-//     restores them. Some members may never learn of a lifted purge. One minute after the lift, the
-//     purge no longer justifies a refusal.
+//   - I7: After healing, an operator's scrub repairs all corrupt copies (in plans without a disk
+//     limit; checksum database responses are fetched again on demand). Within 15 more minutes,
+//     every node is active or gone, and any object that a node has is stored intact on all replicas
+//     in its region. That is, one surviving copy restores R. A replica need not have an object that
+//     it evicted or has no room for, and other nodes may keep extra copies. The 15 min cover two
+//     anti-entropy rounds of at most 6 min each, plus the backoff after pulls that failed during
+//     the faults. If no operator forgets the lost nodes, 11 more minutes are allowed.
+//   - I8: A node's pulls stay below its rate limit in every window, measured as a token bucket
+//     whose burst is what pullers read before they are charged: 50 ms plus 5 reads of 64 KiB. Some
+//     plans set the limit to 512 KiB/s so that it takes effect. Scrub repairs and hot copies are
+//     not counted.
+//   - I9: A mutable response that is not marked stale is at most one minute old, judged by both its
+//     Age header and upstream's later publications. A gateway never reverts to an older response.
+//     While upstream reports that the module does not exist, the response may be built from cached
+//     versions. A list may also include cached versions that were published after upstream's
+//     response.
+//   - I10: From 90 s after a purge, a gateway that has reached all members for 90 s neither serves
+//     nor lists the version. After healing, all members have the tombstone and no disk has its
+//     files, so no node restores them. Some members may never learn of a lifted purge. One minute
+//     after the lift, the purge no longer justifies a refusal.
 //   - I11: No goroutine leaks (the bubble detects them), and no store file, pending object or spool
 //     is left open.
 //   - I12: At each commit, a data directory exceeds its limit by at most 1 MiB, which is more than
 //     the largest object.
 //   - I13: A client that disables fetching is offered only versions whose zip the cluster has had.
-//   - Availability: A request succeeds if a rank in the client's region or a replica in another had the
-//     object and was reachable from the gateway by streams and packets for one minute. It also succeeds
-//     if upstream was healthy and reachable from all members for one minute, and the gateway could reach
-//     any node by streams. The minute is a grace period: circuit breakers retry after at most 10 s, and
-//     gossip finds recovered members within 30 s.
-//   - Latency: A request takes at most 10 s if a rank in the gateway's region had the object throughout,
-//     or 20 s if only another region had it. Each unresponsive node costs 3 s, and other regions are
-//     tried after a slow upstream.
-//   - Absence: A client is told that an object does not exist only if upstream reported that within the
+//   - Availability: A request succeeds if a rank in the client's region or a replica in another had
+//     the object and was reachable from the gateway by streams and packets for one minute. It also
+//     succeeds if upstream was healthy and reachable from all members for one minute, and the
+//     gateway could reach any node by streams. The minute is a grace period: circuit breakers retry
+//     after at most 10 s, and gossip finds recovered members within 30 s.
+//   - Latency: A request takes at most 10 s if a rank in the gateway's region had the object
+//     throughout, or 20 s if only another region had it. Each unresponsive node costs 3 s, and
+//     other regions are tried after a slow upstream.
+//   - Absence: A client gets a 404 or 410 only if upstream reported the object as absent within the
 //     last two minutes.
 //
 // # Plans with unequal regions
 //
-// TestSeedsWithRegions runs two to four regions of one to three nodes (drawRegions), while upstream
-// publishes a version every few seconds. The route of a region or node to the modules, the checksum
-// database or both is slow, rate limited, refused or dropped, also in the middle of a zip (routeFault).
-// Gateways restart while their seeds or all nodes are unreachable. Regions are added, retired and lost,
-// versions are imported in one region, upstream deletes a tag, and a third of the plans set fetch modes:
+// TestSeedsWithRegions runs two to four regions of one to three nodes (generateRegionPlan), while
+// upstream publishes a version every few seconds. The route of a region or node to the modules, the
+// checksum database or both is slow, rate limited, refused or dropped, also in the middle of a zip
+// (routeFault). Gateways restart while their seeds or all nodes are unreachable. Regions are added,
+// retired and lost, versions are imported in one region, upstream deletes a tag, and a third of the
+// plans set fetch modes:
 //
 //	go test ./test/sim -run TestSeedsWithRegions -first 1 -seeds 300
 //
-// The invariants above apply, with three changes to I3. A local region is counted separately. While a route
-// has a fault and for 3 min afterwards, each region may fetch a file, and mutable responses are not
-// counted. A fetch counts as failed if it ends while a route to the checksum database is down. Probes of
-// a route never count as fetches. In addition:
+// The invariants above apply, with three changes to I3. A local region is counted separately. While
+// a route has a fault and for 3 min afterwards, each region may fetch a file, and mutable responses
+// are not counted. A fetch counts as failed if it ends while a route to the checksum database is
+// down. Probes of a route never count as fetches. In addition:
 //
-//   - R1: A request succeeds if its gateway can reach a rank whose route works during the request, unless
-//     upstream rate limited the file. Local and remote nodes count only for their own region. The node
-//     must have been reachable for a minute, but there is no grace period for routes. A restarted gateway
-//     has 5 s.
+//   - R1: A request succeeds if its gateway can reach a rank whose route works during the request,
+//     unless upstream rate limited the file. Local and remote nodes count only for their own
+//     region. The node must have been reachable for a minute, but there is no grace period for
+//     routes. A restarted gateway has 5 s.
 //   - R2: A gateway that reaches no node serves public modules from upstream, also after a restart.
-//   - R3: From 15 s after the nodes have met a fault, requests take at most 3 s if another node can
-//     fetch. A node whose route has been slow for ten requests does not fetch for a faster region.
-//   - R4: If no route has had a fault for 3 min, a file is fetched once, even if a region is added or
-//     retired between two requests.
+//   - R3: From 15 s after the nodes have encountered a fault, requests take at most 3 s if another
+//     node can fetch. A node whose route has been slow for ten requests does not fetch for a faster
+//     region.
+//   - R4: If no route has had a fault for 3 min, a file is fetched once, even if a region is added
+//     or retired between two requests.
 //   - R5: A request that gets a 429 is not retried from another region.
-//   - R6: Every drain finishes. At that moment, the node's region has the full number of copies of its
-//     files, or another region does if the node was the last.
-//   - R7: When the members have been connected and a module unchanged for 130 s, all gateways return the
-//     same list and @latest. They list and serve imported versions, unless the importing region is lost.
-//   - R8: A local region fetches for another only if that one's gateway can use no other node. A remote region does not use upstream if it has been
-//     able to reach a shared node with a working route for a minute.
+//   - R6: Every drain finishes. At that moment, the node's region has the full number of copies of
+//     its files, or another region does if the node was the last.
+//   - R7: When the members have been connected and a module unchanged for 130 s, all gateways
+//     return the same list and @latest. They list and serve imported versions, unless the importing
+//     region is lost.
+//   - R8: A local region fetches for another only if that one's gateway can use no other node. A
+//     remote region does not use upstream if it has been able to reach a shared node with a working
+//     route for a minute.
 //
 // R3, R4 and R5 apply only while all members are connected and none has just joined or left.
 //
 // # Plans with an archive
 //
-// TestSeedsWithArchive runs another kind of plan (drawArchive) on the same cluster. The nodes share
-// an in-memory archive with a file:// URL. CI publishes through the gateways, operators import and
-// purge through the admin service, and upstream deletes versions and moves private tags. Most disks are
-// smaller than the largest import, and half of the plans use readahead. The archive returns errors for
-// one call, one object, one node or everything, responds slowly, loses write responses, refuses
-// deletes, truncates objects, and looks empty like an unmounted directory. A failing seed prints its
-// plan and timeline:
+// TestSeedsWithArchive runs another kind of plan (generateArchivePlan) on the same cluster. The
+// nodes share an in-memory archive with a file:// URL. CI publishes through the gateways, operators
+// import and purge through the admin service, and upstream deletes versions and moves private tags.
+// Most disks are smaller than the largest import, and half of the plans use readahead. The archive
+// returns errors for one call, one object, one node or everything, responds slowly, loses write
+// responses, refuses deletes, truncates objects, and looks empty like an unmounted directory. A
+// failing seed prints its plan and timeline:
 //
 //	go test ./test/sim -run TestSeedsWithArchive -first 1 -seeds 300
 //
-// A ledger records the contents of upstream and the archive and every response. It must satisfy these
-// invariants, in which "stable" means that all members have reached each other for 90 s:
+// A ledger records the contents of upstream and the archive and every response. It must satisfy
+// these invariants, in which "stable" means that all members have reached each other for 90 s:
 //
-//   - A1: An acknowledged publish or import is served, listed and in the archive until it is purged.
-//     Requests may fail only while the cluster is not stable or within 90 s of an archive fault.
+//   - A1: An acknowledged publish or import is served, listed and in the archive until it is
+//     purged. Requests may fail only while the cluster is not stable or within 90 s of an archive
+//     fault.
 //   - A2: A file has one content until it is purged. The exception is a tag that moves before the
 //     archive has the file, because downloads do not wait for archive writes.
 //   - A3: A 404 or 410 requires a purge, or a report of absence from both upstream and the archive
 //     within the lifetime of negative cache entries. While the archive fails, the catalogs of the
-//     nodes may stand in for it if they are right. A stable cluster serves a published version within 3 s.
-//   - A4: When a purge reports success, the archive no longer has the files. From 3 s later, a stable
-//     cluster does not serve them. After a lift, the old content does not return, or block a publish,
-//     unless upstream or a user supplies it again.
-//   - A5: Whatever the state of the archive, a stable cluster serves the public modules that upstream
-//     has, and returns 404 for the paths that go get probes.
+//     nodes may stand in for it if they are right. A stable cluster serves a published version
+//     within 3 s.
+//   - A4: When a purge reports success, the archive no longer has the files. From 3 s later, a
+//     stable cluster does not serve them. After a lift, the old content does not return, or block a
+//     publish, unless upstream or a user supplies it again.
+//   - A5: Whatever the state of the archive, a stable cluster serves the public modules that
+//     upstream has, and returns 404 for the paths that go get probes.
 //
 // The plans omit two faults that a node cannot detect: a truncated private go.mod, and an archive
 // that is unmounted while a node starts with an empty data directory.
@@ -173,17 +182,21 @@
 //
 //   - V1: The source receives no request before the first use.
 //   - V2: No member loses its snapshot or goes back to an older one, unless its file was corrupted.
-//   - V3: One refresh interval and 5 min after healing, every member has the source's newest version.
-//   - V4: Without faults, the cluster checks the source once per interval (5 min here, not an hour).
+//   - V3: One refresh interval and 5 min after healing, every member has the source's newest
+//     version.
+//   - V4: Without faults, the cluster checks the source once per interval (5 min here, not an
+//     hour).
 //
 // # Plans with version ages
 //
-// TestSeedsWithAges publishes versions while members restart, crash, freeze, lose their disks and are
-// partitioned, on disks that are too small for all zips. It then imports the evidence into a second
-// cluster. Odd seeds have a checksum database, and even seeds count from the first sight:
+// TestSeedsWithAges publishes versions while members restart, crash, freeze, lose their disks and
+// are partitioned, on disks that are too small for all zips. It then imports the evidence into a
+// second cluster. Odd seeds have a checksum database, and even seeds count ages from when the
+// cluster first saw a version:
 //
 //   - G1: No gateway dates a version earlier than its publication.
-//   - G2: Once the gateways agree on an age, none reports a younger one. A request may fail instead.
+//   - G2: Once the gateways agree on an age, none reports a younger one. A request may fail
+//     instead.
 //   - G3: After healing and a settling time (ageSettling), all gateways report the same, known age.
 //   - G4: After the import, the second cluster reports the ages of the first.
 package sim

@@ -9,12 +9,12 @@ import (
 	"github.com/ringmod/ringmod/node/member/membertest"
 )
 
-// cut is a rule of the network.
+// cut is a network partition that blocks traffic from one group of machines to another.
 type cut struct {
 	from, to []*machine
 	both     bool
 	kind     membertest.Kind
-	upstream bool // between from and upstream
+	upstream bool // the destination is upstream, and to is ignored
 }
 
 func (c cut) String() string {
@@ -37,21 +37,21 @@ func ids(all []*machine) string {
 	return strings.Join(names, " ")
 }
 
-// sever adds a cut.
+// addCut starts a network partition.
 func (w *World) addCut(c cut) {
 	w.cuts = append(w.cuts, c)
 	w.applyCuts()
-	w.journal.beginEpoch(2) // both sides go on
+	w.journal.beginEpoch(2) // counts twice, because both sides keep working
 }
 
-// mend takes a cut out again.
+// removeCut ends a network partition.
 func (w *World) removeCut(c cut) {
 	w.cuts = slices.DeleteFunc(w.cuts, func(other cut) bool { return other.String() == c.String() })
 	w.applyCuts()
 	w.journal.beginEpoch(1)
 }
 
-// redraw makes the network what the cuts say.
+// applyCuts rebuilds the network's rules from w.cuts, and isolates machines that are powered off.
 func (w *World) applyCuts() {
 	w.net.Heal()
 	for _, c := range w.cuts {
@@ -87,14 +87,14 @@ func hosts(all []*machine) []netip.AddrPort {
 	return addrs
 }
 
-// freeze stops a process as SIGSTOP does.
+// freeze suspends a process, like SIGSTOP.
 func (w *World) freeze(m *machine) {
 	m.frozen = true
 	w.net.Freeze(m.host)
 	w.journal.beginEpoch(1)
 }
 
-// thaw lets it go on.
+// thaw resumes a frozen process.
 func (w *World) thaw(m *machine) {
 	if !m.frozen {
 		return
@@ -104,7 +104,8 @@ func (w *World) thaw(m *machine) {
 	w.journal.beginEpoch(1)
 }
 
-// restart starts a process again on a machine without one.
+// restart powers a stopped machine on and starts a new process, once the previous one has released
+// its addresses.
 func (w *World) restart(m *machine) {
 	if n := len(m.ended); n > 0 {
 		<-m.ended[n-1].down
@@ -114,16 +115,16 @@ func (w *World) restart(m *machine) {
 	w.run(m)
 }
 
-// move gives a machine without a process a new address.
+// move assigns a new address to a stopped machine.
 func (w *World) move(m *machine) {
 	b := m.host.As4()
-	b[2] += 2 // 0 and 1 are those of machines that have not moved and of clients
+	b[2] += 2 // 0 is used by machines that have not moved, and 1 by clients
 	m.host = netip.AddrFrom4(b)
 	w.byHost.Store(m.host, m.id)
 	w.applyCuts()
 }
 
-// heal ends all faults, and starts what does not run.
+// heal ends all faults and restarts all stopped machines, except those that are permanently gone.
 func (w *World) heal() {
 	w.setUpstreamState(-1, upstreamOK)
 	w.cuts = nil
@@ -142,7 +143,7 @@ func (w *World) heal() {
 	w.journal.beginEpoch(1)
 }
 
-// setMood changes how upstream treats module mod, all of them if it is -1.
+// setUpstreamState sets upstream's behavior for module mod, or for all modules if mod is -1.
 func (w *World) setUpstreamState(mod int, state upstreamState) {
 	w.origin.setState(mod, state)
 	w.journal.beginEpoch(0)

@@ -11,7 +11,8 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// needless is I4: no member fetches what a rank of the region has.
+// checkUnneededFetches checks I4: a node does not fetch an object that a rank of the requesting
+// region has, and a gateway does not fetch while it can reach a rank.
 func (j *journal) checkUnneededFetches(fetches []fetch) []string {
 	var violations []string
 	for _, f := range fetches {
@@ -30,7 +31,7 @@ func (j *journal) checkUnneededFetches(fetches []fetch) []string {
 	return violations
 }
 
-// anyNode returns a rank that a gateway could have asked.
+// reachableRank returns a rank that the gateway which made fetch f could have used instead, or "".
 func (j *journal) reachableRank(f fetch) string {
 	for _, m := range j.w.nodes("") {
 		if j.always(f.start.Add(-gracePeriod), f.start, func(e epoch) bool {
@@ -42,9 +43,8 @@ func (j *journal) reachableRank(f fetch) string {
 	return ""
 }
 
-// rumoured tells whether a member that had lost sight of a member has come back within
-// the last minute, and may have told others that it is dead. It is until the member
-// hears of that and contradicts.
+// mayBeReportedDead reports whether any member regained contact with id in the minute before at.
+// Such a member may gossip that id is dead, which others believe until id refutes it.
 func (j *journal) mayBeReportedDead(id string, at time.Time) bool {
 	lostContact := make(map[string]bool)
 	for i, e := range j.during(at.Add(-gracePeriod), at) {
@@ -53,19 +53,19 @@ func (j *journal) mayBeReportedDead(id string, at time.Time) bool {
 			if sees && lostContact[other] {
 				return true
 			}
-			// A member that was not there in the beginning may have been frozen, and then takes all for
-			// dead that have not answered it meanwhile.
+			// A member that is not up in the first epoch may have been frozen. When it resumes, it
+			// considers all members dead that did not respond in the meantime.
 			lostContact[other] = !sees && (e.up(other) || e.frozen[other] || i == 0 || lostContact[other])
 		}
 	}
 	return false
 }
 
-// holderFor returns a rank of the region on whose behalf f was made that held the
-// target, within reach of the members that may have looked for it there.
+// holderFor returns a rank of f's requesting region that had the target and was reachable from
+// every member that may have looked for it, or "".
 func (j *journal) holderFor(f fetch) string {
 	region := j.w.machines[f.by].region
-	if !f.target.Kind.Sumdb() { // else the member wants it for itself, to verify something
+	if !f.target.Kind.Sumdb() { // a node fetches checksum records for its own verification
 		region = cmp.Or(f.region, region)
 	}
 	requesters := j.possibleRequesters(f, region)
@@ -81,12 +81,12 @@ func (j *journal) holderFor(f fetch) string {
 	return ""
 }
 
-// seekers returns all members of the region that were there when f began, any of which
-// may have asked for it, and the one that fetched where that is of the region.
+// possibleRequesters returns the members of a region that may have caused f: those that were up
+// when it began, and the fetching member if it is in that region.
 func (j *journal) possibleRequesters(f fetch, region string) []string {
 	var all []string
 	if j.w.machines[f.by].region == region {
-		all = []string{f.by} // it may be frozen
+		all = []string{f.by} // included even if it is frozen
 	}
 	for _, e := range j.during(f.start, f.start) {
 		for id := range e.alive {
@@ -98,7 +98,7 @@ func (j *journal) possibleRequesters(f fetch, region string) []string {
 	return all
 }
 
-// repeated is I3: see the package.
+// checkRepeatedFetches checks I3; see the package comment.
 func (j *journal) checkRepeatedFetches(fetches []fetch) []string {
 	groups := make(map[string][]fetch)
 	for _, f := range fetches {
@@ -120,7 +120,8 @@ func (j *journal) checkRepeatedFetches(fetches []fetch) []string {
 	return violations
 }
 
-// pool returns the region of a fetch if that region fetches only for itself, and otherwise "".
+// fetchScope returns the region that made f if that region fetches only for itself, and otherwise
+// "".
 func (j *journal) fetchScope(f fetch) string {
 	if region := j.w.machines[f.by].region; j.w.modes[region] == ring.FetchLocal {
 		return region
@@ -128,7 +129,7 @@ func (j *journal) fetchScope(f fetch) string {
 	return ""
 }
 
-// tooMany is I3 for what does not change.
+// checkImmutableFetches checks I3 for the fetches of one immutable object, sorted by start time.
 func (j *journal) checkImmutableFetches(all []fetch) []string {
 	for k, f := range all {
 		allowed := 1 + j.disturbances(all[0].start.Add(-gracePeriod), f.start) + f.lost - all[0].lost
@@ -149,7 +150,8 @@ func (j *journal) checkImmutableFetches(all []fetch) []string {
 	return nil
 }
 
-// tooOften is I3 for what changes: once in the time after which it is asked for anew.
+// checkMutableFetches checks I3 for the fetches of one mutable target, sorted by start time.
+// Without faults, they are at least the nodes' refresh interval (45 s) apart, less a 2 s margin.
 func (j *journal) checkMutableFetches(all []fetch) []string {
 	for k, f := range all[1:] {
 		last := all[k]
@@ -161,7 +163,8 @@ func (j *journal) checkMutableFetches(all []fetch) []string {
 	return nil
 }
 
-// kept tells whether the disk of the member that fetched was there to keep it, all the time.
+// storable reports whether the fetching member's disk was working and had no limit around the time
+// of f.
 func (j *journal) storable(f fetch) bool {
 	end := f.start.Add(gracePeriod)
 	return j.always(f.start.Add(-sharedFillWindow), end, func(e epoch) bool { return !e.unwritable[f.by] && !e.unreadable[f.by] })
@@ -186,8 +189,8 @@ func (j *journal) formatFetches(all []fetch) string {
 	return strings.Join(text, ", ")
 }
 
-// disturbances adds up what may have given members another opinion about which
-// coordinates.
+// disturbances returns the total weight of the changes in an interval that may have made members
+// disagree about coordinators.
 func (j *journal) disturbances(from, to time.Time) int {
 	sum := 0
 	for _, e := range j.epochs[1:] {
@@ -198,7 +201,7 @@ func (j *journal) disturbances(from, to time.Time) int {
 	return sum
 }
 
-// hops is I6.
+// checkHops checks I6.
 func (j *journal) checkHops() []string {
 	var violations []string
 	for _, c := range j.calls {
@@ -209,8 +212,8 @@ func (j *journal) checkHops() []string {
 	return violations
 }
 
-// rush is I8: what a node pulls stays below its limit in every window, but for what
-// its pullers read before they pay for it.
+// checkPullRate checks I8 with a token bucket for each process. The burst allows for the bytes that
+// pullers read before the rate limiter charges them.
 func (j *journal) checkPullRate() []string {
 	const reads = 5 * 64 << 10
 	rate := float64(cmp.Or(j.w.pullRate, copies.DefaultRate))

@@ -12,22 +12,22 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// wanted is a cluster of two regions, all of whose gateways are asked for one new file again and
-// again.
+// fetchScenario is a cluster of two regions whose gateways all receive repeated requests for one
+// uncached file.
 type fetchScenario struct {
 	*scenario
 
-	home []*machine // the nodes of the file's home region, by rank: the first is to fetch it
+	home []*machine // ranks of the file in its home region; the first is the coordinator
 }
 
-// When something happens: before the first client asks, or in the middle of a slow fetch.
+// Times at which a fault starts: before the first request, or in the middle of a slow fetch.
 const (
 	beforeFetch = 0
 	midFetch    = 6 * time.Second
 )
 
-// A new file is fetched once more for each node that is gone while it fetches, or that cannot tell
-// the others, and for each gateway that reaches no node, and for no other reason.
+// An extra fetch is allowed only for a node that fails during its fetch or cannot share the result,
+// and for a gateway that reaches no node.
 func TestMemberFailuresCauseAtMostOneExtraFetch(t *testing.T) {
 	t.Parallel()
 	if testing.Short() && raced {
@@ -37,7 +37,7 @@ func TestMemberFailuresCauseAtMostOneExtraFetch(t *testing.T) {
 		name       string
 		when       time.Duration
 		file       string
-		maxFetches int // fetches
+		maxFetches int
 		do         func(w *fetchScenario)
 	}{
 		{"nothing happens", beforeFetch, ".zip", 1, func(*fetchScenario) {}},
@@ -91,7 +91,7 @@ func TestMemberFailuresCauseAtMostOneExtraFetch(t *testing.T) {
 func newFetchScenario(t *testing.T, ext string) (w *fetchScenario, name string) {
 	t.Helper()
 	w = &fetchScenario{scenario: &scenario{World: newWorld(t, 1, ring.DefaultSpec())}}
-	w.memory = 1 // gateways keep nothing
+	w.memory = 1 // disables the gateways' memory caches
 	w.setDelays(500*time.Microsecond, 20*time.Millisecond)
 	w.addMembers("r1", 4, 2)
 	w.addMembers("r2", 2, 1)
@@ -105,7 +105,7 @@ func newFetchScenario(t *testing.T, ext string) (w *fetchScenario, name string) 
 	return w, name
 }
 
-// ask has a client of each gateway want a file, every second for a while.
+// requestRepeatedly requests a file from every gateway once per second, for duration d.
 func (w *fetchScenario) requestRepeatedly(name string, d time.Duration) {
 	for range d / time.Second {
 		for _, gw := range w.gateways() {
@@ -120,19 +120,19 @@ func (w *fetchScenario) splitRegions() {
 	w.addCut(cut{from: r1, to: r2, both: true, kind: membertest.All})
 }
 
-// isolate leaves a gateway with upstream alone.
+// isolateGateway disconnects the first gateway from all nodes, but not from upstream.
 func (w *fetchScenario) isolateGateway() {
 	w.addCut(cut{from: w.gateways()[:1], to: w.nodes(""), both: true, kind: membertest.All})
 }
 
-// spoil has the disks of the first nodes fail to write.
+// failWrites makes disk writes fail on the given number of top-ranked nodes.
 func (w *fetchScenario) failWrites(nodes int) {
 	for _, m := range w.home[:nodes] {
 		m.disk.failWrites.Store(true)
 	}
 }
 
-// hang has the disks of the first nodes hang.
+// hang makes the disks of the given number of top-ranked nodes hang.
 func (w *fetchScenario) hang(nodes int) {
 	for _, m := range w.home[:nodes] {
 		m.disk.hang()

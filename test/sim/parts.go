@@ -7,7 +7,7 @@ import (
 	"sync"
 )
 
-// logBuffer keeps what the processes of a machine log.
+// logBuffer collects the logs of all processes of a machine.
 type logBuffer struct {
 	mu sync.Mutex
 	b  bytes.Buffer
@@ -25,7 +25,7 @@ func (l *logBuffer) String() string {
 	return l.b.String()
 }
 
-// logger returns a logger whose lines begin with the time since the start.
+// logger returns a logger for m that timestamps lines with the seconds since the world's start.
 func (w *World) logger(m *machine) *slog.Logger {
 	return slog.New(slog.NewTextHandler(m.logs, &slog.HandlerOptions{
 		Level: slog.LevelInfo,

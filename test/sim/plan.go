@@ -11,38 +11,38 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// plan is all that a seed decides about a run.
+// plan is the part of a run that its seed determines.
 type plan struct {
 	seed        uint64
 	members     []plannedMember
 	replicas    int
-	near, far   time.Duration // one way
-	memory      int64         // of a gateway, in bytes
-	diskLimit   int64         // of each disk, in bytes; 0 = none
-	pullRate    int64         // bytes per second that a node may pull; 0 = as ever
-	autoForget  bool          // no operator says that lost nodes do not come back
-	cachedShare float64       // how much is held in the beginning
-	published   []int         // versions of each module in the beginning
-	rate        float64       // requests per second and gateway
-	length      time.Duration // until everything heals
-	loss        float64       // of packets
+	near, far   time.Duration // one-way latency within a region and between regions
+	memory      int64         // gateway memory cache size in bytes
+	diskLimit   int64         // in bytes; 0 means no limit
+	pullRate    int64         // replication limit per node in bytes per second; 0 means the default
+	autoForget  bool          // leave it to the cluster, not an operator, to forget lost nodes
+	cachedShare float64       // fraction of the versions that each region has initially
+	published   []int         // initial number of versions of each module
+	rate        float64       // requests per second to each gateway
+	length      time.Duration // time until all faults are healed
+	loss        float64       // packet loss rate
 	actions     []action
 }
 
-// planned is a member of the beginning.
+// plannedMember is a member that runs from the start of a plan.
 type plannedMember struct {
 	id, region, zone string
 	role             ring.Role
 }
 
-// act is something that happens at its time after the cluster has found itself.
+// action is a scheduled event. Its time counts from the cluster's initial convergence.
 type action struct {
 	at   time.Duration
-	text string // "" for load, which is not printed
+	text string // description; empty for load, which is not printed
 	do   func(w *World)
 }
 
-// String prints a plan to be read by people.
+// String formats the plan for the report of a failing seed.
 func (p *plan) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "seed %d: replicas %d, %s near and %s far, gateway memory %d KiB, %.0f %% held, %.1f requests/s per gateway, versions %v, %.0f %% loss\n",
@@ -60,8 +60,8 @@ func (p *plan) String() string {
 	return b.String()
 }
 
-// shapes are nodes and gateways per region that a plan may have.
-var shapes = [][][2]int{ //nolint:gochecknoglobals // never written
+// shapes are the possible cluster layouts, as the numbers of nodes and gateways in each region.
+var shapes = [][][2]int{ //nolint:gochecknoglobals // read-only
 	{{3, 1}},
 	{{3, 2}},
 	{{4, 2}},
@@ -75,7 +75,7 @@ var shapes = [][][2]int{ //nolint:gochecknoglobals // never written
 	{{2, 1}, {2, 1}, {1, 1}},
 }
 
-// draw decides what happens under a seed.
+// generatePlan returns the basic plan for a seed.
 func generatePlan(seed uint64) *plan {
 	r := rand.New(rand.NewPCG(seed, 0x72696e676d6f64))
 	p := &plan{
@@ -101,7 +101,7 @@ func generatePlan(seed uint64) *plan {
 	for range r.IntN(4) {
 		g.externalEvent()
 	}
-	// What came later: see regressions.
+	// Add new random choices only at the end, so that the seeds in regressions keep their plans.
 	for range r.IntN(3) {
 		g.burst()
 	}
@@ -119,7 +119,7 @@ func generatePlan(seed uint64) *plan {
 	return p
 }
 
-// enlist adds a member of the region with that number.
+// addMember adds a node or gateway to the region with the given zero-based index.
 func (p *plan) addMember(region int, gateway, zones bool) {
 	m := plannedMember{id: "n", role: ring.Node, region: fmt.Sprintf("r%d", region+1)}
 	if gateway {
@@ -132,7 +132,8 @@ func (p *plan) addMember(region int, gateway, zones bool) {
 	p.members = append(p.members, m)
 }
 
-// of returns the ids of the members of a role and region, "" for all.
+// memberIDs returns the IDs of the members with a role in a region, or in all regions if region is
+// "".
 func (p *plan) memberIDs(role ring.Role, region string) []string {
 	var all []string
 	for _, m := range p.members {
@@ -152,17 +153,16 @@ func (p *plan) regions() []string {
 	return slices.Compact(all)
 }
 
-// all returns the ids of all members.
 func (p *plan) allIDs() []string {
 	return append(p.memberIDs(ring.Node, ""), p.memberIDs(ring.Gateway, "")...)
 }
 
-// drawer draws acts.
+// generator adds random actions to a plan.
 type generator struct {
 	*rand.Rand
 
 	plan    *plan
-	removed []plannedMember // for good
+	removed []plannedMember // nodes that the plan loses or drains
 	purged  []*purgeRecord
 }
 
@@ -174,7 +174,7 @@ func (g *generator) randomTime() time.Duration {
 	return time.Duration(g.Int64N(int64(g.plan.length))).Truncate(100 * time.Millisecond)
 }
 
-// span draws a time of that many seconds, short ones more often.
+// randomDuration returns a duration between lo and hi seconds, biased toward lo.
 func (g *generator) randomDuration(lo, hi float64) time.Duration {
 	f := g.Float64()
 	return time.Duration((lo + (hi-lo)*f*f) * float64(time.Second)).Truncate(100 * time.Millisecond)
@@ -182,7 +182,7 @@ func (g *generator) randomDuration(lo, hi float64) time.Duration {
 
 func pick[T any](g *generator, all []T) T { return all[g.IntN(len(all))] }
 
-// fault draws something bad.
+// fault adds a process fault or a network partition.
 func (g *generator) fault() {
 	switch g.IntN(10) {
 	case 0, 1:
@@ -198,7 +198,7 @@ func (g *generator) fault() {
 	}
 }
 
-// life draws something that is no fault of ours.
+// externalEvent adds a joining node, an upstream fault or a new version.
 func (g *generator) externalEvent() {
 	switch g.IntN(4) {
 	case 0:
@@ -210,14 +210,14 @@ func (g *generator) externalEvent() {
 	}
 }
 
-// death ends a process, which begins again a while later.
+// outage adds the termination of a random member's process by end, and a later restart.
 func (g *generator) outage(text string, end func(*World, *machine)) {
 	id, at := pick(g, g.plan.allIDs()), g.randomTime()
 	g.terminate(at, text, id, end)
 	g.start(at+g.randomDuration(0.5, 60), id)
 }
 
-// end ends the process of a member, if it has one.
+// terminate adds an action that calls end on a member if it is running.
 func (g *generator) terminate(at time.Duration, text, id string, end func(*World, *machine)) {
 	g.add(at, text+" "+id, func(w *World) {
 		if m := w.machines[id]; m.running != nil {
@@ -232,7 +232,7 @@ func (g *generator) freeze() {
 	g.add(at+g.randomDuration(1, 60), "thaw "+id, func(w *World) { w.thaw(w.machines[id]) })
 }
 
-// split draws a cut.
+// partition adds a random network partition and its end.
 func (g *generator) partition() {
 	c := struct {
 		from, to       []string
@@ -273,7 +273,7 @@ func (g *generator) partition() {
 	g.add(at+g.randomDuration(0.5, 90), "mend "+text, func(w *World) { w.removeCut(cutOf(w)) })
 }
 
-// named returns nameless machines with these ids, to be printed.
+// placeholders returns machines that have only an ID, for formatting a cut before the world exists.
 func placeholders(ids []string) []*machine {
 	var all []*machine
 	for _, id := range ids {
@@ -282,7 +282,6 @@ func placeholders(ids []string) []*machine {
 	return all
 }
 
-// named returns the machines with these ids.
 func (w *World) machinesByID(ids []string) []*machine {
 	var all []*machine
 	for _, id := range ids {
@@ -291,7 +290,7 @@ func (w *World) machinesByID(ids []string) []*machine {
 	return all
 }
 
-// join draws a node that comes later.
+// join adds a new node that joins a random region.
 func (g *generator) join() {
 	var number int
 	region := pick(g, g.plan.regions())
@@ -302,7 +301,7 @@ func (g *generator) join() {
 	g.add(g.randomTime(), "join "+id+" to "+region, func(w *World) { w.run(w.add(id, region, "", ring.Node)) })
 }
 
-// weather draws a mood of upstream.
+// upstreamFault adds a temporary upstream fault for one module or all modules.
 func (g *generator) upstreamFault() {
 	mod, at := g.IntN(len(zipSizes)+2)-2, g.randomTime()
 	state := upstreamState(1 + g.IntN(len(upstreamStateNames)-1))
@@ -314,7 +313,7 @@ func (g *generator) upstreamFault() {
 	g.add(at+g.randomDuration(2, 60), "upstream: ok for "+what, func(w *World) { w.setUpstreamState(max(mod, -1), upstreamOK) })
 }
 
-// crowd draws many that want the same at once, which mostly no node has.
+// burst adds many concurrent requests for a file of a newly published version.
 func (g *generator) burst() {
 	mod, n := g.IntN(len(zipSizes)), 2+g.IntN(20)
 	ext := pick(g, []string{".info", ".mod", ".zip", ".zip"})
@@ -331,7 +330,7 @@ func (g *generator) burst() {
 	})
 }
 
-// move draws a node that dies and begins again on another address.
+// move adds the kill of a node and its restart on another address.
 func (g *generator) move() {
 	id, at := pick(g, g.plan.memberIDs(ring.Node, "")), g.randomTime()
 	g.add(at, "kill "+id, func(w *World) {

@@ -21,8 +21,8 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// process is one life of a member: what internal/daemon puts together, on a network in memory
-// and a disk that can fail.
+// process is one boot of a member: the components of internal/daemon, on an in-memory network and a
+// disk that can fail.
 type process struct {
 	*daemon.Process
 
@@ -31,17 +31,17 @@ type process struct {
 	boot int
 	log  *slog.Logger
 
-	gossip, data, admin, frontend *membertest.Transport // data is for gRPC, front a gateway's
-	handle                        *handle               // of a node
+	gossip, data, admin, frontend *membertest.Transport // data carries gRPC; frontend carries HTTP and is nil for nodes
+	handle                        *handle               // nil for gateways
 	source                        *source
-	dead                          chan struct{} // closed when nothing of it matters any more
-	down                          chan struct{} // closed when its addresses are free
-	done                          chan struct{} // closed when all of it has ended
+	dead                          chan struct{} // closed when the process can no longer affect others
+	down                          chan struct{} // closed when its addresses are released
+	done                          chan struct{} // closed when Run and Close have returned
 
-	stop, forceStop context.CancelFunc // as the first and the second SIGTERM
+	stop, forceStop context.CancelFunc // equivalent to the first and second SIGTERM
 }
 
-// boot makes and runs a process.
+// boot creates and starts a process on m.
 func (w *World) boot(m *machine) (*process, error) {
 	p := &process{
 		w: w, m: m, boot: int(m.boots.Load()), log: w.logger(m), dead: make(chan struct{}), down: make(chan struct{}), done: make(chan struct{}),
@@ -116,8 +116,8 @@ func (p *process) isDead() bool {
 	}
 }
 
-// kill ends a process as kill -9 does: its connections break, no other hears a word,
-// and what it has not stored is gone.
+// kill ends a process like SIGKILL: its connections are reset, peers are not notified, and unsaved
+// state is lost.
 func (w *World) kill(m *machine) {
 	p := w.detach(m)
 	m.disk.hideHints()
@@ -126,7 +126,7 @@ func (w *World) kill(m *machine) {
 	p.forceStop()
 }
 
-// cutOff ends what a process can still do to others.
+// disconnect closes the process's network endpoints and its disk.
 func (p *process) disconnect() {
 	close(p.dead)
 	for _, t := range p.transports() {
@@ -138,14 +138,14 @@ func (p *process) disconnect() {
 	close(p.down)
 }
 
-// crash ends a process as the loss of power does: not even its connections break.
+// crash ends a process like a power failure: unlike with kill, peers see no connection resets.
 func (w *World) crash(m *machine) {
 	m.off = true
 	w.applyCuts()
 	w.kill(m)
 }
 
-// unplug takes the process off its machine.
+// detach marks m as not running, and returns its process for the caller to terminate.
 func (w *World) detach(m *machine) *process {
 	w.t.Helper()
 	p := m.running
@@ -166,21 +166,22 @@ func (p *process) transports() []*membertest.Transport {
 	return all
 }
 
-// stop ends a process as SIGTERM does. It does not wait for its end.
+// stop ends a process like SIGTERM. It does not wait for the process to exit.
 func (w *World) stop(m *machine) {
 	p := w.detach(m)
 	go func() {
 		p.stop()
 		select {
 		case <-p.done:
-		case <-time.After(time.Minute): // it is frozen
+		case <-time.After(time.Minute): // the process is frozen
 		}
 		p.disconnect()
 		p.forceStop()
 	}()
 }
 
-// leaks tells what an ended process has left open (I11).
+// leaks checks I11: it reports the files, pending objects and spools that a terminated process left
+// open.
 func (p *process) leaks() []string {
 	files, pending, spools := []string(nil), int64(0), 0.0
 	if p.handle != nil {
@@ -195,7 +196,7 @@ func (p *process) leaks() []string {
 		p.m.id, p.boot, files, pending, spools)}
 }
 
-// metric returns the value of a gauge, -1 where there is none.
+// metric returns the value of a gauge, or -1 if it does not exist.
 func (p *process) metric(name string) float64 {
 	families, err := p.Metrics.Gather()
 	if err != nil {
@@ -209,7 +210,7 @@ func (p *process) metric(name string) float64 {
 	return -1
 }
 
-// metered is the way to the nodes that copies are pulled by. It counts their bytes.
+// meteredNodes wraps copies.Nodes to record the bytes that a process pulls, for I8.
 type meteredNodes struct {
 	copies.Nodes
 
@@ -237,7 +238,7 @@ func (m *meteredBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// caller returns the id of the member that makes a call, by its address.
+// caller returns the ID of the member that made a gRPC call, based on its address, or "".
 func (w *World) caller(ctx context.Context) string {
 	from, ok := grpcpeer.FromContext(ctx)
 	if !ok {

@@ -15,13 +15,14 @@ import (
 )
 
 const (
-	// recovering is how long members may avoid a route after it has recovered.
+	// routeRecoveryTime is how long members may avoid a route after it has recovered.
 	routeRecoveryTime = 3 * time.Minute
-	// learning is how long the cluster may take to act on a fault that a node has met.
+	// faultReactionTime is how long the cluster may take to react after a node has encountered a
+	// route fault.
 	faultReactionTime = 15 * time.Second
-	// starting is how long a gateway may fail requests after its process starts.
+	// startupGrace is how long a gateway may fail requests after its process starts.
 	startupGrace = 5 * time.Second
-	// prompt is how long a request may take if it does not wait for a faulty route.
+	// maxHealthyLatency is how long a request may take if it does not wait for a faulty route.
 	maxHealthyLatency = 3 * time.Second
 )
 
@@ -36,7 +37,8 @@ func classify(findings []string) (all []violation) {
 	return all
 }
 
-// whole reports whether all nodes of the placement are running, and all running members are connected.
+// healthy reports whether all nodes of the placement are running and all running members are fully
+// connected.
 func (e epoch) healthy() bool {
 	for _, m := range e.view.Members() {
 		if !e.up(m.ID) {
@@ -53,17 +55,20 @@ func (e epoch) healthy() bool {
 	return true
 }
 
-// similar reports whether no route had a fault during a period or shortly before it.
+// noRouteFaults reports whether all routes were free of faults during an interval and the preceding
+// routeRecoveryTime.
 func (j *journal) noRouteFaults(from, to time.Time) bool {
 	return j.always(from.Add(-routeRecoveryTime), to, func(e epoch) bool { return len(e.faults) == 0 })
 }
 
-// steady reports whether the members had no reason to disagree about each other during a period.
+// membershipStable reports whether the members had no reason to disagree about each other during an
+// interval.
 func (j *journal) membershipStable(from, to time.Time) bool {
 	return j.always(from.Add(-gracePeriod), to, epoch.healthy) && j.disturbances(from.Add(-faultReactionTime), to.Add(watchInterval)) == 0
 }
 
-// uncut reports whether no partition separated a member from upstream during a period or shortly before it.
+// upstreamConnected reports whether no network partition separated a member from upstream during an
+// interval or the preceding routeRecoveryTime. Route faults do not count.
 func (j *journal) upstreamConnected(from, to time.Time) bool {
 	return j.always(from.Add(-routeRecoveryTime), to, func(e epoch) bool {
 		for id := range e.alive {
@@ -112,8 +117,8 @@ func throttled(r response, fetches []fetch) bool {
 
 func isLimited(f fetch) bool { return f.err != nil && cache.ReasonOf(f.err) == cache.Busy }
 
-// fetcherFor returns a node that could fetch for a request, or "". Its route must have been no worse
-// than the given state from a time until the end of the request.
+// fetcherFor returns a node that could have fetched r's target, or "". The node's route must have
+// been no worse than worst between from and the end of the request.
 func (w *regionWorld) fetcherFor(r response, worst routeState, from time.Time) string {
 	gw := w.machines[r.gateway]
 	for _, m := range w.nodes("") {
@@ -152,7 +157,8 @@ func (w *regionWorld) checkFailure(r response) {
 	}
 }
 
-// hasJoined reports whether any process of a request's gateway had been connected to all nodes before.
+// hasJoined reports whether r's gateway, in any boot, had been connected to all nodes before the
+// request.
 func (w *regionWorld) hasJoined(r response) bool {
 	return slices.ContainsFunc(w.journal.epochs, func(e epoch) bool {
 		until := e.at.Add(startupGrace)
@@ -183,7 +189,7 @@ func (w *regionWorld) checkDelay(r response) {
 
 // checkSlowRoute checks R3 for slow routes.
 func (w *regionWorld) checkSlowRoute(f fetch) {
-	const samples = 10 // requests after which a node must know its latency
+	const samples = 10 // requests after which a node must have measured the route's latency
 	j, by := w.journal, w.machines[f.by]
 	if f.region == "" || f.region == by.region || w.modes[f.region] == ring.FetchRemote || !j.membershipStable(f.start, f.start) || !j.upstreamConnected(f.start, f.start) {
 		return
@@ -250,7 +256,7 @@ func (w *regionWorld) checkMode(f fetch) {
 	}
 	switch w.modes[by.region] {
 	case ring.FetchLocal:
-		// A lookup may be for any file of its version.
+		// A checksum lookup can be caused by a request for any file of its version.
 		if !slices.ContainsFunc(j.responses, func(r response) bool {
 			region := w.machines[r.gateway].region
 			return r.target.Path == f.target.Path && !r.start.After(f.start) && (r.target.Version == f.target.Version || !r.target.Kind.Immutable()) &&
@@ -276,7 +282,7 @@ func (w *regionWorld) checkDrain(d *drain) {
 		w.violate("R6", "the drain of %s did not finish: %v", d.node.id, d.err)
 		return
 	}
-	// A node whose own drain has begun does not count.
+	// Copies on nodes that have begun to drain do not count.
 	staying := func(id string) bool {
 		return !slices.ContainsFunc(w.drains, func(other *drain) bool { return other.node.id == id && other.from.Before(d.to) })
 	}

@@ -29,7 +29,8 @@ func newRegionHistory(t *testing.T) *regionHistory {
 	return &regionHistory{h, &regionWorld{World: h.World}}
 }
 
-// broken gives a region a fault at -900 s, which its nodes meet ten times at hitAt.
+// broken starts a route fault for a region at -900 s. Each of its nodes encounters the fault ten
+// times at hitAt.
 func (h *regionHistory) broken(region string, state routeState, hitAt float64) {
 	f := &routeFault{scope: region, state: state, hosts: bothHosts, hits: map[incarnation][]time.Time{}}
 	for _, m := range h.nodes(region) {
@@ -48,7 +49,7 @@ func TestRegionChecksFindViolations(t *testing.T) {
 	late := func(r *response) { r.end = r.start.Add(maxHealthyLatency + time.Second) }
 	for name, tt := range map[string]struct {
 		write func(h *regionHistory)
-		want  string // "" for none
+		want  string // expected invariant; "" for no violation
 	}{
 		"failure although another region can fetch": {func(h *regionHistory) {
 			h.broken("r1", routeRefused, -900)

@@ -44,7 +44,7 @@ func (w *regionWorld) populateLists() {
 	}
 }
 
-// change records that the list of a module may change until the returned function is called.
+// beginChange records that the list of a module may change until the returned function is called.
 func (w *regionWorld) beginChange(path string) (done func()) {
 	set := func(at time.Time) {
 		w.mu.Lock()
@@ -92,7 +92,7 @@ func (w *regionWorld) deleteTag() {
 	w.ledger.untag(deletedTag)
 }
 
-// watchLists compares the lists of all gateways periodically, and a last time when the run ends.
+// watchLists compares the lists of all gateways periodically, and once more when the run ends.
 func (w *regionWorld) watchLists() {
 	for running := true; running; {
 		running = w.wait(35 * time.Second)

@@ -12,7 +12,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// regionPlan is a plan for unequal regions.
+// regionPlan is a plan for regions that differ in size, fetch mode and route to upstream.
 type regionPlan struct {
 	*plan
 
@@ -23,7 +23,7 @@ type regionPlan struct {
 func (p *regionPlan) String() string { return fmt.Sprintf("%s  fetch modes %v", p.plan, p.modes) }
 
 // regionShapes are the numbers of nodes in the initial regions. Each region also has a gateway.
-var regionShapes = [][]int{{1, 1}, {2, 1}, {3, 1}, {3, 2}, {1, 1, 1}, {2, 1, 1}, {3, 2, 1}, {2, 1, 1, 1}} //nolint:gochecknoglobals // never written
+var regionShapes = [][]int{{1, 1}, {2, 1}, {3, 1}, {3, 2}, {1, 1, 1}, {2, 1, 1}, {3, 2, 1}, {2, 1, 1, 1}} //nolint:gochecknoglobals // read-only
 
 type regionGenerator struct {
 	*generator
@@ -32,7 +32,7 @@ type regionGenerator struct {
 	anchor string // a region that fetches for others and is never retired or lost
 }
 
-// drawRegions returns the plan of a seed.
+// generateRegionPlan returns the region plan for a seed.
 func generateRegionPlan(seed uint64) *regionPlan {
 	r := rand.New(rand.NewPCG(seed, 0x726567696f6e))
 	p := &regionPlan{modes: map[string]ring.FetchMode{}, plan: &plan{
@@ -51,7 +51,7 @@ func generateRegionPlan(seed uint64) *regionPlan {
 	}
 	g.anchor = pick(g.generator, p.regions())
 	if r.IntN(3) == 0 {
-		for i := range len(shape) + 1 { // including a region that is added
+		for i := range len(shape) + 1 { // one extra, for a region that may be added
 			if region := fmt.Sprintf("r%d", i+1); region != g.anchor {
 				p.modes[region] = pick(g.generator, []ring.FetchMode{ring.FetchShared, ring.FetchLocal, ring.FetchRemote})
 			}
@@ -64,7 +64,7 @@ func generateRegionPlan(seed uint64) *regionPlan {
 	for range faults {
 		g.routeFault()
 	}
-	// R4 needs a plan without faults to judge a new region.
+	// Plans without faults always get a new region, because R4 can be checked only in those.
 	if len(shape) < 4 && (r.IntN(4) == 0 || faults == 0) {
 		g.newRegion()
 	}
@@ -85,7 +85,8 @@ func (g *regionGenerator) do(at time.Duration, text string, do func(*regionWorld
 	g.add(at, text, func(*World) { do(p.world) })
 }
 
-// release publishes a small version. One gateway requests it, and another one later.
+// release adds the publication of a small version, a download through one gateway, and a later
+// download through the next.
 func (g *regionGenerator) release(at time.Duration) {
 	mod, gateway := pick(g.generator, []int{0, 0, 0, 3, 3, 4}), g.IntN(60)
 	version := -1
@@ -134,7 +135,7 @@ func (g *regionGenerator) newRegion() {
 	})
 }
 
-// departure draws at most one node or region that goes away.
+// departure adds at most one of: retiring a region, losing a region, and draining a node.
 func (g *regionGenerator) departure() {
 	region := pick(g.generator, slices.DeleteFunc(g.p.regions(), func(region string) bool { return region == g.anchor }))
 	nodes, at := g.p.memberIDs(ring.Node, region), g.p.length/4+g.randomTime()/2
@@ -188,7 +189,7 @@ func (g *regionGenerator) gatewayOutage() {
 	g.start(at+g.randomDuration(0.5, 5), id)
 }
 
-// listChanges draws the events that make a list differ from upstream's, each in one region.
+// listChanges adds events that make a list differ from upstream's. Each happens in a single region.
 func (g *regionGenerator) listChanges() {
 	for _, m := range []module.Version{unknownImport, unlistedImport} {
 		if node := pick(g.generator, g.p.memberIDs(ring.Node, "")); g.IntN(2) == 0 {

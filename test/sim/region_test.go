@@ -11,7 +11,7 @@ func TestSeedsWithRegions(t *testing.T) {
 	eachSeed(t, 6, runRegionSeed)
 }
 
-// playRegionSeed runs the plan of a seed, and prints it with its timeline if it fails.
+// runRegionSeed runs the region plan of a seed. On failure, it prints the plan and its timeline.
 func runRegionSeed(t *testing.T, seed uint64) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {

@@ -25,15 +25,15 @@ type regionWorld struct {
 
 	plan   *regionPlan
 	ledger *ledger             // only its upstream content is used
-	joins  map[string][]string // seeds of added regions
-	lost   map[string]bool     // regions
-	ending chan struct{}       // closed when the operator and the list comparison must stop
+	joins  map[string][]string // seed addresses of each added region
+	lost   map[string]bool     // permanently lost regions
+	ending chan struct{}       // closed to stop drain retries and list comparisons
 	users  sync.WaitGroup
 
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the following fields
 	drains  []*drain
 	imports []*imported
-	changed map[string]time.Time // by module path: the last event that may change its list
+	changed map[string]time.Time // time of the last event that may have changed a list, by module path
 	found   []violation
 }
 
@@ -41,7 +41,7 @@ type regionWorld struct {
 type drain struct {
 	node *machine
 	period
-	err    error               // of the last attempt
+	err    error               // result of the last attempt
 	copies map[string][]string // for each object of the node, the other nodes that had it at the end
 }
 
@@ -81,7 +81,7 @@ func newRegionWorld(t *testing.T, p *regionPlan) *regionWorld {
 	return w
 }
 
-// playRegions runs a plan in the current bubble and returns its violations.
+// runRegionPlan runs a plan in the current synctest bubble and returns its violations.
 func runRegionPlan(t *testing.T, p *regionPlan) (*regionWorld, []violation) {
 	t.Helper()
 	w := newRegionWorld(t, p)
@@ -90,7 +90,7 @@ func runRegionPlan(t *testing.T, p *regionPlan) (*regionWorld, []violation) {
 	w.perform(p.plan)
 	general = append(general, w.healAndCheck()...)
 
-	// The routes have recovered, so new files are fetched once again.
+	// Wait until the routes have recovered, after which each new file must be fetched only once.
 	w.sleep(routeRecoveryTime - convergeTimeout + time.Second)
 	for range 4 {
 		version := w.release(0)
@@ -114,7 +114,7 @@ func (w *regionWorld) violate(invariant, format string, args ...any) {
 	w.found = append(w.found, violation{invariant, fmt.Sprintf(format, args...)})
 }
 
-// wait passes time, and reports whether the run continues.
+// wait sleeps for d, and reports false if the run ends first.
 func (w *regionWorld) wait(d time.Duration) bool {
 	select {
 	case <-time.After(d):
@@ -177,7 +177,7 @@ func (w *regionWorld) addRegion(region string, nodes int) {
 	w.clients.load(gw, w.plan.rate, rand.New(rand.NewPCG(w.plan.seed, 0)))
 }
 
-// loseRegion cuts the power of all members of a region permanently.
+// loseRegion permanently powers off all members of a region.
 func (w *regionWorld) loseRegion(region string) {
 	w.mu.Lock()
 	w.lost[region] = true
@@ -192,7 +192,8 @@ func (w *regionWorld) loseRegion(region string) {
 	w.journal.beginEpoch(0)
 }
 
-// drain drains nodes one after another in the background. The operator repeats a command that fails.
+// drain drains nodes one after another in the background, retrying failed commands as an operator
+// would.
 func (w *regionWorld) drain(ids ...string) {
 	nodes, handedOver := w.machinesByID(ids), map[*machine]func() time.Time{}
 	for _, m := range nodes {
@@ -215,8 +216,8 @@ func (w *regionWorld) drain(ids ...string) {
 	})
 }
 
-// watchHandover returns a function that returns the last time at which a node had not left. Its
-// streams can delay the end of the drain well beyond that.
+// watchHandover returns a function that returns the last time at which m was seen in a state other
+// than Left. Open streams can delay the end of the drain well beyond that time.
 func watchHandover(m *machine) func() time.Time {
 	var last atomic.Int64
 	last.Store(time.Now().UnixNano())
@@ -235,7 +236,7 @@ func watchHandover(m *machine) func() time.Time {
 	return func() time.Time { return time.Unix(0, last.Load()) }
 }
 
-// sendDrain returns nil when the node reports that it has left.
+// sendDrain sends a drain command to m, and returns nil once the node reports that it has left.
 func (w *regionWorld) sendDrain(m *machine) error {
 	return w.admin(m, func(ctx context.Context, client ringmodv1.AdminServiceClient) error {
 		stream, err := client.Drain(ctx, &ringmodv1.DrainRequest{NodeId: m.id})
@@ -251,7 +252,7 @@ func (w *regionWorld) sendDrain(m *machine) error {
 
 // otherCopies returns the other holders of each object that a drained node had to hand over.
 func (w *regionWorld) otherCopies(d *drain, handedOver time.Time) map[string][]string {
-	const tooNew = 11 * time.Second // a busy node does not wait for its last 10 s of fetches
+	const tooNew = 11 * time.Second // a busy node need not hand over its last 10 s of fetches
 	w.journal.mu.Lock()
 	nodes := w.journal.nodes
 	w.journal.mu.Unlock()

@@ -40,7 +40,7 @@ func withFourNodes(t *testing.T, f func(s *scenario)) {
 	})
 }
 
-// callAdmin connects to a node from its own machine.
+// callAdmin calls a node's admin service from the node's own machine. It fails the test on error.
 func callAdmin[R any](s *scenario, id string, call func(ringmodv1.AdminServiceClient) (R, error)) R {
 	s.t.Helper()
 	m := s.machines[id]
@@ -57,7 +57,8 @@ func callAdmin[R any](s *scenario, id string, call func(ringmodv1.AdminServiceCl
 	return resp
 }
 
-// setReplicas returns the factor in effect, and the nodes that are down and have not adopted it.
+// setReplicas sets the replication factor through node id. It returns the factor in effect, and the
+// nodes that are down and have not adopted it.
 func (s *scenario) setReplicas(id string, n uint32) (inEffect uint32, down []string) {
 	s.t.Helper()
 	resp := callAdmin(s, id, func(c ringmodv1.AdminServiceClient) (*ringmodv1.ReplicasResponse, error) {
@@ -71,7 +72,7 @@ func (s *scenario) setReplicas(id string, n uint32) (inEffect uint32, down []str
 	return resp.GetReplicas(), down
 }
 
-// wantReplicas waits until all members place by n replicas, and all nodes advertise n.
+// wantReplicas waits until all members use a replication factor of n and all nodes advertise it.
 func (s *scenario) wantReplicas(when string, n int) {
 	s.t.Helper()
 	spec := ring.DefaultSpec()

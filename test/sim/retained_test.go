@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	retainedModules = 12                    // enough for every region to be the home of some
-	retainedDelay   = 75 * time.Millisecond // between regions, one way
+	retainedModules = 12                    // enough for every region to be the home of some modules
+	retainedDelay   = 75 * time.Millisecond // one-way latency between regions
 	documentExpiry  = 65 * time.Second
 )
 
@@ -83,7 +83,8 @@ func (w retainedWorld) isolate(region string) {
 	w.addCut(c)
 }
 
-// resolve returns the sorted versions in a gateway's response, or else its status, and the latency.
+// resolve requests name from a gateway. It returns the sorted versions in the response, or the
+// status code if that is not 200, and the latency.
 func (w retainedWorld) resolve(gw *machine, name string) (string, time.Duration) {
 	start := time.Now()
 	status, body, _ := w.request(gw.host, w.clients.client(gw), name, nil)
@@ -208,12 +209,13 @@ func TestLostImportsAreNotListed(t *testing.T) {
 	})
 }
 
-// r3 hangs before any member notices. Requests whose home is elsewhere must not wait for it.
+// Region r3 freezes, and the requests are sent before any member has detected that. Those with
+// another home region must not wait for r3.
 func TestListsDoNotWaitForUninvolvedRegions(t *testing.T) {
 	t.Parallel()
 	runRetained(t, false, func(w retainedWorld) {
 		gw := w.machines["r1-g"]
-		// local returns a module for whose list and @latest r1 is the home region.
+		// local returns the next module whose list and @latest both have r1 as their home region.
 		next := 0
 		local := func() int {
 			for ; ; next++ {

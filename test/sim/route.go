@@ -10,10 +10,12 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 )
 
-// routeProbe is the module whose list a node requests to test its route. It does not count as a fetch.
+// routeProbe is the module whose list a node requests to test its route. These requests do not
+// count as fetches.
 const routeProbe = "ringmod.invalid/probe"
 
-// routeState is the condition of a member's route to upstream. Of overlapping faults, the greatest applies.
+// routeState is the condition of a member's route to upstream. If faults overlap, the highest state
+// applies.
 type routeState uint8
 
 const (
@@ -43,15 +45,15 @@ func (h upstreamHosts) String() string {
 
 // The default timeouts of node/upstream on a route that drops packets.
 const (
-	connectTimeout = 10 * time.Second // two attempts
+	connectTimeout = 10 * time.Second // covers two attempts
 	headerTimeout  = 70 * time.Second // on an established connection
 	stallTimeout   = 60 * time.Second
 )
 
 const (
-	retryAfter = 5 * time.Second       // of a 429
+	retryAfter = 5 * time.Second       // Retry-After of a 429
 	slowRead   = 20 * time.Millisecond // added to each read of a body on a slow route
-	retransmit = time.Second           // how soon a connection notices that packets pass again
+	retransmit = time.Second           // how soon a connection resumes once packets pass again
 )
 
 // routeFault is a fault of the route to upstream.
@@ -62,7 +64,7 @@ type routeFault struct {
 	delay time.Duration // the latency of a slow route, or the timeout of a request that is dropped
 
 	mu   sync.Mutex
-	hits map[incarnation][]time.Time // when requests met the fault
+	hits map[incarnation][]time.Time // when each process's requests encountered the fault
 }
 
 // incarnation identifies one process of a member.
@@ -86,7 +88,8 @@ func (f *routeFault) hit(by incarnation) {
 	f.hits[by] = append(f.hits[by], time.Now())
 }
 
-// hitsBefore returns how many requests of a process had met the fault by a time.
+// hitsBefore returns how many requests of a process had encountered the fault before the given
+// time.
 func (f *routeFault) hitsBefore(by incarnation, at time.Time) int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -104,7 +107,7 @@ func worstFault(faults []*routeFault, id, region string, hosts upstreamHosts) (w
 	return worst
 }
 
-// route returns the worse state of a member's two routes.
+// route returns the worse state of a member's routes to the module host and the checksum database.
 func (e epoch) route(m *machine) routeState {
 	if f := worstFault(e.faults, m.id, m.region, bothHosts); f != nil {
 		return f.state
@@ -134,7 +137,8 @@ func (w *World) restoreRoute(f *routeFault) {
 	w.journal.beginEpoch(0)
 }
 
-// connect takes the time until a host's response begins, or fails as node/upstream does.
+// connect simulates the wait for a host's response headers. It returns the errors that
+// node/upstream would.
 func (s *source) connect(ctx context.Context, host upstreamHosts) error {
 	latency := 20 * time.Millisecond
 	if host == sumdbHost {
@@ -166,8 +170,8 @@ func (s *source) transfer(ctx context.Context) error {
 	return err
 }
 
-// pass waits while packets are dropped, up to the timeout. It returns an error if the host is
-// unreachable, and otherwise the remaining fault, if any.
+// awaitRoute waits while the route drops packets, up to the timeout. It returns an error if the
+// host is unreachable, and otherwise the remaining fault, if any.
 func (s *source) awaitRoute(ctx context.Context, host upstreamHosts, timeout func(*routeFault) time.Duration) (*routeFault, error) {
 	for began := time.Now(); ; {
 		f := worstFault(s.origin.activeFaults(), s.id, s.region, host)

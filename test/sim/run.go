@@ -10,8 +10,8 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// play runs a plan in the bubble that it is called in, and returns what does not fit
-// the invariants, and the world, to look further.
+// runPlan runs a plan in the current synctest bubble, and returns the world and its invariant
+// violations.
 func runPlan(t *testing.T, p *plan) (*World, []string) {
 	t.Helper()
 	w := worldFor(t, p)
@@ -59,7 +59,7 @@ func (w *World) launch(p *plan) []string {
 	return violations
 }
 
-// perform lets happen what is planned, until its end.
+// perform runs the plan's actions at their scheduled times, and returns when p.length has elapsed.
 func (w *World) perform(p *plan) {
 	begin := time.Now()
 	for _, a := range p.actions {
@@ -75,8 +75,8 @@ func (w *World) perform(p *plan) {
 	w.sleep(p.length - time.Since(begin))
 }
 
-// recover heals everything and holds the cluster to what it has promised then (I5, and
-// that all there is can be had from everywhere).
+// healAndCheck ends all faults, and checks that the members converge (I5) and that every gateway
+// then serves every module.
 func (w *World) healAndCheck() []string {
 	w.logEvent("heal")
 	w.net.SetLoss(0)
@@ -102,15 +102,15 @@ func (w *World) healAndCheck() []string {
 	return violations
 }
 
-// mayLack tells whether a no is a good answer, because of a purge.
+// isPurgeRefusal reports whether r is a 404 or 410 that a purge can explain.
 func (w *World) isPurgeRefusal(r response) bool {
 	w.journal.mu.Lock()
 	defer w.journal.mu.Unlock()
 	return r.complete && (r.status == 404 || r.status == 410) && w.journal.maybePurged(r.target, r.start, r.end)
 }
 
-// place puts copies on ranks, as replication will: of what is held, all replicas mostly
-// have it, else a single rank.
+// seedCopies stores the given share of the published versions in each region. A version usually
+// goes to all its replicas, and otherwise to one random rank.
 func (w *World) seedCopies(r *rand.Rand, share float64) {
 	view := w.placement()
 	for mod := range zipSizes {
@@ -136,7 +136,7 @@ func (w *World) seedCopies(r *rand.Rand, share float64) {
 	}
 }
 
-// give stores a version on a machine.
+// storeVersion writes the files of a version directly to m's disk.
 func (w *World) storeVersion(m *machine, mod, version int) {
 	w.t.Helper()
 	for _, ext := range []string{".info", ".mod", ".zip"} {
@@ -151,7 +151,7 @@ func (w *World) storeVersion(m *machine, mod, version int) {
 	}
 }
 
-// note writes into the diary.
+// logEvent adds a line to the timeline.
 func (w *World) logEvent(format string, args ...any) {
 	w.timeline = append(w.timeline, fmt.Sprintf("%7.1fs ", w.elapsed().Seconds())+fmt.Sprintf(format, args...))
 }

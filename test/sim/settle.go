@@ -16,17 +16,19 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Times that copies may take to be where they belong, after healing (I7).
+// Limits on how long replication may take after healing (I7).
 const (
-	// A comparison begins every 6 min at the latest. What could not be pulled while all
-	// was broken is not tried again for up to 4 min, and then found by the next one.
+	// replicationTimeout covers two anti-entropy rounds, which are at most 6 min apart. A pull that
+	// failed during the faults is not retried for up to 4 min, and then waits for the next round.
 	replicationTimeout = 15 * time.Minute
-	// forgetting is when a member that does not come back is out, if no operator says so:
-	// member.Config.OutAfter, and a minute.
+	// forgetTimeout is how long the cluster may take to forget a lost node without an operator:
+	// member.Config.OutAfter plus one minute.
 	forgetTimeout = 11 * time.Minute
 )
 
-// settle is I7: it waits until copies are where they belong.
+// awaitReplication checks I7: it scrubs all nodes and waits until every replica has its objects.
+// Lost nodes are forgotten by command first, unless autoForget is set and their region can forget
+// them on its own.
 func (w *World) awaitReplication(autoForget bool) []string {
 	limit := replicationTimeout
 	for _, m := range w.nodes("") {
@@ -54,9 +56,8 @@ func (w *World) awaitReplication(autoForget bool) []string {
 	}
 }
 
-// mostRun tells whether at least half of the nodes of a region that are in run. Else
-// they cannot know that they are not cut off themselves, and leave it to an operator to
-// forget the others (node/member).
+// hasQuorum reports whether at least half of a region's current nodes are running. Otherwise they
+// cannot rule out that they are the isolated side, so node/member leaves forgetting to an operator.
 func (w *World) hasQuorum(region string) bool {
 	total, up := 0, 0
 	for _, m := range w.nodes(region) {
@@ -70,7 +71,8 @@ func (w *World) hasQuorum(region string) bool {
 	return 2*up >= total
 }
 
-// scrub lets an operator have everything checked.
+// scrub runs a full scrub on all running nodes concurrently, and reports failures and unrepaired
+// files.
 func (w *World) scrub() (violations []string) {
 	var mu sync.Mutex
 	var wg sync.WaitGroup
@@ -79,7 +81,7 @@ func (w *World) scrub() (violations []string) {
 			var text []string
 			err := p.NodeRole.Scrubber.ScrubNow(w.t.Context(), 0, true, func(at scrub.Progress) error {
 				for _, f := range at.Findings {
-					// What a checksum database has said is got again when it is needed.
+					// Checksum database responses are fetched again on demand.
 					if !f.Repaired && !strings.HasPrefix(f.Name, "sumdb/") {
 						text = append(text, f.Name+": "+f.Text)
 					}
@@ -100,7 +102,7 @@ func (w *World) scrub() (violations []string) {
 	return violations
 }
 
-// nodesUp returns the processes of the nodes of a region, of all for "".
+// nodesUp returns the node processes of a region, or of all regions if region is "".
 func (w *World) nodesUp(region string) []*process {
 	var all []*process
 	for _, m := range w.nodes(region) {
@@ -111,7 +113,8 @@ func (w *World) nodesUp(region string) []*process {
 	return all
 }
 
-// misplaced tells which copies are not where they belong.
+// misplaced returns the reasons why replication has not finished: nodes that are not yet active or
+// forgotten, incomplete purges, or missing copies.
 func (w *World) misplaced() (problems []string) {
 	for _, m := range w.nodes("") {
 		switch {
@@ -126,7 +129,7 @@ func (w *World) misplaced() (problems []string) {
 	}
 	view := w.live()[0].Membership.View()
 	for _, region := range w.regions() {
-		stored := make(map[string]map[string]bool) // by process and name
+		stored := make(map[string]map[string]bool) // by node ID and object name
 		for _, p := range w.nodesUp(region) {
 			stored[p.m.id] = make(map[string]bool)
 			for _, name := range p.handle.names() {
@@ -145,7 +148,8 @@ func (w *World) misplaced() (problems []string) {
 	return problems
 }
 
-// lacking returns a replica that lacks an object though it could hold it.
+// replicaWithout returns a replica that lacks an immutable object, or "". It ignores running
+// replicas that are full or have evicted the object.
 func (w *World) replicaWithout(view *ring.View, region, name string, stored map[string]map[string]bool) string {
 	t, err := target.Parse(name)
 	if err != nil || !t.Kind.Immutable() {
@@ -164,7 +168,7 @@ func (w *World) replicaWithout(view *ring.View, region, name string, stored map[
 	return ""
 }
 
-// rotten tells which copies are not what they should be, after all.
+// corruptCopies reads every object on the running nodes, and reports those with wrong content.
 func (w *World) corruptCopies() (violations []string) {
 	for _, p := range w.nodesUp("") {
 		for _, name := range p.handle.names() {
@@ -183,7 +187,7 @@ func verifyCopy(p *process, name string) string {
 		return corrupt.Error()
 	}
 	if err != nil {
-		return "" // evicted since
+		return "" // evicted in the meantime
 	}
 	defer obj.File.Close()
 	data, err := io.ReadAll(obj.File)

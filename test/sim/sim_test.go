@@ -15,15 +15,16 @@ var (
 	logs  = flag.Bool("logs", false, "print the members' logs if a seed fails")
 )
 
-// A world is garbage soon: to collect it less often saves a fifth of the time.
+// Worlds are short-lived, so collecting garbage less often saves about 20% of the run time.
 func TestMain(m *testing.M) {
 	debug.SetGCPercent(400)
-	_ = os.Unsetenv("SSL_CERT_FILE") // each node with an archive would parse it
+	_ = os.Unsetenv("SSL_CERT_FILE") // every node with an archive would otherwise parse the file
 	m.Run()
 }
 
-// regressions are seeds that have failed, and what was found. They mean this as long
-// as draw draws alike: what is new has to be drawn behind what there is.
+// regressions lists seeds that once failed, with the bug that each found. A seed reproduces its
+// plan only while generatePlan makes the same sequence of random choices, so new choices must be
+// added at the end.
 var regressions = []struct {
 	seed  uint64
 	found string
@@ -77,7 +78,8 @@ func TestSeeds(t *testing.T) {
 	eachSeed(t, 22, runSeed)
 }
 
-// eachSeed plays the seeds that the flags select; short is their default number with -short.
+// eachSeed runs a parallel subtest for each seed that the flags select. short is the default number
+// of seeds with -short.
 func eachSeed(t *testing.T, short int, run func(*testing.T, uint64)) {
 	t.Helper()
 	n := *seeds
@@ -99,7 +101,7 @@ func eachSeed(t *testing.T, short int, run func(*testing.T, uint64)) {
 	}
 }
 
-// playSeed plays what a seed draws, and prints it when it fails.
+// runSeed runs the basic plan of a seed. On failure, it prints the plan and the violations.
 func runSeed(t *testing.T, seed uint64) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -121,7 +123,7 @@ func runSeed(t *testing.T, seed uint64) {
 
 func printViolations(t *testing.T, seed uint64, found []violation) {
 	t.Helper()
-	const shown = 4 // of each invariant
+	const shown = 4 // maximum per invariant
 	count := map[string]int{}
 	for _, v := range found {
 		if count[v.invariant]++; count[v.invariant] <= shown {

@@ -19,17 +19,17 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the golden transcripts in testdata")
 
-// story is a run that a person has thought out. What it tells is compared with
-// testdata: only what must be the same each time.
+// scenario is a scripted run. Its transcript may be compared with a golden file, so it must contain
+// only deterministic output.
 type scenario struct {
 	*World
 
 	lines   []string
-	fetched int // fetches that were told
+	fetched int // number of fetches already reported by newFetches
 }
 
-// tell runs f in a world of its own and compares what it tells with testdata/name.txt.
-// All invariants must hold too.
+// runScenario runs f in a new world, checks the invariants, and compares the transcript with
+// testdata/<name>.txt.
 func runScenario(t *testing.T, name string, f func(s *scenario)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -70,7 +70,7 @@ func (s *scenario) printf(format string, args ...any) {
 	s.lines = append(s.lines, fmt.Sprintf(format, args...))
 }
 
-// enlist starts nodes and gateways of a region and waits until all see all.
+// addMembers starts nodes and gateways in a region and waits for the cluster to converge.
 func (s *scenario) addMembers(region string, nodes, gateways int) {
 	s.t.Helper()
 	for range nodes {
@@ -86,7 +86,7 @@ func (s *scenario) addMembers(region string, nodes, gateways int) {
 	s.printf("region %s: %d nodes, %d gateways", region, nodes, gateways)
 }
 
-// hand gives a version of a module to all replicas of a region.
+// seedReplicas stores the first version of a module on all its replicas in a region.
 func (s *scenario) seedReplicas(region string, mod int) {
 	var holders []string
 	for _, id := range s.replicas(region, file(mod, 0, ".zip").String()) {
@@ -96,14 +96,15 @@ func (s *scenario) seedReplicas(region string, mod int) {
 	s.printf("%s@%s is held by %s", modulePath(mod), versionOf(0), strings.Join(holders, " and "))
 }
 
-// replicas returns the ids of a target's replicas in a region, the owner first.
+// replicas returns the IDs of a target's replicas in a region, in rank order.
 func (s *scenario) replicas(region, name string) []string {
 	e := s.snapshot()
 	ranks := e.ranks(region, target.MustParse(name))
 	return ranks[:min(len(ranks), s.spec.Replicas)]
 }
 
-// ask gets a target through a gateway and tells what came, and which nodes fetched it.
+// get requests a target from a gateway, and adds the outcome and any upstream fetches to the
+// transcript.
 func (s *scenario) get(gw, name string) response {
 	r := s.clients.get(s.machines[gw], target.MustParse(name), requestOptions{})
 	s.printf("%s %s: %s%s", gw, short(name), outcome(r), s.newFetches())
@@ -123,7 +124,8 @@ func outcome(r response) string {
 
 func short(name string) string { return strings.TrimPrefix(name, "example.com/") }
 
-// newFetches tells which members asked upstream for modules since it was called last.
+// newFetches describes the upstream fetches since the previous call, except checksum lookups. Each
+// starts with "; ".
 func (s *scenario) newFetches() string {
 	all := s.origin.history()[s.fetched:]
 	s.fetched += len(all)
@@ -141,8 +143,8 @@ func (s *scenario) newFetches() string {
 	return text.String()
 }
 
-// crowd lets clients ask all gateways for held versions until stop is called, which
-// tells how many requests there were, and how many failed.
+// startLoad requests the first version of the first mods modules from all gateways until stop is
+// called. stop reports failed requests as test errors, and adds their number to the transcript.
 func (s *scenario) startLoad(mods int) (stop func()) {
 	begin := len(s.journal.responses)
 	stopped := make(chan struct{})
@@ -179,8 +181,8 @@ func (s *scenario) startLoad(mods int) (stop func()) {
 	}
 }
 
-// agree waits until all see all and place alike again, and tells whether that took
-// longer than it may.
+// awaitConvergence waits up to 30 s for the members to converge, and adds the result to the
+// transcript.
 func (s *scenario) awaitConvergence() {
 	const limit = 30 * time.Second
 	took, err := s.converge(limit)
@@ -237,8 +239,8 @@ func TestDownloadCompletesWhenCoordinatorFreezesMidFill(t *testing.T) {
 	})
 }
 
-// A coordinator that stops delays no held file by more than 0.5 s and no new one by more than
-// 1.5 s, and asks for nothing when it goes on that others have got meanwhile.
+// A frozen coordinator delays a cached file by at most 0.5 s, and an uncached one by at most 1.5 s.
+// After it resumes, it does not fetch files that other nodes have fetched in the meantime.
 func TestFrozenCoordinatorDelaysRequestsOnlyBriefly(t *testing.T) {
 	t.Parallel()
 	runScenario(t, "freeze_is_noticed", func(s *scenario) {

@@ -25,10 +25,10 @@ import (
 
 const sumdbName = "sum.sim.test"
 
-// sums is the checksum database of the modules: what upstream sends wrongly does
-// not pass it.
+// fakeSumdb is the checksum database of the simulated modules. It has the correct hashes, so nodes
+// can detect corrupt upstream content.
 type fakeSumdb struct {
-	key    string // as in --sumdb
+	key    string // verifier key, in the format of --sumdb
 	server http.Handler
 }
 
@@ -40,7 +40,7 @@ func newFakeSumdb() (*fakeSumdb, error) {
 	return &fakeSumdb{key: verifier, server: modsumdb.NewServer(modsumdb.NewTestServer(signer, gosum))}, nil
 }
 
-// gosum is what the database says of a version. It knows those of tomorrow too.
+// gosum returns the checksum record of a version, even if the version has not been published yet.
 func gosum(path, version string) ([]byte, error) {
 	if strings.HasPrefix(path, publicHost+"/") && path != probedPath {
 		return publicSum(module.Version{Path: path, Version: version})
@@ -58,10 +58,10 @@ func gosum(path, version string) ([]byte, error) {
 	return fmt.Appendf(nil, "%[1]s %[2]s %[3]s\n%[1]s %[2]s/go.mod %[4]s\n", path, version, zip, gomod), err
 }
 
-// hashes keeps what hashOf has returned.
-var hashes sync.Map //nolint:gochecknoglobals // a memo of a pure function
+// hashes memoizes hashOf.
+var hashes sync.Map //nolint:gochecknoglobals // memoizes a pure function
 
-// hashOf returns the module hash of a .zip or .mod, "" of a .info.
+// hashOf returns the h1 hash of a .zip or .mod file, or "" for an .info file.
 func hashOf(m module.Version, mod int, ext string) (string, error) {
 	key := m.String() + ext
 	if h1, ok := hashes.Load(key); ok {
@@ -79,7 +79,7 @@ func hashOf(m module.Version, mod int, ext string) (string, error) {
 	return h1, err
 }
 
-// FetchSumdb implements daemon.Upstream. Lookups are counted as what upstream was asked.
+// FetchSumdb implements daemon.Upstream. Only lookups are recorded as fetches.
 func (s *source) FetchSumdb(ctx context.Context, t target.Target, _ *url.URL) (*upstream.Response, error) {
 	f := &fetch{by: s.id, boot: s.boot, region: regionOf(ctx), target: t}
 	if t.Kind == target.SumdbLookup {

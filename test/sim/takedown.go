@@ -14,25 +14,25 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// hearing is how long gateways and nodes that can be reached may go on with what was
-// purged, once the operator's call has returned: their next question.
+// purgePropagation is how long reachable members may keep serving a version after its purge command
+// has returned. It covers their next periodic exchange of tombstones.
 const purgePropagation = 90 * time.Second
 
-// takedown is a version that an operator has purged.
+// purgeRecord records the purge of a version, and the lift that may follow.
 type purgeRecord struct {
 	mod, version         int
-	began, ended         time.Time // of the operator's call; ended is zero while it runs
+	began, ended         time.Time // times of the purge command; ended is zero until it succeeds
 	unconfirmed          []string
-	liftBegan, liftEnded time.Time // likewise of the call that lifts it
+	liftBegan, liftEnded time.Time // times of the lift command, if any
 }
 
-// covers tells whether t may be kept away by it.
+// covers reports whether t is a file of the purged version.
 func (rec *purgeRecord) covers(t target.Target) bool {
 	mod, version := indexOf(t)
 	return !t.Kind.Sumdb() && mod == rec.mod && version == rec.version
 }
 
-// purge draws a version that is purged, and mostly lifted again.
+// purge adds the purge of a random version and, in a third of the cases, its lift.
 func (g *generator) purge() {
 	mod, version := g.IntN(len(zipSizes)), g.IntN(3)
 	at, lifted := g.randomTime(), g.IntN(3) == 0
@@ -51,7 +51,7 @@ func (g *generator) purge() {
 	}
 }
 
-// someone returns a node that an operator may reach.
+// activeNode returns a running, active node that is not frozen, or nil.
 func (w *World) activeNode() *process {
 	for _, p := range w.nodesUp("") {
 		if !p.m.frozen && p.m.currentState() == ring.Active {
@@ -85,7 +85,8 @@ func (w *World) purge(rec *purgeRecord) {
 	})
 }
 
-// lift undoes a purge that has ended, at a node that knows it.
+// lift lifts a completed purge in the background. It does nothing unless the selected node has the
+// tombstone.
 func (w *World) lift(rec *purgeRecord) {
 	w.journal.mu.Lock()
 	ended := !rec.ended.IsZero()
@@ -107,8 +108,8 @@ func (w *World) lift(rec *purgeRecord) {
 	})
 }
 
-// losePurges ends the purges that were known alone to the node whose disk is lost: the operator has
-// read that no other one had confirmed them.
+// losePurges treats a purge as lifted if only the node whose disk is lost had it. This is not a
+// violation, because the purge command reported that no other node had confirmed it.
 func (w *World) losePurges(lost *machine) {
 	others := slices.DeleteFunc(slices.Clone(w.nodes("")), func(m *machine) bool { return m == lost || m.gone })
 	w.journal.mu.Lock()
@@ -120,7 +121,7 @@ func (w *World) losePurges(lost *machine) {
 	}
 }
 
-// isKnownTo tells whether a node may know of the purge.
+// isKnownTo reports whether m may have the tombstone of this purge.
 func (rec *purgeRecord) isKnownTo(m *machine) bool {
 	if m.running != nil {
 		return m.running.Purges.Purged(file(rec.mod, rec.version, ".zip").String())
@@ -135,7 +136,7 @@ func (j *journal) recordPurge(rec *purgeRecord) {
 	j.purges = append(j.purges, rec)
 }
 
-// inForce returns what must be away from now on, everywhere.
+// inForce returns the purges that have completed and have not been lifted.
 func (j *journal) inForce() []purgeRecord {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -148,8 +149,7 @@ func (j *journal) inForce() []purgeRecord {
 	return all
 }
 
-// maybePurged tells whether a purge may have something to do with an answer about t of
-// that time.
+// maybePurged reports whether a purge may have affected a response for t in an interval.
 func (j *journal) maybePurged(t target.Target, from, to time.Time) bool {
 	mod, version := indexOf(t)
 	return slices.ContainsFunc(j.purges, func(rec *purgeRecord) bool {
@@ -158,8 +158,8 @@ func (j *journal) maybePurged(t target.Target, from, to time.Time) bool {
 	})
 }
 
-// judgePurged is I10: no client gets what was purged, once all that are within reach have
-// heard of it. It looks at purges after which nothing went wrong any more.
+// checkNotPurged checks I10: a purged version is neither served nor listed once the purge has had
+// time to propagate. It applies only if the gateway has reached all members for purgePropagation.
 func (j *journal) checkNotPurged(r response) string {
 	for _, rec := range j.purges {
 		from := rec.ended.Add(purgePropagation)
@@ -187,10 +187,11 @@ func (j *journal) checkNotPurged(r response) string {
 	return ""
 }
 
-// known tells whether a member should be there.
+// expected reports whether a member has been started and is not permanently gone.
 func (e epoch) expected(id string) bool { return !e.gone[id] }
 
-// broughtBack tells which nodes hold what was purged (I10).
+// incompletePurges checks I10 after healing: it reports members that lack a tombstone, and nodes
+// that still have purged files.
 func (w *World) incompletePurges() (problems []string) {
 	for _, rec := range w.journal.inForce() {
 		for _, p := range w.live() {
@@ -208,8 +209,8 @@ func (w *World) incompletePurges() (problems []string) {
 	return problems
 }
 
-// purgedState returns how many versions were published when upstream said a list that lacks
-// some which were purged, the most that it can be; -1 for a list that it never said.
+// filteredVersionCount is like versionCountOf for a list from which purged versions may have been
+// removed. It returns the highest count that explains the list, or -1 if none does.
 func (j *journal) filteredVersionCount(t target.Target, body string) int {
 	mod, _ := indexOf(t)
 	j.mu.Lock()

@@ -9,7 +9,8 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// upkeep draws what copies have to outlive.
+// storageEvents chooses the plan's disk and replication limits, and adds events that replication
+// must handle.
 func (g *generator) storageEvents() {
 	if g.IntN(6) == 0 {
 		g.plan.diskLimit = []int64{2 << 20, 3 << 20}[g.IntN(2)]
@@ -23,7 +24,7 @@ func (g *generator) storageEvents() {
 	}
 }
 
-// harm draws what takes copies away, or moves where they belong.
+// storageEvent adds one event that destroys copies or changes where they belong.
 func (g *generator) storageEvent() {
 	switch g.IntN(13) {
 	case 0, 1:
@@ -47,8 +48,8 @@ func (g *generator) storageEvent() {
 	}
 }
 
-// goner draws a node that its region and the seeds of the others can do without; "" for
-// none.
+// expendableNode picks a node for permanent removal, or returns "" if the pick is unsuitable. It
+// never selects the first node, which is a seed, or the last remaining node of a region.
 func (g *generator) expendableNode() string {
 	id := pick(g, g.plan.memberIDs(ring.Node, "")[1:])
 	for _, m := range g.plan.members {
@@ -72,7 +73,7 @@ func (g *generator) expendableNode() string {
 	return id
 }
 
-// loss draws a node that never comes back.
+// loseNode adds the permanent loss of a node. In half of the cases, an operator later forgets it.
 func (g *generator) loseNode() {
 	if len(g.plan.memberIDs(ring.Node, "")) < 2 {
 		return
@@ -95,7 +96,7 @@ func (g *generator) loseNode() {
 	}
 }
 
-// wipe draws a node that begins again with an empty disk.
+// wipe adds a node restart with an empty disk.
 func (g *generator) wipe() {
 	id, at := pick(g, g.plan.memberIDs(ring.Node, "")), g.randomTime()
 	g.add(at, "kill "+id+", its disk is lost", func(w *World) {
@@ -109,7 +110,7 @@ func (g *generator) wipe() {
 	g.start(at+g.randomDuration(0.5, 60), id)
 }
 
-// failure draws a disk that fails for a time.
+// diskFailure adds a period during which a node's disk fails reads, writes or both.
 func (g *generator) diskFailure() {
 	id, at, kind := pick(g, g.plan.memberIDs(ring.Node, "")), g.randomTime(), g.IntN(4)
 	what := []string{"writes", "writes", "reads", "reads and writes"}[kind]
@@ -117,7 +118,7 @@ func (g *generator) diskFailure() {
 	g.add(at+g.randomDuration(1, 60), what+" succeed again at "+id, func(w *World) { w.setDiskFaults(w.machines[id], false, false) })
 }
 
-// rot draws copies that turn bad where they lie, at one node.
+// corruption adds the corruption of some or all objects on one node's disk.
 func (g *generator) corruption() {
 	id, share, seed := pick(g, g.plan.memberIDs(ring.Node, "")), []float64{0.05, 0.3, 1}[g.IntN(3)], g.Uint64()
 	g.add(g.randomTime(), fmt.Sprintf("%.0f %% of the copies at %s turn bad", share*100, id), func(w *World) {
@@ -130,7 +131,7 @@ func (g *generator) corruption() {
 	})
 }
 
-// leave draws a node that is drained.
+// drain adds the drain of a node.
 func (g *generator) drain() {
 	if len(g.plan.memberIDs(ring.Node, "")) < 2 {
 		return
@@ -148,7 +149,7 @@ func (g *generator) drain() {
 	})
 }
 
-// fashion draws what all want at once, for some seconds.
+// hotObject adds 3 s during which every gateway receives 66 requests per second for the same zip.
 func (g *generator) hotObject() {
 	t, at := file(pick(g, []int{1, 3, 4}), 0, ".zip"), g.randomTime()
 	g.add(at, "all want "+t.String(), func(w *World) {
@@ -163,7 +164,7 @@ func (g *generator) hotObject() {
 	})
 }
 
-// start begins a process again, unless it runs or its machine is gone for good.
+// start adds the restart of a member, unless it is running or permanently gone by then.
 func (g *generator) start(at time.Duration, id string) {
 	g.add(at, "start "+id, func(w *World) {
 		if m := w.machines[id]; m.running == nil && !m.gone {
@@ -172,31 +173,31 @@ func (g *generator) start(at time.Duration, id string) {
 	})
 }
 
-// forget lets an operator say that a machine does not come back.
+// forget removes a lost node from the cluster, as an operator would.
 func (w *World) forget(m *machine) {
 	for _, p := range w.live() {
 		if p.m.isNode() && !p.m.frozen {
 			if err := p.Membership.Forget(w.t.Context(), m.id, true); err != nil {
 				w.logEvent("%s is not forgotten: %v", m.id, err)
 			}
-			w.journal.beginEpoch(1) // others hear of it later, see watch
+			w.journal.beginEpoch(1) // other members follow later; see watch
 			return
 		}
 	}
 }
 
-// wipe takes a machine without a process all that it has.
+// wipe deletes the data directory of a stopped machine.
 func (w *World) wipe(m *machine) {
 	if n := len(m.ended); n > 0 {
 		<-m.ended[n-1].down
 	}
-	synctest.Wait() // until what was killed writes nothing more
+	synctest.Wait() // let the killed process finish its writes
 	if err := m.disk.wipe(); err != nil {
 		w.t.Error(err)
 	}
 }
 
-// fail sets what of a disk fails.
+// setDiskFaults sets whether writes and reads fail on m's disk.
 func (w *World) setDiskFaults(m *machine, writes, reads bool) {
 	m.disk.failWrites.Store(writes)
 	m.disk.failReads.Store(reads)

@@ -16,25 +16,25 @@ import (
 	"github.com/ringmod/ringmod/node/upstream"
 )
 
-// mood is how upstream treats requests.
+// upstreamState is how upstream responds to the requests for a module.
 type upstreamState uint8
 
 const (
 	upstreamOK        upstreamState = iota
-	upstreamSlow                    // answers late and trickles
-	upstreamHangs                   // takes the request and says nothing
-	upstreamStalls                  // says nothing more from the middle of the body on
-	upstreamFails                   // 500
-	upstreamTruncates               // the body ends in the middle
-	upstreamCorrupts                // other bytes
-	upstreamNotFound                // 404 for everything
+	upstreamSlow                    // responds late and sends the body slowly
+	upstreamHangs                   // accepts the request and never responds
+	upstreamStalls                  // stalls halfway through the body
+	upstreamFails                   // responds with 500
+	upstreamTruncates               // drops the connection halfway through the body
+	upstreamCorrupts                // sends wrong content
+	upstreamNotFound                // responds with 404 to every request
 )
 
-var upstreamStateNames = [...]string{"ok", "slow", "hang", "stall", "500", "cut", "wrong", "404"} //nolint:gochecknoglobals // never written
+var upstreamStateNames = [...]string{"ok", "slow", "hang", "stall", "500", "cut", "wrong", "404"} //nolint:gochecknoglobals // read-only
 
 func (state upstreamState) String() string { return upstreamStateNames[state] }
 
-// What node/upstream does to an upstream that keeps silent.
+// Simulated timeouts of node/upstream for an upstream that is unresponsive or partitioned.
 const (
 	upstreamHeaderTimeout = 20 * time.Second
 	upstreamStallTimeout  = 15 * time.Second
@@ -43,24 +43,24 @@ const (
 
 // fetch is one request to upstream.
 type fetch struct {
-	by      string // the member
+	by      string // ID of the fetching member
 	boot    int
-	region  string // of the caller on whose behalf; "" if that is not known
+	region  string // region of the caller that caused the fetch; "" if unknown
 	target  target.Target
 	start   time.Time
-	end     time.Time // zero while it runs
-	err     error     // how it failed
-	corrupt bool      // it got bytes that no member must take
+	end     time.Time // zero while in progress
+	err     error
+	corrupt bool // upstream was sending wrong content
 	holders
 }
 
-// holders tells where an object is at a time.
+// holders is a snapshot of the nodes that have an object.
 type holders struct {
-	since map[string]time.Time // by machine
-	lost  int                  // how often one was there and is not any more
+	since map[string]time.Time // when each node stored it, by node ID
+	lost  int                  // total number of copies lost so far
 }
 
-// failed reports whether f brought nothing, by the time at.
+// failed reports whether f had ended with an error or wrong content by the given time.
 func (f *fetch) failed(at time.Time) bool {
 	return (f.err != nil || f.corrupt) && !f.end.IsZero() && !f.end.After(at)
 }
@@ -69,7 +69,7 @@ func (f *fetch) String() string {
 	return fmt.Sprintf("%s fetches %s", f.by, f.target)
 }
 
-// outside is the upstream of all members.
+// fakeUpstream is the upstream that all members share. It records every fetch.
 type fakeUpstream struct {
 	net  *membertest.Network
 	host netip.Addr
@@ -77,9 +77,9 @@ type fakeUpstream struct {
 
 	holders func(t target.Target) holders
 
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the following fields
 	states  map[int]upstreamState
-	faults  []*routeFault // active now; replaced on change, because epochs share it
+	faults  []*routeFault // active faults; copied on write, because epochs share the slice
 	fetches []*fetch
 }
 
@@ -87,7 +87,7 @@ func newFakeUpstream(net *membertest.Network, host netip.Addr) *fakeUpstream {
 	return &fakeUpstream{net: net, host: host, states: make(map[int]upstreamState)}
 }
 
-// setMood changes how module mod is treated, all of them if it is -1.
+// setState sets the behavior for module mod, or for all modules if mod is -1.
 func (u *fakeUpstream) setState(mod int, state upstreamState) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -134,7 +134,7 @@ func (u *fakeUpstream) history() []fetch {
 	return all
 }
 
-// source is upstream as one boot of a member sees it: a daemon.Upstream.
+// source implements daemon.Upstream for one process, backed by the shared fakeUpstream.
 type source struct {
 	origin *fakeUpstream
 	sumdb  *fakeSumdb
@@ -142,7 +142,7 @@ type source struct {
 	region string
 	boot   int
 	host   netip.Addr
-	dead   <-chan struct{} // closed when the boot ends
+	dead   <-chan struct{} // closed when the process ends
 }
 
 // Offline implements node.Upstream.
@@ -154,7 +154,7 @@ func (s *source) Entries() []string { return []string{"upstream.test"} }
 // Hosts implements daemon.Upstream.
 func (s *source) Hosts() []string { return nil }
 
-// FetchListed implements audit.Upstream. Audits begin later than a run ends.
+// FetchListed implements audit.Upstream. It always fails; runs end before the first audit is due.
 func (s *source) FetchListed(context.Context, target.Target) (*upstream.Response, bool, error) {
 	return nil, false, upstreamError(cache.Broken, "is not audited")
 }
@@ -164,7 +164,7 @@ func (s *source) Refs(context.Context, string, string) (map[string]string, error
 	return nil, upstreamError(cache.Broken, "is not audited")
 }
 
-// Fetch implements node.Upstream, with the errors that node/upstream has.
+// Fetch implements node.Upstream. It returns the same kinds of errors as node/upstream.
 func (s *source) Fetch(ctx context.Context, t target.Target, v upstream.Validators) (*upstream.Response, error) {
 	mod, _ := indexOf(t)
 	state := s.origin.stateOf(mod)
@@ -229,9 +229,9 @@ func (s *source) respond(ctx context.Context, t target.Target, v upstream.Valida
 	return resp
 }
 
-// wrong returns what a broken upstream may send in place of data: a page for people,
-// or the file of another version, which only a checksum database tells from the right
-// one.
+// corruptContent returns what a faulty upstream sends in place of data. For odd versions, that is a
+// zip with a flipped bit or a different go.mod, which requires verification to detect. Otherwise it
+// is a captive portal page.
 func corruptContent(t target.Target, data []byte) []byte {
 	mod, version := indexOf(t)
 	if t.Kind == target.Zip && version%2 == 1 {
@@ -245,13 +245,14 @@ func corruptContent(t target.Target, data []byte) []byte {
 	return []byte("<!DOCTYPE html><html>sign in to the wireless network</html>")
 }
 
-// cut tells whether the member cannot reach upstream.
+// unreachable reports whether a network partition separates the member from upstream.
 func (s *source) unreachable() bool {
 	here, there := membertest.Host(s.host), membertest.Host(s.origin.host)
 	return s.origin.net.Blocked(here, there, membertest.Streams) || s.origin.net.Blocked(there, here, membertest.Streams)
 }
 
-// pause passes time, and waits while the member is frozen.
+// pause sleeps for d, and then for as long as the member is frozen. It fails if the process dies,
+// or if ctx ends before d has elapsed.
 func (s *source) pause(ctx context.Context, d time.Duration) error {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -272,7 +273,7 @@ func (s *source) pause(ctx context.Context, d time.Duration) error {
 	return nil
 }
 
-// late fails after a while.
+// failAfter returns an upstream error after a delay.
 func (s *source) failAfter(ctx context.Context, after time.Duration, reason cache.Reason, text string) error {
 	if err := s.pause(ctx, after); err != nil {
 		return err
@@ -288,14 +289,14 @@ func canceledError(ctx context.Context) error {
 	return &cache.Error{Reason: cache.Slow, Source: "upstream.test", Text: "gave up waiting", Err: context.Cause(ctx)}
 }
 
-// trickle is a body.
+// pacedBody is a response body that returns at most step bytes per read, each after a pause.
 type pacedBody struct {
 	source    *source
-	ctx       context.Context //nolint:containedctx // of the fetch, which bounds the body
+	ctx       context.Context //nolint:containedctx // the fetch's context also bounds reads of its body
 	remaining []byte
 	step      int
 	pause     time.Duration
-	ending    upstreamState // how it ends, ok for well
+	ending    upstreamState // upstreamStalls or upstreamTruncates to fail at the end; upstreamOK for io.EOF
 }
 
 func (b *pacedBody) Read(p []byte) (int, error) {
@@ -327,7 +328,7 @@ func (b *pacedBody) finalError() error {
 	}
 }
 
-// endReader tells how a body was left: nil for read to its end.
+// endReader calls end when a body finishes, with nil if it was read completely.
 type endReader struct {
 	io.Reader
 
@@ -346,7 +347,7 @@ func (r *endReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Close implements io.Closer. A body that was not read to its end has failed.
+// Close implements io.Closer. Closing a body before its end counts as a failed fetch.
 func (r *endReader) Close() error {
 	r.end(io.ErrUnexpectedEOF)
 	return nil

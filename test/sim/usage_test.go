@@ -38,7 +38,7 @@ func withDownloads(t *testing.T, nodes int, f func(s *scenario)) {
 	})
 }
 
-// wantUsage checks that the running replicas of each version have its record.
+// wantUsage checks that the running replicas of each version have its download record.
 func (s *scenario) wantUsage(when string) {
 	s.t.Helper()
 	for _, region := range s.regions() {
@@ -94,7 +94,7 @@ func TestUsageSurvivesTheReplacementOfAllNodes(t *testing.T) {
 			if m.running != nil {
 				s.t.Fatalf("%s has not left", m.id)
 			}
-			s.order = append(slices.DeleteFunc(s.order, func(id string) bool { return id == m.id }), m.id) // seeds are the first nodes
+			s.order = append(slices.DeleteFunc(s.order, func(id string) bool { return id == m.id }), m.id) // move it last, because the first nodes are the seeds
 			s.wantUsage("after " + m.id + " left")
 		}
 	})

@@ -39,7 +39,7 @@ type vulnWorld struct {
 	source     vulndbtest.Server
 	epoch      time.Time
 	newest     int
-	highest    map[string]int // by machine, the highest version that it has served
+	highest    map[string]int // highest version that each member has served
 	violations []string
 
 	mu      sync.Mutex
@@ -93,7 +93,8 @@ func (w *vulnWorld) takeChecks() (checks []time.Time) {
 	return checks
 }
 
-// version returns the version that a member serves, or 0. Asking a gateway counts as use.
+// version returns the database version that a member serves, or 0. Querying a gateway counts as a
+// use of the database.
 func (w *vulnWorld) version(m *machine) int {
 	var db struct{ Modified time.Time }
 	if m.isNode() {
@@ -118,7 +119,7 @@ func (w *vulnWorld) version(m *machine) int {
 	return int(db.Modified.Sub(w.epoch).Round(24*time.Hour) / (24 * time.Hour))
 }
 
-// observe passes time and checks V2.
+// observe advances time by d, checking V2 every 20 s.
 func (w *vulnWorld) observe(d time.Duration) {
 	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(20 * time.Second) {
 		for _, p := range w.live() {
@@ -149,8 +150,8 @@ func (w *vulnWorld) importAt(m *machine, n int) {
 	}
 }
 
-// disturb applies one fault to a node and one to the source. Meanwhile an operator imports a new and
-// an old version, which makes a refresh due.
+// disturb applies one fault to the cluster and usually one to the source. Meanwhile, an operator
+// imports a new and an old version, which makes a refresh due.
 func (w *vulnWorld) disturb(r *rand.Rand) {
 	nodes := w.nodes("")
 	r.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })

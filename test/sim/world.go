@@ -18,7 +18,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Ports of every host.
+// Ports used on every simulated host.
 const (
 	httpPort   = 8080
 	adminPort  = 8081
@@ -26,10 +26,10 @@ const (
 	gossipPort = 8083
 )
 
-// converging is the time allowed for membership to converge after all faults have ended (invariant I5).
+// convergeTimeout is the time allowed for membership to converge after all faults have ended (I5).
 const convergeTimeout = time.Minute
 
-// machine is where a member runs, with what outlives its processes.
+// machine is the host of a member. It holds the state that outlives the member's processes.
 type machine struct {
 	id, region, zone string
 	role             ring.Role
@@ -37,22 +37,21 @@ type machine struct {
 	disk             *disk
 	logs             *logBuffer
 
-	boots       atomic.Int64 // clients read it while it grows
-	running     *process     // nil while there is none
+	boots       atomic.Int64 // number of processes started; clients read it concurrently
+	running     *process     // nil while stopped
 	frozen      bool
-	off         bool       // without power
-	gone        bool       // for good: lost or left
-	state       ring.State // as the node had it last, 0 before
-	forgotten   bool       // by the others
-	forgottenBy int        // how many of these have forgotten it so far
+	off         bool       // powered off
+	gone        bool       // permanently lost or drained
+	state       ring.State // the node's last observed state; 0 until then
+	forgotten   bool       // all running members have forgotten it
+	forgottenBy int        // number of running members that have forgotten it
 	ended       []*process
 }
 
-// node reports whether the machine holds data.
 func (m *machine) isNode() bool { return m.role == ring.Node }
 
-// World is a cluster in virtual time. Its methods are for one goroutine, that of the
-// test; what runs inside has locks of its own.
+// World is a cluster in virtual time. Its methods must be called from the test's goroutine; the
+// components that run concurrently have their own locks.
 type World struct {
 	t       *testing.T
 	net     *membertest.Network
@@ -63,23 +62,24 @@ type World struct {
 	start   time.Time
 	clients *clients
 
-	// configure changes the settings of a process before it starts; nil = no changes.
+	// configure, if set, modifies the settings of each process before it starts.
 	configure func(*process, *daemon.Options, *daemon.Machine)
 
 	modes     map[string]ring.FetchMode // by region; set before the first process starts
-	operator  *membertest.Transport     // of admin commands; see admitOperator
+	operator  *membertest.Transport     // endpoint for admin commands; see openOperatorPort
 	machines  map[string]*machine
-	order     []string // of machines: as they were added
+	order     []string // machine IDs in the order they were added
 	cuts      []cut
-	dir       string   // of the disks
-	memory    int64    // of a gateway, in bytes; 0 = what it takes by itself
-	diskLimit int64    // of a disk, likewise none
-	pullRate  int64    // of pulls, in bytes per second; 0 = what copies take by themselves
-	timeline  []string // what happened
-	byHost    sync.Map // ids of machines by netip.Addr
+	dir       string   // parent directory of all disks
+	memory    int64    // gateway memory cache size in bytes; 0 means the default
+	diskLimit int64    // in bytes; 0 means no limit
+	pullRate  int64    // replication limit per node in bytes per second; 0 means the default
+	timeline  []string // events to print if the test fails
+	byHost    sync.Map // from netip.Addr to machine ID
 }
 
-// newWorld returns an empty world; it must be made in a bubble, and ended with end.
+// newWorld returns an empty world. To run processes, create it in a synctest bubble and finish with
+// shutdown.
 func newWorld(t *testing.T, seed uint64, spec ring.Spec) *World {
 	t.Helper()
 	net := membertest.New(seed)
@@ -102,7 +102,7 @@ func newWorld(t *testing.T, seed uint64, spec ring.Spec) *World {
 	return w
 }
 
-// delays sets the time of one way inside a region and between regions.
+// setDelays sets the one-way latency within a region (near) and between regions (far).
 func (w *World) setDelays(near, far time.Duration) {
 	w.net.SetDelays(func(from, to netip.Addr) time.Duration {
 		a, b := from.As4(), to.As4()
@@ -113,11 +113,11 @@ func (w *World) setDelays(near, far time.Duration) {
 	})
 }
 
-// since returns the virtual time since the beginning.
+// elapsed returns the virtual time since the world was created.
 func (w *World) elapsed() time.Duration { return time.Since(w.start) }
 
-// add makes a machine known. Its address tells its region, so that clients, which are
-// in the network of their gateway, are as far away as it is.
+// add creates a machine without starting it. The second octet of its address encodes its region, so
+// a client that shares this octet with its gateway has the same latencies.
 func (w *World) add(id, region, zone string, role ring.Role) *machine {
 	w.t.Helper()
 	if w.machines[id] != nil {
@@ -137,7 +137,7 @@ func (w *World) add(id, region, zone string, role ring.Role) *machine {
 	return m
 }
 
-// regionNumber is 1 for r1 and so on.
+// regionNumber returns N for the region named "rN".
 func regionNumber(region string) byte {
 	var n byte
 	if _, err := fmt.Sscanf(region, "r%d", &n); err != nil {
@@ -146,7 +146,7 @@ func regionNumber(region string) byte {
 	return n
 }
 
-// each returns the machines of a role, in the order they were added.
+// withRole returns the machines with a role, in the order they were added.
 func (w *World) withRole(role ring.Role) []*machine {
 	var all []*machine
 	for _, id := range w.order {
@@ -157,7 +157,7 @@ func (w *World) withRole(role ring.Role) []*machine {
 	return all
 }
 
-// nodes returns the nodes of a region, of all regions for "".
+// nodes returns the nodes of a region, or of all regions if region is "".
 func (w *World) nodes(region string) []*machine {
 	return slices.DeleteFunc(w.withRole(ring.Node), func(m *machine) bool { return region != "" && m.region != region })
 }
@@ -165,7 +165,7 @@ func (w *World) nodes(region string) []*machine {
 // gateways returns all gateways.
 func (w *World) gateways() []*machine { return w.withRole(ring.Gateway) }
 
-// gatewaysUp returns the gateways that have a process.
+// gatewaysUp returns the gateways that are running.
 func (w *World) gatewaysUp() []*machine {
 	return slices.DeleteFunc(w.gateways(), func(m *machine) bool { return m.running == nil })
 }
@@ -180,9 +180,10 @@ func (w *World) regions() []string {
 	return slices.Compact(all)
 }
 
-// seeds returns where a process finds the others: the first two nodes. Who replaces an
-// empty machine and knows no other any more is given two that are not gone for good, as
-// a fellow that has moved as well could not find it either.
+// seeds returns the gossip addresses that a new process joins: those of the first two nodes. A
+// restarted node without saved members gets the first two other nodes that are not permanently
+// gone. It has no other way to find the cluster, and peers cannot find it if its address has
+// changed.
 func (w *World) seeds(joiner *machine) []string {
 	nodes := w.nodes("")
 	if joiner.isNode() && joiner.boots.Load() > 1 && !joiner.disk.hasSavedSeeds() {
@@ -210,7 +211,7 @@ func (w *World) run(m *machine) {
 	w.journal.beginEpoch(1)
 }
 
-// life returns the state of a node as it has it now, or had last.
+// currentState returns a member's lifecycle state, or its last observed state if it is not running.
 func (m *machine) currentState() ring.State {
 	if p := m.running; p != nil && p.Process != nil {
 		m.state = p.Membership.Entry().State
@@ -218,11 +219,10 @@ func (m *machine) currentState() ring.State {
 	return cmp.Or(m.state, ring.Active)
 }
 
-// watching is how often watch looks.
+// watchInterval is how often sleep calls watch.
 const watchInterval = time.Second
 
-// sleep passes time, and sees meanwhile how the states of the nodes change, and which
-// have left.
+// sleep advances time by d, while it records node state changes and stops nodes that have left.
 func (w *World) sleep(d time.Duration) {
 	for end := time.Now().Add(d); time.Until(end) > 0; w.watch() {
 		time.Sleep(min(watchInterval, time.Until(end)))
@@ -244,7 +244,7 @@ func (w *World) watch() {
 			}
 		} else if m.gone && !m.forgotten {
 			n := w.countForgotten(m)
-			changed = n != m.forgottenBy || changed // placement has changed for some
+			changed = n != m.forgottenBy || changed // some members have changed their placement
 			m.forgottenBy, m.forgotten = n, n == len(w.live())
 		}
 	}
@@ -253,7 +253,7 @@ func (w *World) watch() {
 	}
 }
 
-// forgetters returns how many of the others have forgotten a machine.
+// countForgotten returns the number of running members that have forgotten m.
 func (w *World) countForgotten(m *machine) (n int) {
 	for _, p := range w.live() {
 		if e, known := p.Membership.Member(m.id); !known || e.State.IsTombstone() {
@@ -263,7 +263,7 @@ func (w *World) countForgotten(m *machine) (n int) {
 	return n
 }
 
-// live returns the processes that run, frozen ones too.
+// live returns all running processes, including frozen ones.
 func (w *World) live() []*process {
 	var all []*process
 	for _, id := range w.order {
@@ -274,8 +274,8 @@ func (w *World) live() []*process {
 	return all
 }
 
-// disagreement tells what keeps the members from seeing and placing alike; "" for
-// nothing.
+// disagreement returns the reason why the members have not converged on membership and placement,
+// or "" if they have.
 func (w *World) disagreement() string {
 	live := w.live()
 	for _, p := range live {
@@ -302,8 +302,8 @@ func (w *World) disagreement() string {
 	return ""
 }
 
-// behind returns a node whose state is not what the view of p has: views are built a
-// moment later.
+// outdatedNode returns a node whose state p's view does not reflect yet, or "". Views are rebuilt
+// shortly after a membership change.
 func (p *process) outdatedNode(live []*process) string {
 	view := p.Membership.View()
 	for _, other := range live {
@@ -314,7 +314,8 @@ func (p *process) outdatedNode(live []*process) string {
 	return ""
 }
 
-// converge waits until all see all and place alike, and returns how long it took.
+// converge waits up to limit for the members to agree on membership and placement, and returns the
+// time that took.
 func (w *World) converge(limit time.Duration) (time.Duration, error) {
 	begin := time.Now()
 	for {
@@ -330,8 +331,8 @@ func (w *World) converge(limit time.Duration) (time.Duration, error) {
 	}
 }
 
-// end kills everything and waits until nothing is left, which is for the bubble to
-// see. It returns what was left open.
+// shutdown kills all processes and waits for them to exit, so that the synctest bubble can detect
+// leaked goroutines. It returns the violations of I11 and I12.
 func (w *World) shutdown() []string {
 	if w.operator != nil {
 		_ = w.operator.Shutdown()
@@ -343,7 +344,7 @@ func (w *World) shutdown() []string {
 	for _, p := range w.live() {
 		w.kill(p.m)
 	}
-	time.Sleep(2 * time.Minute) // for timers, of memberlist above all
+	time.Sleep(2 * time.Minute) // let timers expire, especially memberlist's
 	var violations []string
 	for _, id := range w.order {
 		for _, p := range w.machines[id].ended {

@@ -11,18 +11,18 @@ import (
 	"time"
 )
 
-// maxBacklog is how far a wire with a rate may be behind before it drops what
-// comes, as the buffer of a router does.
+// maxBacklog is the longest queueing delay on a rate-limited link. Beyond it, packets are dropped,
+// as by a router with a full buffer.
 const maxBacklog = 250 * time.Millisecond
 
-// Cut is a set of what does not get through.
+// Cut is a set of protocols that a link blocks.
 type Cut uint8
 
-// What can be cut. A cut also takes what is on its way.
+// Protocols that can be cut. A cut also drops packets that are already in flight.
 const (
 	TCP        Cut = 1 << iota
-	UDP            // and with it the probes of the gossip, not its streams
-	Other          // what is neither, such as ICMP
+	UDP            // includes gossip probes, but not gossip streams
+	Other          // any other protocol, such as ICMP
 	Everything = TCP | UDP | Other
 )
 
@@ -30,38 +30,37 @@ const (
 // New connections are refused, and established ones break when they next send.
 const Refused = TCP | 1<<7
 
-// Path says how packets travel in one direction. The zero value lets all pass at
-// once.
+// Path describes one direction of a link. The zero value delivers all packets immediately.
 type Path struct {
-	Delay time.Duration // from one end to the other
-	Loss  float64       // share of the packets that are lost, 0 to 1
-	Rate  int64         // bytes per second; 0 = no limit
-	Cut   Cut           // what does not pass
+	Delay time.Duration // one-way latency
+	Loss  float64       // fraction of packets that are dropped, from 0 to 1
+	Rate  int64         // bytes per second; 0 means no limit
+	Cut   Cut           // blocked protocols
 }
 
-// Stats counts what has arrived, and what was lost by chance, by a cut or for want
-// of room.
+// Stats counts the packets and bytes that a link has delivered. Lost counts the packets dropped by
+// random loss, a cut or a full queue.
 type Stats struct {
 	Packets, Bytes, Lost int64
-	// Ports are the bytes of TCP packets by source port and by destination port:
-	// those of a server's port are its traffic. Headers count.
+	// Ports counts the bytes of TCP packets, including headers, by port. Each packet counts for
+	// both its source and destination port, so a server's port shows all its traffic on the link.
 	Ports map[uint16]int64
 }
 
 // link carries packets one way, in order.
 type link struct {
 	deliver func(packet []byte)
-	wake    chan struct{} // of one: queue is no longer empty
+	wake    chan struct{} // capacity 1; signaled when a packet is queued
 
 	mu     sync.Mutex
 	path   Path
 	random *rand.Rand
-	idleAt time.Time      // when the wire will have sent all that it was given
-	queue  []queuedPacket // by due
+	idleAt time.Time      // when a rate-limited link will have transmitted all queued packets
+	queue  []queuedPacket // ordered by due time
 	stats  Stats
 }
 
-// parcel is a packet under way.
+// queuedPacket is a packet in flight, with its delivery time.
 type queuedPacket struct {
 	packet []byte
 	due    time.Time
@@ -73,8 +72,7 @@ func newLink(seed uint64, deliver func(packet []byte)) *link {
 	}
 }
 
-// set changes the path for what is sent from now on; a cut also for what is on
-// its way.
+// set changes the path for subsequent packets. A cut also applies to packets in flight.
 func (l *link) set(p Path) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -88,7 +86,7 @@ func (l *link) refuses() bool {
 	return l.path.Cut&Refused == Refused
 }
 
-// send takes a packet, which is then the link's.
+// send queues a packet or drops it. The link takes ownership of the slice.
 func (l *link) send(packet []byte) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -104,7 +102,7 @@ func (l *link) send(packet []byte) {
 	}
 }
 
-// schedule returns when the packet arrives, if it does. The lock is held.
+// schedule returns the packet's delivery time, or false if it is dropped. The caller holds mu.
 func (l *link) schedule(packet []byte) (time.Time, bool) {
 	now := time.Now()
 	if l.path.Cut&kindOf(packet) != 0 || l.random.Float64() < l.path.Loss {
@@ -122,13 +120,13 @@ func (l *link) schedule(packet []byte) (time.Time, bool) {
 		l.idleAt = sent
 	}
 	due := sent.Add(l.path.Delay)
-	if n := len(l.queue); n > 0 && l.queue[n-1].due.After(due) { // the path was slower
+	if n := len(l.queue); n > 0 && l.queue[n-1].due.After(due) { // preserve the order if the delay was reduced
 		due = l.queue[n-1].due
 	}
 	return due, true
 }
 
-// run delivers until ctx is done.
+// run delivers packets as they become due, until ctx is done.
 func (l *link) run(ctx context.Context) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -149,8 +147,8 @@ func (l *link) run(ctx context.Context) {
 	}
 }
 
-// take removes what has arrived, and tells when the next packet does, if there
-// is one.
+// take dequeues the packets that are due, and returns those that are not cut. If more are queued,
+// next is the due time of the first.
 func (l *link) take() (arrived []queuedPacket, next time.Time, more bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -190,7 +188,7 @@ func (s *Stats) count(packet []byte) {
 	}
 }
 
-// The parts of an IPv4 header that matter here.
+// IPv4 header layout and protocol numbers.
 const (
 	minHeader         = 20
 	protocolOffset    = 9
@@ -199,7 +197,7 @@ const (
 	protocolUDP       = 17
 )
 
-// destination returns where a packet wants to go; false if it is not IPv4.
+// destination returns a packet's destination address, or false if the packet is not IPv4.
 func destination(packet []byte) (netip.Addr, bool) {
 	if len(packet) < minHeader || packet[0]>>4 != 4 {
 		return netip.Addr{}, false
@@ -207,7 +205,7 @@ func destination(packet []byte) (netip.Addr, bool) {
 	return netip.AddrFrom4([4]byte(packet[destinationOffset:])), true
 }
 
-// kindOf returns what a packet is, to be cut.
+// kindOf returns the Cut bit for a packet's protocol.
 func kindOf(packet []byte) Cut {
 	switch {
 	case len(packet) < minHeader:

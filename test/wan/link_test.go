@@ -16,7 +16,7 @@ type arrival struct {
 	at time.Duration
 }
 
-// lane is a link whose other end is a list, in virtual time.
+// testLink is a link that records its deliveries. It runs in virtual time.
 type testLink struct {
 	*link
 
@@ -38,7 +38,7 @@ func newTestLink(t *testing.T, path Path) *testLink {
 	return l
 }
 
-// packet makes an IPv4 packet of size bytes that ends with id.
+// packet returns an IPv4 packet of the given size whose last byte is id.
 func packet(protocol, id byte, from, to uint16, size int) []byte {
 	p := make([]byte, size)
 	p[0], p[protocolOffset] = 0x45, protocol
@@ -50,7 +50,7 @@ func packet(protocol, id byte, from, to uint16, size int) []byte {
 
 func (l *testLink) sendTCP(id byte, size int) { l.send(packet(protocolTCP, id, 40000, 8082, size)) }
 
-// pass lets d pass, and all happen that does until then.
+// advance advances virtual time by d and waits until all goroutines are blocked.
 func advance(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
@@ -93,7 +93,7 @@ func TestRateLimitsThroughputWithoutBursts(t *testing.T) {
 		l := newTestLink(t, Path{Rate: 10_000, Delay: time.Second})
 		l.sendTCP(1, 1000)
 		l.sendTCP(2, 500)
-		advance(time.Minute) // what was not used is not saved up
+		advance(time.Minute) // unused bandwidth must not accumulate
 		l.sendTCP(3, 1000)
 		l.want(t, arrival{1, 1100 * time.Millisecond}, arrival{2, 1150 * time.Millisecond}, arrival{3, 61100 * time.Millisecond})
 	})
@@ -161,7 +161,7 @@ func TestCutDropsOnlyItsProtocolsIncludingPacketsInFlight(t *testing.T) {
 					l.send(packet(protocolUDP, 2, 7, 7, 100))
 					l.send(packet(1, 3, 0, 0, 100))
 				}
-				all() // is on its way when the cut comes
+				all() // these packets are in flight when the cut starts
 				l.set(Path{Cut: test.cut})
 				all()
 				advance(time.Minute)
@@ -188,7 +188,7 @@ func TestStatsCountOnlyTCPBytesByPort(t *testing.T) {
 		l.send(packet(protocolTCP, 1, 40000, 8082, 100))
 		l.send(packet(protocolTCP, 1, 8082, 40001, 1000))
 		l.send(packet(protocolUDP, 1, 8082, 8082, 500))
-		l.send([]byte{0x4f, 0, 0, 0, 0, 0, 0, 0, 0, protocolTCP, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0}) // header beyond its end
+		l.send([]byte{0x4f, 0, 0, 0, 0, 0, 0, 0, 0, protocolTCP, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0}) // the header length exceeds the packet size
 		advance(time.Second)
 		s := l.snapshot()
 		if got, want := s.Ports[8082], int64(1100); got != want || len(s.Ports) != 3 {

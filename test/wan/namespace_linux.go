@@ -21,8 +21,7 @@ type namespace struct {
 	tun *os.File // one packet per read and write
 }
 
-// newNamespace makes a namespace in which addr is the only address beside those
-// of loopback.
+// newNamespace creates a network namespace whose only non-loopback address is addr.
 func newNamespace(addr netip.Addr) (*namespace, error) {
 	n := &namespace{}
 	err := onThread(func() error {
@@ -53,9 +52,8 @@ func (n *namespace) close() {
 	}
 }
 
-// onThread runs f on a thread that ends with it, because it has got into a state
-// that no other test must see. The first thread of a process cannot end, and is
-// kept out of it.
+// onThread runs f on a dedicated OS thread that exits afterwards, so that no other goroutine
+// inherits its namespace. It avoids the main thread, which cannot exit.
 func onThread(f func() error) error {
 	done := make(chan error, 1)
 	go func() {
@@ -70,7 +68,7 @@ func onThread(f func() error) error {
 	return <-done
 }
 
-// join moves the calling thread, which is locked, into the namespace.
+// join moves the calling thread into the namespace. The goroutine must be locked to its thread.
 func (n *namespace) join() error {
 	if err := unix.Setns(int(n.fd.Fd()), unix.CLONE_NEWNET); err != nil {
 		return fmt.Errorf("entering a network namespace: %w", err)
@@ -93,12 +91,12 @@ func openTUN() (*os.File, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("making a TUN device: %w", err), unix.Close(fd))
 	}
-	return os.NewFile(uintptr(fd), "/dev/net/tun"), nil // the runtime polls it, as it does not block
+	return os.NewFile(uintptr(fd), "/dev/net/tun"), nil // fd is non-blocking, so the runtime polls it
 }
 
-// configure brings loopback and the TUN device up. All of the /5 of addr is
-// reached through the device: the networks for documentation 192.0.2.0/24 and
-// 198.51.100.0/24 are in one.
+// configure brings up the loopback interface and the TUN device. It routes the whole /5 network of
+// addr through the device, which is wide enough to contain both documentation networks 192.0.2.0/24
+// and 198.51.100.0/24.
 func configure(addr netip.Addr) error {
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {

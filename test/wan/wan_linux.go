@@ -16,24 +16,24 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// WAN is a number of sites with a link in each direction between each two.
+// WAN is a set of sites with a link in each direction between every pair.
 type WAN struct {
 	Sites []*Site
 
-	links   map[[2]netip.Addr]*link // by source and destination; never changes
+	links   map[[2]netip.Addr]*link // by source and destination; read-only after setup
 	workers sync.WaitGroup
 	stop    context.CancelFunc
 }
 
-// Site is a place where processes run.
+// Site is a network namespace in which tests can run processes and open sockets.
 type Site struct {
 	addr netip.Addr
 	ns   *namespace
 }
 
-// New makes sites between which path lies in both directions. Where namespaces
-// cannot be made the test is skipped, and fails in CI. The losses follow from
-// seed.
+// New creates a WAN with the given number of sites, using path for every link and seed for random
+// packet loss. If the test lacks the permission or device to create namespaces, it is skipped,
+// except in CI, where it fails.
 func New(t testing.TB, sites int, path Path, seed uint64) *WAN {
 	t.Helper()
 	return NewAt(t, defaultAddrs(sites), path, seed)
@@ -47,8 +47,8 @@ func defaultAddrs(sites int) []netip.Addr {
 	return addrs
 }
 
-// NewAt is New for sites with these addresses. They reach each other where the first 5 bits
-// of the addresses are the same.
+// NewAt is like New, but creates a site for each address. Sites can reach each other only if their
+// addresses share the first 5 bits.
 func NewAt(t testing.TB, addrs []netip.Addr, path Path, seed uint64) *WAN {
 	t.Helper()
 	w, err := open(addrs, path, seed)
@@ -80,7 +80,8 @@ func open(addrs []netip.Addr, path Path, seed uint64) (*WAN, error) {
 	return w, nil
 }
 
-// unable ends a test that has no permission, or no device, to make namespaces.
+// skipOrFail skips the test if err indicates that namespaces are unavailable. It fails the test in
+// CI, and on other errors.
 func skipOrFail(t testing.TB, err error) {
 	t.Helper()
 	if os.Getenv("CI") != "true" && (errors.Is(err, fs.ErrPermission) || errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.EINVAL)) {
@@ -96,7 +97,7 @@ func (w *WAN) connect(ctx context.Context, path Path, random *rand.Rand) {
 				continue
 			}
 			l := newLink(random.Uint64(), func(packet []byte) {
-				_, _ = to.ns.tun.Write(packet) // a full or closed device loses packets
+				_, _ = to.ns.tun.Write(packet) // a full or closed device drops the packet
 			})
 			l.set(path)
 			w.links[[2]netip.Addr{from.addr, to.addr}] = l
@@ -105,7 +106,7 @@ func (w *WAN) connect(ctx context.Context, path Path, random *rand.Rand) {
 	}
 }
 
-// forward gives what leaves a site to the links, until the device is closed.
+// forward passes a site's outgoing packets to their links, until the TUN device is closed.
 func (w *WAN) forward(s *Site) {
 	buf := make([]byte, mtu)
 	for {
@@ -118,7 +119,7 @@ func (w *WAN) forward(s *Site) {
 			l.send(append([]byte(nil), buf[:n]...))
 			if l.refuses() {
 				if reset := resetFor(buf[:n]); reset != nil {
-					_, _ = s.ns.tun.Write(reset) // a full or closed device loses packets
+					_, _ = s.ns.tun.Write(reset) // a full or closed device drops the packet
 				}
 			}
 		}
@@ -134,11 +135,11 @@ func (w *WAN) Close() {
 	w.workers.Wait()
 }
 
-// Set changes the path in one direction, for what is sent from now on.
+// Set changes the path in one direction. It affects subsequent packets, except that a cut also
+// drops those in flight.
 func (w *WAN) Set(from, to *Site, p Path) { w.link(from, to).set(p) }
 
-// SetBoth changes the path in both directions between each site of a and each
-// other one of b.
+// SetBoth changes the path in both directions between every site in a and every other site in b.
 func (w *WAN) SetBoth(a, b []*Site, p Path) {
 	for _, from := range a {
 		for _, to := range b {
@@ -150,17 +151,17 @@ func (w *WAN) SetBoth(a, b []*Site, p Path) {
 	}
 }
 
-// Stats returns what has passed in one direction.
+// Stats returns the traffic counters for one direction.
 func (w *WAN) Stats(from, to *Site) Stats { return w.link(from, to).snapshot() }
 
 func (w *WAN) link(from, to *Site) *link { return w.links[[2]netip.Addr{from.addr, to.addr}] }
 
-// IP returns the address by which other sites reach the processes of s.
+// IP returns the site's address.
 func (s *Site) IP() netip.Addr { return s.addr }
 
-// Enter moves the calling goroutine's thread, which is locked, to the site until
-// leave is called. What it opens or starts meanwhile stays there for good. If
-// leave fails, the goroutine must end without unlocking the thread.
+// Enter moves the calling thread into the site's namespace until leave is called. The goroutine
+// must be locked to its thread. Sockets and processes created in between remain at the site
+// permanently. If leave fails, the goroutine must exit without unlocking the thread.
 func (s *Site) Enter() (leave func() error, err error) {
 	original, err := currentNamespace()
 	if err != nil {
@@ -176,7 +177,8 @@ func (s *Site) Enter() (leave func() error, err error) {
 	}, nil
 }
 
-// Do runs f at the site. Sockets and processes that f creates are there, but not those of other goroutines.
+// Do runs f in the site's namespace. Sockets and processes that f creates belong to the site,
+// unless they are created by another goroutine.
 func (s *Site) Do(f func() error) error {
 	return onThread(func() error {
 		if err := s.ns.join(); err != nil {
@@ -186,9 +188,9 @@ func (s *Site) Do(f func() error) error {
 	})
 }
 
-// Dial connects from s to an IP address that is there or at another site.
+// Dial connects from s to addr, which must be an IP address and port at this or another site.
 func (s *Site) Dial(ctx context.Context, network, addr string) (conn net.Conn, err error) {
-	if _, err := netip.ParseAddrPort(addr); err != nil { // a name would be looked up elsewhere
+	if _, err := netip.ParseAddrPort(addr); err != nil { // a host name would be resolved outside the namespace
 		return nil, fmt.Errorf("dialling inside a namespace: %w", err)
 	}
 	err = s.Do(func() error {
@@ -198,10 +200,10 @@ func (s *Site) Dial(ctx context.Context, network, addr string) (conn net.Conn, e
 	return conn, err
 }
 
-// Listen listens on a port of s that the kernel chooses.
+// Listen listens on an ephemeral TCP port at s.
 func (s *Site) Listen(ctx context.Context) (net.Listener, error) { return s.ListenOn(ctx, 0) }
 
-// ListenOn listens on this port of s.
+// ListenOn listens on the given TCP port at s.
 func (s *Site) ListenOn(ctx context.Context, port uint16) (listener net.Listener, err error) {
 	err = s.Do(func() error {
 		listener, err = (&net.ListenConfig{}).Listen(ctx, "tcp", netip.AddrPortFrom(s.addr, port).String())
@@ -210,6 +212,6 @@ func (s *Site) ListenOn(ctx context.Context, port uint16) (listener net.Listener
 	return listener, err
 }
 
-// Transport returns an HTTP transport whose connections come from s. The caller
-// closes those that are idle in the end.
+// Transport returns an HTTP transport that dials from s. The caller must close its idle connections
+// when done.
 func (s *Site) Transport() *http.Transport { return &http.Transport{DialContext: s.Dial} }

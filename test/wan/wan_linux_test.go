@@ -16,7 +16,7 @@ import (
 	"time"
 )
 
-// serve answers each connection at a site with what handle does.
+// serve listens at a site, calls handle for each connection, and returns the address.
 func serve(t *testing.T, s *Site, handle func(net.Conn)) string {
 	t.Helper()
 	l, err := s.Listen(t.Context())
@@ -30,7 +30,7 @@ func serve(t *testing.T, s *Site, handle func(net.Conn)) string {
 			if err != nil {
 				return
 			}
-			// The other end's farewell may not make it through.
+			// The peer's FIN may be lost, so close the connection when the test ends.
 			stop := context.AfterFunc(t.Context(), func() { conn.Close() })
 			go func() {
 				defer stop()
@@ -42,8 +42,8 @@ func serve(t *testing.T, s *Site, handle func(net.Conn)) string {
 	return l.Addr().String()
 }
 
-// echo hides from io.Copy that conn could splice, whose pipes stay open for a
-// while.
+// echo sends conn's input back to it. The wrapper prevents io.Copy from using splice, whose pooled
+// pipes would look like leaked descriptors.
 func echo(conn net.Conn) { _, _ = io.Copy(struct{ io.Writer }{conn}, conn) }
 
 func dial(t *testing.T, from *Site, addr string) net.Conn {
@@ -162,8 +162,6 @@ func TestTCPConnectionResumesAfterACutEnds(t *testing.T) {
 	}
 }
 
-// TestSiteReachesNoOtherHost holds a site to its word: it reaches neither the machine nor its
-// loopback.
 func TestSiteCannotReachHostLoopbackOrExternalAddresses(t *testing.T) {
 	t.Parallel()
 	w := New(t, 1, Path{}, 1)
@@ -208,8 +206,7 @@ func TestProcessStartedAtASiteSeesOnlyItsInterfaces(t *testing.T) {
 	}
 }
 
-// TestEndedWANLeavesNothingOpen makes and ends WANs: no descriptor and no goroutine is left.
-func TestClosedWANLeaksNoDescriptorsOrGoroutines(t *testing.T) { //nolint:paralleltest // counts what is open
+func TestClosedWANLeaksNoDescriptorsOrGoroutines(t *testing.T) { //nolint:paralleltest // counts the process's descriptors and goroutines
 	count := func() (files, goroutines int) {
 		entries, err := os.ReadDir("/proc/self/fd")
 		if err != nil {
