@@ -85,7 +85,7 @@ test-system: $(BIN)/govulncheck ## run the remaining short tests; installs the p
 # By default, each instrumented binary sleeps for a second before it exits.
 RACE = CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(LESS_GC) $(SHORT) -race
 # The simulator is ten times slower with the race detector, so make race runs only these scenarios. make test-long runs the others.
-RACE_SIM = $(call tests-in,$(wildcard test/sim/*story_test.go))
+RACE_SIM = $(call tests-in,$(wildcard test/sim/*scenario_test.go))
 PACKAGES = $$(go list -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' $(OTHERS) | awk '$$1 !~ /test\/sim$$/ && $(1)(/testing\/synctest/ && !/test\/bench /) {print $$1}')
 .PHONY: race
 race: ## run the short tests with the race detector, except the system tests

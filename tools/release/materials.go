@@ -11,7 +11,7 @@ import (
 	cdx "github.com/CycloneDX/cyclonedx-go"
 )
 
-// materials writes a CycloneDX SBOM that lists the Go modules, the standard library and the direct
+// sbom writes a CycloneDX SBOM that lists the Go modules, the standard library and the direct
 // image's Debian packages.
 func (r *release) sbom() error {
 	all := map[string]cdx.Component{}

@@ -20,7 +20,7 @@ type pods struct {
 	service  string // a StatefulSet's serviceName; empty for a Deployment
 }
 
-// astray returns the problems that decoding cannot detect: dangling references between objects, and
+// checkReferences returns the problems that decoding cannot detect: dangling references between objects, and
 // fragile pod settings.
 func checkReferences(objects []any) (problems []string) {
 	services := map[string]*core.Service{}
