@@ -43,14 +43,17 @@ func findings(t *testing.T, g *harness.Go, site *wan.Site, db string) (found []s
 	cmd := exec.CommandContext(t.Context(), needGovulncheck(t), "-db", db, "-format", "json", "./...")
 	var stderr bytes.Buffer
 	cmd.Dir, cmd.Env, cmd.Stderr = g.Dir, g.Env, &stderr
-	if site != nil {
-		leave, err := site.Enter()
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer func() { _ = leave() }()
+	var out []byte
+	run := func() (err error) {
+		out, err = cmd.Output()
+		return err
 	}
-	out, err := cmd.Output()
+	var err error
+	if site != nil {
+		err = site.Do(run)
+	} else {
+		err = run()
+	}
 	if err != nil {
 		t.Fatalf("govulncheck -db %s: %v\n%s", db, err, &stderr)
 	}
