@@ -18,6 +18,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/ringmod/ringmod/internal/egress"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/test/harness"
 	"github.com/ringmod/ringmod/test/harness/gitserver"
@@ -74,7 +75,8 @@ func (p *project) checkout(t *testing.T, gateway *harness.Process, env ...string
 
 // duplicateRequests returns the requests that upstream received more than once.
 func duplicateRequests(fake *upstreamtest.Server) (names []string) {
-	requests := fake.Requests()
+	// Nodes repeat route probes when upstream is slow.
+	requests := slices.DeleteFunc(slices.Clone(fake.Requests()), func(r string) bool { return strings.Contains(r, egress.PublicProbe) })
 	slices.Sort(requests)
 	for i, name := range requests[min(1, len(requests)):] {
 		if name == requests[i] {
