@@ -46,7 +46,7 @@ QUICK = ./cmd/... ./gateway/... ./internal/... ./node/... ./proto/... ./ring/...
 # The simulator seeds of make test.
 QUICK_SEEDS := ^TestSeeds/^1$$
 # $(call tests-in,FILES) is a pattern for the tests in FILES.
-tests-in = ^($(shell sed -n 's/^func \(Test[[:alnum:]_]*\).t .*/\1/p' $(1) | paste -sd '|' -))$$
+tests-in = ^($(shell sed -n 's/^func \(Test[[:alnum:]_]*\).t .*/\1/p' $(or $(wildcard $(1)),$(error no test files match '$(1)')) | paste -sd '|' -))$$
 # The tests that run the manual's commands, which include curl and zip.
 GUIDES = $(call tests-in,cmd/ringmod/guides_test.go)
 # The tests that need an idle machine.
@@ -85,7 +85,7 @@ test-system: $(BIN)/govulncheck ## run the remaining short tests; installs the p
 # By default, each instrumented binary sleeps for a second before it exits.
 RACE = CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(LESS_GC) $(SHORT) -race
 # The simulator is ten times slower with the race detector, so make race runs only these scenarios. make test-long runs the others.
-RACE_SIM = $(call tests-in,$(wildcard test/sim/*scenario_test.go))
+RACE_SIM = $(call tests-in,test/sim/*scenario_test.go)
 PACKAGES = $$(go list -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' $(OTHERS) | awk '$$1 !~ /test\/sim$$/ && $(1)(/testing\/synctest/ && !/test\/bench /) {print $$1}')
 .PHONY: race
 race: ## run the short tests with the race detector, except the system tests
