@@ -118,11 +118,11 @@ func TestUnknownPrefixReturns400AndSuggestsPublicURL(t *testing.T) {
 		t.Errorf("a hook below a prefix: got %d, want 400", r.StatusCode)
 	}
 	if reqs := c.requests(); len(reqs) > 0 {
-		t.Errorf("the cache was asked for %v", reqs)
+		t.Errorf("unexpected cache requests: %v", reqs)
 	}
 }
 
-func TestSetupPageUsesValidForwardedHeaders(t *testing.T) {
+func TestSetupPageUsesForwardedHeadersOnlyIfValid(t *testing.T) {
 	t.Parallel()
 	g := newGateway(t, gateway.Config{})
 	for _, tt := range []struct {
@@ -157,13 +157,13 @@ func TestSetupPageShowsDockerHostOnlyForLoopback(t *testing.T) {
 	}
 }
 
-func TestUnauthorizedOverHTTPExplainsThatTokensNeedHTTPS(t *testing.T) {
+func TestStatus401OverHTTPExplainsThatTokensNeedHTTPS(t *testing.T) {
 	t.Parallel()
 	g := gatewayWithTokens(t, newFakeCache(t), nil)
 	for _, scheme := range []string{"http", "https"} {
 		got := body(t, do(g, http.MethodGet, scheme+"://gw.example.com/git.example.com/other/@v/v1.0.0.mod"))
 		if strings.Contains(got, "needs --tls-cert") != (scheme == "http") || len(got) > 648 {
-			t.Errorf("by %s: got %q", scheme, got)
+			t.Errorf("over %s: got %q", scheme, got)
 		}
 	}
 }

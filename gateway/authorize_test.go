@@ -102,7 +102,7 @@ func TestRoutesThatNameNoModuleAllowAnonymousClients(t *testing.T) {
 }
 
 // The go command displays these messages.
-func TestAccessErrorsExplainTheCause(t *testing.T) {
+func TestAccessErrorsDistinguishMissingUnknownAndDeniedTokens(t *testing.T) {
 	t.Parallel()
 	g := gatewayWithTokens(t, newFakeCache(t), nil)
 	for token, want := range map[string]string{

@@ -146,7 +146,7 @@ func TestZipsSupportHeadRangeAndConditionalRequests(t *testing.T) {
 	}
 }
 
-func TestZipStreamsDuringAFillWithOrWithoutASize(t *testing.T) {
+func TestZipOfKnownOrUnknownSizeIsStreamedDuringAFill(t *testing.T) {
 	t.Parallel()
 	parts := func() [][]byte {
 		return [][]byte{[]byte("first "), bytes.Repeat([]byte("x"), 600<<10), []byte(" last")}
@@ -201,7 +201,7 @@ func (f *panickingFill) Read(p []byte) (int, error) {
 	return f.fill.Read(p)
 }
 
-func TestBrokenBodyAbortsTheResponseOverHTTP1AndHTTP2(t *testing.T) {
+func TestMidBodyFailureAbortsTheResponseOverHTTP1AndHTTP2(t *testing.T) {
 	t.Parallel()
 	for _, protocol := range []int{1, 2} {
 		for name, object := range brokenBodies(t) {
@@ -336,7 +336,7 @@ func TestIncompleteRequestBodyDoesNotKeepTheConnectionOpen(t *testing.T) {
 	_, _ = io.WriteString(conn, "GET /healthz HTTP/1.1\r\nHost: x\r\nContent-Length: 1000\r\n\r\nx")
 	b, err := io.ReadAll(conn)
 	if err != nil || !strings.HasPrefix(string(b), "HTTP/1.1 200") {
-		t.Errorf("got %q, %v, want an answer and the end of the connection", b, err)
+		t.Errorf("got %q, %v, want a response and then EOF", b, err)
 	}
 }
 

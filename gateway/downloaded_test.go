@@ -12,7 +12,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 )
 
-func TestOnlySuccessfulGetsOfZipsAreDownloads(t *testing.T) {
+func TestOnlySuccessfulZipGETRequestsCountAsDownloads(t *testing.T) {
 	t.Parallel()
 	const missing = "golang.org/x/mod/@v/v0.99.0.zip"
 	objects := newFakeCache(t)

@@ -118,7 +118,7 @@ func versionsAt(t *testing.T, g http.Handler, path string) string {
 	}
 }
 
-func TestListsAndLatestOmitHiddenVersions(t *testing.T) {
+func TestListsAndLatestOmitDeniedAndTooRecentVersions(t *testing.T) {
 	t.Parallel()
 	const (
 		three   = "v1.0.0 v1.1.0 v1.2.0"
@@ -171,7 +171,7 @@ func TestListsAndLatestOmitHiddenVersions(t *testing.T) {
 	}
 }
 
-func TestFilteredListHasItsOwnValidators(t *testing.T) {
+func TestFilteredListHasTheETagOfItsFilteredContent(t *testing.T) {
 	t.Parallel()
 	for name, memory := range map[string]int64{"memory": 0, "no memory": -1} {
 		m := &agedModule{listed: "v1.0.0 v1.1.0", latest: "v1.1.0", young: "v1.1.0"}
@@ -202,7 +202,7 @@ func TestListTooLargeForMemoryIsFiltered(t *testing.T) {
 	}
 }
 
-func TestFailedLookupGivesTheLastListOr503(t *testing.T) {
+func TestFailedAgeFilterServesThePreviousListOr503(t *testing.T) {
 	t.Parallel()
 	for name, fail := range map[string]func(*agedModule){
 		"age":        func(m *agedModule) { m.agesErr = &cache.Error{Reason: cache.Broken} },
@@ -233,7 +233,7 @@ func TestFailedLookupGivesTheLastListOr503(t *testing.T) {
 	}
 }
 
-func TestAgePrefixRefusesBranchesAndServesPins(t *testing.T) {
+func TestAgePrefixRejectsRecentBranchHeadsButServesExactVersions(t *testing.T) {
 	t.Parallel()
 	public, err := gateway.ParsePublicURL("https://example.com/go")
 	if err != nil {

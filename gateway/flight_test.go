@@ -159,7 +159,7 @@ func TestCachedOnlyRequestJoinsAFillButNotTheReverse(t *testing.T) {
 	}
 }
 
-func TestErrorsAreNotCached(t *testing.T) {
+func TestErrorResponsesAreNotKeptInMemory(t *testing.T) {
 	t.Parallel()
 	c := newFakeCache(t)
 	g := newGateway(t, gateway.Config{Cache: c})
@@ -234,7 +234,7 @@ func TestListExpiresButNeverRevertsToAnOlderResponse(t *testing.T) {
 	})
 }
 
-func TestNonTransientErrorsOverrideAnExpiredListInMemory(t *testing.T) {
+func TestExpiredListIsNotServedAfterANonTransientError(t *testing.T) {
 	t.Parallel()
 	c := newFakeCache(t)
 	c.serve(listName, []byte("v1.0.0\n"), cache.Object{})

@@ -71,7 +71,7 @@ func (f *fakeCache) fail(name string, err error) {
 	f.on(name, func(context.Context, cache.Request) (*cache.Object, error) { return nil, err })
 }
 
-func TestUnverifiedObjectsAreNotCached(t *testing.T) {
+func TestUnverifiedObjectsAreServedButNotCached(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"example.com/m/@v/v1.0.0.info", "example.com/m/@v/v1.0.0.mod", "example.com/m/@v/v1.0.0.zip"} {
 		f := newFakeCache(t)
@@ -334,7 +334,7 @@ func TestPreconditionFailedIsNotCacheable(t *testing.T) {
 	checkHeaders(t, got, "Cache-Control", "no-store")
 }
 
-func TestNewRequiresACache(t *testing.T) {
+func TestNewFailsWithoutACache(t *testing.T) {
 	t.Parallel()
 	if _, err := gateway.New(gateway.Config{}); err == nil {
 		t.Error("New without a cache: no error")

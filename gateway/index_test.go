@@ -29,12 +29,12 @@ func TestIndexAcceptsCommonTimeFormatsAndRejectsBadQueries(t *testing.T) {
 		gotSince = -1
 		r := do(g, http.MethodGet, "/-/index?"+query)
 		if _ = body(t, r); gotSince != want || (r.StatusCode == http.StatusOK) != (want >= 0) {
-			t.Errorf("%s: got %d, asked since %d, want %d", query, r.StatusCode, gotSince, want)
+			t.Errorf("%s: got status %d and since=%d, want since=%d", query, r.StatusCode, gotSince, want)
 		}
 	}
 }
 
-func TestIndexRoutesForwardTheLimitAndPrivateSetting(t *testing.T) {
+func TestIndexRoutesPassLimitAndIncludePrivateToTheBackend(t *testing.T) {
 	t.Parallel()
 	var got *ringmodv1.ModuleIndexRequest
 	g := newGateway(t, gateway.Config{

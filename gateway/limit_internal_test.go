@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-func TestEndIdleToleratesAConnectionThatClosesConcurrently(t *testing.T) { //nolint:paralleltest // inspects all goroutines
+func TestClosingAnIdleConnectionThatJustClosedDoesNotPanic(t *testing.T) { //nolint:paralleltest // inspects all goroutines
 	// A pending handshake blocks closeIdle in isHTTP2, after it has seen the connection.
 	near, far := net.Pipe()
 	conn := tls.Client(near, &tls.Config{ServerName: "example.com"})
@@ -30,13 +30,13 @@ func TestEndIdleToleratesAConnectionThatClosesConcurrently(t *testing.T) { //nol
 	stacks, deadline := make([]byte, 1<<20), time.Now().Add(time.Minute)
 	for !bytes.Contains(stacks[:runtime.Stack(stacks, true)], []byte("gateway.isHTTP2")) {
 		if time.Now().After(deadline) {
-			t.Fatal("endIdle did not inspect the connection")
+			t.Fatal("closeIdle did not inspect the connection")
 		}
 		runtime.Gosched()
 	}
 	l.observe(conn, http.StateClosed)
 	far.Close()
 	if p := <-panicked; p != nil {
-		t.Errorf("endIdle panicked: %v", p)
+		t.Errorf("closeIdle panicked: %v", p)
 	}
 }

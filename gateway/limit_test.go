@@ -33,7 +33,7 @@ func limitedServer(t *testing.T, h http.HandlerFunc, n int) string {
 
 // Every client keeps its connection open, so the others are served only if idle connections are
 // closed.
-func TestLimitClosesIdleConnectionsForWaitingClients(t *testing.T) {
+func TestConnectionLimitClosesIdleConnectionsToAdmitNewClients(t *testing.T) {
 	t.Parallel()
 	const limit, clients = 4, 50
 	var active, peak atomic.Int32
@@ -68,7 +68,7 @@ func TestLimitClosesIdleConnectionsForWaitingClients(t *testing.T) {
 	}
 }
 
-func TestLimitDoesNotCloseActiveConnections(t *testing.T) {
+func TestConnectionLimitDoesNotCloseActiveConnections(t *testing.T) {
 	t.Parallel()
 	started, release := make(chan struct{}), make(chan struct{})
 	url := limitedServer(t, func(w http.ResponseWriter, r *http.Request) {
@@ -103,7 +103,7 @@ func TestLimitDoesNotCloseActiveConnections(t *testing.T) {
 	}
 }
 
-func TestLimitBoundsConcurrentHTTP2Requests(t *testing.T) {
+func TestConnectionLimitAlsoAppliesToConcurrentHTTP2Requests(t *testing.T) {
 	t.Parallel()
 	const limit, requests = 3, 30
 	var active, peak atomic.Int32

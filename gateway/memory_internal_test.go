@@ -144,7 +144,7 @@ func TestMemoryDropRemovesOnlyMatchingEntries(t *testing.T) {
 	}
 }
 
-func TestMemoryCountsFilteredResults(t *testing.T) {
+func TestFilteredCopiesCountTowardTheMemoryLimit(t *testing.T) {
 	t.Parallel()
 	const size, limit = 10_000, 100_000
 	m := newMemory(limit)

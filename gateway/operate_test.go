@@ -271,7 +271,7 @@ func TestAdminHandlerServesProfiles(t *testing.T) {
 	}
 }
 
-func TestGatewayDoesNotImportNodeOrMemberlist(t *testing.T) {
+func TestGatewayImportsNeitherTheNodeNorTheMemberlistPackage(t *testing.T) {
 	t.Parallel()
 	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", ".").Output()
 	if errors.Is(err, exec.ErrNotFound) {

@@ -13,7 +13,7 @@ import (
 )
 
 // The same listener must keep serving HTTPS.
-func TestPlainHTTPRequestToHTTPSPortGetsTheCorrectURL(t *testing.T) {
+func TestPlainHTTPRequestToHTTPSPortGets400WithTheHTTPSURL(t *testing.T) {
 	t.Parallel()
 	public, err := url.Parse("https://tools.example.com/go")
 	if err != nil {

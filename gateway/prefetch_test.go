@@ -84,7 +84,7 @@ func getAborted(ctx context.Context, g http.Handler, name string) {
 	g.ServeHTTP(w, httptest.NewRequestWithContext(ctx, http.MethodGet, "/"+name, nil))
 }
 
-func TestSharedFetchEarnsWasteBudgetOnce(t *testing.T) {
+func TestCoalescedFetchAddsToTheReadaheadBudgetOnlyOnce(t *testing.T) {
 	t.Parallel()
 	content := bytes.Repeat([]byte{0}, cache.MaxText)
 	for name, row := range map[string]struct {
@@ -130,7 +130,7 @@ func TestSharedFetchEarnsWasteBudgetOnce(t *testing.T) {
 	}
 }
 
-func TestOnlyCompletedFetchesEarnWasteBudget(t *testing.T) {
+func TestFetchAddsToTheReadaheadBudgetUnlessUpstreamFails(t *testing.T) {
 	t.Parallel()
 	parts := slices.Repeat([][]byte{make([]byte, 1<<20)}, largeSize>>20)
 	for name, row := range map[string]struct {
@@ -163,7 +163,7 @@ func TestOnlyCompletedFetchesEarnWasteBudget(t *testing.T) {
 	}
 }
 
-func TestRepeatedGoModPredictsNoZips(t *testing.T) {
+func TestDependencyZipIsPrefetchedOnlyIfDistinctModulesRequireIt(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
 		modules []string
@@ -195,7 +195,7 @@ func TestRepeatedGoModPredictsNoZips(t *testing.T) {
 	}
 }
 
-func TestDownloadClientCausesNoPrefetches(t *testing.T) {
+func TestRingmodDownloadUserAgentTriggersNoPrefetches(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
 		agent     string
@@ -224,7 +224,7 @@ func TestDownloadClientCausesNoPrefetches(t *testing.T) {
 	}
 }
 
-func TestAnyClientUsesPrefetchedObjects(t *testing.T) {
+func TestFirstHitOnAPrefetchedObjectReportsReadaheadForAnyClient(t *testing.T) {
 	t.Parallel()
 	for name, header := range map[string][]string{
 		"go command":       nil,

@@ -86,7 +86,7 @@ func TestPurgedVersionReturns410WithoutACacheRequest(t *testing.T) {
 		checkHeaders(t, r, "Cache-Control", "public, max-age=60", "Cache-Status", "ringmod; fwd=miss; detail=purged")
 	}
 	if more := len(f.requests()) - before; more != 0 {
-		t.Errorf("the cache was asked %d times", more)
+		t.Errorf("got %d cache requests, want none", more)
 	}
 }
 
@@ -134,7 +134,7 @@ func TestPurgeKeepsOtherModulesListsInMemory(t *testing.T) {
 	}
 }
 
-func TestPurgeDuringARequestIsAppliedToItsList(t *testing.T) {
+func TestVersionPurgedWhileAListLoadsIsOmittedFromIt(t *testing.T) {
 	t.Parallel()
 	f, purges := newFakeCache(t), &fakePurges{}
 	g := newGateway(t, gateway.Config{Cache: f, Purges: purges})
@@ -150,7 +150,7 @@ func TestPurgeDuringARequestIsAppliedToItsList(t *testing.T) {
 	}
 }
 
-func TestPurgedVersionLeavesAListTooLargeForMemory(t *testing.T) {
+func TestPurgedVersionIsRemovedFromAListTooLargeForMemory(t *testing.T) {
 	t.Parallel()
 	f := newFakeCache(t)
 	g := newGateway(t, gateway.Config{Cache: f, Purges: &fakePurges{versions: []string{"v1.0.0"}}})

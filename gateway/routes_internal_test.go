@@ -10,7 +10,7 @@ import (
 	"github.com/ringmod/ringmod/gateway/access"
 )
 
-func TestRouteWithoutAnEffectiveCheckIsRejected(t *testing.T) {
+func TestRouterRejectsARouteThatWouldSkipAuthorization(t *testing.T) {
 	t.Parallel()
 	if _, err := newRouter(routeTable(), &Config{}); err != nil {
 		t.Fatal(err)
@@ -22,7 +22,7 @@ func TestRouteWithoutAnEffectiveCheckIsRejected(t *testing.T) {
 	}
 }
 
-func TestMountedHandlerRunsOnlyAfterTheCheckOfItsRow(t *testing.T) {
+func TestMountedHandlerRunsOnlyAfterTokenAndMethodChecksPass(t *testing.T) {
 	t.Parallel()
 	const token = "payments-8vR3nLk0"
 	file := filepath.Join(t.TempDir(), "tokens")

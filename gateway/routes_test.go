@@ -85,7 +85,7 @@ func listVisible(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func TestMountedHandlerGetsStrippedPathAndDefaultAdminViewer(t *testing.T) {
+func TestMountedHandlerSeesStrippedPathAndAdminRightsWithoutTokenFile(t *testing.T) {
 	t.Parallel()
 	public, err := gateway.ParsePublicURL("https://example.com/go")
 	if err != nil {
@@ -102,7 +102,7 @@ func TestMountedHandlerGetsStrippedPathAndDefaultAdminViewer(t *testing.T) {
 	}
 }
 
-func TestEveryRouteEnforcesItsCheck(t *testing.T) {
+func TestEveryRouteEnforcesItsDeclaredAuthorization(t *testing.T) {
 	t.Parallel()
 	// Requests for secretModule, for the routes whose path is a pattern.
 	examples := map[string][]string{
@@ -164,7 +164,7 @@ func TestEveryRouteEnforcesItsCheck(t *testing.T) {
 	}
 }
 
-func TestVanityPageDoesNotRevealAParentModuleWithoutAccess(t *testing.T) {
+func TestVanityPageHidesAParentModuleThatTheClientMayNotRead(t *testing.T) {
 	t.Parallel()
 	g := fullGateway(t)
 	for token, want := range map[string]int{adminToken: http.StatusOK, teamToken: http.StatusNotFound} {
@@ -184,7 +184,7 @@ func TestHandlerWithoutARouteIsRejected(t *testing.T) {
 	}
 }
 
-func TestReferenceListsEveryRoute(t *testing.T) {
+func TestHTTPAPIReferenceDocumentsEveryRoute(t *testing.T) {
 	t.Parallel()
 	page, err := os.ReadFile("../docs/reference/http-api.md")
 	if err != nil {

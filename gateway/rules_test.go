@@ -64,7 +64,7 @@ func openZipRules(tb testing.TB, rules string, ages policy.Ages) (e *engine.Engi
 	return e, file
 }
 
-func TestNewRuleDeniesEveryRequestForAZipInMemory(t *testing.T) {
+func TestAddedDenyRuleBlocksAZipThatIsAlreadyInMemory(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder
@@ -109,7 +109,7 @@ func TestNewRuleDeniesEveryRequestForAZipInMemory(t *testing.T) {
 	})
 }
 
-func TestDryRunServesAndRecordsEachRequest(t *testing.T) {
+func TestDryRunRuleServesTheZipAndRecordsEachRequest(t *testing.T) {
 	t.Parallel()
 	rules, _ := openZipRules(t, denyZipRules+"    dry-run: true\n", nil)
 	g := newGateway(t, gateway.Config{Cache: &coldCache{}, Policy: rules, Private: "golang.org"})

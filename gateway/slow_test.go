@@ -155,7 +155,7 @@ func TestIncompleteHeadersAndIdleConnectionsTimeOut(t *testing.T) {
 			go func() { _, _ = io.WriteString(client, text) }()
 			_, _ = io.Copy(io.Discard, client)
 			if got := time.Since(start); got != want {
-				t.Errorf("%q: the connection was held for %v, want %v", text, got, want)
+				t.Errorf("%q: the connection stayed open for %v, want %v", text, got, want)
 			}
 		}
 		_ = s.Close()

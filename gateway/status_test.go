@@ -156,7 +156,7 @@ func TestErrorTextIsOneShortPrintableLine(t *testing.T) {
 
 // The paths are sent verbatim over a real connection. fakeCache fails the test if an invalid one
 // reaches it.
-func TestMalformedPathsAreRejectedBeforeTheCache(t *testing.T) {
+func TestMalformedPathsAreRejectedWithoutACacheRequest(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		path   string
@@ -227,7 +227,7 @@ func TestMalformedPathsAreRejectedBeforeTheCache(t *testing.T) {
 	}
 }
 
-func TestPercentEncodedPathsShareOneCacheEntry(t *testing.T) {
+func TestPercentEncodedSpellingsOfAPathShareOneCacheEntry(t *testing.T) {
 	t.Parallel()
 	const name = "github.com/!azure/sdk/@v/v1.0.0-!r!c1+incompatible.zip"
 	c := newFakeCache(t)
@@ -292,7 +292,7 @@ func TestLongURLReturns414(t *testing.T) {
 	}
 }
 
-func TestOwnViaEntryIsRejectedAsAProxyLoop(t *testing.T) {
+func TestRequestWithThisGatewayInItsViaHeaderIsRejectedAsALoop(t *testing.T) {
 	t.Parallel()
 	c := newFakeCache(t)
 	c.serve(modName, []byte("module golang.org/x/mod\n"), cache.Object{})
@@ -317,7 +317,7 @@ func TestOwnViaEntryIsRejectedAsAProxyLoop(t *testing.T) {
 	}
 }
 
-func TestCachedOnlyPrefixAndHeaderForbidFills(t *testing.T) {
+func TestCachedOnlyPrefixOrDisableModuleFetchHeaderPreventsFills(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		path, header string
@@ -343,7 +343,7 @@ func TestCachedOnlyPrefixAndHeaderForbidFills(t *testing.T) {
 	}
 }
 
-func TestHeadRangeAndConditionalRequestsNeedTheWholeObject(t *testing.T) {
+func TestHeadRangeAndConditionalRequestsAskTheCacheForAWholeObject(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{modName, zipName} {
 		for _, test := range []struct {

@@ -14,7 +14,7 @@ import (
 )
 
 // Errors still get their own lines, and Close flushes the pending totals.
-func TestTileRequestsAreLoggedOncePerClientAndMinute(t *testing.T) {
+func TestSumdbTileRequestsAreLoggedAsOneLinePerClientPerMinute(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const tile = "sumdb/sum.golang.org/tile/8/0/001"

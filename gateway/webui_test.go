@@ -16,7 +16,7 @@ func withUI(h http.HandlerFunc) map[string]http.Handler {
 	return map[string]http.Handler{"/": h, "/-/": h, "/-/m/": h, "/-/cluster": h, "/-/static/": h}
 }
 
-func TestWithoutTheUIOnlyTheSetupPageRemains(t *testing.T) {
+func TestDisabledWebUIServesOnlyTheSetupPage(t *testing.T) {
 	t.Parallel()
 	g := newGateway(t, gateway.Config{Private: "git.example.com,*.corp.example.com"})
 	if got := body(t, do(g, http.MethodGet, "/")); !strings.Contains(got, "GONOSUMDB=git.example.com,*.corp.example.com") {
@@ -29,7 +29,7 @@ func TestWithoutTheUIOnlyTheSetupPageRemains(t *testing.T) {
 	}
 }
 
-func TestMistypedPrefixDoesNotSelectTheNextProxy(t *testing.T) {
+func TestMistypedAgePrefixReturns400InsteadOf404(t *testing.T) {
 	t.Parallel()
 	g := newGateway(t, gateway.Config{Handlers: withUI(http.NotFound)})
 	for _, path := range []string{"/-/ages/7d/example.com/m/@v/list", "/-/ages/7d/example.com/m/@latest", "/-/ages/7d/sumdb/sum.golang.org/supported"} {
@@ -58,7 +58,7 @@ func TestUIHandlersGetTheURLPrefixSeparatelyFromThePath(t *testing.T) {
 	}
 }
 
-func TestUIErrorsDoNotAffectHealth(t *testing.T) {
+func TestWebUIErrorsAreNotCountedAsGatewayFailures(t *testing.T) {
 	t.Parallel()
 	g := newGateway(t, gateway.Config{Handlers: withUI(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) })})
 	if r := do(g, http.MethodGet, "/-/cluster"); r.StatusCode != http.StatusServiceUnavailable || g.Tally() != (gateway.Tally{}) {
@@ -66,7 +66,7 @@ func TestUIErrorsDoNotAffectHealth(t *testing.T) {
 	}
 }
 
-func TestPollsAreNotLoggedButModuleViewsAlwaysAre(t *testing.T) {
+func TestAccessLogOmitsUIPollsAndAssetsButNotModulePages(t *testing.T) {
 	t.Parallel()
 	logger, lines := captureLog(slog.LevelInfo)
 	g := newGateway(t, gateway.Config{Logger: logger, Handlers: withUI(listVisible)})
@@ -79,7 +79,7 @@ func TestPollsAreNotLoggedButModuleViewsAlwaysAre(t *testing.T) {
 	}
 }
 
-func TestBusyUIRejectsPagesButNotProbes(t *testing.T) {
+func TestOverloadedWebUIReturns503ExceptForTheHomePage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		release := make(chan struct{})

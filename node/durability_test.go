@@ -42,8 +42,8 @@ func TestResponseCompletesOnlyAfterReplicationSucceedsOrFails(t *testing.T) {
 	}{
 		{"a zip", zipName, zip, nil},
 		{"a go.mod", modName, []byte(modBody), nil},
-		{"a zip at one node", zipName, zip, errors.New("no other node is up")},
-		{"a go.mod at one node", modName, []byte(modBody), errors.New("no other node is up")},
+		{"a zip, replication fails", zipName, zip, errors.New("no other node is up")},
+		{"a go.mod, replication fails", modName, []byte(modBody), errors.New("no other node is up")},
 	} {
 		t.Run(test.what, func(t *testing.T) {
 			t.Parallel()
@@ -75,7 +75,7 @@ func TestResponseCompletesOnlyAfterReplicationSucceedsOrFails(t *testing.T) {
 				go request() // the object is on disk by now
 				synctest.Wait()
 				if len(results) > 0 {
-					t.Error("an answer ended before a second node has the object")
+					t.Error("a response completed before a second node had the object")
 				}
 				if obj, err := n.Get(t.Context(), cache.Request{Target: target.MustParse(test.name), Mode: cache.Peek, Hops: 1}); err != nil {
 					t.Errorf("the second node cannot get it: %v", err)
@@ -89,7 +89,7 @@ func TestResponseCompletesOnlyAfterReplicationSucceedsOrFails(t *testing.T) {
 					}
 				}
 				if c.calls != 1 {
-					t.Errorf("secured %d times, want once", c.calls)
+					t.Errorf("Secure was called %d times, want once", c.calls)
 				}
 			})
 		})

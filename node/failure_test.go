@@ -22,14 +22,14 @@ func holdingWithoutCopy(t *testing.T, n *node.Node, tgt target.Target) *ringmodv
 	return h
 }
 
-func TestHoldingReportsTheCachedNotFoundAndLastError(t *testing.T) {
+func TestNodeStateIncludesTheCached404AndTheLastError(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		up := newScripted(nil)
 		n, _ := newNode(t, node.Config{Upstream: up})
 		info, list := fileOf(t, "example.com/m", "v1.0.0", target.Info), target.MustParse("example.com/m/@v/list")
 		if h := holdingWithoutCopy(t, n, info); h.GetNegative() != nil || h.GetLastError() != nil || h.GetLastErrorAge() != nil {
-			t.Errorf("before anything was asked: got %v", h)
+			t.Errorf("before any request: got %v", h)
 		}
 
 		for _, tgt := range []target.Target{info, list} {
@@ -67,7 +67,7 @@ func TestHoldingReportsTheCachedNotFoundAndLastError(t *testing.T) {
 	})
 }
 
-func TestFloodOfNotFoundEvictsOnlyOtherNotFoundErrors(t *testing.T) {
+func TestFloodOf404sEvictsOlder404sButNotOtherRecordedErrors(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		up := newScripted(nil)
@@ -90,7 +90,7 @@ func TestFloodOfNotFoundEvictsOnlyOtherNotFoundErrors(t *testing.T) {
 		time.Sleep(time.Hour)
 		for tgt, want := range map[target.Target]bool{broken: true, first: false, last: true} {
 			if got := holdingWithoutCopy(t, n, tgt).GetLastError() != nil; got != want {
-				t.Errorf("%s: failure known is %v, want %v", tgt.Describe(), got, want)
+				t.Errorf("%s: has a recorded error: %v, want %v", tgt.Describe(), got, want)
 			}
 		}
 	})

@@ -48,7 +48,7 @@ func TestConcurrentRequestsShareOneUpstreamFetch(t *testing.T) {
 		callers.Go(func() {
 			got, _, err := read(t.Context(), n, cache.Request{Target: zip})
 			if err != nil || !bytes.Equal(got, want) {
-				t.Errorf("read %d bytes, %v, want the %d of upstream", len(got), err, len(want))
+				t.Errorf("read %d bytes, %v, want upstream's %d", len(got), err, len(want))
 			}
 		})
 	}
@@ -99,7 +99,7 @@ func TestFillContinuesWhenItsFirstCallerCancels(t *testing.T) {
 		_, _, err := read(first, n, req)
 		firstErr <- err
 	}()
-	eventually(t, "the upstream is asked", func() bool { return fake.Count(".zip") == 1 })
+	eventually(t, "upstream receives the request", func() bool { return fake.Count(".zip") == 1 })
 	second := make(chan []byte, 1)
 	go func() {
 		body, _, _ := read(t.Context(), n, req)
@@ -107,7 +107,7 @@ func TestFillContinuesWhenItsFirstCallerCancels(t *testing.T) {
 	}()
 	cancel()
 	if err := <-firstErr; err == nil {
-		t.Error("the caller that left got an answer")
+		t.Error("the canceled caller got a response")
 	}
 	close(release)
 	if got, want := <-second, fake.Zip(modPath, modVers); !bytes.Equal(got, want) {
@@ -143,7 +143,7 @@ func TestZipStreamsDuringItsFillAndFailsIfTheFillIsCanceled(t *testing.T) {
 	go stopNode(n) // ends the fill
 	rest, err := io.ReadAll(obj.Body)
 	if err == nil {
-		t.Errorf("the fill was ended, and the reader got %d more bytes and a clean end", len(rest))
+		t.Errorf("after the fill was canceled, the reader got %d more bytes and no error", len(rest))
 	}
 	if isStored(t, mem, zip.String()) {
 		t.Error("a zip that never arrived is stored")
@@ -220,7 +220,7 @@ func TestHitsDoNotWaitForFills(t *testing.T) {
 	hanging.Wait()
 }
 
-func TestOnlyIfCachedAndPeekNeverContactUpstream(t *testing.T) {
+func TestCacheOnlyModesNeverContactUpstream(t *testing.T) {
 	t.Parallel()
 	script := newScripted(map[string]string{"example.com/m/@v/v1.0.0.info": `{"Version":"v1.0.0"}`, "example.com/m/@v/list": "v1.0.0\n"})
 	n, _ := newNode(t, node.Config{Upstream: script})
@@ -231,14 +231,14 @@ func TestOnlyIfCachedAndPeekNeverContactUpstream(t *testing.T) {
 				t.Errorf("mode %d, %s: %v, want reason %v", mode, name, err, want)
 			}
 			if got := script.count(name); got != 0 {
-				t.Errorf("mode %d, %s: upstream was asked %d times", mode, name, got)
+				t.Errorf("mode %d, %s: %d upstream requests, want 0", mode, name, got)
 			}
 		}
 	}
 }
 
 // More zips hang than there are fill slots.
-func TestSmallFillsDoNotWaitForZips(t *testing.T) {
+func TestModAndListRequestsDoNotWaitForHungZipFills(t *testing.T) {
 	t.Parallel()
 	var mods []upstreamtest.Module
 	for i := range 8 {
@@ -256,7 +256,7 @@ func TestSmallFillsDoNotWaitForZips(t *testing.T) {
 	eventually(t, "zips occupy their slots", func() bool { return fake.Count(".zip") == 3 })
 	for _, name := range []string{fileOf(t, modPath, modVers, target.Mod).String(), modPath + "/@v/list"} {
 		if _, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(name)}); err != nil {
-			t.Errorf("%s beside hanging zips: %v", name, err)
+			t.Errorf("%s while zip fills hang: %v", name, err)
 		}
 	}
 	cancel()

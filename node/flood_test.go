@@ -60,7 +60,7 @@ func TestRefreshIsRejectedImmediatelyWhenTheQueueIsFull(t *testing.T) {
 		start := time.Now()
 		_, err := n.Get(t.Context(), listOfModule(t, jobs.MaxQueued))
 		if got, took := cache.ReasonOf(err), time.Since(start); got != cache.Busy || took > 0 {
-			t.Errorf("got %v after %v with %d refreshes waiting, want %v at once", got, took, jobs.MaxQueued, cache.Busy)
+			t.Errorf("got %v after %v with %d refreshes waiting, want %v immediately", got, took, jobs.MaxQueued, cache.Busy)
 		}
 	})
 }
@@ -75,7 +75,7 @@ func TestPanicInARefreshBecomesAnInternalError(t *testing.T) {
 }
 
 // Requests keep starting jobs while Run waits for the running ones, which must not panic or hang.
-func TestShutdownRejectsNewJobsFromConcurrentRequests(t *testing.T) {
+func TestShutdownDuringRequestsCompletesAndRejectsLaterMisses(t *testing.T) {
 	t.Parallel()
 	for range 200 {
 		n := nodeWithUpstream(func(context.Context) error { return &cache.Error{Reason: cache.NotFound} })
@@ -121,6 +121,6 @@ func TestWriteBehindRejectsPutAfterWait(t *testing.T) {
 	}
 	late.Wait()
 	if err := w.Put(t.Context(), "a/b", []byte("x"), store.Proof{}); cache.ReasonOf(err) != cache.Busy {
-		t.Errorf("got %v from a writer that has ended, want %v", err, cache.Busy)
+		t.Errorf("Put after Wait: got %v, want %v", err, cache.Busy)
 	}
 }

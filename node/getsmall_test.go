@@ -26,7 +26,7 @@ func fakeCache(t *testing.T, objects map[string][]byte) cacheFunc {
 	t.Helper()
 	return func(ctx context.Context, req cache.Request) (*cache.Object, error) {
 		if req.Mode != cache.Peek {
-			t.Errorf("%v asked with mode %v", req.Target, req.Mode)
+			t.Errorf("%v requested with mode %v", req.Target, req.Mode)
 		}
 		switch name := req.Target.String(); {
 		case strings.HasPrefix(name, "example.com/panic/"):
@@ -100,7 +100,7 @@ func TestGetSmallServesOnlySmallImmutableCachedObjects(t *testing.T) {
 			t.Fatal(err)
 		}
 		if resp.GetId() == 0 || resp.GetId() > uint64(len(requests)) {
-			t.Fatalf("answer %d", resp.GetId())
+			t.Fatalf("unexpected response ID %d", resp.GetId())
 		}
 		req := requests[resp.GetId()-1]
 		h := resp.GetHeader()
@@ -132,7 +132,7 @@ func TestGetSmallSignalsShutdownAndFinishesPendingRequests(t *testing.T) {
 	}
 }
 
-func TestGetSmallCountsAsAUseButPeekDoesNot(t *testing.T) {
+func TestGetSmallUpdatesTheLastUsedTimeButPeekModeDoesNot(t *testing.T) {
 	t.Parallel()
 	disk, err := store.OpenDisk(store.DiskConfig{Dir: t.TempDir(), Place: func(string) (int, bool) { return 1, true }})
 	if err != nil {

@@ -13,7 +13,7 @@ import (
 	"github.com/ringmod/ringmod/node/sumdb"
 )
 
-func TestHotCopyIsVerifiedAndServedButNotAddedToTheStore(t *testing.T) {
+func TestHotCopyIsVerifiedAndServedButNotAddedToTheMainStore(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 0)
 	records := store.NewMem()
@@ -50,7 +50,7 @@ func TestHotCopyIsVerifiedAndServedButNotAddedToTheStore(t *testing.T) {
 			got, err := n.Get(t.Context(), cache.Request{Target: name, Mode: cache.Peek})
 			if !test.ok {
 				if err == nil {
-					t.Error("it was kept")
+					t.Error("the rejected copy is served")
 				}
 				return
 			}

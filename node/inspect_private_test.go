@@ -54,7 +54,7 @@ func TestInspectDoesNotLookUpPrivateModules(t *testing.T) {
 		p, err := i.Inspect(modName, f)
 		f.Close()
 		if err != nil || p.H1 == "" || p.Verified != test.verified || lookups != test.lookups {
-			t.Errorf("private %s: %+v, %v, asked %d times, want %d", test.private, p, err, lookups, test.lookups)
+			t.Errorf("private %s: %+v, %v, %d lookups, want %d", test.private, p, err, lookups, test.lookups)
 		}
 	}
 }

@@ -109,7 +109,7 @@ func TestListIsRefreshedOrServedStaleDependingOnItsAge(t *testing.T) {
 					start := time.Now()
 					body, obj, err := read(t.Context(), n, cache.Request{Target: target.MustParse(listName)})
 					if took := time.Since(start); s.stale && took != s.took {
-						t.Errorf("step %d: answered after %v, want %v", i, took, s.took)
+						t.Errorf("step %d: response after %v, want %v", i, took, s.took)
 					}
 					synctest.Wait()
 					if s.body == "" {
@@ -206,7 +206,7 @@ func TestNotModifiedResponseKeepsTheListAndResetsItsAge(t *testing.T) {
 }
 
 // Every listed version must be downloadable.
-func TestListingAVersionClearsItsCachedNotFound(t *testing.T) {
+func TestCached404IsClearedWhenTheVersionAppearsInAList(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		info := "example.com/m/@v/v1.0.0.info"
@@ -222,7 +222,7 @@ func TestListingAVersionClearsItsCachedNotFound(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(info)}); err != nil {
-			t.Errorf("a version that we list: %v", err)
+			t.Errorf("a listed version: %v", err)
 		}
 	})
 }
@@ -301,7 +301,7 @@ func TestOfflineMissReturnsNotCachedWithoutContactingUpstream(t *testing.T) {
 			t.Errorf("%s: %v, want reason %v", name, err, cache.NotCached)
 		}
 		if got := script.count(name); got != 0 {
-			t.Errorf("%s: upstream was asked %d times", name, got)
+			t.Errorf("%s: %d upstream requests, want 0", name, got)
 		}
 	}
 }

@@ -67,7 +67,7 @@ func (p *fakePeers) Peek(_ context.Context, t target.Target) (*cache.Object, err
 
 func (p *fakePeers) Coordinate(ctx context.Context, id string, req cache.Request) (*cache.Object, error) {
 	if req.Mode != cache.Coordinate && req.Mode != cache.Peek || req.Hops != 1 || id == "self" || ctx.Err() != nil {
-		p.t.Errorf("%s was asked with mode %d and %d hops, %v", id, req.Mode, req.Hops, ctx.Err())
+		p.t.Errorf("%s was called with mode %d and %d hops, %v", id, req.Mode, req.Hops, ctx.Err())
 	}
 	p.mu.Lock()
 	p.called = append(p.called, id)

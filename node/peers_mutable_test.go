@@ -86,14 +86,14 @@ func TestNodeServesAndStoresTheNewestListFromItsPeers(t *testing.T) {
 				}
 				doc, err := mem.Document(listName)
 				if string(doc.Body) != test.stored || (err == nil && time.Since(doc.Fetched) != test.storedAge) {
-					t.Errorf("kept %q of %v, want %q of %v", doc.Body, doc.Fetched, test.stored, test.storedAge)
+					t.Errorf("stored %q fetched at %v, want %q with age %v", doc.Body, doc.Fetched, test.stored, test.storedAge)
 				}
 			})
 		})
 	}
 }
 
-func TestStaleListFromTheCoordinatorStartsABackoff(t *testing.T) {
+func TestStaleListFromTheCoordinatorDelaysTheNextRefresh(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		peers := newPeers(t, "near1")
@@ -111,7 +111,7 @@ func TestStaleListFromTheCoordinatorStartsABackoff(t *testing.T) {
 			}
 			synctest.Wait() // after a failure, the refresh runs in the background
 			if got := len(peers.requests()); got != step.requests {
-				t.Errorf("after %v: asked %d times, want %d", step.after, got, step.requests)
+				t.Errorf("after %v: %d coordinator requests, want %d", step.after, got, step.requests)
 			}
 		}
 	})
@@ -165,7 +165,7 @@ func TestListWithAFutureTimestampIsReplaced(t *testing.T) {
 			}
 			body, obj, err := read(t.Context(), n, cache.Request{Target: target.MustParse(listName)})
 			if err != nil || string(body) != "v1.1.0\n" || obj.Stale {
-				t.Errorf("by way of %q: %q, %+v, %v", ids, body, obj, err)
+				t.Errorf("with coordinators %q: %q, %+v, %v", ids, body, obj, err)
 			}
 		})
 	}

@@ -48,7 +48,7 @@ func TestFillFromTheCoordinatorIsStoredWithoutUsingUpstream(t *testing.T) {
 				peers.coordinate = func(_ context.Context, _ string, req cache.Request) (*cache.Object, error) {
 					time.Sleep(time.Second)
 					if req.Target.String() != test.target {
-						t.Errorf("asked for %v", req.Target)
+						t.Errorf("unexpected request for %v", req.Target)
 					}
 					return streamingObject(test.data, -1, io.EOF, test.h1), nil
 				}
@@ -63,7 +63,7 @@ func TestFillFromTheCoordinatorIsStoredWithoutUsingUpstream(t *testing.T) {
 					})
 				}
 				callers.Wait()
-				checkStrings(t, "asked", peers.requests(), "far1")
+				checkStrings(t, "coordinators called", peers.requests(), "far1")
 				if got := up.count(test.target); got != 0 {
 					t.Errorf("%d upstream requests, want 0", got)
 				}
@@ -133,7 +133,7 @@ func TestFailoverDependsOnTheCoordinatorsError(t *testing.T) {
 					if test.reason == 0 && (err != nil || string(got) != bodies[name]) || test.reason != 0 && cache.ReasonOf(err) != test.reason {
 						t.Errorf("%d bytes, %v, want reason %v", len(got), err, test.reason)
 					}
-					checkStrings(t, "asked", peers.requests(), test.called...)
+					checkStrings(t, "coordinators called", peers.requests(), test.called...)
 					if got := up.count(name); got != test.upstreamRequests {
 						t.Errorf("%d upstream requests, want %d", got, test.upstreamRequests)
 					}
@@ -186,13 +186,13 @@ func TestRegionalCopiesAreTriedBeforeTheCoordinator(t *testing.T) {
 			n, mem := newNode(t, node.Config{Upstream: up, Peers: peers})
 			got, obj, err := read(t.Context(), n, cache.Request{Target: target.MustParse(zipName)})
 			if err != nil || !bytes.Equal(got, zip) {
-				t.Errorf("%d breaks: %d bytes, %v, want %d", failures, len(got), err, len(zip))
+				t.Errorf("%d failed transfers: %d bytes, %v, want %d", failures, len(got), err, len(zip))
 			}
 			if failures == 0 && obj.Source != cache.Peer {
 				t.Errorf("source %v, want %v", obj.Source, cache.Peer)
 			}
 			if requests := len(peers.requests()); requests != failures/3 || up.count(zipName) != 0 {
-				t.Errorf("%d breaks: %d coordinators, %d upstream requests", failures, requests, up.count(zipName))
+				t.Errorf("%d failed transfers: %d coordinator requests, %d upstream requests", failures, requests, up.count(zipName))
 			}
 			if entry, err := mem.Stat(zipName); err != nil || entry.H1 != h1 {
 				t.Errorf("stored %+v, %v", entry, err)
@@ -228,7 +228,7 @@ func TestReadersSurviveCoordinatorsFailingPartwayThroughAZip(t *testing.T) {
 				})
 			}
 			callers.Wait()
-			checkStrings(t, "asked", peers.requests(), "far1", "far2", "far3")
+			checkStrings(t, "coordinators called", peers.requests(), "far1", "far2", "far3")
 			if got := up.count(zipName); got != 1 {
 				t.Errorf("%d upstream requests, want 1", got)
 			}
@@ -275,13 +275,13 @@ func TestFailoverToDifferentContentAbortsStreamingReaders(t *testing.T) {
 				callers.Go(func() {
 					got, obj, err := read(t.Context(), n, cache.Request{Target: target.MustParse(zipName)})
 					if err == nil || len(got) == 0 || len(got) >= int(obj.Size) {
-						t.Errorf("a reader with bytes of the first got %d of %d and %v, want an error", len(got), obj.Size, err)
+						t.Errorf("a streaming reader got %d of %d bytes and %v, want an error", len(got), obj.Size, err)
 					}
 				})
 				callers.Go(func() {
 					got, obj, err := read(t.Context(), n, cache.Request{Target: target.MustParse(zipName), Whole: true})
 					if err != nil || !bytes.Equal(got, other) || obj.Size != int64(len(other)) {
-						t.Errorf("a follower that waited got %d bytes and %v, want %d", len(got), err, len(other))
+						t.Errorf("a caller that waited for the whole zip got %d bytes and %v, want %d", len(got), err, len(other))
 					}
 				})
 				callers.Wait()
@@ -293,7 +293,7 @@ func TestFailoverToDifferentContentAbortsStreamingReaders(t *testing.T) {
 	}
 }
 
-func TestCoordinateRequestDoesNotJoinAForwardedFill(t *testing.T) {
+func TestRequestToCoordinateDoesNotJoinAFillFromAnotherNode(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 1<<20)
 	for _, test := range []struct {
@@ -336,7 +336,7 @@ func TestCoordinateRequestDoesNotJoinAForwardedFill(t *testing.T) {
 	}
 }
 
-func TestFailoverToThisNodeJoinsItsRunningDirectFill(t *testing.T) {
+func TestFailoverToThisNodeJoinsItsRunningUpstreamFetch(t *testing.T) {
 	t.Parallel()
 	zip, _ := zipOf(t, 1<<20)
 	for _, test := range []struct {
@@ -372,7 +372,7 @@ func TestFailoverToThisNodeJoinsItsRunningDirectFill(t *testing.T) {
 
 // The coordinator fails partway through a zip, while another node's request has started a direct
 // fill on this node.
-func TestStreamingReadersContinueWithTheDirectFill(t *testing.T) {
+func TestReadersSwitchToAnUpstreamFetchWhenTheCoordinatorFails(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 1<<20)
 	for _, cut := range []int{0, 1, 100 << 10, 400 << 10, len(zip)} {
@@ -464,7 +464,7 @@ func TestOfflineNodeTriesItsPeersBeforeReturningNotCached(t *testing.T) {
 						t.Errorf("got %q, %v, want NotCached", got, err)
 					}
 					if up.count(name) != 0 {
-						t.Error("upstream was asked")
+						t.Error("upstream was contacted")
 					}
 				})
 			})
@@ -512,7 +512,7 @@ func TestTimeoutsOfUnresponsiveCoordinatorsDoNotAddUp(t *testing.T) {
 			running := 0
 			peers.coordinate = func(_ context.Context, id string, _ cache.Request) (*cache.Object, error) {
 				if running++; running > 1 {
-					t.Error("two coordinators are asked at a time")
+					t.Error("two coordinators are called concurrently")
 				}
 				defer func() { running-- }()
 				if id != "far4" {
@@ -531,7 +531,7 @@ func TestTimeoutsOfUnresponsiveCoordinatorsDoNotAddUp(t *testing.T) {
 			if took := time.Since(start); took > 5*time.Second {
 				t.Errorf("took %v, want at most one timeout and one health check", took)
 			}
-			checkStrings(t, "asked one after the other", peers.requests(), "far1", "far4")
+			checkStrings(t, "coordinators called", peers.requests(), "far1", "far4")
 		})
 	}
 }

@@ -80,7 +80,7 @@ func newFakeSumdb(t *testing.T, mem *store.Mem, writes *node.WriteBehind, zip []
 }
 
 // Content that fails verification is fetched from the next source.
-func TestPeerContentIsVerifiedUnlessThePeerVerifiedIt(t *testing.T) {
+func TestPeerContentIsCheckedAgainstSumdbUnlessAlreadyVerified(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 1<<20)
 	evil := upstreamtest.Module{Path: modPath, Version: modVers, Files: map[string]string{"go.mod": modBody, "evil.go": "package evil\n"}}

@@ -74,7 +74,7 @@ func TestPrefetchIsFetchedThroughTheCoordinator(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, obj, err := read(t.Context(), n, cache.Request{Target: file}); err != nil || obj.Source != cache.Disk {
-			t.Errorf("%v: %+v, %v, want it to be there", kind, obj, err)
+			t.Errorf("%v: %+v, %v, want a cache hit", kind, obj, err)
 		}
 	}
 	stopNode(n)
@@ -113,7 +113,7 @@ func TestClientSkipsThePrefetchQueueOfARemoteCoordinator(t *testing.T) {
 	})
 }
 
-func TestClientRetriesAFailedPrefetchUnlessItWasNotFound(t *testing.T) {
+func TestClientJoiningAFailedPrefetchRefetchesExceptAfterA404(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
 		fail     error

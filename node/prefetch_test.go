@@ -77,12 +77,12 @@ func TestClientDoesNotWaitForQueuedPrefetches(t *testing.T) {
 		for _, i := range []int{many, many - 1} {
 			start := time.Now()
 			if _, _, err := read(t.Context(), n, cache.Request{Target: name(i)}); err != nil || time.Since(start) != s.delay {
-				t.Errorf("a client has waited %v for number %d, %v, want %v", time.Since(start), i, err, s.delay)
+				t.Errorf("a client waited %v for module %d, %v, want %v", time.Since(start), i, err, s.delay)
 			}
 		}
 		for i, done := range results {
 			if err := <-done; err != nil || s.count(name(i).String()) != 1 {
-				t.Errorf("number %d: %v, %d requests, want 1", i, err, s.count(name(i).String()))
+				t.Errorf("module %d: %v, %d requests, want 1", i, err, s.count(name(i).String()))
 			}
 		}
 	})

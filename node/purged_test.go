@@ -91,7 +91,7 @@ func TestPurgedVersionIsRejectedInEveryModeUntilLifted(t *testing.T) {
 			t.Errorf("Take() = %v, want Purged", err)
 		}
 		if got := up.count(dir + "v1.0.0.info"); got != 0 || peers.peeks != 0 {
-			t.Errorf("upstream was asked %d times, peers %d times", got, peers.peeks)
+			t.Errorf("%d upstream requests and %d peeks at peers, want none", got, peers.peeks)
 		}
 		if got, err := getBody(t, n, dir+"v1.1.0.info", cache.AllowFill); err != nil || got != infoOf("v1.1.0") {
 			t.Errorf("another version: %q, %v", got, err)
@@ -185,7 +185,7 @@ func TestLatestSkipsPurgedVersions(t *testing.T) {
 
 // The next version may be cached in the requesting region, which a remote coordinator does not
 // search.
-func TestRequestingNodeResolvesLatestWhenUpstreamsIsPurged(t *testing.T) {
+func TestRequestingNodeReplacesAPurgedLatestVersionItself(t *testing.T) {
 	t.Parallel()
 	const latest = "example.com/m/@latest"
 	files := map[string]string{latest: infoOf("v1.1.0"), listName: "v1.0.0\nv1.1.0\n", dir + "v1.0.0.info": info}
@@ -211,7 +211,7 @@ func TestRequestingNodeResolvesLatestWhenUpstreamsIsPurged(t *testing.T) {
 			}
 		}
 		if got := up.count(dir+"v1.0.0.info") + far.count(dir+"v1.0.0.info"); got != 0 {
-			t.Errorf("upstream was asked %d times for what the region has", got)
+			t.Errorf("%d upstream requests for a file that is cached in the region", got)
 		}
 		storetest.Put(t, mem, dir+"v1.0.0.info", info, "")
 		if body, changed, err := home.Renew(t.Context(), target.MustParse(latest), 1); body != nil || changed || err != nil {
@@ -220,7 +220,7 @@ func TestRequestingNodeResolvesLatestWhenUpstreamsIsPurged(t *testing.T) {
 	})
 }
 
-func TestPurgeFailsAllFollowersOfAFillAndStoresNothing(t *testing.T) {
+func TestPurgeDuringAFillFailsAllItsRequestsAndNothingIsStored(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		up := newScripted(map[string]string{dir + "v1.0.0.info": info})
@@ -240,7 +240,7 @@ func TestPurgeFailsAllFollowersOfAFillAndStoresNothing(t *testing.T) {
 		n.Drop(p.Purged)
 		for range 2 {
 			if err := <-results; cache.ReasonOf(err) != cache.Purged {
-				t.Errorf("a follower got %v", err)
+				t.Errorf("a waiting request got %v", err)
 			}
 		}
 		synctest.Wait()
@@ -284,12 +284,12 @@ func TestRequestsWaitUntilPurgesAreLoaded(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if _, err := n.Get(ctx, cache.Request{Target: target.MustParse(dir + "v1.0.0.info")}); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("served before: %v", err)
+			t.Errorf("before the purges were loaded: %v", err)
 		}
 		p.writeTombstone(t, "v1.0.0", false)
 		close(p.ready)
 		if _, err := getBody(t, n, dir+"v1.0.0.info", cache.AllowFill); cache.ReasonOf(err) != cache.Purged {
-			t.Errorf("then: %v", err)
+			t.Errorf("after the purges were loaded: %v", err)
 		}
 	})
 }
@@ -313,7 +313,7 @@ func TestPurgeErrorFromACoordinatorIsFinal(t *testing.T) {
 				t.Errorf("%s: got %q, %v", name, got, err)
 			}
 			if up.count(name) != 0 {
-				t.Errorf("upstream was asked for %s", name)
+				t.Errorf("%s was requested from upstream", name)
 			}
 		}
 	})

@@ -46,13 +46,13 @@ func (o *refreshFixture) check(what string, req cache.Request, want string, fetc
 	body, obj, err := read(o.t.Context(), o.node, req)
 	synctest.Wait()
 	if got := o.script.count(listName); err != nil || string(body) != want || obj.Stale || got != fetched {
-		o.t.Errorf("%s: %q, %v, asked %d times, want %q and %d", what, body, err, got, want, fetched)
+		o.t.Errorf("%s: %q, %v, %d upstream requests, want %q and %d", what, body, err, got, want, fetched)
 	}
 }
 
 const extendedList = "v1.0.0\nv1.1.0\n"
 
-func TestEachRefreshOrderCausesOneFetchOfTheList(t *testing.T) {
+func TestEachInvalidationCausesOneFetchOfTheList(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := newRefreshFixture(t)
@@ -69,7 +69,7 @@ func TestEachRefreshOrderCausesOneFetchOfTheList(t *testing.T) {
 	})
 }
 
-func TestRefreshOrderInARequestInvalidatesTheList(t *testing.T) {
+func TestInvalidationNumberInARequestRefetchesTheListOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o, elsewhere := newRefreshFixture(t), newRefreshFixture(t)
@@ -83,7 +83,7 @@ func TestRefreshOrderInARequestInvalidatesTheList(t *testing.T) {
 	})
 }
 
-func TestFetchStartedBeforeARefreshOrderDoesNotSatisfyIt(t *testing.T) {
+func TestListIsRefetchedIfInvalidatedDuringItsFetch(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := newRefreshFixture(t)
@@ -97,7 +97,7 @@ func TestFetchStartedBeforeARefreshOrderDoesNotSatisfyIt(t *testing.T) {
 	})
 }
 
-func TestRefreshOrderInvalidatesACachedNotFound(t *testing.T) {
+func TestInvalidationClearsACached404(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := newRefreshFixture(t)
@@ -114,13 +114,13 @@ func TestRefreshOrderInvalidatesACachedNotFound(t *testing.T) {
 			t.Error(err)
 		}
 		if got := o.script.count(info.String()); got != 2 {
-			t.Errorf("upstream was asked %d times, want 2", got)
+			t.Errorf("%d upstream requests, want 2", got)
 		}
 	})
 }
 
 // The version is published while an earlier request for it is hanging upstream.
-func TestRequestAfterARefreshOrderDoesNotJoinAStalledFill(t *testing.T) {
+func TestRequestAfterAnInvalidationDoesNotJoinAStalledFill(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := newRefreshFixture(t)
@@ -137,7 +137,7 @@ func TestRequestAfterARefreshOrderDoesNotJoinAStalledFill(t *testing.T) {
 	})
 }
 
-func TestRefreshOrderBacksOffFromAFailingUpstream(t *testing.T) {
+func TestInvalidatedListIsServedStaleWithBackoffIfUpstreamFails(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := newRefreshFixture(t)
@@ -152,7 +152,7 @@ func TestRefreshOrderBacksOffFromAFailingUpstream(t *testing.T) {
 			time.Sleep(100 * time.Millisecond)
 		}
 		if got := o.script.count(listName); got != 2 {
-			t.Errorf("upstream was asked %d times, want 2", got)
+			t.Errorf("%d upstream requests, want 2", got)
 		}
 	})
 }

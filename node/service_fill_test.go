@@ -182,7 +182,7 @@ func TestServiceHeartbeatsReportFillProgress(t *testing.T) {
 	})
 }
 
-func TestServiceSendsNoHeartbeatsWhileACachedReadHangs(t *testing.T) {
+func TestServiceSendsNoHeartbeatsWhileADiskReadHangs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		cc := serveCache(t, node.ServiceConfig{Cache: cacheFunc(func(context.Context, cache.Request) (*cache.Object, error) {
@@ -212,7 +212,7 @@ func (d slowDisk) Open(ctx context.Context, name string) (*store.Object, error) 
 	return d.Mem.Open(ctx, name)
 }
 
-func TestServiceSendsHeartbeatsOnlyWhileOpenMakesProgress(t *testing.T) {
+func TestServiceSendsHeartbeatsWhileTheDiskIsSlowButNotIfItHangs(t *testing.T) {
 	t.Parallel()
 	for name, tc := range map[string]struct {
 		steps int
@@ -256,7 +256,7 @@ func TestServiceRelaysResultsFromANodeWithASlowUpstream(t *testing.T) {
 		}
 		_, _, err = fetchWire(t.Context(), cc, cache.Request{Target: fileOf(t, modPath, "v1.9.0", target.Mod)}, wire.Options{})
 		if e, ok := errors.AsType[*cache.Error](err); !ok || e.Reason != cache.NotFound || e.Source != "scripted" {
-			t.Errorf("absent: %v, want NotFound of scripted", err)
+			t.Errorf("absent: %v, want NotFound from scripted", err)
 		}
 		_, _, err = fetchWire(t.Context(), cc, cache.Request{Target: fileOf(t, modPath, "v1.8.0", target.Mod), Mode: cache.OnlyIfCached}, wire.Options{})
 		if cache.ReasonOf(err) != cache.NotCached {

@@ -125,7 +125,7 @@ func TestServiceFillsAMissAndThenServesItFromDisk(t *testing.T) {
 	}
 }
 
-func TestServiceMapsModesAndTreatsUnknownOnesAsOnlyIfCached(t *testing.T) {
+func TestServiceConvertsRequestModesAndNeverFillsForUnknownOnes(t *testing.T) {
 	t.Parallel()
 	zip := fileOf(t, modPath, modVers, target.Zip)
 	seen := make(chan cache.Request, 1)
@@ -148,7 +148,7 @@ func TestServiceMapsModesAndTreatsUnknownOnesAsOnlyIfCached(t *testing.T) {
 			t.Errorf("%v: %v, want Gone", mode, got)
 		}
 		if req := <-seen; req.Mode != want || req.Target != zip {
-			t.Errorf("%v: asked as %v, want %v", mode, req.Mode, want)
+			t.Errorf("%v: converted to %v, want %v", mode, req.Mode, want)
 		}
 	}
 }
@@ -158,7 +158,7 @@ func TestServiceRejectsInvalidRequests(t *testing.T) {
 	zip := fileOf(t, modPath, modVers, target.Zip).String()
 	n, _ := newNode(t, node.Config{})
 	cc := serveCache(t, node.ServiceConfig{Holder: n, Cache: cacheFunc(func(context.Context, cache.Request) (*cache.Object, error) {
-		t.Error("the cache was asked")
+		t.Error("an invalid request reached the cache")
 		return nil, errors.New("no")
 	})})
 	client := ringmodv1.NewCacheServiceClient(cc)
@@ -222,7 +222,7 @@ func TestServiceResumesAtAnOffsetOnlyIfTheDigestMatches(t *testing.T) {
 	}
 	other := wire.Resume{Offset: 1, SHA256: [32]byte{1}}
 	if _, _, err := fetchWire(t.Context(), cc, cache.Request{Target: zip}, wire.Options{Resume: &other, Silence: longTimeout.Silence}); cache.ReasonOf(err) != cache.NotCached {
-		t.Errorf("other bytes: %v, want NotCached", err)
+		t.Errorf("different digest: %v, want NotCached", err)
 	}
 	client := ringmodv1.NewCacheServiceClient(cc)
 	stream, err := client.Get(t.Context(), &ringmodv1.GetRequest{Target: zip.String(), WantSha256: entry.SHA256[:], Offset: uint64(size) + 1})
@@ -234,7 +234,7 @@ func TestServiceResumesAtAnOffsetOnlyIfTheDigestMatches(t *testing.T) {
 	}
 }
 
-func TestServicePanicEndsTheCallOnly(t *testing.T) {
+func TestPanicInTheServiceIsLoggedAndFailsOnlyThatCall(t *testing.T) {
 	t.Parallel()
 	var log bytes.Buffer
 	cc := serveCache(t, node.ServiceConfig{
@@ -300,7 +300,7 @@ func FuzzServiceGet(f *testing.F) {
 	f.Add("example.com/m/@v/v1.0.0.zip", int32(4), uint64(2999), sum[:], uint32(0), uint32(0), "")
 	cc := serveCache(f, node.ServiceConfig{Cache: cacheFunc(func(_ context.Context, req cache.Request) (*cache.Object, error) {
 		if _, err := target.Parse(req.Target.String()); err != nil {
-			panic(fmt.Sprintf("asked for %q", req.Target))
+			panic(fmt.Sprintf("invalid target %q reached the cache", req.Target))
 		}
 		return &cache.Object{Size: int64(len(data)), SHA256: sum, Body: io.NopCloser(bytes.NewReader(data))}, nil
 	})})

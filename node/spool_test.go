@@ -241,7 +241,7 @@ func readConcurrently(t *testing.T, n *node.Node, name string, zip []byte, resum
 		})
 	}
 	opened.Wait()
-	eventually(t, "followers", func() bool { return n.Followers(name) >= 7 })
+	eventually(t, "all readers join the fill", func() bool { return n.Followers(name) >= 7 })
 	close(resume)
 	rest, err := io.ReadAll(first.Body)
 	check("from the beginning", slices.Concat(head, rest), err)
@@ -277,7 +277,7 @@ func (evictingStore) Open(_ context.Context, name string) (*store.Object, error)
 	return nil, &fs.PathError{Op: "open", Path: name, Err: fs.ErrNotExist}
 }
 
-func TestImmediatelyEvictedZipIsStillServedToItsFollowers(t *testing.T) {
+func TestImmediatelyEvictedZipIsStillServedToWaitingRequests(t *testing.T) {
 	t.Parallel()
 	zip, _ := zipOf(t, 100_000)
 	disk := evictingStore{store.NewMem()}
@@ -301,7 +301,7 @@ func TestImmediatelyEvictedZipIsStillServedToItsFollowers(t *testing.T) {
 	eventually(t, "the fill ends", func() bool { return n.Fills() == 0 })
 }
 
-func TestZipLargerThanTheSpoolFailsWithBusyOnAFullDisk(t *testing.T) {
+func TestZipThatFitsNeitherOnDiskNorInMemoryFailsWithBusy(t *testing.T) {
 	t.Parallel()
 	zip, _ := zipOf(t, 300_000)
 	for _, unknown := range []bool{false, true} {
@@ -313,7 +313,7 @@ func TestZipLargerThanTheSpoolFailsWithBusyOnAFullDisk(t *testing.T) {
 	}
 }
 
-func TestTakeFailsInsteadOfSpoolingWhenTheDiskIsFull(t *testing.T) {
+func TestStoringAPeersCopyFailsWhenTheDiskIsFull(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 0)
 	n := newNodeWithBrokenDisk(t, &brokenDisk{step: "create", err: syscall.ENOSPC}, &pausingUpstream{zip: zip}, 1<<20)
@@ -343,7 +343,7 @@ func TestSmallObjectsAreServedWhenTheDiskFails(t *testing.T) {
 
 // This lets the node that takes over the fill copy the object. An OnlyIfCached request gets a miss,
 // so that it fails over to that node.
-func TestUnstoredObjectIsAvailableToOtherNodesForAMinute(t *testing.T) {
+func TestObjectThatCannotBeStoredIsServedFromMemoryForAMinute(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		zip, _ := zipOf(t, 0)
@@ -355,7 +355,7 @@ func TestUnstoredObjectIsAvailableToOtherNodesForAMinute(t *testing.T) {
 			check := func(what string, req cache.Request, found bool) {
 				t.Helper()
 				if got, _, err := read(t.Context(), n, req); err == nil != found || found && string(got) != want || !found && cache.ReasonOf(err) != cache.NotCached {
-					t.Errorf("%s, %s: %d bytes, %v, want it there: %v", name, what, len(got), err, found)
+					t.Errorf("%s, %s: %d bytes, %v, want a hit: %v", name, what, len(got), err, found)
 				}
 			}
 			fromPeer, onlyIfCached := req, req

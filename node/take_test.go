@@ -35,7 +35,7 @@ func (c *closeCounter) Close() error {
 	return nil
 }
 
-func TestTakeStoresValidCopiesAndKeepsExistingOnes(t *testing.T) {
+func TestPeersCopyIsStoredOnlyIfValidAndNotAlreadyPresent(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 0)
 	evil, err := upstreamtest.Module{Path: modPath, Version: modVers, Files: map[string]string{"go.mod": modBody, "evil.go": "package evil\n"}}.File(".zip")
@@ -55,7 +55,7 @@ func TestTakeStoresValidCopiesAndKeepsExistingOnes(t *testing.T) {
 	}{
 		{what: "a zip", name: zipName, data: string(zip), h1: h1, want: string(zip), ok: true},
 		{what: "a verified zip", name: zipName, data: string(zip), h1: h1, verified: true, want: string(zip), ok: true},
-		{what: "a zip that the database does not know", name: zipName, data: string(evil), h1: h1},
+		{what: "a zip that does not match the checksum database", name: zipName, data: string(evil), h1: h1},
 		{what: "invalid zip", name: zipName, data: "x"},
 		{what: "a short zip", name: zipName, data: string(zip), h1: h1, sizeDelta: 1},
 		{what: "zip already stored", name: zipName, data: string(zip), h1: h1, existing: "this one", want: "this one", ok: true},
@@ -98,7 +98,7 @@ func TestTakeStoresValidCopiesAndKeepsExistingOnes(t *testing.T) {
 	}
 }
 
-func TestTakeReplacesAListOnlyWithANewerOne(t *testing.T) {
+func TestPeersListReplacesTheStoredOneOnlyIfNewer(t *testing.T) {
 	t.Parallel()
 	n, mem := newNode(t, node.Config{Peers: newPeers(t)})
 	for _, test := range []struct {
@@ -114,7 +114,7 @@ func TestTakeReplacesAListOnlyWithANewerOne(t *testing.T) {
 		}
 		doc, err := mem.Document(someList)
 		if err != nil || string(doc.Body) != test.want {
-			t.Errorf("of %v: %q, %v, want %q", test.age, doc.Body, err, test.want)
+			t.Errorf("age %v: %q, %v, want %q", test.age, doc.Body, err, test.want)
 		}
 	}
 }

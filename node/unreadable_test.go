@@ -28,7 +28,7 @@ func (unreadableStore) Open(ctx context.Context, _ string) (*store.Object, error
 	return nil, errors.New("permission denied")
 }
 
-func TestUnreadableCopyIsRefetchedOrFailsWithInternal(t *testing.T) {
+func TestUnreadableCopyIsRefetchedOrYieldsAnInternalError(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/m/@v/v1.0.0.info"
 	const info = `{"Version":"v1.0.0"}`
@@ -71,7 +71,7 @@ type deadStore struct{ *store.Mem }
 func (deadStore) Open(context.Context, string) (*store.Object, error) { return nil, store.ErrDead }
 
 // A node with a dead disk cannot store the object, so the other node would have to fetch it again.
-func TestNodeWithADeadDiskFetchesOnlyIfNoPeerCanStore(t *testing.T) {
+func TestNodeWithADeadDiskFetchesOnlyIfNoPeerIsWritable(t *testing.T) {
 	t.Parallel()
 	const name, info = "example.com/m/@v/v1.0.0.info", `{"Version":"v1.0.0"}`
 	tests := []struct {
@@ -198,7 +198,7 @@ func TestMissesDoNotWaitForHungDiskWrites(t *testing.T) {
 }
 
 // There is no other node, so the followers get the object from a new fill.
-func TestAbandonReleasesFollowersOfAFillBlockedOnTheDisk(t *testing.T) {
+func TestAbandoningAFillBlockedOnTheDiskReleasesItsRequests(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/m/@v/v1.0.0.info"
 	disk := &openHangingStore{Mem: store.NewMem(), blocked: make(chan struct{}), recovered: make(chan struct{})}
@@ -213,7 +213,7 @@ func TestAbandonReleasesFollowersOfAFillBlockedOnTheDisk(t *testing.T) {
 	go request()
 	<-disk.blocked
 	go request()
-	eventually(t, "two followers", func() bool { return n.Followers(name) == 2 })
+	eventually(t, "both requests wait for the fill", func() bool { return n.Followers(name) == 2 })
 	n.Abandon()
 	wait := func(want error) {
 		t.Helper()
@@ -223,7 +223,7 @@ func TestAbandonReleasesFollowersOfAFillBlockedOnTheDisk(t *testing.T) {
 				t.Errorf("got %v, want %v", err, want)
 			}
 		case <-time.After(30 * time.Second):
-			t.Fatal("a caller waits for a disk that hangs")
+			t.Fatal("a request is still waiting for the hung disk")
 		}
 	}
 	wait(nil)

@@ -11,7 +11,7 @@ import (
 	"github.com/ringmod/ringmod/node"
 )
 
-func TestDeletedTagStaysListedWhileANodeHasItsZip(t *testing.T) {
+func TestVersionRemovedUpstreamStaysListedWhileANodeHasItsZip(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		cached := "v1.1.0"

@@ -9,7 +9,7 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-func TestWriteBehindWaitsForABurstToEndUpToALimit(t *testing.T) {
+func TestWriteBehindDelaysWritesDuringABurstUpToATimeLimit(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/m/@v/v1.0.0.mod"
 	for _, test := range []struct {

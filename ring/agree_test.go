@@ -34,8 +34,8 @@ func TestAgreePicksTheMostCommonReplicaCount(t *testing.T) {
 		members []ring.Member
 		want    int
 	}{
-		{"no node", nil, 1},
-		{"one", nodesWithReplicas(3), 3},
+		{"no nodes", nil, 1},
+		{"one node", nodesWithReplicas(3), 3},
 		{"majority", nodesWithReplicas(2, 2, 3), 2},
 		{"most common of three counts", nodesWithReplicas(5, 1, 4, 1), 1},
 		{"two-way tie picks the higher count", nodesWithReplicas(2, 3, 3, 2), 3},
@@ -43,8 +43,8 @@ func TestAgreePicksTheMostCommonReplicaCount(t *testing.T) {
 		{"gateways do not count", change(nodesWithReplicas(2, 4, 4), func(m *ring.Member) { m.Role = ring.Gateway }), 2},
 		{"a node that has left does not count", change(nodesWithReplicas(2, 4, 4), func(m *ring.Member) { m.State = ring.Left }), 2},
 		{"a forgotten node does not count", change(nodesWithReplicas(2, 4, 4), func(m *ring.Member) { m.State = ring.Forgotten }), 2},
-		{"a node that joins counts", change(nodesWithReplicas(2, 4, 4), func(m *ring.Member) { m.State = ring.Joining }), 4},
-		{"a node that leaves counts", change(nodesWithReplicas(2, 4, 4), func(m *ring.Member) { m.State = ring.Leaving }), 4},
+		{"a joining node counts", change(nodesWithReplicas(2, 4, 4), func(m *ring.Member) { m.State = ring.Joining }), 4},
+		{"a leaving node counts", change(nodesWithReplicas(2, 4, 4), func(m *ring.Member) { m.State = ring.Leaving }), 4},
 		{"a node with an incompatible spec does not count", change(nodesWithReplicas(2, 4, 4), func(m *ring.Member) { m.Spec = incompatible.Hash() }), 2},
 	} {
 		if got := replicas(1).Agree(table(t, test.members...)).Replicas; got != test.want {
@@ -71,7 +71,7 @@ func TestReplicaCountDependsOnlyOnTheMemberTable(t *testing.T) {
 		random.Shuffle(len(members), func(i, j int) { members[i], members[j] = members[j], members[i] })
 		for own := 1; own <= ring.MaxReplicas; own++ {
 			if got := replicas(own).Agree(table(t, members...)).Replicas; got != want {
-				t.Fatalf("%v: a process with %d has %d, another one %d", numbers, own, got, want)
+				t.Fatalf("%v: a process configured with %d replicas agrees on %d, want %d", numbers, own, got, want)
 			}
 		}
 		if seed > 5 { // building views is slow
@@ -119,7 +119,7 @@ func TestRaisingTheReplicaCountKeepsExistingReplicas(t *testing.T) {
 	}
 }
 
-func TestReplicasOfAcceptsOnlyCompatibleSpecHashes(t *testing.T) {
+func TestReplicaCountIsDecodedOnlyFromCompatibleSpecHashes(t *testing.T) {
 	t.Parallel()
 	incompatible := ring.DefaultSpec()
 	incompatible.LoadPermille++

@@ -43,7 +43,7 @@ func TestPlacementMeetsBalanceAndMovementLimits(t *testing.T) {
 				{"copies", f.copies, test.copies},
 				{"join", f.join, test.join},
 				{"leave", f.leave, test.leave},
-				{"death", f.failure, test.failure},
+				{"failure", f.failure, test.failure},
 			} {
 				t.Logf("%s %.3f", figure.name, figure.got)
 				if figure.got > figure.limit {

@@ -92,7 +92,7 @@ func TestTablesConvergeRegardlessOfDeliveryOrder(t *testing.T) {
 	}
 }
 
-func TestDropRemovesOnlyTombstonesWithTheGivenEpoch(t *testing.T) {
+func TestDropRemovesOnlyDepartedMembersWithTheGivenEpoch(t *testing.T) {
 	t.Parallel()
 	m := node(ring.DefaultSpec(), "a", "", 1)
 	m.Epoch = 7
@@ -122,7 +122,7 @@ func TestDropRemovesOnlyTombstonesWithTheGivenEpoch(t *testing.T) {
 	}
 }
 
-func TestObserveIgnoresLowerAndInvalidEpochs(t *testing.T) {
+func TestObservingALowerOrInvalidEpochLeavesSeqUnchanged(t *testing.T) {
 	t.Parallel()
 	var members ring.Members
 	for _, test := range []struct{ epoch, want uint64 }{
@@ -167,7 +167,7 @@ func TestViewIsUnaffectedByLaterChangesToItsInputs(t *testing.T) {
 		t.Fatal(err)
 	}
 	if v.Spec().HomeWeights["default"] != 2 || v.Member(0).State != ring.Active || v.Seq() != 1 {
-		t.Errorf("a view changed with its sources")
+		t.Errorf("modifying the spec or member table changed an existing view")
 	}
 }
 

@@ -46,7 +46,7 @@ func TestHigherHashNeverCostsMore(t *testing.T) {
 	}
 }
 
-func TestEqualWeightsGiveTheSameOrderWithoutCosts(t *testing.T) {
+func TestEqualWeightShortcutGivesTheSameOrderAsWeightedRendezvous(t *testing.T) {
 	t.Parallel()
 	random := rand.New(rand.NewPCG(3, 3))
 	indexes := []Index{0, 1, 2, 3, 4, 5, 6, 7}
@@ -87,7 +87,7 @@ func TestRendezvousWinsAreProportionalToWeight(t *testing.T) {
 	}
 }
 
-func TestOwnersReturnsPanicsAsErrors(t *testing.T) {
+func TestPanicWhilePlacingPartitionsBecomesAnError(t *testing.T) {
 	t.Parallel()
 	spec := DefaultSpec()
 	spec.LoadPermille = 500 // invalid: leaves room for only half of the partitions

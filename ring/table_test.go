@@ -32,7 +32,7 @@ func testClusters(spec ring.Spec) map[string][]ring.Member {
 	}
 }
 
-func TestInsertionOrderDoesNotMatter(t *testing.T) {
+func TestPlacementDoesNotDependOnMemberInsertionOrder(t *testing.T) {
 	t.Parallel()
 	spec := ring.DefaultSpec()
 	for name, members := range testClusters(spec) {
@@ -173,7 +173,7 @@ func TestOwnershipAndCopiesAreProportionalToWeight(t *testing.T) {
 	}
 }
 
-func TestJoinMovesDataAlmostOnlyToTheNewNode(t *testing.T) {
+func TestAlmostAllDataMovedByAJoinGoesToTheNewNode(t *testing.T) {
 	t.Parallel()
 	for _, n := range []int{1, 2, 5, 12} {
 		spec := ring.DefaultSpec()
@@ -222,7 +222,7 @@ func TestJoinMovesDataOnlyWithinItsRegion(t *testing.T) {
 	}
 }
 
-func TestRegionWithOnlyAJoiningNodeAppearsOnlyInNext(t *testing.T) {
+func TestRegionWithOnlyAJoiningNodeIsInTheNextTableButNotTheCurrent(t *testing.T) {
 	t.Parallel()
 	spec := ring.DefaultSpec()
 	first := node(spec, "first", "", 1)
@@ -238,7 +238,7 @@ func TestRegionWithOnlyAJoiningNodeAppearsOnlyInNext(t *testing.T) {
 	}
 }
 
-func TestGatewaysTombstonesAndOtherSpecsDoNotAffectPlacement(t *testing.T) {
+func TestPlacementIgnoresGatewaysAndDepartedOrIncompatibleNodes(t *testing.T) {
 	t.Parallel()
 	spec := ring.DefaultSpec()
 	members := nodes(spec, 5, 2)

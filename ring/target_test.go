@@ -7,7 +7,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-func TestOfTargetPicksThePartitionForEachKindOfObject(t *testing.T) {
+func TestTargetsMapToTheirVersionModuleOrSumdbPartition(t *testing.T) {
 	t.Parallel()
 	const azure = "github.com/!azure/azure-sdk-for-go"
 	version := ring.OfVersion(azure, "v68.0.0+incompatible")

@@ -64,7 +64,7 @@ func TestCertsAcceptsSeveralIDsInOneFlag(t *testing.T) {
 	}
 }
 
-func TestCertsWritesOnlyMissingOrRenewedFiles(t *testing.T) {
+func TestCertsKeepsExistingFilesUnlessRenewIsSet(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "new", "certs")
 	before := contents(t, dir)
@@ -189,7 +189,7 @@ func TestCertsErrorsPrintOneLineAndWriteNothing(t *testing.T) {
 	}
 }
 
-func TestCertsMemberDirectoriesMatchSystemdUnits(t *testing.T) {
+func TestCertsMemberDirectoriesHaveTheFilesThatSystemdUnitsUse(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	if exit, _, stderr := runCerts(t, dir, "--node", "n1", "--gateway", "g1", "--operator", "me", "--folders"); exit != 0 {

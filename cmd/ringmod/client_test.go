@@ -75,7 +75,7 @@ func runCLI(t *testing.T, args ...string) (exit int, stdout, stderr string) {
 	return exit, out.String(), errs.String()
 }
 
-func TestStatusJSONMatchesResponseAndIncludesZeroValues(t *testing.T) {
+func TestStatusJSONRoundTripsAndIncludesZeroValues(t *testing.T) {
 	t.Parallel()
 	want := &ringmodv1.StatusResponse{
 		MemberId: "n1", View: &ringmodv1.View{Cluster: "ringmod", ViewDigest: 1<<64 - 1, ViewSeq: 42},
@@ -108,7 +108,7 @@ func TestStatusJSONMatchesResponseAndIncludesZeroValues(t *testing.T) {
 	}
 }
 
-func TestExplainSendsArgumentAsModuleOrTarget(t *testing.T) {
+func TestExplainParsesItsArgumentAsModuleOrRequestPath(t *testing.T) {
 	t.Parallel()
 	m := &fakeMember{explainRequests: make(chan *ringmodv1.ExplainRequest, 1)}
 	addr := serveMember(t, m)
@@ -192,7 +192,7 @@ func TestAdminCommandFailuresPrintOneLineError(t *testing.T) {
 	}
 }
 
-func TestStatusFailsUnlessBothSidesUseMTLS(t *testing.T) {
+func TestStatusFailsIfOnlyOneSideUsesMTLS(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	ca, err := identity.NewCA("test")

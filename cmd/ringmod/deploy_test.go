@@ -49,7 +49,7 @@ func TestSystemdUnitsHaveValidSettingsAndStopTimeouts(t *testing.T) {
 		flags := pflag.NewFlagSet(name, pflag.ContinueOnError)
 		o.bind(flags)
 		if err := flags.Parse(args[1:]); err != nil || flags.NArg() > 0 {
-			t.Errorf("%s: %v, left over: %q", name, err, flags.Args())
+			t.Errorf("%s: %v, unexpected arguments: %q", name, err, flags.Args())
 		}
 		if origins, err := settings.Complete(flags, nil, environ); err != nil || len(origins.Unknown) > 0 {
 			t.Errorf("%s: %v; variables unknown to 'ringmod %s': %q", name, err, args[0], origins.Unknown)

@@ -99,7 +99,7 @@ func TestDocLinksPointToExistingFilesAndHeadings(t *testing.T) {
 	}
 }
 
-func TestDocsNameOnlyExistingFlagsMetricsTestsAndPaths(t *testing.T) {
+func TestFlagsMetricsTestsAndPathsMentionedInDocsExist(t *testing.T) {
 	t.Parallel()
 	flags := map[string]bool{"--help": true, "--network": true} // --network is a docker flag
 	for _, cmd := range rootCommand().Commands() {
@@ -180,7 +180,7 @@ func blocks(t *testing.T, name, page string) []block {
 
 // This covers even the blocks that no test can run: bash splits each ringmod command line into
 // arguments, but executes no external commands.
-func TestDocCommandLinesParse(t *testing.T) {
+func TestCommandLinesInDocsHaveValidFlagsAndArguments(t *testing.T) {
 	t.Parallel()
 	const shell = `PATH=/nowhere
 ringmod() { printf '%s\0' "$@" $'\1' >&3; } # no newline: bash would write it in two, and others run behind &

@@ -75,7 +75,7 @@ func TestDrainPrintsProgressUntilTheNodeLeaves(t *testing.T) {
 	}
 }
 
-func TestDrainAllowsDeletionOnlyAfterFullReplication(t *testing.T) {
+func TestDrainAdvisesDeletingDataOnlyAfterFullReplication(t *testing.T) {
 	t.Parallel()
 	const leaving, left = ringmodv1.MemberState_MEMBER_STATE_LEAVING, ringmodv1.MemberState_MEMBER_STATE_LEFT
 	for _, test := range []struct {

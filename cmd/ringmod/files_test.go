@@ -53,7 +53,7 @@ func TestSampleConfigListsEverySetting(t *testing.T) {
 	}
 }
 
-func TestManPagesListCommandsAndServeFlags(t *testing.T) {
+func TestManPagesListAllCommandsAndAllFlagsOfServe(t *testing.T) {
 	t.Parallel()
 	rootPage, serve := generatedFile(t, "man/ringmod.1"), generatedFile(t, "man/ringmod-serve.1")
 	for _, cmd := range rootCommand().Commands() {

@@ -14,7 +14,7 @@ import (
 
 // TestLayerDiagramMatchesTreeAndLinter checks that the diagram in the architecture page names
 // every product directory once, and that the depguard rule of each layer covers its directories.
-func TestLayerDiagramMatchesTreeAndLinter(t *testing.T) {
+func TestLayerDiagramMatchesDirectoriesAndDepguardRules(t *testing.T) {
 	t.Parallel()
 	_, diagram, _ := strings.Cut(pages(t)["docs/design/architecture.md"], "## Layers")
 	_, diagram, _ = strings.Cut(diagram, "```txt\n")

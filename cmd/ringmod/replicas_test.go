@@ -17,7 +17,7 @@ func (m *fakeMember) Replicas(_ context.Context, req *ringmodv1.ReplicasRequest)
 	return resp, nil
 }
 
-func TestReplicasFailsUnlessTheFactorIsInEffect(t *testing.T) {
+func TestReplicasCommandFailsIfFactorIsInvalidOrNotInEffect(t *testing.T) {
 	t.Parallel()
 	addr := serveMember(t, &fakeMember{})
 	for _, test := range []struct {
@@ -32,7 +32,7 @@ func TestReplicasFailsUnlessTheFactorIsInEffect(t *testing.T) {
 	}
 }
 
-func TestReplicasDoesNotAdviseUpgradingNodesThatAreDown(t *testing.T) {
+func TestReplicasCommandDoesNotAdviseUpgradingNodesThatAreDown(t *testing.T) {
 	t.Parallel()
 	_, stdout, stderr := runCLI(t, "replicas", "4", "--addr", serveMember(t, &fakeMember{}))
 	if strings.Contains(stdout+stderr, "upgrade") {

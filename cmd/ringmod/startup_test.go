@@ -39,7 +39,7 @@ func TestAuthFileWithoutHTTPSLogsStartupWarning(t *testing.T) {
 	}
 }
 
-func TestGoEnvCommandMatchesShellAndEnvironment(t *testing.T) {
+func TestSuggestedSetupCommandDependsOnShellAndEnvironment(t *testing.T) {
 	t.Parallel()
 	const goproxy = "GOPROXY=http://127.0.0.1:8080"
 	for _, tt := range []struct {

@@ -22,7 +22,7 @@ import (
 
 // A graceful shutdown would wait an hour for the hung fill. Canceling the context stands in for the
 // first signal.
-func TestSecondSignalAbortsHungFill(t *testing.T) { //nolint:paralleltest // signals the whole test process
+func TestSecondSignalStopsServerDespiteHungFill(t *testing.T) { //nolint:paralleltest // signals the whole test process
 	defer func(grace time.Duration) { daemon.FillGrace = grace }(daemon.FillGrace)
 	daemon.FillGrace = time.Hour
 	requested := make(chan struct{}, 1)

@@ -37,7 +37,7 @@ func TestUsageErrorsNameTheMistakeAndSuggestFixes(t *testing.T) {
 	}
 }
 
-func TestVersionIsTheSameByFlagAndCommand(t *testing.T) {
+func TestVersionFlagAndCommandPrintTheSameText(t *testing.T) {
 	t.Parallel()
 	_, byCommand, _ := runCLI(t, "version")
 	exit, byFlag, _ := runCLI(t, "--version")

@@ -42,7 +42,7 @@ func basic(token string) http.Header {
 	return r.Header
 }
 
-func TestJudgeCombinesTokenAndAnonymousPatterns(t *testing.T) {
+func TestReadAccessIsTheUnionOfTokenAndAnonymousPatterns(t *testing.T) {
 	t.Parallel()
 	l, err := access.Open(write(t, `# tokens and modules
 payments `+hash(teamToken)+` git.example.com/payments,git.example.com/shared/*
@@ -95,7 +95,7 @@ func TestTokenIsRequiredWithoutAnAnonymousEntry(t *testing.T) {
 	}
 }
 
-func TestOpenRejectsInvalidFilesWithoutRevealingTokens(t *testing.T) {
+func TestInvalidTokenFilesAreRejectedWithoutRevealingTokens(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		name, text string
@@ -135,13 +135,13 @@ func TestOpenRejectsInvalidFilesWithoutRevealingTokens(t *testing.T) {
 			case tt.want != "" && (err == nil || !strings.Contains(err.Error(), tt.want) || !strings.HasPrefix(err.Error(), file)):
 				t.Errorf("got %v, want %q", err, tt.want)
 			case err != nil && strings.Contains(err.Error(), ciToken):
-				t.Errorf("the error holds a token: %v", err)
+				t.Errorf("the error contains a token: %v", err)
 			}
 		})
 	}
 }
 
-func TestEquivalentSpellingsAndEncodingsGrantTheSameAccess(t *testing.T) {
+func TestEquivalentTokenFileSyntaxAndEncodingsGrantTheSameAccess(t *testing.T) {
 	t.Parallel()
 	const allowed, excluded = "github.com/pkg/errors", "github.com/acme/lib"
 	sum := hash(ciToken)

@@ -30,7 +30,7 @@ func FuzzParse(f *testing.F) {
 		got, err := parse(data, false)
 		again, errAgain := parse(append([]byte("\ufeff"), bytes.ReplaceAll(data, []byte("\n"), []byte("\r\n"))...), false)
 		if !reflect.DeepEqual(got, again) || (err == nil) != (errAgain == nil) {
-			t.Errorf("%q: %v, %v, and as Windows saves it %v, %v", data, got, err, again, errAgain)
+			t.Errorf("%q: got %v, %v, but with CRLF and a byte-order mark %v, %v", data, got, err, again, errAgain)
 		}
 		if err == nil {
 			return
@@ -38,7 +38,7 @@ func FuzzParse(f *testing.F) {
 		for line := range strings.Lines(string(data)) {
 			words := strings.Fields(line)
 			if len(words) == 3 && len(words[1]) >= minToken && strings.Count(string(data), words[1]) == 1 && strings.Contains(err.Error(), words[1]) {
-				t.Errorf("%q: the error holds a token: %v", data, err)
+				t.Errorf("%q: the error contains a token: %v", data, err)
 			}
 		}
 	})

@@ -34,7 +34,7 @@ func startList(t *testing.T, text string) (*access.List, *oidctest.Issuer, strin
 	return l, issuer, file
 }
 
-func TestUnsafeIssuerLinesAreRefused(t *testing.T) {
+func TestTokenFileRejectsUnsafeOrMalformedOIDCAndExpiryFields(t *testing.T) {
 	t.Parallel()
 	lines := []string{
 		"ci oidc:https://issuer.test *", "ci oidc:token.actions.example.com *", "ci OIDC=https://issuer.test *", "ci oidc:https://issuer.test",
@@ -60,7 +60,7 @@ func TestUnsafeIssuerLinesAreRefused(t *testing.T) {
 	}
 }
 
-func TestStaticTokensThatResembleOIDCKeepWorking(t *testing.T) {
+func TestStaticTokensThatResembleAnIssuerOrJWTAreAccepted(t *testing.T) {
 	t.Parallel()
 	for _, token := range []string{"oidc:JX2wq5bTdcqHmS", "eyJhbGciOiJub25lIn0.e30."} {
 		l, _, _ := startList(t, "static "+hash(token)+" *\n"+trustLine+" claim.sub=x\n")
@@ -95,7 +95,7 @@ func TestOIDCTokenMustMeetEveryClaimCondition(t *testing.T) {
 	}
 }
 
-func TestLinesCombineAndClaimsAreNeverPatterns(t *testing.T) {
+func TestOIDCGrantsAreCombinedAndClaimValuesAreNeverWildcards(t *testing.T) {
 	t.Parallel()
 	l, issuer, _ := startList(t, strings.Replace(trustLine, "*", "git.test/{repository_owner}", 1)+" claim.repository_owner_id=42\n"+
 		strings.Replace(trustLine, "*", "other.test", 1)+" claim.repository_owner_id=42 claim.ref=refs/tags/* publish=git.test/{repository}\n")
@@ -116,7 +116,7 @@ func TestLinesCombineAndClaimsAreNeverPatterns(t *testing.T) {
 	}
 }
 
-func TestTokensAndLinesExpire(t *testing.T) {
+func TestAccessEndsWhenTheOIDCTokenOrItsTokenFileLineExpires(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) { // starts at 2000-01-01T00:00:00Z
 		l, issuer, _ := startList(t, "day "+hash(ciToken)+" * expires=2000-01-01 publish=*\n"+trustLine+" claim.repository_owner_id=42 expires=2000-01-01T01:30:00+01:00\n")
@@ -138,7 +138,7 @@ func TestTokensAndLinesExpire(t *testing.T) {
 	})
 }
 
-func TestRotationOutageAndReloadFailNoValidRequest(t *testing.T) {
+func TestValidOIDCTokensSurviveKeyRotationIssuerOutageAndReload(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		line := trustLine + " claim.repository_owner_id=42\n"

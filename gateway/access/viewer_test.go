@@ -8,7 +8,7 @@ import (
 	"github.com/ringmod/ringmod/gateway/access"
 )
 
-func TestAdminGrantAddsNoModules(t *testing.T) {
+func TestAdminGrantDoesNotWidenReadOrPublishAccess(t *testing.T) {
 	t.Parallel()
 	for line, admin := range map[string]bool{
 		"ops TOKEN a.example admin":                   true,
@@ -38,7 +38,7 @@ func TestAdminGrantAddsNoModules(t *testing.T) {
 	}
 }
 
-func TestInvalidGrantIsRejected(t *testing.T) {
+func TestMalformedOrDuplicateAdminAndPublishGrantsAreRejected(t *testing.T) {
 	t.Parallel()
 	for _, line := range []string{
 		"anyone - * admin", "ops TOKEN admin", "ops TOKEN admin *", "ops TOKEN *,admin", "ops TOKEN * admin=false",

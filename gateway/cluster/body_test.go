@@ -51,7 +51,7 @@ func TestBodyResumesOnAnotherNodeAtTheSameOffset(t *testing.T) {
 			}
 			calls := byRank(ranks, f.takeCalls())
 			if want := []string{"r1 cached", nodeCall{"r0", cache.AllowFill, at}.String()}; !slices.Equal(calls, want) {
-				t.Errorf("asked %q, want %q", calls, want)
+				t.Errorf("got calls %q, want %q", calls, want)
 			}
 		})
 	}
@@ -85,7 +85,7 @@ func TestBodySurvivesRepeatedNodeFailures(t *testing.T) {
 	})
 }
 
-func TestBodyStopsResumingWithoutProgress(t *testing.T) {
+func TestBodyFailsAfterRepeatedResumesAtTheSameOffset(t *testing.T) {
 	t.Parallel()
 	data := pattern(300 << 10)
 	withAndWithoutSpool(t, func(t spoolTest) {
@@ -98,7 +98,7 @@ func TestBodyStopsResumingWithoutProgress(t *testing.T) {
 			t.Errorf("got %d bytes, %v, want 100000 and Busy", len(got), err)
 		}
 		if n := len(f.takeCalls()); n > 5 {
-			t.Errorf("asked %d times", n)
+			t.Errorf("got %d calls, want at most 5", n)
 		}
 	})
 }
@@ -119,7 +119,7 @@ func TestInterruptedFillResumesOnTheNextCoordinator(t *testing.T) {
 				f.nodes[ranks[0]].breakAt = at
 				checkGet(t, newCluster(t, f, t.change), request(t, zipName), data)
 				if calls := byRank(ranks, f.takeCalls()); !slices.Equal(calls, []string{"r0 fill", "r1 fill"}) {
-					t.Errorf("asked %q", calls)
+					t.Errorf("got calls %q", calls)
 				}
 				if f.fetched != 2 {
 					t.Errorf("fetched %d times, want 2", f.fetched)
@@ -191,7 +191,7 @@ func TestResumeFailsIfTheContentDiffers(t *testing.T) {
 
 // Errors of the node itself are resumed. Errors about the object are final, unless the object was
 // cached and the node merely could not obtain it.
-func TestMidBodyErrorReasonDecidesWhetherToResume(t *testing.T) {
+func TestBodyResumesOnlyAfterErrorsThatAnotherNodeCanAvoid(t *testing.T) {
 	t.Parallel()
 	data := pattern(300 << 10)
 	tests := []struct {
@@ -223,7 +223,7 @@ func TestMidBodyErrorReasonDecidesWhetherToResume(t *testing.T) {
 			got, _, err := get(t, newCluster(t, f, t.change), request(t, zipName))
 			calls := len(slices.DeleteFunc(f.takeCalls(), func(call string) bool { return strings.HasSuffix(call, " cached") }))
 			if refilled := f.fetched > 1; refilled != test.wantFill || test.cached && f.fetched > 0 {
-				t.Errorf("%v, held %t: %d upstream fetches, want a second fill: %t", test.reason, test.cached, f.fetched, test.wantFill)
+				t.Errorf("%v, cached %t: %d upstream fetches, want a second fill: %t", test.reason, test.cached, f.fetched, test.wantFill)
 			}
 			if test.resumes && (err != nil || !bytes.Equal(got, data) || calls != 2) {
 				t.Errorf("%v, cached %t: got %d bytes, %v after %d calls", test.reason, test.cached, len(got), err, calls)
@@ -263,7 +263,7 @@ func TestSmallObjectsAreBufferedToHideNodeFailures(t *testing.T) {
 				t.Error(err)
 			}
 			if calls := byRank(ranks, f.takeCalls()); !slices.Equal(calls, want) && name != modName {
-				t.Errorf("%s: asked %q, want %q", name, calls, want)
+				t.Errorf("%s: got calls %q, want %q", name, calls, want)
 			}
 		})
 	}
@@ -316,7 +316,7 @@ func TestUnspooledZipSupportsSeeking(t *testing.T) {
 		calls := f.takeCalls()
 		for i, want := range []string{"@200000", "@100000"} {
 			if i >= len(calls) || !strings.HasSuffix(calls[i], want) {
-				t.Errorf("asked %q, want the bytes at 200000 and 100000", calls)
+				t.Errorf("got calls %q, want offsets 200000 and 100000", calls)
 			}
 		}
 		// Reads after a seek also resume when a node fails.
@@ -338,7 +338,7 @@ func TestUnspooledZipSupportsSeeking(t *testing.T) {
 	})
 }
 
-func TestCancelDuringTakeoverAbortsTheRead(t *testing.T) {
+func TestCancelingWhileSwitchingNodesAbortsTheRead(t *testing.T) {
 	t.Parallel()
 	data := pattern(300 << 10)
 	withAndWithoutSpool(t, func(t spoolTest) {

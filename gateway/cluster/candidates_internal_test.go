@@ -20,9 +20,9 @@ import (
 type statsPeers map[string]conns.Stats // contains only usable nodes
 
 func (statsPeers) Get(context.Context, string, cache.Request, wire.Options) (*cache.Object, error) {
-	panic("no node is to be asked")
+	panic("unexpected call to a node")
 }
-func (statsPeers) Answers(context.Context, string) bool { panic("no node is to be asked") }
+func (statsPeers) Answers(context.Context, string) bool { panic("unexpected call to a node") }
 func (l statsPeers) Usable(id string) bool              { _, ok := l[id]; return ok }
 func (l statsPeers) Stats(id string) conns.Stats        { return l[id] }
 
@@ -108,7 +108,7 @@ func TestCandidatesFollowRankOrderInAStableCluster(t *testing.T) {
 
 // The gateway must agree with the nodes, even if all future replicas are still joining. A leaving
 // node is the last choice.
-func TestCoordinatorIsTheFirstActiveRankOfTheNextTable(t *testing.T) {
+func TestCoordinatorIsTheBestRankedActiveNodeInTheFuturePlacement(t *testing.T) {
 	t.Parallel()
 	v := viewOf(t, "eu//n1", "eu//n2", "eu//n3", "eu//n4/leaving", "eu//n5/joining", "eu//n6/joining", "eu//n7/joining")
 	a := selector{region: "eu", zone: "", peers: allUsable(v)}
@@ -177,7 +177,7 @@ func TestCandidatesExcludeJoiningNodesAndKeepLeavingReplicas(t *testing.T) {
 		if replica(v.Current(), "n5") {
 			left++
 			if !slices.Contains(ids[:min(len(ids), 4)], "n5") {
-				t.Errorf("partition %d: n5 held it and is not among the first of %v", p, ids)
+				t.Errorf("partition %d: current replica n5 is not among the first of %v", p, ids)
 			}
 		}
 	}
@@ -186,7 +186,7 @@ func TestCandidatesExcludeJoiningNodesAndKeepLeavingReplicas(t *testing.T) {
 	}
 }
 
-func TestGroupSplitsByUsabilityAndCoordinatorAvoidsFullDisks(t *testing.T) {
+func TestDownNodesAreGroupedSeparatelyAndCoordinatorAvoidsFullDisks(t *testing.T) {
 	t.Parallel()
 	v := viewOf(t, "eu//n1", "eu//n2", "eu//n3", "eu//n4/full")
 	const p = 7
@@ -233,7 +233,7 @@ func TestGroupSplitsByUsabilityAndCoordinatorAvoidsFullDisks(t *testing.T) {
 	}
 }
 
-func TestReadersPreferReplicasThenTheLocalZoneThenLowLatency(t *testing.T) {
+func TestReadOrderPrefersReplicasThenTheLocalZoneThenLowLatency(t *testing.T) {
 	t.Parallel()
 	stats := func(inFlight int, latency time.Duration) conns.Stats {
 		return conns.Stats{InFlight: inFlight, Latency: latency}
@@ -276,7 +276,7 @@ func TestReadersPreferReplicasThenTheLocalZoneThenLowLatency(t *testing.T) {
 	}
 }
 
-func TestGroupsAreOrderedByDistanceWithUnusableNodesLast(t *testing.T) {
+func TestRegionsAreOrderedByDistanceWithDownNodesLast(t *testing.T) {
 	t.Parallel()
 	v := viewOf(t, "eu//e1", "eu//e2", "us//u1", "us//u2", "asia//a1", "brazil//b1/leaving")
 	rtt := func(ms int) conns.Stats { return conns.Stats{RTT: time.Duration(ms) * time.Millisecond} }
@@ -322,7 +322,7 @@ func TestGroupsAreOrderedByDistanceWithUnusableNodesLast(t *testing.T) {
 	}
 }
 
-func TestFirstTimeoutAndHedgeDelayDependOnLatencyAndDistance(t *testing.T) {
+func TestFirstMessageTimeoutAndHedgeDelayDependOnLatencyAndDistance(t *testing.T) {
 	t.Parallel()
 	const ms = time.Millisecond
 	p95 := func(d time.Duration) conns.Stats { return conns.Stats{P95: d} }
@@ -362,7 +362,7 @@ func TestBudgetLimitsHedgesAndRetries(t *testing.T) {
 		return limit
 	}
 	if got := count(b.hedge, 1000); got != hedgeBurst {
-		t.Errorf("%d hedges at once, want %d", got, hedgeBurst)
+		t.Errorf("burst of %d hedges, want %d", got, hedgeBurst)
 	}
 	if got := count(b.retry, 1000); got != retryBurst-hedgeBurst {
 		t.Errorf("then %d retries, want %d: hedges count", got, retryBurst-hedgeBurst)

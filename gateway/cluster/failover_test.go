@@ -160,14 +160,14 @@ func TestEachNodeErrorLeadsToTheExpectedFailover(t *testing.T) {
 					t.Errorf("got %q, %v, want ok %t, %v", got, err, test.ok, test.want)
 				}
 				if calls := byRank(ranks, f.takeCalls()); !slices.Equal(calls, test.calls) && test.calls != nil {
-					t.Errorf("asked %q, want %q", calls, test.calls)
+					t.Errorf("got calls %q, want %q", calls, test.calls)
 				}
 			})
 		})
 	}
 }
 
-func TestOnlyIfCachedReadsMutableObjectsFromTheCoordinator(t *testing.T) {
+func TestCachedOnlyRequestReadsAListFromTheCoordinator(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f, ranks := threeNodes(t, listName, 1)
@@ -178,7 +178,7 @@ func TestOnlyIfCachedReadsMutableObjectsFromTheCoordinator(t *testing.T) {
 	})
 }
 
-func TestOnlyIfCachedSearchesAllNodesAndNeverFills(t *testing.T) {
+func TestCachedOnlyRequestSearchesAllNodesAndNeverFills(t *testing.T) {
 	t.Parallel()
 	data := []byte("module example.com/m\n")
 	for _, name := range []string{modName, listName} {
@@ -226,7 +226,7 @@ func TestTimeoutsOfUnresponsiveNodesDoNotAddUp(t *testing.T) {
 				t.Errorf("%s took %v, want at most one timeout and one health check", name, took)
 			}
 			if f.fetched != 1 {
-				t.Errorf("%s: upstream was asked %d times", name, f.fetched)
+				t.Errorf("%s: got %d upstream fetches, want 1", name, f.fetched)
 			}
 		})
 	}

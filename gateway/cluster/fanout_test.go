@@ -26,7 +26,7 @@ func countCalls(t *testing.T, f *fakeNodes, read func(), times int) map[string]i
 }
 
 // A fanout hint in the response for the .mod also applies to the .zip.
-func TestHotVersionIsSpreadOverRanksForAMinute(t *testing.T) {
+func TestReadsOfAHotVersionAreSpreadBeyondItsReplicasForAMinute(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newNodes(t, sixNodes...)
@@ -53,7 +53,7 @@ func TestHotVersionIsSpreadOverRanksForAMinute(t *testing.T) {
 		spread("hot", counts, 4)
 		for _, id := range ranks[:4] {
 			if counts[id] < 50 {
-				t.Errorf("%s was asked %d times of 400: %v", id, counts[id], counts)
+				t.Errorf("%s got %d of 400 calls: %v", id, counts[id], counts)
 			}
 		}
 		if got := f.spreads[ranks[2]]; got != 4 {
@@ -74,7 +74,7 @@ func TestHotVersionIsSpreadOverRanksForAMinute(t *testing.T) {
 	})
 }
 
-func TestMissOnASpareRankFallsBackToAReplicaWithoutAFill(t *testing.T) {
+func TestMissingHotCopyFallsBackToAReplicaWithoutAFill(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newNodes(t, sixNodes...)
@@ -96,12 +96,12 @@ func TestMissOnASpareRankFallsBackToAReplicaWithoutAFill(t *testing.T) {
 			t.Errorf("called %v in %d calls, want at most one spare rank per request, followed by either replica", count, len(f.calls))
 		}
 		if f.fetched > 0 {
-			t.Errorf("upstream was asked %d times", f.fetched)
+			t.Errorf("got %d upstream fetches, want none", f.fetched)
 		}
 	})
 }
 
-func TestFailedSpareRanksDoNotDelayReads(t *testing.T) {
+func TestFailedNodesWithHotCopiesDoNotStallReads(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newNodes(t, sixNodes...)

@@ -50,7 +50,7 @@ func TestUnresponsiveNodeDelaysAReadUntilHedgeOrTimeout(t *testing.T) {
 }
 
 // Other requests may replenish the budget while the first node is still unresponsive.
-func TestDeniedHedgeIsRetriedLater(t *testing.T) {
+func TestHedgeDeniedByTheBudgetIsRetriedLater(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f, ranks := threeNodes(t, modName, 0)
@@ -137,7 +137,7 @@ func TestSlowReadsOfImmutableObjectsAreHedged(t *testing.T) {
 						t.Errorf("took %v, want %v", got, test.took)
 					}
 					if calls := byRank(ranks, f.takeCalls()); !slices.Equal(calls, test.calls) {
-						t.Errorf("asked %q, want %q", calls, test.calls)
+						t.Errorf("got calls %q, want %q", calls, test.calls)
 					}
 				})
 			})
@@ -152,7 +152,7 @@ func TestSlowReadsOfImmutableObjectsAreHedged(t *testing.T) {
 			}
 			checkGet(t, newCluster(t, f, nil), request(t, listName), []byte("v1.0.0\n"))
 			if calls := byRank(ranks, f.takeCalls()); !slices.Equal(calls, []string{"r0 fill"}) {
-				t.Errorf("asked %q", calls)
+				t.Errorf("got calls %q", calls)
 			}
 		})
 	})

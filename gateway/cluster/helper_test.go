@@ -126,7 +126,7 @@ func checkGet(t testing.TB, c *cluster.Cluster, req cache.Request, want []byte) 
 func checkCalls(t testing.TB, f *fakeNodes, want ...string) {
 	t.Helper()
 	if got := f.takeCalls(); !slices.Equal(got, want) {
-		t.Errorf("asked %q, want %q", got, want)
+		t.Errorf("got calls %q, want %q", got, want)
 	}
 }
 

@@ -65,7 +65,7 @@ func TestDirectUpstreamFetchesQueueBeyondTheLimit(t *testing.T) {
 			}
 			time.Sleep(10 * time.Second)
 			if len(errs) > 0 {
-				t.Errorf("%d answers before upstream has given any: %v", len(errs), <-errs)
+				t.Errorf("%d requests finished while upstream was blocked: %v", len(errs), <-errs)
 			}
 			if serves {
 				close(u.gate)
@@ -96,7 +96,7 @@ func TestDirectUpstreamFetchesQueueBeyondTheLimit(t *testing.T) {
 	}
 }
 
-func TestBusyResponseToAHedgePreventsTheLastResort(t *testing.T) {
+func TestGatewayDoesNotFetchFromUpstreamIfAHedgedNodeIsBusy(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newNodes(t, "eu/a/n1", "eu/b/n2")
@@ -108,13 +108,13 @@ func TestBusyResponseToAHedgePreventsTheLastResort(t *testing.T) {
 			t.Errorf("got %v, want Busy", err)
 		}
 		if u.calls > 0 {
-			t.Errorf("upstream was asked %d times", u.calls)
+			t.Errorf("got %d upstream requests, want none", u.calls)
 		}
 	})
 }
 
 // The working node is marked as down, but must still be tried first.
-func TestLastResortIsNotUsedWhileAnyNodeResponds(t *testing.T) {
+func TestGatewayDoesNotFetchFromUpstreamWhileAnyNodeResponds(t *testing.T) {
 	t.Parallel()
 	for rank := range 4 {
 		for _, others := range []bool{true, false} {
@@ -129,7 +129,7 @@ func TestLastResortIsNotUsedWhileAnyNodeResponds(t *testing.T) {
 				u := &fakeUpstream{objects: map[string][]byte{modName: []byte("m")}}
 				checkGet(t, newCluster(t, f, func(cfg *cluster.Config) { cfg.Upstream = u }), request(t, modName), []byte("m"))
 				if u.calls > 0 {
-					t.Errorf("rank %d answers, and upstream was asked; the others seem up: %t", rank, others)
+					t.Errorf("upstream was used although rank %d responds; other nodes marked up: %t", rank, others)
 				}
 			})
 		}

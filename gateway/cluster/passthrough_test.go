@@ -76,14 +76,14 @@ func TestUnspooledStreamEndsWhenItsClientCancels(t *testing.T) {
 		obj.Body.Close()
 		synctest.Wait()
 		if f.openBodies() != 0 {
-			t.Errorf("%d streams go on without a client", f.openBodies())
+			t.Errorf("%d streams are open without a client", f.openBodies())
 		}
 	})
 }
 
 // At most 64 zips are streamed directly at a time, and at most 4096 are remembered as recently
 // streamed. Any others are spooled.
-func TestZipsBeyondThePassThroughLimitsAreSpooled(t *testing.T) {
+func TestZipsAreSpooledWhenTooManyAreStreamedDirectly(t *testing.T) {
 	t.Parallel()
 	data := pattern(300 << 10)
 	synctest.Test(t, func(t *testing.T) {
@@ -121,7 +121,7 @@ func TestZipsBeyondThePassThroughLimitsAreSpooled(t *testing.T) {
 	})
 }
 
-func TestTimeoutBeforeTheHeaderLeaksNoStream(t *testing.T) {
+func TestTimeoutBeforeTheNodeRespondsLeaksNoStream(t *testing.T) {
 	t.Parallel()
 	data := pattern(1 << 20)
 	synctest.Test(t, func(t *testing.T) {
@@ -161,7 +161,7 @@ func (l *cancelingNodes) Get(ctx context.Context, id string, req cache.Request, 
 	return obj, err
 }
 
-func TestCancelDuringStreamHandoverLeaksNoStream(t *testing.T) {
+func TestCancelingJustAsTheNodeRespondsLeaksNoStream(t *testing.T) {
 	t.Parallel()
 	data := pattern(300 << 10)
 	synctest.Test(t, func(t *testing.T) {
@@ -207,7 +207,7 @@ func TestUnspooledZipResumesOnAnotherNode(t *testing.T) {
 		}
 		obj.Body.Close()
 		if got := len(f.takeCalls()); got != 2 || f.narrow != 2 {
-			t.Errorf("asked %d times, %d of them narrow, want twice", got, f.narrow)
+			t.Errorf("got %d calls, %d with Narrow, want 2 and 2", got, f.narrow)
 		}
 	})
 }

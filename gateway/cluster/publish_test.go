@@ -79,7 +79,7 @@ func (s *publishStream) RecvMsg(m any) error {
 	return wire.Status(results[0])
 }
 
-func TestAnotherNodePublishesWhenOneCannot(t *testing.T) {
+func TestPublishFailsOverOnNodeFailuresButNotOnRejections(t *testing.T) {
 	t.Parallel()
 	down, old := status.Error(codes.Unavailable, "connection refused"), status.Error(codes.Unimplemented, "unknown method Publish")
 	failed, busy := &cache.Error{Reason: cache.Internal, Text: "it failed"}, &cache.Error{Reason: cache.Busy, Text: "503 Slow Down"}
@@ -116,7 +116,7 @@ func TestAnotherNodePublishesWhenOneCannot(t *testing.T) {
 					t.Errorf("got %d bytes, %v, want %q", len(resp.GetH1()), err, tt.want)
 				}
 				if first := strings.Fields(tt.calls); !slices.Equal(p.called[:min(len(p.called), len(first))], first) {
-					t.Errorf("asked %q, want %q first", p.called, first)
+					t.Errorf("called %q, want %q first", p.called, first)
 				}
 				if took := time.Since(began); tt.delay == 0 && took > 2*time.Minute {
 					t.Errorf("it took %v", took)
@@ -148,6 +148,6 @@ func TestPublishGoesToTheFirstReplicaOfTheVersion(t *testing.T) {
 		}
 	}
 	if !slices.Equal(p.called, ids) {
-		t.Errorf("asked %q, want %q", p.called, ids)
+		t.Errorf("called %q, want %q", p.called, ids)
 	}
 }

@@ -13,7 +13,7 @@ import (
 )
 
 // Spools that are still being written are aborted, and spools of other zips are kept.
-func TestDropDiscardsOnlyPurgedSpools(t *testing.T) {
+func TestPurgeDiscardsOnlyTheSpoolsOfPurgedZips(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		data := pattern(1 << 20)

@@ -12,7 +12,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-func TestNotReadyWhileTheOnlyNodeIsJoining(t *testing.T) {
+func TestGatewayIsNotReadyWhileTheOnlyNodeIsJoining(t *testing.T) {
 	t.Parallel()
 	n := ring.Member{ID: "n1", Region: "eu", State: ring.Joining, Role: ring.Node, Weight: 1, Addr: "n1:1"}
 	err := newCluster(t, newNodesOf(t, n), nil).Ready()
@@ -36,7 +36,7 @@ func (l lateNodes) View() *ring.View {
 }
 
 // A gateway knows no node right after it starts, and the go command never retries.
-func TestRequestsWaitForTheFirstNode(t *testing.T) {
+func TestRequestsWaitUpTo5SecondsForTheFirstNodeToBeDiscovered(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name          string
@@ -74,7 +74,7 @@ func TestRequestsWaitForTheFirstNode(t *testing.T) {
 }
 
 // Nodes that are up according to gossip may be unreachable because of a firewall or certificates.
-func TestReadyRequiresASuccessfulHealthCheck(t *testing.T) {
+func TestGatewayIsReadyOnlyIfANodePassesAHealthCheck(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newNodes(t, "eu/a/n1", "eu/a/n2")
@@ -83,11 +83,11 @@ func TestReadyRequiresASuccessfulHealthCheck(t *testing.T) {
 			n.silent = true
 		}
 		if err := c.Ready(); !reasonIs(err, cache.Busy) || !strings.Contains(err.Error(), "gRPC") {
-			t.Errorf("got %v though no node answers", err)
+			t.Errorf("got %v although no node responds", err)
 		}
 		f.change("n2", func(n *fakeNode) { n.silent = false })
 		if err := c.Ready(); err != nil {
-			t.Errorf("got %v though a node answers", err)
+			t.Errorf("got %v although a node responds", err)
 		}
 	})
 }

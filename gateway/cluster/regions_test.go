@@ -48,23 +48,23 @@ func TestFailuresInTheLocalRegionFallBackToOtherRegions(t *testing.T) {
 			f.nodes["e1"].down, f.nodes["u1"].err = true, cacheError(cache.Internal)
 			f.nodes["a1"].objects[zipName] = data
 		}, cache.Region, 0, 0, true},
-		{"upstream has lost it, another region has not", zipName, func(f *fakeNodes) {
+		{"missing upstream, cached in another region", zipName, func(f *fakeNodes) {
 			f.nodes["e1"].fillErr, f.nodes["a1"].objects[zipName] = cacheError(cache.NotFound), data
 		}, cache.Region, 0, 0, true},
 		{"upstream is broken, another region has it", modName, func(f *fakeNodes) {
 			f.nodes["e1"].fillErr, f.nodes["a1"].objects[modName], f.nodes["a1"].delay = cacheError(cache.Broken), data, time.Second
 		}, cache.Region, 0, time.Second, true},
-		{"upstream is broken, a node has it that seems dead", modName, func(f *fakeNodes) {
+		{"upstream is broken, cached on a node marked down", modName, func(f *fakeNodes) {
 			f.nodes["e1"].fillErr, f.nodes["a1"].objects[modName], f.nodes["a1"].down = cacheError(cache.Broken), data, true
 		}, cache.Region, 0, 0, true},
-		{"upstream has lost it, a node has it that seems dead", zipName, func(f *fakeNodes) {
+		{"gone upstream, cached on a node marked down", zipName, func(f *fakeNodes) {
 			f.nodes["e1"].fillErr, f.nodes["a1"].objects[zipName], f.nodes["a1"].down = cacheError(cache.Gone), data, true
 		}, cache.Region, 0, 0, true},
 		{"a cached list does not wait for a node that seems dead", listName, func(f *fakeNodes) {
 			f.nodes["e1"].fillErr, f.nodes["a1"].down, f.nodes["a1"].silent = cacheError(cache.Broken), true, true
 			f.nodes["u1"].objects[listName], f.nodes["u1"].age = data, time.Hour
 		}, cache.Region, 0, 0, true},
-		{"upstream is broken, the others are silent", modName, func(f *fakeNodes) {
+		{"upstream is broken, other regions are unresponsive", modName, func(f *fakeNodes) {
 			f.nodes["e1"].fillErr, f.nodes["a1"].silent, f.nodes["u1"].silent = cacheError(cache.Broken), true, true
 		}, 0, cache.Broken, 2 * time.Second, false},
 		{"upstream is broken, none has it", modName, func(f *fakeNodes) {
@@ -166,7 +166,7 @@ func TestFillThatFailsMidBodyFallsBackToAMatchingCopy(t *testing.T) {
 }
 
 // Upstream's content is truncated and the filling node fails, but another region has a good copy.
-func TestNodeFailureDuringASmallFillFallsBackToACopy(t *testing.T) {
+func TestNodeFailureWhileFillingASmallZipFallsBackToACopy(t *testing.T) {
 	t.Parallel()
 	withAndWithoutSpool(t, func(t spoolTest) {
 		data := pattern(1000)
@@ -205,7 +205,7 @@ func (u *fakeUpstream) Get(_ context.Context, req cache.Request) (*cache.Object,
 	return &cache.Object{Size: int64(len(data)), Source: cache.Upstream, Body: io.NopCloser(bytes.NewReader(body))}, nil
 }
 
-func TestLastResortServesOnlyPublicModulesWhileNodesAreDown(t *testing.T) {
+func TestGatewayFetchesOnlyPublicModulesFromUpstreamWhileNodesAreDown(t *testing.T) {
 	t.Parallel()
 	data := pattern(300 << 10)
 	tests := []struct {
@@ -223,7 +223,7 @@ func TestLastResortServesOnlyPublicModulesWhileNodesAreDown(t *testing.T) {
 		{"private lookup", request(t, "sumdb/sum.golang.org/lookup/corp.example.com/x@v1.0.0"), func(*fakeNodes) {}, cache.Busy, false, 0},
 		{"no fill", cache.Request{Target: mustParse(t, zipName), Mode: cache.OnlyIfCached}, func(*fakeNodes) {}, cache.Busy, false, 0},
 		{"busy is not dead", request(t, zipName), func(f *fakeNodes) { f.nodes["n1"].err = cacheError(cache.Busy) }, cache.Busy, false, 0},
-		{"a node answers", request(t, zipName), func(f *fakeNodes) { f.nodes["n1"].err = cacheError(cache.Slow) }, cache.Slow, false, 0},
+		{"a node responds", request(t, zipName), func(f *fakeNodes) { f.nodes["n1"].err = cacheError(cache.Slow) }, cache.Slow, false, 0},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -244,7 +244,7 @@ func TestLastResortServesOnlyPublicModulesWhileNodesAreDown(t *testing.T) {
 					t.Errorf("got %d bytes, %v, want ok %t, %v", len(got), err, test.ok, test.want)
 				}
 				if u.calls != test.calls {
-					t.Errorf("upstream was asked %d times, want %d", u.calls, test.calls)
+					t.Errorf("got %d upstream requests, want %d", u.calls, test.calls)
 				}
 				if !test.ok {
 					return
@@ -252,13 +252,13 @@ func TestLastResortServesOnlyPublicModulesWhileNodesAreDown(t *testing.T) {
 				_, obj, err = get(t, c, test.req)
 				if !test.req.Target.Kind.Immutable() { // mutable objects are cached by the gateway, not by Cluster
 					if err != nil || u.calls != 2 || obj.Unverified {
-						t.Errorf("asked again: %v, from upstream %d times, unverified %t", err, u.calls, obj.Unverified)
+						t.Errorf("repeated request: %v, %d upstream requests, unverified %t", err, u.calls, obj.Unverified)
 					}
 					return
 				}
 				for _, want := range []int{1, 1, 2} {
 					if got, obj, err = get(t, c, test.req); err != nil || !bytes.Equal(got, data) || !obj.Unverified || u.calls != want {
-						t.Errorf("asked again: %d bytes, %v, unverified %t, from upstream %d times, want %d", len(got), err, obj.Unverified, u.calls, want)
+						t.Errorf("repeated request: %d bytes, %v, unverified %t, %d upstream requests, want %d", len(got), err, obj.Unverified, u.calls, want)
 					}
 					time.Sleep(40 * time.Second)
 				}
@@ -267,14 +267,14 @@ func TestLastResortServesOnlyPublicModulesWhileNodesAreDown(t *testing.T) {
 				}
 				f.upstream[test.req.Target.String()] = data[1:]
 				if got, _, err = get(t, c, test.req); err != nil || !bytes.Equal(got, data[1:]) {
-					t.Errorf("with nodes: %d bytes, %v, want what they have", len(got), err)
+					t.Errorf("after the outage: %d bytes, %v, want the nodes' content", len(got), err)
 				}
 			})
 		})
 	}
 }
 
-func TestTruncatedLastResortBodyIsAnError(t *testing.T) {
+func TestTruncatedBodyFromADirectUpstreamFetchIsAnError(t *testing.T) {
 	t.Parallel()
 	withAndWithoutSpool(t, func(t spoolTest) {
 		f := newNodes(t, "eu/a/n1")
@@ -340,7 +340,7 @@ func TestBusyErrorExplainsWhyNoNodeIsAvailable(t *testing.T) {
 				}
 			}
 			if u.calls > 0 {
-				t.Error("upstream was asked by a gateway that knows no node")
+				t.Error("upstream was used before any node was discovered")
 			}
 		})
 	}
@@ -361,7 +361,7 @@ func TestRequestSurvivesABriefNodeOutage(t *testing.T) {
 	})
 }
 
-func TestNextRoundRetriesNodesThatMissedOrFailed(t *testing.T) {
+func TestNodeThatMissedAndThenFailedToFillIsRetried(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f, ranks := threeNodes(t, modName, 1)
@@ -376,7 +376,7 @@ func TestNextRoundRetriesNodesThatMissedOrFailed(t *testing.T) {
 	})
 }
 
-func TestRequestsFailFastDuringAnEstablishedOutage(t *testing.T) {
+func TestOnlyTheFirstRequestOfAnOutageWaitsBeforeFailing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newNodes(t, "eu/a/n1")
@@ -409,7 +409,7 @@ func TestRequestsFailFastDuringAnEstablishedOutage(t *testing.T) {
 	})
 }
 
-func TestCallerDeadlineStopsTheSearch(t *testing.T) {
+func TestNoNodeIsCalledAfterTheCallersDeadline(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{zipName, modName, listName} {
 		for _, whole := range []bool{false, true} {
@@ -429,7 +429,7 @@ func TestCallerDeadlineStopsTheSearch(t *testing.T) {
 				before := len(f.takeCalls())
 				time.Sleep(time.Minute)
 				if after := len(f.takeCalls()); before == 0 || after != 0 {
-					t.Errorf("%s: asked %d times, then %d times more", name, before, after)
+					t.Errorf("%s: got %d calls before the deadline and %d after", name, before, after)
 				}
 			})
 		}

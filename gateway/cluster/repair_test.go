@@ -88,7 +88,7 @@ func startWithRepairs(t *testing.T, nodes *fakeNodes) (*cluster.Cluster, *announ
 	return c, f
 }
 
-func TestReadRepairNotifiesAReplicaOncePerMinute(t *testing.T) {
+func TestReplicaThatLacksAnObjectIsNotifiedAtMostOncePerMinute(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{modName, zipName} {
 		synctest.Test(t, func(t *testing.T) {
@@ -111,7 +111,7 @@ func TestReadRepairNotifiesAReplicaOncePerMinute(t *testing.T) {
 	}
 }
 
-func TestNoReadRepairAfterFillsListsHitsOrNodeFailures(t *testing.T) {
+func TestReadRepairIsNotSentForAFillAListAHitOrAFailedNode(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		what, name string

@@ -12,7 +12,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-func TestRestoredGatewayWaitsForNodesOnlyAtStartup(t *testing.T) {
+func TestGatewayWithRestoredStateWaitsForNodesOnlyAtStartup(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		u := &slowUpstream{gate: make(chan struct{})}
@@ -42,7 +42,7 @@ func (emptyUpstream) Get(context.Context, cache.Request) (*cache.Object, error) 
 	return nil, &cache.Error{Reason: cache.NotFound}
 }
 
-func TestRestoredGatewayTriesALateNodeAfterAnUpstreamMiss(t *testing.T) {
+func TestGatewayWithRestoredStateWaitsForANodeAfterAnUpstreamMiss(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f, late := newNodes(t, "eu/a/n1"), &lateView{}
@@ -50,7 +50,7 @@ func TestRestoredGatewayTriesALateNodeAfterAnUpstreamMiss(t *testing.T) {
 		c := newCluster(t, f, func(cfg *cluster.Config) { cfg.Upstream, cfg.Restored, cfg.View = emptyUpstream{}, true, late })
 		time.AfterFunc(10*time.Second, func() { late.view.Store(f.View()) })
 		if _, _, err := get(t, c, request(t, "example.com/m/@v/list")); len(f.takeCalls()) == 0 {
-			t.Errorf("got %v without asking the node", err)
+			t.Errorf("got %v without a call to the node", err)
 		}
 	})
 }
@@ -69,7 +69,7 @@ func (u *recoveringUpstream) Get(ctx context.Context, req cache.Request) (*cache
 	return u.slowUpstream.Get(ctx, req)
 }
 
-func TestRestoredGatewayRetriesUpstreamAfterWaitingForNodes(t *testing.T) {
+func TestGatewayWithRestoredStateRetriesUpstreamAfterWaitingForNodes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		u := &recoveringUpstream{slowUpstream: slowUpstream{gate: make(chan struct{})}, until: time.Now().Add(10 * time.Second)}

@@ -170,7 +170,7 @@ func TestFailedSpoolFailsItsClientsButNotLaterRequests(t *testing.T) {
 	}
 }
 
-func TestWholeRequestWaitsForTheSpoolAndRetriesIfItFails(t *testing.T) {
+func TestRequestForASeekableZipWaitsForTheSpoolAndRetriesIfItFails(t *testing.T) {
 	t.Parallel()
 	data := pattern(1 << 20)
 	for _, fails := range []bool{false, true} {
@@ -198,13 +198,13 @@ func TestWholeRequestWaitsForTheSpoolAndRetriesIfItFails(t *testing.T) {
 				t.Errorf("got %d bytes, %v", len(got), err)
 			}
 			if got := len(f.takeCalls()); got != map[bool]int{false: 1, true: 2}[fails] {
-				t.Errorf("asked %d times", got)
+				t.Errorf("got %d calls", got)
 			}
 		})
 	}
 }
 
-func TestStoppingRunAbortsSpoolsAndDisablesSpooling(t *testing.T) {
+func TestShutdownAbortsSpoolsAndDisablesSpooling(t *testing.T) {
 	t.Parallel()
 	data := pattern(1 << 20)
 	synctest.Test(t, func(t *testing.T) {
@@ -283,7 +283,7 @@ func TestConcurrentClientsGetCorrectDataWhileNodesFail(t *testing.T) {
 	})
 }
 
-func TestSpoolPassesAFileToReadFromForSendfile(t *testing.T) {
+func TestSpoolIsCopiedAsAnOSFileSoThatSendfileWorks(t *testing.T) {
 	t.Parallel()
 	if runtime.GOOS != "linux" {
 		t.Skip("descriptors are opened again through /proc")

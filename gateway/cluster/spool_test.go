@@ -86,7 +86,7 @@ func primeSpool(t testing.TB, f *fakeNodes, c *cluster.Cluster, reqs ...cache.Re
 	f.takeCalls()
 }
 
-func TestConcurrentClientsShareOneStream(t *testing.T) {
+func TestConcurrentClientsOfAZipShareOneStreamFromTheNode(t *testing.T) {
 	t.Parallel()
 	data := pattern(400<<10 + 3)
 	for _, filled := range []bool{false, true} {
@@ -199,12 +199,12 @@ func TestSpoolIsCanceledOnlyWhenItsLastClientLeaves(t *testing.T) {
 			t.Errorf("the client that stays: %v", err)
 		}
 		if f.openBodies() != 1 {
-			t.Error("the stream was given up while a client reads")
+			t.Error("the stream was closed while a client was still reading")
 		}
 		second.Body.Close()
 		checkSpools(t, reg, 0, 0)
 		if f.openBodies() != 0 {
-			t.Error("the stream goes on without a client")
+			t.Error("the stream is still open without a client")
 		}
 		f.change("n1", func(n *fakeNode) { n.readDelay = 0 })
 		checkGet(t, c, request(t, zipName), data) // starts a new stream

@@ -16,7 +16,7 @@ import (
 func pause(n *fakeNode)  { n.silent = true }
 func resume(n *fakeNode) { n.silent, n.err, n.breakAt = false, nil, 0 }
 
-func TestRequestWaitsForTheOnlyNode(t *testing.T) {
+func TestRequestWaitsForTheOnlyNodeToRecover(t *testing.T) {
 	t.Parallel()
 	for fault, apply := range map[string]func(*fakeNode){
 		"paused":     pause,
@@ -41,7 +41,7 @@ func TestRequestWaitsForTheOnlyNode(t *testing.T) {
 	}
 }
 
-func TestTransferWaitsForTheOnlyNode(t *testing.T) {
+func TestDownloadResumesAfterAShortOutageOfTheOnlyNode(t *testing.T) {
 	t.Parallel()
 	for outage, completes := range map[time.Duration]bool{13 * time.Second: true, time.Hour: false} {
 		synctest.Test(t, func(t *testing.T) {
@@ -58,7 +58,7 @@ func TestTransferWaitsForTheOnlyNode(t *testing.T) {
 	}
 }
 
-func TestRequestWaitsForReplicasWhenUpstreamLacksTheModule(t *testing.T) {
+func TestRequestWaitsForDownReplicasWhenUpstreamLacksTheModule(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newNodes(t, "eu/a/n1", "eu/a/n2", "eu/a/n3")
@@ -83,7 +83,7 @@ func TestRequestWaitsForReplicasWhenUpstreamLacksTheModule(t *testing.T) {
 	})
 }
 
-func TestWaitingRequestsAreBounded(t *testing.T) {
+func TestAtMost1024RequestsWaitForNodesToRecover(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newNodes(t, "eu/a/n1")

@@ -145,7 +145,7 @@ func startNodes(t testing.TB, data []byte, ids ...string) (*wireNodes, *conns.Se
 	return w, set
 }
 
-func TestZipSurvivesANodeKilledAtRandomOffsets(t *testing.T) {
+func TestDownloadCompletesWhenItsNodeIsKilledAtARandomOffset(t *testing.T) {
 	t.Parallel()
 	data := pattern(1<<20 + 12345)
 	random := rand.New(rand.NewPCG(1, 2))
@@ -177,7 +177,7 @@ func TestZipSurvivesANodeKilledAtRandomOffsets(t *testing.T) {
 					maxOffset = 0
 				}
 				if len(offsets) != 2 || offsets[0] != 0 || offsets[1] > maxOffset || offsets[1]%wire.ChunkSize != 0 {
-					t.Errorf("asked from %v, want 0 and a chunk up to %d", offsets, maxOffset)
+					t.Errorf("requested offsets %v, want 0 and a chunk boundary up to %d", offsets, maxOffset)
 				}
 			})
 		})

@@ -215,14 +215,14 @@ func TestAtMost64WebhooksAreRetriedConcurrently(t *testing.T) {
 			count[status]++
 		}
 		if count[http.StatusAccepted] != 64 || count[http.StatusServiceUnavailable] != 36 {
-			t.Errorf("answered %v, want 64 times 202 and then 503", count)
+			t.Errorf("got status counts %v, want 202 for 64 webhooks and 503 for the rest", count)
 		}
 		o.setError(nil)
 		time.Sleep(15 * time.Minute)
 	})
 }
 
-func TestDeliveryWithASeenIDOrBodyIsIgnored(t *testing.T) {
+func TestWebhookWithADuplicateIDOrBodyIsIgnored(t *testing.T) {
 	t.Parallel()
 	h, o := newHandler(t, secretFile(t, secret))
 	header := withHeaders(githubHeaders(secret, push), "X-GitHub-Delivery", "one")
@@ -260,7 +260,7 @@ func TestWebhookFloodRefreshesAPathAtMostOncePerSecond(t *testing.T) {
 			go func() {
 				for status := 0; status != http.StatusOK; time.Sleep(100 * time.Millisecond) {
 					if status, _ = post(t, h, "", body, githubHeaders(secret, body)); status != http.StatusOK && status != http.StatusServiceUnavailable {
-						t.Errorf("answered %d", status)
+						t.Errorf("got status %d", status)
 					}
 				}
 			}()
@@ -313,7 +313,7 @@ func TestSecretsAreReloadedWhenTheFileChanges(t *testing.T) {
 	check("the old one after its removal", secret, "{}", 403)
 }
 
-func TestSecretMatchesWithOrWithoutNameQuotesAndComment(t *testing.T) {
+func TestSecretLineMayHaveAVariableNameQuotesOrAComment(t *testing.T) {
 	t.Parallel()
 	const secret = "0123456789abcdef0123"
 	for _, tt := range []struct{ name, saved, secret string }{
@@ -333,7 +333,7 @@ func TestSecretMatchesWithOrWithoutNameQuotesAndComment(t *testing.T) {
 	} {
 		h, o := newHandler(t, secretFile(t, tt.saved))
 		if status, text := post(t, h, "", push, githubHeaders(tt.secret, push)); status != http.StatusOK || len(o.take()) == 0 {
-			t.Errorf("%s: answered %d, %q", tt.name, status, text)
+			t.Errorf("%s: got %d, %q", tt.name, status, text)
 		}
 	}
 }
@@ -356,7 +356,7 @@ func TestAmbiguousSecretLogsAWarningWithoutTheSecret(t *testing.T) {
 	}
 }
 
-func TestOpenSecretsRejectsInvalidFiles(t *testing.T) {
+func TestMissingEmptyOrInvalidSecretFileIsRejected(t *testing.T) {
 	t.Parallel()
 	for name, file := range map[string]string{
 		"none": filepath.Join(t.TempDir(), "none"), "empty": secretFile(t, "# nothing"), "short": secretFile(t, "hunter2"),
@@ -368,7 +368,7 @@ func TestOpenSecretsRejectsInvalidFiles(t *testing.T) {
 	}
 }
 
-func TestGetReturns405(t *testing.T) {
+func TestWebhookEndpointRejectsGETWith405(t *testing.T) {
 	t.Parallel()
 	h, _ := newHandler(t, secretFile(t, secret))
 	w := httptest.NewRecorder()
@@ -393,7 +393,7 @@ func FuzzHook(f *testing.F) {
 		var n atomic.Int32 // refreshes run concurrently
 		h := hook.New(hook.Config{Secrets: secrets, Refresh: func(_ context.Context, s refresh.Subject) error {
 			if n := n.Add(1); n > 100 || s.Check() != nil || !strings.Contains(s.Path, ".") {
-				t.Errorf("ordered %d, %q", n, s.Path)
+				t.Errorf("refresh %d has path %q", n, s.Path)
 			}
 			return nil
 		}})

@@ -178,7 +178,7 @@ func project(n int) (roots, old []module.Version, mods map[module.Version]string
 	return roots, old, mods
 }
 
-func TestGoModDownloadIsAtLeastEightTimesFaster(t *testing.T) {
+func TestReadaheadMakesGoModDownloadAtLeastEightTimesFaster(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		roots, old, mods := project(100)
@@ -197,7 +197,7 @@ func TestGoModDownloadIsAtLeastEightTimesFaster(t *testing.T) {
 	})
 }
 
-func TestGraphOnlyCommandsPrefetchNoZips(t *testing.T) {
+func TestNoZipsArePrefetchedForCommandsThatOnlyLoadTheGraph(t *testing.T) {
 	t.Parallel()
 	for name, infos := range map[string]int{"go mod graph": 0, "go list -m all": 2, "an update bot": 10} {
 		t.Run(name, func(t *testing.T) {
@@ -218,7 +218,7 @@ func TestGraphOnlyCommandsPrefetchNoZips(t *testing.T) {
 	}
 }
 
-func TestBuildPrefetchesTheModAndInfoOfEachZip(t *testing.T) {
+func TestModAndInfoFilesArePrefetchedForTheZipsOfABuild(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		roots, _, mods := project(60)
@@ -238,7 +238,7 @@ func TestBuildPrefetchesTheModAndInfoOfEachZip(t *testing.T) {
 	})
 }
 
-func TestInfoRequestsAfterAListPrefetchAllListedVersions(t *testing.T) {
+func TestInfoFilesOfListedVersionsArePrefetched(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newFixture(t, nil)
@@ -315,7 +315,7 @@ func TestUnusedPrefetchesExpireFromTheLedger(t *testing.T) {
 	})
 }
 
-func TestEachClientGetsItsOwnRunWithinTheLimit(t *testing.T) {
+func TestNewClientIsTrackedWithoutExceedingTheLimitOnRuns(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newFixture(t, nil)
@@ -332,7 +332,7 @@ func TestEachClientGetsItsOwnRunWithinTheLimit(t *testing.T) {
 
 // A repeated hit is not tracked, but keeps the client's run alive. A hit by any client removes idle
 // runs.
-func TestRepeatedHitsOnlyExtendOrExpireRuns(t *testing.T) {
+func TestMemoryHitsKeepTheClientsRunAliveAndRemoveIdleRuns(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m := module.Version{Path: "example.com/m", Version: "v1.0.0"}

@@ -65,7 +65,7 @@ func (fakeConn) NewStream(context.Context, *grpc.StreamDesc, string, ...grpc.Cal
 	panic("no stream is needed")
 }
 
-func TestReportGoesToTheNearestNodeThatSupportsIt(t *testing.T) {
+func TestReportGoesToTheLocalRegionOrElseToANodeThatAcceptsIt(t *testing.T) {
 	t.Parallel()
 	old := status.Error(codes.Unimplemented, "unknown method ReportGateway")
 	for _, tt := range []struct {

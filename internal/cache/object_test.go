@@ -10,7 +10,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 )
 
-func TestReadAllEndsOnlyAtPlainEOF(t *testing.T) {
+func TestReadAllSucceedsOnlyOnUnwrappedEOFAtTheDeclaredSize(t *testing.T) {
 	t.Parallel()
 	broken := func(cause error) error { return &cache.Error{Reason: cache.Broken, Err: cause} }
 	for _, end := range []error{io.EOF, io.ErrUnexpectedEOF, broken(io.EOF), broken(io.ErrUnexpectedEOF)} {

@@ -15,7 +15,7 @@ func (allNodesUsable) Usable(string) bool { return true }
 
 // The first node must archive its objects even while it is joining: no other node would, and its
 // own next scan is minutes away.
-func TestFirstNodeCoordinatesBeforeItIsReady(t *testing.T) {
+func TestFirstNodeIsTheCoordinatorEvenWhileJoining(t *testing.T) {
 	t.Parallel()
 	joining := ringtest.Node("self", "eu")
 	joining.State = ring.Joining

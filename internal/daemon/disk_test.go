@@ -29,7 +29,7 @@ func (d *fakeDisk) WatchHealth(ctx context.Context, notify func(readOnly, dead e
 	}
 }
 
-func TestWatchDiskFailsOnlyIfTheDiskStaysDead(t *testing.T) {
+func TestDiskWatcherFailsOnlyIfTheDiskStaysDead(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d := &fakeDisk{changes: make(chan error)}
@@ -57,7 +57,7 @@ func TestWatchDiskFailsOnlyIfTheDiskStaysDead(t *testing.T) {
 	})
 }
 
-func TestWatchDiskReturnsNilWhenCanceled(t *testing.T) {
+func TestDiskWatcherReturnsNoErrorWhenCanceled(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())

@@ -12,7 +12,7 @@ import (
 )
 
 // A page meant for browsers, such as that of a captive portal, must not be served as a module file.
-func TestLastResortRejectsMalformedFilesAndPrivateModules(t *testing.T) {
+func TestUpstreamFallbackRejectsMalformedFilesAndPrivateModules(t *testing.T) {
 	t.Parallel()
 	server := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0"})
 	client, err := upstream.New(upstream.Config{List: server.URL, Dial: upstreamtest.Dial})

@@ -40,7 +40,7 @@ func TestLostRegionAdviceNamesTheNodesToForget(t *testing.T) {
 	}
 }
 
-func TestDrainedRegionGetsNoAdviceToFixItsName(t *testing.T) {
+func TestRegionDrainedToOneNodeIsNotReportedAsMisnamed(t *testing.T) {
 	t.Parallel()
 	r := healthtest.Healthy()
 	r.Members[3].Member.State = ringmodv1.MemberState_MEMBER_STATE_LEFT
@@ -53,7 +53,7 @@ func TestDrainedRegionGetsNoAdviceToFixItsName(t *testing.T) {
 	}
 }
 
-func TestEarlyEvictionRecommendsWeightsOnlyIfTheyHelp(t *testing.T) {
+func TestEarlyEvictionAdviceSuggestsWeightsOnlyIfTheyHelp(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name    string

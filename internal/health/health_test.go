@@ -41,7 +41,7 @@ func TestEachProblemYieldsExactlyOneReason(t *testing.T) {
 
 // The cases are two regions, a single node, older members with sparse reports, a shared disk and a
 // short-lived certificate.
-func TestHealthyClustersHaveNoReasons(t *testing.T) {
+func TestHealthyClustersReportNoProblems(t *testing.T) {
 	t.Parallel()
 	alone, old, shared, shortLived := healthtest.Healthy(), healthtest.Healthy(), healthtest.Healthy(), healthtest.Healthy()
 	alone.Members, alone.Regions = alone.GetMembers()[:1], alone.GetRegions()[:1]
@@ -53,14 +53,14 @@ func TestHealthyClustersHaveNoReasons(t *testing.T) {
 	shortLived.Members[0].Report.Certificates = []*ringmodv1.CertificateStatus{{ // valid for one day, as with automatic renewal
 		Use: "member", NotBefore: timestamppb.New(healthtest.Now.Add(-18 * time.Hour)), NotAfter: timestamppb.New(healthtest.Now.Add(6 * time.Hour)),
 	}}
-	for name, r := range map[string]*ringmodv1.StatusResponse{"well": healthtest.Healthy(), "alone": alone, "old": old, "shared": shared, "brief": shortLived} {
+	for name, r := range map[string]*ringmodv1.StatusResponse{"two regions": healthtest.Healthy(), "single node": alone, "older members": old, "shared disk": shared, "short-lived certificate": shortLived} {
 		if h := health.Judge(r, healthtest.Now); h.GetVerdict() != ringmodv1.HealthVerdict_HEALTH_VERDICT_OK || len(h.GetReasons()) > 0 {
 			t.Errorf("%s: got %v", name, h)
 		}
 	}
 }
 
-func TestArchiveFailureIsReportedImmediatelyButDegradesLater(t *testing.T) {
+func TestArchiveFailureIsShownImmediatelyButDegradesHealthOnlyLater(t *testing.T) {
 	t.Parallel()
 	for failing, want := range map[time.Duration]string{
 		time.Second:     "HEALTH_VERDICT_OK archive-down",
@@ -94,7 +94,7 @@ func TestArchiveFailureIsReportedImmediatelyButDegradesLater(t *testing.T) {
 	}
 }
 
-func TestGatewayErrorsStayVisibleButAreOKAfterAMinute(t *testing.T) {
+func TestGatewayErrorsStayVisibleButStopAffectingHealthAfterAMinute(t *testing.T) {
 	t.Parallel()
 	for ago, want := range map[time.Duration]ringmodv1.HealthVerdict{
 		10 * time.Second: ringmodv1.HealthVerdict_HEALTH_VERDICT_FAILING, time.Minute: ringmodv1.HealthVerdict_HEALTH_VERDICT_OK,
@@ -149,7 +149,7 @@ func TestMetricIsOneOnlyForTheActiveReason(t *testing.T) {
 
 // A gateway may restart on another port. Only gateways that use --view-from can share an ID, so
 // only they are told apart by address.
-func TestGatewayReportsWithOneIDAreMergedExceptForFollowers(t *testing.T) {
+func TestReportsWithTheSameIDAreMergedOnlyForGossipingGateways(t *testing.T) {
 	t.Parallel()
 	report := func(port string, age time.Duration, follows bool) *ringmodv1.GatewayReport {
 		return &ringmodv1.GatewayReport{Id: "g1", Host: "a", Address: "127.0.0.1:" + port, Age: durationpb.New(age), Follows: follows}
@@ -168,7 +168,7 @@ func TestGatewayReportsWithOneIDAreMergedExceptForFollowers(t *testing.T) {
 	}
 }
 
-func TestOfficeWithOneNodeAndNoUpstreamIsHealthy(t *testing.T) {
+func TestSingleNodeRegionWithFetchRemoteIsHealthyWithoutUpstream(t *testing.T) {
 	t.Parallel()
 	r := healthtest.Healthy()
 	office := proto.CloneOf(r.GetMembers()[0])

@@ -22,13 +22,13 @@ func TestDifferingOrInvalidGatewayRulesAreReported(t *testing.T) {
 		eu, us *ringmodv1.RulesStatus
 		want   string
 	}{
-		"equal":                {a, a, "OK"},
-		"none and old release": {none, nil, "OK"},
-		"different":            {a, rules("bbbb", time.Hour), "DEGRADED rules-differ gw-us"},
-		"none":                 {none, a, "DEGRADED rules-differ gw-eu"},
-		"old release":          {nil, a, "DEGRADED rules-differ gw-eu"},
-		"rollout":              {a, rules("bbbb", 5*time.Second), "OK rules-differ gw-us"},
-		"failed reload":        {a, &ringmodv1.RulesStatus{Digest: "bbbb", Error: "secret.example"}, "DEGRADED rules-invalid gw-us"},
+		"equal":                    {a, a, "OK"},
+		"no rules and old release": {none, nil, "OK"},
+		"different":                {a, rules("bbbb", time.Hour), "DEGRADED rules-differ gw-us"},
+		"none":                     {none, a, "DEGRADED rules-differ gw-eu"},
+		"old release":              {nil, a, "DEGRADED rules-differ gw-eu"},
+		"rollout":                  {a, rules("bbbb", 5*time.Second), "OK rules-differ gw-us"},
+		"failed reload":            {a, &ringmodv1.RulesStatus{Digest: "bbbb", Error: "secret.example"}, "DEGRADED rules-invalid gw-us"},
 	} {
 		r := healthtest.Healthy()
 		for _, m := range r.GetMembers() {

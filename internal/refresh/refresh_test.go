@@ -21,7 +21,7 @@ func give(t *testing.T, o *refresh.Orders, path string, below bool) uint64 {
 	return orders[0].Number
 }
 
-func TestLatestReturnsTheNewestOrderCoveringAPath(t *testing.T) {
+func TestNewestRefreshThatCoversAPathApplies(t *testing.T) {
 	t.Parallel()
 	o := refresh.New()
 	if got := o.Latest("example.com/m"); got.Number != 0 {
@@ -31,7 +31,7 @@ func TestLatestReturnsTheNewestOrderCoveringAPath(t *testing.T) {
 	tree := give(t, o, "example.com/repo", true)
 	leaf := give(t, o, "example.com/repo/leaf", false)
 	if tree <= one || leaf <= tree {
-		t.Errorf("numbers %d, %d, %d do not rise", one, tree, leaf)
+		t.Errorf("numbers %d, %d, %d do not increase", one, tree, leaf)
 	}
 	for path, want := range map[string]uint64{
 		"example.com/m": one, "example.com/m/v2": 0, "example.com/mm": 0, "example.com": 0, "": 0,
@@ -44,7 +44,7 @@ func TestLatestReturnsTheNewestOrderCoveringAPath(t *testing.T) {
 	}
 }
 
-func TestOrdersPropagateInAnySequenceAndExpire(t *testing.T) {
+func TestNewestRefreshWinsRegardlessOfArrivalOrderAndThenExpires(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a, b := refresh.New(), refresh.New()
@@ -76,11 +76,11 @@ func TestOrdersPropagateInAnySequenceAndExpire(t *testing.T) {
 		b.Learn("example.com/m", first)
 		b.Learn("example.com/n", first)
 		if m, n := b.Latest("example.com/m").Number, b.Latest("example.com/n").Number; m != second || n != first {
-			t.Errorf("learnt %d and %d, want %d and %d", m, n, second, first)
+			t.Errorf("after Learn: got %d and %d, want %d and %d", m, n, second, first)
 		}
 		time.Sleep(refresh.Retention)
 		if got, _ := b.News(0); b.Latest("example.com/m").Number != 0 || len(got) != 0 {
-			t.Errorf("an old order is kept: %v", got)
+			t.Errorf("an expired order is still known: %v", got)
 		}
 	})
 }
@@ -100,7 +100,7 @@ func TestInvalidPathsAndFarFutureNumbersAreRejected(t *testing.T) {
 	give(t, o, "example.com/m", false)
 }
 
-func TestFullSetRejectsNewSubjectsUntilOrdersExpire(t *testing.T) {
+func TestRefreshLimitRejectsNewPathsUntilOldRefreshesExpire(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := refresh.New()

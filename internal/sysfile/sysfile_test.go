@@ -57,7 +57,7 @@ func TestOpenFilesCanBeRenamedAndRemoved(t *testing.T) {
 		t.Fatal(err)
 	}
 	if a, b := read(t, writer), read(t, reader); a != "new" || b != "new" {
-		t.Errorf("open files hold %q and %q", a, b)
+		t.Errorf("open files contain %q and %q", a, b)
 	}
 	writer.Close()
 	reader.Close()
@@ -77,7 +77,7 @@ func TestTempFileStaysUsableAfterRemoval(t *testing.T) {
 		t.Error(err)
 	}
 	if _, err := io.WriteString(f, "text"); err != nil || read(t, f) != "text" {
-		t.Errorf("it holds %q, %v", read(t, f), err)
+		t.Errorf("the file contains %q, %v", read(t, f), err)
 	}
 }
 

@@ -37,9 +37,9 @@ func TestTempCanBeReopenedByNameAndIsRemovedOnClose(t *testing.T) {
 		t.Errorf("by its name: got %q, %v", got, err)
 	}
 	if err := file.Close(); err != nil || countEntries(t, dir) > 0 {
-		t.Errorf("closing: got %v, and %d names are left", err, countEntries(t, dir))
+		t.Errorf("Close: got %v, and %d directory entries remain", err, countEntries(t, dir))
 	}
 	if _, err := os.Stat(file.Name()); err == nil || !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("after that: got %v, want fs.ErrNotExist", err)
+		t.Errorf("after Close: got %v, want fs.ErrNotExist", err)
 	}
 }

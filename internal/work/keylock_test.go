@@ -19,7 +19,7 @@ func TestKeyLockIsExclusivePerKey(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := l.Lock(ctx, "a"); !errors.Is(err, context.Canceled) {
-		t.Errorf("lock of a held key: %v, want context.Canceled", err)
+		t.Errorf("Lock of a locked key: %v, want context.Canceled", err)
 	}
 	other, err := l.Lock(ctx, "b")
 	if err != nil {

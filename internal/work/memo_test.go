@@ -10,7 +10,7 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 )
 
-func TestMemoRunsOncePerTTLAndPrefersAValueThatWasSet(t *testing.T) {
+func TestMemoRunsOncePerTTLAndSetOverridesARunInProgress(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var m work.Memo[int32]

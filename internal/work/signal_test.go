@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 )
 
-func TestSignalsCoalesce(t *testing.T) {
+func TestPendingNotificationsMergeIntoOne(t *testing.T) {
 	t.Parallel()
 	s := NewSignal()
 	s.Notify()
@@ -44,7 +44,7 @@ func TestBroadcastWakesOnlyCurrentWaiters(t *testing.T) {
 	})
 }
 
-func TestLatchStaysOpen(t *testing.T) {
+func TestLatchStartsClosedAndStaysOpenOnceOpened(t *testing.T) {
 	t.Parallel()
 	l := NewLatch()
 	select {

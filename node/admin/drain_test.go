@@ -165,13 +165,13 @@ func TestDrainExplainsWhyAMemberCannotBeDrained(t *testing.T) {
 		for _, wait := range []time.Duration{-time.Second, 2 * time.Hour} {
 			_, _, err := c.drain(t.Context(), "n2", &ringmodv1.DrainRequest{NodeId: "n2", StreamTimeout: durationpb.New(wait)})
 			if status.Code(err) != codes.InvalidArgument || !l.started.IsZero() {
-				t.Errorf("streams for %v: %v, want InvalidArgument", wait, err)
+				t.Errorf("stream timeout %v: %v, want InvalidArgument", wait, err)
 			}
 		}
 	})
 }
 
-func TestSetStateOnlyForgetsMembersThatAreDownUnlessForced(t *testing.T) {
+func TestSetStateForgetsAMemberOnlyIfItIsDownOrForceIsSet(t *testing.T) {
 	t.Parallel()
 	const forgotten = ringmodv1.MemberState_MEMBER_STATE_FORGOTTEN
 	for _, test := range []struct {
@@ -202,7 +202,7 @@ func TestSetStateOnlyForgetsMembersThatAreDownUnlessForced(t *testing.T) {
 	}
 }
 
-func TestForgetProbesAMemberThatAppearsUp(t *testing.T) {
+func TestMemberThatAppearsUpCanBeForgottenIfItFailsHealthChecks(t *testing.T) {
 	t.Parallel()
 	for b, want := range map[behavior]codes.Code{dead: codes.OK, healthy: codes.FailedPrecondition, noConn: codes.FailedPrecondition} {
 		synctest.Test(t, func(t *testing.T) {
@@ -216,7 +216,7 @@ func TestForgetProbesAMemberThatAppearsUp(t *testing.T) {
 	}
 }
 
-func TestDrainReportsFullReplicationOnlyIfNothingWasDeclined(t *testing.T) {
+func TestDrainReportsFullReplicationOnlyIfNoNodeDeclinedAnObject(t *testing.T) {
 	t.Parallel()
 	for _, declined := range []int64{0, 2} {
 		synctest.Test(t, func(t *testing.T) {
@@ -236,7 +236,7 @@ func TestDrainReportsFullReplicationOnlyIfNothingWasDeclined(t *testing.T) {
 	}
 }
 
-func TestDrainWithLostObjectsIsNotFullyReplicated(t *testing.T) {
+func TestDrainWithLostObjectsDoesNotReportFullReplication(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := newDrainCluster(t, func(l *fakeLeaver) { l.lost, l.started = 2, time.Now().Add(-drainDuration) })

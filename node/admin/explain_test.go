@@ -92,7 +92,7 @@ func explainOne(t *testing.T, c *cluster, via, name string) *ringmodv1.Explanati
 		t.Fatalf("got %v, %v, want one object", resp, err)
 	}
 	if resp.GetViewDigest() != c.view.Digest() || resp.GetViewSeq() != c.view.Seq() {
-		t.Errorf("got view %x of %d, want %x of %d", resp.GetViewDigest(), resp.GetViewSeq(), c.view.Digest(), c.view.Seq())
+		t.Errorf("got view digest %x and seq %d, want %x and %d", resp.GetViewDigest(), resp.GetViewSeq(), c.view.Digest(), c.view.Seq())
 	}
 	return resp.GetObjects()[0]
 }
@@ -123,7 +123,7 @@ func TestExplainShowsEachNodesRankAndCacheState(t *testing.T) {
 			)
 			p := partition(t, zip)
 			if x.GetTarget() != zip || x.GetPartition() != uint32(p) || x.GetHomeRegion() != c.view.Next().Home(p) {
-				t.Errorf("got %s in partition %d at home in %s", x.GetTarget(), x.GetPartition(), x.GetHomeRegion())
+				t.Errorf("got %s in partition %d with home region %s", x.GetTarget(), x.GetPartition(), x.GetHomeRegion())
 			}
 			r := x.GetRanks()[0]
 			if !proto.Equal(r.GetLastError(), failure) || r.GetLastErrorAge().AsDuration() != 50*time.Second || r.GetHolding().GetLastError() != nil {
@@ -207,7 +207,7 @@ func TestExplainSucceedsWhenDisksAreUnreadable(t *testing.T) {
 	})
 }
 
-func TestTargetsMapsModulesVersionsAndQueriesToObjects(t *testing.T) {
+func TestModuleVersionOrQueryExpandsToItsTargets(t *testing.T) {
 	t.Parallel()
 	const azure, escaped = "github.com/Azure/azure-sdk-for-go", "github.com/!azure/azure-sdk-for-go"
 	tests := []struct {

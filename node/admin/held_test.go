@@ -78,7 +78,7 @@ func callHeld(t *testing.T, c *cluster, req *ringmodv1.HeldRequest) (versions, n
 	return strings.Join(h.GetVersions(), " "), strings.Join(h.GetNear(), " "), strings.Join(h.GetUnknown(), " ")
 }
 
-func TestExplainOfAModuleListsItsCachedVersions(t *testing.T) {
+func TestExplainingAModuleListsItsCachedVersions(t *testing.T) {
 	t.Parallel()
 	lines := func(h *ringmodv1.HeldModule) string {
 		var b strings.Builder
@@ -103,7 +103,7 @@ func TestExplainOfAModuleListsItsCachedVersions(t *testing.T) {
 	}
 }
 
-func TestHeldMergesTheVersionsOfAllNodes(t *testing.T) {
+func TestHeldRPCMergesTheCachedVersionsOfAllNodes(t *testing.T) {
 	t.Parallel()
 	c := newInventoryCluster(t)
 	for _, row := range []struct {
@@ -129,7 +129,7 @@ func TestHeldMergesTheVersionsOfAllNodes(t *testing.T) {
 }
 
 // A node that is unreachable or does not support the request must not be treated as empty.
-func TestHeldReportsFailingNodesAsUnknown(t *testing.T) {
+func TestHeldRPCReportsFailingNodesAsUnknown(t *testing.T) {
 	t.Parallel()
 	for name, m := range map[string]behavior{"hangs": hanging, "is dead": dead, "cannot be reached": noConn, "is older": healthy} {
 		synctest.Test(t, func(t *testing.T) {

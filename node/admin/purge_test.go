@@ -43,7 +43,7 @@ func moduleRequest(path, version string) *ringmodv1.PurgeRequest {
 	return &ringmodv1.PurgeRequest{Subject: &ringmodv1.PurgeRequest_Module{Module: &ringmodv1.ModuleVersion{Path: path, Version: version}}}
 }
 
-func TestPurgeExpandsValidSubjectsAndRejectsInvalidOnes(t *testing.T) {
+func TestPurgeExpandsValidRequestsToNamesAndRejectsInvalidOnes(t *testing.T) {
 	t.Parallel()
 	p := &fakePurger{}
 	c := newCluster(t)
@@ -61,7 +61,7 @@ func TestPurgeExpandsValidSubjectsAndRejectsInvalidOnes(t *testing.T) {
 		{"nothing", &ringmodv1.PurgeRequest{}, ""},
 		{"branch", moduleRequest("example.com/m", "main"), ""},
 		{"bad path", moduleRequest("nodot", "v1.0.0"), ""},
-		{"no target", &ringmodv1.PurgeRequest{Subject: &ringmodv1.PurgeRequest_Target{Target: "x"}}, ""},
+		{"invalid target", &ringmodv1.PurgeRequest{Subject: &ringmodv1.PurgeRequest_Target{Target: "x"}}, ""},
 		{"checksum database", &ringmodv1.PurgeRequest{Subject: &ringmodv1.PurgeRequest_Prefix{Prefix: "sumdb/"}}, ""},
 		{"everything", &ringmodv1.PurgeRequest{Subject: &ringmodv1.PurgeRequest_Prefix{}}, ""},
 		{"long reason", &ringmodv1.PurgeRequest{Subject: &ringmodv1.PurgeRequest_Target{Target: zip}, Text: strings.Repeat("x", 513)}, ""},

@@ -78,7 +78,7 @@ func TestRefreshInvalidatesReachableMembersAndRefetchesObjects(t *testing.T) {
 	}
 }
 
-func TestRefreshFetchesUncachedLatestOnlyIfNamed(t *testing.T) {
+func TestRefreshFetchesUncachedLatestOnlyIfExplicitlyRequested(t *testing.T) {
 	t.Parallel()
 	const latest = "example.com/m/@latest"
 	c := newCluster(t)

@@ -139,7 +139,7 @@ func TestScrubRunsOnAllNodesByDefault(t *testing.T) {
 			t.Errorf("%s: %v", id, r)
 		}
 		if s := c.scrubbers[id]; s.rate != 5 || !s.all || s.calls != 1 {
-			t.Errorf("%s was asked for rate %d, all %v, %d times", id, s.rate, s.all, s.calls)
+			t.Errorf("%s: ScrubNow got rate %d, all %v, in %d calls", id, s.rate, s.all, s.calls)
 		}
 	}
 }
@@ -196,7 +196,7 @@ func TestScrubStopsOnAllNodesWhenClientDisconnects(t *testing.T) {
 	<-c.scrubbers["n2"].ended
 }
 
-func TestScrubFailsWhenTheServingMemberShutsDown(t *testing.T) {
+func TestScrubFailsWhenTheMemberHandlingItShutsDown(t *testing.T) {
 	t.Parallel()
 	c := newScrubCluster(t)
 	ending := make(chan struct{})

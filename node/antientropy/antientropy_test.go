@@ -74,7 +74,7 @@ func converge(t *testing.T, ids []string, random *rand.Rand) {
 	}
 	// Partitions that still differ because of old objects are settled and not compared repeatedly.
 	if more := w.count("/ringmod.v1.PeerService/Keys") - keys; more > 2*len(old)*len(ids) {
-		t.Errorf("%d comparisons of partitions that had been compared, with %d old objects", more, len(old))
+		t.Errorf("%d repeated partition comparisons, with %d old objects", more, len(old))
 	}
 }
 
@@ -125,7 +125,7 @@ func TestJoiningNodePullsItsShareMostRecentlyUsedFirst(t *testing.T) {
 		w.start(n)
 		time.Sleep(20 * time.Millisecond)
 		if p, known := n.Progress(); !known || p.Missing == 0 || p.Missing >= p.Total {
-			t.Errorf("in the middle: %+v, %v", p, known)
+			t.Errorf("progress while pulling: %+v, %v", p, known)
 		}
 		time.Sleep(time.Minute)
 		pulled := n.takePulled()
@@ -139,7 +139,7 @@ func TestJoiningNodePullsItsShareMostRecentlyUsedFirst(t *testing.T) {
 				want++
 			}
 			if n.holds(name) != ours {
-				t.Errorf("%s, not used for %d days, is there: %v", name, d, n.holds(name))
+				t.Errorf("%s, not used for %d days, is stored: %v", name, d, n.holds(name))
 			} else if e, err := n.Stat(name); err == nil && time.Since(e.Stored) < time.Duration(d)*24*time.Hour {
 				t.Errorf("%s, not used for %d days, was stored %v ago", name, d, time.Since(e.Stored))
 			}
@@ -189,7 +189,7 @@ func TestEvictedObjectsAreNotPulledBack(t *testing.T) {
 	})
 }
 
-func TestDownPartnerDelaysProgressBrieflyAndIsComparedOnReturn(t *testing.T) {
+func TestDownPartnerIsIgnoredAfterStartupAndComparedWhenItReturns(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newCluster(t, "a1", "a2")

@@ -72,7 +72,7 @@ func TestDrainEndsOnlyWhenEveryNewReplicaHasEachObject(t *testing.T) {
 	}
 }
 
-func TestDrainWaitsForAndNamesAnHeirThatCannotStore(t *testing.T) {
+func TestDrainWaitsForAnHeirThatCannotStoreObjectsAndReportsIt(t *testing.T) {
 	t.Parallel()
 	for name, fault := range map[string]func(w *cluster, n *node, on bool){
 		"down":  func(w *cluster, n *node, on bool) { w.set(func() { w.down[n.id] = on }) },
@@ -162,7 +162,7 @@ func TestDrainWaitsForUnflushedObjects(t *testing.T) {
 	})
 }
 
-func TestConstantArrivalsDoNotBlockADrain(t *testing.T) {
+func TestDrainCompletesWhileNewObjectsKeepArriving(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newCluster(t, "a1", "b1")
@@ -179,7 +179,7 @@ func TestConstantArrivalsDoNotBlockADrain(t *testing.T) {
 	})
 }
 
-func TestRetiringRegionHandsObjectsAndListsToTheirNewHome(t *testing.T) {
+func TestDrainedRegionHandsObjectsAndListsToTheirNewHomeRegion(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newCluster(t, "a1", "a2", "b1", "b2", "b3", "c1")
@@ -210,7 +210,7 @@ func TestRetiringRegionHandsObjectsAndListsToTheirNewHome(t *testing.T) {
 	})
 }
 
-func TestRetiringRegionAvoidsRemoteRegions(t *testing.T) {
+func TestDrainedRegionAvoidsHeirsWithFetchModeRemote(t *testing.T) {
 	t.Parallel()
 	for _, mode := range []ring.FetchMode{ring.FetchShared, ring.FetchLocal} {
 		synctest.Test(t, func(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 )
 
 // Cold objects are handed over too. Left is unknown until the node is Leaving and has run a round.
-func TestLeftReachesZeroOnlyAfterHeirsHaveTheObjects(t *testing.T) {
+func TestDrainBacklogReachesZeroOnlyAfterHeirsHaveTheObjects(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newCluster(t, "a1", "a2", "a3")
@@ -48,7 +48,7 @@ func TestLeftReachesZeroOnlyAfterHeirsHaveTheObjects(t *testing.T) {
 	})
 }
 
-func TestDecliningHeirBlocksADrainOnlyWhileReadOnly(t *testing.T) {
+func TestHeirThatDeclinesObjectsBlocksADrainOnlyWhileReadOnly(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newCluster(t, "a1", "a2")
@@ -97,7 +97,7 @@ func TestUnownedObjectIsOrphanedAfterADayIfAnHeirHasIt(t *testing.T) {
 		w.set(func() { w.down["a2"], w.down["a3"] = false, false })
 		time.Sleep(3 * w.period) // two rounds, each up to 20% late: one announces the object, the next finds it on the heirs
 		if class(unowned) != store.Orphaned || class(owned) != store.Private || class("nothing") != store.Private {
-			t.Errorf("foreign: %v, ours: %v", class(unowned), class(owned))
+			t.Errorf("eviction class of the unowned object: %v, of the owned one: %v", class(unowned), class(owned))
 		}
 		if got := holders(w, unowned); !slices.Equal(got, []string{"a1", "a2", "a3"}) {
 			t.Errorf("it is at %v", got)

@@ -293,7 +293,7 @@ func (n *node) Pull(ctx context.Context, t target.Target, sum [32]byte, holder s
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		if !n.announced[t.String()] {
-			n.w.t.Errorf("%s is pulled by %s, which holds it", t, n.id)
+			n.w.t.Errorf("%s was pulled by %s, which already stores it", t, n.id)
 		}
 		return false, nil // it was announced meanwhile
 	}

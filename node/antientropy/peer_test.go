@@ -39,7 +39,7 @@ func TestConflictingCopiesAreKeptAndReportedOnce(t *testing.T) {
 			}
 			n.mu.Unlock()
 			if got := len(n.names()); got != 4 {
-				t.Errorf("%s holds %d objects, want 4", n.id, got)
+				t.Errorf("%s stores %d objects, want 4", n.id, got)
 			}
 		}
 		if x, _ := a.Stat(modName(1)); x.Size != int64(len("data of a1")) {
@@ -68,7 +68,7 @@ func TestFailedPullCountsAsMissingAndIsRetried(t *testing.T) {
 	})
 }
 
-func TestDigestsWithUnannouncedFlagTriggersARound(t *testing.T) {
+func TestDigestsRequestWithUnannouncedFlagTriggersARound(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newCluster(t, "a1", "a2")
@@ -200,11 +200,11 @@ func runWithFaultyPeer(t *testing.T, seed uint64) {
 	for i := range 60 {
 		want := i < 50 || slices.Contains(replicasOf(t, w, modName(i)), "a1") && slices.Contains(replicasOf(t, w, modName(i)), "a3")
 		if n.holds(modName(i)) != want {
-			t.Errorf("%s is there: %v, want %v", modName(i), !want, want)
+			t.Errorf("%s is stored: %v, want %v", modName(i), !want, want)
 		}
 	}
 	if got := len(n.names()); got > 60 {
-		t.Errorf("it holds %d objects", got)
+		t.Errorf("a1 stores %d objects, want at most 60", got)
 	}
 	if p, _ := n.Progress(); p.Missing < 0 || p.Total < p.Missing {
 		t.Errorf("%+v", p)

@@ -138,7 +138,7 @@ func TestMissingDirectoryIsAFailureNotAnAbsentFile(t *testing.T) {
 	}
 }
 
-func TestOpenValidatesTheURL(t *testing.T) {
+func TestOpenRejectsInvalidURLsWithAdvice(t *testing.T) {
 	t.Parallel()
 	for url, want := range map[string]string{
 		"s3://bucket": "", "s3://bucket/a/b/": "", "file:///mnt/archive": "",
@@ -170,7 +170,7 @@ func TestS3ErrorsIncludeEndpointCodeAndFix(t *testing.T) { //nolint:paralleltest
 	}
 }
 
-func TestProbeDetectsEarlyConditionCheckWhenFirstWriteIsDelayed(t *testing.T) {
+func TestProbeDetectsNonAtomicCreateEvenIfTheFirstWriteIsDelayed(t *testing.T) {
 	srv := archivetest.NewServer(t)
 	srv.Hasty = true
 	srv.Trouble(func(_ *archivetest.Server, _ http.ResponseWriter, r *http.Request) bool {

@@ -101,7 +101,7 @@ func TestUpdateWithUnquotedETagIsStillConditional(t *testing.T) { //nolint:paral
 	wantFile(t, s, "3+")
 }
 
-func TestProbePassesOnlyWhenTheConditionFails(t *testing.T) { //nolint:paralleltest // it sets the environment
+func TestProbeDoesNotMistakeServerErrorsForEnforcedConditions(t *testing.T) { //nolint:paralleltest // it sets the environment
 	for _, status := range []int{http.StatusForbidden, http.StatusInternalServerError, http.StatusServiceUnavailable} {
 		var puts atomic.Int32
 		serverWith(t, onPut(func(s *archivetest.Server, w http.ResponseWriter, r *http.Request) bool {
@@ -117,7 +117,7 @@ func TestProbePassesOnlyWhenTheConditionFails(t *testing.T) { //nolint:parallelt
 	}
 }
 
-func TestCreateDoesNotOverwriteWithoutConditions(t *testing.T) { //nolint:paralleltest // it sets the environment
+func TestCreateDoesNotOverwriteEvenIfTheStoreIgnoresConditions(t *testing.T) { //nolint:paralleltest // it sets the environment
 	server := serverWith(t, nil)
 	server.Overwrites = true
 	unprobed, probed := open(t, "s3://modules"), open(t, "s3://modules")
@@ -173,7 +173,7 @@ func TestProbeResultIsStableWhenDeletesAreDenied(t *testing.T) { //nolint:parall
 	}
 }
 
-func TestOnlyNoSuchKeyMeansAbsent(t *testing.T) { //nolint:paralleltest // it sets the environment
+func TestErrorsOtherThanNoSuchKeyAreNotTreatedAsAbsence(t *testing.T) { //nolint:paralleltest // it sets the environment
 	for name, f := range map[string]fault{
 		"error page":     respondWith(http.StatusNotFound, "text/html", "<html><body>Not Found</body></html>"),
 		"empty 404":      respondWith(http.StatusNotFound, "text/plain", ""),
@@ -205,7 +205,7 @@ func TestCanceledListingIsAnError(t *testing.T) { //nolint:paralleltest // it se
 	}
 }
 
-func TestWritesRequestEncryption(t *testing.T) { //nolint:paralleltest // it sets the environment
+func TestWritesSendTheConfiguredEncryptionHeaders(t *testing.T) { //nolint:paralleltest // it sets the environment
 	for _, row := range []struct{ mode, keyID, header string }{
 		{"sse-s3", "", "AES256"}, {"sse-kms", "", "aws:kms"}, {"aws:kms", "alias/modules", "aws:kms"},
 	} {
@@ -223,7 +223,7 @@ func TestWritesRequestEncryption(t *testing.T) { //nolint:paralleltest // it set
 	}
 }
 
-func TestProbeDoesNotMistakeUnsupportedEncryptionForOverwrites(t *testing.T) { //nolint:paralleltest // it sets the environment
+func TestProbeDoesNotMistakeUnsupportedEncryptionForIgnoredConditions(t *testing.T) { //nolint:paralleltest // it sets the environment
 	serverWith(t, onPut(archivetest.Refuse(http.StatusNotImplemented)))
 	s, err := archive.Open(archive.Config{URL: "s3://modules", Encryption: "sse-s3"})
 	if err != nil {

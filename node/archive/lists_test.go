@@ -102,7 +102,7 @@ func TestAddVersionRestoresARemovedListOrLatest(t *testing.T) {
 	}
 }
 
-func TestListsHonorAnArchivedRetraction(t *testing.T) {
+func TestListAndLatestHonorRetractionsInAnArchivedGoMod(t *testing.T) {
 	t.Parallel()
 	for retracted, list := range map[string]string{"[v1.0.0, v1.0.1]": "v0.2.0 v1.0.0 v1.0.1", "v1.0.0": "v0.2.0"} {
 		s := open(t, "file://"+t.TempDir())

@@ -103,7 +103,7 @@ func TestDualStackIsOffUnlessRequested(t *testing.T) {
 	}
 }
 
-func TestReadOnlyDirectoryNamesTheSystemdSetting(t *testing.T) {
+func TestReadOnlyDirectoryErrorSuggestsTheSystemdSetting(t *testing.T) {
 	t.Parallel()
 	err := (&dirStore{root: "/mnt/archive"}).failure(&fs.PathError{Op: "mkdir", Path: "/mnt/archive/.ringmod", Err: syscall.EROFS})
 	if !strings.Contains(err.Error(), "ReadWritePaths=/mnt/archive") {

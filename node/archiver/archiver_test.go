@@ -124,14 +124,14 @@ func (w *fixture) wantNoBacklog() {
 	}
 }
 
-func TestVersionWithAZipIsCompletedAndListed(t *testing.T) {
+func TestVersionIsCompletedAndListedOnlyIfItsZipIsStored(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newFixture(t)
 		defer w.close()
 		w.storeFiles(lib+"@v/v1.0.0.zip", lib+"@v/v1.1.0.mod")
 		if s := w.keeper.State(); s.Objects != 2 {
-			t.Errorf("%d objects wait, want 2", s.Objects)
+			t.Errorf("%d objects are pending, want 2", s.Objects)
 		}
 		time.Sleep(10 * time.Second)
 		w.wantArchived("@latest", "@v/list", "@v/v1.0.0.info", "@v/v1.0.0.mod", "@v/v1.0.0.zip", "@v/v1.1.0.mod")
@@ -155,7 +155,7 @@ func TestFilesAreWrittenOnceDespiteFailuresAndRestarts(t *testing.T) {
 		w.storeFiles(names[:25]...)
 		time.Sleep(3 * time.Hour)
 		if s := w.keeper.State(); s.Objects != 25 || s.Oldest < 3*time.Hour || s.Trouble != "503 Slow Down" || s.Since < 2*time.Hour {
-			t.Errorf("the state is %+v, want 25 objects that wait for 3 hours", s)
+			t.Errorf("the state is %+v, want 25 objects pending for 3 hours", s)
 		}
 		w.storeFiles(names[25:]...)
 		w.stop()
@@ -212,7 +212,7 @@ func TestPurgedVersionIsDeletedAndNotArchivedAgain(t *testing.T) {
 	})
 }
 
-func TestQuickReadsFailFastWhileTheArchiveHangs(t *testing.T) {
+func TestOptionalReadsFailFastWhileTheArchiveHangs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newFixture(t)
@@ -234,12 +234,12 @@ func TestQuickReadsFailFastWhileTheArchiveHangs(t *testing.T) {
 		close(wake)
 		time.Sleep(maxBackoff)
 		if _, err := w.keeper.Open(t.Context(), zip, false); !errors.Is(err, fs.ErrNotExist) {
-			t.Errorf("an archive that works again: got %v, want fs.ErrNotExist", err)
+			t.Errorf("after the archive recovered: got %v, want fs.ErrNotExist", err)
 		}
 	})
 }
 
-func TestVersionsListsArchivedVersionsOrTimesOut(t *testing.T) {
+func TestListingVersionsFiltersByNameAndTimesOutIfTheArchiveHangs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newFixture(t)
@@ -312,7 +312,7 @@ func TestStalledBodyFailsAfterTheStallTimeout(t *testing.T) {
 }
 
 // The checksum database client reads tiles concurrently. This test needs the race detector.
-func TestConcurrentTileWritesCanFail(t *testing.T) {
+func TestConcurrentFailingTileWritesHaveNoDataRace(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newFixture(t)

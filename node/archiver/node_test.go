@@ -42,7 +42,7 @@ func TestTransientErrorsAreRetried(t *testing.T) {
 	}
 }
 
-func TestOutageIsNotReportedAsAbsenceOrCached(t *testing.T) {
+func TestOutageErrorIsNeitherReportedAsAbsenceNorCached(t *testing.T) {
 	t.Parallel()
 	for _, offline := range []bool{false, true} {
 		withTestNode(t, func(s *testNode) {
@@ -113,7 +113,7 @@ func TestCatalogsConfirmAbsenceDuringAnOutage(t *testing.T) {
 	})
 }
 
-func TestArchivedContentWinsOverAMovedTag(t *testing.T) {
+func TestArchivedContentIsPreferredToChangedUpstreamContent(t *testing.T) {
 	t.Parallel()
 	withTestNode(t, func(s *testNode) {
 		s.archiveOnly()
@@ -128,7 +128,7 @@ func TestArchivedContentWinsOverAMovedTag(t *testing.T) {
 	})
 }
 
-func TestCachedCopyThatDiffersIsReplacedAndReported(t *testing.T) {
+func TestCachedCopyThatDiffersFromTheArchiveIsReplacedAndReported(t *testing.T) {
 	t.Parallel()
 	withTestNode(t, func(s *testNode) {
 		s.upstream.texts.Store(privateLib.Path, "cached__")
@@ -216,7 +216,7 @@ func TestReadOnlyArchiveIsNeverWritten(t *testing.T) {
 	})
 }
 
-func TestRefusedDeleteIsReportedAndRetried(t *testing.T) {
+func TestDeniedDeletionOfPurgedFilesIsReportedAndRetried(t *testing.T) {
 	t.Parallel()
 	withTestNode(t, func(s *testNode) {
 		s.archiveOnly()
@@ -285,7 +285,7 @@ func TestListKeepsArchivedVersionsDuringAnOutage(t *testing.T) {
 	})
 }
 
-func TestLayoutOfAthensIsRecognized(t *testing.T) {
+func TestAthensStorageLayoutIsRecognized(t *testing.T) {
 	t.Parallel()
 	for names, foreign := range map[string]bool{
 		"a.com/Team/@v/v1.0.0.mod":                                            true,
@@ -324,7 +324,7 @@ func FuzzCatalog(f *testing.F) {
 	})
 }
 
-func TestImportThatJoinsAFailingFillUsesItsOwnFile(t *testing.T) {
+func TestImportSucceedsEvenIfItJoinsAFillThatFindsNothing(t *testing.T) {
 	t.Parallel()
 	withTestNode(t, func(s *testNode) {
 		s.archive.Is(func(string, string) error { time.Sleep(10 * time.Millisecond); return nil })

@@ -213,7 +213,7 @@ func (w *fakeEnv) Refs(_ context.Context, path, url string) (map[string]string, 
 
 var errUnreachable = &cache.Error{Reason: cache.Broken, Source: "proxy.test", Text: "connection refused"}
 
-func TestMovedAndVanishedVersionsAreFindingsUntilRestored(t *testing.T) {
+func TestMovedAndVanishedVersionsAreReportedUntilRestored(t *testing.T) {
 	t.Parallel()
 	for _, vcs := range []bool{false, true} {
 		t.Run(fmt.Sprintf("vcs %v", vcs), func(t *testing.T) {
@@ -239,7 +239,7 @@ func TestMovedAndVanishedVersionsAreFindingsUntilRestored(t *testing.T) {
 				first := w.findings[name("v1.0.0")].First
 				w.auditNow(a)
 				if f := w.findings[name("v1.0.0")]; !f.First.Equal(first) || !f.Looked.After(first) {
-					t.Errorf("first seen %v, looked %v, want %v and later", f.First, f.Looked, first)
+					t.Errorf("first seen %v, last checked %v, want %v and later", f.First, f.Looked, first)
 				}
 				if got := strings.Count(w.log.String(), "version changed upstream"); got != 2 {
 					t.Errorf("%d events, want 2:\n%s", got, w.log.String())
@@ -267,7 +267,7 @@ func TestMovedAndVanishedVersionsAreFindingsUntilRestored(t *testing.T) {
 	}
 }
 
-func TestOneRequestCoversAllTagsOfARepository(t *testing.T) {
+func TestOneRequestChecksAllVersionsInARepository(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newFakeEnv(t)
@@ -285,7 +285,7 @@ func TestOneRequestCoversAllTagsOfARepository(t *testing.T) {
 		w.vcsErr = &cache.Error{Reason: cache.NotFound, Source: "direct", Text: "repository not found"}
 		w.auditNow(w.auditor())
 		if got := len(w.findings); got != 60 {
-			t.Errorf("%d versions of a repository that is gone have vanished, want 60", got)
+			t.Errorf("%d findings after the repository was deleted, want 60", got)
 		}
 	})
 }
@@ -298,10 +298,10 @@ func TestInconclusiveOrSkippedChecksCreateNoFindings(t *testing.T) {
 		"cached without Origin, vcs":        func(w *fakeEnv) { w.cached[name("v1.0.0")], w.vcs = `{"Version":"v1.0.0"}`, true },
 		"HTML":                              func(w *fakeEnv) { w.upstream[name("v1.0.0")] = `<html>` },
 		"denied":                            func(w *fakeEnv) { w.fetchErr = &cache.Error{Reason: cache.Denied} },
-		"off":                               func(w *fakeEnv) { w.fetchErr = &cache.Error{Reason: cache.NotCached} },
+		"upstream disabled":                 func(w *fakeEnv) { w.fetchErr = &cache.Error{Reason: cache.NotCached} },
 		"another repository":                func(w *fakeEnv) { w.vcs, w.vcsErr = true, &cache.Error{Reason: cache.Broken} },
 		"tag missing after a proxy failure": func(w *fakeEnv) { w.vcs, w.fetchErr, w.tags = true, errUnreachable, nil },
-		"not ours":                          func(w *fakeEnv) { w.notMine = true; delete(w.upstream, name("v1.0.0")) },
+		"another node is responsible":       func(w *fakeEnv) { w.notMine = true; delete(w.upstream, name("v1.0.0")) },
 		"another module was wanted":         func(w *fakeEnv) {},
 	} {
 		t.Run(what, func(t *testing.T) {
@@ -377,7 +377,7 @@ func TestBackgroundAuditChecksEachVersionOncePerPeriod(t *testing.T) {
 	})
 }
 
-func TestAuditNowIsExclusiveAndStopsOnAReportError(t *testing.T) {
+func TestAuditNowRejectsConcurrentCallsAndStopsIfItsCallbackFails(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newFakeEnv(t)
@@ -389,7 +389,7 @@ func TestAuditNowIsExclusiveAndStopsOnAReportError(t *testing.T) {
 		errStop := errors.New("left")
 		err := a.AuditNow(t.Context(), nil, func(p audit.Progress) error {
 			if err := a.AuditNow(t.Context(), nil, func(audit.Progress) error { return nil }); !errors.Is(err, audit.ErrBusy) {
-				t.Errorf("a second one: %v", err)
+				t.Errorf("concurrent AuditNow: got %v, want ErrBusy", err)
 			}
 			if p.Looked > 10 {
 				return errStop

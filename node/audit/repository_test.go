@@ -2,7 +2,7 @@ package audit_test
 
 import "testing"
 
-func TestRepositoryChangeIsAFindingUntilItIsReverted(t *testing.T) {
+func TestRepositoryChangeIsReportedUntilItIsReverted(t *testing.T) {
 	t.Parallel()
 	w := newFakeEnv(t)
 	a := w.auditor()

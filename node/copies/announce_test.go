@@ -56,7 +56,7 @@ func TestAnnouncementsAreBatchedWithinTheCallLimits(t *testing.T) {
 	})
 }
 
-func TestNothingIsAnnouncedAcrossRegionsOrForUnreplicatedKinds(t *testing.T) {
+func TestNothingIsAnnouncedToOtherRegionsOrForMutableSumdbFiles(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, viewOf(t, "a1", "b1", "b2"), copies.Config{}) // alone in its region
@@ -94,7 +94,7 @@ func TestObjectIsAnnouncedOncePerOtherReplicaInTheRegion(t *testing.T) {
 	})
 }
 
-func TestAnnouncementIsRetriedOnlyIfWantedOrViewsDiffer(t *testing.T) {
+func TestAnnouncementIsRetriedOnlyIfPeerWantsItOrHasAnotherView(t *testing.T) {
 	t.Parallel()
 	name := modName(1)
 	for _, test := range []struct {
@@ -135,7 +135,7 @@ func TestAnnouncementIsRetriedOnlyIfWantedOrViewsDiffer(t *testing.T) {
 	}
 }
 
-func TestRetriesOfABatchStayTogether(t *testing.T) {
+func TestObjectsOfOneBatchAreRetriedInOneCall(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, viewOf(t, "a1", "a2"), copies.Config{})
@@ -152,7 +152,7 @@ func TestRetriesOfABatchStayTogether(t *testing.T) {
 	})
 }
 
-func TestRemovedObjectIsNotAnnouncedAndListIsNotRetried(t *testing.T) {
+func TestRemovedObjectIsNotAnnouncedAndListIsAnnouncedAtMostOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const list = "example.com/m/@v/list"
@@ -205,7 +205,7 @@ func TestHintsAreDeliveredWhenTheMemberRecovers(t *testing.T) {
 				t.Errorf("announced %v, %d hints, lag of %v", got, r.Hints(), r.Lag())
 			}
 			if files, _ := os.ReadDir(dir); len(files) != 0 {
-				t.Errorf("%v is left", files)
+				t.Errorf("hint files remain: %v", files)
 			}
 		})
 	}
@@ -304,7 +304,7 @@ func TestOverflowingBacklogIsDroppedAndMarkedUnsynced(t *testing.T) {
 		o.set(func() { o.down = false })
 		time.Sleep(10 * time.Second)
 		if got, err := os.ReadFile(path); string(got) != "unsynced\n" {
-			t.Errorf("the file holds %.100q, %v", got, err)
+			t.Errorf("the file contains %.100q, %v", got, err)
 		}
 		r.stop()
 		r = newRigOn(t, view, copies.Config{Dir: dir}, o, r.node.mem)
@@ -312,7 +312,7 @@ func TestOverflowingBacklogIsDroppedAndMarkedUnsynced(t *testing.T) {
 		r.put(modName(1))
 		time.Sleep(2 * time.Second)
 		if got, err := os.ReadFile(path); !strings.HasPrefix(string(got), "unsynced\n") || r.Hints() != 1 {
-			t.Errorf("the file holds %.100q, %v, and there are %d hints", got, err, r.Hints())
+			t.Errorf("the file contains %.100q, %v, and there are %d hints", got, err, r.Hints())
 		}
 		if !r.Unsynced("a2") || r.Unsynced("a3") {
 			t.Errorf("unsynced: %v and %v, want a2 alone", r.Unsynced("a2"), r.Unsynced("a3"))

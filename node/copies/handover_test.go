@@ -56,7 +56,7 @@ func TestAttachedDocumentIsStoredOnlyIfItsHolderSentIt(t *testing.T) {
 	}
 }
 
-func TestVerifyingAnnouncementConfirmsOnlyIntactFiles(t *testing.T) {
+func TestAnnounceWithVerifyFlagConfirmsOnlyIntactFiles(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	disk, err := store.OpenDisk(store.DiskConfig{Dir: dir})

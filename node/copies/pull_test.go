@@ -64,7 +64,7 @@ func TestAnnouncedObjectsArePulledAndNotAnnouncedAgain(t *testing.T) {
 	})
 }
 
-func TestAnnounceClassifiesCopiesAndRejectsInvalidRequests(t *testing.T) {
+func TestAnnounceReturnsAnOutcomePerCopyAndRejectsInvalidRequests(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		view := viewOf(t, "a1", "a2", "a3", "a4", "b1")
@@ -97,7 +97,7 @@ func TestAnnounceClassifiesCopiesAndRejectsInvalidRequests(t *testing.T) {
 			copy   *ringmodv1.Copy
 			want   ringmodv1.Outcome
 		}{
-			{"held", "a2", copyOf(ours, "x"), held},
+			{"already stored", "a2", copyOf(ours, "x"), held},
 			{"different content", "a2", copyOf(ours, "y"), conflict},
 			{"lookup with a different tree head", "a2", copyOf(lookup, "y"), held},
 			{"not a replica", "a2", copyOf(theirs, "x"), declined},
@@ -130,7 +130,7 @@ func TestAnnounceClassifiesCopiesAndRejectsInvalidRequests(t *testing.T) {
 	})
 }
 
-func TestDeclinesAppliesToMissingObjectsAndConflictsAreReported(t *testing.T) {
+func TestDeclineHookAffectsOnlyMissingObjectsAndConflictsAreReported(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		unwanted, other := modName(1), modName(2)
@@ -195,7 +195,7 @@ func TestPullLimitsConcurrencyAndSkipsStoredObjects(t *testing.T) {
 	})
 }
 
-func TestDocumentIsWantedIfNewerOrADifferentList(t *testing.T) {
+func TestAnnouncedDocumentIsWantedIfItIsNewerOrIsAListThatDiffers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const list, latest, ours, other = "example.com/m/@v/list", "example.com/m/@latest", "v1.0.0\n", "v1.1.0\n"
@@ -253,7 +253,7 @@ func TestListAnnouncedDuringItsPullIsPulledAgain(t *testing.T) {
 	}
 }
 
-func TestWaitingAnnounceReturnsOutcomesAfterThePulls(t *testing.T) {
+func TestAnnounceWithWaitFlagRespondsAfterThePullsEnd(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, viewOf(t, "a1", "a2"), copies.Config{})
@@ -343,7 +343,7 @@ func TestAnnounceIsRejectedWhenThePullQueueIsFull(t *testing.T) {
 			t.Error("the queue accepted 20 × 1024 pulls")
 		}
 		if _, err := r.announce(t.Context(), &ringmodv1.AnnounceRequest{Holder: "a2", Copies: make([]*ringmodv1.Copy, 1024)}); err == nil {
-			t.Error("there is room for more")
+			t.Error("a full queue accepted another announcement")
 		}
 		r.stop()
 	})
@@ -382,7 +382,7 @@ func FuzzAnnounce(f *testing.F) {
 		for i, o := range resp.GetOutcomes() {
 			name := req.GetCopies()[i].GetTarget()
 			if o == wanted && !slices.Contains(replicas(t, view, name), "a1") {
-				t.Errorf("wants %s, which is not its own", name)
+				t.Errorf("%s is wanted, although a1 is not its replica", name)
 			}
 		}
 	})
@@ -407,7 +407,7 @@ func TestPanicInAPullDoesNotStopLaterPulls(t *testing.T) {
 		}
 		synctest.Wait()
 		if resp, err := r.announce(t.Context(), req); err != nil || resp.GetOutcomes()[0] != held {
-			t.Errorf("%v, %v, want it held", resp, err)
+			t.Errorf("%v, %v, want OUTCOME_HELD", resp, err)
 		}
 	})
 }

@@ -26,7 +26,7 @@ func TestSecureSucceedsOnlyIfAnotherReplicaConfirms(t *testing.T) {
 		duration time.Duration
 	}{
 		{"replica already has the object", func(*fakePeers) {}, true, false, 0},
-		{"replica confirms only a waiting announcement", func(o *fakePeers) {
+		{"replica confirms only an announcement with Wait set", func(o *fakePeers) {
 			o.outcome = func(string) ringmodv1.Outcome {
 				if o.requests[len(o.requests)-1].GetWait() {
 					return held
@@ -51,7 +51,7 @@ func TestSecureSucceedsOnlyIfAnotherReplicaConfirms(t *testing.T) {
 				err := r.Secure(t.Context(), target.MustParse(modName(0)))
 				took := time.Since(start)
 				if (err == nil) != test.ok || errors.Is(err, copies.ErrAlone) != test.alone {
-					t.Errorf("got %v, want it secured: %t, alone: %t", err, test.ok, test.alone)
+					t.Errorf("got %v, want success: %t, ErrAlone: %t", err, test.ok, test.alone)
 				}
 				if took != test.duration {
 					t.Errorf("took %v, want %v", took, test.duration)
@@ -89,7 +89,7 @@ func TestSecureTemporarilySkipsAnUnresponsiveReplica(t *testing.T) {
 	})
 }
 
-func TestCanceledSecureDoesNotExcludeTheReplica(t *testing.T) {
+func TestCancelingSecureDoesNotMarkTheReplicaUnresponsive(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, viewOf(t, "a1", "a2", "b1"), copies.Config{})
@@ -129,7 +129,7 @@ func TestUrgentPullsBypassTheQueueAndTheRateLimit(t *testing.T) {
 			urgent := &ringmodv1.AnnounceRequest{Holder: "a2", Wait: true, Copies: []*ringmodv1.Copy{copyOf(name, string(make([]byte, 10<<10)))}}
 			resp, err := r.announce(t.Context(), urgent)
 			if err != nil || resp.GetOutcomes()[0] != held {
-				t.Errorf("%s: %v, %v, want it held", name, resp, err)
+				t.Errorf("%s: %v, %v, want OUTCOME_HELD", name, resp, err)
 			}
 		}
 		if took := time.Since(start); took > time.Second {
@@ -142,7 +142,7 @@ func TestUrgentPullsBypassTheQueueAndTheRateLimit(t *testing.T) {
 	})
 }
 
-func TestSecureFallsBackToASpareRank(t *testing.T) {
+func TestSecureFallsBackToANodeThatIsNotAReplica(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name string
@@ -178,7 +178,7 @@ func TestSecureFallsBackToASpareRank(t *testing.T) {
 	}
 }
 
-func TestSpareRankAcceptsOnlyWaitingAnnouncements(t *testing.T) {
+func TestNonReplicaAcceptsOnlyAnnouncementsWithWaitFlag(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		view := viewOf(t, "a1", "a2", "a3", "b1")

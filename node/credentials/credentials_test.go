@@ -179,7 +179,7 @@ func TestEquivalentPatternSpellingsMatchTheSameModule(t *testing.T) {
 	}
 }
 
-func TestGitPatternCoversThePlainPathUnlessItHasItsOwnKey(t *testing.T) {
+func TestDotGitPatternAlsoMatchesBarePathWithoutItsOwnEntry(t *testing.T) {
 	t.Parallel()
 	c, err := open(t, "git.example.com/a.git: {token: a}\ngit.example.com/b.git: {token: b.git}\ngit.example.com/b: {token: b}\n---\n")
 	if err != nil {
@@ -292,7 +292,7 @@ func TestValidChangesApplyImmediatelyAndInvalidOnesAreIgnored(t *testing.T) {
 	if err := os.Remove(file); err != nil {
 		t.Fatal(err)
 	}
-	check("gone", "second", "second")
+	check("file removed", "second", "second")
 	if got := strings.Count(out.String(), "level=ERROR"); got != 3 || strings.Count(out.String(), "hunter2") > 0 {
 		t.Errorf("logged %d errors, want 3:\n%s", got, &out)
 	}

@@ -36,7 +36,7 @@ func FuzzParse(f *testing.F) {
 		for pattern, fields := range doc {
 			for _, value := range fields {
 				if strings.Contains(value, "hunter") && !strings.Contains(pattern, value) && strings.Contains(err.Error(), value) {
-					t.Errorf("%q: the error holds a value: %v", data, err)
+					t.Errorf("%q: the error quotes a value: %v", data, err)
 				}
 			}
 		}

@@ -145,7 +145,7 @@ func zips(t *testing.T, dir string) (found []string) {
 }
 
 // The repository has tags, a module in a subdirectory and a commit with a pseudo-version.
-func TestFetchServesEveryKindAndLeavesNoZipsBehind(t *testing.T) {
+func TestFetchServesEveryKindOfModuleFileAndLeavesNoZipsBehind(t *testing.T) {
 	t.Parallel()
 	r := newRepository(t)
 	r.commit(map[string]string{"go.mod": mod1, "a.go": "package repo\n"}, "v1.0.0")
@@ -208,7 +208,7 @@ func TestFetchServesEveryKindAndLeavesNoZipsBehind(t *testing.T) {
 	}
 }
 
-func TestMissingVersionsAreNotFoundButFailuresAreNot(t *testing.T) {
+func TestNotFoundIsReturnedForMissingVersionsButNotForFailures(t *testing.T) {
 	t.Parallel()
 	r := newRepository(t)
 	r.commit(map[string]string{"go.mod": mod1}, "v1.0.0")

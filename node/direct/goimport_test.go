@@ -43,7 +43,7 @@ func polyglotHost(t *testing.T) *gitserver.Server {
 	return s
 }
 
-func TestTagWithSubdirectoryDoesNotCoverSiblings(t *testing.T) {
+func TestSavedGoImportTagWithASubdirectoryIsNotUsedForSiblingPaths(t *testing.T) {
 	t.Parallel()
 	s := polyglotHost(t)
 	d, _ := newDirect(t, nil, withServer(s, func(*direct.Config) {}))
@@ -53,7 +53,7 @@ func TestTagWithSubdirectoryDoesNotCoverSiblings(t *testing.T) {
 	wantUnavailable(t, d, "go.example.com/tools/@latest", "go.example.com/binder/@v/list", "go.example.com/@v/list")
 }
 
-func TestLongerPathKeepsItsOwnTag(t *testing.T) {
+func TestModuleAndItsV2KeepSeparateSavedGoImportTags(t *testing.T) {
 	t.Parallel()
 	s, _ := vanityHost(t)
 	d, _ := newDirect(t, nil, withServer(s, func(*direct.Config) {}))
@@ -69,7 +69,7 @@ func TestLongerPathKeepsItsOwnTag(t *testing.T) {
 	}
 }
 
-func TestTagForAWholeHostDoesNotCoverOtherPaths(t *testing.T) {
+func TestSavedHostWideGoImportTagIsNotUsedForUnfetchedPaths(t *testing.T) {
 	t.Parallel()
 	s := polyglotHost(t)
 	s.Answer("go.example.com", metaTag("go.example.com git https://code.example.com/poly.git"))
@@ -80,7 +80,7 @@ func TestTagForAWholeHostDoesNotCoverOtherPaths(t *testing.T) {
 	wantUnavailable(t, d, "go.example.com/tools/@v/list")
 }
 
-func TestChangedTagIsNotReplayed(t *testing.T) {
+func TestSavedGoImportTagIsNotUsedAfterAnotherNodeSawItChange(t *testing.T) {
 	t.Parallel()
 	for _, tag := range []string{"git https://code.example.com/fork.git", "mod https://proxy.example.com"} {
 		t.Run(tag[:3], func(t *testing.T) {
@@ -115,7 +115,7 @@ func (olderNode) Invoke(_ context.Context, _ string, _, reply any, _ ...grpc.Cal
 	return nil
 }
 
-func TestGuessedRootServesOnlyModulesThatTheRepositoryDeclares(t *testing.T) {
+func TestGuessedRepositoryRootIsUsedOnlyForModulesWithAMatchingGoMod(t *testing.T) {
 	t.Parallel()
 	for _, from := range []string{"record", "node"} {
 		t.Run(from, func(t *testing.T) {

@@ -20,7 +20,7 @@ func discoveryScript(match, message string) string {
 		`*) echo 'go: unrecognized import path "x": %s' >&2; exit 1;; esac`, match, message)
 }
 
-func TestDiscoveryBackoffDoesNotBlockGitPathsOnTheHost(t *testing.T) {
+func TestBackoffFromGoImportDiscoveryDoesNotBlockDotGitPaths(t *testing.T) {
 	t.Parallel()
 	d, _ := newDirect(t, nil, script(t, discoveryScript(".git",
 		`https fetch: Get "https://git.example.com/x?go-get=1": dial tcp 192.0.2.1:443: connect: connection refused`)))
@@ -37,7 +37,7 @@ func TestDiscoveryBackoffDoesNotBlockGitPathsOnTheHost(t *testing.T) {
 }
 
 // For a path that contains .git, the go command does not report why each protocol failed.
-func TestHostReachableOnlyOverSSHIsNotMarkedDown(t *testing.T) {
+func TestHostThatRespondsOnlyOverSSHIsNotMarkedDown(t *testing.T) {
 	programs, path := t.TempDir(), os.Getenv("PATH")
 	t.Setenv("PATH", programs+":"+path)
 	for _, test := range []struct{ sshOutput, want string }{

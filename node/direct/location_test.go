@@ -121,7 +121,7 @@ func TestRepositoryLocationIsLearnedFromOtherNodes(t *testing.T) {
 	}
 }
 
-func TestMovedIsCalledWhenTheRepositoryChanges(t *testing.T) {
+func TestMovedCallbackRunsWhenTheVanityHostNamesAnotherRepository(t *testing.T) {
 	t.Parallel()
 	s, _ := vanityHost(t)
 	var moves []string
@@ -140,7 +140,7 @@ func TestMovedIsCalledWhenTheRepositoryChanges(t *testing.T) {
 	}
 }
 
-func TestMovedIsCalledWhenTheTagDisappearsAndReturns(t *testing.T) {
+func TestMovedCallbackRunsWhenTheGoImportTagDisappearsAndReturns(t *testing.T) {
 	t.Parallel()
 	s, _ := vanityHost(t)
 	var moves []string

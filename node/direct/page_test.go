@@ -57,7 +57,7 @@ func originOf(t *testing.T, data []byte) json.RawMessage {
 // The pages are typical of site generators, code hosts and gateways. A page that the go command
 // treats as a missing module must not become a failure, because 'go get' tries the longest path
 // first when it looks for a package's module.
-func TestGoImportPagesAreInterpretedLikeTheGoCommand(t *testing.T) {
+func TestFetchInterpretsGoImportPagesAsTheGoCommandDoes(t *testing.T) {
 	t.Parallel()
 	const (
 		lib, deep      = vanityLib + "@v1.0.0", "go.example.com/deep"
@@ -107,15 +107,15 @@ func TestGoImportPagesAreInterpretedLikeTheGoCommand(t *testing.T) {
 			path, version, _ := strings.Cut(tt.version, "@")
 			data, err := fetch(t, d, path+"/@v/"+version+".info")
 			if want := goListOrigin(t, s, tt.version); (err == nil) != (want != nil) || err != nil && cache.ReasonOf(err) != tt.want {
-				t.Fatalf("got %s, %v, want reason %v; a go command says %s", data, err, tt.want, want)
+				t.Fatalf("got %s, %v, want reason %v; the go command reports %s", data, err, tt.want, want)
 			} else if err != nil {
 				return
 			} else if got := originOf(t, data); !slices.Equal(got, want) {
-				t.Errorf("got %s, a go command says %s", got, want)
+				t.Errorf("got %s, but the go command reports %s", got, want)
 			}
 			s.Down("go.example.com")
 			if got := mustFetch(t, d, path+"/@v/list"); got != version+"\n" {
-				t.Errorf("got %q from the repository without the host", got)
+				t.Errorf("with the vanity host down: got %q", got)
 			}
 		})
 	}

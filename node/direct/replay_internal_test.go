@@ -14,7 +14,7 @@ func TestOnlyPrivateModulesMayResolveToInternalAddresses(t *testing.T) {
 	} {
 		lookup := func(context.Context, string) ([]string, error) { return []string{addr}, nil }
 		if got, err := (&replayProxy{lookup: lookup}).resolve(t.Context(), "code.example.com"); public != (got == addr) || !public && !errors.Is(err, errInternalAddress) {
-			t.Errorf("%s: got %q, %v, want it reached: %v", addr, got, err, public)
+			t.Errorf("%s: got %q, %v, want allowed = %v", addr, got, err, public)
 		}
 		if got, err := (&replayProxy{lookup: lookup, private: true}).resolve(t.Context(), "code.example.com"); got != addr {
 			t.Errorf("%s of a private module: got %q, %v", addr, got, err)

@@ -26,5 +26,5 @@ func TestGoCommandIsTracedAsAChildSpan(t *testing.T) {
 			return
 		}
 	}
-	t.Errorf("no span of a go command under that of the request: %v", seen.Ended())
+	t.Errorf("the request span has no child span for the go command: %v", seen.Ended())
 }

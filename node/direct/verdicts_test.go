@@ -118,7 +118,7 @@ func TestErrorOutputIsClassifiedForPublicAndPrivateModules(t *testing.T) {
 				cfg.Private, cfg.Credentials = private, token(t, private)
 				cfg.Status = func(_ context.Context, url string) (int, error) {
 					if url != "https://git.example.com/team/x" {
-						t.Errorf("%q: the page at %s was asked for", test.output, url)
+						t.Errorf("%q: unexpected request for the page %s", test.output, url)
 					}
 					return 404, nil
 				}
@@ -179,7 +179,7 @@ func TestNonexistentHostIsDistinguishedFromAnUnreachableOne(t *testing.T) {
 		d := failingDirect(t, output, func(*direct.Config) {})
 		_, err := fetch(t, d, "git.example.com/team/x/@v/v1.0.0.mod")
 		if errors.Is(err, upstream.ErrNoHost) != unknown || strings.Contains(err.Error(), "hunter2") || strings.Contains(err.Error(), os.TempDir()) {
-			t.Errorf("%q: got %v, want that there is no such host: %v", output, err, unknown)
+			t.Errorf("%q: got %v, want ErrNoHost = %v", output, err, unknown)
 		}
 	}
 }

@@ -83,12 +83,12 @@ func TestGitGetsCredentialsOnlyForTheirPatternAndHosts(t *testing.T) {
 	} {
 		got := runScript(t, "printf '%b\\n' '"+test.input+"' | git credential fill", test.module)
 		if !strings.Contains(got, test.want) || test.want != own && strings.Contains(got, "hunter2") {
-			t.Errorf("%s, asked for %q: got %q, want %q", test.module, test.input, got, test.want)
+			t.Errorf("%s, input %q: got %q, want %q", test.module, test.input, got, test.want)
 		}
 	}
 }
 
-func TestSecretsArePassedOnlyInOwnerOnlyFiles(t *testing.T) {
+func TestSecretsArePassedInPrivateFilesAndNotInTheEnvironment(t *testing.T) {
 	t.Parallel()
 	environment := runScript(t, "env; ls -ld \"$HOME\"; ls -l \"$HOME\"; git config http.sslCAInfo; cat /proc/$$/cmdline", team)
 	for _, want := range []string{"GOAUTH=netrc; git /", "drwx------", "/operator\n", "/netrc\n"} {
@@ -120,7 +120,7 @@ func TestSecretsArePassedOnlyInOwnerOnlyFiles(t *testing.T) {
 }
 
 // Git reads the netrc file itself and does not handle the byte-order mark that some editors add.
-func TestGitReadsANetrcFileWithAByteOrderMark(t *testing.T) {
+func TestByteOrderMarkIsRemovedFromTheNetrcFileGivenToGit(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	file, out := filepath.Join(dir, "netrc"), filepath.Join(dir, "out")
@@ -205,7 +205,7 @@ func TestSharedClonesFromOlderReleasesAreRemoved(t *testing.T) {
 		}
 		mustFetch(t, d, team+"/@v/v1.0.0.info")
 		if _, err := os.Stat(clone); (err == nil) != want {
-			t.Errorf("the clone is there: %v, want %v", err == nil, want)
+			t.Errorf("the clone exists: %v, want %v", err == nil, want)
 		}
 		d = direct.New(direct.Config{Dir: dir, Go: writeScript(t, "echo '{\"Version\":\"v1.0.0\"}'")})
 	}
@@ -220,6 +220,6 @@ func TestCredentialsLeftByAKilledProcessAreRemoved(t *testing.T) {
 	}
 	mustFetch(t, d, team+"/@v/v1.0.0.info")
 	if _, err := os.Stat(left); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("still there: %v", err)
+		t.Errorf("the credentials directory was not removed: %v", err)
 	}
 }

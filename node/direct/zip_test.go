@@ -162,7 +162,7 @@ func hashOf(t *testing.T, prefix string, files map[string]string) string {
 	return sum
 }
 
-func TestModuleThatNeedsANewerGoHasAZip(t *testing.T) {
+func TestZipIsBuiltForAModuleThatRequiresANewerGoVersion(t *testing.T) {
 	t.Parallel()
 	r := newRepository(t)
 	root := map[string]string{"go.mod": "module " + repo + "\n\ngo 1.99\ntoolchain go1.99.1\n", "a.go": "package a\n"}
@@ -196,7 +196,7 @@ esac`))
 	}
 }
 
-func TestRepositoryWithSHA256HashesHasAZip(t *testing.T) {
+func TestZipIsBuiltFromASHA256GitRepository(t *testing.T) {
 	t.Parallel()
 	r := newRepository(t)
 	if err := os.RemoveAll(filepath.Join(r.dir, ".git")); err != nil {
@@ -231,7 +231,7 @@ func TestZipIsRebuiltAfterItsCloneIsRemoved(t *testing.T) {
 	}
 }
 
-func TestZipWithFilesThatGoRejectsIsNotFound(t *testing.T) {
+func TestZipOfAModuleWithInvalidFilesIsReportedAsNotFound(t *testing.T) {
 	t.Parallel()
 	r := newRepository(t)
 	for i, test := range []struct{ file, content, want string }{

@@ -47,7 +47,7 @@ func send(k *hot.Keys, name target.Target, rate float64, size int64, duration ti
 	return fanout
 }
 
-func TestFanoutFollowsTheRate(t *testing.T) {
+func TestFanoutDependsOnRequestRateAndShareOfTraffic(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name      string
@@ -57,14 +57,14 @@ func TestFanoutFollowsTheRate(t *testing.T) {
 		otherRate float64 // requests per second for another object of 1 MiB
 		want      int
 	}{
-		{"seldom", 6, 40, 1000, 0, 0},
-		{"often", 6, 60, 1000, 0, 3},
-		{"more often", 6, 95, 1000, 0, 4},
-		{"very often", 6, 5000, 1000, 0, 5},
-		{"no spare rank", 2, 5000, 1000, 0, 0},
-		{"one spare rank", 3, 5000, 1000, 0, 3},
+		{"low rate", 6, 40, 1000, 0, 0},
+		{"just above the limit", 6, 60, 1000, 0, 3},
+		{"nearly twice the limit", 6, 95, 1000, 0, 4},
+		{"far above the limit", 6, 5000, 1000, 0, 5},
+		{"only replicas", 2, 5000, 1000, 0, 0},
+		{"one node besides the replicas", 3, 5000, 1000, 0, 3},
 		{"large, all of the traffic", 6, 10, 4 << 20, 0, 5},
-		{"large, but seldom", 6, 1, 400 << 20, 0, 0},
+		{"large, but rarely requested", 6, 1, 400 << 20, 0, 0},
 		{"large share of little traffic", 6, 10, 100 << 10, 0, 0},
 		{"a small share", 6, 10, 1 << 20, 45, 0},
 	} {
@@ -119,7 +119,7 @@ func TestFilesOfAVersionBecomeHotTogetherWithoutAffectingOthers(t *testing.T) {
 			time.Sleep(time.Millisecond)
 			k.Sent(target.MustParse("example.com/m/@v/v1.0.0.info"), 100)
 			if got := k.Sent(target.MustParse(fmt.Sprintf("example.com/m/@v/v1.%d.0.info", i+1)), 100); got != 0 {
-				t.Fatalf("v1.%d.0, asked for once, is spread over %d ranks", i+1, got)
+				t.Fatalf("v1.%d.0, requested once, is spread over %d ranks", i+1, got)
 			}
 		}
 		if got := k.Sent(target.MustParse("example.com/m/@v/v1.0.0.zip"), 100); got != 3 {
@@ -170,7 +170,7 @@ func (f *fakeNodes) TakeHot(_ context.Context, t target.Target, obj *cache.Objec
 	return errors.Join(obj.Body.Close())
 }
 
-func TestOnlySpareRanksWithinTheFanoutPullFromReplicas(t *testing.T) {
+func TestOnlyNonReplicasWithinTheFanoutPullHotCopies(t *testing.T) {
 	t.Parallel()
 	v := viewOf(t, 6)
 	name := target.MustParse("example.com/m/@v/v1.0.0.zip")
@@ -185,14 +185,14 @@ func TestOnlySpareRanksWithinTheFanoutPullFromReplicas(t *testing.T) {
 		holders []string
 		stored  int
 	}{
-		{"a spare rank", ranks[2], 3, ranks[:2], 1},
-		{"the last one", ranks[4], 5, ranks[:2], 1},
+		{"first rank after the replicas", ranks[2], 3, ranks[:2], 1},
+		{"last rank", ranks[4], 5, ranks[:2], 1},
 		{"one replica has it", ranks[4], 5, ranks[1:2], 1},
 		{"no replica has it", ranks[4], 5, ranks[2:4], 0},
-		{"beyond the spread", ranks[4], 4, ranks[:2], 0},
+		{"rank beyond the fanout", ranks[4], 4, ranks[:2], 0},
 		{"a replica", ranks[1], 5, ranks[:1], 0},
 		{"not spread", ranks[2], 0, ranks[:2], 0},
-		{"more than there are", ranks[2], 1 << 30, ranks[:2], 1},
+		{"fanout exceeds the number of nodes", ranks[2], 1 << 30, ranks[:2], 1},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
@@ -210,7 +210,7 @@ func TestOnlySpareRanksWithinTheFanoutPullFromReplicas(t *testing.T) {
 				close(f.gate)
 				synctest.Wait()
 				if got := f.stored[name.String()]; got != test.stored {
-					t.Errorf("%d copies taken, want %d (asked %q)", got, test.stored, f.requested)
+					t.Errorf("%d copies stored, want %d (requested from %q)", got, test.stored, f.requested)
 				}
 				for _, id := range f.requested {
 					if !slices.Contains(ranks[:2], id) {
@@ -242,14 +242,14 @@ func TestPanickingPullIsRetriedOnlyAfterADelay(t *testing.T) {
 			return len(f.requested)
 		}
 		if got := miss(); got != 2 {
-			t.Errorf("%d replicas were asked, want both", got)
+			t.Errorf("%d requests to replicas, want one to each", got)
 		}
 		if got := miss(); got != 2 {
-			t.Errorf("replicas were asked %d times, want a pause first", got)
+			t.Errorf("%d requests to replicas, want no retry before the delay", got)
 		}
 		time.Sleep(6 * time.Second)
 		if got := miss(); got != 4 {
-			t.Errorf("replicas were asked %d times, want once more each", got)
+			t.Errorf("%d requests to replicas, want a second one to each", got)
 		}
 	})
 }

@@ -59,12 +59,12 @@ func TestInventoryListsCachedVersionsAndSuggestsSimilarNames(t *testing.T) {
 			names = append(names, strings.TrimPrefix(similar.String(), "example.com/"))
 		}
 		if err != nil || strings.Join(names, " ") != row.near {
-			t.Errorf("%s: near are %q, %v, want %q", n, names, err, row.near)
+			t.Errorf("%s: Near = %q, %v, want %q", n, names, err, row.near)
 		}
 	}
 	described, err := i.Describe(t.Context(), "example.com/M")
 	if err != nil || len(described) != 4 || !described["v1.0.0"].Zip || described["v1.2.0"].Zip {
-		t.Errorf("described as %v, %v", described, err)
+		t.Errorf("Describe = %v, %v", described, err)
 	}
 	for name, want := range map[string]string{
 		"example.com/!m/@v/v1.0.0.zip":   "example.com/M@v1.0.0",
@@ -87,7 +87,7 @@ func TestVersionsIncludesPendingWrites(t *testing.T) {
 	i := newInventory(t, "example.com/m/@v/v1.0.0.mod")
 	i.Use(func(prefix string) []string {
 		if prefix != "example.com/m/@v/" {
-			t.Errorf("asked for %q", prefix)
+			t.Errorf("pending writes were listed with the unexpected prefix %q", prefix)
 		}
 		return []string{"example.com/m/@v/v1.0.0.info", "example.com/m/@v/v1.1.0.info"}
 	})
@@ -104,9 +104,9 @@ func TestMergeDeduplicatesAndTruncates(t *testing.T) {
 		one, two = append(one, fmt.Sprintf("a.b/c@v1.%d.0", i)), append(two, fmt.Sprintf("a.b/c@v1.%d.0", i+1))
 	}
 	if got, more := inventory.Merge(one, slices.Clone(one)); len(got) != inventory.Most || more || got[10] != "a.b/c@v1.10.0" {
-		t.Errorf("of one list twice: %d versions, more: %v, the 11th is %s", len(got), more, got[10])
+		t.Errorf("merging a list with itself: %d versions, more: %v, the 11th is %s", len(got), more, got[10])
 	}
 	if got, more := inventory.Merge(one, two); len(got) != inventory.Most || !more {
-		t.Errorf("of two lists: %d versions, more: %v", len(got), more)
+		t.Errorf("merging two lists: %d versions, more: %v", len(got), more)
 	}
 }

@@ -200,7 +200,7 @@ type conn struct {
 
 func (c conn) Invoke(_ context.Context, method string, _, reply any, _ ...grpc.CallOption) error {
 	if method != ringmodv1.ClusterService_GetView_FullMethodName {
-		c.p.w.t.Errorf("call of %s", method)
+		c.p.w.t.Errorf("unexpected call of %s", method)
 	}
 	proto.Merge(reply.(proto.Message), &ringmodv1.GetViewResponse{View: c.p.Snapshot()})
 	return nil
@@ -224,7 +224,7 @@ func (w *world) awaitState(id string, want ring.State, limit time.Duration) time
 			return time.Since(start)
 		}
 		if waited := time.Since(start); waited > limit && (seen == 0 || waited > limit+gossipRepair) {
-			w.t.Fatalf("%s is %s for %d of %d after %s", id, want, seen, len(w.all), limit)
+			w.t.Fatalf("%s is %s on only %d of %d nodes after %s", id, want, seen, len(w.all), limit)
 		}
 		time.Sleep(10 * time.Millisecond)
 	}

@@ -68,7 +68,7 @@ func TestJoinEndsAt95PercentOfTheDataOrAfter15Minutes(t *testing.T) {
 			}
 			c.set(func(c *fakeCopies) {
 				if c.wakes < 5 {
-					t.Errorf("%d comparisons asked for in a minute, want more", c.wakes)
+					t.Errorf("%d anti-entropy rounds requested in a minute, want at least 5", c.wakes)
 				}
 				c.known, c.missing = true, 700
 			})
@@ -164,12 +164,12 @@ func TestDrainWaitsForTheHandoverAndRunningStreams(t *testing.T) {
 		}
 		w.awaitState("n3", ring.Leaving, 5*time.Second)
 		if err := p.Ready(); err == nil {
-			t.Error("ready while it leaves")
+			t.Error("the node is ready while it is leaving")
 		}
 		c.checkReadyCalls(t, true, false)
 		h, err := p.Handover()
 		if err != nil || h.Known || h.Gone || h.Streams != 1 {
-			t.Errorf("%+v, %v, want nothing known", h, err)
+			t.Errorf("%+v, %v, want unknown progress", h, err)
 		}
 		c.set(func(c *fakeCopies) { c.known = true })
 		time.Sleep(time.Minute)
@@ -184,14 +184,14 @@ func TestDrainWaitsForTheHandoverAndRunningStreams(t *testing.T) {
 		t.Logf("left %s after all was handed over", took)
 		time.Sleep(30 * time.Second)
 		if h, _ := p.Handover(); h.Gone {
-			t.Error("gone while a stream runs")
+			t.Error("Handover reports Gone while a stream is running")
 		}
 		c.set(func(c *fakeCopies) { c.streams = 0 })
 		time.Sleep(time.Second)
 		select {
 		case <-p.Gone():
 		default:
-			t.Error("not gone though no stream runs")
+			t.Error("Gone is not closed although no stream is running")
 		}
 		if h, err := p.Handover(); err != nil || !h.Gone {
 			t.Errorf("%+v, %v, want gone", h, err)
@@ -215,7 +215,7 @@ func TestDrainStopsWaitingForStreamsAfterTheTimeout(t *testing.T) {
 		}
 		<-p.Gone()
 		if took := time.Since(start); took < 5*time.Second || took > 15*time.Second {
-			t.Errorf("gone after %s, want 5 s and a little", took)
+			t.Errorf("left after %s, want 5 to 15 s", took)
 		}
 	})
 }
@@ -240,7 +240,7 @@ func TestInterruptedDrainResumesAfterARestart(t *testing.T) {
 		w.awaitState("n2", ring.Leaving, 10*time.Second)
 		time.Sleep(10 * time.Minute)
 		if got := p.Entry().State; got != ring.Leaving {
-			t.Errorf("%s while others lack something, want leaving", got)
+			t.Errorf("%s while the handover is incomplete, want leaving", got)
 		}
 		c.set(func(c *fakeCopies) { c.left = 0 })
 		<-p.Gone()

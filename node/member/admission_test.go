@@ -90,7 +90,7 @@ func TestNewNodesThatListOnlyEachOtherStartACluster(t *testing.T) {
 	})
 }
 
-func TestFirstNodeMayJoinThroughAGateway(t *testing.T) {
+func TestNewNodeWhoseOnlySeedIsAGatewayMayStartACluster(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		cfg := w.config(1)
@@ -101,7 +101,7 @@ func TestFirstNodeMayJoinThroughAGateway(t *testing.T) {
 	})
 }
 
-func TestGatewayDoesNotAdmitANodeWhoseSeedIsDown(t *testing.T) {
+func TestNewNodeWhoseSeedIsDownKeepsWaitingAfterMeetingAGateway(t *testing.T) {
 	t.Parallel()
 	// Node 1 is down, 2 is the gateway, and the nodes from 3 on are new.
 	for name, test := range map[string]struct{ newNodes, seed int }{
@@ -138,7 +138,7 @@ func TestGatewayDoesNotAdmitANodeWhoseSeedIsDown(t *testing.T) {
 }
 
 // A headless service resolves to all pods, so none of them is the first seed.
-func TestBlockedPodOfAHeadlessServiceWaits(t *testing.T) {
+func TestNewPodThatCannotReachTheOtherPodsDoesNotStartACluster(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		w.net.Isolate(w.startAll(1)[0].addr)

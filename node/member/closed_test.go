@@ -9,7 +9,7 @@ import (
 	"github.com/ringmod/ringmod/node/member/membertest"
 )
 
-func TestClosedReportsBlockedPortsOfLiveMembersOnly(t *testing.T) {
+func TestBlockedGossipPortsAreReportedOnlyForLiveMembers(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		name string
@@ -48,7 +48,7 @@ func TestClosedReportsBlockedPortsOfLiveMembersOnly(t *testing.T) {
 			}
 			watch("from the start", time.Minute, "[]")
 			tt.cut(w.net, membertest.Host(all[0].addr.Addr()), membertest.Host(all[1].addr.Addr()))
-			watch("when it is closed", time.Minute, tt.want)
+			watch("while blocked", time.Minute, tt.want)
 			if got := closed(); got != tt.want {
 				t.Errorf("%s: a minute later got %s, want %s", tt.name, got, tt.want)
 			}

@@ -72,7 +72,7 @@ func TestGatewayJoinsANodeThatStartsAnHourLater(t *testing.T) {
 		}
 		w.start(w.config(1), gossipAddr(1))
 		took := within(t, 15*time.Second, func() bool { return g.inView("n1") && g.Up("n1") })
-		t.Logf("knows the first node %s after its start", took)
+		t.Logf("the gateway found the first node %s after it started", took)
 		<-g.Joined()
 	})
 }
@@ -90,16 +90,16 @@ func TestDeadMemberIsMarkedDownThenForgottenAndCanRejoin(t *testing.T) {
 				w.net.Isolate(dead.addr)
 				down := func(p *proc) bool { return !p.Up(dead.id) }
 				took := within(t, 20*time.Second, func() bool { return slices.ContainsFunc(rest, down) })
-				t.Logf("first notice after %s", took)
+				t.Logf("first detected after %s", took)
 				took += within(t, convergeTimeout, func() bool {
 					return !slices.ContainsFunc(rest, func(p *proc) bool { return !down(p) })
 				})
-				t.Logf("all notice after %s", took)
+				t.Logf("detected by all after %s", took)
 				dead.kill()
 				time.Sleep(9*time.Minute + 30*time.Second)
 				for _, p := range rest {
 					if got := p.View().Digest(); got != digest {
-						t.Errorf("%s has moved data already", p.id)
+						t.Errorf("%s changed the placement too early", p.id)
 					}
 				}
 				took = within(t, time.Minute, func() bool { return !rest[0].inView(dead.id) && converged(rest...) })
@@ -111,7 +111,7 @@ func TestDeadMemberIsMarkedDownThenForgottenAndCanRejoin(t *testing.T) {
 				w.net.Join(gossipAddr(n))
 				back := w.start(w.config(n), gossipAddr(n))
 				took = within(t, convergeTimeout, func() bool { return converged(append(rest, back)...) })
-				t.Logf("back with all after %s", took)
+				t.Logf("rejoined after %s", took)
 				if got := rest[0].View().Digest(); got != digest {
 					t.Error("the placement differs from the original one")
 				}
@@ -120,7 +120,7 @@ func TestDeadMemberIsMarkedDownThenForgottenAndCanRejoin(t *testing.T) {
 	}
 }
 
-func TestOnlyTheMajoritySideOfAPartitionForgetsNodes(t *testing.T) {
+func TestOnlyTheMajoritySideOfANetworkPartitionForgetsNodes(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		t := w.t
@@ -140,7 +140,7 @@ func TestOnlyTheMajoritySideOfAPartitionForgetsNodes(t *testing.T) {
 		}
 		w.net.Heal()
 		took := within(t, 30*time.Second, func() bool { return converged(all...) })
-		t.Logf("one view %s after healing", took)
+		t.Logf("converged %s after healing", took)
 	})
 }
 
@@ -193,7 +193,7 @@ func TestStoppedNodeIsMarkedDownButKeepsItsPartitions(t *testing.T) {
 		took := within(t, 2*time.Second, func() bool { return !all[0].Up("n3") && !all[1].Up("n3") })
 		t.Logf("known to be down %s after the stop", took)
 		if got := all[0].View().Digest(); got != digest {
-			t.Error("a stop has moved data")
+			t.Error("stopping a node changed the placement")
 		}
 	})
 }
@@ -258,7 +258,7 @@ func TestEntryAndLoadChangesReachAllMembers(t *testing.T) {
 	})
 }
 
-func TestForgetRemovesALiveMemberOnlyWithForce(t *testing.T) {
+func TestForgetRequiresForceOnlyIfTheMemberAppearsUp(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		t := w.t

@@ -16,7 +16,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-func TestClusterConvergesWithin30sAfterAPartitionHeals(t *testing.T) {
+func TestClusterConvergesWithin30sAfterANetworkPartitionHeals(t *testing.T) {
 	t.Parallel()
 	durations := []time.Duration{20 * time.Second, time.Minute, 5 * time.Minute, 20 * time.Minute}
 	if testing.Short() {
@@ -34,14 +34,14 @@ func TestClusterConvergesWithin30sAfterAPartitionHeals(t *testing.T) {
 				if duration < defaultOutAfter {
 					for _, p := range all {
 						if p.View().Digest() != digest {
-							t.Errorf("%s has moved data", p.id)
+							t.Errorf("%s changed the placement", p.id)
 						}
 					}
 				}
 				t.Logf("n1 sees %d, n6 sees %d", len(all[0].upIDs()), len(all[5].upIDs()))
 				w.net.Heal()
 				took := within(t, 30*time.Second, func() bool { return converged(all...) })
-				t.Logf("one cluster %s after healing", took)
+				t.Logf("converged %s after healing", took)
 			})
 		})
 	}
@@ -56,12 +56,12 @@ func TestIsolatedMemberRejoinsAfterTheNetworkHeals(t *testing.T) {
 		time.Sleep(5 * time.Minute)
 		w.net.Heal()
 		took := within(t, 30*time.Second, func() bool { return converged(all...) })
-		t.Logf("one cluster %s after healing", took)
+		t.Logf("converged %s after healing", took)
 	})
 }
 
 // If one direction or one protocol is blocked, gossip gets through on the remaining paths.
-func TestPartialNetworkFailuresMarkNoMemberDown(t *testing.T) {
+func TestNoMemberIsMarkedDownDuringPartialNetworkFailures(t *testing.T) {
 	t.Parallel()
 	a, b := gossipAddr(1), gossipAddr(2)
 	for _, tt := range []struct {
@@ -69,14 +69,14 @@ func TestPartialNetworkFailuresMarkNoMemberDown(t *testing.T) {
 		cut  func(n *membertest.Network)
 	}{
 		{"one way", func(n *membertest.Network) { n.Cut(a, b, membertest.All) }},
-		{"packets between two", func(n *membertest.Network) {
+		{"UDP between two members", func(n *membertest.Network) {
 			n.Split([]netip.AddrPort{a}, []netip.AddrPort{b}, membertest.Packets)
 		}},
-		{"streams of one", func(n *membertest.Network) {
+		{"TCP of one member", func(n *membertest.Network) {
 			n.Cut(a, netip.AddrPort{}, membertest.Streams)
 			n.Cut(netip.AddrPort{}, a, membertest.Streams)
 		}},
-		{"all packets", func(n *membertest.Network) {
+		{"all UDP", func(n *membertest.Network) {
 			n.Cut(netip.AddrPort{}, netip.AddrPort{}, membertest.Packets)
 		}},
 		{"loss and delay", func(n *membertest.Network) {
@@ -101,7 +101,7 @@ func TestPartialNetworkFailuresMarkNoMemberDown(t *testing.T) {
 						falseDowns += len(all) - len(p.upIDs())
 					}
 				}
-				t.Logf("%d times in 7500 one did not see another", falseDowns)
+				t.Logf("a live member appeared down in %d of 7500 samples", falseDowns)
 				if falseDowns > 0 {
 					t.Error("a live member was marked down")
 				}
@@ -188,7 +188,7 @@ func TestSeedOfAnotherClusterDoesNotMergeTheClusters(t *testing.T) {
 		})
 		time.Sleep(3 * time.Minute)
 		if !converged(all...) || len(foreign.upIDs()) != 1 {
-			t.Error("one cluster knows of the other")
+			t.Error("the clusters merged, or the local one did not converge")
 		}
 		for _, p := range all {
 			if got := p.logs.count("--gossip-key-file"); got != 1 {
@@ -238,7 +238,7 @@ func TestClusterStaysConnectedDuringKeyRotation(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		if err := all[0].ReloadKeys(); err == nil || !strings.Contains(err.Error(), "line 1") {
-			t.Errorf("reloading nonsense: %v", err)
+			t.Errorf("reloading an invalid key file: %v", err)
 		}
 		if !converged(all...) || all[0].logs.count("failed to reload") != 1 {
 			t.Error("an invalid key file disrupted gossip or was not logged exactly once")

@@ -67,7 +67,7 @@ func TestFollowerTracksMembershipChanges(t *testing.T) {
 	})
 }
 
-func TestFollowerFailsOverAndKeepsItsViewWhileAllAreDown(t *testing.T) {
+func TestFollowerFailsOverAndKeepsItsViewWhileNoMemberResponds(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		t := w.t
@@ -83,12 +83,12 @@ func TestFollowerFailsOverAndKeepsItsViewWhileAllAreDown(t *testing.T) {
 		check := func(when string) {
 			t.Helper()
 			if f.up() != "n1 n2 n3" || f.View().Digest() != digest {
-				t.Errorf("%s: knows %s", when, f.up())
+				t.Errorf("%s: the view changed; members up: %s", when, f.up())
 			}
 		}
 		stops[0]()
 		took := within(t, 3*time.Second, func() bool { return f.logs.count("following a member") == 2 })
-		t.Logf("follows another one after %s", took)
+		t.Logf("failed over after %s", took)
 		check("one server down")
 		stops[1]()
 		stops[2]()
@@ -161,7 +161,7 @@ func TestFollowerDisconnectsFromMembersWithoutHeartbeats(t *testing.T) {
 			t.Errorf("%d heartbeat timeouts in 2m, want 3 to 5", got)
 		}
 		if f.up() != "n1 n2" {
-			t.Errorf("knows %s", f.up())
+			t.Errorf("members up: %s, want n1 n2", f.up())
 		}
 	})
 }
@@ -182,7 +182,7 @@ func TestFollowerRejectsAnInvalidViewAndTriesAnotherMember(t *testing.T) {
 		{"no spec", func(m *ringmodv1.WatchViewResponse) { m.View.Spec = nil }, "placement settings are missing"},
 		{"unknown algorithm", func(m *ringmodv1.WatchViewResponse) { m.View.Spec.Algorithm = 9 }, "algorithm 9"},
 		{"negative numbers", func(m *ringmodv1.WatchViewResponse) { m.View.Spec.Replicas = 1<<32 - 1 }, "replicas must be"},
-		{"another spec than the others", func(m *ringmodv1.WatchViewResponse) {
+		{"placement settings of a minority", func(m *ringmodv1.WatchViewResponse) {
 			m.View.Spec = encodeSpec(otherSpec)
 			m.View.Members = append(m.View.Members, encodeMember(incompatible))
 		}, "1 nodes share its placement settings and 2 do not"},
@@ -310,7 +310,7 @@ func TestNewFollowerRejectsInvalidConfig(t *testing.T) {
 		{FollowerConfig{Cluster: "c", From: []string{"h:0"}}, "not host:port"},
 	} {
 		if _, err := NewFollower(tt.cfg); err == nil || !strings.Contains(err.Error(), tt.want) {
-			t.Errorf("got %v, want something about %q", err, tt.want)
+			t.Errorf("got %v, want an error containing %q", err, tt.want)
 		}
 	}
 	f, err := NewFollower(FollowerConfig{Cluster: "c", From: []string{"h:1"}})
@@ -415,7 +415,7 @@ func FuzzFollowerTakes(f *testing.F) {
 	})
 }
 
-func TestFollowerKeepsAtMostMaxEntries(t *testing.T) {
+func TestFollowerLimitsTheSizeOfItsMemberTable(t *testing.T) {
 	t.Parallel()
 	f, err := NewFollower(FollowerConfig{Cluster: "test", From: []string{"h:1"}})
 	if err != nil {
@@ -429,6 +429,6 @@ func TestFollowerKeepsAtMostMaxEntries(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := len(f.Members()); got != maxEntries {
-		t.Errorf("knows %d, want %d", got, maxEntries)
+		t.Errorf("got %d members, want %d", got, maxEntries)
 	}
 }

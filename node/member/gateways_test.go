@@ -12,7 +12,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-func TestGatewayReportsAreValidatedLimitedAndExpire(t *testing.T) {
+func TestGatewayReportsAreValidatedCappedInNumberAndKeptForAMinute(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		t := w.t
@@ -34,7 +34,7 @@ func TestGatewayReportsAreValidatedLimitedAndExpire(t *testing.T) {
 		}
 		for _, r := range []*ringmodv1.GatewayReport{nil, {}, {Id: "a b"}, {Id: strings.Repeat("g", 100)}} {
 			if got := report(r); got != codes.InvalidArgument {
-				t.Errorf("%v: got %v, want it refused", r, got)
+				t.Errorf("%v: got %v, want InvalidArgument", r, got)
 			}
 		}
 		time.Sleep(30 * time.Second)

@@ -54,7 +54,7 @@ func TestInvalidKeyErrorAdvisesCopyingFromAnotherMember(t *testing.T) {
 	} {
 		_, err := parseKeys(text)
 		if err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), "another member") || strings.Contains(err.Error(), "openssl rand") {
-			t.Errorf("%q: got %v, want %q and where the right key is", text, err, want)
+			t.Errorf("%q: got %v, want %q and advice to copy the key", text, err, want)
 		}
 	}
 }

@@ -170,7 +170,7 @@ func (n *fakeResolver) set(err error, addrs ...netip.Addr) {
 	n.addrs, n.err = addrs, err
 }
 
-func TestSeedsAreResolvedEachTime(t *testing.T) {
+func TestSeedsAreResolvedAgainInEachJoinRound(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		t := w.t
@@ -192,7 +192,7 @@ func TestSeedsAreResolvedEachTime(t *testing.T) {
 		q := w.start(other, gossipAddr(2))
 		dns.set(nil, gossipAddr(1).Addr(), gossipAddr(2).Addr())
 		took := within(t, 25*time.Second, func() bool { return converged(p, q) })
-		t.Logf("found %s after the name had its address", took)
+		t.Logf("joined %s after the DNS change", took)
 		joins := p.Stats().Joins
 		time.Sleep(5 * time.Minute)
 		if got := p.Stats().Joins; got != joins {
@@ -201,7 +201,7 @@ func TestSeedsAreResolvedEachTime(t *testing.T) {
 	})
 }
 
-func TestOnlyDeadMemberIsRetriedOncePerRejoinRound(t *testing.T) {
+func TestSingleDeadMemberIsRetriedWithoutBackoff(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		t := w.t
@@ -275,7 +275,7 @@ func TestSetReadOnlyDoesNotBlockOnAHungDisk(t *testing.T) {
 	})
 }
 
-func TestNodeWithAnIncompatibleSpecOwnsNoPartitions(t *testing.T) {
+func TestNodeWithDifferentPlacementSettingsOwnsNoPartitions(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		t := w.t
@@ -286,15 +286,15 @@ func TestNodeWithAnIncompatibleSpecOwnsNoPartitions(t *testing.T) {
 		within(t, 10*time.Second, func() bool { return all[0].Up("n3") && other.Up("n1") })
 		time.Sleep(time.Second)
 		if all[0].inView("n3") || other.inView("n1") {
-			t.Error("a member of another spec is an owner")
+			t.Error("a node with different placement settings is in the view")
 		}
 		if all[0].logs.count("different placement settings") != 1 {
-			t.Error("it was not logged once")
+			t.Error("the mismatch was not logged exactly once")
 		}
 	})
 }
 
-func TestMemberlistLogLinesAreConvertedAndRateLimited(t *testing.T) {
+func TestMemberlistLogLinesAreConvertedToSlogAndFloodsAreLimited(t *testing.T) {
 	t.Parallel()
 	var b bytes.Buffer
 	w := newLogWriter(slog.New(slog.NewTextHandler(&b, &slog.HandlerOptions{

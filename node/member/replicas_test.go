@@ -10,7 +10,7 @@ import (
 
 // Nodes restart one by one with a different replica count. All members and followers switch at the
 // same step, and no node drops out of the placement.
-func TestRollingReplicaChangeKeepsAllNodesInThePlacement(t *testing.T) {
+func TestRollingReplicaCountChangeKeepsAllNodesInThePlacement(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		t := w.t
@@ -86,7 +86,7 @@ func watchReplicas(t *testing.T, servers *grpcNetwork, addr string) <-chan int {
 }
 
 // Older members strip the replica setting from the entries that they relay, and never adopt one.
-func TestReplicaSettingSurvivesRelayByOlderMembers(t *testing.T) {
+func TestReplicaSettingSurvivesBeingRelayedByOlderReleases(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		t := w.t
@@ -117,7 +117,7 @@ func TestReplicaSettingSurvivesRelayByOlderMembers(t *testing.T) {
 			_, _ = older.Put(m)
 		}
 		if view, err := ring.NewView(ring.DefaultSpec(), &older); err != nil || view.Digest() != all[0].View().Digest() || view.Spec().Replicas != 3 {
-			t.Errorf("an older member places differently (%v)", err)
+			t.Errorf("an older release computes a different placement (%v)", err)
 		}
 	})
 }

@@ -104,14 +104,14 @@ func TestNodeWithoutSeedsOrSavedLifecycleStateStartsActive(t *testing.T) {
 			p := w.start(cfg, gossipAddr(1))
 			time.Sleep(time.Millisecond)
 			if got := p.View().Current().Size("eu"); p.Entry().State != ring.Active || got != 1 {
-				w.t.Errorf("%+v: begins as %s, %d own partitions, want 1", saved, p.Entry().State, got)
+				w.t.Errorf("%+v: starts as %s with %d nodes in the placement, want active with 1", saved, p.Entry().State, got)
 			}
 		})
 	}
 }
 
 // The node still has its data, so it does not need to join again.
-func TestNodeForgottenDuringAPartitionReturnsAsActive(t *testing.T) {
+func TestNodeForgottenDuringANetworkPartitionReturnsAsActive(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		t := w.t

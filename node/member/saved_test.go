@@ -10,7 +10,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-func TestFollowerReachesASavedNodeBehindUnresponsiveSeeds(t *testing.T) {
+func TestFollowerUsesSavedAddressesIfItsSeedsDoNotRespond(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		all, servers := w.startAll(2), newGRPCNetwork(w.t)

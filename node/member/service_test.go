@@ -27,7 +27,7 @@ func (p *grpcNetwork) client() ringmodv1.ClusterServiceClient {
 	return ringmodv1.NewClusterServiceClient(conn)
 }
 
-func TestGetViewOmitsTheTableOnlyIfTheCallerIsCurrent(t *testing.T) {
+func TestGetViewOmitsTheTableOnlyIfTheCallerHasTheSameView(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		t := w.t
@@ -49,10 +49,10 @@ func TestGetViewOmitsTheTableOnlyIfTheCallerIsCurrent(t *testing.T) {
 			req  *ringmodv1.GetViewRequest
 			view bool
 		}{
-			{"the same", &ringmodv1.GetViewRequest{ViewDigest: v.GetViewDigest(), ViewSeq: v.GetViewSeq()}, false},
-			{"an older one", &ringmodv1.GetViewRequest{ViewDigest: v.GetViewDigest(), ViewSeq: v.GetViewSeq() - 1}, true},
-			{"another one", &ringmodv1.GetViewRequest{ViewDigest: 1, ViewSeq: v.GetViewSeq()}, true},
-			{"nonsense", &ringmodv1.GetViewRequest{ViewDigest: 1<<64 - 1, ViewSeq: 1<<64 - 1}, true},
+			{"the same view", &ringmodv1.GetViewRequest{ViewDigest: v.GetViewDigest(), ViewSeq: v.GetViewSeq()}, false},
+			{"an older view", &ringmodv1.GetViewRequest{ViewDigest: v.GetViewDigest(), ViewSeq: v.GetViewSeq() - 1}, true},
+			{"a different view", &ringmodv1.GetViewRequest{ViewDigest: 1, ViewSeq: v.GetViewSeq()}, true},
+			{"an implausible view", &ringmodv1.GetViewRequest{ViewDigest: 1<<64 - 1, ViewSeq: 1<<64 - 1}, true},
 		} {
 			resp, err := client.GetView(t.Context(), tt.req)
 			if err != nil || (resp.GetView() != nil) != tt.view {
@@ -171,7 +171,7 @@ func TestWatchViewRejectsClientsBeyondTheLimit(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := second.Recv(); status.Code(err) != codes.ResourceExhausted {
-			t.Errorf("one too many: got %v", err)
+			t.Errorf("client beyond the limit: got %v", err)
 		}
 		cancel()
 		within(t, time.Second, func() bool { return s.watchers.Load() == maxWatchers-1 })

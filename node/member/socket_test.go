@@ -119,7 +119,7 @@ func TestListenReportsItsAddressAndRejectsUnusableOnes(t *testing.T) {
 		t.Errorf("listening twice: %v", err)
 	}
 	if _, err := Listen("nonsense", nil); err == nil {
-		t.Error("listening on nonsense")
+		t.Error("Listen accepted an invalid address")
 	}
 	all, err := Listen(":0", nil)
 	if err != nil {
@@ -127,7 +127,7 @@ func TestListenReportsItsAddressAndRejectsUnusableOnes(t *testing.T) {
 	}
 	defer func() { _ = all.Shutdown() }()
 	if !all.Addr().Addr().IsUnspecified() {
-		t.Errorf("listens on %s, want all", all.Addr())
+		t.Errorf("listens on %s, want the wildcard address", all.Addr())
 	}
 }
 
@@ -153,7 +153,7 @@ func TestShutdownClosesDialedConnectionsAndFailsNewDials(t *testing.T) {
 	select {
 	case err := <-read:
 		if err == nil {
-			t.Error("read something")
+			t.Error("Read succeeded after Shutdown")
 		}
 	case <-time.After(5 * time.Second):
 		t.Error("connection outlives its transport")

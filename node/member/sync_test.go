@@ -153,38 +153,38 @@ func TestSyncerBacksOffWhileTheDigestIsUnchanged(t *testing.T) {
 		// Fetches start at 0 s and no earlier than 1, 3 and 7 s. Each fetch from the dead member
 		// times out after 5 s.
 		if got := slow.count(); got < 3 || got > 4 {
-			t.Errorf("asked the slow one at %v, want 3 or 4 times", slow.calls)
+			t.Errorf("fetched from the slow member at %v, want 3 or 4 times", slow.calls)
 		}
 		if got := dead.count(); got != 2 {
-			t.Errorf("asked the dead one at %v, want twice", dead.calls)
+			t.Errorf("fetched from the dead member at %v, want twice", dead.calls)
 		}
 		observeFor(10*time.Minute, 1)
 		if got := slow.count(); got > 25 { // from the sixth fetch on, they are at least 30 s apart
-			t.Errorf("asked the slow one %d times in 10m", got)
+			t.Errorf("fetched from the slow member %d times in 10m", got)
 		}
 		before := slow.count()
 		time.Sleep(2 * time.Minute)
 		observeFor(time.Second, 2)
 		if got := slow.count() - before; got < 1 || got > 3 {
-			t.Errorf("asked %d times within a second of a new view", got)
+			t.Errorf("fetched %d times within a second of a new view", got)
 		}
 		time.Sleep(5 * time.Minute)
 		s.mu.Lock()
 		if table.merges != slow.count() || len(s.peers) > 3 || s.busy != 0 {
-			t.Errorf("merged %d of %d, still knows %d, busy %d", table.merges, slow.count(), len(s.peers), s.busy)
+			t.Errorf("merged %d of %d views, still tracks %d members, %d fetches running", table.merges, slow.count(), len(s.peers), s.busy)
 		}
 		s.mu.Unlock()
 	})
 }
 
-func TestSyncerTracksAtMostMaxEntriesMembers(t *testing.T) {
+func TestSyncerLimitsTheNumberOfTrackedMembers(t *testing.T) {
 	t.Parallel()
 	s := NewSyncer(newStaticTable(t), nil, nil)
 	for i := range 2 * maxEntries {
 		s.Observe(string(rune(i+1)), 1, 20)
 	}
 	if got := len(s.peers); got != maxEntries {
-		t.Errorf("remembers %d, want %d", got, maxEntries)
+		t.Errorf("tracks %d members, want %d", got, maxEntries)
 	}
 }
 

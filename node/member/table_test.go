@@ -30,7 +30,7 @@ func newTestTable(id string) *table {
 func (t *table) view() *ringmodv1.View { return encodeView("test", ring.DefaultSpec(), t.clone()) }
 
 // A tombstone is dropped after a day, and a member that drops it later must not bring it back.
-func TestTombstonesExpireAfterADayAndDoNotReturn(t *testing.T) {
+func TestEntryOfADepartedMemberExpiresAfterADayAndStaysGone(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a, b := newTestTable("a"), newTestTable("b")
@@ -127,7 +127,7 @@ func TestMergeRejectsInvalidEntriesAndOtherClusters(t *testing.T) {
 	}
 }
 
-func TestTableLimitsItsEntriesAndEncodedSize(t *testing.T) {
+func TestMemberTableLimitsEntryCountAndEncodedSize(t *testing.T) {
 	t.Parallel()
 	a := newTestTable("a")
 	v := &ringmodv1.View{Cluster: "test"}
@@ -190,7 +190,7 @@ func TestNewRejectsInvalidConfig(t *testing.T) {
 				return
 			}
 			if err == nil || !strings.Contains(err.Error(), tt.want) {
-				t.Errorf("got %v, want something about %q", err, tt.want)
+				t.Errorf("got %v, want an error containing %q", err, tt.want)
 			}
 		})
 	}

@@ -145,7 +145,7 @@ func (r *reader) read(t *testing.T, k *keeper) bool {
 	before := r.since
 	for _, v := range resp.GetVersions() {
 		if v.GetTime() < r.since {
-			t.Errorf("%s is from %d, before %d", v.GetVersion(), v.GetTime(), r.since)
+			t.Errorf("%s has time %d, before the requested %d", v.GetVersion(), v.GetTime(), r.since)
 		}
 		r.since = v.GetTime()
 		at, known := r.seen[v.GetVersion()]

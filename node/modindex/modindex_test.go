@@ -110,7 +110,7 @@ func TestInitialIndexUsesTheTimesAtWhichZipsWereStored(t *testing.T) {
 		for i, v := range resp.GetVersions() {
 			got = append(got, v.GetVersion())
 			if at := time.UnixMicro(v.GetTime()).Sub(start); at.Round(time.Minute) != time.Duration(i)*time.Hour {
-				t.Errorf("%s came after %s, want %d h", v.GetVersion(), at, i)
+				t.Errorf("%s is indexed at %s after the start, want %d h", v.GetVersion(), at, i)
 			}
 		}
 		if err != nil || !slices.Equal(got, want) {
@@ -137,23 +137,23 @@ func TestVersionStoredAgainAfterAPurgeGetsANewTime(t *testing.T) {
 		first := indexedTime()
 		b.fetch(t, "example.com/m@v1.0.0")
 		if again := indexedTime(); again != first {
-			t.Errorf("a copy has the time %d, want %d", again, first)
+			t.Errorf("after a second node stored it, the time is %d, want %d", again, first)
 		}
 		purged = time.Now()
 		time.Sleep(time.Minute)
 		b.fetch(t, "example.com/m@v1.0.0")
 		if again := indexedTime(); again <= purged.UnixMicro() {
-			t.Errorf("it has the time %d, want one after %d", again, purged.UnixMicro())
+			t.Errorf("after the purge, the time is %d, want one after %d", again, purged.UnixMicro())
 		}
 		second := indexedTime()
 		a.fetch(t, "example.com/m@v1.0.0")
 		if again := indexedTime(); again != second {
-			t.Errorf("a copy has the time %d, want %d", again, second)
+			t.Errorf("after a second node stored it again, the time is %d, want %d", again, second)
 		}
 	})
 }
 
-func TestPurgedAndPrivateVersionsAreLeftOut(t *testing.T) {
+func TestIndexOmitsPurgedVersionsAndByDefaultPrivateOnes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w, d := newCluster(t, "a"), newDisk()

@@ -13,7 +13,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-func TestFetchModesOrderTheCoordinators(t *testing.T) {
+func TestCoordinatorOrderDependsOnFetchMode(t *testing.T) {
 	t.Parallel()
 	view := ringtest.View(t,
 		ringtest.Node("hq", "hq"), ringtest.Node("lab", "lab").WithFetch(ring.FetchLocal),

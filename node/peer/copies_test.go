@@ -59,7 +59,7 @@ func (w *world) await(limit time.Duration, what string, ok func() bool) {
 	w.t.Helper()
 	for start := time.Now(); !ok(); time.Sleep(50 * time.Millisecond) {
 		if time.Since(start) > limit {
-			w.t.Fatalf("not in %v: %s", limit, what)
+			w.t.Fatalf("timed out after %v waiting until %s", limit, what)
 		}
 	}
 }
@@ -109,7 +109,7 @@ func TestFetchedObjectsReachBothReplicasAndSurviveAFailure(t *testing.T) {
 	}
 }
 
-func TestZipIsReplicatedWithItsProofWithinASecond(t *testing.T) {
+func TestZipAndItsHashesAreReplicatedWithinASecond(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, filesOf(t, 1, 300<<10))
@@ -212,7 +212,7 @@ func TestConflictingCopiesAreLoggedAndNotOverwritten(t *testing.T) {
 			t.Errorf("the other copy is %+v, %v", entry, err)
 		}
 		if lag := w.nodes["a-1"].keeper.Lag(); lag != 0 {
-			t.Errorf("lag of %v, though there is nothing to wait for", lag)
+			t.Errorf("replication lag is %v, want 0", lag)
 		}
 		if got := strings.Count(log.String(), "level=ERROR"); got != 2 { // one on each node
 			t.Errorf("%d errors in the log, want 2:\n%s", got, log)

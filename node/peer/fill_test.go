@@ -42,7 +42,7 @@ func TestClusterFetchesEachObjectFromUpstreamOnce(t *testing.T) {
 					callers.Go(func() {
 						obj, err := gateway.Get(t.Context(), m.ID, cache.Request{Target: tgt, Ahead: true, Whole: true}, wire.Options{})
 						if err != nil {
-							t.Errorf("%s ahead from %s: %v", name, m.ID, err)
+							t.Errorf("prefetching %s from %s: %v", name, m.ID, err)
 							return
 						}
 						_ = obj.Body.Close()
@@ -222,7 +222,7 @@ func TestRequestsSucceedWhenNodesHaveDifferentViews(t *testing.T) {
 	}
 }
 
-func TestCopyOnASpareRankAvoidsAnUpstreamRequest(t *testing.T) {
+func TestCopyOnANonReplicaAvoidsAnUpstreamRequest(t *testing.T) {
 	t.Parallel()
 	const zip = "example.com/m0/@v/v1.0.0.zip"
 	synctest.Test(t, func(t *testing.T) {

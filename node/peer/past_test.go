@@ -117,6 +117,6 @@ func TestOnlyActiveNodesCoordinateWhileManyJoin(t *testing.T) {
 		}
 	}
 	if withoutActiveRank == 0 {
-		t.Error("no object without an active rank; the test shows nothing")
+		t.Error("every object has an active node among its ranks, so the test proves nothing")
 	}
 }

@@ -20,7 +20,7 @@ type emptyTables struct{ table.DB }
 
 func (emptyTables) Scan(string, string, int) ([]table.Row, string, error) { return nil, "", nil }
 
-func TestFormerHomesAreQueriedAgainAfterASuspension(t *testing.T) {
+func TestPeekInOtherRegionsIsRepeatedIfTheProcessWasSuspended(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		self := member("a-1", ring.Active)

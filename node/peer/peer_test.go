@@ -82,7 +82,7 @@ func (f *fakeNodes) Get(ctx context.Context, id string, req cache.Request, o wir
 		limit = 2 * time.Second
 	}
 	if req.Mode != cache.Peek || req.Hops != 1 || o.First != limit {
-		f.t.Errorf("%s is asked %+v with a limit of %v", id, req, o.First)
+		f.t.Errorf("%s got request %+v with a timeout of %v", id, req, o.First)
 	}
 	obj, err := f.respond(ctx, id)
 	if err != nil {
@@ -154,12 +154,12 @@ func TestReadOnlyNodesComeLastAmongCoordinators(t *testing.T) {
 	for full, want := range [][]int{{0, 1}, {1, 2}, {2, 3}, {3, 0}, {0, 1}} {
 		ranks, got := order(full)
 		if len(got) != 2 || got[0].ID != ranks[want[0]] || got[1].ID != ranks[want[1]] || got[0].Self != (want[0] == 0) {
-			t.Errorf("%d of %q are full: %v, want ranks %v", full, ranks, got, want)
+			t.Errorf("%d of %q are read-only: %v, want ranks %v", full, ranks, got, want)
 		}
 	}
 }
 
-func TestCoordinatorsAreTwoUsableRanksPerRegionInHomeOrder(t *testing.T) {
+func TestCoordinatorsAreTheTopTwoUsableNodesPerRegionHomeRegionFirst(t *testing.T) {
 	t.Parallel()
 	view := ringtest.View(t, member("a-1", ring.Active), member("a-2", ring.Active), member("a-3", ring.Active), member("a-4", ring.Active),
 		member("b-1", ring.Active), member("b-2", ring.Active), member("c-1", ring.Active), member("c-2", ring.Leaving), member("c-3", ring.Joining))
@@ -237,7 +237,7 @@ func TestPeekReturnsTheFirstCopyOrTheNewestList(t *testing.T) {
 		{"no copy, one node unresponsive", zipName, map[string]response{"a-2": {0, nil, absent}, "a-3": {500 * time.Millisecond, nil, unresponsive}, "a-4": {0, nil, absent}}, "", 500 * time.Millisecond},
 		{"fastest response wins", zipName, map[string]response{"a-2": {50 * time.Millisecond, object("x", 0), nil}, "a-3": {20 * time.Millisecond, object("y", 0), nil}, "a-4": {time.Minute, object("z", 0), nil}}, "y", 20 * time.Millisecond},
 		{"simultaneous responses", zipName, map[string]response{"a-2": {0, object("x", 0), nil}, "a-3": {0, object("x", 0), nil}, "a-4": {0, object("x", 0), nil}}, "x", 0},
-		{"a spare rank", zipName, map[string]response{"a-2": {0, nil, absent}, "a-3": {0, nil, unresponsive}, "a-4": {0, object("z", 0), nil}}, "z", 0},
+		{"only the last node has a copy", zipName, map[string]response{"a-2": {0, nil, absent}, "a-3": {0, nil, unresponsive}, "a-4": {0, object("z", 0), nil}}, "z", 0},
 		{"newest list wins", listName, map[string]response{"a-2": {10 * time.Millisecond, object("x", time.Hour), nil}, "a-3": {20 * time.Millisecond, object("y", time.Minute), nil}, "a-4": {time.Millisecond, object("z", 2*time.Minute), nil}}, "y", 20 * time.Millisecond},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -262,7 +262,7 @@ func TestPeekReturnsTheFirstCopyOrTheNewestList(t *testing.T) {
 				}
 				slices.Sort(nodes.queried)
 				if want := []string{"a-2", "a-3", "a-4"}; !slices.Equal(nodes.queried, want) {
-					t.Errorf("asked %v, want %v", nodes.queried, want)
+					t.Errorf("queried %v, want %v", nodes.queried, want)
 				}
 				if test.want == "" {
 					if e, ok := errors.AsType[*cache.Error](err); !ok || e.Reason != cache.NotCached {
@@ -304,7 +304,7 @@ func TestPeekQueriesARecoveredRegionFor30Minutes(t *testing.T) {
 			}
 			slices.Sort(nodes.queried)
 			if !slices.Equal(nodes.queried, want) {
-				t.Errorf("%s: asked %v, want %v", when, nodes.queried, want)
+				t.Errorf("%s: queried %v, want %v", when, nodes.queried, want)
 			}
 		}
 		checkQueried("at first", "a-2")
@@ -326,7 +326,7 @@ func TestPeekQueriesARecoveredRegionFor30Minutes(t *testing.T) {
 
 // A read-only node cannot keep the objects that it fetches, so another region may have the only
 // copy.
-func TestReadOnlyNodePeeksAtOtherRegions(t *testing.T) {
+func TestReadOnlyNodeLooksForCopiesInOtherRegions(t *testing.T) {
 	t.Parallel()
 	self := member("a-1", ring.Active)
 	self.ReadOnly = true
@@ -349,7 +349,7 @@ func TestReadOnlyNodePeeksAtOtherRegions(t *testing.T) {
 	}
 }
 
-func TestPeekSucceedsDespiteAPanicInOneCall(t *testing.T) {
+func TestPeekSucceedsIfTheCallToOneNodePanics(t *testing.T) {
 	t.Parallel()
 	nodes := newNodes(t)
 	nodes.respond = func(_ context.Context, id string) (*cache.Object, error) {

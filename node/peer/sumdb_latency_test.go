@@ -55,7 +55,7 @@ func (w *world) startWithDatabase(t *testing.T, view *ring.View, d *database) ma
 
 // The node that forwards a lookup gets the tiles from the coordinator, even if the cluster is so
 // large that the coordinator is not among the ranks of the tiles.
-func TestForwardedLookupTakesTwoRoundTrips(t *testing.T) {
+func TestForwardedLookupTakesTwoRoundTripsToTheDatabase(t *testing.T) {
 	t.Parallel()
 	for _, nodes := range []int{3, 24} {
 		synctest.Test(t, func(t *testing.T) {
@@ -78,7 +78,7 @@ func TestForwardedLookupTakesTwoRoundTrips(t *testing.T) {
 }
 
 // A lookup for a prefetch has low priority at its coordinator until a client waits for it.
-func TestForwardedLookupKeepsItsPriority(t *testing.T) {
+func TestForwardedPrefetchLookupHasLowPriorityUntilAClientWaits(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d := newDatabase(t)

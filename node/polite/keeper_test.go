@@ -110,7 +110,7 @@ type testConn struct {
 func (r testConn) Invoke(ctx context.Context, method string, args, reply any, _ ...grpc.CallOption) error {
 	time.Sleep(10 * time.Millisecond)
 	if method != ringmodv1.PeerService_Hosts_FullMethodName || !r.from.Usable(r.to) {
-		return errors.New("no such way")
+		return errors.New("unknown method or unreachable node")
 	}
 	resp, err := r.from.nodes[r.to].keeper.Exchange(ctx, args.(*ringmodv1.HostsRequest))
 	if err == nil {
@@ -136,7 +136,7 @@ func TestThrottlingSpreadsToAllNodes(t *testing.T) {
 		v.setIsolated("a3", false)
 		time.Sleep(syncInterval + time.Second)
 		if got, want := v.states(), "a1 held 44s; a2 held 44s; a3 held 44s; b1 held 44s; "; got != want {
-			t.Errorf("16 s later, a3 being back: %s, want %s", got, want)
+			t.Errorf("16 s after a3 reconnected: %s, want %s", got, want)
 		}
 		time.Sleep(45 * time.Second)
 		if got, want := v.states(), "a1 ok 0s; a2 ok 0s; a3 ok 0s; b1 ok 0s; "; got != want {
@@ -157,7 +157,7 @@ func TestDownStateSpreadsOnlyWithinTheRegion(t *testing.T) {
 			t.Errorf("got %s, want %s", got, want)
 		}
 		if err := v.nodes["a2"].hosts.Host("x", Proxy).Turn(t.Context(), soon()); cache.ReasonOf(err) != cache.Slow {
-			t.Errorf("another node gets %v, want the same as here", err)
+			t.Errorf("Turn on a2 returned %v, want the error that a1 reported", err)
 		}
 		x.Answered()
 		time.Sleep(20 * time.Millisecond)

@@ -41,7 +41,7 @@ func wantRefusal(t *testing.T, h *Host, reason cache.Reason, text string, left t
 	}
 }
 
-func TestThrottledHostGetsNoRequestsAndThenNoBurst(t *testing.T) {
+func TestRequestsPauseWhileThrottledAndResumeWithoutABurst(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := New(Config{Rate: 10}).Host("Proxy.test", Proxy)
@@ -69,7 +69,7 @@ func TestThrottledHostGetsNoRequestsAndThenNoBurst(t *testing.T) {
 		}
 		h.Answered()
 		if got := h.current(); got.State != OK {
-			t.Errorf("after an answer it is %v", got.State)
+			t.Errorf("state after a response is %v, want ok", got.State)
 		}
 	})
 }
@@ -152,7 +152,7 @@ func pause(*Host)     { time.Sleep(time.Minute) }
 func unnamed(h *Host) { h.Unreachable(time.Now(), &cache.Error{Reason: cache.Broken}) }
 
 // A redirect to an object store has already been counted against the proxy's rate limit.
-func TestPassIgnoresTheRateLimitButRespectsBackoff(t *testing.T) {
+func TestHostPassSkipsTheRateLimitButNotTheBackoff(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := New(Config{Rate: 1}).Host("store", Repository)
@@ -224,7 +224,7 @@ func TestFailuresDoNotMarkAHostDownIfItRespondedMeanwhile(t *testing.T) {
 	})
 }
 
-func TestRateIsLimitedByHostKindAndShare(t *testing.T) {
+func TestRateLimitDependsOnHostKindAndNodeShare(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		kind  Kind
@@ -254,7 +254,7 @@ func TestRateIsLimitedByHostKindAndShare(t *testing.T) {
 	}
 }
 
-func TestConcurrencyIsLimitedByShareAndRequestSize(t *testing.T) {
+func TestConcurrencyLimitFollowsTheShareAndReservesSlotsForSmallRequests(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var shareDivisor atomic.Int32 // the share is 1/shareDivisor
@@ -360,7 +360,7 @@ func TestPeerReportsAreMergedWithTheLocalState(t *testing.T) {
 	}
 }
 
-func TestEvictionBoundsHostsButKeepsProxiesAndThrottledHosts(t *testing.T) {
+func TestEvictionLimitsHostCountButKeepsProxiesAndThrottledHosts(t *testing.T) {
 	t.Parallel()
 	s := New(Config{})
 	proxy, throttled := s.Host("proxy", Proxy), s.Host("held", Repository)
@@ -397,7 +397,7 @@ func TestReportsListFailingHostsFirstThenTheBusiest(t *testing.T) {
 	})
 }
 
-func TestRemoteRegionsShareATenthOfTheLimits(t *testing.T) {
+func TestRegionsInFetchModeRemoteShareATenthOfTheLimits(t *testing.T) {
 	t.Parallel()
 	remote := func(id string) ring.Member { return ringtest.Node(id, id).WithFetch(ring.FetchRemote) }
 	view := ringtest.View(t, ringtest.Node("a", "a"), ringtest.Node("b", "b").WithFetch(ring.FetchLocal), remote("c"), remote("d"))
@@ -411,7 +411,7 @@ func TestRemoteRegionsShareATenthOfTheLimits(t *testing.T) {
 	}
 }
 
-func TestShareIsSplitByRegionAndThenByWeight(t *testing.T) {
+func TestLimitsAreSplitByRegionAndThenByNodeWeight(t *testing.T) {
 	t.Parallel()
 	a1, a2, b1 := ringtest.Node("a1", "a"), ringtest.Node("a2", "a"), ringtest.Node("b1", "b")
 	a2.Weight, b1.Weight = 3, 2
@@ -429,7 +429,7 @@ func TestShareIsSplitByRegionAndThenByWeight(t *testing.T) {
 	}
 }
 
-func TestScrapesDoNotOverflowTheLabelCounter(t *testing.T) {
+func TestHostsBeyondTheMetricLabelLimitDoNotOverflowTheCounter(t *testing.T) {
 	t.Parallel()
 	s := New(Config{})
 	s.labels.Store(math.MaxInt32)

@@ -67,7 +67,7 @@ func FuzzRobots(f *testing.F) {
 			t.Errorf("a delay of %v", rules.Delay)
 		}
 		if n := normalize(path); normalize(n) != n {
-			t.Errorf("%q is spelled %q and %q", path, n, normalize(n))
+			t.Errorf("normalize(%q) = %q, but normalizing again gives %q", path, n, normalize(n))
 		}
 		if !new(Rules).Allow(path) {
 			t.Error("the zero Rules disallowed a path")
@@ -95,13 +95,13 @@ func TestOnlyBackgroundRequestsAreSubjectToRobotsTxt(t *testing.T) {
 		reason cache.Reason
 		ok     bool
 	}{
-		"none":            {site: site{status: 404}, ok: true},
-		"forbidden":       {site: site{status: 403}, ok: true},
-		"allows":          {site: site{status: 200, body: "User-agent: *\nDisallow: /other"}, ok: true},
-		"opted out":       {site: site{status: 200, body: "User-agent: ringmod\nDisallow: /"}, reason: cache.Denied},
-		"fails":           {site: site{status: 500}, reason: cache.Busy},
-		"too many":        {site: site{status: 429}, reason: cache.Busy},
-		"does not answer": {site: site{err: errors.New("refused")}, reason: cache.Busy},
+		"none":        {site: site{status: 404}, ok: true},
+		"forbidden":   {site: site{status: 403}, ok: true},
+		"allows":      {site: site{status: 200, body: "User-agent: *\nDisallow: /other"}, ok: true},
+		"opted out":   {site: site{status: 200, body: "User-agent: ringmod\nDisallow: /"}, reason: cache.Denied},
+		"fails":       {site: site{status: 500}, reason: cache.Busy},
+		"too many":    {site: site{status: 429}, reason: cache.Busy},
+		"no response": {site: site{err: errors.New("refused")}, reason: cache.Busy},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := New(Config{})
@@ -113,15 +113,15 @@ func TestOnlyBackgroundRequestsAreSubjectToRobotsTxt(t *testing.T) {
 			for range 3 {
 				err := h.Crawl(WithBackground(t.Context()), "/a/b")
 				if (err == nil) != test.ok || err != nil && cache.ReasonOf(err) != test.reason {
-					t.Errorf("%s: got %v, want one: %v", name, err, !test.ok)
+					t.Errorf("%s: got %v, want an error: %v", name, err, !test.ok)
 				}
 			}
 			if test.site.fetches != 1 {
-				t.Errorf("%s: robots.txt was asked for %d times, want once", name, test.site.fetches)
+				t.Errorf("%s: robots.txt was fetched %d times, want once", name, test.site.fetches)
 			}
 			time.Sleep(robotsTTL + time.Second)
 			if _ = h.Crawl(WithBackground(t.Context()), "/a/b"); test.site.fetches != 2 {
-				t.Errorf("%s: robots.txt was asked for %d times in a day, want 2", name, test.site.fetches)
+				t.Errorf("%s: robots.txt was fetched %d times in a day, want 2", name, test.site.fetches)
 			}
 		})
 	}
@@ -130,7 +130,7 @@ func TestOnlyBackgroundRequestsAreSubjectToRobotsTxt(t *testing.T) {
 	}
 }
 
-func TestCrawlDelayIsScaledByTheShare(t *testing.T) {
+func TestNodeWithHalfOfTheLimitsWaitsTwiceTheCrawlDelay(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := New(Config{Share: func() float64 { return 0.5 }})

@@ -103,7 +103,7 @@ func TestZipsFromOtherToolsAreNormalized(t *testing.T) {
 	}
 }
 
-func TestCheckRejectsInvalidAndPurgedVersions(t *testing.T) {
+func TestInvalidAndPurgedVersionsCannotBePublished(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	purged := module.Version{Path: lib.Path, Version: "v1.9.0"}
@@ -162,10 +162,10 @@ func TestPublicModuleIsRejectedWithoutChecksumConfirmation(t *testing.T) {
 		vetErr error
 		want   cache.Reason
 	}{
-		"unknown":     {&cache.Error{Reason: cache.Broken, Err: &cache.Error{Reason: cache.NotFound}}, cache.Denied},
-		"other bytes": {&cache.Error{Reason: cache.Mismatch}, cache.Denied},
-		"down":        {&cache.Error{Reason: cache.Broken, Err: errors.New("connection refused")}, cache.Busy},
-		"slow":        {&cache.Error{Reason: cache.Slow}, cache.Busy},
+		"unknown":       {&cache.Error{Reason: cache.Broken, Err: &cache.Error{Reason: cache.NotFound}}, cache.Denied},
+		"hash mismatch": {&cache.Error{Reason: cache.Mismatch}, cache.Denied},
+		"down":          {&cache.Error{Reason: cache.Broken, Err: errors.New("connection refused")}, cache.Busy},
+		"slow":          {&cache.Error{Reason: cache.Slow}, cache.Busy},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -252,12 +252,12 @@ func TestPublishedVersionIsPrefetched(t *testing.T) {
 		w.wantPublish(p, lib, first, created, first)
 		synctest.Wait()
 		if want := []string{files + "v1.0.0.info", files + "v1.0.0.mod", files + "v1.0.0.zip"}; !slices.Equal(w.served, want) {
-			t.Errorf("the node was asked for %q, want %q", w.served, want)
+			t.Errorf("the node served %q, want %q", w.served, want)
 		}
 	})
 }
 
-func TestLosingPublishersDoNotWriteTheirZips(t *testing.T) {
+func TestConcurrentPublishesOfAVersionWriteOnlyOneZip(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	p, faulty := w.publisher()
@@ -281,7 +281,7 @@ func TestLosingPublishersDoNotWriteTheirZips(t *testing.T) {
 	}
 	publishing.Wait()
 	if wins.Load() != 1 || attempts.Load() != 1 {
-		t.Errorf("%d publishers have won, and %d have written their zip, want 1", wins.Load(), attempts.Load())
+		t.Errorf("%d calls created the version and %d wrote a zip, want 1 each", wins.Load(), attempts.Load())
 	}
 }
 
@@ -428,7 +428,7 @@ func TestPublishTimesOutIfTheArchiveHangs(t *testing.T) {
 	})
 }
 
-func TestHungProbeTimesOutAndIsRetried(t *testing.T) {
+func TestProbeOfAHungArchiveTimesOutAndIsRetried(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newFixture(t)
@@ -451,7 +451,7 @@ func TestHungProbeTimesOutAndIsRetried(t *testing.T) {
 		}
 		close(wake)
 		if err := p.Check(t.Context(), lib); err != nil {
-			t.Errorf("when it works again: %v", err)
+			t.Errorf("after the archive recovered: %v", err)
 		}
 		synctest.Wait() // let the abandoned goroutine finish
 	})

@@ -42,7 +42,7 @@ func TestPurgeReportsTheVersionsThatWereCached(t *testing.T) {
 		"cached on the other node":   {onB: []string{bad}, versions: []string{version}},
 		"not cached":                 {onA: []string{good}},
 		"one node cannot count":      {onA: []string{good}, onB: []string{bad}, noCounter: true, unknown: []string{"b"}},
-		"one cannot be reached":      {onA: []string{bad}, onB: []string{bad}, unreachable: true, versions: []string{version}, unknown: []string{"b"}},
+		"one node is unreachable":    {onA: []string{bad}, onB: []string{bad}, unreachable: true, versions: []string{version}, unknown: []string{"b"}},
 		"a lift reports no versions": {onA: []string{good}, lift: true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -73,7 +73,7 @@ func TestPurgeReportsTheVersionsThatWereCached(t *testing.T) {
 	}
 }
 
-func TestHungCountDoesNotDelayThePurgeOnOtherNodes(t *testing.T) {
+func TestNodeThatHangsCountingVersionsDoesNotDelayThePurgeElsewhere(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newCluster(t, "a", "b", "c")

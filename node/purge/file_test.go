@@ -54,7 +54,7 @@ func TestDecodeStateSkipsCorruptAndTruncatedLines(t *testing.T) {
 		got, damaged, err := purge.DecodeState(bad)
 		if i < head {
 			if err == nil {
-				t.Errorf("byte %d of the head: no error", i)
+				t.Errorf("byte %d of the header: no error", i)
 			}
 			continue
 		}
@@ -103,7 +103,7 @@ func TestLoadHandlesMissingCorruptAndNewerFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := file.Load(log); err == nil {
-		t.Error("a file of a newer version is read")
+		t.Error("Load accepted a file with a newer format version")
 	}
 }
 

@@ -59,11 +59,11 @@ func TestPurgeAndLiftReachAllNodes(t *testing.T) {
 		for _, k := range all {
 			wantStored(t, k, good)
 			if err := k.set.Check(bad); cache.ReasonOf(err) != cache.Purged {
-				t.Errorf("%s answers %v", k.id, err)
+				t.Errorf("%s: Check returned %v, want a Purged error", k.id, err)
 			}
 		}
 		if x := all[0].Explain(bad); x.GetText() != "because" || x.GetEpoch() != 1 {
-			t.Errorf("explained by %v", x)
+			t.Errorf("Explain returned %v", x)
 		}
 		if confirmed, _ := purgeVersion(t, all[2], true); confirmed != "a b c" {
 			t.Errorf("the lift is confirmed by %q", confirmed)
@@ -132,7 +132,7 @@ func TestRestartedNodeSyncsPurgesBeforeItServes(t *testing.T) {
 		b.disk.names = []string{bad} // as if a crash had left it
 		b = w.start("b", b.disk)
 		if !b.set.Purged(bad) {
-			t.Error("it has forgotten the purge")
+			t.Error("b lost the purge in a restart")
 		}
 		time.Sleep(time.Second)
 		wantStored(t, b)
@@ -147,9 +147,9 @@ func TestStartupWaits5sOnlyIfPeersAreExpected(t *testing.T) {
 		hadPeers bool
 		want     time.Duration
 	}{
-		{"first of a cluster", false, false, 0},
+		{"first node of a new cluster", false, false, 0},
 		{"with seeds that are down", true, false, 5 * time.Second},
-		{"once in a cluster", false, true, 5 * time.Second},
+		{"has had peers before", false, true, 5 * time.Second},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -165,18 +165,18 @@ func TestStartupWaits5sOnlyIfPeersAreExpected(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), test.want-time.Millisecond)
 				defer cancel()
 				if err := k.Wait(ctx); test.want > 0 && !errors.Is(err, context.DeadlineExceeded) {
-					t.Errorf("it serves before %v: %v", test.want, err)
+					t.Errorf("Wait returned before %v: %v", test.want, err)
 				}
 				start := time.Now()
 				if err := k.Wait(t.Context()); err != nil || time.Since(start) > 2*time.Millisecond {
-					t.Errorf("it serves %v too late, %v", time.Since(start), err)
+					t.Errorf("Wait returned %v too late, %v", time.Since(start), err)
 				}
 			})
 		})
 	}
 }
 
-func TestNewPurgeSupersedesHigherEpochsOnOtherNodes(t *testing.T) {
+func TestNewPurgeWinsEvenIfAPeerHasALiftWithAHigherEpoch(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newCluster(t, "a", "b")
@@ -301,7 +301,7 @@ func TestExpiredPurgeStillDeletesCopiesOnAReturningNode(t *testing.T) {
 	}
 }
 
-func TestPurgeFiltersTheStoredListAndClearsItsValidators(t *testing.T) {
+func TestPurgeRemovesTheVersionFromTheStoredListAndClearsItsETag(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newCluster(t, "a")
@@ -345,7 +345,7 @@ func TestInvalidTombstonesAndPurgeRequestsAreRejected(t *testing.T) {
 			t.Errorf("too many: %v", err)
 		}
 		if err := send(&ringmodv1.Tombstone{Name: "a.b/c/@latest", Epoch: 1}); err != nil || a.set.Len() != 1 {
-			t.Errorf("a good one: %v, %d are known", err, a.set.Len())
+			t.Errorf("valid tombstone: %v, set has %d", err, a.set.Len())
 		}
 		for _, all := range [][]purge.Name{{{}}, {{Name: "sumdb/x/latest"}}, {{Name: "x", Prefix: true}}} {
 			if _, err := a.Purge(t.Context(), all, false, ""); cache.ReasonOf(err) != cache.Malformed {
@@ -376,7 +376,7 @@ func TestSyncTransfersSeveralPagesOfTombstones(t *testing.T) {
 		b := w.start("b", newDisk(t))
 		time.Sleep(2 * time.Second)
 		if b.set.Len() != 700 || a.set.Digest() != b.set.Digest() {
-			t.Errorf("b knows %d of 700", b.set.Len())
+			t.Errorf("b has %d of 700 tombstones", b.set.Len())
 		}
 	})
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // Names must be in the syntax that the command line accepts.
-func TestListCombinesTheTombstonesOfOneCommand(t *testing.T) {
+func TestPurgeListHasOneRecordPerCommand(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		set := purge.NewSet()

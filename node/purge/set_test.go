@@ -132,7 +132,7 @@ func write(t *testing.T, s *purge.Set, path, version string, lifted bool) {
 	}
 }
 
-func TestOrderedReturnsTheTimeOfTheLatestCoveringTombstone(t *testing.T) {
+func TestLastPurgeTimeComesFromTheNewestTombstoneCoveringTheVersion(t *testing.T) {
 	t.Parallel()
 	at := time.Now().Add(-time.Hour)
 	s := purge.NewSet()
@@ -147,7 +147,7 @@ func TestOrderedReturnsTheTimeOfTheLatestCoveringTombstone(t *testing.T) {
 	}
 }
 
-func TestListOmitsExactlyThePurgedVersions(t *testing.T) {
+func TestVersionListOmitsExactlyThePurgedVersions(t *testing.T) {
 	t.Parallel()
 	s := purge.NewSet()
 	list := "v1.0.0-rc\nv1.0.0-rc.1\nv1.0.0\nv1.1.0\n"
@@ -205,7 +205,7 @@ func TestFullSetRejectsNewPurgesButAllowsLifts(t *testing.T) {
 	}
 }
 
-func TestPurgeExpiresAfter30DaysButIsRetained(t *testing.T) {
+func TestPurgeExpiresAfter30DaysButItsTombstonesAreKept(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const day = 24 * time.Hour
@@ -214,7 +214,7 @@ func TestPurgeExpiresAfter30DaysButIsRetained(t *testing.T) {
 		time.Sleep(29 * day)
 		encoded, _ := s.News(0)
 		if !s.Purged(dir + "v1.0.0.zip") {
-			t.Error("it has ended after 29 days")
+			t.Error("the purge expired after only 29 days")
 		}
 		fresh := purge.NewSet()
 		if news := merge(t, fresh, decode(t, encoded...)...); len(news) != 3 || !fresh.Purged(dir+"v1.0.0.zip") {
@@ -227,7 +227,7 @@ func TestPurgeExpiresAfter30DaysButIsRetained(t *testing.T) {
 		}
 		write(t, s, "example.com/other", "v1.0.0", false) // rebuilds the lookup rules
 		if s.Purged(dir + "v1.0.0.zip") {
-			t.Error("it is purged after 31 days")
+			t.Error("the version is still blocked after 31 days")
 		}
 		late := purge.NewSet()
 		if news := merge(t, late, decode(t, old...)...); len(news) != 3 || late.Purged(dir+"v1.0.0.zip") {
@@ -257,7 +257,7 @@ func TestFullSetEvictsTheOldestExpiredTombstones(t *testing.T) {
 		t.Errorf("%v came back", news)
 	}
 	if _, known := s.Get(all[3].Name); !known {
-		t.Error("more was dropped than was needed")
+		t.Error("more tombstones were evicted than necessary")
 	}
 }
 
@@ -352,7 +352,7 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-func TestWatchLiftedReportsOnlyLifts(t *testing.T) {
+func TestWatchLiftedCallsBackForLiftsButNotForPurges(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, calls := purge.NewSet(), 0

@@ -34,11 +34,11 @@ func TestRepairPrefersPeersAndFallsBackToUpstream(t *testing.T) {
 		{name: "another node has it", peers: map[string][]byte{"n3": good}, upstream: good, want: good},
 		{name: "one of two has it", peers: map[string][]byte{"n2": other, "n3": good}, upstream: other, want: good},
 		{name: "only upstream has it", upstream: good, want: good, fetches: true},
-		{name: "upstream has other bytes", upstream: other, fetches: true},
+		{name: "upstream has different content", upstream: other, fetches: true},
 		{name: "no node has it", fetches: true},
-		{name: "a node has other bytes", peers: map[string][]byte{"n2": other}, upstream: good, want: other},
+		{name: "a peer has different content", peers: map[string][]byte{"n2": other}, upstream: good, want: other},
 		{
-			name: "a node has other bytes that are wrong", peers: map[string][]byte{"n2": other}, confirmed: map[string]bool{hash(good): true},
+			name: "a peer has content that the checksum database contradicts", peers: map[string][]byte{"n2": other}, confirmed: map[string]bool{hash(good): true},
 			upstream: good, want: good, fetches: true,
 		},
 	} {
@@ -81,7 +81,7 @@ func TestRepairIsDeferredWhileTheDiskIsFull(t *testing.T) {
 		var found []scrub.Finding
 		_ = s.ScrubNow(t.Context(), 0, true, func(p scrub.Progress) error { found = append(found, p.Findings...); return nil })
 		if len(found) != 1 || found[0].Repaired || !strings.Contains(found[0].Text, "no space left") || len(w.requests()) > 0 {
-			t.Errorf("found %v, asked upstream for %v", found, w.requests())
+			t.Errorf("found %v, requested %v from upstream", found, w.requests())
 		}
 		w.disk.setFaults(nil)
 		settle()
@@ -172,7 +172,7 @@ func TestConflictPrefersTheConfirmedCopyThenTheOlderOne(t *testing.T) {
 	}
 }
 
-func TestFloodOfConflictsAndSuspectsDoesNotBlockOrFanOut(t *testing.T) {
+func TestFloodOfCheckRequestsNeverBlocksAndRunsAtMostTwoChecksAtATime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)

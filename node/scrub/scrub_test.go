@@ -21,7 +21,7 @@ const day = 24 * time.Hour
 
 // Over 65 days, each object must be checked every 18 to 30 days, and objects stored together must
 // not all be checked on the same day.
-func TestBackgroundScrubChecksEveryObjectOncePerPeriod(t *testing.T) {
+func TestBackgroundScrubChecksEveryObjectEvery18To30Days(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -137,7 +137,7 @@ func TestScrubNowReportsCorruptObjectsAndRepairsThemFromPeers(t *testing.T) {
 			}
 		}
 		if !slices.Equal(w.requests(), []string{name(4)}) {
-			t.Errorf("upstream was asked for %q, want only what no node has", w.requests())
+			t.Errorf("requested %q from upstream, want only the object that no peer has", w.requests())
 		}
 		for want, labels := range map[float64]string{9: "peer", 1: "failed"} {
 			if got := counterValue(t, reg, "ringmod_scrub_repairs_total", labels); got != want {
@@ -217,7 +217,7 @@ func TestScrubNowFailsIfObjectsRemainUnchecked(t *testing.T) {
 		time.Sleep(time.Second)
 		err := s.ScrubNow(t.Context(), 0, true, func(scrub.Progress) error { return nil })
 		if err == nil || !strings.Contains(err.Error(), "disk full") {
-			t.Errorf("a scrub that is not complete: %v", err)
+			t.Errorf("scrub of a full disk returned %v, want the disk's error", err)
 		}
 		w.disk.setFaults(nil, name(1))
 		var last scrub.Progress
@@ -264,7 +264,7 @@ func TestScrubChecksOnlyUnverifiedHashesAgainstTheSumdb(t *testing.T) {
 	})
 }
 
-func TestSuspectObjectIsCheckedAndRepairedPromptly(t *testing.T) {
+func TestObjectReportedAsSuspectIsCheckedAndRepairedPromptly(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)

@@ -22,7 +22,7 @@ func markArchived(t *testing.T, d *Disk, version string) {
 	}
 }
 
-func TestUnarchivedObjectsAreKnownAfterARestart(t *testing.T) {
+func TestArchiveMarksSurviveARestartButNotAChangeOfContentOrArchive(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	open := func(url string) *Disk {
@@ -102,7 +102,7 @@ func TestUnarchivedVersionsAreEvictedLast(t *testing.T) {
 		commitVersion(t, d, version("more.example", i), size)
 	}
 	if countObjects(t, d, version("corp.example", 0)) != 3 {
-		t.Error("a private version was evicted that the archive does not have")
+		t.Error("an unarchived private version was evicted")
 	}
 }
 
@@ -130,7 +130,7 @@ func TestArchiveMarksExpire(t *testing.T) {
 	}
 }
 
-func TestEvictionWaitsForAWorkingArchiveAndCountsLosses(t *testing.T) {
+func TestEvictionWaitsForTheArchiverAndCountsUnarchivedEvictions(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const size = 1 << 20
@@ -176,7 +176,7 @@ func TestEvictionWaitsForAWorkingArchiveAndCountsLosses(t *testing.T) {
 	})
 }
 
-func TestRoomExcludesRecentlyStoredVersions(t *testing.T) {
+func TestRoomCountsAVersionAsReclaimableOnlyAfterADayIdle(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const size = 1 << 20
@@ -187,11 +187,11 @@ func TestRoomExcludesRecentlyStoredVersions(t *testing.T) {
 		defer d.Close()
 		commitVersion(t, d, "example.com/a/@v/v1.0.0", 6*size)
 		if room, _, err := d.Room(t.Context()); err != nil || room > 3*size {
-			t.Errorf("room beside a new version: %d, %v", room, err)
+			t.Errorf("Room with a new version stored = %d, %v", room, err)
 		}
 		time.Sleep(25 * time.Hour)
 		if room, _, err := d.Room(t.Context()); err != nil || room < 7*size {
-			t.Errorf("room beside an idle version: %d, %v", room, err)
+			t.Errorf("Room with an idle version stored = %d, %v", room, err)
 		}
 	})
 }

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-func TestFindingsPersistUntilDroppedOrPurged(t *testing.T) {
+func TestAuditFindingsPersistUntilDroppedOrPurged(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	d := openTest(t, dir)
@@ -52,7 +52,7 @@ func TestFindingsPersistUntilDroppedOrPurged(t *testing.T) {
 	}
 }
 
-func TestUnauditedListsOnlyMatchingObjectsThatAreDue(t *testing.T) {
+func TestUnauditedReturnsOnlyMatchingObjectsDueForAnAudit(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
 	for _, name := range []string{"a/@v/v1.0.0.info", "a/@v/v1.0.0.mod", "b/@v/v1.0.0.info"} {
@@ -85,7 +85,7 @@ func TestUnauditedListsOnlyMatchingObjectsThatAreDue(t *testing.T) {
 	}
 }
 
-func TestUsedCountsSavedAndUnsavedUsesOfTheVersion(t *testing.T) {
+func TestUseCountOfAVersionIncludesFlushedAndUnflushedReads(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
 	const name = "a/@v/v1.0.0.info"

@@ -44,7 +44,7 @@ func TestPercentageLimitExcludesSpaceUsedByOtherFiles(t *testing.T) {
 				t.Errorf("excess %d, want %d", got, test.excess)
 			}
 			if err := b.reserve(max(1, test.capacity+1)); !errors.Is(err, ErrFull) {
-				t.Errorf("reserving beyond: %v, want %v", err, ErrFull)
+				t.Errorf("reserving more than the capacity: %v, want %v", err, ErrFull)
 			}
 		})
 	}
@@ -94,7 +94,7 @@ func TestReserveWaitsForRoom(t *testing.T) {
 			t.Errorf("got %v after %v, want %v after %v", err, time.Since(start), ErrFull, reserveTimeout)
 		}
 		if b.requested != 0 {
-			t.Errorf("%d bytes are still wanted", b.requested)
+			t.Errorf("%d bytes are still requested", b.requested)
 		}
 
 		b.release(200, 0)
@@ -105,14 +105,14 @@ func TestReserveWaitsForRoom(t *testing.T) {
 		}
 		start = time.Now() // larger than the limit
 		if err := b.reserve(1001); !errors.Is(err, ErrFull) || time.Since(start) != 0 {
-			t.Errorf("got %v after %v, want %v at once", err, time.Since(start), ErrFull)
+			t.Errorf("got %v after %v, want %v immediately", err, time.Since(start), ErrFull)
 		}
 	})
 }
 
 // While nothing can be evicted, a writer that waits for another writer's reservation must not
 // request eviction in a loop.
-func TestReserveDoesNotSpin(t *testing.T) {
+func TestWaitingReservationDoesNotRequestEvictionInALoop(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var b *budget
@@ -136,7 +136,7 @@ func TestReserveDoesNotSpin(t *testing.T) {
 	})
 }
 
-func TestCommitThatCountsTwiceStartsNoEviction(t *testing.T) {
+func TestBytesBothReservedAndUsedDuringACommitDoNotTriggerEviction(t *testing.T) {
 	t.Parallel()
 	used := int64(600)
 	b := newBudget(Limit{Bytes: 1000}, func() int64 { return used }, func() (space, error) { return space{}, nil }, func() {})
@@ -146,11 +146,11 @@ func TestCommitThatCountsTwiceStartsNoEviction(t *testing.T) {
 	done := b.beginCommit(200)
 	used += 200 // indexed, and still reserved
 	if excess := b.excess(); excess != 0 {
-		t.Errorf("at 80 %% of the limit, %d bytes are to be evicted", excess)
+		t.Errorf("at 80%% of the limit: excess = %d, want 0", excess)
 	}
 	b.release(200, 0)
 	done()
 	if used = 950; b.excess() == 0 {
-		t.Error("at 95 % of the limit, nothing is to be evicted")
+		t.Error("at 95 % of the limit: excess = 0, want more")
 	}
 }

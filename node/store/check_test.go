@@ -16,7 +16,7 @@ func noPace(int, time.Duration) error { return nil }
 
 // The test flips bytes at the start, the end and a chunk boundary, and then changes the SHA-256 in
 // the index.
-func TestCheckDetectsCorruptionAndRecordsALoss(t *testing.T) {
+func TestCheckDetectsCorruptionAndRecordsTheObjectAsLost(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/a/@v/v1.0.0.zip"
 	data := content(name, 2*chunkSize+5)
@@ -32,7 +32,7 @@ func TestCheckDetectsCorruptionAndRecordsALoss(t *testing.T) {
 		}
 		flip(t, file(d, name), int64(off), 0x40)
 		if _, ok := errors.AsType[*CorruptError](d.Check(t.Context(), name, noPace)); !ok {
-			t.Errorf("offset %d: not found", off)
+			t.Errorf("offset %d: corruption was not detected", off)
 		}
 		wantAbsent(t, d, name)
 		if l, err := d.Lost(name); err != nil || l.Entry != entry || time.Since(l.Found) > time.Minute {
@@ -57,7 +57,7 @@ func TestCheckDetectsCorruptionAndRecordsALoss(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := d.Check(t.Context(), name, noPace); !errors.As(err, new(*CorruptError)) {
-		t.Errorf("another SHA-256: %v", err)
+		t.Errorf("Check with a wrong SHA-256 in the index: %v", err)
 	}
 }
 
@@ -85,14 +85,14 @@ func TestCheckDoesNotBlockReadsCommitsOrRemovals(t *testing.T) {
 		t.Errorf("removed while it was checked: %v", err)
 	}
 	if err := d.Check(t.Context(), name, noPace); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("an absent one: %v", err)
+		t.Errorf("Check of an absent object: %v", err)
 	}
 	if got := d.Usage().Quarantined; got != 1 { // the replaced copy
 		t.Errorf("%d copies in quarantine, want 1", got)
 	}
 }
 
-func TestCheckStopsOnPaceErrorOrCancellation(t *testing.T) {
+func TestCheckStopsOnCallbackErrorOrCancellation(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/a/@v/v1.0.0.zip"
 	d := openTest(t, t.TempDir())
@@ -109,7 +109,7 @@ func TestCheckStopsOnPaceErrorOrCancellation(t *testing.T) {
 }
 
 // Check times must also survive a restart and be deleted with their object.
-func TestUncheckedListsOldestChecksFirst(t *testing.T) {
+func TestUncheckedReturnsLeastRecentlyCheckedObjectsFirst(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
 	for i := range 10 {
@@ -151,7 +151,7 @@ func TestUncheckedListsOldestChecksFirst(t *testing.T) {
 	}
 }
 
-func TestLostModuleFileRejectsDifferentContentUntilForgotten(t *testing.T) {
+func TestQuarantinedZipCannotBeReplacedByOtherContentUntilForgetIsCalled(t *testing.T) {
 	t.Parallel()
 	const name, record = "example.com/a/@v/v1.0.0.zip", "sumdb/sum.example.com/lookup/example.com/a@v1.0.0"
 	d := openTest(t, t.TempDir())
@@ -168,18 +168,18 @@ func TestLostModuleFileRejectsDifferentContentUntilForgotten(t *testing.T) {
 	}
 	wantAbsent(t, d, name)
 	if all, next, err := d.Losses("", 10); err != nil || next != "" || len(all) != 1 || all[0].Name != name {
-		t.Errorf("lost are %+v, %v, want %s", all, err, name)
+		t.Errorf("Losses = %+v, %v, want %s", all, err, name)
 	}
 	if err := d.Forget(name); err != nil {
 		t.Fatal(err)
 	}
 	mustCommit(t, d, name, "other")
 	if all, next, err := d.Losses("", 10); err != nil || next != "" || len(all) != 0 {
-		t.Errorf("lost are %+v, %v, want none", all, err)
+		t.Errorf("Losses = %+v, %v, want none", all, err)
 	}
 }
 
-func TestPurgeAllowsNewContentForALostObject(t *testing.T) {
+func TestPurgeAllowsNewContentForAQuarantinedObject(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
 	for _, name := range []string{"example.com/a/@v/v1.0.0.zip", "example.com/b/@v/v1.0.0.zip"} {

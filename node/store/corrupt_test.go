@@ -184,7 +184,7 @@ func TestMissingOrCorruptIndexIsRebuiltFromTheFiles(t *testing.T) {
 	}
 }
 
-func TestOpenAdoptsUnindexedFilesOnlyIfInspectAcceptsThem(t *testing.T) {
+func TestOpenAddsAnUnindexedFileToTheIndexOnlyIfItIsValid(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
 	eventually(t, "the initial index rebuild is complete", d.complete) // the rebuild would adopt the files too

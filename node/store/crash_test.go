@@ -238,7 +238,7 @@ func checkAllFiles(t *testing.T, d *Disk) {
 
 // The test calls Survive and then stops the commit after each step. The next process must recover
 // the object, unless the temporary file is corrupt.
-func TestSurviveRecoversAnInterruptedCommit(t *testing.T) {
+func TestCommitInterruptedAfterCallingSurviveIsRecoveredOnRestart(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/a/@v/v1.0.0.zip"
 	data := content("new", 200_000)

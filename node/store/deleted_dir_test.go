@@ -28,7 +28,7 @@ func TestWritesSucceedAfterDirectoriesAreDeleted(t *testing.T) {
 			const name = "example.com/m/@v/v1.1.0.info"
 			put(t, d, name)
 			if o, err := d.Open(t.Context(), name); err != nil {
-				t.Errorf("got %v, want what was committed just now", err)
+				t.Errorf("Open of the newly committed object: %v", err)
 			} else {
 				o.File.Close()
 			}

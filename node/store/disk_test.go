@@ -117,7 +117,7 @@ func TestExternallyDeletedObjectIsAbsentAndCanBeStoredAgain(t *testing.T) {
 	want(t, d, "a/b/1", "y")
 }
 
-func TestOnlyVersionListsAreMirroredToFiles(t *testing.T) {
+func TestVersionListIsAlsoWrittenToAFileButLatestIsNot(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
 	const name = "example.com/a/@v/list"
@@ -133,7 +133,7 @@ func TestOnlyVersionListsAreMirroredToFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	if doc, err := d.Document(name); len(doc.Body) != 0 || err != nil {
-		t.Errorf("Document = %q, %v, want what was put", doc.Body, err)
+		t.Errorf("Document = %q, %v, want the stored empty body", doc.Body, err)
 	}
 	if err := d.PutDocument("example.com/a/@latest", Document{Body: []byte("{}")}); err != nil {
 		t.Fatal(err)

@@ -190,7 +190,7 @@ func TestFrequentlyReadVersionsSurviveEviction(t *testing.T) {
 	}
 }
 
-func TestEvictionTakesPublicThenPrivateAndSparesSumdbTiles(t *testing.T) {
+func TestEvictionRemovesPublicBeforePrivateVersionsAndKeepsSumdbTiles(t *testing.T) {
 	t.Parallel()
 	const size = 100_000
 	d := openLimited(t, t.TempDir(), 3<<20)
@@ -213,7 +213,7 @@ func TestEvictionTakesPublicThenPrivateAndSparesSumdbTiles(t *testing.T) {
 	waitForEviction(t, d)
 	for i := range 5 {
 		if n := countObjects(t, d, fmt.Sprintf("corp.example/m%d/@v/v1.0.0", i)); n != 3 {
-			t.Errorf("%d objects of a private version are left while public ones are", n)
+			t.Errorf("only %d objects of a private version are left, although public versions could be evicted", n)
 		}
 	}
 	for i := range 60 { // force the eviction of private versions
@@ -292,7 +292,7 @@ func TestUseCountsSurviveARestart(t *testing.T) {
 			evicted++
 		}
 		if i < versions/2 && n != 3 {
-			t.Errorf("%d objects of version %d are left, which was used", n, i)
+			t.Errorf("only %d objects of version %d are left, although it was used", n, i)
 		}
 	}
 	if evicted < versions/4 {
@@ -366,7 +366,7 @@ func TestVersionOfStripsOnlyModuleFileExtensions(t *testing.T) {
 	}
 }
 
-func TestUseScoresAddInAnyOrderAndDecayByHalfLife(t *testing.T) {
+func TestUseScoresMergeInAnyOrderAndHalveEveryHalfLife(t *testing.T) {
 	t.Parallel()
 	at := time.Unix(1_800_000_000, 0)
 	one, later := usedAt(at), usedAt(at.Add(halfLife))

@@ -39,7 +39,7 @@ func TestWriteErrorMakesTheDiskReadOnlyUntilAProbeSucceeds(t *testing.T) {
 					t.Errorf("Commit: %v, want %v", err, errno)
 				}
 				if err := commit(t, d, other, "x"); !errors.Is(err, ErrReadOnly) || !errors.Is(err, errno) {
-					t.Errorf("the next one: %v, want %v for %v", err, ErrReadOnly, errno)
+					t.Errorf("next Commit: %v, want %v caused by %v", err, ErrReadOnly, errno)
 				}
 				if err := d.PutDocument("example.com/a/@latest", Document{}); !errors.Is(err, ErrReadOnly) {
 					t.Errorf("PutDocument: %v, want %v", err, ErrReadOnly)
@@ -193,7 +193,7 @@ func TestProbesDetectFailingOrHungDisksAndTheirRecovery(t *testing.T) {
 				}
 				_, statErr := d.Stat(name)
 				if got := errors.Is(err, ErrDead) && errors.Is(statErr, ErrDead); got != tt.dead || time.Since(start) > 0 {
-					t.Errorf("Open: %v, Stat: %v after %v, want %v at once: %v", err, statErr, time.Since(start), ErrDead, tt.dead)
+					t.Errorf("Open: %v, Stat: %v after %v, want an immediate %v: %v", err, statErr, time.Since(start), ErrDead, tt.dead)
 				}
 				if err := commit(t, d.Disk, "a/b", "x"); !errors.Is(err, ErrReadOnly) {
 					t.Errorf("Commit: %v", err)
@@ -251,7 +251,7 @@ func TestOpenReportsProgressWhileWaitingForACommit(t *testing.T) {
 	})
 }
 
-func TestReadErrorQuarantinesAFileOnlyIfTheDiskIsAlive(t *testing.T) {
+func TestReadErrorQuarantinesAFileOnlyIfTheRestOfTheDiskIsReadable(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/a/@v/v1.0.0.zip"
 	d := newFaultyDisk(t)

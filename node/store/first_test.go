@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestFirstsPagesByTimeAfterARestart(t *testing.T) {
+func TestFirstSeenTimesSurviveARestartAndCanBeListedInPages(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	d := openTest(t, dir)

@@ -78,7 +78,7 @@ func TestHotCopyCountsTowardUsageButIsNotAStoredObject(t *testing.T) {
 	checkHotFiles(t, d, 0)
 }
 
-func TestHotAreaIsEmptyAfterARestart(t *testing.T) {
+func TestHotCopiesAreDeletedOnRestart(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	d := openTest(t, dir)
@@ -96,7 +96,7 @@ func TestHotAreaIsEmptyAfterARestart(t *testing.T) {
 }
 
 // The hot area uses at most an eighth of the limit, and evicts its least recently used copies.
-func TestHotAreaIsBounded(t *testing.T) {
+func TestSpaceForHotCopiesIsBounded(t *testing.T) {
 	t.Parallel()
 	d := openLimited(t, t.TempDir(), 8<<20)
 	limit, size := int64(1<<20), 200<<10
@@ -105,14 +105,14 @@ func TestHotAreaIsBounded(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := readHot(t, d, "m/@v/v0.zip"); err != nil {
-			t.Fatalf("after %d more the one that is always used is gone: %v", i, err)
+			t.Fatalf("after %d more copies, the most recently used one was evicted: %v", i, err)
 		}
 		if u := d.Usage(); u.Hot > limit || u.Reserved != 0 {
 			t.Fatalf("after %d: %d bytes of %d, %d reserved", i, u.Hot, limit, u.Reserved)
 		}
 	}
 	if _, err := readHot(t, d, "m/@v/v1.zip"); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("the one that was never used is still there: %v", err)
+		t.Errorf("the least recently used copy was not evicted: %v", err)
 	}
 	checkHotFiles(t, d, 5)
 	if err := commitHot(d, "m/@v/huge.zip", strings.Repeat("x", 2<<20)); !errors.Is(err, ErrFull) {
@@ -187,7 +187,7 @@ func TestPurgedHotCopiesAreRemovedAndRefused(t *testing.T) {
 	}
 	checkHotFiles(t, d, 0)
 	if err := commitHot(d, "a/@v/v1.zip", "hello"); !errors.Is(err, ErrPurged) {
-		t.Errorf("keeping it again: %v, want %v", err, ErrPurged)
+		t.Errorf("storing it again: %v, want %v", err, ErrPurged)
 	}
 	checkHotFiles(t, d, 0)
 }

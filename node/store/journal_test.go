@@ -32,7 +32,7 @@ func restartWithDrafts(t *testing.T, dir string, drafts ...Draft) *Disk {
 	return openPartitioned(t, dir)
 }
 
-func TestUncommittedDraftsSurviveARestart(t *testing.T) {
+func TestJournaledButUncommittedObjectsSurviveARestart(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	want := []Draft{
@@ -58,7 +58,7 @@ func TestUncommittedDraftsSurviveARestart(t *testing.T) {
 }
 
 // A power failure or a full disk can leave a draft truncated or corrupt.
-func TestCorruptDraftsAreSkipped(t *testing.T) {
+func TestCorruptJournalEntriesAreSkipped(t *testing.T) {
 	t.Parallel()
 	for name, damage := range map[string]func([]byte) []byte{
 		"torn":    func(b []byte) []byte { return b[:len(b)-1] },

@@ -44,7 +44,7 @@ func TestParseLimitAcceptsOnlyValidSizesAndPercentages(t *testing.T) {
 			t.Errorf("ParseLimit(%q) = %+v, %v, want %+v", test.text, got, err, test.want)
 		}
 		if err != nil && (!errors.Is(err, errLimit) || strings.Contains(err.Error(), "\n")) {
-			t.Errorf("ParseLimit(%q): %v, want one line that says what is wanted", test.text, err)
+			t.Errorf("ParseLimit(%q): %v, want a one-line errLimit", test.text, err)
 		}
 	}
 }

@@ -17,7 +17,7 @@ func indexed(d *Disk, name string) bool {
 }
 
 // A crash, a failing disk or an external deletion can leave an index entry without a file.
-func TestEntryWithoutAFileIsDroppedByStartupRecoveryOrCheck(t *testing.T) {
+func TestEntryWithoutAFileIsDroppedAtStartupAfterADiskErrorOrByCheck(t *testing.T) {
 	t.Parallel()
 	const name, other = "example.com/a/@v/v1.0.0.info", "example.com/a/@v/v1.0.0.mod"
 	deleteFile := func(t *testing.T, d *Disk) {
@@ -62,7 +62,7 @@ func TestEntryWithoutAFileIsDroppedByStartupRecoveryOrCheck(t *testing.T) {
 			fails := func() error { return &syscallError{syscall.EIO} }
 			d.inject("indexed", fails)
 			if err := commit(t, d.Disk, "example.com/b/@v/v1.0.0.info", "x"); err == nil || indexed(d.Disk, "example.com/b/@v/v1.0.0.info") {
-				t.Errorf("a commit that failed after its entry was written: %v, has it: %v", err, indexed(d.Disk, "example.com/b/@v/v1.0.0.info"))
+				t.Errorf("commit that fails after its entry is written: error %v, still indexed: %v", err, indexed(d.Disk, "example.com/b/@v/v1.0.0.info"))
 			}
 			d.inject("indexed", nil)
 			time.Sleep(2 * probeInterval)

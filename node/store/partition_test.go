@@ -56,7 +56,7 @@ func mustKeys(t testing.TB, d *Disk, p int) []Key {
 }
 
 // The test also restarts with an index that lacks some or all keys, and without an index.
-func TestSumsAndKeysAreUnchangedAfterARestart(t *testing.T) {
+func TestPartitionSumsAndKeysAreUnchangedAfterARestart(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name   string
@@ -126,7 +126,7 @@ func changeIndex(t *testing.T, path string, change func(*bolt.Tx) error) {
 }
 
 // Older ringmod versions remove an object without removing its key.
-func TestKeysSkipsAKeyWhoseObjectWasRemoved(t *testing.T) {
+func TestPartitionKeysOfRemovedObjectsAreNotListed(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	d := openPartitioned(t, dir)
@@ -143,7 +143,7 @@ func TestKeysSkipsAKeyWhoseObjectWasRemoved(t *testing.T) {
 	}
 }
 
-func TestWritesDuringTheInitialCountAreCountedOnce(t *testing.T) {
+func TestWritesWhilePartitionSumsAreFirstComputedAreCountedOnce(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	d := openPartitioned(t, dir)
@@ -213,7 +213,7 @@ func TestEvictedNamesAreRememberedUpToALimit(t *testing.T) {
 	d := &Disk{recentlyEvicted: newEvictedNames()}
 	d.recentlyEvicted.add("a")
 	if d.Evicted("a").IsZero() || !d.Evicted("b").IsZero() {
-		t.Error("Evicted must report a, and only a")
+		t.Error("Evicted must report \"a\" but not \"b\"")
 	}
 	d.recentlyEvicted.forget("a")
 	if !d.Evicted("a").IsZero() {
@@ -227,7 +227,7 @@ func TestEvictedNamesAreRememberedUpToALimit(t *testing.T) {
 	}
 }
 
-func TestKeyUsedAdvancesOnOpenExceptWithAnUnusedContext(t *testing.T) {
+func TestOpenUpdatesTheLastUseTimeUnlessTheContextOptsOut(t *testing.T) {
 	t.Parallel()
 	d := openPartitioned(t, t.TempDir())
 	mustCommit(t, d, "a/1", content("a/1", 10))

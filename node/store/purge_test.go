@@ -251,7 +251,7 @@ func TestPurgeRemovesMoreThanOneBatch(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := d.Purge(ctx, "a.b/", matchAll); !errors.Is(err, context.Canceled) {
-		t.Errorf("Purge() with a context that has ended: %v", err)
+		t.Errorf("Purge() with a canceled context: %v", err)
 	}
 	if _, err := d.Purge(t.Context(), "a.b/", matchAll); err != nil {
 		t.Fatal(err)
@@ -261,7 +261,7 @@ func TestPurgeRemovesMoreThanOneBatch(t *testing.T) {
 	}
 }
 
-func TestPurgeCoversCommittedAndPendingHotCopies(t *testing.T) {
+func TestPurgeRemovesCommittedAndPendingHotCopies(t *testing.T) {
 	t.Parallel()
 	const name = "a.b/c/@v/v1.0.0.zip"
 	put := func(d *Disk, beforeCommit func()) error {
@@ -320,6 +320,6 @@ func TestPurgeCoversCommittedAndPendingHotCopies(t *testing.T) {
 		t.Fatal(err)
 	}
 	if n, _ := d.Hot().Usage(); n != 0 {
-		t.Error("a copy stays that was purged while it was written")
+		t.Error("a hot copy that was purged during its write was kept")
 	}
 }

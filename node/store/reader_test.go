@@ -81,7 +81,7 @@ func writeAndFollow(t *testing.T, create func(string) (Pending, error), data str
 	return f
 }
 
-func TestOpenFileReadsAndSeeks(t *testing.T) {
+func TestOpenedObjectSupportsReadSeekAndReadAt(t *testing.T) {
 	t.Parallel()
 	data := content(readerName, 2*chunkSize+5)
 	for name, open := range openers {
@@ -92,7 +92,7 @@ func TestOpenFileReadsAndSeeks(t *testing.T) {
 	}
 }
 
-func TestDamageAfterOpenIsNeverReturned(t *testing.T) {
+func TestReadOfBytesCorruptedAfterOpenReturnsErrCorrupt(t *testing.T) {
 	t.Parallel()
 	data := content(readerName, 3*chunkSize+5)
 	for name, open := range openers {
@@ -131,7 +131,7 @@ func TestDamageAfterOpenIsNeverReturned(t *testing.T) {
 	}
 }
 
-func TestFailedReadSparesGoodCopy(t *testing.T) {
+func TestReadErrorOnAReplacedOrClosedFileKeepsTheCurrentCopy(t *testing.T) {
 	t.Parallel()
 	data := content(readerName, chunkSize)
 	d := openTest(t, t.TempDir())

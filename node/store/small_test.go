@@ -37,7 +37,7 @@ func TestSmallFileWithTheWrongSHA256IsNotServed(t *testing.T) {
 	d.small = newSmallFiles()
 	c.SHA256[0]++
 	if o := d.openSmall(c, file(d, "a/1")); o != nil {
-		t.Error("bytes with another digest than the entry's are served")
+		t.Error("content that does not match the entry's SHA-256 was served")
 	}
 }
 

@@ -14,7 +14,7 @@ type transparent struct{ Pending }
 
 func (p transparent) Unwrap() Pending { return p.Pending }
 
-func TestSurviveWorksThroughAnyWrapperWithUnwrap(t *testing.T) {
+func TestSurviveUnwrapsNestedPendingWrappers(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/a/@v/v1.0.0.zip"
 	dir, data := t.TempDir(), content(name, 1000)
@@ -34,7 +34,7 @@ func TestSurviveWorksThroughAnyWrapperWithUnwrap(t *testing.T) {
 	want(t, openTest(t, dir), name, data)
 }
 
-func TestSurviveReportsAWrapperWithoutUnwrap(t *testing.T) {
+func TestSurviveReturnsErrUnsupportedForAWrapperWithoutUnwrap(t *testing.T) {
 	t.Parallel()
 	p, err := openTest(t, t.TempDir()).Create("example.com/a/@v/v1.0.0.zip")
 	if err != nil {

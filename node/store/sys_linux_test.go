@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestSpaceIsCountedInFragments(t *testing.T) {
+func TestDiskSpaceUsesFrsizeAndFallsBackToBsize(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		name string

@@ -75,7 +75,7 @@ func TestInvalidChangeRejectsTheWholeUpdate(t *testing.T) {
 	wantRows(t, d, "new")
 }
 
-func TestCorruptRowIsAbsent(t *testing.T) {
+func TestCorruptTableRowIsTreatedAsAbsent(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
 	mustApply(t, d, table.Put("new", "b", []byte("2")))
@@ -102,7 +102,7 @@ func TestTableIsEmptyAndUsableAfterTheIndexIsReplaced(t *testing.T) {
 	wantRows(t, d, "new", "b=2")
 }
 
-func TestFullDiskRefusesTableWritesExceptFindings(t *testing.T) {
+func TestFullDiskRefusesTableWritesExceptForAuditFindings(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
 	d.setStep(func(string) error { return syscall.ENOSPC })
@@ -117,7 +117,7 @@ func TestFullDiskRefusesTableWritesExceptFindings(t *testing.T) {
 	}
 }
 
-func TestModuleIndexFormatIsStable(t *testing.T) {
+func TestStorageFormatOfFirstSeenTimesIsStable(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
 	if err := d.PutFirsts(First{Version: "m@v1.0.0", Time: 0x0102}); err != nil {

@@ -51,10 +51,10 @@ func TestUsageTotalsSurviveARestart(t *testing.T) {
 	}
 	db.Close()
 	d = openTest(t, dir)
-	wantUsage(t, d, "without a tally", want)
+	wantUsage(t, d, "without a saved total", want)
 }
 
-func TestUsageCountsAdoptedAndQuarantinedFiles(t *testing.T) {
+func TestUsageCountsReindexedAndQuarantinedFiles(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	d := openTest(t, dir)
@@ -76,7 +76,7 @@ func TestUsageCountsAdoptedAndQuarantinedFiles(t *testing.T) {
 	flip(t, file(d, bad), 0, 1)
 	wantCorrupt(t, d, bad)
 	want.Quarantined++
-	wantUsage(t, d, "set aside", want)
+	wantUsage(t, d, "quarantined", want)
 	d.Close()
 	wantUsage(t, openTest(t, dir), "opened again", want)
 }

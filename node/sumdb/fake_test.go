@@ -100,7 +100,7 @@ func (r *remote) Fetch(ctx context.Context, t target.Target) ([]byte, error) {
 	db, intercept := r.db, r.intercept
 	r.mu.Unlock()
 	if t.DB != dbName {
-		return nil, fmt.Errorf("asked for database %q", t.DB)
+		return nil, fmt.Errorf("request for unexpected database %q", t.DB)
 	}
 	data, err := db.get(t.Rest)
 	if intercept != nil {

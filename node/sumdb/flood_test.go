@@ -15,14 +15,14 @@ import (
 func TestPanicInLookupIsReturnedAsAnInternalError(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
-	r.remote.set(func(string, []byte, error) ([]byte, error) { panic("a parser's") })
+	r.remote.set(func(string, []byte, error) ([]byte, error) { panic("parser bug") })
 	if _, err := r.Lookup(t.Context(), mod(1)); err == nil || cache.ReasonOf(err) != cache.Internal {
 		t.Errorf("got %v, want an internal error", err)
 	}
 }
 
 // Callers request made-up names and cancel immediately, while the database does not respond.
-func TestLookupIsBusyWhileTooManyAbandonedLookupsRun(t *testing.T) {
+func TestLookupFailsWithBusyWhileTooManyAbandonedLookupsAreRunning(t *testing.T) {
 	t.Parallel()
 	const limit = 4096
 	synctest.Test(t, func(t *testing.T) {

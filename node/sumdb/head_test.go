@@ -9,7 +9,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 )
 
-func TestLatestRefreshesOnceAMinuteAndKeepsTheNewestHead(t *testing.T) {
+func TestLatestHeadIsRefreshedOnceAMinuteAndNeverRolledBack(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)

@@ -10,7 +10,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 )
 
-func TestUnreachableReportsOnlyOutagesAndClearsOnRecovery(t *testing.T) {
+func TestDatabaseIsReportedUnreachableOnlyDuringAnOutage(t *testing.T) {
 	t.Parallel()
 	rateLimited := func(string, []byte, error) ([]byte, error) { return nil, &cache.Error{Reason: cache.Busy} }
 	lookupsFail := func(rest string, data []byte, err error) ([]byte, error) {

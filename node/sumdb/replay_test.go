@@ -11,7 +11,7 @@ import (
 
 // The database grows between the original lookups. The go command's own client must still be able
 // to verify them later without any request to the remote.
-func TestStoredLookupsReplayOfflineInAnyOrder(t *testing.T) {
+func TestStoredLookupsCanBeVerifiedOfflineInAnyOrder(t *testing.T) {
 	t.Parallel()
 	for _, start := range []int{0, 1, 255, 65100} {
 		t.Run(fmt.Sprint(start), func(t *testing.T) {
@@ -101,7 +101,7 @@ func (r *rig) replay(rnd *rand.Rand, known []int) {
 	group.Wait()
 }
 
-func TestLookupsReplayOfflineAfterRecoveringFromALostHead(t *testing.T) {
+func TestStoredLookupsCanBeVerifiedOfflineAfterRecoveringFromALostHead(t *testing.T) {
 	t.Parallel()
 	rnd := rand.New(rand.NewPCG(7, 7))
 	r := newRig(t)
@@ -123,7 +123,7 @@ func TestLookupsReplayOfflineAfterRecoveringFromALostHead(t *testing.T) {
 
 // A go command that reads the stored files directly needs the edge tiles at their width in the
 // record's tree, even if the head advanced during verification.
-func TestEdgeTilesAreStoredIfTheHeadAdvancesDuringALookup(t *testing.T) {
+func TestPartialTilesAreStoredEvenIfTheHeadAdvancesDuringALookup(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.db.grow(t, 0, 300)

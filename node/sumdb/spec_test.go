@@ -75,10 +75,10 @@ func FuzzParseSpec(f *testing.F) {
 			return
 		}
 		if _, err := sumdb.New(sumdb.Config{Spec: spec}); err != nil {
-			t.Errorf("ParseSpec(%q) gives what New rejects: %v", s, err)
+			t.Errorf("New rejects the result of ParseSpec(%q): %v", s, err)
 		}
 		if _, err := target.ForSumdb(spec.Name, "supported"); err != nil {
-			t.Errorf("ParseSpec(%q) gives a name without targets: %v", s, err)
+			t.Errorf("ParseSpec(%q) returned a name that is invalid in a target: %v", s, err)
 		}
 	})
 }

@@ -54,7 +54,7 @@ func TestLookupIsFetchedOnceAndServedFromStorageAfterARestart(t *testing.T) {
 	}
 }
 
-func TestLookupEscapesNamesAndRejectsQueries(t *testing.T) {
+func TestLookupEscapesUppercaseAndRejectsVersionQueries(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	m := module.Version{Path: "example.com/Azure", Version: "v2.0.0-RC1+incompatible"}

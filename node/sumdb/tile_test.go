@@ -13,7 +13,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-func TestTilesMatchTheDatabaseColdWarmAndAfterARestart(t *testing.T) {
+func TestTilesMatchTheDatabaseWhenFetchedCachedOrReloaded(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.db.grow(t, 0, 70000)
@@ -39,7 +39,7 @@ func TestTilesMatchTheDatabaseColdWarmAndAfterARestart(t *testing.T) {
 	r.checkStored()
 }
 
-func TestNarrowerTilesAreCutFromStoredOnesAfterARestart(t *testing.T) {
+func TestPartialTilesAreDerivedOfflineFromWiderStoredTiles(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.db.grow(t, 0, 300)
@@ -64,7 +64,7 @@ func TestNarrowerTilesAreCutFromStoredOnesAfterARestart(t *testing.T) {
 }
 
 // Databases on static storage delete a partial tile once the full one exists.
-func TestMissingPartialTileIsCutFromTheFullTile(t *testing.T) {
+func TestMissingPartialTileIsDerivedFromTheFullTile(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.db.grow(t, 0, 200)
@@ -93,7 +93,7 @@ func TestMissingPartialTileIsCutFromTheFullTile(t *testing.T) {
 	r.checkStored()
 }
 
-func TestTileBeyondTheHeadRefreshesItAtMostOncePerSecond(t *testing.T) {
+func TestRequestsForTilesBeyondTheTreeRefreshTheHeadAtMostOncePerSecond(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
@@ -113,11 +113,11 @@ func TestTileBeyondTheHeadRefreshesItAtMostOncePerSecond(t *testing.T) {
 		start, before := time.Now(), r.remote.requests("latest")
 		for range 10 {
 			_, err := r.tile("tile/8/0/002.p/90")
-			checkReason(t, "soon", err, cache.Broken)
+			checkReason(t, "tile just beyond the tree", err, cache.Broken)
 			_, err = r.tile("tile/8/0/999")
-			checkReason(t, "far away", err, cache.NotFound)
+			checkReason(t, "tile far beyond the tree", err, cache.NotFound)
 			_, err = r.tile("tile/8/data/002.p/90")
-			checkReason(t, "data soon", err, cache.Broken)
+			checkReason(t, "data tile just beyond the tree", err, cache.Broken)
 			time.Sleep(100 * time.Millisecond)
 		}
 		if got := r.remote.requests("latest") - before; time.Duration(got)*time.Second > time.Since(start) {

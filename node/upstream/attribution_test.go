@@ -141,7 +141,7 @@ func hostOf(t *testing.T, base string) string {
 
 // The host has two addresses. The first accepts connections but never responds, like a load
 // balancer without a backend.
-func TestUnresponsiveAddressIsTriedOnce(t *testing.T) {
+func TestUnresponsiveAddressIsSkippedOnLaterConnections(t *testing.T) {
 	t.Parallel()
 	certServer := httptest.NewTLSServer(http.NotFoundHandler()) // only its certificate is used
 	t.Cleanup(certServer.Close)
@@ -192,7 +192,7 @@ func TestUnresponsiveAddressIsTriedOnce(t *testing.T) {
 	}
 }
 
-func TestErrorNamesTheAddress(t *testing.T) {
+func TestDialErrorNamesTheLastAddressTried(t *testing.T) {
 	t.Parallel()
 	c := client(t, upstream.Config{
 		List: "https://mirror.test", Timeouts: upstream.Timeouts{Retry: 50 * time.Millisecond},

@@ -16,7 +16,7 @@ import (
 // request to the same host hangs and another repeatedly has its connection reset.
 func BenchmarkBesideTrouble(b *testing.B) {
 	for _, withFailures := range []bool{false, true} {
-		b.Run(map[bool]string{false: "alone", true: "beside trouble"}[withFailures], func(b *testing.B) {
+		b.Run(map[bool]string{false: "alone", true: "with failing requests"}[withFailures], func(b *testing.B) {
 			s := upstreamtest.New(b, mods...)
 			s.Fault("/slow/", upstreamtest.Fault{DelayHeader: time.Hour})
 			s.Fault("/reset/", upstreamtest.Fault{Drop: true})

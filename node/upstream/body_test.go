@@ -145,7 +145,7 @@ func TestCompressedListResumesWithoutARangeRequest(t *testing.T) {
 		w.Header().Set("Content-Encoding", "gzip")
 		w.Header().Set("ETag", `"1"`)
 		if r.Header.Get("Range") != "" {
-			t.Errorf("a range of decoded bytes was asked for: %q", r.Header.Get("Range"))
+			t.Errorf("unexpected range request for a compressed body: %q", r.Header.Get("Range"))
 		}
 		w.Header().Set("Content-Length", fmt.Sprint(len(gz)))
 		if n.Add(1) == 1 {
@@ -183,7 +183,7 @@ func TestCompressedZipIsDecoded(t *testing.T) {
 	}
 }
 
-func TestCancellationFailsTheReadAndReleasesTheSlot(t *testing.T) {
+func TestCancellationFailsTheReadAndReleasesTheHostConcurrencySlot(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)
 	s.Fault(zip, upstreamtest.Fault{StallAfter: 100})
@@ -224,7 +224,7 @@ func TestReadAfterCloseFails(t *testing.T) {
 }
 
 // The first resumption gets the whole file again and must skip its prefix. The second gets a range.
-func TestSingleByteReadsSurviveTwoInterruptions(t *testing.T) {
+func TestDownloadResumesAfterTwoInterruptions(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)
 	s.Fault(mod, upstreamtest.Fault{CutAfter: 5, Times: 1})

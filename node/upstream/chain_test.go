@@ -18,7 +18,7 @@ import (
 
 // The cases follow TryProxies in cmd/go. In a list, A, B and C are upstreams with the given
 // statuses, F is an empty directory, and M is a missing directory.
-func TestListFallsThroughLikeTheGoCommand(t *testing.T) {
+func TestGOPROXYListFallsThroughLikeTheGoCommand(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		list, statuses string // statuses of A, B, C
@@ -96,7 +96,7 @@ func TestListFallsThroughLikeTheGoCommand(t *testing.T) {
 	}
 }
 
-func TestInvalidListIsRejectedWithoutLeakingSecrets(t *testing.T) {
+func TestInvalidGOPROXYListIsRejectedWithoutLeakingSecrets(t *testing.T) {
 	t.Parallel()
 	tests := []struct{ list, want string }{
 		{",", "no entries"},
@@ -121,7 +121,7 @@ func TestInvalidListIsRejectedWithoutLeakingSecrets(t *testing.T) {
 	}
 }
 
-func TestEntriesAreRedacted(t *testing.T) {
+func TestDisplayedGOPROXYEntriesOmitCredentialsAndURLPaths(t *testing.T) {
 	t.Parallel()
 	c := client(t, upstream.Config{List: "https://me:secret@a.test/secret/go | b.test:8443/?token=secret,http://me:secret@localhost/,file:///srv/go,direct,ignored"})
 	got := strings.Join(c.Entries(), " ")
@@ -192,15 +192,15 @@ func TestOnlyPrivateModulesUseThePrivateList(t *testing.T) {
 			t.Errorf("%+v: %v", test, err)
 		}
 		if got := public.Requests(); len(got) > 0 || len(v.requests) > 0 != test.vcs {
-			t.Errorf("%+v: the public list was asked for %q, version control for %v", test, got, v.requests)
+			t.Errorf("%+v: the public proxy received %q, version control received %v", test, got, v.requests)
 		}
 		if _, err := read(t, c, "example.com/!big/@v/list"); err != nil || slices.ContainsFunc(own.Requests(), func(r string) bool { return strings.Contains(r, "big") }) {
-			t.Errorf("%+v: a public module: %v, the private list was asked for %q", test, err, own.Requests())
+			t.Errorf("%+v: a public module: %v, the private proxy received %q", test, err, own.Requests())
 		}
 	}
 }
 
-func TestDirectoryEntryServesFilesAndClassifiesErrors(t *testing.T) {
+func TestFileURLUpstreamServesFilesAndClassifiesErrors(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)
 	dir := filepath.Join(t.TempDir(), "a folder")

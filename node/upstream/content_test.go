@@ -13,7 +13,7 @@ import (
 )
 
 // A 200 response with implausible content is a failure, so it falls through only after "|".
-func TestImplausibleContentIsAFailureOfTheEntry(t *testing.T) {
+func TestImplausibleContentCountsAsAnUpstreamFailure(t *testing.T) {
 	t.Parallel()
 	const login = "<!doctype html><title>Sign in</title>"
 	good := upstreamtest.New(t, mods...)
@@ -56,7 +56,7 @@ func TestInvalidSumdbDataIsAttributedToTheProxy(t *testing.T) {
 	}
 }
 
-func TestListKeepsOnlyValidVersionsOfTheModule(t *testing.T) {
+func TestVersionListKeepsOnlyValidVersionsOfTheModule(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct{ path, body, want string }{
 		{"example.com/a", "v1.0.0\nv4.0.0\nlatest\n", "v1.0.0\n"},
@@ -132,7 +132,7 @@ func TestLatestFallsBackToTheVersionList(t *testing.T) {
 	}
 }
 
-func TestLatestInADirectoryComesFromTheVersionList(t *testing.T) {
+func TestLatestFromAFileURLIsDerivedFromTheVersionList(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	for name, text := range map[string]string{"list": "v1.0.0\n", "v1.0.0.info": `{"Version":"v1.0.0"}`} {
@@ -149,7 +149,7 @@ func TestLatestInADirectoryComesFromTheVersionList(t *testing.T) {
 	}
 }
 
-func TestNotFoundWhoseBodyReportsAFailureIsNotAbsence(t *testing.T) {
+func TestNotFoundWithAFailureMessageIsReportedAsAnUpstreamFailure(t *testing.T) {
 	t.Parallel()
 	const unable = "\tfatal: unable to access 'https://github.com/a/b/': "
 	good := upstreamtest.New(t, mods...)
@@ -186,7 +186,7 @@ func TestNotFoundWhoseBodyReportsAFailureIsNotAbsence(t *testing.T) {
 	}
 }
 
-func TestErrorQuotesTheMessageInTextHTMLOrJSON(t *testing.T) {
+func TestErrorQuotesTheMessageFromATextHTMLOrJSONBody(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct{ contentType, body, want string }{
 		{"text/plain", "no license", "403 Forbidden: no license"},

@@ -45,7 +45,7 @@ func TestDropSelfRemovesEntriesThatPointToThisProcess(t *testing.T) {
 	for _, test := range tests {
 		kept, dropped := dropSelf(test.list, m, []netip.AddrPort{netip.MustParseAddrPort(test.self)})
 		if got := strings.Join(dropped, " "); kept != test.kept || got != test.dropped {
-			t.Errorf("%s, we are %s: kept %q, dropped %q, want %q, %q", test.list, test.self, kept, got, test.kept, test.dropped)
+			t.Errorf("%s, listening on %s: kept %q, dropped %q, want %q, %q", test.list, test.self, kept, got, test.kept, test.dropped)
 		}
 	}
 	if name, err := os.Hostname(); err == nil {
@@ -94,7 +94,7 @@ func FuzzOneLine(f *testing.F) {
 	})
 }
 
-func TestParseRetryAfter(t *testing.T) {
+func TestRetryAfterIsParsedAsSecondsOrADateAndCappedAtAnHour(t *testing.T) {
 	t.Parallel()
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	tests := []struct {
@@ -119,7 +119,7 @@ func TestParseRetryAfter(t *testing.T) {
 	}
 }
 
-func TestParseContentRange(t *testing.T) {
+func TestParseContentRangeAcceptsOnlyValidByteRanges(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		value        string

@@ -23,7 +23,7 @@ func TestEntriesSeparatedBySpacesOrSemicolonsAreRejected(t *testing.T) {
 	}
 }
 
-func TestListAcceptsCommonSpellingVariants(t *testing.T) {
+func TestGOPROXYListAcceptsCaseWhitespaceAndURLVariants(t *testing.T) {
 	t.Parallel()
 	for list, want := range map[string]string{
 		"https://a.test,Direct":              "https://a.test direct",

@@ -92,10 +92,10 @@ func TestClientBacksOffFromADownHostUntilItRecovers(t *testing.T) {
 		}
 	}
 	if got := dials.Load(); got > 3*4+2 {
-		t.Errorf("%d connections were tried, want 4 for each of 3 requests and one now and then", got)
+		t.Errorf("%d dials, want 4 for each of 3 requests plus at most 2 probes", got)
 	}
 	down.Store(false)
-	waitFor(t, "the host's return", func() bool {
+	waitFor(t, "the host to recover", func() bool {
 		_, err := read(t, c, mod)
 		return err == nil
 	})
@@ -156,7 +156,7 @@ func TestConcurrentRequestsPerHostAreLimited(t *testing.T) {
 	}
 }
 
-func TestWaitingForASlotEndsWithTheContext(t *testing.T) {
+func TestWaitForAHostConcurrencySlotEndsAtTheContextDeadline(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)
 	s.Fault(zip, upstreamtest.Fault{StallAfter: 100})
@@ -227,7 +227,7 @@ func TestSlowTLSHandshakeTimesOut(t *testing.T) {
 	checkError(t, err, cache.Slow, "TLS handshake did not complete within 50ms")
 }
 
-func TestObserverSeesEachAttempt(t *testing.T) {
+func TestObserverIsCalledForEachAttempt(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)
 	s.Fault("", upstreamtest.Fault{Drop: true, Times: 1})

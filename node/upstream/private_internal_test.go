@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestProxiedPrivateModulesSkipThePublicProxy(t *testing.T) {
+func TestPrivateModulesThatMayUseProxiesStillSkipThePublicProxy(t *testing.T) {
 	t.Parallel()
 	c, err := New(Config{
 		List: "https://mirror.test,https://any.golang.org", Private: "corp.test",

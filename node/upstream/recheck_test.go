@@ -15,7 +15,7 @@ import (
 	"github.com/ringmod/ringmod/node/upstream"
 )
 
-func TestRecoveryIsDetectedWithoutClientRequests(t *testing.T) {
+func TestProxyRecoveryIsDetectedWithoutClientRequests(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		l := memconn.Listen(1 << 16)

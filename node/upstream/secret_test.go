@@ -102,7 +102,7 @@ func TestNetrcChangesApplyWithoutARestart(t *testing.T) {
 	checkError(t, err, cache.Denied, "401 Unauthorized: sign in (using the credentials in the netrc file)")
 	onDenied = func() { write("machine 127.0.0.1 login me password secret") }
 	if _, err := read(t, c, mod); err != nil {
-		t.Errorf("renewed while the request was under way: %v", err)
+		t.Errorf("with credentials rotated during the request: %v", err)
 	}
 }
 
@@ -184,7 +184,7 @@ func tlsConfig(t *testing.T, c *http.Client) *tls.Config {
 	return &tls.Config{RootCAs: tr.TLSClientConfig.RootCAs, MinVersion: tls.VersionTLS12}
 }
 
-func TestHTTPSResumesAndRejectsDowngradesAndUnknownCAs(t *testing.T) {
+func TestHTTPSClientResumesDownloadsAndRejectsHTTPRedirectsAndUnknownCAs(t *testing.T) {
 	t.Parallel()
 	s, httpClient := upstreamtest.NewTLS(t, mods...)
 	c := client(t, upstream.Config{List: s.URL, TLS: tlsConfig(t, httpClient)})
@@ -227,7 +227,7 @@ func TestConnectionsAreReused(t *testing.T) {
 	}
 }
 
-func TestListErrorDoesNotLeakPartOfALongPassword(t *testing.T) {
+func TestGOPROXYParseErrorDoesNotLeakPartOfALongPassword(t *testing.T) {
 	t.Parallel()
 	long := strings.Repeat("secret", 300)
 	_, err := upstream.New(upstream.Config{List: "https://me:" + long + "%zz@host.test"})

@@ -22,7 +22,7 @@ const (
 
 // The cases follow initBase in cmd/go. A and B are proxies that respond to "supported" with the
 // given statuses, and F is a directory.
-func TestSumdbRouteIsChosenLikeTheGoCommand(t *testing.T) {
+func TestSumdbSourceIsChosenAsInTheGoCommand(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		list, statuses string
@@ -85,7 +85,7 @@ func TestSumdbRouteIsChosenLikeTheGoCommand(t *testing.T) {
 				}
 				data := readAll(t, resp.Body)
 				if !strings.Contains(data, "example.com/Big v1.0.0-RC1/go.mod h1:") {
-					t.Errorf("lookup answered %q", data)
+					t.Errorf("lookup returned %q", data)
 				}
 			}
 			if got := trace.String(); got != test.requests {
@@ -126,7 +126,7 @@ func TestSumdbIsHTTPSByDefault(t *testing.T) {
 	checkError(t, err, cache.Broken, "refusing to connect to sum.upstream.test:443")
 }
 
-func TestConcurrentLookupsFindTheSumdbRouteOnce(t *testing.T) {
+func TestConcurrentLookupsCheckForSumdbSupportOnce(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)
 	c := client(t, upstream.Config{List: s.URL})

@@ -74,7 +74,7 @@ func readCtx(ctx context.Context, t testing.TB, c *upstream.Client, name string)
 	defer resp.Body.Close()
 	data, err := io.ReadAll(resp.Body)
 	if err == nil && resp.Size >= 0 && resp.Size != int64(len(data)) {
-		t.Errorf("%s: %d bytes, announced %d", name, len(data), resp.Size)
+		t.Errorf("%s: read %d bytes, but Size is %d", name, len(data), resp.Size)
 	}
 	return string(data), err
 }
@@ -99,7 +99,7 @@ func checkError(t *testing.T, err error, reason cache.Reason, text string) *cach
 	return e
 }
 
-func TestFetchesEveryKind(t *testing.T) {
+func TestFetchReturnsEveryKindOfModuleFile(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)
 	s.Query("example.com/a", "main", "v1.1.0")
@@ -200,8 +200,8 @@ func TestUpstreamFaultsDetermineTheErrorAndRetryCount(t *testing.T) {
 		{"mod with wrong Content-Encoding", mod, upstreamtest.Fault{Header: http.Header{"Content-Encoding": {"gzip"}}}, cache.Broken, "does not match its Content-Encoding", 1},
 		{"encoded", zip, upstreamtest.Fault{Header: http.Header{"Content-Encoding": {"br"}}}, cache.Broken, `content encoding "br"`, 1},
 		{"drop", mod, upstreamtest.Fault{Drop: true}, cache.Broken, "connection reset", 4},
-		{"silent", mod, upstreamtest.Fault{DelayHeader: time.Hour}, cache.Slow, "no response within 300ms", 1},
-		{"silent error body", mod, upstreamtest.Fault{Status: 404, Body: "half of it", StallAfter: 4}, cache.NotFound, "half", 1},
+		{"no response", mod, upstreamtest.Fault{DelayHeader: time.Hour}, cache.Slow, "no response within 300ms", 1},
+		{"stalled error body", mod, upstreamtest.Fault{Status: 404, Body: "half of it", StallAfter: 4}, cache.NotFound, "half", 1},
 		{"large list", list, upstreamtest.Fault{Body: strings.Repeat("x", 16<<20+1)}, cache.Broken, "16 MiB limit for list", 1},
 		{"large mod, no length", mod, upstreamtest.Fault{Chunked: true, Body: strings.Repeat("x", 16<<20+1)}, cache.Broken, "16 MiB limit", 1},
 		{"large info", "example.com/a/@v/v1.0.0.info", upstreamtest.Fault{Body: strings.Repeat("x", 1<<20+1)}, cache.Broken, "1 MiB limit", 1},

@@ -30,7 +30,7 @@ func (v *fakeVCS) Fetch(_ context.Context, t target.Target) (*upstream.Response,
 
 // Errors from version control rank like those of any other entry, except that ErrNoHost does not
 // override a proxy's 404.
-func TestDirectIsTriedWhenTheGoCommandWouldTryIt(t *testing.T) {
+func TestVersionControlIsTriedOnlyWhenTheGoCommandWouldTryIt(t *testing.T) {
 	t.Parallel()
 	const tried = true
 	no := func(reason cache.Reason) *cache.Error {
@@ -69,7 +69,7 @@ func TestDirectIsTriedWhenTheGoCommandWouldTryIt(t *testing.T) {
 		_, err := read(t, c, mod)
 		name := fmt.Sprintf("%s, private %q, %d, %v", test.list, test.private, test.fault.Status, test.vcs)
 		if (len(v.requests) > 0) != test.tried {
-			t.Errorf("%s: version control was asked for %v, want %v", name, v.requests, test.tried)
+			t.Errorf("%s: version control received %v, want it to be tried: %v", name, v.requests, test.tried)
 		}
 		if test.text == "" && test.reason == 0 {
 			if err != nil {

@@ -144,7 +144,7 @@ func TestStreamingDoesNotChangeTheResultForAnyZipLayout(t *testing.T) {
 				}
 			}
 			if streamed > test.streamed {
-				t.Errorf("%d entries hashed ahead, want %d", streamed, test.streamed)
+				t.Errorf("%d entries streamed, want at most %d", streamed, test.streamed)
 			}
 			d := streamAll(t.Context(), New(1), bytes.NewReader(test.data), int64(len(test.data)))
 			if got := len(d.entries); got != test.streamed {
@@ -186,7 +186,7 @@ func TestStreamingDoesNotChangeTheResultForRandomZips(t *testing.T) {
 }
 
 // The test uses up to eight golang.org/x zips from the local module cache, if there are any.
-func TestStreamedHashOfRealZipsMatchesHashZip(t *testing.T) {
+func TestStreamedHashOfRealZipsMatchesTheGoCommand(t *testing.T) {
 	t.Parallel()
 	home, _ := os.UserHomeDir()
 	names, _ := filepath.Glob(filepath.Join(home, "go/pkg/mod/cache/download/golang.org/x/*/@v/*.zip"))
@@ -272,7 +272,7 @@ func TestStalledDownloadsDoNotHoldWorkerSlots(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, err := v.Zip(t.Context(), downloadModule, f, int64(len(data))); got != want || err != nil {
-		t.Errorf("Zip beside 64 slow downloads = %q, %v, want %q", got, err, want)
+		t.Errorf("Zip during 64 stalled downloads = %q, %v, want %q", got, err, want)
 	}
 	waiting[0].Close()
 	if got, err := waiting[1].Zip(downloadModule, int64(len(data))); got != want || err != nil {
@@ -285,7 +285,7 @@ func TestStalledDownloadsDoNotHoldWorkerSlots(t *testing.T) {
 	if _, err := waiting[2].Zip(downloadModule, int64(len(data))); !errors.Is(err, context.Canceled) {
 		t.Errorf("Zip of a cancelled download: %v, want %v", err, context.Canceled)
 	}
-	waitForFreeSlots(t, v, "a slot is lost")
+	waitForFreeSlots(t, v, "a worker slot was leaked")
 }
 
 // waitForFreeSlots waits until all worker slots are released, and fails with message after 30 s.
@@ -334,7 +334,7 @@ func TestStreamingLimitsEntryCountAndUncompressedSize(t *testing.T) {
 	}
 }
 
-func TestPanicWhileStreamingPropagatesToZip(t *testing.T) {
+func TestPanicInTheStreamingGoroutineIsRethrownToTheCaller(t *testing.T) {
 	t.Parallel()
 	data := largeZip()
 	f := &panickingReader{ReaderAt: bytes.NewReader(data)}
@@ -380,7 +380,7 @@ func FuzzDownload(f *testing.F) {
 		got, err := d.Zip(downloadModule, int64(len(data)))
 		want, wantErr := verifyWithoutStreaming(t.Context(), v, bytes.NewReader(data), int64(len(data)))
 		if got != want || fmt.Sprint(err) != fmt.Sprint(wantErr) {
-			t.Errorf("in sequence: %q, %v, by the directory: %q, %v", got, err, want, wantErr)
+			t.Errorf("with streaming: %q, %v, without: %q, %v", got, err, want, wantErr)
 		}
 	})
 }

@@ -32,7 +32,7 @@ func checkBroken(t *testing.T, what string, err error, want string) {
 	}
 }
 
-func TestInfoRequiresValidJSONWithAMatchingCanonicalVersion(t *testing.T) {
+func TestInfoFileMustBeValidJSONWithAMatchingCanonicalVersion(t *testing.T) {
 	t.Parallel()
 	tests := []struct{ name, target, data, want string }{
 		{"full", "a.b/c/@v/v1.2.3.info", `{"Version":"v1.2.3","Time":"2024-01-02T03:04:05Z","Origin":{"VCS":"git","Ref":"refs/tags/v1.2.3"}}`, ""},
@@ -60,7 +60,7 @@ func TestInfoRequiresValidJSONWithAMatchingCanonicalVersion(t *testing.T) {
 	}
 }
 
-func TestModValidatesTheFileAndReturnsItsGoSumHash(t *testing.T) {
+func TestGoModValidationRejectsInvalidFilesAndReturnsTheGoSumHash(t *testing.T) {
 	t.Parallel()
 	tests := []struct{ name, data, want string }{
 		{"plain", "module a.b/c\n", ""},
@@ -81,7 +81,7 @@ func TestModValidatesTheFileAndReturnsItsGoSumHash(t *testing.T) {
 	}
 }
 
-func TestListRejectsLinesThatDoNotStartWithAVersion(t *testing.T) {
+func TestVersionListIsRejectedIfALineDoesNotStartWithAVersion(t *testing.T) {
 	t.Parallel()
 	tests := []struct{ name, data, want string }{
 		{"empty", "", ""},

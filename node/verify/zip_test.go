@@ -71,7 +71,7 @@ func manyFiles(t testing.TB, n int) []byte {
 	return makeZip(t, append(files, prefix+"empty/", "")...)
 }
 
-func TestZipHashMatchesHashZipForAnyReaderAndWorkerCount(t *testing.T) {
+func TestZipHashMatchesTheGoCommandForAnyReaderAndWorkerCount(t *testing.T) {
 	t.Parallel()
 	data := manyFiles(t, 100)
 	f := writeFile(t, data)
@@ -104,7 +104,7 @@ func withDeclaredSize(data []byte, size uint32) []byte {
 	return data
 }
 
-func TestZipRejectsInvalidModuleZips(t *testing.T) {
+func TestInvalidModuleZipsAreRejected(t *testing.T) {
 	t.Parallel()
 	good := makeZip(t, prefix+"go.mod", "module example.com/m\n")
 	large := makeZip(t, prefix+"a", strings.Repeat("a", 1<<20))
@@ -178,7 +178,7 @@ func TestZipReportsReadErrorsAsInternal(t *testing.T) {
 	}
 }
 
-func TestCanceledZipFailsWithoutLeakingASlot(t *testing.T) {
+func TestCanceledZipVerificationFailsWithoutLeakingAWorkerSlot(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()

@@ -59,7 +59,7 @@ func TestGetConsumesExactlyOneResponsePerCall(t *testing.T) {
 		var seen int64
 		total, err := conn.get("/plain", false, func(n int) bool { seen += int64(n); return true })
 		if err != nil || total != size || seen != size {
-			t.Fatalf("answer %d: got %d bytes, %d seen, %v; want %d", i, total, seen, err, size)
+			t.Fatalf("response %d: got %d bytes, %d seen, %v; want %d", i, total, seen, err, size)
 		}
 	}
 }
@@ -86,7 +86,7 @@ func TestStampedeSucceedsOnlyForCompleteResponses(t *testing.T) {
 	}
 }
 
-func TestStreamReportsThroughputAndRequiresContentLength(t *testing.T) {
+func TestStreamingClientReportsThroughputAndRequiresContentLength(t *testing.T) {
 	t.Parallel()
 	s := serveBodies(t, 1<<20)
 	rate, err := stream(t.Context(), s.Listener.Addr().String(), newSinglePass("/plain", "/plain", "/plain"), 2, time.Minute)
@@ -98,7 +98,7 @@ func TestStreamReportsThroughputAndRequiresContentLength(t *testing.T) {
 	}
 }
 
-func TestBuiltinLoadReportsRateOrFailsWithoutValidResponses(t *testing.T) {
+func TestBuiltinLoadClientReportsARateOnlyForSuccessfulRequests(t *testing.T) {
 	t.Parallel()
 	s := serveBodies(t, 100)
 	got, err := builtinLoad(t.Context(), s.Listener.Addr().String(), newSinglePass(slices.Repeat([]string{"/plain"}, 2*loadConns)...), time.Minute)
@@ -190,7 +190,7 @@ func TestNginxServesFilesStaticallyAndAsACache(t *testing.T) {
 	}
 }
 
-func TestStartRingmodFailsIfTheProcessExits(t *testing.T) {
+func TestStartingRingmodFailsIfTheProcessExits(t *testing.T) {
 	t.Parallel()
 	b := &bench{options: options{ringmod: "/bin/false"}}
 	if p, err := b.startRingmod(t.Context(), serveConfig{}); err == nil {

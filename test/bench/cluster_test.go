@@ -51,7 +51,7 @@ func startNaive(t *testing.T, args ...string) string {
 	return ""
 }
 
-func TestNaivePairServesFilesAndRejectsBadPaths(t *testing.T) {
+func TestNaiveGatewayAndNodeServeFilesAndRejectBadPaths(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	files := map[string][]byte{
@@ -78,7 +78,7 @@ func TestNaivePairServesFilesAndRejectsBadPaths(t *testing.T) {
 	}
 }
 
-func TestNaiveIgnoresOtherArgumentsAndReportsErrors(t *testing.T) {
+func TestNaiveServersNeedTheirSubcommandAndAnExistingDirectory(t *testing.T) {
 	t.Parallel()
 	for _, args := range [][]string{nil, {naiveNodeName}, {"-rows", "warm"}, {naiveGatewayName, "a", "b"}} {
 		if ok, err := naive(t.Context(), args, t.Output()); ok || err != nil {
@@ -90,7 +90,7 @@ func TestNaiveIgnoresOtherArgumentsAndReportsErrors(t *testing.T) {
 	}
 }
 
-func TestCycleRepeatsAndSinglePassEnds(t *testing.T) {
+func TestPathSequenceRepeatsUnlessItIsSinglePass(t *testing.T) {
 	t.Parallel()
 	cycle, once := newCycle("/a", "/b", "/c"), newSinglePass("/a", "/b", "/c")
 	for i, want := range []string{"/a", "/b", "/c", "/a", "/b"} {
@@ -136,7 +136,7 @@ func (l *pathLog) requested() []string {
 	return slices.Clone(l.paths)
 }
 
-func TestRequestAllRequestsEachPathOnce(t *testing.T) {
+func TestConcurrentClientsRequestEachPathExactlyOnce(t *testing.T) {
 	t.Parallel()
 	l := newPathLog(t)
 	want := []string{"/a", "/b", "/c", "/d", "/e"}
@@ -148,7 +148,7 @@ func TestRequestAllRequestsEachPathOnce(t *testing.T) {
 	}
 }
 
-func TestWrkContinuesACycleFromItsCurrentPosition(t *testing.T) {
+func TestWrkResumesAPathSequenceFromItsCurrentPosition(t *testing.T) {
 	t.Parallel()
 	wrk, err := exec.LookPath("wrk")
 	if err != nil {
@@ -188,7 +188,7 @@ func TestWrkContinuesACycleFromItsCurrentPosition(t *testing.T) {
 	}
 }
 
-func TestStreamLimitedStaysWithinItsRate(t *testing.T) {
+func TestRateLimitedDownloadsStayWithinTheirRate(t *testing.T) {
 	t.Parallel()
 	s := serveBodies(t, 64<<20)
 	const limit, clients = 1 << 20, 3
@@ -204,7 +204,7 @@ func TestStreamLimitedStaysWithinItsRate(t *testing.T) {
 	}
 }
 
-func TestTrickleCountsUnfinishedDownloads(t *testing.T) { //nolint:paralleltest // limits a latency
+func TestRateLimitedThroughputIncludesUnfinishedDownloads(t *testing.T) { //nolint:paralleltest // limits a latency
 	if testing.Short() {
 		t.Skip("needs an idle machine; run by make test-long")
 	}
@@ -214,7 +214,7 @@ func TestTrickleCountsUnfinishedDownloads(t *testing.T) { //nolint:paralleltest 
 	}
 }
 
-func TestSumMetricAddsOnlySamplesWithTheExactName(t *testing.T) {
+func TestMetricSumIncludesOnlySamplesWithTheExactName(t *testing.T) {
 	t.Parallel()
 	const text = `# HELP ringmod_peer_requests_total Objects asked of peers
 # TYPE ringmod_peer_requests_total counter
@@ -237,7 +237,7 @@ bad{a="b"} x
 	}
 }
 
-func TestOriginCheckToleratesOnlySmallDeviations(t *testing.T) {
+func TestOriginCheckAllowsOnlyAFewResponsesFromTheWrongSource(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		name                                string
@@ -259,7 +259,7 @@ func TestOriginCheckToleratesOnlySmallDeviations(t *testing.T) {
 	}
 }
 
-func TestMeteredFailsIfResponsesHaveTheWrongOrigin(t *testing.T) {
+func TestMeasuringNodeTrafficFailsIfNoRequestReachesTheNode(t *testing.T) {
 	t.Parallel()
 	admin := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Write([]byte("ringmod_peer_requests_total 5\n")) // constant, so no request reaches the node
@@ -315,7 +315,7 @@ func TestGeneratedZipsAndInfosAreValid(t *testing.T) {
 	}
 }
 
-func TestNewGatewayFailsIfTheProcessExits(t *testing.T) {
+func TestStartingAGatewayFailsIfTheProcessExits(t *testing.T) {
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

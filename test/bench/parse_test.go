@@ -103,7 +103,7 @@ func TestParsePeakReturnsVmHWMInMegabytes(t *testing.T) {
 	}
 }
 
-func TestParseMachineSumsBusyTimeAndCountsCPUs(t *testing.T) {
+func TestParsingProcStatYieldsBusyTimeAndCPUCount(t *testing.T) {
 	t.Parallel()
 	const text = `cpu  1000 200 300 99999 88888 40 60 77777 5 6
 cpu0 500 100 150 50000 44444 20 30 0 0 0
@@ -122,7 +122,7 @@ ctxt 678
 	}
 }
 
-func TestReadTreeSucceedsOnlyForExistingProcesses(t *testing.T) {
+func TestResourceUsageCanBeReadOnlyForExistingProcesses(t *testing.T) {
 	t.Parallel()
 	got, err := readTree(os.Getpid())
 	if err != nil || got.rss < 1 {
@@ -154,7 +154,7 @@ func TestParseReadyAcceptsOnlyReadyLines(t *testing.T) {
 	}
 }
 
-func TestTailFindsASplitReadyLineAndKeepsTheEnd(t *testing.T) {
+func TestLogTailFindsAReadyLineAcrossWritesAndKeepsTheLatestOutput(t *testing.T) {
 	t.Parallel()
 	log := newTail()
 	for _, piece := range []string{"level=INFO msg=starting\nrea", "dy http=127.0.0.1:1 adm", "in=x\nready http=127.0.0.1:2\n"} {

@@ -90,7 +90,7 @@ func TestRemoteCountsRequestsAndRecordsErrors(t *testing.T) {
 	}
 }
 
-func TestPacedKeepsItsRate(t *testing.T) {
+func TestPacedWriterSendsAtTheDefaultRate(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
@@ -101,7 +101,7 @@ func TestPacedKeepsItsRate(t *testing.T) {
 			}
 		}
 		if got := time.Since(start).Round(time.Millisecond); got != 2*time.Second {
-			t.Errorf("two seconds of bytes took %s", got)
+			t.Errorf("writing took %s, want 2s", got)
 		}
 	})
 }

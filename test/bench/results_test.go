@@ -14,7 +14,7 @@ import (
 
 const committedResults = "../../docs/reference/benchmarks.json"
 
-func TestPageAndChartMatchTheResults(t *testing.T) {
+func TestBenchmarkPageAndChartMatchTheCommittedResults(t *testing.T) {
 	t.Parallel()
 	files, err := rendered(committedResults)
 	if err != nil {
@@ -27,7 +27,7 @@ func TestPageAndChartMatchTheResults(t *testing.T) {
 	}
 }
 
-func TestComparisonsUseMeasuredScenarios(t *testing.T) {
+func TestEveryRatioRefersToListedScenarios(t *testing.T) {
 	t.Parallel()
 	for _, c := range ratioSpecs {
 		for _, s := range []scenario{c.ours, c.base} {
@@ -52,7 +52,7 @@ func TestStoreResultReplacesOnlyTheNamedEntry(t *testing.T) {
 	}
 }
 
-func TestGoalsAreCheckedAgainstTheBaseline(t *testing.T) {
+func TestSlowDownloadOrHighMemoryUseMissesAProjectGoal(t *testing.T) {
 	t.Parallel()
 	const ours = "prom/cold/cluster/ringmod-download"
 	for _, tt := range []struct {

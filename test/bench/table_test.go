@@ -29,7 +29,7 @@ func TestSpreadFormatsMinMedianAndMax(t *testing.T) {
 	}
 }
 
-func TestVerdictChecksEachKindOfGoal(t *testing.T) {
+func TestMetricPassesOnlyIfItsGoalIsMet(t *testing.T) {
 	t.Parallel()
 	r := spread{0.6, 0.8, 1.2}
 	tests := []struct {
@@ -58,7 +58,7 @@ func TestVerdictChecksEachKindOfGoal(t *testing.T) {
 	}
 }
 
-func TestPrintComparisonsFormatsResultsAndReportsMisses(t *testing.T) {
+func TestResultTableShowsMeasurementsAndMissedGoals(t *testing.T) {
 	t.Parallel()
 	done := comparison{
 		base: "nginx", ours: "ringmod",
@@ -83,7 +83,7 @@ CPU    s      -            1/1/1      -                           30%
 	}
 }
 
-func TestPrintComparisonsRepeatsTheHeaderWhenSidesChange(t *testing.T) {
+func TestResultTableRepeatsTheHeaderWhenTheComparedServersChange(t *testing.T) {
 	t.Parallel()
 	with := func(base string, m metric) comparison {
 		return comparison{base: base, ours: "ours", metrics: []metric{m}, pairs: []pair{{base: []float64{100}, ours: []float64{130}}}}
@@ -110,7 +110,7 @@ z    MB    100/100/100  130/130/130  1.3/1.3/1.3          0%
 	}
 }
 
-func TestComparisonAlternatesSidesAndKeepsPairsAfterAnError(t *testing.T) {
+func TestComparisonAlternatesRunOrderAndKeepsResultsAfterAnError(t *testing.T) {
 	t.Parallel()
 	var order string
 	var c comparison
@@ -133,7 +133,7 @@ func TestComparisonAlternatesSidesAndKeepsPairsAfterAnError(t *testing.T) {
 	}
 }
 
-func TestRunPolicyLimitsOnlyExtraPairs(t *testing.T) {
+func TestDeadlineAndAttemptLimitApplyOnlyToExtraRuns(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	r := runPolicy{runs: 2, attempts: 4, until: now}
@@ -156,7 +156,7 @@ func TestRunPolicyLimitsOnlyExtraPairs(t *testing.T) {
 	}
 }
 
-func TestQuietestKeepsThePairsWithLeastOtherWork(t *testing.T) {
+func TestRunsWithTheLeastUnrelatedLoadAreKept(t *testing.T) {
 	t.Parallel()
 	pairs := quietest([]pair{{otherWork: 0.5}, {otherWork: 0.1}, {otherWork: 0.3}}, 2)
 	if len(pairs) != 2 || pairs[0].otherWork != 0.1 || pairs[1].otherWork != 0.3 {

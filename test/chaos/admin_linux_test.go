@@ -79,7 +79,7 @@ func (c *chaos) drain() {
 	p := c.cluster.Member(name)
 	c.startCommand("drain of "+name, name, "has left", func() {
 		if err := p.Wait(); err != nil {
-			c.t.Errorf("%s ended with %v after it has left", name, err)
+			c.t.Errorf("%s exited with %v after leaving the cluster", name, err)
 		}
 		c.cluster.Remove(name)
 	}, "drain", name)
@@ -102,7 +102,7 @@ func (c *chaos) lose() {
 func (c *chaos) wipe() {
 	c.settle()
 	name := c.choose(plainDisk)
-	c.logf("empty %s", name)
+	c.logf("wipe %s", name)
 	c.cluster.Member(name).Kill()
 	dir := c.cluster.DataDir(name)
 	entries, err := os.ReadDir(dir)
@@ -126,7 +126,7 @@ func (c *chaos) corrupt() {
 			flipped++
 		}
 	})
-	c.logf("rot %d objects of %s", flipped, name)
+	c.logf("corrupt %d objects of %s", flipped, name)
 	c.broken["rot of "+name] = activeFault{heal: func() {
 		if !slices.Contains(c.nodes, name) {
 			return // the node has since been drained or lost
@@ -136,7 +136,7 @@ func (c *chaos) corrupt() {
 		defer cancel()
 		systest.Eventually(c.t, "the disk of "+name+" to be writable", func() bool { return c.cluster.Member(name).Metric("ringmod_disk_read_only") == 0 })
 		if status, text := c.cluster.Member(name).Command(ctx, "scrub", name, "--all"); status != 0 {
-			c.t.Errorf("ringmod scrub ended with %d:\n%s", status, text)
+			c.t.Errorf("ringmod scrub exited with status %d:\n%s", status, text)
 		}
 	}}
 }
@@ -233,7 +233,7 @@ func (c *chaos) allConfirmed(text string) bool {
 // replicas.
 func (c *chaos) waitReplicated() {
 	c.t.Helper()
-	took := systest.Within(c.t, replicationTimeout, "copies to be where they belong", func() error {
+	took := systest.Within(c.t, replicationTimeout, "all objects to be on their replicas", func() error {
 		for name, byRegion := range c.holders() {
 			for region, nodes := range byRegion {
 				for _, want := range c.cluster.Replicas(region, name) {
@@ -246,7 +246,7 @@ func (c *chaos) waitReplicated() {
 		}
 		return nil
 	})
-	c.logf("all copies are where they belong after %v", took.Round(time.Millisecond))
+	c.logf("all objects are on their replicas after %v", took.Round(time.Millisecond))
 }
 
 // holders returns the nodes that have each object, by object name and region.
@@ -274,7 +274,7 @@ func (c *chaos) checkDiskContents() {
 			want, ours := sums[name]
 			data, err := os.ReadFile(path)
 			if ours && (err != nil || sha256.Sum256(data) != want) {
-				c.t.Errorf("%s has wrong bytes of %s: %v", node, name, err)
+				c.t.Errorf("%s has the wrong content for %s: %v", node, name, err)
 			}
 		})
 	}
@@ -286,7 +286,7 @@ func (c *chaos) checkPurged(names []string, skip int) {
 	for _, node := range c.nodes {
 		c.eachObject(node, func(_, name string) {
 			if slices.Contains(names, name) {
-				c.t.Errorf("I10 %s holds %s, which was purged", node, name)
+				c.t.Errorf("I10 %s stores %s, which was purged", node, name)
 			}
 		})
 	}

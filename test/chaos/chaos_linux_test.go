@@ -268,7 +268,7 @@ func (c *chaos) settle() {
 		}
 		if status != 0 || !strings.Contains(text, "all modules are fully replicated") {
 			time.Sleep(300 * time.Millisecond)
-			return fmt.Errorf("ringmod status says:\n%s", text)
+			return fmt.Errorf("ringmod status printed:\n%s", text)
 		}
 		return nil
 	})

@@ -119,7 +119,7 @@ func (h *history) check() (violations []string) {
 		n, clock := len(r.versions), r.start.Format(clockLayout)
 		for v, text := range r.versions {
 			if text != fmt.Sprintf("v1.%d.0", v) || n > len(h.published) {
-				violations = append(violations, fmt.Sprintf("%s %s: I1 upstream never said %q", clock, r.gateway, r.versions))
+				violations = append(violations, fmt.Sprintf("%s %s: I1 upstream never returned %q", clock, r.gateway, r.versions))
 				break
 			}
 		}

@@ -95,7 +95,7 @@ func TestOwnAddressAsUpstreamIsRefused(t *testing.T) {
 	status, _, stderr := harness.Run(t, nil, "serve", "--http-addr", addr, "--grpc-addr", "127.0.0.1:0", "--admin-addr", "127.0.0.1:0", "--gossip-addr", "127.0.0.1:0",
 		"--data-dir", t.TempDir(), "--upstream", "http://"+addr)
 	if status != 2 || !strings.Contains(stderr, "points back") {
-		t.Errorf("exit status %d, stderr %q, want 2 and a line that says that the upstream points back here", status, stderr)
+		t.Errorf("exit status %d, stderr %q, want 2 and an error that the upstream points back to this process", status, stderr)
 	}
 }
 
@@ -112,7 +112,7 @@ func TestOwnAddressInGOPROXYFallsBackToTheDefaultUpstream(t *testing.T) {
 	p = harness.ServeEnv(t, []string{"GOPROXY=http://" + addr + ",direct"}, "--data-dir", t.TempDir(), "--http-addr", addr)
 	p.Stop()
 	if got, want := p.Log(), "using the go command's default as upstream"; !strings.Contains(got, want) {
-		t.Errorf("the log %q does not say %q", got, want)
+		t.Errorf("the log %q does not contain %q", got, want)
 	}
 }
 
@@ -128,7 +128,7 @@ func TestFlagOverridesTheConfigFile(t *testing.T) {
 	p.Stop()
 	got, err := os.ReadFile(filepath.Join(dir, "from-file", "node-id"))
 	if err != nil || string(got) != "from-flag\n" {
-		t.Errorf("node-id file holds %q, %v, want from-flag", got, err)
+		t.Errorf("node-id file contains %q, %v, want from-flag", got, err)
 	}
 }
 
@@ -176,12 +176,12 @@ func TestStartupLogsTheMainSettings(t *testing.T) {
 		`"modules":"*.corp.example.com"`, `"url":"` + p.URL(),
 	} {
 		if !strings.Contains(p.Log(), want) {
-			t.Errorf("the log does not say %s:\n%s", want, p.Log())
+			t.Errorf("the log does not contain %s:\n%s", want, p.Log())
 		}
 	}
 }
 
-func TestVersionIsPrinted(t *testing.T) {
+func TestVersionCommandPrintsToStdoutAndSucceeds(t *testing.T) {
 	t.Parallel()
 	status, stdout, stderr := harness.Run(t, nil, "version")
 	if status != 0 || !strings.HasPrefix(stdout, "ringmod ") || stderr != "" {

@@ -21,7 +21,7 @@ func TestDevClusterServesModulesAndRemovesItsTemporaryData(t *testing.T) {
 
 	want := sha256.Sum256(fake.Zip(m.Path, m.Version))
 	if got, err := systest.Digest(t.Context(), p.URL()+"/example.com/m/@v/v1.0.0.zip"); err != nil || got != want {
-		t.Errorf("a zip through the cluster has other bytes than upstream's, or an error: %v", err)
+		t.Errorf("the zip from the cluster differs from upstream's, or the download failed: %v", err)
 	}
 	// The ready line waits for the nodes only. Gateways become known by gossip.
 	systest.Within(t, systest.Timeout, "all members to be up", func() error {
@@ -30,7 +30,7 @@ func TestDevClusterServesModulesAndRemovesItsTemporaryData(t *testing.T) {
 			Members []struct{ Up bool }
 		}
 		if err := json.Unmarshal([]byte(stdout), &view); err != nil {
-			t.Fatalf("status --json ended with %d, %v: %s%s", status, err, stdout, stderr)
+			t.Fatalf("status --json exited with status %d, %v: %s%s", status, err, stdout, stderr)
 		}
 		up := 0
 		for _, member := range view.Members {

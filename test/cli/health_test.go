@@ -22,7 +22,7 @@ func TestStatusReportsUpstreamAndNodeFailures(t *testing.T) {
 	}
 	gateway := c.StartGateway(harness.Spec{Name: "g1"})
 	wantStatus(t, c, 0, "\nok        4 members are up")
-	systest.Eventually(t, "the page to say so as well", func() bool { // the gateway may learn of the last node later than n1
+	systest.Eventually(t, "the home page to report a healthy cluster", func() bool { // the gateway may learn of the last node later than n1
 		return strings.Contains(textOf(t, gateway.URL()+"/"), "<h2>Healthy</h2>")
 	})
 

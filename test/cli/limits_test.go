@@ -10,7 +10,7 @@ import (
 	"github.com/ringmod/ringmod/test/harness"
 )
 
-func TestEndlessListsAreRefused(t *testing.T) {
+func TestWarmAndExportRejectInputFilesOverTheSizeLimit(t *testing.T) {
 	t.Parallel()
 	p := harness.Serve(t, "--upstream", "off", "--data-dir", t.TempDir())
 	for _, args := range [][]string{{"warm"}, {"export", "--output", filepath.Join(t.TempDir(), "out.tar")}} {

@@ -52,7 +52,7 @@ func mistakes() []mistake {
 }
 
 // Each message should name the setting, the cause and the fix.
-func TestOrdinaryMistakesAreExplained(t *testing.T) {
+func TestCommonMisconfigurationsProduceActionableMessages(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	p := harness.Serve(t, "--data-dir", filepath.Join(dir, "used"), "--node-id", "used", "--offline", "--sumdb", "off")
@@ -76,7 +76,7 @@ func TestOrdinaryMistakesAreExplained(t *testing.T) {
 			args, want := strings.Fields(placeholders.Replace(tt.args)), placeholders.Replace(tt.want)
 			if tt.status == 0 {
 				started := harness.Start(t, env, args...)
-				systest.Eventually(t, "the log says "+want, func() bool { return strings.Contains(started.Log(), want) })
+				systest.Eventually(t, "the log to contain "+want, func() bool { return strings.Contains(started.Log(), want) })
 				return
 			}
 			status, stdout, stderr := harness.Run(t, env, args...)

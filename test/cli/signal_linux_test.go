@@ -16,7 +16,7 @@ import (
 
 // SIGHUP shuts a process down like SIGTERM, unless it was started with the signal ignored, as by
 // nohup.
-func TestHangupStopsUnlessIgnored(t *testing.T) {
+func TestSIGHUPStopsTheServerUnlessItWasIgnoredAtStartup(t *testing.T) {
 	t.Parallel()
 	// Children inherit ignored signals but not handled ones. Handle SIGHUP in case the test itself
 	// runs under nohup.
@@ -28,7 +28,7 @@ func TestHangupStopsUnlessIgnored(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := p.Wait(); err != nil || !strings.Contains(p.Log(), `"msg":"stopped"`) {
-		t.Errorf("ended with %v, want an orderly end:\n%s", err, p.Log())
+		t.Errorf("exited with %v, want a graceful shutdown:\n%s", err, p.Log())
 	}
 
 	cmd := exec.CommandContext(t.Context(), "sh", "-c", `trap "" HUP; exec "$0" "$@"`, harness.Binary(t), "serve", "--http-addr", "127.0.0.1:0",
@@ -52,7 +52,7 @@ func TestHangupStopsUnlessIgnored(t *testing.T) {
 	_, rest, _ := strings.Cut(string(status), "SigIgn:")
 	var ignored uint64
 	if _, err := fmt.Sscanf(rest, "%x", &ignored); err != nil || ignored&(1<<(syscall.SIGHUP-1)) == 0 {
-		t.Errorf("behind nohup signals %x are ignored, %v, want SIGHUP to be", ignored, err)
+		t.Errorf("ignored signals under nohup: %x, %v, want SIGHUP among them", ignored, err)
 	}
 	if err := errors.Join(cmd.Process.Signal(syscall.SIGTERM), cmd.Wait()); err != nil {
 		t.Errorf("%v:\n%s", err, stderr)

@@ -31,7 +31,7 @@ func reportsOf(t *testing.T, p *harness.Process, flags ...string) map[string]*ri
 		err = protojson.Unmarshal(raw, &resp)
 	}
 	if err != nil {
-		t.Fatalf("status --json ended with %d: %v: %s", code, err, text)
+		t.Fatalf("status --json exited with status %d: %v: %s", code, err, text)
 	}
 	all := make(map[string]*ringmodv1.MemberReport)
 	for _, m := range resp.GetMembers() {
@@ -48,7 +48,7 @@ func gatewaysOf(t *testing.T, p *harness.Process, flags ...string) map[string]*r
 		for _, g := range r.GetGateways() {
 			key := g.GetId() + " " + g.GetAddress()
 			if all[key] != nil {
-				t.Errorf("gateway %s is there twice", key)
+				t.Errorf("gateway %s is listed twice", key)
 			}
 			all[key] = g
 		}
@@ -93,7 +93,7 @@ func TestStatusReportsRequestsAndFailuresPerGateway(t *testing.T) {
 	})
 }
 
-func TestStatusReportsTheGatewayOfAServeProcess(t *testing.T) {
+func TestStatusIncludesTheGatewayBuiltIntoRingmodServe(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t)
 	p := systest.ServeUnverified(t, fake)

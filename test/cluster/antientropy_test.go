@@ -15,7 +15,7 @@ import (
 
 // A node restarts with an empty data directory. Anti-entropy must restore its copies without
 // upstream requests.
-func TestCopiesComeBackFromPeersAfterDiskLoss(t *testing.T) { //nolint:paralleltest // long runs report the recovery time
+func TestCopiesAreRestoredFromPeersAfterDiskLoss(t *testing.T) { //nolint:paralleltest // long runs report the recovery time
 	mods := 200
 	if testing.Short() {
 		t.Parallel()
@@ -34,11 +34,11 @@ func TestCopiesComeBackFromPeersAfterDiskLoss(t *testing.T) { //nolint:parallelt
 	start := time.Now()
 	c.Restart("n2")
 	systest.WaitForCopies(t, c, objects)
-	t.Logf("%d objects: every copy back %v after the start with an empty disk", len(objects), time.Since(start).Round(100*time.Millisecond))
+	t.Logf("%d objects: all copies were restored %v after the restart with an empty disk", len(objects), time.Since(start).Round(100*time.Millisecond))
 	if more := len(fake.Requests()) - fetched; more > 0 {
 		t.Errorf("%d upstream requests meanwhile, want none", more)
 	}
-	systest.Eventually(t, "n2 to lack nothing", func() bool { return c.Member("n2").Metric("ringmod_antientropy_missing_bytes") == 0 })
+	systest.Eventually(t, "n2 to have no missing objects", func() bool { return c.Member("n2").Metric("ringmod_antientropy_missing_bytes") == 0 })
 	systest.Eventually(t, "n2 to count an anti-entropy pull", func() bool { return c.Member("n2").Metric("ringmod_antientropy_pulled_objects_total") > 0 })
 }
 
@@ -67,7 +67,7 @@ func TestCopiesAreRestoredAfterANodeIsForgotten(t *testing.T) { //nolint:paralle
 	c.Member("n4").Kill()
 	lost := underReplicated()
 	if lost == 0 {
-		t.Fatal("n4 held nothing")
+		t.Fatal("n4 stored no objects")
 	}
 	l := systest.StartLoad(t, 5, objects.Any(), gateways...)
 	systest.Eventually(t, "n4 to be forgotten", func() bool {
@@ -85,11 +85,11 @@ func TestCopiesAreRestoredAfterANodeIsForgotten(t *testing.T) { //nolint:paralle
 	systest.WantNoRefetch(t, fake.Requests()[fetched:])
 	for i := range 3 {
 		n := c.Member(fmt.Sprintf("n%d", i+1))
-		systest.Eventually(t, n.Name+" to lack nothing", func() bool { return n.Metric("ringmod_antientropy_missing_bytes") == 0 })
+		systest.Eventually(t, n.Name+" to have no missing objects", func() bool { return n.Metric("ringmod_antientropy_missing_bytes") == 0 })
 	}
 	systest.Within(t, systest.Timeout, "a healthy status", func() error {
 		if _, out, _ := harness.Run(t, nil, "status", "--addr", c.Member("n1").GRPC); !strings.Contains(out, "\nok ") {
-			return fmt.Errorf("status says\n%s", out)
+			return fmt.Errorf("status printed\n%s", out)
 		}
 		return nil
 	})

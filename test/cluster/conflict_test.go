@@ -47,13 +47,13 @@ func TestOlderCopyWinsAReplicaConflict(t *testing.T) {
 		data, _ := os.ReadFile(filepath.Join(c.DataDir(node), "objects", filepath.FromSlash(name)))
 		return string(data)
 	}
-	systest.Eventually(t, "both to hold the older copy", func() bool { return onDisk("n1") == older && onDisk("n2") == older })
+	systest.Eventually(t, "both nodes to store the older copy", func() bool { return onDisk("n1") == older && onDisk("n2") == older })
 	quarantined, err := filepath.Glob(filepath.Join(c.DataDir("n2"), "quarantine", "*"))
 	if err != nil || len(quarantined) != 1 {
-		t.Fatalf("quarantine of n2 holds %q, %v, want the younger copy", quarantined, err)
+		t.Fatalf("quarantine of n2 contains %q, %v, want the younger copy", quarantined, err)
 	}
 	if data, err := os.ReadFile(quarantined[0]); err != nil || string(data) != younger {
-		t.Errorf("quarantine of n2 holds %q, %v", data, err)
+		t.Errorf("quarantine of n2 contains %q, %v", data, err)
 	}
 	n2 := c.Member("n2")
 	systest.Eventually(t, "n2 to log the conflict", func() bool { return strings.Contains(n2.Log(), "conflicting replicas compared") })

@@ -49,7 +49,7 @@ func TestDurabilityTwoStoresTwoCopiesBeforeTheResponseEnds(t *testing.T) {
 
 // Without a second node, the client still gets the object, and Cache-Status reports the single
 // copy. The object is replicated when the other node returns.
-func TestDurabilityTwoWorksWithOneNode(t *testing.T) {
+func TestDurabilityTwoStillServesRequestsWhenOnlyOneNodeIsUp(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t)
 	c := harness.NewCluster(t, "--upstream", fake.URL)
@@ -78,7 +78,7 @@ func TestDurabilityTwoWorksWithOneNode(t *testing.T) {
 	}
 	n1 := c.Member("n1")
 	if got := n1.Metric(`ringmod_replication_secured_total{result="alone"}`) + n1.Metric(`ringmod_replication_secured_total{result="failed"}`); got != float64(len(objects)+1) {
-		t.Errorf("%v objects are counted as not secured, want %d", got, len(objects)+1)
+		t.Errorf("%v objects are counted as having only one copy, want %d", got, len(objects)+1)
 	}
 	systest.Eventually(t, "a log entry about the single copy", func() bool { return strings.Contains(n1.Log(), "object has only one copy") })
 	c.Restart("n2")
@@ -140,7 +140,7 @@ func replicateBurst(t *testing.T) float64 {
 		}
 		return now == 0
 	})
-	t.Logf("all copies %v after the last answer, longest lag %.1f s, status has shown it: %t", time.Since(start), maxLag, shown)
+	t.Logf("fully replicated %v after the last response, longest lag %.1f s, shown by status: %t", time.Since(start), maxLag, shown)
 	if mustShow && !shown {
 		t.Error("status has never shown a lag")
 	}
@@ -149,7 +149,7 @@ func replicateBurst(t *testing.T) float64 {
 
 // With one of three nodes down, the other two must store every object. The third must get its
 // copies from them when it returns.
-func TestDurabilityTwoUsesASpareRankWhileAReplicaIsDown(t *testing.T) {
+func TestDurabilityTwoCopiesToAnotherNodeWhileAReplicaIsDown(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t)
 	c := harness.NewCluster(t, "--upstream", fake.URL)
@@ -168,7 +168,7 @@ func TestDurabilityTwoUsesASpareRankWhileAReplicaIsDown(t *testing.T) {
 		}
 	}
 	if len(single) > 0 {
-		t.Errorf("%q are not at two nodes when their client has them", single)
+		t.Errorf("%q are not on two nodes after their download completed", single)
 	}
 	c.Restart("n3")
 	for name := range objects {

@@ -155,7 +155,7 @@ func (f *freezeTest) read(ctx context.Context, name string, want [32]byte, pause
 	if errors.Is(err, io.EOF) && [32]byte(hash.Sum(nil)) == want {
 		return took, nil
 	}
-	return took, fmt.Errorf("wrong bytes or none: %w", err)
+	return took, fmt.Errorf("incorrect or incomplete content: %w", err)
 }
 
 // runPhase calls do, lets the load run for duration, and records the period as a phase.
@@ -213,7 +213,7 @@ func (f *freezeTest) checkUpstream(t *testing.T) {
 		case n == 2 && f.interrupted(name):
 			repeated++
 		case n > 1 || !strings.Contains(name, "/new"):
-			t.Errorf("upstream was asked %d times for %s", n, name)
+			t.Errorf("upstream received %d requests for %s", n, name)
 		}
 	}
 	t.Logf("upstream served %d files, %d of them twice because they were in flight at a freeze or thaw", len(requests), repeated)

@@ -18,7 +18,7 @@ const settleTimeout = 3 * time.Minute
 // While upstream fails and clients read at random, one node joins, one is drained and, in long
 // runs, one is lost. No request may fail, and each step must end fully replicated. Long runs also
 // limit how much data the join moves.
-func TestGrowAndShrinkKeepsEveryObject(t *testing.T) { //nolint:paralleltest // long runs report latencies
+func TestNoObjectIsLostWhenNodesJoinDrainOrDie(t *testing.T) { //nolint:paralleltest // long runs report latencies
 	versions, reads := 1000, 3000
 	if testing.Short() {
 		t.Parallel()
@@ -68,9 +68,9 @@ func joinNode(t *testing.T, c *harness.Cluster, name string, objects systest.Obj
 	fair := total / nodes
 	t.Logf("%s was ready after %v, all copies were there after %v; %.2f of a fair share was moved", name, ready.Round(10*time.Millisecond), elapsed.Round(10*time.Millisecond), moved/fair)
 	for node, size := range sizes {
-		t.Logf("%s holds %.2f of the mean", node, size/fair)
+		t.Logf("%s stores %.2f times the mean", node, size/fair)
 		if size > 1.25*fair {
-			t.Errorf("%s holds %.0f bytes, %.2f of the mean, want 1.25 at most", node, size, size/fair)
+			t.Errorf("%s stores %.0f bytes, %.2f times the mean, want at most 1.25", node, size, size/fair)
 		}
 	}
 	if moved > 1.25*fair {
@@ -113,10 +113,10 @@ func drainNode(t *testing.T, c *harness.Cluster, name string, objects systest.Ob
 	code, out, errOut := harness.Run(t, nil, "drain", name, "--addr", others[0].GRPC)
 	t.Logf("drain ended after %v:\n%s", time.Since(start).Round(10*time.Millisecond), out)
 	if code != 0 || !strings.Contains(out, "has left") {
-		t.Fatalf("drain ended with %d: %s%s", code, out, errOut)
+		t.Fatalf("drain exited with status %d: %s%s", code, out, errOut)
 	}
 	if err := p.Wait(); err != nil {
-		t.Errorf("the drained node ended with %v, want 0", err)
+		t.Errorf("the drained node exited with %v, want status 0", err)
 	}
 	c.Remove(name)
 	systest.WaitForCopies(t, c, objects)
@@ -132,7 +132,7 @@ func killAndForget(t *testing.T, c *harness.Cluster, name string, objects systes
 		return code, out + errOut
 	}
 	if code, text := forget(); code != 1 || !strings.Contains(text, name+" is up") {
-		t.Errorf("forgetting a node that is up: %d %s, want to be told that it is up", code, text)
+		t.Errorf("forgetting a node that is up: %d %s, want an error that it is up", code, text)
 	}
 	c.Member(name).Kill()
 	start := time.Now()

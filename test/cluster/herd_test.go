@@ -81,7 +81,7 @@ func (h *herd) finish(t *testing.T, limit int) {
 	limit = max(limit, min(1+systest.Stalls(h.cluster), herdNodes))
 	for _, name := range h.names {
 		if got := h.fake.Count("/" + name); got < 1 || got > limit {
-			t.Errorf("upstream was asked %d times for %s, want at most %d", got, name, limit)
+			t.Errorf("upstream received %d requests for %s, want at most %d", got, name, limit)
 		}
 	}
 	if got := len(h.fake.Requests()); got > limit*len(h.names) {

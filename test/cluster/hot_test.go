@@ -28,9 +28,9 @@ type fetchFunc func(random *rand.Rand, name string, want [32]byte) error
 // Gateway caches would hide the load from the nodes. Small files are therefore requested through
 // many gateways without a memory cache, as if each CI machine started its own, and zips through
 // gateways without a spool.
-func TestHotModuleIsServedByMoreNodes(t *testing.T) { //nolint:paralleltest // needs a steady share of the CPU
+func TestLoadOfAPopularModuleIsSpreadBeyondItsReplicas(t *testing.T) { //nolint:paralleltest // needs a steady share of the CPU
 	if testing.Short() {
-		t.Skip("keeps the machine busy for most of a minute; node/hot and gateway/cluster have it in virtual time")
+		t.Skip("keeps the machine busy for most of a minute; tests in node/hot and gateway/cluster cover this in virtual time")
 	}
 	fake := upstreamtest.New(t)
 	c, gateways := systest.StartCluster(t, fake, 6, 0)
@@ -68,14 +68,14 @@ func TestHotModuleIsServedByMoreNodes(t *testing.T) { //nolint:paralleltest // n
 		return systest.FetchAndVerify(systest.Pick(random, gateways), name, want)
 	})
 	if got := fake.Requests(); len(got) > 0 {
-		t.Errorf("upstream was asked: %q", got)
+		t.Errorf("upstream requests %q, want none", got)
 	}
 	spareReads := 0.
 	for _, p := range gateways {
 		spareReads += p.Metric(`ringmod_cluster_spread_total{result="ok"}`)
 	}
 	if spareReads == 0 {
-		t.Error("no spare rank has answered a gateway")
+		t.Error("no hot copy was served to a gateway")
 	}
 	status, text, _ := harness.Run(t, nil, "status", "--addr", c.Member("n1").GRPC)
 	t.Logf("status %d:\n%s", status, text)
@@ -141,13 +141,13 @@ func checkSpread(t *testing.T, what string, before, after map[string]nodeLoad) {
 	var sum, peak nodeLoad
 	for name := range after {
 		requests, bytes := after[name].requests-before[name].requests, after[name].bytes-before[name].bytes
-		t.Logf("%s: %s answered %.0f requests with %.1f MiB", what, name, requests, bytes/(1<<20))
+		t.Logf("%s: %s served %.0f requests and %.1f MiB", what, name, requests, bytes/(1<<20))
 		sum, peak = nodeLoad{sum.requests + requests, sum.bytes + bytes}, nodeLoad{max(peak.requests, requests), max(peak.bytes, bytes)}
 	}
 	nodes := float64(len(after))
 	requests, bytes := peak.requests/sum.requests*nodes, peak.bytes/sum.bytes*nodes
-	t.Logf("%s: %.0f requests, the busiest node did %.2f times the mean, and sent %.2f times the mean of bytes", what, sum.requests, requests, bytes)
+	t.Logf("%s: %.0f requests; the busiest node served %.2f times the mean requests and %.2f times the mean bytes", what, sum.requests, requests, bytes)
 	if requests > 2 || bytes > 2 {
-		t.Errorf("%s: the busiest node did %.2f times the mean, and sent %.2f times the mean of bytes; want 2 at most", what, requests, bytes)
+		t.Errorf("%s: the busiest node served %.2f times the mean requests and %.2f times the mean bytes; want at most 2", what, requests, bytes)
 	}
 }

@@ -25,7 +25,7 @@ func listVersions(t *testing.T, p *harness.Process, req *ringmodv1.ListVersionsR
 	return resp
 }
 
-func TestInventoryPagesSurviveMembershipChanges(t *testing.T) {
+func TestInventoryPagingListsEachVersionOnceDespiteMembershipChanges(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t)
 	c, gateways := systest.StartCluster(t, fake, 3, 1)
@@ -65,7 +65,7 @@ func TestInventoryPagesSurviveMembershipChanges(t *testing.T) {
 	}
 }
 
-func TestNewClusterListsAnExistingArchive(t *testing.T) {
+func TestInventoryOfANewClusterIncludesAnExistingArchive(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	for name, content := range map[string]string{

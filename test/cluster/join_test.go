@@ -9,7 +9,7 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-func TestNewServeThatCannotJoinStillServesBuilds(t *testing.T) {
+func TestNewServerThatCannotJoinItsClusterServesModulesButIsNotReady(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t)
 	other := harness.Serve(t, "--upstream", fake.URL, "--sumdb", "off", "--data-dir", t.TempDir(), "--cluster", "other")

@@ -77,10 +77,10 @@ func TestSecondProcessWithTheSameNodeIDExits(t *testing.T) {
 	time.Sleep(6 * time.Second) // with start times within 5 s, the random boot ID would decide
 	twin := c.StartNode(harness.Spec{Name: "twin", Flags: []string{"--node-id", "n1"}})
 	if err := twin.Wait(); err == nil || !strings.Contains(twin.Log(), "node id is in use by another process: n1 at ") || !strings.Contains(twin.Log(), "use a different --node-id") {
-		t.Errorf("the second process of the id ended with %v, want it to say that the id is in use, and what to do", err)
+		t.Errorf("the second process with the ID exited with %v, want an error that the ID is in use, with a fix", err)
 	}
 	if !c.Member("n1").Running() {
-		t.Error("the first process of the id gave way to the second")
+		t.Error("the first process with the ID exited instead of the second")
 	}
 	wantWorking(2)
 }
@@ -112,13 +112,13 @@ func TestGatewayIsUnavailableUntilANodeJoins(t *testing.T) {
 	}
 }
 
-func TestGatewayWithoutNodesFallsBackToUpstreamExceptForPurges(t *testing.T) {
+func TestGatewayWithoutNodesUsesUpstreamButStillBlocksPurgedVersions(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t)
 	c, gateways := systest.StartCluster(t, fake, 1, 1)
 	objects, leaked := systest.ObjectsOf(fake, systest.AddModules(t, fake, "m", 2, 10<<10)), slices.Sorted(maps.Keys(systest.ObjectsOf(fake, systest.AddModules(t, fake, "leaked", 1, 10<<10))))
 	if status, _, stderr := harness.Run(t, nil, "purge", "example.com/leaked0@v1.0.0", "--reason", "leaked", "--addr", c.Member("n1").GRPC); status != 0 {
-		t.Fatalf("purge ended with %d: %s", status, stderr)
+		t.Fatalf("purge exited with status %d: %s", status, stderr)
 	}
 	// A gateway falls back to upstream only after it has received the purges from a node.
 	systest.Within(t, time.Minute, "the gateway to enforce the purge without the node", func() error {

@@ -47,7 +47,7 @@ func TestPurgeDuringAPartitionSpreadsAfterItHeals(t *testing.T) {
 	}
 
 	w.SetBoth(w.Sites[:1], w.Sites[1:], wan.Path{Cut: wan.Everything})
-	c.Eventually(time.Minute, "each half to miss the other", func(p *harness.Process) error { return p.Knows(2, 4) })
+	c.Eventually(time.Minute, "each half to see the other as down", func(p *harness.Process) error { return p.Knows(2, 4) })
 	admin := ringmodv1.NewAdminServiceClient(c.Member("n1").Conn())
 	for _, m := range all[:10] {
 		resp, err := admin.Purge(t.Context(), &ringmodv1.PurgeRequest{
@@ -57,18 +57,18 @@ func TestPurgeDuringAPartitionSpreadsAfterItHeals(t *testing.T) {
 			t.Fatalf("confirmed by %v, not by %v, %v", resp.GetConfirmed(), resp.GetUnconfirmed(), err)
 		}
 	}
-	systest.Within(t, systest.Timeout, "the gateway of that side to know", func() error { return checkPurged(gateways[0], "split", names...) })
+	systest.Within(t, systest.Timeout, "the gateway on that side to enforce the purge", func() error { return checkPurged(gateways[0], "split", names...) })
 	systest.ReadAll(t, gateways[1], purged) // this side has not received the purge
 	requestsBefore := len(fake.Requests())
 
 	w.SetBoth(w.Sites[:1], w.Sites[1:], wan.Path{})
 	healed := time.Now()
-	systest.Within(t, time.Minute, "the other side to know", func() error { return checkPurged(gateways[1], "split", names...) })
-	t.Logf("the other side knows %v after the split has healed", time.Since(healed))
+	systest.Within(t, time.Minute, "the other side to enforce the purge", func() error { return checkPurged(gateways[1], "split", names...) })
+	t.Logf("the other side enforces the purge %v after the partition healed", time.Since(healed))
 	systest.Within(t, systest.Timeout, "all copies to be gone", func() error {
 		for _, name := range names {
 			if got := c.Holders(name); len(got) > 0 {
-				return fmt.Errorf("%s is held by %v", name, got)
+				return fmt.Errorf("%s is stored on %v", name, got)
 			}
 		}
 		return nil

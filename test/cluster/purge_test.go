@@ -23,7 +23,7 @@ func checkPurged(p *harness.Process, reason string, names ...string) error {
 			return err
 		}
 		if status != http.StatusGone || !strings.Contains(text, "purged by an operator of this cache: "+reason) {
-			return fmt.Errorf("%s answers %s with %d, %.80q", p.Name, name, status, text)
+			return fmt.Errorf("%s responds to %s with %d, %.80q", p.Name, name, status, text)
 		}
 	}
 	return nil
@@ -56,14 +56,14 @@ func TestPurgeAlsoAppliesToANodeThatWasStopped(t *testing.T) {
 
 	status, out, errOut := harness.Run(t, nil, "purge", "example.com/m0@v1.0.0", "--reason", "leaked", "--addr", c.Running()[0].GRPC)
 	if status != 1 || !strings.Contains(out, "NOT CONFIRMED by "+stopped) || !strings.Contains(errOut, stopped) {
-		t.Errorf("purge ended with %d:\n%s%s", status, out, errOut)
+		t.Errorf("purge exited with status %d:\n%s%s", status, out, errOut)
 	}
 	for _, g := range gateways {
-		t.Logf("%s refuses the version %v after the command finished", g.Name, systest.Within(t, systest.Timeout, g.Name+" to know", func() error { return checkPurged(g, "leaked", purged...) }))
+		t.Logf("%s refuses the version %v after the command finished", g.Name, systest.Within(t, systest.Timeout, g.Name+" to enforce the purge", func() error { return checkPurged(g, "leaked", purged...) }))
 		wantList(t, g, "v1.1.0\n")
 	}
 	if got := c.Holders(purged[2]); !slices.Equal(got, []string{stopped}) {
-		t.Errorf("held by %v, want %v alone", got, stopped)
+		t.Errorf("stored on %v, want only %v", got, stopped)
 	}
 
 	// Without its index, the node has only the files.
@@ -71,9 +71,9 @@ func TestPurgeAlsoAppliesToANodeThatWasStopped(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.Restart(stopped)
-	systest.Within(t, systest.Timeout, "the node to remove what it holds", func() error {
+	systest.Within(t, systest.Timeout, "the node to delete its copy", func() error {
 		if got := c.Holders(purged[2]); len(got) > 0 {
-			return fmt.Errorf("held by %v", got)
+			return fmt.Errorf("stored on %v", got)
 		}
 		return nil
 	})
@@ -91,15 +91,15 @@ func TestPurgeAlsoAppliesToANodeThatWasStopped(t *testing.T) {
 
 	status, out, errOut = harness.Run(t, nil, "explain", "example.com/m0@v1.0.0", "--addr", c.Running()[0].GRPC)
 	if status != 0 || !strings.Contains(out, "PURGED by an operator") || !strings.Contains(out, "leaked") || !strings.Contains(out, "not cached on any node") {
-		t.Errorf("explain ended with %d:\n%s%s", status, out, errOut)
+		t.Errorf("explain exited with status %d:\n%s%s", status, out, errOut)
 	}
 	status, out, errOut = harness.Run(t, nil, "purge", "example.com/m0@v1.0.0", "--lift", "--addr", c.Running()[2].GRPC)
 	if status != 0 || !strings.Contains(out, "Confirmed by n1, n2 and n3.") {
-		t.Errorf("lifting ended with %d:\n%s%s", status, out, errOut)
+		t.Errorf("purge --lift exited with status %d:\n%s%s", status, out, errOut)
 	}
 	again := systest.ObjectsOf(fake, all[:1])
 	for _, g := range gateways {
-		systest.Within(t, systest.Timeout, g.Name+" to answer again", func() error { return systest.FetchAndVerify(g, purged[2], again[purged[2]]) })
+		systest.Within(t, systest.Timeout, g.Name+" to serve the version again", func() error { return systest.FetchAndVerify(g, purged[2], again[purged[2]]) })
 	}
 }
 
@@ -109,11 +109,11 @@ func wantGone(t *testing.T, c *harness.Cluster, fake *upstreamtest.Server, skip 
 	t.Helper()
 	for _, name := range names {
 		if got := c.Holders(name); len(got) > 0 {
-			t.Errorf("%s is held by %v", name, got)
+			t.Errorf("%s is stored on %v", name, got)
 		}
 		for _, r := range fake.Requests()[skip:] {
 			if strings.HasSuffix(r, name) {
-				t.Errorf("upstream was asked for %s", name)
+				t.Errorf("upstream received a request for %s", name)
 			}
 		}
 	}

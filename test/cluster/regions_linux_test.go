@@ -37,7 +37,7 @@ func (w regionTest) crossRegionBytes() int64 {
 
 // The test reads cached and uncached modules in three regions, and then again during and after a
 // network partition.
-func TestRegionsDoNotWaitForEachOther(t *testing.T) {
+func TestRegionsServeLocallyShareFetchesAndSurviveAPartition(t *testing.T) {
 	t.Parallel()
 	w := regionTest{systest.StartRegions(t, 3, wan.Path{Delay: regionDelay})}
 	warm := systest.Place(t, w.Cluster, w.Fake, systest.AddModules(t, w.Fake, "warm", 20, 300<<10))
@@ -55,7 +55,7 @@ func (w regionTest) checkWarmReads(t *testing.T, objects systest.Objects) {
 		systest.ReadAll(t, gateway, objects)
 		// Allow for pings and health probes, but not for a zip.
 		if got := w.crossRegionBytes() - before; got > 64<<10 {
-			t.Errorf("%d bytes between nodes and gateways crossed borders during warm reads in %s, want none of the objects", got, systest.RegionName(i))
+			t.Errorf("%d bytes of gRPC traffic crossed regions during warm reads in %s, want no object transfers", got, systest.RegionName(i))
 		}
 	}
 	if got := w.Fake.Requests(); len(got) > 0 {
@@ -136,7 +136,7 @@ func (w regionTest) checkPartition(t *testing.T, warm systest.Objects) {
 	healed := time.Now()
 	w.Cluster.Eventually(2*time.Minute, "one view after healing", func(p *harness.Process) error { return p.Knows(6, 6) })
 	w.Cluster.WaitConverged()
-	t.Logf("one view %v after the cut had healed", time.Since(healed))
+	t.Logf("views converged %v after the partition healed", time.Since(healed))
 	w.readInAllRegions(t, warm, []systest.Objects{both, both, both})
 	w.wantFetches(t, "after the partition", both, warm)
 }

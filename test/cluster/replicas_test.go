@@ -62,7 +62,7 @@ func TestReplicationFactorChangesWithoutFailedReads(t *testing.T) { //nolint:par
 		l.More(t, reads)
 		serveLoad.More(t, reads)
 		l.Report(t, fmt.Sprint(replicas, " copies"), start, time.Now(), nil)
-		c.Eventually(settleTimeout, "all to keep as many copies", func(p *harness.Process) error {
+		c.Eventually(settleTimeout, "all members to use the new replica count", func(p *harness.Process) error {
 			if n := p.Metric("ringmod_view_replicas"); int(n) != replicas {
 				return fmt.Errorf("%s keeps %v copies, want %d", p.Name, n, replicas)
 			}

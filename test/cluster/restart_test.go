@@ -101,7 +101,7 @@ func TestGatewayRestartedWithoutNodesServesPublicModules(t *testing.T) {
 	}
 }
 
-func TestGatewayOutlivesItsSeeds(t *testing.T) {
+func TestRestartedGatewayUsesSavedNodesWhenItsSeedIsGone(t *testing.T) {
 	t.Parallel()
 	for _, flag := range []string{"--view-from", "--join"} {
 		t.Run(flag[2:], func(t *testing.T) {

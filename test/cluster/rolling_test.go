@@ -49,7 +49,7 @@ func rollingRestart(t *testing.T, nodes int) {
 	systest.WantNoRefetch(t, fake.Requests())
 	for name, after := range holders(c, objects) {
 		if !slices.Equal(after, before[name]) {
-			t.Errorf("%s is on %v, want it where it was, on %v", name, after, before[name])
+			t.Errorf("%s is on %v, want it still on %v", name, after, before[name])
 		}
 	}
 }

@@ -45,7 +45,7 @@ func makeCerts(t *testing.T) string {
 	dir := filepath.Join(t.TempDir(), "certs")
 	status, _, stderr := harness.Run(t, nil, "certs", dir, "--cluster", "safe", "--node", "n1", "--node", "n2", "--gateway", "g1", "--gateway", "g2")
 	if status != 0 {
-		t.Fatalf("ringmod certs ended with %d: %s", status, stderr)
+		t.Fatalf("ringmod certs exited with status %d: %s", status, stderr)
 	}
 	return dir
 }
@@ -71,7 +71,7 @@ func TestMemberExitsIfItsCertificateHasAnotherIDOrRole(t *testing.T) {
 			}
 			status, _, stderr := harness.Run(t, nil, args...)
 			if status != 2 || strings.Count(stderr, "\n") != 1 || !strings.Contains(stderr, "issued to") {
-				t.Errorf("exit status %d and %q, want 2 and one line that says whose the certificate is", status, stderr)
+				t.Errorf("exit status %d and %q, want 2 and one line that names the certificate's owner", status, stderr)
 			}
 		})
 	}

@@ -12,7 +12,7 @@ import (
 
 // A node whose seed does not resolve serves requests and logs the seed. The members run in a network namespace,
 // so that their DNS queries do not leave the machine.
-func TestNodeWorksWithoutItsSeeds(t *testing.T) {
+func TestNodeServesRequestsWhenItsJoinAddressDoesNotResolve(t *testing.T) {
 	t.Parallel()
 	site, fake := wan.New(t, 1, wan.Path{}, 1).Sites[0], upstreamtest.NewUnstarted(t)
 	c := harness.NewCluster(t, "--upstream", systest.ServeAt(t, site, fake), "--join", "seed.invalid:8083")

@@ -15,7 +15,7 @@ import (
 // fail, and membership must converge afterwards.
 func TestPartitionedRegionKeepsServingAndReconverges(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes two minutes; the simulator splits in virtual time")
+		t.Skip("takes two minutes; the simulator covers partitions in virtual time")
 	}
 	t.Parallel()
 	const split, healing = 60 * time.Second, 30 * time.Second
@@ -37,14 +37,14 @@ func TestPartitionedRegionKeepsServingAndReconverges(t *testing.T) {
 
 	w.SetBoth(w.Sites[:1], w.Sites[1:], wan.Path{Cut: wan.Everything})
 	start := time.Now()
-	c.Eventually(split, "each half to miss the other", func(p *harness.Process) error { return p.Knows(3, 6) })
+	c.Eventually(split, "each half to see the other as down", func(p *harness.Process) error { return p.Knows(3, 6) })
 	time.Sleep(time.Until(start.Add(split)))
 	l.Report(t, "split", start, time.Now(), nil)
 	w.SetBoth(w.Sites[:1], w.Sites[1:], wan.Path{})
 	healed := time.Now()
 	c.Eventually(healing, "all members to see all nodes", func(p *harness.Process) error { return p.Knows(6, 6) })
 	c.WaitConverged()
-	t.Logf("one view %v after the split had healed", time.Since(healed))
+	t.Logf("views converged %v after the partition healed", time.Since(healed))
 	l.More(t, 100)
 	l.Report(t, "healed", healed, time.Now(), nil)
 	l.Finish(t)

@@ -34,7 +34,7 @@ func storedReaders(t *testing.T, c *harness.Cluster, path string, nodes ...strin
 	return slices.Compact(readers)
 }
 
-func TestDownloadsAreRecordedByReaderDespiteAKilledNode(t *testing.T) {
+func TestPerClientDownloadRecordsSurviveAKilledNode(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t)
 	c, _ := systest.StartCluster(t, fake, 3, 0)

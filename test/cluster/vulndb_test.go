@@ -13,7 +13,7 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-func TestGatewayHidesAdvisoriesOfTheNodesPrivateModules(t *testing.T) {
+func TestGatewayHidesAdvisoriesForModulesThatNodesDeclarePrivate(t *testing.T) {
 	t.Parallel()
 	dir := vulndbtest.Dir(t, vulndbtest.Record{ID: "GO-1", Module: "public.test/m"}, vulndbtest.Record{ID: "CORP-1", Module: "corp.test/m"})
 	tokens := filepath.Join(t.TempDir(), "tokens")

@@ -14,7 +14,7 @@ import (
 )
 
 // The go command never retries, so a gateway without another source waits for its only node.
-func TestGatewayWaitsForItsOnlyNode(t *testing.T) {
+func TestRequestsSurviveAPauseOrRestartOfTheOnlyNode(t *testing.T) {
 	t.Parallel()
 	const name, outage = "example.com/large/@v/v1.0.0.zip", 4 * time.Second
 	for fault, interrupt := range map[string]func(c *harness.Cluster, restore <-chan time.Time){

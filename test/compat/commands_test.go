@@ -177,7 +177,7 @@ func TestReleasedEnvironmentVariablesAreStillRecognized(t *testing.T) {
 	}
 }
 
-func TestHelpIsParsedAndMissingNamesAreDetected(t *testing.T) {
+func TestCompatHelpersParseHelpTextAndDetectMissingNames(t *testing.T) {
 	t.Parallel()
 	const help = `Words.
 

@@ -48,7 +48,7 @@ func contents(t *testing.T, dir string) map[string]string {
 }
 
 // A file that the release had served but not yet committed when it was killed is recovered.
-func TestUncommittedFilesAreRecovered(t *testing.T) {
+func TestFilesLeftUncommittedByAKilledReleaseAreRecovered(t *testing.T) {
 	t.Parallel()
 	eachReleaseFrom(t, 1, uncommittedFilesAreRecovered)
 }
@@ -87,7 +87,7 @@ func uncommittedFilesAreRecovered(t *testing.T, program string) {
 }
 
 // The module index keeps its entries and their timestamps, which clients use as cursors.
-func TestModuleIndexIsUnchanged(t *testing.T) {
+func TestModuleIndexIsUnchangedAfterAnUpgrade(t *testing.T) {
 	t.Parallel()
 	eachReleaseFrom(t, 1, moduleIndexIsUnchanged)
 }
@@ -111,7 +111,7 @@ func moduleIndexIsUnchanged(t *testing.T, program string) {
 }
 
 // The release's archive marks are kept, and its archive alone is enough to serve fetched and published versions.
-func TestArchiveAndItsMarksAreRead(t *testing.T) {
+func TestReleasedArchiveAndArchivedFlagsAreStillReadable(t *testing.T) {
 	t.Parallel()
 	eachReleaseFrom(t, 1, archiveAndItsMarksAreRead)
 }
@@ -183,7 +183,7 @@ func publishable(t *testing.T) string {
 }
 
 // The repository that the release recorded for a vanity host is used while that host is down.
-func TestVanityRecordsAreRead(t *testing.T) {
+func TestVanityImportsSavedByAReleaseWorkWhileTheirHostIsDown(t *testing.T) {
 	t.Parallel()
 	eachReleaseFrom(t, 1, vanityRecordsAreRead)
 }

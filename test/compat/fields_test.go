@@ -187,7 +187,7 @@ func wantBody(t *testing.T, p *harness.Process, name, want string) {
 	}
 }
 
-func TestJSONFieldsAndMetricLabelsAreExtracted(t *testing.T) {
+func TestCompatHelpersExtractJSONFieldsAndMetricLabels(t *testing.T) {
 	t.Parallel()
 	fields, err := fieldsOf("status", `{"nodes":[{"id":"n1"},{"up":true}],"well":null} {"more":1}`)
 	want := names{"status --json: .nodes": true, "status --json: .nodes[].id": true, "status --json: .nodes[].up": true, "status --json: .well": true, "status --json: .more": true}

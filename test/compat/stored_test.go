@@ -74,7 +74,7 @@ func dataDirectoryIsFullyReadable(t *testing.T, program string) {
 	}
 }
 
-func TestReleasedBundleIsImportedOffline(t *testing.T) {
+func TestBundleExportedByAReleaseCanBeImportedOffline(t *testing.T) {
 	t.Parallel()
 	eachRelease(t, bundleIsImportedOffline)
 }

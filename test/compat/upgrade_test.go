@@ -75,7 +75,7 @@ func (tr *traffic) more(t *testing.T) {
 	want := tr.completed.Load() + n
 	for deadline := time.Now().Add(time.Minute); tr.completed.Load() < want; time.Sleep(10 * time.Millisecond) {
 		if t.Failed() || time.Now().After(deadline) {
-			t.Fatalf("%d of %d requests were not answered", want-tr.completed.Load(), n)
+			t.Fatalf("%d of %d requests did not complete", want-tr.completed.Load(), n)
 		}
 	}
 }
@@ -96,7 +96,7 @@ func (b *balancer) read(name string, want []byte) error {
 
 // The nodes and gateways of a released cluster are upgraded one at a time while clients read. No
 // request may fail or reach upstream.
-func TestClusterIsUpgradedUnderLoad(t *testing.T) {
+func TestRollingUpgradeUnderLoadFailsNoRequests(t *testing.T) {
 	t.Parallel()
 	program := released(t)
 	fake := upstreamtest.New(t)

@@ -104,7 +104,7 @@ func TestAlertsFireForAStaleVulnDBAndNewVulnerabilities(t *testing.T) {
 	w.fires("RingmodNewVulnerabilities", "severity", "ticket")
 }
 
-func TestAlertFiresWhenGatewaysHaveDifferentRules(t *testing.T) {
+func TestAlertFiresWhenGatewaysHaveDifferentModuleRules(t *testing.T) {
 	t.Parallel()
 	harness.NeedPrometheus(t)
 	fake, rules := upstreamtest.New(t), filepath.Join(t.TempDir(), "rules.yaml")
@@ -144,7 +144,7 @@ func TestAlertFiresWhenModulesCannotBeRepaired(t *testing.T) {
 	fake.Fault("", upstreamtest.Fault{Status: http.StatusNotFound})
 	systest.CorruptAll(t, c, "n1", systest.StoredObjects(t, c, "n1"))
 	status, found := c.Member("n1").Command(t.Context(), "scrub", "--all")
-	t.Logf("scrub ended with %d: %s", status, found)
+	t.Logf("scrub exited with status %d: %s", status, found)
 	w.fires("RingmodModulesLost", "instance", "n1")
 }
 

@@ -198,7 +198,7 @@ func (g *guide) failovers() (n int) {
 // checkHealthy returns an error unless the overall status is ok.
 func (g *guide) checkHealthy() error {
 	if out := g.status(); !strings.Contains(out, "\nok ") {
-		return fmt.Errorf("status says %s", out)
+		return fmt.Errorf("status printed %s", out)
 	}
 	return nil
 }

@@ -11,7 +11,7 @@ import (
 
 // An upstream and a repository host are both down for over an hour. That always opens a ticket. It
 // pages only if clients get errors, and the page names only the upstream.
-func TestUpstreamOutagePagesOnlyIfClientsGetErrors(t *testing.T) {
+func TestUpstreamDownAlertFiresOnlyIfClientsGetErrors(t *testing.T) {
 	t.Parallel()
 	harness.NeedPrometheus(t)
 	const down = `
@@ -43,7 +43,7 @@ tests:
 	}
 }
 
-func TestAlertPagesOnlyWhenNoGatewayReports(t *testing.T) {
+func TestNoGatewayAlertFiresOnlyAfterAllGatewaysDisappear(t *testing.T) {
 	t.Parallel()
 	harness.NeedPrometheus(t)
 	testRules(t, `
@@ -87,7 +87,7 @@ tests:
 `)
 }
 
-func TestStaleDatabaseAlertNeedsOldDataOrFailingRefreshes(t *testing.T) {
+func TestStaleVulnDBAlertFiresOnlyForOldDataOrIfAllRefreshesFail(t *testing.T) {
 	t.Parallel()
 	harness.NeedPrometheus(t)
 	const fires = "[{labels: '{}', value: 1}]"
@@ -113,7 +113,7 @@ tests:
 	}
 }
 
-func TestRulesAlertIgnoresARollout(t *testing.T) {
+func TestRulesDifferAlertIgnoresABriefMismatchDuringARollout(t *testing.T) {
 	t.Parallel()
 	harness.NeedPrometheus(t)
 	testRules(t, `

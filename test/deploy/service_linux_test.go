@@ -10,7 +10,7 @@ import (
 )
 
 // The clients open a new connection for each request.
-func TestRestartedServiceRefusesNoClient(t *testing.T) {
+func TestSystemdServiceRefusesNoConnectionsWhileRestarting(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0"})
 	s, data := harness.NewService(t), t.TempDir()

@@ -38,7 +38,7 @@ func TestA(t *testing.T) { run(t) }
 func TestB(t *testing.T) { run(t) }
 `
 
-func TestCIRetriesOnlyProcessTestsWithOriginalFlags(t *testing.T) {
+func TestCIRetriesOnlyTestsThatStartProcessesAndKeepsTheirFlags(t *testing.T) {
 	t.Parallel()
 	again, err := filepath.Abs("../../.ci/again")
 	if err != nil {

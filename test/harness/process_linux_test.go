@@ -44,7 +44,7 @@ func TestPanicLeavesNoProcess(t *testing.T) {
 	}
 	for deadline := time.Now().Add(startTimeout); alive(string(pid)); {
 		if time.Now().After(deadline) {
-			t.Fatalf("process %s runs on without the test that started it", pid)
+			t.Fatalf("process %s outlived the test that started it", pid)
 		}
 		<-time.After(10 * time.Millisecond)
 	}

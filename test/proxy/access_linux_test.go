@@ -51,7 +51,7 @@ func TestTokensLimitWhichModulesTheGoCommandCanRead(t *testing.T) {
 		})
 	}
 	if log := p.Log(); strings.Contains(log, team) || strings.Contains(log, ci) {
-		t.Errorf("the log holds a token:\n%s", log)
+		t.Errorf("the log contains a token:\n%s", log)
 	}
 	if status, _, stderr := harness.Run(t, nil, "serve", "--auth-file", cert); status != 2 || !strings.Contains(stderr, "--auth-file") {
 		t.Errorf("a file without tokens: status %d, %q", status, stderr)

@@ -194,12 +194,12 @@ func TestPrivateModuleNamesNeverReachPublicHosts(t *testing.T) {
 	}
 	for _, request := range fake.Requests() {
 		if strings.Contains(request, "corp") || strings.Contains(request, "secret") {
-			t.Errorf("the http upstream was asked: %s", request)
+			t.Errorf("the HTTP upstream received the private module's name: %s", request)
 		}
 	}
 	if got, err := systest.Fetch(t, p.URL()+"/example.com/m/@v/v1.0.0.zip"); err != nil || got.Status != http.StatusOK ||
 		!strings.HasPrefix(got.Header.Get("Cache-Control"), "public") || fake.Count("/lookup/example.com/m@v1.0.0") != 1 {
-		t.Errorf("public module beside it: %d %v, Cache-Control %q, upstream %q, want it verified and public",
+		t.Errorf("public module: %d %v, Cache-Control %q, upstream %q, want it verified and public",
 			got.Status, err, got.Header.Get("Cache-Control"), fake.Requests())
 	}
 }

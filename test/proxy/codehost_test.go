@@ -67,7 +67,7 @@ func TestPrivateRepositoryWithoutCredentialsReturns403Not404(t *testing.T) {
 				}
 			}
 			if refused := s.Refused(); len(refused) > 0 {
-				t.Error(fmt.Sprint("another host was asked: ", refused))
+				t.Error(fmt.Sprint("unexpected requests to other hosts: ", refused))
 			}
 		})
 	}

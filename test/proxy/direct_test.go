@@ -138,7 +138,7 @@ func TestDirectUpstreamMatchesTheGoCommand(t *testing.T) {
 	t.Logf("%d versions cost the host %d bytes, a clone is %d: %.2f %% of %d clones", len(modules), cost, clone, 100*float64(cost)/float64(clone*int64(tags-1)), tags-1)
 	want := downloadAll(t, direct, modules)
 	if len(want) != len(modules) {
-		t.Fatalf("the go command by itself got %d of %d", len(want), len(modules))
+		t.Fatalf("with GOPROXY=direct, the go command downloaded %d of %d versions", len(want), len(modules))
 	}
 	for m, w := range want {
 		if got[m] != w || w.Sum == "" || w.Error != "" {
@@ -146,6 +146,6 @@ func TestDirectUpstreamMatchesTheGoCommand(t *testing.T) {
 		}
 	}
 	if refused := s.Refused(); len(refused) > 0 {
-		t.Errorf("another host was asked: %q", refused)
+		t.Errorf("unexpected requests to other hosts: %q", refused)
 	}
 }

@@ -36,7 +36,7 @@ func TestDownloadOntoAFullDiskLeavesAConsistentCache(t *testing.T) {
 	}
 }
 
-func TestDownloadGuideStepsRun(t *testing.T) {
+func TestCIStepsInTheDownloadGuideFillTheModuleCache(t *testing.T) {
 	t.Parallel()
 	page, err := os.ReadFile("../../docs/guides/download.md")
 	if err != nil {

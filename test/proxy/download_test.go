@@ -128,7 +128,7 @@ func TestDownloadFillsTheCacheLikeTheGoCommand(t *testing.T) {
 	}
 }
 
-func TestDownloadSurvivesFaultsThatFailTheGoCommand(t *testing.T) {
+func TestDownloadRetriesAfterTransientUpstreamFailures(t *testing.T) {
 	t.Parallel()
 	p := newDownloadProject(t, 3)
 	p.fake.Fault("lib0/@v/v1.0.0.zip", upstreamtest.Fault{CutAfter: 50 << 10, Times: 3})
@@ -276,7 +276,7 @@ func TestDownloadSharesACacheWithConcurrentCommands(t *testing.T) {
 	}
 }
 
-func TestDownloadExplainsWrongArguments(t *testing.T) {
+func TestDownloadRejectsInvalidArgumentsWithAOneLineError(t *testing.T) {
 	t.Parallel()
 	g := harness.NewGo(t, "GOPROXY=off")
 	for want, args := range map[string][]string{"go.mod": {g.Dir}, "not a directory": {"golang.org/x/text@v0.31.0"}, "--parallel": {"--parallel=0"}, "at most one": {"a", "b"}} {

@@ -14,7 +14,7 @@ import (
 )
 
 // Each client keeps its connection open, as the go command does, and requests an uncached module.
-func TestAllClientsAreServedWhenTheyOutnumberTheFileLimit(t *testing.T) {
+func TestAllClientsAreServedDespiteALowOpenFileLimit(t *testing.T) {
 	t.Parallel()
 	const clients, files = 300, 128
 	fake := upstreamtest.New(t)

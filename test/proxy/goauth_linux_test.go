@@ -16,7 +16,7 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-func TestEveryCommandSignsInThroughGOAUTH(t *testing.T) {
+func TestRingmodCommandsSignInThroughGOAUTH(t *testing.T) {
 	t.Parallel()
 	issuer := oidctest.Start(t)
 	cert, key := systest.Certificate(t)

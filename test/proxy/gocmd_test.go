@@ -69,7 +69,7 @@ func TestGoCommandsKeepWorkingWhileUpstreamIsDown(t *testing.T) {
 		t.Errorf("go mod verify printed %q, want %q", got, want)
 	}
 	if fake.Count("/lookup/example.com/m@v1.2.0") != 1 {
-		t.Error("the checksum database was not asked once, by ringmod")
+		t.Error("want exactly one checksum database lookup, made by ringmod")
 	}
 
 	fake.Fault("", upstreamtest.Fault{Drop: true})
@@ -171,6 +171,6 @@ func TestGoCommandShowsChecksumMismatchAndDoesNotFallBack(t *testing.T) {
 		}
 	}
 	if got := other.Requests(); len(got) > 0 {
-		t.Errorf("the next proxy was asked: %q", got)
+		t.Errorf("the next proxy received requests: %q", got)
 	}
 }

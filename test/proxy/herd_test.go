@@ -36,7 +36,7 @@ func TestConcurrentRequestsForAZipShareOneFetch(t *testing.T) {
 	for range clients {
 		group.Go(func() {
 			if got, err := systest.Digest(t.Context(), p.URL()+"/example.com/m/@v/v1.0.0.zip"); err != nil || got != want {
-				t.Errorf("a client of the herd got other bytes than upstream has, or an error: %v", err)
+				t.Errorf("a client got wrong content or an error: %v", err)
 			}
 		})
 	}
@@ -98,13 +98,13 @@ func TestFillContinuesAfterItsFirstClientDisconnects(t *testing.T) {
 	}
 	defer resp.Body.Close()
 	if _, err := io.CopyN(io.Discard, resp.Body, 1<<20); err != nil {
-		t.Fatalf("the first client got nothing while the zip was coming: %v", err)
+		t.Fatalf("the first client could not read the start of the zip during the fetch: %v", err)
 	}
 	var group sync.WaitGroup
 	for range clients {
 		group.Go(func() {
 			if got, err := systest.Digest(t.Context(), url); err != nil || got != want {
-				t.Errorf("a client that stayed got other bytes than upstream has, or an error: %v", err)
+				t.Errorf("a remaining client got wrong content or an error: %v", err)
 			}
 		})
 	}
@@ -120,7 +120,7 @@ func TestFillContinuesAfterItsFirstClientDisconnects(t *testing.T) {
 
 // The test compares the latency of memory and disk hits with and without 200 requests waiting for
 // an unresponsive upstream. Only long runs enforce the limit.
-func TestHungFetchesDoNotSlowDownCacheHits(t *testing.T) {
+func TestCacheHitsAreServedWhileFetchesHang(t *testing.T) {
 	t.Parallel()
 	p, fake := serveWithHangingUpstream(t)
 	measureHits(t, p) // fills the cache

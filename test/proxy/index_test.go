@@ -146,7 +146,7 @@ func TestIndexHasEachVersionOnceWhileNodesJoinAndDie(t *testing.T) {
 	}
 }
 
-func TestIndexListsPrivateModulesOnlyOnRequestAndWithAToken(t *testing.T) {
+func TestIndexListsPrivateModulesOnlyWithIncludePrivateAndAToken(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "tokens")
 	text := "anyone - *,!example.com/lib\nci " + systest.PublishToken + " * publish=example.com\n"

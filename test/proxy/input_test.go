@@ -107,10 +107,10 @@ func (s *guardedServer) snapshotOutside(t *testing.T) map[string]string {
 func (s *guardedServer) wantIntact(t *testing.T) {
 	t.Helper()
 	if got := s.fake.Requests(); len(got) > 0 {
-		t.Errorf("upstream was asked: %q", got)
+		t.Errorf("unexpected upstream requests: %q", got)
 	}
 	if after := s.snapshotOutside(t); !maps.Equal(s.before, after) {
-		t.Errorf("outside of the data folder there is now %q, want %q", slices.Collect(maps.Keys(after)), slices.Collect(maps.Keys(s.before)))
+		t.Errorf("files outside the data directory changed: got %q, want %q", slices.Collect(maps.Keys(after)), slices.Collect(maps.Keys(s.before)))
 	}
 	if got := systest.FilesBelow(t, filepath.Join(s.parent, "data", "objects")); len(got) > 0 {
 		t.Errorf("stored: %q", got)
@@ -167,7 +167,7 @@ func TestMalformedTargetsAreRejectedWithoutSideEffects(t *testing.T) {
 				t.Errorf("%s %.200q: %d %.200q, want 404 or 400", method, target, got.Status, got.Body)
 			}
 			if strings.Contains(got.Body, secret) || strings.Contains(got.Body, "root:") || strings.ContainsAny(got.Body, "\x1b\x00") || got.Header.Get("X-Evil") != "" {
-				t.Errorf("%s %.200q: answered with %q, %v", method, target, got.Body, got.Header)
+				t.Errorf("%s %.200q: unsafe response %q, %v", method, target, got.Body, got.Header)
 			}
 			if len(got.Body) > 648 || !strings.HasPrefix(got.Header.Get("Content-Type"), "text/plain") {
 				t.Errorf("%s %.200q: %d bytes of %q, want a short text", method, target, len(got.Body), got.Header.Get("Content-Type"))

@@ -11,7 +11,7 @@ import (
 	"github.com/ringmod/ringmod/test/harness"
 )
 
-func TestLatestOfAnUntaggedModuleFallsBackToACachedCommit(t *testing.T) {
+func TestLatestFallsBackToACachedCommitIfTheNewestIsDenied(t *testing.T) {
 	t.Parallel()
 	earlier := upstreamtest.Module{Path: "example.com/untagged", Version: "v0.0.0-20200101000000-aaaaaaaaaaaa"}
 	head := upstreamtest.Module{Path: earlier.Path, Version: "v0.0.0-20210101000000-bbbbbbbbbbbb"}

@@ -17,7 +17,7 @@ func goSettings(dir string, settings ...string) []string {
 	return append([]string{"GOENV=" + filepath.Join(dir, "env"), "GOSUMDB=off", "GOPRIVATE=", "GONOPROXY=", "GONOSUMDB="}, settings...)
 }
 
-func TestMirrorStaysTheUpstreamWhenGOPROXYNamesTheGateway(t *testing.T) {
+func TestPreviousUpstreamIsKeptWhenGOPROXYPointsToRingmodItself(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, upstreamtest.Module{Path: "corp.test/m", Version: "v1.0.0"})
 	config, data := t.TempDir(), t.TempDir()
@@ -41,7 +41,7 @@ func TestMirrorStaysTheUpstreamWhenGOPROXYNamesTheGateway(t *testing.T) {
 	}
 }
 
-func TestGONOSUMDBKeepsNamesFromTheChecksumDatabase(t *testing.T) {
+func TestGONOSUMDBModulesAreNotLookedUpInTheChecksumDatabase(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, upstreamtest.Module{Path: "corp.test/m", Version: "v1.0.0"}, upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0"})
 	p := harness.ServeEnv(t, goSettings(t.TempDir(), "GOPROXY="+fake.URL, "GOSUMDB="+fake.SumdbKey(), "GONOSUMDB=corp.test"), "--data-dir", t.TempDir())

@@ -97,7 +97,7 @@ func TestInvalidOIDCTokensAreRejectedOnEveryRoute(t *testing.T) {
 	}
 }
 
-func TestOIDCKeysSurviveRestartDuringOutage(t *testing.T) {
+func TestOIDCTokensWorkAfterARestartWhileTheIssuerIsDown(t *testing.T) {
 	t.Parallel()
 	issuer, fake, dir := oidctest.Start(t), systest.NewSampleUpstream(t), t.TempDir()
 	tokens := writePrivate(t, "tokens", issuer.Line("ci", "*"))

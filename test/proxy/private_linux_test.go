@@ -161,7 +161,7 @@ func TestPrivateFetchesNeverLeakTheToken(t *testing.T) {
 		}
 	}
 	if n := strings.Count(out, "\n"); n > 8 {
-		t.Errorf("without credentials the developer reads %d lines:\n%s", n, out)
+		t.Errorf("without credentials, the error has %d lines:\n%s", n, out)
 	}
 	checkPrivateCacheControl(t, gateway)
 
@@ -170,7 +170,7 @@ func TestPrivateFetchesNeverLeakTheToken(t *testing.T) {
 	s.Guard("git.example.com/", "bot", next)
 	out, err = g.Run("list", "-m", teamModule+"@v1.2.0")
 	if err == nil || !strings.Contains(out, "rejected the credentials for "+teamModule) {
-		t.Errorf("with the former token: %v, %q", err, out)
+		t.Errorf("with the old token: %v, %q", err, out)
 	}
 	write("token", next)
 	secrets = append(secrets, next, base64.StdEncoding.EncodeToString([]byte("bot:" + next))[:20])
@@ -194,7 +194,7 @@ func TestPrivateFetchesNeverLeakTheToken(t *testing.T) {
 		t.Errorf("the token or the key is in %q", found)
 	}
 	if got := s.Refused(); len(got) > 0 {
-		t.Errorf("another host was asked: %q", got)
+		t.Errorf("unexpected requests to other hosts: %q", got)
 	}
 }
 

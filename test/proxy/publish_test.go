@@ -84,22 +84,22 @@ func TestPublishedVersionIsFoundByGoCommand(t *testing.T) {
 	g := harness.NewGo(t, "GOPROXY="+p.URL(), "GOSUMDB=off")
 	g.Write("go.mod", "module example.com/main\n\ngo 1.21\n")
 	if out, err := g.Run("get", "example.com/lib@latest"); err == nil {
-		t.Fatalf("the module is there before it was published:\n%s", out)
+		t.Fatalf("go get found the module before it was published:\n%s", out)
 	}
 	wantPublish(t, p, "reader-Zk3uVq8w-x", "v1.0.0", "first", http.StatusForbidden)
 	wantPublish(t, p, systest.PublishToken, "v1.0.0", "first", http.StatusCreated)
 	wantPublish(t, p, systest.PublishToken, "v1.0.0", "first", http.StatusOK)
 	wantPublish(t, p, systest.PublishToken, "v1.0.0", "second", http.StatusConflict)
 	if out := g.Must("get", "example.com/lib@latest"); !strings.Contains(out, "added example.com/lib v1.0.0") {
-		t.Errorf("go get says\n%s", out)
+		t.Errorf("go get printed\n%s", out)
 	}
 	wantPublish(t, p, systest.PublishToken, "v1.1.0", "third", http.StatusCreated)
 	if out := g.Must("get", "example.com/lib@latest"); !strings.Contains(out, "v1.0.0 => v1.1.0") {
-		t.Errorf("go get says\n%s", out)
+		t.Errorf("go get printed\n%s", out)
 	}
 }
 
-func TestPublishThroughGatewayReportsFilesAndLogsToken(t *testing.T) {
+func TestPublishReportsIgnoredFilesAndLogsTheTokenName(t *testing.T) {
 	t.Parallel()
 	c := harness.NewCluster(t, "--upstream", "off", "--sumdb", "off")
 	node := c.StartNode(harness.Spec{Name: "n", Flags: []string{"--archive", "file://" + t.TempDir()}})
@@ -144,13 +144,13 @@ func checkLatest(t *testing.T, g *harness.Process, version string) error {
 	defer resp.Body.Close()
 	text, err := io.ReadAll(resp.Body)
 	if err == nil && !strings.Contains(string(text), strconv.Quote(version)) {
-		err = fmt.Errorf("%s says %s", g.HTTP, text)
+		err = fmt.Errorf("%s returned %s", g.HTTP, text)
 	}
 	return err
 }
 
 // The test also checks that a purge removes the version from @latest and from the archive.
-func TestPublishedVersionIsSeenWhileUpstreamHangs(t *testing.T) {
+func TestPublishedVersionIsServedWhileUpstreamHangs(t *testing.T) {
 	t.Parallel()
 	fake, store := upstreamtest.New(t), t.TempDir()
 	p := harness.Serve(t, "--data-dir", t.TempDir(), "--upstream", fake.URL, "--sumdb", "off", "--archive", "file://"+store, "--auth-file", systest.TokenFile(t))
@@ -167,7 +167,7 @@ func TestPublishedVersionIsSeenWhileUpstreamHangs(t *testing.T) {
 		}
 	}
 	if status, out := p.Command(t.Context(), "purge", "example.com/lib@v1.1.0"); status != 0 {
-		t.Fatalf("purge ends with %d: %s", status, out)
+		t.Fatalf("purge exited with status %d: %s", status, out)
 	}
 	if err := checkLatest(t, p, "v1.0.0"); err != nil {
 		t.Error(err)

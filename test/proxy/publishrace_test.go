@@ -70,7 +70,7 @@ type publishCluster struct {
 
 // In each round, 20 publishers upload different content for one version through three gateways. A
 // node is killed or stopped at a different point of each round.
-func TestOnePublisherWinsEachRace(t *testing.T) {
+func TestExactlyOneConcurrentPublisherWinsDespiteANodeFailure(t *testing.T) {
 	t.Parallel()
 	rounds, pad := 3, 1<<20
 	if !testing.Short() {
@@ -146,7 +146,7 @@ func (c *publishCluster) round(version, victim string, stopAt int) {
 	for _, g := range c.gateways {
 		sum, err := systest.Digest(c.t.Context(), g.URL()+"/example.com/lib/@v/"+version+".zip")
 		if err != nil || sum != sha256.Sum256(contents[winner]) {
-			c.t.Errorf("%s: a reader sees other content than the winner's, %v", version, err)
+			c.t.Errorf("%s: the served zip differs from the winner's, %v", version, err)
 		}
 	}
 }

@@ -54,7 +54,7 @@ func checkTag(g *harness.Process, path, tag string) error {
 		return fmt.Errorf("%s lists %q with %d, %w", g.Name, list, status, err)
 	}
 	if status, text, err := systest.Get(g, path+"/@v/"+tag+".info"); err != nil || status != http.StatusOK {
-		return fmt.Errorf("%s answers .info with %d, %q, %w", g.Name, status, text, err)
+		return fmt.Errorf("%s: .info returned %d, %q, %w", g.Name, status, text, err)
 	}
 	return nil
 }
@@ -66,7 +66,7 @@ func wantNoNewTag(t *testing.T, g *harness.Process, path string) {
 		t.Errorf("%s lists %q, %v", g.Name, list, err)
 	}
 	if status, _, err := systest.Get(g, path+"/@v/v1.1.0.info"); err != nil || status != http.StatusNotFound {
-		t.Errorf("%s answers .info with %d, %v", g.Name, status, err)
+		t.Errorf("%s: .info returned %d, %v", g.Name, status, err)
 	}
 }
 
@@ -127,7 +127,7 @@ func TestPushWebhookMakesANewTagVisibleOnAllGateways(t *testing.T) {
 	}
 	for _, g := range gateways {
 		for _, path := range []string{pushedRepo, pushedRepo + "/sub"} {
-			t.Logf("%s knows of %s %v after the hook", g.Name, path, systest.Within(t, systest.Timeout, g.Name+" to know", func() error { return checkTag(g, path, "v1.1.0") }))
+			t.Logf("%s lists the new tag of %s %v after the webhook", g.Name, path, systest.Within(t, systest.Timeout, g.Name+" to list the tag", func() error { return checkTag(g, path, "v1.1.0") }))
 		}
 		wantNoNewTag(t, g, "example.com/owner/other")
 	}
@@ -149,10 +149,10 @@ func TestPushWebhookMakesANewTagVisibleOnAllGateways(t *testing.T) {
 	}
 	status, out, errOut := harness.Run(t, nil, "refresh", pushedRepo, "example.com/none", "--addr", c.Running()[0].GRPC)
 	if status != 1 || !strings.Contains(out, "updated, 3 versions") || !strings.Contains(out, "Notified: g1, g2, g3, n1, n2 and n3.") || strings.Contains(out, "NOT NOTIFIED") {
-		t.Errorf("refresh ended with %d:\n%s%s", status, out, errOut)
+		t.Errorf("refresh exited with status %d:\n%s%s", status, out, errOut)
 	}
 	for _, g := range gateways {
-		systest.Within(t, systest.Timeout, g.Name+" to know", func() error { return checkTag(g, pushedRepo, "v1.2.0") })
+		systest.Within(t, systest.Timeout, g.Name+" to list the tag", func() error { return checkTag(g, pushedRepo, "v1.2.0") })
 	}
 }
 
@@ -179,7 +179,7 @@ func TestTagWithoutAWebhookIsListedWithinAMinute(t *testing.T) {
 	fake.Add(upstreamtest.Module{Path: path, Version: "v1.1.0"})
 	start := time.Now()
 	for _, g := range gateways {
-		systest.Within(t, time.Minute-time.Since(start), g.Name+" to know", func() error { return checkTag(g, path, "v1.1.0") })
-		t.Logf("%s knows %v after the tag", g.Name, time.Since(start).Round(time.Millisecond))
+		systest.Within(t, time.Minute-time.Since(start), g.Name+" to list the tag", func() error { return checkTag(g, path, "v1.1.0") })
+		t.Logf("%s lists the tag after %v", g.Name, time.Since(start).Round(time.Millisecond))
 	}
 }

@@ -93,12 +93,12 @@ func TestClusterRespectsRetryAfterAndTheHostRateLimit(t *testing.T) {
 	t.Parallel()
 	// Clients wait for a hold of this length instead of receiving 503.
 	throttleCluster(t, 4*time.Second, func(c *harness.Cluster, host *throttlingUpstream) {
-		systest.Eventually(t, "the other nodes to learn of the hold", func() bool { return host.backoffSpread(c, throttledNodes) })
+		systest.Eventually(t, "the other nodes to back off", func() bool { return host.backoffSpread(c, throttledNodes) })
 		close(host.release)
 	})
 }
 
-func TestLongHoldSpreadsWithinASecondAndSurvivesARestart(t *testing.T) { //nolint:paralleltest // limits a latency
+func TestLongRetryAfterReachesAllNodesInASecondAndSurvivesARestart(t *testing.T) { //nolint:paralleltest // limits a latency
 	if testing.Short() {
 		t.Skip("needs an idle machine; run by make test-long")
 	}
@@ -119,10 +119,10 @@ const throttledNodes = 5
 
 // throttleCluster has upstream respond to one request with 429 and this Retry-After, checks that the cluster complies,
 // and returns the number of 503 responses to clients. during runs after the 429 and must close host.free.
-func throttleCluster(t *testing.T, after time.Duration, during func(c *harness.Cluster, host *throttlingUpstream)) int {
+func throttleCluster(t *testing.T, retryAfter time.Duration, whileThrottled func(c *harness.Cluster, host *throttlingUpstream)) int {
 	t.Helper()
 	const modules, rate, concurrency = 100, 20, 10
-	host := &throttlingUpstream{Server: upstreamtest.NewUnstarted(t), retryAfter: after, reject: make(chan struct{}), release: make(chan struct{})}
+	host := &throttlingUpstream{Server: upstreamtest.NewUnstarted(t), retryAfter: retryAfter, reject: make(chan struct{}), release: make(chan struct{})}
 	srv := httptest.NewServer(host)
 	t.Cleanup(srv.Close)
 	for i := range modules {
@@ -150,7 +150,7 @@ func throttleCluster(t *testing.T, after time.Duration, during func(c *harness.C
 				}
 				refusals <- got
 				seconds, err := strconv.Atoi(got.Header.Get("Retry-After"))
-				if got.Status != http.StatusServiceUnavailable || err != nil || seconds > int(after.Seconds()) {
+				if got.Status != http.StatusServiceUnavailable || err != nil || seconds > int(retryAfter.Seconds()) {
 					t.Errorf("%s: %d with Retry-After %q: %s", url, got.Status, got.Header.Get("Retry-After"), got.Body)
 					return
 				}
@@ -165,7 +165,7 @@ func throttleCluster(t *testing.T, after time.Duration, during func(c *harness.C
 	})
 	close(host.reject)
 	// The blocked requests occupy the slots of the other nodes until those learn of the backoff.
-	during(c, host)
+	whileThrottled(c, host)
 	clients.Wait()
 	close(refusals)
 
@@ -174,10 +174,10 @@ func throttleCluster(t *testing.T, after time.Duration, during func(c *harness.C
 	n := 0
 	for got := range refusals {
 		if n++; !strings.Contains(got.Body, name+" is overloaded; try again in "+got.Header.Get("Retry-After")+" s") {
-			t.Errorf("a client was told %q with Retry-After %q", got.Body, got.Header.Get("Retry-After"))
+			t.Errorf("a client received %q with Retry-After %q", got.Body, got.Header.Get("Retry-After"))
 		}
 	}
-	t.Logf("%d answers were 503", n)
+	t.Logf("%d responses were 503", n)
 	return n
 }
 
@@ -189,7 +189,7 @@ func (u *throttlingUpstream) check(t *testing.T, rate int) {
 	if len(arrivals) == 0 || arrivals[0] < u.retryAfter {
 		t.Fatalf("Retry-After was %v, but the first requests arrived after %v", u.retryAfter, arrivals[:min(len(arrivals), 5)])
 	}
-	t.Logf("%d requests, the first %v after the answer, the last %v", len(arrivals), arrivals[0], arrivals[len(arrivals)-1])
+	t.Logf("%d requests, the first %v after the 429, the last %v", len(arrivals), arrivals[0], arrivals[len(arrivals)-1])
 	const slack = time.Second // a busy machine may delay requests, which then arrive in a burst
 	for i, from := range arrivals {
 		for j, to := range arrivals[i:] {

@@ -55,7 +55,7 @@ func request(t *testing.T, gateway *harness.Process, method string, m upstreamte
 	return err
 }
 
-func TestClientsOfOneFetchEarnNoSpeculativeZips(t *testing.T) {
+func TestManyRequestsForOneZipDoNotTriggerZipPrefetches(t *testing.T) {
 	t.Parallel()
 	for name, start := range deployments() {
 		t.Run(name, func(t *testing.T) {
@@ -99,7 +99,7 @@ func TestClientsOfOneFetchEarnNoSpeculativeZips(t *testing.T) {
 
 // The test imitates "ringmod download", which sends 32 requests for small files and 32 for zips
 // concurrently.
-func TestDownloadClientIsServedWithoutPrefetchesOrShedding(t *testing.T) {
+func TestRingmodDownloadTriggersNoReadaheadOrLoadShedding(t *testing.T) {
 	t.Parallel()
 	for name, start := range deployments() {
 		t.Run(name, func(t *testing.T) {

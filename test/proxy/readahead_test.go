@@ -172,7 +172,7 @@ func TestReadaheadFetchesNoZipsForModuleGraphs(t *testing.T) {
 			node.Stop()
 			for _, request := range fake.Requests() {
 				if path.Ext(request) == ".zip" {
-					t.Errorf("%s, which no client wanted", request)
+					t.Errorf("%s was fetched, but no client requested it", request)
 				}
 			}
 		})
@@ -206,7 +206,7 @@ func TestReadaheadRespectsClientAndOperatorOptOuts(t *testing.T) {
 		header string
 		want   []string // upstream requests; if nil, prefetches are expected
 	}{
-		{name: "nothing forbidden"},
+		{name: "no opt-out"},
 		{name: "--readahead off", flags: []string{"--readahead", "off"}, want: []string{first}},
 		{name: "--offline", flags: []string{"--offline"}, want: []string{}},
 		{name: "/cached-only/", prefix: "/cached-only", want: []string{first}},
@@ -241,7 +241,7 @@ func TestReadaheadRespectsClientAndOperatorOptOuts(t *testing.T) {
 			}
 			node.Stop()
 			if got := fake.Requests(); !slices.Equal(got, tt.want) {
-				t.Errorf("upstream was asked %q, want %q", got, tt.want)
+				t.Errorf("upstream requests %q, want %q", got, tt.want)
 			}
 		})
 	}
@@ -282,7 +282,7 @@ func TestReadaheadNeverUsesVersionControl(t *testing.T) {
 				t.Errorf("readahead sent requests to version control: %v", got)
 			}
 			if got, err := systest.Fetch(t, node.URL()+"/"+lib+"/@v/v1.0.0.mod"); err != nil || got.Status != http.StatusOK {
-				t.Errorf("a client that wants it gets %d %s, %v", got.Status, got.Body, err)
+				t.Errorf("a client's own request: got %d %s, %v", got.Status, got.Body, err)
 			}
 		})
 	}
@@ -321,7 +321,7 @@ func TestReadaheadPrefetchesInfoFilesForUpdateBots(t *testing.T) {
 	}
 	node.Stop()
 	if got := fake.Requests(); len(got) != versions+1 || len(duplicateRequests(fake)) > 0 {
-		t.Errorf("upstream was asked %d times: %q", len(got), got)
+		t.Errorf("upstream received %d requests: %q", len(got), got)
 	}
 }
 

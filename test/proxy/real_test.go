@@ -36,9 +36,9 @@ func realUpstream(t *testing.T) string {
 		}
 	}
 	if os.Getenv("CI") == "true" {
-		t.Fatalf("the upstream of 'go env GOPROXY' does not answer: %v", err)
+		t.Fatalf("the upstream of 'go env GOPROXY' does not respond: %v", err)
 	}
-	t.Skip("the upstream of 'go env GOPROXY' does not answer")
+	t.Skip("the upstream of 'go env GOPROXY' does not respond")
 	return ""
 }
 
@@ -174,6 +174,6 @@ func TestRealDevClusterServesBuildsAndReportsHealthyMembers(t *testing.T) { //no
 		}
 	}
 	if status != 0 || stderr != "" || !strings.Contains(stdout, "5 members are up, and all modules are fully replicated") {
-		t.Errorf("exit status %d, stderr %q, and the verdict of\n%s", status, stderr, stdout)
+		t.Errorf("want a healthy cluster; got exit status %d, stderr %q, stdout\n%s", status, stderr, stdout)
 	}
 }

@@ -122,7 +122,7 @@ func TestCachedVersionsResolveWithoutUpstream(t *testing.T) {
 	wantResolved(t, g.URL()+"/example.com/m", map[string]string{"@v/list": "v0.1.0 v1.0.0 v1.0.1", "@latest": "v0.1.0", "@v/v0.2.0.info": "410"})
 }
 
-func TestArchiveKeepsRetractions(t *testing.T) {
+func TestArchivedListsAndLatestOmitRetractedVersions(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	flags := []string{"--archive", "file://" + dir, "--sumdb", "off", "--readahead=false"}
@@ -141,7 +141,7 @@ func TestArchiveKeepsRetractions(t *testing.T) {
 	wantResolved(t, restored.URL()+"/example.com/m", want)
 }
 
-func TestPackageOfPublishedModuleNeedsNoCodeHost(t *testing.T) {
+func TestPackageOfAPublishedModuleResolvesWhileUpstreamFails(t *testing.T) {
 	t.Parallel()
 	for name, fault := range map[string]upstreamtest.Fault{"denies": {Status: http.StatusForbidden}, "hangs": {Block: make(chan struct{})}} {
 		t.Run(name, func(t *testing.T) {

@@ -106,12 +106,12 @@ func TestInconsistentChecksumDatabaseIsRejectedAndReported(t *testing.T) {
 			t.Logf("ringmod status: %s", systest.Tail(strings.TrimSpace(out), 1))
 			p.Stop()
 			if after := readObjects(t, dir); !maps.EqualFunc(before, after, bytes.Equal) {
-				t.Errorf("%d files are stored, before the lie %d", len(after), len(before))
+				t.Errorf("stored files changed: %d now, %d before the database became inconsistent", len(after), len(before))
 			}
 			undo()
 			p = systest.ServeVerifying(t, fake, dir)
 			if got, err := systest.Fetch(t, p.URL()+"/example.com/m/@v/v1.2.0.zip"); err != nil || got.Status != http.StatusOK {
-				t.Errorf("from an honest database: %d %q, %v", got.Status, got.Body, err)
+				t.Errorf("after the database recovered: %d %q, %v", got.Status, got.Body, err)
 			}
 		})
 	}
@@ -146,7 +146,7 @@ func TestOlderTreeHeadIsRefused(t *testing.T) {
 	systest.Eventually(t, "a line in the log", func() bool { return strings.Contains(p.Log(), "outdated tree head") })
 	_, out, _ := harness.Run(t, nil, "status", "--addr", p.GRPC)
 	if want := "tree head of 2 records, older than the known head of 3 records (older)"; !strings.Contains(out, want) {
-		t.Errorf("ringmod status does not say %q:\n%s", want, out)
+		t.Errorf("ringmod status does not contain %q:\n%s", want, out)
 	}
 	wantVerifiedDownload(t, p, fake)
 	if got, err := systest.Fetch(t, p.URL()+"/example.com/m/@v/v1.3.0.zip"); err != nil || got.Status != http.StatusOK {

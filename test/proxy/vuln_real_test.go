@@ -15,7 +15,7 @@ import (
 
 // govulncheck -scan module checks only the modules that the package in its directory imports, so
 // ringmod may report more modules. For every module that govulncheck loads, the findings must be equal.
-func TestRealProjectsHaveTheFindingsOfGovulncheck(t *testing.T) { //nolint:paralleltest // needs exclusive use of the machine
+func TestRealProjectVulnerabilitiesMatchGovulncheck(t *testing.T) { //nolint:paralleltest // needs exclusive use of the machine
 	upstream := strings.FieldsFunc(realUpstream(t), func(r rune) bool { return r == ',' || r == '|' })[0]
 	govulncheck, err := filepath.Abs("../../.tmp/bin/govulncheck")
 	if err == nil {

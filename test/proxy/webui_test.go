@@ -352,7 +352,7 @@ func TestWebUIWorksOffline(t *testing.T) {
 	}
 }
 
-func TestWebUIOffLeavesOnlyTheSetupPage(t *testing.T) {
+func TestDisabledWebUIServesOnlyTheSetupPage(t *testing.T) {
 	t.Parallel()
 	c := newUICluster(t, "--web-ui", "off")
 	c.download(t, teamToken, uiModule(publicLib, "v1.0.0"))

@@ -103,7 +103,7 @@ func (c *container) write(name, text string) string {
 	return name
 }
 
-func TestImageServesFromAProxy(t *testing.T) {
+func TestImageServesModulesFromAnUpstreamProxy(t *testing.T) {
 	t.Parallel()
 	c := newContainer(t, firstArtifact(t, "_image.tar"))
 	fake := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0"})

@@ -101,7 +101,7 @@ func TestPackageInstallsUpgradesAndUninstalls(t *testing.T) {
 	m := newMachine(t)
 	m.install(old)
 	if calls := m.systemctlCalls(); regexp.MustCompile(`(?m)^(enable|start|restart)`).MatchString(calls) {
-		t.Errorf("the installation starts something: %s", calls)
+		t.Errorf("the installation enabled or started a service: %s", calls)
 	}
 	if out := m.run("systemd-analyze verify --man=no /usr/lib/systemd/system/ringmod*.service 2>&1"); out != "" {
 		t.Errorf("systemd-analyze verify: %s", out)
@@ -138,7 +138,7 @@ setpriv --reuid ringmod --regid ringmod --clear-groups cat /etc/ringmod/node-key
 		t.Errorf("got version %q after the upgrade", got)
 	}
 	if after := m.run("sha256sum /etc/ringmod/*"); after != before {
-		t.Errorf("the upgrade has changed\n%s\nto\n%s", before, after)
+		t.Errorf("the upgrade changed the configuration from\n%s\nto\n%s", before, after)
 	}
 	p.Stop()
 	m.checkRemoveAndReinstall(old)
@@ -157,12 +157,12 @@ func (m *machine) checkRemoveAndReinstall(deb string) {
 		}
 	}
 	if !strings.Contains(calls, "disable --now") {
-		m.t.Errorf("the removal stops nothing: %s", calls)
+		m.t.Errorf("the removal did not stop the service: %s", calls)
 	}
 	for file := range strings.Lines(files) {
 		file = strings.TrimSpace(file)
 		if info, err := os.Lstat(filepath.Join(m.root, file)); err == nil && !info.IsDir() {
-			m.t.Errorf("%s is there after the removal", file)
+			m.t.Errorf("%s still exists after the removal", file)
 		}
 	}
 	m.run("rm -r /etc/ringmod; mkdir /etc/ringmod") // as after a manual installation

@@ -64,7 +64,7 @@ ln -s ../trial.service /etc/systemd/system/multi-user.target.wants/`)
 	printed, _ := os.ReadFile(filepath.Join(m.root, "root/printed"))
 	for _, want := range []string{"\nanswers: 200\n", "\nuser: ringmod\n", "\nrestarted\n", "\nthen: inactive\n"} {
 		if !strings.Contains(string(printed), want) {
-			t.Errorf("no %q in\n%s\n%v, the console said\n%s", want, printed, err, console[max(0, len(console)-2000):])
+			t.Errorf("no %q in\n%s\n%v, console output:\n%s", want, printed, err, console[max(0, len(console)-2000):])
 		}
 	}
 }

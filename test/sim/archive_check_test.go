@@ -86,8 +86,8 @@ func TestArchiveInvariantsDetectViolations(t *testing.T) {
 		{"published and served", private, func(s script) { s.published(0); s.got(500, 200, 1) }, ""},
 		{"import never archived", private, func(s script) { s.acked("import", 10, 0) }, invariantLoss},
 		{"failed import never archived", private, func(s script) { u := s.acked("import", 10, 0); u.acked, u.exact = false, false }, ""},
-		{"publish fails to download", private, func(s script) { s.published(0); s.got(500, 502, 0) }, invariantLoss},
-		{"publish fails to download in an outage", private, func(s script) { s.published(0); s.outage(); s.got(500, 502, 0) }, ""},
+		{"download of a published file fails", private, func(s script) { s.published(0); s.got(500, 502, 0) }, invariantLoss},
+		{"download of a published file fails in an archive outage", private, func(s script) { s.published(0); s.outage(); s.got(500, 502, 0) }, ""},
 		{"late delete removes the republished version", private, func(s script) {
 			s.published(20.5)
 			s.removed(30)
@@ -123,9 +123,9 @@ func TestArchiveInvariantsDetectViolations(t *testing.T) {
 			s.got(500, 200, 2)
 		}, ""},
 
-		{"404 confirmed by both", private, func(s script) { s.lacks(500, s.upstreamMisses, s.archiveMisses); s.got(500, 404, 0) }, ""},
-		{"404 without the archive", private, func(s script) { s.lacks(500, s.upstreamMisses); s.got(500, 404, 0) }, invariantAbsence},
-		{"410 without upstream", private, func(s script) { s.lacks(500, s.archiveMisses); s.got(500, 410, 0) }, invariantAbsence},
+		{"404 confirmed by upstream and the archive", private, func(s script) { s.lacks(500, s.upstreamMisses, s.archiveMisses); s.got(500, 404, 0) }, ""},
+		{"404 not confirmed by the archive", private, func(s script) { s.lacks(500, s.upstreamMisses); s.got(500, 404, 0) }, invariantAbsence},
+		{"410 not confirmed by upstream", private, func(s script) { s.lacks(500, s.archiveMisses); s.got(500, 410, 0) }, invariantAbsence},
 		{"404 confirmed too long ago", private, func(s script) { s.lacks(100, s.upstreamMisses, s.archiveMisses); s.got(500, 404, 0) }, invariantAbsence},
 		{"404 cached across a publish", private, func(s script) {
 			s.lacks(9, s.upstreamMisses, s.archiveMisses)
@@ -153,7 +153,7 @@ func TestArchiveInvariantsDetectViolations(t *testing.T) {
 
 		{"public module fails in an outage", public, func(s script) { s.has(s.upstream, 0, 0, 0); s.outage(); s.got(500, 502, 0) }, invariantPublic},
 		{"probe fails in an outage", listOf(probedPath), func(s script) { s.outage(); s.got(500, 502, 0) }, invariantPublic},
-		{"public module fails with upstream", public, func(s script) {
+		{"public module fails in an upstream outage", public, func(s script) {
 			s.has(s.upstream, 0, 0, 0)
 			s.upstreamFaults = periods{s.span(400, 600)}
 			s.got(500, 502, 0)
@@ -175,7 +175,7 @@ func TestArchiveInvariantsDetectViolations(t *testing.T) {
 
 // Guards against vacuous archive plans, in which uploads always fail or nothing is evicted or
 // prefetched.
-func TestArchivePlansReachEvictionAndReadahead(t *testing.T) {
+func TestArchiveSimulationExercisesUploadsEvictionAndReadahead(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := &archivePlan{readahead: true, plan: &plan{replicas: 1, diskLimit: smallDisk, rate: 0.01, length: time.Minute}}

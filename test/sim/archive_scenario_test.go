@@ -11,7 +11,7 @@ import (
 
 // The publish triggers a refresh, so the second download does not join the fill that is still in
 // progress.
-func TestSlowArchiveReadDoesNotOutlivePurgeAndLift(t *testing.T) {
+func TestSlowArchiveReadDoesNotRestorePurgedContentAfterALift(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m := publishedFamily.version(0, 0)

@@ -57,9 +57,9 @@ func (j *journal) at(t time.Time) string {
 func (j *journal) describe(r response) string {
 	what := fmt.Sprintf("%d", r.status)
 	if !r.complete {
-		what += " broken off"
+		what += " interrupted"
 	}
-	return fmt.Sprintf("%s to %s %s asked for %s, got %s [%s] %s", j.at(r.start), j.at(r.end), r.gateway, r.target, what, r.cacheStatus, r.errorText)
+	return fmt.Sprintf("%s to %s %s requested %s, got %s [%s] %s", j.at(r.start), j.at(r.end), r.gateway, r.target, what, r.cacheStatus, r.errorText)
 }
 
 // checkResponse returns the invariant violation in one response, or "".
@@ -72,7 +72,7 @@ func (j *journal) checkResponse(r response) string {
 	case r.mismatch != "":
 		return ""
 	case r.badPrefix && !j.overlapsCorruptFetch(r):
-		return "I1/I2 broken off after bytes that upstream never sent"
+		return "I1/I2 interrupted after bytes that upstream never sent"
 	case r.badPrefix: // bytes that were already sent cannot be corrected
 		return ""
 	case r.complete && r.status == 200 && r.cachedOnly && !r.target.Kind.Immutable():
@@ -83,7 +83,7 @@ func (j *journal) checkResponse(r response) string {
 		return j.checkAbsence(r)
 	}
 	if why := j.mustSucceed(r); why != "" {
-		return fmt.Sprintf("no object and no word of upstream, although %s (%v)", why, r.err)
+		return fmt.Sprintf("no object and no upstream response, although %s (%v)", why, r.err)
 	}
 	return ""
 }
@@ -124,7 +124,7 @@ func (j *journal) checkFreshness(r response) string {
 	case r.versionCount < 1:
 		return fmt.Sprint("I1 upstream never said this: ", r.versions)
 	case superseded && next.Before(r.start.Add(-maxFreshAge)):
-		return "I9 not marked stale, but upstream has said something else since " + j.at(next)
+		return "I9 not marked stale, but upstream has had a newer version since " + j.at(next)
 	}
 	return ""
 }
@@ -293,7 +293,7 @@ func (j *journal) upstreamFor(r response) string {
 	}
 	for _, m := range j.w.nodes("") {
 		if j.always(r.start.Add(-gracePeriod), r.end, func(e epoch) bool { return e.connected(r.gateway, m.id) && !e.unreadable[m.id] }) {
-			return "upstream was well and " + m.id + " could be asked"
+			return "upstream was well and " + m.id + " was reachable"
 		}
 	}
 	return ""
@@ -325,7 +325,7 @@ func (j *journal) checkMonotonic() []string {
 		for i, late := range all {
 			for _, early := range all[:i] {
 				if !early.stale && early.end.Before(late.start) && late.versionCount < early.versionCount && !j.mayBeBuiltFromCache(late) && !late.includes(early) {
-					violations = append(violations, fmt.Sprintf("%s: I9 went back from %d to %d %v, which was said at %s", j.describe(late), early.versionCount, late.versionCount, late.versions, j.at(early.end)))
+					violations = append(violations, fmt.Sprintf("%s: I9 went back from %d to %d %v, after the response at %s", j.describe(late), early.versionCount, late.versionCount, late.versions, j.at(early.end)))
 					break
 				}
 			}

@@ -155,14 +155,14 @@ func (r *response) verify(body []byte) {
 		r.errorText = strings.TrimSpace(string(body))
 	case r.target.Kind == target.SumdbLookup:
 		if record, err := gosum(r.target.Path, r.target.Version); err != nil || !bytes.Contains(body, record) {
-			r.mismatch = "no record of the database"
+			r.mismatch = "wrong checksum database record"
 		}
 	case !r.target.Kind.Immutable():
 		r.versionCount = versionCountOf(r.target, body)
 	case r.status == http.StatusPartialContent:
 		r.status = http.StatusOK
 		if !r.ranged || !bytes.Equal(body, immutableContent(r.target, mod)[rangeStart:rangeEnd]) {
-			r.mismatch = "another part"
+			r.mismatch = "wrong byte range"
 		}
 	case !bytes.Equal(body, immutableContent(r.target, mod)):
 		r.mismatch = identify(body, r.target)

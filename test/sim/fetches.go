@@ -20,7 +20,7 @@ func (j *journal) checkUnneededFetches(fetches []fetch) []string {
 		switch {
 		case !by.isNode():
 			if id := j.reachableRank(f); id != "" {
-				violations = append(violations, fmt.Sprintf("%s %s: I4 by itself, although %s could be asked", j.at(f.start), &f, id))
+				violations = append(violations, fmt.Sprintf("%s %s: I4 by itself, although %s was reachable", j.at(f.start), &f, id))
 			}
 		case f.target.Kind.Immutable():
 			if id := j.holderFor(f); id != "" {
@@ -144,7 +144,7 @@ func (j *journal) checkImmutableFetches(all []fetch) []string {
 			allowed += len(j.w.regions()) - 1
 		}
 		if k+1 > allowed {
-			return []string{fmt.Sprintf("%s %s: I3 for the %d. time, %d allowed: %s", j.at(f.start), &f, k+1, allowed, j.formatFetches(all[:k+1]))}
+			return []string{fmt.Sprintf("%s %s: I3 fetch number %d, but only %d allowed: %s", j.at(f.start), &f, k+1, allowed, j.formatFetches(all[:k+1]))}
 		}
 	}
 	return nil
@@ -157,7 +157,7 @@ func (j *journal) checkMutableFetches(all []fetch) []string {
 		last := all[k]
 		if !last.failed(f.start) && j.storable(last) && f.start.Sub(last.start) < 45*time.Second-2*time.Second &&
 			j.noRouteFaults(last.start, f.start) && j.disturbances(last.start.Add(-gracePeriod), f.start.Add(watchInterval)) == 0 {
-			return []string{fmt.Sprintf("%s %s: I3 before the last answer was old: %s", j.at(f.start), &f, j.formatFetches(all[:k+2]))}
+			return []string{fmt.Sprintf("%s %s: I3 before the previous response expired: %s", j.at(f.start), &f, j.formatFetches(all[:k+2]))}
 		}
 	}
 	return nil
@@ -206,7 +206,7 @@ func (j *journal) checkHops() []string {
 	var violations []string
 	for _, c := range j.calls {
 		if c.hops > 2 {
-			violations = append(violations, fmt.Sprintf("%s %s was asked for %s with %d hops left: I6", j.at(c.at), c.node, c.target, c.hops))
+			violations = append(violations, fmt.Sprintf("%s %s received a request for %s with %d hops left: I6", j.at(c.at), c.node, c.target, c.hops))
 		}
 	}
 	return violations

@@ -81,7 +81,7 @@ func TestMemberFailuresCauseAtMostOneExtraFetch(t *testing.T) {
 				}
 				w.shutdown()
 				if fetched := w.newFetches(); strings.Count(fetched, ";") > row.maxFetches {
-					t.Errorf("want %d at most%s", row.maxFetches, fetched)
+					t.Errorf("want at most %d fetches%s", row.maxFetches, fetched)
 				}
 			})
 		})

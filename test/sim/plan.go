@@ -45,9 +45,9 @@ type action struct {
 // String formats the plan for the report of a failing seed.
 func (p *plan) String() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "seed %d: replicas %d, %s near and %s far, gateway memory %d KiB, %.0f %% held, %.1f requests/s per gateway, versions %v, %.0f %% loss\n",
+	fmt.Fprintf(&b, "seed %d: replicas %d, %s near and %s far, gateway memory %d KiB, %.0f %% cached, %.1f requests/s per gateway, versions %v, %.0f %% loss\n",
 		p.seed, p.replicas, p.near, p.far, p.memory>>10, p.cachedShare*100, p.rate, p.published, p.loss*100)
-	fmt.Fprintf(&b, "  disks of %d KiB, pulls of %d KiB/s, patient %v\n", p.diskLimit>>10, p.pullRate>>10, p.autoForget)
+	fmt.Fprintf(&b, "  disks of %d KiB, pulls of %d KiB/s, auto-forget %v\n", p.diskLimit>>10, p.pullRate>>10, p.autoForget)
 	for _, m := range p.members {
 		fmt.Fprintf(&b, "  %s %s %s %s\n", m.role, m.id, m.region, m.zone)
 	}
@@ -270,7 +270,7 @@ func (g *generator) partition() {
 	text := cut{from: placeholders(c.from), to: placeholders(c.to), both: c.both, upstream: c.upstream, kind: c.kind}.String()
 	at := g.randomTime()
 	g.add(at, "cut "+text, func(w *World) { w.addCut(cutOf(w)) })
-	g.add(at+g.randomDuration(0.5, 90), "mend "+text, func(w *World) { w.removeCut(cutOf(w)) })
+	g.add(at+g.randomDuration(0.5, 90), "restore "+text, func(w *World) { w.removeCut(cutOf(w)) })
 }
 
 // placeholders returns machines that have only an ID, for formatting a cut before the world exists.
@@ -317,7 +317,7 @@ func (g *generator) upstreamFault() {
 func (g *generator) burst() {
 	mod, n := g.IntN(len(zipSizes)), 2+g.IntN(20)
 	ext := pick(g, []string{".info", ".mod", ".zip", ".zip"})
-	g.add(g.randomTime(), fmt.Sprintf("%d clients of each gateway ask for the %s of a new version of %s", n, ext, modulePath(mod)), func(w *World) {
+	g.add(g.randomTime(), fmt.Sprintf("%d clients of each gateway request the %s of a new version of %s", n, ext, modulePath(mod)), func(w *World) {
 		if w.origin.count(mod) < maxVersions {
 			w.origin.publish(mod)
 		}

@@ -150,7 +150,7 @@ func (w *World) detach(m *machine) *process {
 	w.t.Helper()
 	p := m.running
 	if p == nil {
-		w.t.Fatalf("%s does not run", m.id)
+		w.t.Fatalf("%s is not running", m.id)
 	}
 	m.running = nil
 	m.ended = append(m.ended, p)

@@ -181,7 +181,7 @@ func (j *journal) checkNotPurged(r response) string {
 			return "I10 it was purged at " + j.at(rec.began)
 		}
 		if r.target.Kind == target.List && slices.Contains(r.versions, versionOf(rec.version)) && r.target.Path == modulePath(rec.mod) {
-			return "I10 the list has what was purged at " + j.at(rec.began)
+			return "I10 the list has a version that was purged at " + j.at(rec.began)
 		}
 	}
 	return ""
@@ -198,10 +198,10 @@ func (w *World) incompletePurges() (problems []string) {
 			for _, ext := range []string{".info", ".mod", ".zip"} {
 				name := file(rec.mod, rec.version, ext).String()
 				if !p.Purges.Purged(name) {
-					problems = append(problems, fmt.Sprintf("I10 %s does not know that %s is purged", p.m.id, name))
+					problems = append(problems, fmt.Sprintf("I10 %s has no tombstone for %s", p.m.id, name))
 				}
 				if p.m.isNode() && p.m.disk.has(name) {
-					problems = append(problems, fmt.Sprintf("I10 %s holds %s, which is purged", p.m.id, name))
+					problems = append(problems, fmt.Sprintf("I10 %s stores %s, which is purged", p.m.id, name))
 				}
 			}
 		}

@@ -43,7 +43,7 @@ func (h *regionHistory) drained(id string, holders ...string) {
 	h.checker.drains = []*drain{{node: h.machines[id], period: period{from: h.at(-900), to: h.at(-800)}, copies: map[string][]string{testZip: holders}}}
 }
 
-func TestRegionChecksFindViolations(t *testing.T) {
+func TestRegionChecksDetectViolations(t *testing.T) {
 	t.Parallel()
 	limited := upstreamError(cache.Busy, "429")
 	late := func(r *response) { r.end = r.start.Add(maxHealthyLatency + time.Second) }

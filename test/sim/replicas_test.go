@@ -159,7 +159,7 @@ func TestReplicationFactorsSetDuringAPartitionConverge(t *testing.T) {
 	})
 }
 
-func TestEditedReplicasFlagIsReportedOnceItIsOverridden(t *testing.T) {
+func TestStatusReportsEditedReplicasFlagThatTheClusterSettingOverrides(t *testing.T) {
 	t.Parallel()
 	withFourNodes(t, func(s *scenario) {
 		s.setReplicas("n1", 3)

@@ -113,7 +113,7 @@ func (w retainedWorld) wantEverywhere(when, file string, versions ...int) {
 	}
 }
 
-func TestImportsAreResolvedInEveryRegion(t *testing.T) {
+func TestImportedVersionsAppearInListsAndLatestInEveryRegion(t *testing.T) {
 	t.Parallel()
 	for _, upstream := range []string{"off", "lacks the module", "fails", "fails after a list", "lacks the version"} {
 		t.Run(upstream, func(t *testing.T) {
@@ -161,7 +161,7 @@ func TestImportsAreResolvedInEveryRegion(t *testing.T) {
 	}
 }
 
-func TestDeletedTagsAreResolvedInEveryRegion(t *testing.T) {
+func TestCachedVersionsStayListedInEveryRegionAfterUpstreamDeletesThem(t *testing.T) {
 	t.Parallel()
 	runRetained(t, false, func(w retainedWorld) {
 		for mod := range retainedModules {
@@ -190,7 +190,7 @@ func TestDeletedTagsAreResolvedInEveryRegion(t *testing.T) {
 }
 
 // The module index outlives the files, so it alone must not put a version in a list.
-func TestLostImportsAreNotListed(t *testing.T) {
+func TestImportedVersionIsNotListedAfterAllItsCopiesAreLost(t *testing.T) {
 	t.Parallel()
 	runRetained(t, false, func(w retainedWorld) {
 		for mod := range retainedModules {

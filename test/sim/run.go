@@ -87,7 +87,7 @@ func (w *World) healAndCheck() []string {
 	if err != nil {
 		violations = append(violations, "I5 "+err.Error())
 	} else {
-		w.logEvent("one view after %s", took)
+		w.logEvent("converged after %s", took)
 	}
 	w.sleep(convergeTimeout - time.Since(healed))
 	for _, gw := range w.gatewaysUp() {

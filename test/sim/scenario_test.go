@@ -191,7 +191,7 @@ func (s *scenario) awaitConvergence() {
 		s.t.Error(err)
 		return
 	}
-	s.t.Logf("one view after %s", took)
+	s.t.Logf("converged after %s", took)
 	s.printf("one view within %s", limit)
 }
 
@@ -353,7 +353,7 @@ func TestRollingRestartFailsNoRequestsAndKeepsPlacement(t *testing.T) {
 	})
 }
 
-func TestGatewayWithoutUpstreamReturns503UntilANodeStarts(t *testing.T) {
+func TestGatewayThatCannotReachUpstreamReturns503UntilANodeStarts(t *testing.T) {
 	t.Parallel()
 	runScenario(t, "gateway_first", func(s *scenario) {
 		n := s.add("n1", "r1", "", ring.Node)

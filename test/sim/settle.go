@@ -193,7 +193,7 @@ func verifyCopy(p *process, name string) string {
 	data, err := io.ReadAll(obj.File)
 	mod, version := indexOf(t)
 	if err != nil || !t.Kind.Sumdb() && version >= 0 && !bytes.Equal(data, immutableContent(t, mod)) {
-		return fmt.Sprintf("is not what it should be (%v)", err)
+		return fmt.Sprintf("wrong content (%v)", err)
 	}
 	return ""
 }

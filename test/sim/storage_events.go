@@ -121,13 +121,13 @@ func (g *generator) diskFailure() {
 // corruption adds the corruption of some or all objects on one node's disk.
 func (g *generator) corruption() {
 	id, share, seed := pick(g, g.plan.memberIDs(ring.Node, "")), []float64{0.05, 0.3, 1}[g.IntN(3)], g.Uint64()
-	g.add(g.randomTime(), fmt.Sprintf("%.0f %% of the copies at %s turn bad", share*100, id), func(w *World) {
+	g.add(g.randomTime(), fmt.Sprintf("corrupt %.0f %% of the copies at %s", share*100, id), func(w *World) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		n, err := w.machines[id].disk.corruptObjects(func() bool { return r.Float64() < share })
 		if err != nil {
 			w.t.Error(err)
 		}
-		w.logEvent("these are %d", n)
+		w.logEvent("%d copies were corrupted", n)
 	})
 }
 
@@ -152,7 +152,7 @@ func (g *generator) drain() {
 // hotObject adds 3 s during which every gateway receives 66 requests per second for the same zip.
 func (g *generator) hotObject() {
 	t, at := file(pick(g, []int{1, 3, 4}), 0, ".zip"), g.randomTime()
-	g.add(at, "all want "+t.String(), func(w *World) {
+	g.add(at, "all gateways receive many requests for "+t.String(), func(w *World) {
 		for _, gw := range w.gateways() {
 			w.clients.running.Go(func() {
 				for range 200 {

@@ -57,7 +57,7 @@ func (s *scenario) wantUsage(when string) {
 	}
 }
 
-func TestUsageSurvivesALostIndexAndReachesNewRegions(t *testing.T) {
+func TestDownloadRecordsSurviveALostIndexAndReachNewRegions(t *testing.T) {
 	t.Parallel()
 	withDownloads(t, 3, func(s *scenario) {
 		s.sleep(2 * time.Second)
@@ -79,7 +79,7 @@ func TestUsageSurvivesALostIndexAndReachesNewRegions(t *testing.T) {
 	})
 }
 
-func TestUsageSurvivesTheReplacementOfAllNodes(t *testing.T) {
+func TestDownloadRecordsSurviveTheReplacementOfAllNodes(t *testing.T) {
 	t.Parallel()
 	withDownloads(t, 3, func(s *scenario) {
 		for i, m := range s.nodes("r1") {
@@ -100,7 +100,7 @@ func TestUsageSurvivesTheReplacementOfAllNodes(t *testing.T) {
 	})
 }
 
-func TestUsageIsSentWhenAGatewayStops(t *testing.T) {
+func TestStoppingGatewaySendsItsDownloadRecordsToTheNodes(t *testing.T) {
 	t.Parallel()
 	withDownloads(t, 2, func(s *scenario) {
 		s.stop(s.machines["g1"])

@@ -121,7 +121,7 @@ func (w *World) elapsed() time.Duration { return time.Since(w.start) }
 func (w *World) add(id, region, zone string, role ring.Role) *machine {
 	w.t.Helper()
 	if w.machines[id] != nil {
-		w.t.Fatalf("machine %s is there already", id)
+		w.t.Fatalf("machine %s already exists", id)
 	}
 	number := byte(len(w.order) + 1)
 	m := &machine{
@@ -200,7 +200,7 @@ func (w *World) seeds(joiner *machine) []string {
 func (w *World) run(m *machine) {
 	w.t.Helper()
 	if m.running != nil {
-		w.t.Fatalf("%s runs already", m.id)
+		w.t.Fatalf("%s is already running", m.id)
 	}
 	m.boots.Add(1)
 	p, err := w.boot(m)
@@ -292,11 +292,11 @@ func (w *World) disagreement() string {
 			return fmt.Sprintf("%s does not see %s", p.m.id, strings.Join(down, " "))
 		}
 		if id := p.outdatedNode(live); id != "" {
-			return fmt.Sprintf("%s has not placed %s as it is", p.m.id, id)
+			return fmt.Sprintf("the view of %s has an outdated state for %s", p.m.id, id)
 		}
 		a, b := p.Membership.View(), live[0].Membership.View()
 		if a.Digest() != b.Digest() {
-			return fmt.Sprintf("%s places by %016x (%d), %s by %016x (%d)", p.m.id, a.Digest(), a.Seq(), live[0].m.id, b.Digest(), b.Seq())
+			return fmt.Sprintf("%s has view %016x (%d), but %s has %016x (%d)", p.m.id, a.Digest(), a.Seq(), live[0].m.id, b.Digest(), b.Seq())
 		}
 	}
 	return ""
@@ -325,7 +325,7 @@ func (w *World) converge(limit time.Duration) (time.Duration, error) {
 			return time.Since(begin), nil
 		}
 		if time.Since(begin) > limit {
-			return 0, fmt.Errorf("no one view within %s: %s", limit, why)
+			return 0, fmt.Errorf("members did not converge within %s: %s", limit, why)
 		}
 		time.Sleep(100 * time.Millisecond)
 	}

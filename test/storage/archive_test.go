@@ -112,7 +112,7 @@ func waitArchived(t *testing.T, c *harness.Cluster, objects int) {
 			}
 		}
 		if waiting > 0 || int(written) < objects {
-			return fmt.Errorf("%v objects are written, %v wait, want %d and 0", written, waiting, objects)
+			return fmt.Errorf("%v objects archived and %v pending, want %d and 0", written, waiting, objects)
 		}
 		return nil
 	})
@@ -121,7 +121,7 @@ func waitArchived(t *testing.T, c *harness.Cluster, objects int) {
 // A new cluster starts with empty disks while upstream and the checksum database are down. It must
 // serve the same content as before. The go command must also be able to use the archive without
 // ringmod.
-func TestEmptyClusterServesEverythingFromItsArchive(t *testing.T) {
+func TestNewClusterServesArchivedModulesWhileUpstreamIsDown(t *testing.T) {
 	t.Parallel()
 	count := 300
 	if testing.Short() {
@@ -153,14 +153,14 @@ func TestEmptyClusterServesEverythingFromItsArchive(t *testing.T) {
 			}
 			for file, sum := range fetchHashes(t, gateway, mods) {
 				if sum != want[file] {
-					t.Errorf("%s has other bytes than before", file)
+					t.Errorf("the content of %s changed", file)
 				}
 			}
 			for source, proxy := range map[string]string{"the cluster": gateway.URL(), "the archive alone": archive.goproxy} {
 				g := harness.NewGo(t, "GOPROXY="+proxy, "GOSUMDB="+fake.SumdbKey())
 				g.Write("go.mod", "module example.com/main\n\ngo 1.21\n")
 				if out := g.Must("get", "example.com/Lib/m0@latest"); !strings.Contains(out, "added example.com/Lib/m0 v1.1.0") {
-					t.Errorf("%s: go get says\n%s", source, out)
+					t.Errorf("%s: go get printed\n%s", source, out)
 				}
 				all := "module example.com/main\n\ngo 1.21\n"
 				for _, m := range mods[1:] { // without the older version of the first
@@ -179,19 +179,19 @@ func TestEmptyClusterServesEverythingFromItsArchive(t *testing.T) {
 // is killed. Afterwards it must contain every file, each written once.
 func TestArchiveFailuresDoNotFailDownloads(t *testing.T) {
 	t.Parallel()
-	troubleArchive(t, nil, 30, 2*time.Second)
+	downloadWithArchiveFaults(t, nil, 30, 2*time.Second)
 }
 
-func TestFailuresOfARealBucketCostNoDownload(t *testing.T) {
+func TestFailuresOfARealS3ServerDoNotFailDownloads(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("needs versitygw and takes three minutes; run by make test-long")
 	}
-	troubleArchive(t, archivetest.NewReal(t), 300, 20*time.Second)
+	downloadWithArchiveFaults(t, archivetest.NewReal(t), 300, 20*time.Second)
 }
 
 // troubleArchive fetches count modules while the bucket fails in each way for one phase. If process is nil, the bucket is a fake.
-func troubleArchive(t *testing.T, process *archivetest.Real, count int, phase time.Duration) {
+func downloadWithArchiveFaults(t *testing.T, process *archivetest.Real, count int, phase time.Duration) {
 	t.Helper()
 	s := archivetest.NewServer(t)
 	archive := testArchive{url: "s3://modules", env: s.Environ()}
@@ -295,7 +295,7 @@ func TestCorruptZipsInTheArchiveDoNotFailDownloads(t *testing.T) {
 		path := fmt.Sprintf("example.com/m%d", i)
 		sum, err := systest.Digest(t.Context(), p.URL()+"/"+path+"/@v/v1.0.0.zip")
 		if err != nil || sum != sha256.Sum256(fake.Zip(path, "v1.0.0")) {
-			t.Errorf("damage %d: got other bytes than upstream has, %v", i, err)
+			t.Errorf("corruption %d: content differs from upstream, %v", i, err)
 		}
 	}
 }

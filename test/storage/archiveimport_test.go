@@ -74,7 +74,7 @@ func TestImportWithoutArchiveFailsInsteadOfEvicting(t *testing.T) {
 	}
 }
 
-func TestPurgeReportsPublishedVersionsAndFailedArchiveDeletes(t *testing.T) {
+func TestPurgeOutputNamesPublishedVersionsAndFailedArchiveDeletions(t *testing.T) {
 	t.Parallel()
 	bucket := archivetest.NewServer(t)
 	p := harness.NewCluster(t).StartServe(harness.Spec{Name: "n", Flags: append([]string{"--archive", "s3://modules"}, smallOffline...), Env: bucket.Environ()})

@@ -27,7 +27,7 @@ func commitOf(letter string) string { return strings.Repeat(letter, 40) }
 // commits with an optional " closed".
 func auditNow(t *testing.T, p *harness.Process, versions int, args ...string) (found map[string]string) {
 	t.Helper()
-	systest.Eventually(t, fmt.Sprintf("%d versions to be looked at", versions), func() bool {
+	systest.Eventually(t, fmt.Sprintf("%d versions to be audited", versions), func() bool {
 		var checked int
 		found, checked = auditOnce(t, p, args...)
 		return checked == versions
@@ -89,7 +89,7 @@ func checkFiles(t *testing.T, when string, got, want map[string]string) {
 	t.Helper()
 	for name, data := range want {
 		if got[name] != data {
-			t.Errorf("%s: %s has other bytes than before", when, name)
+			t.Errorf("%s: the content of %s changed", when, name)
 		}
 	}
 }
@@ -112,7 +112,7 @@ func TestAuditReportsTagsMovedOrDeletedAtAProxy(t *testing.T) {
 	fake.Reset()
 	checkFound(t, "without a change", auditNow(t, n1, 4), nil)
 	if fake.Count(".zip") > 0 || fake.Count(".mod") > 0 {
-		t.Errorf("an audit has asked for %q", fake.Requests())
+		t.Errorf("the audit requested a .zip or .mod file: %q", fake.Requests())
 	}
 
 	fake.Add(module("v1.0.0", "f", "// moved\n"))
@@ -122,18 +122,18 @@ func TestAuditReportsTagsMovedOrDeletedAtAProxy(t *testing.T) {
 	checkFound(t, "changed", auditNow(t, n1, 3, path), want)
 	for _, request := range fake.Requests() {
 		if !strings.HasSuffix(request, ".info") {
-			t.Errorf("an audit asks for %s", request)
+			t.Errorf("the audit requested %s, want only .info files", request)
 		}
 	}
 	for _, version := range versions {
 		if n := fake.Count(path + "/@v/" + version + ".info"); n != 1 {
-			t.Errorf("upstream was asked %d times about %s, want once by one node", n, version)
+			t.Errorf("got %d upstream requests for %s, want 1", n, version)
 		}
 	}
 	checkFiles(t, "after the audit", filesOf(t, gateways[0], path, versions...), before)
 	for _, node := range []string{"n1", "n2", "n3"} {
 		p := c.Member(node)
-		systest.Within(t, systest.Timeout, "audit by way of "+node, func() error { // audit omits nodes that take more than 2 s
+		systest.Within(t, systest.Timeout, "audit through "+node, func() error { // audit omits nodes that take more than 2 s
 			status, out, stderr := harness.Run(t, nil, "audit", "--addr", p.GRPC)
 			if status != 0 || !strings.Contains(out, "moved") || !strings.Contains(out, "deleted") || !strings.Contains(out, "2 versions have changed") {
 				return fmt.Errorf("status %d\n%s%s", status, out, stderr)
@@ -223,7 +223,7 @@ func TestAuditReportsTagsMovedOrDeletedInARepository(t *testing.T) {
 	})
 	var info struct{ Origin struct{ Hash string } }
 	if err := json.Unmarshal([]byte(before[path+"/@v/v1.0.0.info"]), &info); err != nil || info.Origin.Hash != first {
-		t.Errorf(".info says %q, %v, want %q", info.Origin.Hash, err, first)
+		t.Errorf(".info has commit %q, %v, want %q", info.Origin.Hash, err, first)
 	}
 }
 

@@ -29,7 +29,7 @@ func TestNodeKeepsServingWhileDiskWritesFail(t *testing.T) {
 	v.readAll(t, p)
 	wantReadOnly(t, p, true)
 	if _, status, _ := harness.Run(t, nil, "status", "--addr", p.GRPC); !strings.Contains(status, "is failing (") || !strings.Contains(status, "Check the system log") {
-		t.Errorf("status does not say what is wrong:\n%s", status)
+		t.Errorf("status does not report the disk failure:\n%s", status)
 	}
 	v.readAll(t, p)
 	d.Heal()
@@ -38,7 +38,7 @@ func TestNodeKeepsServingWhileDiskWritesFail(t *testing.T) {
 	v.fake.Reset()
 	v.readAll(t, p)
 	if got := v.fake.Count(".zip"); got != 0 {
-		t.Errorf("%d zips were fetched again after the disk has recovered", got)
+		t.Errorf("%d zips were fetched again after the disk recovered", got)
 	}
 }
 
@@ -52,7 +52,7 @@ func TestReadsFailOverWhenADiskFailsOrHangs(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			if testing.Short() && name == "hangs" {
-				t.Skip("takes most of a minute; node/store has a disk that hangs in virtual time")
+				t.Skip("takes most of a minute; node/store tests a hung disk in virtual time")
 			}
 			t.Parallel()
 			d := baddisk.New(t)
@@ -65,7 +65,7 @@ func TestReadsFailOverWhenADiskFailsOrHangs(t *testing.T) {
 			c.WaitConverged()
 			all := systest.ObjectsOf(fake, systest.AddModules(t, fake, "m", 20, 100<<10))
 			systest.ReadConcurrently(t, gateway, all)
-			systest.Eventually(t, "everything to have its copies", func() bool {
+			systest.Eventually(t, "all objects to be replicated", func() bool {
 				stored, lag := 0.0, 0.0
 				for _, p := range c.Running() {
 					if p.GRPC != "" {
@@ -86,7 +86,7 @@ func TestReadsFailOverWhenADiskFailsOrHangs(t *testing.T) {
 			systest.Within(t, systest.Timeout, "n2 to report the disk of n1", func() error {
 				_, status, _ := harness.Run(t, nil, "status", "--addr", c.Member("n2").GRPC)
 				if !strings.Contains(status, "cannot be read (") || !strings.Contains(status, "n1 cannot store new modules") {
-					return fmt.Errorf("status does not say what is wrong:\n%s", status)
+					return fmt.Errorf("status does not report the disk failure:\n%s", status)
 				}
 				return nil
 			})

@@ -55,7 +55,7 @@ func newBitrotTest(t *testing.T) *bitrotTest {
 	p.Stop()
 	for _, ext := range []string{".zip", ".mod", ".info"} {
 		if got := r.onDisk(bitrotBase + ext); got != r.want[bitrotBase+ext] {
-			t.Fatalf("the folder has %d bytes of %s, want the %d that were served", len(got), ext, len(r.want[bitrotBase+ext]))
+			t.Fatalf("the data directory has %d bytes of %s, want the %d that were served", len(got), ext, len(r.want[bitrotBase+ext]))
 		}
 	}
 	return r
@@ -123,7 +123,7 @@ func (r *bitrotTest) wantCorrect(t *testing.T, p *harness.Process, name string) 
 	t.Helper()
 	got, err := systest.Fetch(t, p.URL()+"/"+name)
 	if err != nil || got.Status != http.StatusOK || got.Body != r.want[name] {
-		t.Errorf("%s: %d, %d bytes %.80q, %v, want the %d right bytes", name, got.Status, len(got.Body), got.Body, err, len(r.want[name]))
+		t.Errorf("%s: %d, %d bytes %.80q, %v, want the original %d bytes", name, got.Status, len(got.Body), got.Body, err, len(r.want[name]))
 	}
 }
 
@@ -134,7 +134,7 @@ func (r *bitrotTest) wantCorrectOrMissing(t *testing.T, p *harness.Process, name
 	got, err := systest.Fetch(t, p.URL()+"/"+name)
 	missing := got.Status == http.StatusNotFound || got.Status == http.StatusServiceUnavailable
 	if err != nil || !missing && (got.Status != http.StatusOK || got.Body != r.want[name]) {
-		t.Errorf("%s offline: %d, %d bytes %.80q, %v, want 404, 503 or the right bytes", name, got.Status, len(got.Body), got.Body, err)
+		t.Errorf("%s offline: %d, %d bytes %.80q, %v, want 404, 503 or the original content", name, got.Status, len(got.Body), got.Body, err)
 	}
 	return got.Status
 }
@@ -148,7 +148,7 @@ func (r *bitrotTest) wantQuarantined(t *testing.T, name, bad string) {
 			return
 		}
 	}
-	t.Errorf("the bad copy of %s is not in the quarantine: %v", name, systest.FilesBelow(t, filepath.Join(r.dir, "quarantine")))
+	t.Errorf("the corrupt copy of %s is not quarantined: %v", name, systest.FilesBelow(t, filepath.Join(r.dir, "quarantine")))
 }
 
 // wantRepaired checks that name was fetched from upstream once, and waits until the file on disk is
@@ -156,9 +156,9 @@ func (r *bitrotTest) wantQuarantined(t *testing.T, name, bad string) {
 func (r *bitrotTest) wantRepaired(t *testing.T, name string) {
 	t.Helper()
 	if got := r.fake.Count(name); got != 1 {
-		t.Errorf("upstream requests for %s after its copy was found bad: %d, want 1", name, got)
+		t.Errorf("upstream requests for %s after the corruption was detected: %d, want 1", name, got)
 	}
-	systest.Eventually(t, "the right bytes of "+name+" on the disk", func() bool { return r.onDisk(name) == r.want[name] })
+	systest.Eventually(t, "the original content of "+name+" on the disk", func() bool { return r.onDisk(name) == r.want[name] })
 }
 
 // The test flips a bit in each kind of stored file while the process is stopped. An offline process
@@ -178,7 +178,7 @@ func TestFileCorruptedAtRestIsQuarantinedAndRepaired(t *testing.T) {
 				if round%2 == 0 {
 					p := r.serve(t, r.dir, true)
 					if status := r.wantCorrectOrMissing(t, p, name); status == http.StatusOK {
-						t.Errorf("%s offline: 200 from a folder that has only a bad copy", name)
+						t.Errorf("%s offline: got 200 although the only copy is corrupt", name)
 					}
 					p.Stop()
 				}
@@ -220,7 +220,7 @@ func TestZipCorruptedAfterServingIsQuarantinedAndRepaired(t *testing.T) {
 	r.wantCorrect(t, p, name)
 	r.flip(t, r.file(name))
 	if status := r.wantCorrectOrMissing(t, p, name); status == http.StatusOK {
-		t.Error("offline: 200 from a folder that has only a bad copy")
+		t.Error("offline: got 200 although the only copy is corrupt")
 	}
 }
 

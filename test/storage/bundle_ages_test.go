@@ -65,9 +65,9 @@ func weekOldVersions(t *testing.T, p *harness.Process) string {
 	return string(body)
 }
 
-func TestBundleCarriesAgesAndFileTimesDoNot(t *testing.T) {
+func TestImportTakesVersionAgesFromTheBundleAndIgnoresFileTimes(t *testing.T) {
 	t.Parallel()
-	for name, database := range map[string]bool{"checksum database": true, "first sight": false} {
+	for name, database := range map[string]bool{"checksum database": true, "first-seen time": false} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			past := time.Now().AddDate(0, -1, 0)
@@ -103,7 +103,7 @@ func TestBundleCarriesAgesAndFileTimesDoNot(t *testing.T) {
 				inside := offline(data)
 				wantCommand(t, inside, 0, " 0 failed", "import", source)
 				if got := weekOldVersions(t, inside); got != "" {
-					t.Errorf("after importing %s, the file times date %q", source, got)
+					t.Errorf("after importing %s, file times made %q appear a week old", source, got)
 				}
 				// The modules are already present, so this adds only their ages.
 				wantCommand(t, inside, 0, " 0 failed", "import", bundle)

@@ -87,7 +87,7 @@ func TestBundleIsVerifiedAndImportedIntoAnOfflineCluster(t *testing.T) {
 	wantCommand(t, outside, 0, "4 packed", "export", "--sumdb", key, "-o", more, "--since", bundle, "example.com/b@v1.1.0", "example.com/b@v1.0.0")
 	wantCommand(t, outside, 1, "could not be packed", "export", "--sumdb", key, "-o", more+"x", "example.com/none@v1.0.0")
 	if _, err := os.Stat(more + "x"); err == nil {
-		t.Error("a bundle that lacks something was written")
+		t.Error("an incomplete bundle was written")
 	}
 
 	inside := harness.NewCluster(t, "--upstream", "off", "--offline", "--sumdb", key, "--log-level", "error")
@@ -130,7 +130,7 @@ func TestBundleIsVerifiedAndImportedIntoAnOfflineCluster(t *testing.T) {
 	g.Write("go.mod", "module example.com/main\n\ngo 1.21\n\nrequire (\n\texample.com/a v1.0.0\n\texample.com/b v1.1.0\n)\n")
 	g.Must("mod", "download", "all")
 	for _, name := range []string{"example.com/a/@v/v1.0.0.zip", "example.com/b/@v/v1.1.0.mod"} {
-		inside.Eventually(systest.Timeout, name+" is at both nodes", func(*harness.Process) error {
+		inside.Eventually(systest.Timeout, name+" is on both nodes", func(*harness.Process) error {
 			if got := inside.Holders(name); len(got) != 2 {
 				return errors.New(strings.Join(got, " "))
 			}
@@ -142,7 +142,7 @@ func TestBundleIsVerifiedAndImportedIntoAnOfflineCluster(t *testing.T) {
 // Within one command, an incremental bundle may precede its base. Imported alone, it fails and
 // names the base. Bundles without proofs, or with proofs from another database, also fail with a
 // hint.
-func TestBundlesCanBeImportedInAnyOrder(t *testing.T) {
+func TestBundlesInOneImportCommandCanBeInAnyOrder(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t,
 		upstreamtest.Module{Path: "example.com/a", Version: "v1.0.0"}, upstreamtest.Module{Path: "example.com/b", Version: "v1.0.0"},
@@ -177,7 +177,7 @@ func TestBundlesCanBeImportedInAnyOrder(t *testing.T) {
 
 // The bundle must include the modules that tests of dependencies import, which go.sum lists.
 // Entries of go.sum that upstream no longer has are skipped.
-func TestBundleSupportsGoModTidy(t *testing.T) {
+func TestGoModTidyWorksOfflineFromABundle(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t,
 		upstreamtest.Module{Path: "example.com/a", Version: "v1.0.0", Files: map[string]string{
@@ -221,7 +221,7 @@ func TestBundleSupportsGoModTidy(t *testing.T) {
 
 // Exporting a private module requires --with-private. No checksum database covers it, so the
 // importing cluster must treat it as private too.
-func TestPrivateModulesAreImportedOnlyWhereTheyArePrivate(t *testing.T) {
+func TestPrivateModuleIsImportedOnlyByClustersThatTreatItAsPrivate(t *testing.T) {
 	t.Parallel()
 	module := upstreamtest.Module{Path: "example.com/secret", Version: "v1.0.0"}
 	fake := upstreamtest.New(t, module)

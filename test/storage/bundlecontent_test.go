@@ -47,7 +47,7 @@ func airGapped(t *testing.T, key, bundle string) *harness.Go {
 	return harness.NewGo(t, "GOPROXY="+inside.URL(), "GOSUMDB="+key, "GOFLAGS=-modcacherw", "GOWORK=", "GOBIN="+t.TempDir())
 }
 
-func TestBundleSupportsGoInstall(t *testing.T) {
+func TestGoInstallWorksOfflineFromABundle(t *testing.T) {
 	t.Parallel()
 	const main = "package main\n\nimport _ \"example.com/dep\"\n\nfunc main() {}\n"
 	fake := upstreamtest.New(t,
@@ -68,7 +68,7 @@ func TestBundleSupportsGoInstall(t *testing.T) {
 
 // Module b raises the version of lib. In that version, a package that only module a imports needs a
 // module that neither go.mod names. Another module is required only by a replacement directory.
-func TestBundleSupportsWorkspace(t *testing.T) {
+func TestWorkspaceBuildsOfflineFromABundle(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t,
 		exampleModule("lib", "v1.0.0", "", "sub/s.go", "package sub\n"),
@@ -130,7 +130,7 @@ func TestBundleHasToolchainsOfChosenPlatforms(t *testing.T) {
 	wantCommand(t, outside, 2, "--platform", "warm", "--platform", "linux", goMod)
 }
 
-func TestBundleHasLatestGoModOnlyIfItRetracts(t *testing.T) {
+func TestBundleIncludesLatestGoModOnlyIfItRetractsVersions(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t,
 		exampleModule("a", "v1.0.0", ""), exampleModule("a", "v1.1.0", "retract v1.0.0"),

@@ -61,7 +61,7 @@ func waitForCopy(t *testing.T, dataDir string, zip []byte) {
 	})
 }
 
-func TestServeReplacesZipDamagedDuringDownload(t *testing.T) {
+func TestSingleProcessRefetchesZipCorruptedDuringDownload(t *testing.T) {
 	t.Parallel()
 	fake, dir := upstreamtest.New(t), t.TempDir()
 	fake.Add(largeZip)
@@ -85,7 +85,7 @@ func TestServeReplacesZipDamagedDuringDownload(t *testing.T) {
 	}
 }
 
-func TestGatewayResumesZipDamagedDuringDownload(t *testing.T) {
+func TestGatewayResumesDownloadWhenStoredCopiesAreCorruptedMidway(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t)
 	fake.Add(largeZip)

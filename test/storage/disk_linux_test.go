@@ -97,7 +97,7 @@ func TestNodeKeepsServingWhileItsDiskIsFull(t *testing.T) {
 	v.fake.Reset()
 	v.readAll(t, p)
 	if got := v.fake.Count(".zip"); got != 0 {
-		t.Errorf("%d zips were fetched again after there is space", got)
+		t.Errorf("%d zips were fetched again after space became available", got)
 	}
 }
 
@@ -135,7 +135,7 @@ func TestEvictionEnforcesTheDiskLimitAndKeepsPopularModules(t *testing.T) {
 	watch.Go(func() {
 		for {
 			if got := diskUsage(dir); got > limit+largeModuleSize {
-				t.Errorf("the data folder takes %d bytes, limit %d", got, limit)
+				t.Errorf("the data directory uses %d bytes, limit %d", got, limit)
 			}
 			select {
 			case <-done:
@@ -160,7 +160,7 @@ func TestEvictionEnforcesTheDiskLimitAndKeepsPopularModules(t *testing.T) {
 	close(done)
 	watch.Wait()
 	if misses*100 > reads*5 {
-		t.Errorf("%d of %d reads of the hot tenth were misses, want at most 5 %%", misses, reads)
+		t.Errorf("%d of %d reads of the popular modules were misses, want at most 5%%", misses, reads)
 	}
 	if got := p.Metric("ringmod_disk_evicted_bytes_total"); got < float64(v.count*largeModuleSize-limit) {
 		t.Errorf("%v bytes were evicted", got)

@@ -90,7 +90,7 @@ require (
 // A module cache is imported into three nodes. Valid files must reach their replicas, and corrupt
 // ones must be reported. Lists and @latest must include the versions that upstream has since lost.
 // Afterwards, the go command must be able to download and verify the modules offline.
-func TestModuleCacheIsImported(t *testing.T) {
+func TestImportedModuleCacheIsVerifiedReplicatedAndServedOffline(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, importModules()...)
 	outside := harness.NewGo(t, "GOPROXY="+fake.URL, "GOSUMDB="+fake.SumdbKey(), "GONOSUMDB=example.com/secret")
@@ -131,7 +131,7 @@ func TestModuleCacheIsImported(t *testing.T) {
 	wantImport(t, n1, filepath.Join(download, "a"), 0, " 0 stored")
 
 	for _, name := range []string{"example.com/a/@v/v1.1.0.zip", "example.com/!big/!lib/@v/v1.0.0-!r!c1.info", "example.com/secret/@v/v1.0.0.zip"} {
-		c.Eventually(systest.Timeout, name+" is at its replicas", func(*harness.Process) error {
+		c.Eventually(systest.Timeout, name+" is on its replicas", func(*harness.Process) error {
 			holders := c.Holders(name)
 			for _, id := range c.Replicas("default", name) {
 				if !strings.Contains(strings.Join(holders, " "), id) {
@@ -144,7 +144,7 @@ func TestModuleCacheIsImported(t *testing.T) {
 	for name, want := range map[string]string{
 		"example.com/a/@v/list": "v1.0.0\nv1.1.0\n", "example.com/a/@latest": string(removedVersionInfo(t, download)), "example.com/!big/!lib/@v/list": "v1.0.0-RC1\n",
 	} {
-		c.Eventually(systest.Timeout, name+" names what upstream has lost", func(*harness.Process) error {
+		c.Eventually(systest.Timeout, name+" includes the versions deleted upstream", func(*harness.Process) error {
 			if got := getBody(t, gateway, name); got != want {
 				return errors.New(got)
 			}

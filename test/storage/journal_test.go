@@ -32,7 +32,7 @@ func TestServedSmallFilesSurviveAKill(t *testing.T) {
 		}
 		want[name] = got.Body
 	}
-	systest.Eventually(t, "all to be on the disk", func() bool { return onDisk(t, dir, names[2:]) })
+	systest.Eventually(t, "all files to be on disk", func() bool { return onDisk(t, dir, names[2:]) })
 	p.Kill()
 	fake.Fault("", upstreamtest.Fault{Status: http.StatusBadGateway}) // not --offline, whose lists name only complete versions
 	p = harness.Serve(t, flags...)

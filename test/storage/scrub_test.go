@@ -27,7 +27,7 @@ func TestScrubRepairsAllCorruptCopiesFromPeers(t *testing.T) {
 	all := systest.ObjectsOf(fake, systest.AddModules(t, fake, "m", count, size))
 	systest.ReadConcurrently(t, gateways[0], all)
 	systest.WaitForCopies(t, c, all) // the count below also includes extra copies made by failovers
-	systest.Eventually(t, "everything to have its copies", func() bool {
+	systest.Eventually(t, "all objects to be replicated", func() bool {
 		stored, lag := 0, 0.0
 		for _, node := range []string{"n1", "n2", "n3"} {
 			stored += len(systest.StoredObjects(t, c, node))
@@ -69,7 +69,7 @@ func TestScrubRepairsAllCorruptCopiesFromPeers(t *testing.T) {
 	systest.WantNoRefetch(t, fake.Requests())
 	n1 := c.Member("n1")
 	found := n1.Metric("ringmod_scrub_repairs_total")
-	t.Logf("%v reads were right; %d objects of n1 were bad, %v were repaired (%v from peers, %v by requests)", reads, len(good), found,
+	t.Logf("%v reads were correct; %d objects of n1 were corrupt, %v were repaired (%v from peers, %v by requests)", reads, len(good), found,
 		n1.Metric(`ringmod_scrub_repairs_total{from="peer"}`), n1.Metric(`ringmod_scrub_repairs_total{from="request"}`))
 	if status, out, _ := harness.Run(t, nil, "scrub", "--all", "--json", "--addr", n1.GRPC); status != 0 || strings.Contains(out, `"target"`) {
 		t.Errorf("a second scrub of all nodes: status %d\n%s", status, systest.Tail(out, 10))
@@ -92,7 +92,7 @@ func readAllOf(t *testing.T, gateway *harness.Process, all systest.Objects) (cor
 
 // The only copy of a zip is corrupt. An offline scrub must report it as not repaired. Different
 // content from upstream must not replace it, but the original content must.
-func TestScrubReportsUnrepairedCopyAndAcceptsOnlyTheOriginal(t *testing.T) {
+func TestCorruptCopyIsReportedAndReplacedOnlyByTheOriginalContent(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/m/@v/v1.0.0.zip"
 	fake := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0", Pad: 1 << 20})
@@ -124,23 +124,23 @@ func TestScrubReportsUnrepairedCopyAndAcceptsOnlyTheOriginal(t *testing.T) {
 	p.Stop()
 	other := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0", Pad: 2 << 20})
 	p = serve(other.URL)
-	systest.Eventually(t, "upstream to be asked", func() bool { return other.Count(name) > 0 })
-	systest.Eventually(t, "its answer to be refused", func() bool {
+	systest.Eventually(t, "a request to upstream", func() bool { return other.Count(name) > 0 })
+	systest.Eventually(t, "the upstream response to be rejected", func() bool {
 		return strings.Contains(p.Log(), "differs from the recorded hash of the quarantined copy")
 	})
 	if got, err := systest.Fetch(t, p.URL()+"/"+name); err != nil || got.Status != http.StatusOK {
-		t.Errorf("a client meanwhile: %d, %v", got.Status, err)
+		t.Errorf("download before the repair: %d, %v", got.Status, err)
 	}
 	if _, err := os.Stat(file); err == nil {
-		t.Error("other bytes have taken the place of the bad copy")
+		t.Error("different content replaced the corrupt copy")
 	}
 	p.Stop()
 	p = serve(fake.URL)
-	systest.Eventually(t, "the right bytes", func() bool {
+	systest.Eventually(t, "the original content to be restored", func() bool {
 		got, err := os.ReadFile(file)
 		return err == nil && bytes.Equal(got, good)
 	})
 	if status, out, stderr := harness.Run(t, nil, "scrub", "n9", "--addr", p.GRPC); status != 1 || !strings.Contains(stderr, "no node named n9") {
-		t.Errorf("a node that is not there: status %d\n%s%s", status, out, stderr)
+		t.Errorf("unknown node: status %d\n%s%s", status, out, stderr)
 	}
 }

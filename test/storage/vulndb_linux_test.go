@@ -88,7 +88,7 @@ func vulnDBStatus(t *testing.T, p *harness.Process) int {
 	return status
 }
 
-func TestGovulncheckFindsTheSameThroughAGatewayAndAfterAnImport(t *testing.T) {
+func TestGovulncheckFindingsAreTheSameFromOnlineAndOfflineClusters(t *testing.T) {
 	t.Parallel()
 	needGovulncheck(t)
 	const lib = "example.com/lib"

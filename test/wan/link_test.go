@@ -87,7 +87,7 @@ func TestPacketOrderIsPreservedWhenDelayDecreases(t *testing.T) {
 	})
 }
 
-func TestRateLimitsThroughputWithoutBursts(t *testing.T) {
+func TestRateLimitedLinkAllowsNoBurstAfterIdling(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		l := newTestLink(t, Path{Rate: 10_000, Delay: time.Second})
@@ -128,7 +128,7 @@ func TestLossIsTheSameForTheSameSeed(t *testing.T) {
 			}
 			s := l.snapshot()
 			if s.Packets != int64(len(arrived)) || s.Packets+s.Lost != packets || s.Bytes != 100*s.Packets {
-				t.Errorf("counted %+v, want what was sent, %d, and %d arrivals", s, packets, len(arrived))
+				t.Errorf("stats %+v, want %d packets sent and %d delivered", s, packets, len(arrived))
 			}
 		})
 		return arrived
@@ -138,7 +138,7 @@ func TestLossIsTheSameForTheSameSeed(t *testing.T) {
 		t.Errorf("lost %d of %d packets, want about a tenth", lost, packets)
 	}
 	if !bytes.Equal(first, run()) {
-		t.Error("another run with the same seed lost other packets")
+		t.Error("a second run with the same seed lost different packets")
 	}
 }
 

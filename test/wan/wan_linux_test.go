@@ -76,11 +76,11 @@ func TestDelayAppliesToTCPHandshakeAndData(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := time.Since(start); got < 2*delay {
-		t.Errorf("answered after %v, want at least %v", got, 2*delay)
+		t.Errorf("round trip took %v, want at least %v", got, 2*delay)
 	}
 }
 
-func TestRefusedLinkResetsNewAndEstablishedConnections(t *testing.T) {
+func TestLinkThatRefusesTCPResetsNewAndEstablishedConnections(t *testing.T) {
 	t.Parallel()
 	w := New(t, 2, Path{}, 1)
 	addr := serve(t, w.Sites[1], echo)
@@ -112,7 +112,7 @@ func FuzzResetFor(f *testing.F) {
 	})
 }
 
-func TestBytesSurviveLossAndAreCounted(t *testing.T) {
+func TestTCPTransferSurvivesPacketLossAndIsCountedPerLink(t *testing.T) {
 	t.Parallel()
 	const size = 4 << 20
 	w := New(t, 3, Path{Loss: 0.01, Delay: time.Millisecond}, 1)
@@ -126,7 +126,7 @@ func TestBytesSurviveLossAndAreCounted(t *testing.T) {
 	port := uint16(portOf(t, addr))
 	back, there, elsewhere := w.Stats(w.Sites[1], w.Sites[0]), w.Stats(w.Sites[0], w.Sites[1]), w.Stats(w.Sites[1], w.Sites[2])
 	if back.Bytes < size || back.Ports[port] < size || back.Lost == 0 {
-		t.Errorf("the way of the data counted %d bytes, %d of them TCP, and %d lost packets; want at least %d bytes and some loss", back.Bytes, back.Ports[port], back.Lost, size)
+		t.Errorf("the link to the client counted %d bytes, %d of them TCP, and %d lost packets; want at least %d bytes and some loss", back.Bytes, back.Ports[port], back.Lost, size)
 	}
 	if there.Bytes == 0 || there.Bytes >= size || elsewhere.Bytes != 0 {
 		t.Errorf("counted %d bytes of acknowledgements and %d to a third site, want few and none", there.Bytes, elsewhere.Bytes)
@@ -158,7 +158,7 @@ func TestTCPConnectionResumesAfterACutEnds(t *testing.T) {
 	w.SetBoth(w.Sites[:1], w.Sites[1:], Path{})
 	_ = conn.SetReadDeadline(time.Now().Add(30 * time.Second))
 	if _, err := io.ReadFull(conn, make([]byte, 4)); err != nil {
-		t.Errorf("after healing: %v, want what TCP sends again", err)
+		t.Errorf("after the cut ended: %v, want the retransmitted data", err)
 	}
 }
 
@@ -175,7 +175,7 @@ func TestSiteCannotReachHostLoopbackOrExternalAddresses(t *testing.T) {
 	for _, addr := range []string{machine.Addr().String(), "192.0.2.1:80"} {
 		if conn, err := w.Sites[0].Dial(ctx, "tcp", addr); err == nil {
 			conn.Close()
-			t.Errorf("a site reaches %s of the machine", addr)
+			t.Errorf("a site can reach the outside address %s", addr)
 		}
 	}
 }
@@ -231,7 +231,7 @@ func TestClosedWANLeaksNoDescriptorsOrGoroutines(t *testing.T) { //nolint:parall
 			return
 		}
 		if time.Now().After(deadline) {
-			t.Fatalf("%d files and %d goroutines, want the %d and %d of before", f, g, files, goroutines)
+			t.Fatalf("%d files and %d goroutines, want at most the initial %d and %d", f, g, files, goroutines)
 		}
 		<-time.After(10 * time.Millisecond)
 	}

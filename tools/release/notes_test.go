@@ -33,7 +33,7 @@ func TestMalformedUpgradeTableFailsTheRelease(t *testing.T) {
 	}
 }
 
-func TestNotesIncludeEveryStepOfTheManual(t *testing.T) {
+func TestNotesIncludeEveryUpgradeStepInTheManual(t *testing.T) {
 	t.Chdir("../..")
 	r := &release{out: t.TempDir(), version: "v1.2.3"}
 	if err := r.notes(); err != nil {

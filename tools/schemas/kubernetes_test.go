@@ -65,7 +65,7 @@ func decodeStrict(t *testing.T, name string, manifest []byte) (objects []any) {
 	return objects
 }
 
-func TestManifestsDecodeStrictly(t *testing.T) {
+func TestManifestsHaveNoUnknownFieldsOrDanglingReferences(t *testing.T) {
 	t.Parallel()
 	files, err := filepath.Glob("../../deploy/kubernetes/*.yaml")
 	if err != nil || len(files) < 3 {
@@ -106,7 +106,7 @@ func TestChartRendersValidValuesAndRejectsInvalidOnes(t *testing.T) {
 		if tt.errText == "" && errText == "" {
 			decodeStrict(t, tt.set, manifest)
 		} else if tt.errText == "" || !strings.Contains(errText, tt.errText) {
-			t.Errorf("%s: want a refusal with %q: %s", tt.set, tt.errText, errText)
+			t.Errorf("%s: want an error containing %q, got %s", tt.set, tt.errText, errText)
 		}
 	}
 }

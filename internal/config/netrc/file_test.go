@@ -14,7 +14,7 @@ func TestFileIsReloadedWhenItChanges(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "netrc")
 	f, err := netrc.Open(path, nil)
 	if err != nil {
-		t.Fatalf("missing: %v", err)
+		t.Fatalf("opening a missing file: %v", err)
 	}
 	for i, password := range []string{"", "first", "second", "third"} {
 		if password != "" {

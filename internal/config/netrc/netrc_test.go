@@ -51,7 +51,7 @@ func TestParseAcceptsGoAndCurlSyntax(t *testing.T) {
 	}
 }
 
-func TestForPrefersTheEntryWithTheMatchingPort(t *testing.T) {
+func TestLookupByURLPrefersTheEntryWithTheMatchingPort(t *testing.T) {
 	t.Parallel()
 	machines := netrc.Parse([]byte(`
 machine a.test login host password pw

@@ -36,7 +36,7 @@ func TestPairToleratesEncodingsLayoutsAndCertificateOrder(t *testing.T) {
 		{"the certificate twice", cert + full, key},
 		{"text before it", "subject=CN=leaf\nissuer=CN=between\n" + full, "Bag Attributes: <none>\n" + key},
 		{"indented by YAML", "tls.crt: |\n" + indented(full), "tls.key: |\n" + indented(key)},
-		{"in one line, as a shell prints it", strings.ReplaceAll(full, "\n", " "), strings.ReplaceAll(key, "\n", " ")},
+		{"on one line, as a shell prints it", strings.ReplaceAll(full, "\n", " "), strings.ReplaceAll(key, "\n", " ")},
 		{"with \\n in place of line ends", `TLS_CERT="` + strings.ReplaceAll(full, "\n", `\n`) + `"`, `{"key": "` + strings.ReplaceAll(key, "\n", `\n`) + `"}`},
 		{"as Kubernetes prints a Secret", base64.StdEncoding.EncodeToString([]byte(full)), base64.StdEncoding.EncodeToString([]byte(key)) + "\n"},
 		{"BEGIN line in a comment", "# from -----BEGIN CERTIFICATE----- on:\n" + full, key},
@@ -54,7 +54,7 @@ func TestPairToleratesEncodingsLayoutsAndCertificateOrder(t *testing.T) {
 	}
 }
 
-func TestCertificatesReturnsAllExceptCommentedOutOnes(t *testing.T) {
+func TestAllCertificatesAreParsedUnlessCommentedOut(t *testing.T) {
 	t.Parallel()
 	one, two := issued{}.issue(t, "one", true).certPEM(), issued{}.issue(t, "two", true).certPEM()
 	commented := "# " + strings.ReplaceAll(strings.TrimSpace(two), "\n", "\n# ") + "\n"
@@ -78,7 +78,7 @@ func TestCertificatesReturnsAllExceptCommentedOutOnes(t *testing.T) {
 	}
 }
 
-func TestInvalidPairIsRejectedWithAOneLineExplanation(t *testing.T) {
+func TestInvalidCertificateOrKeyIsRejectedWithAOneLineExplanation(t *testing.T) {
 	t.Parallel()
 	leaf := issued{}.issue(t, "leaf", true)
 	cert, key := leaf.certPEM(), leaf.keyPEM(t)
@@ -103,17 +103,17 @@ func TestInvalidPairIsRejectedWithAOneLineExplanation(t *testing.T) {
 		{"DER", string(leaf.cert.Raw), key, "cert.pem is a DER certificate, not PEM: convert it with openssl x509 -inform DER -in cert.pem -out NEW.pem"},
 		{"key as DER", cert, string(leaf.keyDER(t)), "openssl pkey -inform DER -in key.pem"},
 		{"PKCS#12", string(pkcs12), key, "openssl pkcs12 -in cert.pem"},
-		{"PKCS#12 without lengths", "\x30\x80\x02\x01\x03\x30\x80", key, "openssl pkcs12 -in cert.pem"},
+		{"PKCS#12 with indefinite lengths", "\x30\x80\x02\x01\x03\x30\x80", key, "openssl pkcs12 -in cert.pem"},
 		{"PKCS#7", string(pkcs7), key, "openssl pkcs7 -inform DER"},
 		{"PKCS#7 in PEM", strings.ReplaceAll(cert, "CERTIFICATE", "PKCS7"), key, "openssl pkcs7 -print_certs -in cert.pem"},
 		{"Java keystore", "\xfe\xed\xfe\xed\x00\x00\x00\x02", key, "keytool"},
 		{"base64 alone", strings.Join(lines[1:len(lines)-2], ""), key, "cert.pem has no PEM header"},
 		{"blank file", " \n", key, "cert.pem is empty"},
 		{"a page of HTML", "<!doctype html>", key, "cert.pem contains no PEM certificate"},
-		{"cut off", cert + strings.Join(lines[:3], ""), key, "cert.pem: line "},
+		{"truncated", cert + strings.Join(lines[:3], ""), key, "cert.pem: line "},
 		{"without its BEGIN line", cert + strings.Join(lines[1:], ""), key, "truncated"},
 		{"damaged", cert + strings.Replace(cert, "MII", "M!I", 1), key, "damaged"},
-		{"trusted for some uses", cert + strings.ReplaceAll(cert, "CERTIFICATE", "TRUSTED CERTIFICATE"), key, "openssl x509 -in cert.pem -out NEW.pem"},
+		{"OpenSSL trusted certificate", cert + strings.ReplaceAll(cert, "CERTIFICATE", "TRUSTED CERTIFICATE"), key, "openssl x509 -in cert.pem -out NEW.pem"},
 	} {
 		_, err := Pair("cert.pem", []byte(tt.cert), "key.pem", []byte(tt.key))
 		if err == nil || !strings.Contains(err.Error(), tt.want) || strings.Contains(err.Error(), "\n") {

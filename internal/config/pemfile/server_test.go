@@ -40,7 +40,7 @@ func TestRenewedCertificateIsUsedWithoutARestart(t *testing.T) {
 			wait                  time.Duration
 			failures              int // total logged so far
 		}{
-			{"as before", first.certPEM(), first.keyPEM(t), "first", time.Minute, 0},
+			{"unchanged", first.certPEM(), first.keyPEM(t), "first", time.Minute, 0},
 			{"one of two files replaced", second.certPEM(), first.keyPEM(t), "first", reload.WatchInterval, 0},
 			{"both replaced", second.certPEM(), second.keyPEM(t), "second", reload.WatchInterval, 0},
 			{"garbage", "garbage", "garbage", "second", time.Minute, 1},

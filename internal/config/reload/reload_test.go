@@ -87,9 +87,9 @@ func TestOpenFailsForMissingOrInvalidFile(t *testing.T) {
 func TestContentIsDecodedBeforeParsing(t *testing.T) {
 	t.Parallel()
 	for name, saved := range map[string]string{
-		"with a byte-order mark": "\ufeffa b\nc\n",
-		"by Windows":             "a b\r\nc\r\n",
-		"by PowerShell":          "\xff\xfea\x00 \x00b\x00\r\x00\n\x00c\x00\r\x00\n\x00",
+		"with a byte-order mark":  "\ufeffa b\nc\n",
+		"with CRLF line endings":  "a b\r\nc\r\n",
+		"as UTF-16 by PowerShell": "\xff\xfea\x00 \x00b\x00\r\x00\n\x00c\x00\r\x00\n\x00",
 	} {
 		file := filepath.Join(t.TempDir(), "settings")
 		write(t, file, saved, 0)

@@ -175,7 +175,7 @@ func TestDefaultVariablesApplyToUnsetFlags(t *testing.T) {
 			t.Errorf("%s: region %q, replicas %s, %v", test.config, f.region, f.text("replicas"), err)
 		}
 		if want := []string{"RINGMOD_DEFAULT_NAME"}; !slices.Equal(origins.Unknown, want) {
-			t.Errorf("got %q, want %q to be noted", origins.Unknown, want)
+			t.Errorf("unknown variables: got %q, want %q", origins.Unknown, want)
 		}
 	}
 	_, err := settings.Complete(newTestFlags().FlagSet, nil, []string{"RINGMOD_DEFAULT_REGIN=eu"})
@@ -199,9 +199,9 @@ func TestConfigFileAcceptsCommonEncodingsAndYAMLStyles(t *testing.T) {
 		"byte order mark and CRLF": "\ufeffjoin: a:1 b:2\r\nreplicas: 3\r\n",
 		"UTF-16":                   string(utf16Text),
 		"old Mac line ends":        "join: a:1 b:2\rreplicas: 3\r",
-		"document marks":           "---\njoin: a:1,b:2\nreplicas: 3\n---\n",
+		"document markers":         "---\njoin: a:1,b:2\nreplicas: 3\n---\n",
 		"an alias":                 "join: a:1,b:2\nreplicas: &n 3\nhost-rate: *n\n",
-		"a key of other commands":  "join: a:1,b:2\nreplicas: 3\nhttp-addr: :8080\n",
+		"another command's key":    "join: a:1,b:2\nreplicas: 3\nhttp-addr: :8080\n",
 		"no final newline":         "join: a:1,b:2\nreplicas: 3 # as ever",
 	} {
 		f := newTestFlags()
@@ -270,11 +270,11 @@ func TestKubernetesAndUnrelatedVariablesAreNotErrors(t *testing.T) {
 	origins, err := settings.Complete(f.FlagSet, []string{"data-dir"}, environ)
 	want := []string{"RINGMOD_DATADIR: did you mean RINGMOD_DATA_DIR?", "RINGMOD_IMAGE"}
 	if err != nil || !slices.Equal(origins.Unknown, want) {
-		t.Errorf("got %q, %v, want %q to be noted", origins.Unknown, err, want)
+		t.Errorf("unknown variables: got %q, %v, want %q", origins.Unknown, err, want)
 	}
 }
 
-func TestExplainAddsTheSourceOfEachFlag(t *testing.T) {
+func TestErrorNamesTheVariableOrFileLineThatSetAFlag(t *testing.T) {
 	t.Parallel()
 	f := newTestFlags()
 	f.config = writeConfig(t, "replicas: 3\nregion: eu west\n")
@@ -338,7 +338,7 @@ func FuzzComplete(f *testing.F) {
 		}
 		flags.config = file.Name()
 		if _, err := settings.Complete(flags.FlagSet, nil, []string{"RINGMOD_REGION=" + value, "RINGMOD_JOIN=" + value, "RINGMOD_TIMEOUT=" + value}); err != nil && strings.TrimSpace(err.Error()) == "" {
-			t.Errorf("%q, %q: an error without text", text, value)
+			t.Errorf("%q, %q: empty error message", text, value)
 		}
 		if got := settings.Clean(value); settings.Clean(got) != got && !strings.ContainsAny(got, "\"'`“”„«»") {
 			t.Errorf("Clean(%q) = %q, but cleaning it again gives %q", value, got, settings.Clean(got))
@@ -347,7 +347,7 @@ func FuzzComplete(f *testing.F) {
 }
 
 // cmd and PowerShell pass ~ and globs to the program unexpanded.
-func TestFilesExpandsTildeAndGlobs(t *testing.T) {
+func TestTildeAndGlobsAreExpandedInFileArguments(t *testing.T) {
 	home := t.TempDir()
 	t.Setenv("HOME", home)
 	t.Setenv("USERPROFILE", home)

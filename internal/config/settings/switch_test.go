@@ -6,7 +6,7 @@ import (
 	"github.com/ringmod/ringmod/internal/config/settings"
 )
 
-func TestSwitchIsOnOrOff(t *testing.T) {
+func TestSwitchFlagAcceptsOnlyBooleanWordsAndPrintsOnOrOff(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{"on": "on", " Off ": "off", "true": "on", `"no"`: "off", "0": "off", "": "must be on or off", "maybe": "must be on or off"} {
 		on := text != "on"

@@ -25,8 +25,8 @@ func TestDecodeNormalizesEncodingsAndLineEndings(t *testing.T) {
 	t.Parallel()
 	const want = "# für alle\nci  s3cret\n\n"
 	for name, saved := range map[string]string{
-		"as it is":                       want,
-		"UTF-8 with a mark":              "\ufeff" + want,
+		"plain UTF-8":                    want,
+		"UTF-8 with a byte order mark":   "\ufeff" + want,
 		"Windows line ends":              "# für alle\r\nci  s3cret\r\n\r\n",
 		"old Mac line ends":              "# für alle\rci  s3cret\r\r",
 		"two kinds of line ends":         "# für alle\r\nci  s3cret\n\r\n",

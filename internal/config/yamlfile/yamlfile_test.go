@@ -7,7 +7,7 @@ import (
 	"github.com/ringmod/ringmod/internal/config/yamlfile"
 )
 
-func TestKeysAcceptsLineEndingsDocumentMarkersAndJSON(t *testing.T) {
+func TestAllLineEndingsDocumentMarkersAndJSONAreAccepted(t *testing.T) {
 	t.Parallel()
 	for _, text := range []string{
 		"region: eu\nzone: a\n",

@@ -262,7 +262,7 @@ func TestParseAllExtractsNamesFromCommandsAndGoModLines(t *testing.T) {
 	}
 }
 
-func TestCanonicalRejectsQueries(t *testing.T) {
+func TestVersionQueriesAreRejectedAsNotCanonical(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
 		"example.com/a":        "",

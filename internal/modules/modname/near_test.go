@@ -8,7 +8,7 @@ import (
 	"github.com/ringmod/ringmod/internal/modules/modname"
 )
 
-func TestNearestReturnsSimilarNamesMostLikelyFirst(t *testing.T) {
+func TestSimilarNamesAreSuggestedMostLikelyFirst(t *testing.T) {
 	t.Parallel()
 	known := []string{
 		"github.com/Azure/thing", "github.com/acme/lib", "github.com/acme/lib/v2", "github.com/acme/lib/sub", "github.com/acme/other",
@@ -54,7 +54,7 @@ func TestNearestReturnsSimilarNamesMostLikelyFirst(t *testing.T) {
 			t.Errorf("%s: got %q, want %q", row.query, text, row.want)
 		}
 		if again := modname.Nearest(n, slices.Values(got), 3); joinNames(again) != row.want {
-			t.Errorf("%s: of %q the nearest are %q", row.query, got, again)
+			t.Errorf("%s: ranking %q again gave %q", row.query, got, again)
 		}
 	}
 }

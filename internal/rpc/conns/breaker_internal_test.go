@@ -9,7 +9,7 @@ import (
 
 // Each case lists outcomes in order: '.' is a success, 'x' a failure, '~' a flaw and 'p' a
 // successful probe. want is the final state.
-func TestBreakerStateFollowsOutcomes(t *testing.T) {
+func TestBreakerOpensAtItsFailureThresholdsAndClosesOnSuccess(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		name, outcomes string
@@ -17,7 +17,7 @@ func TestBreakerStateFollowsOutcomes(t *testing.T) {
 	}{
 		{"four in a row", "xxxx", closed},
 		{"five in a row", "xxxxx", open},
-		{"four, one, four", "xxxx.xxxx", closed},
+		{"four failures, a success, four failures", "xxxx.xxxx", closed},
 		{"four failures around a flaw", "xx~xx", closed},
 		{"five failures around a flaw", "xx~xxx", open},
 		{"nineteen flaws", strings.Repeat("~", 19), closed},
@@ -53,20 +53,20 @@ func TestBreakerStateFollowsOutcomes(t *testing.T) {
 	}
 }
 
-func TestBreakerIgnoresCallsFromEarlierEpochs(t *testing.T) {
+func TestBreakerIgnoresCallsThatBeganBeforeAStateChange(t *testing.T) {
 	t.Parallel()
 	var b breaker
 	before := b.currentEpoch()
 	if !b.trip() || b.trip() {
-		t.Error("trip opens it once")
+		t.Error("trip must report true only the first time")
 	}
 	during := b.currentEpoch()
 	if b.success(before) || !b.isOpen() {
-		t.Error("a success from before closed it")
+		t.Error("a successful call that began earlier closed the breaker")
 	}
 	b.probeSucceeded()
 	if b.failure(before, false) || b.failure(during, false) || b.isOpen() {
-		t.Error("a failure from before the trial opened it")
+		t.Error("a failed call that began earlier opened the half-open breaker")
 	}
 }
 
@@ -96,29 +96,29 @@ func TestLatencyTracksDecayingMeanP95AndMinimum(t *testing.T) {
 		check := func(what string, mean, p95, minimum time.Duration) {
 			t.Helper()
 			if m, p, s := l.summary(); m != mean || p != p95 || s != minimum {
-				t.Errorf("%s: mean %v, p95 %v, least %v, want %v, %v, %v", what, m, p, s, mean, p95, minimum)
+				t.Errorf("%s: mean %v, p95 %v, minimum %v, want %v, %v, %v", what, m, p, s, mean, p95, minimum)
 			}
 		}
-		check("nothing", 0, 0, 0)
+		check("no samples", 0, 0, 0)
 		l.add(800)
-		check("one", 800, 800, 800)
+		check("one sample", 800, 800, 800)
 		l.add(1600)
-		check("two", 900, 1600, 800)
+		check("two samples", 900, 1600, 800)
 		time.Sleep(halfLife - time.Nanosecond)
 		check("just before the half-life", 900, 1600, 800)
 		time.Sleep(time.Nanosecond)
 		check("after the half-life", 450, 1600, 800)
 		time.Sleep(1000 * time.Hour)
-		check("at rest", 1, 1600, 800)
+		check("after a long idle period", 1, 1600, 800)
 		for i := range samples {
 			l.add(time.Duration(100 - i))
 		}
 		if _, p95, minimum := l.summary(); p95 != 97 || minimum != 37 {
-			t.Errorf("p95 %v, least %v of 37 to 100, want 97 and 37", p95, minimum)
+			t.Errorf("samples 37 to 100: p95 %v, minimum %v, want 97 and 37", p95, minimum)
 		}
 		l.add(0)
 		if _, _, minimum := l.summary(); minimum != 1 {
-			t.Errorf("least %v, want 1: 0 would say that nothing is known", minimum)
+			t.Errorf("minimum %v, want 1, because 0 means unknown", minimum)
 		}
 	})
 }

@@ -27,8 +27,8 @@ func TestBreakerOpensOnPeerFailuresButNotOnOverloadOrCacheErrors(t *testing.T) {
 		{"unavailable", play(gone), 5},
 		{"internal without detail", play(status.Error(codes.Internal, "?")), 5},
 		{"in mid-body", play(gone, headerOf(nil), chunk(0, 1000)), 5},
-		{"silent", stuck, 5},
-		{"bad copies", play(status.Error(codes.DataLoss, "bad")), 20},
+		{"unresponsive", stuck, 5},
+		{"corrupt copies", play(status.Error(codes.DataLoss, "bad")), 20},
 		{"invalid responses", play(nil), 20},
 		{"overload without detail", play(status.Error(codes.ResourceExhausted, "")), 0},
 		{"overload in mid-body", play(status.Error(codes.ResourceExhausted, ""), headerOf(nil), chunk(0, 1000)), 0},
@@ -94,7 +94,7 @@ func openBreaker(t *testing.T, s *conns.Set, n *node) {
 	}
 }
 
-func TestBreakerRecoversThroughHalfOpenWithBackoff(t *testing.T) {
+func TestBreakerBacksOffAfterAFailedRecoveryAndResetsOnSuccess(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, n, _ := startPeer(t, serveData())
@@ -105,15 +105,15 @@ func TestBreakerRecoversThroughHalfOpenWithBackoff(t *testing.T) {
 		}
 		time.Sleep(610 * time.Millisecond)
 		if !s.Usable("n1") {
-			t.Fatal("not usable though its health is good")
+			t.Fatal("not usable although it passes health checks")
 		}
 		_, _ = fetch(t.Context(), t, s, "n1")
 		if s.Usable("n1") {
-			t.Fatal("usable though the trial failed")
+			t.Fatal("usable although a call failed while half-open")
 		}
 		time.Sleep(990 * time.Millisecond)
 		if s.Usable("n1") {
-			t.Error("usable before the second pause")
+			t.Error("usable before the second backoff has elapsed")
 		}
 		time.Sleep(1110 * time.Millisecond)
 		n.setHandler(serveData())
@@ -123,7 +123,7 @@ func TestBreakerRecoversThroughHalfOpenWithBackoff(t *testing.T) {
 		openBreaker(t, s, n) // the success above has reset the backoff
 		time.Sleep(1100 * time.Millisecond)
 		if !s.Usable("n1") {
-			t.Error("not usable after the first pause")
+			t.Error("not usable after the initial backoff")
 		}
 	})
 }
@@ -186,7 +186,7 @@ func TestOverloadCountsAsNeitherFailureNorSuccess(t *testing.T) {
 	})
 }
 
-func TestBodyErrorCountsAsAFailureWithReadAndWriteTo(t *testing.T) {
+func TestMidBodyErrorCountsAsAFailureHoweverTheBodyIsRead(t *testing.T) {
 	t.Parallel()
 	reads := map[string]func(io.Reader) error{
 		"Read":    func(r io.Reader) error { _, err := io.ReadAll(r); return err },
@@ -215,7 +215,7 @@ func TestBodyErrorCountsAsAFailureWithReadAndWriteTo(t *testing.T) {
 	}
 }
 
-func TestWriterErrorDoesNotCloseTheBreaker(t *testing.T) {
+func TestCopyAbortedByTheDestinationDoesNotCloseTheBreaker(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, n, _ := startPeer(t, serveData())
@@ -232,7 +232,7 @@ func TestWriterErrorDoesNotCloseTheBreaker(t *testing.T) {
 		}
 		obj.Body.Close()
 		if s.Usable("n1") {
-			t.Error("an answer that was not read to its end has closed the breaker")
+			t.Error("an incompletely read response closed the breaker")
 		}
 	})
 }
@@ -265,7 +265,7 @@ func TestPeerIsUsableSoonAfterAnOutageOfAnyLength(t *testing.T) {
 				_, _ = fetch(t.Context(), t, s, "n1")
 			}
 			if s.Usable("n1") {
-				t.Error("usable though it refuses")
+				t.Error("usable although it refuses connections")
 			}
 			time.Sleep(outage)
 			w.refuse(false)
@@ -274,7 +274,7 @@ func TestPeerIsUsableSoonAfterAnOutageOfAnyLength(t *testing.T) {
 				time.Sleep(10 * time.Millisecond)
 			}
 			if took := time.Since(back); took > 4*time.Second {
-				t.Errorf("away for %v: usable after %v, want 4s at most", outage, took)
+				t.Errorf("down for %v: usable after %v, want 4s at most", outage, took)
 			}
 		})
 	}

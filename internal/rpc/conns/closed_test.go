@@ -10,7 +10,7 @@ import (
 	"github.com/ringmod/ringmod/internal/rpc/conns"
 )
 
-func TestClosedReportsAnUnreachablePortOnlyWhileTheMemberIsUp(t *testing.T) {
+func TestUnreachablePortIsReportedOnlyWhileTheMemberIsUp(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w, v := &network{}, newView(entry("n1"), entry("n2"))
@@ -20,7 +20,7 @@ func TestClosedReportsAnUnreachablePortOnlyWhileTheMemberIsUp(t *testing.T) {
 		call()
 		time.Sleep(time.Minute)
 		if got := s.Closed(); len(got) > 0 {
-			t.Errorf("while all is well: got %v", got)
+			t.Errorf("while the port is reachable: got %v", got)
 		}
 		lost := time.Now()
 		w.refuse(true)
@@ -29,12 +29,12 @@ func TestClosedReportsAnUnreachablePortOnlyWhileTheMemberIsUp(t *testing.T) {
 		call()
 		time.Sleep(10 * time.Second)
 		if got := s.Closed(); len(got) > 0 {
-			t.Errorf("when it may just have died: got %v", got)
+			t.Errorf("after 10 s of failed dials: got %v", got)
 		}
 		time.Sleep(20 * time.Second)
 		got := s.Closed()
 		if len(got) != 1 || got[0].ID != "n1" || got[0].Addr != "n1:1" || got[0].Since.After(lost) || got[0].Err != errRefused { //nolint:errorlint // itself
-			t.Errorf("when nothing gets through: got %v", got)
+			t.Errorf("after 30 s of failed dials: got %v", got)
 		}
 		v.setDown("n1", true)
 		if got := s.Closed(); len(got) > 0 {
@@ -44,12 +44,12 @@ func TestClosedReportsAnUnreachablePortOnlyWhileTheMemberIsUp(t *testing.T) {
 		w.refuse(false)
 		time.Sleep(10 * time.Second)
 		if got := s.Closed(); len(got) > 0 {
-			t.Errorf("when it is open again, and nothing is asked: got %v", got)
+			t.Errorf("after the port reopened, without calls: got %v", got)
 		}
 	})
 }
 
-func TestClosedReportsADialTimeoutWithoutAnError(t *testing.T) {
+func TestPortThatTimesOutIsReportedClosedWithANilError(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		silent := func(ctx context.Context, _ string) (net.Conn, error) {

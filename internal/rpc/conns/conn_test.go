@@ -27,7 +27,7 @@ import (
 )
 
 // The second connection is dialed once the first is busy. Calls made through Conn count as load.
-func TestCallsUseTheLeastBusyConnection(t *testing.T) {
+func TestConcurrentCallsAreSpreadEvenlyOverTwoConnections(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, n, _ := startPeer(t, stuck)
@@ -59,7 +59,7 @@ func TestCallsUseTheLeastBusyConnection(t *testing.T) {
 	})
 }
 
-func TestNarrowRequestsUseSeparateConnections(t *testing.T) {
+func TestRequestsForSlowReadersUseASeparateConnection(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, n, _ := startPeer(t, serveData())
@@ -81,7 +81,7 @@ func TestNarrowRequestsUseSeparateConnections(t *testing.T) {
 
 // The window is 16 MiB between regions and smaller within a region. Narrow reduces it to 1 MiB, but
 // only within a region.
-func TestFlowControlWindowDependsOnRegionAndNarrow(t *testing.T) {
+func TestFlowControlWindowIsSmallerWithinARegionAndForSlowReaders(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		region           string
@@ -124,7 +124,7 @@ func TestFlowControlWindowDependsOnRegionAndNarrow(t *testing.T) {
 	}
 }
 
-func TestCredentialsAreRequestedForEachMemberAndRole(t *testing.T) {
+func TestCredentialsAreRequestedWithEachMembersIDAndRole(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var mu sync.Mutex
@@ -154,7 +154,7 @@ func TestCredentialsAreRequestedForEachMemberAndRole(t *testing.T) {
 	})
 }
 
-func TestLatencyExcludesFillsFailuresAndConnecting(t *testing.T) {
+func TestLatencyIgnoresCallsThatFillFailOrMustConnectFirst(t *testing.T) {
 	t.Parallel()
 	from := func(source ringmodv1.Source) getFunc {
 		return play(nil, headerOf(func(h *ringmodv1.Header) { h.Source = source }), chunk(0, len(data)), trailer())

@@ -74,10 +74,10 @@ func TestSlowPeerIsProbedButStaysUsable(t *testing.T) {
 		rtt    time.Duration
 		stall  time.Duration // duration of a single freeze
 	}{
-		"works":                 {"eu", 0, 0},
-		"collects garbage":      {"eu", 0, 250 * time.Millisecond},
-		"far away":              {"us", 300 * time.Millisecond, 600 * time.Millisecond},
-		"far away, unknown RTT": {"us", 0, 600 * time.Millisecond},
+		"slow handler":             {"eu", 0, 0},
+		"garbage collection pause": {"eu", 0, 250 * time.Millisecond},
+		"far away":                 {"us", 300 * time.Millisecond, 600 * time.Millisecond},
+		"far away, unknown RTT":    {"us", 0, 600 * time.Millisecond},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -23,7 +23,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-func TestNewBootIDResetsPeerStateAndRedials(t *testing.T) {
+func TestRestartedMemberIsRedialedWithItsStateReset(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, n, v := startPeer(t, serveData())
@@ -137,7 +137,7 @@ func TestDownMemberIsNotUsableButCanBeCalled(t *testing.T) {
 	})
 }
 
-func TestGetWorksBeforeRunAndFailsAfterIt(t *testing.T) {
+func TestRequestsWorkBeforeTheSetIsStartedButNotAfterItStops(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var w network
@@ -163,7 +163,7 @@ func TestGetWorksBeforeRunAndFailsAfterIt(t *testing.T) {
 	})
 }
 
-func TestConcurrentFirstCallsShareOnePeer(t *testing.T) {
+func TestConcurrentFirstCallsToAMemberShareItsStatistics(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var w network

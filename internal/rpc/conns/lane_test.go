@@ -63,7 +63,7 @@ func getMod(t *testing.T, s *conns.Set) {
 
 // Small objects use a lane once the link is connected. They fall back to Get if the peer is in
 // another region or has no lanes, or if the lane misses or has ended.
-func TestSmallObjectsUseALaneAndFallBackToGet(t *testing.T) {
+func TestSmallObjectsShareAStreamOrFallBackToSeparateCalls(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
 		region        string
@@ -106,7 +106,7 @@ func TestSmallObjectsUseALaneAndFallBackToGet(t *testing.T) {
 	}
 }
 
-func TestLaneDoesNotKeepAConnectionToARemovedMemberOpen(t *testing.T) {
+func TestSmallObjectStreamDoesNotKeepARemovedMemberConnected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var w network

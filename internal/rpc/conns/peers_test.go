@@ -53,7 +53,7 @@ func TestPeerIsDialedOnlyOnFirstCall(t *testing.T) {
 	})
 }
 
-func TestSelfAndUndialableMembersReturnErrUnknown(t *testing.T) {
+func TestCallsToSelfOrUndialableIDsFailWithErrUnknown(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, _, v := startPeer(t, serveData())
@@ -106,7 +106,7 @@ func TestGetAddsViewAndRegionWithoutChangingTheTemplate(t *testing.T) {
 	})
 }
 
-func TestBodyKeepsResumeAndSeekAndIsCountedInFlight(t *testing.T) {
+func TestStreamedBodyIsResumableAndCountsAsInFlightUntilClosed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, n, _ := startPeer(t, serveData())
@@ -152,7 +152,7 @@ func TestBodyKeepsResumeAndSeekAndIsCountedInFlight(t *testing.T) {
 	})
 }
 
-func TestDifferentViewDigestIsReportedToOnView(t *testing.T) {
+func TestOnViewIsCalledOnlyIfThePeersViewDigestDiffers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		v := newView(entry("n1"))
@@ -188,7 +188,7 @@ func TestDifferentViewDigestIsReportedToOnView(t *testing.T) {
 			}
 			obj.Body.Close()
 			if want := []report{{"n1", test.digest, test.seq}}; (len(reports) == 1 && reports[0] == want[0]) != test.want || len(reports) > 1 {
-				t.Errorf("%s: reported %v, want that: %v", test.name, reports, test.want)
+				t.Errorf("%s: reported %v, want a report: %v", test.name, reports, test.want)
 			}
 			if !seen {
 				t.Errorf("%s: the caller's OnHeader was not called", test.name)

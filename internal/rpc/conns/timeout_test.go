@@ -35,7 +35,7 @@ func TestFrozenPeerIsUnusableUntilItResumes(t *testing.T) {
 			}
 			time.Sleep(30 * time.Second)
 			if s.Usable("n1") {
-				t.Error("usable while it is stopped")
+				t.Error("usable while it is frozen")
 			}
 			n.thaw()
 			start = time.Now()
@@ -107,7 +107,7 @@ func TestAbandonedCallsTriggerRateLimitedHealthChecks(t *testing.T) {
 	})
 }
 
-func TestSuspectedPeerThatFailsHealthChecksBecomesUnusable(t *testing.T) {
+func TestHangingPeerThatFailsHealthChecksBecomesUnusable(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, n, _ := startPeer(t, stuck)
@@ -125,7 +125,7 @@ func TestSuspectedPeerThatFailsHealthChecksBecomesUnusable(t *testing.T) {
 
 // A first-message timeout counts as a failure from 1 s on an established connection, and from
 // wire.Silence on a new one.
-func TestShortFirstTimeoutIsNotAPeerFailure(t *testing.T) {
+func TestShortFirstMessageTimeoutIsNotAPeerFailure(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		limit   time.Duration

@@ -15,7 +15,7 @@ import (
 	"github.com/ringmod/ringmod/internal/config/reload"
 )
 
-func TestOpenRejectsInvalidFilesWithOneLineNamingTheFile(t *testing.T) {
+func TestOpenRejectsInvalidFilesWithAOneLineErrorNamingTheFile(t *testing.T) {
 	t.Parallel()
 	ours, other := newCA(t, "ringmod"), newCA(t, "ringmod")
 	good := ours.issue(t, "spiffe://ringmod/node/n1")
@@ -167,7 +167,7 @@ func TestReloadAppliesValidFilesAndLogsInvalidOnesOnce(t *testing.T) {
 		time.Sleep(reload.WatchInterval)
 		synctest.Wait()
 		if logs.count("level=ERROR") != 4 || logs.count("certificates reloaded") != 2 {
-			t.Error("files that were being replaced were taken for broken ones")
+			t.Error("files that were being replaced were reported as invalid")
 		}
 		if t.Failed() {
 			t.Log(logs)
@@ -175,7 +175,7 @@ func TestReloadAppliesValidFilesAndLogsInvalidOnesOnce(t *testing.T) {
 	})
 }
 
-func TestExpiryIsLoggedOnceBeforeAndOnceAfter(t *testing.T) {
+func TestCertificateExpiryLogsOneWarningBeforeAndOneErrorAfter(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ca := newCA(t, "ringmod")
@@ -191,7 +191,7 @@ func TestExpiryIsLoggedOnceBeforeAndOnceAfter(t *testing.T) {
 			}
 		}
 		if c.Self().ID != "n1" {
-			t.Error("an expired certificate is forgotten")
+			t.Error("Self lost the identity when the certificate expired")
 		}
 	})
 }
@@ -230,7 +230,7 @@ func TestStatusReportsTheCertificateAndCAInUse(t *testing.T) {
 	})
 }
 
-func TestCARoundTripsThroughPEMAndRejectsInvalidInput(t *testing.T) {
+func TestCASurvivesAPEMRoundTripAndRejectsInvalidInput(t *testing.T) {
 	t.Parallel()
 	ca := newCA(t, "ringmod")
 	cert, key, err := ca.PEM()
@@ -250,7 +250,7 @@ func TestCARoundTripsThroughPEMAndRejectsInvalidInput(t *testing.T) {
 		}
 	}
 	if _, _, err := ca.Issue(Identity{"ringmod", Node, "a/b"}); err == nil {
-		t.Error("made a certificate for an id that is not allowed")
+		t.Error("issued a certificate for an invalid ID")
 	}
 	if _, err := NewCA("no cluster"); err == nil {
 		t.Error("created a CA for an invalid cluster name")

@@ -86,7 +86,7 @@ func FuzzParse(f *testing.F) {
 			t.Errorf("%q is read as %+v: %v", uri, id, err)
 		}
 		if u, err := url.Parse(uri); err != nil || u.String() != uri || u.Host != id.Cluster {
-			t.Errorf("%q is another URI in a certificate: %v, %v", uri, u, err)
+			t.Errorf("%q changes when it is parsed as a URL: %v, %v", uri, u, err)
 		}
 	})
 }

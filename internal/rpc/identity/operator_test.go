@@ -31,10 +31,10 @@ func TestOperatorNameComesFromTheCertificateOrARelayingNode(t *testing.T) {
 			ctx = metadata.NewIncomingContext(ctx, metadata.Pairs(operatorMetadata, row.claimed))
 		}
 		if got := OperatorOf(ctx); got != row.want {
-			t.Errorf("%v that says %q: got %q, want %q", row.caller, row.claimed, got, row.want)
+			t.Errorf("%v claiming to relay for %q: got %q, want %q", row.caller, row.claimed, got, row.want)
 		}
 		if got := outgoingOperator(PassOn(ctx)); got != row.want {
-			t.Errorf("%v that says %q: passed on as %q, want %q", row.caller, row.claimed, got, row.want)
+			t.Errorf("%v claiming to relay for %q: passed on as %q, want %q", row.caller, row.claimed, got, row.want)
 		}
 	}
 }

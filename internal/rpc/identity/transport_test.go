@@ -179,7 +179,7 @@ func TestPeerWithoutACertificateIsRejected(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
 	if err := call(ctx, dial(t, open, server.Client("n1", ring.Node))); err == nil {
-		t.Error("talks to a server without a certificate")
+		t.Error("a call to a server without a certificate succeeded")
 	}
 }
 
@@ -201,7 +201,7 @@ func TestNilCredentialsAllowUnauthenticatedCalls(t *testing.T) {
 	}
 }
 
-func TestCallerReturnsTheServerIdentityOnAClient(t *testing.T) {
+func TestClientCanReadTheServersIdentity(t *testing.T) {
 	t.Parallel()
 	ca := newCA(t, "ringmod")
 	_, l := serve(t, ca.member(t, "spiffe://ringmod/node/n1"))
@@ -219,7 +219,7 @@ func TestCallerReturnsTheServerIdentityOnAClient(t *testing.T) {
 
 // The CA and both certificates are replaced while new connections are made continuously. Existing
 // connections keep working too.
-func TestCARotationUnderLoadFailsNoConnection(t *testing.T) {
+func TestNoConnectionFailsDuringCARotationUnderLoad(t *testing.T) {
 	t.Parallel()
 	before, after := newCA(t, "ringmod"), newCA(t, "ringmod")
 	const n1, g1 = "spiffe://ringmod/node/n1", "spiffe://ringmod/gateway/g1"
@@ -275,7 +275,7 @@ func TestCARotationUnderLoadFailsNoConnection(t *testing.T) {
 	close(stop)
 	load.Wait()
 	if err := call(t.Context(), existing); err != nil {
-		t.Errorf("connection from before: %v", err)
+		t.Errorf("connection opened before the rotation: %v", err)
 	}
 	late := before.member(t, g1).Client("n1", ring.Node)
 	if err := call(t.Context(), dial(t, l, late)); status.Code(err) != codes.Unavailable {

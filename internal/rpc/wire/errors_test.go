@@ -18,7 +18,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-func TestEveryReasonRoundTrips(t *testing.T) {
+func TestEveryErrorReasonSurvivesConversionToAStatusAndBack(t *testing.T) {
 	t.Parallel()
 	seen := 0
 	for reason := cache.Reason(0); reason.String() != "unknown"; reason++ {
@@ -30,7 +30,7 @@ func TestEveryReasonRoundTrips(t *testing.T) {
 			t.Errorf("%v: got %+v, want %+v", reason, got, want)
 		}
 		if name := "REASON_" + strings.ToUpper(reason.String()); ringmodv1.Reason_value[name] != int32(reason)+1 {
-			t.Errorf("%v has no partner %s with number %d", reason, name, reason+1)
+			t.Errorf("%v has no protobuf value %s with number %d", reason, name, reason+1)
 		}
 	}
 	if want := len(ringmodv1.Reason_name) - 1; seen != want {
@@ -99,7 +99,7 @@ func TestStatusWithoutValidDetailIsAPeerError(t *testing.T) {
 	}
 }
 
-func TestUnknownReasonIsInternal(t *testing.T) {
+func TestUnknownErrorReasonBecomesAnInternalError(t *testing.T) {
 	t.Parallel()
 	for _, reason := range []ringmodv1.Reason{0, 99, -1} {
 		st, err := status.New(codes.NotFound, "x").WithDetails(&ringmodv1.ErrorDetail{Reason: reason})
@@ -108,7 +108,7 @@ func TestUnknownReasonIsInternal(t *testing.T) {
 		}
 		got, ok := errors.AsType[*cache.Error](wire.FromStatus(st.Err(), "n1"))
 		if !ok || got.Reason != cache.Internal || got.Source != "n1" {
-			t.Errorf("reason %d: got %+v, want Internal of n1", reason, got)
+			t.Errorf("reason %d: got %+v, want Internal from n1", reason, got)
 		}
 	}
 }

@@ -101,7 +101,7 @@ func testInvalidStream(t *testing.T, messages []*ringmodv1.GetResponse, o wire.O
 	cc, _ := serve(t, play(nil, messages...))
 	got, obj, err := drain(t.Context(), cc, zipRequest(t), o)
 	if peer, ok := errors.AsType[*wire.PeerError](err); !ok || !errors.Is(err, wire.ErrProtocol) || peer.Node != "n1" {
-		t.Errorf("got %d bytes, %v, want ErrProtocol of n1", len(got), err)
+		t.Errorf("got %d bytes, %v, want ErrProtocol from n1", len(got), err)
 	}
 	if obj != nil && obj.Size >= 0 && int64(len(got)) >= obj.Size {
 		t.Errorf("all %d bytes were returned before they were verified", len(got))
@@ -141,7 +141,7 @@ func TestKeepalivePingsDoNotCloseTheConnection(t *testing.T) {
 	})
 }
 
-func TestChunkWithoutCRCIsAcceptedOnlyIfHashed(t *testing.T) {
+func TestChunkWithoutCRCIsAcceptedOnlyIfSHA256IsChecked(t *testing.T) {
 	t.Parallel()
 	data := pattern(1000)
 	bare := chunk(0, data)
@@ -249,7 +249,7 @@ func TestStalledStreamFailsWithErrSilent(t *testing.T) {
 	}
 }
 
-func TestFirstTimeoutCoversConnectingAndTheFirstMessage(t *testing.T) {
+func TestFirstMessageTimeoutCoversConnectingButNotLaterMessages(t *testing.T) {
 	t.Parallel()
 	const first = 1500 * time.Millisecond
 	for name, test := range map[string]struct {
@@ -311,7 +311,7 @@ func TestStreamLimitIsReportedAsOverload(t *testing.T) {
 		defer obj.Body.Close()
 		_, err = wire.Get(t.Context(), cc, zipRequest(t), wire.Options{})
 		if !errors.Is(err, wire.ErrStreamLimit) || !isPeer(codes.ResourceExhausted)(err) {
-			t.Errorf("got %v, want ErrCrowded", err)
+			t.Errorf("got %v, want ErrStreamLimit", err)
 		}
 	})
 }
@@ -388,7 +388,7 @@ func TestSlowFillAndSlowReaderDoNotTimeOut(t *testing.T) {
 	})
 }
 
-func TestCancelDeadlineAndCloseAbortTheStream(t *testing.T) {
+func TestStreamIsAbortedByCancellationDeadlineOrClose(t *testing.T) {
 	t.Parallel()
 	data := pattern(1000)
 	handlerDone := make(chan struct{}, 4)

@@ -123,7 +123,7 @@ func TestInlineObjectIsSeekableAndKeepsItsMetadata(t *testing.T) {
 }
 
 // The module hash arrives in the header for a cached object, and in the trailer during a fill.
-func TestProofComesFromTheHeaderOrTrailer(t *testing.T) {
+func TestModuleHashComesFromTheHeaderOrTrailer(t *testing.T) {
 	t.Parallel()
 	data := pattern(100)
 	with := func(m *ringmodv1.GetResponse, h1 string, verified bool) *ringmodv1.GetResponse {

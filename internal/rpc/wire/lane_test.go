@@ -78,7 +78,7 @@ func TestLaneDeliversOutOfOrderResponses(t *testing.T) {
 					return err
 				}
 				if g := req.GetGet(); g.GetTarget() != modName || g.GetMode() != ringmodv1.Mode_MODE_ONLY_IF_CACHED || g.GetMaxInline() != wire.MaxInline {
-					t.Errorf("asked for %v", g)
+					t.Errorf("unexpected request %v", g)
 				}
 				requests = append(requests, req)
 			}
@@ -100,7 +100,7 @@ func TestLaneDeliversOutOfOrderResponses(t *testing.T) {
 			seen[string(<-results)] = true
 		}
 		if len(seen) != n || seen[""] {
-			t.Errorf("got %d different answers, want %d", len(seen), n)
+			t.Errorf("got %d different responses, want %d", len(seen), n)
 		}
 	})
 }
@@ -212,7 +212,7 @@ func TestLaneCompletesPendingRequestsWhenTheNodeShutsDown(t *testing.T) {
 			t.Errorf("ended with %v, want EOF", err)
 		}
 		if got := laneGet(t, lane); got != nil {
-			t.Errorf("got %q of a closed lane", got)
+			t.Errorf("got %q from a closed lane", got)
 		}
 	})
 }

@@ -35,7 +35,7 @@ func TestConnConformsToNetConn(t *testing.T) {
 	})
 }
 
-func TestClosedListenerFailsAcceptAndDial(t *testing.T) {
+func TestAcceptAndDialFailOnAClosedListener(t *testing.T) {
 	t.Parallel()
 	l := memconn.Listen(1)
 	if err := errors.Join(l.Close(), l.Close()); err != nil {

@@ -92,7 +92,7 @@ func testOneWriterWins(t *testing.T, s archive.Store) {
 		}
 		writers.Wait()
 		if wins.Load() != 1 {
-			t.Fatalf("%d writers have won, want 1", wins.Load())
+			t.Fatalf("%d writers succeeded, want 1", wins.Load())
 		}
 		if got, err := archive.Read(t.Context(), s, name, 1<<20); err != nil || string(got) != *won.Load() {
 			t.Errorf("the file is not the winner's: %.9s, %v", got, err)

@@ -91,7 +91,7 @@ func (b *busyArchive) Text(_ context.Context, t target.Target, _ time.Time) []by
 	return []byte(`{"Version":"v1.0.0","Origin":{"VCS":"` + verify.Published + `"}}`)
 }
 
-func TestPublishedModuleDoesNotWaitForUpstreamWhenItsArchiveWasBusy(t *testing.T) {
+func TestPublishedModuleIsServedDespiteAHungUpstreamAndABusyArchive(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d := newDocuments(hangingUpstream{}, &busyArchive{})
@@ -106,7 +106,7 @@ func TestPublishedModuleDoesNotWaitForUpstreamWhenItsArchiveWasBusy(t *testing.T
 		}
 		defer obj.Body.Close()
 		if waited := time.Since(began); waited > 10*time.Second {
-			t.Errorf("the answer took %v", waited)
+			t.Errorf("the response took %v", waited)
 		}
 		time.Sleep(refreshTimeout) // in virtual time: the refresh ends
 	})
@@ -134,7 +134,7 @@ func (emptyUpstream) Fetch(context.Context, target.Target, upstream.Validators) 
 }
 
 // The go command does not request @latest if the list is not found.
-func TestModuleOfPseudoVersionsInTheArchiveHasAnEmptyList(t *testing.T) {
+func TestArchivedModuleWithOnlyPseudoVersionsHasAnEmptyList(t *testing.T) {
 	t.Parallel()
 	list, err := target.ForModule("example.com/m", target.List)
 	if err != nil {

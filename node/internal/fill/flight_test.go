@@ -41,7 +41,7 @@ func TestEndedFlightIgnoresItsLateResult(t *testing.T) {
 }
 
 // A purge ends a flight immediately, while its fill may still be committing the zip.
-func TestFileHandedToEndedFlightIsClosed(t *testing.T) {
+func TestEndedFlightClosesAZipFileThatArrivesLate(t *testing.T) {
 	t.Parallel()
 	file, err := os.Create(filepath.Join(t.TempDir(), "zip"))
 	if err != nil {

@@ -136,18 +136,18 @@ func TestClientTimeoutStartsWhenAClientWaits(t *testing.T) {
 		defer cancel()
 		time.Sleep(time.Hour)
 		if ctx.Err() != nil {
-			t.Fatal("it ended before a client waited")
+			t.Fatal("the context was canceled before a client waited")
 		}
 		signalDemand()
 		start := time.Now()
 		<-ctx.Done()
 		if time.Since(start) != time.Second {
-			t.Errorf("it ended after %v, want 1s", time.Since(start))
+			t.Errorf("the context was canceled after %v, want 1s", time.Since(start))
 		}
 	})
 }
 
-func TestSharedWorkIsAPrefetchUntilAClientWaitsForAnyCaller(t *testing.T) {
+func TestSharedOperationIsAPrefetchOnlyWhileAllItsCallersAre(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var shared SharedWork

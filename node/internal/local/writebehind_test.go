@@ -65,11 +65,11 @@ func TestPendingWriteIsRecoveredFromTheJournal(t *testing.T) {
 		}
 		disk, w := open(t, next)
 		if data, proof, ok := w.Pending(name); string(data) != "module example.com/m\n" || proof.H1 != "h1:x" || !ok {
-			t.Errorf("Pending = %q, %v, %t, want what was put", data, proof, ok)
+			t.Errorf("Pending = %q, %v, %t, want the data and hash passed to Put", data, proof, ok)
 		}
 		w.Wait()
 		if _, err := disk.Stat(name); err != nil {
-			t.Errorf("it is not stored: %v", err)
+			t.Errorf("the recovered object was not stored: %v", err)
 		}
 		if left := readJournal(t, next); len(left) > 0 {
 			t.Errorf("the journal still has %d bytes", len(left))

@@ -57,7 +57,7 @@ func TestFrozenHostRespondsOnlyAfterThaw(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := near.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
-			t.Fatalf("a frozen host answered, or the wrong error came: %v", err)
+			t.Fatalf("reading from a frozen host: %v, want a timeout", err)
 		}
 		_ = near.SetReadDeadline(time.Time{})
 		time.AfterFunc(5*time.Second, func() { n.Thaw(ip(2)) })
@@ -88,7 +88,7 @@ func TestFrozenHostAcceptsConnectionsButCannotDial(t *testing.T) {
 	})
 }
 
-func TestFrozenHostSendsNoPacketsAndReceivesThemAfterThaw(t *testing.T) {
+func TestFrozenHostDropsOutgoingPacketsAndDelaysIncomingOnes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := membertest.New(1)
@@ -103,7 +103,7 @@ func TestFrozenHostSendsNoPacketsAndReceivesThemAfterThaw(t *testing.T) {
 		send(b, a, "never sent")
 		synctest.Wait()
 		if len(a.PacketCh()) != 0 || len(b.PacketCh()) != 0 {
-			t.Error("a packet has passed a frozen host")
+			t.Error("a packet was delivered to or from a frozen host")
 		}
 		n.Thaw(ip(2))
 		if got := <-b.PacketCh(); string(got.Buf) != "held" {
@@ -115,7 +115,7 @@ func TestFrozenHostSendsNoPacketsAndReceivesThemAfterThaw(t *testing.T) {
 	})
 }
 
-func TestBlockedMatchesHostDirectionAndTrafficKind(t *testing.T) {
+func TestBlockingAppliesOnlyToTheGivenAddressesDirectionAndKind(t *testing.T) {
 	t.Parallel()
 	n := membertest.New(1)
 	addr := func(host byte, port uint16) netip.AddrPort { return netip.AddrPortFrom(ip(host), port) }
@@ -141,7 +141,7 @@ func TestBlockedMatchesHostDirectionAndTrafficKind(t *testing.T) {
 	}
 	n.Join(membertest.Host(ip(3)))
 	if n.Blocked(addr(3, 9), addr(1, 1), membertest.Packets) {
-		t.Error("still cut after Join")
+		t.Error("still blocked after Join")
 	}
 }
 

@@ -128,7 +128,7 @@ func testKeyPages(t *testing.T, s store.Store) {
 		after = page[len(page)-1]
 	}
 	if len(all) != 17 || !slices.EqualFunc(all, paged, func(a, b store.Key) bool { return a.Name == b.Name }) {
-		t.Errorf("%d keys by pages, %d at once, want 17", len(paged), len(all))
+		t.Errorf("%d keys in pages, %d in one call, want 17", len(paged), len(all))
 	}
 	for i := 1; i < len(all); i++ {
 		if all[i-1].Hash >= all[i].Hash {

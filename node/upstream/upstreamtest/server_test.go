@@ -175,7 +175,7 @@ func matches(got, want error) bool {
 	return errors.Is(got, want) || errors.Is(want, errAny) && got != nil
 }
 
-func TestHealCompletesAStalledBody(t *testing.T) {
+func TestRemovingFaultsCompletesAStalledBody(t *testing.T) {
 	t.Parallel()
 	s := start(t)
 	s.Fault(".mod", upstreamtest.Fault{StallAfter: 3})
@@ -253,7 +253,7 @@ func (o *clientOps) WriteCache(string, []byte)        {}
 func (o *clientOps) Log(string)                       {}
 func (o *clientOps) SecurityError(msg string)         { o.t.Errorf("security error: %s", msg) }
 
-func TestSumdbVerifiesAndLieZipChangesOnlyTheZipHash(t *testing.T) {
+func TestFakeSumdbPassesVerificationAndCanFalsifyOnlyTheZipHash(t *testing.T) {
 	t.Parallel()
 	s := start(t)
 	s.LieZip("example.com/a", "v1.1.0")
@@ -272,7 +272,7 @@ func TestSumdbVerifiesAndLieZipChangesOnlyTheZipHash(t *testing.T) {
 			falsified, _ := client.Lookup("example.com/a", file)
 			honest, err := honestClient.Lookup("example.com/a", file)
 			if err != nil || slices.Equal(falsified, honest) != strings.HasSuffix(file, "go.mod") {
-				t.Errorf("%s: LieZip made of %s %q, without: %q, %v", base, file, falsified, honest, err)
+				t.Errorf("%s: %s with LieZip: %q, without: %q, %v", base, file, falsified, honest, err)
 			}
 		}
 		s.SumdbOff(true)
@@ -314,11 +314,11 @@ func TestGoCommandDownloadsAndVerifiesModules(t *testing.T) {
 		t.Errorf("the go command accepted a wrong checksum: %v\n%s", err, out)
 	}
 	if s.Count("/supported") == 0 {
-		t.Error("the checksum database was not asked")
+		t.Error("the go command did not contact the checksum database")
 	}
 }
 
-func TestBrokenServersFail(t *testing.T) {
+func TestRequestToEachBrokenServerFailsWithoutAResponse(t *testing.T) {
 	t.Parallel()
 	for _, b := range upstreamtest.Broken(t) {
 		tr := &http.Transport{DialContext: b.Dial}
@@ -326,7 +326,7 @@ func TestBrokenServersFail(t *testing.T) {
 		req, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, b.URL, nil)
 		if resp, err := (&http.Client{Transport: tr}).Do(req); err == nil {
 			resp.Body.Close()
-			t.Errorf("%s: answers %s", b.Name, resp.Status)
+			t.Errorf("%s: got response %s, want an error", b.Name, resp.Status)
 		}
 	}
 }

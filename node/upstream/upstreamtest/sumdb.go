@@ -54,7 +54,7 @@ func (s *Server) falsify(modPath, version string, hashes falseHashes) {
 	defer s.mu.Unlock()
 	m := module.Version{Path: modPath, Version: version}
 	if s.recorded[m] {
-		s.t.Fatalf("the checksum database has recorded %v before the lie", m)
+		s.t.Fatalf("cannot falsify the hashes of %v: the checksum database has already recorded it", m)
 	}
 	s.falsified[m] = hashes
 }

@@ -11,7 +11,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-func TestAuditViewReportsFindingsAndNodeFailures(t *testing.T) {
+func TestAuditOutputReportsFindingsAndNodeFailures(t *testing.T) {
 	t.Parallel()
 	finding := func(version, newCommit string) *ringmodv1.AuditFinding {
 		return &ringmodv1.AuditFinding{
@@ -34,7 +34,7 @@ func TestAuditViewReportsFindingsAndNodeFailures(t *testing.T) {
 	}{
 		{"no findings", []*ringmodv1.AuditResponse{done("n1")}, []string{"No upstream changes"}, ""},
 		{
-			"moved, vanished, restored",
+			"moved, deleted and restored",
 			[]*ringmodv1.AuditResponse{done("n1", finding("v1.0.0", "fedcba9876543210"), closed), done("n2", finding("v1.2.0", ""))},
 			[]string{"example.com/m  v1.0.0   moved    0123456789ab   fedcba987654     1h ago", "deleted", "v1.1.0 matches upstream again", "2 versions have changed"},
 			"",
@@ -114,7 +114,7 @@ func TestAuditAcceptsOnlyModulePathsWithoutVersions(t *testing.T) {
 	}
 }
 
-func TestAdvisoriesReportDeprecationsAndRetractions(t *testing.T) {
+func TestExplainReportsDeprecationsAndRetractions(t *testing.T) {
 	t.Parallel()
 	retracted := []*ringmodv1.Retraction{{Low: "v1.0.0", High: "v1.2.0", Rationale: "loses data."}}
 	for _, tt := range []struct {

@@ -111,7 +111,7 @@ func TestSizesDurationsAndListsAreFormattedCompactly(t *testing.T) {
 	}
 	for d, want := range map[time.Duration]string{0: "0.0ms", 420 * time.Microsecond: "0.4ms", 81 * time.Millisecond: "81ms", 2 * time.Second: "2000ms"} {
 		if got := formatRTT(durationpb.New(d)); got != want {
-			t.Errorf("roundTrip(%v) = %s, want %s", d, got, want)
+			t.Errorf("formatRTT(%v) = %s, want %s", d, got, want)
 		}
 	}
 	if got := Age(nil) + formatRTT(nil); got != emptyCell+emptyCell {

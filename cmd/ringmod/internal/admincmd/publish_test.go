@@ -44,7 +44,7 @@ func dryRun(t *testing.T, dir, version string) (result *ringmodv1.PublishRespons
 	return result, errOut.Bytes()
 }
 
-func TestDryRunReportsFilesWithoutACluster(t *testing.T) {
+func TestPublishDryRunListsIncludedAndOmittedFiles(t *testing.T) {
 	t.Parallel()
 	result, stderr := dryRun(t, writeFiles(t, map[string]string{
 		"go.mod": "module example.com/lib\n\ngo 1.21\n\nreplace example.com/x => ../x\n", "lib.go": "package lib\n",

@@ -197,7 +197,7 @@ func (f *failingPreview) Purge(context.Context, *ringmodv1.PurgeRequest) (*ringm
 	return &ringmodv1.PurgeResponse{}, nil
 }
 
-func TestFailedPreviewDoesNotSkipTheConfirmation(t *testing.T) {
+func TestInteractivePurgeAbortsIfCheckForPublishedVersionsTimesOut(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name    string

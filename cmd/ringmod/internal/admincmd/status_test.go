@@ -50,7 +50,7 @@ func TestStatusOfEachHealthProblemMatchesGoldenFile(t *testing.T) {
 	}
 }
 
-func TestStatusDoesNotCountDepartedNodeAsUp(t *testing.T) {
+func TestStatusDoesNotCountNodeThatLeftAsUp(t *testing.T) {
 	t.Parallel()
 	var out bytes.Buffer
 	r := healthtest.Healthy()

@@ -65,10 +65,10 @@ func testCases() []testCase {
 	with := func(name, value string) map[string]string { return map[string]string{name: value} }
 	return []testCase{
 		{name: "no problems", want: []string{"ok    GOPROXY: http://open.test:8080" + ready, "ok    GOSUMDB: modules are verified through the gateway"}},
-		{name: "HTTP to HTTPS", env: proxy("http://example.com:8443,direct"), fails: true, want: []string{
+		{name: "http URL for an HTTPS port", env: proxy("http://example.com:8443,direct"), fails: true, want: []string{
 			"FAIL  GOPROXY: http://example.com:8443 uses HTTPS, not HTTP\n          go env -w GOPROXY=https://example.com:8443,direct",
 		}},
-		{name: "HTTPS to HTTP, in a variable", env: proxy("https://open.test:8080"), shell: with("GOPROXY", "x"), fails: true, want: []string{
+		{name: "https URL for an HTTP port, set in the environment", env: proxy("https://open.test:8080"), shell: with("GOPROXY", "x"), fails: true, want: []string{
 			"FAIL  GOPROXY: https://open.test:8080 uses HTTP, not HTTPS\n          export GOPROXY=http://open.test:8080",
 		}},
 		{name: "no scheme", env: proxy("open.test:8080"), fails: true, want: []string{"          go env -w GOPROXY=http://open.test:8080"}},
@@ -114,7 +114,7 @@ func testCases() []testCase {
 			"FAIL  netrc: NETRC has an entry for secure.example.com, but the go command requires it to include the port\n" +
 				`          sed -i.bak 's/machine secure.example.com\b/machine secure.example.com:8443/' NETRC`,
 		}},
-		{name: "a token that is unknown", env: proxy(secure), netrc: strings.Replace(login, "right", "old", 1), fails: true, want: []string{
+		{name: "a rejected token", env: proxy(secure), netrc: strings.Replace(login, "right", "old", 1), fails: true, want: []string{
 			"FAIL  token: " + secure + " rejected the token for secure.example.com:8443 in NETRC; ask its operators for a new one",
 		}},
 		{name: "a GOAUTH command", env: map[string]string{"GOPROXY": secure, "GOAUTH": "no-such-helper"}, fails: true, want: []string{"run 'go mod download -x'"}},
@@ -140,7 +140,7 @@ func testCases() []testCase {
 			"note  example.com/m@v1.2.0: http://open.test: not found: upstream says so; the go command falls back to the next GOPROXY entry",
 		}},
 		{name: "a second private host", env: with("GONOSUMDB", "other.test"), module: "corp.test/m@v1.0.0", fails: true, want: []string{"GONOSUMDB=other.test,corp.test"}},
-		{name: "a private module without its setting", module: "corp.test/m@v1.0.0", fails: true, want: []string{"          go env -w GONOSUMDB=corp.test"}},
+		{name: "a private module that is not in GONOSUMDB", module: "corp.test/m@v1.0.0", fails: true, want: []string{"          go env -w GONOSUMDB=corp.test"}},
 		{name: "a module that bypasses the gateway", env: with("GONOPROXY", "corp.test"), module: "corp.test/m", want: []string{
 			"note  corp.test/m: matches GONOPROXY (corp.test), so it is fetched directly from its repository; not checked\n          go env -w GONOPROXY=none",
 		}},

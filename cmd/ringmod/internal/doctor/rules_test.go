@@ -15,7 +15,7 @@ import (
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/doctor"
 )
 
-func TestBypassesAreReportedOnlyIfTheGatewayHasRules(t *testing.T) {
+func TestSettingsThatBypassRulesAreReportedOnlyIfTheGatewayHasRules(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	if err := errors.Join(os.MkdirAll(dir+"/cache/download/example.com", 0o700), os.Mkdir(dir+"/vendor", 0o700), os.WriteFile(dir+"/vendor/modules.txt", nil, 0o600)); err != nil {

@@ -160,7 +160,7 @@ func TestOnlySymlinksToFilesInsideTheDirectoryAreFollowed(t *testing.T) {
 	}
 }
 
-func TestMissingTileIsDerivedFromWiderTile(t *testing.T) {
+func TestMissingSumdbTileIsDerivedFromWiderTile(t *testing.T) {
 	t.Parallel()
 	tile := strings.Repeat("0123456789abcdef", 2)
 	f, err := modfolder.Open(t.Context(), write(t, map[string]string{
@@ -183,7 +183,7 @@ func TestMissingTileIsDerivedFromWiderTile(t *testing.T) {
 	}
 }
 
-func TestModulesMayBeNamedLikeDirectoriesOfStores(t *testing.T) {
+func TestModulesNamedObjectsDownloadOrSumdbAreStillFound(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"objects", "download", "objects/v2", "download/client", "cache/download", "sumdb"} {
 		version := "v1.0.0"

@@ -99,7 +99,7 @@ func TestAddDetectsAndParsesEachFormat(t *testing.T) {
 		{"a commented-out module", "x", "# example.com/b v1.0.0\nexample.com/a v1.0.0\n", "a@v1.0.0"},
 		{"// indirect", "x", "example.com/a v1.0.0 // indirect\nrequire example.com/b v1.0.0\n", "a@v1.0.0 b@v1.0.0"},
 		{"CSV", "x", "module,version\nexample.com/a,v1.0.0\n\"example.com/b\",\"v1.0.0\"\n", "a@v1.0.0 b@v1.0.0"},
-		{"CSV of a spreadsheet", "x", encodeUTF16("Path;Version\r\nexample.com/a;v1.0.0\r\n"), "a@v1.0.0"},
+		{"CSV exported from a spreadsheet", "x", encodeUTF16("Path;Version\r\nexample.com/a;v1.0.0\r\n"), "a@v1.0.0"},
 		{"a table", "x", "MODULE         VERSION\nexample.com/a  v1.0.0\n", "a@v1.0.0"},
 		{"links", "x", "https://github.com/acme/lib/releases/tag/v1.2.3\n", "github.com/acme/lib@v1.2.3"},
 		{"bullets", "x", "- example.com/a v1.0.0\n* example.com/b@v1.0.0\n", "a@v1.0.0 b@v1.0.0"},
@@ -133,14 +133,14 @@ func TestAddRejectsInvalidInputWithOneLineError(t *testing.T) {
 		{"other text", "list", "example.com/a v1.0.0\n<html> <body> of a page\n", `list:2: expected a go.sum line or "module version"`},
 		{"a version without v", "list", "\nexample.com/a 1.2.3\n", "list:2: \"example.com/a@1.2.3\": versions start with a lowercase v; did you mean example.com/a@v1.2.3?"},
 		{"part of a version", "list", "example.com/a v1\n", "list:1: "},
-		{"another major version", "list", "example.com/a v2.0.0\n", "did you mean example.com/a/v2@v2.0.0 or example.com/a@v2.0.0+incompatible?"},
+		{"major version that does not match the path", "list", "example.com/a v2.0.0\n", "did you mean example.com/a/v2@v2.0.0 or example.com/a@v2.0.0+incompatible?"},
 		{"a path without a host", "list", "acme/lib v1.0.0\n", "did you mean github.com/acme/lib@v1.0.0?"},
 		{"a bad go.mod", "go.mod", "module x\nrequire\n", "go.mod:2"},
 		{"go.work with a missing member", "src/go.work", "go 1.24\n\nuse (\n\t./app\n\t./lib\n)\n", "src/go.work:4: "},
 		{"go.work without members", "go.work", "go 1.24\n", "go.work has no use directive"},
 		{"bad JSON", "list", "{\n\"Path\": \"example.com/a\",\n}\n", "list:3: invalid go command JSON"},
 		{"a bad version in JSON", "list", "{\"Path\": \"example.com/a\",\n\"Version\": \"1.0.0\"}\n", "list:2: \"example.com/a@1.0.0\": versions start with a lowercase v"},
-		{"another line in a graph", "list", "example.com/app example.com/a@v1.0.0\nexample.com/b v1.0.0 h1:x\n", "list:2: expected another line of 'go mod graph'"},
+		{"go.sum line in go mod graph output", "list", "example.com/app example.com/a@v1.0.0\nexample.com/b v1.0.0 h1:x\n", "list:2: expected another line of 'go mod graph'"},
 		{"a binary file", "app", "\x7fELF\x02\x01\x01\x00\x00", "app is not a text file"},
 	} {
 		l := modlist.New()
@@ -151,7 +151,7 @@ func TestAddRejectsInvalidInputWithOneLineError(t *testing.T) {
 	}
 }
 
-func TestAddNotesSkippedMainModuleAndEmptyGoMod(t *testing.T) {
+func TestSkippedMainModuleAndEmptyGoModProduceNotes(t *testing.T) {
 	t.Parallel()
 	l := modlist.New()
 	for file, text := range map[string]string{"list": "example.com/app\nexample.com/a v1.0.0\n", "go.mod": "module x\n"} {
@@ -168,7 +168,7 @@ func TestAddNotesSkippedMainModuleAndEmptyGoMod(t *testing.T) {
 	}
 }
 
-func TestGraphIsPrunedAsByTheGoCommand(t *testing.T) {
+func TestModuleGraphFollowsPruningReplaceAndExcludeRules(t *testing.T) {
 	t.Parallel()
 	mods := map[string]string{
 		"example.com/lazy@v1.0.0":  "module example.com/lazy\ngo 1.21\nrequire example.com/deep v1.0.0\n",
@@ -280,7 +280,7 @@ func FuzzAdd(f *testing.F) {
 	})
 }
 
-func TestTooManyAndTooLongLinesAreRefused(t *testing.T) {
+func TestListWithTooManyLinesOrOverlongLineIsRejected(t *testing.T) {
 	t.Parallel()
 	const valid = "example.com/m v1.0.0\n"
 	for _, rest := range []string{strings.Repeat("\n", 1_000_000), "#" + strings.Repeat("x", 1<<20)} {
@@ -290,7 +290,7 @@ func TestTooManyAndTooLongLinesAreRefused(t *testing.T) {
 	}
 }
 
-func TestInputThatIsTooLargeToParseIsRefused(t *testing.T) {
+func TestOversizedJSONOrGoModIsRejected(t *testing.T) {
 	t.Parallel()
 	for name, text := range map[string]string{
 		"list.json": "[" + strings.Repeat("[],", 1_000_000) + `{"Path": "example.com/m", "Version": "v1.0.0"}]`,

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestSourcesAreTheVersionsWhoseCodeIsUsed(t *testing.T) {
+func TestReadSourcesReturnsOnlyVersionsWhoseSourceCodeIsNeeded(t *testing.T) {
 	t.Parallel()
 	const sums = "a.test/a v1.0.0 h1:x=\na.test/a v1.5.0 h1:x=\na.test/b v1.1.0 h1:x=\na.test/b v1.2.0 h1:x=\na.test/c v1.0.0/go.mod h1:x=\n"
 	dir := t.TempDir()

@@ -6,7 +6,7 @@ import (
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/modlist"
 )
 
-func TestToolchainIsTheOneThatGoSwitchesTo(t *testing.T) {
+func TestRequiredToolchainIsDerivedFromGoAndToolchainLines(t *testing.T) {
 	t.Parallel()
 	for lines, want := range map[string]string{
 		"":                                  "",

@@ -28,7 +28,7 @@ func TestServiceStopsOnStopOrShutdownRequest(t *testing.T) {
 	}
 }
 
-func TestServiceFailsWithTheStatusOfTheProgram(t *testing.T) {
+func TestServiceReportsTheProgramsExitStatus(t *testing.T) {
 	t.Parallel()
 	s := service{func(context.Context, io.Writer, io.Writer) int { return 2 }, io.Discard}
 	if serviceSpecific, status := s.Execute(nil, nil, make(chan svc.Status, 1)); !serviceSpecific || status != 2 {
@@ -43,7 +43,7 @@ func (log *fakeEventLog) Warning(_ uint32, text string) error { return log.add("
 func (log *fakeEventLog) Error(_ uint32, text string) error   { return log.add("error", text) }
 func (log *fakeEventLog) add(kind, text string) error         { *log = append(*log, kind+" "+text); return nil }
 
-func TestEventsHaveTheLevelOfTheirLine(t *testing.T) {
+func TestEventLogSeverityMatchesLevelOfLogLine(t *testing.T) {
 	t.Parallel()
 	var log fakeEventLog
 	lines := []struct{ kind, text string }{

@@ -6,7 +6,7 @@ import (
 	"github.com/ringmod/ringmod/internal/goenv"
 )
 
-func TestPrivateModulesBypassUpstreamUnlessGoUsedItForThem(t *testing.T) {
+func TestPrivateModulesBypassUpstreamUnlessGoFetchedThemThere(t *testing.T) {
 	t.Parallel()
 	const corp = "corp.test"
 	for name, test := range map[string]struct {
@@ -28,7 +28,7 @@ func TestPrivateModulesBypassUpstreamUnlessGoUsedItForThem(t *testing.T) {
 	}
 }
 
-func TestSavedMirrorComesBeforeOtherProxies(t *testing.T) {
+func TestSavedGOPROXYIsPlacedBeforeTheOtherProxies(t *testing.T) {
 	t.Parallel()
 	for _, test := range [][3]string{
 		{"https://a,direct", "", "https://a,direct"},

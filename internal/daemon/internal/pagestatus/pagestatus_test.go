@@ -43,7 +43,7 @@ func TestPageViewsShareOneStatusRequest(t *testing.T) {
 	})
 }
 
-func TestHungStatusRequestDelaysPageViewsBriefly(t *testing.T) {
+func TestPageViewsWaitOnlyBrieflyForAHungStatusRequest(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var c recentStatus
@@ -65,7 +65,7 @@ func TestHungStatusRequestDelaysPageViewsBriefly(t *testing.T) {
 	})
 }
 
-func TestUnreachableNodesAreReportedAsNoNodes(t *testing.T) {
+func TestMarkingAllNodesDownYieldsOnlyTheNoNodesReason(t *testing.T) {
 	t.Parallel()
 	r := healthtest.Healthy()
 	markNodesDown(r, ringtest.View(t, ringtest.Node("eu-1", "eu"), ringtest.Node("us-1", "us")))
