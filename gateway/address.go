@@ -69,8 +69,8 @@ func (x *exchange) rejectUnknownPrefix(prefix string) {
 
 const maxPrefixElements = 8
 
-// unknownPrefix guesses the prefix that a reverse proxy failed to strip from name, an invalid
-// target, or returns "". It may be all of name. Prefixes have no dots, unlike module hosts.
+// unknownPrefix guesses the prefix (possibly all of name) that a reverse proxy failed to strip from
+// name, an invalid target, or returns "". Unlike module hosts, prefixes have no dots.
 func (g *Gateway) unknownPrefix(name string) string {
 	rest := name
 	for range maxPrefixElements {
@@ -91,8 +91,8 @@ func (g *Gateway) unknownPrefix(name string) string {
 
 const prefixCharacters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_~"
 
-// isServed reports whether name, a path without its leading slash, belongs to one of routes. The
-// home page and /index do not count, because they are also plausible import paths.
+// isServed reports whether name, a path without its leading slash, is a target or matches a route.
+// The home page and /index do not count, because they are also plausible import paths.
 func isServed(routes []route, name string) bool {
 	path := "/" + name
 	if path != "/" && path != athensIndexPath && slices.ContainsFunc(routes, func(rt route) bool { return rt.matchesPath(path) }) {

@@ -21,8 +21,8 @@ func cutAge(name string) (duration, rest string, found bool) {
 	return duration, strings.TrimLeft(rest, "/"), true
 }
 
-// parseAge returns the duration of an age prefix. If it is invalid, parseAge responds with 400,
-// because the go command would try the next proxy after a 404.
+// parseAge parses the DURATION of /-/age/DURATION. If it is invalid, parseAge responds with 400
+// rather than 404, after which the go command would try the next proxy.
 func (g *Gateway) parseAge(x *exchange, duration string) (time.Duration, bool) {
 	age, err := policy.ParseAge(duration)
 	if err != nil {
@@ -37,7 +37,7 @@ func (g *Gateway) isAgeRoot(r *http.Request) bool {
 	return found && rest == ""
 }
 
-// serveAgeRoot explains the prefix to someone who opens a GOPROXY URL in a browser.
+// serveAgeRoot serves a help text to someone who opens /-/age/DURATION in a browser.
 func (g *Gateway) serveAgeRoot(x *exchange, _ resource) {
 	duration, _, _ := cutAge(strings.TrimPrefix(g.pathOf(x.r), "/"))
 	age, ok := g.parseAge(x, duration)

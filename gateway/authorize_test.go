@@ -63,7 +63,7 @@ func TestTokenPatternsApplyToEveryKindOfModuleRequest(t *testing.T) {
 	}
 	for _, name := range names("git.example.com/team/m") {
 		f.serve(name[1:], []byte("body"), cache.Object{})
-		for _, token := range []string{teamToken, teamToken, "", "wrong"} { // the second comes from memory
+		for _, token := range []string{teamToken, teamToken, "", "wrong"} { // the second request is a memory hit
 			r := getWithToken(g, token, name)
 			if allowed := token == teamToken; (r.StatusCode == http.StatusOK) != allowed || !allowed && r.StatusCode != http.StatusUnauthorized {
 				t.Errorf("%s with %q: %d", name, token, r.StatusCode)
@@ -101,7 +101,7 @@ func TestRoutesThatNameNoModuleAllowAnonymousClients(t *testing.T) {
 	}
 }
 
-// The go command displays these messages.
+// The go command shows these response bodies to the user.
 func TestAccessErrorsDistinguishMissingUnknownAndDeniedTokens(t *testing.T) {
 	t.Parallel()
 	g := gatewayWithTokens(t, newFakeCache(t), nil)

@@ -33,8 +33,8 @@ func (s *sink) WriteHeader(int)             {}
 
 func (s *sink) SetWriteDeadline(time.Time) error { return nil }
 
-// discardWriter discards log lines. Unlike io.Discard, it cannot be special-cased, so formatting is
-// always measured.
+// discardWriter discards log lines. A logger could skip formatting for io.Discard, but not for this
+// type, so the benchmark always includes formatting.
 type discardWriter struct{}
 
 func (discardWriter) Write(p []byte) (int, error) { return len(p), nil }

@@ -70,7 +70,7 @@ func zipCaches(t *testing.T, content []byte) map[string]*fakeCache {
 	return map[string]*fakeCache{"file": files, "seeker": seekers}
 }
 
-// The small zip is served from the memory cache, and the large one from the Cache.
+// The small zip is served from the gateway's memory cache, and the large one from Config.Cache.
 func TestZipsSupportHeadRangeAndConditionalRequests(t *testing.T) {
 	t.Parallel()
 	const size = 300 << 10 // too large for the memory cache

@@ -9,8 +9,8 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// scopeOf returns which versions a client's request considers. A client that forbids fills must not
-// be offered versions that it cannot download.
+// scopeOf returns the versions that a list or query may offer. A cached-only client must be offered
+// only those that it can download without a fill.
 func scopeOf(t target.Target, mode cache.Mode) cache.Scope {
 	if mode == cache.OnlyIfCached && !t.Kind.Immutable() && !t.Kind.Sumdb() {
 		return cache.Downloadable

@@ -18,16 +18,16 @@ import (
 // staleTTL is how long a stale response is served from memory before the Cache is tried again.
 const staleTTL = time.Second
 
-// entry is an object in memory with its precomputed headers. Except for unclaimed and filtered, it
-// is immutable once another goroutine can see it.
+// entry is an object in memory with its precomputed headers. Except for the values that unclaimed
+// and filtered point to, it is immutable once another goroutine can see it.
 type entry struct {
 	target target.Target
 	header header
 	sha256 [32]byte
 	body   []byte
 
-	// For mutable objects only. fetched is the time of the upstream response. stale marks a
-	// response past its TTL, and undated one whose age is unknown.
+	// For mutable objects only. fetched is the time of the upstream response. stale is set if the
+	// response is past its TTL, and undated if its age is unknown.
 	fetched    time.Time
 	freshUntil time.Time
 	stale      bool
@@ -35,11 +35,11 @@ type entry struct {
 	refreshSeq uint64 // sequence number of the module's latest refresh at the time of the request
 
 	private    bool
-	unverified bool // shared by the requests of its flight, but never cached
+	unverified bool // if set, the entry is served to the requests of its flight but never cached
 
-	filtered *lastFiltered // nil for immutable objects
+	filtered *lastFiltered // recent results of applying the rules to this entry; nil for immutable objects
 
-	// unclaimed is true from a prefetch until the first hit, and nil for other entries.
+	// unclaimed is nil unless the entry was prefetched. It holds true until the first hit.
 	unclaimed *atomic.Bool
 }
 
@@ -78,7 +78,7 @@ func readEntry(t target.Target, obj *cache.Object, private bool, limit int64) (*
 	return e, nil
 }
 
-// freshFor returns how long memory may serve a mutable response. obj.TTL already excludes its age.
+// freshFor returns how much longer the memory cache may serve obj. obj.TTL is the time left.
 func freshFor(obj *cache.Object) time.Duration {
 	if obj.Stale {
 		return staleTTL
@@ -102,8 +102,8 @@ func (e *entry) newerThan(other *entry) bool {
 	return e.fetched.After(other.fetched)
 }
 
-// extends reports whether e is a list assembled from cached and archived versions that names all
-// versions of other. It has no date, but may include versions published since.
+// extends reports whether e is an undated list (built from cached and archived versions) that has
+// every version in other. Such a list may add versions that were published after other.
 func (e *entry) extends(other *entry) bool {
 	if !e.undated || e.target.Kind != target.List {
 		return false
@@ -144,7 +144,7 @@ func (e *entry) serve(x *exchange, o origin) {
 	}
 }
 
-// freshEntry returns name's entry in memory, or nil if it is missing, expired or refreshed since.
+// freshEntry returns name's entry in memory, or nil if it is missing, expired or invalidated.
 func (g *Gateway) freshEntry(name string, now time.Time) *entry {
 	if e := g.immutable.get(name); e != nil {
 		return e
@@ -189,7 +189,7 @@ func (g *Gateway) load(ctx context.Context, req cache.Request) (*entry, origin, 
 		return nil, origin{}, nil
 	}
 	o := originOf(obj)
-	// A list may have been revalidated rather than transferred.
+	// Count only immutable files, because a list may have been revalidated, not transferred.
 	if e != nil && req.Target.Kind.Immutable() && startedFetch(obj) {
 		o.fetchedBytes = int64(len(e.body))
 	}
@@ -208,7 +208,7 @@ func (g *Gateway) readSmall(t target.Target, obj *cache.Object) (e *entry, err e
 }
 
 // keepNewest caches and returns the newer of e and the memory cache's entry for a mutable target.
-// If err allows it, the cached entry is served as stale, up to an age of cache.MaxStale.
+// If allowsStale(err), it returns the cached entry as stale, up to an age of cache.MaxStale.
 func (g *Gateway) keepNewest(req cache.Request, e *entry, o origin, err error) (*entry, origin, error) {
 	g.newestMu.Lock()
 	defer g.newestMu.Unlock()
@@ -240,7 +240,7 @@ func (g *Gateway) keepNewest(req cache.Request, e *entry, o origin, err error) (
 	return e, o, nil
 }
 
-// allowsStale reports whether err concerns the state of the Cache rather than the object.
+// allowsStale reports whether err says nothing about the object, so a stale copy may be served.
 func allowsStale(err error) bool {
 	switch cache.ReasonOf(err) {
 	case cache.Busy, cache.Broken, cache.Slow, cache.NotCached:

@@ -19,7 +19,7 @@ import (
 // writeTimeout is how long a client may stall before it is disconnected.
 const writeTimeout = 60 * time.Second
 
-// writeChunk is how many bytes must be sent per writeTimeout. Even the slowest links manage it.
+// writeChunk is the minimum that a client must accept per writeTimeout. Even slow links manage it.
 const writeChunk = 64 << 10
 
 // sendfileChunk is the number of bytes per sendfile call. It is large to amortize the overhead.
@@ -39,7 +39,7 @@ type exchange struct {
 	prefetched bool   // this is the first request for a prefetched object
 	restricted bool   // the response depends on a token, so shared caches must not store it
 	reader     string // the token's name, or empty without a known token
-	routine    bool   // an asset or a poll of the web UI
+	routine    bool   // a web UI asset or poll, which is logged only at debug level unless it fails
 	outcome    outcome
 	err        error // the cause of an error response or an abort
 
@@ -48,7 +48,7 @@ type exchange struct {
 
 	status   int
 	bytes    int64
-	deadline time.Time // for writing; zero before the first byte
+	deadline time.Time // the write deadline; zero before the first byte
 	aborted  bool      // the response is incomplete and must not end normally
 }
 
@@ -75,7 +75,7 @@ func (x *exchange) WriteHeader(status int) {
 		return
 	}
 	x.status = status
-	if status == http.StatusPreconditionFailed { // from http.ServeContent, with the object's headers
+	if status == http.StatusPreconditionFailed { // http.ServeContent sends 412 with the object's Cache-Control, which must not apply
 		x.Header()["Cache-Control"] = []string{noStore}
 	}
 	if x.hasRules && x.target.Kind == target.Zip {
@@ -92,7 +92,7 @@ func (x *exchange) Write(p []byte) (n int, err error) {
 	if len(p) == 0 {
 		return 0, nil
 	}
-	if x.status != 0 { // otherwise WriteHeader extends it
+	if x.status != 0 { // before the header is sent, WriteHeader extends the deadline
 		x.extendDeadline(time.Now())
 	}
 	x.WriteHeader(http.StatusOK)
@@ -191,7 +191,7 @@ func (x *exchange) writeText(status int, text, cacheControl string) {
 	}
 }
 
-// writeReadiness responds with 200, or with 503 if ready, which may be nil, returns an error.
+// writeReadiness responds with 503 if ready is not nil and returns an error, and else with 200.
 func (x *exchange) writeReadiness(ready func() error) {
 	if ready != nil {
 		x.err = ready()
@@ -218,7 +218,7 @@ func (x *exchange) abort(err error) {
 	}
 }
 
-// finish handles a panic, records the request and aborts an incomplete response. Defer it.
+// finish must be deferred. It recovers a panic, records the request, and aborts it if incomplete.
 func (g *Gateway) finish(x *exchange) {
 	if p := recover(); p != nil {
 		g.handlePanic(x, p)

@@ -56,8 +56,8 @@ func (g *Gateway) serveFiltered(x *exchange, res resource) {
 	e.serve(x, o)
 }
 
-// filterOrStale filters source. If an age or a go.mod is unavailable, it returns the last result under
-// the same rules, if there is one.
+// filterOrStale removes the hidden versions from source. If a version's age or go.mod is
+// unavailable, it returns the last result for the same rules as stale, if there is one.
 func (g *Gateway) filterOrStale(x *exchange, res resource, source *entry, o origin) (*entry, origin, error) {
 	last := filtered{minAge: res.minAge, generation: g.cfg.Policy.Generation(), expires: x.start.Add(cache.MaxStale)}
 	s := g.newSelection(x.r.Context(), source.target.Path, res)
@@ -80,7 +80,7 @@ func (g *Gateway) filterOrStale(x *exchange, res resource, source *entry, o orig
 	return last.entry, o, err
 }
 
-// unavailable keeps a failure to filter from looking like a missing module.
+// unavailable converts a failure to filter into Busy, so it does not look like a missing module.
 func unavailable(err error) error {
 	if cache.ReasonOf(err) == cache.Busy {
 		return err
@@ -88,7 +88,7 @@ func unavailable(err error) error {
 	return &cache.Error{Reason: cache.Busy, RetryAfter: 5 * time.Second, Text: "cannot determine which versions are allowed: " + err.Error(), Err: err}
 }
 
-// filter returns the filtered body of source.
+// filter returns the body of source as it would be without the versions that the policy hides.
 func (g *Gateway) filter(x *exchange, res resource, s *selection.Selection, source *entry) ([]byte, error) {
 	ctx, t, query := x.r.Context(), source.target, source.target.Version
 	switch {
@@ -120,7 +120,7 @@ func (g *Gateway) filter(x *exchange, res resource, s *selection.Selection, sour
 	return g.readFile(ctx, module.Version{Path: t.Path, Version: version}, target.Info, res.mode)
 }
 
-// checkBranch rejects m, the result of a branch query, if too young. Other rules apply to its zip.
+// checkBranch rejects m, a branch's version, if it is too new. Other rules are checked on its zip.
 func (g *Gateway) checkBranch(x *exchange, s *selection.Selection, m module.Version) error {
 	decisions, err := s.Decide([]string{m.Version})
 	if err != nil {
@@ -222,7 +222,7 @@ func (e *entry) withBody(body []byte) *entry {
 	return &other
 }
 
-// maxFilteredAges limits the minimum ages for which a target keeps its last filtered result.
+// maxFilteredAges is the maximum number of results, one per minimum age, in a lastFiltered.
 const maxFilteredAges = 3
 
 type filtered struct {
@@ -232,8 +232,8 @@ type filtered struct {
 	entry      *entry // nil if the result was an error
 }
 
-// lastFiltered has the last results for one target, which are served only while filtering fails. It
-// passes from each entry in the memory cache to its successor.
+// lastFiltered holds the latest filtered responses for one target, to serve while filtering fails.
+// When the target's entry in the memory cache is replaced, the new entry inherits it.
 type lastFiltered struct {
 	mu      sync.Mutex
 	results []filtered // least recently used first

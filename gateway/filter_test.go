@@ -30,12 +30,12 @@ const (
 	laterCommit = "v0.0.0-20230101000000-dddddddddddd"
 )
 
-// agedModule is a cache with one module, and the source of its ages. Lists of versions are
-// separated by spaces.
+// agedModule is a fake Cache with one module, and also reports the ages of its versions. Lists of
+// versions are separated by spaces.
 type agedModule struct {
 	listed, young, known, uncached string
 	latest                         string // also the result of every query
-	retract                        string // in the go.mod of latest
+	retract                        string // version that the go.mod of the latest version retracts
 	agesErr, modErr                error
 	lookups                        int
 }
@@ -270,7 +270,7 @@ func BenchmarkFilteredList(b *testing.B) {
 	}
 	young := strings.Join(versions[1995:], " ")
 	latest := versions[1999]
-	slices.Sort(versions) // as the public mirror does not sort by precedence
+	slices.Sort(versions) // string order, because the public mirror does not sort lists by semantic version
 	m := &agedModule{listed: strings.Join(versions, " "), young: young, latest: latest, retract: "v1.996.0"}
 	g := m.gateway(b, `{modules: "*", min-age: 7d}`, gateway.Config{})
 	for _, name := range []string{"@v/list", "@latest"} {

@@ -35,14 +35,14 @@ type flight struct {
 	err    error
 
 	waiting int               // number of callers; guarded by flights.mu
-	span    trace.SpanContext // of the first request
+	span    trace.SpanContext // trace span of the request that started the flight
 }
 
 type loadFunc func(context.Context, cache.Request) (*entry, origin, error)
 
 // do calls load and shares its result with concurrent requests for the same object. A cached-only
-// request can join a flight that may fill, but not the reverse. Only the request that starts a
-// flight gets its fetchedBytes, even if it is canceled.
+// request can join a flight that may fill, but not the reverse. origin.fetchedBytes is reported
+// only to the request that starts the flight, even if that request is canceled.
 func (fs *flights) do(ctx context.Context, req cache.Request, load loadFunc) (*entry, origin, error) {
 	key, f, flightCtx := fs.join(ctx, req)
 	if flightCtx != nil {

@@ -211,7 +211,7 @@ func TestListExpiresButNeverRevertsToAnOlderResponse(t *testing.T) {
 		c.serve(listName, []byte("two"), cache.Object{Age: 5 * time.Minute, TTL: 10 * time.Minute})
 		step(time.Second, "two", "63", "hit; detail=disk", 1)
 
-		// A list that a node assembled without upstream has no age and does not count as newer.
+		// A list synthesized from a node's cached versions has no age and does not count as newer.
 		c.serve(listName, []byte("held"), cache.Object{Stale: true})
 		step(10*time.Minute, "two", "663", "fwd=stale; detail=memory", 1)
 

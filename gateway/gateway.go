@@ -62,7 +62,7 @@ type Config struct {
 	// KnownVersions returns the versions of a module that the cluster stores, in any order. It lets
 	// @latest of an untagged module fall back to an earlier commit that Policy allows. It may be nil.
 	KnownVersions func(ctx context.Context, path string) ([]string, error)
-	// Refreshes invalidate mutable responses in the memory cache.
+	// Refreshes records 'ringmod refresh' commands, which invalidate mutable responses in memory.
 	Refreshes *refresh.Orders
 	// Handlers serve the routes that other packages implement, keyed by their path in routes.go. A
 	// route without a handler is disabled, except for "/", which then serves a setup page.
@@ -94,9 +94,9 @@ type Config struct {
 	Private string
 	// NodesPrivate, if set, returns the nodes' private patterns for the setup instructions.
 	NodesPrivate func() string
-	// Ready, if set, returns an error while the gateway is stopping or reaches no node.
+	// Ready, if set, returns an error while the gateway is stopping or cannot reach any node.
 	Ready func() error
-	// Available fails while nothing can be served, even from upstream. If nil, Ready is used.
+	// Available returns an error while nothing can be served, even from upstream. Default: Ready.
 	Available func() error
 	// Readahead enables prefetching of the objects that go commands are about to request.
 	Readahead bool
@@ -120,7 +120,7 @@ type Config struct {
 type Region struct {
 	Name      string
 	Nodes, Up int  // nodes in the ring, and how many of them are up
-	Short     bool // some objects have too few reachable replicas
+	Short     bool // some objects have fewer reachable replicas than configured
 }
 
 // Gateway serves HTTP requests. It is safe for concurrent use.
@@ -138,8 +138,8 @@ type Gateway struct {
 	prefetcher *readahead.Reader // nil if readahead is disabled
 
 	flights flights
-	// Mutable responses have their own cache, so that other objects cannot evict a list and with
-	// it the record of how recent the list was.
+	// Mutable responses have their own cache, so that other objects cannot evict a list. Its entry
+	// is what keeps the gateway from serving an older list later.
 	immutable, mutable *memory
 
 	newestMu sync.Mutex // held while an entry of mutable is replaced by a newer one
@@ -147,7 +147,7 @@ type Gateway struct {
 
 const defaultMemory = 64 << 20
 
-// New returns a Gateway. It fails for a nil Cache, a handler without a route, or duplicate metrics.
+// New returns a Gateway. It fails if Cache is nil, a handler has no route, or metrics conflict.
 func New(cfg Config) (*Gateway, error) {
 	if cfg.Cache == nil {
 		return nil, errors.New("gateway: Config.Cache is required")

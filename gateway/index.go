@@ -19,7 +19,7 @@ const (
 	indexFormat = "2006-01-02T15:04:05.000000Z"
 )
 
-// Index returns a page of the module index. Errors are *cache.Error.
+// Index returns a page of the module index, the log of stored versions. Errors are *cache.Error.
 type Index func(ctx context.Context, req *ringmodv1.ModuleIndexRequest) (*ringmodv1.ModuleIndexResponse, error)
 
 func (g *Gateway) parseIndex(x *exchange, path string) (resource, bool) {
@@ -45,7 +45,7 @@ func (g *Gateway) serveIndex(x *exchange, res resource) {
 	x.writeText(http.StatusOK, lines, noStore)
 }
 
-// indexPage returns one page of the index as JSON lines. It fails only if it has read no lines.
+// indexPage returns one page of the index as JSON lines. An error after the first line is dropped.
 func (g *Gateway) indexPage(ctx context.Context, req *ringmodv1.ModuleIndexRequest, mayRead func(path string) bool) (string, error) {
 	var lines strings.Builder
 	for more := true; more; more = req.GetSince() != 0 && req.GetLimit() > 0 && ctx.Err() == nil {

@@ -38,9 +38,9 @@ type limitListener struct {
 	closed  chan struct{}
 	once    sync.Once
 
-	conns       sync.Map     // net.Conn to *atomic.Int64: its idle sequence number, connActive or connClosing
+	conns       sync.Map     // maps each net.Conn to an *atomic.Int64 that holds its idle sequence number, connActive or connClosing
 	lastIdleSeq atomic.Int64 // last idle sequence number assigned
-	closeMu     sync.Mutex   // orders closeIdle's read deadline before its reset in observe
+	closeMu     sync.Mutex   // ensures that closeIdle sets a read deadline before observe clears it
 }
 
 const (
@@ -132,7 +132,7 @@ func (l *limitListener) closeIdle() {
 		if longest == nil {
 			return
 		}
-		if turn, open := l.conns.Load(longest); open && turn.(*atomic.Int64).CompareAndSwap(oldestSeq, connClosing) { //nolint:errcheck // as observe stores them
+		if turn, open := l.conns.Load(longest); open && turn.(*atomic.Int64).CompareAndSwap(oldestSeq, connClosing) { //nolint:errcheck // observe stores only this type
 			_ = longest.SetReadDeadline(time.Unix(1, 0))
 			return
 		}

@@ -100,7 +100,7 @@ func levelOf(x *exchange) slog.Level {
 	}
 }
 
-// spanOf returns this process's span for r, else that of the Traceparent header, or an invalid one.
+// spanOf returns r's local span, or else the one in its Traceparent header. It may be invalid.
 func spanOf(r *http.Request) trace.SpanContext {
 	if own := spans.Of(r.Context()); own.IsValid() || r.Header["Traceparent"] == nil {
 		return own

@@ -24,7 +24,7 @@ type memory struct {
 type slot struct {
 	entry atomic.Pointer[entry]
 	read  atomic.Bool
-	cost  int64 // its share of memory.bytes, guarded by memory.mu
+	cost  int64 // bytes that this slot adds to memory.bytes; guarded by memory.mu
 }
 
 func slotOf(elem *list.Element) *slot { return elem.Value.(*slot) } //nolint:errcheck // the queue holds only *slot
@@ -81,7 +81,7 @@ func (m *memory) put(e *entry) {
 	}
 }
 
-// recount updates the cost of the entry of name, after its filtered results have changed.
+// recount updates the cost of the named entry after its filtered copies have changed.
 func (m *memory) recount(name string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -100,8 +100,8 @@ func (m *memory) charge(p *slot) {
 	}
 }
 
-// evict advances the hand from older to newer entries, wrapping around and clearing read bits, and
-// removes the first entry whose bit was already clear. m.mu must be held.
+// evict moves m.hand from older to newer slots, wrapping around and clearing their read flags, and
+// removes the first slot whose flag was already clear. m.mu must be held.
 func (m *memory) evict() {
 	for {
 		elem := cmp.Or(m.hand, m.queue.Front())

@@ -151,7 +151,7 @@ func TestReadyzFailsWhileNotReadyButHealthzDoesNot(t *testing.T) {
 	}
 }
 
-// The golden file fixes the keys, their order and the log levels.
+// The golden file pins the keys, their order and the log levels.
 func TestAccessLogMatchesGoldenFile(t *testing.T) {
 	t.Parallel()
 	const trace = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"

@@ -20,7 +20,7 @@ var pageHTML string
 //go:embed page.css
 var pageCSS string
 
-// page is the setup page, which is served at / without the web UI.
+// page is the setup page, which is served at / when the web UI is disabled or overloaded.
 type page struct {
 	cfg      Config
 	template *template.Template
@@ -52,7 +52,7 @@ func newPage(cfg Config) *page {
 	return p
 }
 
-// redact removes the parts of an upstream URL that may be secret. Even the user may be a token.
+// redact strips a URL's query, fragment and user info. Even a user name may be a token.
 func redact(upstream string) string {
 	u, err := url.Parse(strings.TrimSpace(upstream))
 	if err != nil {
@@ -62,7 +62,7 @@ func redact(upstream string) string {
 	return u.String()
 }
 
-// info describes the gateway to the viewer of r.
+// info returns the setup page's data, with only the private patterns that r's client may see.
 func (p *page) info(r *http.Request) setup.Info {
 	info := p.data.Info
 	info.Address = displayAddress(p.cfg.PublicURL, r)

@@ -22,7 +22,7 @@ const downloadAgent = "ringmod-download/"
 // trackRequest reports a request to package readahead, unless it is for a private module. hit is
 // the entry that serves it from memory, or nil.
 func (g *Gateway) trackRequest(x *exchange, mode cache.Mode, hit *entry) *readahead.Question {
-	// The first hit on a prefetched entry must be reported even if no run is active.
+	// Follows ignores memory hits while readahead is idle, so exempt a prefetch's first hit.
 	repeat := hit != nil && !hit.claim()
 	if !g.prefetcher.Follows(x.target.Kind, repeat) {
 		return nil
@@ -47,14 +47,14 @@ func isBulkDownload(r *http.Request) bool {
 	return len(agent) > 0 && strings.HasPrefix(agent[0], downloadAgent)
 }
 
-// startedFetch reports whether obj was fetched for the request that returned it. Other requests
-// that share the fetch, through any gateway, get another source.
+// startedFetch reports whether the request that returned obj caused its fetch from upstream or the
+// archive. Requests that only joined the fetch, on any gateway, see a different Source.
 func startedFetch(obj *cache.Object) bool {
 	return obj.Source == cache.Upstream || obj.Source == cache.Archive
 }
 
-// countFetch adds obj to the waste budget's fetched bytes if it was fetched for this request, even
-// if the client left. Call it after the response, because a stream may fail or have no known size.
+// countFetch adds obj's size to the readahead budget if this request caused its fetch, even if the
+// client left. Call it after the response, as a stream may fail or have no known size.
 func countFetch(x *exchange, q *readahead.Question, obj *cache.Object) {
 	_, failed := errors.AsType[*cache.Error](x.err)
 	if startedFetch(obj) && !failed {
@@ -84,7 +84,7 @@ func (g *Gateway) skipPrefetch(t target.Target) bool {
 		g.immutable.get(t.String()) != nil
 }
 
-// prefetch has the Cache fetch t at low priority. Small files go into memory; zips stay on nodes.
+// prefetch requests t at low priority. Small files enter the memory cache; zips stay on nodes.
 func (g *Gateway) prefetch(ctx context.Context, t target.Target) (_ readahead.Object, err error) {
 	defer work.Recover(ctx, g.log, "prefetching", &err)
 	req := cache.Request{Target: t, Mode: cache.AllowFill, Ahead: true, Whole: t.Kind == target.Zip, Refresh: g.cfg.Refreshes.Latest(t.Path).Number}

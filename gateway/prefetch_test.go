@@ -22,7 +22,7 @@ const (
 	sharedZip     = "example.com/shared/@v/v1.0.0.zip"
 	sharedMod     = "example.com/shared/@v/v1.0.0.mod"
 	downloadAgent = "ringmod-download/v1.2.3"
-	// largeSize is a number of fetched bytes that earns the budget for a speculative zip.
+	// largeSize is the size of a fetch that adds enough readahead budget to prefetch a zip.
 	largeSize = 300 << 20
 )
 
@@ -68,8 +68,8 @@ func newPrefetchingGateway(t *testing.T, c *coldCache) *gateway.Gateway {
 	return g
 }
 
-// readGraph requests enough go.mod files to predict their .info files and, if the budget allows,
-// their zips.
+// readGraph requests enough go.mod files to make readahead prefetch their .info files and, if its
+// budget allows, their zips.
 func readGraph(g http.Handler, header ...string) {
 	for i := range 40 {
 		do(g, http.MethodGet, fmt.Sprintf("/example.com/m%02d/@v/v1.0.0.mod", i), header...)
@@ -245,7 +245,7 @@ func TestFirstHitOnAPrefetchedObjectReportsReadaheadForAnyClient(t *testing.T) {
 				readGraph(g)
 				synctest.Wait()
 				time.Sleep(time.Minute)
-				do(g, http.MethodGet, "/example.com/m00/@v/v1.0.0.mod", "X-Forwarded-For", "192.0.2.1") // ends the idle run
+				do(g, http.MethodGet, "/example.com/m00/@v/v1.0.0.mod", "X-Forwarded-For", "192.0.2.1") // a request from another client makes readahead forget the idle first one
 				for _, path := range []string{"/example.com/m00/@v/v1.0.0.info", "/example.com/m00/@v/v1.0.0.zip"} {
 					for _, want := range []bool{true, false} {
 						status := do(g, http.MethodGet, path, header...).Header.Get("Cache-Status")

@@ -46,7 +46,7 @@ func (g *Gateway) parseObject(x *exchange, path string) (resource, bool) {
 }
 
 func (g *Gateway) serveProxy(x *exchange, res resource) {
-	// Only names that target.Parse accepted are in memory.
+	// A hit needs no validation, because only names that target.Parse accepted are in memory.
 	if e := g.freshEntry(res.object, x.start); e != nil && scopeOf(e.target, res.mode) == cache.AllVersions && !g.filters(e.target, res) {
 		x.setTarget(e.target)
 		g.trackRequest(x, res.mode, e).Answer(e.body, 0, false)
@@ -62,7 +62,7 @@ func (g *Gateway) serveProxy(x *exchange, res resource) {
 	}
 }
 
-// identify makes name the target of x. If it is invalid, identify responds and returns false.
+// identify parses name and sets x's target. If name is invalid, it responds and returns false.
 func (g *Gateway) identify(x *exchange, name string) bool {
 	t, err := target.Parse(name)
 	if err != nil {

@@ -12,8 +12,8 @@ import (
 // Purges reports which modules and versions operators have purged.
 type Purges interface{ resolve.Rules }
 
-// Drop removes from memory the purged objects, and the lists, @latest responses and queries that
-// name a purged version. Other entries stay, so that they cannot revert to older responses.
+// Drop evicts purged objects from memory, along with lists, @latest responses and queries that name
+// a purged version. Other entries stay, as reloading one could yield an older response.
 func (g *Gateway) Drop(purged func(name string) bool) {
 	isPurged := func(e *entry) bool { return purged(e.target.String()) }
 	g.immutable.drop(isPurged)

@@ -9,7 +9,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 )
 
-// get is Cache.Get with a Body that continues from a new copy if the local one is corrupt.
+// get calls Cache.Get, and wraps a stored body so that it switches to a new copy if corrupt.
 func (g *Gateway) get(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	obj, err := g.cfg.Cache.Get(ctx, req)
 	if err != nil {
@@ -74,7 +74,7 @@ func (b *reopeningBody) replace() error {
 	return nil
 }
 
-// copyBuffers have the size of the store's chunks, which it verifies without an extra copy.
+// copyBuffers match the store's chunk size, so the store can verify data without copying it.
 var copyBuffers = sync.Pool{New: func() any { return new([128 << 10]byte) }}
 
 // WriteTo implements io.WriterTo.

@@ -19,7 +19,7 @@ import (
 const (
 	hookPath         = "/-/hooks/push"
 	indexPath        = "/-/index"
-	privateIndexPath = "/-/index/private" // include=private, for clients that append their own query string
+	privateIndexPath = "/-/index/private" // implies include=private, for clients that append their own query string
 	athensIndexPath  = "/index"
 	apiPrefix        = "/-/api/v1/"
 	vulnDBPath       = "/-/vulndb"
@@ -65,11 +65,12 @@ type check uint8
 const (
 	// checkPublic requires nothing. The response must not name modules.
 	checkPublic check = iota + 1
-	// checkOptional requires nothing and ignores unknown tokens. The handler filters its results.
+	// checkOptional admits anyone, even with an unknown token. The handler hides unreadable
+	// modules.
 	checkOptional
 	// checkRead requires read access to the resource that the route's parse function returns.
 	checkRead
-	// checkEnumerate requires read access to any module. The handler filters its results.
+	// checkEnumerate requires read access to at least one module. The handler hides the others.
 	checkEnumerate
 	// checkPublish requires a publish= grant. The handler calls Authorize itself, because it has
 	// to drain a rejected upload.
@@ -80,11 +81,11 @@ const (
 
 // route is a row of the route table.
 type route struct {
-	// path is matched exactly, or as a prefix if it ends in a slash and is not "/". With match
-	// or fallback, it only describes the route.
+	// path is matched exactly, or as a prefix if it ends in a slash and is not "/". If match or
+	// fallback is set, path is only a description.
 	path string
-	// method is empty for GET and HEAD, which the router enforces. The handler of any other
-	// method rejects wrong methods and limits the request body itself.
+	// method is empty for a GET and HEAD route, and the router then rejects other methods. If it is
+	// set, the handler must reject wrong methods and limit the request body itself.
 	method string
 	// kind labels the request in metrics. Zero means the kind of the requested object.
 	kind  uint8
@@ -96,12 +97,12 @@ type route struct {
 	match func(*Gateway, *http.Request) bool
 	// fallback selects every request that reaches the row.
 	fallback bool
-	// parse, if set, validates the request before the check. If it fails, it has responded.
+	// parse, if set, validates the request before the check. It responds before returning false.
 	parse func(g *Gateway, x *exchange, path string) (resource, bool)
 	// serve writes the response after the check has passed. If it is nil, the route is served by
 	// Config.Handlers[path], and is disabled without one.
 	serve func(*Gateway, *exchange, resource)
-	// withoutUI serves a route of kindUI that has no handler. The request then counts as kindPage.
+	// withoutUI serves a kindUI route if the web UI is disabled. Metrics then use kindPage.
 	withoutUI func(*Gateway, *exchange, resource)
 	// live is set for a page that polls itself.
 	live bool
@@ -112,7 +113,7 @@ type resource struct {
 	object string // a GOPROXY path without its leading slash
 	module string // a module path, if the request is not for one object
 	mode   cache.Mode
-	minAge time.Duration // from the age prefix
+	minAge time.Duration // from the /-/age/DURATION prefix; zero without one
 	index  *ringmodv1.ModuleIndexRequest
 }
 
@@ -184,8 +185,8 @@ func newRouter(table []route, cfg *Config) (router, error) {
 	return r, nil
 }
 
-// mount adapts the handler of another package, or returns nil if h is nil. A handler that filters
-// its results gets the request from withViewer.
+// mount turns h into a route's serve function, or returns nil if h is nil. For checkEnumerate and
+// checkOptional, h gets the client's permissions in the request context; see withViewer.
 func mount(h http.Handler, c check) func(*Gateway, *exchange, resource) {
 	if h == nil {
 		return nil
@@ -196,7 +197,7 @@ func mount(h http.Handler, c check) func(*Gateway, *exchange, resource) {
 	return func(g *Gateway, x *exchange, _ resource) { h.ServeHTTP(x, g.withViewer(x.r)) }
 }
 
-// withViewer returns a copy of r with its viewer, and without the public URL's path prefix.
+// withViewer copies r, adding the client's permissions and stripping the public URL's prefix.
 func (g *Gateway) withViewer(r *http.Request) *http.Request {
 	ctx, u := r.Context(), *r.URL
 	u.Path, u.RawPath = g.pathOf(r), ""

@@ -29,8 +29,8 @@ const (
 	adminToken   = "admin-8vR3nLk0-7Hq"
 )
 
-// fullGateway enables every route and has every module cached. adminToken may do anything;
-// teamToken is restricted to git.example.com/team and git.example.com/secret/docs.
+// fullGateway enables every route and has only secretModule cached. adminToken may read and publish
+// any module; teamToken may read only git.example.com/team and secretModule/docs.
 func fullGateway(t *testing.T) http.Handler {
 	t.Helper()
 	write := func(content string) string {
@@ -104,7 +104,7 @@ func TestMountedHandlerSeesStrippedPathAndAdminRightsWithoutTokenFile(t *testing
 
 func TestEveryRouteEnforcesItsDeclaredAuthorization(t *testing.T) {
 	t.Parallel()
-	// Requests for secretModule, for the routes whose path is a pattern.
+	// Example requests for the routes whose path is a prefix or a pattern.
 	examples := map[string][]string{
 		publish.Prefix:      {publish.Prefix + secretModule + "/@v/v1.0.0.zip"},
 		"/-/api/v1/":        {"/-/api/v1/vulns"},

@@ -32,7 +32,7 @@ func (g *Gateway) findVersion(x *exchange, v *engine.Verdict, mode cache.Mode) e
 	return err
 }
 
-// recordVerdict records a rule's decision. One that allows the zip counts only if it was served.
+// recordVerdict records a rule's decision on a zip if it is a denial or the zip was served.
 func (g *Gateway) recordVerdict(x *exchange) {
 	if v := x.verdict; v != nil && (v.Denied || x.status < http.StatusBadRequest) {
 		g.cfg.Policy.Record(v.Module, v.Decision, x.reader)
@@ -41,7 +41,7 @@ func (g *Gateway) recordVerdict(x *exchange) {
 	}
 }
 
-// shortLived gives a zip a list's Cache-Control, so that HTTP caches apply new rules in a minute.
+// shortLived replaces a zip's Cache-Control with a list's, so new rules apply within a minute.
 func shortLived(values []string) []string {
 	zip, list := &kindHeaders[target.Zip], &kindHeaders[target.List]
 	switch {

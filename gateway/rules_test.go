@@ -178,7 +178,7 @@ func TestDeniedZipsAreNotPrefetched(t *testing.T) {
 			}}
 			g := newGateway(t, gateway.Config{Cache: c, Policy: rules, Readahead: true})
 			defer g.Close()
-			do(g, http.MethodHead, "/"+zipName) // earns the budget for speculative zips
+			do(g, http.MethodHead, "/"+zipName) // a large fetch adds enough readahead budget to prefetch zips
 			readGraph(g)
 			if n := c.prefetched(target.Zip); (n > 0) != want || len(rules.Recent()) > 0 {
 				t.Errorf("%q: %d zips were prefetched, with the decisions %v", text, n, rules.Recent())

@@ -64,7 +64,7 @@ func hasRangeOrCondition(h http.Header) bool {
 	return false
 }
 
-// serveDirect serves an object without a flight. It caches only small, complete and verified zips.
+// serveDirect serves an object without coalescing. It caches only small, complete, verified zips.
 func (g *Gateway) serveDirect(x *exchange, req cache.Request, q *readahead.Question) {
 	obj, err := g.get(x.r.Context(), req)
 	if err != nil {
@@ -134,7 +134,7 @@ func (x *exchange) copyBody(obj *cache.Object) {
 	var err error
 	if obj.Size <= 0 {
 		err = copyAll(x, obj.Body)
-	} else { // the source may still fail after its last byte
+	} else { // hold back the last byte, because the source may still fail after it
 		t := &holdbackWriter{x: x, remaining: obj.Size}
 		if err = copyAll(t, obj.Body); err == nil {
 			err = t.flush()
@@ -189,7 +189,7 @@ func (t *holdbackWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// ReadFrom forwards all but the last byte, and keeps files visible for sendfile.
+// ReadFrom is like Write, but passes src's underlying reader on so that files can use sendfile.
 func (t *holdbackWriter) ReadFrom(src io.Reader) (int64, error) {
 	outer, limited := src.(*io.LimitedReader)
 	if !limited {

@@ -28,7 +28,7 @@ type errorResponse struct {
 	retry   time.Duration // Retry-After; omitted if zero
 }
 
-// responseFor is the only place that maps errors to HTTP responses.
+// responseFor is the only place that maps cache and target errors to HTTP responses.
 func responseFor(t target.Target, err error) errorResponse {
 	if e, ok := errors.AsType[*target.Error](err); ok {
 		return malformedResponse(e)
@@ -137,7 +137,7 @@ func inSeconds(d time.Duration) string {
 	return strconv.FormatInt(int64((d+time.Second-1)/time.Second), 10)
 }
 
-// maxErrorText is below the 648 bytes that the go command displays (cmd/go/internal/web/api.go).
+// maxErrorText keeps error bodies below the go command's 648-byte display limit (web/api.go).
 const maxErrorText = 640
 
 // oneLine converts text to one printable, newline-terminated line that the go command will display.

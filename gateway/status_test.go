@@ -131,7 +131,8 @@ func TestNotFoundForAPrivateModuleHasPrivateCacheControl(t *testing.T) {
 	checkHeaders(t, do(g, "GET", "/golang.org/x/mod/@v/list"), "Cache-Control", "public, max-age=60")
 }
 
-// The checks are the go command's rules for displaying an error body (cmd/go/internal/web/api.go).
+// The conditions below are the go command's rules for displaying an error body
+// (cmd/go/internal/web/api.go).
 func TestErrorTextIsOneShortPrintableLine(t *testing.T) {
 	t.Parallel()
 	for _, text := range []string{

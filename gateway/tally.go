@@ -52,8 +52,8 @@ func (t *tally) count(x *exchange) {
 	t.requests.Add(1)
 }
 
-// isHostProbe reports whether t requests versions of a bare host name. The go command probes every
-// prefix of an import path, and can build even if this one fails.
+// isHostProbe reports whether t requests version information for a bare host name. The go command
+// tries every prefix of an import path, and can still build if this request fails.
 func isHostProbe(t target.Target) bool {
 	switch t.Kind {
 	case target.List, target.Latest, target.Info, target.Query:

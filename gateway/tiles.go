@@ -12,7 +12,7 @@ import (
 
 const tileLogInterval = time.Minute
 
-// tileLog merges a client's log lines for checksum database tiles, which are dozens per module.
+// tileLog merges a client's log lines for checksum database tiles, as each module needs dozens.
 type tileLog struct {
 	log *slog.Logger
 

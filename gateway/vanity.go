@@ -18,7 +18,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// ParseVanityHost parses the host that module paths start with. It accepts a URL or trailing slash.
+// ParseVanityHost returns the host name in text, ignoring a URL scheme or a trailing slash.
 func ParseVanityHost(text string) (string, error) {
 	host := strings.TrimSuffix(text, "/")
 	if _, rest, ok := strings.Cut(host, "://"); ok {
@@ -32,8 +32,8 @@ func ParseVanityHost(text string) (string, error) {
 }
 
 const (
-	maxPrefixes   = 16               // prefixes of an import path to look up
-	nestedTimeout = 10 * time.Second // to fetch a module below a cached one; most such paths are packages
+	maxPrefixes   = 16               // maximum prefixes of an import path to look up
+	nestedTimeout = 10 * time.Second // limit for fetching a path below a cached module, which is usually just a package
 )
 
 //go:embed vanity.html
@@ -43,8 +43,8 @@ var vanityPage = template.Must(template.New("vanity").Parse(vanityHTML)) //nolin
 
 type vanityData struct {
 	Style        template.CSS
-	Path, Module string // Module contains the package Path
-	Proxy        string // URL for the go-import tag, which is omitted if empty
+	Path, Module string // an import path, and the module that contains it
+	Proxy        string // URL for the go-import meta tag; if empty, the tag is omitted
 }
 
 // isVanity reports whether r is a request for an import path on a vanity host.
@@ -96,8 +96,8 @@ func (g *Gateway) vanityHost(r *http.Request) string {
 	return ""
 }
 
-// serveGoImport points the go command to this gateway. A path that is not a module gets no tag: its
-// list may fail while the repository is down, breaking 'go get' for a cached module's package.
+// serveGoImport serves a go-import meta tag for this gateway. A package path gets none, as the go
+// command would then request its version list, which can fail while the repository is down.
 func (g *Gateway) serveGoImport(x *exchange, list target.Target) {
 	if err := g.findModule(x.r.Context(), x.r.Header, list); err != nil {
 		x.fail(err)
@@ -123,7 +123,7 @@ func (g *Gateway) servePackagePage(x *exchange, list target.Target) {
 	g.page.write(x, vanityPage, vanityData{Style: g.page.data.Style, Path: list.Path, Module: found})
 }
 
-// findModule returns nil if the module of a list is cached or can be fetched.
+// findModule returns nil if the module named by list is cached or can be fetched.
 func (g *Gateway) findModule(ctx context.Context, client http.Header, list target.Target) error {
 	if g.lookup(ctx, client, list, cache.OnlyIfCached) == nil {
 		return nil

@@ -17,9 +17,9 @@ const (
 	pollHeader = "Ringmod-Live"
 )
 
-// mountUI is like mount, but also provides the gateway's address through [setup.FromContext].
+// mountUI is like mount, but limits concurrent pages and adds a setup.Info to their context.
 func mountUI(h http.Handler, rt route) func(*Gateway, *exchange, resource) {
-	if rt.check == checkPublic { // an asset
+	if rt.check == checkPublic { // a static asset, which is not subject to maxPages
 		return func(g *Gateway, x *exchange, _ resource) {
 			x.routine = true
 			h.ServeHTTP(x, g.withViewer(x.r))
@@ -29,7 +29,7 @@ func mountUI(h http.Handler, rt route) func(*Gateway, *exchange, resource) {
 	return func(g *Gateway, x *exchange, res resource) {
 		x.routine = rt.live && x.r.Header.Get(pollHeader) != ""
 		if !g.acquirePage(x, !home) {
-			if home { // load balancers probe it
+			if home { // load balancers probe "/", so fall back to the setup page instead of failing
 				g.servePage(x, res)
 				return
 			}
@@ -65,8 +65,8 @@ func (g *Gateway) acquirePage(x *exchange, wait bool) bool {
 	return false
 }
 
-// isUnknownRoute matches paths under "/-/" except for requests of the go command. Those must get
-// 400, because after a 404 a typo such as "/-/ages/7d" would silently select the next proxy.
+// isUnknownRoute matches paths under "/-/" that are not GOPROXY requests. GOPROXY requests must get
+// 400, as after a 404 a typo such as "/-/ages/7d" would silently select the next proxy.
 func (g *Gateway) isUnknownRoute(r *http.Request) bool {
 	path := g.pathOf(r)
 	if path+"/" == agePrefix { // parseObject explains the missing duration

@@ -44,14 +44,14 @@ func (n *Node) getSumdb(ctx context.Context, req cache.Request) (*cache.Object, 
 	if !route.MayFill(req.Mode) {
 		return nil, fault.NotCached(t)
 	}
-	if req.Ahead { // a client that joins the lookup raises its priority
+	if req.Ahead { // the prefetch has low priority until a client waits for the same lookup
 		ctx = gate.WithPrefetch(ctx, context.WithoutCancel(ctx))
 	}
 	requested := time.Now()
 	data, err := fetchSumdb(ctx, db, t, req.Mode)
 	if err != nil {
-		// Only lookups are recorded, because a missing tile may exist a moment later. A failed
-		// prefetch affects no client, so only its 404 or 410 is recorded.
+		// Only failed lookups are recorded, because a missing tile may exist a moment later. A
+		// failed prefetch must not affect clients, so it is recorded only for a 404 or 410.
 		if t.Kind == target.SumdbLookup && (!req.Ahead || cache.ReasonOf(err).Missing()) {
 			n.jobs.RecordFailure(t, err, requested)
 		}
@@ -125,8 +125,8 @@ func (c *ChecksumFiles) Head(db string) ([]byte, error) {
 	return doc.Body, err
 }
 
-// SetHead stores a newer signed tree head of db. It also writes the empty "supported" file, without
-// which a go command with GOPROXY=file://<objects> would not read lookups and tiles from there.
+// SetHead stores a newer signed tree head of db. It also writes the empty "supported" file, which
+// the go command needs to read lookups and tiles when GOPROXY is the store's objects directory.
 func (c *ChecksumFiles) SetHead(db string, msg []byte) error {
 	if _, marked := c.marked.LoadOrStore(db, true); !marked {
 		if err := c.Writes.Put(context.Background(), "sumdb/"+db+"/supported", []byte{}, store.Proof{}); err != nil {

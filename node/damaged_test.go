@@ -41,7 +41,8 @@ func TestReadErrorFailsTheCallWithDataLossAndCallsOnDamaged(t *testing.T) {
 	}
 }
 
-// Without error details, the caller fails over and draws no conclusion about the object.
+// The status must have no ErrorDetail, so that the caller tries another node instead of treating it
+// as a result for the object.
 func TestServiceReturnsUnavailableForADeadDisk(t *testing.T) {
 	t.Parallel()
 	dead := cacheFunc(func(context.Context, cache.Request) (*cache.Object, error) {

@@ -118,8 +118,8 @@ func TestFillContinuesWhenItsFirstCallerCancels(t *testing.T) {
 	}
 }
 
-// All but the last 64 KiB must be readable while upstream is stalled. When the fill is then
-// canceled, the reader must get an error and nothing may be stored.
+// While upstream is stalled, all but the last 64 KiB received must be readable. When the fill is
+// then canceled, the reader must get an error and nothing may be stored.
 func TestZipStreamsDuringItsFillAndFailsIfTheFillIsCanceled(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, oneModule(1<<20))
@@ -140,7 +140,7 @@ func TestZipStreamsDuringItsFillAndFailsIfTheFillIsCanceled(t *testing.T) {
 	if !bytes.Equal(early, full[:len(early)]) {
 		t.Error("the bytes that arrived differ from upstream's")
 	}
-	go stopNode(n) // ends the fill
+	go stopNode(n) // cancels the fill
 	rest, err := io.ReadAll(obj.Body)
 	if err == nil {
 		t.Errorf("after the fill was canceled, the reader got %d more bytes and no error", len(rest))
@@ -237,7 +237,7 @@ func TestCacheOnlyModesNeverContactUpstream(t *testing.T) {
 	}
 }
 
-// More zips hang than there are fill slots.
+// Eight zip requests hang, which is more than the node's limit of four concurrent fills.
 func TestModAndListRequestsDoNotWaitForHungZipFills(t *testing.T) {
 	t.Parallel()
 	var mods []upstreamtest.Module

@@ -74,7 +74,8 @@ func TestPanicInARefreshBecomesAnInternalError(t *testing.T) {
 	}
 }
 
-// Requests keep starting jobs while Run waits for the running ones, which must not panic or hang.
+// Requests keep starting fills and refreshes while Run waits for the running ones to end. This must
+// not cause a panic or a hang.
 func TestShutdownDuringRequestsCompletesAndRejectsLaterMisses(t *testing.T) {
 	t.Parallel()
 	for range 200 {

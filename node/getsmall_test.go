@@ -53,7 +53,7 @@ func openGetSmall(t *testing.T, cc grpc.ClientConnInterface) grpc.BidiStreamingC
 	return stream
 }
 
-// Every other request gets a response without a header, and none of them breaks the stream.
+// Requests for anything else get a response without a header, and none of them breaks the stream.
 func TestGetSmallServesOnlySmallImmutableCachedObjects(t *testing.T) {
 	t.Parallel()
 	mod := []byte("module example.com/m\n")

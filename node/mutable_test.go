@@ -22,8 +22,8 @@ type step struct {
 	body    string // empty if an error is expected
 	reason  cache.Reason
 	stale   bool
-	fetched int           // total upstream requests, once background refreshes have started
-	took    time.Duration // latency of a stale response
+	fetched int           // expected total of upstream requests, including a background refresh that this step starts
+	took    time.Duration // expected latency; checked only if stale is set
 }
 
 func TestListIsRefreshedOrServedStaleDependingOnItsAge(t *testing.T) {
@@ -205,7 +205,7 @@ func TestNotModifiedResponseKeepsTheListAndResetsItsAge(t *testing.T) {
 	})
 }
 
-// Every listed version must be downloadable.
+// A version that appears in a list must be downloadable, even if it returned 404 just before.
 func TestCached404IsClearedWhenTheVersionAppearsInAList(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -227,7 +227,7 @@ func TestCached404IsClearedWhenTheVersionAppearsInAList(t *testing.T) {
 	})
 }
 
-// The node has stored or pending .info files, but has never fetched the module's list.
+// The node has cached .info files of the module, but has never fetched its list.
 func TestListAndLatestFallBackToCachedVersionsInAnOutage(t *testing.T) {
 	t.Parallel()
 	versions := []string{"v1.0.0", "v1.2.0", "v1.10.0", "v2.0.0-rc.1", "v1.10.1-0.20260101000000-abcdefabcdef"}

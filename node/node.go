@@ -58,7 +58,7 @@ import (
 	"github.com/ringmod/ringmod/node/verify"
 )
 
-// DefaultFills is the default number of concurrent fills.
+// DefaultFills is the default maximum number of concurrent fills.
 const DefaultFills = 64
 
 // Config configures a Node.
@@ -70,27 +70,27 @@ type Config struct {
 	Peers     Peers   // the other nodes; nil without a cluster
 	Purges    Purges  // if nil, nothing is purged
 	// Inventories lists a module's files on other nodes. If it is nil, an offline node with Peers
-	// serves its last list.
+	// serves the version list that it stored last, instead of building one from cached files.
 	Inventories document.Inventories
-	// Refreshes holds the refresh orders, which invalidate cached responses. If nil, the node
-	// learns of orders only from requests.
+	// Refreshes holds the invalidations (see package refresh) that make cached responses outdated.
+	// If nil, the node learns of invalidations only from cache.Request.Refresh.
 	Refreshes *refresh.Orders
 	// Databases are the checksum databases that the node proxies. The first one also verifies
 	// fills. If there is none, only the format and length of objects are checked.
 	Databases []*sumdb.DB
-	Copier    Copier                 // if set, a fill completes only after replication
-	Verified  func(m module.Version) // optional; called for each fetched zip before a caller has all of it; must not block
+	Copier    Copier                 // if set, a fill completes only after it has tried to copy the object to a second node
+	Verified  func(m module.Version) // optional; called when a fetched zip has been verified, before any caller has all of it; must not block
 	Hot       Area                   // stores copies of popular objects that other nodes own; optional
-	Writes    *WriteBehind           // shared with Databases; if nil, the node creates its own
+	Writes    *WriteBehind           // asynchronous writer of small objects, shared with Databases; if nil, the node creates its own
 	Verifier  *verify.Verifier
-	// Used is store.Disk.Used or an equivalent. It is optional.
+	// Used, if set, reports when and how often an object was read; see store.Disk.Used.
 	Used func(name string) (last time.Time, recent float64)
 	// Readahead enables prefetches, which run only if upstream and the disk have spare capacity.
 	Readahead bool
 	Usage     func() store.Usage // reports disk usage; if nil, the disk is assumed to have room
 	Private   string             // GOPRIVATE patterns
-	Fills     int                // concurrent fills; if zero, DefaultFills
-	Spool     int64              // bytes of memory for zips that cannot be written to disk; if zero, DefaultSpool
+	Fills     int                // maximum concurrent fills; if zero, DefaultFills
+	Spool     int64              // maximum bytes of memory for zips that cannot be written to disk; if zero, DefaultSpool
 	Metrics   *Metrics           // optional
 	Logger    *slog.Logger       // if nil, nothing is logged
 }
@@ -236,9 +236,9 @@ func (n *Node) getImmutable(ctx context.Context, req cache.Request) (*cache.Obje
 	return obj, fillErr
 }
 
-// Renew makes t's coordinator fetch t from upstream immediately, under the refresh order with the
-// given number. It returns the document and whether it changed. An @latest that the coordinator has
-// not cached is skipped, because most modules are used without it. Errors are *cache.Error.
+// Renew makes t's coordinator fetch t from upstream immediately; number identifies the invalidation
+// (see package refresh). It returns the document and whether it changed. It skips an @latest that
+// the coordinator has not cached, as most modules are used without one. Errors are *cache.Error.
 func (n *Node) Renew(ctx context.Context, t target.Target, number uint64) (body []byte, changed bool, err error) {
 	return n.documents.Renew(ctx, t, number, n.Get)
 }
@@ -248,15 +248,15 @@ func (n *Node) Renew(ctx context.Context, t target.Target, number uint64) (body 
 func (n *Node) Name(ctx context.Context, m module.Version) { n.documents.Name(ctx, m) }
 
 // Take stores obj, another node's copy of t, and closes obj. It never replaces an immutable object
-// or a newer document. obj is verified against the checksum database unless the other node has done
-// so. On success, t is stored or is a pending write.
+// or a newer document. It verifies obj against the checksum database unless the other node already
+// has. On success, t is stored or queued for writing.
 func (n *Node) Take(ctx context.Context, t target.Target, obj *cache.Object) error {
 	return n.take(ctx, t, obj, false)
 }
 
-// Replace is like Take, but overwrites the local copy of an immutable object after a conflict was
-// resolved in favor of obj. It ignores the other node's claim to have verified obj. The store
-// preserves the replaced copy.
+// Replace is like Take, but overwrites the local copy of an immutable object, for when two copies
+// conflict and obj has won. It verifies obj even if the other node claims to have done so. The
+// store preserves the replaced copy.
 func (n *Node) Replace(ctx context.Context, t target.Target, obj *cache.Object) error {
 	obj.Verified = false
 	return n.take(ctx, t, obj, true)

@@ -84,7 +84,7 @@ func (p *fakePeers) Answers(_ context.Context, id string) bool {
 	return false
 }
 
-// requests returns the IDs passed to Coordinate since the previous call.
+// requests returns the IDs passed to Coordinate since requests was last called.
 func (p *fakePeers) requests() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -128,7 +128,7 @@ func (b *watchedBody) Close() error {
 	return b.ReadCloser.Close()
 }
 
-// Proof forwards the optional method of cache.Object.Body, if the wrapped body has it.
+// Proof calls the wrapped body's Proof method, if it has one.
 func (b *watchedBody) Proof() (string, bool) {
 	if inner, ok := b.ReadCloser.(interface{ Proof() (string, bool) }); ok {
 		return inner.Proof()
@@ -174,7 +174,7 @@ func unresponsiveErr(id string) error {
 	return &wire.PeerError{Node: id, Code: codes.Unavailable, Err: wire.ErrSilent}
 }
 
-// zipOf returns the zip of oneModule and its h1.
+// zipOf returns the zip of oneModule(pad) and its module hash.
 func zipOf(t testing.TB, pad int64) (data []byte, h1 string) {
 	t.Helper()
 	data, err := oneModule(pad).File(".zip")

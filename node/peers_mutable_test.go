@@ -22,8 +22,8 @@ func listObject(body string, age time.Duration, stale bool) *cache.Object {
 	}
 }
 
-// The cases combine a local list, the coordinator's response and a copy in the region. An own age
-// of 0 means that there is no local list.
+// Each case sets the age of the local list (own, 0 if there is none), the coordinator's response
+// (home), and the response of another node in the same region (region).
 func TestNodeServesAndStoresTheNewestListFromItsPeers(t *testing.T) {
 	t.Parallel()
 	const own, home, region = "v1.0.0\n", "v1.0.0\nv1.1.0\n", "v1.0.0\nv1.2.0\n"
@@ -109,7 +109,7 @@ func TestStaleListFromTheCoordinatorDelaysTheNextRefresh(t *testing.T) {
 			if _, obj, err := read(t.Context(), n, cache.Request{Target: target.MustParse(listName)}); err != nil || !obj.Stale {
 				t.Errorf("after %v: %+v, %v", step.after, obj, err)
 			}
-			synctest.Wait() // after a failure, the refresh runs in the background
+			synctest.Wait() // a stale response counts as a failure, so later refreshes run in the background
 			if got := len(peers.requests()); got != step.requests {
 				t.Errorf("after %v: %d coordinator requests, want %d", step.after, got, step.requests)
 			}
@@ -117,8 +117,8 @@ func TestStaleListFromTheCoordinatorDelaysTheNextRefresh(t *testing.T) {
 	})
 }
 
-// A list that is resolved from cached versions has no age, so it must not be passed to a peeking
-// node.
+// A Peek request must not get a list built from the cached versions, because such a list has no
+// fetch time by which the requesting node could judge its age.
 func TestPeekReturnsOnlyAStoredListUpToAWeekOld(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -166,7 +166,7 @@ func TestNotFoundFromACoordinatorKeepsItsRemainingTTL(t *testing.T) {
 	})
 }
 
-// The coordinator is used only after three copies have failed partway.
+// The coordinator is used only after three transfers from nodes in the region have failed partway.
 func TestRegionalCopiesAreTriedBeforeTheCoordinator(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 1<<20)
@@ -247,8 +247,8 @@ func (s *slowReader) Read(p []byte) (int, error) {
 	return s.Reader.Read(p[:min(len(p), 64<<10)])
 }
 
-// Callers that wait for the whole zip get the second source's content, which is also what is
-// stored.
+// The first coordinator fails partway, and the second sends different bytes. Callers that wait for
+// the whole zip get the second coordinator's content, which is also stored.
 func TestFailoverToDifferentContentAbortsStreamingReaders(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 1<<20)
@@ -370,8 +370,8 @@ func TestFailoverToThisNodeJoinsItsRunningUpstreamFetch(t *testing.T) {
 	}
 }
 
-// The coordinator fails partway through a zip, while another node's request has started a direct
-// fill on this node.
+// The coordinator fails partway through a zip. Meanwhile, a request from another node has made this
+// node fetch the same zip from upstream.
 func TestReadersSwitchToAnUpstreamFetchWhenTheCoordinatorFails(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 1<<20)
@@ -483,7 +483,7 @@ func TestFailoverToThisNodeFetchesTheZipFromUpstreamOnce(t *testing.T) {
 		}
 		calls := 0
 		peers.peek = func(target.Target) (*cache.Object, error) {
-			if calls++; calls != 2 { // only a second peek would get the invalid copy
+			if calls++; calls != 2 { // the second peek, if there is one, gets an invalid copy
 				return nil, &cache.Error{Reason: cache.NotCached}
 			}
 			obj := streamingObject(other, int64(len(other))+1, unresponsiveErr("near2"), "")

@@ -45,7 +45,8 @@ func (r *fakeSumdb) Fetch(_ context.Context, t target.Target) ([]byte, error) {
 	return rec.Body.Bytes(), nil
 }
 
-// newFakeSumdb returns a database in which oneModule has the hash of zip, and a client for it.
+// newFakeSumdb returns a checksum database that records the hash of zip for modPath@modVers, and a
+// client for it.
 func newFakeSumdb(t *testing.T, mem *store.Mem, writes *node.WriteBehind, zip []byte) (*fakeSumdb, *sumdb.DB) {
 	t.Helper()
 	zipH1, err := upstreamtest.HashZip(zip)
@@ -79,7 +80,7 @@ func newFakeSumdb(t *testing.T, mem *store.Mem, writes *node.WriteBehind, zip []
 	return r, db
 }
 
-// Content that fails verification is fetched from the next source.
+// If a peer's content fails verification, the object is fetched from the next source.
 func TestPeerContentIsCheckedAgainstSumdbUnlessAlreadyVerified(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 1<<20)

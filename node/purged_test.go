@@ -183,8 +183,8 @@ func TestLatestSkipsPurgedVersions(t *testing.T) {
 	}
 }
 
-// The next version may be cached in the requesting region, which a remote coordinator does not
-// search.
+// Upstream's @latest is purged. The next-best version may be cached in the requesting node's
+// region, which a coordinator in another region does not search.
 func TestRequestingNodeReplacesAPurgedLatestVersionItself(t *testing.T) {
 	t.Parallel()
 	const latest = "example.com/m/@latest"

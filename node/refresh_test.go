@@ -11,7 +11,8 @@ import (
 	"github.com/ringmod/ringmod/node"
 )
 
-// refreshFixture is a node with its upstream and its refresh orders.
+// refreshFixture is a node with its upstream and its invalidations, which package refresh calls
+// orders.
 type refreshFixture struct {
 	t      *testing.T
 	node   *node.Node
@@ -119,7 +120,7 @@ func TestInvalidationClearsACached404(t *testing.T) {
 	})
 }
 
-// The version is published while an earlier request for it is hanging upstream.
+// The version appears upstream while an earlier request for it is still hanging there.
 func TestRequestAfterAnInvalidationDoesNotJoinAStalledFill(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -63,7 +63,8 @@ func (n baselineServer) Get(_ *ringmodv1.GetRequest, stream grpc.ServerStreaming
 	}
 }
 
-// TestBenchNode is the second process of BenchmarkGetBesideDefaultCodec.
+// TestBenchNode is not a test: it runs the servers for BenchmarkGetBesideDefaultCodec in a child
+// process.
 func TestBenchNode(t *testing.T) {
 	t.Parallel()
 	path := os.Getenv(benchEnv)
@@ -93,7 +94,7 @@ func TestBenchNode(t *testing.T) {
 	_, _ = io.Copy(io.Discard, os.Stdin)
 }
 
-// benchNode starts the second process and returns the addresses of its servers.
+// benchNode runs TestBenchNode in a child process and returns the addresses of its two servers.
 func benchNode(b *testing.B) (ours, theirs string) {
 	b.Helper()
 	path := filepath.Join(b.TempDir(), "zip")

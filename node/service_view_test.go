@@ -54,7 +54,7 @@ func TestServiceSendsItsViewDigestAndReportsCallersWithADifferentOne(t *testing.
 	}
 }
 
-// Unavailable makes the caller try the next rank, instead of waiting as it would for a busy node.
+// Unavailable makes the caller try the next node, instead of waiting as it would for a busy one.
 func TestStoppedNodeServesHitsAndReturnsUnavailableForMisses(t *testing.T) {
 	t.Parallel()
 	n, mem := newNode(t, node.Config{Upstream: newScripted(nil)})

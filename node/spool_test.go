@@ -23,8 +23,9 @@ import (
 	"github.com/ringmod/ringmod/node/upstream"
 )
 
-// brokenDisk fails the given step of storing an object. The "write" step fails after the given
-// number of bytes. PutDocument always fails.
+// brokenDisk is a store that fails at one step of storing an object: "create", "reserve", "write"
+// or "commit". The field after is the number of bytes that "write" accepts first. PutDocument
+// always fails.
 type brokenDisk struct {
 	*store.Mem
 
@@ -144,9 +145,9 @@ func newNodeWithBrokenDisk(t *testing.T, disk *brokenDisk, up node.Upstream, spo
 	return n
 }
 
-// The disk fails before, during and at the end of the write. Streaming readers, callers that wait
-// for the whole zip, and other nodes must all get it. The spool fits only one zip, so any leaked
-// memory fails the next round.
+// The disk fails before, during or at the end of the write. Streaming readers, callers that wait
+// for the whole zip, and other nodes must all get it. Config.Spool allows only one zip in memory,
+// so a leak makes the next round fail.
 func TestZipIsServedFromMemoryWhenTheDiskFails(t *testing.T) {
 	t.Parallel()
 	zip, _ := zipOf(t, 700_000)
@@ -341,8 +342,9 @@ func TestSmallObjectsAreServedWhenTheDiskFails(t *testing.T) {
 	}
 }
 
-// This lets the node that takes over the fill copy the object. An OnlyIfCached request gets a miss,
-// so that it fails over to that node.
+// A node that cannot write a fetched object to disk keeps it in memory, so that a node with a
+// working disk can copy it. An OnlyIfCached request gets a miss, so that it fails over to that
+// node.
 func TestObjectThatCannotBeStoredIsServedFromMemoryForAMinute(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -70,7 +70,8 @@ type deadStore struct{ *store.Mem }
 
 func (deadStore) Open(context.Context, string) (*store.Object, error) { return nil, store.ErrDead }
 
-// A node with a dead disk cannot store the object, so the other node would have to fetch it again.
+// A node with a dead disk cannot store what it fetches, so a peer that can store the object would
+// have to fetch it a second time.
 func TestNodeWithADeadDiskFetchesOnlyIfNoPeerIsWritable(t *testing.T) {
 	t.Parallel()
 	const name, info = "example.com/m/@v/v1.0.0.info", `{"Version":"v1.0.0"}`
@@ -197,7 +198,7 @@ func TestMissesDoNotWaitForHungDiskWrites(t *testing.T) {
 	}
 }
 
-// There is no other node, so the followers get the object from a new fill.
+// There is no other node to fail over to, so the released requests get the object from a new fill.
 func TestAbandoningAFillBlockedOnTheDiskReleasesItsRequests(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/m/@v/v1.0.0.info"

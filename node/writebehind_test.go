@@ -14,7 +14,7 @@ func TestWriteBehindDelaysWritesDuringABurstUpToATimeLimit(t *testing.T) {
 	const name = "example.com/m/@v/v1.0.0.mod"
 	for _, test := range []struct {
 		name     string
-		zips     int // one every 300 ms
+		zips     int // number of simulated zip fills, one every 300 ms
 		min, max time.Duration
 	}{
 		{"nothing else", 0, 500 * time.Millisecond, 1500 * time.Millisecond},

@@ -2,9 +2,10 @@ package ring
 
 import "slices"
 
-// Agree returns s with the number of replicas that most nodes advertise, or the higher in a tie.
-// Processes with the same table thus agree regardless of their configuration, and a node with a
-// different number still owns its share. If no member satisfies [Spec.Places], s is unchanged.
+// Agree returns s with Replicas set to the count that most nodes advertise, or the higher in a tie.
+// Processes with the same table thus agree regardless of their configuration, and a node
+// advertising another count still stores data. If no member satisfies [Spec.Places], s is
+// unchanged.
 func (s Spec) Agree(table *Members) Spec {
 	var nodes [MaxReplicas + 1]int // node count, indexed by advertised number of replicas
 	for _, m := range table.entries {
@@ -23,15 +24,15 @@ func (s Spec) Agree(table *Members) Spec {
 	return s
 }
 
-// Places reports whether m takes part in placement under s: it is a node, is not a tombstone, and
-// its spec equals s except possibly for Replicas.
+// Places reports whether m takes part in placement under s: it is a node, has not left or been
+// forgotten, and its spec equals s except possibly for Replicas.
 func (s Spec) Places(m Member) bool {
 	_, ok := s.ReplicasOf(m.Spec)
 	return ok && m.Role == Node && !m.State.IsTombstone()
 }
 
-// ReplicasOf returns the number of replicas that a member advertises through hash, its Member.Spec.
-// ok is false if the member's spec differs from s in anything but Replicas.
+// ReplicasOf recovers a member's replica count from hash, the value of its Member.Spec field. ok is
+// false if the member's spec differs from s in anything but Replicas.
 func (s Spec) ReplicasOf(hash uint32) (n int, ok bool) {
 	for n := 1; n <= MaxReplicas; n++ {
 		s.Replicas = n

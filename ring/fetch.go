@@ -12,13 +12,13 @@ type FetchMode uint8
 
 // The fetch modes.
 const (
-	FetchShared FetchMode = iota // fetches its share of the files for all regions
-	FetchLocal                   // fetches the misses of its own region, and none for other regions
+	FetchShared FetchMode = iota // fetches for all regions, for the partitions of which its region is the home
+	FetchLocal                   // fetches its own region's cache misses, and nothing for other regions
 	FetchRemote                  // uses upstream only if no other region can fetch for it
 )
 
-// fetchModeBits are the bits of Member.Features that hold the fetch mode. Members that do not know
-// fetch modes relay Features unchanged, whereas they would drop a new field.
+// fetchModeBits are the bits of Member.Features that hold the fetch mode. Members running older
+// releases relay Features unchanged, whereas they would drop a new field.
 const fetchModeBits = 0b11
 
 func fetchModeNames() []string { return []string{"shared", "local", "remote"} }

@@ -14,10 +14,10 @@ func TestPlacementMeetsBalanceAndMovementLimits(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		replicas, zones, nodes int
-		owners                 float64 // limit on partitions of the most loaded owner / mean
-		copies                 float64 // limit on partitions of the most loaded replica / mean
-		join, leave            float64 // limits on copies made / theoretical minimum
-		failure                float64 // limit on load of the busiest survivor / previous mean, averaged over failed nodes
+		owners                 float64 // maximum ratio to the mean of the partitions for which one node is ranked first
+		copies                 float64 // maximum ratio to the mean of the partitions that one node stores
+		join, leave            float64 // maximum ratio of the copies made to the theoretical minimum
+		failure                float64 // like owners, but while one node is down; averaged over several choices of that node
 	}{
 		{2, 1, 3, 1.16, 1.05, 1.10, 0, 1.75},
 		{2, 1, 6, 1.16, 1.08, 1.15, 1.15, 1.40},
@@ -86,8 +86,8 @@ func copied(before, after *ring.Table) float64 {
 	return float64(len(ring.Plan(before, after).Gains)) / ring.Partitions
 }
 
-// survivorLoad returns the number of partitions for which each member is the first live rank while
-// the member dead is down.
+// survivorLoad returns, by member ID, the number of partitions for which that member is the
+// highest-ranked live one. dead is the ID of the only member that is down.
 func survivorLoad(t *ring.Table, dead string) map[string]int {
 	counts := make(map[string]int)
 	for p := range ring.Partition(ring.Partitions) {

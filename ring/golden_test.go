@@ -226,8 +226,8 @@ func (s *goldenScript) runMembers() string {
 	return out.String()
 }
 
-// runPlace prints a hash of each table and the ranks of its first partitions, with "|" between
-// replicas and spares.
+// runPlace prints a hash of each table and the ranked members of its first partitions, with "|"
+// after the last replica.
 func (s *goldenScript) runPlace(t *testing.T, o options) string {
 	t.Helper()
 	v, err := ring.NewView(s.spec, &s.members)

@@ -14,7 +14,7 @@ const (
 	MaxAddrLen   = 128
 	MaxWeight    = 16
 
-	// MaxEpoch is the highest valid epoch. It keeps a corrupt entry from exhausting uint64.
+	// MaxEpoch is the highest valid epoch. It keeps a corrupt entry from overflowing later epochs.
 	MaxEpoch = 1<<62 - 1
 )
 
@@ -27,8 +27,8 @@ const (
 	Joining   State = iota + 1 // pulling its share of the data; in View.Next only
 	Active                     // storing and serving data; in View.Current and View.Next
 	Leaving                    // handing over its data; in View.Current only
-	Left                       // left voluntarily; a tombstone
-	Forgotten                  // removed by another member after a long absence, or by an operator; a tombstone
+	Left                       // left voluntarily; the entry is kept as a record of the departure (see IsTombstone)
+	Forgotten                  // removed by another member after a long absence, or by an operator; the entry is kept as for Left
 )
 
 // String returns the lower-case name, for logs and status pages.
@@ -80,7 +80,7 @@ func (r Role) String() string {
 // Member is an entry of the member table. A member writes only its own entry, each time with a new
 // epoch, except that others may mark the latest entry as Forgotten, keeping its epoch.
 type Member struct {
-	ID       string // ring identity: letters, digits, '.', '_' and '-'
+	ID       string // name that determines the member's placement; letters, digits, '.', '_' and '-'
 	Boot     string // random for each process start; distinguishes runs of the same ID
 	Epoch    uint64 // Lamport time of this entry, from Members.NextEpoch; 1 to MaxEpoch
 	State    State
@@ -89,7 +89,7 @@ type Member struct {
 	Zone     string // failure domain within the region; may be empty
 	Weight   int    // relative share of the region's keys, 1 to 16
 	Addr     string // gRPC host:port; may be empty for a gateway
-	Spec     uint32 // Spec.Hash of the placement this member uses
+	Spec     uint32 // Spec.Hash of the placement parameters that this member uses
 	ReadOnly bool   // the disk accepts no new objects; no effect on placement
 	Features uint64 // optional capabilities and the fetch mode (see Fetch); no effect on placement
 
@@ -146,7 +146,7 @@ func (m Member) checkStrings() error {
 }
 
 // CheckName returns an error unless s has minLen to maxLen bytes and consists of letters, digits,
-// '.', '_' and '-'. This excludes the separators used to join names: '|' in pseudo-members, '~' in
+// '.', '_' and '-'. This excludes the separators used to join names: '|' on the hash ring, '~' in
 // gossip names and '/' in certificates. field describes s in the error.
 func CheckName(field, s string, minLen, maxLen int) error {
 	if len(s) < minLen || len(s) > maxLen {
@@ -165,7 +165,7 @@ func CheckName(field, s string, minLen, maxLen int) error {
 }
 
 // compare orders entries with the same ID by precedence: epoch, then state. The other fields only
-// make the order total, so that processes converge even with different entries for one epoch.
+// break ties, so that all processes pick the same entry if two have the same epoch and state.
 func (m Member) compare(o Member) int {
 	return cmp.Or(
 		cmp.Compare(m.Epoch, o.Epoch),
@@ -179,7 +179,7 @@ func (m Member) compare(o Member) int {
 		cmp.Compare(m.Spec, o.Spec),
 		cmp.Compare(boolToInt(m.ReadOnly), boolToInt(o.ReadOnly)),
 		cmp.Compare(m.Features, o.Features),
-		m.Replicas.Compare(o.Replicas), // older members relay entries without it
+		m.Replicas.Compare(o.Replicas), // older releases drop this field when relaying an entry, so the copy that has it must win
 	)
 }
 

@@ -57,10 +57,10 @@ func (t *Members) Observe(epoch uint64) {
 	}
 }
 
-// Drop removes the entry of id if it is still a tombstone with the given epoch, and reports whether
-// it did. The sequence number does not decrease.
+// Drop removes id's entry if it is still Left or Forgotten with the given epoch, and reports
+// whether it did. The sequence number does not decrease.
 //
-// The caller decides when a tombstone is old enough. If it is dropped too early, a stale entry on
+// The caller decides when such an entry is old enough. If it is dropped too early, a stale entry on
 // another process can resurrect the member.
 func (t *Members) Drop(id string, epoch uint64) bool {
 	m, ok := t.entries[id]
@@ -77,10 +77,10 @@ func (t *Members) Get(id string) (Member, bool) {
 	return m, ok
 }
 
-// Len returns the number of entries, tombstones included.
+// Len returns the number of entries, including Left and Forgotten ones.
 func (t *Members) Len() int { return len(t.entries) }
 
-// All returns a copy of all entries, tombstones included, sorted by id.
+// All returns a copy of all entries, including Left and Forgotten ones, sorted by ID.
 func (t *Members) All() []Member {
 	return slices.SortedFunc(maps.Values(t.entries), func(a, b Member) int {
 		return strings.Compare(a.ID, b.ID)
@@ -93,7 +93,7 @@ func (t *Members) Clone() *Members {
 }
 
 // Seq returns the view sequence number, which is the highest epoch ever seen. It never decreases.
-// If two processes have different digests, the one with the lower number is probably behind.
+// If two processes have different views, the one with the lower number is probably behind.
 func (t *Members) Seq() uint64 { return t.seq }
 
 // NextEpoch returns the epoch for a new entry, which is higher than any that this table has seen.

@@ -79,7 +79,8 @@ func sameSet(a, b map[replicaKey]bool) bool {
 	return len(a) == len(b)
 }
 
-// checkSources checks that gain.From lists the previous ranks in order, without the new replica.
+// checkSources checks that gain.From lists the members that prev ranks for the partition, in order,
+// except gain.Member.
 func checkSources(t *testing.T, prev *ring.Table, gain ring.Gain) {
 	t.Helper()
 	var want []string

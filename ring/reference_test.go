@@ -14,8 +14,8 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// This file is a slow, simple second implementation of the package comment, without package
-// consistent. It shows that the comment specifies the placement completely.
+// This file is a slow, simple second implementation of the algorithm in the package comment. It
+// does not use the consistent library, and so shows that the comment is a complete specification.
 
 func refHash(parts ...string) uint64 {
 	d := xxhash.NewWithSeed(0x72696e676d6f6401)
@@ -98,7 +98,7 @@ func refOwners(spec ring.Spec, members []ring.Member) []string {
 	return owners
 }
 
-// refRanks returns the ranks of p.
+// refRanks returns the IDs of the members in preference order for partition p.
 func refRanks(spec ring.Spec, members []ring.Member, p int, owner string) []string {
 	zones := make(map[string]string)
 	var names []refName

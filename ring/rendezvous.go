@@ -11,7 +11,7 @@ type contender struct {
 	index  Index  // position in name order; the final tiebreaker
 	weight uint64 // 1 or more
 	hash   uint64
-	cost   uint64 // cost(hash), or 0 if all contenders have the same weight
+	cost   uint64 // result of the cost function for hash, or 0 if all contenders have the same weight
 }
 
 // contenders returns a contender for each index and reports whether their weights differ. Weights

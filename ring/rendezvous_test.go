@@ -30,7 +30,8 @@ func TestCostMatchesTheFloatingPointLogarithm(t *testing.T) {
 	}
 }
 
-// The shortcut for equal weights relies on this property.
+// When all weights are equal, rendezvous sorts by hash and skips computing costs. That is correct
+// only if this property holds.
 func TestHigherHashNeverCostsMore(t *testing.T) {
 	t.Parallel()
 	random := rand.New(rand.NewPCG(2, 2))
@@ -97,7 +98,7 @@ func TestPanicWhilePlacingPartitionsBecomesAnError(t *testing.T) {
 	}
 }
 
-// The package promises no I/O and no clock, so its imports are restricted.
+// The package must not perform I/O or read the clock, so its imports are restricted.
 func TestPackageImportsOnlyAllowedPackages(t *testing.T) {
 	t.Parallel()
 	allowed := []string{

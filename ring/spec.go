@@ -18,15 +18,15 @@ const (
 )
 
 // Spec holds the placement parameters. All members of a cluster must use the same values, except
-// for Replicas (see [Spec.Agree]). Every entry carries the hash of its member's spec; a member
-// whose spec differs in any other field is visible to the others but owns no partitions.
+// for Replicas (see [Spec.Agree]). Each member advertises the hash of its spec; a member whose spec
+// differs in any other field is visible to the others but owns no partitions.
 //
 // Start from DefaultSpec: Validate rejects a zero value in every field except HomeWeights.
 type Spec struct {
 	Algorithm    int // placement algorithm; only 1 exists
 	Partitions   int // always Partitions with algorithm 1
-	VirtualNodes int // points on the circle for each unit of weight, 1 to 1024
-	LoadPermille int // limit on the partitions per unit of weight, in thousandths of the mean, 1001 to 4000
+	VirtualNodes int // points on the hash ring for each unit of a member's weight, 1 to 1024
+	LoadPermille int // maximum partitions owned per unit of weight, in thousandths of the mean, 1001 to 4000
 	Replicas     int // copies in each region, 1 to 5; limited to the nodes present
 
 	// HomeWeights sets each region's relative chance of being a partition's home region, from 0
@@ -35,9 +35,9 @@ type Spec struct {
 	HomeWeights map[string]int
 }
 
-// DefaultSpec returns the default placement parameters. They were chosen by measurement (see
-// TestPlacementMeetsBalanceAndMovementLimits): the most loaded owner has about 1.16 times the mean,
-// and a join copies 1.0 to 1.2 times the theoretical minimum.
+// DefaultSpec returns the default placement parameters, chosen by measurement (see
+// TestPlacementMeetsBalanceAndMovementLimits): no node is ranked first for more than about 1.16
+// times the mean number of partitions, and a join copies 1.0 to 1.3 times the minimum.
 func DefaultSpec() Spec {
 	return Spec{
 		Algorithm:    algorithm,
@@ -84,8 +84,8 @@ func (s Spec) validateHomeWeights() error {
 	return nil
 }
 
-// Hash returns a 32-bit fingerprint of s: the XOR of the two halves of H of the canonical encoding.
-// Barring collisions, only equivalent specs share a hash. A home weight of 1 equals no entry.
+// Hash returns a 32-bit fingerprint of s: the XOR of the halves of its canonical encoding's
+// xxHash64. Barring collisions, only equivalent specs share a hash. Home weights of 1 are omitted.
 func (s Spec) Hash() uint32 {
 	h := hasher{}.Sum64(s.append(nil))
 	return uint32(h>>32) ^ uint32(h)

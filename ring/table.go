@@ -30,8 +30,8 @@ type regionTable struct {
 	ranks    []Index // one row of width ranks per partition
 }
 
-// Ranks returns up to Spec.Replicas+3 of a region's members in preference order for p: the owner,
-// the other replicas, then the spares. It is nil if the region is empty or p is out of range.
+// Ranks returns up to Spec.Replicas+3 of a region's members in preference order for p: the
+// replicas, then their fallbacks. It is nil if the region is empty or p is out of range.
 func (t *Table) Ranks(region string, p Partition) []Index {
 	r := t.regions[region]
 	if r == nil || p >= Partitions {
@@ -41,13 +41,13 @@ func (t *Table) Ranks(region string, p Partition) []Index {
 	return r.ranks[start : start+r.width : start+r.width]
 }
 
-// Replicas returns the prefix of Ranks that should store p.
+// Replicas returns the members that should store p: the first ReplicaCount entries of Ranks.
 func (t *Table) Replicas(region string, p Partition) []Index {
 	ranks := t.Ranks(region, p)
 	return ranks[:min(len(ranks), t.ReplicaCount(region))]
 }
 
-// ReplicaCount returns the copies that a region keeps: Spec.Replicas, or its size if that is lower.
+// ReplicaCount returns a region's copies per partition: Spec.Replicas, at most its node count.
 func (t *Table) ReplicaCount(region string) int {
 	if r := t.regions[region]; r != nil {
 		return r.replicas
@@ -97,7 +97,7 @@ func (t *Table) Regions() []string { return t.names }
 // Member returns the member at index i.
 func (t *Table) Member(i Index) Member { return t.members[i] }
 
-// newRegionTable places all partitions on a region's nodes, which must be sorted and not empty.
+// newRegionTable places all partitions on a region's nodes. nodes must be sorted and non-empty.
 func newRegionTable(spec Spec, members []Member, nodes []Index) (*regionTable, error) {
 	owners, err := owners(spec, members, nodes)
 	if err != nil {
@@ -120,7 +120,7 @@ func newRegionTable(spec Spec, members []Member, nodes []Index) (*regionTable, e
 	return r, nil
 }
 
-// unit is a pseudo-member: one unit of a member's weight.
+// unit is one unit of a member's weight. Each is added to the hash ring as a separate member.
 type unit struct {
 	name  string
 	index Index
@@ -128,7 +128,7 @@ type unit struct {
 
 func (u unit) String() string { return u.name }
 
-// owners returns the owner of each partition. It turns a panic of package consistent into an error.
+// owners returns the first-ranked member of each partition. It returns panics as errors.
 func owners(spec Spec, members []Member, nodes []Index) (owners []Index, err error) {
 	units := units(members, nodes)
 	if len(units) > maxUnits {
@@ -163,7 +163,7 @@ func units(members []Member, nodes []Index) []consistent.Member {
 	return units
 }
 
-// picker selects ranks so that they are spread across zones.
+// picker orders a partition's members so that the first ones are in different zones.
 type picker struct {
 	zone  []int   // zone number, by member Index
 	used  []bool  // by zone number
@@ -185,7 +185,7 @@ func newPicker(members []Member, nodes []Index) *picker {
 	return k
 }
 
-// append appends n ranks: the owner, the members of order in unused zones, then the others.
+// append appends n members: owner, those in order that add a new zone, then the rest of order.
 func (k *picker) append(ranks []Index, n int, owner Index, order []contender) []Index {
 	clear(k.used)
 	k.spare = k.spare[:0]

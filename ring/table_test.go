@@ -193,7 +193,8 @@ func TestAlmostAllDataMovedByAJoinGoesToTheNewNode(t *testing.T) {
 		if share := float64(toNewcomer) * float64(n+1) / float64(copies); share < 0.8 || share > 1.15 {
 			t.Errorf("%d nodes: newcomer gets %.2f of its share", n, share)
 		}
-		// The load bound moves a few partitions between existing nodes: about 0.1% of the copies.
+		// The limit on partitions per node also moves about 0.1% of the copies between existing
+		// nodes.
 		if moved := float64(toOthers) / float64(copies); moved > 0.005 {
 			t.Errorf("%d nodes: %.3f of the copies move between old members", n, moved)
 		}
@@ -283,7 +284,8 @@ func TestDigestChangesOnlyWithPlacementFields(t *testing.T) {
 		edited := slices.Clone(members)
 		edit(&edited[1])
 		digest := view(t, spec, edited...).Digest()
-		// An incompatible spec and a tombstone both remove the member from the placement.
+		// An incompatible spec and the state Left both remove the member from the placement, so
+		// they yield the same digest.
 		if other, ok := seen[digest]; ok && !(name == "left" && other == "spec" || name == "spec" && other == "left") {
 			t.Errorf("a changed %s has the digest of %s", name, other)
 		}

@@ -156,8 +156,8 @@ func (v *View) Digest() uint64 {
 }
 
 // Seq returns the value of Members.Seq when the view was built, or 0 for a nil View. If two
-// processes have different digests, the one with the lower number fetches the other's table; if the
-// numbers are equal, both do.
+// processes have different digests, the one with the lower Seq fetches the other's member table; if
+// the values are equal, both do.
 func (v *View) Seq() uint64 {
 	if v == nil {
 		return 0

@@ -71,7 +71,7 @@ the systemd units expect. Copy its contents to /etc/ringmod on that member's mac
 	return cmd
 }
 
-// certGenerator validates a cluster's existing certificates and keys before it writes new ones.
+// certGenerator implements the certs command. It checks existing files before it writes any.
 type certGenerator struct {
 	dir, cluster               string
 	nodes, gateways, operators []string
@@ -259,7 +259,7 @@ func (c *certGenerator) ensureGossipKey() error {
 	return nil
 }
 
-// readPair returns nil if neither file exists, and an error if only one does.
+// readPair reads a certificate and its key. It returns nils and no error if neither exists.
 func (c *certGenerator) readPair(certName, keyName string) (cert, key []byte, err error) {
 	cert, certErr := textfile.PEM.ReadFile(c.path(certName))
 	key, keyErr := textfile.PEM.ReadFile(c.path(keyName))

@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	maxDevMembers = 32               // limits each of --nodes, --regions and --gateways
+	maxDevMembers = 32               // maximum value of --nodes, --regions and --gateways
 	devTimeout    = 30 * time.Second // limits waits for node discovery and for status requests
 )
 

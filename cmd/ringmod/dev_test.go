@@ -58,7 +58,7 @@ func startDev(t *testing.T, args ...string) (*devConsole, func() string) {
 	root.SetIn(stdin)
 	root.SetOut(stdout)
 	root.SetErr(log)
-	// Members release their addresses when they are stopped, and need them again to start.
+	// Reserve the ports, because a stopped member releases them and needs them again to restart.
 	root.SetArgs(append([]string{"dev", "--http-addr", reserve.Address(t), "--grpc-addr", reserve.Address(t), "--admin-addr", reserve.Address(t)}, args...))
 	timeout := time.AfterFunc(2*time.Minute, func() { _ = out.CloseWithError(errors.New("timed out")) })
 	t.Cleanup(func() { timeout.Stop() })
@@ -81,7 +81,7 @@ func startDev(t *testing.T, args ...string) (*devConsole, func() string) {
 	}
 }
 
-// The cluster must also keep serving while nodes stop and start, and must log no errors.
+// While console commands stop and start nodes, the cluster must keep serving and log no errors.
 func TestDevConsoleKillsStopsStartsAndAddsMembers(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0"})

@@ -21,13 +21,13 @@ type devCluster struct {
 	members  []*devMember
 }
 
-// devMember keeps its options across restarts. The other fields belong to its latest run.
+// devMember is a node or gateway. A restart keeps its Options and replaces the other fields.
 type devMember struct {
 	daemon.Options
 
 	process         *daemon.Process
 	killed          *atomic.Bool
-	shutdown, abort context.CancelFunc // start a graceful shutdown; stop waiting for active requests
+	shutdown, abort context.CancelFunc // shutdown starts a graceful stop; abort ends its wait for active requests
 	done            chan struct{}      // closed when the run has finished
 }
 
@@ -64,7 +64,7 @@ func (c *devCluster) start(ctx context.Context, m *devMember) error {
 	return nil
 }
 
-// saveAddrs prepares a restart, which reuses the addresses and joins the existing cluster.
+// saveAddrs records l's addresses and clears Bootstrap, so that a restart rejoins on them.
 func (m *devMember) saveAddrs(l *daemon.Listeners) {
 	m.GossipAddr, m.AdminAddr, m.Bootstrap = l.Gossip.Addr().String(), l.Admin.Addr().String(), false
 	if l.GRPC != nil {

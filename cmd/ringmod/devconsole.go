@@ -14,7 +14,7 @@ import (
 
 const consoleHelp = `Commands: kill n2 (crash), stop n2 (graceful), start n2, add (new node), status. Press Ctrl-C to exit.`
 
-// readLines never closes its channel, so the cluster keeps running after EOF.
+// readLines sends the lines of in on a channel. It is never closed, so EOF does not stop dev.
 func readLines(ctx context.Context, in io.Reader) <-chan string {
 	ignoreSIGTTIN()
 	lines := make(chan string)
@@ -75,7 +75,7 @@ func (c *devCluster) control(ctx context.Context, verb, id string) error {
 		}
 		ctx, cancel := context.WithTimeout(ctx, devTimeout)
 		defer cancel()
-		_ = m.process.AwaitNodes(ctx, c.runningNodes()) // it cannot serve until it has discovered the nodes
+		_ = m.process.AwaitNodes(ctx, c.runningNodes()) // a restarted member cannot serve until it has discovered the nodes
 		fmt.Fprintln(c.out, id, "restarted")
 	case verb == "stop":
 		m.stop()

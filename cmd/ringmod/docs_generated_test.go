@@ -94,8 +94,8 @@ func alertTable(t *testing.T) string {
 	return b.String()
 }
 
-// metricTable lists the metrics that the source registers. Some files build their names from
-// a common prefix: "ringmod_x_" + name.
+// metricTable returns a Markdown table of the metrics that are defined in the Go source files. Some
+// files build metric names from a common prefix: "ringmod_x_" + name.
 func metricTable(t *testing.T) string {
 	t.Helper()
 	var rows []string
@@ -216,7 +216,8 @@ func packageTables(t *testing.T) string {
 	for dir := range synopses {
 		t.Errorf("package %s has no group: add it to packageGroups", dir)
 	}
-	// Test helpers match first, because they are inside the other groups' directories, but are listed last.
+	// The "Testing and tools" group is matched first, because its packages are inside the other
+	// groups' directories, but is listed last.
 	return strings.Join(slices.Concat(tables[1:], tables[:1]), "\n")
 }
 

@@ -61,7 +61,7 @@ func goFiles(t *testing.T, suffix string, visit func(name, text string)) {
 	}
 }
 
-// Every page except README.md must also be the target of a link.
+// Links must resolve, and every page except README.md must be the target of a link.
 func TestDocLinksPointToExistingFilesAndHeadings(t *testing.T) {
 	t.Parallel()
 	all := pages(t)
@@ -178,8 +178,8 @@ func blocks(t *testing.T, name, page string) []block {
 	return all
 }
 
-// This covers even the blocks that no test can run: bash splits each ringmod command line into
-// arguments, but executes no external commands.
+// Every ringmod command line in the docs must have valid flags and arguments, even in blocks that
+// no test can run. Bash splits the lines into arguments, but executes no external commands.
 func TestCommandLinesInDocsHaveValidFlagsAndArguments(t *testing.T) {
 	t.Parallel()
 	const shell = `PATH=/nowhere

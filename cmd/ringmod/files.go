@@ -17,7 +17,7 @@ import (
 	"github.com/ringmod/ringmod/internal/daemon"
 )
 
-// filesCommand generates files from the command definitions, so that they match the binary.
+// filesCommand returns the command that generates the sample config, man pages and completions.
 func filesCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "files DIR",

@@ -25,7 +25,7 @@ func generatedFile(t *testing.T, name string) string {
 	return string(text)
 }
 
-// The sample must also have no active lines, and must be valid when its settings are uncommented.
+// The sample config must list every setting, commented out, and be valid when they are uncommented.
 func TestSampleConfigListsEverySetting(t *testing.T) {
 	t.Parallel()
 	text := generatedFile(t, "config.yaml")

@@ -30,8 +30,9 @@ func TestMain(m *testing.M) {
 
 // guideShell is the bash prelude for the commands of a page. It simulates one terminal: a
 // foreground server is stopped before the next one starts, while servers started with & keep
-// running. It waits until a gateway is ready, because a person following the guide would be slower
-// than node discovery. make does only a dry run, because 'make test' is what runs this test.
+// running. It waits until a gateway is ready, because a script, unlike a person, would continue
+// before the nodes are discovered. The make command does only a dry run, because 'make test' would
+// run this test recursively.
 const guideShell = `set -eu -o pipefail
 go() { case "$1 ${2-}" in 'run ./cmd/ringmod') ringmod "${@:3}";; *) command go "$@"; esac; }
 make() { command make -C "$REPOSITORY" -n "$@" >/dev/null; }
@@ -165,8 +166,9 @@ func collapseSpaces(text string) string {
 	return regexp.MustCompile(`(?m) +$`).ReplaceAllString(regexp.MustCompile(` {2,}`).ReplaceAllString(text, " "), "")
 }
 
-// reserveAddresses returns pairs that replace the four default addresses, and any other fixed loopback address
-// in the blocks, with reserved ones, and the settings that make those the defaults.
+// reserveAddresses reserves a free address for each default address and each other fixed loopback
+// address in the blocks. It returns old, new pairs for strings.NewReplacer, and the environment
+// variables that override the defaults.
 func reserveAddresses(t *testing.T, runnable []block) (replace, env []string) {
 	t.Helper()
 	reserved := map[string]string{}

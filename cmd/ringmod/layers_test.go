@@ -12,8 +12,8 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// TestLayerDiagramMatchesTreeAndLinter checks that the diagram in the architecture page names
-// every product directory once, and that the depguard rule of each layer covers its directories.
+// The diagram in the architecture page must name every product directory once, and the depguard
+// rule of each layer must cover that layer's directories.
 func TestLayerDiagramMatchesDirectoriesAndDepguardRules(t *testing.T) {
 	t.Parallel()
 	_, diagram, _ := strings.Cut(pages(t)["docs/design/architecture.md"], "## Layers")

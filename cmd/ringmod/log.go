@@ -92,7 +92,7 @@ func (b *batchWriter) Flush() {
 	b.flush()
 }
 
-// flush requires b.mu. It resets the buffer after an error, which bufio.Writer makes permanent.
+// flush writes the buffer, and resets it on error (bufio errors are sticky). b.mu must be held.
 func (b *batchWriter) flush() {
 	if b.buf.Flush() != nil {
 		b.buf.Reset(b.out)

@@ -17,8 +17,8 @@ var (
 	formatVerb   = regexp.MustCompile(`%[-+#0-9.]*(\[\d\])?[a-zA-Z]`)
 )
 
-// productStrings returns the string literals of the product, with adjacent literals joined and
-// "…" in place of formatting verbs.
+// productStrings returns all string literals of the non-test code, concatenated, with "…" in
+// place of formatting verbs.
 func productStrings(t *testing.T) string {
 	t.Helper()
 	var all strings.Builder
@@ -41,7 +41,8 @@ func productStrings(t *testing.T) string {
 	return all.String()
 }
 
-// A table whose first column is "Message" quotes the product, with "…" for the variable parts.
+// In the docs, a table whose first column is "Message" quotes ringmod's messages, with "…" for
+// the variable parts.
 func TestMessagesQuotedInDocsExistInTheSource(t *testing.T) {
 	t.Parallel()
 	product, quoted := productStrings(t), 0

@@ -12,7 +12,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// bindClient adds the flags of c to cmd, and sets cmd.PreRunE to complete and validate them.
+// bindClient adds c's flags to cmd, and a PreRunE that applies the environment and checks them.
 func bindClient(cmd *cobra.Command, c *admincmd.Client) *cobra.Command {
 	flags := cmd.Flags()
 	flags.SortFlags = false

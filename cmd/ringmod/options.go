@@ -18,7 +18,7 @@ type options struct {
 	origins             *settings.Origins // sources of the settings that were not on the command line
 }
 
-// Resolve also applies the default of --cache-dir, which only the gateway command has.
+// Resolve applies the defaults, including the gateway's --cache-dir, and validates the settings.
 func (o *options) Resolve() error {
 	o.ResolveCacheDir()
 	return o.Options.Resolve()
@@ -88,7 +88,7 @@ func (o *options) bindMember(flags *pflag.FlagSet) {
 	flags.BoolVar(&o.Insecure, "insecure", false, "allow non-loopback addresses without mTLS or a gossip key; peers are not authenticated")
 }
 
-// bindRing adds the flags whose values must be the same on all members.
+// bindRing adds the cluster-wide flags, --cluster and --replicas.
 func (o *options) bindRing(flags *pflag.FlagSet) {
 	flags.StringVar(&o.Cluster, "cluster", defaultCluster, "cluster `name`; members of other clusters are rejected")
 	flags.IntVar(&o.Replicas, "replicas", ring.DefaultSpec().Replicas, "replication factor per region, 1 to 5, capped at the number of nodes; the cluster uses the value of most nodes, until 'ringmod replicas' overrides it")

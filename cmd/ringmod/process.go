@@ -40,7 +40,7 @@ func processCommand(cmd *cobra.Command, roles daemon.Roles) *cobra.Command {
 	return cmd
 }
 
-// read completes and validates the settings. The command line must already be parsed.
+// read adds the environment and config file to the parsed flags, and validates the result.
 func (o *options) read(cmd *cobra.Command) (err error) {
 	if o.origins, err = completeFlags(cmd); err != nil {
 		return err
@@ -88,15 +88,15 @@ func (o *options) run(ctx context.Context, stdout, stderr io.Writer) error {
 	})
 }
 
-// tuneGC collects less often: a gateway's many small objects make each collection expensive.
+// tuneGC makes GC less frequent unless GOGC is set: a gateway's many small objects make it costly.
 func tuneGC() {
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(150)
 	}
 }
 
-// goEnvCommand returns a shell command that applies env. If GOPROXY is in the environment, which
-// overrides 'go env -w', it exports env. host is the gateway's name for other machines, or "".
+// goEnvCommand returns a shell command that applies env: 'go env -w', or an export if GOPROXY is in
+// the environment (inEnviron). host is the gateway's name for other machines, or "".
 func goEnvCommand(sh shell.Shell, env []string, host string, inEnviron bool) string {
 	text, undo := sh.GoEnv(env...), "go env -u GOPROXY"
 	if inEnviron {
@@ -116,8 +116,8 @@ func (o *options) logSettingWarnings(ctx context.Context, log *slog.Logger) {
 	o.LogNotices(ctx, log)
 }
 
-// signalContexts returns a context that the first signal cancels, and one that a signal during
-// shutdown cancels. SIGHUP counts unless it is ignored, as under nohup.
+// signalContexts returns two contexts: the first SIGINT, SIGTERM or SIGHUP cancels graceful, and a
+// signal during shutdown cancels immediate. An ignored SIGHUP (nohup) stays ignored.
 func signalContexts(ctx context.Context) (graceful, immediate context.Context, stop func()) {
 	signals := []os.Signal{syscall.SIGTERM, os.Interrupt}
 	if !signal.Ignored(syscall.SIGHUP) {

@@ -91,7 +91,7 @@ func randomHostList(r *rand.Rand, hosts []string) string {
 	return around + strings.Join(parts, separator) + pick("", ",", "\n", "\r\n", " ") + strings.TrimPrefix(around, "\ufeff")
 }
 
-// For any formatting of the list, whether in a flag, a variable or the configuration file, either
+// However the --private list is formatted, in a flag, a variable or the configuration file, either
 // startup fails or no request for a private module reaches the public upstream.
 func TestPrivateModulesStayPrivateWithAnyListFormat(t *testing.T) { //nolint:paralleltest // sets environment variables
 	public := newRecordingUpstream(t)
@@ -176,8 +176,8 @@ func TestSumdbIsDisabledOnlyByExplicitOff(t *testing.T) { //nolint:paralleltest 
 	}
 }
 
-// The go command accepts GOPRIVATE patterns that cannot match a module served by a proxy, so
-// ringmod drops those instead of failing.
+// GOPRIVATE may contain patterns, such as "corp", that cannot match any module that a proxy serves.
+// The go command accepts them, so ringmod drops them instead of failing.
 func TestPrivatePatternsDefaultToGOPRIVATE(t *testing.T) {
 	for list, want := range map[string]string{
 		"":                                "",

@@ -71,7 +71,7 @@ var synonyms = map[string]string{ //nolint:gochecknoglobals // read-only table
 	"rm": "purge", "remove": "purge", "delete": "purge", "fetch": "warm", "download": "warm", "why": "explain", "demo": "dev", "check": "doctor", "diagnose": "doctor", "test": "doctor",
 }
 
-// rejectUnknownCommand checks the root command's arguments, which matched no subcommand.
+// rejectUnknownCommand reports an argument that matched no subcommand, and suggests a similar one.
 func rejectUnknownCommand(root *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil
@@ -119,7 +119,7 @@ func noArguments(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
-// noArgumentsWithBoolHint adds a hint for the mistake of "--offline true" for "--offline=true".
+// noArgumentsWithBoolHint is noArguments with a hint to write --flag=true, not --flag true.
 func noArgumentsWithBoolHint(cmd *cobra.Command, args []string) error {
 	if err := noArguments(cmd, args); err != nil {
 		return fmt.Errorf("%w; to set a boolean flag, use =, as in --offline=true", err)

@@ -1,9 +1,9 @@
 // Package access parses the token file (--auth-file) and matches tokens against module paths. See
 // docs/guides/access.md for the format.
 //
-// The patterns apply to every request that names a module, including checksum lookups. The rest of
-// a checksum database is open to any client that may read some module. A token is listed in the
-// file or issued by an OIDC issuer that it trusts. Tokens never appear in errors or logs.
+// Module patterns apply to every request that names a module, including checksum lookups. Other
+// checksum database files need access to at least one module. A token is either listed in the file
+// or issued by an OIDC issuer that the file trusts. Tokens never appear in errors or logs.
 package access
 
 import (
@@ -61,7 +61,7 @@ func (l *List) Run(ctx context.Context) {
 type Verdict struct {
 	Name    string // the token's name, or empty without a known token
 	Shown   bool   // the request carried a token
-	Unknown bool   // the token is neither empty nor in the list
+	Unknown bool   // the request has a non-empty token that was not accepted
 	Allowed bool   // the request may read the module
 	Open    bool   // the module can be read without a token
 	// Err explains why an expired token or an OIDC token is rejected. Unknown is also set.
@@ -69,7 +69,7 @@ type Verdict struct {
 }
 
 // Judge decides whether a request with header h may read the module at path. An empty path stands
-// for a request that names no module, which requires access to any module.
+// for a request that names no module, which requires access to at least one module.
 func (l *List) Judge(ctx context.Context, h http.Header, path string) Verdict {
 	t := l.file.Current(ctx)
 	v := Verdict{Open: allows(t.anonymous.read, path)}
@@ -119,7 +119,7 @@ func (l *List) Viewer(ctx context.Context, h http.Header) viewer.Viewer {
 	return v
 }
 
-// tokenOf returns a request's bearer token, or its Basic password with any user name.
+// tokenOf returns a request's bearer token or Basic auth password, ignoring the user name.
 func tokenOf(h http.Header) (token string, present bool) {
 	if len(h["Authorization"]) == 0 {
 		return "", false
@@ -149,7 +149,7 @@ type rule struct {
 	expires       time.Time // zero for never
 }
 
-// allows reports whether s contains a module, or any module if path is empty.
+// allows reports whether s matches path or, if path is empty, includes any pattern at all.
 func allows(s patterns.Set, path string) bool {
 	if path == "" {
 		return s.Include != ""

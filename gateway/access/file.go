@@ -145,7 +145,7 @@ func (r *rule) grant(field string, parsePatterns func(string) (patterns.Set, err
 	return nil
 }
 
-// setExpiry accepts a time, or the last day (UTC) on which the rule applies.
+// setExpiry parses an RFC 3339 time, or a date, which is the rule's last valid day (UTC).
 func (r *rule) setExpiry(text string) (err error) {
 	if !r.expires.IsZero() {
 		return errors.New("duplicate expires=: remove one")
@@ -180,7 +180,7 @@ func tokenHash(token string) (sum [sha256.Size]byte, plaintext bool, err error) 
 	return sha256.Sum256([]byte(token)), true, nil
 }
 
-// parseRule parses the patterns in text. Its errors do not quote what may be a misplaced token.
+// parseRule parses the patterns in text. Its errors omit text if it could be a misplaced token.
 func parseRule(name, token, text string) (rule, error) {
 	include, exclude, err := patterns.ParseRule(text)
 	if err == nil && include == "" {

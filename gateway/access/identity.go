@@ -16,13 +16,13 @@ import (
 )
 
 const (
-	maxVerified = 10_000 // cached OIDC tokens
+	maxVerified = 10_000 // maximum number of cached OIDC tokens
 	// reverifyAfter limits how long a cached token outlives the withdrawal of its signing key.
 	reverifyAfter = time.Hour
 	maxClaimText  = 120 // maximum length of a claim in reader names and errors
 )
 
-// identity is the rules for a token, or empty if it is unknown. The first rule names the reader.
+// identity lists the rules that apply to a token, if any. The first rule has the client's name.
 type identity []rule
 
 func (id identity) mayRead(path string) bool {
@@ -33,7 +33,7 @@ func (id identity) mayPublish(path string) bool {
 	return slices.ContainsFunc(id, func(r rule) bool { return allows(r.publish, path) })
 }
 
-// identify returns a token's identity, or why it is rejected, or neither if it is unknown.
+// identify returns a token's identity, or an error if it is rejected. Both are nil if unknown.
 func (l *List) identify(ctx context.Context, t *table, token string) (identity, error) {
 	sum := sha256.Sum256([]byte(token))
 	id, static := t.readers[sum]
@@ -42,7 +42,7 @@ func (l *List) identify(ctx context.Context, t *table, token string) (identity, 
 			return id, nil
 		}
 	}
-	if !static { // a client may send the quotes from its netrc or env file
+	if !static { // retry without quotes, which a client may have copied from its netrc or env file
 		token = textfile.Unquote(token)
 		id, static = t.readers[sha256.Sum256([]byte(token))]
 	}
@@ -65,8 +65,8 @@ func (l *List) identify(ctx context.Context, t *table, token string) (identity, 
 	return id, err
 }
 
-// match returns the rules of all lines that accept a verified token. The first rule expires when
-// the result must be computed again.
+// match returns the rules of all token file lines that accept a verified token. It sets the first
+// rule's expires to the time at which a cached result must be computed again.
 func (t *table) match(token *oidc.Token) (id identity, err error) {
 	var audience string
 	var expired error

@@ -15,8 +15,8 @@ import (
 // placeholder matches a claim's name in a module pattern, as in github.com/{repository}.
 var placeholder = regexp.MustCompile(`\{[A-Za-z0-9_]+\}`)
 
-// wholeElement matches a placeholder that is a whole path element after the host. Otherwise, two
-// different claim values could produce the same path.
+// wholeElement matches a placeholder that is a whole path element after the host. Only those are
+// allowed, because otherwise different claim values could expand to the same path.
 var wholeElement = regexp.MustCompile(`/` + placeholder.String() + `(\.git)?(/|,|$)`)
 
 func parseSet(text string) (patterns.Set, error) {

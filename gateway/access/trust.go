@@ -17,7 +17,7 @@ const (
 	claimField    = "claim."
 )
 
-// trust is a line of the token file that accepts an issuer's tokens. Its rule may have placeholders.
+// trust is a token file line that accepts OIDC tokens. Its patterns may have {claim} placeholders.
 type trust struct {
 	rule
 
@@ -31,8 +31,8 @@ type condition struct {
 	values []string
 }
 
-// issuerLike matches a second field that is meant as an issuer. Such a field is easy to guess, so it
-// must never become a static token because the rest of its line is missing.
+// issuerLike matches a second field that looks like an OIDC issuer. Such a field is easy to guess,
+// so it must never be taken as a static token, even if the rest of its line is missing.
 var issuerLike = regexp.MustCompile(`(?i)^oidc[:=](https?://|[a-z0-9-]+(\.[a-z0-9-]+)*\.[a-z]+(/|$))`)
 
 func isTrust(fields []string) bool {
@@ -43,7 +43,7 @@ func isTrust(fields []string) bool {
 }
 
 // ownerClaims are the claims that identify a customer of an issuer. A value may end in * only if it
-// matches the claim's expression, which requires the owner's whole name and a separator.
+// matches the claim's regexp (never if nil), which requires a full owner name and a separator.
 var ownerClaims = map[string]*regexp.Regexp{
 	"repository_owner_id": nil,
 	"repository_owner":    nil,

@@ -10,7 +10,7 @@ import (
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 )
 
-// nearest returns the usable nodes, starting with the local region.
+// nearest returns the IDs of the nodes believed to be reachable, starting with the local region.
 func (c *Cluster) nearest() []string {
 	if c.cfg.Conns == nil {
 		return nil

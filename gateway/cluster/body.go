@@ -15,7 +15,7 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 )
 
-// maxTakeovers limits the attempts to resume at the same offset.
+// maxTakeovers limits the attempts to resume a download on a node at the same offset.
 const maxTakeovers = 4
 
 var errPrefix = errors.New("cannot resume: another node's content differs from the bytes already sent")
@@ -29,15 +29,15 @@ type body struct {
 	size int64 // -1 if unknown
 
 	offset      int64 // offset of the next byte to return
-	retryOffset int64 // offset of the most recent takeover
-	attempts    int   // takeovers attempted at retryOffset
+	retryOffset int64 // offset of the most recent attempt to resume
+	attempts    int   // attempts to resume at retryOffset
 
 	mu     sync.Mutex
 	src    reply
 	closed bool
 }
 
-// object converts r to the result of Get, adding failover to a streamed body, which ends with ctx.
+// object converts r to the result of Get. A streamed body gets failover and is aborted with ctx.
 func (c *Cluster) object(ctx context.Context, q query, r reply) *cache.Object {
 	obj := *r.Object
 	if r.node.far && obj.Source != cache.Inflight && obj.Source != cache.Upstream && obj.Source != cache.Archive {
@@ -173,8 +173,8 @@ func (b *body) resume(src reply, cause error) error {
 	return asError(cause)
 }
 
-// retryTakeover tries to resume on other nodes, and then on the failed node from. The object
-// existed a moment ago, so a not-found result is retried with a refresh to bypass negative caches.
+// retryTakeover tries to resume on other nodes first, and then on the node that failed (from). The
+// object existed a moment ago, so "not found" is retried with a refresh to bypass cached 404s.
 func (b *body) retryTakeover(at spool.Position, from string, cause error) (to string, err error) {
 	if b.retryOffset != b.offset {
 		b.retryOffset, b.attempts = b.offset, 0
@@ -207,7 +207,7 @@ func positionOf(src reply) (spool.Position, bool) {
 	return spool.Position{Offset: n, Sum: sum}, true
 }
 
-// takeover runs q, makes the result the source from position at, and returns the new node's ID.
+// takeover runs q, continues b from the reply at the given position, and returns the node ID.
 func (b *body) takeover(at spool.Position, q query) (string, error) {
 	q.slow = b.q.slow
 	r, err := b.c.find(b.ctx, q)

@@ -189,8 +189,8 @@ func TestResumeFailsIfTheContentDiffers(t *testing.T) {
 	})
 }
 
-// Errors of the node itself are resumed. Errors about the object are final, unless the object was
-// cached and the node merely could not obtain it.
+// The body resumes after a failure of the node itself (Internal, Busy). Other errors are final,
+// except that Broken and NotCached are resumed if the object was already cached.
 func TestBodyResumesOnlyAfterErrorsThatAnotherNodeCanAvoid(t *testing.T) {
 	t.Parallel()
 	data := pattern(300 << 10)

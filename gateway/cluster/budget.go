@@ -2,8 +2,8 @@ package cluster
 
 import "sync"
 
-// Each request earns a share, in hundredths of a call, for retries and hedges. The burst is the
-// number of calls that can be saved up.
+// Each request adds its share, in hundredths of a call, to the budgets for retries and hedges. The
+// burst is the maximum number of calls that a budget can accumulate.
 const (
 	retryShare, retryBurst = 10, 50
 	hedgeShare, hedgeBurst = 5, 20
@@ -11,8 +11,8 @@ const (
 	callCost = 100
 )
 
-// budget keeps retries and hedges from amplifying overload. Failing over from a dead node is
-// charged but never denied, because there are few candidates and breakers soon remove dead ones.
+// budget keeps retries and hedges from amplifying overload. Failover from a dead node is charged
+// but never denied, because candidates are few and circuit breakers soon exclude dead ones.
 type budget struct {
 	mu      sync.Mutex
 	retries int

@@ -17,7 +17,7 @@ type candidate struct {
 	rank       int  // zero-based, within its region
 	far        bool // in another region
 	local      bool // in this gateway's zone
-	replica    bool // should have a copy; false for a spare rank
+	replica    bool // should have a copy; false for a spare, which is ranked just after the replicas
 	coordOrder int  // order of preference as coordinator; lowest first
 	usable     bool
 	stats      conns.Stats
@@ -32,7 +32,7 @@ func (n candidate) score() float64 {
 	return float64(n.stats.InFlight+1) * float64(max(n.stats.Latency, minLatency))
 }
 
-// class orders candidates for reading, lowest first, and takes precedence over score.
+// class returns n's read priority, lowest first. Scores are compared only within a class.
 func (n candidate) class(spread int) int {
 	class := 0
 	if n.rank < spread {
@@ -57,25 +57,25 @@ func (n candidate) distance() time.Duration {
 
 // Penalties that outweigh any rank when choosing a coordinator.
 const (
-	penaltyUnranked = 1 << (iota + 4) // the node has no rank in the next table
+	penaltyUnranked = 1 << (iota + 4) // the node will have no rank for the partition once joins and drains finish
 	penaltyReadOnly                   // its disk accepts no new objects
 	penaltyLeaving                    // it is draining, and coordinates only if no other node can
 )
 
-// group lists one region's candidates in rank order. Either all of them are usable or none is.
+// group lists one region's candidates in rank order. All have the same value of usable.
 type group struct {
 	region string
 	fetch  ring.FetchMode
 	ranks  []candidate
 }
 
-// coordinator returns the node that fills for the region: normally the first Active rank in the
-// next table that can store new objects. g must not be empty.
+// coordinator returns the node that fills for the region: normally the best-ranked Active node in
+// View.Next that can store new objects. g must not be empty.
 func (g group) coordinator() candidate {
 	return slices.MinFunc(g.ranks, func(a, b candidate) int { return cmp.Compare(a.coordOrder, b.coordOrder) })
 }
 
-// fetchesForOthers reports whether g is usable and accepts the misses of other regions.
+// fetchesForOthers reports whether g is believed reachable and fills for other regions too.
 func (g group) fetchesForOthers() bool {
 	return g.coordinator().usable && g.fetch != ring.FetchLocal
 }
@@ -88,9 +88,9 @@ func (g group) without(ids []string) group {
 	return g
 }
 
-// readers returns the candidates in reading order: replicas before spare ranks, and within each,
-// the local zone first. The first spread ranks of a hot object count as equal. Ties are shuffled,
-// favoring the better of the first two. draw(n) must return a random number in [0, n).
+// readers returns the candidates in reading order: replicas before other nodes, and within each,
+// the local zone first. All nodes with rank < spread tie for first. Ties are shuffled, favoring the
+// faster of the first two. draw(n) must return a random number in [0, n).
 func (g group) readers(spread int, draw func(n int) int) []candidate {
 	order := slices.Clone(g.ranks)
 	for i := len(order) - 1; i > 0; i-- {
@@ -116,12 +116,12 @@ func (n candidate) odds(other candidate) int {
 type selector struct {
 	region, zone string
 	peers        Peers
-	assumeUsable string // a node treated as usable regardless of peers.Usable
+	assumeUsable string // ID of a node to treat as reachable regardless of peers.Usable
 }
 
-// group returns a region's usable and unusable candidates for p. The Active replicas of the next
-// table come first, because they fill and receive new copies; then those of the current table,
-// which may have the only copies; then the spare ranks.
+// group returns a region's candidates for p, split by Peers.Usable. The Active replicas in v.Next
+// come first, because they fill and receive new copies; then the replicas in v.Current, which may
+// have the only copies; then the nodes that are ranked after the replicas.
 func (a selector) group(v *ring.View, region string, p ring.Partition) (usable, rest group) {
 	nodes := make([]candidate, 0, ring.MaxReplicas+3)
 	var fetch ring.FetchMode
@@ -153,7 +153,7 @@ func (a selector) group(v *ring.View, region string, p ring.Partition) (usable, 
 	return usable, rest
 }
 
-// coordinatorOrder returns a member's rank in the next table plus any penalties.
+// coordinatorOrder returns the rank of member i for p in v.Next, plus any penalties.
 func coordinatorOrder(v *ring.View, region string, p ring.Partition, i ring.Index) int {
 	m, rank := v.Member(i), slices.Index(v.Next().Ranks(region, p), i)
 	if rank < 0 {
@@ -177,8 +177,8 @@ func (a selector) candidate(m ring.Member, rank, replicas, order int) candidate 
 }
 
 // groups yields candidates in failover order: the local region, then other regions by distance.
-// Unusable nodes follow in the same order, because this gateway's view may be wrong. Other regions
-// are looked up only if the iteration reaches them.
+// Nodes believed to be down follow in the same order, because that belief may be wrong. Other
+// regions are looked up only if the iteration reaches them.
 func (a selector) groups(v *ring.View, p ring.Partition) iter.Seq[group] {
 	return func(yield func(group) bool) {
 		own, rest := a.group(v, a.region, p)
@@ -202,8 +202,7 @@ func (a selector) groups(v *ring.View, p ring.Partition) iter.Seq[group] {
 	}
 }
 
-// nearer compares groups by their nearest nodes. Regions with --fetch local come last, because they
-// would fetch this gateway's misses themselves.
+// nearer orders groups by distance, but --fetch local regions last: they fetch for no others.
 func nearer(x, y group) int {
 	switch xLocal, yLocal := x.fetch == ring.FetchLocal, y.fetch == ring.FetchLocal; {
 	case xLocal && !yLocal:

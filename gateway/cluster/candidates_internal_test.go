@@ -17,7 +17,7 @@ import (
 )
 
 // statsPeers implements Peers for tests that make no calls.
-type statsPeers map[string]conns.Stats // contains only usable nodes
+type statsPeers map[string]conns.Stats // stats by node ID; a node without an entry is down
 
 func (statsPeers) Get(context.Context, string, cache.Request, wire.Options) (*cache.Object, error) {
 	panic("unexpected call to a node")
@@ -106,8 +106,8 @@ func TestCandidatesFollowRankOrderInAStableCluster(t *testing.T) {
 	}
 }
 
-// The gateway must agree with the nodes, even if all future replicas are still joining. A leaving
-// node is the last choice.
+// The gateway must choose the same coordinator as the nodes do, even if all future replicas are
+// still joining. A leaving node is the last choice.
 func TestCoordinatorIsTheBestRankedActiveNodeInTheFuturePlacement(t *testing.T) {
 	t.Parallel()
 	v := viewOf(t, "eu//n1", "eu//n2", "eu//n3", "eu//n4/leaving", "eu//n5/joining", "eu//n6/joining", "eu//n7/joining")
@@ -141,8 +141,8 @@ func TestCoordinatorIsTheBestRankedActiveNodeInTheFuturePlacement(t *testing.T) 
 	}
 }
 
-// A leaving replica comes after its successors but before spare ranks, because it may have the only
-// copy.
+// A leaving replica comes after its successors but before non-replicas, because it may have the
+// only copy.
 func TestCandidatesExcludeJoiningNodesAndKeepLeavingReplicas(t *testing.T) {
 	t.Parallel()
 	v := viewOf(t, "eu//n1", "eu//n2", "eu//n3", "eu//n4", "eu//n5/leaving", "eu//n6/joining")

@@ -1,12 +1,11 @@
 // Package cluster routes a gateway's requests to nodes, with failover, hedging and resumption.
 // docs/design/reads.md describes the read path and its time limits. The package guarantees:
-//
 //   - Two nodes are never allowed to fetch the same object concurrently, even with hedging.
-//   - If a coordinator fails or reports an object as missing, even during a fetch, every node that
-//     may have a copy is tried first. A missing list is reported immediately.
+//   - If a coordinator fails or reports an object as missing, even during a fetch, all nodes that
+//     may have a copy are tried before the request fails. A missing list fails immediately.
 //   - Requests wait up to 5 s for the first node to be discovered; see also Config.Restored.
-//   - Config.Upstream is used only if all nodes have been unreachable for 2 s, or were just found
-//     to be. Busy nodes yield cache.Busy instead, so that overload does not shift to the upstream.
+//   - Config.Upstream is used only if all nodes were unreachable for 2 s, in this or a recent
+//     request. Busy nodes yield cache.Busy instead, so that overload does not shift to upstream.
 //   - A download survives the loss of its node. It resumes on any node with the same SHA-256 or,
 //     during a fetch, on the next coordinator if its content starts with the bytes already sent. If
 //     the content differs or no node is left, Read returns an error other than io.EOF.
@@ -42,6 +41,7 @@ const smallTimeout = 5 * time.Minute
 // Peers sends requests to nodes and reports their health. *conns.Set implements it.
 type Peers interface {
 	Get(ctx context.Context, id string, req cache.Request, o wire.Options) (*cache.Object, error)
+	// Usable reports whether a node is up according to gossip and its circuit breaker is not open.
 	Usable(id string) bool
 	Stats(id string) conns.Stats
 	// Answers reports whether a node passes a quick health check.
@@ -69,8 +69,8 @@ type Config struct {
 	Conns Conns
 	// Upstream, if set, is used when no node is reachable.
 	Upstream Upstream
-	// Restored lets Upstream be used while no node is known, from 5 s after New. Set it if the
-	// purges and private patterns were restored from an earlier run.
+	// Restored allows the use of Upstream if no node is known 5 s after New. Set it if the purges
+	// and private patterns were restored from an earlier run.
 	Restored bool
 	// Private lists GOPRIVATE patterns of modules that are never requested from Upstream.
 	Private string
@@ -120,8 +120,8 @@ func New(cfg Config) *Cluster {
 	return c
 }
 
-// Run sends read repairs until ctx is done, then aborts all spools and frees their disk space. Get
-// also works before and after Run, but does not spool afterward.
+// Run tells replicas about objects that reads found missing, until ctx is done. It then aborts and
+// frees all spools. Get also works before and after Run, but does not spool afterward.
 func (c *Cluster) Run(ctx context.Context) error {
 	c.repairs.run(ctx)
 	c.spools.Close()

@@ -25,8 +25,8 @@ const (
 	stepFindCopy
 )
 
-// steps maps a node's error to the next step, for OnlyIfCached calls and for AllowFill calls by
-// kind of object. For a mutable object, a definite rejection is preferred over an outdated copy.
+// steps maps a node's error to the next step. The columns are OnlyIfCached calls, and AllowFill
+// calls by kind of object. For a mutable object, an error such as NotFound beats an outdated copy.
 var steps = [...]struct{ cached, immutable, mutable step }{
 	cache.Internal:  {stepNext, stepNext, stepNext},
 	cache.NotFound:  {stepFill, stepFindCopy, stepFail},
@@ -41,7 +41,7 @@ var steps = [...]struct{ cached, immutable, mutable step }{
 	cache.Purged:    {stepFail, stepFail, stepFail},
 }
 
-// stepAfter returns the step that follows err. Only a *cache.Error concerns the object itself.
+// stepAfter returns the step that follows err. Anything but a *cache.Error is a node failure.
 func stepAfter(err error, mode cache.Mode, immutable bool) step {
 	if e, ok := errors.AsType[*cache.Error](err); ok {
 		if int(e.Reason) >= len(steps) {
@@ -63,7 +63,7 @@ func stepAfter(err error, mode cache.Mode, immutable bool) step {
 	return stepNext
 }
 
-// isThrottled reports whether err is an upstream's rate limit rather than the overload of node.
+// isThrottled reports whether err is an upstream's rate limit, not overload of the given node.
 func isThrottled(err error, node string) bool {
 	e, ok := errors.AsType[*cache.Error](err)
 	return ok && e.Reason == cache.Busy && e.Source != "" && e.Source != node

@@ -26,8 +26,8 @@ var (
 
 func cacheError(r cache.Reason) error { return &cache.Error{Reason: r, Text: r.String()} }
 
-// threeNodes returns a region of three nodes and their IDs in rank order for name. Only the node at
-// rank first is in the gateway's zone, so reads go to it first.
+// threeNodes returns a region of three nodes and their IDs in rank order for name. Only the node
+// ranks[first] is in the gateway's zone, so reads go to it before the others.
 func threeNodes(t testing.TB, name string, first int) (f *fakeNodes, ranks []string) {
 	t.Helper()
 	var members []ring.Member
@@ -72,10 +72,10 @@ func TestEachNodeErrorLeadsToTheExpectedFailover(t *testing.T) {
 	tests := []struct {
 		name   string
 		target string
-		first  int // rank in the gateway's zone
+		first  int // rank of the only node in the gateway's zone
 		setup  func(ranks []*fakeNode)
 		calls  []string
-		want   cache.Reason // expected reason unless ok
+		want   cache.Reason // expected error reason, if ok is false
 		ok     bool
 	}{
 		{"cached on a near node", modName, 1, func(r []*fakeNode) { r[1].objects[modName] = data }, []string{"r1 cached"}, 0, true},

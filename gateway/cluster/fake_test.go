@@ -73,18 +73,18 @@ func (a nodeCall) String() string {
 // fakeNodes.change.
 type fakeNode struct {
 	member  ring.Member
-	down    bool // not usable
+	down    bool // Usable returns false for the node
 	stats   conns.Stats
 	objects map[string][]byte // objects on its disk, by target
 
 	err            error         // returned by every call
 	fillErr        error         // returned by AllowFill calls on a miss
 	negativeCached bool          // fillErr is a cached result, which a refresh bypasses
-	missErr        error         // returned by other calls on a miss
+	missErr        error         // returned by OnlyIfCached calls on a miss
 	silent         bool          // never responds
 	delay          time.Duration // time to respond
 	age            time.Duration // reported age of its objects
-	undated        bool          // its objects are synthesized: stale and without an age
+	undated        bool          // its objects are stale and have no age, like a list built from cached versions
 	// breakAt is the offset in the object at which this node's bodies fail with breakErr. Zero
 	// means never.
 	breakAt    int64

@@ -11,13 +11,13 @@ import (
 )
 
 const (
-	fanoutTTL  = time.Minute // how long a node's fanout hint is valid (cache.proto)
+	fanoutTTL  = time.Minute // how long a node's report that a version is hot stays valid (cache.proto)
 	maxFanouts = 4096
 	maxFanout  = ring.MaxReplicas + 3
 )
 
-// fanouts remembers the versions that nodes have reported as hot. The files of a version share a
-// partition, so they also share an entry.
+// fanouts remembers the versions that nodes have reported as frequently requested (hot). The files
+// of a version share a partition, so they also share an entry.
 type fanouts struct {
 	*lru.Cache[module.Version, hotVersion]
 }
@@ -27,7 +27,7 @@ type hotVersion struct {
 	since time.Time
 }
 
-// get returns the number of ranks over which to spread reads of t, or 0 to use only its replicas.
+// get returns how many top-ranked nodes should share the reads of t, or 0 for only its replicas.
 func (f fanouts) get(t target.Target) int {
 	if hot, ok := f.Peek(t.Module()); ok && canSpread(t.Kind) && time.Since(hot.since) <= fanoutTTL {
 		return hot.ranks
@@ -35,8 +35,8 @@ func (f fanouts) get(t target.Target) int {
 	return 0
 }
 
-// record stores a node's fanout hint for t. A hint of 0 does not clear the entry, because another
-// replica may still be under load.
+// record stores over how many nodes a replica wants reads of t to be spread. Zero does not clear
+// the entry, because another replica may still be under load.
 func (f fanouts) record(t target.Target, ranks uint32) {
 	if ranks > 0 && canSpread(t.Kind) {
 		f.Add(t.Module(), hotVersion{int(min(ranks, maxFanout)), time.Now()})

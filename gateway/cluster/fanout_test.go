@@ -25,7 +25,7 @@ func countCalls(t *testing.T, f *fakeNodes, read func(), times int) map[string]i
 	return counts
 }
 
-// A fanout hint in the response for the .mod also applies to the .zip.
+// A node reports the version as hot in its response for the .mod, which also affects the .zip.
 func TestReadsOfAHotVersionAreSpreadBeyondItsReplicasForAMinute(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

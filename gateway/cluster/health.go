@@ -37,7 +37,7 @@ func (s *search) check(ctx context.Context, g group) {
 	}
 }
 
-// passesCheck awaits and consumes the result of the node's health check. It is true without one.
+// passesCheck awaits and consumes the node's health check result. With no check, it returns true.
 func (s *search) passesCheck(ctx context.Context, id string) bool {
 	check := s.checks[id]
 	if check == nil {

@@ -8,8 +8,8 @@ import (
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 )
 
-// hedged calls first and, if that is slow and the budget allows, also second. The hedge never
-// starts a fill. If neither succeeds, hedged returns the error from first.
+// hedged calls the node first and, if it is slow and the budget allows, also the node second. The
+// hedge never starts a fill. If neither succeeds, hedged returns the first node's error.
 func (s *search) hedged(ctx context.Context, first, second candidate, mode cache.Mode) (reply, error) {
 	if second.id == "" {
 		ctx, cancel := context.WithCancel(ctx)
@@ -50,7 +50,7 @@ func (s *search) hedged(ctx context.Context, first, second candidate, mode cache
 				s.recordHedge(ctx, o)
 			}
 		}
-		// If first is down or busy, keep waiting for the hedge, which doubles as the failover.
+		// If the first node is down or busy, wait for the hedge, which doubles as the failover.
 		action := stepAfter(failed, mode, s.immutable)
 		if race.running == 0 || failed != nil && action != stepNext && action != stepRetry {
 			race.end("")

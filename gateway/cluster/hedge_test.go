@@ -14,8 +14,8 @@ import (
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 )
 
-// Without a hedge, an unresponsive coordinator costs wire.Silence and another replica costs its
-// first-message timeout. With a hedge, the cost is only the hedge delay.
+// Without a hedge, an unresponsive coordinator delays a read by wire.Silence, and any other replica
+// by its first-message timeout. With a hedge, the read waits only for the hedge delay.
 func TestUnresponsiveNodeDelaysAReadUntilHedgeOrTimeout(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -172,7 +172,8 @@ func TestRetryBudgetLimitsCallsToBusyNodes(t *testing.T) {
 				t.Fatalf("got %v, want the node's Busy error", err)
 			}
 		}
-		// 1000 first attempts, 50 retries from the initial budget, and 10% earned.
+		// Expect 1000 first attempts, 50 retries from the initial budget, and one more per 10
+		// requests.
 		if got := len(f.takeCalls()); got < 1140 || got > 1160 {
 			t.Errorf("%d calls for 1000 requests, want 1150", got)
 		}

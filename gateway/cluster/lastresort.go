@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	maxLastResorts = 32               // concurrent direct upstream fetches
-	permitWait     = 30 * time.Second // maximum wait for a permit; matches how long a node queues a fill
+	maxLastResorts = 32               // maximum concurrent fetches from upstream that bypass the nodes
+	permitWait     = 30 * time.Second // maximum wait for one of those fetch slots; matches how long a node queues a fill
 )
 
 // findOrFetch is like find, except that a gateway with Config.Restored uses upstream while no node

@@ -43,8 +43,7 @@ func (u *slowUpstream) count(n int) int {
 	return u.peak
 }
 
-// Requests beyond the limit of 32 wait for a permit, and fail with Busy only if that wait times
-// out.
+// Requests beyond the limit of 32 wait for a slot, and fail with Busy only if that wait times out.
 func TestDirectUpstreamFetchesQueueBeyondTheLimit(t *testing.T) {
 	t.Parallel()
 	for _, serves := range []bool{true, false} {
@@ -113,7 +112,7 @@ func TestGatewayDoesNotFetchFromUpstreamIfAHedgedNodeIsBusy(t *testing.T) {
 	})
 }
 
-// The working node is marked as down, but must still be tried first.
+// The only working node is marked as down, but must still be tried before upstream.
 func TestGatewayDoesNotFetchFromUpstreamWhileAnyNodeResponds(t *testing.T) {
 	t.Parallel()
 	for rank := range 4 {

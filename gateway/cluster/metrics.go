@@ -58,7 +58,7 @@ func (m *metrics) failover(err error) { m.failovers.WithLabelValues(failoverReas
 
 func (m *metrics) repaired(result string) { m.repairs.WithLabelValues(result).Inc() }
 
-// spread counts the result of a request for a hot object to a spare rank.
+// spread counts the result of a request for a hot object to a node that is not its replica.
 func (m *metrics) spread(err error) {
 	result := "ok"
 	switch {

@@ -64,7 +64,7 @@ func (c *outageCache) drop(match func(string) bool) {
 	})
 }
 
-// record returns a body for obj that caches it, up to cache.MaxText, once it is read completely.
+// record wraps obj.Body so that it is cached once fully read, unless it exceeds cache.MaxText.
 func (c *outageCache) record(name string, obj *cache.Object) io.ReadCloser {
 	if obj.Size > cache.MaxText {
 		return obj.Body

@@ -16,7 +16,7 @@ import (
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 )
 
-// A second client causes a spool if it overlaps with the first or arrives within 10 s.
+// A zip is spooled if a second client overlaps with the first or arrives within 10 s of it.
 func TestZipIsSpooledOnlyForASecondClient(t *testing.T) {
 	t.Parallel()
 	data := pattern(1 << 20)

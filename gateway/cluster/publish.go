@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	publishRetryFor   = time.Minute // measured from when every node has failed once
+	publishRetryFor   = time.Minute // how long to keep retrying after every node has failed once
 	publishRetryDelay = 200 * time.Millisecond
 )
 

@@ -12,7 +12,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 )
 
-// Spools that are still being written are aborted, and spools of other zips are kept.
+// A purged zip's spool is aborted even while it is being written.
 func TestPurgeDiscardsOnlyTheSpoolsOfPurgedZips(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -52,7 +52,7 @@ func (r *race) start(ctx context.Context, q query, n candidate, mode cache.Mode)
 	go func() { r.outcomes <- r.c.call(ctx, cancel, q, n, mode) }()
 }
 
-// end cancels all calls except that to winner, which may be empty, and closes unreceived replies.
+// end cancels all calls except the one to node winner, if any, and closes unreceived replies.
 func (r *race) end(winner string) {
 	for id, cancel := range r.calls {
 		if id != winner {
@@ -105,9 +105,9 @@ func (c *Cluster) get(ctx context.Context, id string, req cache.Request, o wire.
 }
 
 // firstTimeout returns the timeout for n's first message, or 0 for the default, wire.Silence. A
-// short timeout must still allow for the first heartbeat of a fill that the call joins. The default
-// applies if the call may start a fill or goes to another region, where failing over early costs
-// more than waiting, unless the node is believed to be down.
+// short timeout still outlasts one heartbeat, in case the call joins a fill. The default applies if
+// n is believed to be up and the call may start a fill or goes to another region, because failing
+// over early then costs more than waiting.
 func firstTimeout(n candidate, mode cache.Mode) time.Duration {
 	if n.usable && (n.far || mode == cache.AllowFill) {
 		return 0

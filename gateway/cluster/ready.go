@@ -18,12 +18,12 @@ const (
 	discoveryTimeout      = 5 * time.Second
 	discoveryPollInterval = 20 * time.Millisecond
 
-	maxReadyChecks        = 3 // nodes that Ready checks
+	maxReadyChecks        = 3 // maximum nodes that Ready sends a health check to
 	unreachableRetryAfter = 3 * time.Second
 )
 
-// awaitDiscovery waits until a node is known, because a new gateway knows none and the go command
-// never retries. It fails only if ctx ends; after a timeout, the search reports the error.
+// awaitDiscovery waits up to discoveryTimeout until a node is known, because a new gateway knows
+// none and the go command never retries. A timeout is not an error; only the end of ctx is.
 func (c *Cluster) awaitDiscovery(ctx context.Context) error {
 	for {
 		if slices.ContainsFunc(c.cfg.View.View().Members(), isServing) {
@@ -81,7 +81,7 @@ func (c *Cluster) anyHealthy(ids []string) bool {
 	return false
 }
 
-// Reachable returns the number of usable nodes.
+// Reachable returns the number of nodes that are believed to be reachable and are not joining.
 func (c *Cluster) Reachable() int {
 	_, usable := c.nodes()
 	return len(usable)
@@ -90,7 +90,7 @@ func (c *Cluster) Reachable() int {
 // isServing reports whether m can serve requests. A joining node does not have its data yet.
 func isServing(m ring.Member) bool { return m.State != ring.Joining }
 
-// nodes returns the number of known serving nodes and the IDs of the usable ones.
+// nodes counts the known nodes that are not joining, and lists those believed to be reachable.
 func (c *Cluster) nodes() (known int, usable []string) {
 	for _, m := range c.cfg.View.View().Members() {
 		if !isServing(m) {

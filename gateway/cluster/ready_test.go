@@ -21,7 +21,7 @@ func TestGatewayIsNotReadyWhileTheOnlyNodeIsJoining(t *testing.T) {
 	}
 }
 
-// lateNodes returns no view before the time at.
+// lateNodes returns a nil view until the time in its field at.
 type lateNodes struct {
 	*fakeNodes
 

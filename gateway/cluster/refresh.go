@@ -11,8 +11,8 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// All attempts fit into a webhook's 10 s deadline, and each outlasts the 2 s for which a node
-// waits for its peers to confirm.
+// Three attempts of 3 s fit into a webhook's 10 s deadline. Each is longer than the 2 s that a node
+// waits for its peers to confirm the refresh.
 const (
 	refreshAttempts = 3
 	refreshTimeout  = 3 * time.Second // per node

@@ -13,7 +13,8 @@ import (
 	"github.com/ringmod/ringmod/internal/refresh"
 )
 
-// hangingConns blocks the first calls until they are canceled, and accepts later ones.
+// hangingConns blocks as many calls as hang specifies until they are canceled, and accepts the
+// rest.
 type hangingConns struct {
 	grpc.ClientConnInterface
 

@@ -25,8 +25,8 @@ const (
 	repairInterval   = time.Minute            // minimum time between repairs of the same object on the same node
 	repairBatchDelay = 100 * time.Millisecond // time to collect repairs into a batch
 	repairTimeout    = 2 * time.Second        // per call
-	maxRepairs       = 1024                   // queue length, and maximum per call (peer.proto)
-	maxRecentRepairs = 8192                   // recent repairs remembered
+	maxRepairs       = 1024                   // maximum repairs in the queue, and in one call (peer.proto)
+	maxRecentRepairs = 8192                   // maximum repairs remembered to enforce repairInterval
 )
 
 // repairs notifies replicas of objects that they lack and another node in their region has. It is
@@ -54,8 +54,8 @@ func newRepairs(c *Cluster) *repairs {
 	return &repairs{c: c, queue: make(chan repair, maxRepairs), recent: recent}
 }
 
-// queueRepairs queues a read repair for each replica in the region of r's node that reported a
-// miss. It does so only if r came from disk, because a fill is announced anyway when it completes.
+// queueRepairs queues an announcement of r's object for each replica in r's region that reported a
+// miss. It does so only if r came from disk, because a completed fill is announced anyway.
 func (s *search) queueRepairs(r reply) {
 	if s.cfg.Conns == nil || len(s.missed) == 0 || !s.immutable || r.Object == nil || r.Source != cache.Disk ||
 		r.Size < 0 || r.SHA256 == [32]byte{} {

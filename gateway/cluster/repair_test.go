@@ -70,7 +70,7 @@ func (f *announceRecorder) check(want ...string) {
 	f.lines = nil
 }
 
-// startWithRepairs runs a Cluster whose read repairs are recorded.
+// startWithRepairs runs a Cluster and records the announcements it sends to replicas that missed.
 func startWithRepairs(t *testing.T, nodes *fakeNodes) (*cluster.Cluster, *announceRecorder) {
 	t.Helper()
 	f := &announceRecorder{t: t}

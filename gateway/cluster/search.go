@@ -14,15 +14,15 @@ import (
 )
 
 const (
-	// lastResortDelay is how long a request retries failing nodes before it uses the last resort.
-	// Later requests skip that delay until outageTTL passes without such a failure.
+	// lastResortDelay is how long a request retries failing nodes before it tries Config.Upstream.
+	// Later requests skip that delay until outageTTL passes without all nodes failing.
 	lastResortDelay = 2 * time.Second
 	outageTTL       = 10 * time.Second
-	// copyTimeout is how long other replicas have to return a copy after a failed fill. Unusable
-	// ones are tried next, and get only unusableCopyTimeout if they are all in this region.
+	// copyTimeout is how long other replicas have to return a copy after a failed fill. Replicas
+	// believed to be down are tried next, for only unusableCopyTimeout if all are in this region.
 	copyTimeout         = 2 * time.Second
 	unusableCopyTimeout = 500 * time.Millisecond
-	maxCopyRequests     = 16 // concurrent requests for a copy
+	maxCopyRequests     = 16 // maximum concurrent requests for a copy
 )
 
 // query is a request together with the options that control how it is routed.
@@ -31,10 +31,10 @@ type query struct {
 	resume       *wire.Resume // position to continue from; if nil, the object is read from the start
 	fill         bool         // go directly to the coordinator
 	copiesOnly   bool         // only look for cached copies on replicas
-	slow         bool         // the body may be read slowly
-	spread       int          // number of ranks to read a hot object from; if 0, only replicas
+	slow         bool         // a client may read the body slowly; sets wire.Options.Narrow
+	spread       int          // number of top-ranked nodes that share the reads of a hot object; if 0, only replicas
 	avoid        string       // a node that just failed; skipped in the first round
-	assumeUsable string       // a node that just responded, and so is usable regardless of gossip
+	assumeUsable string       // a node that just responded, and so counts as reachable regardless of gossip
 }
 
 var errExhausted = errors.New("no node can serve the request")
@@ -77,8 +77,8 @@ func (c *Cluster) findCopy(ctx context.Context, q query) (reply, error) {
 	return reply{}, errNoCopy
 }
 
-// find requests an object from the cluster, with failover, retries and the last resort. The error
-// is a *cache.Error or the context's error, or errNoCopy if q.copiesOnly is set.
+// find requests an object from the nodes, with failover and retries, and finally Config.Upstream.
+// The error is a *cache.Error or the context's error, or errNoCopy if q.copiesOnly is set.
 func (c *Cluster) find(ctx context.Context, q query) (reply, error) {
 	if q.copiesOnly {
 		return c.findCopy(ctx, q)
@@ -91,11 +91,11 @@ func (c *Cluster) find(ctx context.Context, q query) (reply, error) {
 	defer w.done()
 	retryFor := lastResortDelay
 	if since := c.lastOutage.Load(); q.avoid == "" && since != nil && w.start.Sub(*since) < outageTTL {
-		retryFor = 0 // an outage is in progress, so go to the last resort after one round
+		retryFor = 0 // an outage is in progress, so try each node only once before Config.Upstream
 	}
 	q.spread = c.fanouts.get(q.req.Target)
 	s := c.newSearch(q)
-	var lastResortErr error // error from the last resort; nil until it is tried
+	var lastResortErr error // error from c.lastResort; nil until it is called
 	for {
 		r, err := s.round(ctx, &w)
 		switch {
@@ -135,7 +135,7 @@ func (c *Cluster) find(ctx context.Context, q query) (reply, error) {
 	}
 }
 
-// awaitReplicas waits for a copy after a spare rank failed to fill, if no replica is responsive.
+// awaitReplicas waits for a copy after a failed fill, but only if all replicas are unresponsive.
 func (s *search) awaitReplicas(ctx context.Context, w *waiter, view *ring.View, p ring.Partition) (reply, bool) {
 	if !s.immutable || s.req.Mode != cache.AllowFill || s.req.Ahead {
 		return reply{}, false
@@ -197,7 +197,7 @@ func (s *search) round(ctx context.Context, w *waiter) (reply, error) {
 	return reply{}, errExhausted
 }
 
-// copyOr returns a copy from any region, or else err, the failure of a fill.
+// copyOr returns a copy from a replica in any region. If there is none, it returns err.
 func (s *search) copyOr(ctx context.Context, w *waiter, view *ring.View, p ring.Partition, err error) (reply, error) {
 	if r, ok := s.searchReplicas(ctx, view, p); ok {
 		return r, nil
@@ -236,13 +236,13 @@ func (s *search) tryGroup(ctx context.Context, g group) (reply, step, error) {
 			return reply{}, stepFail, ctx.Err()
 		}
 		action := stepAfter(err, mode, s.immutable)
-		if isThrottled(err, first.id) { // filling elsewhere would evade the limit
+		if isThrottled(err, first.id) { // filling on another node would evade upstream's rate limit
 			action = stepFindCopy
 		}
 		switch action {
 		case stepFill:
 			s.missed = append(s.missed, first.id)
-			if s.spread > first.rank && !first.replica { // the spare rank now copies the hot object; fall back to the replicas
+			if s.spread > first.rank && !first.replica { // this non-replica will now make a hot copy; use the replicas for this request
 				s.spread = 0
 				continue
 			}
@@ -288,7 +288,7 @@ func (s *search) choose(g group, filling bool) (first, second candidate, mode ca
 	return first, second, mode
 }
 
-// recordFailure excludes n from the rest of the round and accounts for the failover.
+// recordFailure excludes n from the rest of the round and updates the metrics and retry budget.
 func (s *search) recordFailure(ctx context.Context, n candidate, err error, action step) {
 	s.failed = append(s.failed, n.id)
 	if unresponsive(err) {
@@ -315,7 +315,7 @@ func (s *search) allowRetry() bool {
 }
 
 // searchReplicas requests a copy from the untried replicas of all regions, so that a build does not
-// fail while a copy exists. Unusable nodes are tried too, last, because gossip may be wrong.
+// fail while a copy exists. Nodes believed to be down are tried last, as gossip may be wrong.
 func (s *search) searchReplicas(ctx context.Context, view *ring.View, p ring.Partition) (reply, bool) {
 	usable, rest := s.holders(view, p)
 	if r, ok := s.anyOf(ctx, usable, copyTimeout); ok {
@@ -362,7 +362,7 @@ func (s *search) anyOf(ctx context.Context, nodes []candidate, limit time.Durati
 	return best.reply, best.Object != nil
 }
 
-// holders returns the untried replicas of all regions, up to maxCopyRequests in each result.
+// holders returns the untried replicas, split by Peers.Usable, up to maxCopyRequests of each.
 func (s *search) holders(view *ring.View, p ring.Partition) (usable, rest []candidate) {
 	for g := range s.selector.groups(view, p) {
 		for _, n := range g.without(s.failed).without(s.missed).ranks {

@@ -35,10 +35,10 @@ func TestSpoolLimitEvictsOnlyIdleSpools(t *testing.T) {
 		checkSpools(t, reg, 2, 10<<20)
 		f.takeCalls()
 		checkGet(t, c, reqs[1], data)
-		checkCalls(t, f) // still spooled; the oldest was evicted instead
+		checkCalls(t, f) // no calls: reqs[1] is still spooled, because only the oldest spool was evicted
 		first, third := open(t, c, reqs[1]), open(t, c, reqs[2])
 		checkGet(t, c, reqs[3], data)
-		checkCalls(t, f, "n1 fill", "n1 fill") // requested again after its size turned out not to fit
+		checkCalls(t, f, "n1 fill", "n1 fill") // the zip did not fit into a spool, so it was requested again to be streamed
 		checkSpools(t, reg, 2, 10<<20)
 		first.Body.Close()
 		third.Body.Close()
@@ -105,7 +105,7 @@ func TestClientsResumeWhenASpoolOutgrowsTheLimit(t *testing.T) {
 	}
 }
 
-// The directory is tried again after 30 s.
+// Spooling is attempted again after 30 s, and succeeds once the directory exists.
 func TestZipsAreStreamedWhileTheSpoolDirIsMissing(t *testing.T) {
 	t.Parallel()
 	data := pattern(1 << 20)

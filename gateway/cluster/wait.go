@@ -29,8 +29,8 @@ type outages struct {
 
 type outage struct{ since, last time.Time }
 
-// record notes that a request is waiting for the given nodes and returns the latest start among
-// their outages. An outage that was not observed for outageTTL may have ended, so it starts over.
+// record notes that a request is waiting for the given nodes, and returns when the most recent of
+// their outages began. An outage not observed for outageTTL may have ended, so it starts over.
 func (o *outages) record(ids []string) (since time.Time) {
 	now := time.Now()
 	for _, id := range ids {

@@ -23,7 +23,7 @@ func TestRequestWaitsForTheOnlyNodeToRecover(t *testing.T) {
 		"restarting": func(n *fakeNode) { n.err = unavailable },
 	} {
 		for _, name := range []string{zipName, modName, listName} {
-			for _, lastResort := range []cluster.Upstream{nil, &fakeUpstream{}} { // this upstream lacks the module
+			for _, lastResort := range []cluster.Upstream{nil, &fakeUpstream{}} { // no upstream, or one that lacks the module
 				t.Run(fault, func(t *testing.T) {
 					synctest.Test(t, func(t *testing.T) {
 						f := newNodes(t, "eu/a/n1")

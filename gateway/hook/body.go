@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	maxPaths   = 8  // module paths taken from one payload
-	maxModules = 16 // ?module= parameters in the webhook URL
+	maxPaths   = 8  // maximum module paths taken from one payload
+	maxModules = 16 // maximum ?module= parameters in the webhook URL
 )
 
 func eventOf(h http.Header) string {
@@ -72,7 +72,7 @@ func isForm(h http.Header) bool {
 func payloadOf(h http.Header, body []byte) []byte {
 	if isForm(h) {
 		form, _ := url.ParseQuery(string(body))            // a partial result is good enough
-		if payload := form.Get("payload"); payload != "" { // curl declares any body as a form by default
+		if payload := form.Get("payload"); payload != "" { // otherwise use the raw body, which curl labels as a form by default
 			return []byte(payload)
 		}
 	}
@@ -80,7 +80,7 @@ func payloadOf(h http.Header, body []byte) []byte {
 }
 
 // pathsOf returns the possible module path prefixes of the repository in a push payload. It adds
-// variants in lower case, as some hosts ignore case, and with ".git", which can mark the root.
+// variants in lower case, as some hosts ignore case, and with the optional ".git" suffix.
 func pathsOf(payload []byte) ([]string, error) {
 	var push struct{ Repository, Project repository }
 	if err := json.Unmarshal(payload, &push); err != nil {

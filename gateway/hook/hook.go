@@ -1,14 +1,14 @@
-// Package hook receives push webhooks from GitHub, GitLab, Gitea, Forgejo and compatible code hosts.
+// Package hook receives push webhooks from GitHub, GitLab, Gitea, Forgejo and compatible code
+// hosts.
 //
-// A webhook only triggers a refresh, so a false one costs an upstream request and cannot cause a
+// A webhook only triggers a refresh, so a spurious one costs an upstream request and cannot cause a
 // wrong response. The handler of POST /-/hooks/push guarantees the following:
-//
 //   - A webhook must be signed with one of the Secrets. Comparisons take constant time.
 //   - A duplicate delivery, identified by its ID or body, is ignored and returns 200. Each gateway
 //     remembers 4,096 deliveries for up to a day.
-//   - If no node is reachable, the webhook returns 202 and is retried for 10 minutes, because hosts
-//     such as GitHub send it only once. At most 64 are retried concurrently. A dropped delivery is
-//     forgotten, so it can be redelivered.
+//   - If no node is reachable, the handler returns 202 and retries for 10 minutes, because hosts
+//     such as GitHub send a webhook only once. At most 64 are retried concurrently. If the handler
+//     gives up, a redelivery does not count as a duplicate.
 //   - Each path is refreshed at most once per second. Webhooks within that second share the next
 //     refresh.
 package hook
@@ -36,14 +36,14 @@ import (
 
 const (
 	maxBody       = 1 << 20          // bytes; only pushes of hundreds of commits are larger
-	maxConcurrent = 64               // webhooks being handled concurrently
+	maxConcurrent = 64               // maximum webhooks handled concurrently
 	timeout       = 10 * time.Second // for reading a body, and for each refresh
 )
 
 // Config configures a Handler.
 type Config struct {
 	Secrets *Secrets // required
-	// Refresh (required) invalidates the lists and queries of s. Its errors go into the response.
+	// Refresh (required) invalidates the cached documents of s. Its errors go into the response.
 	Refresh func(ctx context.Context, s refresh.Subject) error
 	Logger  *slog.Logger // if nil, nothing is logged
 }
@@ -95,7 +95,7 @@ func (h *Handler) handle(w http.ResponseWriter, r *http.Request) response {
 	if !isSigned(r.Header) {
 		return response{http.StatusForbidden, "missing signature: configure the webhook with a secret from --hook-secret-file"}
 	}
-	// Only the writers in tests lack deadline support.
+	// The error is ignored because only ResponseWriters in tests lack deadline support.
 	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(timeout))
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
 	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {

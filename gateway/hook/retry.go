@@ -9,7 +9,7 @@ import (
 
 const (
 	retryFor    = 10 * time.Minute // stated in the 202 response
-	maxRetrying = 64               // webhooks being retried concurrently
+	maxRetrying = 64               // maximum webhooks retried concurrently
 )
 
 var retryBackoff = work.Backoff{Min: time.Second, Max: 30 * time.Second}

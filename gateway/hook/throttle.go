@@ -15,7 +15,7 @@ import (
 
 const (
 	refreshInterval = time.Second // minimum time between refreshes of one path
-	maxLimiters     = 1024        // paths whose rate limiter is kept
+	maxLimiters     = 1024        // maximum paths whose rate limiter is kept
 
 	maxSeen = 4096
 	seenTTL = 24 * time.Hour
@@ -49,7 +49,7 @@ type deliveries struct {
 	all *lru.Cache[[sha256.Size]byte, time.Time] // hash of an ID or body to the time it was seen
 }
 
-// add records a delivery, or reports a replay if its ID or body was seen before. forget undoes it.
+// add records a delivery unless its ID or body was seen before. Calling forget removes the record.
 func (d *deliveries) add(id string, body []byte) (forget func(), replayed bool) {
 	keys := [][sha256.Size]byte{sha256.Sum256(append([]byte("body:"), body...))}
 	if id != "" {

@@ -9,23 +9,23 @@ import (
 const (
 	// minVotes is the number of modules that must require a version before its zip is predicted.
 	minVotes = 2
-	smallZip = 1 << 20 // assumed size in bytes of a zip predicted by votes
-	// minPairs is the number of zip requests, each followed by its go.mod, that indicate a build.
+	smallZip = 1 << 20 // assumed size in bytes of a zip that is prefetched because of minVotes
+	// minPairs is how many zips must be followed by their go.mod before "go build" is assumed.
 	minPairs = 2
 )
 
-// build tracks the request pattern of go build: a zip as soon as an import needs it, then its
+// build tracks the request pattern of "go build": a zip as soon as an import needs it, then its
 // go.mod, and finally all .info files. The gateway cannot see the main module's requirements.
 type build struct {
 	pairs  int
-	zips   []module.Version // requested before their go.mod, and awaiting confirmation that this is a build
+	zips   []module.Version // zips requested before their go.mod, kept until pairs reaches minPairs
 	newest versions
 	votes  map[module.Version]int  // number of modules in the build that require each version
 	voters map[module.Version]bool // modules whose requirements are counted in votes
 }
 
-// observeZip predicts the pending zips and, once the run is known to be a build, the .mod and .info
-// of each requested zip.
+// observeZip records a request for the zip of m and predicts the zips in c.infos.zipCandidates.
+// Once the client looks like "go build", it also predicts each requested zip's .mod and .info.
 func (c *run) observeZip(m module.Version) {
 	c.predictZips()
 	b := &c.build
@@ -42,8 +42,8 @@ func (c *run) observeZip(m module.Version) {
 	b.zips = nil
 }
 
-// vote counts the requirements of m once. If several modules require the newest known version of a
-// dependency, the main module probably does too, so its zip is prefetched speculatively.
+// vote counts m's requirements, once per m. If several modules require the newest known version of
+// a dependency, the main module probably does too, so its zip is prefetched speculatively.
 func (c *run) vote(m module.Version, requires []module.Version) {
 	b := &c.build
 	if len(requires) == 0 || b.voters[m] || len(b.voters) >= maxNames {

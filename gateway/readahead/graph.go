@@ -8,12 +8,12 @@ import (
 )
 
 const (
-	// minRoots is the number of root go.mod requests that indicate a module graph is being loaded.
+	// minRoots is how many go.mod requests must arrive before .info files and zips are predicted.
 	minRoots = 32
-	// maxDepth limits the levels of requirements that tentative predictions follow.
+	// maxDepth limits how many levels of requirements are followed for tentativeMod predictions.
 	maxDepth  = 2
 	maxRecent = 64
-	largeZip  = 16 << 20 // assumed size in bytes of a root's zip
+	largeZip  = 16 << 20 // assumed size in bytes of the zip of a module that the main module requires
 )
 
 // graph tracks a go command that is loading the module graph. It first requests the go.mod files of
@@ -25,8 +25,8 @@ type graph struct {
 	concurrency int // peak number of concurrent go.mod requests
 	roots       []module.Version
 	recent      []string // module paths of the most recent requests
-	pastRoots   bool     // the go command has moved past the roots
-	mixed       bool     // several go commands seem to share the run
+	pastRoots   bool     // the go command has finished requesting the main module's requirements
+	mixed       bool     // paths arrive out of order, so several go commands seem to share the client address
 
 	selected versions                // newest versions according to the go.mod files that the go command reads
 	newest   versions                // newest versions among requested and tentatively predicted go.mod files
@@ -59,7 +59,7 @@ func (c *run) observeMod(m module.Version) {
 	}
 }
 
-// predictRootFiles predicts the .info and zip of each root, once there are minRoots of them.
+// predictRootFiles predicts the .info and zip of graph.roots once it has minRoots entries.
 func (c *run) predictRootFiles() {
 	roots := c.graph.roots
 	switch n := len(roots); {
@@ -74,9 +74,9 @@ func (c *run) predictRootFiles() {
 	}
 }
 
-// predictFromMod makes predictions from a go.mod file. If certain is set, the go command loads it
-// for its graph and will request what modgraph.Mod.Next returns. Other requirements are tentative:
-// they are requested only if the main module has them too, often at a newer version.
+// predictFromMod predicts requests from the go.mod of m. If certain is set, the go command loads
+// that file and will request the versions from modgraph.Mod.Next. Other requirements are only
+// tentative: they are requested if the main module has them too, often at a newer version.
 func (c *run) predictFromMod(m module.Version, text []byte, depth int, certain bool) {
 	mod, err := modgraph.Parse(text)
 	switch {
@@ -119,14 +119,14 @@ func (c *run) predictUnpruned(next []module.Version) {
 	}
 }
 
-// isObsolete reports whether a tentative go.mod prediction is no longer useful, because a newer
-// version is known or the go command has passed its path.
+// isObsolete reports whether prefetching the go.mod t is no longer useful, because a newer version
+// is known or the go command, which requests paths in sorted order, is already past it.
 func (g *graph) isObsolete(t target.Target) bool {
 	return g.pastRoots || g.newest[t.Path] != t.Version || !g.mixed && t.Path < g.passed()
 }
 
-// passed returns a path that the go command has already passed, or "". It skips the most recent
-// requests, because concurrent ones arrive out of order.
+// passed returns a module path that the go command's sorted requests have already gone past, or "".
+// It skips the most recent requests, because concurrent ones arrive out of order.
 func (g *graph) passed() string {
 	if len(g.recent) <= g.concurrency {
 		return ""

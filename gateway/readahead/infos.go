@@ -13,8 +13,8 @@ import (
 // and concurrent ones predict more .info files.
 const minInfos = 8
 
-// infos tracks the .info requests of a run. go mod download sends them sequentially and then
-// requests the zips. go list -m all and update bots send them concurrently and need no zips.
+// infos tracks a client's .info requests. "go mod download" sends them sequentially and then
+// requests the zips. "go list -m all" and update bots send them concurrently and need no zips.
 type infos struct {
 	requests     int
 	pending      int    // requests in progress
@@ -54,7 +54,7 @@ func (c *run) observeInfo(m module.Version, conn uint64) {
 	}
 }
 
-// predictSelected predicts the .info of each module after m, in the order of go list -m all.
+// predictSelected predicts the .info of each selected version whose path sorts after m's.
 func (c *run) predictSelected(m module.Version) {
 	for _, path := range slices.Sorted(maps.Keys(c.graph.selected)) {
 		if path > m.Path {
@@ -82,8 +82,8 @@ func (c *run) recordList(path string, text []byte) {
 	i.lists[path] = &listing{text: text}
 }
 
-// recordInfo makes the zip of m a candidate if m is a selected version, and predicts all candidates
-// once the run looks like go mod download.
+// recordInfo adds m to zipCandidates if it is the newest required version of its module. Once the
+// client looks like "go mod download", it predicts the zips of all candidates.
 func (c *run) recordInfo(m module.Version) {
 	i := &c.infos
 	if c.requested[nameOf(m, target.Zip)] || c.graph.selected[m.Path] != m.Version || len(i.zipCandidates) >= maxNames {

@@ -13,13 +13,13 @@ const (
 	maxItems       = 1 << 16
 )
 
-// ledger enforces the waste budget by counting the fetched and the unused bytes of the last hour.
+// ledger limits wasted prefetches by counting the fetched and the unused bytes of the last hour.
 type ledger struct {
 	metrics     *metrics
 	minutes     [60]minute
 	items       map[string]*item // running prefetches, and completed ones that no client has requested yet
 	order       []*item          // completed prefetches, oldest first
-	speculative int64            // total size of the speculative items
+	speculative int64            // total size of the items of class speculativeZip
 }
 
 // minute holds the byte counts of one minute, numbered from the Unix epoch.
@@ -47,7 +47,7 @@ func (l *ledger) overBudget(now time.Time) bool {
 	return unused > fetched/wasteDivisor+wasteAllowance
 }
 
-// canAfford reports whether the budget covers size more bytes even if all speculation is wasted.
+// canAfford reports whether size more bytes fit the waste limit if no speculative zip is used.
 func (l *ledger) canAfford(now time.Time, size int64) bool {
 	fetched, unused := l.lastHour(now)
 	return unused+l.speculative+size <= fetched/wasteDivisor+wasteAllowance
@@ -129,7 +129,7 @@ func (l *ledger) forget(i *item) {
 	delete(l.items, i.target.String())
 }
 
-// use records a client request, and returns the item if this is the first request for a prefetch.
+// use marks a prefetched object as requested. It returns its item on the first request, else nil.
 func (l *ledger) use(name string) *item {
 	i := l.items[name]
 	if i == nil || i.used {
@@ -143,7 +143,7 @@ func (l *ledger) use(name string) *item {
 	return i
 }
 
-// expire counts items as unused if they are older than unusedAfter or beyond maxItems.
+// expire counts the oldest items as wasted once unusedAfter has passed or maxItems is exceeded.
 func (l *ledger) expire(now time.Time) {
 	for len(l.order) > 0 && (l.order[0].used || now.Sub(l.order[0].at) > unusedAfter || len(l.order) > maxItems) {
 		i := l.order[0]

@@ -27,7 +27,7 @@ type prediction struct {
 }
 
 // window limits the prefetches of one class that no client has requested yet. size is the number
-// that may still be started.
+// that may still be started, and limit is its maximum.
 type window struct{ size, limit int }
 
 var initialWindows = [numClasses]window{likelyFile: {256, 1024}, tentativeMod: {256, 1024}, likelyZip: {48, 512}, deferredInfo: {512, 1024}, speculativeZip: {64, 256}} //nolint:gochecknoglobals // constant
@@ -62,8 +62,8 @@ func (l *predictions) put(m module.Version, kind target.Kind, p prediction) {
 	}
 }
 
-// next removes and returns the highest-priority prediction whose window is open. It discards those
-// already requested or skipped. A speculative zip stays queued until canAfford accepts its size.
+// next pops the highest-priority prediction whose class has room in its window, discarding any that
+// were requested or satisfy skip. A speculative zip stays queued until canAfford accepts it.
 func (l *predictions) next(skip func(prediction) bool, canAfford func(size int64) bool) (prediction, bool) {
 	for class := range l.queues {
 		for l.windows[class].size > 0 && len(l.queues[class]) > 0 {

@@ -25,9 +25,9 @@ const (
 	idleTimeout      = 10 * time.Second // a run ends after this long without a request
 	backoff          = time.Second      // a run's pause after a failed prefetch; also the minimum time between sweeps
 	maxRuns          = 512
-	maxTotalNames    = 1 << 19 // names tracked by all runs, about 60 MB
-	maxFetchesPerRun = 40      // concurrent prefetches per run
-	maxFetches       = 256     // concurrent prefetches in total
+	maxTotalNames    = 1 << 19 // maximum target names tracked by all runs, about 60 MB
+	maxFetchesPerRun = 40      // maximum concurrent prefetches per run
+	maxFetches       = 256     // maximum concurrent prefetches in total
 )
 
 // Object is the result of a prefetch.
@@ -86,8 +86,8 @@ func (r *Reader) Close() {
 	r.fetches.Wait()
 }
 
-// Client identifies a go command. Requests of the zero Client use prefetched objects and add to the
-// fetched bytes, but never start or steer a run.
+// Client identifies a go command. Requests with the zero Client can use prefetched objects and add
+// to the prefetch budget, but never cause predictions.
 type Client struct {
 	ID   uint64 // the same for all of the client's requests
 	Conn uint64 // identifies a connection that carries one request at a time; 0 if unknown
@@ -126,7 +126,7 @@ func (r *Reader) Ask(client Client, t target.Target, inMemory bool) *Question {
 	return q
 }
 
-// touch keeps c, which may be nil, from expiring, and sweeps other runs. r.mu must be held.
+// touch keeps c, if not nil, from expiring, and removes idle runs. r.mu must be held.
 func (r *Reader) touch(c *run) {
 	now := time.Now()
 	if c != nil {
@@ -135,10 +135,10 @@ func (r *Reader) touch(c *run) {
 	r.sweep(now)
 }
 
-// Answer records the response. text is its body, or nil for a zip. If missed, the request waited
-// for a fetch, and size counts as fetched bytes; only one request per fetch may report a size.
+// Answer records the response. text is its body, or nil for a zip. missed means that the request
+// waited for a fetch; size then adds to the prefetch budget, so report it only once per fetch.
 //
-// Each Question needs a call to Answer or Failed. Later calls, as after a transfer, only add size.
+// Each Question needs a call to Answer or Failed. Repeated calls only add size to the budget.
 func (q *Question) Answer(text []byte, size int64, missed bool) {
 	if q == nil {
 		return
@@ -178,7 +178,7 @@ func (r *Reader) Follows(k target.Kind, inMemory bool) bool {
 	return k == target.Info || k == target.Mod || k == target.Zip || k == target.List
 }
 
-// runFor returns or creates the client's run. It returns nil at a limit. r.mu must be held.
+// runFor returns the client's run, creating it if the limits allow, or nil. r.mu must be held.
 func (r *Reader) runFor(client uint64) *run {
 	r.sweep(time.Now())
 	c := r.runs[client]
@@ -205,7 +205,7 @@ func (r *Reader) sweep(now time.Time) {
 	r.ledger.expire(now)
 }
 
-// startFetches starts c's predictions as far as the limits and budget allow. r.mu must be held.
+// startFetches prefetches c's predictions as far as limits and budget allow. r.mu must be held.
 func (r *Reader) startFetches(c *run) {
 	now := time.Now()
 	r.sweep(now)

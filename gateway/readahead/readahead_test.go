@@ -330,8 +330,8 @@ func TestNewClientIsTrackedWithoutExceedingTheLimitOnRuns(t *testing.T) {
 	})
 }
 
-// A repeated hit is not tracked, but keeps the client's run alive. A hit by any client removes idle
-// runs.
+// A run is the readahead state of one client. A repeated memory hit is not recorded in it, but
+// keeps it from expiring. A memory hit by any client removes idle runs.
 func TestMemoryHitsKeepTheClientsRunAliveAndRemoveIdleRuns(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

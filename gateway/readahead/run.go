@@ -10,7 +10,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// maxNames limits the size of each map and queue in a run.
+// maxNames is the maximum number of entries in each map and queue of a run.
 const maxNames = 1 << 13
 
 // run holds one client's recent requests and the predictions made from them.
@@ -30,7 +30,7 @@ func newRun() *run { return &run{predictions: newPredictions()} }
 
 func (c *run) observeRequest(t target.Target, conn uint64) {
 	c.lastRequest = time.Now()
-	repeated := c.requested[t.String()] // another client at the same address adds no information
+	repeated := c.requested[t.String()] // a repeat, as from another client at the same address, triggers no new predictions
 	if len(c.requested) < maxNames {
 		c.requested[t.String()] = true
 	}
@@ -67,7 +67,7 @@ func (c *run) observeResponse(t target.Target, text []byte) {
 }
 
 func (c *run) observePrefetch(p prediction, obj Object) {
-	if !obj.Fetched { // already cached, so it does not use up the window
+	if !obj.Fetched { // the object was already cached, so return its slot to the prefetch window
 		c.windows[p.class].size++
 	}
 	if p.target.Kind == target.Mod {
@@ -75,14 +75,14 @@ func (c *run) observePrefetch(p prediction, obj Object) {
 	}
 }
 
-// observeError pauses the run after a failed prefetch, as on an overloaded or full node.
+// observeError pauses prefetching after err, unless err only means that the object is absent.
 func (c *run) observeError(err error) {
 	if !cache.ReasonOf(err).Absent() {
 		c.pausedUntil = time.Now().Add(backoff)
 	}
 }
 
-// names returns the number of names that c tracks, as a measure of its memory use.
+// names returns the number of entries in c's main maps, as a measure of its memory use.
 func (c *run) names() int {
 	return len(c.requested) + len(c.graph.selected) + len(c.graph.newest) + len(c.graph.unpruned) + len(c.build.votes) + len(c.build.voters)
 }

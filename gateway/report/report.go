@@ -24,10 +24,10 @@ import (
 
 const (
 	interval   = 10 * time.Second
-	window     = 5 * time.Minute // over which requests are counted
+	window     = 5 * time.Minute // period that a report's request and failure counts cover
 	timeout    = 3 * time.Second // per node
-	attempts   = 3               // nodes to try, since some may run an older release
-	retryDelay = time.Second     // used while no node is usable, and before the first report
+	attempts   = 3               // maximum nodes tried per report; one on an older release may not accept it
+	retryDelay = time.Second     // wait before the first report, and between tries while no node is usable
 )
 
 // Nodes provides connections to the nodes. *conns.Set implements it.
@@ -38,7 +38,7 @@ type Nodes interface {
 
 // Config configures a Reporter.
 type Config struct {
-	// About holds the constant fields: id, region, version, follows, host and address.
+	// About holds the fields that are the same in every report, such as the ID and region.
 	About        *ringmodv1.GatewayReport
 	Tally        func() gateway.Tally
 	Reachable    func() int // number of usable nodes
@@ -47,14 +47,14 @@ type Config struct {
 	Rules func() *ringmodv1.RulesStatus
 
 	View func() *ring.View
-	// Nodes receive the reports. It is nil if a node in this process calls Now instead.
+	// Nodes receive the reports. It is nil if a node in this process calls Reporter.Now instead.
 	Nodes Nodes
 }
 
 // Reporter counts a gateway's recent requests and reports them.
 type Reporter struct {
 	cfg      Config
-	lastNode string // received the last report; used only by Run
+	lastNode string // ID of the node that accepted the last report; used only by Run
 
 	mu      sync.Mutex
 	samples []sample  // counts within the window, oldest first

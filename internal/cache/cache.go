@@ -14,7 +14,7 @@ const (
 	// MaxText is the size limit in bytes for buffering a non-zip object in memory. The longest
 	// version list, that of golang.org/toolchain, is about 400 KiB.
 	MaxText = 2 << 20
-	// MaxSmallZip limits the bytes of a zip that is buffered in memory. The median zip is 62 KB.
+	// MaxSmallZip is the size in bytes of the largest zip buffered in memory. The median is 62 KB.
 	MaxSmallZip = 256 << 10
 	// MaxStale is the maximum age of a list, @latest or query served while its source is failing.
 	MaxStale = 7 * 24 * time.Hour
@@ -25,7 +25,7 @@ type Mode uint8
 
 // The modes, from most to least permissive.
 const (
-	AllowFill    Mode = iota // on a miss, fill through the home coordinator or from upstream
+	AllowFill    Mode = iota // on a miss, fill through the coordinator or from upstream
 	Coordinate               // on a miss, fill directly from upstream, never through another node
 	OnlyIfCached             // join a fill that is already running, never start one
 	Peek                     // only read from disk
@@ -34,11 +34,11 @@ const (
 // Scope restricts a list, @latest or query to cached versions. Its values match ringmod.v1.Scope.
 type Scope uint8
 
-// All scopes except AllVersions require the mode OnlyIfCached.
+// The scopes. All except AllVersions require the mode OnlyIfCached.
 const (
 	AllVersions  Scope = iota
 	Downloadable       // versions that can be downloaded without a fill
-	AnyFile            // a list succeeds, possibly empty, if any file of the module is cached
+	AnyFile            // like Downloadable, but a list succeeds, possibly empty, if any file of the module is cached
 )
 
 // Request is a request for one object.
@@ -49,13 +49,13 @@ type Request struct {
 	// Whole delays the response until the object is complete and verified, so that its size and
 	// digest are known and Body can seek. HEAD, range and conditional requests need it.
 	Whole bool
-	// Hops counts the nodes that have forwarded the request. Only a request with 0 is forwarded.
+	// Hops counts the nodes that have forwarded the request. It is forwarded only if Hops is 0.
 	Hops int
-	// Refresh is the number of the caller's latest refresh order for the module (see package
-	// refresh), or 0 if there is none. The response does not predate that order.
+	// Refresh is the number of the module's latest refresh that the caller knows of (see package
+	// refresh), or 0. A mutable response that was cached before that refresh is not used.
 	Refresh uint64
-	// Ahead marks a prefetch, which the node fetches at the lowest priority and only from module
-	// proxies, or else fails immediately. The Body of a prefetched zip is empty.
+	// Ahead marks a prefetch. The node fetches it at the lowest priority and only from module
+	// proxies, and fails immediately if it cannot. The Body of a prefetched zip is empty.
 	Ahead bool
 }
 
@@ -90,7 +90,7 @@ type Object struct {
 	ModTime time.Time // when the object was stored; zero during a fill
 
 	// H1 is the go.sum hash of a zip or go.mod, and Verified reports whether a checksum database
-	// confirmed it. Both are zero during a fill; see Proof under Body.
+	// confirmed it. Both are zero during a fill; use the Proof method of Body instead.
 	H1       string
 	Verified bool
 
@@ -104,10 +104,10 @@ type Object struct {
 	TTL   time.Duration
 	Stale bool
 
-	// Single reports that --durability 2 requires a second replica, which no node has accepted yet.
+	// Single reports that only one node has the object so far, although --durability is 2.
 	Single bool
 
-	Private bool // matches the private patterns, so shared caches must not store it
+	Private bool // the module is private, so shared HTTP caches must not store the object
 	Source  Source
 
 	// Body is the content. It may also implement:
@@ -149,7 +149,7 @@ func (o *Object) ReadAll(limit int64) ([]byte, error) {
 	for n := 0; n < len(body); {
 		read, err := o.Body.Read(body[n:])
 		switch n += read; {
-		case err == io.EOF && int64(n) == o.Size: // an error that wraps io.EOF is a failure
+		case err == io.EOF && int64(n) == o.Size: // not errors.Is: an error that wraps io.EOF is a failure
 			return body[:n:n], nil
 		case err == io.EOF:
 			return nil, ErrLength

@@ -14,8 +14,8 @@ import (
 // which party is at fault.
 type Reason uint8
 
-// NotFound and Gone require that every configured source returned 404 or 410. A request that allows
-// a fill may get a 404 or 410 only for those two reasons, Malformed and Purged.
+// The reasons. NotFound and Gone mean that every configured source returned 404 or 410. If a fill
+// is allowed, only these two, Malformed and Purged may result in HTTP status 404 or 410.
 const (
 	Internal  Reason = iota // a fault in ringmod; the zero value, so that an unclassified error is never blamed on others
 	NotFound                // every source returned 404
@@ -71,7 +71,7 @@ type Error struct {
 	Err error
 }
 
-// MissingProof describes the data of a checksum database that a verification lacked.
+// MissingProof identifies the checksum database data that was needed to verify a file.
 type MissingProof struct {
 	Database string
 	Part     ProofPart
@@ -80,7 +80,7 @@ type MissingProof struct {
 // ProofPart is a part of a checksum proof. Its values are those of ringmodv1.ProofPart.
 type ProofPart int
 
-// The zero ProofPart means that nothing is missing.
+// The parts that can be missing. The zero ProofPart means that nothing is missing.
 const (
 	ProofTree           ProofPart = iota + 1 // a tile or the tree head was not supplied
 	ProofRecord                              // the version's record was not supplied

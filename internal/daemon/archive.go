@@ -172,9 +172,9 @@ func (a nodeArchive) wrapDatabase(remote sumdb.Remote) sumdb.Remote {
 
 const maxRememberedRequests = 4096
 
-// archivedDatabase reads immutable files from the archive first, because it is closer and
-// available when the database is not. The caller verifies them. A repeated request means that
-// the file was invalid or lost, so it goes to the database first.
+// archivedDatabase reads a checksum database's immutable files from the archive first, which is
+// closer and works while the database is down. The caller verifies them. A repeated request means
+// that the first copy was invalid or lost, so that request goes to the database first.
 type archivedDatabase struct {
 	sumdb.Remote
 
@@ -195,7 +195,7 @@ func (a archivedDatabase) Fetch(ctx context.Context, t target.Target) ([]byte, e
 	if err == nil || ctx.Err() != nil || cache.ReasonOf(err) == cache.Mismatch {
 		return data, err
 	}
-	offline := cache.ReasonOf(err) == cache.NotCached // the archive is the only source
+	offline := cache.ReasonOf(err) == cache.NotCached // the node is offline, so the archive is the only source
 	data, archiveErr := a.archive.ReadText(ctx, t, time.Time{}, offline)
 	if archiveErr == nil {
 		return data, nil

@@ -13,8 +13,8 @@ type allNodesUsable struct{ peer.Nodes }
 
 func (allNodesUsable) Usable(string) bool { return true }
 
-// The first node must archive its objects even while it is joining: no other node would, and its
-// own next scan is minutes away.
+// A node archives only the objects that it coordinates. The first node must do so even while it is
+// joining: no other node would, and its next scan for unarchived objects is minutes away.
 func TestFirstNodeIsTheCoordinatorEvenWhileJoining(t *testing.T) {
 	t.Parallel()
 	joining := ringtest.Node("self", "eu")

@@ -19,7 +19,7 @@ const (
 	probeInterval = 10 * time.Second
 )
 
-// available returns why the gateway can serve from neither a node nor upstream, or nil.
+// available returns nil if the gateway can serve from a node or upstream, or else the reason.
 func (g *gatewayRole) available() error {
 	nodeErr := g.ready()
 	if nodeErr == nil || errors.Is(nodeErr, errStopping) {
@@ -53,8 +53,8 @@ func (p *upstreamProbe) check(source Upstream) error {
 	return p.result.Get(probeInterval, func() error { return probeUpstream(source) })
 }
 
-// probeUpstream requests a version list that does not exist. A refusal is a failure: it looks the
-// same whether upstream refuses only this module or all of them.
+// probeUpstream checks that upstream responds, by listing the versions of a nonexistent module. A
+// refusal counts as a failure, because it may apply to all modules and not just this one.
 func probeUpstream(source Upstream) error {
 	ctx, cancel := context.WithTimeout(egress.WithProbe(context.Background()), probeTimeout)
 	defer cancel()
@@ -64,7 +64,7 @@ func probeUpstream(source Upstream) error {
 		return nil
 	case ctx.Err() != nil:
 		return fmt.Errorf("no response within %v", probeTimeout)
-	case cache.ReasonOf(err).Absent(): // includes an upstream list of only "direct", which is not probed
+	case cache.ReasonOf(err).Absent(): // "not found" is expected; it is also the result if the upstream list is only "direct", which is not probed
 		return nil
 	}
 	return fmt.Errorf("%s/@v/list: %w", egress.PublicProbe, err)

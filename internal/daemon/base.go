@@ -57,8 +57,8 @@ type base struct {
 
 	gatewayReporter *report.Reporter // nil without a gateway in this process
 
-	drops    []func(func(name string) bool) // remove purged objects from memory
-	tasks    []func(context.Context) error  // run until the servers have stopped
+	drops    []func(func(name string) bool) // callbacks that remove purged objects from memory
+	tasks    []func(context.Context) error  // started by Process.Run; they run until the servers have stopped
 	closers  []func()                       // called in reverse order
 	stopping atomic.Bool
 }

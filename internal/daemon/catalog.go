@@ -21,7 +21,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// agesFile, in the data directory, stores the evidence from which version ages are computed.
+// agesFile, in the data directory, stores the observations used to compute the age of a version.
 const agesFile = "ages"
 
 func (b *base) serveUsage(services grpc.ServiceRegistrar, disk Disk) *usage.Replicator {
@@ -38,7 +38,7 @@ func (b *base) serveUsage(services grpc.ServiceRegistrar, disk Disk) *usage.Repl
 	return replicator
 }
 
-// usageHandover makes a drain wait for the download records as well as the objects.
+// usageHandover makes a drain wait until other nodes have both the objects and download records.
 type usageHandover struct {
 	life.Copies
 

@@ -36,7 +36,7 @@ func (o *Options) Check() error {
 	return nil
 }
 
-// checkArchive validates the archive's settings. checkSources has validated its URL.
+// checkArchive validates the archive's settings. It relies on checkSources to validate the URL.
 func (o *Options) checkArchive() error {
 	if o.ArchiveReadOnly && o.Archive == "" {
 		return settings.Usagef("--archive-read-only requires --archive")
@@ -50,7 +50,7 @@ func (o *Options) checkArchive() error {
 	return nil
 }
 
-// checkSecurity requires mTLS and gossip encryption on non-loopback addresses, unless --insecure.
+// checkSecurity requires mTLS and encrypted gossip on non-loopback addresses without --insecure.
 func (o *Options) checkSecurity() error {
 	hasCerts, err := identity.CheckFiles(o.PeerCert, o.PeerKey, o.PeerCA)
 	if err != nil {
@@ -142,7 +142,8 @@ func (o *Options) checkPlacement() error {
 	return nil
 }
 
-// checkSources also makes file paths absolute, and clears Sumdbs if it is "off".
+// checkSources validates the upstream, credential, archive and checksum database settings. It also
+// makes file paths absolute, and clears Sumdbs if it is "off".
 func (o *Options) checkSources() error {
 	for _, file := range []*string{&o.Credentials, &o.GitConfig} {
 		if abs, err := filepath.Abs(*file); *file != "" && err == nil {

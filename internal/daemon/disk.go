@@ -12,8 +12,8 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// deadDiskTimeout is how long a node waits for an unreadable disk before it exits. By then others
-// have taken over, and an exit is easier to diagnose than a process that fails every request.
+// deadDiskTimeout is how long a node waits for an unreadable disk before it exits. By then other
+// nodes have taken over, and an exit is easier to diagnose than a node that fails every request.
 const deadDiskTimeout = 10 * time.Minute
 
 func (o *Options) checkDataDir() error {
@@ -56,7 +56,7 @@ func (n *NodeRole) watchDisk(ctx context.Context, catchUp func()) error {
 			catchUp()
 		}
 	})
-	if err != nil { // a graceful stop may block on the dead disk
+	if err != nil { // force an exit later, because a graceful stop may block on the dead disk
 		time.AfterFunc(drainTime+2*FillGrace, func() {
 			n.log.ErrorContext(ctx, "exiting immediately", "err", err)
 			os.Exit(1)

@@ -51,8 +51,8 @@ func (b *base) newRoutes(services grpc.ServiceRegistrar, disk Disk) routes {
 	return routes{monitor, monitoredUpstream{b.upstream, monitor}, others}
 }
 
-// coordinates returns a function that reports whether this node coordinates a target's fetch. That
-// includes a target without any coordinator, as on the first node of a new cluster.
+// coordinates returns a function that reports whether this node is a target's coordinator. The
+// function also returns true if there is no coordinator yet, as in a new cluster.
 func coordinates(others *peer.Peers) func(t target.Target) bool {
 	return func(t target.Target) bool {
 		coordinators := others.Coordinators(t)
@@ -60,7 +60,7 @@ func coordinates(others *peer.Peers) func(t target.Target) bool {
 	}
 }
 
-// upstreamHosts returns the hosts of the proxies and checksum databases, or nil without a proxy.
+// upstreamHosts returns the proxy and checksum database hosts, or nil if no proxy is used.
 func (b *base) upstreamHosts() []string {
 	hosts := b.upstream.Hosts()
 	if len(hosts) == 0 || b.upstream.Offline() {
@@ -139,7 +139,7 @@ func (u monitoredUpstream) FetchSumdbFrom(ctx context.Context, t target.Target, 
 }
 
 func (u monitoredUpstream) observe(ctx context.Context, t target.Target, fetch func(context.Context) (*upstream.Response, error)) (*upstream.Response, error) {
-	if upstream.HasBundle(ctx) || u.Offline() { // no network is involved
+	if upstream.HasBundle(ctx) || u.Offline() { // an import, or offline mode: there is no network request to monitor
 		return fetch(ctx)
 	}
 	var resp *upstream.Response

@@ -3,8 +3,8 @@ package daemon
 import "github.com/ringmod/ringmod/node"
 
 const (
-	lowFileLimit  = 4096 // a lower open file limit causes a warning
-	reservedFiles = 32   // for listeners, the index, the log and connections to members
+	lowFileLimit  = 4096 // a warning is logged if the open file limit is below this
+	reservedFiles = 32   // descriptors set aside for listeners, the index, the log and connections to members
 )
 
 // ApplyFileLimit limits concurrency to fit the open file limit. Clients may use half of the

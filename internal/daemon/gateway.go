@@ -71,7 +71,7 @@ func openGateway(b *base, nodes *nodeClient, localStatus func() *ringmodv1.Statu
 	return g, nil
 }
 
-// apiHandlers returns the routes that package gateway does not implement itself.
+// apiHandlers returns, by URL path, the API handlers that are not part of package gateway.
 func (b *base) apiHandlers(nodes *nodeClient, inventory *api.Client, hooks http.Handler, tokens *access.List) map[string]http.Handler {
 	database := b.vulnDBHandler(nodes.vulnDB)
 	return map[string]http.Handler{

@@ -11,7 +11,8 @@ import (
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
 
-// A page meant for browsers, such as that of a captive portal, must not be served as a module file.
+// The last resort is a gateway's direct access to upstream while no node is reachable. It must not
+// serve a page meant for browsers, such as that of a captive portal, as a module file.
 func TestUpstreamFallbackRejectsMalformedFilesAndPrivateModules(t *testing.T) {
 	t.Parallel()
 	server := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0"})

@@ -19,9 +19,9 @@ import (
 
 const discoveryPollInterval = 20 * time.Millisecond
 
-// localFirst serves a gateway's requests from the node in its process: immutable objects go from
-// file to socket, and a single-node cluster bypasses routing. Other requests wait for member
-// discovery, or the node would fetch objects that others already have.
+// localFirst serves a gateway's requests from the node in its process if that node is alone or has
+// the immutable object on disk, which can then go straight from file to socket. Other requests wait
+// for member discovery; otherwise the node would fetch objects that other nodes already have.
 type localFirst struct {
 	node    *node.Node
 	members *member.Membership
@@ -51,7 +51,7 @@ func (l localFirst) Get(ctx context.Context, req cache.Request) (*cache.Object, 
 	return l.cluster.Get(ctx, req)
 }
 
-// alone reports whether there is no other node, or all are new and cannot reach the cluster.
+// alone reports whether this is the only known node, or joining failed and no node is active yet.
 func (l localFirst) alone() bool {
 	view := l.members.View()
 	return len(view.Members()) < 2 || len(view.Current().Regions()) == 0 && l.members.JoinError() != nil

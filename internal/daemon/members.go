@@ -101,7 +101,7 @@ func (b *base) openMembership(ctx context.Context) (err error) {
 	return nil
 }
 
-// openState restores the cluster state of a gateway without a node.
+// openState restores the saved cluster state of a gateway without a node, and sets up its updates.
 func (b *base) openState(ctx context.Context) {
 	seeds, _ := b.seeds()
 	b.state = clusterstate.Open(ctx, clusterstate.Config{

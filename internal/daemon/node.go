@@ -46,7 +46,7 @@ type NodeRole struct {
 	reporter *admin.Local
 }
 
-// lateComponents are built after components that call them. All are set before any task starts.
+// lateComponents holds components that are built after their callers. All are set before tasks run.
 type lateComponents struct {
 	archiver atomic.Pointer[archiver.Keeper] // atomic, because the disk's goroutines start earlier
 	writes   *node.WriteBehind
@@ -57,7 +57,7 @@ type lateComponents struct {
 
 func openNode(ctx context.Context, b *base, log *slog.Logger) (*NodeRole, error) {
 	later := &lateComponents{}
-	stored, err := b.openStorage(log, later) // first: it locks the data directory
+	stored, err := b.openStorage(log, later) // must come first, because it locks the data directory
 	if err != nil {
 		return nil, err
 	}

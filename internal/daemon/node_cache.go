@@ -15,7 +15,7 @@ import (
 // nodeCache serves objects from the disk and fills misses.
 type nodeCache struct {
 	node *node.Node
-	dbs  []*sumdb.DB // the first one verifies modules
+	dbs  []*sumdb.DB // the checksum databases; only the first is used to verify modules
 }
 
 // openCache builds the request path of a node, and sets later.writes.

@@ -33,7 +33,7 @@ import (
 // rpcServer is a node's gRPC server.
 type rpcServer struct {
 	grpc     *grpc.Server
-	services *inproc.Conn // registers with grpc, and serves the gateway in this process
+	services *inproc.Conn // registers each service with the gRPC server, and lets a gateway in this process call it directly
 	health   *grpchealth.Server
 	streams  *admin.Streams
 	ending   chan struct{} // closed to end long-lived streams

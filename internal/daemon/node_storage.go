@@ -25,7 +25,7 @@ type storage struct {
 	disk      Disk
 	inventory *inventory.Inventory
 	orphans   *antientropy.Orphans
-	verifier  *verify.Verifier // fills and inspections share its workers
+	verifier  *verify.Verifier // shared by fills and the inspector, so that they use the same workers
 	inspector *node.Inspector
 	purgeFile purge.File
 	purges    purge.State // as loaded from purgeFile
@@ -151,8 +151,8 @@ func (b *base) newReplication(s storage, later *lateComponents) replication {
 	return replication{copier, comparer}
 }
 
-// declines refuses a replica if the disk is read-only, the object is purged, or it was evicted here
-// after the other node had stored it.
+// declines reports whether to refuse to pull an object: if the disk is read-only, the object is
+// purged, or this node evicted it after the other node had stored its copy.
 func (b *base) declines(disk Disk, t target.Target, theirs *ringmodv1.Copy) bool {
 	if disk.ReadOnly() != nil || b.Purges.Purged(t.String()) {
 		return true

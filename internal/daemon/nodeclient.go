@@ -43,7 +43,7 @@ type nodeClient struct {
 	index   gateway.Index
 	refresh func(context.Context, refresh.Subject) error
 	publish func(ctx context.Context, m module.Version, zip io.ReaderAt, size int64) (*ringmodv1.PublishResponse, error)
-	// peek reads an object from one node, without counting that as a use.
+	// peek reads an object from one node, without marking it as recently used for eviction.
 	peek func(ctx context.Context, id string, req cache.Request) (*cache.Object, error)
 }
 
@@ -98,7 +98,7 @@ func (b *base) localNodeClient(n *NodeRole) *nodeClient {
 	}
 }
 
-// newRouting sets up the choice of nodes for module requests. fallback may be nil.
+// newRouting builds the component that picks a node for each module request. fallback may be nil.
 func (b *base) newRouting(nodes cluster.Peers, fallback *lastResort) *cluster.Cluster {
 	cfg := cluster.Config{
 		Cluster: b.Cluster,
@@ -121,7 +121,7 @@ func (b *base) newRouting(nodes cluster.Peers, fallback *lastResort) *cluster.Cl
 }
 
 func (b *base) peekRemote(ctx context.Context, id string, req cache.Request) (*cache.Object, error) {
-	// Conn keeps these calls out of the circuit breakers that route downloads.
+	// Use Conn instead of Get, so that these calls do not affect the circuit breakers.
 	conn, err := b.conns.Conn(id)
 	if err != nil {
 		return nil, err
@@ -129,7 +129,7 @@ func (b *base) peekRemote(ctx context.Context, id string, req cache.Request) (*c
 	return wire.Get(ctx, conn, req, wire.Options{Node: id, First: peekTimeout})
 }
 
-// ranked returns the usable nodes, starting with this region's nodes in their rank order for t.
+// ranked returns the usable nodes, starting with this region's nodes in t's rank order.
 func (c *nodeClient) ranked(t target.Target) []string {
 	rest, view := slices.Concat(c.local, c.peers.UsableIDs()), c.peers.View()
 	if view == nil {
@@ -146,8 +146,8 @@ func (c *nodeClient) ranked(t target.Target) []string {
 	return append(first, rest...)
 }
 
-// throttledCache records the throttled hosts that nodes report, so that the gateway's own upstream
-// requests respect them when no node is reachable.
+// throttledCache notes from nodes' errors which upstream hosts are rate limiting, so that the
+// gateway also backs off from them when it falls back to upstream.
 type throttledCache struct {
 	nodes gateway.Cache
 	hosts *polite.Hosts

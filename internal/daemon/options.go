@@ -88,7 +88,7 @@ type derived struct {
 	public         *url.URL         // nil without PublicURL
 	upstreamFromGo bool             // Upstream is the go command's GOPROXY
 	privateFromGo  bool             // Private is from the go command's GOPRIVATE and GONOSUMDB
-	clients        int              // limit on concurrent clients, or 0
+	clients        int              // maximum concurrent clients; 0 means no limit
 	fills          int              // limit on concurrent fills; 0 means node.DefaultFills
 }
 
@@ -151,9 +151,9 @@ func (o *Options) Resolve() error {
 func (o *Options) UseGoSumdb() error {
 	switch spec := godefaults.Sumdb(context.Background()); {
 	case spec == "off":
-		// Stop verifying only if the process stands in for this machine's GOPROXY, so that a stray
-		// variable cannot affect a server with its own --upstream. Offline mode contacts no
-		// database.
+		// Turn verification off only if the upstream also comes from the go command, so that a
+		// stray variable cannot affect a server with its own --upstream. Offline mode contacts no
+		// database, so it need not be turned off there either.
 		if o.Upstream == "" && !o.Offline {
 			o.Sumdbs = []string{"off"}
 		}
@@ -179,7 +179,7 @@ func (o *Options) readPrivate() (err error) {
 	return err
 }
 
-// ResolveCacheDir replaces CacheDir with the directory to use, which is "" for none.
+// ResolveCacheDir applies the default to CacheDir, or clears it for a node or if it is "off".
 func (o *Options) ResolveCacheDir() {
 	switch {
 	case o.Node || o.CacheDir == "off":
@@ -195,8 +195,8 @@ func serviceCacheDir() string {
 	return dir
 }
 
-// userCacheDir returns the gateways' directory in the user's cache directory, or "". It is not
-// "ringmod", which is the default data directory of a node.
+// userCacheDir returns the gateways' directory in the user's cache directory, or "". Its name
+// differs from "ringmod", which is the default data directory of a node.
 func userCacheDir() string {
 	dir, err := os.UserCacheDir()
 	if err != nil {

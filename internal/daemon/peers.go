@@ -26,7 +26,7 @@ const (
 	clusterInventoryTimeout = 2 * time.Second
 )
 
-// usableConns fails immediately for nodes that are known to be down.
+// usableConns is a connection set whose Conn fails immediately for a node that is not usable.
 type usableConns struct{ *conns.Set }
 
 // Conn implements fanout.Conns.
@@ -37,7 +37,7 @@ func (c usableConns) Conn(id string) (grpc.ClientConnInterface, error) {
 	return c.Set.Conn(id)
 }
 
-// inventories returns a module's files on other nodes, and whether all usable nodes responded.
+// inventories lists a module's files on other nodes and reports whether all usable ones responded.
 func (b *base) inventories(ctx context.Context, path string, allRegions bool) (resolve.Inventory, bool) {
 	return b.collectFiles(ctx, path, allRegions, func(resolve.Inventory) bool { return false })
 }
@@ -71,7 +71,7 @@ func (b *base) collectFiles(ctx context.Context, path string, allRegions bool, e
 	return all, complete
 }
 
-// regions lets a node list the versions in all regions; see node.Node.UseRegions.
+// regions lets a node find a module's versions and files in all regions; see node.Node.UseRegions.
 type regions struct {
 	b       *base
 	modules *modindex.Keeper
@@ -118,7 +118,7 @@ func filesOf(v *ringmodv1.HeldVersion) (files resolve.Files) {
 	if v.GetZip() {
 		files |= resolve.Zip
 	}
-	if v.Mod == nil { // older nodes report only the zip, which the go command requests last
+	if v.Mod == nil { // an older node, which reports only the zip; assume that it has the .info and .mod, which the go command requests first
 		return files | resolve.Info | resolve.Mod
 	}
 	if v.GetInfo() {

@@ -29,7 +29,7 @@ func (b *base) isPrivate(path string) bool {
 	return module.MatchPrefixPatterns(b.Private, path) || module.MatchPrefixPatterns(b.nodesPrivate(), path)
 }
 
-// nodesPrivate returns the --private of the nodes in other processes, once one has sent it.
+// nodesPrivate returns the --private patterns that a gateway without a node has received, or "".
 func (b *base) nodesPrivate() string {
 	if b.state == nil {
 		return ""

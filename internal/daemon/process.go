@@ -1,8 +1,8 @@
 // Package daemon assembles and runs one ringmod process: a node, a gateway or both.
 //
-// It is the only package that imports both. A Process consists of the state that every cluster
-// member has (base), a NodeRole and a gatewayRole. openNode and openGateway build the roles in
-// steps. Each step is a method of base that takes the components it needs and returns new ones.
+// It is the only package that imports both node and gateway. A Process consists of the state that
+// every cluster member has (base), a NodeRole and a gatewayRole. openNode and openGateway build the
+// roles in steps: methods of base that take the components they need and return new ones.
 package daemon
 
 import (
@@ -30,14 +30,14 @@ import (
 )
 
 const (
-	drainTime = 30 * time.Second // how long a stopping process waits for active streams
-	fillGrace = 5 * time.Second  // how long it then waits for fills without a client
+	drainTime = 30 * time.Second // the longest that a stopping process waits for active streams
+	fillGrace = 5 * time.Second  // the longest that it then waits for fills that no client is waiting for
 
 	// StopTime is the longest that a graceful stop takes.
 	StopTime = drainTime + fillGrace
 )
 
-// FillGrace is how long a stop waits for fills without a client.
+// FillGrace is the longest that a stopping node waits for fills that no client is waiting for.
 var FillGrace = fillGrace //nolint:gochecknoglobals // a test overrides it
 
 // Process is a ringmod process with its roles.
@@ -102,7 +102,7 @@ func (p *Process) nodeClient() *nodeClient {
 	return p.remoteNodeClient()
 }
 
-// Ages returns the gateway's source of ages, or nil in a process without a gateway.
+// Ages returns the gateway's source of module version ages, or nil in a process without a gateway.
 func (p *Process) Ages() policy.Ages {
 	if p.gateway == nil {
 		return nil
@@ -189,7 +189,7 @@ func (p *Process) drain(ctx context.Context) {
 	_ = p.admin.Close()
 }
 
-// ready returns the reason why a rollout should wait for this process, or nil.
+// ready returns nil if the process is ready, as /readyz reports, or else the reason why it is not.
 func (p *Process) ready() error {
 	if p.stopping.Load() {
 		return errStopping

@@ -12,7 +12,7 @@ import (
 // regionCheckDelay is how long a starting process has to discover the nodes of its region.
 const regionCheckDelay = 10 * time.Second
 
-// checkRegion warns once if no other node is in this region, which may be misspelled.
+// checkRegion warns once if all other nodes are in other regions, as --region may be misspelled.
 func (b *base) checkRegion(ctx context.Context) error {
 	if work.Sleep(ctx, regionCheckDelay) != nil {
 		return nil //nolint:nilerr // the process is stopping

@@ -27,7 +27,7 @@ func (o *Options) seeds() (addrs []string, flag string) {
 	return o.ViewFrom, "--view-from"
 }
 
-// checkSeedsRemain warns if a new gateway with the same seeds would not find the cluster.
+// checkSeedsRemain periodically checks the seeds, and warns if none leads to a member any more.
 func (b *base) checkSeedsRemain(ctx context.Context) error {
 	seeds, flag := b.seeds()
 	var checked []string
@@ -50,7 +50,7 @@ func (b *base) checkSeedsRemain(ctx context.Context) error {
 	return nil
 }
 
-// memberAddresses returns the other members' seed addresses, and that of a usable node, or "".
+// memberAddresses returns all other members' addresses in seed form, and one usable node's, or "".
 func (b *base) memberAddresses() (all []string, up string) {
 	for _, m := range b.members.Members() {
 		addr := m.Entry.Addr

@@ -223,7 +223,7 @@ func netrcFile() string {
 	return file
 }
 
-// warnIfNetrcMissing only warns about a missing $NETRC, because the file may be created later.
+// warnIfNetrcMissing warns, but does not fail, if $NETRC is missing: the file may appear later.
 func warnIfNetrcMissing(log *slog.Logger) {
 	file := os.Getenv("NETRC")
 	if file == "" {

@@ -68,7 +68,7 @@ func (p *Process) report() *ringmodv1.MemberReport {
 	}
 }
 
-// gateways returns the reports that this node has received, and that of its own gateway.
+// gateways returns the gateway reports that this node has received, and that of its own gateway.
 func (b *base) gateways() []*ringmodv1.GatewayReport {
 	all := b.Membership.Gateways()
 	if b.gatewayReporter != nil {

@@ -13,11 +13,11 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// peekTimeout is how long a page waits for a node's first response before it tries the next node.
+// peekTimeout is how long the web UI waits for a node's first response before it tries the next.
 const peekTimeout = time.Second
 
-// storedFiles implements module.Store. It calls nodes directly with cache.Peek, because the normal
-// download path counts every request as a use.
+// storedFiles implements the web UI's module.Store. It calls nodes directly with cache.Peek,
+// because a normal download would mark the file as used and delay its eviction.
 type storedFiles struct {
 	nodes *nodeClient
 	log   *slog.Logger
@@ -35,7 +35,8 @@ func (s storedFiles) Stat(ctx context.Context, t target.Target) (*cache.Object, 
 	return s.first(ctx, t, func(id string) (*cache.Object, error) { return s.stat(ctx, id, t) })
 }
 
-// first tries the nodes in rank order. It reports absence only if no node failed.
+// first calls get for each node in rank order until one succeeds. If none does, it returns the last
+// failure, or NotCached if no node failed.
 func (s storedFiles) first(ctx context.Context, t target.Target, get func(id string) (*cache.Object, error)) (*cache.Object, error) {
 	var failure error = &cache.Error{Reason: cache.NotCached}
 	for _, id := range s.nodes.ranked(t) {
@@ -71,7 +72,7 @@ func (s storedFiles) stat(ctx context.Context, id string, t target.Target) (*cac
 	return nil, &cache.Error{Reason: cache.NotCached}
 }
 
-// Changes implements module.Store. It uses Explain, because gateways may not call Audit.
+// Changes implements module.Store. It uses the Explain RPC, as gateways are denied the Audit RPC.
 func (s storedFiles) Changes(ctx context.Context, path string) ([]*ringmodv1.AuditFinding, error) {
 	req := &ringmodv1.ExplainRequest{Subject: &ringmodv1.ExplainRequest_Module{Module: &ringmodv1.ModuleVersion{Path: path}}}
 	resp, err := fanout.Any(ctx, s.nodes.preferred(), fanout.Call[*ringmodv1.ExplainResponse]{

@@ -52,7 +52,7 @@ func (b *base) setUpTracing(ctx context.Context) {
 	})
 }
 
-// newExporter returns nil if tracing is off. The exporter reads the other OTEL_ variables itself.
+// newExporter returns the trace exporter that the OTEL_ variables select, or nil if tracing is off.
 func newExporter(ctx context.Context, getenv func(string) string) (sdktrace.SpanExporter, error) {
 	kind := getenv("OTEL_TRACES_EXPORTER")
 	name, endpoint := "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", getenv("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT")

@@ -35,7 +35,7 @@ func upstreamTLSConfig(log *slog.Logger) (*tls.Config, error) {
 	for _, cert := range certs {
 		cfg.RootCAs.AddCert(cert)
 	}
-	if err != nil && !cfg.RootCAs.AppendCertsFromPEM(data) { // AppendCertsFromPEM skips invalid certificates
+	if err != nil && !cfg.RootCAs.AppendCertsFromPEM(data) { // fall back to the standard parser, which skips invalid certificates
 		log.Warn("SSL_CERT_FILE contains no usable CA certificate", "path", name, "err", err)
 	}
 	return cfg, nil

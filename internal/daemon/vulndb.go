@@ -93,7 +93,7 @@ func (b *base) vulnDBHandler(source vulnDBSource) http.Handler {
 	})
 }
 
-// uncachedModules bypasses the cache, so that its modules are not archived, listed or indexed.
+// uncachedModules downloads modules directly from upstream, so they are not archived or listed.
 type uncachedModules struct {
 	upstream Upstream
 	dbs      []*sumdb.DB

@@ -15,7 +15,7 @@ import (
 	"github.com/ringmod/ringmod/internal/webui/security"
 )
 
-// webUI returns the handlers of the web UI by route.
+// webUI returns the handlers of the web UI by URL path.
 func (b *base) webUI(nodes *nodeClient, inventory *api.Client, status *pagestatus.Source) map[string]http.Handler {
 	site := page.NewSite(page.Config{Version: Version(), Tokens: b.AuthFile != "", Logger: b.log, Base: func(r *http.Request) string {
 		return setup.FromContext(r.Context()).Address.Path

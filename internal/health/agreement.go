@@ -68,7 +68,7 @@ func replicasIgnored(c *cluster) []finding {
 	return c.findingFor(all, placeholders{"flag": fmt.Sprint(report.GetIgnoredReplicas()), "setting": fmt.Sprint(report.GetReplicas())})
 }
 
-// portClosed returns a check with one finding for each set of peers whose port is unreachable.
+// portClosed returns a check for unreachable ports of one kind, grouped by the affected members.
 func portClosed(kind string) func(*cluster) []finding {
 	return func(c *cluster) (found []finding) {
 		byPeers := make(map[string]*finding) // keyed by the IDs of the unreachable members
@@ -128,10 +128,10 @@ func regionOfOne(c *cluster) (found []finding) {
 			return slices.ContainsFunc(c.GetMembers(), func(m *ringmodv1.MemberStatus) bool { return isNode(m) && inRegion(name)(m) && inState(state)(m) })
 		}
 		all := c.members(isNode, inRegion(name))
-		if len(all) != 1 || !isUp(all[0]) || hasNodeIn(forgotten) || hasNodeIn(leaving) { // other reasons cover these
+		if len(all) != 1 || !isUp(all[0]) || hasNodeIn(forgotten) || hasNodeIn(leaving) { // only single running nodes count; a region that is losing nodes is reported under other codes
 			continue
 		}
-		if FetchMode(all[0]) != ring.FetchShared { // a branch office, where one node is deliberate
+		if FetchMode(all[0]) != ring.FetchShared { // --fetch local or remote marks a branch office, where a single node is deliberate
 			continue
 		}
 		f := finding{who: c.group(ids(all)...), region: name, values: placeholders{"region": name, "regions": strings.Join(names, ", ")}}

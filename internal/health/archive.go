@@ -43,8 +43,8 @@ const evictionReportPeriod = 24 * time.Hour
 
 func archiveOf(m *ringmodv1.MemberStatus) *ringmodv1.ArchiveReport { return m.GetReport().GetArchive() }
 
-// archiveDiffers finds nodes without an archive, or with another directory, among nodes that have one.
-// URLs are not compared: the same archive may be mounted at different paths.
+// archiveDiffers finds, if any node has an archive, the nodes with none or with a different one. It
+// compares archive IDs, not URLs, because the same archive may be mounted at different paths.
 func archiveDiffers(c *cluster) []finding {
 	var ids []string
 	for _, m := range c.members(isNode, func(m *ringmodv1.MemberStatus) bool { return archiveOf(m) != nil }) {

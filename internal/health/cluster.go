@@ -116,7 +116,7 @@ func ids(members []*ringmodv1.MemberStatus) []string {
 	return all
 }
 
-// group returns a group of the kind node, gateway or, if it has both, member.
+// group returns ids as a group of kind "node" or "gateway", or "member" if it contains both.
 func (c *cluster) group(ids ...string) group {
 	gateways := 0
 	for _, id := range ids {
@@ -151,7 +151,7 @@ func (c *cluster) regions() []string {
 	return unique(names)
 }
 
-// region returns the totals of a region, or nil if it has none.
+// region returns a region's node and partition counts, or nil if the status does not list it.
 func (c *cluster) region(name string) *ringmodv1.RegionStatus {
 	for _, g := range c.GetRegions() {
 		if g.GetRegion() == name {
@@ -168,7 +168,7 @@ func maxDuration(members []*ringmodv1.MemberStatus, get func(*ringmodv1.MemberSt
 	return longest
 }
 
-// longestSince returns the longest time that any of members has been up, or down.
+// longestSince returns the longest time since any of members last came up or went down.
 func longestSince(members []*ringmodv1.MemberStatus) time.Duration {
 	return maxDuration(members, func(m *ringmodv1.MemberStatus) time.Duration { return m.GetSince().AsDuration() })
 }

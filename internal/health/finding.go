@@ -17,10 +17,10 @@ import (
 // finding is one occurrence of a reason.
 type finding struct {
 	who     group                   // the affected members or hosts
-	region  string                  // if set, the subject instead of who
+	region  string                  // if set, it is the reason's subject instead of who
 	values  placeholders            // values for the reason's placeholders
 	effect  string                  // if set, overrides the reason's effect
-	cure    string                  // overrides the reason's cure, unless it expands to ""
+	cure    string                  // if it expands to a non-empty text, overrides the reason's cure (the suggested fix)
 	verdict ringmodv1.HealthVerdict // if set, overrides the reason's verdict
 	age     time.Duration           // time since the problem occurred
 }
@@ -38,11 +38,11 @@ func (f finding) withoutModules() finding {
 	return f
 }
 
-// placeholders maps the {name} placeholders of a sentence to their values. A value is a string,
-// which is not redacted, or a group.
+// placeholders maps the {name} placeholders of a sentence to their values. A value is either a
+// string, which is shown even in public text, or a group.
 type placeholders map[string]any
 
-// group lists things of one kind. Public text shows only their number, unless publicNames is set.
+// group lists things of one kind. Public text shows only a count, unless publicNames is set.
 type group struct {
 	kind        string // such as "node" or "host"
 	names       []string
@@ -87,8 +87,8 @@ func (r reason) render(f finding, public bool) *ringmodv1.HealthReason {
 	}
 }
 
-// expand resolves the [optional] parts of a sentence and then replaces its placeholders. Values are
-// inserted last, so that brackets and braces in them are not interpreted.
+// expand keeps or drops each [optional] part of a sentence (see reason) and then replaces its
+// placeholders. Values are inserted last, so that brackets and braces in them stay literal.
 func (f finding) expand(sentence string, public bool) string {
 	sentence = optional.ReplaceAllStringFunc(sentence, func(part string) string {
 		for _, w := range braced.FindAllString(part, -1) {
@@ -122,7 +122,7 @@ func (f finding) lookup(placeholder string, public bool) string {
 	return text
 }
 
-// builtin returns the value of a placeholder that every finding has: who, first, or a key of forms.
+// builtin returns the value of {who}, {first} or a word in forms, which every finding has.
 func (f finding) builtin(name string, public bool) string {
 	switch {
 	case name == "who":

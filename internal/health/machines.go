@@ -14,8 +14,8 @@ import (
 const (
 	// The certificate thresholds give people time to issue a new certificate. They are capped at a
 	// fraction of the lifetime, because short-lived certificates are renewed automatically.
-	expiryWarning  = 30 * 24 * time.Hour // at most a tenth of the lifetime
-	expiryCritical = 3 * 24 * time.Hour  // at most a thirtieth of the lifetime
+	expiryWarning  = 30 * 24 * time.Hour // "certificate-ending" starts this long before expiry, or a tenth of the lifetime if that is less
+	expiryCritical = 3 * 24 * time.Hour  // "certificate-ended" starts this long before expiry, or a thirtieth of the lifetime if that is less
 	minEvictedIdle = 24 * time.Hour      // evicting a module that was used within this time is reported
 	maxClockSkew   = 30 * time.Second    // well above the 2 s status timeout and the error of NTP
 
@@ -38,8 +38,8 @@ func diskReadOnly(c *cluster) (found []finding) {
 	return append(found, c.findingFor(unexplained, placeholders{})...)
 }
 
-// isSqueezed reports a disk problem, or a cache that other files have cut to less than half and
-// that is very small or nearly full. A shared disk alone is not a problem.
+// isSqueezed reports whether m has a disk problem, or other files have cut its cache to under half
+// the configured size and it is very small or nearly full. Merely sharing a disk is fine.
 func isSqueezed(m *ringmodv1.MemberStatus) bool {
 	r := m.GetReport()
 	limit, configured := r.GetDiskLimit(), r.GetDiskConfigured()
@@ -85,7 +85,7 @@ type memberCert struct {
 	id string
 }
 
-// lifetime returns the maximum duration if the start of the validity period was not reported.
+// lifetime returns the length of the validity period, or the maximum if its start is unknown.
 func (h memberCert) lifetime() time.Duration {
 	if h.GetNotBefore() == nil {
 		return math.MaxInt64
@@ -146,7 +146,7 @@ func withExpiry(w placeholders, n int, expired bool, when string) placeholders {
 }
 
 // allCerts returns the certificates of all members and gateways. Of the CAs in one file, it returns
-// only the last to expire: the others remain only until all members have certificates from that CA.
+// only the last to expire, because the older ones are kept only until a CA rotation completes.
 func (c *cluster) allCerts() []memberCert {
 	var all []memberCert
 	add := func(id string, certs []*ringmodv1.CertificateStatus) {

@@ -9,9 +9,9 @@ import (
 )
 
 const (
-	forgetAfter       = 10 * time.Minute // how long a member is down before it is forgotten (member.Config.OutAfter)
+	forgetAfter       = 10 * time.Minute // how long a member is down before it is removed from the cluster (member.Config.OutAfter)
 	maxJoinTime       = 15 * time.Minute // the longest that a node stays in the joining state (node/life)
-	maxReplicationLag = time.Minute      // replication usually takes about two seconds
+	maxReplicationLag = time.Minute      // a longer lag is reported; replication usually takes about two seconds
 )
 
 func noNodes(c *cluster) []finding {
@@ -93,7 +93,7 @@ func (c *cluster) fewerCopies(name string) string {
 	return text
 }
 
-// tooFewNodes finds regions with fewer nodes than replicas because nodes were forgotten.
+// tooFewNodes finds regions left with fewer nodes than replicas after down nodes were removed.
 func tooFewNodes(c *cluster) (found []finding) {
 	want := int(c.GetView().GetSpec().GetReplicas())
 	lost := make(map[string][]string)

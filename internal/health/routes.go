@@ -28,7 +28,7 @@ func routesIn(m *ringmodv1.MemberStatus, state ringmodv1.RouteState) []*ringmodv
 	return slices.DeleteFunc(slices.Clone(m.GetReport().GetRoutes()), func(r *ringmodv1.UpstreamRoute) bool { return r.GetState() != state })
 }
 
-// isCovered reports whether m has failing routes, and other nodes fetch in its place for them all.
+// isCovered reports whether m has failing routes and, for each, another node can fetch instead.
 func (c *cluster) isCovered(m *ringmodv1.MemberStatus) bool {
 	failing := routesIn(m, routeFailing)
 	return len(failing) > 0 && !slices.ContainsFunc(failing, func(r *ringmodv1.UpstreamRoute) bool { return !c.hasSubstitute(m, r.GetSource()) })
@@ -49,8 +49,8 @@ func (c *cluster) hasSubstitute(m *ringmodv1.MemberStatus, source string) bool {
 	})
 }
 
-// routeFindings returns a finding for each region in which nodes have a route that matches. A
-// region with --fetch remote is not expected to have a good route.
+// routeFindings returns a finding for each region with routes that are in state and satisfy match.
+// It skips nodes with --fetch remote, which are not expected to have a good route.
 func (c *cluster) routeFindings(state ringmodv1.RouteState, match func(*ringmodv1.MemberStatus, *ringmodv1.UpstreamRoute) bool) (found []finding) {
 	for _, region := range c.regions() {
 		var nodes, sources []string
@@ -73,7 +73,7 @@ func (c *cluster) routeFindings(state ringmodv1.RouteState, match func(*ringmodv
 	return found
 }
 
-// describeSource does not name version control hosts, which can reveal module paths.
+// describeSource returns a phrase for source. It omits host names, which can reveal module paths.
 func describeSource(source string) string {
 	kind, _, _ := strings.Cut(source, "/")
 	switch kind {
@@ -95,7 +95,7 @@ func routeDown(c *cluster) []finding {
 
 func noRoute(c *cluster) []finding {
 	found := c.routeFindings(routeFailing, func(m *ringmodv1.MemberStatus, r *ringmodv1.UpstreamRoute) bool {
-		return !c.hasSubstitute(m, r.GetSource()) && !strings.HasPrefix(r.GetSource(), "vcs/") // see hostDown
+		return !c.hasSubstitute(m, r.GetSource()) && !strings.HasPrefix(r.GetSource(), "vcs/") // hostDown reports version control hosts
 	})
 	if len(found) == 0 {
 		return nil
@@ -104,10 +104,10 @@ func noRoute(c *cluster) []finding {
 	for _, f := range found {
 		nodes = append(nodes, f.who.names...)
 	}
-	return []finding{{who: c.group(nodes...), values: found[0].values}} // the regions probably share one cause
+	return []finding{{who: c.group(nodes...), values: found[0].values}} // merge the regions into one finding, because they probably share a cause
 }
 
-// routeIsSlow degrades the verdict only after slowFor, because a burst of load can delay one probe.
+// routeIsSlow finds slow routes. They count as ok at first, since a load spike can delay a probe.
 func routeIsSlow(c *cluster) []finding {
 	const slowFor = time.Minute
 	found := c.routeFindings(routeSlow, func(*ringmodv1.MemberStatus, *ringmodv1.UpstreamRoute) bool { return true })

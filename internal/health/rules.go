@@ -41,7 +41,7 @@ func rulesInvalid(c *cluster) (found []finding) {
 	return found
 }
 
-// rulesDiffer finds the gateways that lack the most common rules.
+// rulesDiffer finds the gateways whose rules differ from the most common ones.
 func rulesDiffer(c *cluster) []finding {
 	var labels, outliers, values []string
 	var verdict ringmodv1.HealthVerdict

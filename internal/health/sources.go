@@ -13,9 +13,9 @@ import (
 const (
 	recentErrorAge      = 10 * time.Minute // host and verification errors older than this no longer affect clients
 	requestsPerFailure  = 50               // a gateway is reported if at least 1 in this many requests fails
-	minFailures         = 3                // fewer are reported only if they are at least half of all requests
+	minFailures         = 3                // a gateway with fewer failures is reported only if they are at least half of its requests
 	gatewayRecoveryTime = time.Minute      // a gateway is ok again this long after its last error
-	olderHead           = "older"          // value of ChecksumDatabase.trouble while it returns outdated tree heads
+	olderHead           = "older"          // value of ChecksumDatabase.Trouble while the database returns outdated tree heads
 )
 
 // observation combines the members' reports about one host or checksum database.
@@ -79,7 +79,7 @@ func (c *cluster) isDatabase(host string) bool {
 	})
 }
 
-// unreachable returns one finding for all the sources, which usually share a cause.
+// unreachable returns a single finding for all the given sources, which usually share a cause.
 func (c *cluster) unreachable(kind string, publicNames bool, all []*observation) []finding {
 	if len(all) == 0 {
 		return nil
@@ -143,7 +143,7 @@ func sumdbBehind(c *cluster) []finding {
 	return c.rejectedDatabases(func(cause string) bool { return cause == olderHead })
 }
 
-// rejectedDatabases finds the checksum databases whose responses failed for a matching cause.
+// rejectedDatabases finds checksum databases whose responses were rejected for a matching cause.
 func (c *cluster) rejectedDatabases(match func(cause string) bool) (found []finding) {
 	for _, s := range c.databases(
 		func(db *ringmodv1.ChecksumDatabase) bool { return match(db.GetTrouble()) },

@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	maxRegionWeight = ring.Partitions / 16 // the largest sum that package ring can place
-	minRelief       = 0.75                 // new weights must cut a node's share to this fraction
+	maxRegionWeight = ring.Partitions / 16 // the largest total weight of a region's nodes that package ring supports
+	minRelief       = 0.75                 // weights are suggested only if they cut an evicting node's share to at most this fraction
 )
 
 // weightAdvice returns the --weight values that move data away from the evicting nodes, such as

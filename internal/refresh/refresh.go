@@ -1,12 +1,12 @@
-// Package refresh tracks refresh orders, with which operators and push webhooks revalidate modules.
+// Package refresh tracks refresh orders: commands from operators and push webhooks that invalidate
+// a module's cached lists, @latest results, queries and not-found results.
 //
-// An order covers a module, or all modules below a path. The lists, @latest results, queries and
-// not-found results cached before it are fetched again on their next request, once each regardless
-// of the number of processes. It expires after Retention, when they are stale anyway.
+// An order covers a module, or all modules below a path. Each invalidated response is fetched again
+// on its next request, once for the whole cluster. An order expires after Retention.
 //
 // Later orders have higher numbers. A request to another process carries the latest known number
-// for its module, so the response cannot predate that order. Numbers start with the time in
-// milliseconds so that they keep increasing across restarts, but are never used as timestamps.
+// for its module, so the response cannot predate that order. A number's high bits hold the time in
+// milliseconds so that numbers keep increasing across restarts, but it is not a timestamp.
 package refresh
 
 import (
@@ -31,7 +31,7 @@ import (
 )
 
 const (
-	// Retention is how long an order is kept: twice the freshness lifetime of mutable objects.
+	// Retention is how long an order is kept. By then, the responses it covers are stale anyway.
 	Retention = 2 * time.Minute
 
 	maxOrders    = 16384
@@ -113,7 +113,7 @@ func (o *Orders) Give(subjects ...Subject) ([]Order, error) {
 }
 
 // Take adds the unexpired orders that are newer than the known ones for their subjects, and returns
-// their count. It skips orders that are invalid or do not fit, and returns the first such error.
+// how many it added. It skips invalid orders and those over the limit, and returns the first error.
 func (o *Orders) Take(orders ...Order) (added int, err error) {
 	now := time.Now()
 	o.mu.Lock()
@@ -170,7 +170,7 @@ func (o *Orders) prune(now time.Time) {
 	o.nonEmpty.Store(len(o.all) > 0)
 }
 
-// Learn records the order number that a request for a module carried, if it is newer and valid.
+// Learn adds an order for path from the number in an incoming request, if it is newer and valid.
 func (o *Orders) Learn(path string, number uint64) {
 	if number > o.Latest(path).Number {
 		_, _ = o.Take(Order{Subject{Path: path}, number, time.Now()}) // the request is served even if the order is rejected

@@ -13,7 +13,7 @@ import (
 // These functions use os.Root, because it opens files with FILE_SHARE_DELETE, and renames and
 // removes them with POSIX semantics.
 
-// OpenFile is os.OpenFile.
+// OpenFile is like os.OpenFile, but the file can be renamed or removed while it is open.
 func OpenFile(name string, flag int, mode fs.FileMode) (f *os.File, err error) {
 	err = inDir("open", name, func(dir *os.Root, base string) error {
 		f, err = dir.OpenFile(base, flag, mode)
@@ -22,7 +22,7 @@ func OpenFile(name string, flag int, mode fs.FileMode) (f *os.File, err error) {
 	return f, err
 }
 
-// ReadFile is os.ReadFile.
+// ReadFile is like os.ReadFile, but the file can be renamed or removed while it is read.
 func ReadFile(name string) (data []byte, err error) {
 	err = inDir("open", name, func(dir *os.Root, base string) error {
 		data, err = dir.ReadFile(base)
@@ -31,12 +31,12 @@ func ReadFile(name string) (data []byte, err error) {
 	return data, err
 }
 
-// Remove is os.Remove.
+// Remove is like os.Remove, but also works on a file that OpenFile has opened.
 func Remove(name string) error {
 	return inDir("remove", name, func(dir *os.Root, base string) error { return dir.Remove(base) })
 }
 
-// Rename is os.Rename.
+// Rename is like os.Rename, but within a volume also works on files that OpenFile has opened.
 func Rename(from, to string) error {
 	dir, source := filepath.Split(from)
 	for {
@@ -65,7 +65,7 @@ func rename(dir, from, to string) error {
 	return err
 }
 
-// inDir calls do in a file's directory, retrying sharing violations. Errors have the full path.
+// inDir calls do in name's directory, retrying sharing violations. It puts op and name in errors.
 func inDir(op, name string, do func(dir *os.Root, base string) error) error {
 	dir, err := os.OpenRoot(filepath.Dir(name))
 	if err == nil {
@@ -124,5 +124,5 @@ func Unlock(f *os.File) error {
 	return windows.UnlockFileEx(windows.Handle(f.Fd()), 0, 1, 0, new(windows.Overlapped))
 }
 
-// SyncDir does nothing, because the journal preserves the order of directory changes.
+// SyncDir does nothing, because the NTFS journal preserves the order of directory changes.
 func SyncDir(string) error { return nil }

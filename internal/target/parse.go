@@ -8,8 +8,8 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 )
 
-// Limits in bytes that keep a name usable as a file name. They leave room for the store's suffixes
-// on file systems that allow 255 bytes per element.
+// Maximum lengths in bytes, so that a target is usable as a file name. They leave room for the
+// suffixes that the store appends, on file systems that allow 255 bytes per element.
 const (
 	maxElement = 240
 	maxName    = 2048

@@ -21,14 +21,14 @@ import (
 // Kind is the type of object that a target names.
 type Kind uint8
 
-// Info, Mod, Zip and SumdbTile are immutable, as is the record in a SumdbLookup. Others can change.
+// The kinds. Info, Mod, Zip, SumdbTile and the record in a SumdbLookup never change; others can.
 const (
 	List           Kind = iota + 1 // <path>/@v/list
 	Latest                         // <path>/@latest
 	Info                           // <path>/@v/<version>.info of a canonical version
 	Mod                            // <path>/@v/<version>.mod
 	Zip                            // <path>/@v/<version>.zip
-	Query                          // <path>/@v/<query>.info of a branch, tag or commit
+	Query                          // <path>/@v/<query>.info, where query is a branch, git tag or commit
 	SumdbSupported                 // sumdb/<database>/supported
 	SumdbLatest                    // sumdb/<database>/latest
 	SumdbLookup                    // sumdb/<database>/lookup/<path>@<version>
@@ -65,7 +65,7 @@ func (k Kind) Sumdb() bool { return k >= SumdbSupported && k <= SumdbTile }
 type Target struct {
 	Kind    Kind
 	Path    string // unescaped module path; empty for checksum database kinds except SumdbLookup
-	Version string // unescaped version or query; empty for List and Latest
+	Version string // unescaped version or query; empty for kinds that have none, such as List
 	DB      string // name of the checksum database; may contain slashes
 	Rest    string // the text after the database name, such as "tile/8/0/001"
 
@@ -141,7 +141,7 @@ type Error struct {
 	Target string // the rejected input
 	// Unrecognized is set if the input lacks even the form of a target, and so names no module.
 	Unrecognized bool
-	Suggestion   string // the corrected target, or "" if there is no obvious one
+	Suggestion   string // the target with its capitalization corrected, or "" if that does not make it valid
 	Err          error
 }
 

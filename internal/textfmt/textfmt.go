@@ -9,8 +9,8 @@ import (
 )
 
 // Line returns text as one line of at most limit bytes. Runs of white space and non-graphic
-// characters become one space, invalid UTF-8 becomes U+FFFD, and truncated text ends in an
-// ellipsis. The go command discards a message that contains any non-graphic character.
+// characters become one space, because the go command discards an error message that contains a
+// non-graphic character. Invalid UTF-8 becomes U+FFFD, and truncated text ends in an ellipsis.
 func Line(text string, limit int) string {
 	var b strings.Builder
 	gap := false

@@ -8,8 +8,8 @@ import (
 // Backoff computes exponentially growing retry delays.
 type Backoff struct{ Min, Max time.Duration }
 
-// Delay returns the delay after a failure that followed the given number of earlier ones. It is
-// random between half and all of Min doubled that many times, and never exceeds Max.
+// Delay returns how long to wait before a retry, given the number of failures before the latest
+// one. The result is random, between half of Ceiling(earlier) and all of it.
 func (b Backoff) Delay(earlier int) time.Duration {
 	delay := b.Ceiling(earlier)
 	return delay - rand.N(delay/2+1)

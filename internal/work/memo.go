@@ -12,7 +12,7 @@ type Memo[T any] struct {
 	value   T
 	at      time.Time
 	running bool
-	done    chan struct{} // of the latest run
+	done    chan struct{} // closed when the latest run ends
 }
 
 // Last returns the latest result and its time, which is zero if there is none.
@@ -22,15 +22,15 @@ func (m *Memo[T]) Last() (T, time.Time) {
 	return m.value, m.at
 }
 
-// Set stores a result that was obtained in another way. It supersedes that of a running operation.
+// Set stores value as the latest result. The result of a run in progress is then discarded.
 func (m *Memo[T]) Set(value T) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.value, m.at = value, time.Now()
 }
 
-// Refresh starts do in a goroutine, unless it is running or the latest result is younger than ttl.
-// It returns a channel that is closed when [Memo.Last] is up to date.
+// Refresh starts do in a goroutine, unless a run is in progress or the latest result is younger
+// than ttl. It returns a channel that is closed when [Memo.Last] is up to date.
 func (m *Memo[T]) Refresh(ttl time.Duration, do func() T) <-chan struct{} {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -5,10 +5,10 @@ import "sync"
 // Signal wakes a single goroutine, typically a loop that receives from it.
 type Signal chan struct{}
 
-// NewSignal returns a Signal that is not pending.
+// NewSignal returns a Signal with no pending notification.
 func NewSignal() Signal { return make(Signal, 1) }
 
-// Notify signals without blocking; pending signals coalesce.
+// Notify wakes the receiver without blocking. Notifications not yet received merge into one.
 func (s Signal) Notify() {
 	select {
 	case s <- struct{}{}:

@@ -84,16 +84,17 @@ type Config struct {
 	Scrubber   Scrubber  // nil on a gateway
 	Auditor    Auditor   // nil on a gateway
 	Inventory  Inventory // nil on a gateway
-	// Archived returns the archived versions of n as MODULE@VERSION. It is nil without an archive.
+	// Archived lists the archived versions matching n as MODULE@VERSION. It is nil without an
+	// archive.
 	Archived func(ctx context.Context, n modname.Name) []string
 	// Archive is used by imports and purges. It is nil without an archive.
 	Archive *Archive
 	// SetReplicas sets the cluster-wide replication factor. It is nil on a gateway.
 	SetReplicas func(ctx context.Context, count int) error
-	// Room returns the disk space available to an import without a writable archive; see
+	// Room returns the disk space that an import may use if there is no writable archive; see
 	// store.Disk.Room. If nil, imports are not limited.
 	Room      func(ctx context.Context) (bytes, perObject int64, err error)
-	Purger    Purger          // if nil, purges are unimplemented
+	Purger    Purger          // if nil, Purge and Purges return Unimplemented
 	Filler    Filler          // nil on a gateway
 	Refreshes *Refreshes      // if nil, Refresh is unimplemented
 	Publisher Publisher       // nil on a gateway
@@ -103,7 +104,7 @@ type Config struct {
 
 // Archive holds the methods of *archiver.Keeper that the service uses.
 type Archive struct {
-	Secure    func(ctx context.Context, t target.Target, obj *cache.Object) error // nil if the archive is read-only
+	Secure    func(ctx context.Context, t target.Target, obj *cache.Object) error // writes obj to the archive and waits for it; nil if the archive is read-only
 	Published func(ctx context.Context, name string, prefix bool) []string
 }
 

@@ -21,12 +21,12 @@ import (
 )
 
 const (
-	maxAdvice = 100      // limits the findings, and the retractions, in a response
-	maxRead   = 16 << 20 // bytes of a list or go.mod; the go command's limit for go.mod
+	maxAdvice = 100      // maximum number of audit findings, and of retractions, in a response
+	maxRead   = 16 << 20 // maximum bytes read of a list or go.mod; the go command's limit for go.mod
 )
 
-// startAdvice starts collecting the open findings, deprecation and retractions of m from cached
-// files only. wait blocks for up to callTimeout.
+// startAdvice starts collecting m's open audit findings, deprecation and retractions, without
+// contacting upstream. The returned function waits for them for up to callTimeout.
 func (s *service) startAdvice(ctx context.Context, v *ring.View, m *ringmodv1.ModuleVersion) (wait func() ([]*ringmodv1.AuditFinding, *ringmodv1.Advice)) {
 	var findings []*ringmodv1.AuditFinding
 	var advice *ringmodv1.Advice
@@ -95,7 +95,7 @@ func (s *service) advice(ctx context.Context, v *ring.View, m *ringmodv1.ModuleV
 	})
 	a.Latest = resolved.Authority()
 	data := resolved.Read(a.GetLatest(), resolve.Mod)
-	if data == nil || len(data) > 1<<20 { // the syntax tree, needed for comments, is about 35 times as large
+	if data == nil || len(data) > 1<<20 { // too large: the full syntax tree, which has the comments, takes about 35 times the file's size
 		return a
 	}
 	f, err := modfile.ParseLax("go.mod", data, nil)
@@ -114,7 +114,7 @@ func (s *service) advice(ctx context.Context, v *ring.View, m *ringmodv1.ModuleV
 	return a
 }
 
-// retractionApplies reports whether r covers version. Every retraction applies to "".
+// retractionApplies reports whether r covers version. It returns true if version is empty.
 func retractionApplies(r *modfile.Retract, version string) bool {
 	return version == "" || semver.IsValid(version) && resolve.Covers(r.VersionInterval, version)
 }

@@ -54,7 +54,7 @@ func (s *service) Audit(req *ringmodv1.AuditRequest, stream grpc.ServerStreaming
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		if last := r.Value; !last.GetDone() { // report the failure in the node's last message
+		if last := r.Value; !last.GetDone() { // the node's stream ended early, so send a final message with the error for it
 			if err := send(&ringmodv1.AuditResponse{
 				NodeId: r.ID, Looked: last.GetLooked(), Total: last.GetTotal(), Troubled: last.GetTroubled(), Trouble: last.GetTrouble(),
 				Done: true, Error: detailOf(cmp.Or(r.Err, errMismatch)),
@@ -156,7 +156,7 @@ func findingOf(f store.Finding, now time.Time) *ringmodv1.AuditFinding {
 	return out
 }
 
-// addUses adds the cluster-wide request counts to findings.
+// addUses sets each finding's recent request count and last use, combining those of all nodes.
 func (s *service) addUses(ctx context.Context, findings []*ringmodv1.AuditFinding) {
 	v := s.cfg.Membership.View()
 	var targets []target.Target
@@ -181,7 +181,7 @@ func (s *service) addUses(ctx context.Context, findings []*ringmodv1.AuditFindin
 	}
 }
 
-// MergeFindings returns the latest finding for each target, sorted, with its earliest sighting.
+// MergeFindings keeps the latest finding per target, with the earliest first-seen time, sorted.
 func MergeFindings(all []*ringmodv1.AuditFinding) []*ringmodv1.AuditFinding {
 	byTarget := make(map[string]*ringmodv1.AuditFinding, len(all))
 	for _, f := range all {
@@ -201,7 +201,7 @@ func MergeFindings(all []*ringmodv1.AuditFinding) []*ringmodv1.AuditFinding {
 	return slices.SortedFunc(maps.Values(byTarget), func(a, b *ringmodv1.AuditFinding) int { return cmp.Compare(a.GetTarget(), b.GetTarget()) })
 }
 
-// CheckModules returns a user-facing error unless arg is a module path or DIR/....
+// CheckModules returns a user-facing error unless arg is a module path or a "prefix/..." pattern.
 func CheckModules(arg string) error {
 	path, below := strings.CutSuffix(arg, "/...")
 	err := module.CheckPath(path)

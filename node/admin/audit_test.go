@@ -139,7 +139,8 @@ func TestAuditRejectsInvalidRequests(t *testing.T) {
 	}
 }
 
-// fakeFiller maps targets to their content. It serves only peeks and refreshes.
+// fakeFiller maps targets to their content. It serves a request only if its mode is Peek or its
+// Refresh field is set.
 type fakeFiller map[string]string
 
 func (f fakeFiller) Get(_ context.Context, req cache.Request) (*cache.Object, error) {

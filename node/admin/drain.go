@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	progressInterval = time.Second // documented in admin.proto
+	progressInterval = time.Second // time between a drain's progress messages; documented in admin.proto
 	maxStreamTimeout = time.Hour   // limits DrainRequest.stream_timeout
 	probeTimeout     = 3 * time.Second
 )
@@ -32,7 +32,8 @@ func (s *service) Drain(req *ringmodv1.DrainRequest, stream grpc.ServerStreaming
 	if req.GetNodeId() == s.cfg.Self {
 		return s.drainSelf(req, stream)
 	}
-	// A node that has just restarted may still be known at its old address.
+	// Retry for a while, because a node that has just restarted may still be known by its old
+	// address.
 	for deadline := time.Now().Add(reconnectTimeout); ; {
 		err := s.forwardDrain(req, stream)
 		if status.Code(err) != codes.Unavailable || time.Now().After(deadline) || work.Sleep(stream.Context(), reconnectDelay) != nil {
@@ -142,7 +143,7 @@ func errDrainGateway(id string) error {
 	return status.Errorf(codes.InvalidArgument, "%s is a gateway and stores no modules: stop it without draining", id)
 }
 
-// SetState accepts only FORGOTTEN, because each member sets its other states itself.
+// SetState forgets a member. It rejects states other than FORGOTTEN, which members set themselves.
 func (s *service) SetState(ctx context.Context, req *ringmodv1.SetStateRequest) (_ *ringmodv1.SetStateResponse, err error) {
 	defer s.finish(ctx, "SetState", &err)
 	id := req.GetMemberId()
@@ -171,8 +172,8 @@ func (s *service) SetState(ctx context.Context, req *ringmodv1.SetStateRequest) 
 	return &ringmodv1.SetStateResponse{}, nil
 }
 
-// isUnresponsive probes a member, because gossip takes several seconds to notice a crash. Any
-// response, even an error, shows that the member is running.
+// isUnresponsive reports whether a member ignores health checks for probeTimeout; gossip takes
+// longer to notice a crash. Any response, even an error, shows that the member is running.
 func (s *service) isUnresponsive(ctx context.Context, id string) bool {
 	conn, err := s.cfg.Conns.Conn(id)
 	if err != nil {

@@ -102,7 +102,7 @@ func TestDrainReportsProgressEverySecond(t *testing.T) {
 	}
 }
 
-// A later request resumes the progress reports.
+// A second Drain request picks up the progress of the drain that is still running.
 func TestDrainContinuesAfterClientDisconnects(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -53,7 +53,7 @@ func (s *service) Explain(ctx context.Context, req *ringmodv1.ExplainRequest) (_
 	return resp, nil
 }
 
-// alternatives returns similar cached names and archived versions, unless holdings has a copy.
+// alternatives suggests similar cached names and archived versions for t, unless a node has a copy.
 func (s *service) alternatives(ctx context.Context, t target.Target, holdings map[string][]*ringmodv1.Holding) (near, archived []string) {
 	for _, all := range holdings {
 		if slices.ContainsFunc(all, func(h *ringmodv1.Holding) bool { return h.GetCopy() != nil }) {
@@ -73,7 +73,7 @@ func (s *service) alternatives(ctx context.Context, t target.Target, holdings ma
 	return s.cachedVersions(ctx, n, true, slices.Sorted(maps.Keys(holdings))).GetNear(), archived
 }
 
-// holdings returns each node's state of targets. Nodes that fail or time out are omitted.
+// holdings returns each node's cache state for targets, omitting nodes that fail or time out.
 func (s *service) holdings(ctx context.Context, v *ring.View, targets []target.Target) map[string][]*ringmodv1.Holding {
 	var ids, names []string
 	for _, m := range v.Members() {
@@ -158,8 +158,8 @@ func ranks(v *ring.View, region string, p ring.Partition, up func(id string) boo
 	return all
 }
 
-// coordinator returns the first active node that is up in the region's next ranking for p. If there
-// is none, it returns the first node that is up in the current ranking.
+// coordinator returns the region's coordinator of p: the first active node that is up in the
+// ranking of v.Next or, if there is none, the first node that is up in that of v.Current.
 func coordinator(v *ring.View, region string, p ring.Partition, up func(id string) bool) (ring.Index, bool) {
 	for _, i := range v.Next().Ranks(region, p) {
 		if m := v.Member(i); m.State == ring.Active && up(m.ID) {

@@ -50,8 +50,8 @@ func ranked(t *testing.T, v *ring.View, region, name string) []string {
 	return ids
 }
 
-// formatRank formats r as region, rank, node ID and flags. The digit before each flag fixes their
-// order.
+// formatRank formats r as region, rank, node ID and flags. Each flag starts with a digit, so that
+// sorting puts the flags in a fixed order.
 func formatRank(r *ringmodv1.Rank) string {
 	words := []string{r.GetRegion(), "-", r.GetNodeId()}
 	if r.Rank != nil {
@@ -84,7 +84,7 @@ func checkRanks(t *testing.T, x *ringmodv1.Explanation, want ...string) {
 	}
 }
 
-// explainOne returns member via's explanation of one target.
+// explainOne calls Explain for one target on the member whose ID is via.
 func explainOne(t *testing.T, c *cluster, via, name string) *ringmodv1.Explanation {
 	t.Helper()
 	resp, err := c.operator(via).Explain(t.Context(), explainTargetRequest(name))

@@ -26,11 +26,11 @@ import (
 )
 
 const (
-	maxProofBytes     = 512 << 20 // total size of the checksum database files in one import
-	importConcurrency = 8         // files stored concurrently
-	// maxUnacknowledged is how many files a client that sends proofs on demand may have in flight
-	// (see admin.proto). All of them must be able to wait for proofs concurrently, because the
-	// proofs follow them on the stream.
+	maxProofBytes     = 512 << 20 // maximum total size of the checksum database files ("proofs") in one import
+	importConcurrency = 8         // maximum files stored concurrently
+	// maxUnacknowledged is the maximum number of files in flight from a client that sends proofs on
+	// demand (see admin.proto). That many files must be processed concurrently: otherwise receiving
+	// would block, and the proofs that follow them on the stream would never be read.
 	maxUnacknowledged = 32
 )
 
@@ -74,7 +74,7 @@ func (s *service) Import(stream grpc.BidiStreamingServer[ringmodv1.ImportRequest
 	return i.checkRetained(ctx)
 }
 
-// checkNotLeaving fails during a drain, whose handover could miss the imported files.
+// checkNotLeaving fails if this node is draining, because the drain could miss imported files.
 func (s *service) checkNotLeaving() error {
 	for _, m := range s.cfg.Membership.Members() {
 		if m.Entry.ID == s.cfg.Self && (m.Entry.State == ring.Leaving || m.Entry.State == ring.Left) {
@@ -91,7 +91,7 @@ type importer struct {
 	stream      grpc.BidiStreamingServer[ringmodv1.ImportRequest, ringmodv1.ImportResponse]
 	proofs      proofs
 	requester   *proofRequester // nil unless the client sends proofs on demand
-	proofSource upstream.Source // proofs or requester
+	proofSource upstream.Source // &proofs, or requester if it is set
 	group       errgroup.Group
 	retention   retention
 
@@ -111,8 +111,8 @@ type proofs struct {
 	files map[string][]byte
 }
 
-// NotInBundle starts the error text for a file that an import needs but was not given.
-// Older clients match it; newer ones read ErrorDetail.missing_proof.
+// NotInBundle starts the error text for a checksum database file that an import needs but was not
+// given. Older clients match this text; newer ones read ErrorDetail.missing_proof.
 const NotInBundle = "the bundle has no "
 
 func (p *proofs) Fetch(_ context.Context, t target.Target) (*upstream.Response, error) {
@@ -142,7 +142,7 @@ func bundleResponse(body io.ReadCloser, size int64) *upstream.Response {
 	return &upstream.Response{Body: body, Size: size, Source: "bundle"}
 }
 
-// importedFile is an upstream.Source for one module file. Its Source supplies the proofs.
+// importedFile is an upstream.Source that serves one module file, and proofs from its Source field.
 type importedFile struct {
 	upstream.Source
 
@@ -150,7 +150,7 @@ type importedFile struct {
 	open      func() (io.ReadCloser, error)
 	size      int64
 	h1        string // expected hash sent by the client, or ""
-	generated bool   // the client generated it from the version's other files
+	generated bool   // the client lacked the original and generated this file from the version's other files
 }
 
 func (b *importedFile) Fetch(ctx context.Context, t target.Target) (*upstream.Response, error) {
@@ -199,7 +199,7 @@ func (i *importer) run(ctx context.Context) error {
 	}
 }
 
-// receiveFile receives one file. It keeps a proof for later and starts storing a module file.
+// receiveFile reads one file. It buffers a checksum database file, or starts storing a module file.
 func (i *importer) receiveFile(ctx context.Context, t target.Target, first *ringmodv1.ImportRequest) error {
 	in := &fileReader{recv: i.recv, next: first, remaining: upstream.Limit(t.Kind)}
 	b := &importedFile{Source: i.proofSource, target: t, h1: first.GetH1(), generated: first.GetMade()}
@@ -234,7 +234,7 @@ func (i *importer) receiveZip(ctx context.Context, b *importedFile, in io.Reader
 	return i.store(ctx, b, cleanup)
 }
 
-// store stores the pending proofs, then b in the background. It calls done when b is not needed.
+// store stores the buffered proofs, then b in the background. It calls done when finished with b.
 func (i *importer) store(ctx context.Context, b *importedFile, done func()) error {
 	if err := i.storeProofs(ctx); err != nil {
 		done()
@@ -295,8 +295,8 @@ func (i *importer) storeAndReport(ctx context.Context, t target.Target, store fu
 	i.send(resp)
 }
 
-// invalidateLists invalidates the lists of the imported modules on all members. Beyond
-// maxInvalidations modules, the lists are left to expire, which takes at most a minute.
+// invalidateLists invalidates the version lists of at most maxInvalidations imported modules on all
+// members. Any other lists are left to expire, which takes at most a minute.
 func (i *importer) invalidateLists(ctx context.Context) {
 	if i.cfg.Refreshes == nil || len(i.updated) == 0 {
 		return
@@ -318,7 +318,7 @@ func (i *importer) send(resp *ringmodv1.ImportResponse) {
 	_ = i.stream.Send(resp) // Recv reports a disconnected client
 }
 
-// recv returns the next message of a file, passing replies to proof requests to i.requester.
+// recv returns the client's next message, diverting replies to proof requests to i.requester.
 func (i *importer) recv() (*ringmodv1.ImportRequest, error) {
 	for {
 		req, err := i.stream.Recv()
@@ -328,7 +328,7 @@ func (i *importer) recv() (*ringmodv1.ImportRequest, error) {
 	}
 }
 
-// fetchOriginal reports whether it stored upstream's or a node's copy of the generated file b.
+// fetchOriginal tries to store the real file in place of the generated b, and reports success.
 func (i *importer) fetchOriginal(ctx context.Context, b *importedFile) bool {
 	_, err := i.retain(ctx, b, func() (bool, error) {
 		return i.fetch(ctx, cache.Request{Target: b.target, Mode: cache.AllowFill, Whole: true}, nil)
@@ -336,7 +336,7 @@ func (i *importer) fetchOriginal(ctx context.Context, b *importedFile) bool {
 	return err == nil
 }
 
-// storeFile retries with the checksum database itself if the client's proofs may be at fault.
+// storeFile stores b. If the client's proofs may have caused a failure, it retries without them.
 func (i *importer) storeFile(ctx context.Context, b *importedFile) (existed bool, err error) {
 	existed, err = i.get(upstream.WithBundle(ctx, b), b.target, b)
 	if i.requester.mayHaveCaused(err) {
@@ -347,14 +347,14 @@ func (i *importer) storeFile(ctx context.Context, b *importedFile) (existed bool
 	return existed, err
 }
 
-// get makes the node fill t from the bundle in ctx, and returns when it is stored.
+// get makes the node fill t from the import's files in ctx, and returns when t is stored.
 func (i *importer) get(ctx context.Context, t target.Target, b *importedFile) (existed bool, err error) {
 	return i.fetch(ctx, cache.Request{Target: t, Mode: cache.Coordinate, Hops: wire.MaxHops, Whole: true}, b)
 }
 
-// fetch returns when the file is cached and, if it belongs to a module, archived. If b is not nil,
-// a cached copy that no checksum database has verified must match it. existed reports whether the
-// node already had the file on disk.
+// fetch runs req and waits until the file is cached and, for a module file, in any writable
+// archive. If b is not nil, a cached copy that no checksum database has verified must match it.
+// existed reports whether the node already had the file on disk.
 func (i *importer) fetch(ctx context.Context, req cache.Request, b *importedFile) (existed bool, err error) {
 	obj, err := i.fill.Get(ctx, req)
 	if err != nil {

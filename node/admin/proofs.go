@@ -14,7 +14,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// proofRequester is an upstream.Source that requests proofs from an import's client on demand.
+// proofRequester is an upstream.Source that gets checksum database files from the importing client.
 type proofRequester struct {
 	done <-chan struct{} // closed when the import ends
 	send func(*ringmodv1.ImportResponse)

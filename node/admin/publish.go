@@ -19,7 +19,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-const maxTokenName = 200 // bytes of a token name that are logged
+const maxTokenName = 200 // maximum bytes of a token name that are logged
 
 // Publisher publishes module versions. *publisher.Publisher implements it.
 type Publisher interface {
@@ -29,7 +29,7 @@ type Publisher interface {
 	Publish(ctx context.Context, m module.Version, zip io.ReaderAt, size int64) (*ringmodv1.PublishResponse, error)
 }
 
-// Publish invalidates the module's lists on all reachable nodes before it returns.
+// Publish publishes an uploaded zip, then invalidates the module's lists on all reachable nodes.
 func (s *service) Publish(stream grpc.ClientStreamingServer[ringmodv1.PublishRequest, ringmodv1.PublishResponse]) (err error) {
 	ctx, cancel := s.withShutdown(stream.Context())
 	defer cancel()

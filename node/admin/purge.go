@@ -61,7 +61,7 @@ func (s *service) Purge(ctx context.Context, req *ringmodv1.PurgeRequest) (_ *ri
 	return resp, err
 }
 
-// published returns the published versions that a purge of names deletes.
+// published returns the versions uploaded with Publish that purging names deletes from the archive.
 func (s *service) published(ctx context.Context, names []purge.Name) []string {
 	if s.cfg.Archive == nil || s.cfg.Archive.Secure == nil {
 		return nil
@@ -88,7 +88,7 @@ func (s *service) addArchived(ctx context.Context, n modname.Name, held *ringmod
 	held.Published = s.published(ctx, names)
 }
 
-const purgesPerMessage = 256 // documented in admin.proto
+const purgesPerMessage = 256 // maximum records in a PurgesResponse; documented in admin.proto
 
 func (s *service) Purges(_ *ringmodv1.PurgesRequest, stream grpc.ServerStreamingServer[ringmodv1.PurgesResponse]) (err error) {
 	defer s.finish(stream.Context(), "Purges", &err)

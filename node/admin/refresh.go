@@ -61,7 +61,7 @@ func (r *Refreshes) followers() []string {
 	return r.Followers()
 }
 
-const maxInvalidations = 256 // per Outdate request; see peer.proto
+const maxInvalidations = 256 // maximum per Outdate request; see peer.proto
 
 // Refresh broadcasts the invalidation and fetches the objects concurrently. Each fetch carries the
 // invalidation's number, so a coordinator need not have received the broadcast.
@@ -116,7 +116,8 @@ func refreshTargets(req *ringmodv1.RefreshRequest) (refresh.Subject, []target.Ta
 	}
 }
 
-// renew returns nil for a @latest that is not cached, unless the request named it explicitly.
+// renew refetches t and describes the result. It returns nil for an uncached @latest unless
+// explicit.
 func (s *service) renew(ctx context.Context, t target.Target, number uint64, explicit bool) (result *ringmodv1.Refreshed) {
 	ctx, cancel := context.WithTimeout(ctx, renewTimeout)
 	defer cancel()
@@ -161,7 +162,7 @@ func (s *service) fetch(ctx context.Context, t target.Target, number uint64) ([]
 	return io.ReadAll(io.LimitReader(obj.Body, maxRead))
 }
 
-// invalidate sends at most maxInvalidations orders to all nodes, which pass them to their gateways.
+// invalidate sends orders (at most maxInvalidations) to all nodes, which notify their gateways.
 func (s *service) invalidate(ctx context.Context, orders ...refresh.Order) (confirmed, unconfirmed []string) {
 	notified := map[string]bool{}
 	req := &ringmodv1.OutdateRequest{}

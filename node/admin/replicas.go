@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	adoptTimeout = 5 * time.Second // for nodes to adopt a replication factor; see admin.proto
+	adoptTimeout = 5 * time.Second // maximum wait for nodes to adopt a replication factor; see admin.proto
 	adoptPoll    = 50 * time.Millisecond
 )
 
@@ -40,7 +40,7 @@ func (s *service) Replicas(ctx context.Context, req *ringmodv1.ReplicasRequest) 
 	s.operatorLog(ctx).InfoContext(ctx, "replication factor set", "replicas", want)
 	deadline := time.Now().Add(adoptTimeout)
 	resp := s.awaitAdoption(ctx, want, deadline.Add(-probeTimeout), nil)
-	down := map[string]bool{} // gossip may not have noticed yet
+	down := map[string]bool{} // nodes that fail a health check, which gossip may still report as up
 	var mu sync.Mutex
 	var probes sync.WaitGroup
 	for _, n := range resp.GetNodes() {
@@ -59,8 +59,8 @@ func (s *service) Replicas(ctx context.Context, req *ringmodv1.ReplicasRequest) 
 
 func isPending(n *ringmodv1.NodeReplicas) bool { return n.GetUp() && !n.GetAdopted() }
 
-// awaitAdoption waits until want is in effect and adopted by all nodes that are up, or until the
-// deadline. Nodes in down count as down unless they adopt it.
+// awaitAdoption waits until the replication factor is want and all nodes that are up have adopted
+// it, or until the deadline. It does not wait for the nodes marked in down.
 func (s *service) awaitAdoption(ctx context.Context, want uint32, deadline time.Time, down map[string]bool) *ringmodv1.ReplicasResponse {
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()

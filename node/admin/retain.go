@@ -21,8 +21,8 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// importStallTimeout is how long an import waits without progress for the archive, or for the disk
-// space that archiving frees. After that, each remaining file gets one attempt.
+// importStallTimeout is how long an import retries without progress when the archive fails, or the
+// disk is full of files that are not archived yet. After that, each file gets only one attempt.
 const importStallTimeout = 2 * time.Minute
 
 var importBackoff = work.Backoff{Min: 200 * time.Millisecond, Max: 5 * time.Second}
@@ -36,7 +36,7 @@ type retention struct {
 	limited   bool
 	room      int64 // bytes that this node had available at the start
 	perObject int64
-	share     float64 // fraction of the imported bytes that stays on this node
+	share     float64 // estimated fraction of the imported bytes that stays on this node
 
 	mu           sync.Mutex
 	used         float64
@@ -58,7 +58,7 @@ func (i *importer) measureRoom(ctx context.Context) (err error) {
 	return nil
 }
 
-// ownShare returns the fraction of its region's objects that this node stores.
+// ownShare estimates the fraction of its region's objects that this node stores.
 func (s *service) ownShare() float64 {
 	view := s.cfg.Membership.View()
 	if view == nil {
@@ -77,7 +77,7 @@ func (s *service) ownShare() float64 {
 	return min(1, float64(view.Spec().Replicas*self.Weight)/float64(max(1, total)))
 }
 
-// retain calls store to store b, with the space limit and the retries that retention describes.
+// retain calls store if b fits in the available space, and retries archive and disk errors.
 func (i *importer) retain(ctx context.Context, b *importedFile, store func() (existed bool, err error)) (existed bool, err error) {
 	cost := float64(b.size+i.retention.perObject) * i.retention.share
 	if !i.retention.charge(cost) {
@@ -110,7 +110,7 @@ func (r *retention) charge(cost float64) bool {
 	return true
 }
 
-// mayRetry reports whether to retry an archive or disk error; see importStallTimeout.
+// mayRetry reports whether err is an archive or disk error to retry; see importStallTimeout.
 func (r *retention) mayRetry(err error) bool {
 	e, ok := errors.AsType[*cache.Error](err)
 	fromArchive := ok && e.Source == "archive" && (e.Reason == cache.Broken || e.Reason == cache.Slow)
@@ -134,8 +134,8 @@ func (r *retention) acknowledge(t target.Target) {
 	}
 }
 
-// checkRetained fails an import without an archive if no node has one of its files any more. The
-// estimate in retain does not cover concurrent downloads or the other nodes' disks.
+// checkRetained fails if a file of an import without a writable archive is no longer on any node.
+// retain's space estimate cannot rule that out: it ignores client downloads and other nodes' disks.
 func (i *importer) checkRetained(ctx context.Context) error {
 	var evicted []string
 	for _, name := range i.retention.acknowledged {

@@ -36,7 +36,7 @@ func (s *service) Scrub(req *ringmodv1.ScrubRequest, stream grpc.ServerStreaming
 		return stream.Send(r)
 	}
 	progress := func(r *ringmodv1.ScrubResponse) error {
-		if r.GetDone() { // scrubResult builds the final message instead
+		if r.GetDone() { // the final message is sent below, built by scrubResult
 			return nil
 		}
 		return send(r)
@@ -112,7 +112,7 @@ func scrubResult(id string, last *ringmodv1.ScrubResponse, err error) *ringmodv1
 		NodeId: id, ObjectsChecked: last.GetObjectsChecked(), ObjectsTotal: last.GetObjectsTotal(),
 		BytesChecked: last.GetBytesChecked(), BytesTotal: last.GetBytesTotal(), Done: true, Error: last.GetError(),
 	}
-	if last.GetDone() { // otherwise its findings were already relayed
+	if last.GetDone() { // if last is a progress message, its findings were already relayed
 		result.Findings = last.GetFindings()
 	}
 	if err != nil {

@@ -171,22 +171,23 @@ type Local struct {
 	// Databases are the checksum databases that this node serves.
 	Databases []*sumdb.DB
 	Replicas  int // configured replicas per region
-	// ReplicaSetting returns the cluster-wide replication factor that overrides Replicas, or 0, and
-	// the result of member.Membership.IgnoredReplicas.
+	// ReplicaSetting returns the cluster-wide replication factor that overrides Replicas (0 if
+	// none), and a locally configured factor that is ignored; see
+	// member.Membership.IgnoredReplicas.
 	ReplicaSetting func() (count, ignored int)
 	// Archive reports the archive's backlog and errors. It is nil without an archive.
 	Archive func() *ringmodv1.ArchiveReport
 
-	Certificates func() []*ringmodv1.CertificateStatus // those that the member presents or trusts
+	Certificates func() []*ringmodv1.CertificateStatus // certificates that the member presents or trusts
 	Gateways     func() []*ringmodv1.GatewayReport     // reports received from gateways
 	ClosedPorts  func() []*ringmodv1.ClosedPort        // unreachable ports of members that are up
-	JoinError    func() error                          // see life.Life.JoinError
+	JoinError    func() error                          // why the node cannot reach its cluster, or nil
 }
 
 // Copies reports the replication backlog. *copies.Keeper implements it.
 type Copies interface {
-	Hints() int         // objects queued for members that were down
-	Lag() time.Duration // longest wait of a queued object, or 0 if there is none
+	Hints() int         // number of saved announcements for members that are or were down
+	Lag() time.Duration // age of the oldest object that a replica has not confirmed, or 0 if there is none
 }
 
 // Report implements Reporter.

@@ -50,7 +50,7 @@ func (s *service) startVersions(ctx context.Context, m *ringmodv1.ModuleVersion)
 	return func() *ringmodv1.HeldModule { return <-found }
 }
 
-// mergeVersions sorts the newest version first. Older nodes return names without details.
+// mergeVersions merges the nodes' versions, newest first. Nodes on old releases send only names.
 func mergeVersions(ids []string, responses map[string]*ringmodv1.HeldResponse) *ringmodv1.HeldModule {
 	all, merged := map[string]*ringmodv1.HeldVersion{}, &ringmodv1.HeldModule{}
 	for _, id := range ids {

@@ -1,23 +1,22 @@
-// Package antientropy compares the contents of a region's nodes and pulls missing replicas.
-// It repairs what announcements missed; see docs/design/replication.md.
+// Package antientropy compares the contents of a region's nodes and pulls missing objects. It
+// repairs what announcements missed; see docs/design/replication.md.
 //
-// A node owns the partitions of which it is a replica in View.Next. Each round compares them
-// with its partners: the other replicas in Next and those in Current. It does not pull:
+// A node owns the partitions of which it is a replica in View.Next. Each round compares them with
+// its partners: the other replicas in Next and those in Current. It does not pull:
 //
 //   - objects unused for 7 days;
 //   - anything while the disk is read-only or above the eviction target;
 //   - objects that Config.Declines rejects, such as recently evicted ones;
-//   - objects that failed recently, with a backoff of up to 1 day.
+//   - objects whose pull failed recently, with a backoff of up to 1 day.
 //
-// When a node is Leaving or no longer owns a partition, it hands the partition over to the
-// replicas in Next, its heirs. A Leaving node announces each object and document until every heir
-// has checked its file and confirms it, and any other node until one heir lists it. If all nodes of
-// a region are Leaving, the heirs are in another region.
-// A partition is Orphaned once it has been unowned for 24 hours and an heir has all of it.
+// When a node is Leaving or no longer owns a partition, it hands the partition over to the replicas
+// in Next, its heirs. A Leaving node announces each object and document until every heir has
+// verified its copy. Any other node announces an object until one heir has it. If all nodes of a
+// region are Leaving, the heirs are in another region. A partition is orphaned once it has been
+// unowned for 24 hours and its heirs have all its objects.
 //
-// A faulty peer can waste at most 5 minutes per round and about 20 MiB of memory. Names from
-// peers must parse and match the requested partition and hash, and content is verified when it
-// is stored.
+// A faulty peer can waste at most 5 minutes per round and about 20 MiB of memory. Names from peers
+// must parse and match the requested partition and hash, and content is verified when it is stored.
 package antientropy
 
 import (
@@ -43,7 +42,7 @@ const (
 	debounceDelay = time.Second      // between a placement change or Wake and the next round
 	minRetryDelay = 5 * time.Second  // after an incomplete round; doubles up to the period
 	drainInterval = time.Second      // between the rounds of a Leaving node
-	startupGrace  = 15 * time.Second // how long after startup unreachable partners keep Progress unknown
+	startupGrace  = 15 * time.Second // for this long after startup, an unreachable partner makes Progress report known = false
 )
 
 // Nodes provides access to the other nodes. It is implemented by *conns.Set.
@@ -101,7 +100,7 @@ type Config struct {
 }
 
 // Place returns the partition of an immutable object, or -1 for any other name. fixed reports
-// whether all copies must be identical, unlike checksum lookups, which include a tree head.
+// whether all copies must be identical. It is false for checksum lookups, whose tree head varies.
 func Place(name string) (partition int, fixed bool) {
 	t, err := target.Parse(name)
 	if err != nil || !t.Kind.Immutable() {
@@ -110,8 +109,8 @@ func Place(name string) (partition int, fixed bool) {
 	return int(ring.OfTarget(t)), t.Kind != target.SumdbLookup
 }
 
-// Progress describes how much of its share this node has. It counts the bytes of objects used in
-// the last 7 days. For partitions whose keys did not need comparing, it counts all bytes.
+// Progress describes how much of its partitions' data this node has. It counts the bytes of objects
+// used in the last 7 days, or all bytes if a partition needed no key-by-key comparison.
 type Progress struct {
 	Missing    int64 // bytes that a partner has and this node lacks
 	Total      int64 // bytes, including Missing
@@ -155,8 +154,8 @@ func New(cfg Config) *Comparer {
 // Wake makes Run start a round soon.
 func (c *Comparer) Wake() { c.wake.Notify() }
 
-// Progress reports how much of its share this node has. The result is known once each owned
-// partition has been compared with all its reachable partners, if any, in the current placement. In
+// Progress reports how much of its partitions' data this node has. The result is known once each
+// owned partition has been compared with all its reachable partners in the current placement. In
 // the first 15 seconds of Run, every partner must be reached, because the node may not have
 // connected to any yet. Objects that this node has no room for or declines do not count as missing.
 func (c *Comparer) Progress() (p Progress, known bool) {

@@ -72,7 +72,7 @@ func converge(t *testing.T, ids []string, random *rand.Rand) {
 			t.Errorf("%s: %+v, %v", id, p, known)
 		}
 	}
-	// Partitions that still differ because of old objects are settled and not compared repeatedly.
+	// Partitions that differ only in old objects must not be compared again in every round.
 	if more := w.count("/ringmod.v1.PeerService/Keys") - keys; more > 2*len(old)*len(ids) {
 		t.Errorf("%d repeated partition comparisons, with %d old objects", more, len(old))
 	}
@@ -182,7 +182,7 @@ func TestEvictedObjectsAreNotPulledBack(t *testing.T) {
 				delete(b.evicted, modName(50+i))
 			}
 		})
-		time.Sleep(25 * time.Hour) // settled partitions are compared again after a day
+		time.Sleep(25 * time.Hour) // skipped partitions are compared again after settledTTL, one day
 		if got := b.takePulled(); len(got) != 30 {
 			t.Errorf("%d objects came back, want 30", len(got))
 		}

@@ -11,7 +11,8 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// compare records a partner's objects that this node lacks in one partition, and reports conflicts.
+// compare adds a partner's recently used objects that this node lacks in one partition to r.wants.
+// It also reports objects whose content differs.
 func (r *round) compare(ctx context.Context, ch check) error {
 	var mismatched []uint64
 	cold := int64(0)
@@ -39,7 +40,8 @@ func (r *round) compare(ctx context.Context, ch check) error {
 	return nil
 }
 
-// reportConflicts checks the full checksums of objects whose short digests differ.
+// reportConflicts compares the SHA-256 of objects whose short digests differ, and reports
+// mismatches.
 func (r *round) reportConflicts(ctx context.Context, ch check, hashes []uint64) error {
 	return r.copiesOf(ctx, ch.key.peer, ch.key.partition, hashes, func(_ uint64, theirs *ringmodv1.Copy) {
 		t, err := target.Parse(theirs.GetTarget())
@@ -60,7 +62,8 @@ func (r *round) reportConflicts(ctx context.Context, ch check, hashes []uint64) 
 	})
 }
 
-// merge visits the local and the peer's keys of a partition in hash order. A missing key is nil.
+// merge visits the local and the peer's keys of a partition in hash order. If only one node has a
+// key, the other argument of visit is nil.
 func (c *Comparer) merge(ctx context.Context, id string, p ring.Partition, visit func(ours *store.Key, theirs *ringmodv1.Key)) error {
 	next, stop := iter.Pull2(c.ourKeys(ctx, p))
 	defer stop()

@@ -70,7 +70,8 @@ func (a *remainder) add(b remainder) {
 	*a = remainder{a.objects + b.objects, a.bytes + b.bytes, a.recent + b.recent, a.declined + b.declined}
 }
 
-// unconfirmed has one entry per object name, however many heirs lack the object.
+// unconfirmed maps the name of each unconfirmed object to its share of the remainder. An object
+// counts once, however many heirs lack it.
 type unconfirmed map[string]remainder
 
 func (u unconfirmed) record(c *ringmodv1.Copy, v verdict) {
@@ -103,15 +104,15 @@ type drainState struct {
 	sums     []store.Sum // the store's sums at the start of the round
 	lost     int64       // see Lost
 	waiting  string
-	caughtUp time.Time // since when only new and declined objects have remained; zero if others remain
+	caughtUp time.Time // start of the period in which only new or declined objects have remained; zero if others remain
 	changed  time.Time // when the number of pending objects last changed
 }
 
-// Left returns how much of this node's data at least one heir has not confirmed. The result is
-// known for a Leaving node once everything has been compared in the current placement.
+// Left returns the objects and bytes that a Leaving node has yet to hand over to at least one heir.
+// known is false unless the node is Leaving and has completed a round in the current placement.
 //
-// Objects that are arriving, were declined or await repair keep the result from being a known zero
-// for at most 30 s after all others are confirmed.
+// Once all other objects are confirmed, those that are still arriving, were declined or await
+// repair delay the result (0, 0, true) by at most 30 s.
 func (c *Comparer) Left() (objects, bytes int64, known bool) {
 	digest := c.cfg.View().Digest()
 	c.mu.Lock()
@@ -125,7 +126,8 @@ func (c *Comparer) Left() (objects, bytes int64, known bool) {
 	case d.objects+d.declined+d.lost > 0:
 		return max(d.objects, d.declined, d.lost), d.bytes, true
 	}
-	// Checked before the sums, so that an object that is stored in between is not missed.
+	// Check for arrivals before reading the sums, so that an object stored in between is not
+	// missed.
 	if pulls, ok := c.cfg.Pulls.(receiver); ok && pulls.Receiving() || c.cfg.Unflushed != nil && c.cfg.Unflushed() {
 		return 0, 0, false
 	}
@@ -174,8 +176,8 @@ func (r *round) heirFailed(id string, err error) {
 	}
 }
 
-// inspect opens an object that is in the index but has no file of the right size, so that the store
-// records a truncated file as lost and has it repaired.
+// inspect opens and closes an indexed object whose file is missing or has the wrong size. Opening
+// it makes the store record a truncated file as lost, which triggers a repair.
 func (r *round) inspect(ctx context.Context, name string) {
 	if s, ok := r.cfg.Store.(checkedStore); ok {
 		if obj, err := s.Open(store.Unused(ctx), name); err == nil {
@@ -196,13 +198,14 @@ func (r *round) countLost() (lost int64, err error) {
 
 // finishDrainRound has the heirs check their files, hands over documents and publishes the result.
 func (r *round) finishDrainRound(ctx context.Context, left remainder) {
-	// So far only indexes were compared. Files are checked last, to find damage during the drain.
+	// handOver has only compared indexes. Heirs verify files last, to find damage done during the
+	// drain.
 	if left.objects == left.recent {
 		r.verifying = true
 		left = r.handOver(ctx)
 	}
 	var err error
-	if left.objects == left.recent { // documents go last: an heir keeps a version in a list only if it finds the zip
+	if left.objects == left.recent { // documents go last, because an heir keeps a version in a version list only if it finds the zip
 		var documents remainder
 		documents, err = r.handOverDocuments(ctx)
 		left.add(documents)
@@ -238,8 +241,8 @@ func (r *round) finishDrainRound(ctx context.Context, left remainder) {
 
 type documentKey struct{ heir, name string }
 
-// handOverDocuments sends each list, @latest and query to the heirs that have not confirmed its
-// content. Upstream cannot restore the imported and deleted versions in these documents.
+// handOverDocuments sends each document to the heirs that have not confirmed its content. They
+// cannot refetch it: it may name versions that were imported, or that upstream has deleted.
 func (r *round) handOverDocuments(ctx context.Context) (remainder, error) {
 	documents, ok := r.cfg.Store.(documentStore)
 	if !ok {

@@ -18,7 +18,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// handoverBatch is the number of objects per announcement. It keeps requests below 1 MiB.
+// handoverBatch is the maximum number of objects per announcement. It keeps requests below 1 MiB.
 const handoverBatch = 256
 
 // Orphans is the set of partitions whose objects this node no longer needs to store. The zero value
@@ -133,7 +133,7 @@ func (r *round) handToAny(ctx context.Context, p ring.Partition, ids []string, s
 	return r.announce(ctx, lacking, ids, outstanding)
 }
 
-// isVerified reports whether an heir recently checked its files for all local objects in p.
+// isVerified reports whether heir id recently verified its copies of all this node's objects in p.
 func (r *round) isVerified(id string, p ring.Partition) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -141,7 +141,8 @@ func (r *round) isVerified(id string, p ring.Partition) bool {
 	return ok && v.ours == r.sums[p] && time.Since(v.at) < verifiedTTL
 }
 
-// verify has an heir check its files for all of p, and adds unconfirmed objects to outstanding.
+// verify has heir id verify its copies of the objects in p, and adds unconfirmed ones to
+// outstanding.
 func (r *round) verify(ctx context.Context, id string, p ring.Partition, outstanding unconfirmed) error {
 	var keys []store.Key
 	for k, err := range r.ourKeys(ctx, p) {
@@ -160,7 +161,7 @@ func (r *round) verify(ctx context.Context, id string, p ring.Partition, outstan
 }
 
 // missingFromAll returns the local keys of a partition that none of the given heirs has. If one
-// heir has all keys, the pair is recorded as settled.
+// heir has them all, it records that, so that the comparison is skipped until a sum changes.
 func (r *round) missingFromAll(ctx context.Context, p ring.Partition, ids []string, sums heirSums) ([]store.Key, error) {
 	var lacking map[string]store.Key
 	for i, id := range ids {
@@ -269,7 +270,7 @@ func (r *round) sendAnnouncement(ctx context.Context, id string, req *ringmodv1.
 		case outcome == ringmodv1.Outcome_OUTCOME_HELD:
 			verdicts[n] = confirmed
 		case outcome == ringmodv1.Outcome_OUTCOME_WANTED && req.GetWait() && (!attached || !resp.GetSupportsHandover()):
-			verdicts[n] = confirmed // a pulled document that was merged with another one is never reported as held
+			verdicts[n] = confirmed // the heir pulls the document and may merge it with its own, so it might never report HELD
 		case outcome == ringmodv1.Outcome_OUTCOME_WANTED:
 			r.waitFor(id, "")
 			verdicts[n] = pending

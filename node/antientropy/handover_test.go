@@ -10,7 +10,8 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Cold objects are handed over too. Left is unknown until the node is Leaving and has run a round.
+// Long-unused objects are handed over too. Left's result is unknown until the node is Leaving and
+// has run a round.
 func TestDrainBacklogReachesZeroOnlyAfterHeirsHaveTheObjects(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -109,7 +109,7 @@ func (w *cluster) count(method string) int {
 	return w.calls[method]
 }
 
-// node is one node of a cluster. Unless room is 0, it is full at that many objects.
+// node is one node of a cluster. If room is nonzero, its store is full once it has room objects.
 type node struct {
 	*antientropy.Comparer
 	*store.Mem
@@ -126,8 +126,8 @@ type node struct {
 	pulled    []string // in order
 	pulling   int
 	refuses   bool // Announce declines every object
-	old       bool // Announce behaves like that of a release without SupportsHandover
-	stuck     bool // Announce wants objects but never pulls them
+	old       bool // Announce behaves like an older release that does not set SupportsHandover
+	stuck     bool // Announce responds WANTED but never pulls the objects
 	receiving bool
 	unflushed atomic.Bool
 	damaged   map[string]bool // in the index, but the file is corrupt

@@ -22,16 +22,16 @@ type memory struct {
 	started      time.Time // when Run started
 	plan         *plan     // plan of the last round
 	settled      map[pairKey]pair
-	verified     map[pairKey]pair             // partitions whose files an heir has checked; theirs is unused
-	failed       map[uint64]failure           // by hash of the target
-	unownedSince map[ring.Partition]time.Time // for non-empty unowned partitions
+	verified     map[pairKey]pair             // partitions whose files an heir has verified; pair.theirs is not set
+	failed       map[uint64]failure           // failed pulls, by hash of the target
+	unownedSince map[ring.Partition]time.Time // when each non-empty partition was first seen to be unowned
 	handed       map[documentKey]uint64       // hash of the content that the heir confirmed
 }
 
 type pairKey struct {
 	peer      string
 	partition ring.Partition
-	heir      bool // peer is an heir that has all local objects, rather than a partner with nothing left to pull
+	heir      bool // if true, peer is an heir that has all local objects; if false, a partner with nothing left to pull
 }
 
 // pair holds the sums of two nodes at a time when their difference required no further action.
@@ -52,13 +52,14 @@ func newMemory() memory {
 	}
 }
 
-// isSettled reports whether the same two sums were recently settled, so keys need not be compared.
+// isSettled reports whether a comparison with the same two sums recently found nothing to copy.
 func (m *memory) isSettled(key pairKey, ours, theirs store.Sum) bool {
 	p, ok := m.settled[key]
 	return ok && p.ours == ours && p.theirs == theirs && time.Since(p.at) < settledTTL
 }
 
-// prune deletes settled pairs whose peer has left or whose partition was gained or lost.
+// prune deletes the entries of m.settled whose peer has left or whose partition this node has since
+// gained or lost.
 func (m *memory) prune() {
 	for key := range m.settled {
 		_, in := m.plan.view.Find(key.peer)
@@ -73,7 +74,8 @@ func (m *memory) inBackoff(hash uint64) bool {
 	return ok && time.Now().Before(f.until)
 }
 
-// recordFailure extends a backoff. Clearing a full table only allows early retries, one per round.
+// recordFailure extends an object's pull backoff. It clears a full table, which is harmless: each
+// forgotten object is retried early, but only once per round.
 func (m *memory) recordFailure(hash uint64) {
 	if len(m.failed) >= maxFailures {
 		clear(m.failed)

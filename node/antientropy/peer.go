@@ -40,7 +40,8 @@ func sumOf(d *ringmodv1.PartitionDigest) (p ring.Partition, s store.Sum, ok bool
 	return ring.Partition(d.GetPartition()), s, true
 }
 
-// digests sends a peer the local sums of parts, and returns the peer's sums of those that differ.
+// digests sends a peer the local sums of the given partitions, and returns the peer's differing
+// sums.
 func (c *Comparer) digests(ctx context.Context, id string, parts []ring.Partition, sums []store.Sum) (map[ring.Partition]store.Sum, error) {
 	conn, err := c.cfg.Nodes.Conn(id)
 	if err != nil {
@@ -89,7 +90,7 @@ func (c *Comparer) keysOf(ctx context.Context, id string, p ring.Partition, visi
 	})
 }
 
-// copiesOf visits a peer's full descriptions of the objects with the given hashes, at most maxPage.
+// copiesOf calls visit with the peer's Copy of each object in hashes (at most maxPage of them).
 func (c *Comparer) copiesOf(ctx context.Context, id string, p ring.Partition, hashes []uint64, visit func(hash uint64, theirs *ringmodv1.Copy)) error {
 	n := 0
 	return c.keys(ctx, id, p, hashes, func(k *ringmodv1.Key) error {

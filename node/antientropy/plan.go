@@ -44,7 +44,7 @@ func newPlan(view *ring.View, self, region string) *plan {
 }
 
 // heirsOf returns the nodes that take over an unowned partition. If the whole region is leaving,
-// they are in the first remaining region, preferring --fetch shared to local and local to remote.
+// they are in the first other region with the best fetch mode (shared, then local, then remote).
 func (p *plan) heirsOf(part ring.Partition) []ring.Index {
 	next := p.view.Next()
 	if !p.leaving || next.Size(p.region) > 0 {

@@ -30,7 +30,7 @@ type round struct {
 	now     time.Time
 	hasRoom bool
 
-	verifying bool // handOver makes the heirs check their files
+	verifying bool // if set, handOver makes the heirs verify their files
 
 	mu             sync.Mutex // guards the fields below and Comparer.mem
 	wants          map[wantKey]*want
@@ -39,8 +39,8 @@ type round struct {
 	checks         []check
 	openWants      map[ring.Partition]int // missing objects by partition, excluding declined ones
 	excluded       map[string]bool        // peers that failed and get no more requests in this round
-	obstacles      map[string]string      // by heir, see waitFor
-	partnerSkipped bool                   // a partner that Progress requires was not compared
+	obstacles      map[string]string      // why each heir delays the drain, by heir ID; see waitFor
+	partnerSkipped bool                   // a partner could not be compared, so Progress stays unknown
 	incomplete     bool                   // the next round should start early
 }
 
@@ -163,7 +163,7 @@ func (r *round) addWant(w *want) {
 	}
 }
 
-// trimWants drops the least recently used half of the wants. The next round finds them again.
+// trimWants drops the least recently used half of r.wants. The next round finds them again.
 func (r *round) trimWants() {
 	for _, w := range r.sorted()[maxWants/2:] {
 		delete(r.wants, w.wantKey)
@@ -171,8 +171,8 @@ func (r *round) trimWants() {
 	r.incomplete = true
 }
 
-// sorted returns the wants in pull order: most recently used first, then grouped by partition and
-// holder so that one Keys call covers many.
+// sorted returns the wanted objects in pull order: most recently used first, then grouped by
+// partition and holder so that one Keys call covers many objects.
 func (r *round) sorted() []*want {
 	all := make([]*want, 0, len(r.wants))
 	for _, w := range r.wants {

@@ -145,10 +145,10 @@ func unusedDays(used, now time.Time) uint32 {
 	return uint32(min(max(0, now.Sub(used)/day), 1<<20))
 }
 
-// copyBatch is the number of keys with copies per message. It keeps messages below 1 MiB.
+// copyBatch is the maximum number of keys per message if each includes a Copy, to stay below 1 MiB.
 const copyBatch = 128
 
-// find returns the key and copy of the first object with the given hash, or nil.
+// find returns the key, including its Copy, of the first object with the given hash, or nil.
 func (c *Comparer) find(ctx context.Context, p ring.Partition, hash uint64) (*ringmodv1.Key, error) {
 	page, err := c.cfg.Store.Keys(ctx, int(p), store.Key{Hash: hash}, 1)
 	if err != nil || len(page) == 0 || page[0].Hash != hash {

@@ -60,8 +60,8 @@ type Store interface {
 	Update(ctx context.Context, name string, change func(old []byte) []byte) error
 	// Remove removes a file. It is not an error if the file does not exist.
 	Remove(ctx context.Context, name string) error
-	// List yields the files whose names start with prefix and sort after after, in any order. It
-	// stops after yielding an error.
+	// List yields the files whose names start with prefix and are greater than after, in any order.
+	// It stops after yielding an error.
 	List(ctx context.Context, prefix, after string) iter.Seq2[Info, error]
 }
 

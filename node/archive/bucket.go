@@ -39,7 +39,8 @@ const (
 	writerKey = "Ringmod-Writer"
 	// cleanupTimeout limits the checks and removals that run even after the caller's context ends.
 	cleanupTimeout = 10 * time.Second
-	// maxMismatches is how often the current ETag may be rejected before Update omits If-Match.
+	// maxMismatches is how many times the server may reject a current ETag before Update omits
+	// If-Match.
 	maxMismatches = 6
 )
 
@@ -95,19 +96,20 @@ func (b *bucket) Create(ctx context.Context, name string, content *io.SectionRea
 			return existing, b.failure(err)
 		}
 	}
-	release, err := b.writing.Lock(ctx, b.prefix+name) // without conditions, only this lock serializes this process's writers
+	release, err := b.writing.Lock(ctx, b.prefix+name) // without If-None-Match, only this lock keeps this process's writers from overwriting each other
 	if err != nil {
 		return nil, err
 	}
 	defer release()
 	existing, err := b.create(ctx, name, content, false)
-	if err == nil && existing == nil { // the 501 was caused by the condition, not by encryption
+	if err == nil && existing == nil { // the retry succeeded, so the 501 was for If-None-Match, not for the encryption headers
 		b.unconditional.Store(true)
 	}
 	return existing, b.failure(err)
 }
 
-// create reports an existing object only after reading it. conditional adds If-None-Match.
+// create implements Create, with If-None-Match if conditional is set. It reports an existing object
+// only after reading its metadata, never from the PUT's status alone.
 func (b *bucket) create(ctx context.Context, name string, content *io.SectionReader, conditional bool) (*Info, error) {
 	key, writer, probe := b.prefix+name, crand.Text(), strings.HasPrefix(name, probeName)
 	opts := minio.PutObjectOptions{UserMetadata: map[string]string{writerKey: writer}}
@@ -121,7 +123,7 @@ func (b *bucket) create(ctx context.Context, name string, content *io.SectionRea
 		return &Info{Name: name, Size: info.Size, Modified: info.LastModified}
 	}
 	for retry := new(retrier); ; {
-		if !conditional || !probe && !b.verified.Load() { // the PUT may overwrite
+		if !conditional || !probe && !b.verified.Load() { // the PUT might overwrite an existing object, so check for one first
 			info, err := b.stat(ctx, key)
 			switch {
 			case err == nil:
@@ -144,7 +146,7 @@ func (b *bucket) create(ctx context.Context, name string, content *io.SectionRea
 		case statErr == nil && (existing(info) == nil || isConflict(err)):
 			return existing(info), nil
 		case isThrottled(err): // the server has not evaluated the condition
-		case probe && !isConflict(err): // a retry would not race with the probe's other writer
+		case probe && !isConflict(err): // a retry would no longer overlap with TryCreate's other writer
 			return nil, err
 		case statErr == nil:
 			return existing(info), nil
@@ -157,7 +159,8 @@ func (b *bucket) create(ctx context.Context, name string, content *io.SectionRea
 	}
 }
 
-// Update reads an unconditional write back, because another process may have overwritten it.
+// Update implements Store. After a write without a condition, it reads the file back and repeats
+// the change if another process has overwritten it.
 func (b *bucket) Update(ctx context.Context, name string, change func([]byte) []byte) error {
 	release, err := b.writing.Lock(ctx, b.prefix+name)
 	if err != nil {

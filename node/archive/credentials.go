@@ -42,7 +42,7 @@ func newCredentialChain(store *url.URL, transport *http.Transport) *credentialCh
 	return s
 }
 
-// stsEndpoint returns where a service account exchanges its token. "" selects Amazon STS.
+// stsEndpoint returns the URL at which to exchange a service account token, or "" for Amazon STS.
 func stsEndpoint(store *url.URL) string {
 	endpoint := os.Getenv("AWS_ENDPOINT_URL_STS")
 	if endpoint == "" && !strings.Contains(store.Hostname(), ".amazonaws.com") {

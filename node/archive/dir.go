@@ -66,8 +66,8 @@ func infoOf(name string, info fs.FileInfo) Info {
 	return Info{Name: name, Size: info.Size(), Modified: info.ModTime()}
 }
 
-// failure adds advice to err. A missing archive directory does not match fs.ErrNotExist, so that it
-// is not mistaken for an absent file.
+// failure adds advice to err. If the archive's root is missing, the result does not match
+// fs.ErrNotExist, so that it is not mistaken for an absent file.
 func (f *dirStore) failure(err error) error {
 	if errors.Is(err, syscall.EROFS) {
 		return fmt.Errorf("%w: mount it read-write; under systemd, add ReadWritePaths=%s to the unit", err, f.root)
@@ -99,7 +99,7 @@ func (f *dirStore) Create(ctx context.Context, name string, content *io.SectionR
 		return nil, err
 	}
 	err = os.Link(temp, path)
-	if err != nil && !errors.Is(err, fs.ErrExist) { // the file system has no hard links, or its response was lost
+	if err != nil && !errors.Is(err, fs.ErrExist) { // the file system has no hard links, or a network file system lost the server's response
 		err = f.renameNew(ctx, temp, path)
 	}
 	pathInfo, statErr := os.Stat(path)
@@ -280,7 +280,7 @@ type walk struct {
 	yield         func(Info, error) bool
 }
 
-// dir visits a tree and reports whether to continue. name is "" or ends in a slash.
+// dir visits the tree below name, which is "" or ends in a slash, and reports whether to continue.
 func (w *walk) dir(name string) bool {
 	entries, err := os.ReadDir(filepath.Join(w.root, filepath.FromSlash(name)))
 	if err == nil {

@@ -33,17 +33,17 @@ func DropVersions(ctx context.Context, s Store, path string, isGone func(version
 type rebuild struct {
 	store  Store
 	path   string
-	added  string // a complete version, or ""
+	added  string // a version whose three files are all archived, or ""
 	info   []byte // content of the added version's .info
 	isGone func(version string) bool
 
 	prefix string   // name prefix of the module's files
-	listed []string // versions known to be complete
+	listed []string // versions in the list file, assumed to have all three files
 	err    error    // the first failed read; nothing is written after one
 }
 
-// run updates the list, then @latest. It resolves the versions inside each Update, so that a writer
-// that loses a race retries with the winner's files.
+// run updates the list, then @latest. It lists the module's files inside each Update callback, so
+// that a writer that loses a race sees the winner's files when it retries.
 func (r *rebuild) run(ctx context.Context) error {
 	escaped, err := module.EscapePath(r.path)
 	if err != nil {
@@ -89,7 +89,8 @@ func (r *rebuild) module(ctx context.Context) *resolve.Module {
 		r.err = cmp.Or(r.err, err)
 		files.Add(file.Name)
 	}
-	// A listed version stays until all its files are gone, so that a node that has them can restore the others.
+	// Keep a version in the list until all its files are gone, so that a node can restore the
+	// missing ones.
 	present := slices.DeleteFunc(slices.Clone(r.listed), func(version string) bool { return files[version] == 0 })
 	files.Merge(resolve.CompleteInventory(append(present, r.added)...))
 	return &resolve.Module{

@@ -18,16 +18,19 @@ import (
 const (
 	// auxDir holds temporary files, the lock file and probe objects.
 	auxDir = ".ringmod/"
-	// probeName is the name, or name prefix, of the objects that TryCreate races for.
+	// probeName is the name, or name prefix, of the objects that TryCreate's writers race to
+	// create.
 	probeName = auxDir + "trial"
 	// deleteCheck is deleted before each probe, to find out whether the store allows deletes.
 	deleteCheck = auxDir + "delete-check"
-	// probeSize is the size of the first writer's object, meant to exceed the network buffers.
+	// probeSize is the size of the first writer's object in race, meant to exceed the network
+	// buffers.
 	probeSize = 256 << 10
-	// maxStall limits how long the first writer waits for the second, because some stores block the
-	// second until the first is done.
+	// maxStall limits how long race's first writer waits for the second, because some stores block
+	// the second until the first is done.
 	maxStall = time.Second + headStart
-	// headStart lets a bucket begin the first writer's request, which may still be in network buffers.
+	// headStart delays race's second writer, so that the first one's request has reached the
+	// server.
 	headStart = 250 * time.Millisecond
 )
 
@@ -57,8 +60,8 @@ func TryCreate(ctx context.Context, s Store) error {
 	return err
 }
 
-// raceInPlace probes a store that denies deletes. Only the first probe can race for the name,
-// so it records a failure in the object.
+// raceInPlace probes a store that denies deletes. The probe object then stays and later probes
+// cannot race to create it, so an ErrOverwrites result is recorded in its content.
 func raceInPlace(ctx context.Context, s Store) error {
 	const overwrites = "overwrites\n"
 	recorded, err := Read(ctx, s, probeName, probeSize)
@@ -108,7 +111,8 @@ func race(ctx context.Context, s Store, name string) error {
 	return err
 }
 
-// stallingReader returns zeros, but blocks in the second half until resumed, or for maxStall.
+// stallingReader returns zeros. Reads in its second half block until resumed is closed, for at most
+// maxStall.
 type stallingReader struct {
 	once             sync.Once
 	stalled, resumed chan struct{}

@@ -47,7 +47,7 @@ func (p *profile) retrieve(name string) (credentials.Value, error) {
 	switch {
 	case err == nil:
 		p.current = fresh
-	case !p.current.CanExpire || p.current.Expired(): // otherwise keep the current credentials until they expire
+	case !p.current.CanExpire || p.current.Expired(): // a failed refresh is ignored only while the current temporary credentials are still valid
 		return credentials.Value{}, withoutOutput(err)
 	}
 	p.refresh = time.Now()
@@ -100,7 +100,7 @@ func (p *profile) load(ctx context.Context, name string) (aws.Credentials, error
 	return cfg.Credentials.Retrieve(ctx)
 }
 
-// hasShell reports whether the SDK can run a credential_process. Minimal images have no shell.
+// hasShell reports whether there is a shell, which the SDK needs to run a credential_process.
 func hasShell() bool {
 	_, err := exec.LookPath("sh")
 	return err == nil || runtime.GOOS == "windows"

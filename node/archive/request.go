@@ -19,7 +19,8 @@ import (
 
 var regionName = regexp.MustCompile(`^[\w.-]{1,64}$`)
 
-// inRegion repeats a request that is redirected to another region, and remembers that region.
+// inRegion runs request. If it is redirected to another region, inRegion switches the client to
+// that region and runs it again.
 func (b *bucket) inRegion(request func(minio.Core) error) error {
 	err := request(minio.Core{Client: b.client.Load()})
 	resp := responseOf(err)
@@ -46,7 +47,8 @@ func (b *bucket) get(ctx context.Context, key string) (body io.ReadCloser, info 
 	return body, info, err
 }
 
-// stat uses GET, because a 404 to HEAD does not distinguish a missing key from a missing bucket.
+// stat returns an object's metadata. It uses GET, because a 404 to HEAD does not distinguish a
+// missing key from a missing bucket.
 func (b *bucket) stat(ctx context.Context, key string) (minio.ObjectInfo, error) {
 	body, info, err := b.get(ctx, key)
 	if err == nil {
@@ -61,7 +63,7 @@ func (e putError) Unwrap() error { return e.error }
 
 // put stores content in one request, because a multipart upload would drop the condition.
 func (b *bucket) put(ctx context.Context, key string, content *io.SectionReader, opts *minio.PutObjectOptions) error {
-	sum, err := contentMD5(content) // Object Lock requires it
+	sum, err := contentMD5(content) // buckets with Object Lock require Content-MD5
 	if err != nil {
 		return err
 	}
@@ -143,7 +145,7 @@ type retrier struct {
 	failures int
 }
 
-// after waits and reports whether to retry. Conflicts are retried until ctx ends.
+// after reports whether to retry after err, and if so waits first. Conflicts have no retry limit.
 func (r *retrier) after(ctx context.Context, err error) bool {
 	if isConflict(err) {
 		return r.pause(ctx)

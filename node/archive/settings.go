@@ -20,7 +20,7 @@ import (
 	"github.com/ringmod/ringmod/internal/config/textfile"
 )
 
-// settings is the S3 configuration. As for the aws command, the environment overrides files.
+// settings is the S3 configuration. As in the AWS CLI, environment variables override files.
 type settings struct {
 	endpoint *url.URL
 	region   string // if empty, it is requested from the store
@@ -76,7 +76,7 @@ func checkFileSizes() error {
 	return nil
 }
 
-// readProfile parses AWS_PROFILE's settings, because the SDK hides those nested under "s3".
+// readProfile parses the AWS profile's settings itself, because the SDK hides those under "s3".
 func readProfile() map[string]string {
 	file := os.Getenv("AWS_CONFIG_FILE")
 	if home, err := os.UserHomeDir(); file == "" && err == nil {
@@ -116,7 +116,7 @@ func (s *settings) client() (*minio.Client, error) {
 	return client, nil
 }
 
-// parseEncryption returns nil for the default. It also accepts the names of the aws command.
+// parseEncryption parses --archive-encryption, or the AWS CLI's names. It returns nil for mode "".
 func parseEncryption(mode, keyID string) (encrypt.ServerSide, error) {
 	if strings.ContainsFunc(keyID, func(r rune) bool { return r <= ' ' || r > '~' }) {
 		return nil, fmt.Errorf("--archive-kms-key-id %q is not a key ID, alias or ARN", keyID)

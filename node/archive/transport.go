@@ -22,7 +22,7 @@ type s3Transport struct{ next http.RoundTripper }
 func (t s3Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	if etag, ok := req.Context().Value(unquotedETag{}).(string); ok && req.Method == http.MethodPut {
 		req = req.Clone(req.Context())
-		req.Header.Set("If-Match", etag) // the signature need not cover it
+		req.Header.Set("If-Match", etag) // changed after signing, which is safe because the signature need not cover If-Match
 	}
 	resp, err := t.next.RoundTrip(req)
 	switch {

@@ -1,13 +1,13 @@
 // Package archiver writes a node's objects to the archive and reads them back on cache misses.
 //
-// The write queue is derived from the disk index: every file without an archive mark is pending,
-// so the queue survives restarts. The first coordinator of a version writes it shortly after it is
+// The write queue is derived from the disk index: every file not marked as archived is pending, so
+// the queue survives restarts. The first coordinator of a version writes it shortly after it is
 // stored. Other replicas check later, or immediately when their disk needs the space. A version is
 // written with its checksum proofs and is listed once all three of its files are archived.
 //
 // A read has three outcomes: found, absent or unknown. Reads are retried within a time limit, and
-// only the probe marks the archive down. During an outage the nodes' catalogs can still confirm
-// absence. See docs/design/archive.md.
+// only a periodic health probe marks the archive down. During an outage, the nodes' local catalogs
+// of archived names can still confirm absence. See docs/design/archive.md.
 package archiver
 
 import (
@@ -36,14 +36,14 @@ import (
 
 const (
 	writers             = 8                      // concurrent write jobs
-	batchDelay          = 6 * time.Second        // lets all files of a version arrive; small ones reach the disk 5 s late
+	batchDelay          = 6 * time.Second        // wait before writing a version, so that all its files arrive; small ones reach the disk 5 s late
 	takeoverDelay       = 15 * time.Minute       // age at which a node archives a file that another node should have written
 	sweepInterval       = 10 * time.Minute       // between scans of the disk index
-	knownCacheSize      = 1 << 14                // names in each cache of files known to be archived
-	urgentSweepInterval = 250 * time.Millisecond // between sweeps while the disk is waiting for space
+	knownCacheSize      = 1 << 14                // maximum entries in each of Keeper.fetched and Keeper.proofs
+	urgentSweepInterval = 250 * time.Millisecond // between index scans while eviction is waiting for files to be archived
 )
 
-// Disk is the node's store, including its archive marks. *store.Disk implements it.
+// Disk is the node's store, which records whether each file is archived. *store.Disk implements it.
 type Disk interface {
 	Open(ctx context.Context, name string) (*store.Object, error)
 	Unarchived(from string, limit int) (all []store.Entry, next string, err error)
@@ -72,7 +72,8 @@ type Config struct {
 	Verifier *verify.Verifier // if nil, a new one is created
 	// Tables stores the table of archived versions. If nil, the table is disabled.
 	Tables table.DB
-	// Private lists the patterns of the modules that may have been published.
+	// Private has the path patterns of private modules. Only their versions can have been published
+	// directly to the archive.
 	Private string
 	// Peers, if not nil, looks up name in the catalog of each other node. It returns
 	// ARCHIVE_PRESENCE_UNSPECIFIED for a node that does not respond.
@@ -102,9 +103,9 @@ type Keeper struct {
 
 	writing, reading, deleting *failureTracker
 	problems                   problems
-	failedJob                  atomic.Pointer[string] // key of the last write, if it failed
+	failedJob                  atomic.Pointer[string] // job key of the most recent write if it failed, otherwise nil
 	writesDown                 atomic.Bool            // consecutive writes of different versions failed
-	foreign                    atomic.Pointer[string] // see layoutCheck
+	foreign                    atomic.Pointer[string] // name of a file in another proxy's layout, or ""; see layoutCheck
 	recheck, urgent            work.Signal
 }
 
@@ -216,7 +217,7 @@ type State struct {
 	BadFiles       int           // number of files that are damaged, unreadable or in conflict with a cached copy
 	BadFile        string        // name and error of one bad file
 	ForeignFile    string        // a file in another proxy's layout
-	ID             string        // from the marker of a directory archive
+	ID             string        // random ID in the marker file of a directory archive
 }
 
 // State returns the current backlog and failures.
@@ -235,8 +236,8 @@ func (k *Keeper) State() State {
 // Store wraps s so that the Keeper is notified of each committed object.
 func (k *Keeper) Store(s store.Store) store.Store { return store.Watch(s, k.onCommit) }
 
-// onCommit queues e if this node is responsible for it or the archived copy is damaged. Sweeps pick
-// up other files. Proofs are not queued, because they are written with their versions.
+// onCommit queues e if this node is responsible for it or the archived copy is damaged; sweep finds
+// the rest. Checksum database files are not queued, because they are written with their versions.
 func (k *Keeper) onCommit(e store.Entry) {
 	if t, err := target.Parse(e.Name); err == nil && !t.Kind.Sumdb() && !k.cfg.ReadOnly && (k.cfg.Mine(t) || k.problems.isDamaged(e.Name)) {
 		k.queue.add(e, time.Now().Add(batchDelay), false)

@@ -223,7 +223,7 @@ func TestOptionalReadsFailFastWhileTheArchiveHangs(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for i, limit := range []time.Duration{quickTimeout, 0} { // after the probe fails, quick reads skip the archive
+		for i, limit := range []time.Duration{quickTimeout, 0} { // once the health probe has failed, reads with required = false skip the archive
 			start := time.Now()
 			_, err := w.keeper.Open(t.Context(), zip, false)
 			if took := time.Since(start); err == nil || errors.Is(err, fs.ErrNotExist) || took > limit {

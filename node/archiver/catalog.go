@@ -20,13 +20,13 @@ import (
 )
 
 // The catalog file is a header line followed by 8-byte little-endian entries: the xxhash of a file
-// name, of a module's directory name, or of one of the facts below. Entries are only appended.
+// name, of a module's directory name, or of factMarked or factListed. Entries are only appended.
 const (
 	catalogHeader = "ringmod archive catalog 1 "
 	entrySize     = 8
 
-	factMarked = ".marked" // the archive has had a marker
-	factListed = ".listed" // the entries before this one include a complete listing
+	factMarked = ".marked" // this node has seen the archive's marker file
+	factListed = ".listed" // the catalog includes a complete listing of the archive
 )
 
 // catalog remembers which names the archive may contain, so that absence can be confirmed during an
@@ -43,7 +43,8 @@ type catalog struct {
 	rewrite bool // the file must be replaced, not appended to
 }
 
-// loadCatalog discards a catalog file that belongs to an archive other than url.
+// loadCatalog reads the catalog at path. It starts empty if the file is for an archive other than
+// url.
 func loadCatalog(path, url string, log *slog.Logger) *catalog {
 	c := &catalog{path: path, header: []byte(catalogHeader + url + "\n"), log: log, dirty: work.NewSignal(), entries: map[uint64]struct{}{}}
 	data, err := sysfile.ReadFile(path)
@@ -88,7 +89,7 @@ func (c *catalog) addFile(name string) {
 	}
 }
 
-// presence counts a module's list and @latest as possibly present if any of its files is.
+// presence looks up t. A list or @latest counts as possibly present if any file of its module is.
 func (c *catalog) presence(t target.Target) ringmodv1.ArchivePresence {
 	key := t.String()
 	if !t.Kind.Immutable() {

@@ -31,8 +31,8 @@ import (
 const ContentsTable = "archived-versions"
 
 const (
-	maxContents  = 1_000_000 // rows
-	maxUnsaved   = 1 << 14   // rows in memory while the disk is failing
+	maxContents  = 1_000_000 // maximum rows in the table
+	maxUnsaved   = 1 << 14   // maximum rows kept in memory while the disk is failing
 	contentsPage = 512       // rows per read or write
 	saveDelay    = 5 * time.Second
 	maxInfo      = 64 << 10
@@ -41,7 +41,7 @@ const (
 
 var errContentsFull = fmt.Errorf("the archive has more than %d versions", maxContents)
 
-// provenance is a version's origin according to its .info. A higher value replaces a lower one.
+// provenance is a version's origin according to its .info. When rows merge, the higher value wins.
 type provenance int64
 
 const (
@@ -61,8 +61,8 @@ func provenanceOf(info []byte) provenance {
 // contentsRow is stored as rowFormat followed by the archive's ID and these fields, all varints.
 type contentsRow struct {
 	zipSize    int64
-	modified   int64 // of the oldest file, in Unix seconds
-	recorded   int64 // in Unix microseconds
+	modified   int64 // modification time of the version's oldest file, in Unix seconds
+	recorded   int64 // when the row was recorded, in Unix microseconds
 	provenance provenance
 }
 
@@ -81,7 +81,7 @@ type Contents struct {
 	dirty  work.Signal
 	listed atomic.Bool
 
-	saving sync.Mutex // serializes writes to the table, and guards rows
+	saving sync.Mutex // serializes writes to the table, and guards the rows field
 	rows   int
 
 	mu      sync.Mutex
@@ -136,7 +136,8 @@ func versionOfKey(key string) module.Version {
 	return t.Module()
 }
 
-// add queues a file of a module version and returns its key, or "" for any other file.
+// add queues a row for a .zip, .mod or .info file, and returns its key and the number of queued
+// rows. For any other file, key is "".
 func (c *Contents) add(file archive.Info, from provenance) (key string, unsaved int) {
 	if c.cfg.Tables == nil {
 		return "", 0
@@ -186,7 +187,7 @@ func (c *Contents) created(name string, content *io.SectionReader, existing *arc
 func (c *Contents) found(file archive.Info, seen []uint64) []uint64 {
 	key, unsaved := c.add(file, provenanceUnread)
 	if unsaved >= contentsPage && unsaved < maxUnsaved && unsaved%contentsPage == 0 {
-		_ = c.save() // reconcile reports a lasting error
+		_ = c.save() // if the error persists, reconcile reports it
 	}
 	if hash := xxhash.Sum64String(key); key != "" && (len(seen) == 0 || seen[len(seen)-1] != hash) {
 		seen = append(seen, hash)
@@ -257,8 +258,8 @@ func (c *Contents) save() error {
 	return nil
 }
 
-// reconcile completes the listing that began at start. It deletes the rows that the listing did
-// not see, and reads the .info files of new private versions to learn which were published.
+// reconcile updates the table after a listing that began at start. It deletes the rows that are not
+// in seen, and reads the .info files of new private versions to learn which were published.
 func (c *Contents) reconcile(ctx context.Context, store archive.Store, seen []uint64, start time.Time) (err error) {
 	if c.cfg.Tables == nil {
 		return nil
@@ -299,8 +300,8 @@ func (c *Contents) reconcile(ctx context.Context, store archive.Store, seen []ui
 	return nil
 }
 
-// prune deletes the obsolete rows of one page and adds the others to kept. It returns the keys of
-// the private versions with an unread .info file, and the start of the next page.
+// prune deletes the obsolete rows of one page and counts the others in *kept. It returns the keys
+// of the private versions with an unread .info file, and the start of the next page.
 func (c *Contents) prune(from string, seen []uint64, start time.Time, kept *int) (unread []string, next string, err error) {
 	c.saving.Lock()
 	defer c.saving.Unlock()

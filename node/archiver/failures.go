@@ -18,7 +18,7 @@ import (
 const (
 	minBackoff = time.Second
 	maxBackoff = time.Minute
-	maxReason  = 400 // bytes of an error in a report
+	maxReason  = 400 // maximum length in bytes of a reported error
 )
 
 var backoff = work.Backoff{Min: minBackoff, Max: maxBackoff}
@@ -126,7 +126,7 @@ func (p *problems) isDamaged(name string) bool {
 	return errors.Is(p.files[name].err, archivefile.ErrDamaged)
 }
 
-// summary returns the number of files with a problem, and describes the first by name.
+// summary returns the number of files with a problem, and describes the one whose name sorts first.
 func (p *problems) summary() (count int, example string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

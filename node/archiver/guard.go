@@ -13,7 +13,8 @@ import (
 	"github.com/ringmod/ringmod/node/archive"
 )
 
-// marker is a file in the root of a directory archive. It contains a random ID or is empty.
+// marker is a file whose presence shows that a directory archive is mounted. It has an ID or is
+// empty.
 const (
 	marker    = ".ringmod-archive"
 	maxMarker = 1 << 10
@@ -27,8 +28,8 @@ var (
 )
 
 // guard wraps all of a node's access to the archive. It records names in the catalog, enforces
-// read-only mode, and fails while a directory is not mounted. The empty mount point would otherwise
-// report every file as absent and accept different content for it.
+// read-only mode, and fails while a directory archive is unmounted. Otherwise the empty mount point
+// would report every file as absent and accept different content for it.
 type guard struct {
 	store     archive.Store
 	catalog   *catalog
@@ -38,7 +39,8 @@ type guard struct {
 	id        atomic.Pointer[string] // content of the marker
 }
 
-// check fails unless the directory is the archive. The first write creates the marker.
+// check fails for an unmounted archive or a write in read-only mode. The first write creates the
+// marker.
 func (g *guard) check(ctx context.Context, write bool) error {
 	if write && g.readOnly {
 		return errReadOnly
@@ -71,7 +73,7 @@ func (g *guard) check(ctx context.Context, write bool) error {
 	return g.check(ctx, false)
 }
 
-// checked runs do between two checks: the mount may disappear or return at any time.
+// checked calls g.check before and after do, because the mount may disappear or return at any time.
 func (g *guard) checked(ctx context.Context, write bool, do func() error) error {
 	if err := g.check(ctx, write); err != nil {
 		return err

@@ -11,7 +11,7 @@ import (
 	"github.com/ringmod/ringmod/node/archive"
 )
 
-// A small, short-lived cache suffices, because sweeps look files up in name order.
+// A small, short-lived cache of listings suffices, because sweep queues files in name order.
 const (
 	listingTTL       = 30 * time.Second
 	listingCacheSize = 16

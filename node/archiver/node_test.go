@@ -133,7 +133,7 @@ func TestCachedCopyThatDiffersFromTheArchiveIsReplacedAndReported(t *testing.T) 
 	withTestNode(t, func(s *testNode) {
 		s.upstream.texts.Store(privateLib.Path, "cached__")
 		s.wantText(libZip, "cached__")
-		_, err := s.archive.Create(s.t.Context(), libZip, archive.Bytes(zipOf(privateLib, "archived"))) // of the same size
+		_, err := s.archive.Create(s.t.Context(), libZip, archive.Bytes(zipOf(privateLib, "archived"))) // same size as the cached zip, so only the hash differs
 		s.must(err)
 		time.Sleep(time.Minute)
 		s.wantText(libZip, "archived")

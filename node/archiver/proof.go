@@ -52,7 +52,7 @@ type proofOps struct {
 	keeper           *Keeper
 	db               Database
 	fromArchivedHead bool                  // start from the archive's tree head instead of an empty tree
-	failed           atomic.Pointer[error] // what the archive has failed with
+	failed           atomic.Pointer[error] // the last archive error, if any
 }
 
 func (r *proofOps) name(file string) string {

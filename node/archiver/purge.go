@@ -21,7 +21,8 @@ import (
 
 const (
 	// purgeCheckDelay is how long nodes wait before deleting the leftovers of another node's purge.
-	// If they deleted immediately, a slow delete could remove a version published after a lift.
+	// If they deleted immediately, a slow delete could remove a version republished after the purge
+	// was lifted.
 	purgeCheckDelay = 30 * time.Second
 	purgeTimeout    = 10 * time.Minute
 )
@@ -78,8 +79,8 @@ func (k *Keeper) Purge(ctx context.Context, tombstones []purge.Tombstone) error 
 	return err
 }
 
-// Lift prepares to lift active tombstones. It deletes any remaining files, then writes a fence that
-// stops nodes unaware of the lift from deleting files published after it.
+// Lift prepares to lift active tombstones. It deletes any remaining files, then writes a fence file
+// (see fenceName) that stops nodes unaware of the lift from deleting files published after it.
 func (k *Keeper) Lift(ctx context.Context, tombstones []purge.Tombstone) error {
 	if k.cfg.ReadOnly {
 		return nil
@@ -153,15 +154,15 @@ func (k *Keeper) isActive(t purge.Tombstone) bool {
 	return !current.Lifted && k.cfg.Purges.Purged(t.Name.Name)
 }
 
-// delete removes the files that t covers and takes their versions out of the module's list. If
-// local is true, this node received the purge command, so any fence is from an earlier purge.
+// delete removes the files that t covers and takes their versions out of the module's list. local
+// means that this node received the purge command, so any fence file (see fenceName) is obsolete.
 func (k *Keeper) delete(ctx context.Context, t purge.Tombstone, local bool) error {
 	names, err := k.covered(ctx, t.Name)
 	if err != nil || k.cfg.ReadOnly && len(names) == 0 {
 		return err
 	}
-	// Read the fence after the listing. The fence is written before any file is republished, so it
-	// is visible if such a file was listed.
+	// Read the fence after the listing. Lift writes it before any file can be republished, so if
+	// the listing has a republished file, the fence is visible too.
 	lifted, err := k.fence(ctx, t.Name)
 	switch {
 	case err != nil:
@@ -199,7 +200,7 @@ func (k *Keeper) rebuildList(ctx context.Context, path string) error {
 	})
 }
 
-// covered returns the archived files that n covers, including one with only its hash record left.
+// covered returns the archived files that n covers, even a deleted file whose hash record remains.
 func (k *Keeper) covered(ctx context.Context, n purge.Name) (names []string, err error) {
 	for file, err := range k.store.List(ctx, n.Name, "") {
 		if err != nil {
@@ -221,7 +222,7 @@ func covers(n purge.Name, name string) bool {
 	return name == n.Name || n.Prefix && strings.HasPrefix(name, n.Name)
 }
 
-// fenceName returns the file that holds the epoch of the last lifted purge of n.
+// fenceName returns the name of n's fence: a file that holds the epoch of its last lifted purge.
 func fenceName(n purge.Name) string {
 	return ".ringmod-lifted/" + strconv.FormatUint(xxhash.Sum64String(n.Name+" "+strconv.FormatBool(n.Prefix)), 16)
 }
@@ -231,7 +232,7 @@ func (k *Keeper) fence(ctx context.Context, n purge.Name) (epoch uint64, err err
 	if errors.Is(err, fs.ErrNotExist) {
 		return 0, nil
 	}
-	epoch, _ = strconv.ParseUint(strings.TrimSpace(string(data)), 10, 64) // an invalid fence stops nothing
+	epoch, _ = strconv.ParseUint(strings.TrimSpace(string(data)), 10, 64) // an invalid fence reads as epoch 0, which blocks no deletion
 	return epoch, err
 }
 

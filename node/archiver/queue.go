@@ -46,7 +46,7 @@ func (q *queue) isHalfFull() bool {
 	return len(q.byKey) > maxJobs/2
 }
 
-// add reports false if the queue is full. It skips content that is already being written.
+// add queues e unless its content is already being written. It reports false if the queue is full.
 func (q *queue) add(e store.Entry, due time.Time, maybeArchived bool) (ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -66,7 +66,7 @@ func (k *Keeper) Open(ctx context.Context, t target.Target, required bool) (*cac
 	return &cache.Object{Size: got.file.Size, H1: got.h1, Source: cache.Archive, Body: got.file.Body}, nil
 }
 
-// Refuse records that the archived t is damaged. It is replaced when the node stores a valid copy.
+// Refuse records that the archived copy of t is damaged, so that the next valid copy replaces it.
 func (k *Keeper) Refuse(ctx context.Context, t target.Target, cause error) {
 	k.log.ErrorContext(ctx, "archived file is damaged", "key", t.String(), "err", cause)
 	k.fetched.Remove(t.String())
@@ -98,8 +98,8 @@ func unavailable(err error) error {
 	return e
 }
 
-// read runs do with retries for a client request; see Open for required. A failure does not mark
-// the archive down but only triggers the probe.
+// read calls do with retries on behalf of a client; required is as for Open. A failure does not
+// mark the archive down, but makes probe check it early.
 func read[T any](ctx context.Context, k *Keeper, name string, required bool, do func(context.Context) (T, error), late func(T)) (value T, err error) {
 	reason, downFor := k.reading.status()
 	limit, attempts := quickTimeout, quickAttempts
@@ -125,9 +125,9 @@ func read[T any](ctx context.Context, k *Keeper, name string, required bool, do 
 	return value, unavailable(err)
 }
 
-// retry calls do until it succeeds or confirms absence, for at most limit and, unless it is zero,
-// the given number of attempts. A directory that hangs cannot be interrupted, so each attempt runs
-// on its own goroutine; late receives the result of one that was abandoned.
+// retry calls do until it succeeds or confirms absence. It gives up when limit has elapsed or after
+// attempts calls (0 means unlimited). A hung file system cannot be interrupted, so each call runs
+// on its own goroutine; late receives the result of an abandoned call that succeeds.
 func retry[T any](ctx context.Context, k *Keeper, limit time.Duration, attempts int, do func(context.Context) (T, error), late func(T)) (T, error) {
 	deadline := time.Now().Add(limit)
 	for n := 1; ; n++ {
@@ -155,7 +155,7 @@ func retry[T any](ctx context.Context, k *Keeper, limit time.Duration, attempts 
 	}
 }
 
-// within makes one attempt of at most limit.
+// within calls do once, and gives up when limit has elapsed.
 func within[T any](ctx context.Context, k *Keeper, limit time.Duration, do func(context.Context) (T, error)) (T, error) {
 	return retry(ctx, k, limit, 1, do, nil)
 }
@@ -187,8 +187,8 @@ const (
 	probeInterval = 15 * time.Second
 )
 
-// probe is the only place that marks the archive up or down for reads. It runs periodically, and
-// early when a read contradicts the current state.
+// probe checks the archive's health until ctx is done: periodically, and early when a read
+// contradicts the current state. Nothing else marks the archive up or down for reads.
 func (k *Keeper) probe(ctx context.Context) {
 	for ctx.Err() == nil {
 		_, err := retry(ctx, k, slowTimeout, quickAttempts+2, func(ctx context.Context) ([]byte, error) {
@@ -207,7 +207,7 @@ func (k *Keeper) probe(ctx context.Context) {
 	}
 }
 
-// createMarker protects a new directory archive before its first write.
+// createMarker creates the marker file of a new directory archive, so that an unmount is detected.
 func (k *Keeper) createMarker(ctx context.Context) {
 	if k.cfg.ReadOnly || !k.store.mountable || k.catalog.contains(factMarked) {
 		return

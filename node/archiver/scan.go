@@ -10,8 +10,8 @@ import (
 	"github.com/ringmod/ringmod/node/archive"
 )
 
-// The interval between complete listings grows with the archive, which keeps their cost to one
-// request per 100 seconds and node.
+// The interval between complete listings grows with the archive, so that at 1000 files per request
+// each node averages one request per 100 seconds.
 const (
 	minScanInterval     = 10 * time.Minute
 	maxScanInterval     = 24 * time.Hour
@@ -62,15 +62,15 @@ func (k *Keeper) scan(ctx context.Context) (files int, err error) {
 	return files, nil
 }
 
-// layoutCheck recognizes the storage of Athens: capitals are not escaped, a version may be a
-// directory with source.zip, and no module has a list.
+// layoutCheck detects an archive in the storage layout of the Athens proxy: capitals are not
+// escaped, a version may be a directory with source.zip, and no module has a list.
 type layoutCheck struct {
 	example string
 	zips    map[string]string // by module: one of its zips
 	lists   map[string]bool   // by module
 }
 
-// listDelay is how long a zip may be in the archive before any list exists.
+// listDelay is the age above which a zip without a version list suggests another proxy's layout.
 const listDelay = time.Hour
 
 func (l *layoutCheck) add(file archive.Info) {
@@ -85,8 +85,8 @@ func (l *layoutCheck) add(file archive.Info) {
 	}
 }
 
-// foreign returns a file that shows a foreign layout, or "". A few modules without a list are
-// normal: a version whose .info could not be fetched is not listed.
+// foreign returns a file that indicates another proxy's layout, or "". A few modules without a list
+// are normal: a version whose .info could not be fetched is not listed.
 func (l *layoutCheck) foreign() string {
 	example, unlisted := l.example, 0
 	for module, zip := range l.zips {

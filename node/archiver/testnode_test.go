@@ -179,7 +179,8 @@ func (s *testNode) publish(text string) (ringmodv1.PublishOutcome, error) {
 	return resp.GetOutcome(), err
 }
 
-// archiveOnly leaves privateLib with the text "archived" in the archive and nowhere else.
+// archiveOnly publishes privateLib with the text "archived", then wipes the node's disk so that
+// only the archive has it.
 func (s *testNode) archiveOnly() {
 	s.t.Helper()
 	if _, err := s.publish("archived"); err != nil {

@@ -34,7 +34,8 @@ func newTextCache() *textCache {
 	return &textCache{c}
 }
 
-// load calls read unless name has an unexpired entry that was read at since or later.
+// load returns name's cached data if it is unexpired and not older than since; otherwise it calls
+// read.
 func (t *textCache) load(name string, since time.Time, read func() ([]byte, error)) ([]byte, error) {
 	now := time.Now()
 	if entry, ok := t.Get(name); ok && now.Sub(entry.readAt) < textTTL && !entry.readAt.Before(since) {
@@ -64,8 +65,8 @@ func (k *Keeper) Text(ctx context.Context, t target.Target, since time.Time) []b
 	return data
 }
 
-// ReadText returns a list, an @latest or another small file, as archived at since or later. The
-// required parameter and the errors are as for Open.
+// ReadText returns a list, an @latest or another small file. It uses no cached result older than
+// since. The required parameter and the errors are as for Open.
 func (k *Keeper) ReadText(ctx context.Context, t target.Target, since time.Time, required bool) ([]byte, error) {
 	if t.Kind != target.List && t.Kind != target.Latest {
 		return k.readSmall(ctx, t.String(), required)
@@ -83,7 +84,7 @@ func (k *Keeper) ReadText(ctx context.Context, t target.Target, since time.Time,
 	return data, err
 }
 
-// Files returns the names of all files of a module's versions, as archived at since or later.
+// Files returns the names of the archived files in a module's @v directory; see ReadText for since.
 func (k *Keeper) Files(ctx context.Context, path string, since time.Time, required bool) ([]string, error) {
 	prefix := modname.Name{Path: path}.Escaped() + "/@v/"
 	data, err := k.texts.load(prefix, since, func() ([]byte, error) {
@@ -104,8 +105,8 @@ func (k *Keeper) readSmall(ctx context.Context, name string, required bool) ([]b
 	return read(ctx, k, name, required, func(ctx context.Context) ([]byte, error) { return archive.Read(ctx, k.store, name, maxText) }, nil)
 }
 
-// Wider returns the first size bytes of an archived partial tile at the position of t, or nil. The
-// tree grows between writes, so the archive may lack the exact width.
+// Wider returns the partial checksum database tile t, of size bytes, by truncating an archived tile
+// at least as wide, or nil. The tree grows between writes, so the exact width may be missing.
 func (k *Keeper) Wider(ctx context.Context, t target.Target, size int) []byte {
 	tile, _, partial := strings.Cut(t.String(), ".p/")
 	if !partial {

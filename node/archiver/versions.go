@@ -18,7 +18,7 @@ import (
 // maxVersions limits the results of Versions and Matching.
 const maxVersions = 1000
 
-// Versions returns the archived versions of n as MODULE@VERSION, or nil if the archive is slow.
+// Versions returns the archived versions of n as MODULE@VERSION, or nil on a failure or timeout.
 func (k *Keeper) Versions(ctx context.Context, n modname.Name) []string {
 	prefix := n.Escaped() + "/"
 	if !n.Below {
@@ -28,13 +28,13 @@ func (k *Keeper) Versions(ctx context.Context, n modname.Name) []string {
 	return found
 }
 
-// Matching returns the versions that have an archived file with the given name or prefix, and
-// whether there are more.
+// Matching returns up to 1000 versions that have an archived file called name or, if prefix is set,
+// starting with name. more reports whether the result was truncated.
 func (k *Keeper) Matching(ctx context.Context, name string, prefix bool) (versions []string, more bool, err error) {
 	return k.matching(ctx, name, func(t target.Target) bool { return prefix || t.String() == name })
 }
 
-// Published returns the results of Matching that were published, and so have no other source.
+// Published is like Matching, but returns only versions published directly, which upstream lacks.
 func (k *Keeper) Published(ctx context.Context, name string, prefix bool) (published []string) {
 	versions, _, _ := k.Matching(ctx, name, prefix)
 	ctx, cancel := context.WithTimeout(ctx, 3*quickTimeout)

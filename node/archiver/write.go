@@ -70,7 +70,7 @@ func (k *Keeper) recordWrite(ctx context.Context, key string, err error) {
 	k.writing.failed(ctx, err)
 }
 
-// writePause returns how long writers back off. One failing version does not delay the others.
+// writePause returns how long all writers must wait. It is 0 if only one version is failing.
 func (k *Keeper) writePause() time.Duration {
 	if !k.writesDown.Load() {
 		return 0
@@ -122,7 +122,7 @@ func (k *Keeper) runJob(ctx context.Context, j *job) error {
 	return k.cfg.Disk.Archived(done...)
 }
 
-// hasSame reports whether the archive has the content of e, without transferring it.
+// hasSame reports whether the archive has the content of e, judging by its size and recorded hash.
 func (k *Keeper) hasSame(ctx context.Context, t target.Target, e store.Entry) (bool, error) {
 	size, listed, err := k.listings.size(ctx, e.Name)
 	if err != nil || !listed || size != e.Size || k.problems.isDamaged(e.Name) {
@@ -207,8 +207,8 @@ func (k *Keeper) replaceCached(ctx context.Context, t target.Target, conflict er
 	return conflict
 }
 
-// Secure archives obj, the complete content of t, before it returns. It works even if the node has
-// evicted the file meanwhile. Errors are *cache.Error.
+// Secure synchronously archives obj, which must have the complete content of t. It works even if
+// the node has evicted the file meanwhile. Errors are *cache.Error.
 func (k *Keeper) Secure(ctx context.Context, t target.Target, obj *cache.Object) error {
 	content, ok := obj.Body.(io.ReaderAt)
 	if !ok {
@@ -244,8 +244,8 @@ func (k *Keeper) Secure(ctx context.Context, t target.Target, obj *cache.Object)
 	return nil
 }
 
-// addToList lists the version of t once the archive has all three files. done was just archived.
-// With fetch, a missing .mod or .info is fetched and archived first.
+// addToList adds t's version to its module's list if the archive has all three files. done has the
+// files just archived. If fetch is set, a missing .mod or .info is fetched and archived first.
 func (k *Keeper) addToList(ctx context.Context, t target.Target, done []store.Entry, fetch bool) error {
 	var info target.Target
 	for _, kind := range []target.Kind{target.Zip, target.Mod, target.Info} {
@@ -281,8 +281,8 @@ func (k *Keeper) addToList(ctx context.Context, t target.Target, done []store.En
 	return archive.AddVersion(ctx, k.store, t.Module(), data)
 }
 
-// applyRetractions updates the module's list if the go.mod of t's incomplete version has
-// retractions, which the go command reads without downloading the zip.
+// applyRetractions updates the module's list if the go.mod of t's version has retractions. They
+// apply even if the zip is not archived, because the go command reads them without it.
 func (k *Keeper) applyRetractions(ctx context.Context, t target.Target, done []store.Entry) error {
 	mod, err := t.Sibling(target.Mod)
 	if err != nil {

@@ -1,5 +1,5 @@
-// Package audit detects cached module versions that have changed or disappeared upstream. It never
-// changes what is served. See docs/operate/integrity.md.
+// Package audit detects cached module versions that have changed or disappeared upstream, and
+// records each as a finding. It never changes what is served. See docs/operate/integrity.md.
 //
 // Each version is checked once per Period, oldest check first, by the node that Config.Mine
 // selects. Checks use the sources and rate limits of a fill, and never send private names to a
@@ -36,10 +36,10 @@ const (
 	findingRetention = 30 * 24 * time.Hour // for findings that are closed or whose version is no longer cached
 	manualDelay      = 100 * time.Millisecond
 	startupDelay     = 10 * time.Minute // minimum delay before the first round
-	idleInterval     = time.Hour        // long, because selecting due versions scans the whole index
-	batchSize        = 1024             // versions per background round
-	maxManual        = 1 << 16          // versions per call to AuditNow
-	maxFindings      = 10_000           // stored findings
+	idleInterval     = time.Hour        // between rounds when few versions are due; long, because finding them scans the whole index
+	batchSize        = 1024             // maximum versions per background round, not counting open findings
+	maxManual        = 1 << 16          // maximum versions per call to AuditNow, not counting open findings
+	maxFindings      = 10_000           // maximum stored findings
 	maxFailures      = 5                // consecutive failures that end a round
 	checkTimeout     = 3 * time.Minute  // per version
 )
@@ -59,7 +59,7 @@ type Versions interface {
 	Audited(at time.Time, names ...string) error
 }
 
-// Findings stores findings.
+// Findings stores findings, the records of versions that changed or disappeared upstream.
 type Findings interface {
 	Finding(name string) (store.Finding, error)
 	Findings(from string, limit int) (all []store.Finding, next string, err error)
@@ -70,11 +70,11 @@ type Findings interface {
 // Upstream queries the configured sources. It is implemented by *upstream.Client. Errors are of
 // type *cache.Error.
 type Upstream interface {
-	// FetchListed tries every source except version control. vcs reports that version control is
-	// next in the list; err is then the error of the earlier sources, if any.
+	// FetchListed fetches t from the sources in the upstream list, but stops at version control. If
+	// it gets that far, vcs is true and err is the error of the earlier sources, if any.
 	FetchListed(ctx context.Context, t target.Target) (resp *upstream.Response, vcs bool, err error)
-	// Refs returns the commits of a repository's tags, by ref. path is a module whose cached origin
-	// is that repository.
+	// Refs maps each Git tag ref of the repository at url to its commit hash. path is a module
+	// whose cached .info names that repository.
 	Refs(ctx context.Context, path, url string) (map[string]string, error)
 	Offline() bool
 }
@@ -156,9 +156,9 @@ func (a *Auditor) auditDue(ctx context.Context, now time.Time) (done int) {
 	return done
 }
 
-// due returns the .info targets to check among modules: up to limit of this node's versions that
-// were last checked earlier than before, plus those with an open finding that has not been checked
-// since openBefore. They are sorted by name, so that the versions in a repository are adjacent.
+// due returns the .info targets to check for modules (see Match): up to limit of this node's
+// versions last checked before the given time, plus those with an open finding not checked since
+// openBefore. They are sorted by name, so that the versions in a repository are adjacent.
 func (a *Auditor) due(ctx context.Context, before time.Time, limit int, modules []string, openBefore time.Time) ([]string, error) {
 	b, err := a.cfg.Disk.Unaudited(ctx, before, limit, func(name string) bool {
 		t, err := target.Parse(name)

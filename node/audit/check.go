@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	maxInfoSize   = 1 << 20          // bytes read from a .info file
-	refsCacheSize = 8                // repositories whose tags a round caches
+	maxInfoSize   = 1 << 20          // maximum bytes read from a .info file
+	refsCacheSize = 8                // maximum repositories whose Git tags a round caches
 	refsTTL       = 10 * time.Minute // how long cached tags are used
 )
 
@@ -72,7 +72,7 @@ func (r *round) throttle(ctx context.Context) {
 	}
 }
 
-// check audits one version and records the result. Only the verdict failed has an error.
+// check audits one version and records the result. The error is nil unless the verdict is failed.
 func (r *round) check(ctx context.Context, name string) (verdict, error) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
@@ -130,7 +130,7 @@ func verdictOf(cached origin, reply upstreamReply) verdict {
 	}
 }
 
-// cachedOrigin returns the origin in a cached .info file, without counting as a use.
+// cachedOrigin returns the origin in a cached .info file, without marking it as recently used.
 func (a *Auditor) cachedOrigin(ctx context.Context, name string) (origin, error) {
 	obj, err := a.cfg.Disk.Open(store.Unused(ctx), name)
 	if err != nil {

@@ -10,7 +10,7 @@ const reportInterval = time.Second
 
 // Progress is the progress of AuditNow.
 type Progress struct {
-	Looked, Total int    // versions checked so far, and to be checked in all
+	Looked, Total int    // versions checked so far, and the total to check
 	Troubled      int    // checks that failed
 	Trouble       string // error text of the last failed check
 }

@@ -10,10 +10,10 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// Leads records a repository change that a fetch observed: the module path root used to resolve to
-// the repository before and resolves to now, or to nothing if now is empty. The finding is stored
-// under root's list target. It is closed when the path resolves to the original repository again,
-// and expires after 30 days.
+// Leads records that a fetch saw the module path root resolve to a different repository. before and
+// now are the old and new repository URLs; now is empty if there is none. The finding is stored
+// under root's list target. It is closed when the original repository returns, and expires after 30
+// days.
 func (a *Auditor) Leads(ctx context.Context, root, before, now string) {
 	list, err := target.ForModule(root, target.List)
 	if err != nil {
@@ -54,5 +54,5 @@ func (a *Auditor) Leads(ctx context.Context, root, before, now string) {
 	a.recount(ctx)
 }
 
-// isRepositoryChange reports whether Leads created f. Checking a version cannot close it.
+// isRepositoryChange reports whether f was created by Leads. Checking a version cannot close it.
 func isRepositoryChange(f store.Finding) bool { return strings.HasSuffix(f.Name, "/@v/list") }

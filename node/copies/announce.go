@@ -101,8 +101,8 @@ func (k *Keeper) announce(ctx context.Context, b *backlog, batch []string) (err 
 	return nil
 }
 
-// buildRequest announces the objects in batch, and drops from b those that are not stored here or
-// not replicated by the member. Any that cannot be looked up or do not fit are left for later.
+// buildRequest returns an announcement of batch. It drops from b any object that is not stored here
+// or of which b's member is no replica. Those that cannot be looked up or do not fit stay in b.
 func (k *Keeper) buildRequest(ctx context.Context, b *backlog, batch []string) *ringmodv1.AnnounceRequest {
 	view := k.cfg.View()
 	req := &ringmodv1.AnnounceRequest{Holder: k.cfg.Self, ViewDigest: view.Digest(), ViewSeq: view.Seq()}
@@ -128,7 +128,7 @@ func (k *Keeper) buildRequest(ctx context.Context, b *backlog, batch []string) *
 }
 
 // handleOutcome drops an object from b or schedules a retry. A declined object is retried if the
-// two views differ, because the member may accept it once they converge.
+// member's view differs from this node's, because it may accept the object once they converge.
 func (k *Keeper) handleOutcome(b *backlog, name string, outcome ringmodv1.Outcome, sameView bool, retries retryTimes) {
 	t, err := target.Parse(name)
 	bestEffort := err != nil || !t.Kind.Immutable()

@@ -23,11 +23,11 @@ import (
 // Batching and retries of announcements.
 const (
 	batchDelay = 100 * time.Millisecond // time to collect objects into one call
-	maxBatch   = 1024                   // objects per call, see peer.proto
+	maxBatch   = 1024                   // maximum objects per call; see peer.proto
 
 	maxRetryDelay = time.Minute
-	quickRetries  = 10 // retries before the delay grows, so that a pull of up to 6 s is confirmed within a second
-	maxRetries    = 28 // per object and reachable member: about 10 minutes
+	quickRetries  = 10 // retries at 1 s intervals before backing off, so that a pull of up to 6 s is confirmed within a second
+	maxRetries    = 28 // per object, counted only while the member is reachable; about 10 minutes in total
 )
 
 // Limits of one member's backlog.
@@ -74,7 +74,7 @@ func (b *backlog) add(name string, bestEffort bool) {
 	b.wake.Notify()
 }
 
-// put adds or restarts an entry. An overflow drops all entries and leaves them to anti-entropy.
+// put adds an entry or resets its retries. If b overflows, it is emptied and left to anti-entropy.
 func (b *backlog) put(name string, w backlogEntry) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -90,8 +90,8 @@ func (b *backlog) put(name string, w backlogEntry) {
 	}
 }
 
-// due returns up to maxBatch objects to announce now, and the time until the next later one is due.
-// If the backlog is empty, it marks delivery as stopped, and the calling goroutine must exit.
+// due returns up to maxBatch objects to announce now, and the time until another object is due. If
+// the backlog is empty, it marks delivery as stopped, and the calling goroutine must exit.
 func (b *backlog) due() (batch []string, pause time.Duration, empty bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -126,8 +126,8 @@ func (b *backlog) dropLocked(name string) {
 	}
 }
 
-// retryTimes holds the next announcement time of a batch, by the number of earlier announcements.
-// Jitter per object would split the batch into many calls.
+// retryTimes maps an attempt count to the time of the next announcement. The objects of a batch
+// share these times, because separate jitter for each would split the batch into many calls.
 type retryTimes map[int]time.Time
 
 func (r retryTimes) after(earlier int) time.Time {
@@ -199,7 +199,7 @@ func (b *backlog) discard() {
 	b.bytes, b.unsynced, b.dirty = 0, false, true
 }
 
-// persistThrottled is called repeatedly while a member is down, and writes at most 5% of the time.
+// persistThrottled is like persist, but skips calls so that writing takes at most 5% of the time.
 func (b *backlog) persistThrottled() {
 	if start := time.Now(); start.After(b.nextSave) {
 		b.persist()
@@ -207,7 +207,7 @@ func (b *backlog) persistThrottled() {
 	}
 }
 
-// persistIfEmpty removes delivered hints from disk once the backlog is empty.
+// persistIfEmpty updates the hint file, usually by removing it, if the backlog is empty.
 func (b *backlog) persistIfEmpty() {
 	b.mu.Lock()
 	empty := len(b.entries) == 0

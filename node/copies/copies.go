@@ -1,15 +1,15 @@
 // Package copies replicates fetched objects to the other replicas in a region.
 //
-// Objects stored through Store and Documents are announced to the replicas until they confirm
-// them. A node pulls objects that a peer is waiting for (Secure) immediately, then announced
-// objects in order, then those requested with Pull. A failed pull is retried only after the next
-// announcement.
+// Objects stored through Keeper.Store and Keeper.Documents are announced to the replicas until they
+// confirm them. A node pulls objects that a peer is waiting for (see Keeper.Secure) immediately,
+// then announced objects in order, then those requested with Keeper.Pull. A failed pull is retried
+// only after the next announcement.
 //
 // The backlog for one member is limited to 100,000 objects or 64 MiB of names. Beyond that it is
-// dropped, and anti-entropy must reconcile the two nodes (Unsynced).
+// dropped, and anti-entropy must reconcile the two nodes (see Keeper.Unsynced).
 //
 // Replication never overwrites an object: if two copies differ, both stay and the conflict is
-// logged. An announcement is trusted only as a location. See docs/design/replication.md.
+// logged. Announced content is verified, not trusted. See docs/design/replication.md.
 package copies
 
 import (
@@ -209,7 +209,7 @@ func (k *Keeper) Hints() int {
 	return n
 }
 
-// Receiving reports whether a fill or a pull is about to store an object.
+// Receiving reports whether any fill is running, or any pull is queued or running.
 func (k *Keeper) Receiving() bool { return k.node.Fills() > 0 || !k.pulls.hasRoom(maxPulls) }
 
 // Unsynced reports whether a member's backlog overflowed, so that it missed announcements.

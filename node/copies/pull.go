@@ -22,7 +22,7 @@ import (
 const (
 	pullWorkers   = 4
 	urgentWorkers = 8       // additional workers for pulls that a holder is waiting for
-	maxPulls      = 1 << 14 // queued or running
+	maxPulls      = 1 << 14 // maximum queued or running pulls
 	pullTimeout   = 10 * time.Minute
 	pullChunkSize = 64 << 10 // bytes per read, small enough to keep the rate smooth
 
@@ -106,7 +106,7 @@ func (p *pull) addFollowUp(next *pull) {
 	}
 }
 
-// begin marks item as started. It returns false if it was already, or its object has another pull.
+// begin marks item as started. It reports false if item has started or its target has another pull.
 func (p *pulls) begin(item *pull) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -267,7 +267,7 @@ func (k *Keeper) isStoredOrFilling(ctx context.Context, t target.Target) bool {
 }
 
 // isIntact reports whether an object's file can be opened. Opening verifies the file, drops the
-// index entry of a missing or corrupt one, and adopts one that has no entry.
+// index entry of a missing or corrupt file, and indexes a file that has no entry.
 func (k *Keeper) isIntact(ctx context.Context, t target.Target) bool {
 	if !t.Kind.Immutable() {
 		return false

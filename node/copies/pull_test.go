@@ -281,8 +281,8 @@ func TestAnnounceWithWaitFlagRespondsAfterThePullsEnd(t *testing.T) {
 	})
 }
 
-// A pull yields to running fills for a limited time. If it fails, or its content differs from the
-// announced hash, nothing is stored until the next announcement.
+// A pull waits for a limited time while many fills are running. If it fails, or its content differs
+// from the announced hash, nothing is stored until the next announcement.
 func TestPullsYieldToFillsAndRetryOnlyWhenAnnouncedAgain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -34,8 +34,9 @@ var (
 	errUnresponsive = errors.New("the node is unresponsive")
 )
 
-// Secure replicates the locally stored object t synchronously. It returns nil once another replica
-// has a durable copy. If no replica accepts t, it tries the spare ranks, which hand it over later.
+// Secure replicates the locally stored object t synchronously, and returns nil once another node
+// has a durable copy. If no replica accepts t, it tries the next nodes by rank, which hand it over
+// later.
 //
 // The overall timeout is 5 s plus the transfer time at 20 MiB/s. An unresponsive node is skipped
 // for the next 10 s, and the error is ErrAlone if there is no node to try. Whatever the result, t
@@ -85,7 +86,7 @@ func (k *Keeper) secureAtAny(ctx context.Context, ids []string, c *ringmodv1.Cop
 }
 
 // candidates returns the other replicas of t that are usable, responsive and not in exclude. If
-// there are none, it returns the first such spare rank.
+// there are none, it returns the first such node that is ranked after the replicas.
 func (k *Keeper) candidates(t target.Target, exclude ...string) []string {
 	view := k.cfg.View()
 	var ids []string

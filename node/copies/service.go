@@ -92,7 +92,8 @@ func (k *Keeper) takeDocument(ctx context.Context, t target.Target, c *ringmodv1
 		k.log.WarnContext(ctx, "rejected a document from a draining node", "key", t.String(), "err", err)
 		return ringmodv1.Outcome_OUTCOME_DECLINED
 	}
-	// Take does not report disk errors, so read the document back, allowing for index rounding.
+	// Take does not report disk errors, so read the document back. The index may round its time by
+	// 1 s.
 	if doc, err := k.cfg.Documents.Document(t.String()); err != nil || doc.Fetched.Before(fetched.Add(-time.Second)) {
 		return ringmodv1.Outcome_OUTCOME_WANTED
 	}
@@ -142,22 +143,22 @@ func (k *Keeper) await(ctx context.Context, req *ringmodv1.AnnounceRequest, outc
 	return nil
 }
 
-// mayHold reports whether this node accepts t. Replicas always do. Spare ranks do only for urgent
-// announcements, which a holder sends them if no replica can store a second copy.
+// mayHold reports whether this node accepts t. Replicas always do. A node ranked after them does
+// only for urgent announcements, which Secure sends it if no replica can store a second copy.
 func (k *Keeper) mayHold(t target.Target, urgent bool) bool {
 	view := k.cfg.View()
 	i, in := view.Find(k.cfg.Self)
 	return k.isReplica(t, k.cfg.Self) || urgent && in && slices.Contains(view.Next().Ranks(k.cfg.Region, ring.OfTarget(t)), i)
 }
 
-// isReplica reports whether id is a regional replica of t in the current or the next placement.
+// isReplica reports whether id is a replica of t in this region, in the current or next placement.
 func (k *Keeper) isReplica(t target.Target, id string) bool {
 	view, p := k.cfg.View(), ring.OfTarget(t)
 	i, in := view.Find(id)
 	return in && (slices.Contains(view.Next().Replicas(k.cfg.Region, p), i) || slices.Contains(view.Current().Replicas(k.cfg.Region, p), i))
 }
 
-// isHolder reports whether id may be pulled from: it is in this region, or its region is leaving.
+// isHolder reports whether this node may pull from id: id is in this region or in a leaving region.
 func (k *Keeper) isHolder(id string) bool {
 	view := k.cfg.View()
 	i, in := view.Find(id)

@@ -41,7 +41,7 @@ func (r *reader) parse(data []byte) ([]Entry, error) {
 	if err != nil {
 		return nil, err
 	}
-	var entries, aliases []Entry // aliases come last, so that an explicit key for the same pattern wins
+	var entries, aliases []Entry // aliases are a key's equivalent patterns; they come last, so that an explicit key for the same pattern wins
 	seen := make(map[string]bool)
 	for i := 0; i+1 < len(nodes); i += 2 {
 		key := nodes[i]
@@ -190,15 +190,15 @@ func literals(pattern string) (n int) {
 	return n
 }
 
-// looksLikeReference matches inline secrets that are probably file paths or variables. A token
-// matches by its first characters, and a password only as a whole. A real secret that matches can
-// be given with file:PATH.
+// looksLikeReference matches, by field name, inline secrets that are probably file paths or
+// variables. A token is judged by its first characters, a password by its whole value. A real
+// secret that matches can be given with file:PATH.
 var looksLikeReference = map[string]*regexp.Regexp{
 	"token":    regexp.MustCompile(`^(/|~/|\$)`),
 	"password": regexp.MustCompile(`^(~?/[\w.-]+/[\w./-]+|~/[\w.-]+|\$[A-Z_]+|\$\{\w+\})$`),
 }
 
-// isInvalidChar reports whether c is whitespace, which a netrc value cannot contain, or invisible.
+// isInvalidChar reports whether c is invisible or is whitespace, which netrc values cannot contain.
 func isInvalidChar(c rune) bool { return unicode.IsSpace(c) || !unicode.IsGraphic(c) }
 
 func (r *reader) text(value *yaml.Node) (string, error) {

@@ -25,8 +25,8 @@ import (
 )
 
 const (
-	maxOutput = 16 << 20 // bytes of stdout; the longest known version list has 400 KiB
-	maxStderr = 64 << 10 // bytes of stderr that are kept
+	maxOutput = 16 << 20 // maximum bytes of stdout; the longest known version list has 400 KiB
+	maxStderr = 64 << 10 // maximum bytes of stderr that are kept
 
 	// killWaitDelay is how long the pipes of a killed command may stay open.
 	killWaitDelay = 2 * time.Second
@@ -151,7 +151,7 @@ func (d *Direct) run(ctx context.Context, t target.Target, args ...string) (*mod
 		text += "\n" + d.diagnose(ctx, t, v, "https")
 	}
 	err = d.classify(ctx, t, v, text)
-	if !errors.Is(err, errDiscovery) { // the tag is valid, even if the path is only a package
+	if !errors.Is(err, errDiscovery) { // the go-import tag is valid, even if the path is a package rather than a module
 		d.storeImport(ctx, t.Path, tag, false)
 	}
 	return nil, err
@@ -222,7 +222,8 @@ func (d *Direct) contextError(ctx context.Context) error {
 	return &cache.Error{Reason: cache.Slow, Source: source, Text: "request canceled before a response arrived", Err: ctx.Err()}
 }
 
-// limitWriter discards excess bytes and calls exceeded, so that the command never blocks on output.
+// limitWriter discards bytes past its limit and calls exceeded, so the command never blocks on
+// output.
 type limitWriter struct {
 	w         io.Writer
 	remaining int64
@@ -252,8 +253,8 @@ func asError(err error) error {
 	return internalError("reading the downloaded file", err)
 }
 
-// modCache returns the module cache for path. Each credentials pattern has its own; otherwise any
-// other module's host could point to a private repository and be served from its clone.
+// modCache returns the module cache for path. Each credentials pattern has its own. Otherwise any
+// module's go-import tag could name a private repository and get its files from the existing clone.
 func (d *Direct) modCache(ctx context.Context, path string) string {
 	if e, ok := d.cfg.Credentials.For(ctx, path); ok {
 		return d.cacheOf(&e)

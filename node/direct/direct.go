@@ -15,9 +15,9 @@
 //     pattern.
 //   - Clones are kept for incremental fetches. Except for those in use, they fit in Config.Keep.
 //   - A command and its children are killed on timeout, cancellation or excessive output.
-//   - Commands wait for permission from package polite; see docs/design/upstream-hosts.md.
-//   - The go-import tag for each path is stored, shared with other nodes and replayed while the
-//     host is down. It may then point to a private address only if the module is private.
+//   - Commands obey the per-host limits of package polite; see docs/design/upstream-hosts.md.
+//   - The go-import tag for each path is stored, shared with other nodes and reused while its host
+//     is down. It may then point to a private address only if the module is private.
 //   - Every error is a *cache.Error with a one-line message and no credentials or local paths. A
 //     module is missing only if the go command reports that; unrecognized output is a failure.
 //
@@ -80,20 +80,20 @@ type Config struct {
 	// Status returns the status code of an unauthenticated GET request for an https URL. If nil,
 	// net/http is used with the proxy settings of the process environment.
 	Status func(ctx context.Context, url string) (status int, err error)
-	// Silence is how long a command may run before the module's go-import page is probed, and the
-	// probe's timeout, after which the command is canceled. If zero, DefaultSilence.
+	// Silence is how long a command may run before the module's go-import page is probed. If the
+	// probe gets no response for as long again, the command is canceled. If zero, DefaultSilence.
 	Silence time.Duration
 	// Hosts enforces per-host limits and backoff. If nil, the Direct creates its own.
 	Hosts *polite.Hosts
-	// Agent is git's User-Agent; if empty, the default. The go command's cannot be changed.
+	// Agent, if set, is git's User-Agent. The go command's own User-Agent cannot be changed.
 	Agent string
 	// Via is an optional Via header for the go command's go-import requests. A gateway that serves
 	// the vanity host uses it to detect loops. It requires Go 1.24 or later.
 	Via    string
 	Logger *slog.Logger
-	// Moved, if not nil, is called when a vanity host points to a different repository than before,
-	// stops pointing to one (now is ""), or points to the same one again after that. root is the
-	// path prefix of the repository's modules.
+	// Moved, if not nil, is called when a go-import tag names a different repository than before,
+	// disappears (now is ""), or reappears. root is the path prefix of the repository's modules,
+	// and before and now are repository URLs.
 	Moved func(ctx context.Context, root, before, now string)
 	// Others, if not nil, returns connections to the other nodes, whose go-import records are used
 	// while a vanity host is down.
@@ -106,7 +106,7 @@ type Direct struct {
 	log   *slog.Logger
 	slots chan struct{} // semaphore that limits concurrent commands
 
-	sweeping sync.Mutex // two sweeps that each took some of the slots would deadlock
+	sweeping sync.Mutex // held during a sweep; two sweeps that each took some of the slots would deadlock
 
 	mu        sync.Mutex
 	prepared  bool      // the sandbox has been created
@@ -152,7 +152,7 @@ func (d *Direct) Fetch(ctx context.Context, t target.Target) (*upstream.Response
 	needsDiscovery := !staticPath.MatchString(t.Path)
 	resp, err := d.withHostLimits(ctx, t, needsDiscovery, func() (*upstream.Response, error) {
 		cmdCtx, done := ctx, func() {}
-		if needsDiscovery && !d.isInsecure(t.Path) { // an insecure host may not serve HTTPS, which the probe uses
+		if needsDiscovery && !d.isInsecure(t.Path) { // a GOINSECURE host may not serve HTTPS, which watchDiscovery uses to probe it
 			cmdCtx, done = d.watchDiscovery(ctx, t)
 		}
 		defer done()

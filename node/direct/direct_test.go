@@ -144,7 +144,7 @@ func zips(t *testing.T, dir string) (found []string) {
 	return found
 }
 
-// The repository has tags, a module in a subdirectory and a commit with a pseudo-version.
+// The repository has git tags, a module in a subdirectory and a commit that needs a pseudo-version.
 func TestFetchServesEveryKindOfModuleFileAndLeavesNoZipsBehind(t *testing.T) {
 	t.Parallel()
 	r := newRepository(t)
@@ -217,7 +217,7 @@ func TestNotFoundIsReturnedForMissingVersionsButNotForFailures(t *testing.T) {
 		name string
 		want cache.Reason
 	}{
-		{repo + "/@v/v9.0.0.info", cache.NotFound}, // would need the path suffix /v9
+		{repo + "/@v/v9.0.0.info", cache.NotFound}, // a v9 version would need a module path that ends in /v9
 		{repo + "/@v/v1.9.0.info", cache.NotFound},
 		{repo + "/@v/v1.9.0.mod", cache.NotFound},
 		{repo + "/@v/v1.9.0.zip", cache.NotFound},
@@ -234,8 +234,8 @@ func TestNotFoundIsReturnedForMissingVersionsButNotForFailures(t *testing.T) {
 	}
 }
 
-// A module without tags has an empty list. The go command also reports one for a directory that is
-// not a module.
+// A module without version tags has an empty version list. The go command also reports an empty
+// list for a directory that is not a module, which Fetch must turn into NotFound.
 func TestListOfANonModuleDirectoryIsNotFound(t *testing.T) {
 	t.Parallel()
 	r := newRepository(t)
@@ -267,7 +267,8 @@ func writeScript(t *testing.T, text string) string {
 	return name
 }
 
-// Developers often try ringmod inside a module, whose requirements must not affect the go command.
+// Developers often run ringmod inside a Go module. That module's requirements must not affect the
+// go commands that ringmod runs.
 func TestFetchWorksWithTheDataDirectoryInsideAModule(t *testing.T) {
 	t.Parallel()
 	r := newRepository(t)

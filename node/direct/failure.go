@@ -70,7 +70,7 @@ func (d *Direct) assess(ctx context.Context, t target.Target, v *visit, output s
 	return a
 }
 
-// cause returns the sentinel errors that apply to a: errUnreachable, ErrNoHost and errDiscovery.
+// cause returns an error wrapping whichever of errUnreachable, ErrNoHost and errDiscovery apply.
 func (d *Direct) cause(ctx context.Context, a assessment) error {
 	err := errors.New("go command failed")
 	if a.unreachable {

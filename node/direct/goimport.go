@@ -26,27 +26,29 @@ type goImport struct {
 	Prefix, VCS, URL, Subdir string
 }
 
-// importRecord is the tag last served for one import path. Longer paths may have their own.
+// importRecord is the go-import tag last served for one import path. Longer paths may have their
+// own.
 type importRecord struct {
 	goImport
 
 	Path string
 	Seen int64 // Unix time in microseconds
-	Lost bool  `json:",omitempty"` // the host responds, but no longer with a tag
+	Lost bool  `json:",omitempty"` // the host responds, but no longer with a go-import tag
 }
 
 const quoted = `("(?:[^"\\\n]|\\.)*")`
 
 var (
-	// foundTag is how 'go list -v' logs the tag that it selected. SubDir is missing before Go 1.25.
+	// foundTag matches the go-import tag that 'go list -v' logs. SubDir is missing before Go 1.25.
 	foundTag = regexp.MustCompile(`(?m)^get ` + quoted + `: found meta tag \w+\.metaImport\{Prefix:` + quoted + `, VCS:` + quoted +
 		`, RepoRoot:` + quoted + `(?:, SubDir:` + quoted + `)?\} at `)
 	discoveryLog = regexp.MustCompile(`(?m)^get ` + quoted + `: (found meta tag|verifying non-authoritative meta tag).*\n?`)
-	// probeLog matches the go command's failed probes of a repository's scheme, up to its error.
+	// probeLog matches the go command's log of failed attempts at URL schemes, up to its error
+	// message.
 	probeLog = regexp.MustCompile(`(?ms)^# cd .*?^(go: )`)
 )
 
-// cutTag returns the tag logged for path, or the zero value, and stderr without the discovery log.
+// cutTag returns the go-import tag logged for path, if any, and stderr without the discovery log.
 func cutTag(stderr, path string) (tag goImport, rest string) {
 	rest = probeLog.ReplaceAllString(discoveryLog.ReplaceAllString(stderr, ""), "$1")
 	fields := foundTag.FindStringSubmatch(stderr)
@@ -99,8 +101,8 @@ func (d *Direct) loadImport(path string) (r importRecord, ok bool) {
 	return r, ok
 }
 
-// storeImport stores the tag that the go command accepted for path, unless it was replayed. The tag
-// is also stored for its prefix, whose page the go command has checked.
+// storeImport stores the go-import tag that the go command accepted for path, unless a replayProxy
+// served it. It is also stored for tag.Prefix, whose page the go command has checked.
 func (d *Direct) storeImport(ctx context.Context, path string, tag goImport, isModule bool) {
 	if tag.Prefix == "" || replayFrom(ctx) != nil {
 		return

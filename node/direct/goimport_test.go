@@ -32,7 +32,8 @@ func wantUnavailable(t *testing.T, d *direct.Direct, names ...string) {
 	}
 }
 
-// polyglotHost serves go.example.com/bind from a subdirectory, next to directories that are not modules of that host.
+// polyglotHost serves the module go.example.com/bind from a subdirectory of a repository. The
+// repository's other directories are not modules under go.example.com.
 func polyglotHost(t *testing.T) *gitserver.Server {
 	t.Helper()
 	s := gitserver.New(t)
@@ -106,7 +107,8 @@ func TestSavedGoImportTagIsNotUsedAfterAnotherNodeSawItChange(t *testing.T) {
 	}
 }
 
-// olderNode fakes an older release, which responds to every Place request with a guessed root.
+// olderNode fakes a node of an older release. It responds to every Place request with a guessed
+// repository root, not with a go-import tag.
 type olderNode struct{ peerConn }
 
 func (olderNode) Invoke(_ context.Context, _ string, _, reply any, _ ...grpc.CallOption) error {

@@ -18,7 +18,7 @@ import (
 )
 
 // guessesDir holds repository locations that older releases guessed from module paths. A guess does
-// not record its module, and its root may be shorter than the tag's prefix.
+// not name the module it was made for, and its Root may be shorter than the real go-import prefix.
 const guessesDir = "places"
 
 func (d *Direct) loadGuess(root string) (p location, ok bool) {
@@ -26,7 +26,7 @@ func (d *Direct) loadGuess(root string) (p location, ok bool) {
 	return p, ok
 }
 
-// confirm returns nil if the guessed repository of the replay proxy in ctx contains t's module.
+// confirm returns nil if t's module is in the guessed repository that ctx's replayProxy points to.
 func (d *Direct) confirm(ctx context.Context, t target.Target) error {
 	w := *replayFrom(ctx)
 	key := [2]any{t.Path, w.location}
@@ -34,7 +34,8 @@ func (d *Direct) confirm(ctx context.Context, t target.Target) error {
 		return nil
 	}
 	_, err := d.withHostLimits(ctx, t, false, func() (_ *upstream.Response, err error) {
-		// Versions are cached by module path, so a wrong repository would poison the shared cache.
+		// The go command caches by module path, so use a temporary cache in case the repository is
+		// wrong.
 		if w.modCache, err = os.MkdirTemp(d.visitsDir(), ""); err != nil {
 			return nil, internalError("creating a temporary module cache", err)
 		}
@@ -58,7 +59,7 @@ func (d *Direct) checkDeclared(ctx context.Context, t target.Target) error {
 		return undeclared
 	}
 	if _, major, _ := module.SplitPathVersion(t.Path); major != "" && major[0] == '/' {
-		return nil // the go command requires a go.mod file for these
+		return nil // for a path ending in /vN, the go command requires a real go.mod file
 	}
 	// For other paths, the go command synthesizes a missing go.mod, so check that the file exists.
 	o := f.origin()

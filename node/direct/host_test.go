@@ -24,7 +24,7 @@ func TestBackoffFromGoImportDiscoveryDoesNotBlockDotGitPaths(t *testing.T) {
 	t.Parallel()
 	d, _ := newDirect(t, nil, script(t, discoveryScript(".git",
 		`https fetch: Get "https://git.example.com/x?go-get=1": dial tcp 192.0.2.1:443: connect: connection refused`)))
-	for i := range 5 { // go get tries each parent of a path
+	for i := range 5 { // enough failures to start a backoff, as when go get tries each parent of a path
 		_, err := fetch(t, d, fmt.Sprintf("git.example.com/team%d/@v/list", i))
 		if cache.ReasonOf(err) != cache.Broken || !strings.Contains(err.Error(), "connection refused") {
 			t.Errorf("a parent: got %v", err)
@@ -36,7 +36,8 @@ func TestBackoffFromGoImportDiscoveryDoesNotBlockDotGitPaths(t *testing.T) {
 	mustFetch(t, d, "git.example.com/team/x.git/@v/v1.0.0.info")
 }
 
-// For a path that contains .git, the go command does not report why each protocol failed.
+// For a module path that contains .git, the go command does not report why each protocol failed.
+// The node must still distinguish a host that rejects its SSH key from one that is down.
 func TestHostThatRespondsOnlyOverSSHIsNotMarkedDown(t *testing.T) {
 	programs, path := t.TempDir(), os.Getenv("PATH")
 	t.Setenv("PATH", programs+":"+path)

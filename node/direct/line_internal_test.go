@@ -9,8 +9,8 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// Any error output, which hosts and module authors can influence, is reduced to one short,
-// printable line without URL credentials.
+// FuzzLine checks that summarize reduces any error output, which hosts and module authors can
+// influence, to one short, printable line without URL credentials.
 func FuzzLine(f *testing.F) {
 	for _, seed := range []string{
 		"", "go: example.com/m@v1.0.0: invalid version: unknown revision v1.0.0\n", "remote: \nremote: ====\nremote: ERROR: no\x1b[31m\n\tfatal: gone.",

@@ -18,7 +18,7 @@ type location struct {
 	Root   string // path prefix of the repository's modules
 	URL    string
 	Subdir string // directory in the repository that corresponds to Root
-	Lost   bool   `json:",omitempty"` // the host responds, but no longer with a tag
+	Lost   bool   `json:",omitempty"` // the host responds, but no longer with a go-import tag
 }
 
 // isRemote reports whether text is an HTTPS or SSH URL that can safely be put in a go-import tag.
@@ -34,7 +34,7 @@ func (d *Direct) moved(ctx context.Context, root, before, now string) {
 }
 
 // detectLostTag calls Config.Moved if err, the result of fetching t, shows that the vanity host no
-// longer serves a previously recorded tag. Only list requests are checked: the go command does not
+// longer serves a recorded go-import tag. Only list requests are checked: the go command does not
 // contact the host for a version that it has cached, and a single node fetches all of a module's
 // lists.
 func (d *Direct) detectLostTag(ctx context.Context, t target.Target, err error) {
@@ -64,11 +64,12 @@ func (d *Direct) longestGuess(path string) location {
 	return location{}
 }
 
-// locate returns the repository for path, or the zero value if uncertain. A guess needs confirming.
+// locate returns path's last known repository, or zero if uncertain. If guessed, call confirm
+// first.
 func (d *Direct) locate(path string) (p location, guessed bool) {
 	own, known := d.loadImport(path)
 	// Without a record for path, use that of the nearest parent, unless its prefix is a whole host:
-	// the paths of such a host commonly have their own tags.
+	// the paths of such a host commonly have their own go-import tags.
 	for parent := range prefixes(path) {
 		if r, ok := d.loadImport(parent); ok && !known && strings.Contains(r.Prefix, "/") {
 			own, known = r, true
@@ -83,7 +84,8 @@ func (d *Direct) locate(path string) (p location, guessed bool) {
 	if !isRemote(p.URL) {
 		return location{}, false
 	}
-	// A different, newer tag for a parent path within the root may apply to this path too.
+	// Give up if a parent path within p.Root has a different, newer go-import tag, which may apply
+	// here.
 	for parent := range prefixes(path) {
 		r, ok := d.loadImport(parent)
 		if ok && len(parent) >= len(p.Root) && (known && r.Seen > own.Seen && r.goImport != own.goImport || !known && r.URL != p.URL) {

@@ -30,8 +30,8 @@ func redirectTo(url string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) { http.Redirect(w, r, url, http.StatusFound) }
 }
 
-// goListOrigin returns the Origin that the real go command reports for path@version, or nil if the
-// command fails.
+// goListOrigin returns the Origin that the real go command reports for version, which has the form
+// path@version, or nil if the command fails.
 func goListOrigin(t *testing.T, s *gitserver.Server, version string) json.RawMessage {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), "go", "list", "-m", "-json", version)
@@ -54,9 +54,9 @@ func originOf(t *testing.T, data []byte) json.RawMessage {
 	return origin
 }
 
-// The pages are typical of site generators, code hosts and gateways. A page that the go command
-// treats as a missing module must not become a failure, because 'go get' tries the longest path
-// first when it looks for a package's module.
+// The pages are typical of site generators, code hosts and login portals. If the go command treats
+// a page as a missing module, Fetch must return NotFound too: 'go get' tries the longest path first
+// when it looks for a package's module, and any other error would stop the search.
 func TestFetchInterpretsGoImportPagesAsTheGoCommandDoes(t *testing.T) {
 	t.Parallel()
 	const (

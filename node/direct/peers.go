@@ -20,7 +20,7 @@ func (d *Direct) Place(_ context.Context, req *ringmodv1.PlaceRequest) (*ringmod
 		return &ringmodv1.PlaceResponse{}, nil //nolint:nilerr // an invalid path has no records
 	}
 	resp := &ringmodv1.PlaceResponse{}
-	if !req.GetConfirmsRoot() { // an older node would apply any root to all paths below it
+	if !req.GetConfirmsRoot() { // the caller is an older node, which would apply a root to all paths below it without confirming it
 		return resp, nil
 	}
 	p := d.longestGuess(req.GetPath())
@@ -33,7 +33,8 @@ func (d *Direct) Place(_ context.Context, req *ringmodv1.PlaceRequest) (*ringmod
 	return resp, nil
 }
 
-// syncRecords stores the newer records that other nodes have for path and its parents.
+// syncRecords copies newer go-import records and longer guesses for path and its parents from
+// peers.
 func (d *Direct) syncRecords(ctx context.Context, path string) {
 	if d.cfg.Others == nil {
 		return

@@ -16,8 +16,8 @@ import (
 // hash, without fetching the commits. path is the module that url is claimed to contain.
 //
 // Refs contacts only URLs that this node's go command has discovered itself. For an unknown URL it
-// first has the go command locate the repository of path, and returns a Broken error if that is a
-// different one. NotFound and Gone refer to the whole repository.
+// first has the go command locate the repository of path, and returns a cache.Broken error if that
+// is a different one. A NotFound or Gone error means that the whole repository is missing.
 func (d *Direct) Refs(ctx context.Context, path, url string) (map[string]string, error) {
 	list, err := target.ForModule(path, target.List)
 	if err != nil {
@@ -45,7 +45,7 @@ func (d *Direct) Refs(ctx context.Context, path, url string) (map[string]string,
 }
 
 // isDiscovered reports whether the go command has cloned url (cmd/go/internal/modfetch/codehost,
-// WorkDir). Other URLs from a proxy are untrusted: they could name a host only this node can reach.
+// WorkDir). Any other URL is untrusted: a proxy could name a host that only this node can reach.
 func (d *Direct) isDiscovered(ctx context.Context, path, url string) bool {
 	data, err := os.ReadFile(d.cloneDir(ctx, path, url) + ".info")
 	return err == nil && strings.TrimSpace(string(data)) == cloneKey+url

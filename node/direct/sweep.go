@@ -13,7 +13,8 @@ import (
 
 const sweepInterval = 10 * time.Minute
 
-// maybeSweep starts a due sweep in the background, because it may need the caller's slot too.
+// maybeSweep starts a sweep if one is due. It runs in the background, as it needs the caller's
+// slot.
 func (d *Direct) maybeSweep(ctx context.Context) {
 	d.mu.Lock()
 	due := time.Since(d.lastSweep) > sweepInterval

@@ -18,7 +18,7 @@ func TestOverlappingSweepsReleaseAllCommandSlots(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(clone, "pack"), []byte("over the limit"), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		for range 2 { // long commands
+		for range 2 { // simulate long-running commands that take all slots
 			d.slots <- struct{}{}
 		}
 		for range 2 {

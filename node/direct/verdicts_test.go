@@ -85,7 +85,7 @@ func TestErrorOutputIsClassifiedForPublicAndPrivateModules(t *testing.T) {
 		{git + "fatal: '/x/y.git' does not appear to be a git repository" + ssh, absent, denied},
 		{git + ssh, absent, denied},
 
-		// This node
+		// Problems on this node, such as missing programs or a full disk
 		{git + "No user exists for uid 123456" + ssh, broken, broken},
 		{git + "error: cannot run ssh: No such file or directory\n\tfatal: unable to fork", broken, broken},
 		{"exec: \"hg\": executable file not found in $PATH", broken, broken},
@@ -135,8 +135,9 @@ func TestErrorOutputIsClassifiedForPublicAndPrivateModules(t *testing.T) {
 	}
 }
 
-// If a host demands credentials, the repository may exist. If it reports a missing repository to an
-// unauthenticated client, the repository does not exist.
+// If a host demands credentials, the repository may exist, so the result is Denied, unless the
+// module is public and its web page returns 404. If the host reports a missing repository, the
+// result is NotFound.
 func TestDenialAndAbsenceAreDistinguishedWithoutCredentials(t *testing.T) {
 	t.Parallel()
 	const login, absent = "fatal: could not read Username for 'https://git.example.com'", "fatal: repository 'https://git.example.com/team/x/' not found"
@@ -184,7 +185,8 @@ func TestNonexistentHostIsDistinguishedFromAnUnreachableOne(t *testing.T) {
 	}
 }
 
-// inClone is the go command's prefix for an error from git.
+// inClone is the text that the go command prints before an error from git. failingDirect replaces
+// DIR and KEY.
 const inClone = "invalid version: git ls-remote -q --end-of-options origin in DIR/mod/cache/vcs/KEY: exit status 128:\n\t"
 
 // failingDirect returns a Direct whose go command fails with the given output, in which DIR and KEY

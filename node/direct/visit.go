@@ -19,7 +19,7 @@ import (
 )
 
 // visit is the environment of one command: a temporary directory with one module's configuration
-// and credentials. They are in files because other users can read environments and command lines.
+// and credentials. These are files because other users can read environments and command lines.
 type visit struct {
 	dir      string
 	env      []string
@@ -130,7 +130,8 @@ func (v *visit) gitConfig(caFile, operatorConfig string) string {
 }
 
 // writePassword writes the entry's login to a netrc file for the go command and to a credential
-// store for git. HOME hides any .netrc from git, which would send it over HTTP and to any port.
+// store for git. It changes HOME to hide ~/.netrc from git, which would use it over HTTP and on any
+// port.
 func (v *visit) writePassword() error {
 	e := v.entry
 	if e.Password == "" {

@@ -25,8 +25,8 @@ import (
 	"github.com/ringmod/ringmod/node/upstream"
 )
 
-// zip builds the zip of a git module from the go command's clone, because the go command would
-// reject a module that requires a newer Go, and git would apply the operator's filters.
+// zip builds the zip of a git module from the go command's clone. 'go mod download' would reject a
+// module that requires a newer Go, and would apply the operator's git filters.
 func (d *Direct) zip(ctx context.Context, t target.Target) (*upstream.Response, error) {
 	for range 2 {
 		f, err := d.goList(ctx, t, t.Path+"@"+t.Version)
@@ -62,7 +62,8 @@ func (f *moduleInfo) origin() (o origin) {
 	return o
 }
 
-// download has the go command build the zip when archive cannot, usually for a VCS other than git.
+// download has the go command build the zip when d.archive cannot, usually for a VCS other than
+// git.
 func (d *Direct) download(ctx context.Context, t target.Target) (*upstream.Response, error) {
 	f, err := d.run(ctx, t, "mod", "download", "-json", t.Path+"@"+t.Version)
 	if err != nil {
@@ -148,8 +149,8 @@ func (e entry) Path() string                 { return e.name }
 func (e entry) Lstat() (fs.FileInfo, error)  { return e.info, nil }
 func (e entry) Open() (io.ReadCloser, error) { return e.open() }
 
-// files returns the files that git archive exports from dir, using the empty file archive as
-// scratch space. If dir has no LICENSE, the one at the repository root is added.
+// files returns the files that git archive exports from dir. archive is an empty scratch file that
+// receives git's output. If dir has no LICENSE, the one at the repository root is added.
 func (c *commit) files(ctx context.Context, archive *os.File, dir string) ([]modzip.File, error) {
 	args := []string{"archive", "--format=zip", c.hash}
 	if dir != "" {

@@ -180,8 +180,9 @@ func TestZipIsBuiltForAModuleThatRequiresANewerGoVersion(t *testing.T) {
 	}
 }
 
-// For other version control systems, and for hosts that point to a module proxy, the go command
-// builds the zip. It then fails to extract a module that requires a newer Go version.
+// For version control systems other than git, and for hosts that point to a module proxy, the go
+// command builds the zip. If the module requires a newer Go version, the command then fails to
+// extract it, but the zip is valid.
 func TestZipThatTheGoCommandCannotUnpackIsServed(t *testing.T) {
 	t.Parallel()
 	d, dir := newDirect(t, nil, script(t, `case $1 in

@@ -1,16 +1,16 @@
-// Package hot spreads requests for popular module versions over additional nodes of a region.
-// See docs/design/reads.md.
+// Package hot spreads requests for popular module versions over additional nodes of a region. See
+// docs/design/reads.md.
 //
 // A node marks a version (its .info, .mod and .zip together) as hot based on the traffic that it
-// serves. Its responses then state over how many ranks callers may spread requests for a minute.
-// The number grows with the load, and is dropped when the total load falls to half of the
-// replicas' limit.
+// serves. Its responses then carry a fanout: the number of ranks over which callers may spread
+// requests for a minute. The fanout grows with the load, and ends when the total load falls below
+// half of the replicas' combined limit.
 //
-// A spare rank that lacks a requested object pulls it from a replica's disk. It runs two pulls
-// at a time, one per object, and waits 5 s after a failure.
+// A node within the fanout that is not a replica pulls a missing object from a replica's disk. It
+// runs up to two pulls at a time, one per object, and waits 5 s after a failure.
 //
-// Counting is lock-free. Each version uses three of 4096 counters, and versions that share all
-// three are counted together.
+// Counting is lock-free. Each version uses one of 4096 counters in each of three rows, and versions
+// that share all three are counted together.
 package hot
 
 import (
@@ -41,7 +41,7 @@ const (
 	minRate  = 2.0     // requests per second
 
 	coolBelow = 0.5 // fraction of the replicas' combined limit below which a version is no longer hot
-	maxHot    = 256 // hot versions at a time
+	maxHot    = 256 // maximum number of hot versions at a time
 
 	// widenDelay is the time needed to measure the effect of a fanout before increasing it.
 	widenDelay = 2 * period
@@ -58,7 +58,7 @@ type Nodes interface {
 
 // Node is the local node. It is implemented by *node.Node.
 type Node interface {
-	// TakeHot verifies another node's object, stores it in the hot area and closes its body.
+	// TakeHot verifies another node's object, stores it as a hot copy and closes its body.
 	TakeHot(ctx context.Context, t target.Target, obj *cache.Object) error
 }
 
@@ -71,8 +71,8 @@ type Config struct {
 	Logger       *slog.Logger          // optional
 }
 
-// Keys tracks the hot versions of one node and pulls hot objects for which the node is a spare
-// rank. It is safe for concurrent use.
+// Keys tracks the hot versions of one node, and pulls hot copies of objects that callers request
+// from it although it is not their replica. It is safe for concurrent use.
 type Keys struct {
 	cfg    Config
 	log    *slog.Logger
@@ -132,7 +132,7 @@ func (k *Keys) Sent(t target.Target, size int64) int {
 	return k.updateRanks(t, current, load, now)
 }
 
-// updateRanks returns the new fanout of a hot version. current is nil if it has just become hot.
+// updateRanks returns a hot version's number of ranks. current is nil if it has just become hot.
 func (k *Keys) updateRanks(t target.Target, current *hotVersion, load float64, now time.Time) int {
 	next := k.cfg.View().Next()
 	replicas, maxRanks := next.ReplicaCount(k.cfg.Region), len(next.Ranks(k.cfg.Region, ring.OfTarget(t)))
@@ -154,8 +154,8 @@ func (k *Keys) updateRanks(t target.Target, current *hotVersion, load float64, n
 	}
 }
 
-// set records a version's fanout, where 0 means not hot, and drops idle versions. It returns ranks,
-// or 0 if too many versions are hot.
+// set records over how many ranks a version is spread, where 0 means not hot, and drops idle
+// versions. It returns ranks, or 0 if too many versions are hot.
 func (k *Keys) set(key module.Version, ranks int, now time.Time) int {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -19,7 +19,7 @@ import (
 
 const (
 	pullWorkers = 2
-	maxPulls    = 256 // objects that are queued, running or waiting for a retry
+	maxPulls    = 256 // limit on objects that are queued, being pulled or waiting for a retry
 	pullTimeout = 5 * time.Minute
 	retryDelay  = 5 * time.Second // after a failed pull
 )
@@ -51,7 +51,7 @@ func (p *pulls) end(t target.Target, err error) {
 }
 
 // Lacks records a cache miss for t from a caller that spreads it over the given number of ranks. If
-// this node is a spare rank among those, it queues a pull. Lacks does not block.
+// this node has one of those ranks but is not a replica, it queues a pull. Lacks does not block.
 func (k *Keys) Lacks(t target.Target, ranks int) {
 	view := k.cfg.View()
 	self, in := view.Find(k.cfg.Self)

@@ -1,6 +1,6 @@
 // Package inventory lists the module versions cached on a node and suggests similar names.
 //
-// It reads only names from the index, never objects. Versions returns at most Most versions, and
+// It reads only names from the index, never objects. Versions returns up to 1000 versions, and
 // Describe returns all versions of one module. Near reads one name per module, which takes about
 // 0.25 s of CPU time for a million objects, so only one call runs at a time.
 package inventory
@@ -127,7 +127,7 @@ func (i *Inventory) Describe(ctx context.Context, path string) (map[string]Versi
 	return versions, err
 }
 
-// Merge combines lists of versions into one sorted list without duplicates, truncated to Most
+// Merge combines lists of versions into one sorted list without duplicates, truncated to [Most]
 // entries. more reports whether it was truncated.
 func Merge(lists ...[]string) (versions []string, more bool) {
 	versions = slices.Concat(lists...)

@@ -8,9 +8,9 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Anti-entropy ignores unreachable partners once the process has run for 15 s, so a node that was
-// blocked for longer than lateAdmission may wrongly appear to have all its data. It waits
-// recompareDelay for a new round.
+// Anti-entropy ignores unreachable nodes once the process has run for 15 s, so a node that could
+// not reach the cluster for longer than lateAdmission may wrongly appear to have all its data. Once
+// connected, it waits recompareDelay for a new round.
 const (
 	lateAdmission  = 10 * time.Second
 	recompareDelay = 2 * compareInterval
@@ -18,7 +18,7 @@ const (
 
 // admission tracks whether a Joining node can reach the cluster.
 type admission struct {
-	blockedFor time.Duration // time from the start until the node was last blocked; used only by Run
+	blockedFor time.Duration // time from startup until the cluster was last found unreachable; used only by Run
 	reached    bool          // a node with data has responded over gRPC; used only by Run
 	err        error         // why reached is still false; guarded by Life.mu
 }
@@ -35,7 +35,7 @@ func (l *Life) JoinError() error {
 
 func (l *Life) sinceAdmitted() time.Duration { return time.Since(l.started) - l.admission.blockedFor }
 
-// admitted reports whether a Joining node can copy its share, so that its progress is meaningful.
+// admitted reports whether a Joining node can reach the cluster, so that its progress is valid.
 func (l *Life) admitted(ctx context.Context) bool {
 	if l.cfg.Membership.JoinError() != nil || !l.reachSource(ctx) {
 		l.admission.blockedFor = time.Since(l.started)

@@ -33,7 +33,7 @@ type world struct {
 	byID sync.Map // ID to *proc; for concurrent calls between nodes
 }
 
-// proc is a simulated node. It stores no data; copies reports its replication progress.
+// proc is a simulated node. It stores no data; its copies field fakes the replication progress.
 type proc struct {
 	*member.Membership
 	*life.Life
@@ -207,7 +207,7 @@ func (c conn) Invoke(_ context.Context, method string, _, reply any, _ ...grpc.C
 }
 
 // awaitState waits until all running nodes see node id in state want, and returns the elapsed time.
-// At least one must do so within limit; the others get another gossipRepair.
+// At least one must do so within limit, and the others within limit+gossipRepair.
 func (w *world) awaitState(id string, want ring.State, limit time.Duration) time.Duration {
 	w.t.Helper()
 	start := time.Now()

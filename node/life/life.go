@@ -46,12 +46,12 @@ import (
 
 // Timeouts, thresholds and intervals.
 const (
-	bootstrapDelay       = 3 * time.Second  // before an admitted node that has met no member starts a new cluster
-	seedTimeout          = 15 * time.Second // before an Active node that has met no member reports ready
-	joinTimeout          = 15 * time.Minute // before a Joining node becomes Active despite missing data
-	readyTimeout         = 15 * time.Minute // before a node reports ready despite failing checks
-	joinMissingPerMille  = 50               // share of bytes that may be missing when a join ends
-	readyMissingPerMille = 10               // share of partitions that may be incomplete on a ready node
+	bootstrapDelay       = 3 * time.Second  // wait before a node that may start a new cluster, and has met no member, does so
+	seedTimeout          = 15 * time.Second // wait before an Active node that has met no member reports ready
+	joinTimeout          = 15 * time.Minute // maximum wait before a Joining node becomes Active despite missing data
+	readyTimeout         = 15 * time.Minute // maximum wait before a node reports ready despite failing checks
+	joinMissingPerMille  = 50               // maximum thousandths of its bytes that a node may lack when its join ends
+	readyMissingPerMille = 10               // maximum thousandths of its partitions that may be incomplete on a ready node
 	defaultStreamTimeout = 30 * time.Second // for streams still running after the handover
 
 	pollInterval     = time.Second            // between progress checks
@@ -103,7 +103,7 @@ type Life struct {
 
 	digest      uint64    // view digest at the last anti-entropy request; used only by Run
 	lastCompare time.Time // time of that request; used only by Run
-	confirmedAt time.Time // since when enough nodes list this one as active, or zero; used only by Run
+	confirmedAt time.Time // when enough other nodes began to list this one as active, or zero; used only by Run
 
 	admission admission
 
@@ -113,7 +113,7 @@ type Life struct {
 	notReady      error      // why an Active node is not ready; nil once it is
 	streamTimeout time.Duration
 	handover      Handover
-	peakBytes     int64 // highest value of handover.Bytes; the total for Moved
+	peakBytes     int64 // highest value of handover.Bytes; the total from which Life.Moved computes progress
 }
 
 // Handover is the progress of a drain.
@@ -281,7 +281,7 @@ func (l *Life) viewIsCurrent() bool {
 	return true
 }
 
-// countOthers counts the region's other placed nodes that are up and in one of the given states.
+// countOthers counts the region's other nodes in the view that are up and in one of the states.
 func (l *Life) countOthers(states ...ring.State) int {
 	n, spec := 0, l.cfg.Membership.View().Spec()
 	for _, s := range l.cfg.Membership.Members() {
@@ -293,7 +293,7 @@ func (l *Life) countOthers(states ...ring.State) int {
 	return n
 }
 
-// requestCompare requests an anti-entropy round after a placement change or compareInterval.
+// requestCompare requests an anti-entropy round if the view changed or compareInterval has passed.
 func (l *Life) requestCompare() {
 	if l.cfg.Copies == nil || !l.viewIsCurrent() {
 		return

@@ -17,11 +17,11 @@ import (
 )
 
 const (
-	minConfirmations = 2 // other nodes that must list this one as active
-	maxQueried       = 8 // nodes queried to find them
+	minConfirmations = 2 // number of other nodes that must list this one as active before it is ready
+	maxQueried       = 8 // maximum number of nodes whose member tables are requested
 	queryTimeout     = time.Second
 
-	// gossipDelay is the time for gossip to reach all members; gateways cannot be queried.
+	// gossipDelay allows gossip to reach all members, including gateways, which cannot be queried.
 	gossipDelay = 2 * time.Second
 )
 
@@ -98,7 +98,7 @@ func (l *Life) check(ctx context.Context) error {
 	return nil
 }
 
-// partitions counts the partitions of which this node is a replica in the next placement.
+// partitions counts the partitions that this node owns once all joins and drains have finished.
 func (l *Life) partitions() int {
 	view, n := l.cfg.Membership.View(), 0
 	self, _ := view.Find(l.self)

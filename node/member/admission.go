@@ -10,7 +10,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-const maxListedFailures = 3 // failures listed in the text of JoinError
+const maxListedFailures = 3 // maximum number of failures listed in the text of JoinError
 
 // outcome is the result of the attempts to join one address.
 type outcome int
@@ -23,11 +23,11 @@ const (
 	rejected            // the peer has another gossip key or cluster name, or is not a member
 )
 
-// seedReport is the rejoiner's progress. It is immutable.
+// seedReport is an immutable snapshot of the attempts to join the seeds (the --join addresses).
 type seedReport struct {
 	resolved bool                       // the seeds have been looked up
 	self     bool                       // the seeds include this process
-	first    bool                       // the first seed names only this process
+	first    bool                       // the first entry in the seed list resolves only to this process
 	addrs    []netip.AddrPort           // the resolved addresses of the seeds
 	outcomes map[netip.AddrPort]outcome // for the seeds that are not known to be up
 	failures []string                   // every failed address and lookup, with its cause
@@ -99,13 +99,13 @@ func (m *Membership) JoinError() error {
 // a cluster only if it is a seed itself, if a seed is another new node, or if it has met another
 // member (such as a gateway) and every seed has responded. The new nodes must also outnumber the
 // seeds that are untried, unreachable or reject this node. A host that is off looks like one behind
-// a firewall, so only the first seed ignores unreachable seeds.
+// a firewall, so only the node listed as the first seed ignores unreachable seeds.
 func (m *Membership) admitted(seeds *seedReport, members []Status) bool {
 	select {
 	case <-m.Joined():
 	default:
 		if len(members) > 1 {
-			return false // the first exchange is in progress
+			return false // the first exchange of member tables is still in progress
 		}
 	}
 	newNodes := 0
@@ -142,7 +142,7 @@ func (s *seedReport) reachedNode(members []Status) bool {
 		if i := slices.IndexFunc(members, func(m Status) bool { return m.Up && m.Gossip == addr }); i >= 0 {
 			return members[i].Entry.Role == ring.Node
 		}
-		// It may be a load balancer, or another address of a member.
+		// If no member has this address, it may be a load balancer or a member's second address.
 		return s.outcomes[addr] == reached && !slices.ContainsFunc(members, func(m Status) bool { return m.Gossip == addr })
 	})
 }

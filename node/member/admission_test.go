@@ -25,7 +25,7 @@ func (w *world) startNew(n int, seeds ...int) *proc {
 
 func TestNewNodeStartsAClusterOnlyIfNoneSeemsToExist(t *testing.T) {
 	t.Parallel()
-	// Seeds 1 and 2 are in the given state. Nodes 3 and 4 are new.
+	// test.state is the outcome of joining seeds 1 and 2. Nodes 3 and 4 are new.
 	for _, test := range []struct {
 		name       string
 		state      outcome
@@ -137,7 +137,8 @@ func TestNewNodeWhoseSeedIsDownKeepsWaitingAfterMeetingAGateway(t *testing.T) {
 	}
 }
 
-// A headless service resolves to all pods, so none of them is the first seed.
+// A headless Kubernetes service resolves to all pods. No pod therefore counts as the first seed,
+// which could start a cluster despite unreachable seeds.
 func TestNewPodThatCannotReachTheOtherPodsDoesNotStartACluster(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {

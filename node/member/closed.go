@@ -25,7 +25,7 @@ const (
 const (
 	portProbeTick       = 5 * time.Second        // how often due probes start; a failing port is probed on every tick
 	portProbeInterval   = 15 * time.Second       // minimum time between probes of a working port
-	portProbeSpacing    = 500 * time.Millisecond // times the number of members, the interval in large clusters
+	portProbeSpacing    = 500 * time.Millisecond // in large clusters, the probe interval is this times the number of other members
 	maxConcurrentProbes = 16
 	closedMinFailures   = 4                // consecutive failures before a port counts as closed
 	closedAfter         = 20 * time.Second // minimum time of failure; long enough to detect a dead member
@@ -83,7 +83,7 @@ func (m *Membership) probePorts(ctx context.Context, list *memberlist.Memberlist
 					_, err := list.Ping(to, net.UDPAddrFromAddrPort(in.gossip))
 					return err
 				},
-				// The probe is a claim to this process's ID, which members of any version ignore.
+				// Probe with a claim to this process's own node ID, which other members ignore.
 				GossipTCP: func() error {
 					return list.SendReliable(&memberlist.Node{Name: to, Addr: in.gossip.Addr().AsSlice(), Port: in.gossip.Port()},
 						claim{m.id, bootNumber(m.boot), bootNumber(in.boot), time.Since(m.started)}.encode())

@@ -107,7 +107,7 @@ func TestDeadMemberIsMarkedDownThenForgottenAndCanRejoin(t *testing.T) {
 				if got := rest[0].status(dead.id).Entry.State; got != ring.Forgotten {
 					t.Errorf("state is %s, want forgotten", got)
 				}
-				// After a restart, the node overrides its tombstone with a higher epoch.
+				// After a restart, the node overrides its Forgotten entry with a higher epoch.
 				w.net.Join(gossipAddr(n))
 				back := w.start(w.config(n), gossipAddr(n))
 				took = within(t, convergeTimeout, func() bool { return converged(append(rest, back)...) })

@@ -56,7 +56,7 @@ func (d delegate) NotifyUpdate(n *memberlist.Node) {
 
 func (d delegate) NotifyLeave(n *memberlist.Node) { d.m.leave(n.Name) }
 
-// NotifyMsg handles a claim from another process that may use this node ID.
+// NotifyMsg handles a claim, the message from a process that may have the same node ID.
 func (d delegate) NotifyMsg(b []byte) {
 	c, ok := decodeClaim(b)
 	if !ok {

@@ -20,7 +20,7 @@ func TestClusterConvergesWithin30sAfterANetworkPartitionHeals(t *testing.T) {
 	t.Parallel()
 	durations := []time.Duration{20 * time.Second, time.Minute, 5 * time.Minute, 20 * time.Minute}
 	if testing.Short() {
-		durations = durations[:3] // TestOnlyTheMajoritySideOfAPartitionForgetsNodes covers 20 min
+		durations = durations[:3] // TestOnlyTheMajoritySideOfANetworkPartitionForgetsNodes covers 20 min
 	}
 	for _, duration := range durations {
 		t.Run(duration.String(), func(t *testing.T) {

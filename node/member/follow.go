@@ -22,7 +22,7 @@ import (
 
 const (
 	firstMessageTimeout = 10 * time.Second
-	messageTimeout      = 25 * time.Second       // two missed heartbeats
+	messageTimeout      = 25 * time.Second       // timeout for later WatchView messages, which tolerates one missed heartbeat
 	attemptDelay        = 500 * time.Millisecond // delay before the next address is tried concurrently
 )
 
@@ -138,7 +138,7 @@ func (r *race) isOver() bool {
 	}
 }
 
-// tryWin calls accept unless another attempt has won. The caller wins if the result is nil.
+// tryWin calls accept unless another attempt has won. This attempt wins if accept returns nil.
 func (r *race) tryWin(accept func() error) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -168,8 +168,8 @@ func (f *Follower) attempt(ctx context.Context, r *race, c candidate, t *followA
 	}
 }
 
-// candidates returns the seeds and the known nodes, or else the saved addresses, and prunes
-// f.history to them. The least recently tried come first, and nodes that are down come last.
+// candidates returns the seeds, plus the known nodes or, if there are none, the saved addresses. It
+// prunes f.history to them. The least recently tried come first, and down nodes come last.
 func (f *Follower) candidates(ctx context.Context) []candidate {
 	var all []candidate
 	for _, a := range f.seeds.resolve(ctx) {

@@ -49,7 +49,7 @@ type FollowerConfig struct {
 	OnPrivate func(patterns string)
 	// OnArchive, if set, is called repeatedly with whether the followed member has an archive.
 	OnArchive func(exists bool)
-	// OnMessage, if set, receives each message in place of the four fields above.
+	// OnMessage, if set, receives each message, and the four fields above are then ignored.
 	OnMessage func(ctx context.Context, msg *ringmodv1.WatchViewResponse)
 	// NewView builds views. If nil, ring.NewView is used.
 	NewView func(ring.Spec, *ring.Members) (*ring.View, error)
@@ -60,7 +60,7 @@ type FollowerConfig struct {
 // have the gossip key. If that member stops responding, it keeps its last view while it finds
 // another. It is safe for concurrent use.
 //
-// A new member's table may be incomplete, so it is merged by epoch for the first 5 min. It then
+// The followed member's table may be incomplete, so it is only merged for the first 5 min. It then
 // replaces the local one, which removes stale entries if the cluster was recreated.
 type Follower struct {
 	*roster
@@ -185,8 +185,8 @@ func (f *Follower) addEntries(ws *watchState, v *ringmodv1.View) {
 	ws.members.Observe(v.GetViewSeq())
 }
 
-// updateSpec sets the spec from p, which only the first message must have. It rejects a spec that
-// fewer than half of the nodes share, because its view would exclude most of the cluster.
+// updateSpec sets the placement settings from p, which may be nil after the first message. It
+// rejects settings that fewer than half of the nodes share, because the view would omit the rest.
 func (ws *watchState) updateSpec(p *ringmodv1.RingSpec, known *ring.Members) error {
 	if ws.initialized && p == nil {
 		return nil
@@ -213,8 +213,8 @@ func (ws *watchState) updateSpec(p *ringmodv1.RingSpec, known *ring.Members) err
 	return nil
 }
 
-// commit applies ws to the roster. up has the reported liveness by ID. Members not in it keep their
-// status or, if new and not tombstones, count as up. The caller must hold mu.
+// commit applies ws to the member table. up has the reported liveness by ID. Members not in it keep
+// their status or, if new and not Left or Forgotten, count as up. The caller must hold mu.
 func (f *Follower) commit(ws *watchState, up map[string]bool) {
 	before := f.members.All()
 	specChanged := f.spec.Hash() != ws.spec.Hash()

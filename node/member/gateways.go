@@ -22,7 +22,7 @@ import (
 const (
 	gatewayReportTTL = time.Minute
 	maxGateways      = 1024
-	maxCertificates  = 8 // per report
+	maxCertificates  = 8 // maximum number of certificates kept from one gateway report
 )
 
 type gatewayReports struct {

@@ -16,9 +16,9 @@ import (
 
 const (
 	guardTick          = time.Second
-	duplicateGrace     = 3 * time.Second  // time for a running duplicate to send its claim
+	duplicateGrace     = 3 * time.Second  // time allowed for another process with this node ID to send its claim message
 	claimRetryInterval = 15 * time.Second // between claims once duplicateGrace has passed
-	ageMargin          = 5 * time.Second  // closer ages are a tie, which the smaller boot ID wins
+	ageMargin          = 5 * time.Second  // uptimes that differ by at most this are a tie, which the smaller boot ID wins
 	claimKind          = 1
 	claimHeaderLen     = 25 // bytes before the node ID
 )
@@ -89,7 +89,7 @@ func (t *table) handleClaim(c claim, age time.Duration) error {
 	return nil
 }
 
-// dueDuplicates returns the duplicates that are due for a claim, by boot ID, and marks it as sent.
+// dueDuplicates returns the same-ID processes that are due for a claim, and records it as sent.
 func (t *table) dueDuplicates(ctx context.Context) map[uint64]memberlist.Node {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -116,8 +116,8 @@ func (t *table) dueDuplicates(ctx context.Context) map[uint64]memberlist.Node {
 }
 
 // mustRewrite reports whether the local entry needs a new epoch: the table has lost or replaced it,
-// or it must adopt a replica setting or an inherited state. A conflict with a live duplicate first
-// gets duplicateGrace to resolve, so that the two do not keep overwriting each other.
+// or it must adopt a replica setting or its previous run's state. A conflict with a live duplicate
+// first gets duplicateGrace to resolve, so that the two do not keep overwriting each other.
 func (t *table) mustRewrite() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -182,8 +182,8 @@ func (m *Membership) rewrite(ctx context.Context) {
 	m.log.InfoContext(ctx, "local member entry updated", "state", own.State.String(), "epoch", own.Epoch, "epoch_before", oldEpoch)
 }
 
-// broadcastMeta broadcasts the metadata and waits up to wait for it to be sent. Only a stopping
-// process needs to wait; others pass 1 ns, because 0 means no limit.
+// broadcastMeta broadcasts the metadata and blocks until it is sent or the duration wait elapses.
+// Only a leaving process needs to block; others pass 1 ns, because 0 means no limit.
 func (m *Membership) broadcastMeta(ctx context.Context, list *memberlist.Memberlist, wait time.Duration) {
 	m.updating.lock()
 	defer m.updating.unlock()

@@ -188,8 +188,8 @@ func (p *proc) inView(id string) bool {
 	return ok
 }
 
-// converged reports whether each process considers exactly the given ones up, and all have the same
-// placement.
+// converged reports whether the given processes have the same placement, and each of them considers
+// exactly these processes to be up.
 func converged(all ...*proc) bool {
 	var ids []string
 	for _, p := range all {

@@ -14,11 +14,11 @@ import (
 )
 
 const (
-	logLineMax        = 400 // bytes; memberlist prints metadata as lists of numbers
-	logBurst          = 20  // lines per logWindow
+	logLineMax        = 400 // maximum bytes per line; memberlist prints metadata as long lists of numbers
+	logBurst          = 20  // maximum lines per logWindow
 	logWindow         = 10 * time.Second
 	logRepeatInterval = time.Hour // minimum time between identical lines
-	maxLogHistory     = 256       // lines remembered to detect repeats
+	maxLogHistory     = 256       // maximum number of lines remembered to detect repeats
 )
 
 // hints maps substrings of memberlist's messages to explanations for operators. memberlist exports
@@ -102,7 +102,7 @@ func (w *logWriter) Write(b []byte) (int, error) {
 }
 
 // isBenign reports whether a message is expected in normal operation: errors from a stopping
-// process, pings for a previous instance, and unlabeled streams, which never come from members.
+// process, pings for a previous run, and connections without a cluster name (never from members).
 func isBenign(text string) bool {
 	return strings.Contains(text, net.ErrClosed.Error()) || strings.Contains(text, "Got ping for unexpected node") ||
 		strings.HasSuffix(text, "Failed fallback TCP ping: EOF") || strings.Contains(text, `unacceptable label ""`)

@@ -1,27 +1,27 @@
-// Package member maintains cluster membership by gossip and publishes the placement as
-// immutable snapshots. Nodes and gateways both use it; see docs/design/placement.md and
+// Package member maintains cluster membership by gossip and publishes the placement as immutable
+// snapshots. Nodes and gateways both use it; see docs/design/placement.md and
 // docs/design/lifecycle.md.
 //
 // A member's entry alone determines placement; memberlist determines whether it is up. A dead
-// member keeps its entry for Config.OutAfter. It is then marked Forgotten by a member that saw
-// it down for that whole time while at least half of the region's nodes were up.
+// member keeps its entry for Config.OutAfter. It is then marked Forgotten by a member that saw it
+// down for that whole time while at least half of the region's nodes were up.
 //
-// The local entry travels in memberlist's metadata, and the whole table (a ringmodv1.View) in
-// each push/pull. The table rejects entries that fail [ring.Member.Check], entries beyond 4096
-// and implausibly high epochs. Tombstones are kept for 24 h, and the entries that they replaced
-// are rejected for another 24 h.
+// The local entry travels in memberlist's metadata, and the whole table (a ringmodv1.View) in each
+// push/pull. The table holds up to 4096 entries, and rejects those that fail [ring.Member.Check] or
+// have implausibly high epochs. Left and Forgotten entries (tombstones) are kept for 24 h, and the
+// entries that they replaced are rejected for another 24 h.
 //
-// The gossip name is "<node id>~<boot id>", with 16 random hex digits per start, because
-// memberlist rejects a known name at a new address for a minute. Two processes with the same
-// node ID exchange their ages, and the younger one stops with ErrDuplicate. No other remote
-// input stops the process. Without a key file, peers are not authenticated.
+// The gossip name is "<node id>~<boot id>", with 16 random hex digits per start, because memberlist
+// rejects a known name at a new address for a minute. Two processes with the same node ID exchange
+// their ages, and the younger one stops with ErrDuplicate. No other remote input stops the process.
+// Without a key file, peers are not authenticated.
 //
-// memberlist does not heal network partitions, so about every 15 s each process rejoins its
-// seeds, resolving their names again, and the members that are down but have not left. The last
-// known members are saved and serve as seeds after a restart.
+// memberlist does not heal network partitions, so about every 15 s each process rejoins its seeds,
+// resolving their names again, and the members that are down but have not left. The last known
+// members are saved and serve as seeds after a restart.
 //
-// [Register] serves the table over gRPC. A [Follower] reads it from there, for gateways that
-// must not have the gossip key. Only members that gossip are probed by the others.
+// [Register] serves the table over gRPC. A [Follower] reads it from there, for gateways that must
+// not have the gossip key. Only members that gossip are probed by the others.
 package member
 
 import (
@@ -81,13 +81,13 @@ type Config struct {
 	// Entry is the initial local entry. ID, State, Role and Region are required, and a node also
 	// needs Addr. A zero Weight means 1. New sets Boot, Epoch and Spec.
 	//
-	// With State Joining, a node resumes the state of its previous run, as saved in State or known
-	// to other members. A new node without Seeds starts as Active.
+	// If Entry.State is Joining, a node resumes the state of its previous run, from Config.State or
+	// from other members. A new node without Seeds starts as Active.
 	Entry ring.Member
 	// Version is the binary's version. Its first 48 bytes are sent to other members.
 	Version string
-	// Spec holds the placement parameters; see ring.DefaultSpec. Its Replicas is only this node's
-	// vote (see ring.Spec.Agree). Required.
+	// Spec holds the placement parameters and is required; see ring.DefaultSpec. Spec.Replicas is
+	// only this node's vote for the replication factor (see ring.Spec.Agree).
 	Spec ring.Spec
 	// Transport is closed when Run returns. Required.
 	Transport Transport
@@ -284,7 +284,7 @@ func (m *Membership) ReloadKeys() error {
 	return m.keys.reload()
 }
 
-// write applies change to the local entry with a new epoch, which it saves before announcing it.
+// write applies change to the local entry with a new epoch, then saves and announces the entry.
 func (m *Membership) write(ctx context.Context, change func(*ring.Member)) error {
 	m.writing.Lock()
 	defer m.writing.Unlock()

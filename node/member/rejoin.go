@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	rejoinInterval      = 15 * time.Second // with 50% jitter
-	initialJoinMinDelay = time.Second      // first retry delay until a member has been reached
-	initialJoinMaxDelay = 5 * time.Second  // longest such delay; the other members may start at any moment
+	rejoinInterval      = 15 * time.Second // average time between rounds of join attempts, with 50% jitter
+	initialJoinMinDelay = time.Second      // shortest retry delay while no member has been reached yet
+	initialJoinMaxDelay = 5 * time.Second  // longest retry delay in that phase; short, because the other members may start at any moment
 	rejoinMaxBackoff    = 2 * time.Minute
 	seedWarnFailures    = 3 // consecutive failures before a seed causes a warning
 )
@@ -63,8 +63,8 @@ func (r *rejoiner) run(ctx context.Context, join func(addr string) error) {
 	}
 }
 
-// round tries each wanted address whose backoff has expired, and always the least recently tried
-// one, so that a long network partition does not take another rejoinMaxBackoff to heal.
+// round tries each address from r.wanted whose backoff has expired, and always the least recently
+// tried one, so that a long network partition does not take another rejoinMaxBackoff to heal.
 func (r *rejoiner) round(ctx context.Context, join func(addr string) error) {
 	wanted := r.wanted(ctx)
 	maps.DeleteFunc(r.attempts, func(a netip.AddrPort, _ attempt) bool { return !slices.Contains(wanted, a) })
@@ -139,7 +139,7 @@ func removedAt(members []Status, addr netip.AddrPort) (id string) {
 	return id
 }
 
-// wanted returns the addresses to join: seeds and known members that are not alive or this process.
+// wanted returns the addresses to join: seeds and known members, except live ones and this one.
 func (r *rejoiner) wanted(ctx context.Context) []netip.AddrPort {
 	r.seedAddrs = r.seeds.resolve(ctx)
 	if r.table.hasMerged() {

@@ -19,8 +19,8 @@ func (m *Membership) SetReplicas(ctx context.Context, count int) error {
 	})
 }
 
-// IgnoredReplicas returns the node's configured replication factor (Config.Spec) if it was edited
-// after the node adopted the cluster-wide setting and differs from it, and 0 otherwise.
+// IgnoredReplicas returns the value of --replicas if it was edited after the node adopted the
+// cluster-wide replication factor and differs from it, so that it has no effect. Otherwise, 0.
 func (m *Membership) IgnoredReplicas() int {
 	saved, flag := m.persister.saved.Load(), m.cfg.Spec.Replicas
 	if saved == nil || saved.Replicas.Generation == 0 || flag == saved.Replicas.Count || flag == saved.ReplicasFlag {
@@ -38,7 +38,7 @@ func (m *Membership) logReplicas(ctx context.Context, setting ring.ReplicaSettin
 		"replicas", setting.Count, "generation", setting.Generation, "flag", flag)
 }
 
-// noteReplicas records a validated setting on a node if it is the newest. The caller must hold mu.
+// noteReplicas keeps a validated setting if it is the newest, except on a gateway. It requires mu.
 func (t *table) noteReplicas(setting ring.ReplicaSetting) {
 	if t.own.Role == ring.Node && setting.Compare(t.replicas) > 0 {
 		t.replicas = setting

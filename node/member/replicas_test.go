@@ -85,7 +85,8 @@ func watchReplicas(t *testing.T, servers *grpcNetwork, addr string) <-chan int {
 	return last
 }
 
-// Older members strip the replica setting from the entries that they relay, and never adopt one.
+// Members that run an older release strip the replica setting from the entries that they relay, and
+// never adopt one.
 func TestReplicaSettingSurvivesBeingRelayedByOlderReleases(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {

@@ -71,7 +71,7 @@ func TestRestartedNodeCombinesSavedAndGossipedState(t *testing.T) {
 	}
 }
 
-// runUntilState starts node n and stops it again, leaving its entry in the state last.
+// runUntilState starts node n and stops it again, leaving its entry in the given state.
 func (w *world) runUntilState(n int, last ring.State) {
 	w.t.Helper()
 	p := w.start(w.config(n), gossipAddr(n))
@@ -92,8 +92,8 @@ func (w *world) runUntilState(n int, last ring.State) {
 	}
 }
 
-// This holds for the first node of a new cluster, and for a node whose data directory was written
-// by a release that did not save the state.
+// Two nodes start as Active: the first node of a new cluster, and a node whose data directory was
+// written by a release that did not save the lifecycle state.
 func TestNodeWithoutSeedsOrSavedLifecycleStateStartsActive(t *testing.T) {
 	t.Parallel()
 	for _, saved := range []Saved{{}, {Epoch: 7, Seeds: []string{gossipAddr(9).String()}}} {
@@ -110,7 +110,7 @@ func TestNodeWithoutSeedsOrSavedLifecycleStateStartsActive(t *testing.T) {
 	}
 }
 
-// The node still has its data, so it does not need to join again.
+// The forgotten node still has its data, so it does not need to go through the Joining state again.
 func TestNodeForgottenDuringANetworkPartitionReturnsAsActive(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {

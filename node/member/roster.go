@@ -40,7 +40,7 @@ type record struct {
 	Status // Status.Entry is unused
 
 	downFor      time.Duration // how long this process has observed the member to be down
-	tombstonedAt time.Time     // zero unless the entry is a tombstone
+	tombstonedAt time.Time     // when the entry became Left or Forgotten; zero in other states
 }
 
 func newRoster(log *slog.Logger) *roster {
@@ -63,7 +63,7 @@ func (k *roster) Up(id string) bool {
 	return r != nil && r.Up
 }
 
-// Member returns a member's entry. It reports false if the member is unknown or a tombstone.
+// Member returns a member's entry. It reports false if the member is unknown, Left or Forgotten.
 func (k *roster) Member(id string) (ring.Member, bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -71,14 +71,14 @@ func (k *roster) Member(id string) (ring.Member, bool) {
 	return e, ok && !e.State.IsTombstone()
 }
 
-// Addr returns a member's gRPC address, or false if it has none, is unknown or is a tombstone.
+// Addr returns a member's gRPC address, or false if it has none or is unknown, Left or Forgotten.
 func (k *roster) Addr(id string) (string, bool) {
 	e, ok := k.Member(id)
 	return e.Addr, ok && e.Addr != ""
 }
 
-// Members returns the status of all members, including tombstones, sorted by ID. On a Follower,
-// only Entry, Up and Since are set, because the other fields come from gossip.
+// Members returns the status of all members, even Left and Forgotten ones, sorted by ID. On a
+// Follower, only Entry, Up and Since are set, because the other fields come from gossip.
 func (k *roster) Members() []Status {
 	k.mu.Lock()
 	defer k.mu.Unlock()

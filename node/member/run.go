@@ -15,7 +15,7 @@ import (
 
 const (
 	sweepInterval         = 5 * time.Second
-	saveInterval          = 10 * time.Second // for member addresses; short, because a node may be killed and moved soon after it starts
+	saveInterval          = 10 * time.Second // between saves of member addresses; short, because a node may be killed and moved soon after it starts
 	shutdownNoticeTimeout = time.Second      // for announcing that this process is stopping
 	leaveTimeout          = 5 * time.Second  // for announcing that it is leaving permanently
 	leaveLinger           = 2 * time.Second  // wait after leaving, to respond to probes in flight
@@ -140,8 +140,8 @@ func (m *Membership) housekeep(ctx context.Context) {
 	}
 }
 
-// gossipConfig uses values chosen by measurement: a dead member is detected in 9 to 12 s, and a 300
-// ms round trip with 20% packet loss causes no false positives.
+// gossipConfig returns memberlist's configuration. With these measured values, a dead member is
+// detected in 9 to 12 s, and a 300 ms round trip with 20% packet loss causes no false positives.
 func (m *Membership) gossipConfig() *memberlist.Config {
 	c := memberlist.DefaultLANConfig()
 	c.Name = gossipName(m.id, m.boot)

@@ -8,8 +8,8 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 )
 
-// seedHeadStart is how long only the configured seeds are tried. If they now lead to another
-// cluster with the same name, joining the old nodes too would merge the two.
+// seedHeadStart is how long JoinAny waits for the configured seeds before trying saved addresses.
+// If the seeds now lead to another cluster of the same name, joining both would merge the two.
 const seedHeadStart = 2 * time.Second
 
 // JoinAny tries the gossip addresses of previously known nodes until any node is known or ctx is

@@ -20,7 +20,7 @@ import (
 const (
 	maxWatchers       = 1024
 	heartbeatInterval = 10 * time.Second // maximum time between two WatchView messages
-	maxBatch          = 256              // limit per message on tombstones, and on refresh commands
+	maxBatch          = 256              // maximum number of tombstones, and separately of refresh commands, in one message
 )
 
 // Register registers ClusterService, backed by m, on server. WatchView streams end when m stops.
@@ -81,8 +81,8 @@ func (s *service) WatchView(req *ringmodv1.WatchViewRequest, stream grpc.ServerS
 	}
 }
 
-// delta returns the changes since the table sent (everything if it is nil), the IDs of the members
-// that are down, and the table to pass as sent next time.
+// delta returns the changes relative to the table in sent (everything if it is nil), the IDs of the
+// members that are down, and the table to pass as sent next time.
 func (m *Membership) delta(sent *ring.Members) (v *ringmodv1.View, down []string, current *ring.Members) {
 	current = m.clone()
 	v = &ringmodv1.View{Cluster: m.cfg.Cluster, ViewDigest: m.View().Digest(), ViewSeq: current.Seq()}

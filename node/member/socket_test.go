@@ -19,7 +19,7 @@ func TestMembersJoinStopAndRestartOverLoopback(t *testing.T) {
 	runOverLoopback(t, convergeTimeout, time.Minute) // these limits only detect hangs
 }
 
-func TestMembersJoinAndStopWithinSecondsOverLoopback(t *testing.T) { //nolint:paralleltest // limits latencies
+func TestMembersJoinAndStopWithinSecondsOverLoopback(t *testing.T) { //nolint:paralleltest // measures latency, which parallel tests would distort
 	if testing.Short() {
 		t.Skip("needs an idle machine; run by make test-long")
 	}

@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	epochReserve = 1024 // epochs reserved by each write to disk
+	epochReserve = 1024 // how far the saved epoch is ahead of the current one, so that most updates need no write
 	maxSaved     = 64   // limit on saved member addresses
 )
 
@@ -30,8 +30,8 @@ type Saved struct {
 
 	// Replicas is the cluster-wide replication factor that the node has adopted.
 	Replicas ring.ReplicaSetting `json:"replicas,omitzero"`
-	// ReplicasFlag is the node's configured factor when it adopted Replicas or last agreed with it.
-	// It reveals later edits, which have no effect.
+	// ReplicasFlag is the value of --replicas when the node adopted Replicas, or when the two last
+	// matched. It is used to detect later edits of the flag, which have no effect.
 	ReplicasFlag int `json:"replicas_flag,omitzero"`
 }
 
@@ -83,7 +83,7 @@ type persister struct {
 	saved  atomic.Pointer[Saved]
 }
 
-// load ignores unreadable state, because the other members know the epochs.
+// load returns the saved state, or zero if it is unreadable: the other members know the epochs.
 func (p *persister) load(ctx context.Context) (s Saved) {
 	if p.state != nil {
 		var err error
@@ -96,8 +96,8 @@ func (p *persister) load(ctx context.Context) (s Saved) {
 	return s
 }
 
-// reserve saves the state and replica setting of own and an epoch at least as high as its epoch,
-// unless they are saved already. A restart then begins above that epoch.
+// reserve saves the state and replica setting of the local entry own, and an epoch at least as high
+// as own.Epoch, unless they are saved already. A restart then begins above that epoch.
 func (p *persister) reserve(ctx context.Context, own ring.Member) {
 	if last := p.saved.Load(); last != nil && own.Epoch <= last.Epoch && own.State == last.State && !p.replicasChanged(last, own) {
 		return
@@ -113,7 +113,7 @@ func (p *persister) reserve(ctx context.Context, own ring.Member) {
 	})
 }
 
-// replicasChanged reports whether own has a new setting, or the flag has been edited to match it.
+// replicasChanged reports whether own.Replicas is unsaved, or --replicas was edited to match it.
 func (p *persister) replicasChanged(saved *Saved, own ring.Member) bool {
 	return own.Replicas != saved.Replicas || p.replicasFlag == own.Replicas.Count && p.replicasFlag != saved.ReplicasFlag
 }

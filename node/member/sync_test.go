@@ -96,7 +96,7 @@ func TestSyncerFetchesOnlyDifferentViewsThatAreNotOlder(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		name        string
-		digest, seq uint64 // digest 0 stands for the local digest
+		digest, seq uint64 // digest 0 is replaced with the digest of the local view
 		want        int
 	}{
 		{"the same view", 0, 10, 0},

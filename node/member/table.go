@@ -24,8 +24,8 @@ const (
 
 var errFull = fmt.Errorf("the member table is full (%d entries)", maxEntries)
 
-// table is the roster of a process that gossips. memberlist's callbacks call its methods, so they
-// must not call memberlist.
+// table is the member table of a process that gossips. memberlist's callbacks call its methods, so
+// those methods must not call memberlist.
 type table struct {
 	*roster
 
@@ -37,14 +37,14 @@ type table struct {
 	// The remaining fields are guarded by mu.
 
 	own         ring.Member // the local entry as last written; a merge may have replaced it in members
-	provisional bool        // own still has the initial epoch set by New
-	mayInherit  bool        // own may still inherit the state of a previous run
-	// previous is the newest entry received with this ID and another boot ID, even if own wins.
+	provisional bool        // the local entry still has the initial epoch set by New
+	mayInherit  bool        // the local entry may still take the state that other members report for a previous run
+	// previous is the newest entry received for an earlier run of this member, even if outdated.
 	previous ring.Member
-	replicas ring.ReplicaSetting         // the newest seen in any entry; zero on a gateway
+	replicas ring.ReplicaSetting         // the newest replication factor setting seen in any entry; zero on a gateway
 	merged   bool                        // a table from another member has been merged
 	alive    map[string]*instance        // instances that memberlist considers alive, by gossip name
-	dropped  map[string]droppedTombstone // by ID
+	dropped  map[string]droppedTombstone // expired Left and Forgotten entries, by member ID
 }
 
 // instance is one run of a member, as seen by memberlist.
@@ -117,8 +117,8 @@ func (t *table) put(m ring.Member) error {
 	return nil
 }
 
-// plausible keeps other members from exhausting the epochs. Before the first merge there is no
-// reference, so it only requires that half of the range remains.
+// plausible reports whether epoch is low enough to accept, so that no member can exhaust the
+// epochs. Before the first merge there is no reference, so it accepts the lower half of the range.
 func (t *table) plausible(epoch uint64) bool {
 	if !t.merged {
 		return epoch <= ring.MaxEpoch/2
@@ -250,7 +250,7 @@ func (t *table) ownMeta() meta {
 	return meta{t.own, uint32(r.Disk), uint32(r.Load), r.Version}
 }
 
-// inherit applies inheritedState to e, at most once, if other members have reported a previous run.
+// inherit sets e.State from inheritedState, at most once, if other members report a previous run.
 func (t *table) inherit(e *ring.Member) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -266,10 +266,10 @@ func (t *table) disableInherit() {
 	t.mayInherit = false
 }
 
-// inheritedState returns the state in which a member that started in state should continue, given
-// the entry of its previous run. An Active node that had left or was forgotten must join again. A
-// Joining node that was Active or Leaving has lost its data directory and resumes that state. The
-// caller must hold mu.
+// inheritedState returns the state in which to continue, given the current state and the entry of
+// the previous run. An Active node that had left or was forgotten must join again. A Joining node
+// that was Active or Leaving has lost its data directory and resumes that state. The caller must
+// hold mu.
 func (t *table) inheritedState(state ring.State) ring.State {
 	prevState := t.previous.State
 	switch {
@@ -312,8 +312,8 @@ func (t *table) RTT(id string) time.Duration {
 }
 
 // sweep adds dt to the downtime of members that are down, forgets those that reach outAfter, and
-// drops expired tombstones. While most nodes of a region are down, the downtime of its members is
-// reset, because the cause is probably a network partition.
+// drops expired Left and Forgotten entries. While most nodes of a region are down, the downtime of
+// its members is reset, because the cause is probably a network partition.
 func (t *table) sweep(ctx context.Context, dt, outAfter time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -361,8 +361,8 @@ func (t *table) forgetByOperator(ctx context.Context, id string, force bool) err
 	return t.forget(ctx, e, "member forgotten by operator")
 }
 
-// drop removes a tombstone that is older than tombstoneTTL. Its epoch is remembered for another
-// tombstoneTTL, so that members that drop it later cannot bring it back. The caller must hold mu.
+// drop removes a Left or Forgotten entry after tombstoneTTL. Its epoch is remembered for as long
+// again, so that members that drop it later cannot bring it back. The caller must hold mu.
 func (t *table) drop(e ring.Member, r *record) {
 	if e.ID == t.id || time.Since(r.tombstonedAt) < tombstoneTTL || !t.members.Drop(e.ID, e.Epoch) {
 		return
@@ -372,7 +372,7 @@ func (t *table) drop(e ring.Member, r *record) {
 	t.entriesChanged.Notify()
 }
 
-// downMinusUp returns the excess of down over up nodes in each region. The caller must hold mu.
+// downMinusUp returns, per region, the number of down nodes minus up nodes. It requires mu.
 func (t *table) downMinusUp() map[string]int {
 	diff := make(map[string]int)
 	for _, e := range t.members.All() {
@@ -393,7 +393,7 @@ func (t *table) hasMerged() bool {
 	return t.merged
 }
 
-// others returns all live instances except this process.
+// others returns all member processes that memberlist considers alive, except this one.
 func (t *table) others() []instance {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -415,8 +415,8 @@ func (t *table) liveAddrs() []netip.AddrPort {
 	return addrs
 }
 
-// downAddrs returns the last gossip addresses of members that are down and have not left. Forgotten
-// ones count, so that two halves of a cluster can reconnect without their seeds.
+// downAddrs returns the last gossip addresses of members that are down and have not left. It
+// includes Forgotten ones, so that two halves of a cluster can reconnect without their seeds.
 func (t *table) downAddrs() []netip.AddrPort {
 	var addrs []netip.AddrPort
 	for _, s := range t.Members() {

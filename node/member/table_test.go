@@ -29,7 +29,8 @@ func newTestTable(id string) *table {
 
 func (t *table) view() *ringmodv1.View { return encodeView("test", ring.DefaultSpec(), t.clone()) }
 
-// A tombstone is dropped after a day, and a member that drops it later must not bring it back.
+// The entry of a member that has left is dropped after a day. A table that drops it later than the
+// others must not bring it back to them.
 func TestEntryOfADepartedMemberExpiresAfterADayAndStaysGone(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -28,7 +28,7 @@ type cluster struct {
 	t *testing.T
 }
 
-// keeper is one run of a node, from start to stop.
+// keeper is the Keeper of one node, with its disk and a function that stops the node.
 type keeper struct {
 	*modindex.Keeper
 
@@ -94,7 +94,7 @@ func (d *disk) Firsts(from int64, limit int) (all []store.First, next int64, err
 	return all, 0, nil
 }
 
-// PutFirsts sleeps for a random time, so that nodes lag behind each other.
+// PutFirsts stores the entries after a random delay, so that nodes lag behind each other.
 func (d *disk) PutFirsts(all ...store.First) error {
 	time.Sleep(rand.N(300 * time.Millisecond))
 	d.mu.Lock()

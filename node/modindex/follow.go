@@ -23,10 +23,11 @@ const (
 	streamLifetime = time.Hour // ±25%; reconnecting makes the two nodes compare their indexes again
 )
 
-// followAll streams the index from every usable node.
+// followAll streams the index from every reachable node until ctx is done.
 func (k *Keeper) followAll(ctx context.Context) {
 	k.peers.Run(ctx, peersync.Loop{Retry: reconnectDelay, Interval: reconnectDelay, Exchange: func(ctx context.Context, peer ring.Member) error {
-		// One node sends the whole index first, so that the others need to send only differences.
+		// Sync with only the first node at startup, so that the others need to send only
+		// differences.
 		if !k.ready.IsOpen() && slices.Index(k.peers.UsableIDs(), peer.ID) > 0 {
 			select {
 			case <-k.ready.Opened():
@@ -36,11 +37,11 @@ func (k *Keeper) followAll(ctx context.Context) {
 		}
 		err := k.follow(ctx, peer.ID)
 		k.log.DebugContext(ctx, "module index stream ended", "peer", peer.ID, "err", err)
-		return nil // Interval reopens the stream
+		return nil // the loop reopens the stream after Interval
 	}})
 }
 
-// follow merges another node's index and its later additions, for up to streamLifetime.
+// follow merges another node's index, and then its additions, for about streamLifetime.
 func (k *Keeper) follow(ctx context.Context, id string) (err error) {
 	defer work.Recover(ctx, k.log, "following the module index", &err, "peer", id)
 	ctx, cancel := context.WithTimeout(ctx, work.Jitter(streamLifetime, 0.25))
@@ -106,7 +107,7 @@ func (k *Keeper) FollowModuleIndex(req *ringmodv1.FollowModuleIndexRequest, stre
 			delete(hours, at)
 		}
 	}
-	for batch := range slices.Chunk(unsaved, pageSize) { // send these first, because the disk may have older times for them
+	for batch := range slices.Chunk(unsaved, pageSize) { // send unsaved entries first, because the disk may have outdated times for the same versions
 		if err := stream.Send(&ringmodv1.FollowModuleIndexResponse{Versions: encode(batch)}); err != nil {
 			return err
 		}

@@ -15,9 +15,9 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// An entry becomes visible only after a delay, so that earlier entries from other nodes can arrive
+// Readers see an entry only after a delay, so that earlier entries from other nodes can arrive
 // first. Entries that arrive too late get a new time. The delays are counted in ticks rather than
-// clock time, because a frozen process receives nothing.
+// clock time, so that they do not elapse while the process is suspended and receives nothing.
 const (
 	tickInterval = 500 * time.Millisecond
 	closeAfter   = 10 // ticks after which no new version may be inserted before an entry
@@ -25,8 +25,8 @@ const (
 )
 
 const (
-	pageSize        = 1024    // entries per disk read, disk write or message
-	maxFeed         = 1 << 16 // entries by which a follower may lag
+	pageSize        = 1024    // maximum entries per disk read, disk write or message
+	maxFeed         = 1 << 16 // maximum entries that a follower may lag behind, or that may be unsaved
 	startupHoldback = 10 * time.Second
 
 	addTimeout = 100 * time.Millisecond // short, because a client is waiting
@@ -54,14 +54,14 @@ type index struct {
 	disk      Disk
 	lastPurge func(m module.Version) time.Time
 	changed   work.Broadcast
-	saves     work.Signal   // signals unsaved entries
+	saves     work.Signal   // notified when there are entries to save
 	writing   chan struct{} // semaphore held while adding entries or loading the index
 	saving    chan struct{} // semaphore held while saving entries
 
 	mu      sync.Mutex // guards the fields below
 	latest  int64
 	closed  int64           // new versions may not be inserted at or before this time
-	ages    [showAfter]span // entries added in each recent tick, newest tick first
+	ages    [showAfter]span // time range of the entries added in each recent tick, newest tick first
 	hours   map[uint32]hourSum
 	unsaved map[string]int64 // times not yet written to disk, by version
 	feed    []store.First    // the most recently added entries
@@ -87,9 +87,9 @@ func hourOf(t int64) uint32 { return uint32(t / time.Hour.Microseconds()) }
 
 func startOf(hour uint32) int64 { return max(1, int64(hour)*time.Hour.Microseconds()) }
 
-// load recomputes the hourly sums from disk. The first load also hides the entries within
-// startupHoldback of the newest one as if they had just arrived, so that peers can send entries
-// that this node missed.
+// load recomputes the hourly sums from disk. The first load also hides the last startupHoldback of
+// the index from readers for showAfter ticks, so that peers can first send any entries that this
+// node missed.
 func (x *index) load() error {
 	x.writing <- struct{}{}
 	defer func() { <-x.writing }()
@@ -136,14 +136,14 @@ func (x *index) advanceTick() {
 	x.ages[0] = span{}
 }
 
-// add appends locally stored versions in the given order; see localTime.
+// add appends locally stored versions in the given order, at the times that localTime chooses.
 func (x *index) add(all []store.First) error {
 	return x.put(all, x.localTime)
 }
 
-// localTime returns the time for a locally stored version: f.Time if that follows all entries, and
-// otherwise a new time. It returns 0 if the version is already indexed, at time known, and has not
-// been purged since. x.mu must be held.
+// localTime returns the index time for a locally stored version: f.Time if that is later than all
+// entries, or else a new time. It returns 0 if the version is already indexed (known is its time)
+// and has not been purged since. x.mu must be held.
 func (x *index) localTime(f store.First, known int64) int64 {
 	switch {
 	case known != 0 && known >= x.lastPurge(parse(f.Version)).UnixMicro():
@@ -183,7 +183,7 @@ func (x *index) merge(all []store.First) error {
 	})
 }
 
-// next returns the current time, or a later one that follows all entries. x.mu must be held.
+// next returns the current time, advanced if necessary past all entries. x.mu must be held.
 func (x *index) next() int64 { return max(time.Now().UnixMicro(), x.latest+1) }
 
 // put adds entries at the times that decide returns, and skips those for which it returns 0. decide
@@ -316,7 +316,7 @@ func (x *index) since(n int) (added []store.First, more <-chan struct{}, ok bool
 	return x.feed[len(x.feed)-behind:], x.changed.Wait(), true
 }
 
-// sums returns a consistent snapshot.
+// sums returns a consistent snapshot of the sequence number, hourly sums and unsaved entries.
 func (x *index) sums() (seq int, hours map[uint32]hourSum, unsaved []store.First) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -326,7 +326,7 @@ func (x *index) sums() (seq int, hours map[uint32]hourSum, unsaved []store.First
 	return x.seq, maps.Clone(x.hours), unsaved
 }
 
-// visibleEnd returns the time of the earliest entry that is too recent or unsaved for readers.
+// visibleEnd returns the time of the first entry hidden from readers as too recent or unsaved.
 func (x *index) visibleEnd() int64 {
 	x.mu.Lock()
 	defer x.mu.Unlock()

@@ -28,7 +28,7 @@ import (
 const (
 	rescanInterval = time.Hour   // between reconciliations of the index with the stored zips
 	retryDelay     = time.Minute // after a disk error
-	maxQueued      = 1 << 16     // versions waiting to be added
+	maxQueued      = 1 << 16     // maximum versions waiting to be added
 )
 
 // Nodes provides access to the other nodes. It is implemented by *conns.Set.
@@ -55,8 +55,8 @@ type Config struct {
 	Seeded  bool                         // other nodes are expected, even if the view has none yet
 	Private string                       // GOPRIVATE patterns
 	Purged  func(m module.Version) error // returns an error for purged versions, which ModuleIndex omits
-	// Ordered, if set, returns the time of a version's last purge or lift, or the zero time. A
-	// version that is stored again after that gets a new entry, because its content may differ.
+	// Ordered, if set, returns when a version was last purged or its purge lifted, or the zero
+	// time. A version stored again after that gets a new entry, because its content may differ.
 	Ordered func(m module.Version) time.Time
 	Ending  <-chan struct{}       // optional; closed at shutdown to end streams
 	Metrics prometheus.Registerer // optional
@@ -72,7 +72,7 @@ type Keeper struct {
 	loaded   *work.Latch // opened when the index has been loaded from disk
 	ready    *work.Latch // opened when the initial sync has completed or timed out
 	received work.Signal // signals a message from another node
-	wake     work.Signal // signals a change of queued or overflowed
+	wake     work.Signal // notified when queued or overflowed changes
 
 	mu         sync.Mutex
 	queued     []store.First // local versions not yet added to the index
@@ -94,8 +94,8 @@ func New(cfg Config) *Keeper {
 	return k
 }
 
-// Add indexes a newly acquired version, even if no node has stored it yet. Followers can read the
-// entry before Add returns, so that it survives this node, unless the index is busy or not ready.
+// Add indexes a new version, even if no node has stored it yet. Unless the index is busy or not
+// ready, other nodes can read the entry before Add returns, so it can survive a crash here.
 func (k *Keeper) Add(m module.Version) {
 	f := store.First{Version: m.String(), Time: time.Now().UnixMicro()}
 	if !k.ready.IsOpen() || !k.index.tryAdd(f) {

@@ -15,7 +15,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Each page of 10 is read from a random node.
+// The reader requests each page of 10 entries from a random node.
 func TestReaderSeesEachVersionOnceWhileNodesRestart(t *testing.T) {
 	t.Parallel()
 	seeds := uint64(2)

@@ -12,13 +12,13 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// MaxPage is the highest limit that ModuleIndex accepts. A page exceeds its limit only to include
-// all entries with the same time.
+// MaxPage caps the limit of a ModuleIndex request. A page exceeds its limit only to include all
+// entries that have the same time as its last one.
 const MaxPage = 2000
 
 const (
 	maxTime      = math.MaxInt64 / 2
-	maxDiskPages = 64 // read for one response
+	maxDiskPages = 64 // maximum disk pages read for one response
 )
 
 // ModuleIndex implements CacheService.ModuleIndex. Disk errors are returned as *cache.Error.

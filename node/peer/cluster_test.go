@@ -61,7 +61,7 @@ func newWorld(t testing.TB, files map[string][]byte) *world {
 	return &world{t: t, up: &origin{files: files, fetched: map[string]int{}}, nodes: map[string]*process{}, disks: map[string]*store.Mem{}}
 }
 
-// connect returns the connections of member self, which uses view.
+// connect returns the connections from the member with ID self to the nodes in view.
 func (w *world) connect(self string, view *ring.View) *conns.Set {
 	region, _, _ := strings.Cut(self, "-")
 	set := conns.New(conns.Config{Self: self, Region: region, View: ringtest.Static(view), Dial: w.dial})
@@ -183,8 +183,8 @@ func fetch(ctx context.Context, set *conns.Set, id string, t target.Target) ([]b
 	return io.ReadAll(obj.Body)
 }
 
-// origin is a fake upstream that counts requests. It waits for pause before the response and before
-// each read, which returns at most 64 KiB.
+// origin is a fake upstream that counts requests. It sleeps for o.pause before each response and
+// before each read of a body. A read returns at most 64 KiB.
 type origin struct {
 	files map[string][]byte
 	pause time.Duration

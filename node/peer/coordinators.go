@@ -12,17 +12,17 @@ import (
 
 const coordinatorsPerRegion = 2
 
-// preference ranks the candidates for fetching from upstream; lower is better. Candidates with
-// equal preference stay in the home order of their regions, and in rank order within a region.
+// preference orders the candidates for fetching from upstream; lower is better. Ties are broken by
+// the order of regions in ring.Table.Homes, and then by rank within a region.
 type preference uint8
 
 const (
 	ownLocal     preference = iota // in this region, with --fetch local
 	shared                         // with --fetch shared
-	sharedSlow                     // with a much slower route than another region
+	sharedSlow                     // like shared, but its route to upstream is much slower than another region's
 	ownRemote                      // in this region, with --fetch remote
-	otherRemote                    // in another region, with --fetch remote; better than a failed build
-	routeFailing                   // cannot reach upstream, unless it has just recovered
+	otherRemote                    // in another region, with --fetch remote; used only as a last resort
+	routeFailing                   // has reported that it cannot reach upstream, but may have recovered since
 	excluded                       // in another region, with --fetch local
 )
 
@@ -60,7 +60,7 @@ func (p *Peers) Coordinators(t target.Target) []route.Coordinator {
 			nodes = append(nodes, candidate{node, p.preference(node, t)})
 		}
 		if len(nodes) > 0 && !slices.ContainsFunc(nodes, func(c candidate) bool { return c.preference != routeFailing }) {
-			for _, node := range view.Members() { // no ranked node reaches upstream, so add the region's other nodes
+			for _, node := range view.Members() { // none of the ranked nodes can reach upstream, so add the region's nodes that can
 				if node.Region == region && p.mayCoordinate(node) && p.preference(node, t) < routeFailing {
 					nodes = append(nodes, candidate{node, p.preference(node, t)})
 				}
@@ -83,15 +83,15 @@ func (p *Peers) Coordinators(t target.Target) []route.Coordinator {
 	return coordinators
 }
 
-// HasOtherMirror reports whether this region fetches from proxies that do not include source, the
-// origin of an error. Version control is the same for all regions.
+// HasOtherMirror reports whether this region uses different proxies from source, the host that
+// returned an error. It is false for "direct", as version control is the same for all regions.
 func (p *Peers) HasOtherMirror(source string) bool {
 	self, _ := p.self(p.cfg.View())
 	return self.Fetch() != ring.FetchRemote && len(p.cfg.Upstreams) > 0 && source != "direct" && !slices.Contains(p.cfg.Upstreams, source)
 }
 
-// ranked returns a region's usable, active ranks for a partition: those of the next placement, then
-// those of the current one. Nodes with a read-only disk come last.
+// ranked returns a region's usable, active nodes for a partition in rank order: first by view.Next,
+// then by view.Current. Nodes with a read-only disk come last.
 func (p *Peers) ranked(view *ring.View, region string, partition ring.Partition) []ring.Member {
 	var writable, readOnly []ring.Member
 	ranks := slices.Concat(view.Next().Ranks(region, partition), view.Current().Ranks(region, partition))
@@ -107,7 +107,7 @@ func (p *Peers) ranked(view *ring.View, region string, partition ring.Partition)
 	return append(writable, readOnly...)
 }
 
-// regionCoordinators returns a region's coordinators of a partition while upstream is reachable.
+// regionCoordinators returns a region's coordinators of a partition, ignoring upstream failures.
 func (p *Peers) regionCoordinators(view *ring.View, region string, partition ring.Partition) []ring.Member {
 	nodes := p.ranked(view, region, partition)
 	return nodes[:min(len(nodes), coordinatorsPerRegion)]

@@ -23,7 +23,8 @@ import (
 
 const firstZip = "example.com/m0/@v/v1.0.0.zip"
 
-// replicasOf returns the IDs of a target's replicas and spare ranks in region a.
+// replicasOf returns the IDs of a target's replicas in region a, and of the nodes ranked after
+// them.
 func replicasOf(t *testing.T, view *ring.View, name string) (replicas, spare []string) {
 	t.Helper()
 	p := ring.OfTarget(target.MustParse(name))
@@ -68,7 +69,7 @@ func (w *world) await(limit time.Duration, what string, ok func() bool) {
 // 5 s late). It is then served without upstream after one replica dies.
 func TestFetchedObjectsReachBothReplicasAndSurviveAFailure(t *testing.T) {
 	t.Parallel()
-	for from := range 4 { // the rank that is queried: the coordinator, the other replica, the spares
+	for from := range 4 { // rank of the node that gets the request: the coordinator, the other replica, then two non-replicas
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t, filesOf(t, 1, 300<<10))
 			w.copies = &copies.Config{}

@@ -121,7 +121,7 @@ func conflictingViews(t *testing.T) map[string]*ring.View {
 	return views
 }
 
-// Each node fetches from upstream itself instead of waiting for the other.
+// The two nodes avoid a deadlock by each fetching from upstream instead of waiting for the other.
 func TestNodesThatPickEachOtherAsCoordinatorDoNotDeadlock(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -247,8 +247,8 @@ func TestCopyOnANonReplicaAvoidsAnUpstreamRequest(t *testing.T) {
 	})
 }
 
-// An offline region fetches through an online one. When that is down, any of its nodes can still
-// serve the objects cached in the region.
+// An offline region fetches through an online one. When the online region is down, any node of the
+// offline region can still serve the objects cached there.
 func TestOfflineRegionFetchesThroughAnotherAndKeepsServing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -339,7 +339,7 @@ func TestVersionListKeepsItsAgeAcrossNodes(t *testing.T) {
 			stale bool
 			up    int
 		}{
-			{0, ids[1], 0, false, 1},                                     // fetched through the home node
+			{0, ids[1], 0, false, 1},                                     // fetched through the home region's node (the home node)
 			{50 * time.Second, ids[2], 0, false, 2},                      // the home node refreshes its nearly expired copy first
 			{20 * time.Second, ids[2], 20 * time.Second, false, 2},       // local copy
 			{2 * time.Second, ids[1], 22 * time.Second, false, 2},        // the local copy has expired, but the home node's has not

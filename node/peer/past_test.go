@@ -32,8 +32,8 @@ func ids(view *ring.View, ranks []ring.Index) []string {
 	return all
 }
 
-// findMovedObject returns an object for which some replicas in before have no rank in after, and
-// the IDs of those replicas. Node a-01 has no rank for it in after.
+// findMovedObject returns an object and the IDs of its former replicas: nodes that are replicas in
+// the view before, but are not ranked for it in the view after. Neither is node a-01.
 func findMovedObject(t *testing.T, before, after *ring.View) (_ target.Target, former []string) {
 	t.Helper()
 	for i := range 100_000 {
@@ -49,8 +49,8 @@ func findMovedObject(t *testing.T, before, after *ring.View) (_ target.Target, f
 	return target.Target{}, nil
 }
 
-// A process that has just started does not know the former replicas, so it queries more nodes
-// instead.
+// Peek queries an object's former replicas for 30 minutes after the view changes. A process that
+// has just started does not know them, so it queries 16 nodes instead.
 func TestPeekQueriesFormerReplicasFor30Minutes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -94,8 +94,8 @@ func TestPeekQueriesFormerReplicasFor30Minutes(t *testing.T) {
 	})
 }
 
-// If all ranks of the next placement are still joining, the active ranks of the current placement
-// coordinate.
+// If all nodes ranked for an object in view.Next are still joining, the active nodes of
+// view.Current coordinate it.
 func TestOnlyActiveNodesCoordinateWhileManyJoin(t *testing.T) {
 	t.Parallel()
 	members := nodesOf(2)

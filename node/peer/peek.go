@@ -28,8 +28,8 @@ func (p *Peers) PeekFormerHomes(ctx context.Context, t target.Target) (*cache.Ob
 	return p.peekAt(ctx, t, nil, p.formerHomes(t, route.Searched(ctx)), anyCopy)
 }
 
-// formerHomes returns the nodes for PeekFormerHomes, skipping the region searched. A query costs a
-// round trip, so regions that have always had equally good, working routes skip each other.
+// formerHomes returns the nodes for PeekFormerHomes to query, omitting the already searched region.
+// A query costs a round trip, so only regions that are likely to have fetched t count.
 func (p *Peers) formerHomes(t target.Target, searched string) []string {
 	view, partition := p.cfg.View(), ring.OfTarget(t)
 	self, ok := p.self(view)
@@ -62,7 +62,7 @@ func (p *Peers) peek(ctx context.Context, t target.Target, accept func(*cache.Ob
 	return p.peekAt(ctx, t, p.holders(ctx, t), p.remoteHolders(t), accept)
 }
 
-// peekAt concurrently queries the nodes near, in this region, and far, in other regions. It returns
+// peekAt concurrently queries the nodes in near (this region) and far (other regions). It returns
 // the first acceptable copy of an immutable object, or the most recent copy of a document.
 func (p *Peers) peekAt(ctx context.Context, t target.Target, near, far []string, accept func(*cache.Object) bool) (*cache.Object, error) {
 	start, ids := time.Now(), slices.Concat(near, far)
@@ -101,7 +101,7 @@ func (p *Peers) peekAt(ctx context.Context, t target.Target, near, far []string,
 	}
 	if best == nil && time.Since(start) > maxTimeout+suspendThreshold && ctx.Err() == nil {
 		far = slices.Compact(slices.Sorted(slices.Values(slices.Concat(far, p.remoteHolders(t)))))
-		return p.peekAt(ctx, t, p.holders(ctx, t), far, accept) // others have gone on meanwhile, and may have it by now
+		return p.peekAt(ctx, t, p.holders(ctx, t), far, accept) // this process was suspended, and other nodes may have fetched t in the meantime
 	}
 	if best == nil {
 		return nil, &cache.Error{Reason: cache.NotCached, Text: "no other node in the region has " + t.Describe()}
@@ -116,7 +116,7 @@ type peekResult struct {
 	err    error
 }
 
-// discard closes the body, if any, and cancels the call. a may be nil.
+// discard closes the body, if any, and cancels the call. It does nothing on a nil receiver.
 func (a *peekResult) discard() {
 	if a == nil {
 		return
@@ -132,9 +132,9 @@ func (p *Peers) peekNode(ctx context.Context, id string, t target.Target, timeou
 	return p.cfg.Nodes.Get(ctx, id, cache.Request{Target: t, Mode: cache.Peek, Hops: 1}, wire.Options{First: timeout})
 }
 
-// holders returns the other usable nodes in the region that may have t: its ranks, its recent
-// replicas and, for a tile that proves a forwarded lookup, the lookup's coordinators. A process too
-// young to know the earlier replicas adds other nodes, up to a total of maxPeeksAfterStart.
+// holders returns the region's other usable nodes that may have t: those ranked for it, its recent
+// replicas and, if t is a tile for a forwarded lookup, the lookup's coordinators. A new process
+// does not know the recent replicas, so it pads the list up to maxPeeksAfterStart.
 func (p *Peers) holders(ctx context.Context, t target.Target) []string {
 	view := p.cfg.View()
 	if view == nil {
@@ -171,8 +171,8 @@ func (p *Peers) holders(ctx context.Context, t target.Target) []string {
 	return ids
 }
 
-// remoteHolders returns the coordinators of t in other regions that may have objects that this one
-// lacks: all regions if this node is read-only, and otherwise the recently unreachable ones.
+// remoteHolders returns the coordinators of t in the other regions that may have objects missing
+// here: all regions if this node is read-only, and otherwise the recently unreachable ones.
 func (p *Peers) remoteHolders(t target.Target) []string {
 	view := p.cfg.View()
 	if view == nil {

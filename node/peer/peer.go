@@ -1,12 +1,12 @@
 // Package peer selects the nodes that a node contacts on a cache miss, skipping those that are
-// down. It implements route.Peers and the routes to checksum databases through other members.
+// down. It implements route.Peers and fetches checksum database files through other nodes.
 //
-// A search for a copy queries nodes concurrently, never twice, and never waits for a fill. For 30
-// min after a region becomes reachable again, it includes that region's coordinators, which may
-// have fetched the object in the meantime.
+// A search for a copy queries nodes concurrently and never waits for a fill. For 30 minutes after a
+// region becomes reachable again, the search includes that region's coordinators, which may have
+// fetched the object in the meantime.
 //
-// The coordinators of an object are the two lowest active and usable ranks of each region. Nodes
-// may briefly disagree on the first one, which at worst causes an extra fill. See
+// The coordinators of an object are the two best-ranked active and usable nodes of each region.
+// Nodes may briefly disagree on the first one, which at worst causes an extra fill. See
 // docs/design/fills.md for their order and for the nodes that a search covers.
 package peer
 
@@ -33,7 +33,7 @@ const (
 	suspendThreshold   = time.Second            // exceeding a peek timeout by this much means the process was suspended
 	watchInterval      = time.Second            // between checks for unreachable regions and view changes
 	historyWindow      = 30 * time.Minute       // how long former replicas and recovered regions are still searched
-	maxPeeksAfterStart = 16                     // nodes searched by a process younger than historyWindow
+	maxPeeksAfterStart = 16                     // a process younger than historyWindow pads its searches to this many nodes
 	maxPastViews       = 16
 )
 

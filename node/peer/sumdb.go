@@ -46,8 +46,8 @@ func (l lookups) Fetch(ctx context.Context, t target.Target) (data []byte, err e
 	return nil, &cache.Error{Reason: cache.NotCached, Text: "no other node could serve " + t.Describe()}
 }
 
-// forward sends a lookup to a coordinator with the priority of ctx. When a client begins to wait for a
-// prefetch, a second request joins the first one at the coordinator and raises its priority.
+// forward sends a lookup to a coordinator with the priority of ctx. If a client starts to wait for
+// a prefetched lookup, forward resends it, which raises its priority at the coordinator.
 func (l lookups) forward(ctx context.Context, id string, t target.Target) ([]byte, error) {
 	send := func(ctx context.Context, prefetch bool) ([]byte, error) {
 		obj, err := l.peers.Coordinate(ctx, id, cache.Request{Target: t, Mode: cache.Coordinate, Hops: 1, Ahead: prefetch})
@@ -68,9 +68,9 @@ func (l lookups) forward(ctx context.Context, id string, t target.Target) ([]byt
 	return send(ctx, false)
 }
 
-// Copies returns a source of checksum database files that tries the region's copies before direct.
-// It never waits for a fill, because one proof needs many tiles. While this node should not or
-// cannot use direct, coordinators relay tiles and tree heads for it.
+// Copies wraps direct, a source of checksum database files, to try the region's copies first. It
+// never waits for a fill, because one proof needs many tiles. If this node should not or cannot
+// reach the database itself, it gets tiles and tree heads through the coordinators.
 func (p *Peers) Copies(direct sumdb.Remote) sumdb.Remote { return copies{p, direct} }
 
 type copies struct {
@@ -115,8 +115,8 @@ func (p *Peers) copyOf(ctx context.Context, t target.Target) ([]byte, bool) {
 	return data, err == nil
 }
 
-// readAll reads and closes the body of obj, truncating it at the size limit for the kind of t. The
-// checksum database client verifies the content.
+// readAll reads and closes the body of obj, truncating it at the size limit for the kind of t.
+// Truncation is safe because the checksum database client verifies the content.
 func readAll(obj *cache.Object, t target.Target) ([]byte, error) {
 	defer obj.Body.Close()
 	return io.ReadAll(io.LimitReader(obj.Body, upstream.Limit(t.Kind)))

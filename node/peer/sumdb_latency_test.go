@@ -23,7 +23,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// roundTrip is how long database takes to respond.
+// roundTrip is how long the fake checksum database takes to respond.
 const roundTrip = time.Second
 
 // forwardedLookup is a module version, the coordinator of its lookup, and another node that
@@ -53,8 +53,8 @@ func (w *world) startWithDatabase(t *testing.T, view *ring.View, d *database) ma
 	return clients
 }
 
-// The node that forwards a lookup gets the tiles from the coordinator, even if the cluster is so
-// large that the coordinator is not among the ranks of the tiles.
+// The node that forwards a lookup gets the tiles from the lookup's coordinator, not from the
+// database again, even in a cluster so large that the coordinator is not ranked for those tiles.
 func TestForwardedLookupTakesTwoRoundTripsToTheDatabase(t *testing.T) {
 	t.Parallel()
 	for _, nodes := range []int{3, 24} {
@@ -62,7 +62,7 @@ func TestForwardedLookupTakesTwoRoundTripsToTheDatabase(t *testing.T) {
 			d := newDatabase(t)
 			view := ringtest.View(t, members(nodes, "a")...)
 			clients := newWorld(t, nil).startWithDatabase(t, view, d)
-			time.Sleep(time.Hour) // a new process searches more nodes
+			time.Sleep(time.Hour) // wait out the period after startup in which searches cover extra nodes
 			for _, name := range []string{"a", "b", "c", "d"} {
 				f := newForwardedLookup(view, "example.com/"+name)
 				start, tiles := time.Now(), d.count("tile/")
@@ -77,7 +77,6 @@ func TestForwardedLookupTakesTwoRoundTripsToTheDatabase(t *testing.T) {
 	}
 }
 
-// A lookup for a prefetch has low priority at its coordinator until a client waits for it.
 func TestForwardedPrefetchLookupHasLowPriorityUntilAClientWaits(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

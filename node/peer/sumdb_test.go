@@ -195,8 +195,8 @@ func TestTileIsFetchedOncePerRegion(t *testing.T) {
 	})
 }
 
-// Another node of the region may have stood in for the coordinator, so the coordinator searches the
-// region before it sends a lookup upstream.
+// Another node may have fetched the lookup while the coordinator was down, so the coordinator
+// searches its region before it sends the lookup upstream.
 func TestLookupUsesACopyInTheRegionBeforeUpstream(t *testing.T) {
 	t.Parallel()
 	name := target.MustParse("sumdb/" + dbName + "/lookup/example.com/m@v1.0.0")

@@ -46,7 +46,7 @@ type robotsState struct {
 	next    time.Time     // earliest time of the next background request
 }
 
-// Crawl returns nil when path may be requested. Client requests are always allowed immediately. A
+// Crawl waits until path may be requested. Client requests are always allowed immediately. A
 // request marked by WithBackground needs a robots.txt that allows it or does not exist (4xx), and
 // waits for the Crawl-delay, which applies to the cluster as a whole.
 //
@@ -113,7 +113,7 @@ func (h *Host) readRobots(ctx context.Context) {
 const (
 	// Agent is ringmod's user agent name in robots.txt.
 	Agent = "ringmod"
-	// MaxRobots is the number of bytes read from a robots.txt (RFC 9309, 2.5).
+	// MaxRobots is the maximum number of bytes read from a robots.txt (RFC 9309, 2.5).
 	MaxRobots = 500 << 10
 	maxDelay  = 24 * time.Hour // caps Crawl-delay
 )

@@ -44,7 +44,7 @@ type Hold struct {
 	Host  string
 	State State
 	Left  time.Duration // remaining backoff; if zero, the host may be tried
-	Error *cache.Error  // returned for requests; reason Busy if throttled, nil if State is OK
+	Error *cache.Error  // error for requests to the host; its reason is Busy if throttled; nil if State is OK
 }
 
 // Host holds the limits and state that a process's requests to one host share.
@@ -67,11 +67,11 @@ type Host struct {
 	state        State
 	until        time.Time // end of the backoff, if state is not OK
 	err          *cache.Error
-	fails        int  // consecutive throttlings or failed probes; determines the backoff
+	fails        int  // consecutive times throttled, or failed probes; determines the backoff
 	probing      bool // a request is probing a host that is down
 	lastResponse time.Time
 	failed       []string // distinct requests that failed since lastResponse, up to failureThreshold
-	unconnected  []string // those in failed that could not connect, since the last connection
+	unconnected  []string // distinct requests that could not connect since the last successful connection
 	labelled     bool     // the host has its own metric label
 
 	requests      uint64
@@ -95,9 +95,9 @@ func (h *Host) limit() int {
 	return max(int(float64(concurrency)*h.share()), 1)
 }
 
-// Enter waits for a concurrency slot, but fails immediately like Turn if the host is in backoff. A
-// prefetch (gate.WithPrefetch) fails whenever the host is throttled or down. The caller must call
-// leave when it has finished with the body; further calls have no effect.
+// Enter waits for a concurrency slot. Like Turn, it fails immediately if the host's backoff rules
+// out the request, as it always does for a prefetch (gate.WithPrefetch). The caller must call leave
+// when it has finished with the body; further calls to leave have no effect.
 func (h *Host) Enter(ctx context.Context, large bool, deadline time.Time) (leave func(), err error) {
 	select {
 	case <-h.set.ready:
@@ -120,9 +120,9 @@ func (h *Host) Enter(ctx context.Context, large bool, deadline time.Time) (leave
 	return sync.OnceFunc(leave), nil
 }
 
-// Turn waits until throttling and the rate limit allow a request. It returns a *cache.Error
-// immediately if that would take until after deadline (reason Busy), or if the host is down and not
-// due for a probe (the last connection error). Other errors come from ctx.
+// Turn waits until throttling and the rate limit allow a request. It fails immediately with a
+// *cache.Error if the wait would pass deadline (reason Busy), or, repeating the last connection
+// error, if the host is down and not due for a probe. Other errors come from ctx.
 func (h *Host) Turn(ctx context.Context, deadline time.Time) error {
 	return h.wait(ctx, deadline, true)
 }
@@ -148,7 +148,7 @@ func (h *Host) wait(ctx context.Context, deadline time.Time, paced bool) error {
 	}
 }
 
-// tryTurn returns how long to wait, or zero to send now. paced applies the rate limit.
+// tryTurn returns how long to wait, or zero to send now. If paced is set, the rate limit applies.
 func (h *Host) tryTurn(deadline time.Time, paced, prefetch bool) (time.Duration, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -272,8 +272,8 @@ func (h *Host) markHealthy(now time.Time) {
 	h.set.markChanged(h.name)
 }
 
-// Refused records a throttling response with the message text, and returns the resulting delay. If
-// hasDelay is set, the delay is d, capped at one hour; otherwise it follows an exponential backoff.
+// Refused records a throttling response whose message is text, and returns the resulting delay: d,
+// capped at one hour, if hasDelay is set, and otherwise an exponential backoff.
 func (h *Host) Refused(d time.Duration, hasDelay bool, text string) time.Duration {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -297,8 +297,8 @@ func (h *Host) Refused(d time.Duration, hasDelay bool, text string) time.Duratio
 	return d
 }
 
-// Failed records that a request failed after all its attempts, the last of which started at began.
-// Only failures without a connection (connected is false) count toward marking the host down.
+// Failed records that all attempts of a request failed; began is when the last one started. Only
+// failures to connect (connected is false) count toward marking the host down.
 func (h *Host) Failed(request string, began time.Time, connected bool, err *cache.Error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -335,7 +335,7 @@ func addFailure(failed []string, request string) []string {
 	return append(failed, request)
 }
 
-// Unreachable is like Failed for an unnamed request that could not connect.
+// Unreachable is like Failed for a connection failure, but counts each call as a different request.
 func (h *Host) Unreachable(began time.Time, err *cache.Error) {
 	h.Failed(began.String(), began, false, err)
 }

@@ -21,10 +21,10 @@ import (
 
 const (
 	exchangeTimeout = 2 * time.Second // per peer
-	maxExchanges    = 64              // concurrent exchanges
+	maxExchanges    = 64              // maximum concurrent exchanges
 	syncInterval    = 15 * time.Second
 	retryDelay      = 5 * time.Second // after a failed exchange
-	maxHolds        = 1024            // per message
+	maxHolds        = 1024            // maximum host states per message
 	maxHostNameLen  = 255             // bytes
 )
 
@@ -92,7 +92,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	}
 }
 
-// broadcast sends the changed host states to this region, and only throttled hosts to the others.
+// broadcast sends changed host states to the other nodes. Other regions get only throttled ones.
 func (k *Keeper) broadcast(ctx context.Context, group *errgroup.Group) {
 	changes := k.cfg.Hosts.takeChanges()
 	if len(changes) == 0 {
@@ -166,7 +166,8 @@ func encode(hold Hold) *ringmodv1.HostHold {
 	return p
 }
 
-// decode skips invalid host names and, from another region, hosts that are not throttled.
+// decode converts host states from their wire form. It skips invalid host names and, unless
+// sameRegion is set, hosts that are not throttled.
 func decode(all []*ringmodv1.HostHold, sameRegion bool) []Hold {
 	var holds []Hold
 	for _, p := range all[:min(len(all), maxHolds)] {
@@ -187,7 +188,7 @@ func decode(all []*ringmodv1.HostHold, sameRegion bool) []Hold {
 	return holds
 }
 
-// holdError returns the error for requests to hold's host. A peer cannot make it NotFound or Gone.
+// holdError converts a peer's error for a host. Its reason is never NotFound or Gone.
 func holdError(hold Hold, detail *ringmodv1.ErrorDetail) *cache.Error {
 	e := &cache.Error{Reason: cache.Broken, Source: hold.Host, Text: wire.Line(detail.GetText())}
 	switch {
@@ -204,7 +205,7 @@ func holdError(hold Hold, detail *ringmodv1.ErrorDetail) *cache.Error {
 const remoteShare = 0.1
 
 // Share returns a node's fraction of the cluster's limits, or 1 if it is not in the view. Regions
-// get equal parts, except for those with --fetch remote, and divide them by node weight.
+// get equal parts (but see remoteShare), and each divides its part by node weight.
 func Share(view *ring.View, self string) float64 {
 	i, ok := view.Find(self)
 	if !ok {

@@ -26,7 +26,7 @@ type testCluster struct {
 	mu       sync.Mutex
 	nodes    map[string]*testNode
 	changed  chan struct{}
-	isolated map[string]bool // partitioned nodes
+	isolated map[string]bool // IDs of the nodes that are cut off from all others
 }
 
 type testNode struct {
@@ -165,7 +165,8 @@ func TestDownStateSpreadsOnlyWithinTheRegion(t *testing.T) {
 	})
 }
 
-// decode must also drop invalid host names, and Down states from other regions.
+// decode must not let a peer's report of a host make requests fail with NotFound. It must also drop
+// invalid host names, and Down states from other regions.
 func TestPeerReportNeverBecomesANotFoundError(t *testing.T) {
 	t.Parallel()
 	for _, state := range []ringmodv1.HostState{ringmodv1.HostState_HOST_STATE_DOWN, ringmodv1.HostState_HOST_STATE_HELD} {

@@ -11,16 +11,16 @@
 //     Requests then fail immediately with the same error, except for one probe after each backoff.
 //     Any response clears the state. Failures after connecting do not mark the host down, but after
 //     3 in a row requests are no longer retried.
-//   - Rate and concurrency limits apply to the whole cluster. Each node takes a part (Config.Share)
-//     that counts members that are down too, so the total holds during a network partition. Every
-//     node gets at least one concurrent request and a nonzero rate.
+//   - Rate and concurrency limits apply to the whole cluster. Each node takes a part
+//     (Config.Share). Nodes that are down keep their parts, so the total holds during a network
+//     partition. Every node gets at least one concurrent request and a nonzero rate.
 //   - Background requests (WithBackground) follow robots.txt, including Crawl-delay. Client
 //     requests are not crawling (RFC 9309, section 1) and are subject only to the limits.
 //   - One disconnected node cannot stop the others: its Down reports stay within its region, expire
-//     quickly and yield to a recent response.
+//     quickly, and are ignored by nodes to which the host has recently responded.
 //
 // The package sends no upstream requests. Because clients choose repository host names, it tracks
-// at most 4096 of them and evicts the least recently used healthy ones first.
+// at most 4096 hosts and evicts the least recently used healthy ones first.
 package polite
 
 import (
@@ -208,8 +208,8 @@ func (s *Hosts) Learn(at time.Time, holds []Hold) {
 	}
 }
 
-// Heed throttles the source of e, an error from a node, if e is Busy with a retry delay and s
-// already tracks that host. Gateways learn of throttling from nodes in no other way.
+// Heed marks the host e.Source as throttled if e, an error from a node, is Busy with a retry delay
+// and s already tracks that host. This is the only way gateways learn of throttling from nodes.
 func (s *Hosts) Heed(e *cache.Error) {
 	if e.Reason != cache.Busy || e.RetryAfter <= 0 {
 		return

@@ -17,7 +17,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// soon returns a deadline that matches the default retry budget.
+// soon returns a deadline 10 s from now, the default time allowed for retries.
 func soon() time.Time { return time.Now().Add(10 * time.Second) }
 
 // wantTurn fails the test unless a request to h is allowed immediately.
@@ -58,7 +58,7 @@ func TestRequestsPauseWhileThrottledAndResumeWithoutABurst(t *testing.T) {
 		}
 		time.Sleep(25 * time.Second)
 		start := time.Now()
-		for i := range 11 { // the remaining 5 s fit the deadline, and no tokens have accumulated
+		for i := range 11 { // the last 5 s of throttling end before the deadline, so Turn waits; there is no burst afterwards
 			if err := h.Turn(t.Context(), soon()); err != nil {
 				t.Fatal(err)
 			}
@@ -151,7 +151,8 @@ func TestHostIsDownAfterThreeDifferentRequestsFailToConnect(t *testing.T) {
 func pause(*Host)     { time.Sleep(time.Minute) }
 func unnamed(h *Host) { h.Unreachable(time.Now(), &cache.Error{Reason: cache.Broken}) }
 
-// A redirect to an object store has already been counted against the proxy's rate limit.
+// Host.Pass is for redirects to an object store, which have already been counted against the
+// proxy's rate limit.
 func TestHostPassSkipsTheRateLimitButNotTheBackoff(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -166,7 +167,7 @@ func TestHostPassSkipsTheRateLimitButNotTheBackoff(t *testing.T) {
 			t.Errorf("Pass on a host that is down returned %v", err)
 		}
 		time.Sleep(minDownBackoff)
-		for range 3 { // callers of Pass need not report an outcome, so none becomes the only probe
+		for range 3 { // Pass never marks its request as the probe, which would block the others until an outcome is reported
 			if err := h.Pass(t.Context(), soon()); err != nil {
 				t.Error(err)
 			}

@@ -10,7 +10,7 @@ import (
 	"github.com/ringmod/ringmod/node/internal/gate"
 )
 
-// The throttling is short enough that a client request would wait for it.
+// A prefetch is rejected even if the throttling is so short that a client request would wait.
 func TestPrefetchIsRejectedWhileAHostIsThrottledOrDown(t *testing.T) {
 	t.Parallel()
 	for name, setup := range map[string]func(*Host){
@@ -38,7 +38,8 @@ func TestPrefetchIsRejectedWhileAHostIsThrottledOrDown(t *testing.T) {
 	}
 }
 
-// A waiting prefetch may also use the clients' half as soon as a client needs its result.
+// Prefetches may use only half of the rate limiter's burst. A waiting prefetch may use the other
+// half as soon as a client needs its result.
 func TestPrefetchLeavesHalfOfTheBurstForClients(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

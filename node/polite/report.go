@@ -21,7 +21,7 @@ type Report struct {
 	Troubled time.Time     // time of that error
 }
 
-// Reports returns at most limit hosts: those that are throttled or down, then the most requested.
+// Reports returns up to limit hosts: first those that are throttled or down, then the busiest.
 func (s *Hosts) Reports(limit int) []Report {
 	var all []Report
 	for _, h := range s.all() {

@@ -16,13 +16,13 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-const maxLine = 400 // bytes of an error message for the client
+const maxLine = 400 // maximum bytes of an error message for the client
 
 func malformed(format string, args ...any) error {
 	return &cache.Error{Reason: cache.Malformed, Text: textfmt.Line(fmt.Sprintf(format, args...), maxLine)}
 }
 
-// Check returns an error if m cannot be published, regardless of its content. Errors are
+// Check returns an error if no upload for m could be published, whatever its content. Errors are
 // *cache.Error or the context's error.
 func (p *Publisher) Check(ctx context.Context, m module.Version) error {
 	if err := p.checkEnabled(ctx); err != nil {
@@ -59,7 +59,7 @@ func (p *Publisher) prepare(ctx context.Context, m module.Version, content io.Re
 	if err := v.normalize(ctx, content, size); err != nil {
 		return nil, err
 	}
-	content, _, size = v.content.Outer() // the verifier reads a named file without copying it
+	content, _, size = v.content.Outer() // unwrap the file, so that the verifier can read it by name instead of copying it
 	if v.h1, err = p.cfg.Verifier.Zip(ctx, m, content, size); cache.ReasonOf(err) == cache.Broken {
 		err = malformed("%v", err)
 	}

@@ -77,7 +77,8 @@ func makeZip(t *testing.T, files ...string) []byte {
 	return b.Bytes()
 }
 
-// Extra entries that other tools add would fail 'go mod verify' or leak private files.
+// Zips made by other tools have extra entries, which would fail 'go mod verify' or leak private
+// files if they were kept.
 func TestZipsFromOtherToolsAreNormalized(t *testing.T) {
 	t.Parallel()
 	const root = "example.com/lib@v1.0.0/"

@@ -21,13 +21,13 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// attempt is one publication across its retries. Errors other than *cache.Error are retried.
+// attempt holds the state of one Publish call across retries, which follow any non-*cache.Error.
 type attempt struct {
 	*Publisher
 	*version
 
-	purgedAt     time.Time // the version's last purge or lift when the attempt began
-	refresh      uint64    // invalidation number that makes nodes ignore a cached 404
+	purgedAt     time.Time // when the version was last purged or its purge lifted, as of the start of the attempt
+	refresh      uint64    // sent as cache.Request.Refresh, so that nodes ignore a cached 404
 	writeStarted bool      // an earlier write of the zip may have succeeded although it returned an error
 	created      bool
 }
@@ -63,8 +63,8 @@ func (a *attempt) run(ctx context.Context) (*ringmodv1.PublishResponse, error) {
 	return resp, nil
 }
 
-// create writes the zip unless the version already exists, completes whichever content won, and
-// returns that content's hash.
+// create writes the zip unless the version already exists. It then adds the missing files for the
+// version's zip, whether this upload or an earlier one, and returns that zip's hash.
 func (a *attempt) create(ctx context.Context) (h1 string, err error) {
 	h1, err = a.files.Hash(ctx, a.zip)
 	damaged := errors.Is(err, archivefile.ErrDamaged)
@@ -178,7 +178,7 @@ func (a *attempt) complete(ctx context.Context, h1 string, existing map[target.K
 		data := fmt.Appendf(nil, `{"Version":%q,"Time":%q,"Origin":{"VCS":%q}}`, a.zip.Version, published.UTC().Format(time.RFC3339), verify.Published)
 		if kind == target.Mod {
 			if data = a.goModOf(ctx, h1); data == nil {
-				return nil // the winner's zip is unreadable or has no go.mod; the conflict stands
+				return nil // another publisher's zip is unreadable or has no go.mod; the result is a conflict anyway
 			}
 			file.H1, _ = verify.Mod(file.Target, data) // goMod has already validated it
 		}
@@ -222,7 +222,7 @@ func (p *Publisher) lastPurge(m module.Version) time.Time {
 	return time.Time{}
 }
 
-// checkPurged also fails if the version was purged since the attempt began, even after a lift.
+// checkPurged fails if the version is purged, or was purged and lifted since the attempt began.
 func (a *attempt) checkPurged() error {
 	err := a.cfg.Purges.CheckVersion(a.Version)
 	if err == nil && !a.lastPurge(a.Version).Equal(a.purgedAt) {
@@ -231,8 +231,8 @@ func (a *attempt) checkPurged() error {
 	return err
 }
 
-// remove deletes a version that was purged while it was being written. It keeps different content
-// that was published after a lift.
+// remove deletes a version that was purged while it was being written. If the purge has been lifted
+// and someone else has published the version since, remove keeps it.
 func (a *attempt) remove(ctx context.Context) error {
 	if a.cfg.Purges.CheckVersion(a.Version) == nil {
 		h1, err := a.files.Hash(ctx, a.zip)

@@ -49,7 +49,7 @@ func (v *version) normalize(ctx context.Context, upload io.ReaderAt, size int64)
 	return nil
 }
 
-// uploadError attributes err to the upload, unless the request ended or the disk failed.
+// uploadError reports err as a malformed upload, unless ctx is done or the disk failed.
 func uploadError(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return ctx.Err()

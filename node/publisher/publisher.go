@@ -35,7 +35,7 @@ const (
 	probeTimeout    = 10 * time.Second // for probing the archive's conditional writes
 	retryWindow     = 15 * time.Second // how long to retry after the archive's first failure
 	maxText         = 16 << 20         // size limit of any file except a zip
-	maxPrefetches   = 1024             // published versions waiting to be cached
+	maxPrefetches   = 1024             // maximum published versions waiting to be cached
 	prefetchTimeout = 5 * time.Minute  // for caching one version
 )
 
@@ -61,7 +61,8 @@ type Config struct {
 
 	// Guarded is Archive wrapped by archiver.Keeper.Archive. If nil, Archive is used directly.
 	Guarded archive.Store
-	// Secure is archiver.Keeper.Secure. If nil, cached files are left to the archiver.
+	// Secure archives a cached file now (archiver.Keeper.Secure). If nil, the archiver does so
+	// later.
 	Secure   func(ctx context.Context, t target.Target, obj *cache.Object) error
 	ReadOnly bool // the archive must not be written
 }
@@ -70,7 +71,7 @@ type Config struct {
 type Publisher struct {
 	cfg   Config
 	files archivefile.Files
-	locks work.KeyLock // by zip name, so that losing publishers in this process do not upload their zips
+	locks work.KeyLock // by zip name, so that of concurrent Publish calls for a version only the first uploads its zip
 
 	prefetches chan target.Target // zips of published versions that are waiting to be cached
 
@@ -110,7 +111,7 @@ func (p *Publisher) Run(ctx context.Context) error {
 	return nil
 }
 
-// prefetch caches a published version on its owners, so that it appears in admin commands.
+// prefetch caches a published version on its replicas, so that admin commands list it.
 func (p *Publisher) prefetch(ctx context.Context, zip target.Target) {
 	ctx, cancel := context.WithTimeout(ctx, prefetchTimeout)
 	defer cancel()
@@ -128,7 +129,7 @@ func (p *Publisher) prefetch(ctx context.Context, zip target.Target) {
 	}
 }
 
-// checkEnabled fails if publishing is not possible. Without a verdict, it probes the archive.
+// checkEnabled fails if publishing is not possible, probing the archive if that is not yet known.
 func (p *Publisher) checkEnabled(ctx context.Context) error {
 	if p.cfg.Archive == nil {
 		return &cache.Error{Reason: cache.Denied, Text: "publishing is disabled: the nodes have no archive (--archive)"}

@@ -285,7 +285,8 @@ func TestConcurrentPublishesOfAVersionWriteOnlyOneZip(t *testing.T) {
 	}
 }
 
-// faultPoints lists the operation and file name before and after each write of a publication.
+// faultPoints lists the points, as archive operation and file name, at which tests inject faults:
+// before and after each write that Publish makes.
 var faultPoints = [][2]string{
 	{"create", files + "v1.0.0.zip"},
 	{"created", files + "v1.0.0.zip"},

@@ -26,7 +26,7 @@ type cluster struct {
 	dir string
 }
 
-// keeper is one run of a node, from start to stop.
+// keeper is the Keeper of one node, with its disk and a function that stops the node.
 type keeper struct {
 	*purge.Keeper
 
@@ -127,8 +127,8 @@ func (d *disk) PurgeObject(_ context.Context, name string) (store.Purged, error)
 	return store.Purged{}, d.err
 }
 
-// checkBlocked fails the test if example is deleted without being blocked, unless the tombstone for
-// n has expired.
+// checkBlocked is called before objects under n are deleted. It fails the test unless the object
+// name example is already blocked or the tombstone for n has expired.
 func (d *disk) checkBlocked(n purge.Name, example string) {
 	if known, _ := d.set.Get(n); !d.set.Purged(example) && time.Since(known.Made) < 30*24*time.Hour {
 		d.t.Errorf("%q was deleted before it was blocked", n.Name)

@@ -102,8 +102,8 @@ func TestNodeThatHangsCountingVersionsDoesNotDelayThePurgeElsewhere(t *testing.T
 	})
 }
 
-// Nodes delete from the archive as soon as they receive a purge, so it must be counted first. An
-// unreachable archive is reported as unknown.
+// Nodes delete from the archive as soon as they receive a purge, so the archived versions must be
+// counted first. If the archive is unreachable, the response lists it as unknown.
 func TestPurgeCountsArchivedVersionsBeforeDeletingThem(t *testing.T) {
 	t.Parallel()
 	for _, down := range []bool{false, true} {

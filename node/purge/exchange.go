@@ -20,12 +20,12 @@ const (
 	exchangeTimeout    = 10 * time.Second
 	exchangeInterval   = time.Minute // with 25% jitter
 	exchangeRetryDelay = 5 * time.Second
-	maxExchanges       = 8 // concurrent exchanges
+	maxExchanges       = 8 // maximum concurrent exchanges
 	cleanupInterval    = time.Minute
 )
 
-// Run synchronizes purges with the other nodes until ctx is done. Wait returns after the first
-// exchange, after peersync.StartupTimeout, or immediately if no peers are expected.
+// Run synchronizes purges with the other nodes until ctx is done. It unblocks Keeper.Wait after the
+// first exchange, after peersync.StartupTimeout, or immediately if no peers are expected.
 func (k *Keeper) Run(ctx context.Context) error {
 	var group errgroup.Group
 	group.Go(func() error { return k.cleanupLoop(ctx) })

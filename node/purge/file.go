@@ -20,7 +20,7 @@ import (
 // JSON encoding as 8 hex digits, a space, and the JSON.
 const (
 	fileHeader  = "ringmod tombstones 1"
-	maxFileSize = 256 << 20 // bytes; MaxTombstones with the longest names need a third of this
+	maxFileSize = 256 << 20 // bytes; MaxTombstones records with the longest names take a third of this
 )
 
 func checksum(line []byte) string {
@@ -43,7 +43,7 @@ type record struct {
 	Lifted bool      `json:"lifted,omitempty"`
 	Made   time.Time `json:"made,omitzero"`
 	Text   string    `json:"text,omitempty"`
-	// Older releases drop this field when they rewrite the file.
+	// Operator is who issued the purge or lift. Older releases drop it when they rewrite the file.
 	Operator string `json:"operator,omitempty"`
 
 	Heard time.Time `json:"heard,omitzero"`
@@ -143,7 +143,7 @@ func (f File) Load(log *slog.Logger) (State, error) {
 			log.Error("failed to keep a copy of the corrupt file", "path", aside, "err", err)
 		}
 	}
-	// Times in the future mean that the clock was set back.
+	// A time in the future means that the clock was set back, so replace it with the current time.
 	now := time.Now()
 	for i, t := range s.Tombstones {
 		if t.Made.After(now) {

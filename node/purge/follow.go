@@ -25,12 +25,12 @@ type Follower struct {
 	Changed func() <-chan struct{}
 	Region  string // nodes in this region are preferred
 	Nodes   Nodes
-	// Told has the same meaning as Config.Told.
+	// Told is called with a predicate that matches newly purged names; see Config.Told.
 	Told func(purged func(name string) bool)
 	// Self is this gateway's ID. Refreshes, if set, receives the nodes' refresh commands.
 	Self      string
 	Refreshes *refresh.Orders
-	// OnPrivate, if set, is called with the node's GOPRIVATE patterns before Heard becomes true.
+	// OnPrivate, if set, gets the node's GOPRIVATE patterns before the Heard method reports true.
 	OnPrivate func(patterns string)
 	// OnArchive, if set, is called with whether the node has an archive.
 	OnArchive func(exists bool)
@@ -46,7 +46,7 @@ type Follower struct {
 // Heard reports whether tombstones, even an empty set, have been received from a node.
 func (f *Follower) Heard() bool { return f.received.Load() }
 
-// Run follows a node until ctx is done, choosing again whenever the stream ends.
+// Run streams purges from a node until ctx is done, choosing a node again whenever a stream ends.
 func (f *Follower) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
 		changed := f.Changed()

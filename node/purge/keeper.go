@@ -50,7 +50,7 @@ type Config struct {
 	Changed func() <-chan struct{}
 	Nodes   Nodes
 	Disk    Disk
-	// Seeded reports that peers are expected, so even a node that never synced waits for a sync.
+	// Seeded means that peers are expected, so Keeper.Wait waits for a sync even on a new node.
 	Seeded bool
 	// Told, if set, is called with a predicate that matches newly purged names, before they are
 	// deleted from disk, so that copies in memory can be dropped. It must not block.
@@ -60,11 +60,11 @@ type Config struct {
 	Held Counter
 	// Archived is like Held for the archive, which all nodes share. It is nil if there is none.
 	Archived Counter
-	// DeleteArchived deletes the files that new purges cover from the archive, and LiftArchived
-	// prepares it for lifting purges; see archiver.Keeper. Both are nil without an archive.
+	// DeleteArchived deletes the files that new purges cover from the archive. LiftArchived
+	// prepares the archive for a lift. See archiver.Keeper. Both are nil if there is no archive.
 	DeleteArchived, LiftArchived func(ctx context.Context, purges []Tombstone) error
 	// Stat describes a stored object. If it is set, a node that missed a purge and receives only
-	// its lift deletes its older unverified copies.
+	// the lift deletes the unverified objects that it stored before the lift.
 	Stat    func(name string) (store.Entry, error)
 	Metrics prometheus.Registerer // optional
 	Logger  *slog.Logger          // optional
@@ -146,7 +146,7 @@ func (k *Keeper) recordAdded(ctx context.Context, added []Tombstone) {
 	notifyPurged(k.cfg.Told, added)
 }
 
-// learn is like Merge, but also calls notify for lifts of purges that were not in force here,
+// learn is like Merge, but also calls notify for the lift of a purge that s never had in force,
 // because copies in memory may predate the missed purge.
 func (s *Set) learn(notify func(purged func(name string) bool), all []Tombstone) (added []Tombstone, err error) {
 	before := s.rules.Load()
@@ -161,7 +161,7 @@ func (s *Set) learn(notify func(purged func(name string) bool), all []Tombstone)
 	return added, err
 }
 
-// notifyPurged calls notify with a predicate for the names that added purges, if there are any.
+// notifyPurged calls notify with a predicate that matches the names purged by added, if any.
 func notifyPurged(notify func(purged func(name string) bool), added []Tombstone) {
 	var purged []*Tombstone
 	for _, t := range added {
@@ -174,8 +174,8 @@ func notifyPurged(notify func(purged func(name string) bool), added []Tombstone)
 	}
 }
 
-// apply saves the Set and deletes the objects that added covers. It returns an error if that fails
-// or takes longer than applyTimeout; cleanupLoop then finishes the work.
+// apply saves the Set and deletes the objects covered by the added tombstones. If that fails or
+// takes longer than applyTimeout, it returns an error and cleanupLoop finishes the work.
 func (k *Keeper) apply(ctx context.Context, added []Tombstone) error {
 	k.queue(added)
 	ctx, cancel := context.WithTimeout(ctx, applyTimeout)
@@ -290,8 +290,8 @@ func (k *Keeper) remove(ctx context.Context, t Tombstone) (err error) {
 	return err
 }
 
-// predates reports whether name is an unverified object from before the lift t. Had this node
-// applied the purge, there would be none. A verified object can only ever have the same content.
+// predates reports whether name is an unverified object stored before the lift t, which means this
+// node missed the purge. Verified objects are kept, because their content cannot change.
 func (k *Keeper) predates(name string, t Tombstone) bool {
 	if k.cfg.Stat == nil {
 		return false
@@ -300,7 +300,7 @@ func (k *Keeper) predates(name string, t Tombstone) bool {
 	return err == nil && !e.Verified && e.Stored.Before(t.Made)
 }
 
-// filterStoredList removes purged versions from a list, for programs that read the data directory.
+// filterStoredList drops purged versions from a stored version list, which other programs may read.
 func (k *Keeper) filterStoredList(name string) error {
 	doc, err := k.cfg.Disk.Document(name)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -78,8 +78,8 @@ func TestPurgeAndLiftReachAllNodes(t *testing.T) {
 	})
 }
 
-// The isolated node is reported as unconfirmed and keeps its copy until the network partition
-// heals.
+// A node that is cut off during a purge is reported as unconfirmed, and keeps its copy until the
+// network partition heals.
 func TestPurgesFromBothSidesMergeAfterANetworkPartition(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -108,7 +108,8 @@ func TestPurgesFromBothSidesMergeAfterANetworkPartition(t *testing.T) {
 	})
 }
 
-// After that, the node must enforce the purge from its own file, even without peers.
+// A node that was down during a purge receives it before serving. After another restart, it must
+// enforce the purge from its own file, even without peers.
 func TestRestartedNodeSyncsPurgesBeforeItServes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -198,7 +199,7 @@ func TestNewPurgeWinsEvenIfAPeerHasALiftWithAHigherEpoch(t *testing.T) {
 	})
 }
 
-// The node must block the version in the meantime, and retry.
+// A node that fails to save a purge or delete its objects must still block the version, and retry.
 func TestPurgeIsUnconfirmedIfSavingOrDeletingFails(t *testing.T) {
 	t.Parallel()
 	for _, failing := range []string{"the file", "the disk"} {
@@ -256,7 +257,8 @@ func TestSlowDeletionIsUnconfirmedAndFinishesInTheBackground(t *testing.T) {
 	})
 }
 
-// The node must delete only the purged objects, and only once: copies stored afterwards are kept.
+// A node that returns after a purge has expired must delete the purged objects, but only those and
+// only once: copies stored afterwards are kept.
 func TestExpiredPurgeStillDeletesCopiesOnAReturningNode(t *testing.T) {
 	t.Parallel()
 	const day = 24 * time.Hour

@@ -36,7 +36,7 @@ func (k *Keeper) List() []*ringmodv1.PurgeRecord {
 	return records
 }
 
-// coversWhole reports whether t and all other tombstones of a purge of m come from one command.
+// coversWhole reports whether one command wrote tombstones for all of Names(m), including t.
 func (t Tombstone) coversWhole(m module.Version, all map[Name]Tombstone) bool {
 	names, err := Names(m)
 	return err == nil && slices.Contains(names, t.Name) && !slices.ContainsFunc(names, func(n Name) bool {
@@ -53,8 +53,8 @@ func (t Tombstone) record(name string) *ringmodv1.PurgeRecord {
 	return r
 }
 
-// module returns the module or version whose purge would include n, and whether n is the first of
-// the names that Names returns for it. The result is meaningless for other names.
+// module returns the module or version m for which Names(m) includes n, and whether n comes first
+// in that list. The result is meaningless if there is no such m.
 func (n Name) module() (m module.Version, first bool) {
 	if dir, ok := strings.CutSuffix(n.Name, "/@v/"); ok && n.Prefix {
 		m.Path, _ = module.UnescapePath(dir)

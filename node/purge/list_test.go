@@ -11,7 +11,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Names must be in the syntax that the command line accepts.
+// Keeper.List must return one record per purge command, named in the syntax of the command line.
 func TestPurgeListHasOneRecordPerCommand(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -8,12 +8,12 @@
 //
 // A tombstone is in force for 30 days. It is kept afterwards, so that a node that was down for
 // longer still removes its old copies; the oldest expired tombstones are evicted when the set is
-// full. Nodes exchange ages rather than times.
+// full. Nodes exchange the ages of tombstones rather than times, so their clocks need not agree.
 //
-// A purge is sent to all nodes, and each confirms it after saving it and deleting the objects.
-// Each node also syncs with every other node when that node comes up, and once a minute. A
-// starting node syncs before it serves, but waits at most 5 s, because its copies may be the only
-// reachable ones. A node that has never had peers does not wait.
+// A purge is sent to all nodes, and each confirms it after saving it and deleting the objects. Each
+// node also syncs with every other node when that node comes up, and once a minute. A starting node
+// syncs before it serves, but waits at most 5 s, because its copies may be the only reachable ones.
+// A node that has never had peers does not wait.
 package purge
 
 import (
@@ -36,11 +36,11 @@ import (
 // Limits of tombstones.
 const (
 	MaxTombstones = 16384
-	MaxText       = 512 // bytes of a reason
+	MaxText       = 512 // maximum bytes of the reason for a purge
 
 	tombstoneTTL = 30 * 24 * time.Hour
-	maxName      = 2048 // bytes, see cluster.proto
-	maxOperator  = 64   // bytes of an operator's name, see cluster.proto
+	maxName      = 2048 // maximum bytes of a name; see cluster.proto
+	maxOperator  = 64   // maximum bytes of an operator's name; see cluster.proto
 )
 
 // Name identifies the targets that a tombstone covers.
@@ -69,7 +69,7 @@ var (
 	errQuery  = errors.New("only a canonical version can be purged, such as v1.2.3; use 'ringmod explain' to resolve a branch or tag")
 )
 
-// Check reports whether n can be purged. The error text is intended for the operator.
+// Check returns an error, worded for the operator, if n cannot be purged.
 func (n Name) Check() error {
 	switch {
 	case strings.HasPrefix(n.Name, "sumdb/"):

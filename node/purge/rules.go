@@ -108,7 +108,7 @@ func (s *Set) CheckVersion(m module.Version) error {
 	return nil
 }
 
-// List removes purged versions from a module's version list. If there are none, it returns list.
+// List returns the version list of the module path without its purged versions.
 func (s *Set) List(path string, list []byte) []byte {
 	dir, ok := versionPrefix(path)
 	if !ok {

@@ -22,16 +22,17 @@ import (
 )
 
 const (
-	maxPerRequest = 1024 // tombstones, see peer.proto
+	maxPerRequest = 1024 // maximum tombstones in a request; see peer.proto
 	pageSize      = 256  // tombstones per response message, to stay well below 1 MiB
 
 	responseMargin = time.Second // time reserved for delivering a response before a deadline
 	countTimeout   = time.Second // for listing the versions that a purge covers
 
 	archiveTimeout = 30 * time.Second // for deleting from the archive; the rest continues in the background
-	archiveName    = "the archive"    // stands for the archive in lists of node IDs
+	archiveName    = "the archive"    // label for the archive in lists of node IDs
 
-	// maxWrites limits the writes of a purge, each with a higher epoch, while peers supersede it.
+	// maxWrites limits how often Purge writes a purge, raising its epoch if a peer has a higher
+	// one.
 	maxWrites = 3
 )
 
@@ -173,10 +174,11 @@ func (k *Keeper) Purge(ctx context.Context, names []Name, lift bool, text string
 
 type forceKey struct{}
 
-// WithForce returns a context in which Purge lifts a purge even if its files may still be archived.
+// WithForce returns a context that makes Keeper.Purge lift a purge even if the archive has its
+// files.
 func WithForce(ctx context.Context) context.Context { return context.WithValue(ctx, forceKey{}, true) }
 
-// liftArchived ensures that lifting names does not bring purged files back from the archive.
+// liftArchived prepares the archive, so that lifting the purges of names restores no purged files.
 func (k *Keeper) liftArchived(ctx context.Context, names []Name) error {
 	if k.cfg.LiftArchived == nil {
 		return nil
@@ -257,8 +259,8 @@ func (k *Keeper) check(names []Name, lift bool) error {
 	return &cache.Error{Reason: cache.Malformed, Text: "not purged, so nothing was lifted; run 'ringmod purge --list' to see the purges"}
 }
 
-// broadcast applies tombstones on all nodes and returns their outcomes. before has the outcomes of
-// an earlier write of the same purge, whose versions are already deleted.
+// broadcast applies tombstones on all nodes and returns the outcomes by node ID. If the purge is
+// being resent, before holds the earlier outcomes, whose deleted versions are carried over.
 func (k *Keeper) broadcast(ctx context.Context, all []Tombstone, before map[string]outcome) map[string]outcome {
 	ids := []string{k.cfg.Self}
 	for _, m := range k.peers.Others() {

@@ -149,7 +149,7 @@ func (s *Set) expire() {
 	}
 }
 
-// publish rebuilds the lookup rules and notifies Changed. s.mu must be held.
+// publish rebuilds the lookup rules and closes the channel returned by Changed. s.mu must be held.
 func (s *Set) publish() {
 	var inForce []*Tombstone
 	for _, k := range s.all {
@@ -179,8 +179,8 @@ func (s *Set) Since(seq uint64) (all []Tombstone, current uint64) {
 	return all, s.seq
 }
 
-// WatchLifted calls lifted whenever lifts are added, until ctx is done. Other nodes may have
-// received a lift earlier and stored objects that this node still rejected.
+// WatchLifted calls lifted whenever a purge is lifted, until ctx is done. The caller can then catch
+// up on objects that other nodes stored while this node was still rejecting them.
 func (s *Set) WatchLifted(ctx context.Context, lifted func()) error {
 	_, seq := s.Since(0)
 	for {
@@ -258,7 +258,7 @@ func (s *Set) Digest() uint64 {
 	return sum
 }
 
-// hash omits Made and Operator, which can differ between nodes.
+// hash returns a hash of t without Made and Operator, which can differ between nodes.
 func (t Tombstone) hash() uint64 {
 	var flags byte
 	if t.Prefix {

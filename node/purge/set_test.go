@@ -21,7 +21,8 @@ import (
 
 const dir = "example.com/m/@v/"
 
-// randomTombstone draws from few names and epochs, so that collisions are common.
+// randomTombstone returns a tombstone with one of only a few names and epochs, so that collisions
+// are common.
 func randomTombstone(r *rand.Rand, made time.Time) purge.Tombstone {
 	names := []purge.Name{
 		{Name: dir + "v1.0.0.zip"},

@@ -17,12 +17,12 @@ import (
 )
 
 const (
-	// An object is due between minAge and maxAge after its last check, depending on its name.
+	// An object is due between minAge and maxAge after its last check, by a hash of its name.
 	minAge, maxAge = Period * 6 / 10, Period * 8 / 10
 	// startDelay is the minimum time from startup to the first background pass.
 	startDelay    = 5 * time.Minute
 	idleInterval  = time.Hour // between passes when few objects are due; each pass scans the index
-	batchSize     = 4096      // objects selected per index scan
+	batchSize     = 4096      // maximum objects selected per index scan
 	saveBatchSize = 256       // check times saved together
 
 	maxSuspects = 1 << 10 // capacity of the Suspect queue
@@ -152,8 +152,8 @@ func (p *pass) pace(ctx context.Context, n int) error {
 	return err
 }
 
-// checkSumdb looks up an unverified hash, because the file may have been added manually, and
-// quarantines the object on a mismatch. If the checksum database is unavailable, the object passes.
+// checkSumdb checks an unverified object, such as a manually added file, against the checksum
+// database and quarantines it on a mismatch. If the database is unavailable, the object passes.
 func (p *pass) checkSumdb(ctx context.Context, o store.Stale) error {
 	t, err := target.Parse(o.Name)
 	if err != nil || o.Verified {

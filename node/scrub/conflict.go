@@ -41,8 +41,8 @@ type conflict struct {
 	stored int64 // when the peer stored it, in Unix milliseconds by the local clock
 }
 
-// Conflict queues the resolution of a conflict with the node holder's copy of t. It never blocks:
-// if the queue is full, anti-entropy will find the conflict again.
+// Conflict queues a check of which copy of t to keep: the local one, or theirs on node holder. It
+// never blocks: if the queue is full, anti-entropy will find the conflict again.
 func (s *Scrubber) Conflict(t target.Target, holder string, theirs *ringmodv1.Copy) {
 	if len(theirs.GetSha256()) != sha256.Size || !t.Kind.Immutable() || !hasFixedContent(t) {
 		return
@@ -79,7 +79,7 @@ func (s *Scrubber) decide(ctx context.Context, c conflict) (end string, err erro
 	err = s.cfg.Disk.Check(ctx, name, func(int, time.Duration) error { return nil })
 	ours, statErr := s.cfg.Disk.Stat(name)
 	switch err = errors.Join(err, statErr); {
-	case errors.Is(err, fs.ErrNotExist), err == nil && ours.SHA256 == c.sum: // a corrupt local copy is left to the repair queue
+	case errors.Is(err, fs.ErrNotExist), err == nil && ours.SHA256 == c.sum: // the local copy is gone or now matches; if it was corrupt, the repair queue handles it
 		return "", nil
 	case err != nil:
 		return undecided, err

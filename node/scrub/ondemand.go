@@ -143,7 +143,7 @@ func (n *onDemandScrub) addFinding(name string, cause error) {
 	n.unreported = append(n.unreported, f)
 }
 
-// addLosses queues repairs and adds findings for the losses that this scrub did not find itself.
+// addLosses queues a repair and adds a finding for each corrupt object found outside this scrub.
 func (n *onDemandScrub) addLosses(ctx context.Context) error {
 	known := make(map[string]bool, len(n.unreported))
 	for _, f := range n.unreported {

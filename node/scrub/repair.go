@@ -17,19 +17,19 @@ import (
 
 const (
 	repairWorkers      = 4
-	maxRepairs         = 1 << 14 // capacity of the repair queue; further losses wait in the store
+	maxRepairs         = 1 << 14 // capacity of the repair queue; further objects are queued by a later poll
 	repairTimeout      = 10 * time.Minute
 	lossPageSize       = 256
 	lossPollInterval   = time.Minute // how often to look for repairs that are due for a retry
-	repairDelay        = time.Second // the request that found the corruption usually fetches the object first
+	repairDelay        = time.Second // pause before repairing, because the request that found the corruption usually refetches the object
 	minRetryDelay      = time.Minute
 	maxRetryDelay      = 6 * time.Hour
-	giveUpAfter        = Period           // measured from the time of the loss
+	giveUpAfter        = Period           // how long after finding the corruption to stop retrying
 	commitTimeout      = 15 * time.Second // how long to wait for an asynchronous commit
 	commitPollInterval = 100 * time.Millisecond
 )
 
-// repair is one queued or running attempt to restore a lost object.
+// repair is one queued or running attempt to restore a corrupt object.
 type repair struct {
 	loss store.Loss
 	done chan struct{}
@@ -56,7 +56,7 @@ func (s *Scrubber) enqueueRepair(l store.Loss) *repair {
 	return r
 }
 
-// watchLosses queues repairs periodically and after each new loss.
+// watchLosses queues the due repairs periodically and whenever a corrupt object is found.
 func (s *Scrubber) watchLosses(ctx context.Context) {
 	tick := time.NewTicker(lossPollInterval)
 	defer tick.Stop()
@@ -142,7 +142,7 @@ func (s *Scrubber) repair(ctx context.Context, r *repair) {
 		s.log.InfoContext(ctx, "repaired", "key", name, "from", origin)
 		return
 	}
-	if len(s.retryAt) < maxRepairs { // the delay is the age of the loss, so it doubles with each retry
+	if len(s.retryAt) < maxRepairs { // the delay is the time since the corruption was found, so it doubles with each retry
 		s.retryAt[name] = time.Now().Add(min(maxRetryDelay, max(minRetryDelay, time.Since(r.loss.Found))))
 	}
 	if ctx.Err() == nil {
@@ -174,7 +174,7 @@ func (s *Scrubber) restore(ctx context.Context, l store.Loss) (origin string, er
 // the exception, because it includes the tree head at the time of the request.
 func hasFixedContent(t target.Target) bool { return t.Kind != target.SumdbLookup }
 
-// restoreFromPeer stores a peer's copy with the recorded content, or any copy if it is not fixed.
+// restoreFromPeer stores a peer's copy, which must match l's hash if t has fixed content.
 func (s *Scrubber) restoreFromPeer(ctx context.Context, t target.Target, l store.Loss) bool {
 	var obj *cache.Object
 	var err error
@@ -229,8 +229,8 @@ func (s *Scrubber) adoptDifferentCopy(ctx context.Context, t target.Target, l st
 	return err == nil
 }
 
-// fetch restores an object from upstream. It uses the coordinators like any fill, because other
-// nodes may be fetching their lost copies too. The store rejects content with a different hash.
+// fetch restores an object from upstream through the coordinators, like any fill, because other
+// nodes may be repairing it too. The store rejects content that differs from the recorded hash.
 func (s *Scrubber) fetch(ctx context.Context, t target.Target, l store.Loss) error {
 	obj, err := s.cfg.Node.Get(ctx, cache.Request{Target: t, Mode: cache.AllowFill})
 	if err != nil {
@@ -248,7 +248,7 @@ func (s *Scrubber) fetch(ctx context.Context, t target.Target, l store.Loss) err
 	return s.awaitStored(ctx, l.Name)
 }
 
-// awaitStored waits for an object's commit, because a fill can serve an object before that.
+// awaitStored waits until an object is committed, which may be after its fill has served it.
 func (s *Scrubber) awaitStored(ctx context.Context, name string) error {
 	for start := time.Now(); ; {
 		_, err := s.cfg.Disk.Stat(name)

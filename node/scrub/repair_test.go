@@ -67,7 +67,7 @@ func TestRepairPrefersPeersAndFallsBackToUpstream(t *testing.T) {
 	}
 }
 
-// While the disk is full, the finding must give the reason, and nothing may be fetched.
+// While the disk is full, nothing is fetched, and ScrubNow reports why the object was not repaired.
 func TestRepairIsDeferredWhileTheDiskIsFull(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -1,10 +1,10 @@
 // Package scrub periodically verifies a node's objects and repairs corrupt ones. See
 // docs/operate/integrity.md.
 //
-// An object is due 18 to 24 days after its last check, depending on its name, which spreads out
-// objects that were stored together. Unverified hashes are also sent to the checksum database. To
-// yield to a busy disk, a background scrub sleeps four times as long as it reads, and ScrubNow
-// equally long. The scrubber removes only objects that it found corrupt or has replaced.
+// An object is due 18 to 24 days after its last check. The delay depends on its name, to spread out
+// objects that were stored together. Unverified hashes are also checked against the checksum
+// database. To yield to a busy disk, a background scrub sleeps four times as long as it reads, and
+// ScrubNow as long as it reads. Only corrupt or replaced objects are removed.
 //
 // The store quarantines a corrupt object and records a store.Loss. Clients see a cache miss and
 // never wait for the repair, which tries these sources, with backoff, for 30 days:

@@ -19,8 +19,8 @@ import (
 
 const day = 24 * time.Hour
 
-// Over 65 days, each object must be checked every 18 to 30 days, and objects stored together must
-// not all be checked on the same day.
+// The test simulates 65 days. It also checks that objects stored together are not all checked on
+// the same day.
 func TestBackgroundScrubChecksEveryObjectEvery18To30Days(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

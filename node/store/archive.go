@@ -86,6 +86,6 @@ func (d *Disk) Archived(entries ...Entry) error {
 	for i, e := range entries {
 		writes[i] = &indexWrite{bucket: bucketArchived, name: e.Name, value: seal(bucketArchived, e.Name, binary.LittleEndian.AppendUint32(d.archive.prefix(&e), today()))}
 	}
-	defer d.evictNow.Notify() // they can be evicted now
+	defer d.evictNow.Notify() // archived objects can now be evicted
 	return d.checkWriteError(d.index.submit(writes...))
 }

@@ -69,8 +69,8 @@ func TestArchiveMarksSurviveARestartButNotAChangeOfContentOrArchive(t *testing.T
 	}
 }
 
-// Unarchived versions are evicted only when a writer has no other space, and private ones never
-// are.
+// Unarchived public versions are evicted only if a write has no other way to get space. Unarchived
+// private versions are never evicted.
 func TestUnarchivedVersionsAreEvictedLast(t *testing.T) {
 	t.Parallel()
 	const limit, size = 20 << 20, 1 << 20
@@ -106,7 +106,8 @@ func TestUnarchivedVersionsAreEvictedLast(t *testing.T) {
 	}
 }
 
-// Marks expire so that objects deleted from the archive are eventually written again.
+// The mark that records an object as archived expires, so that an object deleted from the archive
+// is eventually uploaded again.
 func TestArchiveMarksExpire(t *testing.T) {
 	t.Parallel()
 	d, err := OpenDisk(DiskConfig{Dir: t.TempDir(), Inspect: inspectContent, Archive: "s3://one"})

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// Unaudited returns the matching objects that were last audited, or else stored, before the given
-// time. It lists up to limit of them, oldest first, and scans the whole index.
+// Unaudited returns the matching objects that were last compared with upstream, or else stored,
+// before the given time. It lists up to limit of them, oldest first, and scans the whole index.
 func (d *Disk) Unaudited(ctx context.Context, before time.Time, limit int, match func(name string) bool) (Backlog, error) {
 	return d.backlog(ctx, bucketAudits, before, limit, match)
 }

@@ -20,7 +20,7 @@ const (
 	// Eviction starts above highWatermark and stops at lowWatermark, as fractions of the limit.
 	highWatermark = 0.90
 	lowWatermark  = 0.85
-	// spareWatermark limits prefetching. The gap to highWatermark is for concurrent writes.
+	// spareWatermark is where prefetching stops, leaving room for writes before eviction starts.
 	spareWatermark = 0.88
 	// overhead estimates an object's extra space: its index entry and the rest of its last block.
 	overhead = 4 << 10
@@ -28,8 +28,8 @@ const (
 	reserveStep = 4 << 20
 	// reserveTimeout is how long a writer waits for eviction to free space.
 	reserveTimeout = 5 * time.Second
-	// crowdedDivisor defines a crowded file system: other files leave less than 1/crowdedDivisor of
-	// it.
+	// crowdedDivisor sets when a file system counts as crowded: when other files leave less than
+	// 1/crowdedDivisor of it for the cache.
 	crowdedDivisor = 10
 )
 
@@ -47,7 +47,7 @@ type budget struct {
 	mu             sync.Mutex
 	reserved       int64          // bytes reserved for writes in progress
 	written        int64          // reserved bytes that are already on disk
-	committing     int64          // reserved bytes that used may already include
+	committing     int64          // reserved bytes that are being committed, and that b.used may therefore count too
 	requested      int64          // bytes that blocked writers are waiting for
 	nothingToEvict bool           // the last eviction pass needed space but freed none
 	changed        work.Broadcast // notified when space may have become available
@@ -91,7 +91,7 @@ func (b *budget) crowded() (s space, left int64, crowded bool) {
 	return s, left, left < s.total()/crowdedDivisor
 }
 
-// configuredLimit returns the limit in bytes that applies if no other files use the file system.
+// configuredLimit returns the limit in bytes as it would be with no other files on the file system.
 func (b *budget) configuredLimit() int64 {
 	s, err := b.space()
 	if b.limit.Percent == 0 || err != nil {
@@ -147,7 +147,7 @@ func (b *budget) reserveSpare(n int64) bool {
 	return spare
 }
 
-// waitLocked temporarily releases b.mu and reports whether space changed before the deadline.
+// waitLocked requests eviction for n bytes, unlocks b.mu to wait, and returns false on timeout.
 func (b *budget) waitLocked(n int64, deadline <-chan time.Time) bool {
 	b.requested += n
 	changed := b.changed.Wait()
@@ -185,7 +185,7 @@ func (b *budget) release(reserved, written int64) {
 }
 
 // beginCommit marks n reserved bytes as being committed. They briefly count as both used and
-// reserved, which must not trigger eviction. Call done after releasing them.
+// reserved, which must not trigger eviction. Call done after releasing the reservation.
 func (b *budget) beginCommit(n int64) (done func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

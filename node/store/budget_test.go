@@ -110,8 +110,7 @@ func TestReserveWaitsForRoom(t *testing.T) {
 	})
 }
 
-// While nothing can be evicted, a writer that waits for another writer's reservation must not
-// request eviction in a loop.
+// Nothing can be evicted, so the second reservation has to wait until the first is released.
 func TestWaitingReservationDoesNotRequestEvictionInALoop(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -16,8 +16,8 @@ import (
 	"github.com/ringmod/ringmod/internal/table/codec"
 )
 
-// Stale is an object that is due for a check or an audit. Checked is the time of the last one, or
-// else the time at which the object was stored.
+// Stale is an object that is due for a scrub (Check) or an audit (comparison with upstream).
+// Checked is the time of the last one, or else the time at which the object was stored.
 type Stale struct {
 	Entry
 	Checked time.Time
@@ -145,8 +145,8 @@ func (d *Disk) verifyFile(ctx context.Context, name, path string, pace func(int,
 	return err
 }
 
-// SetAside quarantines an object, if it exists, that matches its index entry but has been proven
-// wrong. No Loss is recorded, so different content can replace it.
+// SetAside quarantines an object, if it exists, that matches its index entry but not, say, the
+// checksum database. No Loss is recorded, so different content can replace it.
 func (d *Disk) SetAside(ctx context.Context, name string, cause error) error {
 	path, release, err := d.lockPath(ctx, "check", name)
 	if err != nil {

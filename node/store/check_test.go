@@ -108,7 +108,8 @@ func TestCheckStopsOnCallbackErrorOrCancellation(t *testing.T) {
 	}
 }
 
-// Check times must also survive a restart and be deleted with their object.
+// The test also verifies that the time of an object's last check survives a restart and is deleted
+// with the object.
 func TestUncheckedReturnsLeastRecentlyCheckedObjectsFirst(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
@@ -122,7 +123,7 @@ func TestUncheckedReturnsLeastRecentlyCheckedObjectsFirst(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := d.Checked(day(-5), "a/0"); err != nil { // earlier than the commit, so it is ignored
+	if err := d.Checked(day(-5), "a/0"); err != nil { // before the object was stored, so the commit time counts as its last check
 		t.Fatal(err)
 	}
 	d.Close()

@@ -40,7 +40,7 @@ type record struct {
 
 func chunks(size int64) int64 { return (size + chunkSize - 1) / chunkSize }
 
-// sealHeads holds the buffers of sealSum, which would otherwise allocate for every row of a scan.
+// sealHeads pools the buffers of sealSum, which would otherwise allocate for every row of a scan.
 var sealHeads = sync.Pool{New: func() any { return new([]byte) }} //nolint:gochecknoglobals // a pool
 
 func sealSum(bucket, name string, payload []byte) uint32 {

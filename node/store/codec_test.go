@@ -91,7 +91,8 @@ func FuzzDocument(f *testing.F) {
 	})
 }
 
-// FuzzBranchPage checks that tree validation terminates and does not crash on arbitrary pages.
+// FuzzBranchPage checks that validating the index's B+ tree neither hangs nor crashes on arbitrary
+// pages.
 func FuzzBranchPage(f *testing.F) {
 	pages := make([]byte, 3*256)
 	for _, at := range []int{256, 512} { // two pages that point to each other

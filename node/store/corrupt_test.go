@@ -187,7 +187,7 @@ func TestMissingOrCorruptIndexIsRebuiltFromTheFiles(t *testing.T) {
 func TestOpenAddsAnUnindexedFileToTheIndexOnlyIfItIsValid(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
-	eventually(t, "the initial index rebuild is complete", d.complete) // the rebuild would adopt the files too
+	eventually(t, "the initial index rebuild is complete", d.complete) // otherwise the rebuild could index the files before Open does
 	good, bad := "example.com/a/@v/v1.0.0.mod", "example.com/a/@v/v1.0.1.mod"
 	if err := os.MkdirAll(filepath.Dir(file(d, good)), 0o777); err != nil {
 		t.Fatal(err)

@@ -23,8 +23,8 @@ func TestCrashDuringCommitLeavesACompleteObjectOrNone(t *testing.T) {
 	older, newer := content("old", 300_000), content("new", 200_000)
 	tests := []struct {
 		step     string
-		fresh    string // expected content if the name was new; "" means absent
-		replaced string // expected content if the commit was replacing older
+		fresh    string // expected content if the object did not exist before; "" means absent
+		replaced string // expected content if the commit was replacing an existing object; "" means absent
 	}{
 		{"written", "", older},
 		{"synced", "", older},

@@ -22,7 +22,7 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 )
 
-// format is the data directory's layout version. Increment it if older releases would damage it.
+// format is the data layout version. Increment it if older releases would damage the directory.
 const format = 1
 
 // DiskConfig configures a Disk.
@@ -41,18 +41,19 @@ type DiskConfig struct {
 	Purged func(name string) bool
 	// Class returns the eviction class of a module file. If nil, all module files are Public.
 	Class func(name string) Class
-	// Archive is the URL of the archive, if any. Objects not yet reported to Archived are evicted
-	// only if writes would otherwise fail, and never if they are Private.
+	// Archive is the URL of the archive, if any. Objects not yet passed to Disk.Archived are
+	// evicted only if writes would otherwise fail, and never if they are Private.
 	Archive string
-	// Archiving is optionally called when unarchived files hold up eviction. It should request that
-	// they be archived now, and report whether eviction should wait for that. It must not block.
+	// Archiving, if set, is called when only unarchived files are left to evict. It should request
+	// that they be archived now, and report whether eviction should wait for that. It must not
+	// block.
 	Archiving func() bool
 	// Place assigns objects to partitions for Sums and Keys. It must always return the same result
 	// for a name. If nil, no object is in a partition.
 	Place Place
 	// Fault optionally injects errors in simulations. It is called before each write step and
-	// before the read steps "open", "check" and "pulse". Its error is handled like one from the
-	// operating system.
+	// before the read steps "open", "check" and "pulse" (the read probe). Its error is handled like
+	// one from the operating system.
 	Fault func(step string) error
 	// Logger is optional.
 	Logger *slog.Logger
@@ -116,7 +117,7 @@ type Disk struct {
 	recentlyEvicted evictedNames
 
 	unarchived     atomic.Int64              // objects evicted before they were archived
-	lastUnarchived atomic.Pointer[time.Time] // time of the last such eviction
+	lastUnarchived atomic.Pointer[time.Time] // when an object was last evicted before it was archived
 	awaitingSince  time.Time                 // when writers started waiting for the archive; used only by evictLoop
 
 	names    work.KeyLock // per object name; held while the file and its index entry may disagree
@@ -303,7 +304,8 @@ func (d *Disk) step(name string) error {
 	return nil
 }
 
-// createTemp, unlike os.CreateTemp, uses a mode that lets other users read the committed object.
+// createTemp creates a temporary file in subdir. Unlike with os.CreateTemp, other users can read
+// it.
 func (d *Disk) createTemp(subdir string) (*os.File, error) {
 	if err := d.step("create"); err != nil {
 		return nil, err

@@ -19,7 +19,7 @@ type Class uint8
 // The classes, in eviction order. Objects that are not part of a module version, such as checksum
 // database records, are Lasting.
 const (
-	Orphaned Class = iota // now belongs to other nodes
+	Orphaned Class = iota // this node is no longer a replica of it
 	Public
 	Private // may not be available anywhere else
 	Lasting // small, and needed to verify other objects
@@ -102,7 +102,7 @@ func (d *Disk) evict(ctx context.Context) {
 		if need == 0 {
 			return
 		}
-		if d.hot.shed(need) > 0 { // recompute the excess, which may be gone now
+		if d.hot.shed(need) > 0 { // hot copies are dropped first; recompute the excess afterwards
 			d.budget.evicted(true)
 			continue
 		}
@@ -110,7 +110,7 @@ func (d *Disk) evict(ctx context.Context) {
 		if ctx.Err() != nil || errors.Is(err, errAwaitingArchive) {
 			return
 		}
-		for _, v := range stuck { // pin them so that the next round picks other versions
+		for _, v := range stuck { // exclude them from eviction, so that the next round picks other versions
 			pinned = append(pinned, v.name)
 			d.uses.pin(v.name)
 		}
@@ -210,7 +210,7 @@ func (d *Disk) evictAll(ctx context.Context, names []string) error {
 	return err
 }
 
-// archiveWait, which must be below reserveTimeout, delays the eviction of unarchived files.
+// archiveWait is how long blocked writers wait for archiving. It must be below reserveTimeout.
 const archiveWait = 3 * time.Second
 
 var errAwaitingArchive = errors.New("waiting for files to be archived")
@@ -355,8 +355,8 @@ func (v *version) add(other *version) {
 	}
 }
 
-// isEvictable reports whether v is neither pinned nor both private and unarchived. As a side
-// effect, it sets v's class and adds its unsaved uses.
+// isEvictable reports whether v may be evicted: it is not pinned, as during a write, and not an
+// unarchived private version. As a side effect, it sets v's class and adds its unsaved uses.
 func (d *Disk) isEvictable(v *version) bool {
 	unsaved, pinned := d.uses.get(v.name)
 	// Cap the score, so that uses recorded while the clock was ahead do not protect v forever.
@@ -368,7 +368,7 @@ func (d *Disk) isEvictable(v *version) bool {
 	return !pinned && !(v.unarchived && v.class == Private)
 }
 
-// maxScore caps a score, relative to scoreAt(now), at about a million (2^20) uses.
+// maxScore caps a version's weighted use count at about a million (2^maxScore) as of now.
 const maxScore = 20
 
 type evictedCount struct{ objects, bytes atomic.Int64 }
@@ -378,7 +378,7 @@ type evictionRecord struct {
 	unused time.Duration
 }
 
-// recordEviction ignores orphans, whose idle time does not show whether the disk is too small.
+// recordEviction notes how long v was unused. It skips orphans, which are evicted even if in use.
 func (d *Disk) recordEviction(v *version) {
 	if v.class != Orphaned {
 		d.lastEviction.Store(&evictionRecord{time.Now(), max(0, time.Since(v.used))})

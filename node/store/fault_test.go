@@ -25,7 +25,7 @@ func TestWriteErrorMakesTheDiskReadOnlyUntilAProbeSucceeds(t *testing.T) {
 		for _, failing := range []string{"create", "write", "written", "synced", "folders"} {
 			t.Run(fmt.Sprintf("%s %v", failing, errno), func(t *testing.T) {
 				t.Parallel()
-				d := openLimited(t, t.TempDir(), 2<<20) // smaller than the free space that a full disk needs to recover, which must not prevent recovery
+				d := openLimited(t, t.TempDir(), 2<<20) // the limit is less than the free space normally required to become writable again, which must not prevent recovery
 				mustCommit(t, d, name, older)
 				var broken atomic.Bool
 				broken.Store(true)
@@ -131,7 +131,7 @@ func newFaultyDisk(t *testing.T) *faultyDisk {
 	return d
 }
 
-// inject runs do at the given step. A nil do removes the fault.
+// inject makes the disk call do at the given I/O step. If do is nil, the fault is removed.
 func (d *faultyDisk) inject(step string, do func() error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -210,8 +210,8 @@ func TestProbesDetectFailingOrHungDisksAndTheirRecovery(t *testing.T) {
 	}
 }
 
-// The test holds the name's lock, as a slow commit would. Open must wait and report progress,
-// unless the disk is found dead.
+// The test holds the object's lock, as a slow commit would. Open must wait and call the progress
+// callback, unless a probe finds the disk unreadable.
 func TestOpenReportsProgressWhileWaitingForACommit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -315,8 +315,8 @@ func TestDiskIsReadOnlyWhileOtherFilesFillTheFileSystem(t *testing.T) {
 	mustCommit(t, d, "a/3", "x")
 }
 
-// On a hung disk, the first Open of an unindexed name fails after Patience, and later ones fail
-// immediately. Open of an indexed object waits for the disk.
+// On a hung disk, the first Open of a name that is not in the index times out after a second
+// (Patience), and later ones fail immediately. Open of an indexed object waits for the disk.
 func TestOpenOfAnUnindexedNameFailsFastOnAHungDisk(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -347,7 +347,7 @@ func TestOpenOfAnUnindexedNameFailsFastOnAHungDisk(t *testing.T) {
 		if took, err := timeOpen(name); took != 5*time.Second || err != nil {
 			t.Errorf("indexed object: %v after %v", err, took)
 		}
-		synctest.Wait() // let the overdue open finish
+		synctest.Wait() // let the disk operation of the Open that timed out finish
 		if took, err := timeOpen("example.com/new/@v/v1.0.0.zip"); took != 0 || !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("after recovery: %v after %v", err, took)
 		}

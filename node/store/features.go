@@ -7,19 +7,19 @@ import (
 	"github.com/ringmod/ringmod/node/internal/indexorder"
 )
 
-// These wrappers are part of the public API. New features use Disk.Tables instead.
+// The following wrappers exist because they are public API. New features use Disk.Tables directly.
 
-// First is a module version (Version, as MODULE@VERSION) and when the cluster first had it (Time, in
-// Unix microseconds).
+// First is an entry of the module index: a version, as MODULE@VERSION, and the Time at which the
+// cluster first cached it, in Unix microseconds.
 type First = indexorder.Entry
 
-// FirstTimes returns the time of each version, or 0 if it is unknown.
+// FirstTimes returns when the cluster first cached each version, or 0 if that is unknown.
 func (d *Disk) FirstTimes(versions ...string) (times []int64, err error) {
 	return indexorder.Times(d.Tables(), versions...)
 }
 
-// Firsts returns up to limit versions in time order, and the time at which to continue, or 0 at the
-// end. limit must exceed the number of versions that share a time.
+// Firsts returns up to limit versions in time order, starting at time from. next is where to
+// continue, or 0 at the end. limit must exceed the number of versions that share a time.
 func (d *Disk) Firsts(from int64, limit int) (all []First, next int64, err error) {
 	return indexorder.Scan(d.Tables(), from, limit)
 }

@@ -81,7 +81,7 @@ func (d *Disk) Dead() error {
 	return nil
 }
 
-// WatchHealth passes ReadOnly and Dead to notify now and after each change, until ctx is done.
+// WatchHealth calls notify(d.ReadOnly(), d.Dead()) now and after each change, until ctx is done.
 func (d *Disk) WatchHealth(ctx context.Context, notify func(readOnly, dead error)) {
 	for ctx.Err() == nil {
 		changed := d.health.changed.Wait()
@@ -96,7 +96,7 @@ func (d *Disk) WatchHealth(ctx context.Context, notify func(readOnly, dead error
 // Trouble describes a problem with the disk and its fix for an operator, or returns "".
 func (d *Disk) Trouble() string { return joinProblem(d.problem()) }
 
-// joinProblem formats one line, which older peers split at the first colon.
+// joinProblem formats "problem: fix", which peers on older releases split at the first colon.
 func joinProblem(problem, fix string) string {
 	if problem == "" {
 		return ""
@@ -172,7 +172,7 @@ func (d *Disk) markDead(cause error) {
 // errCrowdedOut is the cause of read-only mode when other files leave no space for the cache.
 var errCrowdedOut = fmt.Errorf("other files fill the file system: %w", syscall.ENOSPC)
 
-// probeLoop tests writing and reading. A hung probe delays the next round, but not Close.
+// probeLoop periodically tests writes and reads. A hung probe delays the next round, but not Close.
 func (d *Disk) probeLoop(ctx context.Context) {
 	for work.Sleep(ctx, probeInterval) == nil {
 		var wg sync.WaitGroup
@@ -268,7 +268,8 @@ func (d *Disk) probeWrite() error {
 	return d.index.put(bucketState, "probe", nil)
 }
 
-// checkFreeSpace returns ENOSPC if the disk was full and would immediately fill up again.
+// checkFreeSpace returns ENOSPC if cause says the disk was full and too little has been freed
+// since.
 func (d *Disk) checkFreeSpace(cause error) error {
 	if !isFull(cause) {
 		return nil

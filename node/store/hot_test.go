@@ -95,7 +95,8 @@ func TestHotCopiesAreDeletedOnRestart(t *testing.T) {
 	}
 }
 
-// The hot area uses at most an eighth of the limit, and evicts its least recently used copies.
+// Hot copies use at most an eighth of the disk limit, and the least recently used are evicted
+// first.
 func TestSpaceForHotCopiesIsBounded(t *testing.T) {
 	t.Parallel()
 	d := openLimited(t, t.TempDir(), 8<<20)

@@ -14,7 +14,7 @@ import (
 	"github.com/ringmod/ringmod/internal/sysfile"
 )
 
-// The store's own buckets. bucketState has keyComplete while every object has an index entry.
+// The store's own buckets. keyComplete is set in bucketState while every object has an index entry.
 const (
 	bucketObjects   = "objects"
 	bucketDocuments = "documents"
@@ -92,7 +92,7 @@ func (ix *index) close() error {
 	return guard(ix.file.bolt.Close)
 }
 
-// readOne decodes one value, as a rowDecoder does. A missing or corrupt one yields fs.ErrNotExist.
+// readOne reads and decodes one value. It returns fs.ErrNotExist if that is missing or corrupt.
 func readOne[T any](ix *index, bucket, name string, decode func(name string, payload []byte) (T, error)) (value T, err error) {
 	err = ix.view(func(s *snapshot) (err error) {
 		payload := s.get(bucket, name)
@@ -149,7 +149,7 @@ func (ix *index) transact(writes []*indexWrite) error {
 	}
 }
 
-// view runs fn in a read transaction, and again if the file is replaced because it is corrupt.
+// view runs fn in a read transaction. If the file proves corrupt, fn runs again on its replacement.
 func (ix *index) view(fn func(*snapshot) error) error {
 	return ix.withFile(func(f *indexFile) error { return f.view(fn) })
 }
@@ -275,7 +275,7 @@ type snapshot struct {
 	validated map[string]*bolt.Bucket // buckets whose branch pages have all been checked
 }
 
-// has reports false for a table that has not been created.
+// has reports whether a bucket exists. It is false only for a table that has never been written.
 func (s *snapshot) has(bucket string) bool { return !isNewTable(s.tx, bucket) }
 
 // get returns a payload, valid only during the transaction, or nil if it is missing or corrupt.

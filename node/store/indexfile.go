@@ -182,7 +182,7 @@ func (f *indexFile) apply(batch []*indexWrite) error {
 	})
 }
 
-// isNewTable reports whether bucket is an uncreated table. Missing ownBuckets mean corruption.
+// isNewTable reports whether bucket is a table not yet created. It is false for all ownBuckets.
 func isNewTable(tx *bolt.Tx, bucket string) bool {
 	return !slices.Contains(ownBuckets, bucket) && tx.Bucket([]byte(bucket)) == nil
 }

@@ -48,8 +48,8 @@ func (c inventoryNodes) Conn(id string) (grpc.ClientConnInterface, error) { retu
 
 func benchModule(i int) string { return fmt.Sprintf("code.example/owner%05d/repository", i) }
 
-// newInventory returns three nodes with two replicas of each version. A module has ten versions,
-// of which three are in use.
+// newInventory returns three nodes that together store two replicas of each version. Each module
+// has ten versions, of which three were downloaded today.
 func newInventory(b *testing.B, versions int) inventoryNodes {
 	b.Helper()
 	ids, nodes := []string{"a", "b", "c"}, inventoryNodes{}
@@ -96,12 +96,12 @@ func liveHeap() float64 {
 	return float64(stats.HeapAlloc) / 1e6
 }
 
-// BenchmarkInventory measures queries over three nodes in one process.
+// BenchmarkInventory measures ListVersions queries across three in-process nodes.
 func BenchmarkInventory(b *testing.B) {
 	for _, versions := range []int{10_000, 100_000} {
 		b.Run(fmt.Sprint(versions), func(b *testing.B) {
 			nodes := newInventory(b, versions)
-			var advised []string // 1,500 modules, of which a fifth are in the inventory
+			var advised []string // 1,500 modules with vulnerability advisories, of which a fifth are cached
 			for i := range 300 {
 				path := benchModule(i * versions / 3000)
 				advised = append(advised, path, path+"/a", path+"/b", path+"/c", path+"/d")

@@ -18,7 +18,8 @@ func journalFiles(t *testing.T, d *Disk) []string {
 	return files
 }
 
-// restartWithDrafts journals drafts, closes the disk without committing them and reopens it.
+// restartWithDrafts writes drafts to the journal, closes the disk without committing them and
+// reopens it.
 func restartWithDrafts(t *testing.T, dir string, drafts ...Draft) *Disk {
 	t.Helper()
 	d := openPartitioned(t, dir)
@@ -57,7 +58,7 @@ func TestJournaledButUncommittedObjectsSurviveARestart(t *testing.T) {
 	}
 }
 
-// A power failure or a full disk can leave a draft truncated or corrupt.
+// A power failure or a full disk can leave a journal entry truncated or corrupt.
 func TestCorruptJournalEntriesAreSkipped(t *testing.T) {
 	t.Parallel()
 	for name, damage := range map[string]func([]byte) []byte{

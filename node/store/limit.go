@@ -28,8 +28,8 @@ var units = map[string]float64{ //nolint:gochecknoglobals // constant
 	"ki": 1 << 10, "mi": 1 << 20, "gi": 1 << 30, "ti": 1 << 40,
 }
 
-// A comma is a decimal separator unless exactly three digits follow it. Underscores may separate
-// groups of three digits.
+// In a size, a comma is a decimal separator unless exactly three digits follow it. Underscores may
+// separate groups of three digits.
 var (
 	decimalComma = regexp.MustCompile(`^(\d+),(\d{1,2}|\d{4,})(\D|$)`)
 	digitGroups  = regexp.MustCompile(`^\d{1,3}(_\d{3})+(\D|$)`)

@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// A child process holds a copy of the lock's descriptor between fork and exec.
+// The duplicate simulates a child process, which holds a copy of the lock file's descriptor between
+// fork and exec.
 func TestCloseUnlocksDespiteADuplicatedDescriptor(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

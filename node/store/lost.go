@@ -9,8 +9,8 @@ import (
 	"github.com/ringmod/ringmod/internal/table/codec"
 )
 
-// ErrDiffers means that a commit was refused because its content differs from the recorded content
-// of the lost object that it would replace.
+// ErrDiffers means that a commit was refused because it would replace a quarantined object (a Loss)
+// with content that differs from that object's recorded hash.
 var ErrDiffers = errors.New("content differs from the recorded hash of the quarantined copy")
 
 // Loss is an object that was quarantined as corrupt and has not been stored again.

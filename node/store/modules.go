@@ -28,7 +28,7 @@ func (d *Disk) Modules(ctx context.Context, visit func(path string) bool) error 
 }
 
 // ModulesFrom returns the escaped paths of the first limit modules that have an object whose name
-// is at least from. It reads one name per module.
+// sorts at or after from. It reads one name per module.
 func (d *Disk) ModulesFrom(from string, limit int) (paths []string, err error) {
 	if err := d.Dead(); err != nil {
 		return nil, err
@@ -60,8 +60,8 @@ type Version struct {
 	ZipStored time.Time // zero without a zip
 }
 
-// Versions returns the stored versions of each escaped module path, including purged versions
-// that have not been deleted yet. It does not count as a use.
+// Versions returns the stored versions of each escaped module path, including purged versions that
+// have not been deleted yet. The call does not count as a use for eviction.
 func (d *Disk) Versions(paths ...string) (all [][]Version, err error) {
 	if err := d.Dead(); err != nil || len(paths) == 0 {
 		return nil, err
@@ -116,6 +116,6 @@ func moduleOf(name string) (path, next string) {
 	if path, _, ok := strings.Cut(name, "/@v/"); ok {
 		return path, path + "/@v0" // '0' is the byte after '/'
 	}
-	first, _, _ := strings.Cut(name, "/") // sumdb
+	first, _, _ := strings.Cut(name, "/") // a name without a module, such as sumdb/...
 	return "", first + "0"
 }

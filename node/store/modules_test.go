@@ -32,7 +32,7 @@ func TestModulesVisitsEachModuleOnce(t *testing.T) {
 	}
 }
 
-// BenchmarkModules lists the modules of a million objects.
+// BenchmarkModules measures listing the module paths in an index of a million objects.
 func BenchmarkModules(b *testing.B) {
 	d := openTest(b, b.TempDir())
 	var writes []*indexWrite

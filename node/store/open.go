@@ -46,8 +46,8 @@ func (d *Disk) Open(ctx context.Context, name string) (*Object, error) {
 	return o, nil
 }
 
-// openSlow locks the name and opens a file that is missing or needs verification. If a complete
-// index has no entry for it, it is probably missing, so the caller waits only briefly for the disk.
+// openSlow locks the name and opens a file that is missing or needs verification. A file with no
+// entry in a complete index is probably missing, so then it waits only briefly for the disk.
 func (d *Disk) openSlow(ctx context.Context, name, path string) (*Object, error) {
 	_, err := d.record(name)
 	likelyMiss := errors.Is(err, fs.ErrNotExist) && d.complete()
@@ -68,8 +68,8 @@ func (d *Disk) openSlow(ctx context.Context, name, path string) (*Object, error)
 	return open()
 }
 
-// lockForOpen locks name, unless the disk is dead or, for a likely miss, opens are overdue. It
-// reports progress while it waits, because a commit may hold the lock during a slow fsync.
+// lockForOpen locks name. It fails if the disk is dead or, if likelyMiss is set, an earlier open is
+// still hung. It reports progress while waiting, as a commit may hold the lock for a slow fsync.
 func (d *Disk) lockForOpen(ctx context.Context, name string, likelyMiss bool) (release func(), err error) {
 	checkDisk := func() error {
 		if likelyMiss && d.health.overdue.Load() > 0 {
@@ -118,8 +118,8 @@ func (d *Disk) lockPath(ctx context.Context, op, name string) (path string, rele
 	return path, release, err
 }
 
-// openChecked opens a file that has a valid cached verification, or returns nil. It needs no lock,
-// because entry and identity are cached together: a race yields nil or the previous object.
+// openChecked opens a file that has a valid cached verification, or returns nil. It needs no lock:
+// the index entry and file identity are cached together, so a race yields nil or the old object.
 func (d *Disk) openChecked(name, path string) *Object {
 	c, ok := d.checked.lookup(name)
 	if !ok {
@@ -160,8 +160,8 @@ type smallReader struct{ *bytes.Reader }
 
 func (smallReader) Close() error { return nil }
 
-// openUnchecked opens a file and verifies it against its index entry, or adopts it if it has none.
-// The caller must have locked the name.
+// openUnchecked opens a file and verifies it against its index entry or, if it has none, inspects
+// and indexes it. The caller must have locked the name.
 func (d *Disk) openUnchecked(ctx context.Context, name, path string) (*Object, error) {
 	if d.purged(name) { // an index rebuild can find purged files
 		return nil, errors.Join(notExist(name), d.removePurged(name))
@@ -217,7 +217,7 @@ func (d *Disk) record(name string) (*record, error) {
 	return readOne(d.index, bucketObjects, name, decodeRecord)
 }
 
-// verifyOrAdopt verifies or adopts f and caches the result. It retries if f changes meanwhile.
+// verifyOrAdopt verifies f, indexing it if needed, and caches the result. It retries if f changes.
 func (d *Disk) verifyOrAdopt(ctx context.Context, name string, f *os.File) (*record, error) {
 	for range 3 {
 		start := time.Now()

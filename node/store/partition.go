@@ -79,7 +79,7 @@ type partitionSums struct {
 	partition Place       // if nil, no object is in a partition
 	counted   atomic.Bool // the initial count is complete
 
-	// countMu serializes writes with the pages of the initial count, until counted is set.
+	// countMu keeps writes from overlapping a step of the initial count, until counted is set.
 	countMu sync.Mutex
 	next    []byte // first name that has not been counted yet
 
@@ -234,7 +234,7 @@ func (f *indexFile) countPage() (missing []*indexWrite, err error) {
 	return missing, err
 }
 
-// count adds an object to its Sum and returns its key, or nil if it has no partition or is corrupt.
+// count adds an object to its Sum and returns its bucketKeys key, or nil if it is not counted.
 func (s *partitionSums) count(name string, value []byte) (at []byte) {
 	p, fixed := s.partition(name)
 	e, err := unsealEntry(name, value)

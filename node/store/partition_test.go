@@ -18,7 +18,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// placeTest assigns names that end in 0 to 7 to that partition.
+// placeTest uses a name's last digit, 0 to 7, as its partition. Other names have no partition.
 func placeTest(name string) (int, bool) {
 	last := name[len(name)-1]
 	if last < '0' || last > '7' {
@@ -55,7 +55,7 @@ func mustKeys(t testing.TB, d *Disk, p int) []Key {
 	return keys
 }
 
-// The test also restarts with an index that lacks some or all keys, and without an index.
+// The cases cover an intact index, one that lacks some or all partition keys, and a deleted index.
 func TestPartitionSumsAndKeysAreUnchangedAfterARestart(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
@@ -125,7 +125,7 @@ func changeIndex(t *testing.T, path string, change func(*bolt.Tx) error) {
 	}
 }
 
-// Older ringmod versions remove an object without removing its key.
+// Older ringmod versions remove an object's index entry without removing its partition key.
 func TestPartitionKeysOfRemovedObjectsAreNotListed(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -175,8 +175,8 @@ func TestWritesWhilePartitionSumsAreFirstComputedAreCountedOnce(t *testing.T) {
 	}
 }
 
-// fillIndex adds n index entries without files. It also commits one real object and dates the
-// others an hour earlier, so that dropOrphans ignores them at the next startup.
+// fillIndex commits one real object and adds n index entries without files. Those are dated an hour
+// earlier, so that the next startup does not delete them: dropOrphans checks only recent entries.
 func fillIndex(t testing.TB, d *Disk, n int) {
 	t.Helper()
 	mustCommit(t, d, fmt.Sprintf("m%06d/0", n), "x")
@@ -276,7 +276,7 @@ func TestHasRoomIsFalseOnAFullOrReadOnlyDisk(t *testing.T) {
 		commitVersion(t, d, fmt.Sprintf("example.com/m%d/@v/v1.0.0", i), 100_000)
 	}
 	waitForEviction(t, d)
-	for i := 40; d.HasRoom(); i++ { // eviction may have overshot lowWatermark
+	for i := 40; d.HasRoom(); i++ { // eviction may have freed enough space for HasRoom to be true, so fill the disk again
 		commitVersion(t, d, fmt.Sprintf("example.com/m%d/@v/v1.0.0", i), 100_000)
 	}
 	waitForEviction(t, d)

@@ -26,7 +26,7 @@ type pending struct {
 	failed   error       // first error from Write or Reserve
 	reserved int64       // bytes reserved in the budget; 0 once released
 	written  int64       // reserved bytes that have been written
-	survives atomic.Bool // see Survive
+	survives atomic.Bool // whether the file is committed after a crash; see Survive
 
 	sumMu sync.Mutex // held to modify sum, and by readers to access it
 
@@ -47,7 +47,7 @@ func (d *Disk) Create(name string) (Pending, error) {
 	return d.begin(&pending{name: name, path: path}, "tmp")
 }
 
-// begin creates p's temporary file in a subdirectory of the data directory and pins its version.
+// begin creates p's temporary file in subdir and protects its module version from eviction.
 func (d *Disk) begin(p *pending, subdir string) (Pending, error) {
 	err := d.ReadOnly()
 	if d.purged(p.name) {
@@ -223,7 +223,7 @@ func (p *pending) Commit(proof Proof) (Entry, error) {
 	return Entry{}, fmt.Errorf("committing %s: %w", p.name, p.disk.checkWriteError(err))
 }
 
-// crash is the error with which tests stop a commit without cleanup.
+// crash is an error that tests inject to stop a commit without cleanup, as a real crash would.
 type crash struct{}
 
 func (*crash) Error() string { return "crash" }

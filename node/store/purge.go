@@ -129,7 +129,7 @@ func (d *Disk) lockAll(ctx context.Context, names []string) (release func(), err
 }
 
 // removeLocked is removeAll for a caller that has locked the names. It deletes files before
-// entries, because a file that a crash left without an entry would be adopted again.
+// entries, because a file that a crash left without an entry would be indexed again.
 func (d *Disk) removeLocked(names []string, buckets ...string) error {
 	dirs := map[string]bool{}
 	var writes []*indexWrite

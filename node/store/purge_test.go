@@ -38,7 +38,7 @@ func matchAll(string) bool { return true }
 func TestPurgeRemovesEverythingWithThePrefix(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
-	eventually(t, "the initial index rebuild is complete", d.complete) // the rebuild would adopt the unindexed file
+	eventually(t, "the initial index rebuild is complete", d.complete) // otherwise the rebuild could index the file that must stay unindexed
 	names := []string{"a.b/c/@v/v1.0.0.mod", "a.b/c/@v/v1.0.0.zip", "a.b/c/@v/v2.0.0.zip", "a.b/cc/@v/v1.0.0.zip"}
 	for _, name := range names {
 		mustCommit(t, d, name, content(name, 100))
@@ -185,8 +185,8 @@ func testPurged(t *testing.T, d purgeable, b *purgeList) {
 	put()
 }
 
-// The purge starts after the commit's first check, so its removal could miss the new file. The
-// commit itself must clean up.
+// The purge starts after the commit has checked that the name is not purged, so it could miss the
+// new file. The commit itself must delete it.
 func TestPurgeDuringCommitLeavesNoFileOrEntry(t *testing.T) {
 	t.Parallel()
 	const name = "a.b/c/@v/v1.0.0.zip"

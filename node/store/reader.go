@@ -59,7 +59,7 @@ func (d *Disk) verified(name string, f *os.File, want checksums) *verifiedFile {
 //
 //nolint:contextcheck,nolintlint // reads have no context, and the quarantine must outlive a canceled request
 func (d *Disk) quarantineOpen(name string, f *os.File, cause error) {
-	d.checked.Remove(name) // if the lock is busy, the next Open finds the damage
+	d.checked.Remove(name) // if the name cannot be locked in time, the next Open detects the corruption
 	ctx, cancel := context.WithTimeout(context.Background(), Patience)
 	defer cancel()
 	path, release, err := d.lockPath(ctx, "read", name)
@@ -154,7 +154,7 @@ func (f *verifiedFile) readChunk(p []byte, off int64) (int, error) {
 	return copy(p, f.buf[skip:f.valid]), nil
 }
 
-// load fills p from off and checks that updating the CRC-32C prefix with p yields want.
+// load reads p at off. It fails unless the CRC-32C of p, continued from prefix, equals want.
 func (f *verifiedFile) load(p []byte, off int64, prefix, want uint32) error {
 	_, err := f.file.ReadAt(p, off)
 	switch {

@@ -11,7 +11,7 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 )
 
-// maxPause bounds the pause after each adopted object.
+// maxPause bounds the pause after each object that an index rebuild adds.
 const maxPause = time.Second
 
 // complete reports whether the index is marked as having an entry for every object.
@@ -46,7 +46,7 @@ func (d *Disk) rebuildLoop(ctx context.Context) {
 	}
 }
 
-// adoptAll adopts or quarantines every unindexed file. It sleeps about as long as it works, to
+// adoptAll indexes or quarantines every unindexed file. It sleeps about as long as it works, to
 // leave disk bandwidth for readers. Files that it has not reached yet count against the limit.
 func (d *Disk) adoptAll(ctx context.Context) (adopted int, err error) {
 	defer d.unindexed.Store(0)
@@ -79,8 +79,8 @@ func (d *Disk) walkUnindexed(ctx context.Context, visit func(name string, size i
 	})
 }
 
-// adoptOne opens an object and reports whether that succeeded. Unlike Open, it ignores a cached
-// verification, which would leave the object without an index entry.
+// adoptOne indexes a file by opening it, and reports whether that succeeded. Unlike Open, it
+// ignores a cached verification, which would leave the object without an index entry.
 func (d *Disk) adoptOne(ctx context.Context, name string) bool {
 	path, release, err := d.lockPath(ctx, "open", name)
 	if err != nil {
@@ -96,7 +96,7 @@ func (d *Disk) adoptOne(ctx context.Context, name string) bool {
 	return err == nil
 }
 
-// commitWindow is how long before the newest commit other commits may still have been in progress.
+// commitWindow is how much older than the newest entry an interrupted commit can be.
 const commitWindow = time.Minute
 
 // dropOrphans deletes recent index entries that have no file, at startup and whenever the disk

@@ -23,7 +23,7 @@ func TestSmallFileIsCachedUntilItChangesOnDisk(t *testing.T) {
 	wantCorrupt(t, d, name)
 }
 
-// This covers corruption that does not change the file's identity.
+// This covers corruption that leaves the file's inode, size and ctime unchanged.
 func TestSmallFileWithTheWrongSHA256IsNotServed(t *testing.T) {
 	t.Parallel()
 	d := openPartitioned(t, t.TempDir())

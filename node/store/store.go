@@ -44,7 +44,7 @@ type File interface {
 
 type unusedKey struct{}
 
-// Unused returns a context in which Open does not count as a use, as for replication.
+// Unused returns a context in which Open does not count as a use for eviction, as when replicating.
 func Unused(ctx context.Context) context.Context { return context.WithValue(ctx, unusedKey{}, true) }
 
 type progressKey struct{}
@@ -75,7 +75,7 @@ type Entry struct {
 	Size   int64 // in bytes
 	SHA256 [32]byte
 	Proof
-	Stored time.Time // when it was committed or adopted, by the local clock; see also Disk.Backdate
+	Stored time.Time // when it was committed or reindexed, by the local clock; see also Disk.Backdate
 }
 
 // Object is an open object. File is positioned at the start, and the caller must close it.
@@ -91,7 +91,7 @@ type Store interface {
 	// the object may or may not exist.
 	Open(ctx context.Context, name string) (*Object, error)
 	// Stat returns an object's entry without verifying its content. It returns fs.ErrNotExist for a
-	// missing object, and also for an unindexed file that Open would adopt.
+	// missing object, and also for an unindexed file that Open would verify and index.
 	Stat(name string) (Entry, error)
 	// Create starts writing an object, which becomes visible on Commit. Several writes may be
 	// pending for one name; the last Commit wins.

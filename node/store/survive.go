@@ -20,8 +20,8 @@ const markerSuffix = ".whole"
 // killed before Commit returns. Nothing is synced, so a power failure can still lose it. The caller
 // must still commit or abort p.
 //
-// A type that wraps a Pending must have the method Unwrap() Pending. If p does not lead to a Disk or
-// a Mem, the error wraps errors.ErrUnsupported.
+// A type that wraps a Pending must have the method Unwrap() Pending. If the innermost Pending was
+// not created by a Disk or a Mem, the error wraps errors.ErrUnsupported.
 func Survive(p Pending, proof Proof) error {
 	switch p := unwrap(p).(type) {
 	case *pending:

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// opaque wraps a Pending without exposing it.
+// opaque wraps a Pending and has no Unwrap method.
 type opaque struct{ Pending }
 
 // transparent is a third-party wrapper that has an Unwrap method.

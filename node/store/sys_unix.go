@@ -20,7 +20,7 @@ func spaceIn(st *syscall.Statfs_t) space {
 	return space{used: int64((st.Blocks - st.Bfree) * size), free: int64(st.Bavail * size)}
 }
 
-// allocated returns the disk space that a file occupies, which is below its size if it is sparse.
+// allocated returns the disk space that a file occupies, which may be less than its size.
 func allocated(info fs.FileInfo) int64 {
 	const block = 512
 	st := info.Sys().(*syscall.Stat_t) //nolint:errcheck // package os always returns this type here

@@ -12,7 +12,7 @@ import (
 	"github.com/ringmod/ringmod/internal/sysfile"
 )
 
-// full returns the errors of a full disk. Windows itself never returns the syscall constants.
+// full returns the errors that indicate a full disk. Windows never returns ENOSPC or EDQUOT.
 func full() []error {
 	return []error{syscall.ENOSPC, syscall.EDQUOT, windows.ERROR_DISK_FULL, windows.ERROR_HANDLE_DISK_FULL, windows.ERROR_DISK_QUOTA_EXCEEDED}
 }
@@ -35,10 +35,10 @@ func identityOf(info fs.FileInfo) identity {
 	return identity{inode: uint64(created), size: info.Size(), changed: info.ModTime()}
 }
 
-// readOnce does nothing, because Windows accepts this hint only when a file is opened.
+// readOnce does nothing, because Windows accepts caching hints only when a file is opened.
 func readOnce(*os.File) {}
 
-// uncache does nothing, because Windows bypasses the cache only for reads of whole sectors.
+// uncache does nothing, because Windows can bypass its file cache only for sector-aligned reads.
 func uncache(*os.File) {}
 
 func spaceOf(dir string) (space, error) {

@@ -12,11 +12,11 @@ import (
 	"github.com/ringmod/ringmod/internal/table"
 )
 
-// Tables returns the tables in which features keep their own records.
+// Tables returns key-value tables, stored in the index, in which other packages can keep records.
 func (d *Disk) Tables() table.DB { return tables{disk: d} }
 
-// tables implements table.DB with one index bucket per table. It takes no callbacks, because a
-// panic inside a transaction is treated as index corruption.
+// tables implements table.DB with one index bucket per table. Its methods take no callbacks,
+// because a caller's panic inside a transaction would be mistaken for index corruption.
 type tables struct {
 	disk           *Disk
 	ignoreReadOnly bool

@@ -20,8 +20,8 @@ type Usage struct {
 	Taken       int64 // bytes that count against Limit, including the index and reservations
 	Reserved    int64 // bytes reserved for writes in progress
 	Evicted     [numClasses]Eviction
-	LastEvicted time.Time     // when a version was last evicted, ignoring Orphaned ones; zero if none was
-	Unused      time.Duration // how long that version had been unused
+	LastEvicted time.Time     // time of the last eviction, not counting the Orphaned class; zero if there was none
+	Unused      time.Duration // how long the version evicted at LastEvicted had been unused
 	ReadOnly    bool          // the disk refuses writes
 	Hot         int64         // bytes of Taken that hot copies use
 	Dead        bool          // the disk is unreadable
@@ -30,7 +30,7 @@ type Usage struct {
 	Fix         string        // what the operator should do
 
 	EvictedUnarchived     int64     // objects that were evicted before they were archived
-	LastEvictedUnarchived time.Time // zero if there were none
+	LastEvictedUnarchived time.Time // time of the last such eviction; zero if there was none
 }
 
 // Eviction counts the objects and bytes evicted from one class.
@@ -41,7 +41,7 @@ func (u Usage) EvictedLately() bool {
 	return !u.LastEvicted.IsZero() && time.Since(u.LastEvicted) < time.Hour
 }
 
-// Spare returns ErrDead, ErrReadOnly or ErrFull if the disk cannot prefetch size bytes. A nearly
+// Spare returns ErrDead, ErrReadOnly or ErrFull if size bytes should not be prefetched. A nearly
 // full disk yields ErrFull unless the last evicted version had been unused for at least a day.
 func (u Usage) Spare(size int64) error {
 	const day = 24 * time.Hour
@@ -114,7 +114,7 @@ type total struct{ objects, bytes int64 }
 
 const keyTotal = "tally" // in bucketState
 
-// loadTotal loads the saved total, or recounts the entries and reports false if it is invalid.
+// loadTotal sets f.total. If no valid total is saved, it counts the entries and returns false.
 func (f *indexFile) loadTotal(tx *bolt.Tx) (found bool) {
 	payload, _ := unseal(bucketState, keyTotal, tx.Bucket([]byte(bucketState)).Get([]byte(keyTotal))) // nil if missing or corrupt
 	d := codec.Decoder{Rest: payload}
@@ -135,7 +135,7 @@ func (f *indexFile) saveTotal(tx *bolt.Tx, t total) error {
 	return f.bucket(tx, bucketState, keyTotal).Put([]byte(keyTotal), seal(bucketState, keyTotal, payload))
 }
 
-// replace returns the total after the sealed entry old is replaced by value. Either may be nil.
+// replace returns the total after the index value old is replaced by value. Either may be nil.
 func (t total) replace(old, value []byte) total {
 	if old != nil {
 		t.objects, t.bytes = t.objects-1, t.bytes-sizeIn(old)
@@ -146,8 +146,8 @@ func (t total) replace(old, value []byte) total {
 	return total{max(0, t.objects), max(0, t.bytes)}
 }
 
-// sizeIn returns the size in a sealed object entry. It skips the checksum, because an entry that
-// was counted must be subtracted even if it has since been corrupted.
+// sizeIn returns the object size recorded in an index value. It ignores the checksum, because an
+// entry that was counted must be subtracted even if it has since been corrupted.
 func sizeIn(value []byte) int64 {
 	d := codec.Decoder{Rest: value}
 	d.Version(objectVersion)

@@ -82,11 +82,11 @@ func versionOf(name string) string {
 }
 
 const (
-	maxUses          = 1 << 16 // limits the versions with unsaved uses
+	maxUses          = 1 << 16 // maximum number of versions with unsaved uses
 	useFlushInterval = time.Minute
 )
 
-// useTracker holds unsaved uses and the versions that are pinned against eviction.
+// useTracker holds the uses not yet saved in the index, and the versions protected from eviction.
 type useTracker struct {
 	flush func() // requests that the uses be saved; must not block
 
@@ -187,7 +187,7 @@ func (d *Disk) flushUses() error {
 	return err
 }
 
-// mergeUses returns the writes that save the uses of the versions that are still stored.
+// mergeUses returns the index writes that add unsaved to the saved uses, skipping deleted versions.
 func (d *Disk) mergeUses(unsaved map[string]useStats) (writes []*indexWrite, err error) {
 	err = d.index.view(func(s *snapshot) error {
 		writes = nil

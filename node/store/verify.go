@@ -68,7 +68,7 @@ func (b *buffers) get() *[chunkSize]byte {
 	return new([chunkSize]byte)
 }
 
-// read visits each chunk in the first size bytes of f. Read errors become a *badCopyError.
+// read calls visit for each chunk of f's first size bytes. Read errors become a *badCopyError.
 func (b *buffers) read(ctx context.Context, f *os.File, size int64, visit func(i int, chunk []byte) error) error {
 	buf := b.get()
 	defer b.pool.Put(buf)
@@ -120,8 +120,8 @@ type identity struct {
 	changed time.Time // the file's ctime
 }
 
-// ctimeGranularity exceeds the tick of a file system's clock. A file verified within this time of
-// its last change could change again without getting a new ctime.
+// ctimeGranularity is an upper bound on the resolution of file timestamps. A file verified within
+// this time of its last change could change again without getting a new ctime.
 const ctimeGranularity = 25 * time.Millisecond
 
 // checkedFile is a cached verification: the file with identity id matched record at the given time.
@@ -134,7 +134,7 @@ type checkedFile struct {
 
 const (
 	checkTTL   = 24 * time.Hour // how long a cached verification is valid
-	maxChecked = 1 << 16        // entries take about 300 bytes each, plus 4 per chunk
+	maxChecked = 1 << 16        // maximum number of cached verifications; each takes about 300 bytes, plus 4 per chunk
 )
 
 type checkedFiles struct {
@@ -146,8 +146,8 @@ func newCheckedFiles() checkedFiles {
 	return checkedFiles{c}
 }
 
-// remember caches c, unless the file changed too shortly before c.at for its ctime to be reliable.
-// c.at is when the verification started or, for a new file, when it was committed.
+// remember caches the verification c, unless the file changed within ctimeGranularity of c.at,
+// which is when the verification started or, for a new file, when it was committed.
 func (f checkedFiles) remember(c checkedFile) {
 	if c.at.Sub(c.id.changed) < ctimeGranularity {
 		f.Remove(c.Name)

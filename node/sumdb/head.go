@@ -23,8 +23,8 @@ type head struct {
 }
 
 // Latest returns the newest known signed tree head, exactly as the database sent it. It queries the
-// database if the last response is more than a minute old. If that fails, it returns the stored
-// head, unless there is none or the database's response was inconsistent.
+// database if the last response is over a minute old. If the query fails, it returns the stored
+// head, but returns the error if no head is stored or the response failed verification.
 func (d *DB) Latest(ctx context.Context) ([]byte, error) {
 	refreshErr := d.refresh(ctx, latestMaxAge)
 	if cause := context.Cause(ctx); cause != nil {
@@ -48,8 +48,8 @@ func (d *DB) Size(ctx context.Context) (int64, error) {
 	return d.head.Load().N, nil
 }
 
-// refresh fetches and merges the latest head, unless the last attempt succeeded within maxAge or
-// was made within minRefreshInterval.
+// refresh fetches and verifies the database's latest head, and keeps it if it is newer. It makes no
+// request if the last one succeeded within maxAge or was made within minRefreshInterval.
 func (d *DB) refresh(ctx context.Context, maxAge time.Duration) error {
 	_, err := d.shared(ctx, "latest", func(ctx context.Context) ([]byte, error) {
 		if ok, err := d.beginRefresh(maxAge); !ok {
@@ -79,8 +79,8 @@ func (d *DB) refresh(ctx context.Context, maxAge time.Duration) error {
 	return err
 }
 
-// beginRefresh reports whether to request the head now, and records the attempt if so. Otherwise it
-// also returns the result of the last request.
+// beginRefresh reports whether the head should be requested now, and if so records the attempt. If
+// not, it also returns the error of the last request.
 func (d *DB) beginRefresh(maxAge time.Duration) (bool, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -120,7 +120,7 @@ func (d *DB) open(msg []byte) (*head, error) {
 	return h, nil
 }
 
-// current returns the newest head, or the empty tree. The first call loads it from Config.Heads.
+// current returns the newest head, or an empty tree if none is known. It reads Config.Heads once.
 func (d *DB) current(ctx context.Context) (*head, error) {
 	if h := d.head.Load(); h != nil {
 		return h, nil
@@ -166,7 +166,7 @@ func (d *DB) merge(ctx context.Context, h *head) error {
 	}
 }
 
-// advance stores to as the newest head. It reports false if from is no longer the newest.
+// advance replaces the newest head, provided that it still equals from, and reports whether it did.
 func (d *DB) advance(ctx context.Context, from, to *head) bool {
 	d.headMu.Lock()
 	defer d.headMu.Unlock()
@@ -183,8 +183,8 @@ func (d *DB) advance(ctx context.Context, from, to *head) bool {
 	return true
 }
 
-// checkContains proves that older's tree is a prefix of newer's. It also stores the tiles at the
-// right edge of older at their width in newer, on which the package's replay guarantee depends.
+// checkContains proves that older's tree is a prefix of newer's. The proof also stores older's
+// partial tiles at their width in newer, which is needed to serve earlier lookups offline.
 func (d *DB) checkContains(ctx context.Context, newer, older *head) error {
 	if newer.Tree == older.Tree {
 		return nil

@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// A lookup takes one round trip for the record and one for all its tiles, whichever tree head it has.
+// A lookup takes one round trip for the record and one for all its tiles, whether the record's tree
+// head is older than, newer than or equal to the known one.
 func TestColdLookupTakesTwoRoundTrips(t *testing.T) {
 	t.Parallel()
 	const roundTrip = 200 * time.Millisecond

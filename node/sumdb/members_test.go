@@ -62,7 +62,8 @@ func TestLookupTriesMembersBeforeTheDatabase(t *testing.T) {
 	}
 }
 
-// Neither member may query the database more than once.
+// Each of the two members forwards its lookups to the other. The test also checks that each queries
+// the database only once.
 func TestMembersThatQueryEachOtherDoNotDeadlock(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -16,9 +16,9 @@ type reachability struct {
 	lastError    string
 }
 
-// Unreachable returns since when the database has been unreachable, and the last error. since is
-// the time of the last successful request for the head or, without one, of the first failure. It is
-// zero if the database is reachable or has not been tried.
+// Unreachable returns the start of the database's current outage and the last error. since is the
+// time of the last successful request for the head or, if there was none, of the first failure. It
+// is zero if the database is reachable or has not been tried.
 func (d *DB) Unreachable() (since time.Time, why string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -28,8 +28,8 @@ func (d *DB) Unreachable() (since time.Time, why string) {
 	return d.reach.lastSuccess, d.reach.lastError
 }
 
-// Run keeps Unreachable up to date until ctx is done. It requests the head after a failed lookup,
-// and periodically while the database is unreachable.
+// Run probes the database until ctx is done, to keep the result of Unreachable current. It requests
+// the head after a failed lookup, and periodically while the database is unreachable.
 func (d *DB) Run(ctx context.Context) error {
 	tick := time.NewTicker(probeInterval)
 	defer tick.Stop()

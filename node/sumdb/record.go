@@ -32,14 +32,14 @@ type record struct {
 // returned anyway.
 //
 // A missing record is first requested from Config.Members, whose response is verified like the
-// database's. "Not found" and rate limiting are final. After any other failure, Lookup tries the
-// database, and then Config.Members again if the database is unreachable.
+// database's. "Not found" and rate limit errors are returned. After any other failure, Lookup tries
+// the database, and then Config.Members again if the database is unreachable.
 func (d *DB) Lookup(ctx context.Context, m module.Version) ([]byte, error) {
 	return d.lookupBy(ctx, m, d.cfg.Members)
 }
 
-// LookupDirect is like Lookup, but never uses Config.Members. It serves requests from other
-// members, which might otherwise wait for each other.
+// LookupDirect is like Lookup, but never uses Config.Members. It serves requests from other cluster
+// members; forwarding those could make two members wait for each other.
 func (d *DB) LookupDirect(ctx context.Context, m module.Version) ([]byte, error) {
 	return d.lookupBy(ctx, m, nil)
 }
@@ -75,7 +75,7 @@ func (d *DB) lookupBy(ctx context.Context, m module.Version, members Remote) ([]
 		}
 		d.log.DebugContext(ctx, "checksum lookup failed on all peers", "key", d.file(rest), "err", err)
 		data, err = d.LookupDirect(ctx, m)
-		if cache.IsUnreachable(err) { // this node now comes last in the order of coordinators
+		if cache.IsUnreachable(err) { // retry the members: this failure moves this node to the end of the coordinator order, so another one is tried first
 			if data, err := d.lookup(route.WithLookup(ctx, t), members, m, rest); isFinal(err) {
 				return data, err
 			}
@@ -84,8 +84,8 @@ func (d *DB) lookupBy(ctx context.Context, m module.Version, members Remote) ([]
 	})
 }
 
-// Relay returns a tile or the tree head from Config.Remote for another node, which verifies it. It
-// shares no work with this node's own requests, because those may be waiting for that node.
+// Relay fetches a tile or the tree head from Config.Remote for another node, which verifies it. It
+// is not coalesced with this node's own requests, because those may be waiting for that node.
 func (d *DB) Relay(ctx context.Context, t target.Target) ([]byte, error) {
 	return d.cfg.Remote.Fetch(route.WithRelay(ctx), t)
 }
@@ -177,10 +177,11 @@ func (d *DB) verify(ctx context.Context, rec record) error {
 	if err == nil {
 		r.finish(mergeErr == nil)
 	}
-	if err := cmp.Or(mergeErr, err); err != nil { // a fork also fails the other proof, and is the cause
+	if err := cmp.Or(mergeErr, err); err != nil { // report mergeErr first: a fork also makes the record's proof fail
 		return err
 	}
-	// This must follow the proofs, which fetch the tiles at the edge of the newest tree.
+	// keepEdge must run after the proofs, which fetch the newest tree's partial tiles that it
+	// needs.
 	d.keepEdge(ctx, rec.head)
 	if found[0] != tlog.RecordHash(rec.text) {
 		return d.mismatch(fmt.Sprintf("record %d does not match the signed tree", rec.id), nil)
@@ -188,8 +189,8 @@ func (d *DB) verify(ctx context.Context, rec record) error {
 	return nil
 }
 
-// recheckStored reports whether a stored record may be served, which is true unless verification
-// finds a mismatch. Other failures suspend these checks for recheckBackoff.
+// recheckStored verifies a stored record and reports whether it may be served, which is true unless
+// it finds a mismatch. Any other failure suspends these checks for recheckBackoff.
 func (d *DB) recheckStored(ctx context.Context, rest string, rec record) bool {
 	if _, ok := d.verified.Get(rest); ok {
 		return true
@@ -228,13 +229,13 @@ func (d *DB) Hashes(ctx context.Context, m module.Version) (zipH1, modH1 string,
 	return first(hashes(text, m.Path, m.Version)), first(hashes(text, m.Path, m.Version+"/go.mod")), nil
 }
 
-// IfPrivate ends the error text of Check for a version that is not in the database.
-// Older clients match it; newer ones read ErrorDetail.missing_proof.
+// IfPrivate is the suffix of Check's error text for a version that is not in the database. Older
+// clients match on this text; newer ones read ErrorDetail.missing_proof.
 const IfPrivate = "; if the module is private, list it with --private"
 
 // Check compares h1, the hash of m's zip or go.mod file as selected by kind, with the database's
-// record. A different or missing hash is cache.Mismatch. A .info file has no hash, so it only
-// requires that the record exists.
+// record. A different or missing hash is cache.Mismatch. A .info file has no hash, so for that kind
+// Check only verifies that the record exists.
 //
 // A version without a record is cache.Broken rather than "not found", because the content exists
 // but cannot be trusted. Other errors are those of Lookup.

@@ -76,8 +76,8 @@ func (r *rig) warm(rnd *rand.Rand, size int) (known []int) {
 	return known
 }
 
-// replay verifies a random subset of known with a new go command client, in random order and partly
-// concurrently.
+// replay looks up and verifies a random subset of the modules in known, using a new instance of the
+// go command's checksum client. The lookups run in random order, some of them concurrently.
 func (r *rig) replay(rnd *rand.Rand, known []int) {
 	r.t.Helper()
 	c := xsumdb.NewClient(&client{rig: r})
@@ -121,7 +121,7 @@ func TestStoredLookupsCanBeVerifiedOfflineAfterRecoveringFromALostHead(t *testin
 	}
 }
 
-// A go command that reads the stored files directly needs the edge tiles at their width in the
+// A go command that reads the stored files directly needs the partial tiles at their width in the
 // record's tree, even if the head advanced during verification.
 func TestPartialTilesAreStoredEvenIfTheHeadAdvancesDuringALookup(t *testing.T) {
 	t.Parallel()

@@ -25,7 +25,7 @@ type Spec struct {
 	Key  string // verifier key in the format of golang.org/x/mod/sumdb/note
 	// URL is the explicitly configured address. If nil, the address is https://Name.
 	URL *url.URL
-	// Direct is set if URL is. As in cmd/go, upstream proxies are then bypassed.
+	// Direct is true if URL is set. As in cmd/go, upstream proxies are then bypassed.
 	Direct bool
 }
 

@@ -18,7 +18,7 @@ const (
 type Trouble struct {
 	Why  string    // Forked, Altered or Older; empty if there is no problem
 	Text string    // description for the operator
-	At   time.Time // time of the last inconsistency or, for Older, of the first outdated head
+	At   time.Time // time of the last rejected response or, for Older, of the first outdated head
 }
 
 // mismatchTTL is how long State reports an inconsistent response.
@@ -26,8 +26,8 @@ const mismatchTTL = 24 * time.Hour
 
 var errForked = errors.New("signed tree heads are inconsistent")
 
-// State returns the size of the newest known tree and the current problem, if any: an inconsistent
-// response in the last day, or else that the database is returning outdated heads.
+// State returns the size of the newest known tree and the current problem, if any. A response that
+// failed verification in the last day takes precedence over outdated heads.
 func (d *DB) State(ctx context.Context) (records int64, t Trouble) {
 	newest, err := d.current(ctx)
 	if err != nil {
@@ -62,7 +62,7 @@ func (d *DB) recordMismatch(ctx context.Context, work string, err error) {
 
 // recordHeadAge records whether h, which the database returned as its latest head, is older than
 // known, the newest head before the request. An intermediate cache may lag briefly, so only the
-// start of each such period is logged.
+// first of several consecutive outdated heads is logged.
 func (d *DB) recordHeadAge(ctx context.Context, h, known *head) {
 	older := known != nil && h.N < known.N
 	if older {

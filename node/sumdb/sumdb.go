@@ -43,29 +43,29 @@ import (
 )
 
 const (
-	workTimeout        = 2 * time.Minute  // for shared work, which outlives its callers; a lookup of a new version can take 40 s
-	maxWork            = 4096             // concurrent lookups and tile proofs
+	workTimeout        = 2 * time.Minute  // limits a coalesced operation, which outlives its callers; a lookup of a new version can take 40 s
+	maxWork            = 4096             // maximum number of concurrent lookups and tile proofs
 	busyRetryAfter     = 5 * time.Second  // suggested to callers when maxWork is exceeded
-	recheckTimeout     = 2 * time.Second  // for verifying a stored record again
-	recheckBackoff     = 30 * time.Second // after such a check could not reach the database
+	recheckTimeout     = 2 * time.Second  // timeout for verifying a stored record again
+	recheckBackoff     = 30 * time.Second // how long stored records are served unverified after such a check could not be completed
 	latestMaxAge       = time.Minute      // age at which Latest and Size refresh the head
-	minRefreshInterval = time.Second      // between requests for the head
-	tileCacheSize      = 1024             // tiles of up to 8 KiB each
-	pendingCacheSize   = 256              // tiles of up to 8 KiB each
-	verifiedCacheSize  = 8192             // record names
-	headCacheSize      = 256              // signed tree heads
+	minRefreshInterval = time.Second      // minimum time between requests for the head
+	tileCacheSize      = 1024             // maximum entries in DB.tiles, of up to 8 KiB each
+	pendingCacheSize   = 256              // maximum entries in DB.pending, of up to 8 KiB each
+	verifiedCacheSize  = 8192             // maximum entries in DB.verified and in DB.edges
+	headCacheSize      = 256              // maximum entries in DB.signedHeads and in DB.consistent
 )
 
 // Remote fetches from the database, through an upstream proxy or directly.
 type Remote interface {
-	// Fetch returns the body of t, which has one of the sumdb kinds. It must limit the size and
+	// Fetch returns the body of t, which is a checksum database target. It must limit the size and
 	// duration of the response. Errors are of type *cache.Error.
 	Fetch(ctx context.Context, t target.Target) ([]byte, error)
 }
 
 // Storage stores verified responses under their target names, such as
-// "sumdb/sum.golang.org/tile/8/0/001". A name gets different content only if its file was corrupt,
-// or if a record arrived concurrently by two routes with different tree heads.
+// "sumdb/sum.golang.org/tile/8/0/001". A file is overwritten with different content only if it was
+// corrupt, or if two concurrent lookups returned the same record with different tree heads.
 type Storage interface {
 	// ReadFile returns a stored file, or an error that matches fs.ErrNotExist.
 	ReadFile(ctx context.Context, name string) ([]byte, error)
@@ -84,7 +84,7 @@ type Heads interface {
 type Config struct {
 	Spec    Spec    // required
 	Remote  Remote  // required
-	Members Remote  // optional; tried first for lookups, see DB.Lookup
+	Members Remote  // optional; other cluster members, which DB.Lookup tries before Remote
 	Storage Storage // required
 	Heads   Heads   // required
 	// Refused, if set, is called for each rejected response with the reason: Forked, Altered or
@@ -92,9 +92,9 @@ type Config struct {
 	Refused func(why string)
 	// Advanced, if set, is called with the size of each new verified tree head. It must not block.
 	Advanced func(size int64)
-	// Brought, if set, reports whether Remote serves the call with this context from a bundle that
-	// an operator is importing. Such calls share no work with other calls, and their
-	// inconsistencies are not attributed to the database.
+	// Brought, if set, reports whether ctx belongs to a bundle import, in which Remote reads from
+	// the bundle instead of the database. Such calls are not coalesced with ordinary ones, and
+	// their verification failures are not attributed to the database.
 	Brought func(ctx context.Context) bool
 	Logger  *slog.Logger // optional
 }
@@ -109,11 +109,11 @@ type DB struct {
 	log       *slog.Logger
 
 	flights     singleflight.Group
-	inFlight    atomic.Int64                   // operations counted against maxWork
+	inFlight    atomic.Int64                   // number of operations running in sharedLimited, which rejects those beyond maxWork
 	tiles       *lru.Cache[tilePos, []byte]    // verified or stored hash tiles, at their greatest known width
 	pending     *lru.Cache[tlog.Tile, []byte]  // fetched hash tiles whose proof is in progress
 	verified    *lru.Cache[string, struct{}]   // records verified against the head
-	edges       *lru.Cache[int64, struct{}]    // tree sizes whose right edge is stored
+	edges       *lru.Cache[int64, struct{}]    // tree sizes whose partial tiles keepEdge has stored
 	signedHeads *lru.Cache[string, *head]      // heads with a verified signature, by note
 	consistent  *lru.Cache[treePair, struct{}] // pairs of trees that are proven consistent
 
@@ -129,8 +129,8 @@ type DB struct {
 	reach        reachability
 	recheckAfter time.Time // stored records are not verified before this time
 	lastMismatch Trouble
-	olderSince   time.Time // since when the database has returned outdated heads; zero if it does not
-	olderN       int64     // size of the last head that it returned
+	olderSince   time.Time // start of the current run of outdated heads from the database; zero if the last head was current
+	olderN       int64     // tree size of the last head that the database returned as its latest
 }
 
 // New returns a client of the database in cfg.Spec. It does no I/O.
@@ -181,8 +181,8 @@ func (d *DB) Name() string { return d.name }
 // Key returns the verifier key for the database's signatures.
 func (d *DB) Key() string { return d.cfg.Spec.Key }
 
-// shared runs do once for all concurrent callers with the same key, a path within the database with
-// an optional prefix. Canceling ctx ends only the caller's wait; do is limited by workTimeout.
+// shared runs do once for all concurrent callers with the same key, such as "latest". Canceling ctx
+// ends only the caller's wait; do keeps running for up to workTimeout.
 func (d *DB) shared(ctx context.Context, key string, do func(context.Context) ([]byte, error)) ([]byte, error) {
 	if d.cfg.Brought(ctx) {
 		key = "brought " + key
@@ -190,7 +190,7 @@ func (d *DB) shared(ctx context.Context, key string, do func(context.Context) ([
 	ctx, leave := d.joint.Join(ctx, key)
 	defer leave()
 	done := d.flights.DoChan(key, func() (_ any, err error) {
-		ctx, leave := d.joint.Join(ctx, key) // keep the entry even if all callers leave
+		ctx, leave := d.joint.Join(ctx, key) // keep the operation's priority registered in d.joint even if all its callers leave
 		defer leave()
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), workTimeout)
 		defer cancel()
@@ -213,8 +213,8 @@ func (d *DB) shared(ctx context.Context, key string, do func(context.Context) ([
 	}
 }
 
-// sharedLimited is like shared, for keys that clients choose. The work outlives its callers, so it
-// is limited to maxWork to withstand a flood of made-up names.
+// sharedLimited is like shared, but fails with cache.Busy beyond maxWork running operations.
+// Clients choose the keys, and operations outlive their callers, so made-up names could pile up.
 func (d *DB) sharedLimited(ctx context.Context, key string, do func(context.Context) ([]byte, error)) ([]byte, error) {
 	return d.shared(ctx, key, func(ctx context.Context) ([]byte, error) {
 		defer d.inFlight.Add(-1)

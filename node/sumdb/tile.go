@@ -37,8 +37,8 @@ func (p tilePos) width(size int64) int {
 	return int(min(max(size>>(tileHeight*max(p.level, 0))-p.n<<tileHeight, 0), fullWidth))
 }
 
-// Tile returns a hash or data tile. It is cut from a stored tile if possible, and otherwise
-// fetched, verified and stored.
+// Tile returns a hash or data tile. If a stored tile is at least as wide, the result is a prefix of
+// it. Otherwise the tile is fetched, verified and stored.
 //
 // If the tile extends beyond the newest head, the caller may have a newer head from another node,
 // so Tile refreshes the head, and does so again a second later. If that does not help, the error
@@ -84,7 +84,7 @@ func (d *DB) proven(ctx context.Context, tile tlog.Tile) ([]byte, error) {
 	return r.proven[posOf(tile)][:size:size], nil
 }
 
-// covering returns the newest tree once it contains all of tile. It refreshes the head up to twice.
+// covering returns the newest tree, refreshing the head up to twice until it contains all of tile.
 func (d *DB) covering(ctx context.Context, tile tlog.Tile) (_ tlog.Tree, err error) {
 	for try := range 3 {
 		if try == 2 {
@@ -114,7 +114,7 @@ func (d *DB) tooFar(tile tlog.Tile) error {
 	return &cache.Error{Reason: cache.NotFound, Source: d.name, Text: tile.Path() + " is outside the tree"}
 }
 
-// stored returns a hash tile from memory or storage, possibly cut from a wider one, or else nil.
+// stored returns a hash tile, or the prefix of a wider one, from memory or storage, or else nil.
 func (d *DB) stored(ctx context.Context, tile tlog.Tile) []byte {
 	size := tile.W * tlog.HashSize
 	if data, ok := d.tiles.Get(posOf(tile)); ok && len(data) >= size {
@@ -220,7 +220,7 @@ func (r *tileReader) SaveTiles(tiles []tlog.Tile, data [][]byte) {
 	}
 }
 
-// finish ends the proof. If keep is true, the tree is trusted and the fetched tiles are stored.
+// finish ends the proof. If keep is true, meaning the tree is trusted, it stores the fetched tiles.
 func (r *tileReader) finish(keep bool) {
 	var group sync.WaitGroup
 	for _, tile := range r.fetched {
@@ -243,7 +243,7 @@ func (r *tileReader) keep(tile tlog.Tile) {
 	r.db.tiles.Add(posOf(tile), data)
 }
 
-// fetchTile fetches an unverified hash tile. Unless refetch is set, it may reuse another proof's.
+// fetchTile fetches a hash tile without verifying it. Unless refetch is set, it may use a cache.
 func (d *DB) fetchTile(ctx context.Context, tile tlog.Tile, refetch bool) ([]byte, error) {
 	size := tile.W * tlog.HashSize
 	fromBundle := d.cfg.Brought(ctx)
@@ -337,8 +337,8 @@ func hashRecords(data []byte) (hashes []byte) {
 	return hashes
 }
 
-// keepEdge stores the tiles at the right edge of h's tree at their exact width in that tree. Tile
-// can cut them from wider ones, but a go command that reads the files directly (GOPROXY=file://)
+// keepEdge stores the partial tiles of h's tree at their exact width in that tree. DB.Tile can
+// derive them from wider ones, but a go command that reads the files directly (GOPROXY=file://)
 // needs these exact names.
 func (d *DB) keepEdge(ctx context.Context, h *head) {
 	if _, ok := d.edges.Get(h.N); ok {

@@ -25,7 +25,7 @@ import (
 )
 
 const (
-	maxAttempts = 4                // per request, including the first
+	maxAttempts = 4                // maximum attempts per request, including the first
 	pingAfter   = 15 * time.Second // idle time before an HTTP/2 ping, and the ping's timeout
 )
 
@@ -71,7 +71,7 @@ func (c *Client) initHTTPClient() {
 		DialTLSContext:         d.dialTLS,
 		TLSClientConfig:        d.tls,
 		OnProxyConnectResponse: checkTunnel,
-		TLSHandshakeTimeout:    c.cfg.Timeouts.TLS, // behind a forward proxy
+		TLSHandshakeTimeout:    c.cfg.Timeouts.TLS, // applies only behind a forward proxy; otherwise dialTLS does the handshake
 		ForceAttemptHTTP2:      true,
 		MaxIdleConnsPerHost:    cmp.Or(max(c.cfg.PerHost, 0), polite.DefaultAtOnce),
 		IdleConnTimeout:        90 * time.Second,
@@ -109,8 +109,8 @@ type failure struct {
 }
 
 // send requests r with the extra header fields, retrying transient failures. The response has
-// status 200, or 206 or 304 if header allows them. Errors are *cache.Error values, but the body,
-// which has a stall timeout, returns unclassified ones.
+// status 200, or 206 or 304 for a range or conditional request. Errors are *cache.Error values,
+// except those from reading the body, which also fails if the transfer stalls.
 func (c *Client) send(ctx context.Context, r request, header http.Header) (*http.Response, error) {
 	h := r.src.host
 	deadline := time.Now()
@@ -154,8 +154,8 @@ func waitError(ctx context.Context, h *polite.Host, err error) error {
 	return asError(err)
 }
 
-// backoff returns the delay after attempt n, counted from 1. The delays between maxAttempts
-// attempts take at most 28% of the retry budget.
+// backoff returns the delay after attempt n, counted from 1. Over maxAttempts attempts, the delays
+// add up to at most 28% of Timeouts.Retry.
 func (c *Client) backoff(n int) time.Duration {
 	budget := c.cfg.Timeouts.Retry
 	return work.Backoff{Min: budget / 25, Max: budget / 2}.Delay(n - 1)
@@ -197,7 +197,7 @@ func (c *Client) attempt(ctx context.Context, r request, header http.Header) (*h
 	return resp, nil
 }
 
-// classify returns the failure that resp represents, or nil, and updates its sender's state.
+// classify returns the failure that resp represents, or nil, and updates the host's health state.
 func (c *Client) classify(ctx context.Context, r request, resp *http.Response, header http.Header, auth string) *failure {
 	hop, _ := c.transport.hop(resp.Request)
 	f := checkResponse(r, hop, resp, header)
@@ -222,7 +222,7 @@ func (c *Client) setHeader(req *http.Request, r request, auth string, header htt
 		req.Header.Set("Authorization", auth)
 	}
 	if r.kind == target.Zip {
-		req.Header.Set("Accept-Encoding", "identity") // its length and ranges are wanted
+		req.Header.Set("Accept-Encoding", "identity") // compression would hide the length and prevent resuming with a range request
 	}
 	maps.Copy(req.Header, header)
 }
@@ -290,7 +290,7 @@ func (w *stallReader) Close() error {
 	return w.rc.Close()
 }
 
-// authorization returns the Authorization header for s, or "". The URL overrides the netrc file.
+// authorization returns the Authorization header from s's URL or else the netrc file, or "".
 func (c *Client) authorization(ctx context.Context, s *source) string {
 	if s.auth != "" || !maySendCredentials(s.base) {
 		return s.auth
@@ -313,7 +313,7 @@ func (c *Client) explainDenial(ctx context.Context, f *failure, s *source, statu
 		f.err.Text += " (using the credentials in the upstream URL)"
 	case sent != "":
 		f.err.Text += " (using the credentials in the netrc file)"
-	case status != http.StatusUnauthorized: // usually caused by a policy, not by missing credentials
+	case status != http.StatusUnauthorized: // other statuses, such as 403, usually come from a policy rather than missing credentials
 	case !maySendCredentials(s.base):
 		f.err.Text += " (credentials are sent only over https)"
 	default:

@@ -57,7 +57,7 @@ type body struct {
 
 	resumes  int
 	resumeAt int64     // offset of the last resumption
-	deadline time.Time // for resuming; reset to zero whenever data arrives
+	deadline time.Time // when to give up resuming; reset to zero whenever data arrives
 }
 
 // rangeValidator returns a value for If-Range (RFC 9110, 13.1.5): a strong ETag, or else a
@@ -65,7 +65,7 @@ type body struct {
 // requested, because parts of different revisions of the file could be joined.
 func rangeValidator(resp *http.Response) string {
 	if resp.Uncompressed {
-		return "" // offsets count decoded bytes
+		return "" // offsets count decompressed bytes, but a range would refer to compressed ones
 	}
 	if etag := resp.Header.Get("ETag"); strings.HasPrefix(etag, `"`) {
 		return etag
@@ -95,7 +95,7 @@ func (b *body) Read(p []byte) (int, error) {
 	return 0, b.err
 }
 
-// advance records that p is being returned, and enforces the size limits.
+// advance accounts for the bytes p that Read is about to return, and enforces the size limits.
 func (b *body) advance(p []byte) {
 	b.off += int64(len(p))
 	b.sum.Write(p)
@@ -177,7 +177,7 @@ func (b *body) resume(err error) error {
 	_ = b.rc.Close()
 	resp, err := b.requestRest(err) //nolint:bodyclose // becomes b.rc, which fail closes
 	if err != nil {
-		if e := asError(err); e.Reason.Absent() || e.Reason == cache.Denied { // the file was available a moment ago
+		if e := asError(err); e.Reason.Absent() || e.Reason == cache.Denied { // the file existed a moment ago, so this must not be reported as "not found" or "denied"
 			err = broken(e.Source, e, "file changed during the download: %s", e.Text)
 		}
 		b.fail(err)

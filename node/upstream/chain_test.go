@@ -16,8 +16,8 @@ import (
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
 
-// The cases follow TryProxies in cmd/go. In a list, A, B and C are upstreams with the given
-// statuses, F is an empty directory, and M is a missing directory.
+// The cases follow TryProxies in cmd/go. In each GOPROXY list, A, B and C stand for proxies that
+// return the given statuses, F for an empty directory, and M for a missing directory.
 func TestGOPROXYListFallsThroughLikeTheGoCommand(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
@@ -233,7 +233,7 @@ func TestFileURLUpstreamServesFilesAndClassifiesErrors(t *testing.T) {
 	} {
 		_, err := read(t, c, name)
 		e := checkError(t, err, want, "")
-		if strings.TrimPrefix(e.Source, "file://") != dir && e.Source != "file:///"+dir { // on Windows
+		if strings.TrimPrefix(e.Source, "file://") != dir && e.Source != "file:///"+dir { // the second form occurs on Windows
 			t.Errorf("source %q", e.Source)
 		}
 	}

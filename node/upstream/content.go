@@ -21,8 +21,8 @@ import (
 	"github.com/ringmod/ringmod/node/verify"
 )
 
-// checkContent rejects content that is implausible for t, such as a login page, and then closes the
-// body. Small files are read into memory, and version lists are filtered by versionLines.
+// checkContent closes the body and returns an error if it is implausible for t, such as a login
+// page. It reads small files into memory, and filters version lists with versionLines.
 func checkContent(t target.Target, resp *Response) (*Response, *cache.Error) {
 	var err error
 	switch {
@@ -74,7 +74,7 @@ func checkForm(t target.Target, data []byte) (err error) {
 }
 
 // versionLines keeps the lines that begin with a valid version for path: some proxies also list
-// other major versions or other tags. Data that is not a list is left for checkForm to reject.
+// other major versions or other Git tags. Data that is not a list is left for checkForm to reject.
 func versionLines(path string, data []byte) []byte {
 	_, major, _ := module.SplitPathVersion(path)
 	var lines []byte
@@ -169,8 +169,8 @@ func encodingError(source string, err error) *cache.Error {
 	return broken(source, err, "response body does not match its Content-Encoding")
 }
 
-// latestFromList resolves the optional @latest endpoint from the version list, as the go command
-// would. If no version can be selected, it returns fetchErr, the error of the @latest request.
+// latestFromList computes @latest, which proxies need not support, from the version list, as the go
+// command would. If no version can be selected, it returns fetchErr, the error from @latest.
 func (c *Client) latestFromList(ctx context.Context, e entry, path string, fetchErr *cache.Error) (*Response, *cache.Error) {
 	list, ok := c.readFile(ctx, e, path, "", target.List)
 	if !ok {

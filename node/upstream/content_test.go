@@ -12,7 +12,8 @@ import (
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
 
-// A 200 response with implausible content is a failure, so it falls through only after "|".
+// A 200 response with implausible content, such as a login page, is a failure, so the next GOPROXY
+// entry is tried only if the separator is "|".
 func TestImplausibleContentCountsAsAnUpstreamFailure(t *testing.T) {
 	t.Parallel()
 	const login = "<!doctype html><title>Sign in</title>"

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// fallbackDivisor shortens an address's timeouts while its host has more addresses to try,
+	// fallbackDivisor divides an address's timeouts while its host has more addresses to try,
 	// because they are tried in sequence and some may never respond.
 	fallbackDivisor = 3
 	maxKnown        = 4096 // limits the size of dialer.known
@@ -97,7 +97,7 @@ func (d *dialer) handshake(ctx context.Context, conn net.Conn, host string, hasF
 	return tlsConn, causeOf(ctx, tlsConn.HandshakeContext(ctx))
 }
 
-// withTimeout is like context.WithTimeout, but the cause is a *timeoutError.
+// withTimeout limits ctx with a *timeoutError cause. If hasFallback is set, the limit is shortened.
 func withTimeout(ctx context.Context, limit time.Duration, hasFallback bool, what string) (context.Context, context.CancelFunc) {
 	if hasFallback {
 		limit /= fallbackDivisor
@@ -182,7 +182,7 @@ func (d *dialer) order(all []string) {
 	slices.SortStableFunc(all, func(a, b string) int { return d.known[a].failed.Compare(d.known[b].failed) })
 }
 
-// isUnproven reports whether addr is not known to respond and has a sibling that has not failed.
+// isUnproven reports whether addr is not known to respond and its host has another usable address.
 func (d *dialer) isUnproven(addr string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

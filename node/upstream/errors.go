@@ -26,8 +26,8 @@ import (
 )
 
 const (
-	maxErrorBody = 4 << 10 // bytes read from an error response
-	maxText      = 400     // bytes of it included in an error message
+	maxErrorBody = 4 << 10 // maximum bytes read from the body of an error response
+	maxText      = 400     // maximum bytes of that body quoted in an error message
 
 	maxRetryAfter = time.Hour // caps the Retry-After header
 )
@@ -245,8 +245,8 @@ func bodyText(resp *http.Response) string {
 	return cmp.Or(message, html.UnescapeString(string(found[1])))
 }
 
-// oneLine returns the first non-blank line of s, continued while lines end in a colon. The result
-// is truncated and safe to print on a terminal.
+// oneLine returns the first non-blank line of s, joined with the next as long as a line ends in a
+// colon. The result is truncated and safe to print on a terminal.
 func oneLine(s string) string {
 	s = strings.TrimSpace(s)
 	end := 0
@@ -258,8 +258,8 @@ func oneLine(s string) string {
 	return textfmt.Line(strings.ToValidUTF8(s[:end], ""), maxText)
 }
 
-// errFalseNotFound is wrapped by the error for a 404 or 410 whose body reports a failure. It falls
-// through to the next entry like any 404, but does not mean that the file is absent.
+// errFalseNotFound is wrapped by the error for a 404 or 410 whose body reports a failure. The next
+// GOPROXY entry is tried as after any 404, but the file is not considered absent.
 var errFalseNotFound = errors.New("not-found response that reports an upstream failure")
 
 // failurePhrases appear in the 404 responses of module proxies that could not determine whether a

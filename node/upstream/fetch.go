@@ -19,12 +19,12 @@ import (
 	"github.com/ringmod/ringmod/node/polite"
 )
 
-// Fetch requests the module file t from the entries of the list, in order. v holds the validators
-// of an earlier response for t, or is zero.
+// Fetch requests the module file t from the entries of the GOPROXY list, in order. v holds the
+// validators of an earlier response for t, or is zero.
 //
 // If every entry that was tried returns 404 or 410, the error's reason is NotFound, or Gone if any
-// returned 410. NotCached means that the list ended before any request was sent, or that a prefetch
-// (gate.WithPrefetch) reached "direct", which is not used for prefetching.
+// returned 410. NotCached means that "off" was reached before any request was sent, or that a
+// prefetch (gate.WithPrefetch) reached "direct", which is not used for prefetching.
 func (c *Client) Fetch(ctx context.Context, t target.Target, v Validators) (*Response, error) {
 	if t.Kind.Sumdb() || t.Path == "" {
 		return nil, &cache.Error{Reason: cache.Malformed, Text: "not a module file: " + t.String()}
@@ -51,7 +51,7 @@ func (c *Client) Fetch(ctx context.Context, t target.Target, v Validators) (*Res
 	return resp, nil
 }
 
-// FetchListed is like Fetch, but stops before version control. If it gets that far, vcs is true and
+// FetchListed is like Fetch, but stops at the "direct" entry. If it gets that far, vcs is true and
 // err is the error from the preceding entries, or nil if there were none.
 func (c *Client) FetchListed(ctx context.Context, t target.Target) (resp *Response, vcs bool, err error) {
 	if c.Offline() {
@@ -118,7 +118,7 @@ func (c *Client) isUnproxied(path string) bool {
 func (c *Client) walk(ctx context.Context, t target.Target, v Validators) (resp *Response, vcs bool, best *cache.Error) {
 	entries := c.listFor(t.Path)
 	if v.ETag != "" || len(entries) > 1 && entries[1].kind != directEntry {
-		v.LastModified = "" // another entry could match a time by accident; an ETag identifies content
+		v.LastModified = "" // the time may have come from a different entry and match by accident; an ETag identifies the content
 	}
 	for _, e := range entries {
 		if e.kind == offEntry {
@@ -143,7 +143,7 @@ func isNotFoundStatus(err *cache.Error) bool {
 	return err.Reason.Absent() || errors.Is(err, errFalseNotFound)
 }
 
-// fetchEntry fetches t from e and, unless e is a checksum database, rejects implausible content.
+// fetchEntry fetches t from e. It rejects implausible content, except from a checksum database.
 func (c *Client) fetchEntry(ctx context.Context, e entry, t target.Target, v Validators) (*Response, *cache.Error) {
 	var resp *Response
 	var err *cache.Error
@@ -161,17 +161,17 @@ func (c *Client) fetchEntry(ctx context.Context, e entry, t target.Target, v Val
 	if err == nil || t.Kind != target.Latest || ctx.Err() != nil {
 		return resp, err
 	}
-	// Also use the version list if @latest named another major version, as some proxies do.
+	// Fall back to the version list if @latest is not found or returned another major version.
 	if _, wrongMajor := errors.AsType[*module.ModuleError](err); !wrongMajor && !isNotFoundStatus(err) {
 		return nil, err
 	}
 	return c.latestFromList(ctx, e, t.Path, err)
 }
 
-// get fetches r. The body occupies one of the host's slots until it ends or is closed.
+// get fetches r. It holds one of the host's concurrency slots until the body ends or is closed.
 func (c *Client) get(ctx context.Context, r request, v Validators) (*Response, *cache.Error) {
 	release := func() {}
-	if !egress.IsProbe(ctx) { // probes take no slot, because stalled requests may hold them all
+	if !egress.IsProbe(ctx) { // route probes take no slot, because stalled requests may hold them all
 		var err error
 		if release, err = r.src.host.Enter(ctx, r.kind == target.Zip, time.Now().Add(c.cfg.Timeouts.Retry)); err != nil {
 			return nil, asError(waitError(ctx, r.src.host, err))
@@ -281,8 +281,8 @@ func asError(err error) *cache.Error {
 
 type bundleKey struct{}
 
-// WithBundle returns a context in which a Client reads from the bundle b instead of the list and
-// the checksum databases, even if the list is "off".
+// WithBundle returns a context in which a Client reads from b, an archive of modules being
+// imported, instead of the GOPROXY list and the checksum databases, even if the list is "off".
 func WithBundle(ctx context.Context, b Source) context.Context {
 	return context.WithValue(ctx, bundleKey{}, b)
 }
@@ -295,8 +295,8 @@ func WithoutBundle(ctx context.Context) context.Context {
 // HasBundle reports whether ctx has a bundle set by WithBundle.
 func HasBundle(ctx context.Context) bool { return bundleOf(ctx) != nil }
 
-// HasProofs reports whether ctx has a bundle that supplies checksum database files, which is
-// assumed unless the bundle has a HasProofs method that returns false.
+// HasProofs reports whether ctx has a bundle that supplies checksum database files. A bundle is
+// assumed to supply them unless it has a HasProofs method that returns false.
 func HasProofs(ctx context.Context) bool {
 	b := bundleOf(ctx)
 	prover, ok := b.(interface{ HasProofs() bool })
@@ -307,15 +307,15 @@ func HasProofs(ctx context.Context) bool {
 // contain. A Client that is not offline then requests the file from the database.
 var ErrNotBrought = errors.New("not included in the bundle")
 
-// Checker is a bundle that has the expected hashes of its files.
+// Checker is implemented by bundles that list the expected hashes of their files.
 type Checker interface {
 	Source
 	// Check returns an error if h1 is not the expected hash of t.
 	Check(t target.Target, h1 string) error
 }
 
-// CheckBrought checks the hash of an imported file that no checksum database covers against the
-// bundle in ctx. It returns nil if there is no bundle or the bundle is not a Checker.
+// CheckBrought checks h1 against the hash that the bundle in ctx lists for t, for files that no
+// checksum database covers. It returns nil if there is no bundle or the bundle is not a Checker.
 func CheckBrought(ctx context.Context, t target.Target, h1 string) error {
 	if b, ok := bundleOf(ctx).(Checker); ok {
 		return b.Check(t, h1)

@@ -77,8 +77,8 @@ func (h *hopTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 }
 
 // startTimer cancels a request early in two cases: it cannot connect through its forward proxy in
-// time, or it has connected to an unproven address that does not respond while the host has others.
-// Without TLS, an accepted connection does not show that the server works.
+// time, or it is connected but gets no response from an address that is not known to work, while
+// the host has others. Without TLS, an accepted connection does not show that the server works.
 func (h *hopTransport) startTimer(hp *hop, cancel context.CancelCauseFunc) *time.Timer {
 	limit := h.dialer.timeouts.Connect
 	if hp.proxy != nil {
@@ -115,7 +115,7 @@ func (h *hopTransport) hop(req *http.Request) (*hop, error) {
 	return hp, err
 }
 
-// waitForHosts waits for the redirect target and forward proxy. The caller covers the first host.
+// waitForHosts waits out any backoff of the redirect target and the forward proxy.
 func (h *hopTransport) waitForHosts(ctx context.Context, hp *hop) error {
 	deadline := time.Now().Add(h.dialer.timeouts.Retry)
 	if hp.from != "" {

@@ -24,7 +24,7 @@ const (
 	fileEntry
 	directEntry
 	offEntry
-	sumdbEntry // a checksum database contacted directly; never part of a list
+	sumdbEntry // a checksum database contacted directly; never part of a GOPROXY list
 )
 
 // entry is one element of a GOPROXY list.
@@ -41,7 +41,7 @@ func (e entry) isPublic() bool {
 	return e.kind == proxyEntry && strings.HasSuffix(strings.ToLower(strings.TrimSuffix(e.base.Hostname(), ".")), ".golang.org")
 }
 
-// parseList follows proxyList in cmd/go/internal/modfetch/proxy.go, but allows an empty list.
+// parseList parses a GOPROXY list as cmd/go does (modfetch/proxy.go), but allows an empty one.
 func parseList(list string) ([]entry, error) {
 	items := goenv.Split(list)
 	if len(items) == 0 && list != "" {
@@ -143,7 +143,7 @@ func redact(text string) string {
 
 // DropSelf removes from a GOPROXY list the entries that point to one of the addresses in self, on
 // which this process listens. It returns the remaining entries with their separators, and the
-// dropped entries in redacted form. An unspecified IP address stands for all addresses of this
+// dropped entries in redacted form. In self, 0.0.0.0 or :: stands for all addresses of this
 // machine.
 //
 // It resolves a host name only if the entry has the port of a listener. Loops through another proxy

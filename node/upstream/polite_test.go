@@ -143,7 +143,7 @@ func TestConcurrentRequestsPerHostAreLimited(t *testing.T) {
 		})
 	}
 	waitFor(t, "three zips", func() bool { return active.Load() == 3 })
-	if _, err := read(t, c, mod); err != nil { // zips may not occupy every slot
+	if _, err := read(t, c, mod); err != nil { // zips may take only 3 of the 4 slots, so this request still gets one
 		t.Error(err)
 	}
 	if got := peak.Load(); got != 4 {

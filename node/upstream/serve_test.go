@@ -50,7 +50,7 @@ func serveOn(t *testing.T, l net.Listener) *upstreamtest.Server {
 type dialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
 
 // inMemory returns a fake upstream and a dialer that connects every address to it. It uses no
-// sockets, so it works in a synctest bubble, where a stalled process cannot trigger a timeout.
+// sockets, so it works with synctest's fake clock, where a slow machine cannot cause a timeout.
 func inMemory(t *testing.T) (*upstreamtest.Server, dialFunc) {
 	t.Helper()
 	l := memconn.Listen(1 << 16)

@@ -13,12 +13,12 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// decisionTTL is how long the route to a checksum database is cached.
+// decisionTTL is how long the choice of the source for a checksum database's files is cached.
 const decisionTTL = 10 * time.Minute
 
 type sumdbRoute struct {
 	lock    chan struct{} // guards the other fields: one caller finds the route while the others wait
-	via     entry         // a list entry, or the database itself
+	via     entry         // the GOPROXY entry that serves the database's files, or the database itself
 	expires time.Time
 }
 
@@ -28,12 +28,12 @@ func (c *Client) databaseEntry(base *url.URL) entry {
 }
 
 // FetchSumdb fetches the checksum database file t. As in the go command (go/modfetch/sumdb.go,
-// initBase), requests go through the first entry that returns 200 for "supported". If all return
-// 404 or 410, they go to direct, the database's own base URL; nil means https://<t.DB>. The route
-// is cached for 10 minutes. A failure while finding it is returned, or skipped if the entry is
-// followed by "|"; in both cases nothing is cached.
+// initBase), it uses the first GOPROXY entry that returns 200 for "supported". If all return 404 or
+// 410, it uses the database's own base URL, direct, or https://<t.DB> if that is nil. This choice
+// is cached for 10 minutes. Any other error for "supported" is returned, or skips the entry if it
+// is followed by "|"; in both cases the choice is not cached.
 //
-// For SumdbSupported, FetchSumdb only finds the route, and the response is empty.
+// For SumdbSupported, FetchSumdb only chooses the source, and the response is empty.
 func (c *Client) FetchSumdb(ctx context.Context, t target.Target, direct *url.URL) (*Response, error) {
 	if direct == nil {
 		direct = &url.URL{Scheme: "https", Host: t.DB}
@@ -101,7 +101,7 @@ func (c *Client) routeTo(ctx context.Context, db string, direct *url.URL) (route
 	return route, routeErr
 }
 
-// findRoute returns the first entry that supports db, or else direct. A failure prevents caching.
+// findRoute returns the first entry supporting db, or else direct. It is cacheable if none failed.
 func (c *Client) findRoute(ctx context.Context, db string, direct *url.URL) (route entry, cacheable bool, routeErr *cache.Error) {
 	supported, err := target.ForSumdb(db, "supported")
 	if err != nil {

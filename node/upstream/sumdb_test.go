@@ -26,7 +26,7 @@ func TestSumdbSourceIsChosenAsInTheGoCommand(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		list, statuses string
-		requests       string // requests for two lookups: A, B for "supported"; a, b, d (the database itself) for the lookup
+		requests       string // one letter per request during two lookups: A or B for "supported" at that proxy, a or b for a lookup there, d for a lookup at the database itself
 		reason         cache.Reason
 		text           string
 	}{

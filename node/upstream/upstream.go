@@ -55,7 +55,7 @@ type Config struct {
 	// never sent to a checksum database nor, by default, to an HTTP or HTTPS entry of List.
 	Private string
 	// Unproxied reports whether a module uses PrivateList (GONOPROXY). If nil, all private modules
-	// do. Other private modules use List without the Go project's public proxy.
+	// do. A private module for which it is false uses List, minus the Go project's public proxy.
 	Unproxied func(path string) bool
 	// PrivateList is the GOPROXY list for unproxied modules. If empty, it is List without its HTTP
 	// and HTTPS entries, followed by "direct".
@@ -69,9 +69,9 @@ type Config struct {
 	Version string
 	// Via is an optional Via header, such as "1.1 ringmod-7f3a", by which gateways detect loops.
 	Via string
-	// Hosts enforces per-host limits and backoff. If nil, the client creates one from PerHost.
+	// Hosts enforces per-host limits and backoff. If nil, the client creates one using PerHost.
 	Hosts    *polite.Hosts
-	PerHost  int // concurrent requests; if zero, polite.DefaultAtOnce
+	PerHost  int // maximum concurrent requests per host, if Hosts is nil; if zero, polite.DefaultAtOnce
 	Timeouts Timeouts
 	// Dial opens connections. If nil, a net.Dialer is used.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
@@ -107,7 +107,7 @@ type Timeouts struct {
 	TLS     time.Duration // for the TLS handshake; default 10 s
 	Header  time.Duration // until the response header, including connecting and redirects; default 70 s
 	Stall   time.Duration // without receiving any body data; default 60 s
-	Retry   time.Duration // period in which new attempts may start; default 10 s
+	Retry   time.Duration // how long after the first attempt retries may still start; default 10 s
 }
 
 func (t Timeouts) withDefaults() Timeouts {

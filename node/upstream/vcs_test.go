@@ -28,8 +28,8 @@ func (v *fakeVCS) Fetch(_ context.Context, t target.Target) (*upstream.Response,
 	return &upstream.Response{Body: io.NopCloser(strings.NewReader("vcs")), Size: 3, Source: "direct"}, nil
 }
 
-// Errors from version control rank like those of any other entry, except that ErrNoHost does not
-// override a proxy's 404.
+// The choice of which error to report treats version control like any other GOPROXY entry, except
+// that ErrNoHost does not override a proxy's 404.
 func TestVersionControlIsTriedOnlyWhenTheGoCommandWouldTryIt(t *testing.T) {
 	t.Parallel()
 	const tried = true

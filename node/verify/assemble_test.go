@@ -16,7 +16,7 @@ type part struct {
 	content    string
 	before     string // bytes before the local header
 	method     uint16
-	descriptor string // "" for none, or "signed", "bare", "signed64" or "bare64"
+	descriptor string // form of the data descriptor: "" (none), "signed" (with signature), "bare" (without), or "signed64" or "bare64" (8-byte sizes)
 	zip64      bool   // put the sizes in a zip64 extra field of the local header
 	padding    string // appended to deflated data and included in the compressed size
 	hidden     bool   // omit the entry from the central directory

@@ -22,8 +22,8 @@ const (
 )
 
 // Download hashes a zip's entries while the zip arrives, so that little work remains after its last
-// byte. Zip trusts the central directory alone, and reuses a streamed hash only if the entry's
-// offset, method, sizes and CRC match the directory.
+// byte. Its Zip method trusts only the central directory, and reuses a hash computed during the
+// download only if the entry's offset, method, sizes and CRC match the directory.
 //
 // Advance, Zip and Close must be called from a single goroutine.
 type Download struct {
@@ -103,7 +103,7 @@ func (d *Download) finish(size int64) {
 // run hashes entries in file order, up to the central directory or an entry it cannot stream.
 func (d *Download) run() {
 	defer close(d.done)
-	defer func() { d.panicValue = recover() }() // Zip panics again on the caller's goroutine, where it can be handled
+	defer func() { d.panicValue = recover() }() // Download.Zip rethrows the panic on the caller's goroutine, where it can be handled
 	release, err := d.v.slots.Enter(d.ctx, false)
 	if err != nil {
 		return
@@ -129,7 +129,7 @@ func (d *Download) run() {
 	}
 }
 
-// reuseHash sets it.sum from a streamed entry that matches it, and reports whether there was one.
+// reuseHash sets the item's hash from a matching streamed entry, and reports whether one exists.
 func (d *Download) reuseHash(it *item) bool {
 	i, ok := slices.BinarySearchFunc(d.entries, it.offset, func(e streamedEntry, offset int64) int { return cmp.Compare(e.offset, offset) })
 	if !ok {

@@ -42,7 +42,7 @@ func (d *Download) hash(ctx context.Context, src *source, files []*zip.File) (st
 	for i, file := range files {
 		offset, err := file.DataOffset()
 		if err != nil {
-			offset = -1 // content reports the error later
+			offset = -1 // scratch.content reports the error later
 		}
 		items[i] = &item{File: file, offset: offset}
 	}
@@ -56,7 +56,7 @@ func (d *Download) hash(ctx context.Context, src *source, files []*zip.File) (st
 	return modhash.Files(sums), nil
 }
 
-// hashAll hashes items in parallel, in groups of adjacent items that fit in one window.
+// hashAll hashes items in parallel, in groups of adjacent items that fit in windowSize bytes.
 func (v *Verifier) hashAll(ctx context.Context, src *source, items []*item) error {
 	slices.SortFunc(items, func(a, b *item) int { return cmp.Compare(a.offset, b.offset) })
 	group, ctx := errgroup.WithContext(ctx)
@@ -73,7 +73,7 @@ func (v *Verifier) hashAll(ctx context.Context, src *source, items []*item) erro
 	return group.Wait()
 }
 
-// hashEntries holds a worker slot for only one group, so that concurrent fills take turns.
+// hashEntries hashes one group of items, holding a worker slot only that long so fills take turns.
 func (v *Verifier) hashEntries(ctx context.Context, src *source, items []*item) error {
 	release, err := v.slots.Enter(ctx, false)
 	if err != nil {
@@ -175,7 +175,7 @@ func (it *item) checkDescriptor(src io.ReaderAt) error {
 		return nil
 	}
 	var b [descriptorSize]byte
-	if _, err := src.ReadAt(b[:], it.offset+int64(it.CompressedSize64)); err != nil { //nolint:gosec // see content
+	if _, err := src.ReadAt(b[:], it.offset+int64(it.CompressedSize64)); err != nil { //nolint:gosec // archive/zip makes the same conversion
 		return zip.ErrFormat
 	}
 	if crc, _ := descriptorCRC(b[:]); crc != it.CRC32 {

@@ -11,7 +11,7 @@ import (
 	"github.com/klauspost/compress/flate"
 )
 
-// errStopStreaming leaves the remaining entries until after the download. Callers never see it.
+// errStopStreaming ends streaming; the remaining entries are hashed after the download.
 var errStopStreaming = errors.New("zip cannot be hashed sequentially")
 
 // streamReader hashes the entries of a zip in file order, using their local headers.
@@ -26,7 +26,7 @@ type streamReader struct {
 // Read returns bytes that have arrived. It releases the worker slot while it waits for more.
 func (s *streamReader) Read(p []byte) (int, error) {
 	for {
-		complete := s.d.complete.Load() // must be loaded first, so that true means that available is final
+		complete := s.d.complete.Load() // load this before available, so that if it is true, available has its final value
 		n := s.d.available.Load() - s.off
 		if n > 0 {
 			got, err := s.d.r.ReadAt(p[:min(int64(len(p)), n)], s.off)
@@ -45,7 +45,7 @@ func (s *streamReader) Read(p []byte) (int, error) {
 	}
 }
 
-// pause yields the worker slot to other fills, waits for c unless it is nil, and takes a new slot.
+// pause releases the worker slot, waits for a signal on c if c is not nil, and reacquires a slot.
 func (s *streamReader) pause(c <-chan struct{}) error {
 	s.release()
 	s.release = nil
@@ -105,7 +105,7 @@ func (s *streamReader) next() (e streamedEntry, err error) {
 	return e, s.content(&e)
 }
 
-// readZip64Sizes reads the sizes that the header leaves to the zip64 field (APPNOTE.TXT 4.5.3).
+// readZip64Sizes replaces each size marked as too large with its zip64 value (APPNOTE.TXT 4.5.3).
 func (e *streamedEntry) readZip64Sizes(extra []byte) {
 	const zip64Marker = math.MaxUint32
 	if e.compressedSize != zip64Marker && e.size != zip64Marker {

@@ -6,7 +6,7 @@
 //
 // All input is untrusted. No check panics, relies on a declared size, or uses memory in proportion
 // to the uncompressed size, and decompression stops at the declared size. Declared sizes may total
-// 500 MiB, and the central directory may be 32 MiB.
+// at most 500 MiB, and the central directory is limited to 32 MiB.
 //
 // Invalid content yields a *cache.Error with reason Broken. Local I/O errors have reason Internal.
 package verify
@@ -31,7 +31,7 @@ import (
 // maxText limits the bytes of untrusted text in a one-line error message.
 const maxText = 300
 
-// Published is the Origin.VCS in the .info of a version published directly to the cluster.
+// Published is the Origin.VCS value in the .info of a version that was uploaded to the cluster.
 const Published = "ringmod"
 
 // revision has the fields that the go command decodes from a .info file (cmd/go's modfetch/repo.go
@@ -92,7 +92,7 @@ func List(t target.Target, data []byte) error {
 	return nil
 }
 
-// Form validates data with Mod or List if t has that kind, and otherwise with Info.
+// Form validates the format of data by calling Mod, List or Info, depending on t's kind.
 func Form(t target.Target, data []byte) error {
 	switch t.Kind {
 	case target.Mod:

@@ -7,7 +7,7 @@ import (
 )
 
 const (
-	// windowSize is the size of one read. A typical module file takes about 3 KB compressed.
+	// windowSize is the most bytes of a zip buffered per read. A typical entry takes about 3 KB.
 	windowSize = 256 << 10
 	// descriptorSize is how many bytes checkDescriptor reads after an entry's data.
 	descriptorSize = 8
@@ -66,5 +66,5 @@ func (it *item) end() int64 {
 	return it.offset + int64(it.CompressedSize64) + descriptorSize //nolint:gosec // overflow is checked above
 }
 
-// fits reports whether the item ends within a window that starts at from.
+// fits reports whether the item ends within windowSize bytes of the offset from.
 func (it *item) fits(from int64) bool { return from >= 0 && it.end()-from <= windowSize }

@@ -117,8 +117,8 @@ func (d *Download) Zip(m module.Version, size int64) (h1 string, err error) {
 	return h1, nil
 }
 
-// open parses and validates the central directory. It first reads it with a size limit, because
-// modzip.CheckZip has none. It holds a worker slot to bound the memory used for parsing.
+// open parses and validates the central directory. It reads it with a size limit before calling
+// modzip.CheckZip, which has none. It holds a worker slot to bound the memory used for parsing.
 func (v *Verifier) open(ctx context.Context, m module.Version, src *source, name string) ([]*zip.File, error) {
 	release, err := v.slots.Enter(ctx, false)
 	if err != nil {

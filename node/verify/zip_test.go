@@ -25,7 +25,7 @@ import (
 
 const prefix = "example.com/m@v1.2.3/"
 
-// makeZip returns a zip of files, which alternates names and contents.
+// makeZip returns a zip built from files, a list of alternating names and contents.
 func makeZip(t testing.TB, files ...string) []byte {
 	t.Helper()
 	var b bytes.Buffer

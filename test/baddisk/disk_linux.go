@@ -126,7 +126,7 @@ func (d *Disk) applyFault(op uint32) error {
 func (d *Disk) serve() {
 	var running sync.WaitGroup
 	defer func() {
-		running.Wait() // otherwise late replies could be written to a reused descriptor
+		running.Wait() // handlers must not write replies to the descriptor after it is closed and reused
 		_ = syscall.Close(d.fd)
 	}()
 	for {
@@ -210,7 +210,8 @@ func (d *Disk) do(r *request) (out reply, err error) {
 
 func (d *Disk) backingPath(path string) string { return filepath.Join(d.backing, path) }
 
-// path returns the relative path of name in the directory node, or of node itself if name is empty.
+// path returns the path, relative to backing, of name in the directory with the given node ID. If
+// name is empty, it returns the path of the node itself.
 func (d *Disk) path(node uint64, name string) string {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -72,7 +72,7 @@ func (r *request) names(at int) (names []string) {
 			from = i + 1
 		}
 	}
-	return append(names, "", "") // padding, so that callers can index a request without names
+	return append(names, "", "") // padding, so that indexes 0 and 1 are always valid
 }
 
 // reply is an encoded FUSE reply.

@@ -11,12 +11,11 @@ import (
 	"github.com/ringmod/ringmod/internal/modules/modgraph"
 )
 
-// manyClients is the number of concurrent clients in the clients row.
+// manyClients is the number of concurrent clients in the "clients" benchmark.
 const manyClients = 50
 
 // clientsRow compares readahead on and off for many concurrent clients, each with a different
-// go.mod. Without readahead, upstream serves exactly the files that they need, so that is the
-// baseline.
+// go.mod. Readahead off is the baseline, because it fetches only the files that clients request.
 func clientsRow(ctx context.Context, b *bench) ([]comparison, error) {
 	return b.withProject(ctx, prom, nearDelay, func(ctx context.Context, pb *projectBench) ([]comparison, error) {
 		plans, err := pb.downloadPlans(ctx, manyClients)
@@ -38,8 +37,8 @@ func clientsRow(ctx context.Context, b *bench) ([]comparison, error) {
 	})
 }
 
-// downloadPlans returns the plans for n go.mod files, each with a random subset of the project's
-// requirements.
+// downloadPlans generates n go.mod files, each with a random subset of the project's requirements,
+// and returns the requests that the go command would send for each.
 func (pb *projectBench) downloadPlans(ctx context.Context, n int) (plans []downloadPlan, err error) {
 	main, err := modgraph.Parse(pb.main.mod)
 	if err != nil {

@@ -20,14 +20,14 @@ const (
 	maxGatewayMB     = 120 // goal for the gateway's peak RSS
 )
 
-// Names of the sides in the cluster row.
+// Names of the two gateway-and-node pairs that clusterRow compares.
 const (
 	naivePair   = "default codec"
 	clusterPair = "gateway+node"
 )
 
-// clusterBench holds the sides that the cluster row compares: a ringmod gateway and node, the naive
-// gateway and node, and nginx. All serve the same files.
+// clusterBench holds the servers that clusterRow compares: a ringmod gateway and node, an untuned
+// gateway and node (see naive.go), and nginx. All serve the same files.
 type clusterBench struct {
 	*bench
 
@@ -47,8 +47,8 @@ func (cb *clusterBench) stop() {
 }
 
 // clusterRow measures a gateway and a node as separate processes. To force traffic over gRPC, it
-// uses zips that a new gateway has never seen and more .info files than fit in its memory, and it
-// checks the gateway's request counter.
+// uses zips that a new gateway has never seen and more .info files than fit in its memory. The
+// gateway's count of requests to the node confirms that this worked.
 func clusterRow(ctx context.Context, b *bench) (done []comparison, err error) {
 	cb, err := b.startClusterBench(ctx)
 	defer cb.stop()
@@ -157,8 +157,8 @@ func (cb *clusterBench) prime(ctx context.Context, paths []string, clients int) 
 	return nil
 }
 
-// withFreshGateway calls f with s. For the ringmod side, it substitutes a new gateway with an empty
-// cache. The other sides cache nothing.
+// withFreshGateway calls f with s. If s is the ringmod side, its gateway is replaced by a new one
+// with an empty cache for the call. The other sides cache nothing.
 func (cb *clusterBench) withFreshGateway(ctx context.Context, s side, f func(side) error) error {
 	if s.name != clusterPair {
 		return f(s)
@@ -211,8 +211,8 @@ func (cb *clusterBench) freshZips(ctx context.Context, clients int) (comparison,
 	return c, err
 }
 
-// sameZip measures the throughput of a zip that the gateway has already read. The naive pair gets
-// it from its node every time.
+// sameZip measures the throughput of a zip that the gateway has already read. The baseline gateway
+// has no cache and reads the zip from its node every time.
 func (cb *clusterBench) sameZip(ctx context.Context, clients int) (comparison, error) {
 	c := comparison{metrics: zipMetrics(fmt.Sprintf("a zip again, %d at once", clients), 0)}
 	same := newCycle(cb.zips[0])
@@ -309,8 +309,8 @@ type sideUsage struct {
 	seconds       float64
 }
 
-// metered calls f, which requests paths from seq with the given concurrency, and returns the side's
-// resource usage. For the ringmod side, it fails if the responses did not come from want.
+// metered calls f and returns the side's resource usage. f must request paths from seq with the
+// given concurrency. For the ringmod side, a response origin other than want is an error.
 func (s side) metered(ctx context.Context, seq *pathSeq, want origin, concurrency int, f func() error) (sideUsage, error) {
 	var took sideUsage
 	before, err := s.nodeRequests(ctx)
@@ -333,9 +333,9 @@ func (s side) metered(ctx context.Context, seq *pathSeq, want origin, concurrenc
 	return took, want.check(int(after-before), int(seq.count.Load()-requests), concurrency)
 }
 
-// check returns an error if nodeRequests, the number of requests that a gateway sent to its node
-// while serving requests, contradicts o. It allows some slack, because requests in flight may
-// appear in only one count.
+// check returns an error if a gateway's responses did not come from origin o. requests counts its
+// client requests, and nodeRequests those that it sent to its node. Some slack is allowed, because
+// requests in flight may appear in only one count.
 func (o origin) check(nodeRequests, requests, concurrency int) error {
 	slack := concurrency + requests/20
 	if o == fromGateway && nodeRequests > slack || o == fromNode && nodeRequests < requests-slack {

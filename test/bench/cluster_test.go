@@ -197,14 +197,15 @@ func TestRateLimitedDownloadsStayWithinTheirRate(t *testing.T) {
 	if upperBound := float64(clients * (limit + 2<<20)); err != nil || rate > upperBound {
 		t.Errorf("got %v bytes a second, %v; want at most %v", rate, err, upperBound)
 	}
-	// On a shared machine, connecting can take the whole 500 ms, so the rate above may be 0.
+	// On a busy machine, connecting can take the whole 500 ms and the rate above may be 0, so check
+	// for a positive rate separately, with a long deadline.
 	rate, err = streamLimited(t.Context(), serveBodies(t, 1<<10).Listener.Addr().String(), newSinglePass("/plain"), clients, limit, time.Minute)
 	if err != nil || rate <= 0 {
 		t.Errorf("got %v bytes a second, %v; want more than 0", rate, err)
 	}
 }
 
-func TestRateLimitedThroughputIncludesUnfinishedDownloads(t *testing.T) { //nolint:paralleltest // limits a latency
+func TestRateLimitedThroughputIncludesUnfinishedDownloads(t *testing.T) { //nolint:paralleltest // data must arrive within 500 ms, which parallel tests could prevent
 	if testing.Short() {
 		t.Skip("needs an idle machine; run by make test-long")
 	}
@@ -262,7 +263,7 @@ func TestOriginCheckAllowsOnlyAFewResponsesFromTheWrongSource(t *testing.T) {
 func TestMeasuringNodeTrafficFailsIfNoRequestReachesTheNode(t *testing.T) {
 	t.Parallel()
 	admin := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		w.Write([]byte("ringmod_peer_requests_total 5\n")) // constant, so no request reaches the node
+		w.Write([]byte("ringmod_peer_requests_total 5\n")) // the counter never grows, as if no request reached the node
 	}))
 	t.Cleanup(admin.Close)
 	p, err := spawn(t.Context(), "sleep", "60")
@@ -284,7 +285,8 @@ func TestMeasuringNodeTrafficFailsIfNoRequestReachesTheNode(t *testing.T) {
 	}
 }
 
-// A node adopts only valid files, so an invalid one would make the cluster row fail.
+// A node validates files that are placed in its objects directory, so an invalid one would make the
+// cluster benchmark fail.
 func TestGeneratedZipsAndInfosAreValid(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

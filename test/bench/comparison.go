@@ -13,11 +13,12 @@ import (
 type metric struct {
 	name string
 	unit string
-	// atLeast and atMost are goals for the ratio of ours to the baseline. Zero means no goal.
+	// atLeast and atMost are goals for ringmod's value divided by the baseline's. Zero means no
+	// goal.
 	atLeast, atMost float64
 	strict          bool // every run must meet the goal, not just the median
-	mustBeZero      bool // our value must be 0 in every run
-	// ceiling is an absolute limit, in unit, for each of our runs. Zero means no limit.
+	mustBeZero      bool // ringmod's value must be 0 in every run
+	// ceiling is the maximum for ringmod's value in every run. Zero means no limit.
 	ceiling float64
 }
 
@@ -45,7 +46,7 @@ type pair struct {
 	otherWork float64
 }
 
-// maxOtherWork is the largest otherWork at which a pair counts as quiet.
+// maxOtherWork is the largest otherWork at which a pair of runs is quiet enough to be trusted.
 const maxOtherWork = 0.12
 
 // usage is a server's resource usage during a run. The fields are NaN if there was no server.
@@ -56,21 +57,21 @@ type usage struct {
 
 // runPolicy determines how many pairs a comparison runs.
 type runPolicy struct {
-	runs     int       // number of quiet pairs wanted
+	runs     int       // number of pairs wanted with otherWork at most maxOtherWork
 	attempts int       // maximum number of pairs; treated as runs if lower
-	until    time.Time // deadline for starting pairs beyond runs
+	until    time.Time // after this time, no extra pairs are started to replace noisy ones
 }
 
-// repeatBudget is the time after the start of the benchmark during which noisy pairs are repeated.
+// repeatBudget is how long after the benchmark starts runs disturbed by other load are repeated.
 const repeatBudget = 4 * time.Minute
 
-// policy returns the policy for a comparison that needs runs quiet pairs.
+// policy returns a policy that aims for runs undisturbed pairs, in at most twice as many attempts.
 func (b *bench) policy(runs int) runPolicy {
 	return runPolicy{runs: runs, attempts: 2 * runs, until: b.start.Add(repeatBudget)}
 }
 
-// run measures pairs until enough are quiet or r allows no more, and keeps the quietest. The sides
-// take turns going first, so that drift in the machine's performance favors neither.
+// run measures pairs of runs as r allows, and keeps the r.runs pairs with the least unrelated load.
+// The sides take turns going first, so that drift in the machine's performance favors neither.
 func (c *comparison) run(r runPolicy, base, ours side, measure func(s side, run int) ([]float64, error)) error {
 	c.base, c.ours = base.name, ours.name
 	var pairs []pair
@@ -98,7 +99,7 @@ func (r runPolicy) allow(completed int, now time.Time) bool {
 	return completed < r.runs || completed < r.attempts && now.Before(r.until)
 }
 
-// quietest returns the n pairs with the least other work.
+// quietest returns the n pairs during which unrelated processes used the least CPU.
 func quietest(pairs []pair, n int) []pair {
 	slices.SortStableFunc(pairs, func(a, b pair) int { return cmp.Compare(a.otherWork, b.otherWork) })
 	return pairs[:min(n, len(pairs))]

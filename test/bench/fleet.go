@@ -32,8 +32,8 @@ func (f fleet) metered(run func() error) (usage, error) {
 	return usage{cpu: first.cpu + others.cpu, rss: first.rss + others.rss}, err
 }
 
-// startCluster starts a gateway and nodes whose directories are in data, and waits for membership
-// to converge.
+// startCluster starts a gateway and the given number of nodes, with their data directories under
+// data, and waits for membership to converge.
 func (b *bench) startCluster(ctx context.Context, data, upstream, sumdb string, nodes int) (f fleet, err error) {
 	defer func() {
 		if err != nil {

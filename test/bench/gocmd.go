@@ -74,8 +74,8 @@ func (p proxy) redact(text string) string {
 	return text
 }
 
-// probe checks that the first HTTP proxy serves w. It returns the name of the checksum database
-// that the proxy supports, or "off".
+// probe checks that the first HTTP proxy serves w. It returns "sum.golang.org" if the proxy
+// supports that checksum database, and "off" otherwise.
 func (p proxy) probe(ctx context.Context, w workload) (sumdb string, err error) {
 	urls := p.urls()
 	if len(urls) == 0 {
@@ -113,7 +113,7 @@ type project struct {
 	source   fs.FS    // the whole module; nil if it has no packages
 }
 
-// project returns a main module that requires only w. It passes "all", because go mod download
+// project returns a main module that requires only w. Its args are "all", because go mod download
 // otherwise downloads only the modules listed in go.mod.
 func (w workload) project() project {
 	mod := fmt.Appendf(nil, "module bench.example/client\n\ngo 1.26\n\nrequire %s %s\n", w.path, w.version)
@@ -125,7 +125,7 @@ type command struct {
 	name    string
 	args    []string
 	ringmod bool // the binary is ringmod instead of go
-	source  bool // it reads the project's packages
+	source  bool // the command needs the project's source files
 }
 
 // String returns the command line.
@@ -278,10 +278,9 @@ func coldRow(ctx context.Context, b *bench) ([]comparison, error) {
 	return []comparison{c}, err
 }
 
-// coldRun downloads through a new, empty ringmod. Its data is kept until the benchmark ends: ext4
-// without a journal avoids reusing inodes for half a minute after deletion, and the search for
-// others would make file creation in the next run ten times slower (see recently_deleted in
-// ext4/ialloc.c).
+// coldRun downloads through a new, empty ringmod. Its data is not deleted until the benchmark ends,
+// because that would make file creation in the next run ten times slower: ext4 without a journal
+// skips over inodes freed in the last half minute (see recently_deleted in ext4/ialloc.c).
 func (b *bench) coldRun(ctx context.Context, sumdb string) ([]float64, error) {
 	data, err := os.MkdirTemp(b.dir, "cold-")
 	if err != nil {

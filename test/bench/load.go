@@ -51,8 +51,8 @@ func (b *bench) load(ctx context.Context, addr string, seq *pathSeq, d time.Dura
 }
 
 // wrkScript makes wrk cycle through the paths listed in a file, starting at the zero-based index in
-// its argument. It formats the requests in advance. The index is decremented because wrk calls
-// request once at startup without sending the result.
+// its argument. It formats the requests in advance. The index is decremented because wrk calls the
+// request function once at startup without sending the result.
 const wrkScript = `local requests, at = {}, 0
 init = function(args)
 	at = tonumber(args[1]) - 1
@@ -64,7 +64,7 @@ request = function()
 end
 `
 
-// script returns the wrk arguments for following seq, or nil if seq has a single path.
+// script returns the arguments that make wrk request the paths of seq, or nil if there is only one.
 func (b *bench) script(seq *pathSeq) ([]string, error) {
 	if len(seq.paths) == 1 {
 		return nil, nil

@@ -1,8 +1,8 @@
 // Command bench compares the performance of ringmod with nginx on this machine.
 //
 // The comparison tolerates a noisy machine. Both servers serve the same files on loopback, their
-// runs alternate, and each goal is checked against the median ratio of adjacent runs, never against
-// an absolute figure. The default rows are:
+// runs alternate, and each speed goal is checked against the median ratio of adjacent runs, never
+// against an absolute figure. Measurements are grouped into rows. The default rows are:
 //
 //	warm      .info, .mod and @v/list, requests/s       at least 0.70 of nginx
 //	zip       a 69 MB zip, GB/s, 1 and 8 clients        at least 0.90 of nginx
@@ -13,39 +13,41 @@
 //
 // The cluster row measures:
 //
-//   - Throughput of zips that cross gRPC, each requested once per gateway process: at least 2.00
-//     of a gateway and node that use grpc-go's default codec and 64 KiB messages. The throughput of
+//   - Throughput of zips that cross gRPC, each requested once per gateway process: at least 2.00 of
+//     a gateway and node that use grpc-go's default codec and 64 KiB messages. The throughput of
 //     recently read zips is also shown.
-//   - Requests/s for .info: at least 0.22 of nginx on a miss in the gateway's memory, and 0.80 on a hit.
-//   - Peak gateway memory while 64 fast and slow connections download zips: at most 120 MB.
+//   - Requests/s for .info: at least 0.22 of nginx on a miss in the gateway's memory, and 0.80 on a
+//     hit.
+//   - Peak gateway memory while 64 fast or slow connections download zips: at most 120 MB.
 //
 // The remaining rows run only if -rows names them:
 //
-//	projects   downloads of two real projects' dependencies   see comparisons in results.go
-//	goproxy    the warm and zip rows                          no slower than github.com/goproxy/goproxy
+//	projects   downloads of two real projects' dependencies   see ratioSpecs in results.go
+//	goproxy    the warm and zip rows                          compared with github.com/goproxy/goproxy
 //	neighbour  effect of readahead on another client          at most 1.05 of readahead off
 //	clients    50 clients with different go.mod files         no slower than readahead off
 //	regions    a cold download with a second region           see twoRegions in regions.go
 //
-// All but goproxy use a local upstream that adds latency to each request and sends 25 MB/s. It serves
-// a copy of the responses of the proxy in `go env GOPROXY`, stored on demand in the -mirror directory,
-// so the first run takes longer.
+// All but goproxy use a local upstream that adds latency to each request and sends 25 MB/s. It
+// serves a copy of the responses of the proxy in `go env GOPROXY`, stored on demand in the -mirror
+// directory, so the first run takes longer.
 //
-// The projects row runs with the checksum database on. It measures each scenario separately, under the
-// name PROJECT/SETUP/SERVER/COMMAND, such as prom/cold/cluster/go-download. -only selects scenarios, and
-// -results merges them into a file, so that a slow baseline needs to be measured only once. -render
-// generates the chart and the tables of docs/reference/benchmarks.md from that file. The regions row
-// works in the same way, with names such as restic/regions/slow. It needs root, for network namespaces.
+// The projects row runs with the checksum database on. It measures each scenario separately, under
+// the name PROJECT/SETUP/SERVER/COMMAND, such as prom/cold/cluster/go-download. -only selects
+// scenarios, and -results merges them into a file, so that a slow baseline needs to be measured
+// only once. -render generates the chart and the tables of docs/reference/benchmarks.md from that
+// file. The regions row works in the same way, with names such as restic/regions/slow. It needs
+// root, for network namespaces.
 //
 // Each measurement shows min/median/max for both sides, the server's CPU seconds and peak memory
 // (summed over its processes), and the share of the machine used by other work. A pair of runs is
-// repeated a few times if that share exceeds 12%. If the column still shows more, disregard the row.
+// repeated a few times if that share exceeds 12%. If it still does, disregard the row.
 //
 // The exit status is 1 if a row could not be measured or, with -check, if a goal was missed. The
-// command requires Linux (/proc) and nginx, and uses wrk if available. As root on Debian, it installs
-// both. The download and cold rows need the proxy in `go env GOPROXY`, whose name is never printed. If it
-// is unreachable they are skipped, or fail under CI=true. Child processes and temporary files are removed
-// on exit, including after SIGINT and SIGTERM.
+// command requires Linux (/proc) and nginx, and uses wrk if available. As root on Debian, it
+// installs both. The download and cold rows need the proxy in `go env GOPROXY`, whose name is never
+// printed. If it is unreachable they are skipped, or fail under CI=true. Child processes and
+// temporary files are removed on exit, including after SIGINT and SIGTERM.
 package main
 
 import (

@@ -13,14 +13,14 @@ import (
 )
 
 const (
-	neighbourZips = 400 // enough that the other client finishes first
+	neighbourZips = 400 // enough that the client with readahead finishes before the neighbour
 	neighbourSize = 1e6 // bytes per zip
 )
 
 // neighbourRow measures how readahead for one client affects another client, the neighbour, that
 // uses the same upstream host. The neighbour downloads zips sequentially, and readahead cannot
-// predict them. The first client requests the same files in every run, so only the timing of their
-// fetches differs.
+// predict them. The first client requests the same files with and without readahead, which only
+// changes when they are fetched.
 func neighbourRow(ctx context.Context, b *bench) ([]comparison, error) {
 	return b.withProject(ctx, prom, nearDelay, func(ctx context.Context, pb *projectBench) ([]comparison, error) {
 		zips, err := pb.generateNeighbourModules()
@@ -45,7 +45,7 @@ func neighbourRow(ctx context.Context, b *bench) ([]comparison, error) {
 	})
 }
 
-// The sides of the neighbour and clients rows.
+// The two ringmod configurations that neighbourRow and clientsRow compare.
 var (
 	readaheadOff = side{name: "readahead off", flags: []string{"--readahead", "off"}}
 	readaheadOn  = side{name: "readahead on", flags: []string{"--readahead", "on"}}

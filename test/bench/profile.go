@@ -32,7 +32,7 @@ func (cb *clusterBench) profiled(ctx context.Context, s side, f func() error) fu
 const coldProfileTime = 8 * time.Second
 
 // startColdProfile starts a CPU profile if -profile is set and servers is a single ringmod. The
-// returned function waits for the profile and joins any error into its argument.
+// returned function waits for the profile and adds any error to the one its argument points to.
 func (pb *projectBench) startColdProfile(ctx context.Context, servers fleet) func(*error) {
 	if pb.profile == "" || len(servers) != 1 || servers[0].ready["admin"] == "" {
 		return func(*error) {}

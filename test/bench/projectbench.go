@@ -30,7 +30,7 @@ type projectBench struct {
 
 	upstream *remote
 	main     project
-	files    []string // request paths of every file that go.mod and go.sum name
+	files    []string // request paths of all .mod files in go.sum, and the .info and .zip of each requirement
 }
 
 // withProject fills the mirror with the dependencies of w and calls f with an upstream that serves
@@ -49,8 +49,8 @@ func (b *bench) withProject(ctx context.Context, w workload, delay time.Duration
 	return f(ctx, pb)
 }
 
-// fillMirror sets pb.files and adds the files and their checksum records to the mirror. Tiles are
-// added when a run first requests them.
+// fillMirror sets pb.files and adds the files and their checksum records to the mirror. Checksum
+// database tiles are added when a run first requests them.
 func (pb *projectBench) fillMirror(ctx context.Context) error {
 	var lookups []string
 	for line := range strings.Lines(string(pb.main.sum)) {

@@ -46,7 +46,7 @@ func (s scenario) name(w workload) string {
 	return w.name + "/" + s.setup.name + "/" + s.server.name + "/" + s.command.name
 }
 
-// scenarios are measured for each of projects.
+// scenarios lists the scenarios that are measured for every project.
 var scenarios = []scenario{
 	{coldFar, ringmodSide, goDownload},
 	{coldFar, ringmodSide, ringmodDownload},
@@ -100,7 +100,7 @@ func projectsRow(ctx context.Context, b *bench) ([]comparison, error) {
 	return all.comparisons(), failed
 }
 
-// measure calls run -runs times, and prints and stores the result with the median duration.
+// measure calls run b.runs times, prints each result, and stores the one with the median duration.
 func (b *bench) measure(all results, name string, run func() (result, error)) error {
 	var runs []result
 	for range b.runs {
@@ -123,7 +123,7 @@ func (b *bench) measure(all results, name string, run func() (result, error)) er
 	return storeResult(b.results, name, all[name])
 }
 
-// maxLate is the total delay that filling the mirror may add to the responses of a run.
+// maxLate limits the total time that a valid run's responses wait for downloads into the mirror.
 const maxLate = time.Second
 
 // run measures a scenario.
@@ -131,7 +131,8 @@ func (pb *projectBench) run(ctx context.Context, s scenario) (result, error) {
 	return pb.repeatWhileLate(func() (result, error) { return pb.runOnce(ctx, s) })
 }
 
-// repeatWhileLate returns the first result of run that did not have to wait for the mirror.
+// repeatWhileLate repeats run, up to four attempts, while mirror downloads delay it by maxLate or
+// more.
 func (pb *projectBench) repeatWhileLate(run func() (result, error)) (result, error) {
 	const attempts = 4
 	for range attempts {
@@ -194,7 +195,7 @@ func (pb *projectBench) warmUp(ctx context.Context, addr string) error {
 	return err
 }
 
-// slowLink forwards requests to addr with the latency and the rate of a remote.
+// slowLink returns a reverse proxy for addr that delays each request and responds at remoteRate.
 func slowLink(addr string, delay time.Duration) *httptest.Server {
 	forward := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: addr})
 	forward.Transport = &http.Transport{MaxIdleConnsPerHost: 256}

@@ -6,12 +6,13 @@ import (
 	"time"
 )
 
-// layout is a cluster for the regions row. Its first region, where the client runs, is nearDelay from upstream.
+// layout describes a cluster for regionsRow. The client runs in the first region, whose upstream
+// latency is nearDelay.
 type layout struct {
 	name, label string
-	atMost      float64 // the goal, relative to singleRegion
+	atMost      float64 // goal: the maximum duration relative to singleRegion
 
-	// The second region. There is none if upstream is zero.
+	// These fields describe the second region. There is none if upstream is zero.
 	upstream time.Duration // latency of its upstream
 	rate     float64       // rate of its upstream, in bytes per second for each response
 	distance time.Duration // round-trip time to the first region

@@ -35,7 +35,7 @@ func regionsRow(ctx context.Context, b *bench) ([]comparison, error) {
 	})
 }
 
-// runLayout measures one download. It repeats a run that had to wait for the mirror.
+// runLayout measures one download. It repeats a run that was delayed by downloads into the mirror.
 func (pb *projectBench) runLayout(ctx context.Context, l layout) (result, error) {
 	far := newRemote(pb.upstream.mirror, l.upstream)
 	defer far.Close()

@@ -40,8 +40,8 @@ type remote struct {
 
 // tally counts the requests to a remote.
 type tally struct {
-	requests, repeated int   // for module files
-	bytes              int64 // of module files
+	requests, repeated int   // requests for module files, and how many of them repeated an earlier path
+	bytes              int64 // bytes of module files sent
 	sumdb              int   // requests for the checksum database
 }
 
@@ -73,7 +73,7 @@ func (u *remote) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	p.start = time.Now()
 	if status != http.StatusOK {
 		w.WriteHeader(status)
-		io.Copy(p, body) //nolint:errcheck // the client is gone
+		io.Copy(p, body) //nolint:errcheck // a write error means that the client has disconnected
 		return
 	}
 	http.ServeContent(p, r, "", time.Time{}, body)
@@ -131,7 +131,8 @@ func (u *remote) reset() {
 	u.tally, u.seen, u.late, u.err = tally{}, map[string]bool{}, 0, nil
 }
 
-// lateness returns the total time that responses since the last reset waited for the mirror.
+// lateness returns how much longer than the configured delay responses took to start, summed since
+// the last reset. The usual cause is downloading missing files into the mirror.
 func (u *remote) lateness() time.Duration {
 	u.mu.Lock()
 	defer u.mu.Unlock()

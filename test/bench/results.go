@@ -9,7 +9,7 @@ import (
 	"os"
 )
 
-// result is one measurement of the projects row. The counts are those of the upstream.
+// result is one measurement of projectsRow or regionsRow. Traffic is counted at the upstream.
 type result struct {
 	Seconds        float64 `json:"seconds"`
 	ClientCPU      float64 `json:"client_cpu_seconds"` // including child processes
@@ -48,7 +48,7 @@ func readResults(file string) (results, error) {
 	return all, nil
 }
 
-// storeResult sets one entry of a results file, unless its name is empty.
+// storeResult stores r under name in a results file. It does nothing if file is "".
 func storeResult(file, name string, r result) error {
 	all, err := readResults(file)
 	if err != nil || file == "" {
@@ -69,7 +69,7 @@ func storeResult(file, name string, r result) error {
 type ratioSpec struct {
 	label      string
 	ours, base scenario
-	atMost     float64 // the goal; zero means none
+	atMost     float64 // goal: the maximum ratio of ours to base; zero means none
 }
 
 var ratioSpecs = []ratioSpec{
@@ -86,11 +86,11 @@ var ratioSpecs = []ratioSpec{
 
 const (
 	maxDownloadMB = 150  // goal for the peak memory of ringmod download
-	maxTraffic    = 1.05 // goal for the bytes that a cold go mod download fetches, relative to direct
+	maxTraffic    = 1.05 // goal: maximum upstream bytes of a cold go mod download, relative to running it without a cache
 )
 
-// comparisons returns the ratios for which both scenarios have a result, and the memory and traffic
-// goals.
+// comparisons returns a comparison for each of ratioSpecs whose scenarios were both measured, plus
+// comparisons for the memory and traffic goals.
 func (all results) comparisons() []comparison {
 	var done []comparison
 	add := func(m metric, base, ours, other float64) {

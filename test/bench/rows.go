@@ -23,7 +23,7 @@ func (s serverPair) stop() {
 }
 
 // baselineFunc starts the server that ringmod is compared with, using dir for its files. objects is
-// the directory in which ringmod has stored the requested paths.
+// ringmod's objects directory, which already contains the files to serve.
 type baselineFunc func(ctx context.Context, b *bench, dir, objects string, u *fakeUpstream) (side, error)
 
 func nginxBaseline(ctx context.Context, b *bench, dir, objects string, _ *fakeUpstream) (side, error) {
@@ -182,7 +182,7 @@ func (b *bench) compareZip(ctx context.Context, s serverPair, path string, clien
 	return c, err
 }
 
-// herdSize is the number of concurrent clients in the herd row.
+// herdSize is the number of concurrent clients in herdRow.
 const herdSize = 200
 
 // herdRow measures concurrent misses for one zip. Each run requests a new version, so that the

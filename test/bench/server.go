@@ -44,7 +44,7 @@ func spawn(ctx context.Context, name string, args ...string) (*process, error) {
 	}
 	go func() {
 		defer close(p.done)
-		_ = p.cmd.Wait() // the exit status after SIGTERM varies by server
+		_ = p.cmd.Wait() // ignored, because the exit status after SIGTERM varies by server
 	}()
 	return p, nil
 }
@@ -103,7 +103,8 @@ func (b *bench) startRingmod(ctx context.Context, cfg serveConfig) (*process, er
 	return spawnReady(ctx, b.ringmod, append(args, cfg.flags...)...)
 }
 
-// spawnReady starts a server, waits for its ready line, and records the addresses in it.
+// spawnReady starts a server, waits until it prints "ready NAME=ADDR ...", and records the
+// addresses.
 func spawnReady(ctx context.Context, name string, args ...string) (*process, error) {
 	p, err := spawn(ctx, name, args...)
 	if err != nil {

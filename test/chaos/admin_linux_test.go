@@ -19,8 +19,8 @@ import (
 // commandTimeout is how long an admin command may take once all other faults are healed.
 const commandTimeout = 15 * time.Minute
 
-// retryCommand runs an admin command against each node except the given one in turn, until it
-// succeeds with wantOutput in its output or ctx ends.
+// retryCommand runs an admin command against the running nodes in turn, skipping the one named
+// node, until it succeeds with wantOutput in its output or ctx ends.
 func (c *chaos) retryCommand(ctx context.Context, node, wantOutput string, args ...string) error {
 	lastFailure := ""
 	for ctx.Err() == nil {
@@ -42,8 +42,9 @@ func (c *chaos) retryCommand(ctx context.Context, node, wantOutput string, args 
 	return fmt.Errorf("ringmod %s: %w; %s", strings.Join(args, " "), ctx.Err(), lastFailure)
 }
 
-// startCommand runs an admin command in the background and registers it as an active fault. Healing
-// it heals all disruptive faults, waits for the command to succeed, and calls after.
+// startCommand runs an admin command in the background and records it in c.broken under the key
+// what. Healing that entry heals all disruptive faults, waits for the command to succeed, and then
+// calls after.
 func (c *chaos) startCommand(what, node, wantOutput string, after func(), args ...string) {
 	ctx, cancel := context.WithCancel(c.t.Context())
 	c.t.Cleanup(cancel)
@@ -60,8 +61,8 @@ func (c *chaos) startCommand(what, node, wantOutput string, after func(), args .
 	}}
 }
 
-// drain drains a random node. It first adds a replacement, unless the cluster is at maxNodes, the
-// node has a plainDisk and its region has at least four nodes.
+// drain drains a random node. It first adds a replacement, unless all of these hold: the cluster
+// has maxNodes nodes, the node has a plainDisk, and its region has at least four nodes.
 func (c *chaos) drain() {
 	name, other := c.choose(plainDisk), "no node"
 	host := c.nodeHosts[name]
@@ -184,8 +185,8 @@ func (c *chaos) upgrade() {
 	}
 }
 
-// purge purges the next module's version. In two thirds of the cases, a later step may lift the
-// purge.
+// purge purges purgedVersion of the next module in c.purges.paths. Two times out of three, it
+// registers a benign fault whose healing lifts the purge.
 func (c *chaos) purge() {
 	if len(c.purges.commands) == len(c.purges.paths) {
 		return
@@ -281,7 +282,7 @@ func (c *chaos) checkDiskContents() {
 }
 
 // checkPurged checks that no node has the purged files, and that upstream received no request for
-// them after its first skip requests.
+// them. The first skip entries of upstream's request log are ignored.
 func (c *chaos) checkPurged(names []string, skip int) {
 	for _, node := range c.nodes {
 		c.eachObject(node, func(_, name string) {

@@ -26,7 +26,8 @@ const (
 	// chaosPrivate is the prefix of the modules that are published or imported. Upstream has none of them.
 	chaosPrivate = "example.com/private"
 	chaosBucket  = "modules"
-	// cachedAbsence is how long a member that missed a publish may repeat an earlier 404.
+	// cachedAbsence is how long a member that was not notified of a publish may keep serving a
+	// cached 404.
 	cachedAbsence = 130 * time.Second
 )
 
@@ -84,8 +85,8 @@ func filesOfVariant(t *testing.T, m upstreamtest.Module, variant int) map[string
 
 type bucketFault = func(*archivetest.Server, http.ResponseWriter, *http.Request) bool
 
-// archiveEvents returns a publish, an import, and the bucket faults. Each fault also starts a
-// publish and an import.
+// archiveEvents returns events that publish a module, import modules, or make the bucket fail. Each
+// bucket fault also starts a publish and an import.
 func (c *chaos) archiveEvents() []event {
 	slowDown := archivetest.RefuseWith(http.StatusServiceUnavailable, "SlowDown")
 	fault := func(name string, f bucketFault) event {
@@ -187,8 +188,9 @@ func chaosRequest(ctx context.Context, gateway *harness.Process, method, path st
 	return resp.StatusCode, body
 }
 
-// watchUploads downloads acknowledged files until stop is closed. A request may fail during a
-// fault, but must not return other content or report the file as absent.
+// watchUploads downloads successfully published or imported files until stop is closed. A request
+// may fail during a fault, but must not return other content. It may report the file as absent only
+// within cachedAbsence of an upload that overlapped an outage.
 func (c *chaos) watchUploads(stop <-chan struct{}, random *rand.Rand) {
 	for {
 		select {
@@ -217,8 +219,8 @@ func (c *chaos) watchUploads(stop <-chan struct{}, random *rand.Rand) {
 	}
 }
 
-// checkUploads verifies on a healthy cluster that the bucket and every gateway have the acknowledged
-// files, and that the bucket has none of the purged ones.
+// checkUploads verifies on a healthy cluster that the bucket and every gateway have all
+// successfully published or imported files, and that the bucket has none of the purged ones.
 func (c *chaos) checkUploads(purged []string) {
 	for kind, upload := range map[string]func(){"publish": c.publish, "import": c.importModules} {
 		before := len(c.archive.files())

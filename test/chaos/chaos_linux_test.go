@@ -38,7 +38,7 @@ type chaos struct {
 	nodeCount        int                  // number of nodes ever added
 	nodes            []string             // current nodes, excluding lost and draining ones
 	nodeHosts        map[string]*nodeHost // by node name
-	pending          []event              // remaining events of the current round
+	pending          []event              // events not yet injected in this round; a round is one shuffled pass over all events
 	rounds           int                  // number of rounds started
 	broken           map[string]activeFault
 	linkFaults       int // number of sites with faulty links
@@ -54,7 +54,7 @@ var healthyPath = wan.Path{Delay: time.Millisecond} //nolint:gochecknoglobals //
 
 const (
 	maxNodes   = 8
-	maxFetches = 6 // per object; several coordinators may fail in a row
+	maxFetches = 6 // maximum upstream requests per object; several coordinators may fail in a row
 	// replicationTimeout is how long a healthy cluster may take to restore all replicas. Failed
 	// pulls are retried by anti-entropy, which runs every 5 min.
 	replicationTimeout = 12 * time.Minute
@@ -90,7 +90,8 @@ func TestChaos(t *testing.T) { //nolint:paralleltest // needs the whole machine
 func newChaos(t *testing.T, seed uint64) *chaos {
 	t.Helper()
 	fake := upstreamtest.NewUnstarted(t)
-	// With checksums, public modules must be served while the archive is down.
+	// Enable the checksum database, because public modules that it can verify must be served even
+	// while the archive is down.
 	cluster := harness.NewCluster(t, "--sumdb", fake.SumdbKey(), "--private", chaosPrivate)
 	c := &chaos{
 		WAN: wan.New(t, 4, healthyPath, seed), t: t, random: rand.New(rand.NewPCG(seed, 0)),

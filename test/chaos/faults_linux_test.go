@@ -94,8 +94,8 @@ func (c *chaos) addNode(site int, kind diskKind) string {
 	return name
 }
 
-// recordStart records that a node is starting while links are faulty, in which case it may miss
-// purges.
+// recordStart is called before a node starts. If any link is faulty, it records that the node may
+// be unable to learn of purges from its peers.
 func (c *chaos) recordStart() {
 	if c.linkFaults > 0 && c.purges != nil {
 		c.purges.recordIsolatedStart()
@@ -113,7 +113,7 @@ func (c *chaos) remove(name string) {
 }
 
 // choose returns a random healthy node with the given kind of disk, where plainDisk matches any. If
-// none is healthy, it heals one.
+// none is healthy, it heals one. The caller may then disable the node; see keepFetcher.
 func (c *chaos) choose(kind diskKind) string {
 	candidates := slices.DeleteFunc(slices.Clone(c.nodes), func(name string) bool { return kind != plainDisk && c.nodeHosts[name].kind != kind })
 	isHealthy := func(name string) bool { _, broken := c.broken[name]; return !broken }
@@ -232,7 +232,8 @@ func (c *chaos) breakLinks() {
 	}}
 }
 
-// healthyNodes returns the node named first, followed by all other nodes without an active fault.
+// healthyNodes returns the node with the name first, followed by all other nodes without an active
+// fault.
 func (c *chaos) healthyNodes(first string) []*harness.Process {
 	all := []*harness.Process{c.cluster.Member(first)}
 	for _, name := range slices.Sorted(maps.Keys(c.nodeHosts)) {

@@ -65,7 +65,8 @@ func (h *history) watch(stop <-chan struct{}, random *rand.Rand, gateways []*har
 	}
 }
 
-// request records one response from a gateway. It ignores failures, which the main load detects.
+// request records one response from a gateway. It ignores failed requests, because the clients
+// started by chaos.run already check availability.
 func (h *history) request(gateway *harness.Process, latest bool) {
 	r, path := listResponse{gateway: gateway.Name, latest: latest, start: time.Now()}, "/@v/list"
 	if latest {
@@ -109,8 +110,9 @@ func versionsUpTo(body []byte) (versions []string) {
 	return versions
 }
 
-// check verifies that every response is one that upstream has given (I1), that outdated responses
-// are marked stale, and that no gateway returned an older response after a fresh one (I9).
+// check verifies that every response is one that upstream has given, that outdated responses are
+// marked stale, and that no gateway returned an older response after a fresh one. Violations are
+// labeled with the invariant that they break: I1 for the first, I9 for the others.
 func (h *history) check() (violations []string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

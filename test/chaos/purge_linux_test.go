@@ -27,7 +27,7 @@ type purgeHistory struct {
 	mu             sync.Mutex
 	commands       map[string][]purgeCommand // by module path, in chronological order
 	outages        []period
-	isolatedStarts []time.Time // when a node started that may not have reached its peers
+	isolatedStarts []time.Time // start times of nodes that may have been unable to reach their peers
 	observations   []observation
 	failures       []string
 }
@@ -39,7 +39,8 @@ type purgeCommand struct {
 	complete     bool      // all running nodes confirmed it
 }
 
-// period is an interval during which commands may not reach every member. to is zero until it ends.
+// period is an interval during which commands may not reach every member. Its to field is zero
+// until it ends.
 type period struct{ from, to time.Time }
 
 // observation records whether a gateway's response showed a version as purged.
@@ -53,10 +54,11 @@ const (
 	purgedVersion = "v1.1.0"
 	keptVersion   = "v1.0.0"
 	purgeReason   = "taken down by chaos"
-	// gatewayDelay is how long gateways may ignore a command after all nodes have confirmed it.
+	// gatewayDelay is how long gateways may take to apply a purge or lift that all nodes have
+	// confirmed.
 	gatewayDelay = 20 * time.Second
-	// propagationDelay is how long a command may take to spread through the nodes' periodic
-	// exchange and on to the gateways.
+	// propagationDelay is how long an unconfirmed purge or lift may take to reach all nodes through
+	// their periodic exchange of tombstones, and then the gateways.
 	propagationDelay = 90 * time.Second
 )
 
@@ -139,8 +141,8 @@ func (h *purgeHistory) choose(random *rand.Rand) string {
 	return systest.Pick(random, h.paths)
 }
 
-// request records whether a gateway shows a module's version as purged. what is a file extension,
-// "list" or "latest".
+// request records whether a gateway shows a module's purgedVersion as purged. The what argument is
+// a file extension, "list" or "latest".
 func (h *purgeHistory) request(gateway *harness.Process, path, what string) {
 	obs := observation{gateway: gateway.Name, path: path, what: what, start: time.Now()}
 	gone, err := h.isGone(gateway, path, what)
@@ -213,8 +215,9 @@ func (h *purgeHistory) check() (violations []string) {
 	return violations
 }
 
-// allowed reports which results are valid for obs: that of the last command that all members must
-// have received, or that of any later command. Lists and @latest may lag behind a lift.
+// allowed reports whether obs may show the version as present, and whether it may show it as gone.
+// It may reflect the last command that all members must have received, or any later command. Lists
+// and @latest may still omit the version after a lift.
 func (h *purgeHistory) allowed(obs observation) (present, gone bool) {
 	present = true
 	for _, cmd := range h.commands[obs.path] {
@@ -231,9 +234,9 @@ func (h *purgeHistory) allowed(obs observation) (present, gone bool) {
 	return present, gone
 }
 
-// propagated reports whether every member must have received cmd before obs. That takes
-// gatewayDelay if all nodes confirmed it and no outage or isolated start interfered. Otherwise it
-// takes propagationDelay without an outage.
+// propagated reports whether every member must have received cmd before obs began. That takes
+// gatewayDelay if all nodes confirmed cmd and no outage or start of an isolated node interfered.
+// Otherwise it takes propagationDelay, during which there must be no outage.
 func (h *purgeHistory) propagated(cmd purgeCommand, obs observation) bool {
 	switch {
 	case cmd.ended.IsZero() || obs.start.Before(cmd.ended.Add(gatewayDelay)):

@@ -11,8 +11,8 @@ import (
 const (
 	// upstreamFaultKey is the key of an upstream fault in chaos.broken.
 	upstreamFaultKey = "upstream"
-	// upstreamFaultTime is the minimum duration of a fault. It is long enough for the load to
-	// request several new versions.
+	// upstreamFaultTime is the minimum duration of an upstream fault. It is long enough for clients
+	// to request several new versions.
 	upstreamFaultTime = 5 * publishInterval
 )
 
@@ -28,7 +28,7 @@ func (c *chaos) setUpstreamPath(region int, path wan.Path) {
 	}
 }
 
-// upstreamEvents returns the faults of one region's route to upstream.
+// upstreamEvents returns events that each break or slow down one region's route to upstream.
 func (c *chaos) upstreamEvents() []event {
 	fault := func(name string, path wan.Path) event {
 		return event{name, func() { c.breakUpstream(name, path) }}
@@ -40,9 +40,9 @@ func (c *chaos) upstreamEvents() []event {
 	}
 }
 
-// breakUpstream heals the cluster and starts a route fault in one region. No request may fail, so
-// later events end this fault before they separate the regions or disable the other region's last
-// healthy node.
+// breakUpstream heals the cluster and then applies path to a random region's route to upstream. No
+// request may fail, so later events end this fault before they separate the regions or disable the
+// other region's last healthy node.
 func (c *chaos) breakUpstream(name string, path wan.Path) {
 	c.healDisruptive()
 	c.cluster.WaitConverged()
@@ -61,7 +61,8 @@ func (c *chaos) restoreUpstream() {
 	}
 }
 
-// keepFetcher ends the upstream fault unless a healthy node other than the given one can fetch.
+// keepFetcher ensures that upstream stays reachable if the node named except is disabled. It ends
+// the upstream fault unless another healthy node is outside the affected region.
 func (c *chaos) keepFetcher(except string) {
 	if !slices.ContainsFunc(c.nodes, func(name string) bool {
 		_, broken := c.broken[name]

@@ -28,13 +28,13 @@ const (
 	freshSize       = 1 << 20
 	publishInterval = 2 * time.Second // minimum time between new versions, to limit disk usage
 	maxRecent       = 12
-	perFresh        = 100 // one in this many requests publishes a new version
+	perFresh        = 100 // one in this many requests publishes a new version, if publishInterval has passed
 	perRecent       = 5   // one in this many requests is for a recent version
 	slowStep        = 64 << 10
 	slowPause       = 10 * time.Millisecond // delay after each slowStep bytes of an upstream body
 )
 
-// next is a systest.Chooser.
+// next returns the name and hash of the next object to request. It is a systest.Chooser.
 func (s *workload) next(random *rand.Rand) (string, [32]byte) {
 	switch {
 	case random.IntN(perFresh) == 0:

@@ -10,9 +10,9 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// The upstream is unreachable, and then a node dies. The command's output and exit status, the home
-// page and the metrics must reflect that, and the suggested "ringmod forget" must clear the node's
-// failure.
+// Upstream is unreachable, and then a node dies. The output and exit status of "ringmod status",
+// the gateway's home page and the metrics must report the failures. After the suggested "ringmod
+// forget", the node must no longer be reported.
 func TestStatusReportsUpstreamAndNodeFailures(t *testing.T) {
 	t.Parallel()
 	const upstream = "127.0.0.1:1" // always closed, unlike a freed port, which another test may reuse

@@ -57,7 +57,7 @@ func gatewaysOf(t *testing.T, p *harness.Process, flags ...string) map[string]*r
 }
 
 // One gateway gossips, and two use --view-from and share an ID. An upstream failure must be
-// attributed only to the gateway that returned it.
+// attributed only to the gateway that returned the error to a client.
 func TestStatusReportsRequestsAndFailuresPerGateway(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t)

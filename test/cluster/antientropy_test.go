@@ -15,7 +15,7 @@ import (
 
 // A node restarts with an empty data directory. Anti-entropy must restore its copies without
 // upstream requests.
-func TestCopiesAreRestoredFromPeersAfterDiskLoss(t *testing.T) { //nolint:paralleltest // long runs report the recovery time
+func TestCopiesAreRestoredFromPeersAfterDiskLoss(t *testing.T) { //nolint:paralleltest // without -short, it measures the recovery time
 	mods := 200
 	if testing.Short() {
 		t.Parallel()
@@ -42,9 +42,9 @@ func TestCopiesAreRestoredFromPeersAfterDiskLoss(t *testing.T) { //nolint:parall
 	systest.Eventually(t, "n2 to count an anti-entropy pull", func() bool { return c.Member("n2").Metric("ringmod_antientropy_pulled_objects_total") > 0 })
 }
 
-// A node is killed and then forgotten. Every object must get a second copy again, without upstream
-// requests or failed reads.
-func TestCopiesAreRestoredAfterANodeIsForgotten(t *testing.T) { //nolint:paralleltest // long runs report the recovery time
+// A node is killed and then removed with "ringmod forget". Every object must get a second copy
+// again, without upstream requests or failed reads.
+func TestCopiesAreRestoredAfterANodeIsForgotten(t *testing.T) { //nolint:paralleltest // without -short, it measures the recovery time
 	mods := 200
 	if testing.Short() {
 		t.Parallel()

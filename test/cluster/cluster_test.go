@@ -12,7 +12,7 @@ import (
 
 // The test kills one node and freezes another while clients read fully replicated objects. No
 // request may fail, and only objects that lost both replicas may be fetched again.
-func TestReadsSucceedWhileNodesAreKilledAndFrozen(t *testing.T) { //nolint:paralleltest // long runs report latencies
+func TestReadsSucceedWhileNodesAreKilledAndFrozen(t *testing.T) { //nolint:paralleltest // without -short, it measures latencies
 	freezeTime, mods := 30*time.Second, 120
 	if testing.Short() {
 		t.Parallel()

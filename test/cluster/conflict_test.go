@@ -20,7 +20,8 @@ import (
 func TestOlderCopyWinsAReplicaConflict(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/m/@v/v1.0.0.info"
-	// Copies of equal age are ordered by hash, which would favor the younger one.
+	// Conflicts between copies of equal age are decided by hash. These contents are chosen so that
+	// the hash would favor the younger copy, so only its age can make the older one win.
 	const older, younger = `{"Version":"v1.0.0","Time":"2026-01-01T00:00:00Z"}`, `{"Version":"v1.0.0","Time":"2026-02-05T00:00:00Z"}`
 	fake := upstreamtest.New(t)
 	c := harness.NewCluster(t, "--upstream", fake.URL)

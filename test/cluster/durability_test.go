@@ -119,7 +119,7 @@ func replicateBurst(t *testing.T) float64 {
 	}
 	objects := systest.ObjectsOf(fake, systest.AddModules(t, fake, "m", 40, 1<<20))
 	systest.ReadConcurrently(t, gateways[0], objects)
-	const reportTimeout = 2 * time.Second // after which status omits a node's report
+	const reportTimeout = 2 * time.Second // after this long, status omits a node's report
 	start, maxLag, shown, mustShow := time.Now(), 0., false, false
 	systest.Eventually(t, "all copies", func() bool {
 		now := lag()
@@ -128,7 +128,8 @@ func replicateBurst(t *testing.T) float64 {
 			began := time.Now()
 			_, text, _ := harness.Run(t, nil, "status", "--addr", c.Member("n1").GRPC)
 			shown = strings.Contains(text, "REPLICATION LAG")
-			// Status must show a lag only if one copy was pending for the whole command.
+			// Status is only required to show a lag if a copy was pending for the command's whole
+			// duration, and the command was too fast to have omitted a report.
 			after := lag()
 			took := time.Since(began)
 			mustShow = mustShow || after >= took.Seconds() && took < reportTimeout

@@ -25,7 +25,7 @@ import (
 // The test freezes nodes in turn with SIGSTOP while 32 clients read cached and uncached files. It
 // logs the clients' latencies and the additional traffic between members. See checkUpstream for the
 // permitted upstream requests.
-func TestFrozenNodesCauseNoFailedRequests(t *testing.T) { //nolint:paralleltest // under load, healthy nodes would look frozen too
+func TestFrozenNodesCauseNoFailedRequests(t *testing.T) { //nolint:paralleltest // under other tests' load, healthy nodes would look frozen too
 	systest.Alone(t)
 	systest.UseRealFailureDetector(t)
 	sizes, freezes, duration := []int{3, 6}, 10, 4*time.Second
@@ -76,7 +76,7 @@ func startFreezeTest(t *testing.T, nodes, versions int) *freezeTest {
 	f.front = f.cluster.Fronts(1)[0]
 	cached := systest.Place(t, f.cluster, f.fake, systest.AddModules(t, f.fake, "held", 200, 20<<10))
 	large := onlyZips(systest.Place(t, f.cluster, f.fake, systest.AddModules(t, f.fake, "stream", 20, 2<<20)))
-	for _, objects := range []systest.Objects{cached, large} { // warm up, because a node inspects a placed file on its first read
+	for _, objects := range []systest.Objects{cached, large} { // a node inspects a file that was written directly to its disk on first read, so do that before measuring
 		for name, want := range objects {
 			if _, err := f.read(t.Context(), name, want, 0); err != nil {
 				t.Fatal(err)
@@ -102,8 +102,8 @@ func onlyZips(objects systest.Objects) systest.Objects {
 	return objects
 }
 
-// roundRobin returns a Chooser that cycles through o in shuffled order, and selects each object
-// repeat times in a row.
+// roundRobin returns a Chooser that cycles through the objects in shuffled order. The repeat
+// argument is how many times in a row each is selected.
 func roundRobin(o systest.Objects, repeat int64) systest.Chooser {
 	names := slices.Sorted(maps.Keys(o))
 	rand.New(rand.NewPCG(1, 0)).Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })

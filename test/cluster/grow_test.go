@@ -15,10 +15,10 @@ import (
 // settleTimeout is how long a test cluster may take to move all copies to their replicas.
 const settleTimeout = 3 * time.Minute
 
-// While upstream fails and clients read at random, one node joins, one is drained and, in long
-// runs, one is lost. No request may fail, and each step must end fully replicated. Long runs also
-// limit how much data the join moves.
-func TestNoObjectIsLostWhenNodesJoinDrainOrDie(t *testing.T) { //nolint:paralleltest // long runs report latencies
+// While upstream fails and clients read at random, one node joins, one is drained and one is lost.
+// No request may fail, each step must end fully replicated, and the join must not move much more
+// than the new node's share of the data.
+func TestNoObjectIsLostWhenNodesJoinDrainOrDie(t *testing.T) { //nolint:paralleltest // without -short, it measures latencies
 	versions, reads := 1000, 3000
 	if testing.Short() {
 		t.Parallel()
@@ -51,9 +51,9 @@ func TestNoObjectIsLostWhenNodesJoinDrainOrDie(t *testing.T) { //nolint:parallel
 	step("after the loss", func() {})
 }
 
-// joinNode starts a node and waits until it is ready and all objects are on their replicas. In long
-// runs, it checks that no node owns, and that the join did not move, more than 1.25 times a fair
-// share.
+// joinNode starts a node and waits until it is ready and all objects are on their replicas. It
+// checks that neither the bytes assigned to any node nor the bytes moved by the join exceed 1.25
+// times the mean per node.
 func joinNode(t *testing.T, c *harness.Cluster, name string, objects systest.Objects) {
 	t.Helper()
 	moved := -pulledBytes(c)
@@ -108,7 +108,8 @@ func ownedBytes(c *harness.Cluster, objects systest.Objects) (sizes map[string]f
 func drainNode(t *testing.T, c *harness.Cluster, name string, objects systest.Objects) {
 	t.Helper()
 	p, start := c.Member(name), time.Now()
-	// Use another node: one that is already leaving may exit before the command connects.
+	// Send the command to another node: if this one is already draining, it may exit before the
+	// command connects.
 	others := slices.DeleteFunc(c.Running(), func(other *harness.Process) bool { return other == p || other.GRPC == "" })
 	code, out, errOut := harness.Run(t, nil, "drain", name, "--addr", others[0].GRPC)
 	t.Logf("drain ended after %v:\n%s", time.Since(start).Round(10*time.Millisecond), out)

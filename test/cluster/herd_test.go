@@ -60,8 +60,8 @@ func startHerd(t *testing.T) *herd {
 	return h
 }
 
-// finish releases upstream and checks the clients' results. Upstream may receive at most limit
-// requests per file, or up to one per node after failovers.
+// finish lets upstream's stalled responses continue and checks the clients' results. Upstream may
+// receive at most limit requests per file, or up to one per node after failovers.
 func (h *herd) finish(t *testing.T, limit int) {
 	t.Helper()
 	done := make(chan struct{})

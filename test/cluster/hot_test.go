@@ -22,8 +22,8 @@ import (
 type fetchFunc func(random *rand.Rand, name string, want [32]byte) error
 
 // One module gets a fifth of all requests, and no node may serve more than twice the mean. The hot
-// zip is six times as large as the others, so two replicas alone would each send 2.2 times the
-// mean.
+// zip is six times as large as the others, so without hot copies each of its two replicas would
+// send about 2.2 times the mean.
 //
 // Gateway caches would hide the load from the nodes. Small files are therefore requested through
 // many gateways without a memory cache, as if each CI machine started its own, and zips through

@@ -74,7 +74,7 @@ func TestNodeWithAWrongOrMissingGossipKeyCannotJoin(t *testing.T) {
 func TestSecondProcessWithTheSameNodeIDExits(t *testing.T) {
 	t.Parallel()
 	c, wantWorking := startSmallCluster(t)
-	time.Sleep(6 * time.Second) // with start times within 5 s, the random boot ID would decide
+	time.Sleep(6 * time.Second) // the newer process exits, but only if it started over 5 s later; otherwise the random boot ID decides
 	twin := c.StartNode(harness.Spec{Name: "twin", Flags: []string{"--node-id", "n1"}})
 	if err := twin.Wait(); err == nil || !strings.Contains(twin.Log(), "node id is in use by another process: n1 at ") || !strings.Contains(twin.Log(), "use a different --node-id") {
 		t.Errorf("the second process with the ID exited with %v, want an error that the ID is in use, with a fix", err)

@@ -66,7 +66,7 @@ func TestPurgeAlsoAppliesToANodeThatWasStopped(t *testing.T) {
 		t.Errorf("stored on %v, want only %v", got, stopped)
 	}
 
-	// Without its index, the node has only the files.
+	// Delete the index, so that the node must find the purged files by looking at its disk.
 	if err := os.Remove(filepath.Join(c.DataDir(stopped), "index.db")); err != nil {
 		t.Fatal(err)
 	}
@@ -103,8 +103,8 @@ func TestPurgeAlsoAppliesToANodeThatWasStopped(t *testing.T) {
 	}
 }
 
-// wantGone fails the test if a node stores one of names, or if upstream received a request for one
-// after its first skip requests.
+// wantGone fails the test if a node stores one of names, or if upstream received a request for one.
+// The first skip entries of upstream's request log are ignored.
 func wantGone(t *testing.T, c *harness.Cluster, fake *upstreamtest.Server, skip int, names []string) {
 	t.Helper()
 	for _, name := range names {

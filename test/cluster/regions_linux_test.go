@@ -15,7 +15,7 @@ import (
 // regionDelay is the one-way latency between regions.
 const regionDelay = 80 * time.Millisecond
 
-// regionTest adds the steps of the test to a multi-region cluster.
+// regionTest wraps a multi-region cluster with helper methods for the tests in this file.
 type regionTest struct{ *systest.Regions }
 
 // crossRegionBytes returns the number of bytes sent between regions on the nodes' gRPC ports.
@@ -126,8 +126,8 @@ func (w regionTest) checkPartition(t *testing.T, warm systest.Objects) {
 		}
 		return p.Knows(4, 6)
 	})
-	// The partition must outlast the connections that cross it. Otherwise, a pending call reaches its
-	// coordinator when the link is restored, and that one fetches too.
+	// The partition must last until the connections that cross it have timed out. Otherwise, a
+	// pending call reaches its coordinator when the link is restored and causes a second fetch.
 	time.Sleep(time.Until(start.Add(40 * time.Second)))
 	w.readInAllRegions(t, warm, fresh)
 	w.wantFetches(t, "during the partition", both, warm)

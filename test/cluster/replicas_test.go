@@ -17,7 +17,7 @@ import (
 // The test restarts the nodes one by one with --replicas 3, and then with 2, while upstream fails
 // and clients read through every kind of gateway. No request may fail, and each round must end
 // fully replicated.
-func TestReplicationFactorChangesWithoutFailedReads(t *testing.T) { //nolint:paralleltest // long runs report latencies
+func TestReplicationFactorChangesWithoutFailedReads(t *testing.T) { //nolint:paralleltest // without -short, it measures latencies
 	versions, reads, nodes := 300, 500, []string{"n1", "n2", "n3", "n4", "n5", "serve"}
 	if testing.Short() {
 		t.Parallel()
@@ -75,8 +75,8 @@ func TestReplicationFactorChangesWithoutFailedReads(t *testing.T) { //nolint:par
 	}
 }
 
-// mostlyZips returns a Chooser that avoids a gateway's memory cache. It selects zips that are too
-// large for it, and occasionally a file from fresh, each only once.
+// mostlyZips returns a Chooser whose requests miss a gateway's memory cache. It selects zips from
+// large, which are too big for that cache, and occasionally a file from fresh, each only once.
 func mostlyZips(large, fresh systest.Objects) systest.Chooser {
 	zips := maps.Clone(large)
 	maps.DeleteFunc(zips, func(name string, _ [32]byte) bool { return !strings.HasSuffix(name, ".zip") })

@@ -12,7 +12,7 @@ import (
 )
 
 // restartableGateway returns a function that starts a gateway, and the cache directory that all its
-// runs share. flag is --join or --view-from, and points to seed.
+// runs share. flag is --join or --view-from, and is given the address of seed.
 func restartableGateway(t *testing.T, flag string, seed *harness.Process, upstream string) (start func(flags ...string) *harness.Process, dir string) {
 	t.Helper()
 	dir = t.TempDir()

@@ -13,8 +13,8 @@ import (
 	"github.com/ringmod/ringmod/test/wan"
 )
 
-// resumeTest is a gateway and two nodes that store the same large zip. Each has its own site, so
-// that the bytes sent by each node can be counted.
+// resumeTest is a gateway and two nodes that store the same large zip. Each process has its own
+// simulated network site, so that the bytes sent by each node can be counted.
 type resumeTest struct {
 	*wan.WAN
 

@@ -12,7 +12,7 @@ import (
 )
 
 // Under load, each node is restarted on new ports as soon as the previous one is ready.
-func TestRollingRestartFailsNoRequestsAndMovesNoObjects(t *testing.T) { //nolint:paralleltest // long runs report latencies
+func TestRollingRestartFailsNoRequestsAndMovesNoObjects(t *testing.T) { //nolint:paralleltest // without -short, it measures latencies
 	if testing.Short() {
 		t.Parallel()
 	}

@@ -10,8 +10,8 @@ import (
 	"github.com/ringmod/ringmod/test/wan"
 )
 
-// A node whose seed does not resolve serves requests and logs the seed. The members run in a network namespace,
-// so that their DNS queries do not leave the machine.
+// A node whose --join address does not resolve must serve requests and log the failure. The members
+// run in a network namespace, so that their DNS queries do not leave the machine.
 func TestNodeServesRequestsWhenItsJoinAddressDoesNotResolve(t *testing.T) {
 	t.Parallel()
 	site, fake := wan.New(t, 1, wan.Path{}, 1).Sites[0], upstreamtest.NewUnstarted(t)

@@ -14,7 +14,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// storedReaders returns the readers of a module in the data directories of stopped nodes.
+// storedReaders returns the names of the clients that downloaded a module, as recorded in the data
+// directories of the given nodes, which must be stopped.
 func storedReaders(t *testing.T, c *harness.Cluster, path string, nodes ...string) (readers []string) {
 	t.Helper()
 	for _, id := range nodes {

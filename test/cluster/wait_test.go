@@ -13,7 +13,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// The go command never retries, so a gateway without another source waits for its only node.
+// The go command never retries, so a gateway that has no upstream of its own must wait for its only
+// node to return instead of failing requests.
 func TestRequestsSurviveAPauseOrRestartOfTheOnlyNode(t *testing.T) {
 	t.Parallel()
 	const name, outage = "example.com/large/@v/v1.0.0.zip", 4 * time.Second

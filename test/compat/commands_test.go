@@ -146,8 +146,8 @@ func TestReleasedConfigurationKeysAreStillAccepted(t *testing.T) {
 	}
 }
 
-// The test misspells the variable of each flag of the release and looks for the correct name in the
-// "did you mean" suggestions, so that no server has to start.
+// The test misspells the environment variable for each flag of the release and looks for the
+// correct name in the "did you mean" suggestions, so that no server has to start.
 func TestReleasedEnvironmentVariablesAreStillRecognized(t *testing.T) {
 	t.Parallel()
 	unresponsive, err := net.Listen("tcp", "127.0.0.1:0")

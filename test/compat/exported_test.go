@@ -84,8 +84,9 @@ func exportedBelow(t *testing.T, dir string) api {
 	return describe(public)
 }
 
-// trackTree makes the files below dir inputs of the test. The test cache records the directories that a test
-// reads, with the size and time of each entry, but not what a child process such as go list reads.
+// trackTree makes go test rerun the test when a file below dir changes. The test cache records the
+// directories that a test reads, with the size and time of each entry, but not what a child process
+// such as go list reads.
 func trackTree(t *testing.T, dir string) {
 	t.Helper()
 	err := filepath.WalkDir(dir, func(name string, entry fs.DirEntry, err error) error {
@@ -104,12 +105,12 @@ func isInternal(path string) bool { return slices.Contains(strings.Split(path, "
 // api describes a public API, with one line for each declaration that users can rely on.
 type api struct {
 	lines   names
-	implied names                      // lines that follow from other lines or from dependencies
+	implied names                      // lines that listing omits, because they follow from other lines or from dependencies
 	aliases map[*types.TypeName]string // public alias of each type declared under internal/
 }
 
-// listing omits methods promoted from other modules, which vary with the Go version, and the pointer
-// form of methods with value receivers.
+// listing returns the lines for apiFile. It omits methods promoted from other modules, which vary
+// with the Go version, and the pointer form of methods with value receivers.
 func (a api) listing() names {
 	lines := maps.Clone(a.lines)
 	maps.DeleteFunc(lines, func(line string, _ bool) bool { return a.implied[line] })

@@ -47,7 +47,8 @@ func contents(t *testing.T, dir string) map[string]string {
 	return all
 }
 
-// A file that the release had served but not yet committed when it was killed is recovered.
+// The released binary is killed after it has served a file but before it has moved the file into
+// its objects directory. The current binary must recover the file and serve it offline.
 func TestFilesLeftUncommittedByAKilledReleaseAreRecovered(t *testing.T) {
 	t.Parallel()
 	eachReleaseFrom(t, 1, uncommittedFilesAreRecovered)
@@ -86,7 +87,8 @@ func uncommittedFilesAreRecovered(t *testing.T, program string) {
 	}
 }
 
-// The module index keeps its entries and their timestamps, which clients use as cursors.
+// After an upgrade, /-/index must have the same entries and timestamps, because clients use the
+// timestamps as cursors.
 func TestModuleIndexIsUnchangedAfterAnUpgrade(t *testing.T) {
 	t.Parallel()
 	eachReleaseFrom(t, 1, moduleIndexIsUnchanged)
@@ -110,7 +112,8 @@ func moduleIndexIsUnchanged(t *testing.T, program string) {
 	systest.EventuallyWithin(t, waitLimit, "the index\n"+index, func() bool { return mustGet(t, current, "-/index") == index })
 }
 
-// The release's archive marks are kept, and its archive alone is enough to serve fetched and published versions.
+// The current code must read the release's records of which objects are archived. A node with only
+// the release's archive must serve both fetched and published versions.
 func TestReleasedArchiveAndArchivedFlagsAreStillReadable(t *testing.T) {
 	t.Parallel()
 	eachReleaseFrom(t, 1, archiveAndItsMarksAreRead)
@@ -139,7 +142,8 @@ func archiveAndItsMarksAreRead(t *testing.T, program string) {
 	})
 	old.Stop()
 
-	// A running node would restore lost marks from the archive, so read them without one.
+	// A running node would rebuild lost "archived" flags from the archive, so open the store
+	// directly to check them.
 	disk, err := store.OpenDisk(store.DiskConfig{Dir: dir, Archive: "file://" + archive, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
@@ -172,7 +176,7 @@ func archiveAndItsMarksAreRead(t *testing.T, program string) {
 // published is the module that tests publish.
 const published = "example.com/published"
 
-// publishable returns a directory that contains that module.
+// publishable returns a directory with a go.mod for the module path in the constant published.
 func publishable(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -182,7 +186,8 @@ func publishable(t *testing.T) string {
 	return dir
 }
 
-// The repository that the release recorded for a vanity host is used while that host is down.
+// The release resolves a vanity import path and saves its repository. The current binary must use
+// that record while the vanity host is down.
 func TestVanityImportsSavedByAReleaseWorkWhileTheirHostIsDown(t *testing.T) {
 	t.Parallel()
 	eachReleaseFrom(t, 1, vanityRecordsAreRead)

@@ -36,9 +36,9 @@ func TestReleasedJSONFieldsAndMetricsStillExist(t *testing.T) {
 	wantAll(t, "metrics", metrics, oldMetrics)
 }
 
-// runScenario starts a cluster of program, requests modules, and runs each command that supports
-// --json. It returns the JSON fields that were printed and the metrics of the members still
-// running.
+// runScenario starts a cluster that runs the given binary, requests modules, and runs each command
+// that supports --json. It returns the JSON fields that were printed and the metrics of the members
+// still running.
 func runScenario(t *testing.T, program string) (fields, metrics names) {
 	t.Helper()
 	fake := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/a", Version: "v1.0.0", Pad: 100 << 10}, upstreamtest.Module{Path: "example.com/b", Version: "v1.0.0"})

@@ -1,6 +1,6 @@
-// Package compat checks backward compatibility with the latest release: its interfaces must keep working
-// and its data must remain readable. make compat builds the released binaries and runs these tests. Without
-// the binaries, only the public API listing and the checks themselves are tested.
+// Package compat checks backward compatibility with the latest release: its interfaces must keep
+// working and its data must remain readable. "make compat" builds the released binaries and runs
+// these tests. Without the binaries, only the public API listing and the test helpers are checked.
 package compat
 
 import (
@@ -48,7 +48,8 @@ func eachRelease(t *testing.T, test func(t *testing.T, program string)) {
 	eachReleaseFrom(t, 0, test)
 }
 
-// eachReleaseFrom is eachRelease without the oldest skip releases, which lack the feature under test.
+// eachReleaseFrom is like eachRelease, but omits the oldest releases, which lack the feature under
+// test. skip is the number to omit.
 func eachReleaseFrom(t *testing.T, skip int, test func(t *testing.T, program string)) {
 	t.Helper()
 	last := release{"last", released(t)}

@@ -19,7 +19,7 @@ type composeService struct {
 	Command     []string
 	Environment map[string]string
 	Volumes     []string      // source:path
-	Ports       []string      // address:port:port
+	Ports       []string      // host address:host port:container port
 	Grace       time.Duration `yaml:"stop_grace_period"`
 }
 

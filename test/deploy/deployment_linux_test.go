@@ -23,14 +23,14 @@ type container struct {
 	args    []string
 	env     []string
 	envFrom []string       // Secrets whose keys become environment variables
-	mounts  []mount        // under /etc and /var/lib
+	mounts  []mount        // paths must be under /etc or /var/lib, which are private to each machine
 	ports   map[string]int // by name
 	probes  []string       // paths on the admin port
 	grace   time.Duration  // from SIGTERM to SIGKILL
 }
 
-// mount is a directory with the files of source, a Secret. If source is empty, it is an empty
-// writable directory.
+// mount is a directory that contains the files of the Kubernetes Secret named source. If source is
+// "", it is an empty writable directory.
 type mount struct {
 	path, source string
 	files        [][2]string // pairs of source and destination names; if nil, all files

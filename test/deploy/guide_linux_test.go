@@ -99,8 +99,8 @@ func (g *guide) serveUpstream() string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))
 }
 
-// follow runs each shell block of page that has a "run by" marker, on the machines that the marker
-// names.
+// follow runs each shell block of page that is preceded by a "<!-- run by TestX at PLACE -->"
+// comment, on the machines that PLACE names.
 func (g *guide) follow(page string) {
 	g.t.Helper()
 	block := regexp.MustCompile("(?ms)^<!-- run by Test\\w+ at (\\w+) -->\n```sh\n(.*?)^```$")
@@ -169,8 +169,8 @@ func (g *guide) wantFetches(name string, want int) {
 	}
 }
 
-// fetchedOnce checks that upstream received one request for the zip of a module, plus at most one for each
-// failover of the running units. It returns the number of requests.
+// fetchedOnce checks that upstream received one request for the zip of a module, plus at most one
+// for each failover that the running systemd units report. It returns the number of requests.
 func (g *guide) fetchedOnce(name string) int {
 	g.t.Helper()
 	got := g.fake.Count("/example.com/" + name + "/@v/v1.0.0.zip")
@@ -182,7 +182,7 @@ func (g *guide) fetchedOnce(name string) int {
 	return got
 }
 
-// failovers is harness.Cluster.Failovers for the running units.
+// failovers is like harness.Cluster.Failovers, but sums over the running systemd units.
 func (g *guide) failovers() (n int) {
 	g.t.Helper()
 	for _, machine := range g.machines {

@@ -68,7 +68,8 @@ func getOK(gateway *harness.Process, name string) error {
 	return nil
 }
 
-// awaitData sends traffic until expr has results, none of which is NaN or lacks one of labels.
+// awaitData sends traffic until the query expr has results that are not NaN and have all the given
+// labels.
 func (w *monitoredCluster) awaitData(what, expr string, labels ...string) {
 	w.t.Helper()
 	w.Eventually(what+" to have data", func() error {
@@ -106,7 +107,7 @@ func (w *monitoredCluster) awaitNoAlerts(when string) {
 }
 
 // fires sends traffic until the named alert fires with the given label value.
-// TestEveryAlertHasATestThatFiresIt searches the source for its calls.
+// TestEveryAlertHasATestThatFiresIt searches the source for calls of this method.
 func (w *monitoredCluster) fires(name, label, value string) {
 	w.t.Helper()
 	w.Eventually(name, func() error {

@@ -9,8 +9,9 @@ import (
 	"github.com/ringmod/ringmod/test/harness"
 )
 
-// An upstream and a repository host are both down for over an hour. That always opens a ticket. It
-// pages only if clients get errors, and the page names only the upstream.
+// An upstream proxy and a repository host are both down for over an hour. A low-severity (ticket)
+// alert must always fire. The paging alert must fire only if clients get errors, and only for the
+// proxy.
 func TestUpstreamDownAlertFiresOnlyIfClientsGetErrors(t *testing.T) {
 	t.Parallel()
 	harness.NeedPrometheus(t)

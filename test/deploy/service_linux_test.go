@@ -9,7 +9,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// The clients open a new connection for each request.
+// The clients open a new connection for each request, so they would notice if the listening socket
+// were closed during a restart.
 func TestSystemdServiceRefusesNoConnectionsWhileRestarting(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0"})
@@ -35,7 +36,8 @@ func TestSystemdServiceRefusesNoConnectionsWhileRestarting(t *testing.T) {
 	if p = start("localhost:0"); p.HTTP == addr {
 		t.Errorf("the service listens on %s though it was given another address", addr)
 	}
-	// Until it calls exec, a child that another test has forked shares the socket.
+	// Poll, because a child process that another test has forked keeps the socket open until it
+	// calls exec.
 	systest.Eventually(t, "the old address is closed", func() bool {
 		conn, err := net.Dial("tcp", addr)
 		if err == nil {

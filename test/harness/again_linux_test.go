@@ -10,8 +10,9 @@ import (
 	"testing"
 )
 
-// againFixture has two tests that append their settings to the file "runs". The variable named after a test
-// selects how it fails. The file only compiles with the build tag that the original command sets.
+// againFixture is the source of two tests for .ci/again to run. Each appends its flags to the file
+// "runs", and the environment variable named after it selects how it fails. The build tag ensures
+// that a retry must use the original build flags.
 const againFixture = `//go:build fixture
 
 package fixture

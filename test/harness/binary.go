@@ -20,9 +20,9 @@ var (
 	errBuild  error     //nolint:gochecknoglobals // set by buildOnce
 )
 
-// Binary returns the path of a ringmod binary built from the current source. Test packages share one build.
-// It does not use the race detector, so that memory use and timing are realistic, or the PGO profile,
-// which would recompile every package.
+// Binary returns the path of a ringmod binary built from the current source. Test packages share
+// one build. It is built without the race detector, so that memory use and timing are realistic,
+// and without the PGO profile, which would recompile every package.
 func Binary(t testing.TB) string {
 	t.Helper()
 	buildOnce.Do(func() {
@@ -68,7 +68,8 @@ func buildShared(dest string) error {
 	if err := build(shared); err != nil {
 		return err
 	}
-	// If this process wrote the file, a concurrent fork could inherit the descriptor and make exec fail with ETXTBSY.
+	// Copy with cp: if this process wrote the file, a concurrent fork could inherit the descriptor
+	// and make exec fail with ETXTBSY.
 	if out, err := exec.Command("cp", shared, dest).CombinedOutput(); err != nil {
 		return fmt.Errorf("copying ringmod: %w\n%s", err, out)
 	}
@@ -82,8 +83,9 @@ func build(dest string) error {
 	return nil
 }
 
-// trackSources makes the binary's source an input of the test. go test records the files and directories
-// that a test opens, and would otherwise reuse a cached result after a change to a package that the test does not import.
+// trackSources opens the binary's source directories, so that go test reruns the test when they
+// change. It would otherwise reuse a cached result after a change to a package that the test does
+// not import.
 func trackSources() error {
 	const format = `{{if and .Module .Module.Main}}{{println .Module.GoMod}}{{println .Dir}}` +
 		`{{range .EmbedFiles}}{{$.Dir}}/{{println .}}{{end}}{{end}}`

@@ -40,7 +40,7 @@ type Cluster struct {
 	mu        sync.Mutex
 	members   map[string]*clusterMember
 	order     []string    // member names, in order of first start
-	placement *ring.Table // cached by table; nil if it must be recomputed
+	placement *ring.Table // cache for the table method; nil if it must be recomputed
 }
 
 type clusterMember struct {
@@ -52,8 +52,8 @@ type clusterMember struct {
 
 func (m *clusterMember) isNode() bool { return m.command != "gateway" }
 
-// NewCluster returns an empty cluster with a unique name and two replicas per region. All members
-// get flags, plus "--sumdb off" unless flags include --sumdb.
+// NewCluster returns an empty cluster with a unique name and two replicas per region. Every member
+// is started with the given flags, plus "--sumdb off" unless they include --sumdb.
 func NewCluster(t testing.TB, flags ...string) *Cluster {
 	t.Helper()
 	if !slices.Contains(flags, "--sumdb") {
@@ -214,7 +214,8 @@ func (c *Cluster) Running() []*Process {
 }
 
 // Failovers returns how often the running members have given up on a node and continued without it.
-// On an overloaded machine, this also happens to healthy nodes, and each time may cost one upstream request.
+// On an overloaded machine, healthy nodes can time out too. Each failover may cause one extra
+// upstream request.
 func (c *Cluster) Failovers() (n int) {
 	c.t.Helper()
 	for _, p := range c.Running() {

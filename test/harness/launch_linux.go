@@ -7,9 +7,9 @@ import (
 	"syscall"
 )
 
-// launchQueue feeds the one OS thread that starts all child processes. The kernel sends Pdeathsig
-// when the parent thread exits. This thread lives exactly as long as the test binary, so no child
-// survives it, even after a panic.
+// launchQueue returns the queue of the one OS thread that starts all child processes. The kernel
+// sends Pdeathsig when the parent thread exits. This thread lives exactly as long as the test
+// binary, so no child survives it, even after a panic.
 var launchQueue = sync.OnceValue(func() chan<- launchRequest { //nolint:gochecknoglobals // all tests in a package share the thread
 	queue := make(chan launchRequest)
 	go func() {

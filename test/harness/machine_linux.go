@@ -62,7 +62,7 @@ func NewMachine(t testing.TB, name string, host Host, files map[string]string, e
 	}
 	m.write("usr/local/bin/README", "of "+name+"\n")
 	m.write("var/lib/README", "of "+name+"\n")
-	m.write(".config/go/telemetry/mode", "off\n") // see NewGo
+	m.write(".config/go/telemetry/mode", "off\n") // disables telemetry; see NewGo
 	return m
 }
 

@@ -13,7 +13,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Ranks returns the region's nodes in preference order for the target name. It includes stopped
+// Ranks returns the region's nodes in preference order for the named object. It includes stopped
 // nodes, unless they were passed to [Cluster.Remove].
 func (c *Cluster) Ranks(region, name string) []string {
 	c.t.Helper()
@@ -29,7 +29,7 @@ func (c *Cluster) Ranks(region, name string) []string {
 	return names
 }
 
-// Replicas returns the region's nodes that should store the target name, in rank order.
+// Replicas returns the region's nodes that should store the named object, in rank order.
 func (c *Cluster) Replicas(region, name string) []string {
 	c.t.Helper()
 	ranks := c.Ranks(region, name)

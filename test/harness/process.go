@@ -28,7 +28,8 @@ import (
 // logTail is how much of each process's log a failed test prints, in bytes.
 const logTail = 16 << 10
 
-// processMarker begins a log line of each failed test that started a process. .ci/again retries no other tests.
+// processMarker starts a log line in every failed test that started a process. The script .ci/again
+// retries only tests that log it.
 const processMarker = "[real process]"
 
 // Host is a separate network environment in which processes can run, such as a network namespace
@@ -45,7 +46,7 @@ type Host interface {
 
 // Process is a ringmod child process. The addresses of listeners that it does not have are empty.
 type Process struct {
-	Name   string // node ID, or a descriptive name outside a Cluster
+	Name   string // node ID in a Cluster, otherwise a descriptive name
 	HTTP   string // host:port of the GOPROXY listener
 	GRPC   string // host:port of the node's gRPC listener
 	Gossip string // host:port of the gossip listener
@@ -68,7 +69,7 @@ func launch(t testing.TB, name string, host Host, env, command []string, files .
 	t.Helper()
 	p := &Process{Name: name, t: t, host: host, cmd: exec.Command(command[0], command[1:]...), done: make(chan struct{})}
 	p.client.Transport = &http.Transport{DialContext: p.dial, MaxIdleConnsPerHost: 64}
-	p.cmd.Env = slices.Concat(os.Environ(), []string{"CACHE_DIRECTORY=" + t.TempDir()}, env) // protects the developer's cache
+	p.cmd.Env = slices.Concat(os.Environ(), []string{"CACHE_DIRECTORY=" + t.TempDir()}, env) // keeps the process out of the developer's real cache directory
 	p.cmd.ExtraFiles = files
 	p.cmd.Stderr = p
 	stdout, err := p.cmd.StdoutPipe()
@@ -92,7 +93,8 @@ func launch(t testing.TB, name string, host Host, env, command []string, files .
 	return p
 }
 
-// watch sends the ready line to ready, waits for the process to exit, and closes p.done.
+// watch reads stdout and sends the line with the listen addresses to ready. When the process exits,
+// it records the result and closes p.done.
 func (p *Process) watch(stdout io.Reader, ready chan<- string) {
 	lines := bufio.NewScanner(stdout)
 	var addrs Process
@@ -197,7 +199,7 @@ func (p *Process) Stop() {
 }
 
 // Wait waits for the process to exit and returns the result of [exec.Cmd.Wait]. It fails the test
-// after one minute.
+// if that takes more than one minute.
 func (p *Process) Wait() error {
 	p.t.Helper()
 	select {

@@ -199,7 +199,8 @@ func (m *Prometheus) get(path string, data any) error {
 	return nil
 }
 
-// Eventually polls check until it returns nil, and fails the test after one minute.
+// Eventually polls check until it returns nil. It fails the test if that takes more than one
+// minute.
 func (m *Prometheus) Eventually(what string, check func() error) {
 	m.t.Helper()
 	deadline := time.Now().Add(convergenceTimeout)

@@ -131,7 +131,8 @@ type Clients struct {
 	group     sync.WaitGroup
 }
 
-// AskAnew starts [Clients] for url. An error or a status other than 200 fails the test.
+// AskAnew starts [Clients] that request url repeatedly, each time on a new connection. An error or
+// a status other than 200 fails the test.
 func AskAnew(t testing.TB, url string) *Clients {
 	t.Helper()
 	c := &Clients{t: t, stop: make(chan struct{})}

@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	// convergenceTimeout limits how long members may take to agree.
+	// convergenceTimeout limits how long members may take to agree on a view.
 	convergenceTimeout = 60 * time.Second
 	pollInterval       = 20 * time.Millisecond
 	// pollTimeout limits one poll, because a frozen process never responds.
@@ -18,7 +18,7 @@ const (
 // view is the cluster as one member sees it.
 type view struct {
 	digest    string
-	total, up int // nodes that have not left, and the reachable ones; both include the member itself
+	total, up int // total counts the nodes that have not left, up the reachable ones; a node counts itself
 	moving    int // nodes that are joining or leaving in the current placement
 }
 
@@ -46,7 +46,8 @@ func (p *Process) view() (view, error) {
 	return v, nil
 }
 
-// Knows returns an error unless the process sees up reachable nodes out of total, including itself.
+// Knows returns nil if the process sees exactly total nodes, of which exactly up are reachable. A
+// node counts itself.
 func (p *Process) Knows(up, total int) error {
 	v, err := p.view()
 	if err == nil && (v.up != up || v.total != total) {
@@ -55,8 +56,8 @@ func (p *Process) Knows(up, total int) error {
 	return err
 }
 
-// WaitReady waits until /readyz succeeds and returns the elapsed time. It fails the test after
-// timeout.
+// WaitReady waits until /readyz succeeds and returns the elapsed time. It fails the test if timeout
+// expires first.
 func (p *Process) WaitReady(timeout time.Duration) time.Duration {
 	p.t.Helper()
 	start := time.Now()
@@ -102,7 +103,7 @@ func (c *Cluster) WaitConverged() {
 }
 
 // Eventually polls until check returns nil for every running member in one pass. It fails the test
-// after timeout.
+// if timeout expires first.
 func (c *Cluster) Eventually(timeout time.Duration, what string, check func(*Process) error) {
 	c.t.Helper()
 	deadline := time.Now().Add(timeout)

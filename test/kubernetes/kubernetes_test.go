@@ -25,7 +25,8 @@ import (
 	"github.com/ringmod/ringmod/test/harness"
 )
 
-// operator runs the page's commands in a directory that has the files they need.
+// operator runs the commands of docs/deploy/kubernetes.md in a directory that has the files they
+// need.
 type operator struct {
 	t            *testing.T
 	dir          string
@@ -69,8 +70,8 @@ gateway: {resources: {requests: {cpu: 10m}}}
 	return o
 }
 
-// follow runs the page's block that is marked with place, after defining the page's secret
-// function.
+// follow runs the shell block of kubernetes.md whose marker comment ends in "at <place>". It first
+// defines the shell function "secret" from the same page.
 func (o *operator) follow(place string) {
 	o.t.Helper()
 	block := regexp.MustCompile("(?s)<!-- run by TestOperator at " + place + " -->\n```sh\n(.*?)```").FindStringSubmatch(o.page)
@@ -102,7 +103,7 @@ func (o *operator) ready() {
 	o.run("for each in deployment/ringmod-gateway statefulset/ringmod-node; do kubectl rollout status --timeout=5m $each; done")
 }
 
-// during calls action while it repeatedly downloads a zip through the Service, with a new
+// during runs action while a client repeatedly downloads a zip through the Service, with a new
 // connection each time. A failed download fails the test.
 func (o *operator) during(what string, action func()) {
 	o.t.Helper()
@@ -160,14 +161,14 @@ func (o *operator) service() string {
 	return "http://" + strings.TrimSpace(o.run("kubectl get service ringmod -o jsonpath='{.spec.clusterIP}'")) + ":8080"
 }
 
-// TestOperator installs, upgrades, resizes and uninstalls the chart as the page describes. The
-// page's markers use its name.
+// TestOperator installs, upgrades, resizes and uninstalls the chart as docs/deploy/kubernetes.md
+// describes. Marker comments in that page refer to this test by name.
 func TestOperator(t *testing.T) {
 	t.Parallel()
 	o := newOperator(t)
 	o.follow("install")
 	o.ready()
-	o.run("until curl -fs " + o.service() + "/healthz; do sleep 0.2; done") // kube-proxy is updated last
+	o.run("until curl -fs " + o.service() + "/healthz; do sleep 0.2; done") // kube-proxy may not route to the Service yet
 	g := harness.NewGo(t, "GOPROXY="+o.service(), "GOSUMDB="+o.fake.SumdbKey())
 	g.Must("mod", "download", "example.com/first@v1.0.0")
 

@@ -20,9 +20,9 @@ import (
 
 const directLib = "git.example.com/lib"
 
-// addTaggedRepo creates a repository for directLib with that many v1 tags plus one that retracts
-// v1.1.0. It also has a nested module, a v2 branch, 1 MiB of random text and an untagged commit,
-// whose hash it returns.
+// addTaggedRepo creates a repository for directLib with the given number of v1 tags, plus a final
+// tag that retracts v1.1.0. The repository also has a nested module, a v2 branch, 1 MiB of random
+// text and an untagged commit. addTaggedRepo returns the hash of that commit.
 func addTaggedRepo(s *gitserver.Server, tags int) (commit string) {
 	noise := make([]byte, 3<<18)
 	random := rand.New(rand.NewPCG(1, 0))

@@ -42,7 +42,8 @@ func TestCIStepsInTheDownloadGuideFillTheModuleCache(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// A release archive has one directory with the binary. A script stands in for it, to keep the archive small.
+	// Build a fake release archive: one directory in which a script replaces the binary, to keep
+	// the archive small.
 	release := t.TempDir()
 	pack := exec.Command("bash", "-c", `install -D /dev/stdin top/ringmod <<<"#!/bin/sh
 exec '$0' \"\$@\"" && tar -czf release.tar.gz top`, harness.Binary(t))

@@ -40,7 +40,8 @@ func TestRealProjectsDownloadAsWithTheGoCommand(t *testing.T) { //nolint:paralle
 	}
 }
 
-// checkOut returns a directory with one module, or a workspace of several, and its package patterns.
+// checkOut downloads modules and returns a directory with their source, and patterns that match
+// their packages. Several modules are combined in a workspace.
 func checkOut(t *testing.T, goproxy string, modules []string) (dir string, packages []string) {
 	t.Helper()
 	g := harness.NewGo(t, "GOPROXY="+goproxy)

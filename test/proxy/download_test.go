@@ -62,7 +62,7 @@ func inCopyOf(t *testing.T, dir string, g *harness.Go) *harness.Go {
 		t.Fatal(err)
 	}
 	g.Env = append(g.Env, "GOFLAGS=")
-	t.Cleanup(func() { // only the go command removes read-only directories
+	t.Cleanup(func() { // go clean can remove the module cache's read-only directories
 		clean := exec.Command("go", "clean", "-modcache")
 		clean.Env = g.Env
 		_ = clean.Run()
@@ -193,7 +193,8 @@ func TestDownloadRejectsTamperedFiles(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		// The go command would get the right file, so the failure must be ringmod's.
+		// Only the first response is tampered with. The go command would get the right file, so the
+		// failure must come from ringmod.
 		p.fake.Fault("lib1/@v/v1.0.0"+ext, upstreamtest.Fault{Body: string(body), Times: 1})
 		g := p.newGo(t, p.fake.URL)
 		if status, _, stderr := runDownload(t, g); status != 1 || !strings.Contains(stderr, "SECURITY ERROR") || !strings.Contains(stderr, "example.com/Lib1@v1.0.0") {
@@ -236,7 +237,7 @@ func TestKilledDownloadLeavesAConsistentCache(t *testing.T) {
 		_ = cmd.Wait()
 		close(release)
 		p.fake.Heal()
-		if round%2 == 1 { // ringmod, not the go command, finds the leftovers
+		if round%2 == 1 { // in odd rounds, ringmod download must cope with the partial files before the go command sees them
 			mustDownload(t, g)
 		}
 		if p.wantConsistent(t, g) < modules {

@@ -34,9 +34,9 @@ var goCommands = []struct { //nolint:gochecknoglobals // a table
 
 // runGoCommands runs goCommands, each with an empty module cache.
 //
-// To find the module of a package, the go command probes module paths that do not exist. Those 404s
-// are cached for only a minute, so set probing to false to skip that case if upstream is down and
-// they may have been lost.
+// If probing is false, it skips the case in which the go command looks for a package's module by
+// requesting module paths that do not exist. Those 404s are cached for only a minute, so that case
+// can fail while upstream is down.
 func runGoCommands(t *testing.T, fake *upstreamtest.Server, p *harness.Process, probing bool) {
 	t.Helper()
 	for _, command := range goCommands {

@@ -118,8 +118,8 @@ func TestFillContinuesAfterItsFirstClientDisconnects(t *testing.T) {
 	}
 }
 
-// The test compares the latency of memory and disk hits with and without 200 requests waiting for
-// an unresponsive upstream. Only long runs enforce the limit.
+// Cache hits must succeed while 200 requests wait for an unresponsive upstream.
+// TestHangingFetchesDoNotSlowDownHits checks their latency.
 func TestCacheHitsAreServedWhileFetchesHang(t *testing.T) {
 	t.Parallel()
 	p, fake := serveWithHangingUpstream(t)
@@ -178,7 +178,7 @@ func measureWhileHanging(t *testing.T, p *harness.Process, fake *upstreamtest.Se
 	took := measureHits(t, p)
 	waitInFlight(t, p, clients) // the requests must still be hanging
 	released := make(chan struct{})
-	go func() { // queued fetches reach upstream as others finish, so Release is called repeatedly
+	go func() { // queued fetches reach upstream as others finish, so the loop below calls Release until all clients are done
 		defer close(released)
 		group.Wait()
 	}()

@@ -62,9 +62,9 @@ type indexReader struct {
 	seen     map[string]int
 }
 
-// read reads the next page and reports whether it had new entries. A page repeats the entries with
-// the previous page's last timestamp. Those are recognized by name, because two versions can have
-// the same timestamp.
+// read reads the next page and reports whether it had new entries. Each page repeats the entries
+// that have the last timestamp of the previous page. read skips them by name, because different
+// versions can share a timestamp.
 func (r *indexReader) read() (more bool) {
 	r.pages++
 	for _, v := range readIndex(r.t, r.gateways[r.pages%len(r.gateways)], "", "limit=10&since="+url.QueryEscape(r.since)) {

@@ -21,7 +21,7 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// secret is the content of the files next to the directories that the process uses.
+// secret is the content of the decoy files that a path traversal would expose; see guardedServer.
 const secret = "not for any reader"
 
 // malformed lists raw request targets that name no module, version or checksum database file.

@@ -25,8 +25,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// The hidden modules sort before, between and after the visible ones, and one is excluded from
-// within a visible prefix.
+// Tokens and modules of the access control tests. The team's token excludes hiddenLib, although it
+// is under a prefix that the token may read.
 const (
 	teamToken     = "team-8vR3nLk0-7Hq"
 	operatorToken = "operator-JX2wq5bTd"
@@ -37,7 +37,8 @@ const (
 	hiddenLib                   = "corp.example/team/hidden"
 )
 
-// isolationQueries has the query strings for each API route.
+// isolationQueries lists, for each API route, the query strings whose responses must not reveal
+// hidden modules.
 var isolationQueries = map[string][]string{
 	"GET /-/api/v1/versions": {"", "readers=true", "in_use=true", "search=hidden", "pattern=corp.example", "module=" + hiddenLib, "version=v1.0.0", "page_token=x"},
 	"GET /-/api/v1/modules":  {"", "private=true", "search=hidden", "pattern=" + hiddenLib},
@@ -49,8 +50,8 @@ var isolationQueries = map[string][]string{
 	"GET /-/api/v1/rules/decisions": {"", "limit=1", "pattern=" + hiddenLib},
 }
 
-// isolationRules records a decision for downloads of a visible and a hidden module, but denies
-// none.
+// isolationRules is a dry-run rule, so that downloads of both a visible and a hidden module are
+// recorded as rule decisions but not denied.
 const isolationRules = `rules:
   - {modules: "public.example,corp.example/team/hidden", deny: Not reviewed., dry-run: true}
 `
@@ -226,7 +227,8 @@ func TestRestrictedClientsLearnNothingAboutHiddenModules(t *testing.T) {
 		}
 	}
 
-	// The comparison is meaningful only if each route returns results, and shows the change to an admin.
+	// The comparison above is meaningful only if each route returns results, and if an admin does
+	// see the hidden modules.
 	for route, queries := range isolationQueries {
 		query := route + "?" + queries[0]
 		if !strings.Contains(before[teamToken][query], publicLib) {
@@ -241,7 +243,7 @@ func TestRestrictedClientsLearnNothingAboutHiddenModules(t *testing.T) {
 		t.Error("the admin sees no reader names or no node IDs")
 	}
 
-	// The database needs no token, but its private records do.
+	// The vulnerability database needs no token, but its records for private modules do.
 	for _, g := range gateways {
 		for token, want := range map[string]int{"": http.StatusNotFound, "a-wrong-token-0000": http.StatusNotFound, teamToken: http.StatusOK} {
 			if status, _ := requestAs(t, g, token, http.MethodGet, "/-/vulndb/ID/GO-2026-0001.json"); status != http.StatusOK {

@@ -12,7 +12,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// goSettings returns an environment in which the go command has only these settings.
+// goSettings returns an environment with the given go command settings. It overrides the user's go
+// env file and the checksum and privacy variables.
 func goSettings(dir string, settings ...string) []string {
 	return append([]string{"GOENV=" + filepath.Join(dir, "env"), "GOSUMDB=off", "GOPRIVATE=", "GONOPROXY=", "GONOSUMDB="}, settings...)
 }

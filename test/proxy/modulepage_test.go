@@ -28,7 +28,8 @@ func TestModulePagesFetchNothingAndDoNotCountAsUse(t *testing.T) {
 	nodes := []*harness.Process{c.StartNode(harness.Spec{Name: "n1", Flags: vulnFlags}), c.StartServe(harness.Spec{Name: "n2", Flags: vulnFlags})}
 	gateways := []*harness.Process{c.StartGateway(harness.Spec{Name: "g1"}), nodes[1]}
 	c.WaitConverged()
-	// With a cached list, the query for audit findings also reads the latest go.mod file.
+	// Cache the version list. The pages then also read the latest go.mod file to look for audit
+	// findings, and that must not count as a use either.
 	if status, _, err := systest.Get(gateways[0], path+"/@v/list"); status != 200 {
 		t.Fatalf("list: %d, %v", status, err)
 	}
@@ -97,7 +98,7 @@ func TestModulePagesFetchNothingAndDoNotCountAsUse(t *testing.T) {
 	if status, out, stderr := harness.Run(t, nil, "audit", "--now", "--addr", nodes[0].GRPC); status != 0 {
 		t.Fatalf("audit: %s%s", out, stderr)
 	}
-	fresh := c.StartGateway(harness.Spec{Name: "g2"}) // the other gateways have cached the findings
+	fresh := c.StartGateway(harness.Spec{Name: "g2"}) // the other gateways still have the old audit findings cached
 	systest.Eventually(t, "the moved tag", func() bool { return shows(fresh, name, 200, "bbbbbbbbbbbb") })
 
 	if status, out, stderr := harness.Run(t, nil, "purge", name, "--reason", "marker-purge", "--addr", nodes[0].GRPC); status != 0 {

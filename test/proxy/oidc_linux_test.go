@@ -78,7 +78,7 @@ func TestInvalidOIDCTokensAreRejectedOnEveryRoute(t *testing.T) {
 	} {
 		routes := []string{"GET /example.com/m/@v/v1.0.0.zip", "GET /-/api/v1/modules", "PUT /-/publish/example.com/m/@v/v1.9.0.zip"}
 		if name == "signature" {
-			routes = routes[:1] // each request waits for the rate limit
+			routes = routes[:1] // bad signatures are rate limited, so each request is slow
 		}
 		for _, route := range routes {
 			method, path, _ := strings.Cut(route, " ")
@@ -142,7 +142,7 @@ func TestGoCommandSignsInWithOIDCOverTLS(t *testing.T) {
 	actions := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		claims := oidctest.Claims{"aud": r.FormValue("audience")}
 		if issued.Add(1) == 1 {
-			claims["nbf"] = time.Now().Unix() + 200 // the gateway's 401 must cause a renewal
+			claims["nbf"] = time.Now().Unix() + 200 // the first token is not valid yet, and the gateway's 401 must cause a renewal
 		}
 		_ = json.NewEncoder(w).Encode(map[string]string{"value": issuer.Token(claims)})
 	}))

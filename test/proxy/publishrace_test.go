@@ -21,7 +21,7 @@ import (
 
 const (
 	publishers = 20 // concurrent publishers of each version
-	parts      = 4  // parts of an upload, each of which counts as a step
+	parts      = 4  // number of parts into which steppingReader divides an upload
 )
 
 // countdown opens a latch after a number of steps. Each publisher takes one step per part that it
@@ -97,8 +97,8 @@ func TestExactlyOneConcurrentPublisherWinsDespiteANodeFailure(t *testing.T) {
 	t.Logf("%d versions, each at all gateways within %v", rounds, c.slowest)
 }
 
-// round has all publishers race for version, kills or stops victim after stopAt steps, and checks
-// that exactly one publisher wins.
+// round uploads version from all publishers concurrently and checks that exactly one succeeds. It
+// kills or stops the node victim after stopAt steps of a countdown.
 func (c *publishCluster) round(version, victim string, stopAt int) {
 	c.t.Helper()
 	contents, r := make([][]byte, publishers), newCountdown(stopAt)

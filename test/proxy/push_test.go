@@ -166,7 +166,7 @@ func TestTagWithoutAWebhookIsListedWithinAMinute(t *testing.T) {
 	gateways = append(gateways, c.StartGateway(harness.Spec{Name: "g3", ViewFrom: []string{c.Member("n1").GRPC}}))
 	c.WaitConverged()
 	const path = "example.com/quiet"
-	for i, g := range gateways { // staggered, to detect node and gateway cache ages that add up
+	for i, g := range gateways { // staggered: a gateway that caches a node's already old list must not extend its lifetime
 		if i == 0 {
 			fake.Add(upstreamtest.Module{Path: path, Version: "v1.0.0"})
 		}

@@ -57,8 +57,8 @@ func (u *throttlingUpstream) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	u.Server.ServeHTTP(w, r)
 }
 
-// backoffSpread reports whether all nodes have backed off. A stalled node can miss the backoff
-// entirely, so once it has expired, one node besides the one that received the 429 is enough.
+// backoffSpread reports whether all nodes have logged that they are backing off. A slow node can
+// miss the backoff entirely, so once Retry-After has passed, two such nodes are enough.
 func (u *throttlingUpstream) backoffSpread(c *harness.Cluster, nodes int) bool {
 	informed := 0
 	for _, p := range c.Running() {
@@ -91,14 +91,14 @@ func (u *throttlingUpstream) arrivalsSinceRejection() []time.Duration {
 // then stay within --host-rate.
 func TestClusterRespectsRetryAfterAndTheHostRateLimit(t *testing.T) {
 	t.Parallel()
-	// Clients wait for a hold of this length instead of receiving 503.
+	// Retry-After is short enough that clients wait instead of receiving 503.
 	throttleCluster(t, 4*time.Second, func(c *harness.Cluster, host *throttlingUpstream) {
 		systest.Eventually(t, "the other nodes to back off", func() bool { return host.backoffSpread(c, throttledNodes) })
 		close(host.release)
 	})
 }
 
-func TestLongRetryAfterReachesAllNodesInASecondAndSurvivesARestart(t *testing.T) { //nolint:paralleltest // limits a latency
+func TestLongRetryAfterReachesAllNodesInASecondAndSurvivesARestart(t *testing.T) { //nolint:paralleltest // depends on a one-second deadline
 	if testing.Short() {
 		t.Skip("needs an idle machine; run by make test-long")
 	}
@@ -107,7 +107,7 @@ func TestLongRetryAfterReachesAllNodesInASecondAndSurvivesARestart(t *testing.T)
 		close(host.release)
 		<-time.After(5 * time.Second)
 		c.Member("n3").Stop()
-		c.Restart("n3") // it must learn of the hold again
+		c.Restart("n3") // the restarted node must learn of the backoff from the others
 		c.WaitConverged()
 	})
 	if refused == 0 {
@@ -117,8 +117,9 @@ func TestLongRetryAfterReachesAllNodesInASecondAndSurvivesARestart(t *testing.T)
 
 const throttledNodes = 5
 
-// throttleCluster has upstream respond to one request with 429 and this Retry-After, checks that the cluster complies,
-// and returns the number of 503 responses to clients. during runs after the 429 and must close host.free.
+// throttleCluster makes upstream reject one request with 429 and the given Retry-After, and checks
+// that the cluster complies. It returns the number of 503 responses that clients received.
+// whileThrottled runs after the 429 and must close host.release.
 func throttleCluster(t *testing.T, retryAfter time.Duration, whileThrottled func(c *harness.Cluster, host *throttlingUpstream)) int {
 	t.Helper()
 	const modules, rate, concurrency = 100, 20, 10
@@ -164,7 +165,8 @@ func throttleCluster(t *testing.T, retryAfter time.Duration, whileThrottled func
 		return host.requests == concurrency
 	})
 	close(host.reject)
-	// The blocked requests occupy the slots of the other nodes until those learn of the backoff.
+	// The other nodes cannot send new requests yet, because their blocked requests use up
+	// --host-requests. They must learn of the backoff before whileThrottled releases those.
 	whileThrottled(c, host)
 	clients.Wait()
 	close(refusals)
@@ -193,7 +195,8 @@ func (u *throttlingUpstream) check(t *testing.T, rate int) {
 	const slack = time.Second // a busy machine may delay requests, which then arrive in a burst
 	for i, from := range arrivals {
 		for j, to := range arrivals[i:] {
-			// The extra 10 cover the burst of one request that each node may have saved up.
+			// The margin of 10 allows for bursts: each node's rate limiter may have saved up a
+			// request.
 			if n, limit := j+1, int(float64(rate)*(to-from+slack).Seconds())+10; n > limit {
 				t.Fatalf("%d requests within %v, want at most %d", n, to-from, limit)
 			}

@@ -31,8 +31,8 @@ func deployments() map[string]func(*testing.T, *upstreamtest.Server) []*harness.
 	}
 }
 
-// request reads the whole response for a file of m, and fails unless it is successful. header
-// lists names and values.
+// request requests a file of m and reads the whole response. It returns an error unless the status
+// is 200 or 206. header alternates names and values.
 func request(t *testing.T, gateway *harness.Process, method string, m upstreamtest.Module, ext string, header ...string) error {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), method, gateway.URL()+"/"+m.Path+"/@v/"+m.Version+ext, nil)

@@ -195,7 +195,7 @@ func dataDirWithGoMods(t *testing.T, fake *upstreamtest.Server, p *project) (dir
 	return dir
 }
 
-// A client's opt-out must apply even in the middle of a run that would otherwise prefetch.
+// A client's opt-out must apply even if an earlier request from that client has started readahead.
 func TestReadaheadRespectsClientAndOperatorOptOuts(t *testing.T) {
 	t.Parallel()
 	first := "GET /example.com/first/@v/v1.0.0.mod"
@@ -217,7 +217,7 @@ func TestReadaheadRespectsClientAndOperatorOptOuts(t *testing.T) {
 			fake := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/first", Version: "v1.0.0"})
 			p := newProject(fake, "held", 20, 0)
 			node := harness.Serve(t, slices.Concat([]string{"--data-dir", dataDirWithGoMods(t, fake, p), "--upstream", fake.URL, "--sumdb", "off"}, tt.flags)...)
-			_, _ = systest.Fetch(t, node.URL()+"/example.com/first/@v/v1.0.0.mod") // starts a readahead run
+			_, _ = systest.Fetch(t, node.URL()+"/example.com/first/@v/v1.0.0.mod") // a cache miss, which starts readahead for this client
 			for i := range p.size {
 				req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, node.URL()+tt.prefix+"/"+p.path(i)+"/@v/v1.2.0.mod", nil)
 				if err != nil {
@@ -370,7 +370,7 @@ func (u *throttleOnceUpstream) ServeHTTP(w http.ResponseWriter, r *http.Request)
 		u.during++
 	}
 	u.mu.Unlock()
-	if remaining > 0 { // a response that overtook the 429 would free a slot for another legitimate request
+	if remaining > 0 { // wait until the node has seen the 429; an earlier response would let it legitimately send another request
 		select {
 		case <-u.noticed:
 		case <-time.After(remaining):

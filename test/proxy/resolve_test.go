@@ -16,7 +16,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// wantResolved polls until each path yields the given list or version, or else the given status.
+// wantResolved polls each path under base until its response matches want[path]: a space-separated
+// version list, a single version or an HTTP error status.
 func wantResolved(t *testing.T, base string, want map[string]string) {
 	t.Helper()
 	for path, expected := range want {

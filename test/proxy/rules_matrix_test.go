@@ -23,7 +23,7 @@ import (
 
 const (
 	matrixHost = "go.example.com"
-	// Every module of the matrix has these two versions.
+	// Every test module has these two versions. matrixRules denies the first and allows the second.
 	deniedVersion, allowedVersion = "v1.0.0", "v1.1.0"
 
 	unrelatedRules = "rules:\n  - modules: example.com/unrelated\n    deny: Matches no module of the test.\n"
@@ -54,7 +54,8 @@ exceptions:
 `
 )
 
-// matrixKinds are the rules of the matrix, named by the path element of their modules.
+// matrixKinds names the kinds of rule in matrixRules. Each name is also a path element of the
+// modules that the rule applies to.
 var matrixKinds = []string{"deny", "allowlist", "minage", "vulnerable", "malware", "expired"}
 
 // The last element of a module path indicates where its zips are cached when the rules take effect.
@@ -128,14 +129,15 @@ func zipRoutes() []zipRoute {
 // identity is a client. An anonymous one has no token.
 type identity struct{ name, token string }
 
-// rulesMatrix is a cluster whose gateways got their rules after their caches were warm.
+// rulesMatrix is a cluster for testing each kind of rule with each route and client. Its gateways
+// load matrixRules only after their caches are warm.
 type rulesMatrix struct {
 	t          *testing.T
 	fake       *upstreamtest.Server
 	cluster    *harness.Cluster
 	flags      []string // gateway flags
 	identities []identity
-	// serve is the only node, with its own gateway.
+	// serve is a "ringmod serve" process and the only node. gateway is a separate gateway.
 	serve, gateway *harness.Process
 }
 
@@ -180,7 +182,7 @@ func newRulesMatrix(t *testing.T) *rulesMatrix {
 	replaceFile(t, rules, unrelatedRules)
 	replaceFile(t, tokens, x.addIdentities())
 	feed := vulndbtest.NewServer(t, lastMonth)
-	feed.Fail() // the test imports a snapshot whose grace periods are over
+	feed.Fail() // the test imports a snapshot instead, with advisories old enough to be enforced
 	x.flags = []string{"--rules", rules, "--auth-file", tokens, "--public-url", "http://localhost/go", "--vanity-host", matrixHost}
 	x.cluster = harness.NewCluster(t, "--upstream", x.fake.URL, "--sumdb", x.fake.SumdbKey(), "--log-level", "error")
 	x.serve = x.cluster.StartServe(harness.Spec{Name: "serve", Flags: append([]string{"--vulndb", feed.URL}, x.flags...)})
@@ -343,7 +345,8 @@ func TestNoRouteServesADeniedZip(t *testing.T) {
 	x.serve.Kill()
 	x.check(x.gateway, matrixModules(inMemory))
 
-	// A gateway that never had a node lacks ages and advisories, and must not guess.
+	// A gateway that has never reached a node has no version ages or advisories, so it must return
+	// 503 for rules that need them.
 	alone := x.cluster.StartGateway(harness.Spec{Name: "alone", Flags: x.flags})
 	for _, m := range matrixModules(inMemory) {
 		want := http.StatusForbidden
@@ -385,7 +388,8 @@ func TestAFallbackInGOPROXYDoesNotBypassADenial(t *testing.T) {
 		},
 	}
 	for name, download := range clients {
-		// The upstream is a fallback that would succeed; "direct" cannot succeed in a test.
+		// "direct" cannot succeed in a test, so the second list falls back to the fake upstream,
+		// which would.
 		for _, goproxy := range []string{x.gateway.URL() + ",direct", x.gateway.URL() + "/-/age/0," + x.fake.URL} {
 			out, ok := download(project(goproxy, deniedVersion))
 			if ok {

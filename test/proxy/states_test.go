@@ -48,8 +48,8 @@ var states = []upstreamState{ //nolint:gochecknoglobals // a table
 	{name: "stalled", fault: upstreamtest.Fault{StallAfter: 1}},
 }
 
-// requestKinds has a go command for each kind of initial request. Package lookups are omitted,
-// because they probe modules that do not exist in any state.
+// requestKinds lists one go command for each kind of request that a command can start with. Package
+// lookups are omitted, because they always request module paths that do not exist.
 var requestKinds = []struct { //nolint:gochecknoglobals // a table
 	name string
 	args []string
@@ -143,7 +143,8 @@ func (s upstreamState) compare(t *testing.T, seen string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// A run may omit the first commands. It must match the file from its own first command to the end.
+	// With -short, only the last command runs. Compare seen with the part of the file that starts
+	// at the same command.
 	command, _, _ := strings.Cut(seen, "\n")
 	if _, rest, _ := strings.Cut(string(want), command+"\n"); seen != command+"\n"+rest {
 		t.Errorf("developers see:\n%s\nwant (go test -run UpstreamStates -update-states ./test/proxy writes it):\n%s", seen, want)

@@ -102,8 +102,9 @@ func getTraced(t *testing.T, p *harness.Process, path, trace string) {
 	}
 }
 
-// A fetch belongs to the trace of the client that started it, so the trace of a client that joins
-// it must link to that one. The test retries if the second client arrives too late to join.
+// A fetch belongs to the trace of the client that started it. The trace of a second client that
+// shares the fetch must link to the first trace. The test retries if the second client arrives too
+// late.
 func TestTraceOfACoalescedRequestLinksToTheFirstTrace(t *testing.T) {
 	t.Parallel()
 	collector := newCollector(t)

@@ -20,7 +20,7 @@ type faultCase struct {
 	status int    // if 0, the response must be aborted
 	text   string
 	header map[string]string
-	cached bool // the response is cached as "not found"
+	cached bool // the node and HTTP caches may cache the response, as for "not found"
 }
 
 const (
@@ -128,7 +128,7 @@ func (b faultCase) check(t *testing.T, stack *harness.Stack) {
 func (b faultCase) checkRecovered(t *testing.T, stack *harness.Stack) {
 	t.Helper()
 	want := http.StatusOK
-	if b.cached || b.header["Retry-After"] != "" { // the host is still throttled
+	if b.cached || b.header["Retry-After"] != "" { // the cached "not found" or the Retry-After still applies
 		want = b.status
 	}
 	got, err := systest.Fetch(t, stack.URL+"/"+b.path())

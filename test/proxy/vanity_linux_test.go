@@ -37,8 +37,8 @@ RINGMOD_LOG_LEVEL=debug
 `
 )
 
-// vanity is a simulated network with a developer's machine, a ringmod machine, and a server for a
-// module's vanity host and repository.
+// vanity is a simulated network of three machines: a developer's, one that runs ringmod, and one
+// that serves both a module's vanity import host and its repository.
 type vanity struct {
 	t           *testing.T
 	s           *gitserver.Server

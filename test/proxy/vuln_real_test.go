@@ -75,7 +75,8 @@ func ringmodFindings(t *testing.T, g *harness.Go) []finding {
 func govulncheckFindings(t *testing.T, g *harness.Go, govulncheck, dir, database string) (findings []finding, loaded map[string]bool) {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), govulncheck, "-scan", "module", "-format", "json", "-db", database)
-	// A module zip omits the contents of vendor directories.
+	// -mod=mod is needed because the project comes from a module zip, which omits vendored
+	// packages.
 	cmd.Dir, cmd.Env, cmd.Stderr = filepath.Join(g.Dir, dir), append(slices.Clone(g.Env), "GOFLAGS=-mod=mod"), t.Output()
 	out, err := cmd.Output()
 	if err != nil {

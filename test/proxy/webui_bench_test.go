@@ -136,7 +136,8 @@ func measureWebUI(b *testing.B, gateway string) map[string]float64 {
 	}
 }
 
-// modulePages returns distinct pages of benchModule: its packages and their source, then its other files.
+// modulePages returns distinct web UI paths for the files in benchModule's zip: first packages and
+// Go source, then other files. It omits /core/v1, which the benchmark has already rendered.
 func modulePages(b *testing.B, archive []byte) []string {
 	b.Helper()
 	z, err := zip.NewReader(bytes.NewReader(archive), int64(len(archive)))

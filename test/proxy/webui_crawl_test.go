@@ -48,8 +48,8 @@ func (c uiClient) get(t *testing.T, path string) systest.Response {
 	return systest.Response{Status: resp.StatusCode, Header: resp.Header, Body: string(body)}
 }
 
-// page is like get, and checks what must hold for every response of the UI. It also returns the
-// response's links to the gateway, without uiPrefix.
+// page is like get, but also checks the security headers, caching headers and markup that every UI
+// response must have. It returns the response's links to the gateway, without uiPrefix.
 func (c uiClient) page(t *testing.T, path string) (resp systest.Response, links []string) {
 	t.Helper()
 	resp = c.get(t, path)
@@ -89,7 +89,8 @@ func (c uiClient) page(t *testing.T, path string) (resp systest.Response, links 
 	return resp, links
 }
 
-// referencesOf returns the URLs in a page. It reports markup that runs code or loads anything but an asset.
+// referencesOf returns the URLs in a page. It fails the test if the page has inline scripts or
+// styles, embeds other content, or loads anything from outside /-/static/.
 func referencesOf(t *testing.T, path, body string) (refs []string) {
 	t.Helper()
 	doc, err := html.Parse(strings.NewReader(body))
@@ -130,7 +131,7 @@ func (c uiClient) crawl(t *testing.T) map[string]systest.Response {
 		if resp.Status == http.StatusUnauthorized && strings.HasPrefix(path, "/?sign-in=") {
 			continue
 		}
-		if resp.Status >= http.StatusBadRequest && resp.Status != http.StatusGone { // a decision can name a purged version
+		if resp.Status >= http.StatusBadRequest && resp.Status != http.StatusGone { // the list of rule decisions can link to a purged version, which returns 410
 			t.Errorf("%s links to %s, which returns %d", linkedFrom[path], path, resp.Status)
 		}
 		for _, link := range links {

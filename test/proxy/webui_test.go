@@ -46,7 +46,8 @@ func uiModule(path, version string, requires ...string) upstreamtest.Module {
 	}}
 }
 
-// uiCluster is a node with its own gateway, and a separate gateway. Both use tokens, rules and uiPrefix.
+// uiCluster is a "ringmod serve" process and a separate gateway. Both have tokens and rules, and
+// serve under uiPrefix.
 type uiCluster struct {
 	*harness.Cluster
 
@@ -129,7 +130,8 @@ func (c *uiCluster) inventory(t *testing.T) map[string]*ringmodv1.InventoryVersi
 	return all
 }
 
-// loadDatabase runs the command that the pages suggest, and waits until the gateways show its result.
+// loadDatabase runs "ringmod vuln" to make the node fetch the vulnerability database, and waits
+// until the gateways show the findings.
 func (c *uiCluster) loadDatabase(t *testing.T) {
 	t.Helper()
 	if status, text := c.node.Command(t.Context(), "vuln"); status != 3 {
@@ -170,7 +172,8 @@ func TestWebUIRevealsNothingAboutHiddenModules(t *testing.T) {
 	c.download(t, teamToken, uiModule(publicLib, "v1.0.0"), uiModule(teamLib, "v1.0.0", publicLib))
 	c.loadDatabase(t)
 
-	// Until the second download these are absent, and after it they are hidden.
+	// These pages name a module that is absent at first. Later it is cached but hidden from the
+	// clients, and the pages must not change.
 	probes := append(contentPages(hiddenLib+"@v1.0.0"), "/-/m/"+hiddenLib, "/-/m/"+hiddenLib+"/sub", "/-/m/"+hiddenLib+"@v1.1.0",
 		"/-/m/"+hiddenLib+"?tab=versions", "/-/m/"+hiddenLib+"?tab=users", "/-/m/"+hiddenLib+"?tab=vulnerabilities",
 		"/-/search?q=hidden", "/-/search?q="+hiddenLib, "/-/security?pattern="+hiddenLib, "/-/security?id=CORP-2026-0003")
@@ -204,7 +207,8 @@ func TestWebUIRevealsNothingAboutHiddenModules(t *testing.T) {
 	c.download(t, operatorToken, uiModule(hiddenLib, "v1.0.0", publicLib), uiModule(hiddenLib, "v1.1.0"), uiModule("hidden.example/m", "v1.0.0", publicLib, teamLib))
 	c.purge(t, hiddenLib, "v1.1.0")
 	for _, g := range c.gateways {
-		// An admin sees the difference, and fills the caches that the other clients must not read.
+		// An admin must see the hidden modules. The crawl also fills the gateway's caches, which
+		// must not leak them to other clients.
 		pages := uiClient{g, operatorToken}.crawl(t)
 		wantAllPages(t, pages, hiddenLib+"@v1.0.0")
 		for path, want := range map[string]string{
@@ -279,7 +283,8 @@ func TestWebUIFetchesNothingAndDoesNotCountAsUse(t *testing.T) {
 		t.Errorf("browsing caused upstream requests: %q", got)
 	}
 
-	// Gateways report downloads in order, so any record of browsing arrives no later than these.
+	// Each gateway reports uses in order. Once a later download through it is in the inventory, any
+	// use caused by browsing would be too.
 	for i, g := range slices.Clone(c.gateways) {
 		one := *c
 		one.gateways = []*harness.Process{g}

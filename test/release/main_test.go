@@ -62,7 +62,8 @@ var firstRelease = sync.OnceValues(func() (string, error) { //nolint:gochecknogl
 	return sharedDir, makeRelease(sharedDir, firstVersion, "archives packages image direct")
 })
 
-// secondRelease builds the packages of secondVersion once, and returns their directory.
+// secondRelease builds the packages of secondVersion once, and returns the directory that contains
+// them.
 var secondRelease = sync.OnceValues(func() (string, error) { //nolint:gochecknoglobals // one build for all tests
 	dir, err := firstRelease()
 	if err == nil {
@@ -81,7 +82,8 @@ func secondArtifact(t *testing.T, suffix string) string {
 	return findOne(t, dir, suffix)
 }
 
-// needTool skips a test outside make release-test, which supplies the release tool, root and a mount namespace.
+// needTool skips the test unless it is run by make release-test, which provides the release tool
+// and root privileges.
 func needTool(t *testing.T) {
 	t.Helper()
 	if *tool == "" {
@@ -135,7 +137,8 @@ fi
 	return nil
 }
 
-// The second release is built in a different directory. The SBOM is not compared.
+// The test builds firstVersion again in a different directory and compares the checksums, except
+// that of the SBOM.
 func TestReleaseIsReproducible(t *testing.T) { //nolint:paralleltest // uses all CPUs
 	want, err := os.ReadFile(firstArtifact(t, "SHA256SUMS"))
 	if err != nil {

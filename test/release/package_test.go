@@ -50,7 +50,7 @@ func mount(t *testing.T, source, target, kind, data string) {
 		t.Fatalf("mounting %s: %v", target, err)
 	}
 	t.Cleanup(func() {
-		_ = syscall.Unmount(target, syscall.MNT_DETACH) // otherwise it is removed with the namespace
+		_ = syscall.Unmount(target, syscall.MNT_DETACH) // if this fails, the mount disappears with the test's mount namespace
 	})
 }
 
@@ -67,8 +67,8 @@ func (m *machine) install(deb string) {
 	m.follow("machine")
 }
 
-// follow runs the block of docs/deploy/install.md that is marked with place, and returns its
-// output.
+// follow runs the shell block of docs/deploy/install.md whose marker comment ends in "at <place>",
+// and returns its output.
 func (m *machine) follow(place string) string {
 	m.t.Helper()
 	page, err := os.ReadFile("../../docs/deploy/install.md")
@@ -88,8 +88,8 @@ func (m *machine) systemctlCalls() string {
 	return m.run("cat /run/orders; rm /run/orders")
 }
 
-// unitCommand runs unit $0 with the environment, user and state directory that systemd would give
-// it.
+// unitCommand is a shell script that runs the systemd unit named by $0 with the environment, user
+// and state directory that systemd would give it.
 const unitCommand = `value() { sed -n "s/^$1=-\?//p" "/usr/lib/systemd/system/$0"; }
 install -d -o ringmod -g ringmod "/var/lib/$(value StateDirectory)"
 while read -r line; do export "$line"; done < <(value Environment)
@@ -181,7 +181,7 @@ func TestRPMInstallsUpgradesAndUninstalls(t *testing.T) {
 	m := newMachine(t)
 	for i, rpm := range []string{firstArtifact(t, ".rpm"), secondArtifact(t, ".rpm")} {
 		run(t, `cp "$RPM" "$ROOT/root/ringmod.rpm"`, "RPM="+rpm, "ROOT="+m.root)
-		m.run("rpm -U --nodeps /root/ringmod.rpm; " + readConfig) // rpm's database does not list Debian's packages
+		m.run("rpm -U --nodeps /root/ringmod.rpm; " + readConfig) // --nodeps, because rpm's database does not list the installed Debian packages
 		if got := m.run("ringmod version"); !strings.HasPrefix(got, "ringmod "+[]string{firstVersion, secondVersion}[i]+" ") {
 			t.Errorf("got version %q", got)
 		}

@@ -23,20 +23,21 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// ageSettling is the time allowed for evidence to reach all members.
+// ageSettling is the time allowed for the records that determine a version's age to reach all
+// members.
 const ageSettling = 30 * time.Second
 
 // ageWorld is a cluster whose gateways are queried for the age of every published version.
 type ageWorld struct {
 	*World
 
-	settled    map[module.Version]time.Time // the ages on which the gateways last agreed
+	settled    map[module.Version]time.Time // the time from which each version's age counts, as last agreed by the gateways
 	violations []string
 }
 
-// newAgeWorld starts four nodes and two gateways in two regions. Without a checksum database, a
-// version's age counts from when the cluster first saw it. If exporter is not nil, the new cluster
-// uses its published versions and checksum database.
+// newAgeWorld starts four nodes and two gateways in two regions. If database is false, there is no
+// checksum database, and a version's age counts from when the cluster first saw it. If exporter is
+// not nil, the new cluster uses exporter's published versions and checksum database.
 func newAgeWorld(t *testing.T, seed uint64, database bool, exporter *ageWorld) *ageWorld {
 	t.Helper()
 	w := &ageWorld{World: newWorld(t, seed, ring.DefaultSpec()), settled: map[module.Version]time.Time{}}
@@ -83,7 +84,9 @@ func (w *ageWorld) release(gateway *machine) {
 	}
 }
 
-// ages returns the ages that a gateway reports, and checks G1 and G2. It omits modules whose request fails.
+// ages returns the time from which a gateway counts each version's age, omitting modules whose
+// request fails. It checks that no time precedes the publication (G1) or follows the last agreed
+// time (G2).
 func (w *ageWorld) ages(gateway *machine) map[module.Version]time.Time {
 	all := map[module.Version]time.Time{}
 	for mod := range zipSizes {
@@ -114,7 +117,8 @@ func (w *ageWorld) queryAll() {
 	}
 }
 
-// checkAgreement checks G3 and records the ages for G2.
+// checkAgreement checks that both gateways report the same age for every version (invariant G3),
+// and records those ages in w.settled.
 func (w *ageWorld) checkAgreement() {
 	a, b := w.ages(w.machines["g1"]), w.ages(w.machines["g2"])
 	for mod := range zipSizes {
@@ -129,7 +133,8 @@ func (w *ageWorld) checkAgreement() {
 	}
 }
 
-// settle ends all faults, waits for evidence to propagate, and checks that the gateways agree.
+// settle ends all faults, waits for the age records to propagate, and checks that the gateways
+// agree.
 func (w *ageWorld) settle() {
 	w.heal()
 	w.await()
@@ -237,7 +242,7 @@ func (w *ageWorld) importAt(m *machine, evidence *ringmodv1.AgeEvidence) {
 	})
 }
 
-// checkInherited checks G4.
+// checkInherited checks that w reports the same ages as exporter (invariant G4).
 func (w *ageWorld) checkInherited(exporter *ageWorld) {
 	for m, want := range exporter.settled {
 		if got := w.settled[m]; !got.Equal(want) {
@@ -246,8 +251,8 @@ func (w *ageWorld) checkInherited(exporter *ageWorld) {
 	}
 }
 
-// finish shuts the cluster down. It fails the test unless a violation of invariant want was found
-// or, if want is empty, no violation was.
+// finish shuts the cluster down and checks the violations found. If want is empty, there must be
+// none. Otherwise, at least one must be of the invariant that want names.
 func (w *ageWorld) finish(want string) {
 	w.t.Helper()
 	violations := slices.Concat(w.violations, w.shutdown())

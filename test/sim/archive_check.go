@@ -32,7 +32,7 @@ const (
 // violation is a breach of an invariant.
 type violation struct{ invariant, text string }
 
-// checker compares a ledger with the invariants.
+// checker checks the history in a ledger against invariants A1 to A5.
 type checker struct {
 	*ledger
 
@@ -40,7 +40,8 @@ type checker struct {
 	found   []violation
 }
 
-// checkLedger returns the violations of a run. The cluster must have been healthy at time end.
+// checkLedger returns the invariant violations in a run's ledger. end is when the run ended; all
+// faults must have been healed by then.
 func checkLedger(l *ledger, j *journal, end time.Time) []violation {
 	c := &checker{ledger: l, journal: j}
 	l.record(func() {
@@ -96,22 +97,23 @@ func (c *checker) removalsOf(t target.Target) (all []*removal) {
 	return all
 }
 
-// mayBePurged reports whether the gateway may have considered the target of d purged.
+// mayBePurged reports whether a purge of the requested target may have been in effect at the
+// gateway during download d.
 func (c *checker) mayBePurged(d download) bool {
 	return slices.ContainsFunc(c.removalsOf(d.target), func(r *removal) bool {
 		return !r.purge.from.After(d.to) && !(r.lifted && r.lift.endedBefore(d.from.Add(-purgePropagation)) && c.stable(d.period))
 	})
 }
 
-// inEffect reports whether u was acknowledged and no purge up to time at can have removed it.
+// inEffect reports whether upload u was acknowledged and cannot have been purged by the given time.
 func (c *checker) inEffect(u *upload, at time.Time) bool {
 	return u.acked && !slices.ContainsFunc(c.removalsOf(u.target), func(r *removal) bool {
 		return !r.purge.from.After(at) && !(r.lifted && r.lift.endedBefore(u.from))
 	})
 }
 
-// acknowledged returns the earliest upload that download d must reflect, or nil. Lists include only
-// complete versions.
+// acknowledged returns the earliest upload that download d must reflect, or nil. A list need only
+// reflect versions whose three files were all acknowledged.
 func (c *checker) acknowledged(d download) *upload {
 	for _, u := range c.uploads {
 		listed := d.target.Kind == target.List && u.target.Path == d.target.Path && c.allFilesAcknowledged(u.target.Module(), d)
@@ -140,19 +142,21 @@ func (c *checker) checkDownload(d download) {
 	}
 }
 
-// healthy reports whether nothing has failed for long enough that d must reflect all earlier uploads.
+// healthy reports whether the cluster was stable and the archive had no faults, both during
+// download d and for purgePropagation before it.
 func (c *checker) healthy(d download) bool {
 	return c.stable(d.period) && !c.archiveFaults.during(d.from.Add(-purgePropagation), d.to)
 }
 
-// checkRetrievable checks A1 for a failed request.
+// checkRetrievable checks A1 for a failed request: a healthy cluster must serve acknowledged
+// uploads.
 func (c *checker) checkRetrievable(d download) {
 	if u := c.acknowledged(d); u != nil && u.endedBefore(d.from.Add(-negativeTTL)) && c.healthy(d) {
 		c.report(invariantLoss, "%s: %s was acknowledged", c.describe(d), c.describeUpload(u))
 	}
 }
 
-// checkList checks A1 for lists, through which the go command finds versions.
+// checkList checks A1 for a list response: it must include every acknowledged version.
 func (c *checker) checkList(d download) {
 	if d.target.Kind != target.List || !c.healthy(d) {
 		return
@@ -225,8 +229,8 @@ func (c *checker) firstOffer(t target.Target, v variant) time.Time {
 	return first
 }
 
-// purgeOf returns a purge of t that completed before p, provided that variant v was not supplied
-// again by the end of p. Otherwise it returns nil.
+// purgeOf returns a purge of t that completed before period p, provided that no source supplied
+// variant v between that purge and the end of p. Otherwise it returns nil.
 func (c *checker) purgeOf(t target.Target, v variant, p period) *removal {
 	offers := c.offers(t, v)
 	for _, r := range c.removalsOf(t) {
@@ -237,7 +241,7 @@ func (c *checker) purgeOf(t target.Target, v variant, p period) *removal {
 	return nil
 }
 
-// checkBytes checks A2 and A4 for a file that was served.
+// checkBytes checks that a served file is not corrupt (A2) and was not purged (A4).
 func (c *checker) checkBytes(d download) {
 	if d.variant == corrupt {
 		c.report(invariantContents, "%s: no author produced these bytes", c.describe(d))
@@ -257,7 +261,8 @@ func (c *checker) checkBytes(d download) {
 	}
 }
 
-// checkRemoval checks A4 for the archive.
+// checkRemoval checks that a completed purge deleted the files from the archive, and that they did
+// not return (A4).
 func (c *checker) checkRemoval(r *removal, end time.Time) {
 	if !r.complete {
 		return
@@ -285,14 +290,15 @@ func (c *checker) checkAbsence(d download) string {
 	return ""
 }
 
-// confirmed reports whether a source reported d's target as absent recently enough for that result
-// to be cached.
+// confirmed reports whether m records that d's target was absent, recently enough that the "not
+// found" could still be cached during d.
 func (c *checker) confirmed(m misses, d download) bool {
 	return slices.ContainsFunc(m[d.target.String()], func(at time.Time) bool { return !at.Before(d.from.Add(-negativeTTL)) && !at.After(d.to) })
 }
 
-// absentInOutage reports whether the nodes may have correctly used their catalogs in place of the
-// failing archive: at some point during a recent fault, the archive did not have d's target.
+// absentInOutage reports whether the archive lacked d's target at some point during a recent
+// archive fault. During a fault, nodes may rely on their own catalogs of the archive, so a 404 is
+// then justified.
 func (c *checker) absentInOutage(d download) bool {
 	since := d.from.Add(-negativeTTL)
 	return slices.ContainsFunc(c.archiveFaults, func(fault period) bool {
@@ -303,7 +309,8 @@ func (c *checker) absentInOutage(d download) bool {
 	})
 }
 
-// checkPublic checks A5 for a request that failed with a status other than 404 or 410.
+// checkPublic checks A5 for a request that failed with a status other than 404 or 410: archive
+// faults must not affect public modules.
 func (c *checker) checkPublic(d download) {
 	if isPrivate(d.target.Path) || !c.stable(d.period) || c.upstreamFaults.during(d.from.Add(-gracePeriod), d.to) {
 		return
@@ -326,7 +333,7 @@ type sighting struct {
 	text    string
 }
 
-// checkContents checks A2.
+// checkContents checks A2: each file has only one content until it is purged.
 func (c *checker) checkContents() {
 	sightings := map[target.Target][]sighting{}
 	var files []target.Target

@@ -28,7 +28,8 @@ func (s script) span(from, to float64) period {
 	return period{s.at(from), s.at(to)}
 }
 
-// has records that a source had a variant; to is 0 if it still does.
+// has records that source (upstream or the archive) had content v for the file during an interval.
+// If to is 0, the interval has not ended.
 func (s script) has(source contents, v variant, from, to float64) {
 	source[s.file.String()] = append(source[s.file.String()], contentPeriod{s.span(from, to), v})
 }
@@ -55,7 +56,7 @@ func (s script) conflict(at float64, v variant) {
 	u.acked, u.exact, u.conflict = false, false, true
 }
 
-// removed records a complete purge at 20 s, and a lift at the given time unless that is 0.
+// removed records a successful purge at 20 s. Unless lift is 0, the purge is lifted at that time.
 func (s script) removed(lift float64) *removal {
 	r := &removal{version: s.file.Module(), purge: s.span(20, 21), complete: true}
 	if lift > 0 {
@@ -173,8 +174,8 @@ func TestArchiveInvariantsDetectViolations(t *testing.T) {
 	}
 }
 
-// Guards against vacuous archive plans, in which uploads always fail or nothing is evicted or
-// prefetched.
+// The simulations with an archive would prove little if uploads always failed, or if nothing were
+// evicted or prefetched.
 func TestArchiveSimulationExercisesUploadsEvictionAndReadahead(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

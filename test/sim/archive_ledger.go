@@ -92,7 +92,7 @@ type upload struct {
 	target   target.Target
 	variant  variant
 	acked    bool // reported as successful
-	exact    bool // acked, and the response confirms that the file has this variant
+	exact    bool // acked, and the response confirms that the stored file is this variant
 	conflict bool // refused because the version has other content
 }
 
@@ -102,7 +102,7 @@ type removal struct {
 	purge, lift period // durations of the calls; lift.from is zero if there was no lift
 	complete    bool   // all nodes and the archive confirmed the purge
 	lifted      bool   // the lift succeeded
-	forgotten   bool   // every disk that recorded the purge may have been lost
+	forgotten   bool   // all nodes that recorded the purge may have lost their disks
 }
 
 // ledger records the contents of upstream and the archive, and the responses that clients and
@@ -155,7 +155,7 @@ func (l *ledger) recordArchiveWrite(name string, data []byte) {
 	})
 }
 
-// tag sets the content of version m upstream to variant v.
+// tag records that upstream now serves variant v of version m.
 func (l *ledger) tag(m module.Version, v variant) {
 	l.record(func() {
 		for _, t := range filesOf(m) {

@@ -14,7 +14,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// smallDisk is the disk limit of most plans with an archive.
+// smallDisk is the disk limit, in bytes, of most plans with an archive.
 const smallDisk = 1 << 20
 
 // archivePlan is a plan for a cluster with an archive.
@@ -33,7 +33,7 @@ type archiveGenerator struct {
 	p           *archivePlan
 	variants    map[module.Version]variant // the last variant generated for each version
 	purged      map[module.Version]bool
-	remountedAt time.Duration // when the last faultUnmounted ends
+	remountedAt time.Duration // when the last faultUnmounted fault ends
 }
 
 // generateArchivePlan returns the archive plan for a seed.
@@ -59,7 +59,8 @@ func generateArchivePlan(seed uint64) *archivePlan {
 		activity := pick(g.generator, []func(time.Duration) module.Version{
 			g.publishRace, g.publishRace, g.republish, g.republish, g.purgeAny, g.importBulk, g.importRetired, g.importOther, g.moveTag, g.moveTag, g.loseVersion, g.build,
 		})
-		// Faults matter most when they coincide with the use of a version.
+		// Usually add an archive fault for the same version at about the same time, when it can do
+		// the most harm.
 		if m := activity(at); r.IntN(3) > 0 {
 			g.archiveFault(max(0, at+time.Duration(r.IntN(20)-15)*100*time.Millisecond), m)
 		}
@@ -196,7 +197,8 @@ func (g *archiveGenerator) importOther(at time.Duration) module.Version {
 	return g.importAll(at, []module.Version{m}, g.newVariant(m))
 }
 
-// moveTag adds a private tag that moves shortly before it is downloaded.
+// moveTag adds actions in which upstream changes the content of a private version, shortly before a
+// client downloads it.
 func (g *archiveGenerator) moveTag(at time.Duration) module.Version {
 	m := g.version(taggedFamily)
 	v, moved := g.newVariant(m), max(0, at-g.randomDuration(0, 5))
@@ -229,7 +231,8 @@ func (g *archiveGenerator) build(at time.Duration) module.Version {
 func (g *archiveGenerator) archiveFault(at time.Duration, m module.Version) {
 	until, object := at+g.randomDuration(2, 45), pick(g.generator, filesOf(m)).String()
 	if g.IntN(9) == 0 {
-		// A truncated go.mod without a checksum record is indistinguishable from a short one.
+		// Skip private go.mod files: without a checksum record, a node cannot detect that they are
+		// truncated.
 		match := func(name string) bool {
 			return strings.HasPrefix(name, m.Path+"/@v/"+m.Version+".") && !(isPrivate(name) && strings.HasSuffix(name, ".mod"))
 		}

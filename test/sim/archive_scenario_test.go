@@ -9,8 +9,9 @@ import (
 	"golang.org/x/mod/module"
 )
 
-// The publish triggers a refresh, so the second download does not join the fill that is still in
-// progress.
+// A slow read from the archive is still in progress when its version is purged and the purge is
+// lifted. Before that, publishing another version refreshes the module, so the second download
+// starts its own fill instead of joining the first.
 func TestSlowArchiveReadDoesNotRestorePurgedContentAfterALift(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -184,7 +184,7 @@ func (a *memoryArchive) effectsOn(node string, op operation, name string) (e eff
 	return e
 }
 
-// view returns the objects that a call sees. The caller holds mu.
+// view returns the objects that a call with effects e sees. a.mu must be held.
 func (a *memoryArchive) view(e effects) map[string]*object {
 	if e.unmounted {
 		return a.mountPoint
@@ -221,8 +221,8 @@ type archiveClient struct {
 	pause func(context.Context, time.Duration) error // also waits while the process is frozen
 }
 
-// begin sends a request to the store. A slow call spends half of its delay here and half in respond,
-// so that a response can be out of date when it arrives.
+// begin simulates sending a request to the store. A slow call spends half of its delay here and
+// half in respond, so that a response can be out of date when it arrives.
 func (c archiveClient) begin(ctx context.Context, op operation, name string) (effects, error) {
 	e := c.effectsOn(c.node, op, name)
 	if err := c.pause(ctx, archiveLatency+e.delay/2); err != nil {
@@ -234,7 +234,7 @@ func (c archiveClient) begin(ctx context.Context, op operation, name string) (ef
 	return e, nil
 }
 
-// respond delivers the response to a request that has taken effect.
+// respond simulates the delay or loss of the response to a request that has taken effect.
 func (c archiveClient) respond(ctx context.Context, e effects) error {
 	if e.delay > 0 && c.pause(ctx, e.delay/2) != nil {
 		return errors.Join(ctx.Err(), errAbandoned)
@@ -262,7 +262,7 @@ func (a *memoryArchive) open(e effects, name string) (*archive.Object, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	o := a.view(e)[name]
-	if !e.unmounted && (o == nil || len(o.data) == 0) { // an empty list also reports that no version exists
+	if !e.unmounted && (o == nil || len(o.data) == 0) { // an empty list means that no version exists, so it counts as a miss
 		a.ledger.recordMiss(a.ledger.archiveMisses, name)
 	}
 	if o == nil {
@@ -329,7 +329,8 @@ func (c archiveClient) Update(ctx context.Context, name string, change func(old 
 	}
 }
 
-// swap replaces an object, unless it has changed since the caller read it as before.
+// swap stores data under name, unless the object has changed since the caller read it, and reports
+// whether it did. before is the object that the caller read.
 func (a *memoryArchive) swap(e effects, name string, before *object, data []byte) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()

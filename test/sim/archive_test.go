@@ -26,7 +26,7 @@ func runArchiveSeed(t *testing.T, seed uint64) {
 	})
 }
 
-// With this seed, a gateway caches a list from a node that then loses its disk.
+// With this seed, a gateway caches a version list from a node that then loses its disk.
 func TestGatewayListsVersionPublishedAfterItCachedTheList(t *testing.T) {
 	t.Parallel()
 	if testing.Short() && raced {

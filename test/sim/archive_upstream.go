@@ -36,7 +36,7 @@ type family struct {
 //nolint:gochecknoglobals // read-only
 var (
 	upstreamFamily  = family{publicHost + "/dep", 4, 3, 2 << 10}   // each module requires the next, to trigger readahead
-	retiredFamily   = family{publicHost + "/old", 5, 3, 100 << 10} // missing upstream; archived or imported; the import exceeds smallDisk
+	retiredFamily   = family{publicHost + "/old", 5, 3, 100 << 10} // only archived or imported, not upstream; importing them exceeds smallDisk
 	taggedFamily    = family{privateHost + "/tag", 3, 3, 70 << 10} // private modules that upstream has, with tags that move
 	publishedFamily = family{privateHost + "/lib", 3, 3, 2 << 10}
 	importedFamily  = family{privateHost + "/bulk", 4, 6, 100 << 10} // totals more than twice smallDisk

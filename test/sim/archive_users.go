@@ -27,7 +27,8 @@ const (
 
 	// commandTimeout is how long a user waits for a publish, import or purge.
 	commandTimeout = 3 * time.Minute
-	// importWindow is the number of files that an import keeps in flight: five versions (admin.proto).
+	// importWindow is the maximum number of files that an import has in flight: five versions, as
+	// admin.proto specifies.
 	importWindow = 15
 )
 
@@ -77,7 +78,7 @@ func (w *archiveWorld) download(gw *machine, t target.Target) {
 	w.ledger.record(func() { w.ledger.downloads = append(w.ledger.downloads, d) })
 }
 
-// downloadAll requests the files of a version in the order of the go command.
+// downloadAll requests the .info, .mod and .zip files of a version, one after another.
 func (w *archiveWorld) downloadAll(gw *machine, m module.Version) {
 	for _, t := range filesOf(m) {
 		w.download(gw, t)
@@ -99,7 +100,7 @@ func (w *archiveWorld) publish(gw *machine, m module.Version, v variant) int {
 	return status
 }
 
-// openOperatorPort opens the network endpoint from which admin dials.
+// openOperatorPort opens the simulated network endpoint from which [World.admin] connects to nodes.
 func (w *World) openOperatorPort() {
 	var err error
 	if w.operator, err = w.net.Listen(netip.MustParseAddrPort("10.1.1.250:1")); err != nil {

@@ -19,8 +19,8 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// probedPath is a package inside a public module. The go command probes such paths to find the
-// enclosing module.
+// probedPath is the path of a package, not a module. The go command requests such paths while it
+// searches for the enclosing module, and needs a 404 for them.
 const probedPath = publicHost + "/dep0/pkg"
 
 // archiveWorld is a World whose nodes share an archive.

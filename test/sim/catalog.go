@@ -13,9 +13,9 @@ import (
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
 
-// zipSizes are the zip sizes of the modules in bytes, most popular module first. They fall on both
-// sides of the thresholds for inlining in a gRPC header, caching in gateway memory, withholding the
-// end of a response, and splitting into chunks.
+// zipSizes are the zip sizes of the modules in bytes, most popular module first. They lie on both
+// sides of each size threshold in ringmod: for inlining in a gRPC header, caching in gateway
+// memory, withholding the end of a zip until it is verified, and splitting into chunks.
 var zipSizes = [...]int64{3 << 10, 180 << 10, 700 << 10, 20 << 10, 90 << 10, 300 << 10} //nolint:gochecknoglobals // read-only
 
 // infoTime is the timestamp in all .info files.
@@ -124,8 +124,8 @@ func mutableContent(t target.Target, mod, n int) []byte {
 	return []byte(list.String())
 }
 
-// versionCountOf returns the number of published versions at which upstream returns body for the
-// mutable target t, or -1 if there is no such number.
+// versionCountOf returns how many versions upstream had published when its response for the mutable
+// target t was body, or -1 if it cannot have returned body.
 func versionCountOf(t target.Target, body []byte) int {
 	if t.Kind == target.List {
 		n := strings.Count(string(body), "\n")
@@ -150,5 +150,5 @@ func file(mod, version int, ext string) target.Target {
 	return target.MustParse(modulePath(mod) + "/@v/" + versionOf(version) + ext)
 }
 
-// maxVersions limits the versions of a module in the basic plans.
+// maxVersions is the maximum number of versions of a module in plans from generatePlan.
 const maxVersions = 12

@@ -23,8 +23,8 @@ const (
 	// maxFreshAge is the maximum age of a mutable response that is not marked stale, including a
 	// margin for latency.
 	maxFreshAge = time.Minute + 2*time.Second
-	// maxLocalLatency limits a request for an object that a rank in the gateway's region has.
-	// maxRemoteLatency applies if only another region has it.
+	// maxLocalLatency is the maximum duration of a request for an object that is stored in the
+	// gateway's region. maxRemoteLatency applies if only another region has it.
 	maxLocalLatency  = 10 * time.Second
 	maxRemoteLatency = 20 * time.Second
 	// sharedFillWindow is how long a request may share the outcome of an earlier request by joining
@@ -73,7 +73,7 @@ func (j *journal) checkResponse(r response) string {
 		return ""
 	case r.badPrefix && !j.overlapsCorruptFetch(r):
 		return "I1/I2 interrupted after bytes that upstream never sent"
-	case r.badPrefix: // bytes that were already sent cannot be corrected
+	case r.badPrefix: // the corrupt fetch was streamed, and sent bytes cannot be taken back
 		return ""
 	case r.complete && r.status == 200 && r.cachedOnly && !r.target.Kind.Immutable():
 		return cmp.Or(j.checkNotPurged(r), j.checkDownloadable(r), j.checkLatency(r))
@@ -88,9 +88,9 @@ func (j *journal) checkResponse(r response) string {
 	return ""
 }
 
-// relayedCorruptFetch reports whether the gateway itself fetched corrupt content for r's target, as
-// it may when it reaches no node. It reuses such content for a minute, and leaves verification to
-// the go command.
+// relayedCorruptFetch reports whether the gateway got corrupt content for r's target directly from
+// upstream. A gateway that reaches no node fetches without verifying, and reuses the content for a
+// minute.
 func (j *journal) relayedCorruptFetch(r response) bool {
 	return slices.ContainsFunc(j.w.origin.history(), func(f fetch) bool {
 		return f.by == r.gateway && f.target == r.target && f.corrupt && !f.start.After(r.end) && !f.end.Before(r.start.Add(-time.Minute-time.Second))
@@ -129,8 +129,9 @@ func (j *journal) checkFreshness(r response) string {
 	return ""
 }
 
-// extendedVersionCount is like versionCountOf for an upstream list that was extended with later
-// versions whose zips the cluster has had. It returns -1 for any other list.
+// extendedVersionCount is like versionCountOf, but accepts a list that also has later versions
+// whose zips some node has stored. It returns the number of versions in upstream's part, or -1 for
+// any other list.
 func (j *journal) extendedVersionCount(t target.Target, versions []string) int {
 	mod, _ := indexOf(t)
 	j.mu.Lock()
@@ -154,7 +155,7 @@ func (j *journal) extendedVersionCount(t target.Target, versions []string) int {
 }
 
 // checkDownloadable checks I13: a client that disables fetching is offered only versions whose zip
-// the cluster has had.
+// has been fetched or stored.
 func (j *journal) checkDownloadable(r response) string {
 	for _, version := range r.versions {
 		zip, err := target.ForVersion(module.Version{Path: r.target.Path, Version: version}, target.Zip)
@@ -166,8 +167,8 @@ func (j *journal) checkDownloadable(r response) string {
 	return ""
 }
 
-// checkLatency checks the latency invariant. Its limits allow 3 s for each unresponsive node that a
-// request may have to try, in any region.
+// checkLatency checks the Latency invariant of the package comment. The limits allow 3 s for each
+// unresponsive node that a request may have to try.
 func (j *journal) checkLatency(r response) string {
 	took := r.end.Sub(r.start)
 	if took <= maxLocalLatency || !j.always(r.start, r.end, func(e epoch) bool { return e.alive[r.gateway] == r.boot }) {
@@ -250,8 +251,9 @@ func (j *journal) mustSucceed(r response) string {
 	return j.upstreamFor(r)
 }
 
-// copyFor returns a node that had r's target and was a reachable candidate for the gateway
-// throughout r and the preceding grace period, or "".
+// copyFor returns a node from which the gateway should have obtained r's target, or "". The node
+// must have had a copy, and have been among the candidates and reachable throughout r and the
+// preceding grace period.
 func (j *journal) copyFor(r response) string {
 	if !r.target.Kind.Immutable() {
 		return ""
@@ -267,8 +269,8 @@ func (j *journal) copyFor(r response) string {
 	return ""
 }
 
-// candidates returns the nodes of a region that are checked for a copy: all ranks in the gateway's
-// region, and only the replicas elsewhere.
+// candidates returns the nodes of a region that are searched for a copy of r's target: the whole
+// preference order in the gateway's region, and only the replicas elsewhere.
 func (j *journal) candidates(e epoch, region string, r response) []string {
 	if region != j.w.machines[r.gateway].region {
 		return e.replicas(region, r.target)

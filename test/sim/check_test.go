@@ -17,8 +17,8 @@ import (
 )
 
 // history builds a journal without running a cluster. It has three nodes and a gateway in one
-// region, which are healthy for the hour before end. Times are in seconds relative to end, so they
-// are usually negative.
+// region, which are healthy for the hour before h.end. Its methods take times in seconds relative
+// to h.end, so the times are usually negative.
 type history struct {
 	*World
 
@@ -89,7 +89,7 @@ func (h *history) notFound(from, to float64) {
 	h.changeAt(to, func() { h.origin.setState(1, upstreamOK) })
 }
 
-// changeAt applies change and begins a new epoch at the given time.
+// changeAt applies change and records the resulting cluster state in the journal, as of time begin.
 func (h *history) changeAt(begin float64, change func()) {
 	change()
 	h.journal.beginEpoch(1)
@@ -107,7 +107,7 @@ func absent(r *response) {
 	r.status, r.errorText, r.cacheStatus = 404, "not found", "ringmod; fwd=miss; detail=not_found"
 }
 
-// replicas returns the first two ranks of testZip.
+// replicas returns the IDs of the two highest-ranked nodes for testZip.
 func (h *history) replicas() (owner, other string) {
 	r := h.journal.epochs[0].ranks("r1", target.MustParse(testZip))
 	return r[0], r[1]

@@ -87,9 +87,10 @@ func (d *disk) restoreHints() error {
 	return errors.Join(os.RemoveAll(d.hintsDir()), os.Rename(d.hintsDir()+".sealed", d.hintsDir()))
 }
 
-// fault implements store.DiskConfig.Fault.
+// fault implements store.DiskConfig.Fault. It blocks while the disk hangs, and returns EIO if
+// failReads or failWrites applies to the step.
 func (d *disk) fault(step string) error {
-	if hung := d.hung.Load(); hung != nil && step != "indexed" && step != "renamed" { // the store holds locks during these two steps
+	if hung := d.hung.Load(); hung != nil && step != "indexed" && step != "renamed" { // never block these two steps, during which the store holds locks
 		<-*hung
 	}
 	reads := step == "open" || step == "check" || step == "pulse"
@@ -267,7 +268,7 @@ type handle struct {
 	*store.Disk
 
 	disk    *disk
-	files   sync.Map // from each open *openFile to the program counters of its opener
+	files   sync.Map // maps each open *openFile to the call stack that opened it
 	pending atomic.Int64
 }
 
@@ -374,7 +375,7 @@ type pending struct {
 	end    func()
 }
 
-// Unwrap lets store.Survive reach the disk.
+// Unwrap returns the underlying Pending, which store.Survive needs.
 func (p *pending) Unwrap() store.Pending { return p.Pending }
 
 func (p *pending) Open() (store.File, error) {

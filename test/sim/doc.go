@@ -14,8 +14,8 @@
 //
 //	go test ./test/sim -run TestSeeds -first 17 -seeds 1 -count 20 -logs
 //
-// A failing seed prints its plan. The test places the initial copies on their ranks directly, in
-// addition to those that replication creates.
+// A failing seed prints its plan. The initial cache contents are written directly to the nodes'
+// disks.
 //
 // # Simulated events
 //
@@ -45,6 +45,9 @@
 //
 // # Invariants
 //
+// Below, a "rank" is a node in an object's preference order in a region: a replica, or one of the
+// next three nodes. "Streams" are TCP connections, and "packets" are UDP gossip.
+//
 // When the plan ends, all faults heal, and one minute later every client must be able to get every
 // object. The recorded history must then satisfy these invariants:
 //
@@ -54,31 +57,33 @@
 //     without faults an object is fetched once. Failures are earlier failed fetches of the object,
 //     lost copies (evicted, purged, corrupted or lost with a disk), and fetches that the node's
 //     disk did not or may not have stored. Disturbances are events that can make members disagree
-//     about the coordinator, from one minute before the first fetch until the k-th. A partition
-//     counts 2, because both sides continue. The end of a partition counts 1, as does a process
-//     that dies, stops, starts, freezes, thaws or changes state, or whose disk starts or stops
-//     failing. After a failed fetch, one more is allowed for each additional region: when a remote
-//     coordinator reports an upstream failure, the regions fetch independently and possibly
+//     about the coordinator, from one minute before the first fetch until the k-th. A network
+//     partition counts 2, because both sides may fetch. The end of a partition counts 1, as does a
+//     process that dies, stops, starts, freezes, thaws or changes state, or whose disk starts or
+//     stops failing. After a failed fetch, one more is allowed for each additional region: when a
+//     remote coordinator reports an upstream failure, the regions fetch independently and possibly
 //     concurrently. Without such events, a mutable response is fetched once per minute.
 //   - I4: No member fetches an immutable object if a rank in the requesting region has it and, for
 //     one minute, has been up and reachable by streams and packets from every member that may have
 //     looked for it. A thawed member is exempt for one minute, because it completes requests that
-//     others have handled since. After a partition or freeze, a member's stale gossip is briefly
-//     accepted, so the minute starts after that too. A gateway never fetches from upstream itself
-//     if it has been able to reach a rank for one minute, regardless of gossip.
+//     others have handled since. The minute also restarts when any member regains contact with the
+//     rank, because that member may briefly gossip that the rank is dead. A gateway never fetches
+//     from upstream itself if it has been able to reach a rank for one minute, regardless of
+//     gossip.
 //   - I5: One minute after healing, all members see each other and agree on placement.
 //   - I6: No request takes more than two hops.
 //   - I7: After healing, an operator's scrub repairs all corrupt copies (in plans without a disk
 //     limit; checksum database responses are fetched again on demand). Within 15 more minutes,
 //     every node is active or gone, and any object that a node has is stored intact on all replicas
-//     in its region. That is, one surviving copy restores R. A replica need not have an object that
-//     it evicted or has no room for, and other nodes may keep extra copies. The 15 min cover two
-//     anti-entropy rounds of at most 6 min each, plus the backoff after pulls that failed during
-//     the faults. If no operator forgets the lost nodes, 11 more minutes are allowed.
+//     in its region. That is, one surviving copy is enough to restore all replicas. A replica need
+//     not have an object that it evicted or has no room for, and other nodes may keep extra copies.
+//     The 15 min cover two anti-entropy rounds of at most 6 min each, plus the backoff after pulls
+//     that failed during the faults. If no operator forgets the lost nodes, 11 more minutes are
+//     allowed.
 //   - I8: A node's pulls stay below its rate limit in every window, measured as a token bucket
-//     whose burst is what pullers read before they are charged: 50 ms plus 5 reads of 64 KiB. Some
-//     plans set the limit to 512 KiB/s so that it takes effect. Scrub repairs and hot copies are
-//     not counted.
+//     whose burst covers the bytes read before the limiter counts them: 50 ms at the limit, plus 5
+//     reads of 64 KiB. Some plans set the limit to 512 KiB/s so that it is reached. Scrub repairs
+//     and hot copies are not counted.
 //   - I9: A mutable response that is not marked stale is at most one minute old, judged by both its
 //     Age header and upstream's later publications. A gateway never reverts to an older response.
 //     While upstream reports that the module does not exist, the response may be built from cached
@@ -86,8 +91,8 @@
 //     response.
 //   - I10: From 90 s after a purge, a gateway that has reached all members for 90 s neither serves
 //     nor lists the version. After healing, all members have the tombstone and no disk has its
-//     files, so no node restores them. Some members may never learn of a lifted purge. One minute
-//     after the lift, the purge no longer justifies a refusal.
+//     files, so no node restores them. A purge that is lifted need not reach every member. From 90
+//     s after the lift, the purge no longer justifies a refusal.
 //   - I11: No goroutine leaks (the bubble detects them), and no store file, pending object or spool
 //     is left open.
 //   - I12: At each commit, a data directory exceeds its limit by at most 1 MiB, which is more than
@@ -115,15 +120,15 @@
 //
 //	go test ./test/sim -run TestSeedsWithRegions -first 1 -seeds 300
 //
-// The invariants above apply, with three changes to I3. A local region is counted separately. While
-// a route has a fault and for 3 min afterwards, each region may fetch a file, and mutable responses
-// are not counted. A fetch counts as failed if it ends while a route to the checksum database is
-// down. Probes of a route never count as fetches. In addition:
+// The invariants above apply, with three changes to I3. The fetches of a region with --fetch local
+// are counted separately. While a route has a fault and for 3 min afterwards, each region may fetch
+// a file, and mutable responses are not counted. A fetch counts as failed if it ends while a route
+// to the checksum database is down. Probes of a route never count as fetches. In addition:
 //
 //   - R1: A request succeeds if its gateway can reach a rank whose route works during the request,
-//     unless upstream rate limited the file. Local and remote nodes count only for their own
-//     region. The node must have been reachable for a minute, but there is no grace period for
-//     routes. A restarted gateway has 5 s.
+//     unless upstream rate limited the file. Nodes with --fetch local or remote count only for
+//     their own region. The node must have been reachable for a minute, but there is no grace
+//     period for routes. A restarted gateway may fail requests for 5 s.
 //   - R2: A gateway that reaches no node serves public modules from upstream, also after a restart.
 //   - R3: From 15 s after the nodes have encountered a fault, requests take at most 3 s if another
 //     node can fetch. A node whose route has been slow for ten requests does not fetch for a faster
@@ -136,9 +141,9 @@
 //   - R7: When the members have been connected and a module unchanged for 130 s, all gateways
 //     return the same list and @latest. They list and serve imported versions, unless the importing
 //     region is lost.
-//   - R8: A local region fetches for another only if that one's gateway can use no other node. A
-//     remote region does not use upstream if it has been able to reach a shared node with a working
-//     route for a minute.
+//   - R8: A region with --fetch local fetches for another only if that one's gateway can use no
+//     other node. A region with --fetch remote does not use upstream if, for a minute, it has been
+//     able to reach a node with --fetch shared and a working route.
 //
 // R3, R4 and R5 apply only while all members are connected and none has just joined or left.
 //
@@ -163,9 +168,9 @@
 //   - A2: A file has one content until it is purged. The exception is a tag that moves before the
 //     archive has the file, because downloads do not wait for archive writes.
 //   - A3: A 404 or 410 requires a purge, or a report of absence from both upstream and the archive
-//     within the lifetime of negative cache entries. While the archive fails, the catalogs of the
-//     nodes may stand in for it if they are right. A stable cluster serves a published version
-//     within 3 s.
+//     within the lifetime of negative cache entries. While the archive fails, nodes may rely on
+//     their own catalogs of it, as long as the result is correct. A stable cluster serves a
+//     published version within 3 s.
 //   - A4: When a purge reports success, the archive no longer has the files. From 3 s later, a
 //     stable cluster does not serve them. After a lift, the old content does not return, or block a
 //     publish, unless upstream or a user supplies it again.
@@ -190,9 +195,9 @@
 // # Plans with version ages
 //
 // TestSeedsWithAges publishes versions while members restart, crash, freeze, lose their disks and
-// are partitioned, on disks that are too small for all zips. It then imports the evidence into a
-// second cluster. Odd seeds have a checksum database, and even seeds count ages from when the
-// cluster first saw a version:
+// are partitioned, on disks that are too small for all zips. It then exports the evidence of the
+// versions' ages and imports it into a second cluster. Odd seeds have a checksum database, and even
+// seeds count ages from when the cluster first saw a version:
 //
 //   - G1: No gateway dates a version earlier than its publication.
 //   - G2: Once the gateways agree on an age, none reports a younger one. A request may fail

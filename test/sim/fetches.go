@@ -11,8 +11,9 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// checkUnneededFetches checks I4: a node does not fetch an object that a rank of the requesting
-// region has, and a gateway does not fetch while it can reach a rank.
+// checkUnneededFetches checks I4: a node does not fetch an object that the requesting region
+// already has, and a gateway does not fetch while it can reach a node in the object's preference
+// order.
 func (j *journal) checkUnneededFetches(fetches []fetch) []string {
 	var violations []string
 	for _, f := range fetches {
@@ -31,7 +32,8 @@ func (j *journal) checkUnneededFetches(fetches []fetch) []string {
 	return violations
 }
 
-// reachableRank returns a rank that the gateway which made fetch f could have used instead, or "".
+// reachableRank returns a node in the preference order of f's target that the gateway could have
+// used instead of fetching from upstream, or "".
 func (j *journal) reachableRank(f fetch) string {
 	for _, m := range j.w.nodes("") {
 		if j.always(f.start.Add(-gracePeriod), f.start, func(e epoch) bool {
@@ -43,8 +45,8 @@ func (j *journal) reachableRank(f fetch) string {
 	return ""
 }
 
-// mayBeReportedDead reports whether any member regained contact with id in the minute before at.
-// Such a member may gossip that id is dead, which others believe until id refutes it.
+// mayBeReportedDead reports whether any member regained contact with member id in the minute before
+// the given time. It may then gossip that id is dead, which others accept until id refutes it.
 func (j *journal) mayBeReportedDead(id string, at time.Time) bool {
 	lostContact := make(map[string]bool)
 	for i, e := range j.during(at.Add(-gracePeriod), at) {
@@ -61,11 +63,12 @@ func (j *journal) mayBeReportedDead(id string, at time.Time) bool {
 	return false
 }
 
-// holderFor returns a rank of f's requesting region that had the target and was reachable from
-// every member that may have looked for it, or "".
+// holderFor returns a node that made fetch f unnecessary, or "". The node had the target, was in
+// its preference order in the requesting region, and was reachable from every member that may have
+// looked for it.
 func (j *journal) holderFor(f fetch) string {
 	region := j.w.machines[f.by].region
-	if !f.target.Kind.Sumdb() { // a node fetches checksum records for its own verification
+	if !f.target.Kind.Sumdb() { // a node fetches checksum records for itself, not for the requesting region
 		region = cmp.Or(f.region, region)
 	}
 	requesters := j.possibleRequesters(f, region)
@@ -98,7 +101,7 @@ func (j *journal) possibleRequesters(f fetch, region string) []string {
 	return all
 }
 
-// checkRepeatedFetches checks I3; see the package comment.
+// checkRepeatedFetches checks I3, which limits how often nodes fetch the same target.
 func (j *journal) checkRepeatedFetches(fetches []fetch) []string {
 	groups := make(map[string][]fetch)
 	for _, f := range fetches {
@@ -163,8 +166,8 @@ func (j *journal) checkMutableFetches(all []fetch) []string {
 	return nil
 }
 
-// storable reports whether the fetching member's disk was working and had no limit around the time
-// of f.
+// storable reports whether the fetching member can be assumed to have stored the result of f:
+// around that time, its disk was working and had no size limit.
 func (j *journal) storable(f fetch) bool {
 	end := f.start.Add(gracePeriod)
 	return j.always(f.start.Add(-sharedFillWindow), end, func(e epoch) bool { return !e.unwritable[f.by] && !e.unreadable[f.by] })
@@ -201,7 +204,7 @@ func (j *journal) disturbances(from, to time.Time) int {
 	return sum
 }
 
-// checkHops checks I6.
+// checkHops checks I6: no request takes more than two hops.
 func (j *journal) checkHops() []string {
 	var violations []string
 	for _, c := range j.calls {

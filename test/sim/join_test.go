@@ -22,7 +22,7 @@ func TestNewNodeStaysJoiningUntilItCanReachPeersAndCopyItsObjects(t *testing.T) 
 					s.net.Cut(membertest.Host(m.host), netip.AddrPortFrom(other.host, port), membertest.All)
 				}
 				s.run(m)
-				s.sleep(16 * time.Minute) // longer than the limits on joining and readiness
+				s.sleep(16 * time.Minute) // longer than the timeouts for joining and for becoming ready
 				status := callAdmin(s, m.id, func(c ringmodv1.AdminServiceClient) (*ringmodv1.StatusResponse, error) {
 					return c.Status(s.t.Context(), &ringmodv1.StatusRequest{})
 				})

@@ -63,8 +63,7 @@ type epoch struct {
 	view            *ring.View      // the placement on which the members should converge
 	upstreamStates  [len(zipSizes)]upstreamState
 	faults          []*routeFault
-	// weight is the number of disturbances (see I3) that the change which began this epoch counts
-	// as.
+	// weight is how many disturbances (see I3) the change at the start of this epoch counts as.
 	weight int
 }
 
@@ -263,8 +262,8 @@ func (e epoch) linked(a, b string, kinds membertest.Kind) bool {
 
 func (e epoch) up(id string) bool { return e.alive[id] > 0 }
 
-// ranks returns the IDs of the nodes that are ranks of t in a region, in both the current and the
-// next placement.
+// ranks returns the IDs of a region's nodes that are in t's preference order in both the current
+// and the next placement.
 func (e epoch) ranks(region string, t target.Target) []string {
 	return e.inBothTables(region, t, (*ring.Table).Ranks)
 }

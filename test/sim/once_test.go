@@ -17,7 +17,7 @@ import (
 type fetchScenario struct {
 	*scenario
 
-	home []*machine // ranks of the file in its home region; the first is the coordinator
+	home []*machine // nodes of the file's home region in rank order; the first is the coordinator
 }
 
 // Times at which a fault starts: before the first request, or in the middle of a slow fetch.

@@ -20,7 +20,7 @@ type plan struct {
 	memory      int64         // gateway memory cache size in bytes
 	diskLimit   int64         // in bytes; 0 means no limit
 	pullRate    int64         // replication limit per node in bytes per second; 0 means the default
-	autoForget  bool          // leave it to the cluster, not an operator, to forget lost nodes
+	autoForget  bool          // lost nodes are forgotten by the cluster's timeout instead of by an operator
 	cachedShare float64       // fraction of the versions that each region has initially
 	published   []int         // initial number of versions of each module
 	rate        float64       // requests per second to each gateway
@@ -101,7 +101,8 @@ func generatePlan(seed uint64) *plan {
 	for range r.IntN(4) {
 		g.externalEvent()
 	}
-	// Add new random choices only at the end, so that the seeds in regressions keep their plans.
+	// Add new random choices only at the end of this function, so that the seeds listed in
+	// regressions (sim_test.go) keep their plans.
 	for range r.IntN(3) {
 		g.burst()
 	}
@@ -210,7 +211,7 @@ func (g *generator) externalEvent() {
 	}
 }
 
-// outage adds the termination of a random member's process by end, and a later restart.
+// outage adds two actions: one calls end to terminate a random member, and a later one restarts it.
 func (g *generator) outage(text string, end func(*World, *machine)) {
 	id, at := pick(g, g.plan.allIDs()), g.randomTime()
 	g.terminate(at, text, id, end)
@@ -330,7 +331,7 @@ func (g *generator) burst() {
 	})
 }
 
-// move adds the kill of a node and its restart on another address.
+// move adds actions that kill a node and restart it on another address.
 func (g *generator) move() {
 	id, at := pick(g, g.plan.memberIDs(ring.Node, "")), g.randomTime()
 	g.add(at, "kill "+id, func(w *World) {

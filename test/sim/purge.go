@@ -108,8 +108,9 @@ func (w *World) lift(rec *purgeRecord) {
 	})
 }
 
-// losePurges treats a purge as lifted if only the node whose disk is lost had it. This is not a
-// violation, because the purge command reported that no other node had confirmed it.
+// losePurges marks a purge as lifted if only the machine whose disk is lost had its tombstone.
+// Losing such a purge is not a violation, because the purge command reported that no other node had
+// confirmed it.
 func (w *World) losePurges(lost *machine) {
 	others := slices.DeleteFunc(slices.Clone(w.nodes("")), func(m *machine) bool { return m == lost || m.gone })
 	w.journal.mu.Lock()

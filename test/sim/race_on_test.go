@@ -2,5 +2,5 @@
 
 package sim
 
-// raced reports whether the race detector is on, which makes a seed ten times slower.
+// raced reports whether the race detector is on, which makes the simulation ten times slower.
 const raced = true

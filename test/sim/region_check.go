@@ -22,11 +22,13 @@ const (
 	faultReactionTime = 15 * time.Second
 	// startupGrace is how long a gateway may fail requests after its process starts.
 	startupGrace = 5 * time.Second
-	// maxHealthyLatency is how long a request may take if it does not wait for a faulty route.
+	// maxHealthyLatency is the maximum duration of a request that does not have to wait for a
+	// faulty route.
 	maxHealthyLatency = 3 * time.Second
 )
 
-// classify labels the findings of the general checks with their invariants.
+// classify converts the messages of the checks that all plans share into violations. It derives
+// each invariant's name from the message text.
 func classify(findings []string) (all []violation) {
 	label := regexp.MustCompile(`\bI\d+\b|after healing|no object|false no|took`)
 	names := map[string]string{"after healing": "Healing", "no object": "Availability", "false no": "Absence", "took": "Latency"}
@@ -61,8 +63,8 @@ func (j *journal) noRouteFaults(from, to time.Time) bool {
 	return j.always(from.Add(-routeRecoveryTime), to, func(e epoch) bool { return len(e.faults) == 0 })
 }
 
-// membershipStable reports whether the members had no reason to disagree about each other during an
-// interval.
+// membershipStable reports whether all members were connected, and none joined, left or changed
+// state, during an interval and shortly before it.
 func (j *journal) membershipStable(from, to time.Time) bool {
 	return j.always(from.Add(-gracePeriod), to, epoch.healthy) && j.disturbances(from.Add(-faultReactionTime), to.Add(watchInterval)) == 0
 }
@@ -108,7 +110,8 @@ func (w *regionWorld) check() {
 	}
 }
 
-// throttled reports whether upstream rate limited the file of a request.
+// throttled reports whether upstream returned 429 for r's target during r, or so recently that
+// Retry-After still applied.
 func throttled(r response, fetches []fetch) bool {
 	return slices.ContainsFunc(fetches, func(f fetch) bool {
 		return f.target == r.target && isLimited(f) && !f.end.After(r.end) && f.end.After(r.start.Add(-retryAfter))
@@ -117,8 +120,8 @@ func throttled(r response, fetches []fetch) bool {
 
 func isLimited(f fetch) bool { return f.err != nil && cache.ReasonOf(f.err) == cache.Busy }
 
-// fetcherFor returns a node that could have fetched r's target, or "". The node's route must have
-// been no worse than worst between from and the end of the request.
+// fetcherFor returns a node that could have fetched r's target, or "". The state of the node's
+// route must not have exceeded worst between the given time and the end of r.
 func (w *regionWorld) fetcherFor(r response, worst routeState, from time.Time) string {
 	gw := w.machines[r.gateway]
 	for _, m := range w.nodes("") {
@@ -135,10 +138,11 @@ func (w *regionWorld) fetcherFor(r response, worst routeState, from time.Time) s
 	return ""
 }
 
-// checkFailure checks R1 and R2.
+// checkFailure checks that a failed request was allowed to fail: neither a node (R1) nor the
+// gateway itself (R2) could have fetched the target.
 func (w *regionWorld) checkFailure(r response) {
 	j := w.journal
-	// The first process of an added gateway may start while its seeds are down.
+	// A newly added gateway gets longer, because it may start while its seeds are down.
 	grace := startupGrace
 	if r.boot == 1 {
 		grace = gracePeriod
@@ -157,8 +161,8 @@ func (w *regionWorld) checkFailure(r response) {
 	}
 }
 
-// hasJoined reports whether r's gateway, in any boot, had been connected to all nodes before the
-// request.
+// hasJoined reports whether r's gateway had been connected to all nodes at some time before the
+// request, possibly in an earlier process.
 func (w *regionWorld) hasJoined(r response) bool {
 	return slices.ContainsFunc(w.journal.epochs, func(e epoch) bool {
 		until := e.at.Add(startupGrace)
@@ -166,7 +170,8 @@ func (w *regionWorld) hasJoined(r response) bool {
 	})
 }
 
-// checkDelay checks R3 for routes that drop packets.
+// checkDelay checks R3 for routes that drop packets: once the nodes have had time to react,
+// requests must be fast again.
 func (w *regionWorld) checkDelay(r response) {
 	j := w.journal
 	if r.end.Sub(r.start) <= maxHealthyLatency || !j.membershipStable(r.start, r.end) || !j.upstreamConnected(r.start, r.end) {
@@ -187,7 +192,8 @@ func (w *regionWorld) checkDelay(r response) {
 	}
 }
 
-// checkSlowRoute checks R3 for slow routes.
+// checkSlowRoute checks R3 for slow routes: a node that has measured its route as slow must not
+// fetch for a faster region.
 func (w *regionWorld) checkSlowRoute(f fetch) {
 	const samples = 10 // requests after which a node must have measured the route's latency
 	j, by := w.journal, w.machines[f.by]
@@ -206,7 +212,8 @@ func (w *regionWorld) checkSlowRoute(f fetch) {
 	}
 }
 
-// checkRepeat checks R4 and R5.
+// checkRepeat checks that f does not repeat an earlier fetch that succeeded (R4), or that got a 429
+// in another region (R5).
 func (w *regionWorld) checkRepeat(f fetch, earlier []fetch) {
 	j := w.journal
 	earlier = slices.DeleteFunc(slices.Clone(earlier), func(other fetch) bool { return other.target != f.target || j.fetchScope(other) != j.fetchScope(f) })
@@ -236,8 +243,9 @@ func (w *regionWorld) requestsDuring(t target.Target, from, to time.Time) (n int
 	return n
 }
 
-// hasAlternative reports whether the gateway of a request could use a node without making a local
-// region fetch for another. If it could not, that fetch is better than a failed build.
+// hasAlternative reports whether r's gateway could reach a suitable node without using another
+// region whose fetch mode is local. If it could not, that region may fetch for it, to avoid a
+// failed build.
 func (w *regionWorld) hasAlternative(r response) bool {
 	j, region := w.journal, w.machines[r.gateway].region
 	return slices.ContainsFunc(w.nodes(""), func(m *machine) bool {
@@ -248,7 +256,7 @@ func (w *regionWorld) hasAlternative(r response) bool {
 	})
 }
 
-// checkMode checks R8.
+// checkMode checks R8: fetch f must be permitted by the fetch mode of its region.
 func (w *regionWorld) checkMode(f fetch) {
 	j, by := w.journal, w.machines[f.by]
 	if !by.isNode() {
@@ -276,7 +284,8 @@ func (w *regionWorld) checkMode(f fetch) {
 	}
 }
 
-// checkDrain checks R6.
+// checkDrain checks R6: the drain finished, and enough other nodes have copies of the node's
+// objects.
 func (w *regionWorld) checkDrain(d *drain) {
 	if d.to.IsZero() {
 		w.violate("R6", "the drain of %s did not finish: %v", d.node.id, d.err)

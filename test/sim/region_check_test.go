@@ -29,8 +29,8 @@ func newRegionHistory(t *testing.T) *regionHistory {
 	return &regionHistory{h, &regionWorld{World: h.World}}
 }
 
-// broken starts a route fault for a region at -900 s. Each of its nodes encounters the fault ten
-// times at hitAt.
+// broken breaks a region's route to upstream from -900 s on, and records that each of the region's
+// nodes encountered the fault ten times at hitAt.
 func (h *regionHistory) broken(region string, state routeState, hitAt float64) {
 	f := &routeFault{scope: region, state: state, hosts: bothHosts, hits: map[incarnation][]time.Time{}}
 	for _, m := range h.nodes(region) {

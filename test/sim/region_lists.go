@@ -16,7 +16,8 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Versions that make a list differ from upstream's. Each is the newest of its module.
+// These versions are imported or deleted, so that the cluster's lists differ from upstream's. Each
+// is the newest version of its module.
 //
 //nolint:gochecknoglobals // never written
 var (
@@ -44,7 +45,8 @@ func (w *regionWorld) populateLists() {
 	}
 }
 
-// beginChange records that the list of a module may change until the returned function is called.
+// beginChange records that a module's list is changing, which suspends the checks of that list.
+// Call done when the change is complete.
 func (w *regionWorld) beginChange(path string) (done func()) {
 	set := func(at time.Time) {
 		w.mu.Lock()
@@ -111,7 +113,8 @@ func (w *regionWorld) watchLists() {
 	}
 }
 
-// compareLists checks R7. Failures and stale responses count only in the last comparison.
+// compareLists checks R7: all gateways return the same versions for t, including imported ones.
+// Failures and stale responses are ignored unless last is set.
 func (w *regionWorld) compareLists(gateways []*machine, t target.Target, last bool) {
 	began := time.Now()
 	all := w.listings(gateways, t, last)

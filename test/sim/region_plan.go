@@ -64,7 +64,7 @@ func generateRegionPlan(seed uint64) *regionPlan {
 	for range faults {
 		g.routeFault()
 	}
-	// Plans without faults always get a new region, because R4 can be checked only in those.
+	// Plans without faults get a new region whenever there is room, because only they can check R4.
 	if len(shape) < 4 && (r.IntN(4) == 0 || faults == 0) {
 		g.newRegion()
 	}
@@ -85,8 +85,8 @@ func (g *regionGenerator) do(at time.Duration, text string, do func(*regionWorld
 	g.add(at, text, func(*World) { do(p.world) })
 }
 
-// release adds the publication of a small version, a download through one gateway, and a later
-// download through the next.
+// release adds actions that publish a version of a module with a small zip, download it through one
+// gateway, and later download it through the next.
 func (g *regionGenerator) release(at time.Duration) {
 	mod, gateway := pick(g.generator, []int{0, 0, 0, 3, 3, 4}), g.IntN(60)
 	version := -1
@@ -162,7 +162,8 @@ func (g *regionGenerator) departure() {
 	}
 }
 
-// gatewayOutage restarts a gateway while it reaches no node, or only nodes that are not its seeds.
+// gatewayOutage adds a gateway restart during which either all nodes or just the gateway's seeds
+// are unreachable.
 func (g *regionGenerator) gatewayOutage() {
 	id, nodes := pick(g.generator, g.p.memberIDs(ring.Gateway, "")), g.p.memberIDs(ring.Node, "")
 	if g.IntN(2) == 0 {
@@ -189,7 +190,8 @@ func (g *regionGenerator) gatewayOutage() {
 	g.start(at+g.randomDuration(0.5, 5), id)
 }
 
-// listChanges adds events that make a list differ from upstream's. Each happens in a single region.
+// listChanges adds imports and a tag deletion, which make the cluster's lists differ from
+// upstream's. Only one region takes part in each import or download.
 func (g *regionGenerator) listChanges() {
 	for _, m := range []module.Version{unknownImport, unlistedImport} {
 		if node := pick(g.generator, g.p.memberIDs(ring.Node, "")); g.IntN(2) == 0 {

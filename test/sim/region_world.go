@@ -45,7 +45,8 @@ type drain struct {
 	copies map[string][]string // for each object of the node, the other nodes that had it at the end
 }
 
-// regionSource serves the modules of publicHost from the ledger, and all others from the catalog.
+// regionSource is a member's upstream in a regionPlan. It serves the modules of publicHost from the
+// ledger, and all others from the catalog.
 type regionSource struct{ ledgerSource }
 
 // Fetch implements node.Upstream.
@@ -216,8 +217,8 @@ func (w *regionWorld) drain(ids ...string) {
 	})
 }
 
-// watchHandover returns a function that returns the last time at which m was seen in a state other
-// than Left. Open streams can delay the end of the drain well beyond that time.
+// watchHandover starts polling m's state. The returned function reports the last time at which m
+// had not yet left. The drain command can return much later, because it waits for open streams.
 func watchHandover(m *machine) func() time.Time {
 	var last atomic.Int64
 	last.Store(time.Now().UnixNano())
@@ -250,9 +251,10 @@ func (w *regionWorld) sendDrain(m *machine) error {
 	})
 }
 
-// otherCopies returns the other holders of each object that a drained node had to hand over.
+// otherCopies returns, for each object that a drained node had to hand over, the other nodes that
+// have it.
 func (w *regionWorld) otherCopies(d *drain, handedOver time.Time) map[string][]string {
-	const tooNew = 11 * time.Second // a busy node need not hand over its last 10 s of fetches
+	const tooNew = 11 * time.Second // a busy node need not hand over objects that it fetched in its last 10 s
 	w.journal.mu.Lock()
 	nodes := w.journal.nodes
 	w.journal.mu.Unlock()

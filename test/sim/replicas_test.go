@@ -17,7 +17,8 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// withFourNodes runs f in a cluster with the default replication factor that has cached all zips.
+// withFourNodes runs f in a cluster of four nodes and a gateway, with the default replication
+// factor. The cluster has already cached one zip of each module.
 func withFourNodes(t *testing.T, f func(s *scenario)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {

@@ -63,7 +63,7 @@ func (w retainedWorld) addRegions(regions ...string) {
 	w.settle()
 }
 
-// settle waits until all members agree and earlier responses have expired.
+// settle waits until the members converge and cached version lists and queries have expired.
 func (w retainedWorld) settle() {
 	if _, err := w.converge(convergeTimeout); err != nil {
 		w.t.Fatal(err)
@@ -97,7 +97,8 @@ func (w retainedWorld) resolve(gw *machine, name string) (string, time.Duration)
 	return target.VersionOf(body), time.Since(start)
 }
 
-// wantEverywhere checks the response of all gateways for one file of every module.
+// wantEverywhere requests file (such as "/@v/list") for every module from every gateway, and checks
+// that the response names exactly the given versions.
 func (w retainedWorld) wantEverywhere(when, file string, versions ...int) {
 	var want []string
 	for _, n := range versions {
@@ -189,7 +190,8 @@ func TestCachedVersionsStayListedInEveryRegionAfterUpstreamDeletesThem(t *testin
 	})
 }
 
-// The module index outlives the files, so it alone must not put a version in a list.
+// The index of a module's versions still has an entry after all copies of the version's files are
+// lost. That entry alone must not put the version in a list.
 func TestImportedVersionIsNotListedAfterAllItsCopiesAreLost(t *testing.T) {
 	t.Parallel()
 	runRetained(t, false, func(w retainedWorld) {
@@ -209,8 +211,8 @@ func TestImportedVersionIsNotListedAfterAllItsCopiesAreLost(t *testing.T) {
 	})
 }
 
-// Region r3 freezes, and the requests are sent before any member has detected that. Those with
-// another home region must not wait for r3.
+// The nodes of region r3 freeze, and the requests are sent before any member has detected that. The
+// requested modules have r1 as their home region, so the responses must not wait for r3.
 func TestListsDoNotWaitForUninvolvedRegions(t *testing.T) {
 	t.Parallel()
 	runRetained(t, false, func(w retainedWorld) {

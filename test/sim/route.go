@@ -43,7 +43,7 @@ func (h upstreamHosts) String() string {
 	return [...]string{moduleHost: "modules", sumdbHost: "checksums", bothHosts: "modules and checksums"}[h]
 }
 
-// The default timeouts of node/upstream on a route that drops packets.
+// These mirror the default timeouts of node/upstream, which apply when a route drops packets.
 const (
 	connectTimeout = 10 * time.Second // covers two attempts
 	headerTimeout  = 70 * time.Second // on an established connection
@@ -107,7 +107,8 @@ func worstFault(faults []*routeFault, id, region string, hosts upstreamHosts) (w
 	return worst
 }
 
-// route returns the worse state of a member's routes to the module host and the checksum database.
+// route returns the state of m's route to the module host or to the checksum database, whichever is
+// worse.
 func (e epoch) route(m *machine) routeState {
 	if f := worstFault(e.faults, m.id, m.region, bothHosts); f != nil {
 		return f.state
@@ -170,8 +171,8 @@ func (s *source) transfer(ctx context.Context) error {
 	return err
 }
 
-// awaitRoute waits while the route drops packets, up to the timeout. It returns an error if the
-// host is unreachable, and otherwise the remaining fault, if any.
+// awaitRoute waits while the route drops packets. It returns an error if the connection is refused
+// or the timeout expires. Otherwise it returns the route's fault (slow or rate limited), or nil.
 func (s *source) awaitRoute(ctx context.Context, host upstreamHosts, timeout func(*routeFault) time.Duration) (*routeFault, error) {
 	for began := time.Now(); ; {
 		f := worstFault(s.origin.activeFaults(), s.id, s.region, host)

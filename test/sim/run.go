@@ -109,8 +109,8 @@ func (w *World) isPurgeRefusal(r response) bool {
 	return r.complete && (r.status == 404 || r.status == 410) && w.journal.maybePurged(r.target, r.start, r.end)
 }
 
-// seedCopies stores the given share of the published versions in each region. A version usually
-// goes to all its replicas, and otherwise to one random rank.
+// seedCopies stores the given fraction of the published versions in each region. A version usually
+// goes to all its replicas, and otherwise to one random node in its preference order.
 func (w *World) seedCopies(r *rand.Rand, share float64) {
 	view := w.placement()
 	for mod := range zipSizes {

@@ -124,8 +124,8 @@ func outcome(r response) string {
 
 func short(name string) string { return strings.TrimPrefix(name, "example.com/") }
 
-// newFetches describes the upstream fetches since the previous call, except checksum lookups. Each
-// starts with "; ".
+// newFetches describes the upstream fetches since the previous call, except checksum lookups. The
+// description of each fetch starts with "; ".
 func (s *scenario) newFetches() string {
 	all := s.origin.history()[s.fetched:]
 	s.fetched += len(all)
@@ -143,8 +143,8 @@ func (s *scenario) newFetches() string {
 	return text.String()
 }
 
-// startLoad requests the first version of the first mods modules from all gateways until stop is
-// called. stop reports failed requests as test errors, and adds their number to the transcript.
+// startLoad keeps requesting the first version of modules 0 to mods-1 from all gateways until stop
+// is called. stop reports failed requests as test errors, and adds their number to the transcript.
 func (s *scenario) startLoad(mods int) (stop func()) {
 	begin := len(s.journal.responses)
 	stopped := make(chan struct{})

@@ -26,9 +26,9 @@ const (
 	forgetTimeout = 11 * time.Minute
 )
 
-// awaitReplication checks I7: it scrubs all nodes and waits until every replica has its objects.
-// Lost nodes are forgotten by command first, unless autoForget is set and their region can forget
-// them on its own.
+// awaitReplication checks I7: it scrubs all nodes and waits until every replica has its objects. It
+// first makes the cluster forget lost nodes, unless autoForget is set and their region has the
+// quorum to do that automatically.
 func (w *World) awaitReplication(autoForget bool) []string {
 	limit := replicationTimeout
 	for _, m := range w.nodes("") {
@@ -56,8 +56,8 @@ func (w *World) awaitReplication(autoForget bool) []string {
 	}
 }
 
-// hasQuorum reports whether at least half of a region's current nodes are running. Otherwise they
-// cannot rule out that they are the isolated side, so node/member leaves forgetting to an operator.
+// hasQuorum reports whether at least half of a region's current nodes are running. With fewer, they
+// could be the minority side of a partition, so they do not forget unreachable nodes automatically.
 func (w *World) hasQuorum(region string) bool {
 	total, up := 0, 0
 	for _, m := range w.nodes(region) {
@@ -102,7 +102,7 @@ func (w *World) scrub() (violations []string) {
 	return violations
 }
 
-// nodesUp returns the node processes of a region, or of all regions if region is "".
+// nodesUp returns the running node processes of a region, or of all regions if region is "".
 func (w *World) nodesUp(region string) []*process {
 	var all []*process
 	for _, m := range w.nodes(region) {

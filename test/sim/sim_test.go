@@ -15,10 +15,11 @@ var (
 	logs  = flag.Bool("logs", false, "print the members' logs if a seed fails")
 )
 
-// Worlds are short-lived, so collecting garbage less often saves about 20% of the run time.
+// TestMain collects garbage less often, which saves about 20% of the run time because simulated
+// clusters are short-lived.
 func TestMain(m *testing.M) {
 	debug.SetGCPercent(400)
-	_ = os.Unsetenv("SSL_CERT_FILE") // every node with an archive would otherwise parse the file
+	_ = os.Unsetenv("SSL_CERT_FILE") // otherwise every node with an archive would parse the CA bundle that it names
 	m.Run()
 }
 

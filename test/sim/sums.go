@@ -40,7 +40,7 @@ func newFakeSumdb() (*fakeSumdb, error) {
 	return &fakeSumdb{key: verifier, server: modsumdb.NewServer(modsumdb.NewTestServer(signer, gosum))}, nil
 }
 
-// gosum returns the checksum record of a version, even if the version has not been published yet.
+// gosum returns the go.sum lines of a version, even if the version has not been published yet.
 func gosum(path, version string) ([]byte, error) {
 	if strings.HasPrefix(path, publicHost+"/") && path != probedPath {
 		return publicSum(module.Version{Path: path, Version: version})
@@ -79,7 +79,7 @@ func hashOf(m module.Version, mod int, ext string) (string, error) {
 	return h1, err
 }
 
-// FetchSumdb implements daemon.Upstream. Only lookups are recorded as fetches.
+// FetchSumdb implements daemon.Upstream. Only lookup requests are added to the fetch history.
 func (s *source) FetchSumdb(ctx context.Context, t target.Target, _ *url.URL) (*upstream.Response, error) {
 	f := &fetch{by: s.id, boot: s.boot, region: regionOf(ctx), target: t}
 	if t.Kind == target.SumdbLookup {

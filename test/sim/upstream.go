@@ -34,7 +34,7 @@ var upstreamStateNames = [...]string{"ok", "slow", "hang", "stall", "500", "cut"
 
 func (state upstreamState) String() string { return upstreamStateNames[state] }
 
-// Simulated timeouts of node/upstream for an upstream that is unresponsive or partitioned.
+// Timeouts with which source imitates node/upstream when upstream is unresponsive or unreachable.
 const (
 	upstreamHeaderTimeout = 20 * time.Second
 	upstreamStallTimeout  = 15 * time.Second
@@ -57,7 +57,7 @@ type fetch struct {
 // holders is a snapshot of the nodes that have an object.
 type holders struct {
 	since map[string]time.Time // when each node stored it, by node ID
-	lost  int                  // total number of copies lost so far
+	lost  int                  // number of stored copies, of any object, that the cluster has lost so far
 }
 
 // failed reports whether f had ended with an error or wrong content by the given time.
@@ -79,7 +79,7 @@ type fakeUpstream struct {
 
 	mu      sync.Mutex // guards the following fields
 	states  map[int]upstreamState
-	faults  []*routeFault // active faults; copied on write, because epochs share the slice
+	faults  []*routeFault // active faults; copied on write, because the journal's snapshots share the slice
 	fetches []*fetch
 }
 

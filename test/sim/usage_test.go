@@ -38,7 +38,8 @@ func withDownloads(t *testing.T, nodes int, f func(s *scenario)) {
 	})
 }
 
-// wantUsage checks that the running replicas of each version have its download record.
+// wantUsage checks that the running replicas of each downloaded zip have a record of the download.
+// when labels the failures.
 func (s *scenario) wantUsage(when string) {
 	s.t.Helper()
 	for _, region := range s.regions() {
@@ -94,7 +95,7 @@ func TestDownloadRecordsSurviveTheReplacementOfAllNodes(t *testing.T) {
 			if m.running != nil {
 				s.t.Fatalf("%s has not left", m.id)
 			}
-			s.order = append(slices.DeleteFunc(s.order, func(id string) bool { return id == m.id }), m.id) // move it last, because the first nodes are the seeds
+			s.order = append(slices.DeleteFunc(s.order, func(id string) bool { return id == m.id }), m.id) // move the drained node to the end, because new nodes join through the first two
 			s.wantUsage("after " + m.id + " left")
 		}
 	})

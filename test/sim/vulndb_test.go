@@ -28,11 +28,12 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// vulnInterval replaces the hour between refreshes, because simulating hours of gossip is slow.
+// vulnInterval is the time between database refreshes. It replaces the default of an hour, because
+// simulating hours of gossip is slow.
 const vulnInterval = 5 * time.Minute
 
-// vulnWorld is a cluster with a vulnerability database source. Version n of the database has n
-// records and was modified n days after the epoch.
+// vulnWorld is a cluster with a source for the vulnerability database. Version n of the database
+// has n records and was modified n days after w.epoch.
 type vulnWorld struct {
 	*World
 
@@ -44,7 +45,7 @@ type vulnWorld struct {
 
 	mu      sync.Mutex
 	blocked map[string]bool // nodes that cannot reach the source
-	checks  []time.Time     // requests for the source's index
+	checks  []time.Time     // times at which nodes requested index/db.json from the source
 }
 
 type vulnTransport struct {
@@ -85,7 +86,7 @@ func (w *vulnWorld) block(id string, blocked bool) {
 	w.blocked[id] = blocked
 }
 
-// takeChecks returns the times of the checks since the last call.
+// takeChecks returns the times at which nodes checked the source for updates since the last call.
 func (w *vulnWorld) takeChecks() (checks []time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -93,8 +94,8 @@ func (w *vulnWorld) takeChecks() (checks []time.Time) {
 	return checks
 }
 
-// version returns the database version that a member serves, or 0. Querying a gateway counts as a
-// use of the database.
+// version returns the database version that a member serves, or 0 if it has none. Querying a
+// gateway counts as a use of the database, and the first use makes the cluster download it.
 func (w *vulnWorld) version(m *machine) int {
 	var db struct{ Modified time.Time }
 	if m.isNode() {
@@ -119,7 +120,8 @@ func (w *vulnWorld) version(m *machine) int {
 	return int(db.Modified.Sub(w.epoch).Round(24*time.Hour) / (24 * time.Hour))
 }
 
-// observe advances time by d, checking V2 every 20 s.
+// observe advances time by d. Every 20 s, it checks that no member has gone back to an older
+// version of the database (invariant V2).
 func (w *vulnWorld) observe(d time.Duration) {
 	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(20 * time.Second) {
 		for _, p := range w.live() {
@@ -150,8 +152,9 @@ func (w *vulnWorld) importAt(m *machine, n int) {
 	}
 }
 
-// disturb applies one fault to the cluster and usually one to the source. Meanwhile, an operator
-// imports a new and an old version, which makes a refresh due.
+// disturb applies one fault to the cluster and usually one to the source, and then ends them.
+// Meanwhile, an operator imports a recent and an outdated version of the database, after which a
+// refresh is due.
 func (w *vulnWorld) disturb(r *rand.Rand) {
 	nodes := w.nodes("")
 	r.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })

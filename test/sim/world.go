@@ -26,7 +26,8 @@ const (
 	gossipPort = 8083
 )
 
-// convergeTimeout is the time allowed for membership to converge after all faults have ended (I5).
+// convergeTimeout is the time allowed for membership to converge after all faults have ended
+// (invariant I5 in doc.go).
 const convergeTimeout = time.Minute
 
 // machine is the host of a member. It holds the state that outlives the member's processes.
@@ -43,8 +44,8 @@ type machine struct {
 	off         bool       // powered off
 	gone        bool       // permanently lost or drained
 	state       ring.State // the node's last observed state; 0 until then
-	forgotten   bool       // all running members have forgotten it
-	forgottenBy int        // number of running members that have forgotten it
+	forgotten   bool       // all running members have removed it from the cluster
+	forgottenBy int        // number of running members that have removed it from the cluster
 	ended       []*process
 }
 
@@ -116,8 +117,8 @@ func (w *World) setDelays(near, far time.Duration) {
 // elapsed returns the virtual time since the world was created.
 func (w *World) elapsed() time.Duration { return time.Since(w.start) }
 
-// add creates a machine without starting it. The second octet of its address encodes its region, so
-// a client that shares this octet with its gateway has the same latencies.
+// add creates a machine without starting it. The second octet of its address is its region number,
+// from which setDelays derives the latency between two hosts.
 func (w *World) add(id, region, zone string, role ring.Role) *machine {
 	w.t.Helper()
 	if w.machines[id] != nil {
@@ -146,7 +147,7 @@ func regionNumber(region string) byte {
 	return n
 }
 
-// withRole returns the machines with a role, in the order they were added.
+// withRole returns the machines that have the given role, in the order they were added.
 func (w *World) withRole(role ring.Role) []*machine {
 	var all []*machine
 	for _, id := range w.order {
@@ -180,10 +181,10 @@ func (w *World) regions() []string {
 	return slices.Compact(all)
 }
 
-// seeds returns the gossip addresses that a new process joins: those of the first two nodes. A
-// restarted node without saved members gets the first two other nodes that are not permanently
-// gone. It has no other way to find the cluster, and peers cannot find it if its address has
-// changed.
+// seeds returns the gossip addresses that joiner's process joins: normally those of the first two
+// nodes. If joiner is a restarted node with no member addresses on disk, seeds skips joiner itself
+// and nodes that are permanently gone. Such a node has no other way to find the cluster, and peers
+// cannot find it if its address has changed.
 func (w *World) seeds(joiner *machine) []string {
 	nodes := w.nodes("")
 	if joiner.isNode() && joiner.boots.Load() > 1 && !joiner.disk.hasSavedSeeds() {
@@ -222,7 +223,8 @@ func (m *machine) currentState() ring.State {
 // watchInterval is how often sleep calls watch.
 const watchInterval = time.Second
 
-// sleep advances time by d, while it records node state changes and stops nodes that have left.
+// sleep advances time by d. Meanwhile, it records node state changes and stops nodes that have
+// finished draining.
 func (w *World) sleep(d time.Duration) {
 	for end := time.Now().Add(d); time.Until(end) > 0; w.watch() {
 		time.Sleep(min(watchInterval, time.Until(end)))
@@ -244,7 +246,7 @@ func (w *World) watch() {
 			}
 		} else if m.gone && !m.forgotten {
 			n := w.countForgotten(m)
-			changed = n != m.forgottenBy || changed // some members have changed their placement
+			changed = n != m.forgottenBy || changed // a member that removes m computes a new placement
 			m.forgottenBy, m.forgotten = n, n == len(w.live())
 		}
 	}
@@ -253,7 +255,7 @@ func (w *World) watch() {
 	}
 }
 
-// countForgotten returns the number of running members that have forgotten m.
+// countForgotten returns the number of running members that no longer count m as a cluster member.
 func (w *World) countForgotten(m *machine) (n int) {
 	for _, p := range w.live() {
 		if e, known := p.Membership.Member(m.id); !known || e.State.IsTombstone() {
@@ -302,8 +304,8 @@ func (w *World) disagreement() string {
 	return ""
 }
 
-// outdatedNode returns a node whose state p's view does not reflect yet, or "". Views are rebuilt
-// shortly after a membership change.
+// outdatedNode returns the ID of a node in live that is missing from p's view or has an outdated
+// state there, or "". A view lags briefly behind membership changes.
 func (p *process) outdatedNode(live []*process) string {
 	view := p.Membership.View()
 	for _, other := range live {
@@ -332,7 +334,8 @@ func (w *World) converge(limit time.Duration) (time.Duration, error) {
 }
 
 // shutdown kills all processes and waits for them to exit, so that the synctest bubble can detect
-// leaked goroutines. It returns the violations of I11 and I12.
+// leaked goroutines. It returns the resource leaks and disk limit violations (invariants I11 and
+// I12).
 func (w *World) shutdown() []string {
 	if w.operator != nil {
 		_ = w.operator.Shutdown()

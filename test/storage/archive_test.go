@@ -52,8 +52,8 @@ var archiveKinds = map[string]func(t *testing.T) testArchive{ //nolint:gocheckno
 	},
 }
 
-// libraries returns n versions. The first two belong to one module, and each of the others to its
-// own.
+// libraries returns n module versions. The first two are versions of the same module; all others
+// are of distinct modules.
 func libraries(n int) []upstreamtest.Module {
 	mods := []upstreamtest.Module{{Path: "example.com/Lib/m0", Version: "v1.0.0"}}
 	for i := range n - 1 {
@@ -163,7 +163,7 @@ func TestNewClusterServesArchivedModulesWhileUpstreamIsDown(t *testing.T) {
 					t.Errorf("%s: go get printed\n%s", source, out)
 				}
 				all := "module example.com/main\n\ngo 1.21\n"
-				for _, m := range mods[1:] { // without the older version of the first
+				for _, m := range mods[1:] { // skip mods[0], the older version of mods[1]
 					all += "\nrequire " + m.Path + " " + m.Version + "\n"
 				}
 				g.Write("go.mod", all)
@@ -175,8 +175,8 @@ func TestNewClusterServesArchivedModulesWhileUpstreamIsDown(t *testing.T) {
 	}
 }
 
-// While clients download, the archive returns errors, drops connections, hangs and, in long runs,
-// is killed. Afterwards it must contain every file, each written once.
+// While clients download, the archive returns errors, drops connections and hangs. Afterwards it
+// must contain every file, each written once.
 func TestArchiveFailuresDoNotFailDownloads(t *testing.T) {
 	t.Parallel()
 	downloadWithArchiveFaults(t, nil, 30, 2*time.Second)
@@ -190,7 +190,8 @@ func TestFailuresOfARealS3ServerDoNotFailDownloads(t *testing.T) {
 	downloadWithArchiveFaults(t, archivetest.NewReal(t), 300, 20*time.Second)
 }
 
-// troubleArchive fetches count modules while the bucket fails in each way for one phase. If process is nil, the bucket is a fake.
+// downloadWithArchiveFaults downloads count module versions while the bucket suffers a series of
+// faults, each for at least the duration phase. If process is nil, the bucket is a fake.
 func downloadWithArchiveFaults(t *testing.T, process *archivetest.Real, count int, phase time.Duration) {
 	t.Helper()
 	s := archivetest.NewServer(t)
@@ -252,7 +253,7 @@ func downloadWithArchiveFaults(t *testing.T, process *archivetest.Real, count in
 			names = append(names, "modules/"+strings.Replace(m.Path, "Lib", "!lib", 1)+"/@v/"+m.Version+kind)
 		}
 	}
-	// An object that is still being written to a node's disk is not queued yet.
+	// Keep waiting, because an object is queued for the archive only after it is on a node's disk.
 	systest.Within(t, systest.Timeout, "all files to be in the archive", func() error {
 		files := s.Files()
 		for _, name := range names {

@@ -23,8 +23,8 @@ import (
 func commitOf(letter string) string { return strings.Repeat(letter, 40) }
 
 // auditNow repeats "ringmod audit --now" until it has checked the given number of versions, because
-// newly fetched ones may not be on disk yet. It returns the findings by PATH@VERSION, as "OLD>NEW"
-// commits with an optional " closed".
+// newly fetched ones may not be on disk yet. It returns a map from PATH@VERSION to
+// "OLDCOMMIT>NEWCOMMIT", followed by " closed" if the finding has been resolved.
 func auditNow(t *testing.T, p *harness.Process, versions int, args ...string) (found map[string]string) {
 	t.Helper()
 	systest.Eventually(t, fmt.Sprintf("%d versions to be audited", versions), func() bool {
@@ -133,7 +133,7 @@ func TestAuditReportsTagsMovedOrDeletedAtAProxy(t *testing.T) {
 	checkFiles(t, "after the audit", filesOf(t, gateways[0], path, versions...), before)
 	for _, node := range []string{"n1", "n2", "n3"} {
 		p := c.Member(node)
-		systest.Within(t, systest.Timeout, "audit through "+node, func() error { // audit omits nodes that take more than 2 s
+		systest.Within(t, systest.Timeout, "audit through "+node, func() error { // retry, because audit omits nodes that take more than 2 s to respond
 			status, out, stderr := harness.Run(t, nil, "audit", "--addr", p.GRPC)
 			if status != 0 || !strings.Contains(out, "moved") || !strings.Contains(out, "deleted") || !strings.Contains(out, "2 versions have changed") {
 				return fmt.Errorf("status %d\n%s%s", status, out, stderr)
@@ -164,8 +164,8 @@ func TestAuditReportsTagsMovedOrDeletedAtAProxy(t *testing.T) {
 	}
 }
 
-// waitExplain waits until "ringmod explain", which omits nodes that take more than 2 s, prints all
-// of want.
+// waitExplain repeats "ringmod explain" until its output contains every string in want. One run is
+// not enough, because explain omits nodes that take more than 2 s to respond.
 func waitExplain(t *testing.T, p *harness.Process, subject string, want ...string) {
 	t.Helper()
 	systest.Within(t, systest.Timeout, "explain "+subject, func() error {
@@ -179,8 +179,8 @@ func waitExplain(t *testing.T, p *harness.Process, subject string, want ...strin
 	})
 }
 
-// The audit must not fetch into the clones. Its findings must survive a restart, and close when a
-// tag is restored.
+// The audit must not add files to the node's git clones. Its findings must survive a restart, and
+// be marked as closed when a tag is restored.
 func TestAuditReportsTagsMovedOrDeletedInARepository(t *testing.T) {
 	t.Parallel()
 	const path = "git.example.com/repo"

@@ -61,7 +61,7 @@ func newBitrotTest(t *testing.T) *bitrotTest {
 	return r
 }
 
-// serve starts a new process on dir, so its memory caches are empty.
+// serve starts a new process, with empty memory caches, on the data directory dir.
 func (r *bitrotTest) serve(t *testing.T, dir string, offline bool) *harness.Process {
 	t.Helper()
 	flags := []string{"--data-dir", dir, "--sumdb", r.fake.SumdbKey(), "--log-level", "warn", "--upstream", r.fake.URL}
@@ -243,7 +243,7 @@ func TestCorruptIndexNeverCausesWrongContent(t *testing.T) {
 		if running {
 			p = r.serve(t, dir, offline)
 		}
-		r.flipWhere(t, index, func(b byte) bool { return b != 0 || round%3 == 0 }) // most of the file is unused and zero
+		r.flipWhere(t, index, func(b byte) bool { return b != 0 || round%3 == 0 }) // prefer nonzero bytes, because most of the file is unused and zero
 		if !running {
 			p = r.serve(t, dir, offline)
 		}
@@ -255,8 +255,8 @@ func TestCorruptIndexNeverCausesWrongContent(t *testing.T) {
 	}
 }
 
-// readAll checks every object. Offline, only the version's .info, .mod and .zip files must survive
-// a corrupt index.
+// readAll checks that p serves the original content of every object. An offline process may instead
+// report an object as missing, unless it is the version's .info, .mod or .zip file.
 func (r *bitrotTest) readAll(t *testing.T, p *harness.Process, offline bool) {
 	t.Helper()
 	for name := range r.want {

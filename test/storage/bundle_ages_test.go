@@ -19,7 +19,7 @@ import (
 )
 
 // backdate returns two copies of a bundle without its version ages: a tar file and an unpacked
-// directory. The files in both have the modification time to.
+// directory. It sets the modification time of all files in both to the given time.
 func backdate(t *testing.T, bundle string, to time.Time) (file, dir string) {
 	t.Helper()
 	check := func(errs ...error) {

@@ -70,8 +70,7 @@ func wantCommand(t *testing.T, p *harness.Process, status int, want string, args
 }
 
 // The imported modules must reach all replicas, and the go command must be able to verify them.
-// Files that contradict the checksum database or lack a proof are rejected without affecting the
-// others.
+// Files that contradict the checksum database or lack a checksum proof must be rejected.
 func TestBundleIsVerifiedAndImportedIntoAnOfflineCluster(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t,
@@ -139,17 +138,17 @@ func TestBundleIsVerifiedAndImportedIntoAnOfflineCluster(t *testing.T) {
 	}
 }
 
-// Within one command, an incremental bundle may precede its base. Imported alone, it fails and
-// names the base. Bundles without proofs, or with proofs from another database, also fail with a
-// hint.
+// Within one import command, an incremental bundle may precede the bundle that it is based on.
+// Imported alone, it fails and names that bundle. Bundles without checksum proofs, or with proofs
+// from another database, fail with an error that suggests a fix.
 func TestBundlesInOneImportCommandCanBeInAnyOrder(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t,
 		upstreamtest.Module{Path: "example.com/a", Version: "v1.0.0"}, upstreamtest.Module{Path: "example.com/b", Version: "v1.0.0"},
 	)
 	key := fake.SumdbKey()
-	// Add both records to the database before the exporting process looks them up, so that one tree
-	// proves both.
+	// Add both records to the checksum database before the exporting process looks them up, so that
+	// their proofs use the same signed tree.
 	early := systest.ServeVerifying(t, fake, t.TempDir())
 	wantCommand(t, early, 0, "", "warm", "example.com/a@v1.0.0", "example.com/b@v1.0.0")
 	outside := systest.ServeVerifying(t, fake, t.TempDir())

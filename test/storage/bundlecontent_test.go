@@ -13,7 +13,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// exampleModule returns example.com/NAME with extra go.mod lines and pairs of file name and content.
+// exampleModule returns the module example.com/<name>, with goMod appended to its go.mod. files
+// alternates between file names and their contents.
 func exampleModule(name, version, goMod string, files ...string) upstreamtest.Module {
 	path := "example.com/" + name
 	m := upstreamtest.Module{Path: path, Version: version, Files: map[string]string{
@@ -25,7 +26,8 @@ func exampleModule(name, version, goMod string, files ...string) upstreamtest.Mo
 	return m
 }
 
-// exportFiles exports args and returns the bundle and the names of its files.
+// exportFiles runs "ringmod export" with args, and returns the bundle's path and the names of its
+// files.
 func exportFiles(t *testing.T, from *harness.Process, args ...string) (bundle string, names []string) {
 	t.Helper()
 	bundle = filepath.Join(t.TempDir(), "deps.tar")
@@ -66,8 +68,9 @@ func TestGoInstallWorksOfflineFromABundle(t *testing.T) {
 	}
 }
 
-// Module b raises the version of lib. In that version, a package that only module a imports needs a
-// module that neither go.mod names. Another module is required only by a replacement directory.
+// The workspace needs modules that the go.mod files of its modules "a" and "b" do not name. Module
+// "b" upgrades lib to v1.1.0, in which lib/sub, imported only by "a", needs example.com/added. Only
+// the replacement directory ./local requires example.com/behind.
 func TestWorkspaceBuildsOfflineFromABundle(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t,

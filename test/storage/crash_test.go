@@ -50,7 +50,7 @@ func TestObjectsAreCompleteOrAbsentAfterAKill(t *testing.T) { //nolint:parallelt
 		killWhileReading(t, p, want, random.IntN(len(want)), time.Duration(random.IntN(5000))*time.Microsecond)
 		w, a := readOffline(t, dir, want)
 		whole, absent = whole+w, absent+a
-		if random.IntN(2) == 0 { // so that later rounds fill them again
+		if random.IntN(2) == 0 { // delete some objects, so that later rounds fill them again
 			removeSome(t, dir, want, random)
 		}
 	}

@@ -15,7 +15,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// largeZip exceeds the socket and gRPC buffers, so its end is still unread when a client has the header.
+// largeZip is larger than the socket and gRPC buffers, so the server has not read its end from disk
+// by the time a client receives the response header.
 var largeZip = upstreamtest.Module{Path: "example.com/large", Version: "v1.0.0", Pad: 40 << 20}
 
 const largeZipName = "example.com/large/@v/v1.0.0.zip"
@@ -76,7 +77,7 @@ func TestSingleProcessRefetchesZipCorruptedDuringDownload(t *testing.T) {
 		}
 	}
 
-	// Without a source, the client gets a correct prefix and an error.
+	// If upstream no longer has the zip, the client gets a correct prefix and an error.
 	waitForCopy(t, dir, zip)
 	p.Stop()
 	p = systest.ServeVerifying(t, upstreamtest.New(t), dir)
@@ -93,7 +94,7 @@ func TestGatewayResumesDownloadWhenStoredCopiesAreCorruptedMidway(t *testing.T) 
 	c, gateways := systest.StartCluster(t, fake, 2, 2)
 	c.Place(fake, largeZip)
 	// The second gateway has no spool, so it reads only as fast as its client. Either replica may
-	// serve it, so both are damaged, and the download has to resume from a new fetch.
+	// serve the zip, so both copies are corrupted, and the download has to resume from a new fetch.
 	for _, offset := range []int{0, 12345} {
 		if got, err := downloadWhileDamaged(t, gateways[1], zip, offset, c.DataDir("n1"), c.DataDir("n2")); err != nil || !bytes.Equal(got, zip[offset:]) {
 			t.Fatalf("offset %d: got %d bytes that differ from the zip, %v", offset, len(got), err)

@@ -218,8 +218,8 @@ func writeStore(t *testing.T, fake *upstreamtest.Server, name func(m upstreamtes
 	return top
 }
 
-// The cases cover the documented layout of Athens, and complete and partial directories with
-// GOPROXY names.
+// The cases cover the documented storage layout of Athens and several variations of the GOPROXY
+// layout.
 func TestStoresOfOtherProxiesAreImported(t *testing.T) {
 	t.Parallel()
 	for store, name := range map[string]func(m upstreamtest.Module, kind string) string{
@@ -250,8 +250,8 @@ func TestStoresOfOtherProxiesAreImported(t *testing.T) {
 	}
 }
 
-// The node gets the proofs from the checksum database instead, and must not report that database as
-// faulty.
+// The node must fetch the checksum proofs from the checksum database instead of using the corrupt
+// ones, and must not report that database as faulty.
 func TestImportSucceedsDespiteCorruptProofsInTheModuleCache(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, importModules()...)

@@ -13,7 +13,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// The process is killed while the files that it has just served may be only in its journal.
+// The process is killed while the files that it has just served may exist only in its on-disk
+// journal, and not yet in the objects directory.
 func TestServedSmallFilesSurviveAKill(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, systest.FourVersions()...)
@@ -34,7 +35,7 @@ func TestServedSmallFilesSurviveAKill(t *testing.T) {
 	}
 	systest.Eventually(t, "all files to be on disk", func() bool { return onDisk(t, dir, names[2:]) })
 	p.Kill()
-	fake.Fault("", upstreamtest.Fault{Status: http.StatusBadGateway}) // not --offline, whose lists name only complete versions
+	fake.Fault("", upstreamtest.Fault{Status: http.StatusBadGateway}) // make upstream fail instead of using --offline, which would list only fully cached versions
 	p = harness.Serve(t, flags...)
 	for _, name := range names {
 		if got, err := systest.Fetch(t, p.URL()+"/"+name); err != nil || got.Body != want[name] {
@@ -43,7 +44,7 @@ func TestServedSmallFilesSurviveAKill(t *testing.T) {
 	}
 }
 
-// onDisk reports whether each name is committed or in the journal.
+// onDisk reports whether every named object is in the objects directory or the journal under dir.
 func onDisk(t *testing.T, dir string, names []string) bool {
 	t.Helper()
 	var journal strings.Builder
@@ -66,7 +67,8 @@ func onDisk(t *testing.T, dir string, names []string) bool {
 	return true
 }
 
-// The process is killed as soon as the go command exits, which can be before the zip is committed.
+// The process is killed as soon as the go command exits, which can be before the zip has been moved
+// to the objects directory. A second process, without upstream, must still serve the module.
 func TestDownloadedModuleSurvivesAnImmediateKill(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0", Pad: 1 << 20})

@@ -36,8 +36,8 @@ func needGovulncheck(t *testing.T) string {
 	return binary
 }
 
-// findings returns the sorted findings of govulncheck for the project of g. If site is not nil,
-// govulncheck runs in its network.
+// findings returns the sorted findings of govulncheck for the project in g.Dir. If site is not nil,
+// govulncheck runs in the site's network namespace.
 func findings(t *testing.T, g *harness.Go, site *wan.Site, db string) (found []string) {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), needGovulncheck(t), "-db", db, "-format", "json", "./...")

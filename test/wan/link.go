@@ -18,10 +18,10 @@ const maxBacklog = 250 * time.Millisecond
 // Cut is a set of protocols that a link blocks.
 type Cut uint8
 
-// Protocols that can be cut. A cut also drops packets that are already in flight.
+// Protocols that can be cut (blocked). A cut also drops packets that are already in flight.
 const (
 	TCP        Cut = 1 << iota
-	UDP            // includes gossip probes, but not gossip streams
+	UDP            // blocks gossip probes, but not gossip's TCP streams
 	Other          // any other protocol, such as ICMP
 	Everything = TCP | UDP | Other
 )

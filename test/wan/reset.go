@@ -23,11 +23,11 @@ func resetFor(packet []byte) []byte {
 	reset := make([]byte, minHeader+tcpHeader)
 	ip, out := reset[:minHeader], reset[minHeader:]
 	ip[0], ip[3], ip[8], ip[protocolOffset] = 0x45, byte(len(reset)), 64, protocolTCP
-	copy(ip[12:16], packet[16:20]) // addresses
+	copy(ip[12:16], packet[16:20]) // swap the source and destination addresses
 	copy(ip[16:20], packet[12:16])
 	binary.BigEndian.PutUint16(ip[10:], checksum(0, ip))
 
-	copy(out[0:2], in[2:4]) // ports
+	copy(out[0:2], in[2:4]) // swap the source and destination ports
 	copy(out[2:4], in[0:2])
 	out[12], out[13] = tcpHeader/4<<4, flagRST
 	if in[13]&flagSYN != 0 {
@@ -41,7 +41,8 @@ func resetFor(packet []byte) []byte {
 	return reset
 }
 
-// checksum returns the Internet checksum of sum and data, whose length must be even.
+// checksum returns the Internet checksum of data, starting from the partial sum in sum. The length
+// of data must be even.
 func checksum(sum uint32, data []byte) uint16 {
 	for i := 0; i < len(data); i += 2 {
 		sum += uint32(binary.BigEndian.Uint16(data[i:]))

@@ -69,8 +69,8 @@ func (r *release) identify(binary string) error {
 	return err
 }
 
-// beside generates the supporting files, such as manual pages and completions, by running a binary
-// built for this machine. It also collects the licenses.
+// generateFiles generates the supporting files, such as manual pages and completions, by running a
+// binary built for this machine. It also collects the licenses.
 func (r *release) generateFiles() error {
 	here := platform{runtime.GOOS, runtime.GOARCH}
 	if _, err := os.Stat(r.binary(here)); err != nil {

@@ -22,13 +22,13 @@ import (
 //go:embed package/ssh.sh
 var sshScript []byte
 
-// The Debian release on which the direct image is based.
+// The Debian release on which the "direct" image (see directImage) is based.
 const (
 	suite        = "bookworm"
 	suiteVersion = "12"
 )
 
-// tools are the Debian packages that the direct image contains, along with their dependencies.
+// tools are the Debian packages that directImage installs, along with their dependencies.
 var tools = []string{"git", "openssh-client", "dash", "libuid-wrapper"}
 
 // unneeded matches paths that git and ssh do not need to fetch modules.
@@ -82,8 +82,8 @@ func (r *release) recordDebs(file string) error {
 	return err
 }
 
-// unpack reads the tar of a root file system, drops unneeded paths, and adds the common files and
-// the ssh wrapper.
+// unpack reads the tar of a root file system, drops unneeded paths, and adds the ssh wrapper and
+// the files that every image needs.
 func (r *release) unpack(system io.Reader) ([]entry, error) {
 	all := common()
 	all = append(all, entry{name: "usr/local/bin/ssh", mode: 0o755, data: sshScript})

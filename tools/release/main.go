@@ -40,7 +40,7 @@ type release struct {
 	work    string            // temporary directory for intermediate files
 	version string            // from the binary's build information, such as v0.1.0
 	time    time.Time         // the commit time, used as the timestamp of all files
-	debs    map[string]string // versions of the direct image's Debian packages, by name
+	debs    map[string]string // versions of the Debian packages that directImage installed, by name
 }
 
 // platform is a GOOS and GOARCH pair.

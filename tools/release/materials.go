@@ -11,8 +11,8 @@ import (
 	cdx "github.com/CycloneDX/cyclonedx-go"
 )
 
-// sbom writes a CycloneDX SBOM that lists the Go modules, the standard library and the direct
-// image's Debian packages.
+// sbom writes a CycloneDX SBOM that lists the Go modules, the standard library and the Debian
+// packages that directImage installed.
 func (r *release) sbom() error {
 	all := map[string]cdx.Component{}
 	add := func(kind, group, name, version string) {
@@ -46,7 +46,7 @@ func (r *release) sbom() error {
 		Component: &cdx.Component{Type: cdx.ComponentTypeApplication, BOMRef: url, PackageURL: url, Name: "ringmod", Version: r.version},
 	}
 	document.Components = &components
-	// Scanners such as Trivy and Grype reject version 1.7.
+	// Use CycloneDX 1.6, because scanners such as Trivy and Grype reject version 1.7.
 	return create(filepath.Join(r.out, r.name()+"_sbom.cdx.json"), func(w io.Writer) error {
 		return cdx.NewBOMEncoder(w, cdx.BOMFileFormatJSON).SetPretty(true).EncodeVersion(document, cdx.SpecVersion1_6)
 	})

@@ -55,7 +55,7 @@ func (r *release) pack(p platform, format string) error {
 		},
 	})
 	info.Depends = []string{"passwd"}
-	if format == "rpm" { // the scripts' tools must be installed first when a whole system is installed in one transaction
+	if format == "rpm" { // depend on the tools that the scripts run, so that they come first in a single-transaction system install
 		info.Depends, info.Description = []string{"/bin/sh", "coreutils", "/usr/sbin/useradd"}, description
 	}
 	packager, err := nfpm.Get(format)
@@ -117,8 +117,8 @@ func (r *release) contents(p platform, format string) (files.Contents, error) {
 	return all, nil
 }
 
-// kind returns the nfpm type of a file. rpm needs manuals and licenses marked, for example to
-// exclude manuals; Debian identifies them by directory.
+// kind returns the nfpm type of a file. In an rpm, manuals and licenses must be marked as such, for
+// example so that an install can skip manuals. Debian identifies them by directory.
 func kind(format, to string) string {
 	switch {
 	case format == "rpm" && strings.HasPrefix(to, "/usr/share/man/"):

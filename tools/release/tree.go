@@ -20,8 +20,8 @@ type entry struct {
 	link string // if set, the target of a symbolic link
 }
 
-// load reads files and directory trees, and returns their files sorted by name. places maps archive
-// paths to source paths.
+// load reads files and directory trees, and returns their files sorted by name. sources maps paths
+// in the archive to paths on disk.
 func load(sources map[string]string) (all []entry, err error) {
 	for name, from := range sources {
 		err = errors.Join(err, filepath.WalkDir(from, func(file string, d fs.DirEntry, err error) error {
@@ -46,8 +46,8 @@ func load(sources map[string]string) (all []entry, err error) {
 	return all, err
 }
 
-// writeTar writes the entries reproducibly: all are owned by root and have the modification time
-// at.
+// writeTar writes the entries reproducibly: all are owned by root and have the given modification
+// time.
 func writeTar(w *tar.Writer, all []entry, at time.Time) error {
 	for _, e := range all {
 		h := &tar.Header{

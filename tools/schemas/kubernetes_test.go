@@ -37,7 +37,7 @@ func types() map[string]any {
 	}
 }
 
-// strict decodes a manifest like an API server that rejects unknown and duplicate fields, and
+// decodeStrict decodes a manifest like an API server that rejects unknown and duplicate fields, and
 // checks the references between its objects.
 func decodeStrict(t *testing.T, name string, manifest []byte) (objects []any) {
 	t.Helper()
@@ -82,8 +82,7 @@ func TestManifestsHaveNoUnknownFieldsOrDanglingReferences(t *testing.T) {
 	}
 }
 
-// TestChartRendersValidValuesAndRejectsInvalidOnes checks that options which the example manifests do not use render valid manifests, and
-// that invalid values are rejected.
+// The valid cases cover options that the example manifests do not use.
 func TestChartRendersValidValuesAndRejectsInvalidOnes(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct{ set, errText string }{
@@ -93,7 +92,7 @@ func TestChartRendersValidValuesAndRejectsInvalidOnes(t *testing.T) {
 		{set: "node.volumes[0].name=ca,node.volumes[0].configMap.name=ca,node.volumeMounts[0].name=ca,node.volumeMounts[0].mountPath=/ca"},
 		{set: "gateway.service.type=LoadBalancer,gateway.pod.priorityClassName=high,node.pod.serviceAccountName=bucket"},
 		{set: "enabled=true,gateway.pod.securityContext.runAsNonRoot=true,gateway.podLabels.team=go,gateway.podAnnotations.a=b,gateway.env.Y=1"},
-		{set: "node.podLabels=null,gateway.podAnnotations=null"}, // helm upgrade --reuse-values leaves newly added values null
+		{set: "node.podLabels=null,gateway.podAnnotations=null"}, // "helm upgrade --reuse-values" passes null for values added since the installed release
 		{set: "replicas=4", errText: "'replicas' not allowed"},
 		{set: "node.replcas=4", errText: "'replcas' not allowed"},
 		{set: "node.replicas=four", errText: "got string, want integer"},
@@ -111,8 +110,7 @@ func TestChartRendersValidValuesAndRejectsInvalidOnes(t *testing.T) {
 	}
 }
 
-// TestChartRendersAmbiguousYAMLValuesCorrectly checks that the chart correctly renders values that are easy to
-// mangle, such as off, large numbers and null.
+// The cases are values that a template can easily mangle, such as "off", large numbers and null.
 func TestChartRendersAmbiguousYAMLValuesCorrectly(t *testing.T) {
 	t.Parallel()
 	for values, want := range map[string]string{

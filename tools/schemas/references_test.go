@@ -84,10 +84,10 @@ func (p pods) checkReferences(services map[string]*core.Service) (problems []str
 	return problems
 }
 
-// frail reports settings that can take down more pods at a time than necessary.
+// checkResilience reports settings that can take down more pods at a time than necessary.
 func (p pods) checkResilience() (problems []string) {
 	for _, spread := range p.template.Spec.TopologySpreadConstraints {
-		if spread.WhenUnsatisfiable == core.DoNotSchedule && spread.MinDomains == nil { // without minDomains, a skew of 1 allows a second pod once every machine has one
+		if spread.WhenUnsatisfiable == core.DoNotSchedule && spread.MinDomains == nil { // without minDomains, a maxSkew of 1 allows a second pod on a machine once every machine has one
 			problems = append(problems, p.owner+" may have two pods on one machine")
 		}
 	}
@@ -97,7 +97,7 @@ func (p pods) checkResilience() (problems []string) {
 	return problems
 }
 
-// twice reports paths that occur more than once in a projected volume.
+// duplicatePaths reports paths that occur more than once in a projected volume.
 func duplicatePaths(owner string, sources []core.VolumeProjection) (problems []string) {
 	seen := map[string]bool{}
 	for _, source := range sources {
@@ -111,8 +111,8 @@ func duplicatePaths(owner string, sources []core.VolumeProjection) (problems []s
 	return problems
 }
 
-// selects checks that a selector matches some pods, and that those pods expose the given Service
-// ports.
+// checkSelector checks that a selector matches some pods, and that those pods expose the given
+// Service ports.
 func checkSelector(name string, selector map[string]string, ports []core.ServicePort, all []pods) (problems []string) {
 	matched := false
 	for _, p := range all {
@@ -136,7 +136,7 @@ func checkSelector(name string, selector map[string]string, ports []core.Service
 	return problems
 }
 
-// within reports whether selector is non-empty and labels contains all its entries.
+// selectorMatches reports whether selector is non-empty and labels contains all its entries.
 func selectorMatches(selector, labels map[string]string) bool {
 	merged := maps.Clone(labels)
 	maps.Copy(merged, selector)

@@ -23,8 +23,8 @@ type Action uint8
 const (
 	// Read reads an object, or reveals that a module exists.
 	Read Action = iota
-	// Enumerate starts a listing whose entries the caller then filters with Read. An unknown
-	// token is rejected, so that a revoked one does not silently get the anonymous view.
+	// Enumerate starts a listing, whose entries the caller must then check with Read. An unknown
+	// token is rejected, so that a revoked one does not silently get anonymous access.
 	Enumerate
 	// Publish creates a version. It always requires a token.
 	Publish
@@ -42,7 +42,7 @@ type Request struct {
 	Object string
 	// Module is the module path if Object is empty. Purges apply only to objects.
 	Module string
-	// CachedOnly forbids upstream requests on behalf of the rules.
+	// CachedOnly forbids upstream requests while rules are evaluated, such as for a version's age.
 	CachedOnly bool
 }
 
@@ -55,7 +55,8 @@ type Decision struct {
 	// Err is nil if the request is allowed. Otherwise it is one of this package's errors, a
 	// *target.Error for an invalid object, or the error of Authorizer.Purged or Authorizer.Policy.
 	Err error
-	// Verdict is set if a client requested a zip that a rule denies, or would deny.
+	// Verdict is set if a rule objects to the requested zip, even if it is allowed, as in a dry
+	// run.
 	Verdict *engine.Verdict
 }
 
@@ -82,8 +83,8 @@ func (a *Authorizer) Authorize(ctx context.Context, req *Request) (d Decision) {
 		return d
 	}
 	if d.Err = a.Purged(req.Object); d.Err != nil {
-		// The go command tries the next GOPROXY entry after a purge's 410, so a denial wins. A version
-		// is not young merely because the purge keeps it from being dated.
+		// A rule's denial overrides the purge, whose 410 would make the go command try the next
+		// proxy. A denial for unknown age does not, since the purge may be why the age is unknown.
 		if req.Action == Read {
 			if v, _ := a.Policy.CheckZip(ctx, req.Object, true); v != nil && v.Denied && !v.Undated {
 				d.Verdict, d.Err = v, ErrDeniedByRule

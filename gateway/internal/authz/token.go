@@ -18,7 +18,7 @@ var (
 	ErrNoTokenFile  = errors.New("no token file is configured")
 )
 
-// InvalidTokenError is an ErrUnknownToken whose message has the cause and the fix.
+// InvalidTokenError wraps ErrUnknownToken with a cause, such as expiry, that explains the fix.
 type InvalidTokenError struct{ Cause error }
 
 func (e *InvalidTokenError) Error() string { return e.Cause.Error() }
@@ -28,7 +28,8 @@ func (e *InvalidTokenError) Unwrap() []error { return []error{ErrUnknownToken, e
 func (a *Authorizer) checkToken(ctx context.Context, req *Request) Decision {
 	path := req.Module
 	if before, _, ok := strings.Cut(req.Object, "/@"); ok && req.Action == Read && !strings.Contains(before, "!") && !strings.HasPrefix(before, "sumdb/") {
-		// The path needs no unescaping. An invalid name is rejected before anything is served.
+		// Skip parsing: the path has no escapes, and an invalid name is rejected before it is
+		// served.
 		path = before
 	} else if req.Object != "" {
 		t, err := target.Parse(req.Object)

@@ -22,7 +22,7 @@ type spool struct {
 	cancel    context.CancelFunc
 	changed   chan struct{} // closed and replaced at each change of state
 	clients   int
-	shared    bool // several clients have requested the zip, or it cannot be passed through for another reason
+	shared    bool // the zip must not be streamed directly to one client: another has joined, or mayPass refused
 	reserved  int64
 	idleSince time.Time // when the last client left
 }
@@ -31,10 +31,10 @@ type spool struct {
 type state struct {
 	obj     *cache.Object // metadata only; Body is nil
 	data    []byte        // the content of a small zip, instead of file
-	stream  io.ReadCloser // the body of a zip that is passed through, instead of file
+	stream  io.ReadCloser // the body of a zip that is streamed directly to its only client, instead of file
 	file    *os.File
 	written int64
-	done    bool  // the download is complete, has failed or is passed through
+	done    bool  // the download is complete, has failed or was handed to the client as stream
 	err     error // the source's error, or errSpool
 }
 
@@ -57,7 +57,7 @@ func (s *spool) update(apply func()) {
 	s.changed = make(chan struct{})
 }
 
-// await waits until the state of s is ready or final. It returns the error of the spool or of ctx.
+// await blocks until ready returns true or s is done. It returns the error of s or of ctx.
 func (ss *Spools) await(ctx context.Context, s *spool, ready func(state) bool) (state, error) {
 	for {
 		ss.mu.Lock()
@@ -152,7 +152,7 @@ func (f *follower) wait() (int64, error) {
 	}
 }
 
-// detach requests the rest of the zip for this client alone, at the end of a failed spool file.
+// detach continues without a failed spool file, by requesting the rest of the zip from f.offset.
 func (f *follower) detach(obj *cache.Object) (err error) {
 	at := Position{Offset: f.offset}
 	if obj.SHA256 != [32]byte{} {

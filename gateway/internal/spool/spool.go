@@ -25,12 +25,12 @@ import (
 
 const (
 	defaultLimit = 1 << 30
-	maxSpools    = 1024             // open spool files
+	maxSpools    = 1024             // maximum open spool files
 	reserveStep  = 4 << 20          // bytes reserved at a time if the size is unknown
 	retention    = 10 * time.Second // how long a spool is kept after its last client leaves
 	failurePause = 30 * time.Second // how long spooling is disabled after failing to create a file
 
-	maxPassing = 64   // zips passed through concurrently
+	maxPassing = 64   // maximum zips streamed directly to a client at a time
 	maxPassed  = 4096 // size limit of Spools.passed
 )
 
@@ -39,10 +39,10 @@ var errSpool = errors.New("spooling")
 
 // Source provides the content of a spool.
 type Source struct {
-	// Open requests the object on behalf of all clients. slow is set if the body may be passed
-	// through to a single client, which could read it slowly.
+	// Open requests the object on behalf of all clients. slow is set if the body may be streamed
+	// directly to a single client, which could read it slowly.
 	Open func(ctx context.Context, slow bool) (*cache.Object, error)
-	// Rest requests the content from position at onward, on behalf of one client.
+	// Rest requests the remaining content from the given position, on behalf of one client.
 	Rest func(size int64, at Position) (io.ReadCloser, error)
 }
 
@@ -61,8 +61,8 @@ type Spools struct {
 	used        int64     // bytes reserved
 	pausedUntil time.Time // no spool is started before this time
 
-	// passed maps each recently passed-through zip to the end of its transfer, or to the zero time
-	// while it is running. passing counts the running ones.
+	// passed maps each zip that was recently streamed without a file to the time its transfer
+	// ended, or to the zero time while it is running. passing counts the running ones.
 	passed  map[string]time.Time
 	passing int
 }
@@ -85,8 +85,8 @@ func (ss *Spools) Used() (size int64, files int) {
 	return ss.used, ss.files
 }
 
-// Get serves req from an existing spool (joined), or starts one from src. It returns a nil object
-// and error if no spool is available; the caller must then request the zip directly.
+// Get serves req from an existing spool and sets joined, or starts one from src. If no spool is
+// available, obj and err are both nil, and the caller must request the zip directly.
 func (ss *Spools) Get(ctx context.Context, req cache.Request, src Source) (obj *cache.Object, joined bool, err error) {
 	s, joined := ss.join(ctx, req, &src)
 	if s == nil {
@@ -181,8 +181,8 @@ func (ss *Spools) hasRoom() bool {
 	return !ss.closed && used < ss.limit && files < maxSpools && time.Now().After(ss.pausedUntil)
 }
 
-// mayPass reports whether a zip with a single client may be passed through without a file. It may
-// not if it was passed through recently, or if too many others were. ss.mu must be held.
+// mayPass reports whether a zip with one client may be streamed directly, without a file. That is
+// refused if it was streamed recently, or if too many others were. ss.mu must be held.
 func (ss *Spools) mayPass(name string) bool {
 	recent := func(ended time.Time) bool { return ended.IsZero() || time.Since(ended) < retention }
 	if len(ss.passed) >= maxPassed {
@@ -239,7 +239,7 @@ func (ss *Spools) invalidate(match func(string) bool) {
 	}
 }
 
-// releaseIfUnused cleans up s if it has no clients, or retains it if complete. ss.mu must be held.
+// releaseIfUnused frees s if it has no clients, after a delay if complete. ss.mu must be held.
 func (ss *Spools) releaseIfUnused(s *spool) {
 	switch {
 	case s.clients > 0:
@@ -337,18 +337,18 @@ func (ss *Spools) create(s *spool, meta *cache.Object) error {
 	return nil
 }
 
-// run downloads src into s, or passes it through, and then finalizes the spool.
+// run downloads src into s and finalizes s, or hands the stream directly to the only client.
 func (ss *Spools) run(ctx context.Context, s *spool, src Source, slow bool) {
 	err := errSpool // reported if fill panics
 	defer func() {
 		ss.mu.Lock()
 		defer ss.mu.Unlock()
-		if s.stream != nil { // passed through; cleaned up when the client leaves
+		if s.stream != nil { // streamed directly; cleaned up when the client leaves
 			return
 		}
 		s.cancel()
 		s.update(func() { s.done, s.err = true, err })
-		if err == nil && s.file != nil && !s.obj.Unverified { // zips in memory are left to the gateway's memory cache
+		if err == nil && s.file != nil && !s.obj.Unverified { // retain only verified spool files; the gateway's memory cache keeps small zips
 			ss.used += s.written - s.reserved
 			s.reserved = s.written
 		} else {
@@ -399,7 +399,7 @@ func (ss *Spools) fill(ctx context.Context, s *spool, src Source, slow bool) err
 
 var errFull = errors.New("spool space is exhausted")
 
-// writer writes to a spool and wakes its followers.
+// writer writes to a spool file and wakes the clients that are reading it.
 type writer struct {
 	ss  *Spools
 	s   *spool

@@ -51,7 +51,7 @@ func abbreviate(text string) string {
 	return text
 }
 
-// withoutLogin removes a URL's password and user name, which may be a token.
+// withoutLogin removes the user name and password from a URL. Either may be a secret token.
 func withoutLogin(text string) string {
 	scheme, rest, ok := strings.Cut(text, "://")
 	if !ok {

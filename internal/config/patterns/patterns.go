@@ -76,7 +76,7 @@ func ParseOne(text string) ([]string, error) {
 	return gitVariants(p), nil
 }
 
-// ParseStrict is like ParseOne, but it rejects a pattern that needs normalizing, and the word none.
+// ParseStrict is like ParseOne, but it rejects "none" and any pattern that needs normalizing.
 func ParseStrict(text string) ([]string, error) {
 	p, ok := normalize(text)
 	switch {
@@ -139,7 +139,7 @@ func normalizeURL(text string) (pattern string, ok bool) {
 }
 
 // normalize returns text with a lowercase host and without a trailing /..., unless it is already
-// valid. ok reports whether the result is none or can match a module path.
+// valid. ok reports whether the result is "none" or can match a module path.
 func normalize(text string) (pattern string, ok bool) {
 	if matchable(text) {
 		return text, true
@@ -186,9 +186,9 @@ const anyChar = "?"
 // anyCharAtEdge matches anyChar at the start or end of a path element.
 var anyCharAtEdge = regexp.MustCompile(`(^|/)\?|\?(/|$)`)
 
-// samplePath returns a stand-in for the paths that pattern matches, which is invalid if there are
-// none. Wildcards become the letter q, which is valid anywhere, and may supply the dot that a host
-// needs, except for a single character at the start or end of an element.
+// samplePath replaces the wildcards in pattern to make a path that is invalid if pattern can match
+// no module. A wildcard becomes "q.q", as q is valid anywhere and a host needs a dot. One that
+// matches a single character at the start or end of an element cannot be a dot, and becomes "q".
 func samplePath(pattern string) string {
 	path := special.ReplaceAllStringFunc(pattern, func(s string) string {
 		switch s[0] {

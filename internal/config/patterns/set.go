@@ -14,8 +14,8 @@ func (s Set) Match(path string) bool {
 	return module.MatchPrefixPatterns(s.Include, path) && !s.excludes(path)
 }
 
-// excludes also matches other letter cases and a .git suffix, because most code hosts serve a
-// repository under those names too.
+// excludes reports whether s.Exclude matches path, ignoring letter case and .git suffixes, because
+// most code hosts serve a repository under those names too.
 func (s Set) excludes(path string) bool {
 	if s.Exclude == "" {
 		return false
@@ -23,7 +23,7 @@ func (s Set) excludes(path string) bool {
 	return module.MatchPrefixPatterns(s.Exclude, path) || module.MatchPrefixPatterns(strings.ToLower(s.Exclude), Alias(path))
 }
 
-// Alias returns a module path in lowercase and without .git suffixes, for lowercase patterns.
+// Alias returns path in lowercase and without .git suffixes, to match against lowercased patterns.
 func Alias(path string) string {
 	if strings.Contains(path, ".git") {
 		path = strings.TrimSuffix(strings.ReplaceAll(path+"/", ".git/", "/"), "/")

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// markerPattern matches BEGIN and END lines, even with a word processor's dashes.
+// markerPattern matches BEGIN and END lines, even if a word processor has changed their hyphens.
 var markerPattern = regexp.MustCompile(`\p{Pd}{2,} ?(BEGIN|END) ([A-Z0-9. ]+?) ?\p{Pd}{2,5}`)
 
 // marker is a BEGIN or END line at text[from:to].
@@ -51,7 +51,7 @@ func parseBlocks(text []byte) (all []block, err error) {
 	return all, nil
 }
 
-// findMarkers returns the markers in text, dropping the first of one that was pasted twice.
+// findMarkers returns the markers in text. Of two adjacent BEGIN or END lines, it keeps the last.
 func findMarkers(text []byte) (all []marker) {
 	end := 0 // end of the previous marker
 	for _, at := range markerPattern.FindAllSubmatchIndex(text, -1) {

@@ -1,8 +1,8 @@
 // Package pemfile reads PEM certificates and private keys.
 //
-// It tolerates byte order marks, UTF-16, indentation, missing line breaks and any certificate order.
-// It rejects a file of which a part would be ignored. Errors are one line that names the file
-// and, where possible, the command that converts it.
+// It tolerates byte order marks, UTF-16, indentation, missing line breaks and any certificate
+// order. It rejects a damaged block instead of skipping it. Each error is one line that names the
+// file and, where possible, gives a command that converts the file.
 package pemfile
 
 import (
@@ -20,14 +20,14 @@ import (
 	"github.com/ringmod/ringmod/internal/config/textfile"
 )
 
-const keySuffix = "PRIVATE KEY" // ends the block type of every private key
+const keySuffix = "PRIVATE KEY" // the suffix of every PEM block type that holds a private key
 
 // file is the parsed content of a PEM file.
 type file struct {
 	name  string
 	certs [][]byte // DER
 	key   *block   // the first private key, or nil
-	other string   // the type of some other block, for error messages
+	other string   // the type of a block that is neither in certs nor key, for error messages
 }
 
 // Certificates parses the certificates in data. name is the file name for error messages.

@@ -72,8 +72,8 @@ func (s *Server) Validity() (from, to time.Time) {
 	return leaf.NotBefore, leaf.NotAfter
 }
 
-// Run reloads the files until ctx is done; see [reload.Files.Watch]. While they are invalid or do
-// not match, the previous certificate stays in use.
+// Run reloads the files until ctx is done; see [reload.Files.Watch]. While they are invalid or the
+// key does not match the certificate, the previous certificate stays in use.
 func (s *Server) Run(ctx context.Context, log *slog.Logger) error {
 	s.files.Watch(ctx, func(changed bool, err error) {
 		if changed {

@@ -32,10 +32,10 @@ type Config[T any] struct {
 	Logger   *slog.Logger  // optional
 	// Optional allows the file to be missing at first. The value is the zero T until it appears.
 	Optional bool
-	// Always calls Parse even if the file is unchanged, for files that refer to other files.
+	// Always makes each check parse the file even if it is unchanged, as it may refer to others.
 	Always bool
-	// Settle is how long a change must last before it is used, so that a file that is being written
-	// in place is not loaded in part. It does not apply to Open, and must not exceed Interval.
+	// Settle is how long new content must stay unchanged before it is used, so that a partly
+	// written file is not loaded. It does not apply to Open, and must not exceed Interval.
 	Settle time.Duration
 }
 
@@ -124,8 +124,8 @@ func (f *File[T]) read() error {
 	return nil
 }
 
-// settled reports whether data, which was just read, equals the previous read or is older than
-// Settle. Without the age test, the first use after an idle period would get outdated content.
+// settled reports whether data, which was just read, equals the previous read, or the file is at
+// least Settle old. Without the age test, the first use after a long pause would get old content.
 func (f *File[T]) settled(data []byte) bool {
 	previous := f.pending
 	f.pending = sha256.Sum256(data)

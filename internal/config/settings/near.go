@@ -43,7 +43,7 @@ func normalizeName(name string) string {
 	return strings.ToLower(strings.ReplaceAll(strings.TrimLeft(name, "-"), "_", "-"))
 }
 
-// hasWords reports whether long starts or ends with the hyphen-separated words of short.
+// hasWords reports whether long starts with short+"-" or ends with "-"+short.
 func hasWords(long, short string) bool {
 	return strings.HasPrefix(long, short+"-") || strings.HasSuffix(long, "-"+short)
 }

@@ -30,8 +30,8 @@ type Origins struct {
 }
 
 // Complete sets the flags that the command line left unset. In order of precedence, it uses environ
-// (NAME=value), the file named by --config, and variables such as RINGMOD_DEFAULT_HTTP_ADDR. others
-// names the flags of other commands, whose settings are ignored.
+// (NAME=value), the file named by --config, and variables such as RINGMOD_DEFAULT_HTTP_ADDR. It
+// ignores settings for the flags listed in others, which belong to other commands.
 func Complete(flags *pflag.FlagSet, others []string, environ []string) (*Origins, error) {
 	o := &Origins{sources: make(map[string]string)}
 	if err := o.fromEnvironment(flags, others, environ, prefix); err != nil {
@@ -66,8 +66,8 @@ func (o *Origins) set(f *pflag.Flag, text, source string) error {
 
 var flagNames = regexp.MustCompile(`--[a-z][a-z0-9-]*`)
 
-// Explain appends to err the source of each flag that it mentions and that was set by a variable or
-// the configuration file.
+// Explain adds to err which variable or configuration file line set each flag that err mentions.
+// Flags that were set on the command line get no such note.
 func (o *Origins) Explain(err error) error {
 	if err == nil || o == nil {
 		return err

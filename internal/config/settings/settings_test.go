@@ -139,7 +139,8 @@ func TestEmptyVariableOrKeyKeepsTheDefault(t *testing.T) {
 	}
 }
 
-// An empty variable does not override the file.
+// The cases also check that neither an empty variable nor a RINGMOD_DEFAULT_ variable overrides the
+// file.
 func TestFlagOverridesVariableAndVariableOverridesFile(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {

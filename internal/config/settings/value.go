@@ -176,7 +176,7 @@ func (t *toggle) Set(raw string) error {
 	return nil
 }
 
-// shellExpansion matches variables and ~USER, which only a shell expands.
+// shellExpansion matches $VAR, %VAR% and ~USER, which only a shell expands.
 var shellExpansion = regexp.MustCompile(`\$\{?[A-Za-z_]|%[A-Za-z_]+%|^~[^/\\]`)
 
 // parsePath cleans a path and expands a leading ~. A path that exists exactly as written is left

@@ -9,7 +9,7 @@ import (
 // Limit is the maximum size of one kind of file. docs/reference/limits.md lists all limits.
 type Limit struct {
 	Bytes int64
-	Kind  string // with its article, such as "a token file"
+	Kind  string // describes the file in errors, such as "a token file"
 }
 
 // The limits of files that more than one package reads.
@@ -39,8 +39,8 @@ func (e *TooLargeError) Error() string {
 	return fmt.Sprintf("%s is larger than %s, the limit for %s: check that it is the right file, or make it smaller", e.Name, size, e.Limit.Kind)
 }
 
-// ReadFile is os.ReadFile with a size limit. It does not decode. A regular file that is
-// too large is refused without being read; a pipe or device is read up to the limit.
+// ReadFile is os.ReadFile with a size limit. It does not call Decode. A regular file that is too
+// large is refused without being read; a pipe or device is read up to the limit.
 func (l Limit) ReadFile(name string) ([]byte, error) {
 	file, err := os.Open(name)
 	if err != nil {

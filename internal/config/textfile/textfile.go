@@ -1,7 +1,7 @@
 // Package textfile reads user-written text files with a size limit.
 //
-// Decode handles byte order marks, UTF-16 and all line endings. Every reader of such a file calls
-// it first, so that a file has the same meaning wherever it was saved.
+// Decode handles byte order marks, UTF-16 and all line endings. Code that parses such a file calls
+// Decode first, so that the file has the same meaning whichever editor or system saved it.
 package textfile
 
 import (
@@ -30,8 +30,8 @@ func Decode(data []byte) []byte {
 }
 
 // Unquote removes one pair of enclosing quotes, which env files and pasted text often retain. Text
-// that contains the same quotes inside is unchanged, because they belong to its items, as in
-// "a","b".
+// with more quotes of the same kind inside, such as "a","b", is a list of quoted items and is left
+// unchanged.
 func Unquote(text string) string {
 	for _, pair := range [][2]string{{`"`, `"`}, {"'", "'"}, {"`", "`"}, {"“", "”"}, {"„", "“"}, {"«", "»"}} {
 		inner, opened := strings.CutPrefix(text, pair[0])

@@ -81,7 +81,7 @@ var (
 	quotedWindowsPath  = regexp.MustCompile(`^[^#]*"(?:[^"]*[A-Za-z]:|\\)\\[^\\]`)
 	mangledWindowsPath = regexp.MustCompile(`^(?:file:/*)?[A-Za-z]:[\pC\p{Zl}\p{Zp}]`)
 	equals             = regexp.MustCompile(`^\s*[A-Za-z][\w-]*(=|:\S)`)
-	// unquoted matches a wildcard or a comparison that YAML reads as an alias or a block scalar.
+	// unquoted matches a value such as * or >=v1, which YAML reads as an alias or a block scalar.
 	unquoted = regexp.MustCompile(`^ *(?:- +|(?:- +)?[A-Za-z][\w-]*: +)(?:(?:\[(?:[^"'#]*,)? *)?\*(?:\W|$)|(?:\[(?:[^"'#]*,)? *)?> *(?:=|v\d|go\d|\d+\.))`)
 )
 
@@ -116,9 +116,9 @@ func syntaxError(data []byte, err error) error {
 	return errForm
 }
 
-// misindentedLine returns the number of the first line whose key is indented more than the
-// preceding key that has a value, or less than the first key. It returns 0 if there is none. This
-// typically happens when a line is uncommented but the space after # remains.
+// misindentedLine returns the number of the first line whose key is indented more than a preceding
+// "key: value" line, or less than the first key, or 0 if there is none. Such a line typically
+// results from removing a # but not the space after it.
 func misindentedLine(data []byte) int {
 	n, first, above := 0, -1, -1 // first and above are the columns of the first key and of the previous key, if that has a value
 	for line := range bytes.Lines(data) {

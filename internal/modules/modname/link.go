@@ -11,7 +11,7 @@ import (
 	"golang.org/x/mod/module"
 )
 
-// link is input split into the parts of a URL. A plain module name has no scheme.
+// link is user input split into the parts of a URL. A plain module name has no scheme.
 type link struct {
 	scheme   string
 	proxy    bool     // the host is probably a module proxy: it has a port, or is an IP address or localhost
@@ -29,9 +29,9 @@ var (
 // docSites are documentation hosts whose URL paths are module paths.
 var docSites = map[string]bool{"pkg.go.dev": true, "godoc.org": true}
 
-// publicHosts maps hosts of public modules to the number of elements in their repository paths, or
-// to 0 if that varies. If one is the first path element of a URL on another host, the module path
-// starts there.
+// publicHosts maps well-known module hosts to the number of elements in their repository paths, or
+// to 0 if that varies. In a URL such as https://proxy.example/github.com/a/b, the module path
+// starts at the well-known host.
 var publicHosts = map[string]int{
 	"github.com": 3, "bitbucket.org": 3, "codeberg.org": 3, "git.sr.ht": 3,
 	"gitlab.com": 0, "golang.org": 0, "google.golang.org": 0, "gopkg.in": 0, "go.uber.org": 0, "k8s.io": 0,
@@ -154,7 +154,8 @@ func (l *link) name() (Name, *Error) {
 	return l.module(text)
 }
 
-// moduleStart returns the index of the module path, after any proxy or documentation host.
+// moduleStart returns the index in l.elements at which the module path starts, after any proxy
+// host.
 func (l *link) moduleStart() int {
 	hasPublicHost := false
 	if len(l.elements) > 2 && l.web() {
@@ -172,7 +173,7 @@ func (l *link) moduleStart() int {
 	}
 }
 
-// errOtherKind means that the caller should try to parse the link as the next kind.
+// errOtherKind means that the link is not of the kind being parsed, so the next should be tried.
 var errOtherKind = &Error{}
 
 // request parses l as the path or URL of a GOPROXY request.
@@ -235,8 +236,8 @@ func (l *link) module(text string) (Name, *Error) {
 	return n, err
 }
 
-// adjustError adjusts err for a path that lacks a host because the link's host was skipped. That
-// host may be a code host with a port rather than a proxy.
+// adjustError improves err for a path left without a host because the link's host was taken for a
+// proxy or documentation site. A host with a port may in fact be a code host.
 func (l *link) adjustError(err *Error, path, version string) {
 	host := l.elements[0]
 	switch {
@@ -249,8 +250,8 @@ func (l *link) adjustError(err *Error, path, version string) {
 	}
 }
 
-// views are the path elements that follow the repository in links to one of its versions. The value
-// is true if the link may also name a branch or commit.
+// views holds the URL path elements, such as "tree", that come between a repository and a version.
+// The value is true if a branch or commit may appear in place of the version.
 var views = map[string]bool{
 	"tree": true, "blob": true, "blame": true, "commit": true, "commits": true, "edit": true, "raw": true,
 	"src": false, "releases": false, "tags": false, "refs": false, "archive": false, "log": false, "zipball": false, "tarball": false,
@@ -265,8 +266,8 @@ var overviews = []string{
 	"pulse", "releases", "security", "settings", "tags", "wiki",
 }
 
-// page parses l as a link to a repository page on a code host. Without a scheme, it must contain a
-// version, because it could otherwise be a package path.
+// page parses l as a link to a repository page on a code host. A link without a scheme must contain
+// a version, because it could otherwise be a package path.
 func (l *link) page() (Name, *Error) {
 	root, rest, certain := l.repository()
 	if len(rest) == 0 || strings.Contains(root, "@") {
@@ -299,7 +300,7 @@ func (l *link) page() (Name, *Error) {
 }
 
 // repository splits l into the repository path and the remaining elements. certain is false if the
-// split was guessed from those elements.
+// host is unknown and the split was guessed from an element such as "tree".
 func (l *link) repository() (root string, rest []string, certain bool) {
 	from := slices.IndexFunc(l.elements, func(e string) bool { return e == "-" || e == "+" })
 	if from > 1 { // GitLab, Gitiles
@@ -329,8 +330,8 @@ func trimArchiveExt(file string) string {
 	return file
 }
 
-// fromTag returns the module version for a tag. The tags of a module in a subdirectory are prefixed
-// with dir (see go.dev/ref/mod#vcs-version).
+// fromTag returns the module version for the git tag dir/version in the repository root. dir is the
+// module's subdirectory, or "" (see go.dev/ref/mod#vcs-version).
 func fromTag(root, dir, version string) (Name, *Error) {
 	if dir == "" {
 		return newName(root, version)
@@ -342,7 +343,7 @@ func fromTag(root, dir, version string) (Name, *Error) {
 	return n, err
 }
 
-// fromBranch returns the module at the branch or commit ref[0]. In a tree view, further elements
+// fromBranch returns the module at the branch or commit ref[0]. In a /tree/ link, further elements
 // are an error: they could be part of the branch name or the directory of another module.
 func fromBranch(root string, ref []string, view string) (Name, *Error) {
 	n, err := newName(root, ref[0])

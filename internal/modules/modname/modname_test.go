@@ -227,7 +227,7 @@ func TestParseRejectsAmbiguousOrInvalidInputWithSuggestions(t *testing.T) {
 
 func TestParseAllExtractsNamesFromCommandsAndGoModLines(t *testing.T) {
 	t.Parallel()
-	for _, row := range []struct{ args, want string }{ // separated by |
+	for _, row := range []struct{ args, want string }{ // args is split at |
 		{"example.com/a|example.com/b@v1.0.0", "example.com/a example.com/b@v1.0.0"},
 		{"example.com/a v1.0.0", "example.com/a@v1.0.0"},
 		{"example.com/a|v1.0.0", "example.com/a@v1.0.0"},

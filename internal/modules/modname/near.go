@@ -14,7 +14,7 @@ import (
 type similarity uint8
 
 const (
-	otherVersion similarity = iota // of the same module
+	otherVersion similarity = iota // another version of the same module
 	otherCase
 	sameRepository // differs only in major version, a .git suffix or a leading proxy host
 	ancestor       // a module that may contain the requested package
@@ -24,7 +24,7 @@ const (
 )
 
 // Nearest returns up to limit names from known that are similar to n, most likely first. If n is a
-// DIR/... prefix, so are the results, except for modules that contain DIR.
+// DIR/... prefix, the results are prefixes too, except for a module whose tree contains DIR.
 func Nearest(n Name, known iter.Seq[Name], limit int) []Name {
 	folded := strings.ToLower(n.Path)
 	q := nameQuery{n, folded, repositoryOf(folded), 1 + strings.Count(n.Path, "/")}

@@ -17,7 +17,7 @@ var (
 	misjoinedVersion = regexp.MustCompile(`^(.*[^:=#/])[:=#/]+([vV]?[0-9]+(?:\.[0-9]+)+[0-9A-Za-z.+-]*)$`)
 )
 
-// relativeQueries are resolved by the go command from a go.mod and never sent to a proxy.
+// relativeQueries are version queries that depend on a go.mod and are never sent to a proxy.
 var relativeQueries = map[string]bool{"upgrade": true, "patch": true}
 
 // checkVersion returns an error unless version is a valid version of path or a query.
@@ -53,8 +53,8 @@ func fits(path, version string) bool {
 	return !strings.HasSuffix(version, "+incompatible") || major == "" && semver.Compare(version, "v2") >= 0
 }
 
-// slashError returns the error for a version that contains a slash. It is either the tag of a
-// module in a subdirectory, or a branch that the proxy protocol cannot name.
+// slashError returns the error for a version that contains a slash. Such a version is either the
+// git tag of a module in a subdirectory, or a branch that the proxy protocol cannot name.
 func slashError(path, tag string) *Error {
 	i := strings.LastIndexByte(tag, '/')
 	dir, version := tag[:i], tag[i+1:]

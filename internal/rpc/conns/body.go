@@ -75,7 +75,7 @@ func (c *call) end(result string, err error) {
 	}
 }
 
-// Call results, in addition to the names of the cache.Reason values.
+// Values of the result label in metrics. The names of the cache.Reason values are also used.
 const (
 	resultOK       = "ok"
 	resultBusy     = "overloaded"

@@ -10,9 +10,9 @@ import (
 
 // Thresholds for opening a breaker, and the backoff between health checks while it is open.
 const (
-	maxConsecutive = 5  // consecutive failures
+	maxConsecutive = 5  // consecutive failures that open the breaker
 	window         = 20 // number of recent outcomes considered
-	windowLimit    = 10 // failures and flaws within the window
+	windowLimit    = 10 // failures and flaws (corrupt or invalid responses) in a full window that open the breaker
 
 	minProbeDelay = time.Second
 	maxProbeDelay = 10 * time.Second
@@ -31,8 +31,8 @@ type breaker struct {
 	mu          sync.Mutex
 	state       state
 	epoch       uint64 // incremented by reset; outcomes of calls from earlier epochs are ignored
-	consecutive int    // failures since the last success, excluding flaws
-	history     uint32 // recent outcomes, newest in bit 0; 1 is a failure or flaw
+	consecutive int    // failures since the last success, excluding flaws (corrupt or invalid responses)
+	history     uint32 // recent outcomes, newest in bit 0; a set bit is an unsuccessful call
 	recorded    int    // number of valid bits in history
 	attempts    int    // calls to nextDelay since the last success
 }
@@ -69,8 +69,8 @@ func (b *breaker) success(epoch uint64) bool {
 	return was == open
 }
 
-// failure records a failed call and reports whether it opened the breaker. A flaw, such as a
-// corrupt copy, counts only toward windowLimit.
+// failure records a failed call and reports whether it opened the breaker. flaw marks a corrupt or
+// invalid response, which counts only toward windowLimit.
 func (b *breaker) failure(epoch uint64, flaw bool) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()

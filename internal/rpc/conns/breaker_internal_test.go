@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// Each case lists outcomes in order: '.' is a success, 'x' a failure, '~' a flaw and 'p' a
-// successful probe. want is the final state.
+// Each case lists outcomes in order: '.' is a success, 'x' a failure, '~' a flaw (a corrupt or
+// invalid response) and 'p' a successful health check. want is the final state.
 func TestBreakerOpensAtItsFailureThresholdsAndClosesOnSuccess(t *testing.T) {
 	t.Parallel()
 	tests := []struct {

@@ -33,7 +33,7 @@ func TestUnreachablePortIsReportedOnlyWhileTheMemberIsUp(t *testing.T) {
 		}
 		time.Sleep(20 * time.Second)
 		got := s.Closed()
-		if len(got) != 1 || got[0].ID != "n1" || got[0].Addr != "n1:1" || got[0].Since.After(lost) || got[0].Err != errRefused { //nolint:errorlint // itself
+		if len(got) != 1 || got[0].ID != "n1" || got[0].Addr != "n1:1" || got[0].Since.After(lost) || got[0].Err != errRefused { //nolint:errorlint // the dial error must be returned unwrapped
 			t.Errorf("after 30 s of failed dials: got %v", got)
 		}
 		v.setDown("n1", true)

@@ -26,7 +26,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// The second connection is dialed once the first is busy. Calls made through Conn count as load.
+// The calls are made through Set.Conn, which must count them as load.
 func TestConcurrentCallsAreSpreadEvenlyOverTwoConnections(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -79,8 +79,8 @@ func TestRequestsForSlowReadersUseASeparateConnection(t *testing.T) {
 	})
 }
 
-// The window is 16 MiB between regions and smaller within a region. Narrow reduces it to 1 MiB, but
-// only within a region.
+// The window is 16 MiB between regions and smaller within a region. Options.Narrow, which is meant
+// for slow readers, reduces it to 1 MiB, but only within a region.
 func TestFlowControlWindowIsSmallerWithinARegionAndForSlowReaders(t *testing.T) {
 	t.Parallel()
 	tests := []struct {

@@ -22,8 +22,8 @@ const (
 	probeTicks    = 2  // ticks without data before a health check is sent
 	reprobeTicks  = 4  // replaces probeTicks if the last data arrived only after a health check
 	graceTicks    = 6  // ticks allowed for a response, in addition to four round trips
-	farGraceTicks = 20 // total allowance for a peer in another region with an unknown RTT
-	failFastTicks = 2  // ticks after a detection during which new calls also fail
+	farGraceTicks = 20 // replaces the whole allowance for a peer in another region whose RTT is unknown
+	failFastTicks = 2  // ticks after a peer is found frozen during which new calls fail immediately
 )
 
 var errFrozen = errors.New("the peer is unresponsive, even to health checks")
@@ -41,7 +41,7 @@ type failureDetector struct {
 	lastReads uint64 // value of reads at the last tick
 	quiet     int    // ticks since data last arrived
 	probeAt   int    // value of quiet that triggers a health check
-	probedAt  int    // value of quiet when it was triggered; 0 if it was not
+	probedAt  int    // value of quiet when the health check was triggered; 0 if it has not been
 	renewIn   int    // ticks until alive is replaced; 0 if not scheduled
 }
 
@@ -121,8 +121,8 @@ func (p *peer) probeGrace() int {
 	return p.set.scale*graceTicks + int(4*rtt/tickInterval)
 }
 
-// graceScale returns the factor for grace, which is 1 except in system tests. Those run many processes
-// on few CPUs, where a healthy peer can take longer than grace to respond.
+// graceScale returns the multiplier for graceTicks, which is 1 except in system tests. Those run
+// many processes on few CPUs, where a healthy peer can take longer to respond.
 func graceScale() int {
 	scale, _ := strconv.Atoi(os.Getenv("RINGMODTEST_GRACE_SCALE"))
 	return max(scale, 1)

@@ -12,7 +12,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// One of the calls is in the middle of its body.
+// One of the pending calls has already received part of its body.
 func TestFrozenPeerFailsAllPendingCalls(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -139,7 +139,7 @@ func fetch(ctx context.Context, t testing.TB, s *conns.Set, id string) ([]byte, 
 	return b.Bytes(), err
 }
 
-// Constructors for stream messages.
+// data is the content of the object that the fake nodes serve.
 
 var data = bytes.Repeat([]byte("0123456789abcdef"), 1<<10)
 

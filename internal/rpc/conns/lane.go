@@ -11,7 +11,7 @@ import (
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 )
 
-// laneReopenDelay is the minimum time between the end of a lane and opening the next.
+// laneReopenDelay is the minimum time between the end of a wire.Lane and opening the next.
 const laneReopenDelay = time.Second
 
 // laneState keeps at most one wire.Lane open on a link.
@@ -22,7 +22,7 @@ type laneState struct {
 	unsupported bool      // the peer does not implement GetSmall
 }
 
-// lane returns the open lane on l, opening one if l is connected, or nil if none is available.
+// lane returns l's open wire.Lane, opening one if l is connected, or nil if none is available.
 func (s *Set) lane(l *link, id string) *wire.Lane {
 	l.lanes.mu.RLock()
 	open := l.lanes.open

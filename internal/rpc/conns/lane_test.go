@@ -17,10 +17,11 @@ import (
 
 type smallStream = grpc.BidiStreamingServer[ringmodv1.GetSmallRequest, ringmodv1.GetSmallResponse]
 
-// laneServer responds to every lane request with data, and counts lanes and responses.
+// laneServer serves GetSmall streams (lanes). It responds to each request with data, or with a miss
+// if misses is set, and counts lanes and responses.
 type laneServer struct {
 	opened, responses atomic.Int64
-	endAfter          int64 // ends the lane at this response; 0 means never
+	endAfter          int64 // the lane ends after this many responses; 0 means never
 	misses            bool
 }
 
@@ -61,8 +62,9 @@ func getMod(t *testing.T, s *conns.Set) {
 	obj.Body.Close()
 }
 
-// Small objects use a lane once the link is connected. They fall back to Get if the peer is in
-// another region or has no lanes, or if the lane misses or has ended.
+// A lane is one GetSmall stream shared by many requests. Small objects use it once the connection
+// is established. They fall back to Get if the peer is in another region or does not implement
+// GetSmall, or if the lane reports a miss or has ended.
 func TestSmallObjectsShareAStreamOrFallBackToSeparateCalls(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {

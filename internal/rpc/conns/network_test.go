@@ -102,7 +102,7 @@ func (n *node) perConn() []int64 {
 	return counts
 }
 
-// counter is the stats.Handler behind perConn.
+// counter is a stats.Handler that counts a node's calls, for node.perConn and node.checks.
 type counter struct{ *node }
 
 type connKey struct{}

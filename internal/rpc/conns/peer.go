@@ -25,7 +25,7 @@ import (
 // links is the number of connections to a peer. Two increase throughput, and more add little.
 const links = 2
 
-// instance identifies an incarnation of a member. A change discards its connections and statistics.
+// instance identifies one run of a member. When it changes, connections and statistics are reset.
 type instance struct {
 	addr, boot, region string
 	role               ring.Role
@@ -39,7 +39,7 @@ type peer struct {
 	instance  instance
 	set       *Set
 	links     [links]*link
-	narrow    [links]*link // for bodies that may be read slowly; the same as links for a peer in another region
+	narrow    [links]*link // connections with small flow-control windows, for bodies that may be read slowly; the same as links for a peer in another region
 	breaker   breaker
 	latency   latency
 	inFlight  atomic.Int64 // calls to get that have not ended
@@ -126,7 +126,7 @@ func leastBusy(from *[links]*link) (best *link, ready bool) {
 	return best, ready
 }
 
-// pick returns the least busy link. If that is in use, it connects the idle links for later calls.
+// pick returns the least busy link. If even that one is in use, it dials the unconnected ones.
 func pick(from *[links]*link) *link {
 	best, ready := leastBusy(from)
 	if ready && best.calls.Load() > 0 {
@@ -171,8 +171,8 @@ func (p *peer) get(ctx context.Context, req cache.Request, o wire.Options) (*cac
 	return obj, nil
 }
 
-// request tries the lane on l if the request is eligible, and falls back to a Get call. Traced
-// requests always use a call, because a lane does not propagate the trace context.
+// request tries l's wire.Lane if the request is eligible, and falls back to a Get call. Traced
+// requests always use a Get call, because a lane does not propagate the trace context.
 func (p *peer) request(ctx context.Context, l *link, req cache.Request, o wire.Options) (*cache.Object, error) {
 	if wire.CanUseLane(req, o) && p.instance.region == p.set.cfg.Region && !spans.Sampled(ctx) {
 		if lane := p.set.lane(l, p.id); lane != nil { //nolint:contextcheck // the lane outlives the request that opens it
@@ -187,7 +187,7 @@ func (p *peer) request(ctx context.Context, l *link, req cache.Request, o wire.O
 	return wire.Get(ctx, l, req, o)
 }
 
-// isShortTimeout reports whether a short Options.First expired too early to blame the peer.
+// isShortTimeout reports whether err is a first-message timeout too short to blame on the peer.
 func isShortTimeout(err error, connected bool, took time.Duration) bool {
 	limit := time.Second // gateways always wait at least this long
 	if !connected {
@@ -196,7 +196,7 @@ func isShortTimeout(err error, connected bool, took time.Duration) bool {
 	return errors.Is(err, wire.ErrSilent) && took < limit
 }
 
-// isLocalLookup reports whether the response time reflects only the peer, and not a fill.
+// isLocalLookup reports whether the peer responded from its own storage, without awaiting a fill.
 func isLocalLookup(obj *cache.Object, err error) bool {
 	if err != nil {
 		return cache.ReasonOf(err) == cache.NotCached

@@ -50,7 +50,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// ErrUnknown is wrapped in a *wire.PeerError for an ID that is unknown, has no address, or is Self.
+// ErrUnknown is wrapped in a *wire.PeerError if an ID is unknown, has no address, or is our own.
 var ErrUnknown = errors.New("unknown member, or member without a gRPC address")
 
 // ErrClosed is returned, wrapped in a *wire.PeerError, after Run has returned.
@@ -102,7 +102,7 @@ type Set struct {
 	log      *slog.Logger
 	requests *prometheus.CounterVec // by result
 	probes   *prometheus.CounterVec // by result
-	wake     work.Signal            // notified when a breaker opens or a peer is suspected
+	wake     work.Signal            // notified when a breaker opens or a peer needs a health check
 	scale    int                    // see graceScale
 
 	mu      sync.RWMutex
@@ -126,8 +126,8 @@ func New(cfg Config) *Set {
 	return s
 }
 
-// Get is like wire.Get, but records the outcome and fills in the node name, pool, view and region
-// in o. The caller must close the body, which is a *Body if it is streamed.
+// Get is like wire.Get, but records the outcome in the breaker, and sets the node name, pool, view
+// and region in o. The caller must close the body, which is a *Body if it is streamed.
 func (s *Set) Get(ctx context.Context, id string, req cache.Request, o wire.Options) (*cache.Object, error) {
 	p, err := s.peer(id)
 	if err != nil {
@@ -239,7 +239,8 @@ func (s *Set) peer(id string) (*peer, error) {
 	return kept, err
 }
 
-// register stores p and retires any previous instance, or returns an equal peer if there is one.
+// register stores and returns p, retiring any older instance, unless the same one is already
+// stored.
 func (s *Set) register(p *peer) (*peer, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

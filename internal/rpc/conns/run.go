@@ -18,7 +18,7 @@ import (
 
 const (
 	sweepInterval = time.Second
-	// checkTimeout limits the health check in Answers. The failure detector may end it sooner.
+	// checkTimeout limits the health check in Set.Answers. The failure detector may end it sooner.
 	checkTimeout = wire.Silence / 2
 
 	// probeTimeout is long so that a probe is almost always pending at a frozen peer, and completes
@@ -85,7 +85,7 @@ func (s *Set) sweep() {
 	}
 }
 
-// watchAll ensures that each peer that is suspected or has an open breaker is being watched.
+// watchAll starts a watch goroutine, if none is running, for each suspected or failing peer.
 func (s *Set) watchAll(ctx context.Context, watchers *sync.WaitGroup) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -105,7 +105,7 @@ func (s *Set) watchAll(ctx context.Context, watchers *sync.WaitGroup) {
 	}
 }
 
-// watch checks a suspected peer once, and a peer with an open breaker repeatedly until it recovers.
+// watch sends one health check to a suspected peer, and repeats them while its breaker is open.
 func (s *Set) watch(ctx context.Context, p *peer) {
 	if !p.breaker.isOpen() && !p.checkSuspect(ctx) {
 		return

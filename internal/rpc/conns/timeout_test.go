@@ -76,8 +76,8 @@ func TestCallerDeadlinesDoNotOpenTheBreaker(t *testing.T) {
 	})
 }
 
-// Checks are limited to a few per second, and are skipped if another call has succeeded in the
-// meantime.
+// A call that its caller cancels triggers a health check of the peer. The checks are limited to a
+// few per second, and are skipped if another call has succeeded in the meantime.
 func TestAbandonedCallsTriggerRateLimitedHealthChecks(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -123,8 +123,8 @@ func TestHangingPeerThatFailsHealthChecksBecomesUnusable(t *testing.T) {
 	})
 }
 
-// A first-message timeout counts as a failure from 1 s on an established connection, and from
-// wire.Silence on a new one.
+// A timeout before the first message counts as a failure of the peer only if Options.First is at
+// least 1 s on an established connection, or at least wire.Silence on a new one.
 func TestShortFirstMessageTimeoutIsNotAPeerFailure(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {

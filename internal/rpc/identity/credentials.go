@@ -19,7 +19,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// warnBefore is how long before expiry a warning is logged, up to a tenth of the lifetime.
+// warnBefore is how long before expiry to warn, unless a tenth of the lifetime is shorter.
 const warnBefore = 30 * 24 * time.Hour
 
 // Config names a process's certificate files.
@@ -41,7 +41,7 @@ type Credentials struct {
 	files     *reload.Files
 	current   atomic.Pointer[material]
 	rejectLog limiter // limits log lines about failed handshakes
-	warned    string  // last expiry warning; used only by Run
+	warned    string  // last expiry warning logged, to avoid repeating it; used only by Run
 }
 
 // material is the parsed content of the last valid set of files.
@@ -179,7 +179,7 @@ func (c *Credentials) parse(files [][]byte) (*material, error) {
 	return m, nil
 }
 
-// setExpiry records the expiry times of a valid chain, using its longest-lived path to a CA.
+// setExpiry sets m.expires and m.caExpires from the chain's longest-lived path to a trusted CA.
 func (m *material) setExpiry(chain []*x509.Certificate) {
 	paths, _ := m.verify(chain, x509.ExtKeyUsageClientAuth)
 	last := time.Time{}

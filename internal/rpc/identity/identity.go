@@ -119,7 +119,7 @@ func Of(cert *x509.Certificate) (Identity, error) {
 	return Identity{}, fmt.Errorf("%d URIs in the subject alternative names, want exactly one", len(cert.URIs))
 }
 
-// CheckFiles reports whether the certificate flags are set. It fails if only some of them are.
+// CheckFiles reports whether all three file names are set. It fails if only some of them are.
 func CheckFiles(cert, key, ca string) (given bool, err error) {
 	if given = cert != ""; given != (key != "") || given != (ca != "") {
 		return false, errors.New("--peer-cert, --peer-key and --peer-ca must be set together")

@@ -18,7 +18,7 @@ import (
 const (
 	caLifetime   = 10 * 365 * 24 * time.Hour
 	certLifetime = 365 * 24 * time.Hour
-	backdate     = 24 * time.Hour // tolerates clock skew
+	backdate     = 24 * time.Hour // subtracted from NotBefore, to tolerate clock skew
 )
 
 // CA issues certificates for clusters that have no PKI of their own.

@@ -19,10 +19,10 @@ import (
 )
 
 const (
-	rejectLogBurst        = 10 // log lines about rejected handshakes per rejectLogInterval
+	rejectLogBurst        = 10 // maximum log lines about rejected handshakes per rejectLogInterval
 	rejectLogInterval     = 10 * time.Second
 	rejectLogHostInterval = time.Minute // minimum time between lines about the same host
-	rejectLogMaxHosts     = 256         // hosts remembered
+	rejectLogMaxHosts     = 256         // maximum number of hosts whose last log time is kept
 )
 
 // Server returns server credentials that require a client certificate from the same cluster.
@@ -31,7 +31,7 @@ func (c *Credentials) Server() credentials.TransportCredentials {
 }
 
 // Client returns credentials that accept only the member with the given ID and role as the server.
-// An empty id accepts any member with that role, and a zero role both nodes and gateways.
+// An empty id matches any ID, and a zero role matches both nodes and gateways.
 func (c *Credentials) Client(id string, role ring.Role) credentials.TransportCredentials {
 	want := Identity{ID: id}
 	if role != 0 {
@@ -40,7 +40,7 @@ func (c *Credentials) Client(id string, role ring.Role) credentials.TransportCre
 	return c.transport(x509.ExtKeyUsageServerAuth, want)
 }
 
-// transport returns credentials that require a peer certificate for usage that matches want.
+// transport returns credentials whose peer must match want and have a certificate valid for usage.
 func (c *Credentials) transport(usage x509.ExtKeyUsage, want Identity) credentials.TransportCredentials {
 	if c == nil {
 		return insecure.NewCredentials()
@@ -102,7 +102,8 @@ func Caller(ctx context.Context) (Identity, bool) {
 	return info.id, ok
 }
 
-// ServerHandshake logs why a client was rejected, because TLS does not give the client the details.
+// ServerHandshake runs the TLS handshake. It logs rejections, whose cause TLS hides from the
+// client.
 func (t *transport) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	conn, info, err := t.TransportCredentials.ServerHandshake(raw)
 	if err != nil {
@@ -165,7 +166,7 @@ func explainHandshake(err error) error {
 	return err
 }
 
-// limiter allows 10 log lines every 10 s, and one per minute for each host.
+// limiter allows at most 10 log lines every 10 s, and at most one per minute for each host.
 type limiter struct {
 	mu          sync.Mutex // guards the fields below
 	windowStart time.Time

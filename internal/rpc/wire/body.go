@@ -63,9 +63,9 @@ func (b *Body) Resume() (r Resume, ok bool) {
 	return Resume{Offset: b.offset, SHA256: b.sum, hash: cloneOf(b.hash)}, b.sum != [32]byte{}
 }
 
-// Prefix returns the length and SHA-256 of the part of the object read so far. If the object's
-// digest is unknown, a replacement stream must begin with the same bytes. sum is zero if only CRCs
-// are checked, in which case Resume succeeds. Prefix must not be called concurrently with Read.
+// Prefix returns the length and SHA-256 of the bytes read so far. If Resume is not possible, the
+// caller uses them to check that a replacement stream begins with the same bytes. sum is zero if
+// only CRCs are checked, in which case Resume always works. Do not call Prefix during a Read.
 func (b *Body) Prefix() (n int64, sum [32]byte) {
 	if b.hash != nil {
 		sum = [32]byte(b.hash.Sum(nil))
@@ -233,7 +233,7 @@ func (b *Body) verify(m *message) error {
 	return b.stream.protocolError("unexpected message after the trailer")
 }
 
-// digest returns the SHA-256 of all bytes received, or the header's if only CRCs are checked.
+// digest returns the SHA-256 of all bytes received or, if only CRCs are checked, b.sum.
 func (b *Body) digest() [32]byte {
 	h := cloneOf(b.hash)
 	if h == nil {
@@ -250,7 +250,7 @@ type inlineBody struct{ *bytes.Reader }
 
 func (inlineBody) Close() error { return nil }
 
-// inline verifies an object that was sent in the header, and that the stream ends there.
+// inline returns a body for data sent in the header, after verifying it and the stream's end.
 func (s *stream) inline(obj *cache.Object, data []byte, from Resume) (io.ReadCloser, error) {
 	h := cloneOf(from.hash)
 	if h == nil && from.Offset == 0 { // inline data has no CRC, but is cheap to hash

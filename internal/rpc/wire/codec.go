@@ -54,7 +54,7 @@ type outChunk struct {
 	data   mem.Buffer
 }
 
-// head returns the encoding up to the data, which comes last so that it need not be copied.
+// head returns the encoded bytes that precede c.data, which is sent last to avoid copying it.
 func (c outChunk) head() []byte {
 	n := c.data.Len()
 	size := 1 + protowire.SizeVarint(c.offset) + 1 + 4 + 1 + protowire.SizeBytes(n)
@@ -69,7 +69,7 @@ func (c outChunk) head() []byte {
 	return protowire.AppendVarint(b, uint64(n))
 }
 
-// maxHead limits the length of head: 4 tags, 2 lengths below 2^28, the offset and the CRC.
+// maxHead is head's maximum length: 4 tags, 2 lengths below 2^28, the offset and the CRC.
 const maxHead = 4 + 2*4 + binary.MaxVarintLen64 + 4
 
 // inChunk is an incoming chunk. The receiver must free data.
@@ -86,7 +86,7 @@ type message struct {
 	chunk   *inChunk
 }
 
-// unmarshal decodes a message, without copying the data of a chunk in the layout of head.
+// unmarshal decodes a message. It does not copy the data of a chunk encoded by outChunk.head.
 func (m *message) unmarshal(data mem.BufferSlice) error {
 	*m = message{}
 	var head [maxHead]byte
@@ -112,8 +112,8 @@ func (m *message) unmarshal(data mem.BufferSlice) error {
 	return nil
 }
 
-// readHead parses b, the beginning of a message of total bytes, and returns the offset of the chunk
-// data. ok is false unless the message is a chunk whose data extends to the end.
+// readHead parses b, the start of a message that is total bytes long, and returns where the chunk
+// data starts in it. ok is false unless the message is a chunk whose data extends to the end.
 func readHead(b []byte, total int) (c inChunk, start int, ok bool) {
 	num, typ, n := protowire.ConsumeTag(b)
 	if n < 0 || num != fieldChunk || typ != protowire.BytesType {

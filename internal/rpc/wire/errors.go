@@ -145,7 +145,7 @@ func FromStatus(err error, node string) error {
 	return &PeerError{Node: node, Code: st.Code(), Err: err}
 }
 
-// fromDetail converts d, or returns nil if code contradicts it. Unknown reasons become Internal.
+// fromDetail converts d to a *cache.Error, or returns nil if code is wrong for its known reason.
 func fromDetail(d *ringmodv1.ErrorDetail, code codes.Code, node string) error {
 	e := &cache.Error{Reason: cache.Internal, Source: Line(d.GetSource()), Text: Line(d.GetText()), RetryAfter: duration(d.GetRetryAfter())}
 	e.Source, e.MissingProof, e.Unreachable = cmp.Or(e.Source, node), MissingProof(d), d.GetUnreachable()

@@ -36,14 +36,14 @@ type Options struct {
 	// Narrow indicates that the body may be read slowly and should use a connection with small
 	// flow-control windows. It is a hint for the code that selects the connection; Get ignores it.
 	Narrow bool
-	// Silence is the longest wait for a message, after which ErrSilent results. Zero means 3 s.
+	// Silence is how long to wait for a message before failing with ErrSilent. Zero means 3 s.
 	Silence time.Duration
-	// Fanout is the number of ranks over which the caller spreads a hot object. It is set only in
-	// requests that such spreading sends to a spare rank.
+	// Fanout is the number of nodes over which the caller spreads requests for a hot object. It is
+	// set only if the receiver is not a replica, and allows it to pull a hot copy.
 	Fanout int
 	// First, unless zero, replaces Silence for the first message. It includes the time to connect.
 	First time.Duration
-	// Alive is canceled by a failure detector, which fails the call with ErrSilent.
+	// Alive fails the call with ErrSilent when it is canceled, as by the node's failure detector.
 	Alive context.Context //nolint:containedctx // shared by all calls to the node
 	// OnHeader is called with the header before Get returns.
 	OnHeader func(*ringmodv1.Header)
@@ -81,7 +81,7 @@ func Get(ctx context.Context, cc grpc.ClientConnInterface, req cache.Request, o 
 	if err != nil {
 		return nil, s.fail(err)
 	}
-	if req.Ahead && req.Target.Kind == target.Zip { // older nodes send the data even for a prefetch
+	if req.Ahead && req.Target.Kind == target.Zip { // older nodes send a prefetched zip's data, which the caller does not need
 		_ = obj.Body.Close()
 		obj.Body = http.NoBody
 	}
@@ -172,14 +172,15 @@ func open(parent context.Context, cc grpc.ClientConnInterface, req *ringmodv1.Ge
 	return s, nil
 }
 
-// atStreamLimit reports whether cc is connected, in which case a call that timed out before it
-// started was waiting for a free stream.
+// atStreamLimit reports whether cc is connected. If so, a call that timed out before its stream
+// opened must have been waiting because all streams were in use.
 func atStreamLimit(cc grpc.ClientConnInterface) bool {
 	c, ok := cc.(interface{ GetState() connectivity.State })
 	return ok && c.GetState() == connectivity.Ready
 }
 
-// next receives one message. It returns io.EOF at a normal end, or a final, translated error.
+// next receives one message. It returns io.EOF at a normal end; other errors pass through
+// translate.
 func (s *stream) next() (*message, error) {
 	if s.started { // the timer for the first message was started by open
 		s.timer.Reset(s.silence)
@@ -193,7 +194,7 @@ func (s *stream) next() (*message, error) {
 	return &s.msg, err
 }
 
-// translate converts a gRPC error. A local timeout or cancellation overrides the status.
+// translate converts a gRPC error to one that Get returns. A local timeout or cancellation wins.
 func (s *stream) translate(err error) error {
 	switch cause := s.ctxErr(); {
 	case cause == ErrSilent: //nolint:errorlint // the cause is never wrapped

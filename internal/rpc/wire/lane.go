@@ -169,7 +169,7 @@ func (l *Lane) Get(ctx context.Context, req cache.Request, o Options) *cache.Obj
 	return nil
 }
 
-// object converts an inline header, or returns nil to leave a miss or error to the fallback call.
+// object returns the object inlined in h, or nil if it is absent or invalid, to fall back to Get.
 func (l *Lane) object(h *ringmodv1.Header, o Options) *cache.Object {
 	if h == nil || h.Inline == nil || len(h.GetInline()) > MaxInline {
 		return nil

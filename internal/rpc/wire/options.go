@@ -24,14 +24,14 @@ const (
 	narrowConnWindow   = 16 << 20
 
 	maxStreams       = 512
-	maxMessage       = 4 << 20 // for views and pages of keys; Get has its own limit
+	maxMessage       = 4 << 20 // maximum message size, for views and pages of keys; Get uses maxGetMessage
 	maxGetMessage    = 1 << 20 // leaves room for larger chunks in a later version
 	maxHeaderList    = 64 << 10
 	handshakeTimeout = 10 * time.Second
 
-	pingAfter   = 20 * time.Second // time without any frame
+	pingAfter   = 20 * time.Second // idle time before a keepalive ping
 	pingTimeout = 10 * time.Second
-	pingMinimum = 10 * time.Second // shortest interval that servers allow; half of pingAfter, to tolerate jitter
+	pingMinimum = 10 * time.Second // shortest ping interval that servers allow; half of pingAfter, to tolerate jitter
 
 	connectTimeout = 5 * time.Second
 	minBackoff     = 100 * time.Millisecond

@@ -7,8 +7,8 @@ import (
 	"google.golang.org/grpc/mem"
 )
 
-// Pool is a mem.BufferPool that does not zero buffers, whereas gRPC's zeroes up to 1 MiB per chunk.
-// It pools powers of two from 4 KiB to ChunkSize. The zero value is ready to use.
+// Pool is a mem.BufferPool that, unlike gRPC's, does not spend time zeroing buffers. It pools sizes
+// that are powers of two from 4 KiB to ChunkSize. The zero value is ready to use.
 type Pool struct {
 	tiers [maxTier - minTier + 1]sync.Pool
 }

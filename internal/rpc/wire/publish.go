@@ -11,7 +11,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-const publishChunkSize = 256 << 10 // bytes of zip data per message
+const publishChunkSize = 256 << 10 // maximum bytes of zip data per message
 
 type tokenNameKey struct{}
 
@@ -40,7 +40,7 @@ func Publish(ctx context.Context, cc grpc.ClientConnInterface, m module.Version,
 		}
 		return stream.Send(req)
 	}
-	if err := SendZip(m, zip, send); err != nil && err != io.EOF { //nolint:errorlint // only Send returns a plain EOF, and the response says why
+	if err := SendZip(m, zip, send); err != nil && err != io.EOF { //nolint:errorlint // Send returns a plain io.EOF if the server has ended the call; CloseAndRecv then returns the cause
 		return nil, err
 	}
 	return stream.CloseAndRecv()

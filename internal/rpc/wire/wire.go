@@ -19,11 +19,11 @@ const (
 	ChunkSize = 256 << 10 // maximum bytes in a chunk (cache.proto)
 	MaxInline = 64 << 10  // maximum bytes of an object sent in the header (cache.proto)
 
-	MaxStatTargets = 256 // per StatRequest (cache.proto)
-	MaxHops        = 2   // times that a GetRequest may be forwarded (cache.proto)
-	MaxRequestID   = 64  // bytes (cache.proto)
+	MaxStatTargets = 256 // maximum targets in a StatRequest (cache.proto)
+	MaxHops        = 2   // maximum times that a GetRequest may be forwarded (cache.proto)
+	MaxRequestID   = 64  // maximum bytes in a request ID (cache.proto)
 
-	maxH1 = 64 // bytes in a module hash; a valid one has 47
+	maxH1 = 64 // maximum bytes in a module hash; a valid one has 47
 )
 
 // Protocol timing.

@@ -28,7 +28,7 @@ const scope = "github.com/ringmod/ringmod"
 
 // Span attribute keys.
 const (
-	Key  = attribute.Key("ringmod.key")  // the object's key, as in logs
+	Key  = attribute.Key("ringmod.key")  // the object's target, which logs call "key"
 	Node = attribute.Key("ringmod.node") // the node that receives the request
 )
 
@@ -55,8 +55,8 @@ func Untraced(ctx context.Context) context.Context {
 	return trace.ContextWithSpanContext(ctx, trace.NewSpanContext(trace.SpanContextConfig{TraceID: trace.TraceID{1}, SpanID: trace.SpanID{1}}))
 }
 
-// Link links the span in ctx to other, the span of the request that started the work that the
-// caller is waiting for.
+// Link links the span in ctx to other. A request that waits for shared work, such as a fill, passes
+// the span of the request that started that work.
 func Link(ctx context.Context, other trace.SpanContext) {
 	if other.IsValid() {
 		trace.SpanFromContext(ctx).AddLink(trace.Link{SpanContext: other})

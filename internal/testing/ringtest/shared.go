@@ -7,7 +7,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// maxViews limits the size of views.
+// maxViews is the maximum number of cached views. The cache is cleared when it is full.
 const maxViews = 512
 
 var (

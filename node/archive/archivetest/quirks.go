@@ -20,7 +20,7 @@ func RequireChecksum(_ *Server, w http.ResponseWriter, r *http.Request) bool {
 	return refuseIf(r.Method == http.MethodPut && r.Header.Get("Content-MD5") == "", w, r, http.StatusBadRequest, "InvalidRequest")
 }
 
-// RequireEncryption denies a PUT with any other encryption algorithm or KMS key, like a bucket policy.
+// RequireEncryption imitates a bucket policy that denies a PUT without this algorithm and KMS key.
 func RequireEncryption(algorithm, keyID string) func(*Server, http.ResponseWriter, *http.Request) bool {
 	return func(_ *Server, w http.ResponseWriter, r *http.Request) bool {
 		const header = "X-Amz-Server-Side-Encryption"
@@ -39,7 +39,7 @@ func RetainObjects(s *Server, w http.ResponseWriter, r *http.Request) bool {
 	return s.Files()[strings.Trim(r.URL.Path, "/")] > 0 && DenyDeletes(s, w, r)
 }
 
-// InRegion redirects requests that are signed for any other region, like Amazon.
+// InRegion redirects requests that are not signed for the given region, as Amazon S3 does.
 func InRegion(region string) func(*Server, http.ResponseWriter, *http.Request) bool {
 	return func(_ *Server, w http.ResponseWriter, r *http.Request) bool {
 		w.Header().Set("X-Amz-Bucket-Region", region)

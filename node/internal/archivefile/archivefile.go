@@ -43,7 +43,7 @@ type File struct {
 	// Cached is set if the cluster already serves the content. It may then repair a damaged file
 	// that has no hash record.
 	Cached bool
-	// Suspect is set if the archived file failed verification. Its size then proves nothing.
+	// Suspect is set if the archived file failed verification, so Put must not trust its size.
 	Suspect bool
 }
 
@@ -51,7 +51,7 @@ type File struct {
 type Result struct {
 	Written  bool      // this call stored the content
 	Created  bool      // the file had no content before
-	H1       string    // differs from File.H1 if other content won
+	H1       string    // hash that the archive requires; differs from File.H1 if it already has other content
 	Modified time.Time // modification time of a file that already existed
 }
 
@@ -132,7 +132,7 @@ func (f Files) inspect(ctx context.Context, t target.Target) (h1 string, err err
 		h1, err = hashText(t, file)
 	}
 	if cache.ReasonOf(err) == cache.Broken {
-		err = fmt.Errorf("%w: %v", ErrDamaged, err) //nolint:errorlint // the reason would blame an upstream
+		err = fmt.Errorf("%w: %v", ErrDamaged, err) //nolint:errorlint // wrapping err would keep its reason, which attributes the damage to upstream
 	}
 	return h1, err
 }
@@ -196,8 +196,8 @@ func (f Files) record(ctx context.Context, t target.Target, h1 string) error {
 	})
 }
 
-// Remove deletes a file and its hash record. The record goes first: records cannot be listed, so
-// one that outlived its file would not be found again.
+// Remove deletes a file and its hash record. The record is deleted first: records cannot be listed,
+// so one that outlived its file would not be found again.
 func (f Files) Remove(ctx context.Context, name string) error {
 	if t, err := target.Parse(name); err == nil && (t.Kind == target.Mod || t.Kind == target.Zip) {
 		if err := f.Store.Remove(ctx, recordName(name)); err != nil {

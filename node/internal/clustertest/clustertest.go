@@ -43,7 +43,7 @@ func New(t *testing.T, ids ...string) *Cluster {
 // View returns the placement.
 func (c *Cluster) View() *ring.View { return c.view }
 
-// Changed returns a channel that is closed the next time a node starts, stops or changes sides.
+// Changed returns a channel that is closed at the next node start, node stop or call of Split.
 func (c *Cluster) Changed() <-chan struct{} { return c.changed.Wait() }
 
 func (c *Cluster) change(apply func()) {

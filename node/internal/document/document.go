@@ -29,7 +29,7 @@ const (
 	FreshFor             = time.Minute
 	refreshAfter         = 45 * time.Second // triggers a background refresh, so that a document rarely exceeds FreshFor
 	shortTTL             = time.Second      // TTL of a response that is being refreshed or was resolved locally
-	staleWhileRevalidate = 10 * time.Minute // time past FreshFor during which clients wait only recentWait
+	staleWhileRevalidate = 10 * time.Minute // time past FreshFor during which clients wait at most recentWait for a refresh
 	staleOnError         = 7 * 24 * time.Hour
 )
 
@@ -65,7 +65,7 @@ type Documents struct {
 	mu           sync.Mutex
 	refreshes    map[key]*flight
 	backoffUntil map[string]time.Time // earliest retry for documents whose last refresh failed
-	renewed      map[string]uint64    // number of the refresh order under which each document was last fetched
+	renewed      map[string]uint64    // by document, the number of the latest 'ringmod refresh' command when it was last fetched
 }
 
 // New returns a Documents for cfg.
@@ -75,7 +75,7 @@ func New(cfg Config) *Documents {
 	}
 }
 
-// response is a document as served. If Fetched is zero, it was resolved among available versions.
+// response is a document as served. If Fetched is zero, a node computed it without upstream.
 type response struct {
 	store.Document
 
@@ -123,7 +123,7 @@ func (d *Documents) getFiltered(ctx context.Context, req cache.Request) (respons
 	return a, err
 }
 
-// getUnfiltered includes purged versions, and adds newly available ones to a stale list.
+// getUnfiltered includes purged versions. A stale list gains newly cached or archived versions.
 func (d *Documents) getUnfiltered(ctx context.Context, req cache.Request) (response, error) {
 	a, err := d.getOrRefresh(ctx, req)
 	if err == nil && req.Target.Kind == target.List && a.stale && !a.Fetched.IsZero() && req.Mode != cache.Peek {
@@ -176,13 +176,13 @@ func (d *Documents) getOrRefresh(ctx context.Context, req cache.Request) (respon
 		return response{doc, cache.Disk, true}, nil
 	case d.isPublished(ctx, t):
 		return d.withoutUpstream(ctx, req, doc, nil)
-	default: // only Abandon can have ended the wait
+	default: // only a call of Abandon, after a disk failure, can have ended the wait
 		return response{}, fault.Unreadable(store.ErrDead)
 	}
 }
 
 // await waits up to limit for r and reports whether it finished. It gives up early for a module
-// that was published to the archive, and repeats that check because the archive may be busy.
+// uploaded with 'ringmod publish', and repeats that check because the archive may be busy.
 func (d *Documents) await(ctx context.Context, t target.Target, r *flight, limit time.Duration, mode cache.Mode) bool {
 	for pause := publishedWait; mode != cache.Coordinate && pause < limit; pause *= 3 {
 		if r.wait(ctx, pause) {
@@ -231,7 +231,7 @@ func (d *Documents) refreshed(ctx context.Context, req cache.Request, old store.
 		source = r.source
 	}
 	switch {
-	case req.Mode == cache.Coordinate && cache.IsUnreachable(r.err): // the next coordinator may do better than a stale response
+	case req.Mode == cache.Coordinate && cache.IsUnreachable(r.err): // fail, so that the calling node tries the next coordinator instead of getting a stale response
 		return response{}, r.err
 	case cache.ReasonOf(r.err) == cache.NotCached: // no node has an upstream
 		return d.withoutUpstream(ctx, req, d.stored(ctx, req.Target), r.err)

@@ -38,7 +38,7 @@ func (d *Documents) factsOf(ctx context.Context, path string, list []byte) *fact
 	if err != nil {
 		return f
 	}
-	for _, name := range d.Files.Writes.Names(escaped + "/@v/") { // before the store, so that a concurrent commit is not missed
+	for _, name := range d.Files.Writes.Names(escaped + "/@v/") { // read pending writes before the store, so that a concurrent commit is not missed
 		f.cached.Add(name)
 	}
 	err = d.Files.Store.Walk(ctx, escaped+"/@v/", func(e store.Entry) bool {
@@ -68,8 +68,8 @@ func (f *facts) available() resolve.Inventory {
 	return all
 }
 
-// module returns the resolver's view of the facts. It reads files with the given mode, and only
-// available ones unless fetch is set.
+// module returns the resolver's view of the facts. It reads files with the given mode, and reads
+// only cached or archived ones unless fetch is set.
 func (f *facts) module(ctx context.Context, mode cache.Mode, fetch bool) *resolve.Module {
 	deadline := time.Now().Add(readTimeout)
 	return &resolve.Module{
@@ -119,7 +119,7 @@ func (f *facts) read(ctx context.Context, version string, file resolve.Files, mo
 	return data
 }
 
-// infoOf returns the .info of an available version, or nil for any other.
+// infoOf returns the .info file of version if that file is cached or archived, or else nil.
 func infoOf(m *resolve.Module, version string) []byte {
 	if !m.Available.Has(version, resolve.Info) {
 		return nil

@@ -23,7 +23,7 @@ func (d *Documents) withoutUpstream(ctx context.Context, req cache.Request, doc 
 		failure = fault.NotCached(t)
 	}
 	switch {
-	case reason == cache.Purged, offline && req.Mode == cache.Coordinate: // the caller may have an upstream
+	case reason == cache.Purged, offline && req.Mode == cache.Coordinate: // when offline, let the calling node handle the request, because it may have an upstream
 		return response{}, cause
 	case usable && (!final || offline && t.Kind == target.Query):
 		return response{doc, cache.Disk, true}, nil
@@ -36,7 +36,7 @@ func (d *Documents) withoutUpstream(ctx context.Context, req cache.Request, doc 
 	list := d.storedList(ctx, t.Path)
 	f := d.factsOf(ctx, t.Path, list.Body)
 	archive := &route.ArchiveRead{}
-	if req.Scope != cache.Downloadable { // such requests cannot download from the archive
+	if req.Scope != cache.Downloadable { // a Downloadable request lists only versions that need no fill, which excludes the archive
 		archive = d.Routes.ReadArchiveVersions(ctx, t, true, f.archived)
 	}
 	useCatalogs := cause != nil && !offline
@@ -61,7 +61,7 @@ func (d *Documents) withoutUpstream(ctx context.Context, req cache.Request, doc 
 		}
 	}
 	peersKnown := f.addPeerFiles(ctx, offline)
-	// Probes for paths that do not exist, and archived versions, do not wait for other regions.
+	// Query other regions only if the module is known to exist and the archive does not have it.
 	if !offline && !archive.Done && len(f.cached)+len(f.listed)+len(indexed) > 0 {
 		peersKnown = f.addPeerFiles(ctx, true)
 	} else if !f.locate(ctx, indexed, resolve.Zip) {
@@ -69,7 +69,7 @@ func (d *Documents) withoutUpstream(ctx context.Context, req cache.Request, doc 
 	}
 
 	m := f.module(ctx, req.Mode, false)
-	if m.Offline = final; !final { // all versions that are known to exist
+	if m.Offline = final; !final { // upstream may be only temporarily down, so list all versions that are known to exist
 		m.Listed = m.Available.With(resolve.Info)
 		if d.isUsable(list) {
 			m.Listed = append(m.Listed, f.listed...)

@@ -9,8 +9,8 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// isPurgedLatest reports whether err means that upstream's @latest is purged. A coordinator leaves
-// it to its caller to find the next version, which may be cached in the caller's region.
+// isPurgedLatest reports whether err means that upstream's @latest is a purged version. The node
+// that called the coordinator then picks the next version, which its own region may have cached.
 func isPurgedLatest(t target.Target, err error) bool {
 	return t.Kind == target.Latest && cache.ReasonOf(err) == cache.Purged
 }
@@ -22,7 +22,7 @@ func (d *Documents) list(ctx context.Context, req cache.Request) (_ response, er
 	return d.getFiltered(ctx, req)
 }
 
-// nextLatest resolves @latest from the list when upstream's is purged, or else returns cause.
+// nextLatest replaces a purged @latest with the best listed version. If none, it returns cause.
 func (d *Documents) nextLatest(ctx context.Context, req cache.Request, cause error) (response, error) {
 	a, err := d.list(ctx, req)
 	if err != nil {
@@ -42,8 +42,8 @@ func (d *Documents) nextLatest(ctx context.Context, req cache.Request, cause err
 	return a, err
 }
 
-// supersede replaces upstream's @latest if the go command would select a later version that only
-// the cluster has. It contacts upstream only if such a version is available.
+// supersede returns the @latest response a, replacing its version if the go command would select a
+// later one that only the cluster has. It contacts upstream only if there is such a version.
 func (d *Documents) supersede(ctx context.Context, req cache.Request, a response) response {
 	upstream := target.VersionOf(a.Body)
 	f := d.factsOf(ctx, req.Target.Path, d.storedList(ctx, req.Target.Path).Body)

@@ -17,13 +17,13 @@ import (
 )
 
 const (
-	maxVanished         = 256 // versions whose zips are looked up; any others stay listed
+	maxVanished         = 256 // maximum number of versions dropped by upstream whose zips are looked up; the rest stay listed
 	vanishedConcurrency = 8
 )
 
 func versionsOf(list []byte) []string { return slices.Collect(target.Versions(list)) }
 
-// additions returns the available versions that the resolver adds to a list from upstream.
+// additions returns the versions in available that belong in a version list but are not in list.
 func additions(list []byte, available resolve.Inventory) []string {
 	listed := resolve.CompleteInventory(versionsOf(list)...)
 	return slices.DeleteFunc((&resolve.Module{Available: available}).List(), func(v string) bool { return listed[v] != 0 })
@@ -57,7 +57,7 @@ func (d *Documents) withAvailable(ctx context.Context, t target.Target, doc stor
 		return doc
 	}
 	// Gateways ignore a list that is older than their last one, so the new time must not precede
-	// the refresh order.
+	// the module's latest refresh command.
 	doc = store.Document{Body: withLines(doc.Body, added), Source: doc.Source, Fetched: bumpTime(doc.Fetched)}
 	if ordered := d.Jobs.Orders.Latest(t.Path).Given; ordered.After(doc.Fetched) {
 		doc.Fetched = ordered
@@ -84,14 +84,14 @@ func (d *Documents) Name(ctx context.Context, m module.Version) {
 		return
 	}
 	doc := store.Document{Fetched: bumpTime(old.Fetched), Body: withLines(old.Body, added)}
-	if old.Fetched.IsZero() { // too old to be served; upstream's next list inherits the version
+	if old.Fetched.IsZero() { // backdate the list so that it is never served; the next list from upstream inherits the version
 		doc.Fetched = time.Now().Add(-2 * staleOnError)
 	}
 	d.save(ctx, t, doc)
 }
 
-// retained returns the versions that the list current lacks although a node has their zips, so that
-// builds can still use them. Candidates come from the module index and the previous list, old.
+// retained returns the versions that are missing from current although a node has their zips, so
+// that builds can still use them. Candidates come from the module index and old, the last list.
 func (d *Documents) retained(ctx context.Context, path string, old, current []byte) []string {
 	previous := resolve.CompleteInventory(versionsOf(old)...)
 	unlisted := additions(current, resolve.CompleteInventory(d.indexed(ctx, path)...))

@@ -22,7 +22,7 @@ const (
 	maxParents   = 16
 )
 
-// publishedVersion returns the latest archived version of a module if it was published, or else "".
+// publishedVersion returns the latest archived version if 'ringmod publish' added it, or else "".
 func (d *Documents) publishedVersion(ctx context.Context, modulePath string) string {
 	latest, err := target.ForModule(modulePath, target.Latest)
 	if err != nil || d.Routes.Archive == nil {
@@ -34,21 +34,21 @@ func (d *Documents) publishedVersion(ctx context.Context, modulePath string) str
 	return ""
 }
 
-// isPublished reports whether t is the list or @latest of a published module.
+// isPublished reports whether t is the list or @latest of a module added by 'ringmod publish'.
 func (d *Documents) isPublished(ctx context.Context, t target.Target) bool {
 	return t.Kind != target.Query && d.publishedVersion(ctx, t.Path) != ""
 }
 
-// UnlessPackage calls get. If upstream fails or is slow and the path is a package of a published module,
-// it reports that there is no such module. The go command requests every prefix of an import path, and
-// gives up if a longer one fails; the code host of a published module need not be usable.
+// UnlessPackage calls get. If upstream fails or is slow and the path is a package of a module added
+// by 'ringmod publish', it returns NotFound instead. The go command requests every prefix of an
+// import path and gives up if a longer one fails, but such a module may have no working code host.
 func (d *Documents) UnlessPackage(ctx context.Context, req cache.Request, get getter) (*cache.Object, error) {
 	t := req.Target
 	if d.Routes.Archive == nil || req.Mode != cache.AllowFill || req.Hops > 0 || req.Ahead || t.Kind == target.Mod || t.Kind == target.Zip {
 		return get(ctx, req)
 	}
 	getting, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil) // the bodies of these kinds do not depend on it
+	defer cancel(nil) // safe, because the bodies of these kinds of object remain readable after cancellation
 	checkParent := func() {
 		if parent := d.publishedParent(getting, t); parent != "" {
 			cancel(&cache.Error{Reason: cache.NotFound, Text: t.Path + " is not a module, but a directory of the published module " + parent})

@@ -26,7 +26,7 @@ const (
 const (
 	recentWait    = 3 * time.Second
 	oldWait       = 10 * time.Second       // for a document older than FreshFor+staleWhileRevalidate
-	publishedWait = 300 * time.Millisecond // for a module whose latest archived version was published
+	publishedWait = 300 * time.Millisecond // for a module whose latest archived version was added by 'ringmod publish'
 )
 
 type key struct {
@@ -38,23 +38,23 @@ type key struct {
 type flight struct {
 	key
 
-	forwards bool // a request that may be forwarded has joined; guarded by Documents.mu, like key
+	forwards bool // a request that may be forwarded to another node has joined; guarded by Documents.mu, as is key
 
 	first     route.Coordinator // the coordinator to try first
-	order     uint64            // number of the module's latest refresh order when the flight began
+	order     uint64            // number of the module's latest refresh command when the flight began
 	began     time.Time
 	done      chan struct{} // closed when the refresh has finished
 	abandoned chan struct{} // closed by Abandon, because the refresh may be blocked on a dead disk
 
 	// The result, which is valid once done is closed.
-	doc    store.Document // Fetched is zero if a node resolved it among the available versions
+	doc    store.Document // Fetched is zero if a node computed the document from cached and archived versions
 	stale  bool           // no node could get a fresh document
 	source cache.Source
 	err    error
 }
 
-// refresh joins the running refresh for req, unless it predates the latest refresh order, or starts
-// one. As with fills, a request from another node joins only a direct refresh.
+// refresh joins the running refresh for req, unless it predates the latest refresh command, or
+// starts one. A request from another node joins only one in which this node contacts upstream.
 func (d *Documents) refresh(ctx context.Context, req cache.Request, old store.Document) (r *flight, started bool, err error) {
 	t, first := req.Target, d.Routes.First(req)
 	d.mu.Lock()
@@ -127,7 +127,7 @@ func (r *flight) wait(ctx context.Context, limit time.Duration) bool {
 }
 
 // backoffState reports whether the last refresh of t failed, and whether it is still too early to
-// retry. A later refresh order clears both.
+// retry. A later 'ringmod refresh' of the module clears both.
 func (d *Documents) backoffState(t target.Target) (failed, backingOff bool) {
 	ordered := d.Jobs.Orders.Latest(t.Path).Given
 	d.mu.Lock()
@@ -180,7 +180,7 @@ func (d *Documents) fetchUpstream(ctx context.Context, t target.Target, old stor
 	// Count the age from the request, because a slow response may be outdated on arrival.
 	requested := time.Now()
 	validators := upstream.Validators{ETag: old.ETag, LastModified: old.LastModified}
-	if t.Kind == target.Latest && d.Routes.Archive != nil { // older releases stored an archived version under upstream's validators
+	if t.Kind == target.Latest && d.Routes.Archive != nil { // fetch unconditionally, because older releases stored an archived version with upstream's ETag
 		validators = upstream.Validators{}
 	}
 	resp, err := d.Routes.Upstream.Fetch(ctx, t, validators)
@@ -205,8 +205,8 @@ func (d *Documents) fetchUpstream(ctx context.Context, t target.Target, old stor
 	return nil
 }
 
-// demote prepares r for forwarding, after which requests from nodes no longer join it. It reports
-// false if only such requests have joined, because their senders fail over themselves.
+// demote prepares r for forwarding, after which requests from other nodes cannot join it. It
+// reports false if only such requests have joined: those nodes try the next coordinator themselves.
 func (d *Documents) demote(r *flight) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -219,7 +219,7 @@ func (d *Documents) demote(r *flight) bool {
 	return r.forwards
 }
 
-// joinDirect fetches from upstream through a direct refresh, which other nodes can join.
+// joinDirect fetches from upstream on this node, in a separate flight that other nodes can join.
 func (d *Documents) joinDirect(ctx context.Context, t target.Target, old store.Document, r *flight) error {
 	direct, _, err := d.refresh(ctx, cache.Request{Target: t, Mode: cache.Coordinate}, old)
 	switch {
@@ -243,7 +243,7 @@ func (d *Documents) receive(ctx context.Context, t target.Target, s *route.Suppl
 		return err
 	}
 	r.source, r.stale = s.Source, s.Object.Stale
-	if s.Object.Age == 0 && (s.Object.Stale || s.Object.TTL == shortTTL) { // resolved among the available versions
+	if s.Object.Age == 0 && (s.Object.Stale || s.Object.TTL == shortTTL) { // that node computed the response from cached and archived versions
 		r.doc = store.Document{Body: doc.Body}
 		return nil
 	}

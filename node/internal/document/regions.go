@@ -57,8 +57,8 @@ func (d *Documents) fromOtherNode(ctx context.Context, t target.Target, doc stor
 	return d.save(ctx, t, store.Document{Body: body, Fetched: time.Now().Add(-age)})
 }
 
-// locate adds the files on other nodes until the given files of all versions are available. It reports
-// false if some are still missing and a node that is up did not respond.
+// locate adds other nodes' files to f until each of versions has the given files. It reports false
+// if some are still missing and a node that is up did not respond.
 func (f *facts) locate(ctx context.Context, versions []string, files resolve.Files) bool {
 	available := f.available()
 	enough := func(theirs resolve.Inventory) bool {

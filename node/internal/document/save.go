@@ -13,7 +13,7 @@ import (
 )
 
 // save stores doc, unless there is a newer one, and returns the resulting document. A list also
-// gets the imported versions and deleted tags that the cluster still has.
+// gets the versions that upstream lacks but the cluster has, such as imports and deleted git tags.
 func (d *Documents) save(ctx context.Context, t target.Target, doc store.Document) store.Document {
 	for {
 		old, err := d.Store.Document(t.String())
@@ -28,13 +28,13 @@ func (d *Documents) save(ctx context.Context, t target.Target, doc store.Documen
 		switch {
 		case err == nil:
 			return saved
-		case errors.Is(err, work.ErrTimeout): // clients do not wait for the disk
+		case errors.Is(err, work.ErrTimeout): // the write is slow; serve the document without waiting for it
 			return merged
 		}
 	}
 }
 
-// merge returns the newer document, with retained versions added to a list. old may be zero.
+// merge returns the newer of old, which may be zero, and doc. A list keeps its cached versions.
 func (d *Documents) merge(ctx context.Context, t target.Target, old, doc store.Document) store.Document {
 	if old.Fetched.After(doc.Fetched) && !old.Fetched.After(time.Now()) { // a future time means that the clock was set back
 		old, doc = doc, old

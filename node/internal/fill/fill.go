@@ -31,7 +31,7 @@ import (
 
 const (
 	timeout = 30 * time.Minute // for one fill: 500 MiB at 300 KiB/s
-	// maxAttempts limits the fills per request, in case the object keeps being evicted first.
+	// maxAttempts limits the fills per request, in case the object is evicted before it is read.
 	maxAttempts         = 3
 	maxRemotePrefetches = 64
 )
@@ -51,7 +51,7 @@ type Config struct {
 	Database *sumdb.DB               // verifies public modules; optional
 	Copier   Copier                  // if set, a fill completes only after replication
 	Purged   func(name string) error // returns an error if name is purged
-	Verified func(m module.Version)  // optional; called for each zip before callers have all of it; must not block
+	Verified func(m module.Version)  // optional; called when a zip is verified, before clients get its last bytes; must not block
 	Spool    int64                   // bytes of memory for zips that cannot be written to disk
 	// CheckPrefetchSpace returns an error if the disk has no room for a prefetch of size bytes.
 	CheckPrefetchSpace func(size int64) error
@@ -137,7 +137,7 @@ func (f *Fills) join(ctx context.Context, req cache.Request) (running *flight, s
 }
 
 // findRunning returns the running fill for req's target, or nil. A fill that began before the
-// latest refresh order and has no source yet is ignored, but continues for its current followers.
+// latest refresh command and has no source yet is ignored, but continues for its current requests.
 func (f *Fills) findRunning(req cache.Request) *flight {
 	if order := f.Jobs.Orders.Latest(req.Target.Path); order.Number > 0 {
 		f.flights.outdate(req.Target.String(), order.Given)
@@ -156,8 +156,8 @@ func (f *Fills) run(t target.Target, fl *flight) {
 		fl.dequeue()
 		f.Jobs.Metrics.Ahead(ctx, t.Kind, err)
 	}
-	// Remove the flight first, so that the followers that finish wakes cannot join it again. Any
-	// 404 has been cached by now, so it cannot override a list that they request next.
+	// Remove the flight before waking its requests, so that they cannot join it again. Any 404 has
+	// been cached by now, so a version list that they request next can clear it.
 	f.flights.remove(fl)
 	fl.finish(o, err)
 	spans.End(span, err)
@@ -185,9 +185,9 @@ func (f *Fills) fill(ctx context.Context, t target.Target, fl *flight, o *local.
 	})
 }
 
-// trySources passes one source after another to use, until it succeeds or a failure is final. use
-// may have consumed part of a source that then failed. If this node becomes the coordinator while
-// another of its fills is fetching t from upstream, trySources returns that fill instead.
+// trySources passes one source after another to the use callback, until it succeeds or a failure is
+// final. use may have consumed part of a source that then failed. If this node becomes the
+// coordinator while another of its fills fetches t from upstream, trySources returns that fill.
 func (f *Fills) trySources(ctx context.Context, t target.Target, fl *flight, use func(*route.Supply) error) (other *flight, err error) {
 	if done, err := f.Routes.Region(ctx, t, use); done {
 		return nil, err
@@ -285,16 +285,16 @@ func (f *Fills) fetchFromBundle(ctx context.Context, t target.Target, use func(*
 	return f.fetchUpstream(ctx, t, h1, use)
 }
 
-// startLookup queries the checksum database during the download; check reuses the result.
+// startLookup queries the checksum database in the background, so that f.check need not wait.
 func (f *Fills) startLookup(ctx context.Context, t target.Target) {
 	if db := f.database(t); db != nil && t.Kind != target.Info {
 		f.Jobs.GoSubtask(ctx, t, func() error { _, err := db.Lookup(ctx, t.Module()); return err })
-		// Clients may have a newer tree head than the record's, and request its tiles first.
+		// Also fetch the latest tree head, whose tiles clients may request before the record's.
 		f.Jobs.GoSubtask(ctx, t, func() error { _, err := db.Latest(ctx); return err })
 	}
 }
 
-// fetchUpstream passes upstream's t to use. Unless h1 is empty, the content must have that hash.
+// fetchUpstream fetches t from upstream and calls use. A non-empty h1 is the required hash.
 func (f *Fills) fetchUpstream(ctx context.Context, t target.Target, h1 string, use func(*route.Supply) error) error {
 	resp, err := f.Routes.Upstream.Fetch(ctx, t, upstream.Validators{})
 	if err != nil {
@@ -344,8 +344,8 @@ func (f *Fills) Vet(ctx context.Context, t target.Target, h1 string) (confirmed 
 	return err == nil, err
 }
 
-// isDuplicate reports whether t was stored during this fill, for example by a concurrent direct or
-// forwarded fill. The first copy is kept, because other nodes may already have its digest.
+// isDuplicate reports whether t was stored during this fill, for example by a concurrent fill of
+// the same object. The first copy is kept, because other nodes may already have its digest.
 func (f *Fills) isDuplicate(ctx context.Context, t target.Target) bool {
 	if f.Routes.Peers == nil || !f.Files.Has(ctx, t) {
 		return false
@@ -368,7 +368,7 @@ func (f *Fills) replicate(ctx context.Context, t target.Target, fl *flight) {
 // JoinUnreplicated serves req from a running fill if there is a Copier, because a stored object may
 // not be replicated yet. It returns nil, nil if the caller should read the disk instead.
 func (f *Fills) JoinUnreplicated(ctx context.Context, req cache.Request) (*cache.Object, error) {
-	if f.Copier == nil || req.Mode == cache.Peek && req.Hops > 0 { // let the replica read its copy
+	if f.Copier == nil || req.Mode == cache.Peek && req.Hops > 0 { // the fill is waiting for the replica, so the replica's pull must read from the disk
 		return nil, nil //nolint:nilnil // documented result
 	}
 	running := f.findRunning(req)

@@ -31,7 +31,7 @@ type flights struct {
 	queuedGauge prometheus.Gauge // exports queued
 	mu          sync.Mutex
 	running     map[flightKey]*flight
-	// outdated fills still run but accept no new followers. A purge must end them too.
+	// outdated fills still run, but new requests cannot join them. A purge must end them too.
 	outdated []*flight
 }
 
@@ -47,8 +47,8 @@ func (fs *flights) join(req cache.Request) *flight {
 	return fs.findFor(req)
 }
 
-// findFor is join with fs.mu held. A request from another node joins only a direct fill. Otherwise,
-// two nodes that each consider the other to be the coordinator would deadlock.
+// findFor is join with fs.mu held. A request from another node joins only a fill that fetches from
+// upstream. Otherwise two nodes that each consider the other the coordinator would deadlock.
 func (fs *flights) findFor(req cache.Request) *flight {
 	f := fs.find(req.Target.String(), req.Mode == cache.Coordinate)
 	if f != nil && route.MayForward(req) {
@@ -65,7 +65,7 @@ func (fs *flights) find(name string, directOnly bool) *flight {
 	return f
 }
 
-// outdate closes to new requests the fills of name that began earlier and have no source yet.
+// outdate stops requests from joining the fills of name that predate before and have no source.
 func (fs *flights) outdate(name string, before time.Time) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
@@ -78,7 +78,7 @@ func (fs *flights) outdate(name string, before time.Time) {
 	}
 }
 
-// start returns a running fill as join does, or creates one that tries the coordinator first. If
+// start returns a running fill as join does, or creates one whose first coordinator is first. If
 // started is true, the caller must run the fill in f.ctx and then call remove.
 func (fs *flights) start(ctx context.Context, req cache.Request, first route.Coordinator) (f *flight, started bool, err error) {
 	name := req.Target.String()
@@ -100,7 +100,7 @@ func (fs *flights) start(ctx context.Context, req cache.Request, first route.Coo
 	return f, true, nil
 }
 
-// promote makes f the direct fill for its object, or returns the other fill that already is.
+// promote marks f as the fill that fetches its object from upstream, or returns the one that does.
 func (fs *flights) promote(f *flight) (other *flight) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
@@ -119,8 +119,8 @@ func (fs *flights) promote(f *flight) (other *flight) {
 	return nil
 }
 
-// demote prepares f for forwarding, after which requests from nodes no longer join it. It reports
-// false if only such requests have joined, because their senders fail over themselves.
+// demote prepares f for forwarding, after which requests from other nodes cannot join it. It
+// reports false if only such requests have joined: those nodes try the next coordinator themselves.
 func (fs *flights) demote(f *flight) bool {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
@@ -155,9 +155,9 @@ func (fs *flights) remove(f *flight) {
 // end it in any state. If a later source has different content, the flight starts a new generation
 // with a new pending file.
 type flight struct {
-	flightKey // direct is guarded by flights.mu
+	flightKey // flightKey.direct is guarded by flights.mu
 
-	forwards bool // a request that may be forwarded has joined; guarded by flights.mu
+	forwards bool // a request that may be forwarded to another node has joined; guarded by flights.mu
 
 	began  time.Time
 	first  route.Coordinator // the coordinator to try first
@@ -192,7 +192,7 @@ type state struct {
 	proof          store.Proof   // valid once verified or done is set
 	single         bool          // replication to a second node failed
 	next           *flight       // if set, followers continue with this flight
-	nextGeneration int           // the generation of next that was compared with pending
+	nextGeneration int           // the generation of next whose content was compared with this flight's pending file
 	done           bool          // the fill has succeeded or failed
 	err            error
 	changed        chan struct{} // closed when this snapshot becomes outdated
@@ -222,7 +222,7 @@ func (f *flight) update(apply func()) {
 	f.changed = make(chan struct{})
 }
 
-// finish ends the flight with err, o or, if o is empty, the zip. Later calls have no effect.
+// finish sets the result once: err, or else o, which is empty for a zip. Later calls do nothing.
 func (f *flight) finish(o local.Small, err error) {
 	f.update(func() {
 		if f.done {
@@ -291,7 +291,7 @@ func (f *Fills) Running() int {
 	return len(f.flights.running)
 }
 
-// Followers returns how many requests follow the fill of name, and whether there is such a fill.
+// Followers returns how many requests are using the fill of name, and whether there is one.
 func (f *Fills) Followers(name string) (int, bool) {
 	f.flights.mu.Lock()
 	running := f.flights.find(name, false)

@@ -43,7 +43,7 @@ func (f *Fills) follow(ctx context.Context, fl *flight, req cache.Request, start
 				obj.Source, obj.Single = source, s.single
 			}
 			return obj, err
-		case s.readable() > 0 && !req.Whole: // until then, a change of source does not affect the caller
+		case s.readable() > 0 && !req.Whole: // wait for readable bytes, so that until then a change of source does not affect the caller
 			if obj := f.openStreaming(ctx, fl, &s, req.Target, source); obj != nil {
 				return obj, nil
 			}

@@ -47,9 +47,9 @@ func (i *Inspector) Use(dbs []*sumdb.DB, private string) {
 	}
 }
 
-// Inspect validates f as the object with the given name and returns its proof, or an error if it
-// must not be served. A failed checksum database lookup does not reject the file: it may be the
-// last copy, and zips contain their own checksums.
+// Inspect validates f as the object with the given name and returns its hash and verification
+// status, or an error if it must not be served. An unavailable checksum database does not reject
+// the file: it may be the last copy, and zips contain their own checksums.
 func (i *Inspector) Inspect(name string, f *os.File) (store.Proof, error) {
 	t, err := target.Parse(name)
 	if err != nil {

@@ -9,8 +9,8 @@ import (
 	"github.com/ringmod/ringmod/node/verify"
 )
 
-// A zero timeout simulates a large zip on a slow machine. It may apply only to the checksum
-// database lookup.
+// A zero timeout simulates a large zip on a slow machine. The timeout must limit only the checksum
+// database lookup, not the hashing of the zip.
 func TestInspectTimeoutDoesNotRejectAValidZip(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "v1.0.0.zip")

@@ -38,7 +38,7 @@ func newSpoolMemory(limit int64) *spoolMemory {
 	return &spoolMemory{limit: limit, budget: semaphore.NewWeighted(limit), unstored: unstoredZips{zips: map[string]*flight{}}}
 }
 
-// acquire reserves size bytes. If they are not free, it releases the unstored zips and waits.
+// acquire reserves size bytes. If they are not free, it drops the zips kept in memory and waits.
 func (m *spoolMemory) acquire(ctx context.Context, size int64) error {
 	if m.budget.TryAcquire(size) {
 		return nil

@@ -30,7 +30,7 @@ type zipFill struct {
 	target  target.Target
 	flight  *flight
 	area    local.Area // destination
-	replica bool       // a copy from another node, which has no followers
+	replica bool       // the zip is being copied from another node for storage only, so no request reads it
 	replace bool       // overwrite an existing copy
 
 	pending  store.Pending    // nil until a source has responded
@@ -64,8 +64,8 @@ func (z *zipFill) cleanup() {
 	}
 }
 
-// handOver moves the followers to direct, another fill of this node for the same zip. If its
-// content differs from the bytes written so far, followers that are already reading fail.
+// handOver moves the waiting requests to direct, this node's fill of the same zip from upstream. If
+// its content differs from the bytes written so far, requests that are already reading fail.
 func (z *zipFill) handOver(ctx context.Context, direct *flight) error {
 	generation := max(1, direct.snapshot().generation) // generation 0 means that direct has no content yet
 	if z.written > 0 {
@@ -145,7 +145,7 @@ func (z *zipFill) switchFile(ctx context.Context, keep, size int64, writeErr err
 			file, writeErr = z.prepare(next, keep, size)
 		}
 	}
-	if writeErr != nil && gate.IsPrefetch(ctx) { // spool memory is reserved for clients
+	if writeErr != nil && gate.IsPrefetch(ctx) { // the memory buffer is reserved for zips that a client is waiting for
 		return fault.NoPrefetchSpace(writeErr)
 	}
 	if writeErr != nil && (inMemory || !z.maySpool(ctx, writeErr)) {
@@ -176,7 +176,7 @@ func (z *zipFill) switchFile(ctx context.Context, keep, size int64, writeErr err
 	return nil
 }
 
-// create creates a pending file. Except for a replica, it times out to spare clients a hung disk.
+// create creates a pending file. It times out on a hung disk, unless z.replica is set.
 func (z *zipFill) create() (store.Pending, error) {
 	create := func() (store.Pending, error) { return z.area.Create(z.target.String()) }
 	if z.replica {
@@ -299,8 +299,8 @@ func bufferSize(size int64) int64 {
 	return min(size+1, copyBuffer)
 }
 
-// prove returns the zip's proof. It trusts the hash from another node if that node verified it or
-// no checksum database covers the zip. Otherwise it computes and checks the hash.
+// prove returns the zip's hash and verification status. It trusts another node's hash if that node
+// verified it or no checksum database covers the zip. Otherwise it computes and checks the hash.
 func (z *zipFill) prove(ctx context.Context, s *route.Supply) (store.Proof, error) {
 	if s.Object != nil {
 		if p := ProofOf(s.Object); p.H1 != "" && (p.Verified || z.fills.database(z.target) == nil) {
@@ -325,7 +325,7 @@ func (z *zipFill) markForRecovery(ctx context.Context, p store.Proof) {
 		return
 	}
 	_, err := work.Within(store.Patience, func() (any, error) { return nil, store.Survive(pending, p) }, func(any, error) {})
-	if errors.Is(err, errors.ErrUnsupported) { // a store wrapper lacks Unwrap
+	if errors.Is(err, errors.ErrUnsupported) { // the store is wrapped by a type that has no Unwrap method
 		z.fills.Log.WarnContext(ctx, "crash recovery is unavailable for this zip", "key", z.target.String(), "err", err)
 	} else if err != nil {
 		z.fills.Log.DebugContext(ctx, "failed to write crash recovery record for zip", "key", z.target.String(), "err", err)

@@ -28,7 +28,7 @@ func demandOf(ctx context.Context) context.Context {
 func IsPrefetch(ctx context.Context) bool { return demandOf(ctx) != nil }
 
 // ClientWaiting returns a channel that is closed when a client starts waiting for the prefetch of
-// ctx. It returns nil if a client is already waiting.
+// ctx. It returns nil if ctx is not a prefetch or a client is already waiting.
 func ClientWaiting(ctx context.Context) <-chan struct{} {
 	if w := demandOf(ctx); w != nil {
 		return w.Done()
@@ -51,7 +51,7 @@ func WithClientTimeout(ctx context.Context, d time.Duration) (context.Context, c
 	return cancelAfterDemand(ctx, func(ctx context.Context) { _ = work.Sleep(ctx, d) })
 }
 
-// cancelAfterDemand returns a child of ctx that is canceled after a client waits and delay returns.
+// cancelAfterDemand returns a child of ctx. Once a client waits, it calls delay and cancels it.
 func cancelAfterDemand(ctx context.Context, delay func(context.Context)) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	w := demandOf(ctx)

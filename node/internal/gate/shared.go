@@ -6,7 +6,7 @@ import (
 )
 
 // SharedWork tracks the priority of named operations that several callers share. An operation is a
-// prefetch until a client waits for any of its callers. The zero value is ready to use.
+// prefetch only as long as all of its callers are prefetches. The zero value is ready to use.
 type SharedWork struct {
 	mu   sync.Mutex
 	work map[string]*operation

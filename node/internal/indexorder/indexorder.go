@@ -1,12 +1,12 @@
-// Package indexorder stores the module index: module versions, ordered by when the cluster first had them.
+// Package indexorder stores the module index: module versions in order of first caching.
 //
 // It uses two tables. Times are 8 bytes, big-endian:
 //
 //	first: version → time
 //	order: time version → empty
 //
-// A row of order is valid only if first has the same time, so a corrupt or stale row never lists a
-// version twice.
+// A row of the table "order" is valid only if the table "first" has the same time, so a corrupt or
+// stale row never lists a version twice.
 package indexorder
 
 import (

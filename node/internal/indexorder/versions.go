@@ -9,7 +9,7 @@ import (
 // versionsPage is the number of rows that Versions reads per scan. Most modules have fewer.
 const versionsPage = 32
 
-// Versions returns the indexed versions of a module, without its path.
+// Versions returns the indexed versions of the module path, without the "path@" prefix.
 func Versions(db table.DB, path string) (versions []string, err error) {
 	prefix := path + "@"
 	for from := prefix; strings.HasPrefix(from, prefix); {

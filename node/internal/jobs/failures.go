@@ -23,8 +23,8 @@ const (
 	maxAbsent   = 64 << 10 // entries; the oldest are evicted first
 )
 
-// maxFailures is the capacity of each history of failures, which are kept to explain failed builds.
-// It covers about an hour of errors in less than 2 MiB.
+// maxFailures limits each of the two histories of failures, which are kept to explain failed
+// builds. That is about an hour at one error per second, in less than 2 MiB.
 const maxFailures = 4096
 
 // failureCache holds recent failures. The negative cache is not persisted: its entries are
@@ -86,7 +86,7 @@ func (j *Jobs) RecordFailure(t target.Target, err error, requested time.Time) {
 }
 
 // CachedNotFound returns the cached 404 or 410 for t, with its remaining lifetime in RetryAfter. It
-// returns nil if there is none, or if it was requested before the module's latest refresh order.
+// returns nil if there is none, or if it predates the module's latest 'ringmod refresh' command.
 func (j *Jobs) CachedNotFound(t target.Target) error {
 	entry, _ := j.failures.negatives.Peek(t.String())
 	left := time.Until(entry.expires)
@@ -98,8 +98,8 @@ func (j *Jobs) CachedNotFound(t target.Target) error {
 	return &absence
 }
 
-// ClearNotFound removes t, and the files of its module's versions that exist, from the negative
-// cache. It iterates over the cache, because a list can have many thousands of versions.
+// ClearNotFound removes cached 404s and 410s for t and for the versions of its module for which
+// exists returns true. It iterates over the cache, because a list can have thousands of versions.
 func (j *Jobs) ClearNotFound(t target.Target, exists func(version string) bool) {
 	escaped, err := module.EscapePath(t.Path)
 	if err != nil {

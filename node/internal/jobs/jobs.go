@@ -30,7 +30,7 @@ const (
 // Jobs runs the fills and refreshes of one node.
 type Jobs struct {
 	Metrics *Metrics
-	Orders  *refresh.Orders // refresh orders, which invalidate cached responses
+	Orders  *refresh.Orders // 'ringmod refresh' commands, which invalidate cached responses
 	log     *slog.Logger
 
 	direct, forwards gate.Gate
@@ -165,7 +165,7 @@ type Slot struct {
 	leave  func() // nil if the slot is not held
 }
 
-// Switch waits to exchange s for a slot in the direct or the forwarding pool, unless it has one.
+// Switch moves s to the upstream pool (if direct) or the forwarding pool, waiting for a free slot.
 func (s *Slot) Switch(ctx context.Context, direct bool) (err error) {
 	if s.leave == nil || s.direct != direct {
 		s.release()
@@ -182,9 +182,9 @@ func (s *Slot) release() {
 	}
 }
 
-// acquireSlot waits for a slot. Direct jobs have their own pool; otherwise nodes could deadlock
-// with all their slots taken by fills that wait for each other. A prefetch waits until shutdown
-// begins, and QueueWait applies only once a client is waiting for it.
+// acquireSlot waits for a slot. Upstream fetches have their own pool; otherwise nodes could
+// deadlock with all their slots taken by fills that wait for each other. A prefetch waits until
+// shutdown begins, and QueueWait applies only once a client is waiting for it.
 func (j *Jobs) acquireSlot(ctx context.Context, kind target.Kind, direct bool) (leave func(), err error) {
 	slots := &j.forwards
 	if direct {

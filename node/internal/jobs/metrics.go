@@ -111,7 +111,7 @@ func (m *Metrics) observeFill(kind target.Kind, err error, took time.Duration) {
 	m.duration.WithLabelValues(kind.String()).Observe(took.Seconds())
 }
 
-// Ahead counts a completed prefetch. If ctx is done, a failure means abandonment and is ignored.
+// Ahead counts a completed prefetch. It does not count one that failed after ctx was canceled.
 func (m *Metrics) Ahead(ctx context.Context, kind target.Kind, err error) {
 	result := "failed"
 	switch reason := cache.ReasonOf(err); {

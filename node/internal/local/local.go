@@ -44,7 +44,7 @@ func (f *Files) IsPrivate(t target.Target) bool {
 	return t.Path != "" && module.MatchPrefixPatterns(f.Private, t.Path)
 }
 
-// Open returns t from the pending writes, the store or the hot area, or else fs.ErrNotExist.
+// Open returns t from the pending writes, the store or the hot copies, or else fs.ErrNotExist.
 func (f *Files) Open(ctx context.Context, t target.Target) (*cache.Object, error) {
 	if data, proof, ok := f.Writes.Pending(t.String()); ok {
 		return f.Object(t, Small{data, proof}, cache.Disk), nil
@@ -100,7 +100,7 @@ func ReadAll(obj *cache.Object) ([]byte, error) {
 	return io.ReadAll(obj.Body)
 }
 
-// Put stores o in an area.
+// Put stores o under name in the given area.
 func Put(to Area, name string, o Small) error {
 	p, err := to.Create(name)
 	if err != nil {

@@ -54,7 +54,7 @@ type WriteBehind struct {
 	batching     context.Context //nolint:containedctx // canceled by Wait to flush immediately
 	stirs        atomic.Int64    // number of calls to Stir
 	arrived      work.Signal     // an object was queued
-	dropped      work.Signal     // the journal contains a purged object
+	dropped      work.Signal     // signaled when Drop discards an object, which ends the batch and so removes its journal
 
 	mu      sync.Mutex
 	pending map[string]write
@@ -139,7 +139,7 @@ func (w *WriteBehind) flushNew() {
 	w.flush(journal, 0)
 }
 
-// flush collects and commits a batch, whose first journaled objects are already in journal.
+// flush collects and commits a batch. journaled is how many queued objects are already in journal.
 func (w *WriteBehind) flush(journal *store.Journal, journaled int) {
 	defer journal.End()
 	work.Each(context.Background(), writeBehindWorkers, w.collectBatch(journal, journaled), w.commit)
@@ -191,7 +191,7 @@ func (w *WriteBehind) queued(complete bool) ([]write, bool) {
 	return queue, complete
 }
 
-// Stir delays the current batch as a Put would, for activity such as a zip fill.
+// Stir postpones the commit of the current batch as a Put would, for activity such as a zip fill.
 func (w *WriteBehind) Stir() { w.stirs.Add(1) }
 
 // Pending returns an object that has been queued but not yet committed.

@@ -26,16 +26,16 @@ type Archive interface {
 	Text(ctx context.Context, t target.Target, since time.Time) []byte
 }
 
-// Authority is an Archive that distinguishes absent from unknown for every kind of file.
+// Authority extends Archive with reads that distinguish a missing file from a failure to read it.
 type Authority interface {
 	// ReadText is like Text, but reports errors as Open does.
 	ReadText(ctx context.Context, t target.Target, since time.Time, patient bool) ([]byte, error)
-	// Files returns the names of all files of a module's versions, as archived at since or later.
+	// Files returns the names of a module's archived files, from a listing no older than since.
 	Files(ctx context.Context, path string, since time.Time, patient bool) ([]string, error)
 	// Hash returns the hash that the archive requires for a go.mod or zip, or "" if there is none.
 	Hash(ctx context.Context, t target.Target) (string, error)
-	// Presence reports whether t is archived, according to the catalogs of all nodes. It does not
-	// contact the archive.
+	// Presence reports whether t is archived, according to the records (catalogs) that the nodes
+	// keep. It does not contact the archive.
 	Presence(ctx context.Context, t target.Target) ringmodv1.ArchivePresence
 	// Annotate adds this node's knowledge of the archive to h.
 	Annotate(t target.Target, h *ringmodv1.Holding)
@@ -80,13 +80,13 @@ func (r *Routes) startRead(ctx context.Context, t target.Target, read func(conte
 	return a
 }
 
-// ReadArchive makes a quick attempt to pass the archived t to use.
+// ReadArchive makes one quick attempt to read t from the archive, and calls use with its content.
 func (r *Routes) ReadArchive(ctx context.Context, t target.Target, use func(*Supply) error) *ArchiveRead {
 	return r.startRead(ctx, t, func(ctx context.Context, patient bool) (bool, error) { return r.useArchived(ctx, t, patient, use) })
 }
 
 // Retry repeats a read whose outcome is unknown, once and with longer timeouts, and returns Done.
-// With useCatalogs, it does not wait for an archive that is down if no node's catalog has the file.
+// With useCatalogs, it skips an archive that is down if no node has recorded the file as archived.
 func (a *ArchiveRead) Retry(ctx context.Context, useCatalogs bool) bool {
 	if a.Done || a.Err == nil || a.retried || a.damage() != nil || errors.Is(a.Err, ErrArchiveDown) && a.Absent(ctx, useCatalogs) {
 		return a.Done
@@ -96,7 +96,7 @@ func (a *ArchiveRead) Retry(ctx context.Context, useCatalogs bool) bool {
 	return a.Done
 }
 
-// Absent reports whether the archive, or with useCatalogs every node's catalog, confirms absence.
+// Absent reports whether the archive (or with useCatalogs, Authority.Presence) confirms absence.
 func (a *ArchiveRead) Absent(ctx context.Context, useCatalogs bool) bool {
 	return !a.Done && (a.Err == nil || useCatalogs && a.damage() == nil && a.catalogs(ctx) == ringmodv1.ArchivePresence_ARCHIVE_PRESENCE_ABSENT)
 }
@@ -143,7 +143,7 @@ func (r *Routes) ArchivedHash(ctx context.Context, t target.Target) (string, err
 	return "", nil
 }
 
-// useArchived passes the archived t to use, which verifies it like a file from upstream.
+// useArchived calls use with the archive's copy of t, which use verifies like an upstream file.
 func (r *Routes) useArchived(ctx context.Context, t target.Target, patient bool, use func(*Supply) error) (done bool, err error) {
 	obj, err := r.Archive.Open(ctx, t, patient)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -8,8 +8,8 @@ import (
 
 type lookupKey struct{}
 
-// WithLookup returns a context for proving the response to a checksum database lookup that came from
-// another node. That node has just fetched the tiles of the proof.
+// WithLookup returns a context for verifying a checksum database lookup whose response came from
+// another node. That node has just fetched the tiles of the proof, so it can supply them.
 func WithLookup(ctx context.Context, lookup target.Target) context.Context {
 	return context.WithValue(ctx, lookupKey{}, lookup)
 }

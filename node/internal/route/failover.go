@@ -27,7 +27,7 @@ const (
 // reachable.
 const maxFileTimeouts = 2
 
-// ErrStop is returned by the function passed to Failover.Run to end it with the previous failure.
+// ErrStop, if returned by the callback of Failover.Run, ends Run with the earlier failures' error.
 var ErrStop = errors.New("the request may not be forwarded")
 
 // failure classifies a coordinator's error by whether another coordinator could succeed.
@@ -66,7 +66,7 @@ func classify(ctx context.Context, c Coordinator, err error) failure {
 	return final
 }
 
-// isLocal reports whether err would end a fill whichever node supplied the bytes.
+// isLocal reports whether err is a local disk error or ctx is done, so no other source can help.
 func isLocal(ctx context.Context, err error) bool {
 	return errors.Is(err, fault.ErrDisk) || ctx.Err() != nil
 }
@@ -100,7 +100,7 @@ func (f Failover) candidates(t target.Target) []Coordinator {
 
 func isSelf(c Coordinator) bool { return c.Self }
 
-// Run calls try with first, and then with other coordinators until a result is final. If none is,
+// Run calls try for the coordinator first, and then for others until a result is final. If none is,
 // it returns the most informative error: an upstream failure, or else this node's own.
 //
 // The coordinators are listed again only after a route has failed, which changes their order. Nodes
@@ -152,7 +152,7 @@ type attempts struct {
 
 	fileFailed   bool
 	fileTimeouts int
-	timedOut     bool // an upstream request has already cost a timeout
+	timedOut     bool // an upstream request has already timed out
 	upstreamErr  *cache.Error
 	ownErr       error
 }
@@ -166,7 +166,7 @@ func (a *attempts) next() (Coordinator, bool) {
 			return Coordinator{}, false
 		case a.wasTried(c), failed == fileFailure:
 		case c.Failing && (hasFailed || a.timedOut):
-			// One attempt per region notices a route that has just recovered.
+			// Skip it. Such a node is tried only once per region, in case its route has recovered.
 		case a.checks[c.ID] != nil && !<-a.checks[c.ID], a.isDown(c):
 			a.tried, a.unresponsive = append(a.tried, c), append(a.unresponsive, c)
 			a.count()

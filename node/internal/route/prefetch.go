@@ -7,7 +7,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// Prefetch requests that c fetch t at low priority and waits for the result, unless the region
+// Prefetch makes coordinator c fetch t at low priority and waits for the result, unless the region
 // already has a copy. It does not fail over.
 func (r *Routes) Prefetch(ctx context.Context, t target.Target, c Coordinator) error {
 	if obj, err := r.Peers.Peek(ctx, t); err == nil {

@@ -44,13 +44,13 @@ type Peers interface {
 
 // formerHomes is an optional interface of Peers.
 type formerHomes interface {
-	// PeekFormerHomes is Peek in the other regions that may have fetched t earlier.
+	// PeekFormerHomes is like Peek, but searches the other regions that may have fetched t earlier.
 	PeekFormerHomes(ctx context.Context, t target.Target) (*cache.Object, error)
 }
 
 // mirrors is an optional interface of Peers.
 type mirrors interface {
-	// HasOtherMirror reports whether this region fetches from proxies that do not include source.
+	// HasOtherMirror reports whether this region uses upstream proxies, none of which is source.
 	HasOtherMirror(source string) bool
 }
 

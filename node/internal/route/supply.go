@@ -13,7 +13,7 @@ import (
 	"github.com/ringmod/ringmod/node/upstream"
 )
 
-// maxPeeks limits the copies that are tried when reading them fails.
+// maxPeeks limits how many other nodes' copies of an object are tried when reading them fails.
 const maxPeeks = 3
 
 // Origins of fills, for metrics.
@@ -47,7 +47,7 @@ func NodeSupply(obj *cache.Object) *Supply {
 	return &Supply{Source: obj.Source, Size: obj.Size, Body: obj.Body, Object: obj}
 }
 
-// Region passes copies from the region's other nodes to use. done is false if none was usable.
+// Region calls use with other nodes' copies of t in this region. done is false if none was usable.
 func (r *Routes) Region(ctx context.Context, t target.Target, use func(*Supply) error) (done bool, err error) {
 	if r.Peers == nil {
 		return false, nil
@@ -85,7 +85,7 @@ func (r *Routes) copies(ctx context.Context, t target.Target, peek peekFunc, sou
 	return false, nil
 }
 
-// Forward requests t from c, which is another node, and passes the response to use. After an
+// Forward requests t from c, which is another node, and calls use with the response. After an
 // error, use may have consumed part of it.
 func (r *Routes) Forward(ctx context.Context, t target.Target, c Coordinator, use func(*Supply) error) error {
 	mode := cache.Coordinate
@@ -109,8 +109,8 @@ func (r *Routes) Forward(ctx context.Context, t target.Target, c Coordinator, us
 	return r.use(t, fromHome, obj, use)
 }
 
-// use passes another node's object to use, and closes it. It returns a *cache.Error only if that
-// node sent one or the local disk failed.
+// use calls the callback with another node's object, and closes the object. It returns a
+// *cache.Error only if that node sent one or the local disk failed.
 func (r *Routes) use(t target.Target, origin string, obj *cache.Object, use func(*Supply) error) error {
 	defer obj.Body.Close()
 	s, body := NodeSupply(obj), &errorRecorder{Reader: obj.Body}
@@ -125,11 +125,11 @@ func (r *Routes) use(t target.Target, origin string, obj *cache.Object, use func
 	case body.err != nil:
 		return body.err
 	default:
-		return fmt.Errorf("invalid content: %v", err) //nolint:errorlint // the reason is not that node's response
+		return fmt.Errorf("invalid content: %v", err) //nolint:errorlint // a wrapped *cache.Error would be mistaken for that node's response
 	}
 }
 
-// errorRecorder keeps the error of a read, to distinguish a source's failure from its consumer's.
+// errorRecorder records a read error, to tell a failure of the source from one of the consumer.
 type errorRecorder struct {
 	io.Reader
 

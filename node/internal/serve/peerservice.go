@@ -24,12 +24,12 @@ type Purger interface {
 	Tombstones(req *ringmodv1.TombstonesRequest, stream grpc.ServerStreamingServer[ringmodv1.TombstonesResponse]) error
 }
 
-// Invalidator receives refresh orders. Errors are *cache.Error.
+// Invalidator receives 'ringmod refresh' commands from other nodes. Errors are *cache.Error.
 type Invalidator interface {
 	Outdate(ctx context.Context, req *ringmodv1.OutdateRequest) (*ringmodv1.OutdateResponse, error)
 }
 
-// HostExchanger shares upstream host states with other nodes. *polite.Keeper implements it.
+// HostExchanger shares the backoff state of upstream hosts. *polite.Keeper implements it.
 type HostExchanger interface {
 	Exchange(ctx context.Context, req *ringmodv1.HostsRequest) (*ringmodv1.HostsResponse, error)
 }

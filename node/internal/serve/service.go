@@ -40,7 +40,7 @@ type HotTracker interface {
 	// Sent records that size bytes of t are being sent. It returns the number of ranks over which
 	// callers may spread requests for t during the next minute, or 0 to use only the replicas.
 	Sent(t target.Target, size int64) int
-	// Lacks records a miss for t, which the caller spreads over that many ranks. It never blocks.
+	// Lacks records a miss for t, whose requests are spread over ranks nodes. It never blocks.
 	Lacks(t target.Target, ranks int)
 }
 
@@ -122,7 +122,7 @@ func (s *service) Get(req *ringmodv1.GetRequest, stream grpc.ServerStreamingServ
 		return err
 	}
 	defer obj.Body.Close()
-	if parsed.Ahead && parsed.Target.Kind == target.Zip { // a prefetched zip stays on the node
+	if parsed.Ahead && parsed.Target.Kind == target.Zip { // the caller of a prefetch needs only the header, not the zip's bytes
 		return out.header(headerOf(obj, parsed.Target.Kind), false)
 	}
 	if s.cfg.Heat != nil && parsed.Mode != cache.Peek {
@@ -135,7 +135,7 @@ func (s *service) Get(req *ringmodv1.GetRequest, stream grpc.ServerStreamingServ
 	return err
 }
 
-// reportHotMiss reports a miss for an object that the caller is spreading over spare ranks.
+// reportHotMiss notifies Heat of a miss for an object that the caller spreads over extra nodes.
 func (s *service) reportHotMiss(parsed cache.Request, req *ringmodv1.GetRequest, err error) {
 	if s.cfg.Heat != nil && req.GetFanout() > 0 && parsed.Mode == cache.OnlyIfCached && cache.ReasonOf(err) == cache.NotCached {
 		s.cfg.Heat.Lacks(parsed.Target, int(req.GetFanout()))
@@ -222,7 +222,7 @@ func parseGet(req *ringmodv1.GetRequest) (cache.Request, error) {
 	return cache.Request{
 		Target: t, Mode: modeOf(req.GetMode()), Hops: wire.MaxHops - int(req.GetHops()), Refresh: req.GetRefresh(), Ahead: req.GetAhead(),
 		Scope: scopeOf(req.GetScope()),
-		// An object that is being filled has no digest to compare yet.
+		// A request for a specific SHA-256 must wait, because an unfinished fill has no digest yet.
 		Whole: req.GetWhole() || len(req.GetWantSha256()) > 0,
 	}, nil
 }

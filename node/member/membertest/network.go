@@ -1,11 +1,11 @@
 // Package membertest provides an in-memory gossip network for tests. It works inside
 // testing/synctest: nothing stays blocked once the transports are shut down.
 //
-// A packet arrives after the configured delay, or is dropped by random loss, a partition, a
-// missing listener or a full receive queue (1024 packets). Streams are reliable, but a partition
-// that hits bytes in flight stalls that direction permanently, until the reader's deadline. A dial
-// needs both directions. It is refused immediately if the transport was shut down, and times out
-// if none ever existed or a partition is in between.
+// A packet arrives after the configured delay, or is dropped by random loss, a blocked link, a
+// missing listener or a full receive queue (1024 packets). Streams are reliable, but a write to a
+// blocked link stalls that direction permanently, so reads time out. A dial is refused immediately
+// if the transport at the address was shut down, and times out if there never was one or the link
+// is blocked in either direction.
 package membertest
 
 import (

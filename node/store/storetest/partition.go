@@ -12,8 +12,8 @@ import (
 )
 
 // Place is the store.Place that stores under test must use. It assigns a name that starts with
-// "in/" to the partition given by its last digit. Content is fixed except in partition 7. Other
-// names have no partition.
+// "in/" to the partition given by its last digit; other names have no partition. Copies of an
+// object must have identical content (fixed is true), except in partition 7.
 func Place(name string) (partition int, fixed bool) {
 	if !strings.HasPrefix(name, "in/") {
 		return -1, false
@@ -28,8 +28,8 @@ type partitionedStore interface {
 	Keys(ctx context.Context, partition int, after store.Key, most int) ([]store.Key, error)
 }
 
-// testSums applies random writes and compares the sums and keys with those of a Mem that holds only
-// the final state.
+// testSums applies random writes and removals, and checks that the partition sums and keys equal
+// those of a new Mem that is given only the resulting objects.
 func testSums(t *testing.T, s store.Store) {
 	ps, ok := s.(partitionedStore)
 	if !ok {

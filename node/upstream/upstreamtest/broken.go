@@ -12,7 +12,7 @@ import (
 )
 
 // BrokenServer is a server that fails below the HTTP layer. Clients must connect to URL using Dial.
-// Text is a substring of a helpful error message.
+// Text is a substring that a client's error message for this failure should contain.
 type BrokenServer struct {
 	Name string
 	URL  string
@@ -68,7 +68,7 @@ func refusedAddr(t testing.TB) string {
 	t.Helper()
 	l := listen(t)
 	t.Cleanup(func() { _ = l.Close() })
-	// The client end of an open connection refuses connections, and no listener can take its port.
+	// The local port of an open connection refuses new connections, and no listener can take it.
 	conn, err := (&net.Dialer{}).DialContext(t.Context(), "tcp", l.Addr().String())
 	if err != nil {
 		t.Fatal(err)

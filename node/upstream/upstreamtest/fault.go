@@ -23,7 +23,7 @@ type Fault struct {
 	Status      int         // if zero, the normal status, or 200 if Body is set
 	Body        string      // replaces the body; if empty and Status is set, the status text
 	ContentType string      // if empty and Status or Body is set, "text/plain; charset=utf-8"
-	Header      http.Header // overrides response headers; an empty list deletes one
+	Header      http.Header // overrides response headers; a key with no values deletes that header
 	NoRange     bool        // ignore Range and If-Range, and always send the whole file
 	NoETag      bool        // omit ETag and Last-Modified, and ignore conditional headers
 	Corrupt     func([]byte) []byte
@@ -46,7 +46,7 @@ type fault struct {
 }
 
 // Fault applies f to requests whose decoded path contains match; "" matches all. If several faults
-// match, only the earliest one that has not used up its Times applies.
+// match, only the first one added that has not reached its Times limit applies.
 func (s *Server) Fault(match string, f Fault) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -70,7 +70,7 @@ func (s *Server) Release() {
 	s.released = make(chan struct{})
 }
 
-// takeFault returns the fault for path, or nil, and uses up one of its Times. s.mu must be held.
+// takeFault returns the fault for path, or nil, and counts one use of it. s.mu must be held.
 func (s *Server) takeFault(path string) *fault {
 	for _, f := range s.faults {
 		if !strings.Contains(path, f.match) || f.Times > 0 && f.remaining == 0 {

@@ -13,8 +13,8 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// TestLargestNodeMetaFitsMemberlistLimit checks that the largest NodeMeta fits in memberlist's limit of 512 bytes. The
-// string lengths are the limits that Member documents.
+// NodeMeta is gossiped by memberlist, which allows at most 512 bytes. The string lengths are the
+// maximums documented in the Member message.
 func TestLargestNodeMetaFitsMemberlistLimit(t *testing.T) {
 	t.Parallel()
 	limits := map[protoreflect.Name]int{"id": 64, "region": 32, "zone": 32, "grpc_address": 128}
@@ -61,8 +61,8 @@ func largest(t *testing.T, field protoreflect.FieldDescriptor, limits map[protor
 	}
 }
 
-// TestWireReasonsMatchCacheReasons checks that the wire enum matches cache.Reason. Wire values are one
-// higher, because 0 means unspecified.
+// The protobuf Reason enum must match cache.Reason. Its values are one higher, because 0 means
+// unspecified.
 func TestWireReasonsMatchCacheReasons(t *testing.T) {
 	t.Parallel()
 	for number, name := range ringmodv1.Reason_name {

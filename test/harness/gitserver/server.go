@@ -24,8 +24,8 @@ import (
 // Server is a fake git host. Its methods are safe for concurrent use.
 type Server struct {
 	CAFile string // path of the PEM certificate that clients must trust
-	// Manner selects the response to unauthenticated requests for guarded paths. Set it before the
-	// first request.
+	// Manner selects the response to unauthenticated requests for paths protected by
+	// [Server.Guard]. Set it before the first request.
 	Manner Manner
 	Robots string // optional content of robots.txt; set it before the first request
 
@@ -139,8 +139,8 @@ func (s *Server) Guard(prefix, login, password string) {
 	s.guards[prefix] = login + ":" + password
 }
 
-// Move redirects requests whose host and path start with prefix, replacing the prefix with the URL
-// to.
+// Move redirects requests whose host and path start with prefix. The redirect points to the given
+// URL, followed by the rest of the path.
 func (s *Server) Move(prefix, to string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -324,7 +324,8 @@ func (s *Server) Repo(root string) *Repo {
 	return r
 }
 
-// Name makes ?go-get=1 discovery for module point to the repository repo, as a vanity host does.
+// Name makes ?go-get=1 requests for the given module path return repo as its repository, as a
+// vanity host does.
 func (s *Server) Name(module, repo string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

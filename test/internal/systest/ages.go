@@ -15,8 +15,9 @@ import (
 	"github.com/ringmod/ringmod/test/harness"
 )
 
-// LogVersions adds versions, given as escaped MODULE@VERSION, to fake's checksum database, which must
-// not stay empty. It returns an observation that dates all records so far at the given time.
+// LogVersions adds versions, given as escaped MODULE@VERSION, to fake's checksum database. It
+// returns an observation that all of the database's records existed at time at. There must be at
+// least one record.
 func LogVersions(t *testing.T, fake *upstreamtest.Server, at time.Time, versions ...string) *ringmodv1.TreeObservation {
 	t.Helper()
 	get := func(name string) string {
@@ -37,7 +38,8 @@ func LogVersions(t *testing.T, fake *upstreamtest.Server, at time.Time, versions
 	return &ringmodv1.TreeObservation{Key: fake.SumdbKey(), Size: uint64(tree.N), Time: timestamppb.New(at)}
 }
 
-// ImportTrees gives a node observations of a checksum database, as a bundle would.
+// ImportTrees sends a node dated checksum database trees, from which it derives the ages of
+// versions.
 func ImportTrees(t *testing.T, node *harness.Process, trees ...*ringmodv1.TreeObservation) {
 	t.Helper()
 	req := &ringmodv1.ImportAgesRequest{Evidence: &ringmodv1.AgeEvidence{Trees: trees}}

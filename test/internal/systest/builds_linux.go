@@ -14,7 +14,7 @@ import (
 	"github.com/ringmod/ringmod/test/wan"
 )
 
-// Latencies of [StartDistantRegions], in one direction.
+// One-way latencies in a [DistantRegions] cluster.
 const (
 	regionDelay   = 75 * time.Millisecond
 	upstreamDelay = 5 * time.Millisecond
@@ -28,7 +28,8 @@ type DistantRegions struct {
 	upstream *wan.Site
 }
 
-// StartDistantRegions starts the cluster with a binary, or with this work tree's if program is empty.
+// StartDistantRegions starts a [DistantRegions] cluster. program is the path of the ringmod binary;
+// if it is empty, the binary is built from this source tree.
 func StartDistantRegions(t *testing.T, program string) *DistantRegions {
 	t.Helper()
 	const regions = 3
@@ -58,8 +59,8 @@ func (w *DistantRegions) BlockUpstream(t *testing.T, region int, cut wan.Cut) (r
 	}
 }
 
-// Builds runs the go command continuously in every region. Each run resolves, downloads and verifies
-// new modules, one of which the other regions request too. A failed run fails the test.
+// Builds runs "go get" continuously in every region. Each run resolves, downloads and verifies
+// three new modules, one of which the other regions request too. A failed run fails the test.
 type Builds struct {
 	builders []*builder
 	stopping atomic.Bool
@@ -120,7 +121,8 @@ func (b *builder) get(site *wan.Site, g harness.Go, queries ...string) error {
 	})
 }
 
-// More waits until every region has started and finished n more runs. It ends the test if it has failed.
+// More waits until every region has started and finished n more runs. If the test has failed by
+// then, More calls t.FailNow.
 func (b *Builds) More(t *testing.T, n int64) {
 	t.Helper()
 	var want []int64

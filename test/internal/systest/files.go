@@ -71,7 +71,8 @@ func FilesBelow(t *testing.T, dir string) []string {
 // PublishToken is the token in [TokenFile] that may publish under example.com.
 const PublishToken = "publisher-Zk3uVq8w"
 
-// TokenFile writes a file for --auth-file in which one token may publish.
+// TokenFile writes a file for --auth-file and returns its path. Anyone may read, and [PublishToken]
+// may publish.
 func TokenFile(t *testing.T) string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "tokens")

@@ -18,7 +18,7 @@ import (
 	"github.com/ringmod/ringmod/test/harness"
 )
 
-// MaxFailures limits how many failed requests a [Load] describes.
+// MaxFailures is the maximum number of failed requests that a test's error message lists.
 const MaxFailures = 10
 
 // Objects maps each target to the SHA-256 hash of its content.
@@ -44,7 +44,7 @@ func Place(t *testing.T, c *harness.Cluster, fake *upstreamtest.Server, all []up
 	return ObjectsOf(fake, all)
 }
 
-// ObjectsOf returns the modules' .info, .mod and .zip files.
+// ObjectsOf returns the hashes of the modules' .info, .mod and .zip files.
 func ObjectsOf(fake *upstreamtest.Server, all []upstreamtest.Module) Objects {
 	objects := Objects{}
 	for _, m := range all {
@@ -76,7 +76,7 @@ type Request struct {
 // Chooser selects a client's next target and its expected hash.
 type Chooser func(*rand.Rand) (name string, want [32]byte)
 
-// Any selects objects at random.
+// Any returns a [Chooser] that selects one of the objects at random.
 func (o Objects) Any() Chooser {
 	names := slices.Sorted(maps.Keys(o))
 	return func(random *rand.Rand) (string, [32]byte) {
@@ -191,7 +191,8 @@ func ReadConcurrently(t *testing.T, gateway *harness.Process, objects Objects) {
 	readers.Wait()
 }
 
-// WantFetchedOnce checks that upstream received one request for each object, plus at most one for each of the [Stalls].
+// WantFetchedOnce checks that upstream received one request for each object. It tolerates one extra
+// request in total for each failover that [Stalls] counts.
 func WantFetchedOnce(t *testing.T, c *harness.Cluster, fake *upstreamtest.Server, objects Objects) {
 	t.Helper()
 	allowance := Stalls(c)

@@ -23,7 +23,7 @@ type Regions struct {
 	Ports    []uint16           // gRPC ports of the nodes
 }
 
-// RegionName returns the name of the region at a site.
+// RegionName returns the name of the region at the site with the given index.
 func RegionName(site int) string { return fmt.Sprintf("r%d", site+1) }
 
 // StartRegions starts a multi-region cluster and waits for membership to converge.

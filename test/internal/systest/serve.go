@@ -11,8 +11,8 @@ import (
 	"github.com/ringmod/ringmod/test/harness"
 )
 
-// ShortTimeouts are upstream timeouts that a loaded machine can meet. Only tests of an unresponsive
-// upstream wait for them.
+// ShortTimeouts are upstream timeouts that are short but do not expire spuriously on a loaded
+// machine. Only tests of an unresponsive upstream wait for them.
 var ShortTimeouts = upstream.Timeouts{ //nolint:gochecknoglobals // never modified
 	Connect: 10 * time.Second, TLS: 10 * time.Second, Header: 10 * time.Second, Stall: 3 * time.Second, Retry: 500 * time.Millisecond,
 }
@@ -51,7 +51,7 @@ func StartCluster(t *testing.T, fake *upstreamtest.Server, nodes, gateways int, 
 	return c, front
 }
 
-// WantNoRefetch fails if there are any of these upstream requests.
+// WantNoRefetch fails the test unless requests, a list of upstream requests, is empty.
 func WantNoRefetch(t *testing.T, requests []string) {
 	t.Helper()
 	if len(requests) > 0 {
@@ -81,8 +81,9 @@ func ServeUnverified(t *testing.T, fake *upstreamtest.Server) *harness.Process {
 	return harness.Serve(t, "--data-dir", t.TempDir(), "--upstream", fake.URL, "--sumdb", "off", "--log-level", "error")
 }
 
-// Stalls counts takeovers, and failovers from nodes that stopped responding with their connections open.
-// In both cases the first node may have sent its upstream request already, so each may cost another.
+// Stalls returns the number of failovers from a coordinator, or from a node that stopped responding
+// with its connections open. Each may cause a duplicate upstream request, since the first node may
+// have sent one.
 func Stalls(c *harness.Cluster) (n int) {
 	for _, p := range c.Running() {
 		n += int(p.Metric("ringmod_fill_takeovers_total") + p.Metric(`ringmod_cluster_failovers_total{reason="silent"}`))

@@ -16,12 +16,14 @@ import (
 // other processes. go test runs one package per CPU, so this is also the number of tests per CPU.
 const shortParallel = "4"
 
-// graceScaleVariable multiplies the 0.3 s that a peer has to answer a health check (see package conns).
-// Tests share a few CPUs among dozens of processes, so with the real value, members fail over from healthy nodes.
-// The scaled value stays below wire.Silence, so the detector still is the first to notice a frozen node.
+// graceScaleVariable is the environment variable that multiplies a peer's 0.3 s health check
+// timeout (see package conns). Tests run dozens of processes on a few CPUs, so the real timeout
+// causes failovers from healthy nodes. The result must stay below wire.Silence, so that health
+// checks detect a frozen node first.
 const graceScaleVariable, graceScale = "RINGMODTEST_GRACE_SCALE", "8"
 
-// UseRealFailureDetector undoes the scaling of the failure detector for the processes that a sequential test starts.
+// UseRealFailureDetector restores the production health check timeout, which [Main] extends, for
+// the processes that the test starts. The test must not be parallel.
 func UseRealFailureDetector(t *testing.T) {
 	t.Helper()
 	t.Setenv(graceScaleVariable, "")
@@ -38,7 +40,7 @@ func Main(m *testing.M) {
 	if testing.Short() && !explicit {
 		_ = flag.Set("test.parallel", shortParallel)
 	}
-	_ = os.Setenv("RINGMOD_DISK_LIMIT", "2GiB") // keeps status independent of this machine's free space
+	_ = os.Setenv("RINGMOD_DISK_LIMIT", "2GiB") // keeps the output of "ringmod status" independent of this machine's free space
 	_ = os.Setenv(graceScaleVariable, graceScale)
 	var err error
 	if machineLock, err = os.Open(".."); err == nil {

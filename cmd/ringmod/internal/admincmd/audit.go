@@ -18,8 +18,8 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Audit prints the cached versions of modules (see [Modules]; all if empty) that were retagged or
-// deleted upstream. If now is true, the nodes check upstream first.
+// Audit prints the cached versions that were retagged or deleted upstream, for the given modules
+// (see [Modules]) or, if empty, for all. If now is true, the nodes check upstream first.
 func (c *Client) Audit(ctx context.Context, modules []string, now bool) error {
 	v := &auditView{json: c.JSON, now: now, out: c.Out, nodes: map[string]*ringmodv1.AuditResponse{}}
 	if now {
@@ -58,8 +58,8 @@ func Modules(args []string) ([]string, error) {
 	return modules, nil
 }
 
-// uncachedNotes returns a message for each module that is not cached or cannot be checked. all
-// reports whether modules is not empty and none of them is cached.
+// uncachedNotes returns a message for each module that is not cached or cannot be checked. The
+// result all is true if at least one module was given and none is cached.
 func (c *Client) uncachedNotes(ctx context.Context, modules []string) (lines []string, all bool, err error) {
 	lines = make([]string, len(modules))
 	var uncached atomic.Int32

@@ -53,7 +53,7 @@ func (c *Client) Check() error {
 	return nil
 }
 
-// Credentials loads the mTLS files. If none are set, it returns nil, which is valid for plaintext.
+// Credentials loads the mTLS files. If none are set, it returns nil, which selects plaintext.
 func (c *Client) Credentials() (*identity.Credentials, error) {
 	if c.PeerCert == "" {
 		return nil, nil //nolint:nilnil // nil credentials are valid
@@ -73,7 +73,7 @@ type Conn struct {
 	dialErr atomic.Pointer[error] // result of the latest dial, which gRPC reports only as text
 }
 
-// Dial returns a connection that is established by its first call.
+// Dial returns a connection to a member. It does not connect until the first RPC.
 func (c *Client) Dial() (*Conn, error) {
 	creds, err := c.Credentials()
 	if err != nil {
@@ -171,7 +171,7 @@ func watch[Req, R any](ctx context.Context, c *Client, call method[Req, grpc.Ser
 	}
 }
 
-// marshal returns JSON that is not stable, because protojson deliberately varies its white space.
+// marshal encodes m as JSON. Its white space is unstable, because protojson varies it on purpose.
 func marshal(m proto.Message) ([]byte, error) {
 	data, err := protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true}.Marshal(m)
 	return escapeControls(data), err
@@ -201,7 +201,7 @@ func printJSONLine(out io.Writer, m proto.Message) error {
 	return err
 }
 
-// Print writes m as JSON with --json, and calls show otherwise.
+// Print writes m to c.Out as JSON if c.JSON is set, and otherwise calls show.
 func (c *Client) Print(m proto.Message, show func()) error {
 	if !c.JSON {
 		show()

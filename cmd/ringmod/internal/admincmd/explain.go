@@ -176,7 +176,7 @@ func latestFailure(x *ringmodv1.Explanation) *ringmodv1.Rank {
 	return latest(x, hasUnresolvedError, (*ringmodv1.Rank).GetLastErrorAge)
 }
 
-// hasUnresolvedError also requires that the node has not stored the object since the error.
+// hasUnresolvedError is hasDistinctError, but false if the node has stored the object since.
 func hasUnresolvedError(r *ringmodv1.Rank) bool {
 	cached := r.GetHolding().GetCopy()
 	stored := cached != nil && cached.GetStoredAge().AsDuration() < r.GetLastErrorAge().AsDuration()
@@ -282,7 +282,7 @@ func cachedCell(r *ringmodv1.Rank) string {
 
 func shortHash(sum []byte) string { return hex.EncodeToString(sum[:min(len(sum), 6)]) }
 
-// notes returns the copies' distinct origins and each node's errors, which do not fit the table.
+// notes returns the lines below an object's table: the sources of its copies, and node errors.
 func notes(x *ringmodv1.Explanation) []string {
 	var lines []string
 	origins := map[string][]string{} // node IDs by origin text
@@ -367,7 +367,7 @@ func advisories(subject string, r *ringmodv1.ExplainResponse) []string {
 	return lines
 }
 
-// describeFinding completes a sentence that starts with the module or version.
+// describeFinding returns the text to print after the module or version, such as "was MOVED".
 func describeFinding(f *ringmodv1.AuditFinding) string {
 	if f.GetModule().GetVersion() == "" { // the finding is about the repository that the module path resolves to
 		if f.GetClosedAge() != nil {

@@ -37,7 +37,7 @@ func (t *Table) Row(cells ...string) {
 	*t = append(*t, cells)
 }
 
-// Compact removes the columns that are empty in every row.
+// Compact removes the columns that are empty in every row below the header.
 func (t *Table) Compact() *Table {
 	for column := range slices.Backward((*t)[0]) {
 		if len(*t) > 1 && !slices.ContainsFunc((*t)[1:], func(row []string) bool { return row[column] != emptyCell }) {

@@ -50,7 +50,7 @@ func membersTable(r *ringmodv1.StatusResponse) *Table {
 	return t.Compact()
 }
 
-// backlogTable lists the members with a different view, quarantined files or a backlog.
+// backlogTable lists members with a differing view, quarantined files, or data to copy or archive.
 func backlogTable(r *ringmodv1.StatusResponse) *Table {
 	t := newTable("MEMBER", "VIEW", "QUARANTINED", "HINTS", "REPLICATION LAG", "MISSING", "PARTITIONS", "UNARCHIVED", "ARCHIVE LAG")
 	for _, m := range r.GetMembers() {
@@ -109,7 +109,7 @@ func formatNonZero(n uint64) string {
 	return strconv.FormatUint(n, 10)
 }
 
-// rebalanceProgress returns a joining or leaving member's percentage with a leading space, or "".
+// rebalanceProgress returns a joining or leaving member's progress, such as " 40%", or "".
 func rebalanceProgress(m *ringmodv1.MemberStatus) string {
 	r := m.GetReport()
 	if r == nil || r.MovedPerMille == nil {
@@ -194,7 +194,7 @@ func aggregateHosts(r *ringmodv1.StatusResponse) []*ringmodv1.HostReport {
 	})
 }
 
-// isMoreRecent compares two ages. A nil age means that the event never happened.
+// isMoreRecent reports whether age a is less than age b. A nil age means "never".
 func isMoreRecent(a, b *durationpb.Duration) bool {
 	return a != nil && (b == nil || a.AsDuration() < b.AsDuration())
 }

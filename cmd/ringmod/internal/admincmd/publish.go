@@ -32,7 +32,7 @@ type PublishOptions struct {
 	DryRun bool
 }
 
-// Publish creates a version, MODULE@VERSION, from the files in dir.
+// Publish packs the files in dir and publishes them as version, which is MODULE@VERSION.
 func (c *Client) Publish(ctx context.Context, dir, version string, opts PublishOptions) error {
 	m, err := publishArguments(dir, version)
 	if err != nil {
@@ -94,7 +94,7 @@ func publishArguments(dir, version string) (m module.Version, err error) {
 	return m, modpack.CheckVersion(m)
 }
 
-// pack writes the module zip to file, and returns its hash and file report, and its size.
+// pack writes the module zip to file. It returns a report of its hash and files, and its size.
 func (c *Client) pack(ctx context.Context, file *sysfile.Temp, m module.Version, dir string, opts PublishOptions) (*ringmodv1.PublishResponse, int64, error) {
 	contents, err := modpack.FromDir(ctx, m, dir, opts.Options)
 	if err != nil {
@@ -138,8 +138,8 @@ func hashZip(r io.ReaderAt, size int64) (string, error) {
 	return dirhash.Hash1(names, func(name string) (io.ReadCloser, error) { return z.Open(name) })
 }
 
-// replaced returns the modules that dir's go.mod replaces. It only feeds a warning, so an invalid
-// or large file yields none.
+// replaced returns the modules that dir's go.mod replaces. They are needed only for a warning, so
+// it returns nil if the file is unreadable, invalid or larger than 1 MiB.
 func replaced(dir string) (paths []string) {
 	data, err := textfile.Limit{Bytes: 1 << 20}.ReadFile(filepath.Join(dir, "go.mod"))
 	if err != nil {

@@ -54,7 +54,7 @@ func (g *publishGateway) put(ctx context.Context, m module.Version, content *io.
 	req.Close = true // otherwise net/http uploads the body after a refusal, to reuse the connection
 	req.Header.Set("Content-Type", "application/zip")
 	req.Header.Set("Accept", "application/json")
-	req.Header.Set("Expect", "100-continue") // a refused request then costs no upload
+	req.Header.Set("Expect", "100-continue") // avoids the upload if the gateway refuses the request
 	resp, err := g.Do(req)
 	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		return nil, fmt.Errorf("no response from %s within --timeout; it is safe to run the command again", g.URL())
@@ -76,7 +76,7 @@ func (g *publishGateway) result(resp *http.Response, body []byte, h1 string) (*r
 	if err == nil && result.GetH1() != "" {
 		return result, nil
 	}
-	// Older gateways respond only with text. The hash distinguishes them from a login page.
+	// Older gateways respond with plain text. Require the hash, to rule out a login page.
 	confirmed := strings.Contains(string(body), h1)
 	switch status := resp.StatusCode; {
 	case status == http.StatusCreated && confirmed:

@@ -17,13 +17,13 @@ import (
 // errUnconfirmed makes the exit status show that a purge is not complete.
 var errUnconfirmed = errors.New("the purge was not confirmed by")
 
-// PurgeOptions modify Purge.
+// PurgeOptions are the settings of Purge.
 type PurgeOptions struct {
 	Reason string // shown to developers
 	Lift   bool
 	Force  bool // lift even if the archive may still contain the purged files
 	DryRun bool
-	// Confirm, if not nil, supplies the reply to a prompt before a published version is deleted.
+	// Confirm supplies the user's reply before a published version is deleted. If nil, no prompt.
 	Confirm io.Reader
 }
 

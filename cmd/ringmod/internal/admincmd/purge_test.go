@@ -61,7 +61,7 @@ func TestPurgeArgumentSelectsModuleFileOrPrefix(t *testing.T) {
 	}
 }
 
-// In particular, an unset shell variable must not widen a purge from one version to the whole
+// An unset shell variable, for example, must not widen a purge from one version to the whole
 // module.
 func TestPurgeRejectsAmbiguousOrInvalidArguments(t *testing.T) {
 	t.Parallel()
@@ -180,7 +180,8 @@ func clientOf(t *testing.T, admin ringmodv1.AdminServiceServer) *Client {
 	return &Client{Addr: listener.Addr().String(), Timeout: time.Minute, Out: io.Discard, ErrOut: io.Discard}
 }
 
-// failingPreview fails Held with code and accepts purges.
+// failingPreview is an admin service that accepts purges, but fails the Held RPC, which previews
+// them, with code.
 type failingPreview struct {
 	ringmodv1.UnimplementedAdminServiceServer
 

@@ -9,7 +9,8 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// missedRefresh reports that n2 missed the refresh of example.com/missed.
+// missedRefresh is a fake admin service that reports that n2 was not notified of the refresh of
+// example.com/missed.
 type missedRefresh struct {
 	ringmodv1.UnimplementedAdminServiceServer
 }

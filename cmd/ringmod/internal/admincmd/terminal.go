@@ -16,7 +16,7 @@ var verdictColors = map[ringmodv1.HealthVerdict]string{ //nolint:gochecknoglobal
 	ringmodv1.HealthVerdict_HEALTH_VERDICT_FAILING:  "\x1b[1;31m",
 }
 
-// terminalWidth returns 0 if w is not a terminal.
+// terminalWidth returns the width of w in columns, at least 40, or 0 if w is not a terminal.
 func terminalWidth(w io.Writer) int {
 	f, ok := w.(*os.File)
 	if !ok {

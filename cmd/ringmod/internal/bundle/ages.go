@@ -26,17 +26,17 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Age evidence is stored in PAX comments, which tar and earlier releases ignore silently. The value
-// is agesPrefix and the base64 of a gzipped AgeEvidence. A zip's header has that version's sightings,
-// so a bundle names no other versions. The first header after the proofs has the tree observations.
+// Evidence of version ages is stored in PAX comments, which tar and earlier releases ignore, as
+// agesPrefix + base64(gzip(AgeEvidence)). A zip's header has only that version's first-seen times,
+// so no other versions leak. The first header after the proofs has the dated sumdb tree sizes.
 const (
 	agesRecord = "comment"
 	agesPrefix = "ringmod-ages-v1 "
 )
 
 const (
-	maxSightings = 1000    // per request (age.proto)
-	maxEvidence  = 3 << 20 // decoded bytes per header, to fit in one request
+	maxSightings = 1000    // maximum per request (see age.proto)
+	maxEvidence  = 3 << 20 // maximum decoded bytes per header, so that they fit in one request
 	agesTimeout  = time.Minute
 )
 
@@ -54,7 +54,7 @@ func encodeAges(e *ringmodv1.AgeEvidence) (string, error) {
 	return agesPrefix + base64.StdEncoding.EncodeToString(packed.Bytes()), err
 }
 
-// decodeAges returns nil for a comment that is not age evidence.
+// decodeAges reverses encodeAges. It returns nil, nil for a comment without agesPrefix.
 func decodeAges(comment string) (*ringmodv1.AgeEvidence, error) {
 	text, ok := strings.CutPrefix(comment, agesPrefix)
 	if !ok {
@@ -72,13 +72,13 @@ func decodeAges(comment string) (*ringmodv1.AgeEvidence, error) {
 	return e, nil
 }
 
-// exportedAges is the evidence that is not yet written to a bundle.
+// exportedAges is the evidence of version ages that an export stores in the tar headers.
 type exportedAges struct {
 	trees     []*ringmodv1.TreeObservation
 	sightings map[module.Version][]*ringmodv1.Sighting
 }
 
-// ages fetches the evidence for the zips among targets. A failure is only a warning, because
+// ages fetches the evidence of age for the zips among targets. A failure is only a warning, because
 // missing evidence makes versions count as younger, never as older.
 func (x *Exporter) ages(ctx context.Context, targets []target.Target) exportedAges {
 	var nodes, versions []string
@@ -134,7 +134,7 @@ func (a *exportedAges) add(e *ringmodv1.AgeEvidence, key string) {
 	}
 }
 
-// take removes and returns the evidence for the header of t, or nil.
+// take returns the evidence for t's tar header, or nil. Only the first call includes the trees.
 func (a *exportedAges) take(t target.Target) *ringmodv1.AgeEvidence {
 	e := &ringmodv1.AgeEvidence{Trees: a.trees}
 	a.trees = nil
@@ -153,7 +153,7 @@ type importedAges struct {
 	err       error
 }
 
-// read keeps the evidence in a file's header. Corrupt evidence does not stop the import of modules.
+// read collects the age evidence in h. An error is saved in a.err, so that the import continues.
 func (a *importedAges) read(t target.Target, h *tar.Header) {
 	e, err := decodeAges(h.PAXRecords[agesRecord])
 	if err != nil {

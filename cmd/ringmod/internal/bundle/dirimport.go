@@ -85,7 +85,7 @@ type dirImporter struct {
 	fileMu    sync.Mutex // keeps the chunks of different files from interleaving
 	sendMu    sync.Mutex // serializes stream.Send
 	stream    grpc.BidiStreamingClient[ringmodv1.ImportRequest, ringmodv1.ImportResponse]
-	sentFirst bool // the first message, which sets Answers, was sent; guarded by fileMu
+	sentFirst bool // the first message, which enables the node's requests for proofs, was sent; guarded by fileMu
 
 	mu      sync.Mutex
 	waiting map[string]chan *ringmodv1.ImportResponse // unacknowledged files by target; guarded by mu
@@ -137,7 +137,7 @@ func (i *dirImporter) importVersions(ctx context.Context) error {
 	return i.enqueue(ctx, batch, queue)
 }
 
-// enqueue queues the versions of batch that have files that the node needs.
+// enqueue asks the node which files of batch it needs, and queues the versions that have any.
 func (i *dirImporter) enqueue(ctx context.Context, batch []*dirVersion, queue chan<- *dirVersion) error {
 	var names []string
 	for _, v := range batch {

@@ -93,7 +93,7 @@ func contentOf(data []byte) *content {
 	return &content{ReadCloser: io.NopCloser(bytes.NewReader(data)), size: int64(len(data))}
 }
 
-// open derives a missing .mod or .info from the zip or the version.
+// open returns v's file of the given kind. It generates a missing .mod or .info.
 func (v *dirVersion) open(kind target.Kind) (*content, error) {
 	switch kind {
 	case target.Zip:
@@ -125,8 +125,8 @@ func (v *dirVersion) read(name string, kind target.Kind) (*content, error) {
 	return &content{ReadCloser: file, size: size}, nil
 }
 
-// info returns the .info file if it is valid, and otherwise generates one. Only a pseudo-version
-// then has a time, because file and zip timestamps do not show when a version was created.
+// info returns the .info file if it is valid, and otherwise generates one. That has a time only for
+// a pseudo-version, because file and zip timestamps do not show when a version was created.
 func (v *dirVersion) info() (*content, error) {
 	type info struct {
 		Version string
@@ -184,7 +184,7 @@ func (v *dirVersion) modInZip() (*content, error) {
 	return contentOf(data), err
 }
 
-// compare returns an error if the node's copy of a readable zip has different content.
+// compare returns an error if v's zip differs from the node's copy. It ignores unreadable zips.
 func (v *dirVersion) compare(kind target.Kind, cached *ringmodv1.Copy) error {
 	if kind != target.Zip || cached.GetH1() == "" {
 		return nil

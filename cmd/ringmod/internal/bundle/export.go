@@ -181,7 +181,7 @@ const sinceRecord = "RINGMOD.since"
 
 var errPrivate = errors.New("the module is private, and anyone who has the bundle could read it; use --with-private to include it")
 
-// addFile returns the file's size. If an error leaves the bundle unusable, it also sets b.err.
+// addFile writes t to the bundle and returns its size. An error that ruins the bundle sets b.err.
 func (b *bundler) addFile(ctx context.Context, nodes *cluster.Cluster, t target.Target) (int64, error) {
 	if b.skip[t.String()] {
 		return 0, nil
@@ -225,7 +225,7 @@ type file struct {
 	since   []string // names of the --since bundles; set only on the first file
 }
 
-// walkBundle calls do for each file, and the optional vulns for the vulnerability database.
+// walkBundle calls do for each file of a bundle, and vulns, if set, for the vulnerability database.
 func walkBundle(r io.Reader, vulns func(*tar.Header, io.Reader) error, do func(file) error) error {
 	archive := tar.NewReader(r)
 	for n := 0; ; n++ {

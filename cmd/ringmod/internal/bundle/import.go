@@ -161,8 +161,8 @@ func (i *importer) sendProofs(ctx context.Context, s *source) error {
 
 const maxStat = 256 // targets per Stat request (see cache.proto)
 
-// statTargets ignores errors: a target without an entry is uploaded, and the node then reports
-// whether it already had the file.
+// statTargets returns the node's state for each target. It ignores errors: a target without an
+// entry is uploaded, and the node then reports whether it already had the file.
 func statTargets(ctx context.Context, node ringmodv1.CacheServiceClient, targets []string) map[string]*ringmodv1.Holding {
 	holdings := map[string]*ringmodv1.Holding{}
 	for batch := range slices.Chunk(targets, maxStat) {
@@ -191,7 +191,7 @@ func (i *importer) sendModules(s *source) error {
 		i.unverified.observe(f)
 		i.ages.read(f.Target, f.header)
 		i.report.expect(f.Target, f.size)
-		// The node archives an unarchived file that is sent again, and compares an unverified one.
+		// Skip a cached file, unless the node has yet to archive it or has not verified its hash.
 		if h := s.holdings[f.String()]; h.GetCopy() != nil && !h.GetUnarchived() && (h.GetCopy().GetVerified() || h.GetCopy().GetH1() == "") {
 			i.report.done(f.Target, true, 0, nil)
 			return nil

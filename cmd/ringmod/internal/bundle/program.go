@@ -42,7 +42,7 @@ type argument struct {
 }
 
 // locate finds the module with the longest path that has packages in or below the named path, as
-// "go install" does. If there is none, the result is that for the longest possible module path.
+// "go install" does. If there is none, it keeps the result for the first path that it tried.
 func (a *argument) locate(ctx context.Context, nodes objectGetter) {
 	first := true
 	for prefix := a.name.Path; prefix != path.Dir(prefix); prefix = path.Dir(prefix) {
@@ -107,7 +107,7 @@ func (a *argument) addTo(todo *modlist.List, report *reporter) error {
 		report.fail(a.name.String(), a.err)
 		return nil
 	}
-	todo.Want(a.module, true) // if it is missing, each of its files is reported
+	todo.Want(a.module, true) // if the version does not exist, fetching its files reports that later
 	if a.kind == programs {
 		todo.AddProgram(a.module, a.goMod)
 	} else if mod, _ := modgraph.Parse(a.goMod); len(mod.Require) > 0 {
@@ -116,7 +116,7 @@ func (a *argument) addTo(todo *modlist.List, report *reporter) error {
 	return nil
 }
 
-// classify classifies a directory of a module's zip. dir is empty or begins with a slash.
+// classify reports which kind of packages m's zip has under dir, which is "" or starts with "/".
 func classify(ctx context.Context, nodes objectGetter, m module.Version, dir string) (packageKind, error) {
 	t, err := target.ForVersion(m, target.Zip)
 	if err != nil {
@@ -160,7 +160,7 @@ func isSource(name string) bool {
 		})
 }
 
-// maxHeader is how far into a source file the package clause is searched.
+// maxHeader is the maximum number of bytes read from a source file to find its package clause.
 const maxHeader = 256 << 10
 
 // isMain reports whether f is in a main package. Code generators marked "ignore" are not.

@@ -28,7 +28,7 @@ type reporter struct {
 	modsOnly int // versions without a zip
 
 	mu                 sync.Mutex
-	required           map[string]bool         // required targets and path@version names; if nil, all are required
+	required           map[string]bool         // targets and path@version names whose failure fails the command; if nil, all do
 	proofs             int                     // checksum database files passed to expect
 	skipped            int                     // optional files that could not be fetched
 	known              map[module.Version]bool // versions passed to expect
@@ -47,7 +47,7 @@ func (r *reporter) done(t target.Target, cached bool, size int64, err error) {
 	defer r.mu.Unlock()
 	r.processed++
 	size += r.sizes[t.String()]
-	_, deferred := errors.AsType[*deferredError](err) // summarized at the end
+	_, deferred := errors.AsType[*deferredError](err) // the end of the import prints a summary of these errors
 	switch {
 	case r.sizes != nil && t.Kind.Sumdb() && (err == nil || deferred):
 		r.printJSONResult(t, cached, size, err)
@@ -96,7 +96,7 @@ func (r *reporter) printJSONResult(t target.Target, cached bool, size int64, err
 	r.printResult(t.String(), result, size, err)
 }
 
-// setRequired sets the required files and proofs. Other failures are reported as skipped.
+// setRequired sets the files and module proofs whose failure is an error. Others are skipped.
 func (r *reporter) setRequired(targets []target.Target, modules []module.Version) {
 	r.required = make(map[string]bool, len(targets)+len(modules))
 	for _, t := range targets {
@@ -107,8 +107,8 @@ func (r *reporter) setRequired(targets []target.Target, modules []module.Version
 	}
 }
 
-// isRequired reports whether err, a failure to fetch t, fails the command. The .info of a required
-// version may be absent, but is not skipped because of a temporary error.
+// isRequired reports whether err, a failure to fetch t, makes the command fail. For the .info of a
+// required version, a temporary error does so even if the file itself is optional.
 func (r *reporter) isRequired(t target.Target, err error) bool {
 	return r.required == nil || r.required[t.String()] ||
 		(t.Kind.Sumdb() || t.Kind == target.Info && isTemporary(err)) && r.required[t.Module().String()]
@@ -181,7 +181,7 @@ func (r *reporter) fail(name string, err error) {
 	r.printResult(name, "failed", 0, err)
 }
 
-// isIgnorable reports whether a lookup failed for a private module or an unserved database.
+// isIgnorable reports whether err rejects a sumdb lookup: private module, or database not served.
 func isIgnorable(t target.Target, err error) bool {
 	reason := cache.ReasonOf(err)
 	return t.Kind == target.SumdbLookup && (reason == cache.Denied || reason == cache.NotCached)

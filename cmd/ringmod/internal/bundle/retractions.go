@@ -45,7 +45,7 @@ func addRetractions(ctx context.Context, nodes objectGetter, todo *modlist.List,
 	}
 }
 
-// latestGoMod returns the version that declares the retractions of a module, and its go.mod.
+// latestGoMod returns a module's latest version, whose go.mod declares retractions, and that file.
 func latestGoMod(ctx context.Context, nodes objectGetter, path string) (module.Version, []byte, error) {
 	t, err := target.ForModule(path, target.List)
 	if err != nil {

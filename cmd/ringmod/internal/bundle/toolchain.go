@@ -29,8 +29,8 @@ func checkPlatforms(platforms []string) error {
 	return nil
 }
 
-// addToolchains adds the required toolchains for each platform, and notes those that do not exist.
-// Without platforms, it adds this machine's, and any failure is only noted.
+// addToolchains adds the required toolchains for each platform, and warns about missing ones. If
+// platforms is empty, it uses this machine's, and even a temporary failure is only a warning.
 func addToolchains(ctx context.Context, nodes objectGetter, todo *modlist.List, platforms []string) error {
 	if slices.Contains(platforms, noPlatform) {
 		return nil

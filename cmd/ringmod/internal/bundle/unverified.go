@@ -30,7 +30,7 @@ type unverifiedSet struct {
 	dir   string   // directory being imported; empty for bundles
 
 	mu        sync.Mutex                      // guards the fields below
-	overflow  int                             // rejected files not recorded in modules because of maxUnverified
+	overflow  int                             // number of rejected files that were not recorded because maxUnverified was reached
 	since     map[string]bool                 // names of the bundles that export was given as --since
 	databases map[string]bool                 // checksum databases that the bundles have proofs from
 	modules   map[module.Version]missingProof // unverified versions

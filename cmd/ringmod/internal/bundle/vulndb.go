@@ -19,10 +19,10 @@ import (
 )
 
 // vulnDBEntry names the vulnerability database in a bundle. It is the last entry, so older releases
-// import all modules and then quote this name in their error.
+// import all modules before they fail on it, and the name in their error explains why.
 const vulnDBEntry = "vulndb/requires-ringmod-with-vulndb-support"
 
-// vulnDBTimeout allows for a cluster's first download of the database.
+// vulnDBTimeout is long because the cluster may first have to download the database itself.
 const vulnDBTimeout = 15 * time.Minute
 
 func downloadVulnDB(ctx context.Context, c *admincmd.Client) (*vulndb.Snapshot, error) {

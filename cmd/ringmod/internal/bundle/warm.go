@@ -42,7 +42,7 @@ type Warmer struct {
 
 	Database string // checksum database to fetch proofs from, in GOSUMDB syntax; if empty, the cluster's
 	Parallel int    // number of files to fetch concurrently
-	// Platforms lists GOOS/GOARCH pairs for toolchains, or "none". It defaults to this machine.
+	// Platforms lists the GOOS/GOARCH pairs of toolchains, or "none". If empty, this machine's.
 	Platforms []string
 
 	spec    sumdb.Spec       // parsed Database, or the cluster's database
@@ -256,7 +256,7 @@ func (w *Warmer) join(ctx context.Context) (nodes *cluster.Cluster, stop func(),
 	return nil, nil, err
 }
 
-// discover queries the member at --addr. Without --sumdb, it also sets w.spec.
+// discover returns the cluster and region of the member at --addr. Without --sumdb, it sets w.spec.
 func (w *Warmer) discover(ctx context.Context) (name, region string, err error) {
 	conn, err := w.Dial()
 	if err != nil {

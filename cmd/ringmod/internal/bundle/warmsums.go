@@ -34,7 +34,7 @@ func (s *sumdbReader) lookup(ctx context.Context, t target.Target, m module.Vers
 	return record{m, treeSize(data)}, int64(len(data)), err
 }
 
-// treeSize returns 0 if the lookup response is malformed.
+// treeSize returns the size of the signed tree in a lookup response, or 0 if it is malformed.
 func treeSize(lookup []byte) int64 {
 	_, _, head, _ := tlog.ParseRecord(lookup)
 	tree, _ := tlog.ParseTree(head)

@@ -51,7 +51,7 @@ type testCase struct {
 	mode        os.FileMode // permissions of the netrc file
 	clockOffset time.Duration
 	module      string
-	want        []string // expected output, each ending at a line break
+	want        []string // substrings of the output, each of which must end a line
 	fails       bool
 }
 

@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	probeTimeout      = 10 * time.Second // limits the requests that check a gateway
-	fetchTimeout      = 90 * time.Second // limits a module download, which may need an upstream fetch
+	probeTimeout      = 10 * time.Second // timeout for the requests that check a gateway
+	fetchTimeout      = 90 * time.Second // timeout for a module download, which may need an upstream fetch
 	certExpiryWarning = 14 * 24 * time.Hour
 	maxClockSkew      = 5 * time.Minute
 )
@@ -39,10 +39,10 @@ type gateway struct {
 
 func (g *gateway) String() string { return g.url.Redacted() }
 
-// base returns the gateway without the prefixes that apply only to module requests.
+// base returns g without the /-/age/AGE and /cached-only parts of its URL.
 func (g *gateway) base() *gateway { return &gateway{url: gatewayclient.BaseURL(g.url)} }
 
-// failureVerdict returns Note if the go command falls back after any failure of g.
+// failureVerdict returns Note if the go command falls back after any failure of g, else Fail.
 func (g *gateway) failureVerdict() Verdict {
 	if g.hasFallback && g.Sep == "|" {
 		return Note
@@ -94,7 +94,7 @@ func (c *checker) httpProxy(u *url.URL) (*url.URL, error) {
 	return config.ProxyFunc()(u)
 }
 
-// newClient returns a client that also tries the netrc file, unless GOAUTH is off.
+// newClient returns a client that uses GOAUTH and then the netrc file, unless GOAUTH is off.
 func (c *checker) newClient() *httpclient.Client {
 	t := httpclient.NewTransport()
 	t.DialContext, t.DisableKeepAlives = c.Dial, true

@@ -27,7 +27,7 @@ func entries(list string) (all []entry) {
 	return all
 }
 
-// publicProxies are never contacted, nor are the hosts in the default GOPROXY.
+// publicProxies lists hosts that doctor never contacts, like those in the default GOPROXY.
 var publicProxies = []string{ //nolint:gochecknoglobals // read-only table
 	"goproxy.io", "goproxy.cn", "goproxy.dev", "mirrors.aliyun.com", "mirrors.cloud.tencent.com", "athens.azurefd.net", "gocenter.io",
 }

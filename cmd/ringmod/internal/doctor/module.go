@@ -37,7 +37,7 @@ func (c *checker) checkModule(ctx context.Context, text string) {
 	}
 }
 
-// checkModuleAt returns false if the go command would fall back to the next GOPROXY entry.
+// checkModuleAt downloads n from g. It returns false if the go command would try the next proxy.
 func (c *checker) checkModuleAt(ctx context.Context, g *gateway, n modname.Name) bool {
 	version, resp, err := c.download(ctx, g, n)
 	switch missing := err == nil && (resp.status == http.StatusNotFound || resp.status == http.StatusGone); {

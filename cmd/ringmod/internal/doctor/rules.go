@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// checkRules lists how this machine bypasses the rules of the first gateway that has any.
+// checkRules finds the first gateway with rules and reports the settings that bypass them.
 func (c *checker) checkRules(ctx context.Context) {
 	for _, g := range c.gateways {
 		if g.isRingmod && g.usable && c.hasRules(ctx, g) {

@@ -9,7 +9,7 @@ import (
 )
 
 func (c *checker) checkPrivate() {
-	patterns := c.GoEnv["GONOPROXY"] // GOPRIVATE is its default
+	patterns := c.GoEnv["GONOPROXY"] // GONOPROXY defaults to GOPRIVATE
 	if len(c.gateways) == 0 || patterns == "" || patterns == "none" {
 		return
 	}

@@ -31,7 +31,7 @@ type Dir struct {
 	stores []store // stores found so far, innermost first; guarded by mu
 }
 
-// storeSubdirs locates the modules in a GOPATH, a GOMODCACHE, its cache, and a data directory.
+// storeSubdirs are where a GOPATH, GOMODCACHE, GOMODCACHE/cache and ringmod node keep modules.
 var storeSubdirs = []string{"pkg/mod/cache/download", "cache/download", "download", "objects"} //nolint:gochecknoglobals // constant
 
 // Open opens a directory that is a module store, contains stores, or is part of one.
@@ -61,8 +61,8 @@ func Open(ctx context.Context, name string) (*Dir, error) {
 	return d, nil
 }
 
-// isStoreRoot reports whether dir is a directory whose name is not part of the paths of the
-// modules in it: a module may be named objects or download, too.
+// isStoreRoot reports whether dir is a directory that is not part of the paths of the modules in
+// it. Its name is not enough to tell, because a module path may also contain objects or download.
 func isStoreRoot(ctx context.Context, dir string) bool {
 	if info, err := os.Stat(dir); err != nil || !info.IsDir() {
 		return false
@@ -79,7 +79,7 @@ func isStoreRoot(ctx context.Context, dir string) bool {
 		}
 		return nil
 	}}
-	// A go.mod may name another module, such as the one it was forked from; @v is certain.
+	// With an @v subdirectory, dir is a module, even if its go.mod names another (as in a fork).
 	return !w.hasDir("@v") && (!errors.Is(w.walkDir("."), errFound) || d.stores[0].prefix == "")
 }
 

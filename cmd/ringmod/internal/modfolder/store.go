@@ -15,10 +15,10 @@ import (
 	modzip "golang.org/x/mod/zip"
 )
 
-// store is a tree in which paths are module paths. It may be the Dir, be in it, or contain it.
+// store is a directory tree laid out by module path. It is the Dir, is inside it, or contains it.
 type store struct {
 	dir    string   // the store's root relative to the Dir; empty unless the store is inside it
-	prefix string   // if the Dir is inside the store, its escaped module path prefix with a trailing slash
+	prefix string   // if the Dir is inside the store, the Dir's escaped path within it, with a trailing slash
 	sums   *os.Root // directory that contains the store's sumdb directory
 }
 
@@ -34,7 +34,7 @@ func (s store) pathOf(v Version) (path string, ok bool) {
 
 var errFound = errors.New("found")
 
-// findFirstStore locates a store by the first zip that matches its directory, or else uses d.
+// findFirstStore adds the store of the first zip that matches its directory, or else d itself.
 func (d *Dir) findFirstStore(ctx context.Context) error {
 	w := &walk{Dir: d, ctx: ctx, locating: true, onError: func(string, error) {}}
 	w.do = func(v Version) error {
@@ -70,8 +70,8 @@ func (d *Dir) pathOf(v Version) string {
 	return ""
 }
 
-// addStore records the store that contains v, by aligning v's directory with its declared module
-// path. It reports whether they match.
+// addStore infers and records the store that contains v, by matching v's directory against its
+// declared module path. It reports whether they match.
 func (d *Dir) addStore(v Version) bool {
 	dir := strings.ReplaceAll(v.dir, "%21", "!")
 	path := d.declaredPath(v)
@@ -112,7 +112,7 @@ func cutPathSuffix(full, suffix string) (start string, ok bool) {
 	return strings.Trim(start, "/"), ok
 }
 
-// sumsAt opens the root of a store inside d. It falls back to d's own root.
+// sumsAt opens the given store inside d, to read its sumdb files. On failure, it returns d.root.
 func (d *Dir) sumsAt(store string) *os.Root {
 	if store == "" {
 		return d.root

@@ -17,7 +17,7 @@ import (
 	"github.com/ringmod/ringmod/internal/textfmt"
 )
 
-// Version is a module version and the paths of its files in the Dir, empty for missing files.
+// Version is a module version and the paths of its files in the Dir. A missing file has path "".
 type Version struct {
 	Module module.Version
 
@@ -101,7 +101,7 @@ func (w *walk) mayBeDir(name string) bool {
 	return err != nil && !errors.Is(err, fs.ErrNotExist) || err == nil && info.IsDir()
 }
 
-// isTargetWalked reports whether a link's target is visited anyway: in the Dir and not hidden.
+// isTargetWalked reports whether a symlink points inside the Dir, to a path that is not hidden.
 func (w *walk) isTargetWalked(link string) bool {
 	top, err := filepath.EvalSymlinks(w.Name)
 	if err != nil {

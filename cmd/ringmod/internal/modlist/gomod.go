@@ -30,7 +30,7 @@ func isWork(lines []line) bool {
 		use.MatchString(lines[0].text)
 }
 
-// isGoMod skips a first line such as "module version", which may be the header of a list.
+// isGoMod reports whether lines look like a go.mod. It skips a list header like "module version".
 func isGoMod(lines []line) bool {
 	if isHeader(strings.Fields(lines[0].text)) && len(lines) > 1 {
 		lines = lines[1:]
@@ -87,8 +87,8 @@ func findWork(dir string) string {
 	}
 }
 
-// addGoSum reads the go.sum beside a go.mod. It has the modules that tests of dependencies import,
-// which "go mod tidy" needs although no build does.
+// addGoSum adds the go.sum beside a go.mod. That lists the modules that tests of dependencies
+// import, which "go mod tidy" needs although no build does.
 func (l *List) addGoSum(goMod string, f *modfile.File) error {
 	err := l.addSums(filepath.Join(filepath.Dir(goMod), "go.sum"))
 	if !errors.Is(err, fs.ErrNotExist) {

@@ -28,7 +28,7 @@ type build struct {
 
 	workspace bool
 	program   bool
-	optional  bool // no file of this graph is required
+	optional  bool // all files of this graph may be left out if they cannot be fetched
 }
 
 // replacements maps a module to its replacement. A replacement without a version is a directory.
@@ -88,8 +88,8 @@ func (b *build) actual(m module.Version) module.Version {
 // Graph adds the files that the go command needs for each main module, workspace and program: the
 // go.mod of every version in the graph (go.dev/ref/mod#graph-pruning), the .info of those in the
 // build list, and the zip of those that can provide a package. It reads up to parallel go.mod files
-// concurrently and skips failures, which fetching them later reports. It calls progress often, from
-// the caller's goroutine.
+// concurrently and skips any that fail; the caller sees those errors when it fetches the list. It
+// calls progress often, from the caller's goroutine.
 func (l *List) Graph(ctx context.Context, parallel int, fetch FetchMod, progress func()) error {
 	read := map[module.Version]modgraph.Mod{}
 	for _, b := range l.builds {
@@ -103,7 +103,7 @@ func (l *List) Graph(ctx context.Context, parallel int, fetch FetchMod, progress
 	return nil
 }
 
-// walk traverses the graph of one build. It belongs to one goroutine.
+// walk traverses the module graph of one build. It is not safe for concurrent use.
 type walk struct {
 	*build
 
@@ -111,7 +111,7 @@ type walk struct {
 	selected map[string]string // highest version of each module
 	todo     []step
 	seen     map[step]bool
-	read     map[module.Version]modgraph.Mod // by actual version
+	read     map[module.Version]modgraph.Mod // parsed go.mod files, keyed by version after replacement
 }
 
 func newWalk(b *build, l *List, read map[module.Version]modgraph.Mod) *walk {
@@ -133,7 +133,7 @@ func (w *walk) traverse(ctx context.Context, parallel int, fetch FetchMod, progr
 	return providers
 }
 
-// step is a go.mod to read. If unpruned is true, it is not pruned; see [modgraph.Mod.Next].
+// step is a go.mod to read. If unpruned is true, all its transitive requirements are read too.
 type step struct {
 	module   module.Version
 	unpruned bool
@@ -198,8 +198,8 @@ func (w *walk) providers() map[string]bool {
 func (w *walk) wantBuildList(providers map[string]bool) {
 	zips := maps.Clone(providers)
 	if w.workspace || w.program {
-		// The go command looks for a package in each module whose path is a prefix of the import path.
-		// For a single main module, go.sum names these.
+		// The go command looks for a package in each module whose path is a prefix of the import
+		// path, so add those zips. For a single main module, go.sum already lists them.
 		maps.Copy(providers, w.mains)
 		for provider := range providers {
 			for prefix := path.Dir(provider); prefix != path.Dir(prefix); prefix = path.Dir(prefix) {

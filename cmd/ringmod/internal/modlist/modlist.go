@@ -115,7 +115,7 @@ func (l *List) AddName(n modname.Name) error {
 	return nil
 }
 
-// Add adds the versions in a file. Only a go.mod or go.work may have none.
+// Add adds the versions in a file. It fails if there are none, except for a go.mod or go.work.
 func (l *List) Add(name string, data []byte) error {
 	data = textfile.Decode(data)
 	if bytes.IndexByte(data, 0) >= 0 {
@@ -154,7 +154,7 @@ func (l *List) Add(name string, data []byte) error {
 	return err
 }
 
-// Limits that bound the memory for parsing a file.
+// Input limits, which bound the memory needed to parse a file.
 const (
 	maxLines      = 1_000_000
 	maxLineSize   = 1 << 20

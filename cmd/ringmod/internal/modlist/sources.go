@@ -16,7 +16,7 @@ import (
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 )
 
-// Sources are the module versions whose code a project or a list can use.
+// Sources are the module versions whose source code, not just go.mod, a project or list needs.
 type Sources struct {
 	// Versions is sorted. Replaced versions appear as their replacements.
 	Versions []module.Version
@@ -29,7 +29,7 @@ type Sources struct {
 var ErrNoProject = errors.New("the directory has no go.mod or go.work")
 
 // ReadSources reads a project directory, any file that [List.Add] accepts, or stdin if name is "-".
-// It uses no network, and omits versions of which only go.mod is needed.
+// It uses no network, and omits versions for which only the go.mod is needed.
 func ReadSources(name string, stdin io.Reader) (*Sources, error) {
 	name, data, err := ReadInput(name, stdin)
 	if err != nil {

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// Shell selects the syntax of commands: PowerShell if PowerShell is true, and otherwise sh.
+// Shell formats commands for sh or, if the PowerShell field is set, for PowerShell.
 type Shell struct{ PowerShell bool }
 
 // Default returns the shell of the current operating system.

@@ -15,9 +15,9 @@ import (
 // firstFD is the first file descriptor that the service manager passes. See sd_listen_fds(3).
 const firstFD = 3
 
-// Listen returns the listener for addr that systemd kept from the previous process. If there is none,
-// it calls open and stores the result (FileDescriptorStoreMax=). Clients that connect during a restart
-// then wait instead of being refused.
+// Listen returns the listener for addr that systemd kept from the previous process. If there is
+// none, it calls open and hands the listener to systemd (see FileDescriptorStoreMax=). Clients that
+// connect during a restart then wait instead of being refused.
 func Listen(addr string, open func() (net.Listener, error)) (net.Listener, error) {
 	l := inheritListener(addr)
 	if l == nil {
@@ -114,7 +114,7 @@ func takeFDNames() (names []string) {
 // storeListener adds l to the service manager's file descriptor store.
 func storeListener(addr string, l net.Listener) {
 	if tcp, ok := l.(*net.TCPListener); ok {
-		if raw, err := tcp.SyscallConn(); err == nil { // File would put l into blocking mode
+		if raw, err := tcp.SyscallConn(); err == nil { // not tcp.File, which would put the socket into blocking mode
 			_ = raw.Control(func(fd uintptr) { notify("FDSTORE=1\nFDNAME="+fdName(addr), int(fd)) })
 		}
 	}

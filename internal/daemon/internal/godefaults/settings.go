@@ -13,8 +13,8 @@ import (
 	"github.com/ringmod/ringmod/internal/goenv"
 )
 
-// current returns the go command's settings. Without a go command, only the environment variables
-// for privacy and verification apply.
+// current returns the go command's settings. If there is no working go command, it returns the
+// environment variables instead, except GOPROXY.
 func current(ctx context.Context) goenv.Settings {
 	s, err := goenv.Current(ctx)
 	if err != nil {
@@ -69,9 +69,9 @@ func Matcher(list string) func(path string) bool {
 }
 
 // unproxied returns a function that reports whether a module must not be requested from the
-// upstream list. env holds the go command's current settings, and origin its settings from when
-// that list was its GOPROXY. GONOPROXY=none allows requests for GOPRIVATE modules only if it was
-// already set then: once GOPROXY names this gateway, the setting applies to the gateway instead.
+// upstream proxies. env holds the go command's current settings, and origin those from when its
+// GOPROXY named these proxies. GONOPROXY=none lets GOPRIVATE modules through only if origin has it
+// too: if it was set later, it means "use this gateway", not "use the upstream proxies".
 func unproxied(env goenv.Settings, origin mirror) func(path string) bool {
 	direct, private, wasPrivate := Matcher(env["GONOPROXY"]+","+origin.GONOPROXY), Matcher(env["GOPRIVATE"]), Matcher(origin.GOPRIVATE)
 	return func(path string) bool { return direct(path) || private(path) && !wasPrivate(path) }

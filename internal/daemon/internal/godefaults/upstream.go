@@ -29,7 +29,7 @@ type mirror struct{ GOPROXY, GOPRIVATE, GONOPROXY string }
 // Upstream holds the settings from which a process chooses its upstream list.
 type Upstream struct {
 	List, Private             string
-	ListFromGo, PrivateFromGo bool   // the values come from the go command
+	ListFromGo, PrivateFromGo bool   // whether List and Private, respectively, come from the go command's settings
 	DataDir                   string // empty unless the process has both a node and a gateway
 	HTTPAddr                  string
 	Self                      []netip.AddrPort // the addresses of the gateway
@@ -68,7 +68,7 @@ func (u Upstream) Choose(ctx context.Context, cfg *upstream.Config) (err error) 
 	return nil
 }
 
-// restoreMirror returns the upstream list when GOPROXY names this gateway; rest are its other entries.
+// restoreMirror picks the upstream list if GOPROXY names this gateway. rest is GOPROXY without it.
 func (u Upstream) restoreMirror(ctx context.Context, env goenv.Settings, rest string) (list string, origin mirror, err error) {
 	for _, file := range u.mirrorFiles(env) {
 		var saved mirror
@@ -101,7 +101,7 @@ func (u Upstream) restoreMirror(ctx context.Context, env goenv.Settings, rest st
 	return list, mirror{GONOPROXY: u.Private}, nil
 }
 
-// saveMirror saves m for the next start. A failure is logged: this start does not need it.
+// saveMirror saves m for the next start. A failure is only logged, as this run does not need it.
 func (u Upstream) saveMirror(ctx context.Context, env goenv.Settings, m mirror) {
 	data, _ := json.Marshal(m)
 	var failures []error

@@ -18,12 +18,12 @@ import (
 )
 
 const (
-	statusTTL      = 2 * time.Second         // limits the load that page views put on nodes
+	statusTTL      = 2 * time.Second         // how long a status is reused, which limits the load that page views put on nodes
 	statusMaxAge   = 10 * time.Second        // up to this age, an expired status is used if its refresh is slow
 	refreshWait    = 300 * time.Millisecond  // how long to wait for a refresh if the expired status is usable
 	firstWait      = 2500 * time.Millisecond // how long to wait for a refresh otherwise
-	homeWait       = time.Second             // limits the wait on the home page, which load balancers probe
-	statusTimeout  = 3 * time.Second         // per node, which itself waits 2 seconds for the others
+	homeWait       = time.Second             // maximum wait for the status on the home page, which load balancers probe
+	statusTimeout  = 3 * time.Second         // per node tried; that node waits up to 2 seconds for the other members
 	statusDeadline = 7 * time.Second         // for all attempts
 )
 
@@ -95,8 +95,8 @@ func markNodesDown(r *ringmodv1.StatusResponse, view *ring.View) {
 
 type recentStatus struct{ work.Memo[cluster.Status] }
 
-// get returns a recent status, and calls fetch if it has expired. It reports false if fetch is
-// slow and there is no recent status. The request then continues for later callers.
+// get returns a recent status, and calls fetch if it has expired. It reports false if fetch is slow
+// and there is no recent status. fetch then keeps running for the benefit of later callers.
 func (r *recentStatus) get(ctx context.Context, fetch func(context.Context) cluster.Status) (cluster.Status, bool) {
 	wait := firstWait
 	if _, at := r.Last(); time.Since(at) < statusMaxAge-refreshWait {
