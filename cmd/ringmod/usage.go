@@ -67,8 +67,8 @@ func allFlags(cmd *cobra.Command) (names []string) {
 
 // synonyms maps the command names of other tools to their ringmod equivalents.
 var synonyms = map[string]string{ //nolint:gochecknoglobals // read-only table
-	"start": "serve", "run": "serve", "proxy": "serve", "ls": "status", "list": "status", "ps": "status", "nodes": "status", "members": "status",
-	"rm": "purge", "remove": "purge", "delete": "purge", "fetch": "warm", "download": "warm", "why": "explain", "demo": "dev", "check": "doctor", "diagnose": "doctor", "test": "doctor",
+	"start": "serve", "run": "serve", "proxy": "serve", "ls": "status", "ps": "status", "nodes": "status", "members": "status",
+	"rm": "purge", "remove": "purge", "delete": "purge", "fetch": "warm", "why": "explain", "demo": "dev", "check": "doctor", "diagnose": "doctor", "test": "doctor",
 }
 
 // rejectUnknownCommand reports an argument that matched no subcommand, and suggests a similar one.

@@ -129,14 +129,7 @@ type race struct {
 	won *work.Latch
 }
 
-func (r *race) isOver() bool {
-	select {
-	case <-r.won.Opened():
-		return true
-	default:
-		return false
-	}
-}
+func (r *race) isOver() bool { return r.won.IsOpen() }
 
 // tryWin calls accept unless another attempt has won. This attempt wins if accept returns nil.
 func (r *race) tryWin(accept func() error) error {
@@ -237,9 +230,7 @@ func (f *Follower) follow(ctx context.Context, r *race, c candidate) (followed b
 
 // markJoined publishes the first view before it closes Joined, so that waiters see that view.
 func (f *Follower) markJoined(ctx context.Context) {
-	select {
-	case <-f.joined.Opened():
-	default:
+	if !f.joined.IsOpen() {
 		f.rebuild(ctx)
 		f.joined.Open()
 	}

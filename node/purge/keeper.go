@@ -114,10 +114,8 @@ func New(cfg Config) *Keeper {
 
 // Wait blocks until the node may serve requests (see Run), or returns the cause of ctx if it ends.
 func (k *Keeper) Wait(ctx context.Context) error {
-	select {
-	case <-k.ready.Opened():
+	if k.ready.IsOpen() {
 		return nil
-	default:
 	}
 	select {
 	case <-k.ready.Opened():

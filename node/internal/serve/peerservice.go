@@ -1,6 +1,7 @@
 package serve
 
 import (
+	"cmp"
 	"context"
 
 	"google.golang.org/grpc"
@@ -58,26 +59,16 @@ type PeerParts struct {
 // RegisterPeer registers PeerService with server, whose interceptors must authorize the calls.
 func RegisterPeer(server grpc.ServiceRegistrar, parts PeerParts) {
 	var none unimplemented
-	s := &peerService{none, none, none, none, none, none, none, parts.Visitor}
-	if parts.Announcer != nil {
-		s.Announcer = parts.Announcer
-	}
-	if parts.Comparer != nil {
-		s.Comparer = parts.Comparer
-	}
-	if parts.Purger != nil {
-		s.Purger = parts.Purger
-	}
-	if parts.Outdater != nil {
-		s.Invalidator = parts.Outdater
-	}
-	if parts.Index != nil {
-		s.Follower = parts.Index
-	}
-	if parts.Finder != nil {
-		s.Finder = parts.Finder
-	}
-	ringmodv1.RegisterPeerServiceServer(server, s)
+	ringmodv1.RegisterPeerServiceServer(server, &peerService{
+		none,
+		cmp.Or[Announcer](parts.Announcer, none),
+		cmp.Or[Comparer](parts.Comparer, none),
+		cmp.Or[Purger](parts.Purger, none),
+		cmp.Or[Invalidator](parts.Outdater, none),
+		cmp.Or[Follower](parts.Index, none),
+		cmp.Or[Finder](parts.Finder, none),
+		parts.Visitor,
+	})
 }
 
 // unimplemented handles the RPCs that have no handler. It embeds the generated type one level
