@@ -200,9 +200,10 @@ checkgenerate: generate ## fail if generated files in proto/ or deploy/ are out 
 	fi
 
 .PHONY: checkdeploy
-checkdeploy: $(BIN)/helm ## validate the Helm chart, manifests and compose.yaml against their schemas
+checkdeploy: $(BIN)/helm ## validate the Helm chart, manifests, compose.yaml and the release notes
 	@for values in deploy/helm/examples/*.yaml; do $(BIN)/helm lint --strict --quiet deploy/helm -f "$$values"; done
 	cd tools/schemas && HELM='$(CURDIR)/$(BIN)/helm' go test ./...
+	go -C tools/release test -vet=off .
 
 .PHONY: compat
 compat: $(BIN)/buf ## check backward compatibility with the latest release
