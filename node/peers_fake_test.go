@@ -188,9 +188,9 @@ func zipOf(t testing.TB, pad int64) (data []byte, h1 string) {
 	return data, h1
 }
 
-func checkStrings(t *testing.T, what string, got []string, want ...string) {
+func checkCalled(t *testing.T, got []string, want ...string) {
 	t.Helper()
 	if !slices.Equal(got, want) {
-		t.Errorf("%s: %q, want %q", what, got, want)
+		t.Errorf("coordinators called: %q, want %q", got, want)
 	}
 }

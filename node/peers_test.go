@@ -63,7 +63,7 @@ func TestFillFromTheCoordinatorIsStoredWithoutUsingUpstream(t *testing.T) {
 					})
 				}
 				callers.Wait()
-				checkStrings(t, "coordinators called", peers.requests(), "far1")
+				checkCalled(t, peers.requests(), "far1")
 				if got := up.count(test.target); got != 0 {
 					t.Errorf("%d upstream requests, want 0", got)
 				}
@@ -133,7 +133,7 @@ func TestFailoverDependsOnTheCoordinatorsError(t *testing.T) {
 					if test.reason == 0 && (err != nil || string(got) != bodies[name]) || test.reason != 0 && cache.ReasonOf(err) != test.reason {
 						t.Errorf("%d bytes, %v, want reason %v", len(got), err, test.reason)
 					}
-					checkStrings(t, "coordinators called", peers.requests(), test.called...)
+					checkCalled(t, peers.requests(), test.called...)
 					if got := up.count(name); got != test.upstreamRequests {
 						t.Errorf("%d upstream requests, want %d", got, test.upstreamRequests)
 					}
@@ -228,7 +228,7 @@ func TestReadersSurviveCoordinatorsFailingPartwayThroughAZip(t *testing.T) {
 				})
 			}
 			callers.Wait()
-			checkStrings(t, "coordinators called", peers.requests(), "far1", "far2", "far3")
+			checkCalled(t, peers.requests(), "far1", "far2", "far3")
 			if got := up.count(zipName); got != 1 {
 				t.Errorf("%d upstream requests, want 1", got)
 			}
@@ -531,7 +531,7 @@ func TestTimeoutsOfUnresponsiveCoordinatorsDoNotAddUp(t *testing.T) {
 			if took := time.Since(start); took > 5*time.Second {
 				t.Errorf("took %v, want at most one timeout and one health check", took)
 			}
-			checkStrings(t, "coordinators called", peers.requests(), "far1", "far4")
+			checkCalled(t, peers.requests(), "far1", "far4")
 		})
 	}
 }

@@ -185,7 +185,8 @@ func (c *certGenerator) identities() ([]identity.Identity, error) {
 }
 
 func certFile(ident identity.Identity) string { return string(ident.Role) + "-" + ident.ID + ".pem" }
-func keyFile(ident identity.Identity) string  { return string(ident.Role) + "-" + ident.ID + "-key.pem" }
+
+func keyFile(ident identity.Identity) string { return string(ident.Role) + "-" + ident.ID + "-key.pem" }
 
 func (c *certGenerator) ensureCA() (*identity.CA, error) {
 	cert, key, err := c.readPair(caFile, caKeyFile)

@@ -41,8 +41,8 @@ func (b *base) checkSeedsRemain(ctx context.Context) error {
 		checked, checkedAt = addrs, time.Now()
 		obsolete := !slices.ContainsFunc(seeds, func(seed string) bool { return b.mayLeadTo(ctx, seed, addrs) })
 		if obsolete && !warned && ctx.Err() == nil {
-			b.log.WarnContext(ctx, //nolint:sloglint // flag is one of two constants
-				"none of the seeds is a cluster member, so a new gateway cannot find the cluster: set "+flag+" to current nodes",
+			b.log.WarnContext(ctx,
+				"none of the seeds is a cluster member, so a new gateway cannot find the cluster: set "+flag+" to current nodes", //nolint:sloglint // two constants
 				"seed", strings.Join(seeds, ","), "addr", example)
 		}
 		warned = obsolete

@@ -19,7 +19,7 @@ func needGo(t *testing.T) {
 	}
 }
 
-func TestEnvironmentOverridesTheSettingsFile(t *testing.T) {
+func TestEnvironmentOverridesTheSettingsFile(t *testing.T) { //nolint:paralleltest // sets environment variables
 	needGo(t)
 	file := filepath.Join(t.TempDir(), "env")
 	if err := os.WriteFile(file, []byte("GOPROXY=https://file.test\nGOPRIVATE=file.test\n"), 0o600); err != nil {
@@ -53,7 +53,7 @@ func TestToolchainIsSwitchedOnlyOnRequest(t *testing.T) {
 	}
 }
 
-func TestVariablesApplyWithoutTheGoCommand(t *testing.T) {
+func TestVariablesApplyWithoutTheGoCommand(t *testing.T) { //nolint:paralleltest // sets environment variables
 	for name, value := range map[string]string{"PATH": t.TempDir(), "GOPRIVATE": "corp.test", "GONOPROXY": "none", "GONOSUMDB": ""} {
 		t.Setenv(name, value)
 	}

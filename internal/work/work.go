@@ -76,7 +76,7 @@ func Each[T any](ctx context.Context, parallel int, list []T, do func(T)) {
 	_ = group.Wait()
 }
 
-// Recover, which must be deferred directly, recovers from a panic and logs it with its stack. If
+// Recover must be deferred directly. It recovers from a panic and logs it with its stack. If
 // err is not nil, it sets *err to an internal error. doing completes the message "panic while …".
 func Recover(ctx context.Context, log *slog.Logger, doing string, err *error, attrs ...any) {
 	p := recover()

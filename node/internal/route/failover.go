@@ -27,7 +27,7 @@ const (
 // reachable.
 const maxFileTimeouts = 2
 
-// ErrStop, if returned by the callback of Failover.Run, ends Run with the earlier failures' error.
+// ErrStop from the callback of Failover.Run ends it with an error based on the previous attempts.
 var ErrStop = errors.New("the request may not be forwarded")
 
 // failure classifies a coordinator's error by whether another coordinator could succeed.
