@@ -122,6 +122,22 @@ func TestPublicHealthOmitsNamesAddressesAndErrors(t *testing.T) {
 	}
 }
 
+func TestOnlyOperatorsSeeWhichNodeBlocksADrain(t *testing.T) {
+	t.Parallel()
+	status := healthtest.Healthy()
+	for _, m := range status.GetMembers() {
+		if m.GetMember().GetId() == "eu-1" {
+			m.Member.State, m.Report.DrainWaiting = ringmodv1.MemberState_MEMBER_STATE_LEAVING, "eu-2 is read-only"
+		}
+	}
+	if got := health.Judge(status, healthtest.Now).String(); !strings.Contains(got, "eu-2") {
+		t.Errorf("operators see %s, want the node eu-2", got)
+	}
+	if got := health.JudgePublic(status, healthtest.Now).String(); strings.Contains(got, "eu-2") {
+		t.Errorf("anonymous readers see %s", got)
+	}
+}
+
 func TestMetricIsOneOnlyForTheActiveReason(t *testing.T) {
 	t.Parallel()
 	state := healthtest.States()[3]

@@ -145,7 +145,7 @@ func isBlocked(m *ringmodv1.MemberStatus) bool { return m.GetReport().GetDrainWa
 func nodeLeaving(c *cluster) (found []finding) {
 	for _, m := range c.members(isNode, isUp, inState(leaving), isBlocked) {
 		found = append(found, finding{
-			who: c.group(m.GetMember().GetId()), cure: "The drain is waiting: {waiting}.",
+			who: c.group(m.GetMember().GetId()), cure: "The drain is waiting[: {waiting}].",
 			values: placeholders{"moved": "", "waiting": m.GetReport().GetDrainWaiting()},
 		})
 	}
