@@ -72,6 +72,9 @@ func Parse(data []byte) Machines {
 		for {
 			key, rest := cutToken(line)
 			value, rest := cutToken(rest)
+			if key == "default" {
+				m = Machine{}
+			}
 			if line = rest; value == "" || key == "default" || strings.HasPrefix(key, "#") {
 				break
 			}

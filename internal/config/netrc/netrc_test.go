@@ -26,6 +26,7 @@ func TestParseAcceptsGoAndCurlSyntax(t *testing.T) {
 		{"two", "machine a.test login me password pw machine b.test login you password wp", netrc.Machines{a, b}},
 		{"no password", "machine a.test login me\nmachine b.test login you password wp", netrc.Machines{b}},
 		{"default ends a line", "machine a.test login me password pw\ndefault login x password y", netrc.Machines{a}},
+		{"default does not complete an entry", "machine a.test login me\ndefault\nlogin x password y", nil},
 		{"comments", "# machine c.test login no password no\nmachine a.test login me password pw # why", netrc.Machines{a}},
 		{"password starting with #", "machine a.test login me password #pw", netrc.Machines{{Name: "a.test", Login: "me", Password: "#pw"}}},
 		{"macro", "macdef init\nmachine c.test login no password no\n\nmachine a.test login me password pw", netrc.Machines{a}},
