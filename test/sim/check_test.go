@@ -405,7 +405,7 @@ func TestDiskChecksDetectViolations(t *testing.T) {
 			w.journal.recordPurge(&purgeRecord{mod: 1})
 			w.journal.purges[0].ended = time.Now()
 			return nil
-		}, (*World).misplaced, "does not know"},
+		}, (*World).misplaced, "has no tombstone"},
 		"a purged file is still on disk": {func(w *World) error {
 			w.storeVersion(owner(w), 1, 0)
 			w.journal.recordPurge(&purgeRecord{mod: 1})
