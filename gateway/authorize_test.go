@@ -85,7 +85,7 @@ func TestTokenPatternsApplyToEveryKindOfModuleRequest(t *testing.T) {
 	}
 }
 
-func TestRoutesThatNameNoModuleAllowAnonymousClients(t *testing.T) {
+func TestSetupPageAndHealthChecksNeedNoToken(t *testing.T) {
 	t.Parallel()
 	g := gatewayWithTokens(t, newFakeCache(t), nil)
 	for _, name := range []string{"/", "/healthz", "/readyz", "/robots.txt", "/sumdb/sum.golang.org/supported"} {

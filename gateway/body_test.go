@@ -146,7 +146,7 @@ func TestZipsSupportHeadRangeAndConditionalRequests(t *testing.T) {
 	}
 }
 
-func TestZipOfKnownOrUnknownSizeIsStreamedDuringAFill(t *testing.T) {
+func TestZipOfKnownOrUnknownSizeIsServedDuringAFill(t *testing.T) {
 	t.Parallel()
 	parts := func() [][]byte {
 		return [][]byte{[]byte("first "), bytes.Repeat([]byte("x"), 600<<10), []byte(" last")}

@@ -248,7 +248,7 @@ func TestExpiredListIsNotServedAfterANonTransientError(t *testing.T) {
 	}
 }
 
-func TestImmutableObjectsNeverExpireFromMemory(t *testing.T) {
+func TestImmutableObjectsAreStillInMemoryAfter1000Hours(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCache(t)

@@ -84,7 +84,7 @@ func getAborted(ctx context.Context, g http.Handler, name string) {
 	g.ServeHTTP(w, httptest.NewRequestWithContext(ctx, http.MethodGet, "/"+name, nil))
 }
 
-func TestCoalescedFetchAddsToTheReadaheadBudgetOnlyOnce(t *testing.T) {
+func TestCoalescedRequestsDoNotMultiplyTheReadaheadBudget(t *testing.T) {
 	t.Parallel()
 	content := bytes.Repeat([]byte{0}, cache.MaxText)
 	for name, row := range map[string]struct {

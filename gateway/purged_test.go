@@ -91,7 +91,7 @@ func TestPurgedVersionReturns410WithoutACacheRequest(t *testing.T) {
 }
 
 // The fake cache keeps returning the purged version, like a node that has not received the purge.
-func TestPurgedVersionIsRemovedFromListsAndLatest(t *testing.T) {
+func TestPurgedVersionIsOmittedFromListsAndMakesLatestReturn404(t *testing.T) {
 	t.Parallel()
 	f, purges := newFakeCache(t), &fakePurges{}
 	g := newGateway(t, gateway.Config{Cache: f, Purges: purges})
@@ -117,7 +117,7 @@ func TestPurgedVersionIsRemovedFromListsAndLatest(t *testing.T) {
 	}
 }
 
-func TestPurgeKeepsOtherModulesListsInMemory(t *testing.T) {
+func TestPurgeKeepsAnUnrelatedListInMemory(t *testing.T) {
 	t.Parallel()
 	f, purges := newFakeCache(t), &fakePurges{}
 	g := newGateway(t, gateway.Config{Cache: f, Purges: purges})

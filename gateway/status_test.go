@@ -344,7 +344,7 @@ func TestCachedOnlyPrefixOrDisableModuleFetchHeaderPreventsFills(t *testing.T) {
 	}
 }
 
-func TestHeadRangeAndConditionalRequestsAskTheCacheForAWholeObject(t *testing.T) {
+func TestRangeConditionalAndHeadRequestsNeedTheWholeObject(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{modName, zipName} {
 		for _, test := range []struct {

@@ -22,7 +22,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-func TestReadErrorFailsTheCallWithDataLossAndCallsOnDamaged(t *testing.T) {
+func TestReadErrorReturnsDataLossAndReportsTheDamagedObject(t *testing.T) {
 	t.Parallel()
 	const size = 1 << 20
 	damaged := make(chan string, 10)

@@ -110,7 +110,7 @@ func TestGetSmallServesOnlySmallImmutableCachedObjects(t *testing.T) {
 	}
 }
 
-func TestGetSmallSignalsShutdownAndFinishesPendingRequests(t *testing.T) {
+func TestGetSmallAnnouncesShutdownButStillServesALateRequest(t *testing.T) {
 	t.Parallel()
 	ending := make(chan struct{})
 	mod := []byte("module example.com/m\n")

@@ -128,7 +128,7 @@ func TestListIsRefreshedOrServedStaleDependingOnItsAge(t *testing.T) {
 	}
 }
 
-func TestConcurrentListRequestsShareOneRefresh(t *testing.T) {
+func TestConcurrentListRequestsShareOneUpstreamFetch(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		script := newScripted(map[string]string{listName: "v1.0.0\n"})

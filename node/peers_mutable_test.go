@@ -24,7 +24,7 @@ func listObject(body string, age time.Duration, stale bool) *cache.Object {
 
 // Each case sets the age of the local list (own, 0 if there is none), the coordinator's response
 // (home), and the response of another node in the same region (region).
-func TestNodeServesAndStoresTheNewestListFromItsPeers(t *testing.T) {
+func TestNodePrefersTheNewestListAmongLocalAndPeerCopies(t *testing.T) {
 	t.Parallel()
 	const own, home, region = "v1.0.0\n", "v1.0.0\nv1.1.0\n", "v1.0.0\nv1.2.0\n"
 	timesOut := func() (*cache.Object, error) { return nil, &cache.Error{Reason: cache.Slow, Source: "proxy.example"} }

@@ -293,7 +293,7 @@ func TestFailoverToDifferentContentAbortsStreamingReaders(t *testing.T) {
 	}
 }
 
-func TestRequestToCoordinateDoesNotJoinAFillFromAnotherNode(t *testing.T) {
+func TestCoordinateRequestDoesNotJoinAFillThatWaitsForAPeer(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 1<<20)
 	for _, test := range []struct {

@@ -81,7 +81,7 @@ func newFakeSumdb(t *testing.T, mem *store.Mem, writes *node.WriteBehind, zip []
 }
 
 // If a peer's content fails verification, the object is fetched from the next source.
-func TestPeerContentIsCheckedAgainstSumdbUnlessAlreadyVerified(t *testing.T) {
+func TestUnverifiedZipOrModFromAPeerIsCheckedAgainstSumdb(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 1<<20)
 	evil := upstreamtest.Module{Path: modPath, Version: modVers, Files: map[string]string{"go.mod": modBody, "evil.go": "package evil\n"}}

@@ -15,7 +15,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-func TestPrefetchOfAZipSendsOnlyItsHeader(t *testing.T) {
+func TestResponseToAZipPrefetchHasAHeaderButNoBody(t *testing.T) {
 	t.Parallel()
 	for name, pad := range map[string]int64{"small": 0, "large": 1 << 20} {
 		t.Run(name, func(t *testing.T) {

@@ -149,7 +149,7 @@ func TestPrefetchNeverUsesVersionControl(t *testing.T) {
 	}
 }
 
-func TestPrefetchRequiresReadaheadAndSpareDiskSpace(t *testing.T) {
+func TestPrefetchRequiresReadaheadAndFreeOrReclaimableDiskSpace(t *testing.T) {
 	t.Parallel()
 	const day = 24 * time.Hour
 	full := store.Usage{Limit: 100 << 20, Taken: 95 << 20}

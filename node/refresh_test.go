@@ -53,7 +53,7 @@ func (o *refreshFixture) check(what string, req cache.Request, want string, fetc
 
 const extendedList = "v1.0.0\nv1.1.0\n"
 
-func TestEachInvalidationCausesOneFetchOfTheList(t *testing.T) {
+func TestEachRefreshOrderCausesOneFetchOfTheList(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := newRefreshFixture(t)
@@ -70,7 +70,7 @@ func TestEachInvalidationCausesOneFetchOfTheList(t *testing.T) {
 	})
 }
 
-func TestInvalidationNumberInARequestRefetchesTheListOnce(t *testing.T) {
+func TestRequestCarryingARefreshOrderRefetchesTheListOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o, elsewhere := newRefreshFixture(t), newRefreshFixture(t)
@@ -98,7 +98,7 @@ func TestListIsRefetchedIfInvalidatedDuringItsFetch(t *testing.T) {
 	})
 }
 
-func TestInvalidationClearsACached404(t *testing.T) {
+func TestRefreshOrderClearsACached404(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := newRefreshFixture(t)
@@ -121,7 +121,7 @@ func TestInvalidationClearsACached404(t *testing.T) {
 }
 
 // The version appears upstream while an earlier request for it is still hanging there.
-func TestRequestAfterAnInvalidationDoesNotJoinAStalledFill(t *testing.T) {
+func TestRequestAfterARefreshOrderDoesNotJoinAStalledFill(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := newRefreshFixture(t)

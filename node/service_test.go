@@ -234,7 +234,7 @@ func TestServiceResumesAtAnOffsetOnlyIfTheDigestMatches(t *testing.T) {
 	}
 }
 
-func TestPanicInTheServiceIsLoggedAndFailsOnlyThatCall(t *testing.T) {
+func TestPanicInTheServiceIsLoggedAndReturnsAnInternalError(t *testing.T) {
 	t.Parallel()
 	var log bytes.Buffer
 	cc := serveCache(t, node.ServiceConfig{

@@ -314,7 +314,7 @@ func TestZipThatFitsNeitherOnDiskNorInMemoryFailsWithBusy(t *testing.T) {
 	}
 }
 
-func TestStoringAPeersCopyFailsWhenTheDiskIsFull(t *testing.T) {
+func TestStoringACopyFromAPeerFailsWhenTheDiskIsFull(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 0)
 	n := newNodeWithBrokenDisk(t, &brokenDisk{step: "create", err: syscall.ENOSPC}, &pausingUpstream{zip: zip}, 1<<20)

@@ -35,7 +35,7 @@ func (c *closeCounter) Close() error {
 	return nil
 }
 
-func TestPeersCopyIsStoredOnlyIfValidAndNotAlreadyPresent(t *testing.T) {
+func TestCopyFromAPeerIsStoredOnlyIfValidAndNotAlreadyPresent(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 0)
 	evil, err := upstreamtest.Module{Path: modPath, Version: modVers, Files: map[string]string{"go.mod": modBody, "evil.go": "package evil\n"}}.File(".zip")
@@ -98,7 +98,7 @@ func TestPeersCopyIsStoredOnlyIfValidAndNotAlreadyPresent(t *testing.T) {
 	}
 }
 
-func TestPeersListReplacesTheStoredOneOnlyIfNewer(t *testing.T) {
+func TestListFromAPeerReplacesTheStoredOneOnlyIfNewer(t *testing.T) {
 	t.Parallel()
 	n, mem := newNode(t, node.Config{Peers: newPeers(t)})
 	for _, test := range []struct {

@@ -167,7 +167,7 @@ func (h *writeHangingStore) PutDocument(name string, doc store.Document) error {
 
 // Each response may take at most a second. The fetched files must be stored after the disk
 // recovers.
-func TestMissesDoNotWaitForHungDiskWrites(t *testing.T) {
+func TestMissesWaitAtMostASecondForHungDiskWrites(t *testing.T) {
 	t.Parallel()
 	zip, _ := zipOf(t, 100_000)
 	names := map[string]string{infoName: `{"Version":"v1.0.0"}`, modName: modBody, zipName: string(zip), "example.com/m/@v/list": "v1.0.0\n"}

@@ -96,7 +96,7 @@ func checkSources(t *testing.T, prev *ring.Table, gain ring.Gain) {
 	}
 }
 
-func TestPlanIsSortedAndDeterministic(t *testing.T) {
+func TestPlanIsDeterministicAndSortsItsGains(t *testing.T) {
 	t.Parallel()
 	spec := ring.DefaultSpec()
 	members := nodes(spec, 8, 1)

@@ -126,7 +126,7 @@ func checkRanks(t *testing.T, table *ring.Table, region string, spec ring.Spec) 
 	}
 }
 
-func TestNoOwnerExceedsTheLoadBound(t *testing.T) {
+func TestNoNodeRanksFirstMoreOftenThanTheLoadBoundAllows(t *testing.T) {
 	t.Parallel()
 	spec := ring.DefaultSpec()
 	for name, members := range testClusters(spec) {
@@ -149,7 +149,7 @@ func TestNoOwnerExceedsTheLoadBound(t *testing.T) {
 	}
 }
 
-func TestOwnershipAndCopiesAreProportionalToWeight(t *testing.T) {
+func TestFirstRanksAndCopiesAreRoughlyProportionalToWeight(t *testing.T) {
 	t.Parallel()
 	spec := ring.DefaultSpec()
 	weights := map[string]int{"a": 1, "b": 1, "c": 2, "d": 4, "e": 4, "f": 4}

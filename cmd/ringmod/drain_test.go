@@ -94,7 +94,7 @@ func TestDrainAdvisesDeletingDataOnlyAfterFullReplication(t *testing.T) {
 	}
 }
 
-func TestForgetRemovesLiveNodesOnlyWithForce(t *testing.T) {
+func TestForgetSendsForceFlagAndPrintsTheOutcome(t *testing.T) {
 	t.Parallel()
 	addr := serveMember(t, fakeMemberWithNodes("n3", "n4"))
 	for _, test := range []struct {

@@ -26,7 +26,7 @@ func generatedFile(t *testing.T, name string) string {
 }
 
 // The sample config must list every setting, commented out, and be valid when they are uncommented.
-func TestSampleConfigListsEverySetting(t *testing.T) {
+func TestSampleConfigListsServeNodeAndGatewaySettings(t *testing.T) {
 	t.Parallel()
 	text := generatedFile(t, "config.yaml")
 	if active := regexp.MustCompile(`(?m)^[^#\n].*`).FindString(text); active != "" {
@@ -53,7 +53,7 @@ func TestSampleConfigListsEverySetting(t *testing.T) {
 	}
 }
 
-func TestManPagesListAllCommandsAndAllFlagsOfServe(t *testing.T) {
+func TestManPagesListVisibleCommandsAndAllFlagsOfServe(t *testing.T) {
 	t.Parallel()
 	rootPage, serve := generatedFile(t, "man/ringmod.1"), generatedFile(t, "man/ringmod-serve.1")
 	for _, cmd := range rootCommand().Commands() {

@@ -178,7 +178,7 @@ func TestEquivalentTokenFileSyntaxAndEncodingsGrantTheSameAccess(t *testing.T) {
 }
 
 // Code hosts serve a repository regardless of case and of a .git suffix.
-func TestExclusionsCoverAllSpellingsOfARepository(t *testing.T) {
+func TestExclusionsIgnoreCaseAndTheGitSuffix(t *testing.T) {
 	t.Parallel()
 	l, err := access.Open(write(t, "ci "+ciToken+" *,!github.com/Acme/lib,!git.example.com/[a-z]*/secret,!git.example.com/open/*\n", 0o600), nil)
 	if err != nil {

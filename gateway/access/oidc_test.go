@@ -138,7 +138,7 @@ func TestAccessEndsWhenTheOIDCTokenOrItsTokenFileLineExpires(t *testing.T) {
 	})
 }
 
-func TestValidOIDCTokensSurviveKeyRotationIssuerOutageAndReload(t *testing.T) {
+func TestOIDCAuthenticationSurvivesKeyRotationIssuerOutageAndReload(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		line := trustLine + " claim.repository_owner_id=42\n"

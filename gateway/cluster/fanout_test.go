@@ -74,7 +74,7 @@ func TestReadsOfAHotVersionAreSpreadBeyondItsReplicasForAMinute(t *testing.T) {
 	})
 }
 
-func TestMissingHotCopyFallsBackToAReplicaWithoutAFill(t *testing.T) {
+func TestMissingHotCopyFallsBackToAReplica(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newNodes(t, sixNodes...)

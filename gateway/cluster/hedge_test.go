@@ -189,7 +189,7 @@ func TestRetryBudgetLimitsCallsToBusyNodes(t *testing.T) {
 	})
 }
 
-func TestFailoverIsNeverDeniedButUsesUpTheHedgeBudget(t *testing.T) {
+func TestFailoversAreNeverDeniedButLeaveNoBudgetForHedges(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f, ranks := threeNodes(t, modName, 0)

@@ -95,7 +95,7 @@ func TestDirectUpstreamFetchesQueueBeyondTheLimit(t *testing.T) {
 	}
 }
 
-func TestGatewayDoesNotFetchFromUpstreamIfAHedgedNodeIsBusy(t *testing.T) {
+func TestGatewayDoesNotFetchFromUpstreamIfTheHedgeReturnsBusy(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newNodes(t, "eu/a/n1", "eu/b/n2")
@@ -113,7 +113,7 @@ func TestGatewayDoesNotFetchFromUpstreamIfAHedgedNodeIsBusy(t *testing.T) {
 }
 
 // The only working node is marked as down, but must still be tried before upstream.
-func TestGatewayDoesNotFetchFromUpstreamWhileAnyNodeResponds(t *testing.T) {
+func TestNodeWronglyMarkedAsDownIsTriedBeforeUpstream(t *testing.T) {
 	t.Parallel()
 	for rank := range 4 {
 		for _, others := range []bool{true, false} {

@@ -17,7 +17,7 @@ import (
 )
 
 // A zip is spooled if a second client overlaps with the first or arrives within 10 s of it.
-func TestZipIsSpooledOnlyForASecondClient(t *testing.T) {
+func TestZipIsStreamedForOneClientButSpooledForASecond(t *testing.T) {
 	t.Parallel()
 	data := pattern(1 << 20)
 	synctest.Test(t, func(t *testing.T) {
@@ -186,7 +186,7 @@ func TestCancelingJustAsTheNodeRespondsLeaksNoStream(t *testing.T) {
 	})
 }
 
-func TestUnspooledZipResumesOnAnotherNode(t *testing.T) {
+func TestUnspooledZipResumesAfterItsNodeFails(t *testing.T) {
 	t.Parallel()
 	data := pattern(1 << 20)
 	synctest.Test(t, func(t *testing.T) {

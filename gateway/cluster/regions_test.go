@@ -15,7 +15,7 @@ import (
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 )
 
-func TestFailuresInTheLocalRegionFallBackToOtherRegions(t *testing.T) {
+func TestFallbackToOtherRegionsDependsOnTheKindOfFailure(t *testing.T) {
 	t.Parallel()
 	data := pattern(300 << 10)
 	tests := []struct {
@@ -361,7 +361,7 @@ func TestRequestSurvivesABriefNodeOutage(t *testing.T) {
 	})
 }
 
-func TestNodeThatMissedAndThenFailedToFillIsRetried(t *testing.T) {
+func TestRequestSucceedsAfterANodeMissesAndThenFailsToFill(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f, ranks := threeNodes(t, modName, 1)
@@ -376,7 +376,7 @@ func TestNodeThatMissedAndThenFailedToFillIsRetried(t *testing.T) {
 	})
 }
 
-func TestOnlyTheFirstRequestOfAnOutageWaitsBeforeFailing(t *testing.T) {
+func TestRequestsFailImmediatelyOnceAnOutageIsEstablished(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newNodes(t, "eu/a/n1")

@@ -42,7 +42,7 @@ func (emptyUpstream) Get(context.Context, cache.Request) (*cache.Object, error) 
 	return nil, &cache.Error{Reason: cache.NotFound}
 }
 
-func TestGatewayWithRestoredStateWaitsForANodeAfterAnUpstreamMiss(t *testing.T) {
+func TestGatewayWithRestoredStateWaitsForNodesAfterAnUpstreamMiss(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f, late := newNodes(t, "eu/a/n1"), &lateView{}

@@ -170,7 +170,7 @@ func TestFailedSpoolFailsItsClientsButNotLaterRequests(t *testing.T) {
 	}
 }
 
-func TestRequestForASeekableZipWaitsForTheSpoolAndRetriesIfItFails(t *testing.T) {
+func TestSeekableZipRequestWaitsForTheSpoolAndRetriesIfItFails(t *testing.T) {
 	t.Parallel()
 	data := pattern(1 << 20)
 	for _, fails := range []bool{false, true} {
@@ -283,7 +283,7 @@ func TestConcurrentClientsGetCorrectDataWhileNodesFail(t *testing.T) {
 	})
 }
 
-func TestSpoolIsCopiedAsAnOSFileSoThatSendfileWorks(t *testing.T) {
+func TestSpoolReachesTheWriterAsAFileToAllowSendfile(t *testing.T) {
 	t.Parallel()
 	if runtime.GOOS != "linux" {
 		t.Skip("descriptors are opened again through /proc")

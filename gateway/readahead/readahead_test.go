@@ -332,7 +332,7 @@ func TestNewClientIsTrackedWithoutExceedingTheLimitOnRuns(t *testing.T) {
 
 // A run is the readahead state of one client. A repeated memory hit is not recorded in it, but
 // keeps it from expiring. A memory hit by any client removes idle runs.
-func TestMemoryHitsKeepTheClientsRunAliveAndRemoveIdleRuns(t *testing.T) {
+func TestMemoryHitsKeepAnActiveRunAliveAndRemoveIdleRuns(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m := module.Version{Path: "example.com/m", Version: "v1.0.0"}

@@ -104,7 +104,7 @@ func fiveNodes(t *testing.T) *cluster {
 	return newCluster(t, gateway, entry("a", "eu", ""), entry("b", "eu", ""), entry("c", "eu", ""), entry("d", "eu", ""), entry("e", "us", ""))
 }
 
-func TestExplainShowsEachNodesRankAndCacheState(t *testing.T) {
+func TestExplainShowsTheRankAndCacheStateOfRelevantNodes(t *testing.T) {
 	t.Parallel()
 	for _, via := range []string{"a", "e", "g1"} {
 		synctest.Test(t, func(t *testing.T) {

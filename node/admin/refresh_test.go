@@ -45,7 +45,7 @@ func (c *cluster) refreshes(id string) *admin.Refreshes {
 	}
 }
 
-func TestRefreshInvalidatesReachableMembersAndRefetchesObjects(t *testing.T) {
+func TestRefreshNotifiesReachableMembersAndRefetchesObjects(t *testing.T) {
 	t.Parallel()
 	gateways := []ring.Member{entry("g1", "r", ""), entry("g2", "r", ""), entry("g3", "r", "")}
 	for i := range gateways {

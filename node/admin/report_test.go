@@ -17,7 +17,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-func TestLocalReportIncludesAllStatisticsAndCountsOnlyGetStreams(t *testing.T) {
+func TestLocalReportIncludesProvidedStatisticsAndCountsOnlyGetStreams(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, entry("a", "eu", ""))
 	mem := store.NewMem()

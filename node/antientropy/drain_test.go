@@ -229,7 +229,7 @@ func TestDrainedRegionAvoidsHeirsWithFetchModeRemote(t *testing.T) {
 	}
 }
 
-func TestDrainReplacesAnHeirsDamagedFile(t *testing.T) {
+func TestDrainReplacesADamagedFileOnAnHeir(t *testing.T) {
 	t.Parallel()
 	for _, whileBlocked := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {

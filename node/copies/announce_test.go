@@ -327,7 +327,7 @@ func TestOverflowingBacklogIsDroppedAndMarkedUnsynced(t *testing.T) {
 	})
 }
 
-func TestHintsOfARemovedMemberAreDroppedAtStart(t *testing.T) {
+func TestHintsOfARemovedMemberAreDroppedAfterStartup(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		members []string

@@ -37,7 +37,7 @@ func TestOtherRegionsArePulledFromOnlyWhenAllTheirNodesLeave(t *testing.T) {
 	})
 }
 
-func TestAttachedDocumentIsStoredOnlyIfItsHolderSentIt(t *testing.T) {
+func TestAttachedDocumentIsStoredOnlyIfCallerIsItsHolderOrUnknown(t *testing.T) {
 	t.Parallel()
 	const list, body = "example.com/m/@v/list", "v1.0.0\n"
 	for caller, want := range map[string]ringmodv1.Outcome{"a2": held, "": held, "g1": wanted} {

@@ -16,7 +16,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-func TestSecureSucceedsOnlyIfAnotherReplicaConfirms(t *testing.T) {
+func TestSecureSucceedsOnlyIfAnotherNodeConfirms(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name     string

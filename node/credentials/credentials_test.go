@@ -179,7 +179,7 @@ func TestEquivalentPatternSpellingsMatchTheSameModule(t *testing.T) {
 	}
 }
 
-func TestDotGitPatternAlsoMatchesBarePathWithoutItsOwnEntry(t *testing.T) {
+func TestDotGitPatternMatchesBarePathUnlessThatPathHasAnEntry(t *testing.T) {
 	t.Parallel()
 	c, err := open(t, "git.example.com/a.git: {token: a}\ngit.example.com/b.git: {token: b.git}\ngit.example.com/b: {token: b}\n---\n")
 	if err != nil {

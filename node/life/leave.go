@@ -23,7 +23,7 @@ func (l *Life) Drain(ctx context.Context, timeout time.Duration) error {
 	if l.isLeaving() {
 		return nil
 	}
-	if !l.hasSuccessor() {
+	if !l.hasHeir() {
 		return ErrLast
 	}
 	l.stateMu.Lock()
@@ -91,7 +91,7 @@ func (l *Life) tryLeave(ctx context.Context) bool {
 	return true
 }
 
-func (l *Life) hasSuccessor() bool {
+func (l *Life) hasHeir() bool {
 	spec := l.cfg.Membership.View().Spec()
 	return slices.ContainsFunc(l.cfg.Membership.Members(), func(s member.Status) bool {
 		return s.Entry.ID != l.self && s.Up && s.Entry.State == ring.Active && spec.Places(s.Entry)
@@ -109,7 +109,7 @@ func (l *Life) handedOver() bool {
 	}
 	waiting, declined := l.cfg.Obstacles()
 	lost := l.cfg.Lost()
-	if !l.hasSuccessor() {
+	if !l.hasHeir() {
 		waiting, known = "no other active node is up: start one", false
 	}
 	l.mu.Lock()

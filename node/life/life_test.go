@@ -254,7 +254,7 @@ func TestInterruptedDrainResumesAfterARestart(t *testing.T) {
 }
 
 // The last active node refuses to drain, and a drain stalls if all successors go down.
-func TestNodeCannotLeaveWithoutAnActiveSuccessor(t *testing.T) {
+func TestNodeCannotLeaveUnlessAnotherActiveNodeIsUp(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		p := w.start(1, fullyReplicated())

@@ -273,7 +273,7 @@ func (n *mapResolver) LookupNetIP(_ context.Context, _, host string) ([]netip.Ad
 	return nil, errors.New("lookup " + host + ": no such host")
 }
 
-func TestFollowerResolvesNamesOnEachAttempt(t *testing.T) {
+func TestFollowerPicksUpDNSChanges(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		servers := newGRPCNetwork(t)

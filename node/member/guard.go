@@ -184,10 +184,10 @@ func (m *Membership) rewrite(ctx context.Context) {
 
 // broadcastMeta broadcasts the metadata and blocks until it is sent or the duration wait elapses.
 // Only a leaving process needs to block; others pass 1 ns, because 0 means no limit.
-func (m *Membership) broadcastMeta(ctx context.Context, list *memberlist.Memberlist, wait time.Duration) {
+func (m *Membership) broadcastMeta(ctx context.Context, list *memberlist.Memberlist, timeout time.Duration) {
 	m.updating.lock()
 	defer m.updating.unlock()
-	if err := list.UpdateNode(wait); err != nil && wait > time.Nanosecond {
+	if err := list.UpdateNode(timeout); err != nil && timeout > time.Nanosecond {
 		m.log.WarnContext(ctx, "failed to broadcast the local member entry", "err", err)
 	}
 }

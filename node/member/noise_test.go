@@ -170,7 +170,7 @@ func (n *fakeResolver) set(err error, addrs ...netip.Addr) {
 	n.addrs, n.err = addrs, err
 }
 
-func TestSeedsAreResolvedAgainInEachJoinRound(t *testing.T) {
+func TestMemberJoinsAfterItsSeedResolvesToANewAddress(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		t := w.t

@@ -249,7 +249,7 @@ func TestCopyOnANonReplicaAvoidsAnUpstreamRequest(t *testing.T) {
 
 // An offline region fetches through an online one. When the online region is down, any node of the
 // offline region can still serve the objects cached there.
-func TestOfflineRegionFetchesThroughAnotherAndKeepsServing(t *testing.T) {
+func TestOfflineRegionFetchesThroughAnOnlineOneAndSurvivesItsOutage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, filesOf(t, 2, 100<<10))

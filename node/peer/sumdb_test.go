@@ -158,7 +158,7 @@ func TestNodesForwardingALookupToEachOtherDoNotDeadlock(t *testing.T) {
 }
 
 // A tile is fetched from the database once, and other nodes of the region then use that copy.
-func TestTileIsFetchedOncePerRegion(t *testing.T) {
+func TestNodesOfARegionFetchATileOnlyOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d := newDatabase(t)

@@ -104,7 +104,7 @@ func TestZipsFromOtherToolsAreNormalized(t *testing.T) {
 	}
 }
 
-func TestInvalidAndPurgedVersionsCannotBePublished(t *testing.T) {
+func TestCheckRejectsInvalidAndPurgedVersions(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	purged := module.Version{Path: lib.Path, Version: "v1.9.0"}

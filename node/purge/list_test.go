@@ -12,7 +12,7 @@ import (
 )
 
 // Keeper.List must return one record per purge command, named in the syntax of the command line.
-func TestPurgeListHasOneRecordPerCommand(t *testing.T) {
+func TestPurgeListCombinesTheTombstonesOfOneCommand(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		set := purge.NewSet()

@@ -177,7 +177,7 @@ func TestEvictionWaitsForTheArchiverAndCountsUnarchivedEvictions(t *testing.T) {
 	})
 }
 
-func TestRoomCountsAVersionAsReclaimableOnlyAfterADayIdle(t *testing.T) {
+func TestRoomCountsAnIdleVersionAsReclaimableButNotANewOne(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const size = 1 << 20

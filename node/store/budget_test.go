@@ -135,7 +135,7 @@ func TestWaitingReservationDoesNotRequestEvictionInALoop(t *testing.T) {
 	})
 }
 
-func TestBytesBothReservedAndUsedDuringACommitDoNotTriggerEviction(t *testing.T) {
+func TestCommitInProgressIsNotCountedTwiceForEviction(t *testing.T) {
 	t.Parallel()
 	used := int64(600)
 	b := newBudget(Limit{Bytes: 1000}, func() int64 { return used }, func() (space, error) { return space{}, nil }, func() {})

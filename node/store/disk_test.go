@@ -59,7 +59,7 @@ func TestOpenDiskFailsWhileTheDirectoryIsInUse(t *testing.T) {
 	want(t, again, "a/1", "x")
 }
 
-func TestOperationsAfterCloseReturnErrClosed(t *testing.T) {
+func TestWritesAndIndexReadsAfterCloseReturnErrClosed(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
 	mustCommit(t, d, "a/1", "x")

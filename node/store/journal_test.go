@@ -59,7 +59,7 @@ func TestJournaledButUncommittedObjectsSurviveARestart(t *testing.T) {
 }
 
 // A power failure or a full disk can leave a journal entry truncated or corrupt.
-func TestCorruptJournalEntriesAreSkipped(t *testing.T) {
+func TestCorruptLastJournalEntryIsIgnored(t *testing.T) {
 	t.Parallel()
 	for name, damage := range map[string]func([]byte) []byte{
 		"torn":    func(b []byte) []byte { return b[:len(b)-1] },

@@ -17,7 +17,7 @@ func indexed(d *Disk, name string) bool {
 }
 
 // A crash, a failing disk or an external deletion can leave an index entry without a file.
-func TestEntryWithoutAFileIsDroppedAtStartupAfterADiskErrorOrByCheck(t *testing.T) {
+func TestIndexEntryWithoutAFileIsDropped(t *testing.T) {
 	t.Parallel()
 	const name, other = "example.com/a/@v/v1.0.0.info", "example.com/a/@v/v1.0.0.mod"
 	deleteFile := func(t *testing.T, d *Disk) {

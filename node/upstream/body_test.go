@@ -33,7 +33,7 @@ var interruptions = map[string]func(n int64) upstreamtest.Fault{
 	"cut, no headers": func(n int64) upstreamtest.Fault { return upstreamtest.Fault{CutAfter: n, NoETag: true} },
 }
 
-func TestInterruptedDownloadResumesAtAnyOffset(t *testing.T) {
+func TestInterruptedDownloadResumesAtVariousOffsets(t *testing.T) {
 	t.Parallel()
 	for name, breakAt := range interruptions {
 		for _, noRange := range []bool{false, true} {
@@ -119,7 +119,7 @@ func TestDownloadKeepsResumingWhileItMakesProgress(t *testing.T) {
 	}
 }
 
-func TestDownloadResumesAfterAnUpstreamRestart(t *testing.T) {
+func TestResumptionIsRetriedAfterAConnectionResetAndA503(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, dial := inMemory(t)

@@ -134,7 +134,7 @@ func TestDisplayedGOPROXYEntriesOmitCredentialsAndURLPaths(t *testing.T) {
 	}
 }
 
-func TestPrivateModulePathsAreNotSentToProxies(t *testing.T) {
+func TestPrivateModulePathsAreNotSentToProxiesByDefault(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)
 	dir := t.TempDir()

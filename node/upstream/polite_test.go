@@ -183,7 +183,7 @@ func TestWaitForAHostConcurrencySlotEndsAtTheContextDeadline(t *testing.T) {
 	}
 }
 
-func TestContextDeadlineEndsARequestInAnyPhase(t *testing.T) {
+func TestContextDeadlineEndsTheWaitForAHeaderARetryOrABody(t *testing.T) {
 	t.Parallel()
 	for name, fault := range map[string]upstreamtest.Fault{
 		"header": {DelayHeader: time.Hour}, "backoff": {Status: 503}, "body": {StallAfter: 1},

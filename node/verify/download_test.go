@@ -92,7 +92,7 @@ func checkSameResult(t *testing.T, what string, data []byte, seed uint64) (strea
 
 func text(n int) string { return strings.Repeat("package verify // ", n) }
 
-func TestStreamingDoesNotChangeTheResultForAnyZipLayout(t *testing.T) {
+func TestStreamingDoesNotChangeTheResultForVariousZipLayouts(t *testing.T) {
 	t.Parallel()
 	keep := func([][]byte) {}
 	deflated := func(descriptor string) []part {

@@ -71,7 +71,7 @@ func manyFiles(t testing.TB, n int) []byte {
 	return makeZip(t, append(files, prefix+"empty/", "")...)
 }
 
-func TestZipHashMatchesTheGoCommandForAnyReaderAndWorkerCount(t *testing.T) {
+func TestZipHashMatchesTheGoCommandAcrossReadersAndWorkerCounts(t *testing.T) {
 	t.Parallel()
 	data := manyFiles(t, 100)
 	f := writeFile(t, data)

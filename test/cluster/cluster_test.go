@@ -21,10 +21,10 @@ func TestReadsSucceedWhileNodesAreKilledAndFrozen(t *testing.T) { //nolint:paral
 	fake := upstreamtest.New(t)
 	c, gateways := systest.StartCluster(t, fake, 5, 2)
 	objects := systest.Place(t, c, fake, systest.AddModules(t, fake, "m", mods, 300<<10))
-	orphan := func(name string) bool { // n2 and n4 have the only copies
+	unavailable := func(name string) bool { // n2 and n4 have the only copies
 		return slices.Equal(slices.Sorted(slices.Values(c.Replicas("default", name))), []string{"n2", "n4"})
 	}
-	available := func(name string) bool { return !orphan(name) }
+	available := func(name string) bool { return !unavailable(name) }
 	l := systest.StartLoad(t, 20, objects.Any(), gateways...)
 	l.More(t, 300)
 	for _, step := range []struct {
@@ -43,12 +43,12 @@ func TestReadsSucceedWhileNodesAreKilledAndFrozen(t *testing.T) { //nolint:paral
 		time.Sleep(step.duration)
 		l.More(t, 300)
 		l.Report(t, step.name, start, time.Now(), available)
-		l.Report(t, step.name+", objects of n2 and n4 alone", start, time.Now(), orphan)
+		l.Report(t, step.name+", objects of n2 and n4 alone", start, time.Now(), unavailable)
 	}
 	c.WaitConverged()
 	l.More(t, 300)
 	l.Finish(t)
-	refetched := slices.DeleteFunc(slices.Clone(fake.Requests()), func(request string) bool { return orphan(strings.TrimPrefix(request, "GET /")) })
+	refetched := slices.DeleteFunc(slices.Clone(fake.Requests()), func(request string) bool { return unavailable(strings.TrimPrefix(request, "GET /")) })
 	systest.WantNoRefetch(t, refetched)
 	if c.Member("n4").Metric("ringmod_node_answers_total") == 0 {
 		t.Error("the frozen node served no requests, so the test is ineffective")

@@ -150,7 +150,7 @@ func replicateBurst(t *testing.T) float64 {
 
 // With one of three nodes down, the other two must store every object. The third must get its
 // copies from them when it returns.
-func TestDurabilityTwoCopiesToAnotherNodeWhileAReplicaIsDown(t *testing.T) {
+func TestDurabilityTwoUsesAnotherNodeWhileAReplicaIsDown(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t)
 	c := harness.NewCluster(t, "--upstream", fake.URL)

@@ -49,7 +49,7 @@ func contents(t *testing.T, dir string) map[string]string {
 
 // The released binary is killed after it has served a file but before it has moved the file into
 // its objects directory. The current binary must recover the file and serve it offline.
-func TestFilesLeftUncommittedByAKilledReleaseAreRecovered(t *testing.T) {
+func TestUncommittedFilesOfAnOlderReleaseAreRecovered(t *testing.T) {
 	t.Parallel()
 	eachReleaseFrom(t, 1, uncommittedFilesAreRecovered)
 }
@@ -114,7 +114,7 @@ func moduleIndexIsUnchanged(t *testing.T, program string) {
 
 // The current code must read the release's records of which objects are archived. A node with only
 // the release's archive must serve both fetched and published versions.
-func TestReleasedArchiveAndArchivedFlagsAreStillReadable(t *testing.T) {
+func TestArchiveAndArchivedFlagsOfAnOlderReleaseAreReadable(t *testing.T) {
 	t.Parallel()
 	eachReleaseFrom(t, 1, archiveAndItsMarksAreRead)
 }
@@ -188,7 +188,7 @@ func publishable(t *testing.T) string {
 
 // The release resolves a vanity import path and saves its repository. The current binary must use
 // that record while the vanity host is down.
-func TestVanityImportsSavedByAReleaseWorkWhileTheirHostIsDown(t *testing.T) {
+func TestVanityRecordsOfAnOlderReleaseAreUsedIfTheHostIsDown(t *testing.T) {
 	t.Parallel()
 	eachReleaseFrom(t, 1, vanityRecordsAreRead)
 }

@@ -74,7 +74,7 @@ func dataDirectoryIsFullyReadable(t *testing.T, program string) {
 	}
 }
 
-func TestBundleExportedByAReleaseCanBeImportedOffline(t *testing.T) {
+func TestBundleFromAnOlderReleaseCanBeImportedOffline(t *testing.T) {
 	t.Parallel()
 	eachRelease(t, bundleIsImportedOffline)
 }

@@ -45,7 +45,7 @@ func requestWithBearer(t *testing.T, method, url, token string) (int, string) {
 	return resp.StatusCode, string(body)
 }
 
-func TestInvalidOIDCTokensAreRejectedOnEveryRoute(t *testing.T) {
+func TestInvalidOIDCTokensAreRejectedAndNotLogged(t *testing.T) {
 	t.Parallel()
 	issuer, down, untrusted := oidctest.Start(t), oidctest.Start(t), oidctest.Start(t)
 	down.SetDown(true)

@@ -320,7 +320,7 @@ func (x *rulesMatrix) checkCell(p *harness.Process, route zipRoute, who identity
 	return nil
 }
 
-func TestNoRouteServesADeniedZip(t *testing.T) {
+func TestAlternativeURLsAndHeadersDoNotBypassADenial(t *testing.T) {
 	t.Parallel()
 	x := newRulesMatrix(t)
 	x.check(x.gateway, matrixModules(inSpool)) // first, because spools expire
@@ -359,7 +359,7 @@ func TestNoRouteServesADeniedZip(t *testing.T) {
 	}
 }
 
-func TestAFallbackInGOPROXYDoesNotBypassADenial(t *testing.T) {
+func TestGOPROXYFallbackDoesNotBypassADenial(t *testing.T) {
 	t.Parallel()
 	x := newRulesMatrix(t)
 	reasons := map[string]string{

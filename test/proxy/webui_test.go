@@ -357,7 +357,7 @@ func TestWebUIWorksOffline(t *testing.T) {
 	}
 }
 
-func TestDisabledWebUIServesOnlyTheSetupPage(t *testing.T) {
+func TestDisabledWebUIReturns404ExceptForTheSetupPage(t *testing.T) {
 	t.Parallel()
 	c := newUICluster(t, "--web-ui", "off")
 	c.download(t, teamToken, uiModule(publicLib, "v1.0.0"))

@@ -195,7 +195,7 @@ func (s *scenario) awaitConvergence() {
 	s.printf("one view within %s", limit)
 }
 
-func TestCachedFilesAreServedAfterTheirOwnerIsKilled(t *testing.T) {
+func TestCachedFilesAreServedAfterTheirFirstReplicaIsKilled(t *testing.T) {
 	t.Parallel()
 	runScenario(t, "kill_owner", func(s *scenario) {
 		s.addMembers("r1", 4, 2)

@@ -38,7 +38,7 @@ func oldStore(t *testing.T, n int) (dir string, zips map[string][32]byte) {
 
 var smallOffline = []string{"--disk-limit", "4MiB", "--upstream", "off", "--private", "corp.test", "--private-upstream", "off"}
 
-func TestImportOfTenTimesTheDiskLimitLosesNothing(t *testing.T) {
+func TestImportOfTenTimesTheDiskLimitLosesNothingWithAnArchive(t *testing.T) {
 	t.Parallel()
 	for _, nodes := range []int{1, 3} {
 		t.Run(fmt.Sprint(nodes, " nodes"), func(t *testing.T) {

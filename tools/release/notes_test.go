@@ -25,7 +25,7 @@ func TestNotesGroupStepsByRelease(t *testing.T) {
 	}
 }
 
-func TestMalformedUpgradeTableFailsTheRelease(t *testing.T) {
+func TestFormatNotesRejectsMalformedUpgradeTables(t *testing.T) {
 	for _, page := range []string{"no table", stepsHeader + "|Change.|Act.|\n", stepsHeader + "||Change.|Act.|\n"} {
 		if notes, err := formatNotes(page, "v1.2.3", ""); err == nil {
 			t.Errorf("%q: got %q, want an error", page, notes)

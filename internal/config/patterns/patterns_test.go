@@ -203,7 +203,7 @@ func glob(rng *rand.Rand, p string) string {
 	return b.String()
 }
 
-func TestHostListInAnyFormatMatchesModulesOnItsHosts(t *testing.T) {
+func TestHostListsInMixedFormatsMatchModulesOnTheirHosts(t *testing.T) {
 	t.Parallel()
 	rng := rand.New(rand.NewPCG(3, 4))
 	pick := func(choices ...string) string { return choices[rng.IntN(len(choices))] }

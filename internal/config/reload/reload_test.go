@@ -23,13 +23,13 @@ func parse(data []byte) (string, error) {
 
 // write replaces a file by renaming, as editors and orchestrators do. The parameter at gives the
 // modification time, in seconds after a fixed date.
-func write(t *testing.T, file, text string, at int) {
+func write(t *testing.T, file, text string, seconds int) {
 	t.Helper()
 	next := file + ".next"
 	if err := os.WriteFile(next, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	when := time.Unix(1_700_000_000+int64(at), 0)
+	when := time.Unix(1_700_000_000+int64(seconds), 0)
 	if err := errors.Join(os.Chtimes(next, when, when), os.Rename(next, file)); err != nil {
 		t.Fatal(err)
 	}

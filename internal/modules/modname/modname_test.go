@@ -145,7 +145,7 @@ func TestParseNormalizesUnambiguousInput(t *testing.T) {
 	}
 }
 
-func TestParseRejectsAmbiguousOrInvalidInputWithSuggestions(t *testing.T) {
+func TestParseRejectsAmbiguousOrInvalidInput(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
 		text        string

@@ -186,7 +186,7 @@ func TestOverloadCountsAsNeitherFailureNorSuccess(t *testing.T) {
 	})
 }
 
-func TestMidBodyErrorCountsAsAFailureHoweverTheBodyIsRead(t *testing.T) {
+func TestMidBodyErrorCountsAsAFailureInReadAndWriteTo(t *testing.T) {
 	t.Parallel()
 	reads := map[string]func(io.Reader) error{
 		"Read":    func(r io.Reader) error { _, err := io.ReadAll(r); return err },
@@ -251,7 +251,7 @@ func TestPeerWithoutAHealthServicePassesHealthChecks(t *testing.T) {
 	})
 }
 
-func TestPeerIsUsableSoonAfterAnOutageOfAnyLength(t *testing.T) {
+func TestPeerIsUsableSoonAfterShortAndLongOutages(t *testing.T) {
 	t.Parallel()
 	for _, outage := range []time.Duration{5 * time.Second, 61 * time.Second, 10 * time.Minute} {
 		synctest.Test(t, func(t *testing.T) {

@@ -154,7 +154,7 @@ func TestCredentialsAreRequestedWithEachMembersIDAndRole(t *testing.T) {
 	})
 }
 
-func TestLatencyIgnoresCallsThatFillFailOrMustConnectFirst(t *testing.T) {
+func TestLatencyCountsOnlyLocalLookupsOnOpenConnections(t *testing.T) {
 	t.Parallel()
 	from := func(source ringmodv1.Source) getFunc {
 		return play(nil, headerOf(func(h *ringmodv1.Header) { h.Source = source }), chunk(0, len(data)), trailer())

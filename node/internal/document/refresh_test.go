@@ -134,7 +134,7 @@ func (emptyUpstream) Fetch(context.Context, target.Target, upstream.Validators) 
 }
 
 // The go command does not request @latest if the list is not found.
-func TestArchivedModuleWithOnlyPseudoVersionsHasAnEmptyList(t *testing.T) {
+func TestListIsFoundIfTheArchiveHasOnlyPseudoVersions(t *testing.T) {
 	t.Parallel()
 	list, err := target.ForModule("example.com/m", target.List)
 	if err != nil {

@@ -66,12 +66,12 @@ func (fs *flights) find(name string, directOnly bool) *flight {
 }
 
 // outdate stops requests from joining the fills of name that predate before and have no source.
-func (fs *flights) outdate(name string, before time.Time) {
+func (fs *flights) outdate(name string, cutoff time.Time) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	for _, direct := range []bool{true, false} {
 		key := flightKey{name, direct}
-		if f := fs.running[key]; f != nil && f.began.Before(before) && f.snapshot().source == 0 {
+		if f := fs.running[key]; f != nil && f.began.Before(cutoff) && f.snapshot().source == 0 {
 			delete(fs.running, key)
 			fs.outdated = append(fs.outdated, f)
 		}

@@ -69,7 +69,7 @@ func TestWarmArgumentsAreParsedAsFilesOrModulesOrRejected(t *testing.T) {
 	}
 }
 
-func TestZipDownloadsAreInterleavedWithSmallFiles(t *testing.T) {
+func TestZipsAreInterleavedWithSmallFiles(t *testing.T) {
 	t.Parallel()
 	for list, want := range map[string]string{
 		"": "", "mod": "mod", "zip zip": "zip zip", "mod zip zip": "mod zip zip",

@@ -183,7 +183,7 @@ func TestMissingSumdbTileIsDerivedFromWiderTile(t *testing.T) {
 	}
 }
 
-func TestModulesNamedObjectsDownloadOrSumdbAreStillFound(t *testing.T) {
+func TestModulePathElementsAreNotMistakenForStoreDirectories(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"objects", "download", "objects/v2", "download/client", "cache/download", "sumdb"} {
 		version := "v1.0.0"

@@ -58,7 +58,7 @@ func encodeUTF16(text string) string {
 
 const goMod = "module example.com/app\n\ngo 1.24\n\nrequire example.com/a v1.0.0\n"
 
-func TestAddDetectsAndParsesEachFormat(t *testing.T) {
+func TestAddDetectsAndParsesInputFormats(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct{ name, file, text, want string }{
 		// go.mod, detected by name or content

@@ -28,7 +28,7 @@ func TestServiceStopsOnStopOrShutdownRequest(t *testing.T) {
 	}
 }
 
-func TestServiceReportsTheProgramsExitStatus(t *testing.T) {
+func TestServiceReportsANonzeroExitStatus(t *testing.T) {
 	t.Parallel()
 	s := service{func(context.Context, io.Writer, io.Writer) int { return 2 }, io.Discard}
 	if serviceSpecific, status := s.Execute(nil, nil, make(chan svc.Status, 1)); !serviceSpecific || status != 2 {
