@@ -21,8 +21,8 @@ func cutAge(name string) (duration, rest string, found bool) {
 	return duration, strings.TrimLeft(rest, "/"), true
 }
 
-// parseAge parses the DURATION of /-/age/DURATION. If it is invalid, parseAge responds with 400
-// rather than 404, after which the go command would try the next proxy.
+// parseAge parses the DURATION of /-/age/DURATION. If it is invalid, parseAge responds with 400,
+// because after a 404 the go command would try the next proxy.
 func (g *Gateway) parseAge(x *exchange, duration string) (time.Duration, bool) {
 	age, err := policy.ParseAge(duration)
 	if err != nil {

@@ -63,7 +63,7 @@ func TestTokenPatternsApplyToEveryKindOfModuleRequest(t *testing.T) {
 	}
 	for _, name := range names("git.example.com/team/m") {
 		f.serve(name[1:], []byte("body"), cache.Object{})
-		for _, token := range []string{teamToken, teamToken, "", "wrong"} { // the second request is a memory hit
+		for _, token := range []string{teamToken, teamToken, "", "wrong"} { // for immutable files, the second request is a memory hit
 			r := getWithToken(g, token, name)
 			if allowed := token == teamToken; (r.StatusCode == http.StatusOK) != allowed || !allowed && r.StatusCode != http.StatusUnauthorized {
 				t.Errorf("%s with %q: %d", name, token, r.StatusCode)

@@ -170,7 +170,7 @@ func TestZipOfKnownOrUnknownSizeIsServedDuringAFill(t *testing.T) {
 	}
 }
 
-// brokenBodies returns objects whose bodies fail after their first bytes.
+// brokenBodies returns objects whose bodies fail after their first bytes or have the wrong length.
 func brokenBodies(t *testing.T) map[string]func() *cache.Object {
 	t.Helper()
 	first := bytes.Repeat([]byte("x"), 100<<10)

@@ -18,8 +18,8 @@ import (
 // staleTTL is how long a stale response is served from memory before the Cache is tried again.
 const staleTTL = time.Second
 
-// entry is an object in memory with its precomputed headers. Except for the values that unclaimed
-// and filtered point to, it is immutable once another goroutine can see it.
+// entry is an object in memory with its precomputed headers. Once another goroutine can see an
+// entry e, only *e.unclaimed and *e.filtered may change.
 type entry struct {
 	target target.Target
 	header header
@@ -39,18 +39,18 @@ type entry struct {
 
 	filtered *lastFiltered // recent results of applying the rules to this entry; nil for immutable objects
 
-	// unclaimed is nil unless the entry was prefetched. It holds true until the first hit.
+	// unclaimed is nil unless prefetched. If that caused a fetch, it is true until the first hit.
 	unclaimed *atomic.Bool
 }
 
-// claim reports whether this is the first hit on a prefetched entry.
+// claim reports whether this is the first hit on an entry whose prefetch caused a fetch.
 func (e *entry) claim() bool {
 	return e.unclaimed != nil && e.unclaimed.Load() && e.unclaimed.Swap(false)
 }
 
 var errDigest = errors.New("object content does not match its digest")
 
-// readEntry reads up to limit bytes of obj.Body and verifies them against obj's digest.
+// readEntry reads obj.Body and checks its digest, if known. Above limit, it returns cache.ErrLong.
 func readEntry(t target.Target, obj *cache.Object, private bool, limit int64) (*entry, error) {
 	now := time.Now() // obj.Age and obj.TTL are relative to this time
 	body, err := obj.ReadAll(limit)
@@ -156,8 +156,8 @@ func (g *Gateway) freshEntry(name string, now time.Time) *entry {
 	return e
 }
 
-// loadShared loads an object for all requests of a flight and adds it to the memory cache. A nil
-// entry without an error means that the object is too large to share.
+// loadShared loads an object for all requests of a flight, and keeps it in memory if it is
+// cacheable. A nil entry without an error means that the object is too large to share.
 func (g *Gateway) loadShared(ctx context.Context, req cache.Request) (e *entry, o origin, err error) {
 	defer work.Recover(ctx, g.log, "reading from the cache", &err)
 	if req.Scope != cache.AllVersions { // the memory cache has only responses for AllVersions
@@ -177,7 +177,7 @@ func (g *Gateway) loadShared(ctx context.Context, req cache.Request) (e *entry, 
 	return e, o, err
 }
 
-// load reads an object from the Cache, with the same results as readSmall.
+// load reads a small object from the Cache. If it is too large, the entry and error are both nil.
 func (g *Gateway) load(ctx context.Context, req cache.Request) (*entry, origin, error) {
 	obj, err := g.get(ctx, req)
 	if err != nil {
@@ -240,7 +240,7 @@ func (g *Gateway) keepNewest(req cache.Request, e *entry, o origin, err error) (
 	return e, o, nil
 }
 
-// allowsStale reports whether err says nothing about the object, so a stale copy may be served.
+// allowsStale reports whether err is a transient failure or a miss that permits a stale response.
 func allowsStale(err error) bool {
 	switch cache.ReasonOf(err) {
 	case cache.Busy, cache.Broken, cache.Slow, cache.NotCached:

@@ -144,8 +144,8 @@ func (x *exchange) ReadFrom(src io.Reader) (n int64, err error) {
 	}
 }
 
-// usesSendfile reports whether net/http sends src with sendfile. Unlike other writes, such a
-// transfer can be continued after its deadline has expired.
+// usesSendfile reports whether src is sent with a sendfile call that, unlike other writes, can be
+// continued after its deadline has expired.
 func (x *exchange) usesSendfile(src io.Reader) bool {
 	_, isFile := src.(*os.File)
 	return resumes && isFile && x.r.TLS == nil && x.r.ProtoMajor == 1 && x.Header().Get("Content-Length") != ""
@@ -191,7 +191,8 @@ func (x *exchange) writeText(status int, text, cacheControl string) {
 	}
 }
 
-// writeReadiness responds with 503 if ready is not nil and returns an error, and else with 200.
+// writeReadiness responds with 503 if ready returns an error, and with 200 if ready is nil or
+// passes.
 func (x *exchange) writeReadiness(ready func() error) {
 	if ready != nil {
 		x.err = ready()
@@ -205,8 +206,8 @@ func (x *exchange) writeReadiness(ready func() error) {
 
 func (x *exchange) clientGone() bool { return x.r.Context().Err() != nil }
 
-// abort marks the response as incomplete, which makes finish close the connection or reset the
-// stream. The caller must not write any more.
+// abort marks the response as incomplete, so that Gateway.finish closes the connection or resets
+// the stream. The caller must not write any more.
 func (x *exchange) abort(err error) {
 	x.err, x.aborted = err, true
 	switch {

@@ -17,5 +17,5 @@ func Routes() (all []Route) {
 	return all
 }
 
-// MaxPages is the limit on concurrent web UI requests.
+// MaxPages is the limit on concurrent web UI pages.
 const MaxPages = maxPages

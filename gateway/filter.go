@@ -19,10 +19,10 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// maxFiltered is the size of the largest list or go.mod that the filter reads.
+// maxFiltered is the size in bytes of the largest object that readLarge accepts.
 const maxFiltered = 16 << 20
 
-// filters reports whether the response to t depends on the rules or on the age prefix.
+// filters reports whether t is a list, @latest or query that must go through serveFiltered.
 func (g *Gateway) filters(t target.Target, res resource) bool {
 	switch {
 	case t.Kind == target.List, t.Kind == target.Latest, t.Kind == target.Query && resolve.IsRange(t.Version):
@@ -57,7 +57,7 @@ func (g *Gateway) serveFiltered(x *exchange, res resource) {
 }
 
 // filterOrStale removes the hidden versions from source. If a version's age or go.mod is
-// unavailable, it returns the last result for the same rules as stale, if there is one.
+// unavailable, it returns the last unexpired result for the same rules and minimum age as stale.
 func (g *Gateway) filterOrStale(x *exchange, res resource, source *entry, o origin) (*entry, origin, error) {
 	last := filtered{minAge: res.minAge, generation: g.cfg.Policy.Generation(), expires: x.start.Add(cache.MaxStale)}
 	s := g.newSelection(x.r.Context(), source.target.Path, res)
@@ -120,7 +120,7 @@ func (g *Gateway) filter(x *exchange, res resource, s *selection.Selection, sour
 	return g.readFile(ctx, module.Version{Path: t.Path, Version: version}, target.Info, res.mode)
 }
 
-// checkBranch rejects m, a branch's version, if it is too new. Other rules are checked on its zip.
+// checkBranch rejects m, a branch's version, if it is too new. Other rules apply only to the zip.
 func (g *Gateway) checkBranch(x *exchange, s *selection.Selection, m module.Version) error {
 	decisions, err := s.Decide([]string{m.Version})
 	if err != nil {
@@ -180,7 +180,7 @@ func (g *Gateway) readFile(ctx context.Context, m module.Version, kind target.Ki
 	return e.body, nil
 }
 
-// read returns an object other than a zip, even if it is too large for the memory cache.
+// read returns an object other than a zip, of up to maxFiltered bytes.
 func (g *Gateway) read(ctx context.Context, t target.Target, mode cache.Mode) (*entry, origin, error) {
 	req := cache.Request{Target: t, Mode: mode, Scope: scopeOf(t, mode), Refresh: g.cfg.Refreshes.Latest(t.Path).Number}
 	if e := g.freshEntry(t.String(), time.Now()); e != nil && req.Scope == cache.AllVersions {
@@ -236,7 +236,7 @@ type filtered struct {
 // When the target's entry in the memory cache is replaced, the new entry inherits it.
 type lastFiltered struct {
 	mu      sync.Mutex
-	results []filtered // least recently used first
+	results []filtered // oldest first
 }
 
 func (l *lastFiltered) put(f filtered) {

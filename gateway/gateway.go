@@ -6,15 +6,15 @@
 //
 //   - A response that ends normally is complete. A fetch that fails before its first byte becomes
 //     an error response; a later failure closes the connection or resets the HTTP/2 stream.
-//   - Unless a request forbids fetching, it gets 404 or 410 only if the Cache reported NotFound or
-//     Gone, or the name is purged or invalid. Failures return 502, 503 or 504 and are not cached.
-//   - A list, @latest or query never reverts to an older response while a newer one is in memory.
-//     While the Cache is failing, that response is served as stale for up to 7 days.
+//   - If the Cache fails, a GOPROXY request gets an uncacheable 5xx response, never the 404 or 410
+//     that would make the go command try the next proxy.
+//   - Except for cached-only clients, a list, @latest or query never reverts while a newer one is
+//     in memory. During transient failures, that response is served as stale for up to 7 days.
 //
 // # Resource use
 //
 // Small responses are kept in a bounded memory cache, and concurrent misses share one request.
-// Spools are sent with sendfile. A client that stalls for a minute is dropped; a slow one is not.
+// Spools use sendfile if possible. A client that stalls for a minute is dropped; a slow one is not.
 package gateway
 
 import (
@@ -84,8 +84,8 @@ type Config struct {
 	// Ours reports whether a pseudonym in a Via header belongs to a node of this cluster. Such a
 	// node is looking for a module's repository, and must not be pointed back to the gateway.
 	Ours func(pseudonym string) bool
-	// Via is this process's entry in Via headers (RFC 9110, 7.6.3), such as "1.1 ringmod-7f3a".
-	// A request that carries it is rejected as a proxy loop. If empty, loops are not detected.
+	// Via is this process's entry in Via headers (RFC 9110, 7.6.3), such as "1.1 ringmod-7f3a". A
+	// GOPROXY request that has it is rejected as a loop. If empty, loops are not detected.
 	Via string
 	// Region and Node are added to each access log line, unless empty.
 	Region, Node string
@@ -134,15 +134,15 @@ type Gateway struct {
 	metrics    *metrics
 	tally      tally
 	page       *page
-	pageSlots  chan struct{}     // semaphore for web UI requests
+	pageSlots  chan struct{}     // semaphore for web UI pages
 	prefetcher *readahead.Reader // nil if readahead is disabled
 
 	flights flights
-	// Mutable responses have their own cache, so that other objects cannot evict a list. Its entry
-	// is what keeps the gateway from serving an older list later.
+	// Mutable responses have their own cache, so that immutable objects cannot evict them. Only a
+	// list that is still in memory keeps the gateway from serving an older one.
 	immutable, mutable *memory
 
-	newestMu sync.Mutex // held while an entry of mutable is replaced by a newer one
+	newestMu sync.Mutex // serializes keepNewest and Drop, which change the mutable cache
 }
 
 const defaultMemory = 64 << 20

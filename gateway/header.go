@@ -137,7 +137,7 @@ type origin struct {
 	status  []string
 	outcome outcome
 
-	fetchedBytes int64 // size of a small file that was fetched for this request, else 0
+	fetchedBytes int64 // size of a small immutable file whose fetch this request caused, or 0
 }
 
 // fetched reports whether the request waited for a fetch.

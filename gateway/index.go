@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	maxIndexed  = 2000 // versions per response
+	maxIndexed  = 2000 // default and maximum page size, in versions
 	indexFormat = "2006-01-02T15:04:05.000000Z"
 )
 
@@ -32,7 +32,7 @@ func (g *Gateway) parseIndex(x *exchange, path string) (resource, bool) {
 	return resource{index: req}, true
 }
 
-// serveIndex lists the versions that the client may read, in the order they were first stored.
+// serveIndex serves a page of the index, without the versions that the client may not read.
 func (g *Gateway) serveIndex(x *exchange, res resource) {
 	mayRead := func(path string) bool {
 		return g.authz.Authorize(x.r.Context(), &authz.Request{Action: authz.Read, Header: x.r.Header, Module: path}).Err == nil

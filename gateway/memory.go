@@ -62,7 +62,8 @@ func cost(e *entry) int64 {
 	return int64(len(e.body)+len(e.target.String())) + overhead + e.filtered.extraCost(e)
 }
 
-// put replaces the entry with e's name. If e is too large, it only removes the old entry.
+// put adds e, replacing any entry with the same name. If e is too large, it only removes that
+// entry.
 func (m *memory) put(e *entry) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -33,7 +33,7 @@ func kindName(kind uint8) string {
 	return target.Kind(kind).String()
 }
 
-// statuses are the status codes that a gateway returns. They are searched in order, so 200 is first.
+// statuses are the status codes with cached counters. They are searched in order, so 200 is first.
 var statuses = [...]int{200, 201, 206, 304, 400, 401, 403, 404, 405, 409, 410, 412, 413, 414, 416, 422, 499, 500, 502, 503, 504}
 
 // metrics counts requests. It caches the labeled series to avoid a label lookup per request.
@@ -81,7 +81,7 @@ func newMetrics(reg prometheus.Registerer, g *Gateway) (*metrics, error) {
 	return m, errors.Join(errs...)
 }
 
-// initErrorCounters creates the 5xx counters at zero, so that rate queries see the first error.
+// initErrorCounters creates 5xx counters for object misses, so that rates include the first error.
 func (m *metrics) initErrorCounters() {
 	for kind := uint8(target.List); kind <= uint8(target.SumdbTile); kind++ {
 		for _, status := range statuses {

@@ -287,8 +287,8 @@ func TestGatewayImportsNeitherTheNodeNorTheMemberlistPackage(t *testing.T) {
 	}
 }
 
-// FuzzServeHTTP checks that no request causes a panic or a 5xx response, or reaches the Cache with
-// a malformed name.
+// FuzzServeHTTP checks that no request causes a panic or a 5xx response other than a proxy loop
+// error, or reaches the Cache with a malformed name.
 func FuzzServeHTTP(f *testing.F) {
 	f.Add("GET", "/golang.org/x/mod/@v/list", "Range", "bytes=0-")
 	f.Add("HEAD", "/cached-only/golang.org/x/mod/@v/v1.0.0.zip", "If-None-Match", "*")

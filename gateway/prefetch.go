@@ -19,10 +19,10 @@ import (
 
 const downloadAgent = "ringmod-download/"
 
-// trackRequest reports a request to package readahead, unless it is for a private module. hit is
-// the entry that serves it from memory, or nil.
+// trackRequest reports a request to package readahead. It returns nil if readahead ignores the
+// request, as for a private module. hit is the entry that serves it from memory, or nil.
 func (g *Gateway) trackRequest(x *exchange, mode cache.Mode, hit *entry) *readahead.Question {
-	// Follows ignores memory hits while readahead is idle, so exempt a prefetch's first hit.
+	// Follows ignores memory hits while readahead is idle, but a prefetch's first hit must count.
 	repeat := hit != nil && !hit.claim()
 	if !g.prefetcher.Follows(x.target.Kind, repeat) {
 		return nil
@@ -40,8 +40,8 @@ func (g *Gateway) trackRequest(x *exchange, mode cache.Mode, hit *entry) *readah
 	return q
 }
 
-// isBulkDownload reports whether r is from a client that requests all of its files concurrently,
-// and so gains nothing from readahead.
+// isBulkDownload reports whether r is from 'ringmod download'. That command requests its files
+// concurrently, and so gains nothing from readahead.
 func isBulkDownload(r *http.Request) bool {
 	agent := r.Header["User-Agent"]
 	return len(agent) > 0 && strings.HasPrefix(agent[0], downloadAgent)
@@ -53,8 +53,9 @@ func startedFetch(obj *cache.Object) bool {
 	return obj.Source == cache.Upstream || obj.Source == cache.Archive
 }
 
-// countFetch adds obj's size to the readahead budget if this request caused its fetch, even if the
-// client left. Call it after the response, as a stream may fail or have no known size.
+// countFetch adds obj's size to the readahead budget if this request caused its fetch and the fetch
+// did not fail, even if the client left. Call it after the response, when the result and size are
+// known.
 func countFetch(x *exchange, q *readahead.Question, obj *cache.Object) {
 	_, failed := errors.AsType[*cache.Error](x.err)
 	if startedFetch(obj) && !failed {
@@ -84,7 +85,7 @@ func (g *Gateway) skipPrefetch(t target.Target) bool {
 		g.immutable.get(t.String()) != nil
 }
 
-// prefetch requests t at low priority. Small files enter the memory cache; zips stay on nodes.
+// prefetch requests t at low priority. It keeps small verified files, but no zips, in memory.
 func (g *Gateway) prefetch(ctx context.Context, t target.Target) (_ readahead.Object, err error) {
 	defer work.Recover(ctx, g.log, "prefetching", &err)
 	req := cache.Request{Target: t, Mode: cache.AllowFill, Ahead: true, Whole: t.Kind == target.Zip, Refresh: g.cfg.Refreshes.Latest(t.Path).Number}

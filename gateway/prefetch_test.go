@@ -26,7 +26,8 @@ const (
 	largeSize = 300 << 20
 )
 
-// coldCache reports every object as fetched from upstream, unless override returns one.
+// coldCache reports every object as fetched from upstream, unless c.override returns a non-nil
+// object.
 type coldCache struct {
 	override func(cache.Request) *cache.Object
 

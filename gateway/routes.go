@@ -99,8 +99,8 @@ type route struct {
 	fallback bool
 	// parse, if set, validates the request before the check. It responds before returning false.
 	parse func(g *Gateway, x *exchange, path string) (resource, bool)
-	// serve writes the response after the check has passed. If it is nil, the route is served by
-	// Config.Handlers[path], and is disabled without one.
+	// serve writes the response after the check has passed. If it is nil, Config.Handlers[path]
+	// serves the route. Without a handler, the route uses withoutUI or is disabled.
 	serve func(*Gateway, *exchange, resource)
 	// withoutUI serves a kindUI route if the web UI is disabled. Metrics then use kindPage.
 	withoutUI func(*Gateway, *exchange, resource)

@@ -28,7 +28,7 @@ type errorResponse struct {
 	retry   time.Duration // Retry-After; omitted if zero
 }
 
-// responseFor is the only place that maps cache and target errors to HTTP responses.
+// responseFor maps a cache or target error to an HTTP response.
 func responseFor(t target.Target, err error) errorResponse {
 	if e, ok := errors.AsType[*target.Error](err); ok {
 		return malformedResponse(e)
@@ -45,7 +45,8 @@ func responseFor(t target.Target, err error) errorResponse {
 	switch e.Reason {
 	case cache.Purged, cache.Gone:
 		if t.Kind == target.List || t.Kind == target.Latest {
-			// Renovate treats only 404 as "no such major version"; after a 410, it skips them all.
+			// Renovate needs 404 for a missing major version; after a 410, it skips all major
+			// versions.
 			return errorResponse{http.StatusNotFound, absentMaxAge(e), absent, 0}
 		}
 		return errorResponse{http.StatusGone, absentMaxAge(e), absent, 0}
@@ -59,7 +60,7 @@ func responseFor(t target.Target, err error) errorResponse {
 		return errorResponse{http.StatusForbidden, "", name + ": denied: " + msg, 0}
 	case cache.Busy:
 		retryHint := "; try again in " + inSeconds(retry) + " s"
-		if e.Source == "" { // the message already names the exhausted resource
+		if e.Source == "" { // not an upstream failure; the message explains the cause
 			return errorResponse{http.StatusServiceUnavailable, "", name + ": " + msg + retryHint, retry}
 		}
 		return errorResponse{http.StatusServiceUnavailable, "", name + ": " + source + " is overloaded" + retryHint + ": " + detail, retry}

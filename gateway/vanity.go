@@ -33,7 +33,7 @@ func ParseVanityHost(text string) (string, error) {
 
 const (
 	maxPrefixes   = 16               // maximum prefixes of an import path to look up
-	nestedTimeout = 10 * time.Second // limit for fetching a path below a cached module, which is usually just a package
+	nestedTimeout = 10 * time.Second // lookup timeout for a path below a cached module; most such paths are packages
 )
 
 //go:embed vanity.html
@@ -142,7 +142,7 @@ func (g *Gateway) findModule(ctx context.Context, client http.Header, list targe
 	return err
 }
 
-// cachedPrefix returns the longest prefix of path that is a cached module the client may read.
+// cachedPrefix returns the longest prefix of path that is a cached, readable module, or "".
 func (g *Gateway) cachedPrefix(ctx context.Context, client http.Header, path string) string {
 	for range maxPrefixes {
 		if list, err := target.ForModule(path, target.List); err == nil && g.lookup(ctx, client, list, cache.OnlyIfCached) == nil {
@@ -156,7 +156,7 @@ func (g *Gateway) cachedPrefix(ctx context.Context, client http.Header, path str
 	return ""
 }
 
-// lookup loads a version list as if the client had requested it.
+// lookup returns nil if the client may read the version list and mode allows it to be loaded.
 func (g *Gateway) lookup(ctx context.Context, client http.Header, list target.Target, mode cache.Mode) error {
 	if err := g.authz.Authorize(ctx, &authz.Request{Action: authz.Read, Header: client, Object: list.String()}).Err; err != nil {
 		return err

@@ -11,7 +11,7 @@ import (
 const (
 	// maxPages limits the pages that are being rendered or written. Assets do not count.
 	maxPages = 64
-	// pageQueueTimeout is how long a request waits for one of those slots.
+	// pageQueueTimeout is how long a page other than "/" waits when maxPages is reached.
 	pageQueueTimeout = 2 * time.Second
 	// pollHeader marks the requests with which an open page updates itself.
 	pollHeader = "Ringmod-Live"

@@ -58,7 +58,7 @@ func TestServiceReturnsUnavailableForADeadDisk(t *testing.T) {
 	}
 }
 
-// Every copy claims to be verified, which Replace must ignore.
+// Every copy claims to be verified. Replace must ignore that claim.
 func TestReplaceOverwritesOnlyWithValidContent(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, oneModule(1<<20))

@@ -53,7 +53,7 @@ func openGetSmall(t *testing.T, cc grpc.ClientConnInterface) grpc.BidiStreamingC
 	return stream
 }
 
-// Requests for anything else get a response without a header, and none of them breaks the stream.
+// Other requests get a response without a header, except one that hangs. None breaks the stream.
 func TestGetSmallServesOnlySmallImmutableCachedObjects(t *testing.T) {
 	t.Parallel()
 	mod := []byte("module example.com/m\n")

@@ -17,8 +17,8 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Holding describes this node's state for t: its copy, running fill and recent failures. It reads
-// only the index, not the object, so a reported copy may still turn out to be corrupt.
+// Holding describes this node's state for t: its copy, running fill and recent failures. It does
+// not verify the content, so a reported copy may still turn out to be corrupt.
 func (n *Node) Holding(ctx context.Context, t target.Target) (*ringmodv1.Holding, error) {
 	h := &ringmodv1.Holding{Target: t.String()}
 	_, h.Filling = n.fills.Followers(t.String())

@@ -14,7 +14,7 @@ import (
 	"github.com/ringmod/ringmod/node/verify"
 )
 
-// membersFunc adapts a function to the interface that fetches lookups through other members.
+// membersFunc adapts a function to sumdb.Remote, for use as sumdb.Config.Members.
 type membersFunc func(ctx context.Context, t target.Target) ([]byte, error)
 
 func (f membersFunc) Fetch(ctx context.Context, t target.Target) ([]byte, error) { return f(ctx, t) }

@@ -1,30 +1,30 @@
-// Package node implements a cache node, which serves stored module versions and fetches missing ones.
+// Package node implements a cache node, which serves stored module versions and fetches missing
+// ones.
 //
-// It dispatches each request to one of these packages. Each imports only those listed below it:
-//
+// It is built from these packages. None imports one that is listed above it:
 //   - internal/serve exposes a node over gRPC.
 //   - internal/document serves mutable data: version lists, @latest and queries.
-//   - internal/fill fetches, verifies and stores immutable objects, once for all concurrent requests.
+//   - internal/fill fetches, verifies and stores immutable objects, once for all concurrent
+//     requests.
 //   - internal/route selects the nodes to try before upstream.
 //   - internal/jobs runs fills and refreshes and caches their failures.
 //   - internal/local reads and writes local objects, including pending writes.
 //   - internal/fault defines a node's errors.
 //
 // # Guarantees
-//
 //   - A caller never receives all of an unverified object. The last 64 KiB of a zip are withheld
 //     until its length, structure and checksum are verified. Small objects are withheld entirely.
 //   - NotFound and Gone come from upstream. The node that received them caches them for 60 seconds
-//     and 10 minutes respectively, and passing them on never extends that time. No other failure
-//     is cached as a missing module.
-//   - A fill belongs to the node, not to the caller that started it. Cache hits never wait for a
-//     fill, and a request for a .info or .mod file never fetches a zip.
+//     and 10 minutes respectively, and passing them on never extends that time. No other failure is
+//     cached as a missing module.
+//   - A fill belongs to the node, not to the caller that started it. Cache hits do not wait for
+//     fills of other objects, and a request for a .info or .mod file never fetches a zip.
 //   - With Config.Copier, a response from a fill completes only after a second node has the object,
 //     unless no node accepts it.
 //   - Purged versions (Config.Purges) are not served, listed or considered for @latest. Their
 //     checksum database records remain.
-//   - A full or failing disk does not fail requests. Fetched objects are still served, zips from
-//     memory up to a total of Config.Spool; a larger zip fails with Busy. A zip that is evicted
+//   - If the disk cannot be written, fetched objects are still served. Zips are kept in memory up
+//     to a total of Config.Spool; a zip that does not fit fails with Busy. A zip that is evicted
 //     right after it is stored is read from the fill's open file.
 //   - New objects do not wait for a hung disk. A call that does wait for it sends no heartbeats, so
 //     the caller fails over to another node. Abandon ends fills and refreshes that are stuck on it.
@@ -72,18 +72,18 @@ type Config struct {
 	// Inventories lists a module's files on other nodes. If it is nil, an offline node with Peers
 	// serves the version list that it stored last, instead of building one from cached files.
 	Inventories document.Inventories
-	// Refreshes holds the invalidations (see package refresh) that make cached responses outdated.
-	// If nil, the node learns of invalidations only from cache.Request.Refresh.
+	// Refreshes holds the refresh orders, which make cached responses outdated. If nil, the node
+	// learns of them only from cache.Request.Refresh.
 	Refreshes *refresh.Orders
 	// Databases are the checksum databases that the node proxies. The first one also verifies
 	// fills. If there is none, only the format and length of objects are checked.
 	Databases []*sumdb.DB
 	Copier    Copier                 // if set, a fill completes only after it has tried to copy the object to a second node
-	Verified  func(m module.Version) // optional; called when a fetched zip has been verified, before any caller has all of it; must not block
-	Hot       Area                   // stores copies of popular objects that other nodes own; optional
+	Verified  func(m module.Version) // optional; called when a fetched or pulled zip has been verified, before any caller has all of it; must not block
+	Hot       Area                   // stores hot copies; optional
 	Writes    *WriteBehind           // asynchronous writer of small objects, shared with Databases; if nil, the node creates its own
 	Verifier  *verify.Verifier
-	// Used, if set, reports when and how often an object was read; see store.Disk.Used.
+	// Used, if set, reports when and how often an object's version was read; see store.Disk.Used.
 	Used func(name string) (last time.Time, recent float64)
 	// Readahead enables prefetches, which run only if upstream and the disk have spare capacity.
 	Readahead bool
@@ -157,8 +157,8 @@ type noPurges struct{ resolve.None }
 func (noPurges) Wait(context.Context) error { return nil }
 
 // Run blocks until ctx is done, gives running fills up to grace to finish, cancels the rest, and
-// returns when all verified objects are stored. Cached objects are still served during shutdown. A
-// second call with a shorter grace period speeds up the first.
+// returns when pending writes have ended. Cached objects are still served during shutdown. A second
+// call with a shorter grace period speeds up the first.
 func (n *Node) Run(ctx context.Context, grace time.Duration) error {
 	n.jobs.Run(ctx, grace)
 	n.cfg.Writes.Wait()
@@ -179,7 +179,7 @@ func (n *Node) Abandon() {
 // Fills returns the number of running and queued fills.
 func (n *Node) Fills() int { return n.fills.Running() }
 
-// Get serves req. Errors are *cache.Error. The caller must close the body.
+// Get serves req. An error is a *cache.Error or comes from ctx. The caller must close the body.
 func (n *Node) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	t := req.Target
 	n.cfg.Refreshes.Learn(t.Path, req.Refresh)
@@ -236,27 +236,27 @@ func (n *Node) getImmutable(ctx context.Context, req cache.Request) (*cache.Obje
 	return obj, fillErr
 }
 
-// Renew makes t's coordinator fetch t from upstream immediately; number identifies the invalidation
-// (see package refresh). It returns the document and whether it changed. It skips an @latest that
-// the coordinator has not cached, as most modules are used without one. Errors are *cache.Error.
+// Renew makes t's coordinator fetch t from upstream immediately, for the refresh order with the
+// given number. It returns the document and whether it changed. It skips an @latest that the
+// coordinator has not cached, as most modules are used without one. Errors are as for Get.
 func (n *Node) Renew(ctx context.Context, t target.Target, number uint64) (body []byte, changed bool, err error) {
 	return n.documents.Renew(ctx, t, number, n.Get)
 }
 
-// Name adds m to the version list of its module. It is for cached versions that did not come from
-// upstream, such as imports.
+// Name adds m to the version list of its module, unless it is a pseudo-version or +incompatible. It
+// is for cached versions that did not come from upstream, such as imports.
 func (n *Node) Name(ctx context.Context, m module.Version) { n.documents.Name(ctx, m) }
 
 // Take stores obj, another node's copy of t, and closes obj. It never replaces an immutable object
-// or a newer document. It verifies obj against the checksum database unless the other node already
-// has. On success, t is stored or queued for writing.
+// or a newer document. It checks a zip or go.mod against the checksum database unless the other
+// node already has. A failure to write a document is not returned.
 func (n *Node) Take(ctx context.Context, t target.Target, obj *cache.Object) error {
 	return n.take(ctx, t, obj, false)
 }
 
-// Replace is like Take, but overwrites the local copy of an immutable object, for when two copies
-// conflict and obj has won. It verifies obj even if the other node claims to have done so. The
-// store preserves the replaced copy.
+// Replace is like Take, but overwrites the local copy of an immutable object, to repair it or
+// resolve a conflict. It verifies obj even if the other node claims to have done so. store.Disk
+// quarantines a module file that is replaced with different content.
 func (n *Node) Replace(ctx context.Context, t target.Target, obj *cache.Object) error {
 	obj.Verified = false
 	return n.take(ctx, t, obj, true)
@@ -280,7 +280,7 @@ func (n *Node) take(ctx context.Context, t target.Target, obj *cache.Object, rep
 	}
 }
 
-// TakeHot is like Take, but stores obj in Config.Hot.
+// TakeHot is like Take, but stores obj in Config.Hot. t must be a .info, .mod or .zip file.
 func (n *Node) TakeHot(ctx context.Context, t target.Target, obj *cache.Object) error {
 	return n.fills.TakeHot(ctx, t, obj)
 }

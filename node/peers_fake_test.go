@@ -21,7 +21,7 @@ import (
 )
 
 // fakePeers implements node.Peers with functions that the test supplies. It fails the test if a
-// request has an invalid mode, hop count or destination, or if a body is not closed.
+// Coordinate call has an invalid mode, hop count or destination, or if a body is not closed.
 type fakePeers struct {
 	t          *testing.T
 	route      []node.Coordinator

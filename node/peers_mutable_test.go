@@ -150,7 +150,7 @@ func TestPeekReturnsOnlyAStoredListUpToAWeekOld(t *testing.T) {
 	})
 }
 
-// Such a list is left behind when the clock is set back.
+// A stored list can have a future timestamp after the clock is set back.
 func TestListWithAFutureTimestampIsReplaced(t *testing.T) {
 	t.Parallel()
 	for _, ids := range [][]string{{"near1"}, {"self"}} {

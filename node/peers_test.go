@@ -166,7 +166,7 @@ func TestNotFoundFromACoordinatorKeepsItsRemainingTTL(t *testing.T) {
 	})
 }
 
-// The coordinator is used only after three transfers from nodes in the region have failed partway.
+// If the region has a copy, the coordinator is used only after three transfers have failed.
 func TestRegionalCopiesAreTriedBeforeTheCoordinator(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 1<<20)

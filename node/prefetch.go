@@ -14,7 +14,7 @@ import (
 const prefetchZipSize = 64 << 20
 
 // prefetch serves a request for which no client is waiting. A hit does not count as a use for
-// eviction, and a miss starts a low-priority fill (see package gate).
+// eviction, and a miss may start a low-priority fill (see package gate).
 func (n *Node) prefetch(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	if !n.cfg.Readahead {
 		return nil, &cache.Error{Reason: cache.Busy, Text: "readahead is disabled on this node (--readahead off)"}

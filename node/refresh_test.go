@@ -11,8 +11,7 @@ import (
 	"github.com/ringmod/ringmod/node"
 )
 
-// refreshFixture is a node with its upstream and its invalidations, which package refresh calls
-// orders.
+// refreshFixture is a node with its upstream and its refresh orders.
 type refreshFixture struct {
 	t      *testing.T
 	node   *node.Node

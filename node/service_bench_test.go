@@ -175,8 +175,8 @@ func receiveWire(ctx context.Context, cc *grpc.ClientConn, zip target.Target, o 
 }
 
 // BenchmarkGetBesideDefaultCodec sends a file between two processes in three ways: with grpc-go's
-// defaults, which verify nothing, with package wire and CRCs only, and with package wire and
-// SHA-256 as well. It reports the median throughput in GB/s and its ratio to the default.
+// defaults (no verification), with package wire checking CRCs, and with package wire also checking
+// SHA-256. It reports each median throughput in GB/s and its ratio to the default.
 func BenchmarkGetBesideDefaultCodec(b *testing.B) {
 	zip, err := target.Parse(modPath + "/@v/" + modVers + ".zip")
 	if err != nil {

@@ -96,8 +96,8 @@ func TestServiceStreamsAZipOfUnknownSize(t *testing.T) {
 	}
 }
 
-// The fill stalls for minutes, both before and after the header. A failed fill must still end with
-// an error.
+// The fill stalls for a minute before the header and before each read. A failed fill must still end
+// with an error.
 func TestServiceKeepsASlowFillAliveAndReportsItsResult(t *testing.T) {
 	t.Parallel()
 	broken := &cache.Error{Reason: cache.Broken, Source: "up", Text: "reset"}

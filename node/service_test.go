@@ -165,7 +165,7 @@ func TestServiceRejectsInvalidRequests(t *testing.T) {
 	tests := []struct {
 		name      string
 		req       *ringmodv1.GetRequest
-		malformed bool // the client's fault, so a *cache.Error is expected
+		malformed bool // the target is invalid, so a *cache.Error is expected
 	}{
 		{"no target", &ringmodv1.GetRequest{}, true},
 		{"bad target", &ringmodv1.GetRequest{Target: "../etc/passwd"}, true},

@@ -24,12 +24,12 @@ import (
 )
 
 // brokenDisk is a store that fails at one step of storing an object: "create", "reserve", "write"
-// or "commit". The field after is the number of bytes that "write" accepts first. PutDocument
-// always fails.
+// or "commit". PutDocument always fails.
 type brokenDisk struct {
 	*store.Mem
 
-	step  string
+	step string
+	// bytes that the "write" step accepts before it fails
 	after int
 	err   error
 	open  atomic.Int64 // objects being written
@@ -343,8 +343,8 @@ func TestSmallObjectsAreServedWhenTheDiskFails(t *testing.T) {
 }
 
 // A node that cannot write a fetched object to disk keeps it in memory, so that a node with a
-// working disk can copy it. An OnlyIfCached request gets a miss, so that it fails over to that
-// node.
+// working disk can copy it. A gateway's OnlyIfCached request gets a miss, so that it fails over to
+// a node that can store the object.
 func TestObjectThatCannotBeStoredIsServedFromMemoryForAMinute(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -165,8 +165,7 @@ func (h *writeHangingStore) PutDocument(name string, doc store.Document) error {
 	return h.Mem.PutDocument(name, doc)
 }
 
-// Each response may take at most a second. The fetched files must be stored after the disk
-// recovers.
+// The fetched files must be stored after the disk recovers.
 func TestMissesWaitAtMostASecondForHungDiskWrites(t *testing.T) {
 	t.Parallel()
 	zip, _ := zipOf(t, 100_000)

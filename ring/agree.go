@@ -2,8 +2,8 @@ package ring
 
 import "slices"
 
-// Agree returns s with Replicas set to the count that most nodes advertise, or the higher in a tie.
-// Processes with the same table thus agree regardless of their configuration, and a node
+// Agree returns s with Replicas set to the count that is most common among the nodes, or the higher
+// in a tie. Processes with the same table thus agree regardless of their own Replicas, and a node
 // advertising another count still stores data. If no member satisfies [Spec.Places], s is
 // unchanged.
 func (s Spec) Agree(table *Members) Spec {

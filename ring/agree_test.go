@@ -107,8 +107,6 @@ func TestRollingRestartChangesTheReplicaCountOnce(t *testing.T) {
 	}
 }
 
-// Raising the replica count only adds copies: the existing replicas keep their ranks, and the next
-// member in the preference order becomes a replica too.
 func TestRaisingTheReplicaCountKeepsExistingReplicas(t *testing.T) {
 	t.Parallel()
 	few, many := view(t, replicas(2), nodesWithReplicas(2, 2, 2, 2, 2, 2)...).Current(), view(t, replicas(2), nodesWithReplicas(3, 3, 3, 3, 3, 3)...).Current()

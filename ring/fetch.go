@@ -12,7 +12,7 @@ type FetchMode uint8
 
 // The fetch modes.
 const (
-	FetchShared FetchMode = iota // fetches for all regions, for the partitions of which its region is the home
+	FetchShared FetchMode = iota // fetches for all regions; a partition's home region is preferred
 	FetchLocal                   // fetches its own region's cache misses, and nothing for other regions
 	FetchRemote                  // uses upstream only if no other region can fetch for it
 )

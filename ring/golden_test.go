@@ -226,8 +226,8 @@ func (s *goldenScript) runMembers() string {
 	return out.String()
 }
 
-// runPlace prints a hash of each table and the ranked members of its first partitions, with "|"
-// after the last replica.
+// runPlace prints a hash of each table and the ranked members of the first partitions, with "|"
+// after the last replica. It prints the members of the next table only with the option next=yes.
 func (s *goldenScript) runPlace(t *testing.T, o options) string {
 	t.Helper()
 	v, err := ring.NewView(s.spec, &s.members)

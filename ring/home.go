@@ -9,7 +9,7 @@ type homeTable struct {
 	order    []string // one row of width regions per partition
 }
 
-// Home returns the region that fetches p from upstream for all regions, or "" if none is eligible.
+// Home returns the region that normally fetches p from upstream, or "" if none is eligible.
 func (t *Table) Home(p Partition) string {
 	if homes := t.Homes(p); len(homes) > 0 {
 		return homes[0]

@@ -82,7 +82,7 @@ func TestRendezvousWinsAreProportionalToWeight(t *testing.T) {
 	}
 	for i, w := range weights {
 		got, want := float64(first[i])/draws, float64(w)/24
-		if math.Abs(got-want) > 0.008 { // four standard deviations
+		if math.Abs(got-want) > 0.008 { // about four standard deviations
 			t.Errorf("weight %d: first in %.4f of the draws, want %.4f", w, got, want)
 		}
 	}

@@ -26,7 +26,7 @@ type Spec struct {
 	Algorithm    int // placement algorithm; only 1 exists
 	Partitions   int // always Partitions with algorithm 1
 	VirtualNodes int // points on the hash ring for each unit of a member's weight, 1 to 1024
-	LoadPermille int // maximum partitions owned per unit of weight, in thousandths of the mean, 1001 to 4000
+	LoadPermille int // maximum partitions for which one unit of weight ranks first, in thousandths of the mean, 1001 to 4000
 	Replicas     int // copies in each region, 1 to 5; limited to the nodes present
 
 	// HomeWeights sets each region's relative chance of being a partition's home region, from 0
@@ -84,8 +84,8 @@ func (s Spec) validateHomeWeights() error {
 	return nil
 }
 
-// Hash returns a 32-bit fingerprint of s: the XOR of the halves of its canonical encoding's
-// xxHash64. Barring collisions, only equivalent specs share a hash. Home weights of 1 are omitted.
+// Hash returns a 32-bit fingerprint of s: the xxHash64 of its canonical encoding, folded by XOR.
+// Barring collisions, only equivalent specs share a hash. Home weights of 1 are omitted.
 func (s Spec) Hash() uint32 {
 	h := hasher{}.Sum64(s.append(nil))
 	return uint32(h>>32) ^ uint32(h)

@@ -55,8 +55,8 @@ func (t *Table) ReplicaCount(region string) int {
 	return 0
 }
 
-// CountMissing returns the number of a region's partitions that have at least one replica down
-// (degraded) and that have all replicas down (lost). It calls up once for each member.
+// CountMissing counts the partitions of a region that have at least one replica down (degraded) and
+// all replicas down (lost). The predicate is called once for each member of the region.
 func (t *Table) CountMissing(region string, up func(Member) bool) (degraded, lost int) {
 	r := t.regions[region]
 	if r == nil {
@@ -185,7 +185,7 @@ func newPicker(members []Member, nodes []Index) *picker {
 	return k
 }
 
-// append appends n members: owner, those in order that add a new zone, then the rest of order.
+// append appends n members: owner, then the contenders that add a new zone, then the others.
 func (k *picker) append(ranks []Index, n int, owner Index, order []contender) []Index {
 	clear(k.used)
 	k.spare = k.spare[:0]

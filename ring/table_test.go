@@ -164,8 +164,8 @@ func TestFirstRanksAndCopiesAreRoughlyProportionalToWeight(t *testing.T) {
 		if share < 0.8 || share > 1.16 {
 			t.Errorf("%s owns %.2f times its weighted share", id, share)
 		}
-		// The second copy is never on the owner, which lowers the share of nodes with a high
-		// weight.
+		// The second copy is never on the first-ranked node. This lowers the share of nodes with a
+		// high weight.
 		share = float64(copies[id]) / ring.Partitions / 2 * 16 / float64(w)
 		if share < 0.8 || share > 1.25 {
 			t.Errorf("%s stores %.2f times its weighted share of copies", id, share)

@@ -135,7 +135,7 @@ func (v *View) Members() []Member {
 	return v.members
 }
 
-// Member returns the member at i. It panics if i is from another view and out of range.
+// Member returns the member at index i. It panics if i is out of range.
 func (v *View) Member(i Index) Member { return v.members[i] }
 
 // Find returns the index of the member with this id.

@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// Every flag of the node and gateway commands must be accepted by the chart's schema or set by its
-// templates, and the schema must not accept unknown flags.
+// Each flag of the node and gateway commands, except --help and --config, must be in the chart's
+// schema or templates, and the schema must not accept unknown flags.
 func TestHelmChartSettingsMatchFlags(t *testing.T) {
 	t.Parallel()
 	type settings struct{ PatternProperties map[string]any }

@@ -21,7 +21,7 @@ type devCluster struct {
 	members  []*devMember
 }
 
-// devMember is a node or gateway. A restart keeps its Options and replaces the other fields.
+// devMember is a node or gateway. The fields other than Options are replaced on each start.
 type devMember struct {
 	daemon.Options
 
@@ -64,7 +64,7 @@ func (c *devCluster) start(ctx context.Context, m *devMember) error {
 	return nil
 }
 
-// saveAddrs records l's addresses and clears Bootstrap, so that a restart rejoins on them.
+// saveAddrs prepares m for a restart: it keeps l's addresses and clears Bootstrap.
 func (m *devMember) saveAddrs(l *daemon.Listeners) {
 	m.GossipAddr, m.AdminAddr, m.Bootstrap = l.Gossip.Addr().String(), l.Admin.Addr().String(), false
 	if l.GRPC != nil {

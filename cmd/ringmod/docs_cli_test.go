@@ -68,9 +68,9 @@ func commandReference(t *testing.T) string {
 	return index.String() + sections.String()
 }
 
-// commandSection renders the reference section of cmd. connection holds the table rows of the
-// shared connection flags; the section links to those and to the server settings instead of
-// repeating them.
+// commandSection renders the reference section of cmd. The connection argument holds the table rows
+// of the shared connection flags. The section links to those flags and to the server settings
+// instead of repeating them.
 func commandSection(cmd *cobra.Command, connection []string) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "\n### %s\n\n%s.\n\n```txt\n%s\n```\n", cmd.CommandPath(), escapeMarkdown(cmd.Short), cmd.UseLine())

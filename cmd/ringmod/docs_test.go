@@ -61,7 +61,7 @@ func goFiles(t *testing.T, suffix string, visit func(name, text string)) {
 	}
 }
 
-// Links must resolve, and every page except README.md must be the target of a link.
+// Relative links must resolve, and every page except the top-level README.md must be linked to.
 func TestDocLinksPointToExistingFilesAndHeadings(t *testing.T) {
 	t.Parallel()
 	all := pages(t)
@@ -152,8 +152,8 @@ var (
 )
 
 // blocks returns the shell blocks of a page. A block's expected output is the text block that
-// follows it, with at most one line of prose in between. A block that needs other machines, root or
-// the internet is preceded by <!-- not run: why --> or <!-- run by TestOffices at place -->.
+// follows it, optionally after one line that ends in a colon. A block that needs other machines,
+// root or the internet is preceded by <!-- not run: REASON --> or <!-- run by TEST at PLACE -->.
 func blocks(t *testing.T, name, page string) []block {
 	t.Helper()
 	for i, m := range fence.FindAllStringSubmatch(page, -1) {
@@ -178,8 +178,8 @@ func blocks(t *testing.T, name, page string) []block {
 	return all
 }
 
-// Every ringmod command line in the docs must have valid flags and arguments, even in blocks that
-// no test can run. Bash splits the lines into arguments, but executes no external commands.
+// The ringmod command lines in the docs' shell blocks must have valid flags and arguments, even if
+// no test runs them. Bash splits the lines into arguments, but executes no external commands.
 func TestCommandLinesInDocsHaveValidFlagsAndArguments(t *testing.T) {
 	t.Parallel()
 	const shell = `PATH=/nowhere

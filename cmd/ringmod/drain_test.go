@@ -83,7 +83,7 @@ func TestDrainAdvisesDeletingDataOnlyAfterFullReplication(t *testing.T) {
 		exit int
 	}{
 		{&ringmodv1.DrainResponse{State: left, Counted: true, Replicated: true}, 0},
-		{&ringmodv1.DrainResponse{State: left, Counted: true}, 0}, // an older node, which does not report Replicated
+		{&ringmodv1.DrainResponse{State: left, Counted: true}, 0}, // an older release, which does not report Replicated
 		{&ringmodv1.DrainResponse{State: left, Counted: true, ObjectsDeclined: 7}, 1},
 	} {
 		addr := serveMember(t, &fakeMember{drainResponses: []*ringmodv1.DrainResponse{{State: leaving, Waiting: "n2 is down"}, test.last}})

@@ -11,7 +11,7 @@ type fetchFlag struct{ *ring.FetchMode }
 func (f fetchFlag) Set(s string) error { return f.UnmarshalText([]byte(s)) }
 func (fetchFlag) Type() string         { return "string" }
 
-// fetchListFlag is the --fetch flag of 'ringmod dev', which has one mode for each region.
+// fetchListFlag is the --fetch flag of 'ringmod dev': one mode per region, or one for all.
 type fetchListFlag []ring.FetchMode
 
 func (f *fetchListFlag) Set(s string) error {

@@ -25,7 +25,7 @@ func generatedFile(t *testing.T, name string) string {
 	return string(text)
 }
 
-// The sample config must list every setting, commented out, and be valid when they are uncommented.
+// Each setting must be commented out, and serve must accept its settings once they are uncommented.
 func TestSampleConfigListsServeNodeAndGatewaySettings(t *testing.T) {
 	t.Parallel()
 	text := generatedFile(t, "config.yaml")

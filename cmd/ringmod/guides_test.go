@@ -72,8 +72,8 @@ func guideModules() []upstreamtest.Module {
 	}
 }
 
-// TestGuides runs the commands of each page in order, in one shell, against a local upstream, and
-// compares their output with the output shown on the page.
+// TestGuides runs the shell blocks of each page in order, in one shell, against a local upstream,
+// and compares their output with the page. It omits blocks that have a skipReason.
 func TestGuides(t *testing.T) {
 	t.Parallel()
 	for name, page := range pages(t) {

@@ -19,7 +19,7 @@ func bindInventory(cmd *cobra.Command, c *inventory.Client) *cobra.Command {
 	bindGateway(cmd, &c.Flags, "`URL` of a gateway to query, instead of --addr or the gateway in GOPROXY")
 	flags := cmd.Flags()
 	flags.BoolVar(&c.CSV, "csv", false, "print output as CSV")
-	c.Timeout = time.Minute // the first query waits for the vulnerability database
+	c.Timeout = time.Minute // the first query may wait for the vulnerability database
 	flags.Lookup("timeout").DefValue = c.Timeout.String()
 
 	readEnvironment := cmd.PreRunE

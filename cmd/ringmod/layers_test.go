@@ -12,8 +12,8 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// The diagram in the architecture page must name every product directory once, and the depguard
-// rule of each layer must cover that layer's directories.
+// The diagram in the architecture page must name each top-level product directory, or for internal
+// each subdirectory, once. Each layer below the top must have a matching depguard rule.
 func TestLayerDiagramMatchesDirectoriesAndDepguardRules(t *testing.T) {
 	t.Parallel()
 	_, diagram, _ := strings.Cut(pages(t)["docs/design/architecture.md"], "## Layers")

@@ -13,7 +13,7 @@ import (
 )
 
 // logger returns the logger for --log-level and --log-format, and its writer. Except at debug
-// level, the writer delays output until Started is called or startupLogDelay has passed.
+// level, the writer holds back startup output; see startupLogDelay.
 func (o *options) logger(stderr io.Writer) (*slog.Logger, *batchWriter, error) {
 	name := o.logLevel
 	if strings.EqualFold(name, "warning") {
@@ -51,7 +51,7 @@ type batchWriter struct {
 	mu    sync.Mutex
 	delay time.Duration
 	buf   *bufio.Writer
-	timer *time.Timer // pending flush; nil if none is scheduled
+	timer *time.Timer // if nil, the next Write schedules a flush
 }
 
 func newBatchWriter(w io.Writer) *batchWriter {

@@ -1,8 +1,8 @@
-// Command ringmod runs and administers a distributed cache for Go modules.
-// Run "ringmod --help" for the list of commands.
+// Command ringmod runs and administers a distributed cache for Go modules. Run "ringmod --help" for
+// the list of commands.
 //
-// The exit status is 0 on success, 1 on failure, and 2 if the command line, the environment
-// or the configuration file is invalid. "ringmod vuln" and "ringmod rules check" exit with 3
+// The exit status is 0 on success, 1 on failure, and 2 for a usage error, such as an invalid flag,
+// environment variable or configuration file. "ringmod vuln" and "ringmod rules check" exit with 3
 // if they have findings. Errors are printed as one line on standard error.
 package main
 

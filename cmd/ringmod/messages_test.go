@@ -17,8 +17,8 @@ var (
 	formatVerb   = regexp.MustCompile(`%[-+#0-9.]*(\[\d\])?[a-zA-Z]`)
 )
 
-// productStrings returns all string literals of the non-test code, concatenated, with "…" in
-// place of formatting verbs.
+// productStrings returns the concatenated string literals of the Go files, except tests and
+// protobuf code, with "…" in place of formatting verbs.
 func productStrings(t *testing.T) string {
 	t.Helper()
 	var all strings.Builder

@@ -12,7 +12,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// bindClient adds c's flags to cmd, and a PreRunE that applies the environment and checks them.
+// bindClient adds c's flags to cmd, and a PreRunE that reads the environment and validates c.
 func bindClient(cmd *cobra.Command, c *admincmd.Client) *cobra.Command {
 	flags := cmd.Flags()
 	flags.SortFlags = false

@@ -40,7 +40,7 @@ func processCommand(cmd *cobra.Command, roles daemon.Roles) *cobra.Command {
 	return cmd
 }
 
-// read adds the environment and config file to the parsed flags, and validates the result.
+// read sets unset flags from the environment and config file, and validates the result.
 func (o *options) read(cmd *cobra.Command) (err error) {
 	if o.origins, err = completeFlags(cmd); err != nil {
 		return err

@@ -49,7 +49,7 @@ otherwise.`,
 	return cmd
 }
 
-// bindGateway adds the flags that select a gateway and a token. Call it after bindClient.
+// bindGateway adds the flags that select a gateway and a token. cmd.PreRunE must already be set.
 func bindGateway(cmd *cobra.Command, opts *gatewayclient.Flags, usage string) {
 	flags := cmd.Flags()
 	flags.Var(settings.Text(&opts.Gateway), "gateway", usage)

@@ -8,7 +8,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Replicas simulates a cluster in which only a factor of 3 takes effect, and n2 is down.
+// Replicas simulates a cluster whose replication factor stays 3 and whose node n2 is down.
 func (m *fakeMember) Replicas(_ context.Context, req *ringmodv1.ReplicasRequest) (*ringmodv1.ReplicasResponse, error) {
 	resp := &ringmodv1.ReplicasResponse{Replicas: 3, Nodes: []*ringmodv1.NodeReplicas{{Id: "n2", Region: "eu", Replicas: 3}}}
 	if req.Replicas != nil {

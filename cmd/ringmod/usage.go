@@ -12,7 +12,7 @@ import (
 	"github.com/ringmod/ringmod/internal/config/settings"
 )
 
-// flagError returns a usage error that suggests a similar flag, or the commands that have it.
+// flagError converts err to a usage error. For an unknown flag, it tries to suggest a fix.
 func flagError(cmd *cobra.Command, err error) error {
 	unknown, ok := errors.AsType[*pflag.NotExistError](err)
 	if !ok {
@@ -41,7 +41,7 @@ func flagError(cmd *cobra.Command, err error) error {
 	return settings.Usagef("%s", text)
 }
 
-// commandsWithFlag lists the commands that have flag. It returns "" if cmd has it or none does.
+// commandsWithFlag returns a short list of the commands that have a flag, or "" if cmd has it.
 func commandsWithFlag(cmd *cobra.Command, flag string) string {
 	var names []string
 	for _, other := range append(cmd.Root().Commands(), cmd.Root()) {
@@ -71,7 +71,7 @@ var synonyms = map[string]string{ //nolint:gochecknoglobals // read-only table
 	"rm": "purge", "remove": "purge", "delete": "purge", "fetch": "warm", "why": "explain", "demo": "dev", "check": "doctor", "diagnose": "doctor", "test": "doctor",
 }
 
-// rejectUnknownCommand reports an argument that matched no subcommand, and suggests a similar one.
+// rejectUnknownCommand fails if there are arguments, and tries to suggest a similar command.
 func rejectUnknownCommand(root *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil

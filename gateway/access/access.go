@@ -35,7 +35,7 @@ type List struct {
 	verifier *oidc.Verifier
 }
 
-// Open reads a token file. Its errors explain how to fix the file.
+// Open reads a token file. Syntax errors explain how to fix it.
 func Open(file string, log *slog.Logger) (*List, error) {
 	return OpenWith(file, oidc.Config{Logger: log})
 }

@@ -196,7 +196,7 @@ func TestExclusionsIgnoreCaseAndTheGitSuffix(t *testing.T) {
 	}
 }
 
-// utf16 encodes ASCII text as UTF-16LE with a byte-order mark, as PowerShell does.
+// utf16 encodes ASCII text as UTF-16LE with a byte-order mark, as Windows PowerShell does.
 func utf16(text string) string {
 	return "\xff\xfe" + strings.Join(strings.Split(text, ""), "\x00") + "\x00"
 }

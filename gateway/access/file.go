@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	minToken = 16 // characters; shorter tokens can be guessed
+	minToken = 16 // minimum length; shorter tokens can be guessed
 	noToken  = "-"
 	publish  = "publish="
 	admin    = "admin"

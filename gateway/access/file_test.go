@@ -9,7 +9,7 @@ import (
 )
 
 // FuzzParse checks that CRLF line endings and a byte-order mark do not change the result, and that
-// no error contains a token.
+// errors do not contain the token of a three-field line.
 func FuzzParse(f *testing.F) {
 	const token = "ci-JX2wq5bTdcqHmS"
 	for _, seed := range []string{

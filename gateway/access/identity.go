@@ -19,7 +19,7 @@ const (
 	maxVerified = 10_000 // maximum number of cached OIDC tokens
 	// reverifyAfter limits how long a cached token outlives the withdrawal of its signing key.
 	reverifyAfter = time.Hour
-	maxClaimText  = 120 // maximum length of a claim in reader names and errors
+	maxClaimText  = 120 // maximum length of a claim in client names and errors
 )
 
 // identity lists the rules that apply to a token, if any. The first rule has the client's name.
@@ -33,7 +33,7 @@ func (id identity) mayPublish(path string) bool {
 	return slices.ContainsFunc(id, func(r rule) bool { return allows(r.publish, path) })
 }
 
-// identify returns a token's identity, or an error if it is rejected. Both are nil if unknown.
+// identify returns a token's identity or a rejection error, or neither for an unknown token.
 func (l *List) identify(ctx context.Context, t *table, token string) (identity, error) {
 	sum := sha256.Sum256([]byte(token))
 	id, static := t.readers[sum]
@@ -107,7 +107,7 @@ func (t *table) match(token *oidc.Token) (id identity, err error) {
 	}
 }
 
-// subject returns the repository or project that a token was issued to, in printable ASCII.
+// subject returns a token's repository, project or else "sub" claim, in printable ASCII.
 func subject(token *oidc.Token) string {
 	for _, claim := range []string{"repository", "project_path", "sub"} {
 		if values := token.Values(claim); len(values) > 0 {

@@ -10,7 +10,7 @@ import (
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 )
 
-// nearest returns the IDs of the nodes believed to be reachable, starting with the local region.
+// nearest returns the IDs of the usable nodes, local region first, or nil without Config.Conns.
 func (c *Cluster) nearest() []string {
 	if c.cfg.Conns == nil {
 		return nil
@@ -26,7 +26,7 @@ func (c *Cluster) callError(ctx context.Context, method, id string, err error) e
 	return err
 }
 
-// isUnimplemented reports whether a node runs a release that lacks the method.
+// isUnimplemented reports whether err is from a node whose older release lacks the method.
 func isUnimplemented(err error) bool {
 	peer, ok := errors.AsType[*wire.PeerError](err)
 	return ok && peer.Code == codes.Unimplemented

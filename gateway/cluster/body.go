@@ -20,8 +20,8 @@ const maxTakeovers = 4
 
 var errPrefix = errors.New("cannot resume: another node's content differs from the bytes already sent")
 
-// body streams an object and resumes on another node if its source fails. Only one goroutine may
-// read it, but any may close it.
+// body streams an object. If the object is immutable, it resumes on another node when its source
+// fails. Only one goroutine may read it, but any may close it.
 type body struct {
 	c    *Cluster
 	ctx  context.Context //nolint:containedctx // the caller's context, which applies to the whole body
@@ -60,7 +60,7 @@ func (c *Cluster) body(ctx context.Context, q query, size int64) *body {
 	return &body{c: c, ctx: ctx, q: query{req: q.req, slow: q.slow}, size: size, retryOffset: -1}
 }
 
-// openAt returns the remainder of an object from position at. Canceling ctx aborts it.
+// openAt returns the remainder of an object from the given position. Canceling ctx aborts it.
 func (c *Cluster) openAt(ctx context.Context, q query, size int64, at spool.Position) (io.ReadCloser, error) {
 	b := c.body(ctx, q, size)
 	b.offset = at.Offset

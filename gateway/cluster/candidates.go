@@ -23,8 +23,8 @@ type candidate struct {
 	stats      conns.Stats
 }
 
-// minLatency is the latency assumed for a node without samples. It is low so that the node gets
-// tried, but not zero, so that gateways do not all rush to it.
+// minLatency is the lowest latency that score assumes, as for a node without samples. It is low so
+// that such a node gets tried, but not zero, so that gateways do not all rush to it.
 const minLatency = 100 * time.Microsecond
 
 // score estimates how long n will take to respond. Lower is better.
@@ -62,7 +62,7 @@ const (
 	penaltyLeaving                    // it is draining, and coordinates only if no other node can
 )
 
-// group lists one region's candidates in rank order. All have the same value of usable.
+// group lists one region's candidates in order of preference. Either all are usable or none is.
 type group struct {
 	region string
 	fetch  ring.FetchMode
@@ -176,9 +176,9 @@ func (a selector) candidate(m ring.Member, rank, replicas, order int) candidate 
 	}
 }
 
-// groups yields candidates in failover order: the local region, then other regions by distance.
-// Nodes believed to be down follow in the same order, because that belief may be wrong. Other
-// regions are looked up only if the iteration reaches them.
+// groups yields candidates in failover order: the local region, then the others (see nearer). Nodes
+// believed to be down follow in the same order, because that belief may be wrong. Other regions are
+// looked up only if the iteration reaches them.
 func (a selector) groups(v *ring.View, p ring.Partition) iter.Seq[group] {
 	return func(yield func(group) bool) {
 		own, rest := a.group(v, a.region, p)
@@ -202,7 +202,7 @@ func (a selector) groups(v *ring.View, p ring.Partition) iter.Seq[group] {
 	}
 }
 
-// nearer orders groups by distance, but --fetch local regions last: they fetch for no others.
+// nearer orders groups by distance, but puts regions that fetch only for themselves last.
 func nearer(x, y group) int {
 	switch xLocal, yLocal := x.fetch == ring.FetchLocal, y.fetch == ring.FetchLocal; {
 	case xLocal && !yLocal:

@@ -141,8 +141,8 @@ func TestCoordinatorIsTheBestRankedActiveNodeInTheFuturePlacement(t *testing.T) 
 	}
 }
 
-// A leaving replica comes after its successors but before non-replicas, because it may have the
-// only copy.
+// A leaving replica comes after its heirs but before non-replicas, because it may have the only
+// copy.
 func TestCandidatesExcludeJoiningNodesAndKeepLeavingReplicas(t *testing.T) {
 	t.Parallel()
 	v := viewOf(t, "eu//n1", "eu//n2", "eu//n3", "eu//n4", "eu//n5/leaving", "eu//n6/joining")
@@ -193,7 +193,7 @@ func TestDownNodesAreGroupedSeparatelyAndCoordinatorAvoidsFullDisks(t *testing.T
 	ranks := rankIDs(v, v.Current(), "eu", p)
 	tests := []struct {
 		name string
-		down []int // ranks
+		down []int // ranks of the nodes that are down
 		want []int // ranks that remain usable
 	}{
 		{"all up", nil, []int{0, 1, 2, 3}},

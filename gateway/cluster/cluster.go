@@ -1,15 +1,15 @@
 // Package cluster routes a gateway's requests to nodes, with failover, hedging and resumption.
 // docs/design/reads.md describes the read path and its time limits. The package guarantees:
-//   - Two nodes are never allowed to fetch the same object concurrently, even with hedging.
-//   - If a coordinator fails or reports an object as missing, even during a fetch, all nodes that
-//     may have a copy are tried before the request fails. A missing list fails immediately.
+//   - A request allows only one node at a time to fill its object, even with hedging.
+//   - If a fill fails, even in mid-transfer, the replicas of all regions are searched for a copy.
+//     Exceptions include a purged object and a missing list, which fail immediately.
 //   - Requests wait up to 5 s for the first node to be discovered; see also Config.Restored.
-//   - Config.Upstream is used only if all nodes were unreachable for 2 s, in this or a recent
-//     request. Busy nodes yield cache.Busy instead, so that overload does not shift to upstream.
+//   - Config.Upstream is used only after all candidate nodes have failed, normally for 2 s. Busy
+//     nodes yield cache.Busy instead, so that overload does not shift to upstream.
 //   - A download survives the loss of its node. It resumes on any node with the same SHA-256 or,
 //     during a fetch, on the next coordinator if its content starts with the bytes already sent. If
 //     the content differs or no node is left, Read returns an error other than io.EOF.
-//   - With Request.Whole, a body of known size and digest is seekable and is requested on demand.
+//   - With Request.Whole, a body of known size and digest is seekable.
 package cluster
 
 import (
@@ -91,7 +91,7 @@ type Cluster struct {
 	metrics     *metrics
 	selector    selector
 	budget      *budget
-	lastOutage  atomic.Pointer[time.Time] // when a request last found no node reachable; nil after any node responds
+	lastOutage  atomic.Pointer[time.Time] // when all nodes last failed a request; reset to nil when they serve again
 	noNodeSince atomic.Pointer[time.Time] // when requests began waiting for the first node; nil once one is known
 	outages     outages
 	waiting     chan struct{} // semaphore for requests that wait for nodes
@@ -120,8 +120,8 @@ func New(cfg Config) *Cluster {
 	return c
 }
 
-// Run tells replicas about objects that reads found missing, until ctx is done. It then aborts and
-// frees all spools. Get also works before and after Run, but does not spool afterward.
+// Run announces objects to replicas that lack them (read repair) until ctx is done. It then aborts
+// and frees all spools. Get also works before and after Run, but does not spool afterward.
 func (c *Cluster) Run(ctx context.Context) error {
 	c.repairs.run(ctx)
 	c.spools.Close()
@@ -134,7 +134,7 @@ func (c *Cluster) Drop(purged func(name string) bool) {
 	c.outageCache.drop(purged)
 }
 
-// Get returns an object, a *cache.Error or the error of ctx. Canceling ctx also aborts the body.
+// Get returns an object, a *cache.Error or ctx's error. Canceling ctx aborts a streamed body.
 func (c *Cluster) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	var obj *cache.Object
 	var err error
@@ -181,7 +181,7 @@ func (c *Cluster) getSmallWithRetry(ctx context.Context, req cache.Request) (*ca
 }
 
 // getBuffered finds an object and reads it into memory if its size is known and at most limit
-// bytes. from is the reply, even if reading it failed, or zero if the search failed.
+// bytes. It also returns the reply, even if reading failed; the reply is zero if none was found.
 func (c *Cluster) getBuffered(ctx context.Context, q query, limit int64) (obj *cache.Object, from reply, err error) {
 	r, err := c.findOrFetch(ctx, q)
 	if err != nil {

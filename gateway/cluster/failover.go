@@ -26,7 +26,7 @@ const (
 )
 
 // steps maps a node's error to the next step. The columns are OnlyIfCached calls, and AllowFill
-// calls by kind of object. For a mutable object, an error such as NotFound beats an outdated copy.
+// calls by kind of object. For a mutable object, NotFound is preferred to an outdated copy.
 var steps = [...]struct{ cached, immutable, mutable step }{
 	cache.Internal:  {stepNext, stepNext, stepNext},
 	cache.NotFound:  {stepFill, stepFindCopy, stepFail},
@@ -41,7 +41,7 @@ var steps = [...]struct{ cached, immutable, mutable step }{
 	cache.Purged:    {stepFail, stepFail, stepFail},
 }
 
-// stepAfter returns the step that follows err. Anything but a *cache.Error is a node failure.
+// stepAfter returns the step that follows err. Unrecognized errors count as node failures.
 func stepAfter(err error, mode cache.Mode, immutable bool) step {
 	if e, ok := errors.AsType[*cache.Error](err); ok {
 		if int(e.Reason) >= len(steps) {

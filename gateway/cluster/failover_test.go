@@ -98,8 +98,8 @@ func TestEachNodeErrorLeadsToTheExpectedFailover(t *testing.T) {
 		{"reader: bad copy", modName, 1, func(r []*fakeNode) { r[1].err = corrupt }, []string{"r1 cached", "r0 fill"}, 0, true},
 		{"reader: unknown error", modName, 1, func(r []*fakeNode) { r[1].err = errors.New("?") }, []string{"r1 cached", "r0 fill"}, 0, true},
 		{"reader: unknown reason", modName, 1, func(r []*fakeNode) { r[1].err = cacheError(99) }, []string{"r1 cached", "r0 fill"}, 0, true},
-		// Purged is final from any node. A coordinator's fill error is final if no other replica
-		// has a copy.
+		// Purged is final from any node. After most other fill errors, the remaining replica is
+		// checked for a copy. If the coordinator itself fails, the next one fills.
 		{"reader: purged", modName, 1, func(r []*fakeNode) { r[1].missErr, r[0].objects[modName] = cacheError(cache.Purged), data }, []string{"r1 cached"}, cache.Purged, false},
 		{"coordinator: purged", modName, 0, func(r []*fakeNode) { r[0].fillErr, r[1].objects[modName] = cacheError(cache.Purged), data }, []string{"r0 fill"}, cache.Purged, false},
 		{"coordinator: not found", modName, 0, func(r []*fakeNode) { r[0].fillErr = cacheError(cache.NotFound) }, []string{"r0 fill", "r1 cached"}, cache.NotFound, false},

@@ -35,8 +35,8 @@ func (f fanouts) get(t target.Target) int {
 	return 0
 }
 
-// record stores over how many nodes a replica wants reads of t to be spread. Zero does not clear
-// the entry, because another replica may still be under load.
+// record stores the number of nodes that should share the reads of t, as reported by a node. Zero
+// does not clear the entry, because another replica may still be under load.
 func (f fanouts) record(t target.Target, ranks uint32) {
 	if ranks > 0 && canSpread(t.Kind) {
 		f.Add(t.Module(), hotVersion{int(min(ranks, maxFanout)), time.Now()})

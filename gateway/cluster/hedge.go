@@ -8,7 +8,7 @@ import (
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 )
 
-// hedged calls the node first and, if it is slow and the budget allows, also the node second. The
+// hedged calls the first node and, if that is slow and the budget allows, also the second. The
 // hedge never starts a fill. If neither succeeds, hedged returns the first node's error.
 func (s *search) hedged(ctx context.Context, first, second candidate, mode cache.Mode) (reply, error) {
 	if second.id == "" {
@@ -21,7 +21,7 @@ func (s *search) hedged(ctx context.Context, first, second candidate, mode cache
 	timer := time.NewTimer(hedgeDelay(first))
 	defer timer.Stop()
 	hedgeTimer := timer.C
-	var failed error // error from first
+	var failed error // the first node's error
 	for {
 		select {
 		case <-hedgeTimer:

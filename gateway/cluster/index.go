@@ -13,7 +13,7 @@ import (
 
 const indexTimeout = 5 * time.Second // per node
 
-// ModuleIndex returns a page of the module index from any node. Errors are *cache.Error.
+// ModuleIndex returns an index page from any node. Errors are *cache.Error unless ctx is done.
 func (c *Cluster) ModuleIndex(ctx context.Context, req *ringmodv1.ModuleIndexRequest) (*ringmodv1.ModuleIndexResponse, error) {
 	resp, err := fanout.Any(ctx, c.nearest(), fanout.Call[*ringmodv1.ModuleIndexResponse]{
 		Conns: c.cfg.Conns, Timeout: indexTimeout, Logger: c.log,

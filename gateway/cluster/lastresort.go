@@ -40,7 +40,7 @@ func (c *Cluster) findOrFetch(ctx context.Context, q query) (reply, error) {
 	return r, err
 }
 
-// awaitNode reports whether any node is known, waiting for one until limit after New.
+// awaitNode reports whether any node is known, waiting until limit has passed since New.
 func (c *Cluster) awaitNode(ctx context.Context, limit time.Duration) bool {
 	for len(c.cfg.View.View().Members()) == 0 {
 		if time.Since(c.started) >= limit || work.Sleep(ctx, discoveryPollInterval) != nil {

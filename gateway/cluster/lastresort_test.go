@@ -112,7 +112,6 @@ func TestGatewayDoesNotFetchFromUpstreamIfTheHedgeReturnsBusy(t *testing.T) {
 	})
 }
 
-// The only working node is marked as down, but must still be tried before upstream.
 func TestNodeWronglyMarkedAsDownIsTriedBeforeUpstream(t *testing.T) {
 	t.Parallel()
 	for rank := range 4 {

@@ -64,7 +64,7 @@ func (c *outageCache) drop(match func(string) bool) {
 	})
 }
 
-// record wraps obj.Body so that it is cached once fully read, unless it exceeds cache.MaxText.
+// record wraps obj.Body so that it is cached once fully read, subject to the size limits.
 func (c *outageCache) record(name string, obj *cache.Object) io.ReadCloser {
 	if obj.Size > cache.MaxText {
 		return obj.Body

@@ -67,7 +67,7 @@ func (c *Cluster) publishOnce(ctx context.Context, m module.Version, zip io.Read
 }
 
 // publishers returns the usable nodes, starting with the version's replicas in the local region.
-// This spreads different versions over the nodes, and serializes uploads of one version.
+// This spreads versions over the nodes, and sends uploads of one version to the same node.
 func (c *Cluster) publishers(m module.Version) []string {
 	nodes := c.nearest()
 	t, err := target.ForVersion(m, target.Zip)

@@ -22,8 +22,8 @@ const (
 	unreachableRetryAfter = 3 * time.Second
 )
 
-// awaitDiscovery waits up to discoveryTimeout until a node is known, because a new gateway knows
-// none and the go command never retries. A timeout is not an error; only the end of ctx is.
+// awaitDiscovery waits up to discoveryTimeout for a node that is not joining, because a new gateway
+// knows none and the go command never retries. It fails only if ctx ends.
 func (c *Cluster) awaitDiscovery(ctx context.Context) error {
 	for {
 		if slices.ContainsFunc(c.cfg.View.View().Members(), isServing) {
@@ -44,8 +44,8 @@ func (c *Cluster) awaitDiscovery(ctx context.Context) error {
 	}
 }
 
-// Ready returns a *cache.Error if no node is known or none passes a health check, so that traffic
-// can be sent to other gateways. It takes up to 1.5 s if the nodes are unresponsive.
+// Ready returns a *cache.Error unless one of a few sampled nodes passes a health check, so that
+// traffic can be sent to other gateways. It takes up to 1.5 s if the nodes are unresponsive.
 func (c *Cluster) Ready() error {
 	_, usable := c.nodes()
 	switch {

@@ -21,7 +21,7 @@ func TestGatewayIsNotReadyWhileTheOnlyNodeIsJoining(t *testing.T) {
 	}
 }
 
-// lateNodes returns a nil view until the time in its field at.
+// lateNodes returns a nil view until the given time.
 type lateNodes struct {
 	*fakeNodes
 
@@ -42,7 +42,7 @@ func TestRequestsWaitUpTo5SecondsForTheFirstNodeToBeDiscovered(t *testing.T) {
 		name          string
 		after         time.Duration // when the node becomes known
 		secondAt      time.Duration // when the second request is sent
-		first, second time.Duration // expected duration of each request; negative if it fails
+		first, second time.Duration // expected duration of each request; a negative value also expects an error
 	}{
 		{"immediately", 0, 0, 0, 0},
 		{"soon", 300 * time.Millisecond, 200 * time.Millisecond, 300 * time.Millisecond, 100 * time.Millisecond},

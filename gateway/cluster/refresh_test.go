@@ -13,8 +13,7 @@ import (
 	"github.com/ringmod/ringmod/internal/refresh"
 )
 
-// hangingConns blocks as many calls as hang specifies until they are canceled, and accepts the
-// rest.
+// hangingConns blocks the first c.hang calls until they are canceled, and accepts the rest.
 type hangingConns struct {
 	grpc.ClientConnInterface
 

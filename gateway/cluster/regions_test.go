@@ -233,7 +233,7 @@ func TestGatewayFetchesOnlyPublicModulesFromUpstreamWhileNodesAreDown(t *testing
 				for _, n := range f.nodes {
 					n.err = unavailable
 				}
-				for _, id := range f.ranks(test.req.Target.String())[:1] { // make n1 the coordinator, so that it is called with AllowFill
+				for _, id := range f.ranks(test.req.Target.String())[:1] {
 					f.nodes["n1"], f.nodes[id] = f.nodes[id], f.nodes["n1"]
 				}
 				u := &fakeUpstream{objects: map[string][]byte{zipName: data, listName: data, "corp.example.com/x/@v/v1.0.0.zip": data}}

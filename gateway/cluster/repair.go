@@ -118,7 +118,7 @@ func (p *repairs) run(ctx context.Context) {
 	}
 }
 
-// gather returns first and the queued repairs, up to maxRepairs in total, grouped by pair of nodes.
+// gather groups the given repair and queued ones by pair of nodes, up to maxRepairs in total.
 func (p *repairs) gather(first repair) map[pair][]*ringmodv1.Copy {
 	batch := map[pair][]*ringmodv1.Copy{first.pair: {first.copy}}
 	for n := 1; n < maxRepairs; n++ {

@@ -70,7 +70,7 @@ func (f *announceRecorder) check(want ...string) {
 	f.lines = nil
 }
 
-// startWithRepairs runs a Cluster and records the announcements it sends to replicas that missed.
+// startWithRepairs runs a Cluster and records its announcements to replicas that lack an object.
 func startWithRepairs(t *testing.T, nodes *fakeNodes) (*cluster.Cluster, *announceRecorder) {
 	t.Helper()
 	f := &announceRecorder{t: t}

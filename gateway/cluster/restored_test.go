@@ -55,7 +55,7 @@ func TestGatewayWithRestoredStateWaitsForNodesAfterAnUpstreamMiss(t *testing.T) 
 	})
 }
 
-// recoveringUpstream refuses connections until a given time.
+// recoveringUpstream fails with cache.Broken until a given time.
 type recoveringUpstream struct {
 	slowUpstream
 

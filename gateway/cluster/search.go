@@ -15,7 +15,7 @@ import (
 
 const (
 	// lastResortDelay is how long a request retries failing nodes before it tries Config.Upstream.
-	// Later requests skip that delay until outageTTL passes without all nodes failing.
+	// Once all nodes have failed, requests skip that delay for outageTTL, or until a node serves.
 	lastResortDelay = 2 * time.Second
 	outageTTL       = 10 * time.Second
 	// copyTimeout is how long other replicas have to return a copy after a failed fill. Replicas

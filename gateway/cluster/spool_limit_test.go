@@ -64,7 +64,7 @@ func TestClientsResumeWhenASpoolOutgrowsTheLimit(t *testing.T) {
 	for _, differs := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			f := newNodes(t, "eu/a/n1")
-			f.maxFills = 3 // three clients
+			f.maxFills = 3 // one for each client
 			f.upstream[zipName] = data
 			f.nodes["n1"].unsized = true
 			f.nodes["n1"].delay, f.nodes["n1"].readDelay = time.Millisecond, time.Millisecond
@@ -294,7 +294,7 @@ func TestSpoolReachesTheWriterAsAFileToAllowSendfile(t *testing.T) {
 		f.nodes["n1"].objects[zipName] = data
 		c := newCluster(t, f, nil)
 		primeSpool(t, f, c, request(t, zipName))
-		for range 2 { // first while the spool is written, then when it is complete
+		for range 2 { // the first request starts the spool, and the second reuses it
 			obj := open(t, c, request(t, zipName))
 			to := &sendfileWriter{t: t}
 			if _, err := obj.Body.(io.WriterTo).WriteTo(to); err != nil || !bytes.Equal(to.got.Bytes(), data) {
@@ -305,8 +305,8 @@ func TestSpoolReachesTheWriterAsAFileToAllowSendfile(t *testing.T) {
 	})
 }
 
-// sendfileWriter fails the test unless its data arrives through ReadFrom as a file, which a TCP
-// connection needs for sendfile.
+// sendfileWriter fails the test unless its data arrives through ReadFrom as a file. A TCP
+// connection can use sendfile only in that case.
 type sendfileWriter struct {
 	t   *testing.T
 	got bytes.Buffer

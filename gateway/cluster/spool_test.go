@@ -18,7 +18,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 )
 
-// zipsOf stores n different zips on node id and returns requests for them.
+// zipsOf stores data on node id under n different zip names and returns requests for them.
 func zipsOf(t testing.TB, f *fakeNodes, id string, n int, data []byte) []cache.Request {
 	t.Helper()
 	var reqs []cache.Request
@@ -210,7 +210,7 @@ func TestSpoolIsCanceledOnlyWhenItsLastClientLeaves(t *testing.T) {
 		checkGet(t, c, request(t, zipName), data) // starts a new stream
 		checkCalls(t, f, "n1 fill", "n1 fill")
 	})
-	// All clients time out before the header arrives.
+	// If all clients time out before the header arrives, a later request starts a new spool.
 	synctest.Test(t, func(t *testing.T) {
 		f := newNodes(t, "eu/a/n1")
 		f.nodes["n1"].objects[zipName], f.nodes["n1"].delay = data, time.Minute
@@ -319,8 +319,8 @@ func TestSmallZipIsFetchedOnceWithoutASpoolFile(t *testing.T) {
 	}
 }
 
-// The copy appears after the first request has searched the replicas, but before the second joins
-// it.
+// The copy appears after the first request has searched the replicas, but before the second request
+// joins its spool.
 func TestClientThatJoinsAFailingSpoolSearchesAgainForACopy(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -72,7 +72,7 @@ func isForm(h http.Header) bool {
 func payloadOf(h http.Header, body []byte) []byte {
 	if isForm(h) {
 		form, _ := url.ParseQuery(string(body))            // a partial result is good enough
-		if payload := form.Get("payload"); payload != "" { // otherwise use the raw body, which curl labels as a form by default
+		if payload := form.Get("payload"); payload != "" { // may be empty, because curl labels raw JSON as a form by default
 			return []byte(payload)
 		}
 	}

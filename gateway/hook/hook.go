@@ -1,15 +1,15 @@
-// Package hook receives push webhooks from GitHub, GitLab, Gitea, Forgejo and compatible code
-// hosts.
+// Package hook receives push webhooks from GitHub, GitLab, Gitea, Forgejo and compatible hosts.
 //
-// A webhook only triggers a refresh, so a spurious one costs an upstream request and cannot cause a
-// wrong response. The handler of POST /-/hooks/push guarantees the following:
-//   - A webhook must be signed with one of the Secrets. Comparisons take constant time.
+// A webhook only triggers a refresh, so a spurious one costs upstream requests but cannot cause a
+// wrong response. The handler of POST /-/hooks/push behaves as follows:
+//   - A webhook must be signed with one of the Secrets, or carry one as a GitLab token. Comparisons
+//     take constant time.
 //   - A duplicate delivery, identified by its ID or body, is ignored and returns 200. Each gateway
-//     remembers 4,096 deliveries for up to a day.
+//     remembers at least 4,096 deliveries for up to a day.
 //   - If no node is reachable, the handler returns 202 and retries for 10 minutes, because hosts
-//     such as GitHub send a webhook only once. At most 64 are retried concurrently. If the handler
-//     gives up, a redelivery does not count as a duplicate.
-//   - Each path is refreshed at most once per second. Webhooks within that second share the next
+//     such as GitHub send a webhook only once. With 64 retries running, it returns 503 instead. If
+//     the handler gives up, a redelivery does not count as a duplicate.
+//   - Refreshes of a path are limited to one per second. Webhooks within that second share the next
 //     refresh.
 package hook
 
@@ -35,7 +35,7 @@ import (
 )
 
 const (
-	maxBody       = 1 << 20          // bytes; only pushes of hundreds of commits are larger
+	maxBody       = 1 << 20          // bytes; a push of hundreds of commits may exceed it
 	maxConcurrent = 64               // maximum webhooks handled concurrently
 	timeout       = 10 * time.Second // for reading a body, and for each refresh
 )
@@ -95,7 +95,7 @@ func (h *Handler) handle(w http.ResponseWriter, r *http.Request) response {
 	if !isSigned(r.Header) {
 		return response{http.StatusForbidden, "missing signature: configure the webhook with a secret from --hook-secret-file"}
 	}
-	// The error is ignored because only ResponseWriters in tests lack deadline support.
+	// The error is ignored so that ResponseWriters without deadlines, as in tests, still work.
 	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(timeout))
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
 	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {

@@ -27,7 +27,7 @@ const (
 // per line, and may have several to allow rotation. Lines that start with # are ignored.
 type Secrets struct{ file *reload.File[[][]byte] }
 
-// OpenSecrets reads a file of secrets. Its errors explain how to fix the file.
+// OpenSecrets reads a file of secrets. It fails if the file is missing, invalid or has no secret.
 func OpenSecrets(file string, log *slog.Logger) (*Secrets, error) {
 	log = cmp.Or(log, slog.New(slog.DiscardHandler))
 	f, err := reload.Open(reload.Config[[][]byte]{
@@ -59,8 +59,8 @@ func parseSecrets(data []byte, log *slog.Logger) (all [][]byte, err error) {
 	return all, nil
 }
 
-// candidateSecrets returns the secrets that a line may represent: the whole line, because a secret
-// can contain any characters, and the line without a variable name, quotes or comment.
+// candidateSecrets returns the secrets that a line may represent: the whole line, as any character
+// is allowed, and, if it is long enough, the line without a variable name, quotes or comment.
 func candidateSecrets(line []byte, log *slog.Logger) [][]byte {
 	value := []byte(textfile.Value(string(line)))
 	if len(value) < minSecret {
@@ -104,8 +104,8 @@ func isSigned(h http.Header) bool {
 	return h.Get(gitlabToken) != "" || h.Get(standardSignature) != ""
 }
 
-// match reports whether any signature in h was made with any of the secrets. It checks all of them
-// even after a match, so that timing does not reveal which one matched.
+// match reports whether any signature or token in h is valid for any of the secrets. It tries every
+// secret even after a match, so that timing does not reveal which one matched.
 func (s *Secrets) match(ctx context.Context, h http.Header, body []byte) bool {
 	found := false
 	for _, secret := range s.file.Current(ctx) {

@@ -46,10 +46,10 @@ func (t *throttle) do(ctx context.Context, path string, send func(context.Contex
 
 type deliveries struct {
 	mu  sync.Mutex
-	all *lru.Cache[[sha256.Size]byte, time.Time] // hash of an ID or body to the time it was seen
+	all *lru.Cache[[sha256.Size]byte, time.Time] // when each delivery was seen, by the hash of its ID or body
 }
 
-// add records a delivery unless its ID or body was seen before. Calling forget removes the record.
+// add records a delivery unless its ID or body was seen within seenTTL. forget removes the record.
 func (d *deliveries) add(id string, body []byte) (forget func(), replayed bool) {
 	keys := [][sha256.Size]byte{sha256.Sum256(append([]byte("body:"), body...))}
 	if id != "" {

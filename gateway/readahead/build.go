@@ -25,7 +25,7 @@ type build struct {
 }
 
 // observeZip records a request for the zip of m and predicts the zips in c.infos.zipCandidates.
-// Once the client looks like "go build", it also predicts each requested zip's .mod and .info.
+// Once the client looks like "go build", it also predicts the .mod and .info of build.zips.
 func (c *run) observeZip(m module.Version) {
 	c.predictZips()
 	b := &c.build
@@ -43,7 +43,7 @@ func (c *run) observeZip(m module.Version) {
 }
 
 // vote counts m's requirements, once per m. If several modules require the newest known version of
-// a dependency, the main module probably does too, so its zip is prefetched speculatively.
+// a dependency, the main module probably does too, so its zip may be prefetched speculatively.
 func (c *run) vote(m module.Version, requires []module.Version) {
 	b := &c.build
 	if len(requires) == 0 || b.voters[m] || len(b.voters) >= maxNames {

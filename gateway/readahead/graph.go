@@ -8,7 +8,8 @@ import (
 )
 
 const (
-	// minRoots is how many go.mod requests must arrive before .info files and zips are predicted.
+	// minRoots is how many go.mod requests it takes to predict .info files and zips from them
+	// alone.
 	minRoots = 32
 	// maxDepth limits how many levels of requirements are followed for tentativeMod predictions.
 	maxDepth  = 2
@@ -20,7 +21,7 @@ const (
 // the main module's requirements (the roots) in path order, and then those required by modules
 // older than Go 1.17.
 type graph struct {
-	mods        int // go.mod requests so far
+	mods        int // distinct go.mod requests, except those that follow their zip
 	pending     int // go.mod requests in progress
 	concurrency int // peak number of concurrent go.mod requests
 	roots       []module.Version
@@ -30,7 +31,7 @@ type graph struct {
 
 	selected versions                // newest versions according to the go.mod files that the go command reads
 	newest   versions                // newest versions among requested and tentatively predicted go.mod files
-	unpruned map[module.Version]bool // modules whose requirements are all loaded; see modgraph.Mod.Next
+	unpruned map[module.Version]bool // versions that the go command loads without pruning; see modgraph.Mod.Next
 }
 
 // observeMod records a go.mod request as part of a build or of a module graph.
@@ -59,7 +60,7 @@ func (c *run) observeMod(m module.Version) {
 	}
 }
 
-// predictRootFiles predicts the .info and zip of graph.roots once it has minRoots entries.
+// predictRootFiles predicts each root's .info and zip, once minRoots roots are known.
 func (c *run) predictRootFiles() {
 	roots := c.graph.roots
 	switch n := len(roots); {
@@ -119,8 +120,8 @@ func (c *run) predictUnpruned(next []module.Version) {
 	}
 }
 
-// isObsolete reports whether prefetching the go.mod t is no longer useful, because a newer version
-// is known or the go command, which requests paths in sorted order, is already past it.
+// isObsolete reports whether prefetching t, a go.mod, is no longer useful: a newer version is
+// known, or the go command, which requests the roots in path order, is already past t.
 func (g *graph) isObsolete(t target.Target) bool {
 	return g.pastRoots || g.newest[t.Path] != t.Version || !g.mixed && t.Path < g.passed()
 }

@@ -82,8 +82,8 @@ func (c *run) recordList(path string, text []byte) {
 	i.lists[path] = &listing{text: text}
 }
 
-// recordInfo adds m to zipCandidates if it is the newest required version of its module. Once the
-// client looks like "go mod download", it predicts the zips of all candidates.
+// recordInfo adds m to zipCandidates if it is the selected version and its zip was not requested
+// yet. Once the client looks like "go mod download", it predicts the zips of all candidates.
 func (c *run) recordInfo(m module.Version) {
 	i := &c.infos
 	if c.requested[nameOf(m, target.Zip)] || c.graph.selected[m.Path] != m.Version || len(i.zipCandidates) >= maxNames {

@@ -47,7 +47,7 @@ func (l *ledger) overBudget(now time.Time) bool {
 	return unused > fetched/wasteDivisor+wasteAllowance
 }
 
-// canAfford reports whether size more bytes fit the waste limit if no speculative zip is used.
+// canAfford reports whether size more bytes fit the limit even if all speculative zips are wasted.
 func (l *ledger) canAfford(now time.Time, size int64) bool {
 	fetched, unused := l.lastHour(now)
 	return unused+l.speculative+size <= fetched/wasteDivisor+wasteAllowance

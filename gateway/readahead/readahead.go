@@ -25,7 +25,7 @@ const (
 	idleTimeout      = 10 * time.Second // a run ends after this long without a request
 	backoff          = time.Second      // a run's pause after a failed prefetch; also the minimum time between sweeps
 	maxRuns          = 512
-	maxTotalNames    = 1 << 19 // maximum target names tracked by all runs, about 60 MB
+	maxTotalNames    = 1 << 19 // no run starts while all runs together track this many names, about 60 MB
 	maxFetchesPerRun = 40      // maximum concurrent prefetches per run
 	maxFetches       = 256     // maximum concurrent prefetches in total
 )
@@ -34,7 +34,7 @@ const (
 type Object struct {
 	Text    []byte // the content; nil for a zip
 	Size    int64
-	Fetched bool // false if the cluster already had the object
+	Fetched bool // false if the object was already cached or being fetched
 }
 
 // Config configures a Reader.
@@ -99,7 +99,7 @@ type Question struct {
 	client Client
 	target target.Target
 	run    *run // the client's run when the request arrived, or nil
-	done   bool // Answer has been called
+	done   bool // Answer has been called; stays false for the zero Client
 
 	// Ahead reports whether this is the first request for a prefetched object.
 	Ahead bool

@@ -30,7 +30,7 @@ func newRun() *run { return &run{predictions: newPredictions()} }
 
 func (c *run) observeRequest(t target.Target, conn uint64) {
 	c.lastRequest = time.Now()
-	repeated := c.requested[t.String()] // a repeat, as from another client at the same address, triggers no new predictions
+	repeated := c.requested[t.String()] // repeats, as from another client at the same address, are not part of a pattern
 	if len(c.requested) < maxNames {
 		c.requested[t.String()] = true
 	}
@@ -67,7 +67,7 @@ func (c *run) observeResponse(t target.Target, text []byte) {
 }
 
 func (c *run) observePrefetch(p prediction, obj Object) {
-	if !obj.Fetched { // the object was already cached, so return its slot to the prefetch window
+	if !obj.Fetched { // nothing was fetched, so return the slot to the prefetch window
 		c.windows[p.class].size++
 	}
 	if p.target.Kind == target.Mod {
@@ -90,7 +90,8 @@ func (c *run) names() int {
 // versions maps each module path to its newest known version.
 type versions map[string]string
 
-// update records m if it is its module's newest known version, and reports whether it did.
+// update records m if it is its module's newest version and there is room, and reports whether it
+// did.
 func (v *versions) update(m module.Version) bool {
 	known, ok := (*v)[m.Path]
 	if ok && semver.Compare(m.Version, known) <= 0 || !ok && len(*v) >= maxNames {

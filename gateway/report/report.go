@@ -26,7 +26,7 @@ const (
 	interval   = 10 * time.Second
 	window     = 5 * time.Minute // period that a report's request and failure counts cover
 	timeout    = 3 * time.Second // per node
-	attempts   = 3               // maximum nodes tried per report; one on an older release may not accept it
+	attempts   = 3               // maximum nodes tried per report, as nodes on an older release reject it
 	retryDelay = time.Second     // wait before the first report, and between tries while no node is usable
 )
 
@@ -57,7 +57,7 @@ type Reporter struct {
 	lastNode string // ID of the node that accepted the last report; used only by Run
 
 	mu      sync.Mutex
-	samples []sample  // counts within the window, oldest first
+	samples []sample  // cumulative counts within the window, oldest first
 	digest  string    // last seen digest of the rules
 	changed time.Time // when digest was first seen
 }

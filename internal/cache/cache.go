@@ -11,12 +11,13 @@ import (
 
 // Limits shared by gateways and nodes.
 const (
-	// MaxText is the size limit in bytes for buffering a non-zip object in memory. The longest
-	// version list, that of golang.org/toolchain, is about 400 KiB.
+	// MaxText is the usual size limit in bytes for buffering a non-zip object in memory. The
+	// longest version list, that of golang.org/toolchain, is about 400 KiB.
 	MaxText = 2 << 20
-	// MaxSmallZip is the size in bytes of the largest zip buffered in memory. The median is 62 KB.
+	// MaxSmallZip is the size limit in bytes for buffering a zip in memory. The median zip is 62
+	// KB.
 	MaxSmallZip = 256 << 10
-	// MaxStale is the maximum age of a list, @latest or query served while its source is failing.
+	// MaxStale is the maximum age of a document that a gateway serves from memory after a failure.
 	MaxStale = 7 * 24 * time.Hour
 )
 
@@ -26,7 +27,7 @@ type Mode uint8
 // The modes, from most to least permissive.
 const (
 	AllowFill    Mode = iota // on a miss, fill through the coordinator or from upstream
-	Coordinate               // on a miss, fill directly from upstream, never through another node
+	Coordinate               // on a miss, fill as the coordinator, without forwarding to another one
 	OnlyIfCached             // join a fill that is already running, never start one
 	Peek                     // only read from disk
 )
@@ -38,7 +39,7 @@ type Scope uint8
 const (
 	AllVersions  Scope = iota
 	Downloadable       // versions that can be downloaded without a fill
-	AnyFile            // like Downloadable, but a list succeeds, possibly empty, if any file of the module is cached
+	AnyFile            // like AllVersions, but a list succeeds, possibly empty, if any file of the module is cached
 )
 
 // Request is a request for one object.
@@ -46,25 +47,26 @@ type Request struct {
 	Target target.Target
 	Mode   Mode
 	Scope  Scope
-	// Whole delays the response until the object is complete and verified, so that its size and
-	// digest are known and Body can seek. HEAD, range and conditional requests need it.
+	// Whole makes a node delay its response until the object is complete and verified, so that its
+	// size and digest are known and Body can seek. HEAD, range and conditional requests need it.
 	Whole bool
-	// Hops counts the nodes that have forwarded the request. It is forwarded only if Hops is 0.
+	// Hops counts the nodes that have forwarded the request. Only a request with 0 may be
+	// forwarded.
 	Hops int
-	// Refresh is the number of the module's latest refresh that the caller knows of (see package
-	// refresh), or 0. A mutable response that was cached before that refresh is not used.
+	// Refresh is the number of the module's latest refresh order that the caller knows of (see
+	// package refresh), or 0. A document that was cached before that order is outdated.
 	Refresh uint64
-	// Ahead marks a prefetch. The node fetches it at the lowest priority and only from module
-	// proxies, and fails immediately if it cannot. The Body of a prefetched zip is empty.
+	// Ahead marks a prefetch. The node fetches the object at low priority and only from module
+	// proxies, or rejects the request. The Body of a prefetched zip is empty.
 	Ahead bool
 }
 
 // Source identifies where a response came from.
 type Source uint8
 
-// The sources, nearest first.
+// The sources. Their values match ringmod.v1.Source.
 const (
-	Memory   Source = iota + 1 // the gateway's own memory
+	Memory   Source = iota + 1 // the gateway's own memory, or a complete spool
 	Disk                       // a node's disk
 	Inflight                   // a fill that another request started
 	Peer                       // another node in the same region
@@ -94,8 +96,8 @@ type Object struct {
 	H1       string
 	Verified bool
 
-	// Unverified marks an immutable object that bypassed the nodes and so was not verified. Neither
-	// the gateway nor a client may cache it.
+	// Unverified marks an immutable object that bypassed the nodes and so was not verified. It is
+	// kept out of the gateway's memory cache, and clients must not cache it.
 	Unverified bool
 
 	// For mutable objects, Age is the time since the upstream response, TTL is the remaining

@@ -14,16 +14,16 @@ import (
 // which party is at fault.
 type Reason uint8
 
-// The reasons. NotFound and Gone mean that every configured source returned 404 or 410. If a fill
-// is allowed, only these two, Malformed and Purged may result in HTTP status 404 or 410.
+// The reasons. Only NotFound, Gone, NotCached, Malformed and Purged result in HTTP status 404 or
+// 410, so that an upstream failure never looks like a missing module.
 const (
 	Internal  Reason = iota // a fault in ringmod; the zero value, so that an unclassified error is never blamed on others
-	NotFound                // every source returned 404
-	Gone                    // one source returned 410 and the others 404
+	NotFound                // no source has the object
+	Gone                    // like NotFound, but a source returned 410
 	NotCached               // not cached, and a fill is not allowed (Disable-Module-Fetch, --offline)
 	Malformed               // the name is invalid
 	Denied                  // a source or a policy refused the request
-	Busy                    // this process or a source is overloaded; retry after RetryAfter
+	Busy                    // this process or a source is overloaded or unavailable; retry after RetryAfter
 	Broken                  // a source is unreachable or sent an invalid response
 	Slow                    // a source did not respond in time
 	Mismatch                // the content does not match the checksum database

@@ -26,8 +26,8 @@ func (b *base) openAccess() (*access.List, error) {
 	return tokens, nil
 }
 
-// issuerKeysDir returns the directory for the keys of OIDC issuers, or "" if there is none. It is
-// never in the temporary directory, where another user could supply keys.
+// issuerKeysDir returns the directory for the keys of OIDC issuers, or "" if there is none. It does
+// not fall back to the temporary directory, where another user could supply keys.
 func (b *base) issuerKeysDir() string {
 	if b.Node {
 		return filepath.Join(b.DataDir, "oidc")

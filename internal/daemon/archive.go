@@ -172,9 +172,9 @@ func (a nodeArchive) wrapDatabase(remote sumdb.Remote) sumdb.Remote {
 
 const maxRememberedRequests = 4096
 
-// archivedDatabase reads a checksum database's immutable files from the archive first, which is
-// closer and works while the database is down. The caller verifies them. A repeated request means
-// that the first copy was invalid or lost, so that request goes to the database first.
+// archivedDatabase reads a checksum database's immutable files from the archive first, since the
+// archive is closer and works while the database is down. The caller verifies them. A repeated
+// request suggests that the first copy was invalid or lost, so it goes to the database first.
 type archivedDatabase struct {
 	sumdb.Remote
 

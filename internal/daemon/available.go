@@ -54,7 +54,7 @@ func (p *upstreamProbe) check(source Upstream) error {
 }
 
 // probeUpstream checks that upstream responds, by listing the versions of a nonexistent module. A
-// refusal counts as a failure, because it may apply to all modules and not just this one.
+// refusal such as 403 counts as a failure, because it may apply to all modules.
 func probeUpstream(source Upstream) error {
 	ctx, cancel := context.WithTimeout(egress.WithProbe(context.Background()), probeTimeout)
 	defer cancel()

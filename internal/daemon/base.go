@@ -57,7 +57,7 @@ type base struct {
 
 	gatewayReporter *report.Reporter // nil without a gateway in this process
 
-	drops    []func(func(name string) bool) // callbacks that remove purged objects from memory
+	drops    []func(func(name string) bool) // callbacks that discard in-memory state after a purge
 	tasks    []func(context.Context) error  // started by Process.Run; they run until the servers have stopped
 	closers  []func()                       // called in reverse order
 	stopping atomic.Bool

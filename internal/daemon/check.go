@@ -50,7 +50,7 @@ func (o *Options) checkArchive() error {
 	return nil
 }
 
-// checkSecurity requires mTLS and encrypted gossip on non-loopback addresses without --insecure.
+// checkSecurity requires mTLS and gossip encryption off loopback, unless --insecure is set.
 func (o *Options) checkSecurity() error {
 	hasCerts, err := identity.CheckFiles(o.PeerCert, o.PeerKey, o.PeerCA)
 	if err != nil {

@@ -51,8 +51,8 @@ func (b *base) newRoutes(services grpc.ServiceRegistrar, disk Disk) routes {
 	return routes{monitor, monitoredUpstream{b.upstream, monitor}, others}
 }
 
-// coordinates returns a function that reports whether this node is a target's coordinator. The
-// function also returns true if there is no coordinator yet, as in a new cluster.
+// coordinates returns a function that reports whether this node is the first of a target's
+// coordinators. It also returns true if there is no coordinator yet, as in a new cluster.
 func coordinates(others *peer.Peers) func(t target.Target) bool {
 	return func(t target.Target) bool {
 		coordinators := others.Coordinators(t)
@@ -119,7 +119,7 @@ func requestList(ctx context.Context, source Upstream, path string) error {
 	return resp.Body.Close()
 }
 
-// monitoredUpstream passes the requests of fills through an egress.Monitor.
+// monitoredUpstream passes upstream requests through an egress.Monitor.
 type monitoredUpstream struct {
 	Upstream
 

@@ -43,8 +43,8 @@ func (o *Options) isStandalone() bool {
 	return err == nil && saved.Epoch > 0 && len(saved.Seeds) == 0
 }
 
-// newIdentity returns --node-id, or else an ID based on the host name. A gateway's ID gets a random
-// suffix at each start, because gateways are transient and several may share a host.
+// newIdentity returns --node-id, or else the host name. For a gateway without a node, it adds a
+// random suffix to the host name, because such gateways are transient and may share a host.
 func (o *Options) newIdentity() (string, error) {
 	id := o.NodeID
 	if id == "" {

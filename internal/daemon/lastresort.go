@@ -49,7 +49,7 @@ func (b *base) newLastResort() *lastResort {
 	return &lastResort{upstream: b.upstream, specs: specs, state: b.state}
 }
 
-// Get fetches an object from upstream. Errors are *cache.Error. The caller must close the body.
+// Get fetches an object from upstream. The caller must close the body.
 func (l *lastResort) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	resp, err := l.fetch(ctx, req)
 	if cache.ReasonOf(err).Absent() && !req.Target.Kind.Sumdb() && req.Target.Kind != target.Query && l.state.Archive() {

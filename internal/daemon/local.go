@@ -19,9 +19,9 @@ import (
 
 const discoveryPollInterval = 20 * time.Millisecond
 
-// localFirst serves a gateway's requests from the node in its process if that node is alone or has
-// the immutable object on disk, which can then go straight from file to socket. Other requests wait
-// for member discovery; otherwise the node would fetch objects that other nodes already have.
+// localFirst serves a gateway's request from the node in its process if that node has the immutable
+// object, which can then go straight from file to socket. Other requests wait for member discovery,
+// to avoid fetching objects that other nodes have, then go to the cluster or a lone local node.
 type localFirst struct {
 	node    *node.Node
 	members *member.Membership

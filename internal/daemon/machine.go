@@ -80,7 +80,7 @@ type Upstream interface {
 	node.Upstream
 	audit.Upstream
 
-	// FetchSumdb goes through the upstream proxies, and FetchSumdbFrom directly to url.
+	// FetchSumdb tries the upstream proxies first. FetchSumdbFrom goes directly to url.
 	FetchSumdb(ctx context.Context, t target.Target, url *url.URL) (*upstream.Response, error)
 	FetchSumdbFrom(ctx context.Context, t target.Target, url *url.URL) (*upstream.Response, error)
 	upstreamNames

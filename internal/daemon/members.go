@@ -30,7 +30,7 @@ type members interface {
 	member.Observed
 
 	Changed() <-chan struct{}
-	// Run notifies the other members before it returns.
+	// Run notifies the other members before it returns, if the process gossips.
 	Run(ctx context.Context) error
 }
 

@@ -21,7 +21,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Files in the data directory.
+// Names in the data directory.
 const (
 	tombstonesFile = "tombstones"
 	hintsDir       = "hints"
@@ -46,7 +46,7 @@ type NodeRole struct {
 	reporter *admin.Local
 }
 
-// lateComponents holds components that are built after their callers. All are set before tasks run.
+// lateComponents holds components that are built after their callers, but before tasks run.
 type lateComponents struct {
 	archiver atomic.Pointer[archiver.Keeper] // atomic, because the disk's goroutines start earlier
 	writes   *node.WriteBehind
@@ -124,7 +124,7 @@ func (n *NodeRole) ready() error {
 	return n.Life.Ready()
 }
 
-// drain waits for active calls and fills to finish, or until ctx ends.
+// drain waits until active calls finish or ctx ends. Running fills get up to FillGrace.
 func (n *NodeRole) drain(ctx context.Context) {
 	n.server.health.Shutdown()
 	close(n.server.ending)

@@ -67,7 +67,7 @@ func (b *base) openCache(
 	return nodeCache{n, dbs}, nil
 }
 
-// purges extends purge.Set with a Wait method, which blocks until the set is up to date.
+// purges extends purge.Set with purge.Keeper.Wait, which waits for the first exchange of purges.
 type purges struct {
 	*purge.Set
 

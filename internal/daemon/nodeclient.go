@@ -25,8 +25,8 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// nodeClient is a gateway's access to nodes. Its constructors are the only code that depends on
-// whether the process has a node of its own.
+// nodeClient is a gateway's access to nodes. It has the same fields whether or not the process has
+// a node of its own.
 type nodeClient struct {
 	cluster  *cluster.Cluster // routes module requests
 	cache    gateway.Cache

@@ -152,8 +152,8 @@ func (o *Options) UseGoSumdb() error {
 	switch spec := godefaults.Sumdb(context.Background()); {
 	case spec == "off":
 		// Turn verification off only if the upstream also comes from the go command, so that a
-		// stray variable cannot affect a server with its own --upstream. Offline mode contacts no
-		// database, so it need not be turned off there either.
+		// stray variable cannot affect a server with its own --upstream. Verification also stays on
+		// in offline mode, which contacts no database.
 		if o.Upstream == "" && !o.Offline {
 			o.Sumdbs = []string{"off"}
 		}
@@ -179,7 +179,7 @@ func (o *Options) readPrivate() (err error) {
 	return err
 }
 
-// ResolveCacheDir applies the default to CacheDir, or clears it for a node or if it is "off".
+// ResolveCacheDir applies the default to CacheDir. It clears CacheDir for a node, or if "off".
 func (o *Options) ResolveCacheDir() {
 	switch {
 	case o.Node || o.CacheDir == "off":
@@ -218,7 +218,7 @@ func (o *Options) member(id, addr string) ring.Member {
 		m.Role, m.Weight, m.Addr = ring.Node, o.Weight, addr
 		m = m.WithFetch(o.Fetch)
 		if !o.Bootstrap {
-			m.State = ring.Joining // unless a state saved by an earlier run replaces it
+			m.State = ring.Joining // a state saved by an earlier run takes precedence
 		}
 	}
 	return m

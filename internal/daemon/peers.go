@@ -37,7 +37,7 @@ func (c usableConns) Conn(id string) (grpc.ClientConnInterface, error) {
 	return c.Set.Conn(id)
 }
 
-// inventories lists a module's files on other nodes and reports whether all usable ones responded.
+// inventories lists a module's files on other nodes and reports whether all calls succeeded.
 func (b *base) inventories(ctx context.Context, path string, allRegions bool) (resolve.Inventory, bool) {
 	return b.collectFiles(ctx, path, allRegions, func(resolve.Inventory) bool { return false })
 }
@@ -80,14 +80,14 @@ type regions struct {
 // Indexed returns the versions of a module in this node's module index.
 func (r regions) Indexed(path string) ([]string, bool) { return r.modules.Versions(path) }
 
-// Locate collects the files of a module from all other nodes, stopping early if enough returns
-// true.
+// Locate collects a module's files from the usable nodes of all regions, stopping early if enough
+// returns true.
 func (r regions) Locate(ctx context.Context, path string, enough func(resolve.Inventory) bool) (resolve.Inventory, bool) {
 	return r.b.collectFiles(ctx, path, true, enough)
 }
 
-// Read returns a small object and its age from the first node that has it. It queries all nodes,
-// because an imported file exists only on the importing node until its replicas have pulled it.
+// Read returns a small object and its age from the first node that has it. It queries all usable
+// nodes, because only the importing node has an imported file until its replicas have pulled it.
 func (r regions) Read(ctx context.Context, t target.Target) ([]byte, time.Duration, error) {
 	type content struct {
 		data []byte
@@ -118,7 +118,7 @@ func filesOf(v *ringmodv1.HeldVersion) (files resolve.Files) {
 	if v.GetZip() {
 		files |= resolve.Zip
 	}
-	if v.Mod == nil { // an older node, which reports only the zip; assume that it has the .info and .mod, which the go command requests first
+	if v.Mod == nil { // an older release reports only the zip; assume that the node has the .info and .mod, which the go command requests first
 		return files | resolve.Info | resolve.Mod
 	}
 	if v.GetInfo() {

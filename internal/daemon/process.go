@@ -1,8 +1,8 @@
 // Package daemon assembles and runs one ringmod process: a node, a gateway or both.
 //
-// It is the only package that imports both node and gateway. A Process consists of the state that
-// every cluster member has (base), a NodeRole and a gatewayRole. openNode and openGateway build the
-// roles in steps: methods of base that take the components they need and return new ones.
+// Apart from tests, only this package imports both node and gateway. A Process consists of shared
+// state (base) and a NodeRole, a gatewayRole or both. openNode and openGateway build the roles in
+// steps: methods of base that take the components they need and return new ones.
 package daemon
 
 import (
@@ -31,13 +31,13 @@ import (
 
 const (
 	drainTime = 30 * time.Second // the longest that a stopping process waits for active streams
-	fillGrace = 5 * time.Second  // the longest that it then waits for fills that no client is waiting for
+	fillGrace = 5 * time.Second  // the default of FillGrace
 
-	// StopTime is the longest that a graceful stop takes.
+	// StopTime is the time to allow for a graceful stop.
 	StopTime = drainTime + fillGrace
 )
 
-// FillGrace is the longest that a stopping node waits for fills that no client is waiting for.
+// FillGrace is how long a stopping node lets running fills continue before it cancels them.
 var FillGrace = fillGrace //nolint:gochecknoglobals // a test overrides it
 
 // Process is a ringmod process with its roles.

@@ -50,7 +50,7 @@ func (b *base) checkSeedsRemain(ctx context.Context) error {
 	return nil
 }
 
-// memberAddresses returns all other members' addresses in seed form, and one usable node's, or "".
+// memberAddresses returns the other members' addresses. up is that of a usable node, or "".
 func (b *base) memberAddresses() (all []string, up string) {
 	for _, m := range b.members.Members() {
 		addr := m.Entry.Addr
@@ -83,7 +83,7 @@ func (b *base) mayLeadTo(ctx context.Context, seed string, addrs []string) bool 
 	if slices.ContainsFunc(ips, func(ip netip.Addr) bool { return slices.Contains(addrs, net.JoinHostPort(ip.Unmap().String(), port)) }) {
 		return true
 	}
-	// It may be a load balancer, or another address of a member.
+	// The seed may be a load balancer, or another address of a member.
 	dial := b.machine.Dial
 	if dial == nil {
 		dial = func(ctx context.Context, addr string) (net.Conn, error) {

@@ -27,7 +27,7 @@ import (
 	"github.com/ringmod/ringmod/node/upstream"
 )
 
-// openUpstream sets b.upstream. vcs is nil for a gateway, which has no disk for clones.
+// openUpstream sets b.upstream. vcs is nil without a node, because clones need a disk.
 func (b *base) openUpstream(ctx context.Context, vcs *direct.Direct) error {
 	if b.upstream = b.machine.Upstream; b.upstream != nil {
 		return nil
@@ -85,7 +85,7 @@ func (b *base) openUpstream(ctx context.Context, vcs *direct.Direct) error {
 }
 
 // gatewayAddrs returns the addresses at which an upstream entry would point back to this gateway.
-// Without a gateway it uses HTTPAddr, which 'ringmod dev' sets to its first gateway.
+// Without an HTTP listener it uses HTTPAddr, if that has a nonzero port.
 func (b *base) gatewayAddrs() (self []netip.AddrPort) {
 	if b.Listeners.HTTP != nil {
 		if tcp, ok := b.Listeners.HTTP.Addr().(*net.TCPAddr); ok {
@@ -128,7 +128,7 @@ func (b *base) openDirect(later *lateComponents) (*direct.Direct, error) {
 	}), nil
 }
 
-// otherConns returns connections to the other nodes that are up.
+// otherConns returns connections to the other usable nodes.
 func (b *base) otherConns() (others []grpc.ClientConnInterface) {
 	for _, id := range b.peers.UsableIDs() {
 		if conn, err := b.conns.Conn(id); err == nil {
@@ -223,7 +223,7 @@ func netrcFile() string {
 	return file
 }
 
-// warnIfNetrcMissing warns, but does not fail, if $NETRC is missing: the file may appear later.
+// warnIfNetrcMissing warns if the file in $NETRC is missing. It may appear later.
 func warnIfNetrcMissing(log *slog.Logger) {
 	file := os.Getenv("NETRC")
 	if file == "" {

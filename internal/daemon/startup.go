@@ -81,8 +81,8 @@ func (b *base) GoEnv() []string {
 	return env
 }
 
-// URL returns --public-url, or else a URL for the listen address. If that is all addresses, the
-// host is the loopback address or, with TLS, a name from the certificate.
+// URL returns --public-url, or else a URL for the listen address, with loopback in place of a
+// wildcard. With TLS, a host that the certificate does not cover is replaced by one that it does.
 func (b *base) URL() string {
 	if b.public != nil {
 		return b.public.String()
@@ -98,8 +98,8 @@ func (b *base) URL() string {
 	return scheme + "://" + strings.TrimSuffix(net.JoinHostPort(host, port), defaultPort)
 }
 
-// Host returns the host name that clients on other machines can use to reach the gateway. It
-// returns "" if the gateway listens on a loopback address or --public-url is set.
+// Host returns this machine's host name, for clients on other machines. It returns "" if the
+// gateway listens on a loopback address or --public-url is set.
 func (b *base) Host() string {
 	if host, _, _ := net.SplitHostPort(b.Listeners.HTTP.Addr().String()); b.public != nil || IsLoopback(net.JoinHostPort(host, "0")) {
 		return ""
@@ -108,7 +108,7 @@ func (b *base) Host() string {
 	return name
 }
 
-// LogNotices logs each safeguard that is off and each setting that may not work as intended.
+// LogNotices logs disabled safeguards and settings that may not work as intended.
 func (o *Options) LogNotices(ctx context.Context, log *slog.Logger) {
 	if o.Node && len(o.Sumdbs) == 0 {
 		log.WarnContext(ctx, "checksum database is off, modules are not verified")
@@ -132,7 +132,7 @@ func (o *Options) LogNotices(ctx context.Context, log *slog.Logger) {
 	}
 }
 
-// hasShellSyntax reports whether path has anything that a shell would have removed or expanded.
+// hasShellSyntax reports whether path has quotes or spaces around it, or starts with ~ or $.
 func hasShellSyntax(path string) bool {
 	return path != settings.Clean(path) || strings.HasPrefix(path, "~") || strings.HasPrefix(path, "$")
 }

@@ -101,7 +101,7 @@ func (b *base) closedPorts() []*ringmodv1.ClosedPort {
 	return all
 }
 
-// certificates returns the loaded certificates that this process presents or trusts.
+// certificates returns the loaded mTLS and HTTPS certificates.
 func (b *base) certificates() []*ringmodv1.CertificateStatus {
 	all := b.creds.Status()
 	if b.https != nil {

@@ -68,7 +68,7 @@ func replicasIgnored(c *cluster) []finding {
 	return c.findingFor(all, placeholders{"flag": fmt.Sprint(report.GetIgnoredReplicas()), "setting": fmt.Sprint(report.GetReplicas())})
 }
 
-// portClosed returns a check for unreachable ports of one kind, grouped by the affected members.
+// portClosed returns a check for unreachable ports of one kind, grouped by their members.
 func portClosed(kind string) func(*cluster) []finding {
 	return func(c *cluster) (found []finding) {
 		byPeers := make(map[string]*finding) // keyed by the IDs of the unreachable members

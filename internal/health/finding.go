@@ -16,7 +16,7 @@ import (
 
 // finding is one occurrence of a reason.
 type finding struct {
-	who     group                   // the affected members or hosts
+	who     group                   // the affected members, hosts or other things
 	region  string                  // if set, it is the reason's subject instead of who
 	values  placeholders            // values for the reason's placeholders
 	effect  string                  // if set, overrides the reason's effect
@@ -38,8 +38,8 @@ func (f finding) withoutModules() finding {
 	return f
 }
 
-// placeholders maps the {name} placeholders of a sentence to their values. A value is either a
-// string, which is shown even in public text, or a group.
+// placeholders maps the {name} placeholders of a sentence to strings or groups. A string is shown
+// even in public text, unless it is in an [optional] part.
 type placeholders map[string]any
 
 // group lists things of one kind. Public text shows only a count, unless publicNames is set.
@@ -122,7 +122,7 @@ func (f finding) lookup(placeholder string, public bool) string {
 	return text
 }
 
-// builtin returns the value of {who}, {first} or a word in forms, which every finding has.
+// builtin returns the value of a predefined placeholder: {who}, {first} or a word in forms.
 func (f finding) builtin(name string, public bool) string {
 	switch {
 	case name == "who":

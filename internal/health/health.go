@@ -1,8 +1,8 @@
 // Package health derives a cluster's health (ok, degraded or failing) from its members' reports.
 //
 // Each reason states the problem, its effect on developers and the fix. 'ringmod status', the
-// gateway's page and the ringmod_health metric all use this package. A problem that is a
-// consequence of another reported problem is omitted.
+// gateway's page and the ringmod_health metric all use this package. A reason is omitted while one
+// of its known causes needs attention.
 package health
 
 import (
@@ -13,8 +13,8 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Judge returns the health of a cluster with full detail, for operators. Data that older members do
-// not report never produces a reason. A reason with the verdict ok describes a problem that has
+// Judge returns the health of a cluster with full detail, for operators. It accepts the reports of
+// older releases, which lack some fields. A reason with the verdict ok describes a problem that has
 // just ended, or has just begun and needs attention only if it lasts.
 func Judge(r *ringmodv1.StatusResponse, now time.Time) *ringmodv1.Health {
 	return judge(r, now, operators)

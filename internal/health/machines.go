@@ -38,8 +38,8 @@ func diskReadOnly(c *cluster) (found []finding) {
 	return append(found, c.findingFor(unexplained, placeholders{})...)
 }
 
-// isSqueezed reports whether m has a disk problem, or other files have cut its cache to under half
-// the configured size and it is very small or nearly full. Merely sharing a disk is fine.
+// isSqueezed reports whether m has a disk problem, or a very small or nearly full cache that other
+// files have cut to under half the configured size. Merely sharing a disk is fine.
 func isSqueezed(m *ringmodv1.MemberStatus) bool {
 	r := m.GetReport()
 	limit, configured := r.GetDiskLimit(), r.GetDiskConfigured()

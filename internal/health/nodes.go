@@ -21,8 +21,8 @@ func noNodes(c *cluster) []finding {
 	return []finding{{}}
 }
 
-// copiesUnreachable finds regions in which some partitions have no reachable replica, unless
-// another region has all partitions.
+// copiesUnreachable finds regions that have nodes up but no reachable replica of some partitions,
+// unless another region has all partitions.
 func copiesUnreachable(c *cluster) (found []finding) {
 	for _, name := range c.regions() {
 		if c.isWithoutCopies(name) {

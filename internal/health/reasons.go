@@ -8,14 +8,14 @@ const (
 	failing  = ringmodv1.HealthVerdict_HEALTH_VERDICT_FAILING
 )
 
-// reason is one kind of problem. Its sentences contain {placeholders} that a finding fills in.
-// Parts in [brackets] are shown only to operators, and only if none of their placeholders is empty.
+// reason is one kind of problem. Its sentences contain {placeholders} that a finding fills in. A
+// part in [brackets] is omitted from public output, or if one of its placeholders is empty.
 type reason struct {
 	code               string // stable: alerts and scripts depend on it
 	verdict            ringmodv1.HealthVerdict
 	text, effect, cure string
 	find               func(*cluster) []finding
-	causes             []string // reason codes; this reason is omitted while one of them is reported
+	causes             []string // reason codes; this reason is omitted while one of them is degraded or failing
 }
 
 // reasons returns all kinds of problem, with causes before their consequences.

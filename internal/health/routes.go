@@ -38,7 +38,7 @@ func (c *cluster) isCovered(m *ringmodv1.MemberStatus) bool {
 func (c *cluster) hasSubstitute(m *ringmodv1.MemberStatus, source string) bool {
 	return slices.ContainsFunc(c.members(isNode, isUp), func(other *ringmodv1.MemberStatus) bool {
 		eligible := FetchMode(other) != ring.FetchLocal || other.GetMember().GetRegion() == m.GetMember().GetRegion()
-		if len(other.GetReport().GetRoutes()) == 0 { // an older node reports only hosts
+		if len(other.GetReport().GetRoutes()) == 0 { // an older release reports only hosts
 			return eligible && slices.ContainsFunc(other.GetReport().GetHosts(), func(h *ringmodv1.HostReport) bool {
 				return h.GetUpstream() && h.GetState() == ringmodv1.HostState_HOST_STATE_OK && h.GetLastError() == ""
 			})

@@ -10,8 +10,8 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// rolloutTime is how long after a change the rules of gateways may differ. It covers the interval
-// between their reports.
+// rolloutTime is how long after a change the rules of gateways may differ without degrading health.
+// It allows for the delay of their reports.
 const rolloutTime = 30 * time.Second
 
 // AnyRules reports whether any of the gateways has a rules file.
@@ -19,8 +19,8 @@ func AnyRules(gateways []*ringmodv1.GatewayReport) bool {
 	return slices.ContainsFunc(gateways, func(g *ringmodv1.GatewayReport) bool { return g.GetRules().GetDigest() != "" })
 }
 
-// RulesLabel returns the digest of a gateway's rules, "none" without a rules file, or
-// "unsupported" for a release without rules.
+// RulesLabel returns the digest of a gateway's rules, "none" without a rules file, or "unsupported"
+// for an older release that does not support rules.
 func RulesLabel(g *ringmodv1.GatewayReport) string {
 	if g.GetRules() == nil {
 		return "unsupported"
@@ -41,7 +41,7 @@ func rulesInvalid(c *cluster) (found []finding) {
 	return found
 }
 
-// rulesDiffer finds the gateways whose rules differ from the most common ones.
+// rulesDiffer finds the gateways that do not have the most common rules file.
 func rulesDiffer(c *cluster) []finding {
 	var labels, outliers, values []string
 	var verdict ringmodv1.HealthVerdict

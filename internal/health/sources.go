@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	recentErrorAge      = 10 * time.Minute // host and verification errors older than this no longer affect clients
-	requestsPerFailure  = 50               // a gateway is reported if at least 1 in this many requests fails
+	recentErrorAge      = 10 * time.Minute // after this, hostDown ignores an error and sumdbRefused reports it only as degraded
+	requestsPerFailure  = 50               // a gateway is reported only if at least 1 in this many requests fails
 	minFailures         = 3                // a gateway with fewer failures is reported only if they are at least half of its requests
 	gatewayRecoveryTime = time.Minute      // a gateway is ok again this long after its last error
 	olderHead           = "older"          // value of ChecksumDatabase.Trouble while the database returns outdated tree heads

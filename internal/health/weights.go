@@ -18,7 +18,7 @@ const (
 )
 
 // weightAdvice returns the --weight values that move data away from the evicting nodes, such as
-// "--weight 4 on n1 and n2". It returns "" if weights would not help.
+// "--weight 4 on n1, n2". It returns "" if weights would not help.
 func (c *cluster) weightAdvice(evicting []*ringmodv1.MemberStatus) string {
 	changes := make(map[int][]string) // node IDs by their new weight
 	for _, region := range c.regions() {
@@ -47,7 +47,7 @@ func (c *cluster) weightAdvice(evicting []*ringmodv1.MemberStatus) string {
 	return textfmt.List(advice)
 }
 
-// weightsByDisk returns the smallest weights that are proportional to the disk limits, as far as
+// weightsByDisk returns small weights that are roughly proportional to the disk limits, as far as
 // the range of weights allows. It returns nil if a limit is unknown.
 func weightsByDisk(nodes []*ringmodv1.MemberStatus) []int {
 	limits := make([]float64, len(nodes))

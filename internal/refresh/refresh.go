@@ -31,7 +31,7 @@ import (
 )
 
 const (
-	// Retention is how long an order is kept. By then, the responses it covers are stale anyway.
+	// Retention is how long an order is kept. It outlasts cached lists and 404s, but not 410s.
 	Retention = 2 * time.Minute
 
 	maxOrders    = 16384
@@ -50,7 +50,7 @@ type Order struct {
 	Subject
 
 	Number uint64
-	Given  time.Time // when the order was issued, by the local clock; use it only to compute an age
+	Given  time.Time // when the order was issued, by the local clock; sent to other processes as an age
 }
 
 var (

@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// URL converts file:// followed by a Windows path, as in file://C:\dir, to a valid file URL. It
-// returns any other text unchanged.
+// URL converts text such as file://C:\dir to a valid file URL on Windows. It returns any other
+// text, and all text on other systems, unchanged.
 func URL(text string) string {
 	if name, ok := strings.CutPrefix(text, "file://"); ok && filepath.VolumeName(name) != "" {
 		return "file:///" + filepath.ToSlash(name)

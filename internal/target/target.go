@@ -28,7 +28,7 @@ const (
 	Info                           // <path>/@v/<version>.info of a canonical version
 	Mod                            // <path>/@v/<version>.mod
 	Zip                            // <path>/@v/<version>.zip
-	Query                          // <path>/@v/<query>.info, where query is a branch, git tag or commit
+	Query                          // <path>/@v/<query>.info of anything else, such as a branch or commit
 	SumdbSupported                 // sumdb/<database>/supported
 	SumdbLatest                    // sumdb/<database>/latest
 	SumdbLookup                    // sumdb/<database>/lookup/<path>@<version>
@@ -48,7 +48,7 @@ func (k Kind) String() string {
 	return "unknown"
 }
 
-// Immutable reports whether the content of objects of kind k never changes.
+// Immutable reports whether an object of kind k stays valid permanently once it is fetched.
 func (k Kind) Immutable() bool {
 	switch k {
 	case Info, Mod, Zip, SumdbLookup, SumdbTile:

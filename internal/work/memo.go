@@ -15,7 +15,7 @@ type Memo[T any] struct {
 	done    chan struct{} // closed when the latest run ends
 }
 
-// Last returns the latest result and its time, which is zero if there is none.
+// Last returns the latest result and when it was stored. The time is zero if there is none.
 func (m *Memo[T]) Last() (T, time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

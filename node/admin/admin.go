@@ -1,19 +1,19 @@
 // Package admin implements AdminService, the gRPC API behind the operator commands.
 //
-// Status and Explain are read-only and work on nodes and gateways. Membership, placement and
-// liveness come from the serving member's view. Everything else is requested concurrently from all
-// members, including those that appear down, with a 2 s timeout, so an unhealthy cluster is
-// described almost as quickly as a healthy one. Held aggregates the nodes' inventories, and lists
-// nodes that do not respond as unknown rather than empty.
+// Status and Explain are read-only. Membership, placement and liveness come from the serving
+// member's view. Everything else is requested concurrently from the members, including those that
+// appear down, with a 2 s timeout, so an unhealthy cluster is described almost as quickly as a
+// healthy one. Held aggregates the nodes' inventories, and lists nodes that do not respond as
+// unknown rather than empty.
 //
 // Drain is forwarded to the node, which continues even if the client disconnects. Scrub and Audit
 // run on each node while the client stays connected, and the failure of one node does not stop the
-// others. Import verifies and stores the files that the client sends. Refresh broadcasts an
-// invalidation (see internal/refresh) and fetches the named objects again. Purge and Publish
-// delegate to Config.Purger and Config.Publisher.
+// others. Import verifies and stores the files that the client sends. Refresh broadcasts a refresh
+// order (see internal/refresh) and fetches the named objects again. Purge and Publish delegate to
+// Config.Purger and Config.Publisher.
 //
-// Invalid input from a client or member fails only that call or omits that member. The server's
-// interceptors authorize calls. With mTLS, commands are logged with the operator's name.
+// An invalid request fails only that call, and a member's invalid response is discarded. The
+// server's interceptors authorize calls. With mTLS, commands are logged with the operator's name.
 package admin
 
 import (

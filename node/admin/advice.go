@@ -95,7 +95,7 @@ func (s *service) advice(ctx context.Context, v *ring.View, m *ringmodv1.ModuleV
 	})
 	a.Latest = resolved.Authority()
 	data := resolved.Read(a.GetLatest(), resolve.Mod)
-	if data == nil || len(data) > 1<<20 { // too large: the full syntax tree, which has the comments, takes about 35 times the file's size
+	if data == nil || len(data) > 1<<20 { // missing, or too large: parsing with comments takes about 35 times the file's size in memory
 		return a
 	}
 	f, err := modfile.ParseLax("go.mod", data, nil)

@@ -54,7 +54,7 @@ func (s *service) Audit(req *ringmodv1.AuditRequest, stream grpc.ServerStreaming
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		if last := r.Value; !last.GetDone() { // the node's stream ended early, so send a final message with the error for it
+		if last := r.Value; !last.GetDone() { // the node's stream ended early, so report that in a final message on its behalf
 			if err := send(&ringmodv1.AuditResponse{
 				NodeId: r.ID, Looked: last.GetLooked(), Total: last.GetTotal(), Troubled: last.GetTroubled(), Trouble: last.GetTrouble(),
 				Done: true, Error: detailOf(cmp.Or(r.Err, errMismatch)),
@@ -181,7 +181,7 @@ func (s *service) addUses(ctx context.Context, findings []*ringmodv1.AuditFindin
 	}
 }
 
-// MergeFindings keeps the latest finding per target, with the earliest first-seen time, sorted.
+// MergeFindings returns the latest finding per target, sorted, with the earliest first-seen time.
 func MergeFindings(all []*ringmodv1.AuditFinding) []*ringmodv1.AuditFinding {
 	byTarget := make(map[string]*ringmodv1.AuditFinding, len(all))
 	for _, f := range all {

@@ -19,7 +19,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// callTimeout limits a request to one member, as documented in admin.proto.
+// callTimeout is how long to wait for one member's response, as documented in admin.proto.
 const callTimeout = 2 * time.Second
 
 var errMismatch = errors.New("the response is from a different member or does not match the request")
@@ -46,7 +46,7 @@ func (s *service) otherNodeIDs() []string {
 	return slices.DeleteFunc(s.nodeIDs(), func(id string) bool { return id == s.cfg.Self })
 }
 
-// collect runs call on members ids and returns the successful responses. Set only Local and Remote.
+// collect runs call.Local or call.Remote for each of ids and returns the successful responses.
 func collect[T any](ctx context.Context, s *service, ids []string, call fanout.Call[T]) map[string]T {
 	call.Conns, call.Self, call.Timeout, call.Logger = s.cfg.Conns, s.cfg.Self, callTimeout, s.cfg.Logger
 	responses := make(map[string]T, len(ids))

@@ -143,7 +143,7 @@ func errDrainGateway(id string) error {
 	return status.Errorf(codes.InvalidArgument, "%s is a gateway and stores no modules: stop it without draining", id)
 }
 
-// SetState forgets a member. It rejects states other than FORGOTTEN, which members set themselves.
+// SetState forgets a member. It accepts only FORGOTTEN; members set the other states themselves.
 func (s *service) SetState(ctx context.Context, req *ringmodv1.SetStateRequest) (_ *ringmodv1.SetStateResponse, err error) {
 	defer s.finish(ctx, "SetState", &err)
 	id := req.GetMemberId()

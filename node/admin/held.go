@@ -66,7 +66,7 @@ func nameStrings(names []modname.Name) []string {
 	return all
 }
 
-// cachedVersions merges the nodes' versions of n or, if none and near is set, finds similar names.
+// cachedVersions merges the nodes' versions of n. With near, it suggests names if there are none.
 func (s *service) cachedVersions(ctx context.Context, n modname.Name, near bool, ids []string) *ringmodv1.HeldResponse {
 	responses := s.collectHeld(ctx, ids, &ringmodv1.HeldRequest{Name: n.String(), Local: true})
 	merged := &ringmodv1.HeldResponse{}

@@ -27,7 +27,7 @@ import (
 
 const (
 	maxProofBytes     = 512 << 20 // maximum total size of the checksum database files ("proofs") in one import
-	importConcurrency = 8         // maximum files stored concurrently
+	importConcurrency = 8         // files stored concurrently, unless the client sends proofs on demand
 	// maxUnacknowledged is the maximum number of files in flight from a client that sends proofs on
 	// demand (see admin.proto). That many files must be processed concurrently: otherwise receiving
 	// would block, and the proofs that follow them on the stream would never be read.
@@ -112,7 +112,7 @@ type proofs struct {
 }
 
 // NotInBundle starts the error text for a checksum database file that an import needs but was not
-// given. Older clients match this text; newer ones read ErrorDetail.missing_proof.
+// given. Clients match this text if they or the node predate ErrorDetail.missing_proof.
 const NotInBundle = "the bundle has no "
 
 func (p *proofs) Fetch(_ context.Context, t target.Target) (*upstream.Response, error) {
@@ -242,7 +242,7 @@ func (i *importer) store(ctx context.Context, b *importedFile, done func()) erro
 	}
 	i.group.Go(func() error {
 		defer done()
-		if b.generated && i.fetchOriginal(ctx, b) { // the original was stored instead, and lists already include it
+		if b.generated && i.fetchOriginal(ctx, b) { // the original was stored instead, so the version need not be added to its list
 			i.send(&ringmodv1.ImportResponse{Target: b.target.String()})
 			return nil
 		}
@@ -353,8 +353,8 @@ func (i *importer) get(ctx context.Context, t target.Target, b *importedFile) (e
 }
 
 // fetch runs req and waits until the file is cached and, for a module file, in any writable
-// archive. If b is not nil, a cached copy that no checksum database has verified must match it.
-// existed reports whether the node already had the file on disk.
+// archive. If b is a go.mod or zip that was not generated, an unverified cached copy must match it.
+// The result reports whether the node already had the file on disk.
 func (i *importer) fetch(ctx context.Context, req cache.Request, b *importedFile) (existed bool, err error) {
 	obj, err := i.fill.Get(ctx, req)
 	if err != nil {

@@ -85,7 +85,7 @@ func (w *proofRequester) request(ctx context.Context, name string) ([]byte, erro
 	}
 }
 
-// handleReply reports whether req is the reply to a proof request, and if so delivers it.
+// handleReply reports whether req names a checksum database file, and delivers it to any waiters.
 func (w *proofRequester) handleReply(req *ringmodv1.ImportRequest) bool {
 	name := req.GetTarget()
 	if !strings.HasPrefix(name, "sumdb/") {

@@ -61,7 +61,7 @@ func (s *service) Purge(ctx context.Context, req *ringmodv1.PurgeRequest) (_ *ri
 	return resp, err
 }
 
-// published returns the versions uploaded with Publish that purging names deletes from the archive.
+// published returns the directly published versions that a purge would delete from the archive.
 func (s *service) published(ctx context.Context, names []purge.Name) []string {
 	if s.cfg.Archive == nil || s.cfg.Archive.Secure == nil {
 		return nil

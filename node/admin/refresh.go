@@ -30,20 +30,19 @@ const renewTimeout = 8 * time.Second
 
 // Renewer fetches objects from upstream again. *node.Node implements it.
 type Renewer interface {
-	// Renew fetches t for the invalidation with the given number and reports whether it changed. It
-	// returns a nil body for a @latest that is not cached. Errors are *cache.Error.
+	// Renew fetches t for the refresh order with the given number and reports whether it changed.
+	// It returns a nil body for a @latest that is uncached or purged. Errors are *cache.Error.
 	Renew(ctx context.Context, t target.Target, number uint64) (body []byte, changed bool, err error)
 }
 
-// Refreshes holds the dependencies for issuing and propagating invalidations, which package refresh
-// calls orders.
+// Refreshes holds the dependencies for issuing and propagating refresh orders.
 type Refreshes struct {
 	Orders    *refresh.Orders
 	Renewer   Renewer
-	Followers func() []string // optional; IDs of the gateways that receive invalidations from this member
+	Followers func() []string // optional; IDs of the gateways that receive refresh orders from this member
 }
 
-// Outdate applies invalidations sent by another node. It implements that method of PeerService.
+// Outdate applies refresh orders sent by another node. It implements PeerService.Outdate.
 func (r *Refreshes) Outdate(_ context.Context, req *ringmodv1.OutdateRequest) (*ringmodv1.OutdateResponse, error) {
 	if n := len(req.GetOrders()); n == 0 || n > maxInvalidations {
 		return nil, status.Errorf(codes.InvalidArgument, "%d orders, want 1 to %d", n, maxInvalidations)
@@ -63,8 +62,8 @@ func (r *Refreshes) followers() []string {
 
 const maxInvalidations = 256 // maximum per Outdate request; see peer.proto
 
-// Refresh broadcasts the invalidation and fetches the objects concurrently. Each fetch carries the
-// invalidation's number, so a coordinator need not have received the broadcast.
+// Refresh broadcasts a refresh order and fetches the objects concurrently. Each fetch carries the
+// order's number, so a coordinator need not have received the broadcast.
 func (s *service) Refresh(ctx context.Context, req *ringmodv1.RefreshRequest) (_ *ringmodv1.RefreshResponse, err error) {
 	defer s.finish(ctx, "Refresh", &err)
 	if s.cfg.Refreshes == nil {
@@ -116,8 +115,8 @@ func refreshTargets(req *ringmodv1.RefreshRequest) (refresh.Subject, []target.Ta
 	}
 }
 
-// renew refetches t and describes the result. It returns nil for an uncached @latest unless
-// explicit.
+// renew refetches t and describes the result. Unless explicit is set, it skips an uncached @latest
+// and returns nil.
 func (s *service) renew(ctx context.Context, t target.Target, number uint64, explicit bool) (result *ringmodv1.Refreshed) {
 	ctx, cancel := context.WithTimeout(ctx, renewTimeout)
 	defer cancel()
@@ -149,7 +148,7 @@ func (s *service) renew(ctx context.Context, t target.Target, number uint64, exp
 	return result
 }
 
-// fetch requests t like a client, with the given invalidation number.
+// fetch requests t like a client, passing the number of the refresh order.
 func (s *service) fetch(ctx context.Context, t target.Target, number uint64) ([]byte, error) {
 	if s.cfg.Filler == nil {
 		return nil, nil

@@ -31,7 +31,7 @@ func (u fakeRenewer) Renew(_ context.Context, t target.Target, number uint64) (b
 	return []byte(text), true, nil
 }
 
-// refreshes returns the Refreshes of member id. Node nN forwards invalidations to gateway gN.
+// refreshes returns the Refreshes of member id. Node nN forwards refresh orders to gateway gN.
 func (c *cluster) refreshes(id string) *admin.Refreshes {
 	if c.orders[id] == nil {
 		if c.orders == nil {

@@ -40,7 +40,7 @@ func (s *service) Replicas(ctx context.Context, req *ringmodv1.ReplicasRequest) 
 	s.operatorLog(ctx).InfoContext(ctx, "replication factor set", "replicas", want)
 	deadline := time.Now().Add(adoptTimeout)
 	resp := s.awaitAdoption(ctx, want, deadline.Add(-probeTimeout), nil)
-	down := map[string]bool{} // nodes that fail a health check, which gossip may still report as up
+	down := map[string]bool{} // nodes that fail a health check, although gossip may still report them as up
 	var mu sync.Mutex
 	var probes sync.WaitGroup
 	for _, n := range resp.GetNodes() {

@@ -27,9 +27,9 @@ const importStallTimeout = 2 * time.Minute
 
 var importBackoff = work.Backoff{Min: 200 * time.Millisecond, Max: 5 * time.Second}
 
-// retention makes sure that an import acknowledges only files that stay retrievable. With a
-// writable archive, it waits until each file is archived. Without one, it refuses files that would
-// evict recently stored or used modules.
+// retention keeps an import from acknowledging files that would soon be lost. With a writable
+// archive, it waits until each file is archived. Without one, it refuses files that would evict
+// recently stored or used modules.
 type retention struct {
 	secure func(ctx context.Context, t target.Target, obj *cache.Object) error // nil without a writable archive
 
@@ -77,7 +77,7 @@ func (s *service) ownShare() float64 {
 	return min(1, float64(view.Spec().Replicas*self.Weight)/float64(max(1, total)))
 }
 
-// retain calls store if b fits in the available space, and retries archive and disk errors.
+// retain calls store if b fits on disk or is already cached, and retries as mayRetry allows.
 func (i *importer) retain(ctx context.Context, b *importedFile, store func() (existed bool, err error)) (existed bool, err error) {
 	cost := float64(b.size+i.retention.perObject) * i.retention.share
 	if !i.retention.charge(cost) {
@@ -134,8 +134,8 @@ func (r *retention) acknowledge(t target.Target) {
 	}
 }
 
-// checkRetained fails if a file of an import without a writable archive is no longer on any node.
-// retain's space estimate cannot rule that out: it ignores client downloads and other nodes' disks.
+// checkRetained fails if an import without a writable archive has a file on no reachable node. The
+// space estimate in retain cannot rule that out: it ignores downloads and other nodes' disks.
 func (i *importer) checkRetained(ctx context.Context) error {
 	var evicted []string
 	for _, name := range i.retention.acknowledged {

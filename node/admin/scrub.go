@@ -106,7 +106,7 @@ func (s *service) nodesToScrub(req *ringmodv1.ScrubRequest) ([]string, error) {
 
 func malformed(text string) error { return &cache.Error{Reason: cache.Malformed, Text: text} }
 
-// scrubResult returns the final message for a node, from the last one that it sent and its error.
+// scrubResult builds a node's final message from its last message and the stream's error.
 func scrubResult(id string, last *ringmodv1.ScrubResponse, err error) *ringmodv1.ScrubResponse {
 	result := &ringmodv1.ScrubResponse{
 		NodeId: id, ObjectsChecked: last.GetObjectsChecked(), ObjectsTotal: last.GetObjectsTotal(),

@@ -152,11 +152,11 @@ func regionsOf(v *ring.View) []string {
 
 // Local builds the status report of this process. View is required; the other sources may be nil.
 type Local struct {
-	Version string            // of the ringmod binary
+	Version string            // version of the ringmod binary
 	Started time.Time         // process start time
 	View    func() *ring.View // may return nil
 	Usage   func() store.Usage
-	Fills   func() int // number of running fills
+	Fills   func() int // number of running and queued fills
 	Streams *Streams
 	Copies  Copies
 	// Compared reports the data that anti-entropy found missing on this node.
@@ -284,7 +284,7 @@ func hostReports(h *polite.Hosts) []*ringmodv1.HostReport {
 }
 
 func databaseReport(db *sumdb.DB) *ringmodv1.ChecksumDatabase {
-	records, problem := db.State(context.Background()) // only the first call may read the disk
+	records, problem := db.State(context.Background()) // reads the disk only if the tree head is not loaded yet
 	d := &ringmodv1.ChecksumDatabase{Name: db.Name(), Key: db.Key(), Records: uint64(records)}
 	if problem.Why != "" {
 		d.Trouble, d.Text, d.TroubleAge = problem.Why, wire.Line(problem.Text), durationpb.New(max(0, time.Since(problem.At)))

@@ -50,7 +50,7 @@ func (s *service) startVersions(ctx context.Context, m *ringmodv1.ModuleVersion)
 	return func() *ringmodv1.HeldModule { return <-found }
 }
 
-// mergeVersions merges the nodes' versions, newest first. Nodes on old releases send only names.
+// mergeVersions merges the nodes' versions, newest first. Older releases send no version details.
 func mergeVersions(ids []string, responses map[string]*ringmodv1.HeldResponse) *ringmodv1.HeldModule {
 	all, merged := map[string]*ringmodv1.HeldVersion{}, &ringmodv1.HeldModule{}
 	for _, id := range ids {

@@ -11,12 +11,12 @@
 //
 // When a node is Leaving or no longer owns a partition, it hands the partition over to the replicas
 // in Next, its heirs. A Leaving node announces each object and document until every heir has
-// verified its copy. Any other node announces an object until one heir has it. If all nodes of a
-// region are Leaving, the heirs are in another region. A partition is orphaned once it has been
-// unowned for 24 hours and its heirs have all its objects.
+// confirmed or declined it. Any other node needs only one heir to have it. If all nodes of a region
+// are Leaving, the heirs are in another region. A partition is orphaned once it has been unowned
+// for 24 hours and none of its objects awaits handover.
 //
-// A faulty peer can waste at most 5 minutes per round and about 20 MiB of memory. Names from peers
-// must parse and match the requested partition and hash, and content is verified when it is stored.
+// Comparing with a faulty peer costs at most 5 minutes per round and about 20 MiB of memory. Names
+// from peers must match the requested partition and hash, and content is verified when stored.
 package antientropy
 
 import (
@@ -188,7 +188,7 @@ func (c *Comparer) Run(ctx context.Context) error {
 	return nil
 }
 
-// waitForNextRound returns after pause, or debounceDelay after Wake or a placement change.
+// waitForNextRound waits for pause, or until debounceDelay after a Wake or a placement change.
 func (c *Comparer) waitForNextRound(ctx context.Context, view *ring.View, pause time.Duration) {
 	timeout := time.After(pause)
 	for woken := false; !woken; {

@@ -11,8 +11,8 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// compare adds a partner's recently used objects that this node lacks in one partition to r.wants.
-// It also reports objects whose content differs.
+// compare compares one partition with a partner. It adds the recently used objects that this node
+// lacks to r.wants, and reports objects whose content differs.
 func (r *round) compare(ctx context.Context, ch check) error {
 	var mismatched []uint64
 	cold := int64(0)

@@ -10,8 +10,8 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Long-unused objects are handed over too. Left's result is unknown until the node is Leaving and
-// has run a round.
+// Long-unused objects are handed over too. The backlog is unknown until the node is Leaving and has
+// run a round.
 func TestDrainBacklogReachesZeroOnlyAfterHeirsHaveTheObjects(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

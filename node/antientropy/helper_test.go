@@ -109,7 +109,7 @@ func (w *cluster) count(method string) int {
 	return w.calls[method]
 }
 
-// node is one node of a cluster. If room is nonzero, its store is full once it has room objects.
+// node is one node of a cluster.
 type node struct {
 	*antientropy.Comparer
 	*store.Mem
@@ -119,7 +119,8 @@ type node struct {
 	orphans *antientropy.Orphans
 	server  peerServer // handles RPCs from other nodes
 
-	mu        sync.Mutex
+	mu sync.Mutex
+	// if nonzero, the number of objects at which the store is full
 	room      int
 	evicted   map[string]time.Time
 	used      map[string]time.Time

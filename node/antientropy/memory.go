@@ -31,7 +31,7 @@ type memory struct {
 type pairKey struct {
 	peer      string
 	partition ring.Partition
-	heir      bool // if true, peer is an heir that has all local objects; if false, a partner with nothing left to pull
+	heir      bool // peer is an heir rather than a partner
 }
 
 // pair holds the sums of two nodes at a time when their difference required no further action.

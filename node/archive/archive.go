@@ -4,15 +4,15 @@
 // ringmod. A name is an escaped target (see internal/target) or any other relative slash path.
 // Names that start with a dot are auxiliary files and are never listed.
 //
-// A Store guarantees the following:
+// A Store guarantees the following; the last two require conditional writes in a bucket:
 //
 //   - A file is either complete or absent.
-//   - Exactly one Create of a name succeeds, across all processes. TryCreate tests whether a
-//     store supports this.
+//   - Exactly one Create of a name succeeds, across all processes. TryCreate tests this.
 //   - Concurrent calls of Update lose no changes.
 //
-// A Store retries only briefly, sets no timeouts and does not verify content. Callers must pass a
-// context with a deadline and tolerate outages. Calls on a hung file system ignore the context.
+// A Store retries conflicts without limit and other failures only briefly. It sets no timeouts and
+// does not verify content. Callers must pass a context with a deadline and tolerate outages. Calls
+// on a hung file system ignore the context.
 package archive
 
 import (

@@ -17,8 +17,8 @@ import (
 
 var server *archivetest.Server
 
-// TestMain points the AWS environment variables at a test server, so that no test uses the
-// machine's settings.
+// TestMain points the AWS environment variables at a test server, instead of the machine's AWS
+// files and role.
 func TestMain(m *testing.M) {
 	server = archivetest.Start()
 	for _, kv := range server.Environ() {

@@ -11,7 +11,7 @@ import (
 	"github.com/minio/minio-go/v7"
 )
 
-// fixes maps S3 error codes that retries cannot resolve to advice for the operator.
+// fixes maps the codes of permanent S3 errors to advice for the operator.
 var fixes = map[string]string{ //nolint:gochecknoglobals // constant
 	minio.AccessDenied:             checkCredentials + ", and allow s3:GetObject, s3:PutObject, s3:DeleteObject and s3:ListBucket on the bucket",
 	"InvalidAccessKeyId":           checkCredentials,
@@ -24,7 +24,7 @@ var fixes = map[string]string{ //nolint:gochecknoglobals // constant
 
 const checkCredentials = "check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or the AWS profile"
 
-// failure adds the bucket, the endpoint and any known fix to err, unless it is nil.
+// failure adds the bucket, the endpoint and any known fix to err. It returns nil if err is nil.
 func (b *bucket) failure(err error) error {
 	if err == nil {
 		return nil

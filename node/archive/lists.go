@@ -17,14 +17,14 @@ import (
 // maxText is the size limit of any file except a zip.
 const maxText = 16 << 20
 
-// AddVersion rebuilds a module's list and @latest from the archived files, which also repairs them.
+// AddVersion rebuilds a module's list and @latest from the archived files, restoring them if lost.
 // All three files of m must be archived, and info is the content of its .info file.
 func AddVersion(ctx context.Context, s Store, m module.Version, info []byte) error {
 	return (&rebuild{store: s, path: m.Path, added: m.Version, info: info}).run(ctx)
 }
 
-// DropVersions rebuilds the list and @latest of a module without the versions for which isGone, which may
-// be nil, returns true. It removes no other file.
+// DropVersions rebuilds a module's list and @latest without the versions for which isGone returns
+// true. isGone may be nil. The versions' own files are not removed.
 func DropVersions(ctx context.Context, s Store, path string, isGone func(version string) bool) error {
 	return (&rebuild{store: s, path: path, isGone: isGone}).run(ctx)
 }

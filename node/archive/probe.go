@@ -23,13 +23,13 @@ const (
 	probeName = auxDir + "trial"
 	// deleteCheck is deleted before each probe, to find out whether the store allows deletes.
 	deleteCheck = auxDir + "delete-check"
-	// probeSize is the size of the first writer's object in race, meant to exceed the network
-	// buffers.
+	// probeSize is the size of the first writer's object in a probe. It is meant to exceed the
+	// network buffers.
 	probeSize = 256 << 10
-	// maxStall limits how long race's first writer waits for the second, because some stores block
-	// the second until the first is done.
+	// maxStall limits how long a probe's first writer waits for the second, because some stores
+	// block the second until the first is done.
 	maxStall = time.Second + headStart
-	// headStart delays race's second writer, so that the first one's request has reached the
+	// headStart delays a probe's second writer, so that the first writer's request has reached the
 	// server.
 	headStart = 250 * time.Millisecond
 )
@@ -77,7 +77,7 @@ func raceInPlace(ctx context.Context, s Store) error {
 	return err
 }
 
-// race has three writers create name. The second starts while the first is still writing,
+// race makes up to three writers create name. The second starts while the first is still writing,
 // because a store may check the condition only when a request begins. The third follows both.
 func race(ctx context.Context, s Store, name string) error {
 	var wins atomic.Int32
@@ -92,7 +92,7 @@ func race(ctx context.Context, s Store, name string) error {
 	failed := make(chan error, 1)
 	go func() {
 		err := create(io.NewSectionReader(first, 0, probeSize))
-		first.once.Do(func() { close(first.stalled) }) // unblock race if Create returned before the stall
+		first.once.Do(func() { close(first.stalled) }) // unblock the receive below if Create returned before the stall
 		failed <- err
 	}()
 	<-first.stalled

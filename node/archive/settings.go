@@ -28,7 +28,7 @@ type settings struct {
 	creds    *credentials.Credentials
 
 	dualStack bool            // use Amazon's IPv4 and IPv6 endpoints
-	transport *http.Transport // for the store and the credential endpoints
+	transport *http.Transport // for the store and for the role of the machine, container or service account
 }
 
 func readSettings(tlsConfig *tls.Config) (*settings, error) {

@@ -36,7 +36,7 @@ import (
 
 const (
 	writers             = 8                      // concurrent write jobs
-	batchDelay          = 6 * time.Second        // wait before writing a version, so that all its files arrive; small ones reach the disk 5 s late
+	batchDelay          = 6 * time.Second        // wait for a version's other files; small ones reach the disk up to 5 s late
 	takeoverDelay       = 15 * time.Minute       // age at which a node archives a file that another node should have written
 	sweepInterval       = 10 * time.Minute       // between scans of the disk index
 	knownCacheSize      = 1 << 14                // maximum entries in each of Keeper.fetched and Keeper.proofs
@@ -72,8 +72,8 @@ type Config struct {
 	Verifier *verify.Verifier // if nil, a new one is created
 	// Tables stores the table of archived versions. If nil, the table is disabled.
 	Tables table.DB
-	// Private has the path patterns of private modules. Only their versions can have been published
-	// directly to the archive.
+	// Private has the path patterns of private modules. After a listing, only their .info files are
+	// read to find the versions that were published directly.
 	Private string
 	// Peers, if not nil, looks up name in the catalog of each other node. It returns
 	// ARCHIVE_PRESENCE_UNSPECIFIED for a node that does not respond.
@@ -175,7 +175,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 }
 
 // Hurry requests that all pending files be archived now, because the disk needs their space. It
-// reports whether the archive is accepting writes, and does not block.
+// does not block. While the archive is down or all writers are paused, it just returns false.
 func (k *Keeper) Hurry() bool {
 	if why, _ := k.reading.status(); why != "" || k.writePause() > 0 {
 		return false

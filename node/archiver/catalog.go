@@ -20,7 +20,7 @@ import (
 )
 
 // The catalog file is a header line followed by 8-byte little-endian entries: the xxhash of a file
-// name, of a module's directory name, or of factMarked or factListed. Entries are only appended.
+// name, of a module's directory name, or of factMarked or factListed. New entries are appended.
 const (
 	catalogHeader = "ringmod archive catalog 1 "
 	entrySize     = 8

@@ -104,7 +104,7 @@ type Version struct {
 }
 
 // Decode returns the version in a row of ContentsTable. It reports false if the row is invalid,
-// belongs to another archive or predates a purge of m.
+// belongs to another archive or predates the last purge or lift of m.
 func (c *Contents) Decode(m module.Version, value []byte) (Version, bool) {
 	r := c.decode(m, value)
 	return Version{ZipSize: r.zipSize, Modified: time.Unix(r.modified, 0), Published: r.provenance == provenancePublished}, r.recorded != 0
@@ -137,7 +137,7 @@ func versionOfKey(key string) module.Version {
 }
 
 // add queues a row for a .zip, .mod or .info file, and returns its key and the number of queued
-// rows. For any other file, key is "".
+// rows. For any other file, or if the table is disabled, key is "".
 func (c *Contents) add(file archive.Info, from provenance) (key string, unsaved int) {
 	if c.cfg.Tables == nil {
 		return "", 0
@@ -209,7 +209,7 @@ func (c *Contents) persist(ctx context.Context) {
 	}
 }
 
-// save writes the queued rows that add something to the table.
+// save writes the queued rows to the table, except those that would change nothing.
 func (c *Contents) save() error {
 	c.saving.Lock()
 	defer c.saving.Unlock()
@@ -258,8 +258,8 @@ func (c *Contents) save() error {
 	return nil
 }
 
-// reconcile updates the table after a listing that began at start. It deletes the rows that are not
-// in seen, and reads the .info files of new private versions to learn which were published.
+// reconcile updates the table after a listing that began at start. It deletes earlier rows that are
+// not in seen, and reads the .info of new private versions to learn which were published.
 func (c *Contents) reconcile(ctx context.Context, store archive.Store, seen []uint64, start time.Time) (err error) {
 	if c.cfg.Tables == nil {
 		return nil

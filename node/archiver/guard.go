@@ -27,8 +27,8 @@ var (
 	errReadOnly = errors.New("the archive is read-only (--archive-read-only)")
 )
 
-// guard wraps all of a node's access to the archive. It records names in the catalog, enforces
-// read-only mode, and fails while a directory archive is unmounted. Otherwise the empty mount point
+// guard wraps the Keeper's access to the archive. It records names in the catalog, enforces
+// read-only mode, and fails while a directory archive is unmounted, because an empty mount point
 // would report every file as absent and accept different content for it.
 type guard struct {
 	store     archive.Store

@@ -68,7 +68,7 @@ func (d *deletions) take() (due []deletion, delay time.Duration) {
 	return due, delay
 }
 
-// Purge deletes the files that the tombstones cover. After an error it retries in the background.
+// Purge deletes the purged files. After an error, it retries in the background unless read-only.
 func (k *Keeper) Purge(ctx context.Context, tombstones []purge.Tombstone) error {
 	err := k.deleteNow(ctx, tombstones, func(context.Context, purge.Tombstone) error { return nil })
 	if err != nil && !k.cfg.ReadOnly {
@@ -79,8 +79,8 @@ func (k *Keeper) Purge(ctx context.Context, tombstones []purge.Tombstone) error 
 	return err
 }
 
-// Lift prepares to lift active tombstones. It deletes any remaining files, then writes a fence file
-// (see fenceName) that stops nodes unaware of the lift from deleting files published after it.
+// Lift prepares a writable archive for a lift of the tombstones. It deletes any remaining files,
+// then writes a fence (see fenceName) so that nodes unaware of the lift keep republished files.
 func (k *Keeper) Lift(ctx context.Context, tombstones []purge.Tombstone) error {
 	if k.cfg.ReadOnly {
 		return nil
@@ -200,7 +200,7 @@ func (k *Keeper) rebuildList(ctx context.Context, path string) error {
 	})
 }
 
-// covered returns the archived files that n covers, even a deleted file whose hash record remains.
+// covered lists the archived files that n covers, or n itself if only its hash record remains.
 func (k *Keeper) covered(ctx context.Context, n purge.Name) (names []string, err error) {
 	for file, err := range k.store.List(ctx, n.Name, "") {
 		if err != nil {
@@ -236,7 +236,7 @@ func (k *Keeper) fence(ctx context.Context, n purge.Name) (epoch uint64, err err
 	return epoch, err
 }
 
-// forget drops everything cached about the files that n covers.
+// forget drops the sizes and problems of the files that n covers, and all cached listings.
 func (k *Keeper) forget(n purge.Name) {
 	for _, name := range k.fetched.Keys() {
 		if covers(n, name) {

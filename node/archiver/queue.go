@@ -14,7 +14,7 @@ import (
 // maxJobs limits the queued jobs. The next sweep finds the files that did not fit.
 const maxJobs = 50_000
 
-// job is the pending files of one version.
+// job holds the pending files of one version.
 type job struct {
 	key   string // the files' name without the extension
 	files map[string]store.Entry

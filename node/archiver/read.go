@@ -32,9 +32,9 @@ var (
 	readBackoff = work.Backoff{Min: 50 * time.Millisecond, Max: time.Second}
 )
 
-// Open returns an unverified immutable object, with its recorded hash, if any, in H1. The error
-// matches fs.ErrNotExist only if absence is confirmed. If required is true, the caller depends on
-// the result, so Open waits longer and contacts the archive even while it is down.
+// Open returns an unverified immutable object. If no checksum database covers t, H1 is its recorded
+// hash, if any. The error matches fs.ErrNotExist only if absence is confirmed. If required is true,
+// Open waits longer and contacts the archive even while it is down.
 func (k *Keeper) Open(ctx context.Context, t target.Target, required bool) (*cache.Object, error) {
 	type result struct {
 		file *archive.Object // nil if absent
@@ -73,7 +73,7 @@ func (k *Keeper) Refuse(ctx context.Context, t target.Target, cause error) {
 	k.problems.add(t.String(), fmt.Errorf("%w: %w", archivefile.ErrDamaged, cause))
 }
 
-// Hash returns the hash of an archived go.mod or zip, or "" if the file is absent.
+// Hash returns the recorded or computed hash of an archived go.mod or zip, or "" if it has none.
 func (k *Keeper) Hash(ctx context.Context, t target.Target) (string, error) {
 	h1, err := within(ctx, k, fetchTimeout, func(ctx context.Context) (string, error) { return k.files.Hash(ctx, t) })
 	if errors.Is(err, archivefile.ErrDamaged) {

@@ -10,8 +10,8 @@ import (
 	"github.com/ringmod/ringmod/node/archive"
 )
 
-// The interval between complete listings grows with the archive, so that at 1000 files per request
-// each node averages one request per 100 seconds.
+// The interval between complete listings grows with the archive, within limits. At 1000 files per
+// request, each node then averages one request per 100 seconds.
 const (
 	minScanInterval     = 10 * time.Minute
 	maxScanInterval     = 24 * time.Hour

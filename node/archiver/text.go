@@ -105,8 +105,8 @@ func (k *Keeper) readSmall(ctx context.Context, name string, required bool) ([]b
 	return read(ctx, k, name, required, func(ctx context.Context) ([]byte, error) { return archive.Read(ctx, k.store, name, maxText) }, nil)
 }
 
-// Wider returns the partial checksum database tile t, of size bytes, by truncating an archived tile
-// at least as wide, or nil. The tree grows between writes, so the exact width may be missing.
+// Wider returns the partial checksum database tile t, cut to size bytes from an archived partial
+// tile, or nil if none is wide enough. The tree grows, so the exact width may be missing.
 func (k *Keeper) Wider(ctx context.Context, t target.Target, size int) []byte {
 	tile, _, partial := strings.Cut(t.String(), ".p/")
 	if !partial {

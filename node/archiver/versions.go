@@ -18,7 +18,7 @@ import (
 // maxVersions limits the results of Versions and Matching.
 const maxVersions = 1000
 
-// Versions returns the archived versions of n as MODULE@VERSION, or nil on a failure or timeout.
+// Versions returns the versions of n with an archived zip as MODULE@VERSION, or nil on failure.
 func (k *Keeper) Versions(ctx context.Context, n modname.Name) []string {
 	prefix := n.Escaped() + "/"
 	if !n.Below {
@@ -34,7 +34,7 @@ func (k *Keeper) Matching(ctx context.Context, name string, prefix bool) (versio
 	return k.matching(ctx, name, func(t target.Target) bool { return prefix || t.String() == name })
 }
 
-// Published is like Matching, but returns only versions published directly, which upstream lacks.
+// Published is like Matching, but returns only directly published versions and ignores errors.
 func (k *Keeper) Published(ctx context.Context, name string, prefix bool) (published []string) {
 	versions, _, _ := k.Matching(ctx, name, prefix)
 	ctx, cancel := context.WithTimeout(ctx, 3*quickTimeout)

@@ -78,7 +78,7 @@ func (k *Keeper) writePause() time.Duration {
 	return k.writing.pause()
 }
 
-// runJob writes the files of j and their proofs, then adds the version to the list of its module.
+// runJob writes the files of j and their proofs, then lists the version if it is complete.
 func (k *Keeper) runJob(ctx context.Context, j *job) error {
 	var done []store.Entry
 	var version target.Target
@@ -122,7 +122,7 @@ func (k *Keeper) runJob(ctx context.Context, j *job) error {
 	return k.cfg.Disk.Archived(done...)
 }
 
-// hasSame reports whether the archive has the content of e, judging by its size and recorded hash.
+// hasSame reports whether the archive has e's size and, for an unverified zip or .mod, its hash.
 func (k *Keeper) hasSame(ctx context.Context, t target.Target, e store.Entry) (bool, error) {
 	size, listed, err := k.listings.size(ctx, e.Name)
 	if err != nil || !listed || size != e.Size || k.problems.isDamaged(e.Name) {
@@ -157,9 +157,9 @@ func (k *Keeper) putCached(ctx context.Context, t target.Target) (store.Entry, e
 	return obj.Entry, k.put(ctx, t, obj.Entry, obj.File, lastPurge)
 }
 
-// put archives the content of e. If the archive has different content, that replaces the node's
-// copy and the error is errConflict. lastPurge is the time of the version's last purge or lift
-// before content was opened; if it changes during the write, the file is removed again.
+// put archives the content of e. If the archive keeps different content, put replaces the node's
+// copy and returns errConflict. lastPurge is the time of the version's last purge or lift before
+// content was opened; if it changes during the write, the file is removed again.
 func (k *Keeper) put(ctx context.Context, t target.Target, e store.Entry, content io.ReaderAt, lastPurge time.Time) error {
 	ctx, cancel := withTransferTimeout(ctx, 2*e.Size)
 	defer cancel()
@@ -190,7 +190,7 @@ type replacer interface {
 	Replace(ctx context.Context, t target.Target, obj *cache.Object) error
 }
 
-// replaceCached replaces the node's copy of t with the archived one and returns conflict.
+// replaceCached tries to replace the node's copy of t with the archived one. It returns conflict.
 func (k *Keeper) replaceCached(ctx context.Context, t target.Target, conflict error) error {
 	k.log.ErrorContext(ctx, "cached file differs from the archive, replacing the cached copy", "key", t.String(), "err", conflict)
 	if node, ok := k.node.(replacer); ok {
@@ -244,8 +244,8 @@ func (k *Keeper) Secure(ctx context.Context, t target.Target, obj *cache.Object)
 	return nil
 }
 
-// addToList adds t's version to its module's list if the archive has all three files. done has the
-// files just archived. If fetch is set, a missing .mod or .info is fetched and archived first.
+// addToList lists t's version if the archive has all three files and it is not purged. done has the
+// files just archived. If fetch is set, a missing .mod or .info is fetched and archived.
 func (k *Keeper) addToList(ctx context.Context, t target.Target, done []store.Entry, fetch bool) error {
 	var info target.Target
 	for _, kind := range []target.Kind{target.Zip, target.Mod, target.Info} {
@@ -272,7 +272,7 @@ func (k *Keeper) addToList(ctx context.Context, t target.Target, done []store.En
 	defer cancel()
 	data, err := archive.Read(ctx, k.store, info.String(), maxText)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil // deleted since it was archived; a later sweep restores it
+		return nil // deleted since it was archived; a sweep rewrites it when its index mark expires
 	}
 	if err != nil {
 		return err
@@ -325,7 +325,7 @@ func (k *Keeper) has(ctx context.Context, t target.Target, done []store.Entry) (
 	return false, nil
 }
 
-// ensureArchived archives a .mod or .info, and reports false if no source has it.
+// ensureArchived archives a .mod or .info. It reports false if the file cannot be obtained.
 func (k *Keeper) ensureArchived(ctx context.Context, t target.Target) (bool, error) {
 	_, err := k.putCached(ctx, t)
 	if errors.Is(err, errNotCached) {

@@ -2,9 +2,9 @@
 // records each as a finding. It never changes what is served. See docs/operate/integrity.md.
 //
 // Each version is checked once per Period, oldest check first, by the node that Config.Mine
-// selects. Checks use the sources and rate limits of a fill, and never send private names to a
-// proxy. An upstream failure never counts as a change. Background audits obey robots.txt (see
-// package polite); audits started by an operator do not.
+// selects. Checks use the sources and rate limits of a fill, so private names are not sent to a
+// public proxy. An upstream failure never counts as a change. Background audits obey robots.txt
+// (see package polite); audits started by an operator do not.
 package audit
 
 import (

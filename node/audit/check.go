@@ -103,7 +103,7 @@ func (r *round) compare(ctx context.Context, name string) (verdict, error) {
 	if err != nil {
 		return failed, err
 	}
-	if cached.VCS == verify.Published { // published to this cache, so upstream never had it
+	if cached.VCS == verify.Published { // published directly to this cache, so there is no upstream to compare with
 		return same, nil
 	}
 	reply, err := r.queryUpstream(ctx, t, cached)

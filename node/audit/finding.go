@@ -83,7 +83,7 @@ func (a *Auditor) record(ctx context.Context, t target.Target, v verdict, cached
 	}
 }
 
-// deleteExpired deletes findings older than findingRetention, except open ones for cached versions.
+// deleteExpired deletes findings not checked for findingRetention, unless open and still cached.
 func (a *Auditor) deleteExpired(ctx context.Context, now time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -23,8 +23,8 @@ var (
 )
 
 // AuditNow immediately checks the versions of modules (see Match) that this node is responsible for
-// or has open findings about. It calls report every second and at the end, and stops if report
-// returns an error or ctx is done.
+// or has open findings about. It calls report between checks, at most once a second, and at the
+// end. It stops if report returns an error or ctx is done.
 func (a *Auditor) AuditNow(ctx context.Context, modules []string, report func(Progress) error) error {
 	select {
 	case a.busy <- struct{}{}:

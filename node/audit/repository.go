@@ -10,10 +10,10 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// Leads records that a fetch saw the module path root resolve to a different repository. before and
-// now are the old and new repository URLs; now is empty if there is none. The finding is stored
-// under root's list target. It is closed when the original repository returns, and expires after 30
-// days.
+// Leads records that a fetch found a module path resolving to a different repository. The path is
+// root; before and now are the old and new repository URLs, and now is empty if there is none. The
+// finding is stored under the module's list target. It is closed when the original repository
+// returns, and expires 30 days after its last update.
 func (a *Auditor) Leads(ctx context.Context, root, before, now string) {
 	list, err := target.ForModule(root, target.List)
 	if err != nil {

@@ -101,8 +101,8 @@ func (k *Keeper) announce(ctx context.Context, b *backlog, batch []string) (err 
 	return nil
 }
 
-// buildRequest returns an announcement of batch. It drops from b any object that is not stored here
-// or of which b's member is no replica. Those that cannot be looked up or do not fit stay in b.
+// buildRequest returns an announcement of batch. It drops an object from b if it is not stored here
+// or b's member is not its replica. Objects that cannot be looked up or do not fit stay.
 func (k *Keeper) buildRequest(ctx context.Context, b *backlog, batch []string) *ringmodv1.AnnounceRequest {
 	view := k.cfg.View()
 	req := &ringmodv1.AnnounceRequest{Holder: k.cfg.Self, ViewDigest: view.Digest(), ViewSeq: view.Seq()}
@@ -127,8 +127,8 @@ func (k *Keeper) buildRequest(ctx context.Context, b *backlog, batch []string) *
 	return req
 }
 
-// handleOutcome drops an object from b or schedules a retry. A declined object is retried if the
-// member's view differs from this node's, because it may accept the object once they converge.
+// handleOutcome drops an object from b or schedules a retry. Documents are not retried. A declined
+// object is retried if the two views differ, because it may be accepted once they converge.
 func (k *Keeper) handleOutcome(b *backlog, name string, outcome ringmodv1.Outcome, sameView bool, retries retryTimes) {
 	t, err := target.Parse(name)
 	bestEffort := err != nil || !t.Kind.Immutable()

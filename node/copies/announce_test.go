@@ -107,7 +107,7 @@ func TestAnnouncementIsRetriedOnlyIfPeerWantsItOrHasAnotherView(t *testing.T) {
 		{declined, 0, 1, false},
 		{declined, 12345, 16, true}, // the peer's view differs, so it may yet become a replica
 		{conflict, 0, 1, false},
-		{wanted, 0, 16, true}, // every second at first, then after 2, 4, 8 and 16 s
+		{wanted, 0, 16, true}, // every second at first, then after up to 2, 4, 8 and 16 s
 		{99, 0, 1, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -258,7 +258,7 @@ func TestHintsSurviveRestartsAndMalformedLines(t *testing.T) {
 		o.set(func() { o.down, o.outcome = true, func(string) ringmodv1.Outcome { return held } })
 		r = newRigOn(t, view, copies.Config{Dir: dir}, o, r.node.mem)
 		time.Sleep(time.Second)
-		r.put(modName(4)) // added to a hint file that ends with a truncated line
+		r.put(modName(4))
 		time.Sleep(3 * time.Second)
 		r.stop()
 		o.set(func() { o.down = false })

@@ -26,7 +26,7 @@ const (
 	maxBatch   = 1024                   // maximum objects per call; see peer.proto
 
 	maxRetryDelay = time.Minute
-	quickRetries  = 10 // retries at 1 s intervals before backing off, so that a pull of up to 6 s is confirmed within a second
+	quickRetries  = 10 // retries up to 1 s apart before backing off, so that a pull of up to 6 s is confirmed promptly
 	maxRetries    = 28 // per object, counted only while the member is reachable; about 10 minutes in total
 )
 

@@ -1,15 +1,15 @@
 // Package copies replicates fetched objects to the other replicas in a region.
 //
-// Objects stored through Keeper.Store and Keeper.Documents are announced to the replicas until they
-// confirm them. A node pulls objects that a peer is waiting for (see Keeper.Secure) immediately,
-// then announced objects in order, then those requested with Keeper.Pull. A failed pull is retried
-// only after the next announcement.
+// Objects stored through Keeper.Store are announced to the replicas repeatedly, until confirmed or
+// a retry limit is reached; documents are announced once. A node pulls objects that a peer is
+// waiting for (see Keeper.Secure) immediately, then announced objects in order, then those
+// requested with Keeper.Pull. A failed pull is retried only after the next announcement.
 //
 // The backlog for one member is limited to 100,000 objects or 64 MiB of names. Beyond that it is
 // dropped, and anti-entropy must reconcile the two nodes (see Keeper.Unsynced).
 //
-// Replication never overwrites an object: if two copies differ, both stay and the conflict is
-// logged. Announced content is verified, not trusted. See docs/design/replication.md.
+// A pull never overwrites an immutable object: differing copies are logged and reported to
+// Config.OnConflict. Node.Take verifies pulled content. See docs/design/replication.md.
 package copies
 
 import (
@@ -182,7 +182,7 @@ func (k *Keeper) backlog(id string) *backlog {
 	return b
 }
 
-// Lag returns the age of the oldest object that a replica in the view has not confirmed, or 0.
+// Lag returns the age of the oldest object awaiting confirmation by a member in the view, or 0.
 func (k *Keeper) Lag() time.Duration {
 	var lag time.Duration
 	for _, b := range k.allBacklogs() {

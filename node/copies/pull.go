@@ -266,8 +266,8 @@ func (k *Keeper) isStoredOrFilling(ctx context.Context, t target.Target) bool {
 	return err == nil && (h.GetCopy() != nil || h.GetFilling())
 }
 
-// isIntact reports whether an object's file can be opened. Opening verifies the file, drops the
-// index entry of a missing or corrupt file, and indexes a file that has no entry.
+// isIntact reports whether t is immutable and its file can be opened. Opening verifies the file,
+// drops the index entry of a missing or corrupt file, and indexes a file that has no entry.
 func (k *Keeper) isIntact(ctx context.Context, t target.Target) bool {
 	if !t.Kind.Immutable() {
 		return false

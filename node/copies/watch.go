@@ -2,12 +2,12 @@ package copies
 
 import "github.com/ringmod/ringmod/node/store"
 
-// Store returns a wrapper of Config.Store that announces each committed object.
+// Store returns a wrapper of Config.Store that announces committed objects, except pulled ones.
 func (k *Keeper) Store() store.Store {
 	return store.Watch(k.cfg.Store, func(e store.Entry) { k.onStored(e.Name) })
 }
 
-// Documents returns a wrapper of Config.Documents that announces each stored document.
+// Documents returns a wrapper of Config.Documents that announces module documents unless pulled.
 func (k *Keeper) Documents() store.Documents { return watchedDocuments{k.cfg.Documents, k} }
 
 type watchedDocuments struct {

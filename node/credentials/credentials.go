@@ -13,7 +13,7 @@
 //	  ssh-key: file:id_ed25519           # fetch these repositories over SSH
 //	  known-hosts: file:known_hosts
 //	  ssh-user: git                      # the default
-//	  ssh-host: git.example.com:2222     # default: the pattern's host
+//	  ssh-host: git.example.com:2222     # default: the first "host", without its port
 //
 // # Guarantees
 //
@@ -22,10 +22,10 @@
 //   - A pattern that Config.Private does not cover is rejected, so that paths that need credentials
 //     are not sent to proxies. Public modules get no credentials.
 //   - A login and password are sent only to the hosts in "host", by default the pattern's host.
-//   - Both files, and those referenced by "file:", are read on each use, so changes apply
+//   - Both files, and those referenced by "file:", are checked on each use, so changes apply
 //     immediately. An invalid change is logged once, and the last valid content stays in use.
-//   - A world-readable file with inline secrets is rejected. A world-readable "file:" target only
-//     causes a warning, because some orchestrators mount secrets that way.
+//   - A world-readable pattern file with inline secrets is rejected. A world-readable "file:"
+//     target only causes a warning, because some orchestrators mount secrets that way.
 //   - Errors and logs never contain secrets from the file.
 package credentials
 

@@ -39,7 +39,7 @@ var inheritedEnv = []string{ //nolint:gochecknoglobals // never written
 }
 
 // Environ returns the part of this process's environment that Config.Env should contain: PATH,
-// temporary directories, network, TLS and SSH settings, GOVCS and GOINSECURE.
+// LANG, temporary directories, network, TLS and SSH settings, GOVCS and GOINSECURE.
 func Environ() []string {
 	var env []string
 	for _, name := range inheritedEnv {

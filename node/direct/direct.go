@@ -3,23 +3,23 @@
 //
 // # Guarantees
 //
-//   - Only a zip request builds or fetches a zip, where the version control system allows it.
-//   - A zip contains the files that 'go mod download' would pack with an unconfigured git,
+//   - For a git repository, only a zip request builds a zip.
+//   - A zip from git has the files that 'go mod download' would pack with an unconfigured git,
 //     regardless of the operator's git configuration and the installed Go version.
 //   - The go command inherits only what Config passes. It never switches toolchains, prompts for
 //     passwords or uses a checksum database.
 //   - Credentials are written to owner-only files that are removed when the command exits. A
 //     password is sent only over HTTPS to its hosts, and an SSH key only to its host, whose key
 //     must be known. Neither reaches redirect targets, clones, environments or command lines.
-//   - Data fetched with credentials, including clones, serves only modules that match their
-//     pattern.
-//   - Clones are kept for incremental fetches. Except for those in use, they fit in Config.Keep.
+//   - Data fetched with a --credentials entry, including clones, serves only the modules that match
+//     its pattern.
+//   - Clones are kept for incremental fetches, and are periodically trimmed to Config.Keep.
 //   - A command and its children are killed on timeout, cancellation or excessive output.
 //   - Commands obey the per-host limits of package polite; see docs/design/upstream-hosts.md.
 //   - The go-import tag for each path is stored, shared with other nodes and reused while its host
 //     is down. It may then point to a private address only if the module is private.
-//   - Every error is a *cache.Error with a one-line message and no credentials or local paths. A
-//     module is missing only if the go command reports that; unrecognized output is a failure.
+//   - Every error is a *cache.Error with a one-line message and no credentials or local paths.
+//     Unrecognized command output counts as a failure, never as a missing module.
 //
 // GOVCS (go.dev/ref/mod) determines the allowed version control systems: by default git and hg for
 // public modules, and all for private ones. Their tools and the go command must be in PATH. The
@@ -113,7 +113,7 @@ type Direct struct {
 	lastSweep time.Time // when the size of the clones was last checked
 
 	origins   origins
-	confirmed sync.Map // set of (module path, guessed location) pairs that confirm has accepted
+	confirmed sync.Map // set of (module path, guessed location) pairs accepted by Direct.confirm
 }
 
 // New returns a Direct. It does no I/O.

@@ -50,8 +50,8 @@ func (d *Direct) classify(ctx context.Context, t target.Target, v *visit, text s
 	return e
 }
 
-// assess classifies error output. If the host may be hiding the repository from this node, the
-// result is Denied, because clients treat NotFound as final.
+// assess classifies error output. If the host may be hiding a private module's repository from this
+// node, the result is Denied, because clients treat NotFound as final.
 func (d *Direct) assess(ctx context.Context, t target.Target, v *visit, output string) assessment {
 	if remote := d.remote(ctx, t, output); remote != "" {
 		d.origins.record(t.Path, remote)
@@ -70,7 +70,7 @@ func (d *Direct) assess(ctx context.Context, t target.Target, v *visit, output s
 	return a
 }
 
-// cause returns an error wrapping whichever of errUnreachable, ErrNoHost and errDiscovery apply.
+// cause returns an error that may wrap errDiscovery and either ErrNoHost or errUnreachable.
 func (d *Direct) cause(ctx context.Context, a assessment) error {
 	err := errors.New("go command failed")
 	if a.unreachable {
@@ -117,8 +117,8 @@ type assessment struct {
 	visit   *visit
 }
 
-// authenticated reports whether credentials were sent to the host. If none were and the host still
-// reports a missing repository instead of demanding them, the repository does not exist.
+// authenticated reports whether the command had credentials for the host. If it had none and the
+// host reports a missing repository instead of demanding them, the repository does not exist.
 func (a assessment) authenticated() bool {
 	return a.visit.entry != nil || a.visit.hasLogin || strings.Contains(a.output, "Could not read from remote repository") // git's message for SSH, which always authenticates
 }

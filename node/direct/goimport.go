@@ -102,7 +102,7 @@ func (d *Direct) loadImport(path string) (r importRecord, ok bool) {
 }
 
 // storeImport stores the go-import tag that the go command accepted for path, unless a replayProxy
-// served it. It is also stored for tag.Prefix, whose page the go command has checked.
+// served it or maxImports applies. It is also stored for tag.Prefix, whose page was checked too.
 func (d *Direct) storeImport(ctx context.Context, path string, tag goImport, isModule bool) {
 	if tag.Prefix == "" || replayFrom(ctx) != nil {
 		return

@@ -26,7 +26,7 @@ func (d *Direct) loadGuess(root string) (p location, ok bool) {
 	return p, ok
 }
 
-// confirm returns nil if t's module is in the guessed repository that ctx's replayProxy points to.
+// confirm checks that t's module is in the guessed repository that ctx's replayProxy points to.
 func (d *Direct) confirm(ctx context.Context, t target.Target) error {
 	w := *replayFrom(ctx)
 	key := [2]any{t.Path, w.location}

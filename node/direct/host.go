@@ -59,7 +59,7 @@ func (d *Direct) withHostLimits(ctx context.Context, t target.Target, needsDisco
 	return resp, err
 }
 
-// checkRobots checks robots.txt for a module's go-import page and, if known, its repository.
+// checkRobots checks robots.txt for a module's go-import page and its HTTP repository, if known.
 func (d *Direct) checkRobots(ctx context.Context, module string, needsDiscovery bool) error {
 	remote := d.origins.find(module)
 	if needsDiscovery || remote == nil {
@@ -77,7 +77,7 @@ func (d *Direct) checkRobots(ctx context.Context, module string, needsDiscovery 
 	return d.cfg.Hosts.Host(remote.Hostname(), polite.Repository).Crawl(ctx, remote.EscapedPath())
 }
 
-// host returns the host of a module's repository.
+// host returns the host of a module's repository or, if that is unknown, the host in its path.
 func (d *Direct) host(module string) *polite.Host {
 	name, _, _ := strings.Cut(module, "/")
 	if remote := d.origins.find(module); remote != nil {

@@ -64,8 +64,8 @@ func (d *Direct) longestGuess(path string) location {
 	return location{}
 }
 
-// locate returns path's last known repository, or zero if uncertain. If guessed, call confirm
-// first.
+// locate returns path's last known repository, or the zero location if it is uncertain. If guessed
+// is true, the caller must verify the location with Direct.confirm.
 func (d *Direct) locate(path string) (p location, guessed bool) {
 	own, known := d.loadImport(path)
 	// Without a record for path, use that of the nearest parent, unless its prefix is a whole host:
@@ -95,8 +95,8 @@ func (d *Direct) locate(path string) (p location, guessed bool) {
 	return p, !known
 }
 
-// fetchFromLastLocation fetches t from its last known repository after go-import discovery failed
-// with err. It returns err unless that repository has the file or reports it missing.
+// fetchFromLastLocation fetches t from its last known repository, because err prevented go-import
+// discovery. It returns err unless that repository has the file or reports it missing.
 func (d *Direct) fetchFromLastLocation(ctx context.Context, t target.Target, err error) (*upstream.Response, error) {
 	site, _, _ := strings.Cut(t.Path, "/")
 	d.syncRecords(ctx, t.Path)

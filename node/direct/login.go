@@ -22,8 +22,8 @@ const helperTimeout = 10 * time.Second
 
 // writeLogins writes the netrc file for a module without a --credentials entry: the operator's
 // entries and, for a private module, any login from a git credential helper. The go command uses
-// helpers only after a denial, but for a subgroup GitLab names the wrong repository, with no
-// denial.
+// helpers only after a denial, but GitLab does not deny an anonymous request for a subgroup: it
+// names the wrong repository.
 func (d *Direct) writeLogins(ctx context.Context, t target.Target, v *visit, useHelpers bool) error {
 	data, _ := textfile.Netrc.ReadFile(d.cfg.Netrc) // it may be missing
 	machines := netrc.Parse(data)

@@ -17,7 +17,7 @@ import (
 //
 // Refs contacts only URLs that this node's go command has discovered itself. For an unknown URL it
 // first has the go command locate the repository of path, and returns a cache.Broken error if that
-// is a different one. A NotFound or Gone error means that the whole repository is missing.
+// is a different one. A NotFound or Gone error means that the repository or module is missing.
 func (d *Direct) Refs(ctx context.Context, path, url string) (map[string]string, error) {
 	list, err := target.ForModule(path, target.List)
 	if err != nil {

@@ -13,8 +13,8 @@ import (
 
 const sweepInterval = 10 * time.Minute
 
-// maybeSweep starts a sweep if one is due. It runs in the background, as it needs the caller's
-// slot.
+// maybeSweep starts a sweep if one is due. The sweep runs in the background, because it needs every
+// command slot, including the caller's.
 func (d *Direct) maybeSweep(ctx context.Context) {
 	d.mu.Lock()
 	due := time.Since(d.lastSweep) > sweepInterval

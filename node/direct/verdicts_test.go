@@ -85,7 +85,7 @@ func TestErrorOutputIsClassifiedForPublicAndPrivateModules(t *testing.T) {
 		{git + "fatal: '/x/y.git' does not appear to be a git repository" + ssh, absent, denied},
 		{git + ssh, absent, denied},
 
-		// Problems on this node, such as missing programs or a full disk
+		// Problems on this node, such as missing programs, and similar messages from hosts
 		{git + "No user exists for uid 123456" + ssh, broken, broken},
 		{git + "error: cannot run ssh: No such file or directory\n\tfatal: unable to fork", broken, broken},
 		{"exec: \"hg\": executable file not found in $PATH", broken, broken},

@@ -20,7 +20,7 @@ import (
 )
 
 // commitVariedModules fills r with files that git can transform during archiving, and with modules
-// in every supported layout. It returns the modules as path@version.
+// in various layouts. It returns the modules as path@version.
 func commitVariedModules(r *repository) (modules []string) {
 	for name, target := range map[string]string{"link": "a.bin", "sub/link": "../a.bin"} {
 		if err := errors.Join(os.MkdirAll(filepath.Dir(filepath.Join(r.dir, name)), 0o755), os.Symlink(target, filepath.Join(r.dir, name))); err != nil {

@@ -71,8 +71,8 @@ type Config struct {
 	Logger       *slog.Logger          // optional
 }
 
-// Keys tracks the hot versions of one node, and pulls hot copies of objects that callers request
-// from it although it is not their replica. It is safe for concurrent use.
+// Keys tracks the hot versions of one node. It also pulls hot copies of requested objects of which
+// the node is not a replica. It is safe for concurrent use.
 type Keys struct {
 	cfg    Config
 	log    *slog.Logger
@@ -81,7 +81,7 @@ type Keys struct {
 	sketch *sketch
 	pulls  pulls
 
-	mu    sync.Mutex // guards swept and serializes updates of hot
+	mu    sync.Mutex // guards the swept field and serializes updates of the hot map
 	swept time.Time
 	hot   atomic.Pointer[map[module.Version]*hotVersion]
 }

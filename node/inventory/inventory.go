@@ -1,8 +1,8 @@
 // Package inventory lists the module versions cached on a node and suggests similar names.
 //
-// It reads only names from the index, never objects. Versions returns up to 1000 versions, and
-// Describe returns all versions of one module. Near reads one name per module, which takes about
-// 0.25 s of CPU time for a million objects, so only one call runs at a time.
+// It reads only the index, never objects. Versions returns up to 1000 versions, and Describe
+// returns all versions of one module. Near reads one name per module, which takes about 0.25 s of
+// CPU time for a million objects, so only one call runs at a time.
 package inventory
 
 import (

@@ -35,7 +35,7 @@ func (l *Life) JoinError() error {
 
 func (l *Life) sinceAdmitted() time.Duration { return time.Since(l.started) - l.admission.blockedFor }
 
-// admitted reports whether a Joining node can reach the cluster, so that its progress is valid.
+// admitted reports whether a Joining node can reach the cluster and can trust Copies.Progress.
 func (l *Life) admitted(ctx context.Context) bool {
 	if l.cfg.Membership.JoinError() != nil || !l.reachSource(ctx) {
 		l.admission.blockedFor = time.Since(l.started)

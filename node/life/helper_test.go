@@ -207,7 +207,7 @@ func (c conn) Invoke(_ context.Context, method string, _, reply any, _ ...grpc.C
 }
 
 // awaitState waits until all running nodes see node id in state want, and returns the elapsed time.
-// At least one must do so within limit, and the others within limit+gossipRepair.
+// At least one must see that state within limit, and the others within limit+gossipRepair.
 func (w *world) awaitState(id string, want ring.State, limit time.Duration) time.Duration {
 	w.t.Helper()
 	start := time.Now()

@@ -1,27 +1,27 @@
-// Package life moves a node through the states Joining, Active, Leaving and Left, and reports
-// its readiness. Package member decides the state in which a restarted node starts.
+// Package life moves a node through the states Joining, Active, Leaving and Left, and reports its
+// readiness. Package member decides the state in which a restarted node starts.
 //
 // # Joining
 //
 // A Joining node pulls its share of the data and receives no requests for it. It becomes Active
-// when it has 95% of the bytes used in the last 7 days, or after 15 min; the previous owners
-// supply the rest on demand. It becomes Active immediately if no node with data is up in its
-// region, as in a new cluster. A node that cannot reach the cluster stays Joining, and the 15 min
-// start when it can; see member.Membership.JoinError for the nodes that may start a cluster.
+// when it has 95% of the bytes used in the last 7 days, or after 15 min; the previous owners supply
+// the rest on demand. It becomes Active immediately if no node with data is up in its region, as in
+// a new cluster. A node that cannot reach the cluster stays Joining, and the 15 min start when it
+// can; see member.Membership.JoinError for the nodes that may start a cluster.
 //
 // # Leaving
 //
-// Drain makes a node Leaving. It keeps serving while its successors pull the objects that they
-// lack. It then becomes Left, announces its departure, lets running streams finish and closes
-// Gone, which ends the process. Only the last active node of the cluster refuses to drain.
-// An interrupted drain resumes after a restart.
+// Drain makes a node Leaving. It keeps serving while its heirs pull the objects that they lack. It
+// then becomes Left, announces its departure, lets running streams finish and closes Gone, which
+// ends the process. A node refuses to drain if no other active node is up. An interrupted drain
+// resumes after a restart.
 //
 // # Readiness
 //
-// A node is ready when it is Active, two other nodes (or all, if there are fewer) have listed it
-// as active for 2 s, and 99% of its partitions have all objects that were used in the last 7 days
-// and exist on another node. After 15 min it reports ready anyway and logs the failed check. It
-// then stays ready until it leaves, regardless of the state of other nodes.
+// A node is ready when it is Active, two other nodes (or all, if there are fewer) have listed it as
+// active for 2 s, and 99% of its partitions have all objects that were used in the last 7 days and
+// exist on another node. After 15 min it reports ready anyway and logs the failed check. It then
+// stays ready until it leaves, regardless of the state of other nodes.
 package life
 
 import (
@@ -68,7 +68,7 @@ type Conns interface {
 type Copies interface {
 	// Progress reports how much of this node's share of recently used objects it has.
 	Progress() (p antientropy.Progress, known bool)
-	// Left returns the number and size of local objects that some successor has not confirmed.
+	// Left returns the number and size of local objects that some heir has not confirmed.
 	Left() (objects, bytes int64, known bool)
 	// Wake requests an anti-entropy round soon.
 	Wake()
@@ -119,13 +119,13 @@ type Life struct {
 // Handover is the progress of a drain.
 type Handover struct {
 	Known   bool  // Objects and Bytes have been counted
-	Objects int64 // objects that some successor has not confirmed
+	Objects int64 // objects that some heir has not confirmed
 	Bytes   int64 // total size of those objects
 	Streams int   // streams that the node is still serving
 	Gone    bool  // the node has left, and its process is exiting
 
 	Waiting  string // what blocks the drain and how to fix it; empty if nothing does
-	Declined int64  // objects that a successor will not store; they do not block the drain
+	Declined int64  // objects that an heir will not store; they do not block the drain
 	Lost     int64  // objects that were corrupt here and have not been repaired
 }
 

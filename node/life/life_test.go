@@ -253,7 +253,7 @@ func TestInterruptedDrainResumesAfterARestart(t *testing.T) {
 	})
 }
 
-// The last active node refuses to drain, and a drain stalls if all successors go down.
+// The last active node refuses to drain, and a drain stalls if all heirs go down.
 func TestNodeCannotLeaveUnlessAnotherActiveNodeIsUp(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {

@@ -27,7 +27,7 @@ const (
 type seedReport struct {
 	resolved bool                       // the seeds have been looked up
 	self     bool                       // the seeds include this process
-	first    bool                       // the first entry in the seed list resolves only to this process
+	first    bool                       // the first seed resolves only to this process, ignoring the other IP family
 	addrs    []netip.AddrPort           // the resolved addresses of the seeds
 	outcomes map[netip.AddrPort]outcome // for the seeds that are not known to be up
 	failures []string                   // every failed address and lookup, with its cause

@@ -232,7 +232,7 @@ func TestEntryAndLoadChangesReachAllMembers(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		t := w.t
-		version := "v1.2.3-0.20261122034240-0123456789ab" // a pseudo-version, the longest form that a build has
+		version := "v1.2.3-0.20261122034240-0123456789ab" // a pseudo-version
 		all := w.startAll(8, func(c *Config) { c.Entry.State, c.Version = ring.Joining, version+strings.Repeat(" ", maxVersionLen) })
 		if err := all[7].SetState(t.Context(), ring.Active); err != nil {
 			t.Fatal(err)

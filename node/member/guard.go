@@ -182,8 +182,8 @@ func (m *Membership) rewrite(ctx context.Context) {
 	m.log.InfoContext(ctx, "local member entry updated", "state", own.State.String(), "epoch", own.Epoch, "epoch_before", oldEpoch)
 }
 
-// broadcastMeta broadcasts the metadata and blocks until it is sent or the duration wait elapses.
-// Only a leaving process needs to block; others pass 1 ns, because 0 means no limit.
+// broadcastMeta broadcasts the metadata and blocks until it is sent or timeout elapses. Only a
+// leaving process needs to block; others pass 1 ns, because 0 means no limit.
 func (m *Membership) broadcastMeta(ctx context.Context, list *memberlist.Memberlist, timeout time.Duration) {
 	m.updating.lock()
 	defer m.updating.unlock()

@@ -108,7 +108,7 @@ func isBenign(text string) bool {
 		strings.HasSuffix(text, "Failed fallback TCP ping: EOF") || strings.Contains(text, `unacceptable label ""`)
 }
 
-// withoutPort cuts a line before the remote port, which would hide repeats.
+// withoutPort cuts a line before the remote port, because varying ports would hide repeats.
 func withoutPort(text string) string {
 	if i := strings.Index(text, "from="); i >= 0 {
 		return text[:max(i, strings.LastIndexByte(text, ':'))]

@@ -8,13 +8,13 @@
 //
 // The local entry travels in memberlist's metadata, and the whole table (a ringmodv1.View) in each
 // push/pull. The table holds up to 4096 entries, and rejects those that fail [ring.Member.Check] or
-// have implausibly high epochs. Left and Forgotten entries (tombstones) are kept for 24 h, and the
-// entries that they replaced are rejected for another 24 h.
+// have implausibly high epochs. Left and Forgotten entries are kept for 24 h, and the entries that
+// they replaced are rejected for another 24 h.
 //
 // The gossip name is "<node id>~<boot id>", with 16 random hex digits per start, because memberlist
 // rejects a known name at a new address for a minute. Two processes with the same node ID exchange
-// their ages, and the younger one stops with ErrDuplicate. No other remote input stops the process.
-// Without a key file, peers are not authenticated.
+// their ages, and one, normally the younger, stops with ErrDuplicate. No other remote input stops
+// the process. Without a key file, peers are not authenticated.
 //
 // memberlist does not heal network partitions, so about every 15 s each process rejoins its seeds,
 // resolving their names again, and the members that are down but have not left. The last known
@@ -48,7 +48,7 @@ const (
 	discoveryWindow = 5 * time.Second
 )
 
-// ErrDuplicate is returned by Run if an older process uses the same node ID.
+// ErrDuplicate is returned by Run if this process must yield its node ID to another process.
 var ErrDuplicate = errors.New("node id is in use by another process")
 
 // Errors of Forget.
@@ -175,8 +175,8 @@ type chanMutex chan struct{}
 func (l chanMutex) lock()   { l <- struct{}{} }
 func (l chanMutex) unlock() { <-l }
 
-// New validates cfg and builds the initial view, in which this process is the only member. Its only
-// I/O is reading the key file; nothing is sent before Run. Errors are worded for the operator.
+// New validates cfg and builds the initial view from the local entry alone. Its only I/O is reading
+// the key file; nothing is sent before Run. Errors are worded for the operator.
 func New(cfg Config) (*Membership, error) {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	cfg.OutAfter = cmp.Or(cfg.OutAfter, defaultOutAfter)

@@ -14,8 +14,8 @@ func resumeFrom(state State) func(*Config) {
 	return func(c *Config) { c.Entry.State, c.State = ring.Joining, state }
 }
 
-// A node starts in the state saved in its data directory, and corrects it once it receives the
-// other members' entry for its previous run.
+// A node normally starts in the state saved in its data directory, and corrects it once it receives
+// the other members' entry for its previous run.
 func TestRestartedNodeCombinesSavedAndGossipedState(t *testing.T) {
 	t.Parallel()
 	const none = ring.State(0)
@@ -93,7 +93,7 @@ func (w *world) runUntilState(n int, last ring.State) {
 }
 
 // Two nodes start as Active: the first node of a new cluster, and a node whose data directory was
-// written by a release that did not save the lifecycle state.
+// written by an older release that did not save the lifecycle state.
 func TestNodeWithoutSeedsOrSavedLifecycleStateStartsActive(t *testing.T) {
 	t.Parallel()
 	for _, saved := range []Saved{{}, {Epoch: 7, Seeds: []string{gossipAddr(9).String()}}} {

@@ -73,7 +73,7 @@ func (m *Membership) initialState(saved Saved) ring.State {
 	switch {
 	case m.cfg.Entry.State != ring.Joining:
 		return m.cfg.Entry.State
-	case saved.State == 0 && saved.Epoch > 0: // saved by a release that did not record the state
+	case saved.State == 0 && saved.Epoch > 0: // saved by an older release that did not record the state
 		return ring.Active
 	case saved.State == 0 && len(m.cfg.Seeds) == 0:
 		return ring.Active

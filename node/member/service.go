@@ -87,7 +87,7 @@ func (m *Membership) delta(sent *ring.Members) (v *ringmodv1.View, down []string
 	current = m.clone()
 	v = &ringmodv1.View{Cluster: m.cfg.Cluster, ViewDigest: m.View().Digest(), ViewSeq: current.Seq()}
 	spec := m.cfg.Spec.Agree(current)
-	if sent == nil || m.cfg.Spec.Agree(sent).Replicas != spec.Replicas { // older followers do not compute the replica count themselves
+	if sent == nil || m.cfg.Spec.Agree(sent).Replicas != spec.Replicas { // followers that run an older release do not compute the replica count
 		v.Spec = encodeSpec(spec)
 	}
 	sent = cmp.Or(sent, &ring.Members{})

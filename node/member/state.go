@@ -96,8 +96,8 @@ func (p *persister) load(ctx context.Context) (s Saved) {
 	return s
 }
 
-// reserve saves the state and replica setting of the local entry own, and an epoch at least as high
-// as own.Epoch, unless they are saved already. A restart then begins above that epoch.
+// reserve saves own.State, own.Replicas and an epoch at least as high as own.Epoch, unless they are
+// saved already. A restart then begins above that epoch.
 func (p *persister) reserve(ctx context.Context, own ring.Member) {
 	if last := p.saved.Load(); last != nil && own.Epoch <= last.Epoch && own.State == last.State && !p.replicasChanged(last, own) {
 		return

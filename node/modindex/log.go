@@ -326,7 +326,7 @@ func (x *index) sums() (seq int, hours map[uint32]hourSum, unsaved []store.First
 	return x.seq, maps.Clone(x.hours), unsaved
 }
 
-// visibleEnd returns the time of the first entry hidden from readers as too recent or unsaved.
+// visibleEnd returns the time from which entries are hidden as too recent or unsaved.
 func (x *index) visibleEnd() int64 {
 	x.mu.Lock()
 	defer x.mu.Unlock()

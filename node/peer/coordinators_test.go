@@ -20,7 +20,7 @@ func TestCoordinatorOrderDependsOnFetchMode(t *testing.T) {
 		ringtest.Node("office", "office").WithFetch(ring.FetchRemote), ringtest.Node("shop", "shop").WithFetch(ring.FetchRemote))
 	for self, want := range map[string][]string{"hq": {"hq"}, "lab": {"lab", "hq"}, "office": {"hq", "office", "shop"}} {
 		peers := peer.New(peer.Config{Self: self, Region: self, View: func() *ring.View { return view }, Nodes: newNodes(t)})
-		for i := range 20 { // enough modules for each region to be the home of some
+		for i := range 20 { // use several modules to vary the home region
 			var got []string
 			for _, c := range peers.Coordinators(target.MustParse(fmt.Sprintf("example.com/m%d/@v/v1.0.0.zip", i))) {
 				got = append(got, c.ID)

@@ -121,7 +121,7 @@ func conflictingViews(t *testing.T) map[string]*ring.View {
 	return views
 }
 
-// The two nodes avoid a deadlock by each fetching from upstream instead of waiting for the other.
+// Each node may fetch from upstream instead of waiting for the other.
 func TestNodesThatPickEachOtherAsCoordinatorDoNotDeadlock(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -180,8 +180,8 @@ func TestForwardedFillsDoNotStarveUpstreamFillsOfSlots(t *testing.T) {
 	})
 }
 
-// Each node has a different random view. All requests succeed, with at most as many upstream
-// requests per object as there are nodes.
+// Each node has its own random view. All requests succeed, with at most as many upstream requests
+// per object as there are nodes.
 func TestRequestsSucceedWhenNodesHaveDifferentViews(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(2) {
@@ -247,8 +247,8 @@ func TestCopyOnANonReplicaAvoidsAnUpstreamRequest(t *testing.T) {
 	})
 }
 
-// An offline region fetches through an online one. When the online region is down, any node of the
-// offline region can still serve the objects cached there.
+// An offline region fetches through an online one. When the online region is down, another node of
+// the offline region can still serve the objects that were fetched earlier.
 func TestOfflineRegionFetchesThroughAnOnlineOneAndSurvivesItsOutage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

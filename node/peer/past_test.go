@@ -33,7 +33,8 @@ func ids(view *ring.View, ranks []ring.Index) []string {
 }
 
 // findMovedObject returns an object and the IDs of its former replicas: nodes that are replicas in
-// the view before, but are not ranked for it in the view after. Neither is node a-01.
+// the old view but are not ranked for it in the new one. Node a-01 is not ranked for it in the new
+// view either.
 func findMovedObject(t *testing.T, before, after *ring.View) (_ target.Target, former []string) {
 	t.Helper()
 	for i := range 100_000 {

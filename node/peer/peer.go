@@ -1,11 +1,11 @@
 // Package peer selects the nodes that a node contacts on a cache miss, skipping those that are
 // down. It implements route.Peers and fetches checksum database files through other nodes.
 //
-// A search for a copy queries nodes concurrently and never waits for a fill. For 30 minutes after a
+// A search for a copy queries nodes concurrently and does not start a fill. For 30 minutes after a
 // region becomes reachable again, the search includes that region's coordinators, which may have
 // fetched the object in the meantime.
 //
-// The coordinators of an object are the two best-ranked active and usable nodes of each region.
+// An object's coordinators are normally the two best-ranked active, usable nodes of each region.
 // Nodes may briefly disagree on the first one, which at worst causes an extra fill. See
 // docs/design/fills.md for their order and for the nodes that a search covers.
 package peer
@@ -136,7 +136,7 @@ func (p *Peers) wasUnreachable(region string) bool {
 // Answers implements route.Peers.
 func (p *Peers) Answers(ctx context.Context, id string) bool { return p.cfg.Nodes.Answers(ctx, id) }
 
-// Usable reports whether a node is not known to be down.
+// Usable reports whether a node is up and its circuit breaker is not open.
 func (p *Peers) Usable(id string) bool { return p.cfg.Nodes.Usable(id) }
 
 // Coordinate implements route.Peers.

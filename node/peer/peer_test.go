@@ -78,7 +78,7 @@ func (f *fakeNodes) Get(ctx context.Context, id string, req cache.Request, o wir
 	f.queried = append(f.queried, id)
 	f.mu.Unlock()
 	limit := 500 * time.Millisecond
-	if !strings.HasPrefix(id, "a-") { // the caller is in region a in all tests
+	if !strings.HasPrefix(id, "a-") { // all tests that peek do so from region a
 		limit = 2 * time.Second
 	}
 	if req.Mode != cache.Peek || req.Hops != 1 || o.First != limit {

@@ -14,8 +14,8 @@ import (
 )
 
 // Lookups returns a source of checksum database lookups that uses the region's copies and the
-// coordinators, so that the cluster sends each lookup upstream once. It returns NotCached when this
-// node should query the database itself.
+// coordinators, so that the cluster normally sends each lookup upstream once. The source returns
+// NotCached when this node should query the database itself.
 func (p *Peers) Lookups() sumdb.Remote { return lookups{p} }
 
 type lookups struct{ peers *Peers }
@@ -68,9 +68,9 @@ func (l lookups) forward(ctx context.Context, id string, t target.Target) ([]byt
 	return send(ctx, false)
 }
 
-// Copies wraps direct, a source of checksum database files, to try the region's copies first. It
-// never waits for a fill, because one proof needs many tiles. If this node should not or cannot
-// reach the database itself, it gets tiles and tree heads through the coordinators.
+// Copies wraps direct, a source of checksum database files, to try the region's stored copies
+// first. Because one proof needs many tiles, it waits for a coordinator to fetch a tile or tree
+// head only if this node should not or cannot reach the database itself.
 func (p *Peers) Copies(direct sumdb.Remote) sumdb.Remote { return copies{p, direct} }
 
 type copies struct {

@@ -157,7 +157,6 @@ func TestNodesForwardingALookupToEachOtherDoNotDeadlock(t *testing.T) {
 	})
 }
 
-// A tile is fetched from the database once, and other nodes of the region then use that copy.
 func TestNodesOfARegionFetchATileOnlyOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

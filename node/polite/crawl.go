@@ -186,7 +186,7 @@ var (
 	unreserved = regexp.MustCompile(`^[\w.~-]$`)
 )
 
-// normalize decodes unreserved characters and percent-encodes anything but printable ASCII.
+// normalize decodes unreserved characters and percent-encodes all but visible ASCII ones.
 func normalize(path string) string {
 	return encoded.ReplaceAllStringFunc(path, func(s string) string {
 		if s[0] != '%' {

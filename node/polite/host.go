@@ -47,7 +47,7 @@ type Hold struct {
 	Error *cache.Error  // error for requests to the host; its reason is Busy if throttled; nil if State is OK
 }
 
-// Host holds the limits and state that a process's requests to one host share.
+// Host is the limits and state shared by all of a process's requests to one host.
 //
 // A request calls Enter once to take a slot. Each attempt calls Turn before it is sent, and the
 // outcome is reported with Answered, Refused, Failed or Dropped.
@@ -62,7 +62,7 @@ type Host struct {
 
 	mu           sync.Mutex
 	kind         Kind
-	limiter      *rate.Limiter // nil before the first request
+	limiter      *rate.Limiter // nil until pace creates it
 	drainTokens  bool          // restart limiter without tokens, to avoid a burst after throttling
 	state        State
 	until        time.Time // end of the backoff, if state is not OK
@@ -70,7 +70,7 @@ type Host struct {
 	fails        int  // consecutive times throttled, or failed probes; determines the backoff
 	probing      bool // a request is probing a host that is down
 	lastResponse time.Time
-	failed       []string // distinct requests that failed since lastResponse, up to failureThreshold
+	failed       []string // distinct requests that failed since markHealthy, up to failureThreshold
 	unconnected  []string // distinct requests that could not connect since the last successful connection
 	labelled     bool     // the host has its own metric label
 
@@ -96,8 +96,8 @@ func (h *Host) limit() int {
 }
 
 // Enter waits for a concurrency slot. Like Turn, it fails immediately if the host's backoff rules
-// out the request, as it always does for a prefetch (gate.WithPrefetch). The caller must call leave
-// when it has finished with the body; further calls to leave have no effect.
+// out the request; any backoff rules out a prefetch (gate.WithPrefetch). The caller must call leave
+// when it has finished with the body; further calls have no effect.
 func (h *Host) Enter(ctx context.Context, large bool, deadline time.Time) (leave func(), err error) {
 	select {
 	case <-h.set.ready:
@@ -120,9 +120,9 @@ func (h *Host) Enter(ctx context.Context, large bool, deadline time.Time) (leave
 	return sync.OnceFunc(leave), nil
 }
 
-// Turn waits until throttling and the rate limit allow a request. It fails immediately with a
-// *cache.Error if the wait would pass deadline (reason Busy), or, repeating the last connection
-// error, if the host is down and not due for a probe. Other errors come from ctx.
+// Turn waits until throttling and the rate limit allow a request, or until ctx is done. It fails
+// with a *cache.Error if the wait would pass deadline or a prefetch is not admitted (reason Busy),
+// or if the host is down and not due for a probe (the last connection error).
 func (h *Host) Turn(ctx context.Context, deadline time.Time) error {
 	return h.wait(ctx, deadline, true)
 }
@@ -235,7 +235,7 @@ func (h *Host) backoffError(now, deadline time.Time, prefetch bool) error {
 }
 
 // Patient reports whether failed requests should be retried. It returns false if the host is down,
-// or if three different requests have failed since its last response.
+// or if three different requests in a row have failed.
 func (h *Host) Patient() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -335,7 +335,7 @@ func addFailure(failed []string, request string) []string {
 	return append(failed, request)
 }
 
-// Unreachable is like Failed for a connection failure, but counts each call as a different request.
+// Unreachable is like Failed for a connection failure. The start time identifies the request.
 func (h *Host) Unreachable(began time.Time, err *cache.Error) {
 	h.Failed(began.String(), began, false, err)
 }

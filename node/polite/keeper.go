@@ -50,7 +50,7 @@ type KeeperConfig struct {
 }
 
 // Keeper synchronizes host states between nodes. It sends changes immediately, and fetches all
-// states from each node that starts and, in case messages were lost, from a random one every 15 s.
+// states from each node that comes up and, to cover lost messages, from a random one every 15 s.
 type Keeper struct {
 	cfg   KeeperConfig
 	log   *slog.Logger
@@ -200,8 +200,8 @@ func holdError(hold Hold, detail *ringmodv1.ErrorDetail) *cache.Error {
 	return e
 }
 
-// remoteShare is the combined fraction of the limits for all regions with --fetch remote. They need
-// it only during a network partition.
+// remoteShare is the combined fraction of the limits for all regions with --fetch remote. It is
+// small because they fetch only as a last resort.
 const remoteShare = 0.1
 
 // Share returns a node's fraction of the cluster's limits, or 1 if it is not in the view. Regions

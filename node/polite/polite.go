@@ -5,12 +5,12 @@
 // # Guarantees
 //
 //   - A host that returns 429, or 503 with Retry-After, is throttled (Held): once notified, no node
-//     sends it a request until the given time, and requests then resume without a burst. Without a
-//     time, the delay is 10 seconds and doubles on each repeat, up to 10 minutes.
+//     sends it a request until the given time (at most an hour), and then without a burst. If no
+//     time is given, the delay is 10 seconds and doubles on each repeat, up to 10 minutes.
 //   - A host is Down after 3 different requests fail to connect with no response in between.
 //     Requests then fail immediately with the same error, except for one probe after each backoff.
-//     Any response clears the state. Failures after connecting do not mark the host down, but after
-//     3 in a row requests are no longer retried.
+//     Any response clears the state. Failures after connecting do not mark the host down, but 3 of
+//     them in a row disable retries.
 //   - Rate and concurrency limits apply to the whole cluster. Each node takes a part
 //     (Config.Share). Nodes that are down keep their parts, so the total holds during a network
 //     partition. Every node gets at least one concurrent request and a nonzero rate.
@@ -19,8 +19,8 @@
 //   - One disconnected node cannot stop the others: its Down reports stay within its region, expire
 //     quickly, and are ignored by nodes to which the host has recently responded.
 //
-// The package sends no upstream requests. Because clients choose repository host names, it tracks
-// at most 4096 hosts and evicts the least recently used healthy ones first.
+// The package sends no upstream requests. Because clients choose repository host names, it evicts
+// the least recently used idle hosts once it tracks 4096.
 package polite
 
 import (
@@ -40,10 +40,10 @@ import (
 // Default limits per host, for the whole cluster.
 const (
 	// DefaultRate is the default limit on requests per second to a module proxy. Public proxies
-	// tolerate this rate; 'go mod download' of 100 modules makes 500 requests.
+	// tolerate this rate; 'go mod download' of 100 modules makes about 500 requests.
 	DefaultRate = 500
 	// DefaultAtOnce is the default limit on concurrent requests to a module proxy, including bodies
-	// being read. The go command has no limit, and public proxies tolerate a few dozen.
+	// being read. Public proxies tolerate a few dozen.
 	DefaultAtOnce = 48
 
 	// Repository hosts have lower limits, because each request runs several git operations.
@@ -70,7 +70,7 @@ type Kind uint8
 // The kinds.
 const (
 	Proxy      Kind = iota // a module proxy or checksum database
-	Repository             // a version control host
+	Repository             // any other host, typically a version control host
 )
 
 // Config sets the limits for upstream hosts.

@@ -21,14 +21,14 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// attempt holds the state of one Publish call across retries, which follow any non-*cache.Error.
+// attempt is the state of one Publish call. It is kept across retries.
 type attempt struct {
 	*Publisher
 	*version
 
 	purgedAt     time.Time // when the version was last purged or its purge lifted, as of the start of the attempt
 	refresh      uint64    // sent as cache.Request.Refresh, so that nodes ignore a cached 404
-	writeStarted bool      // an earlier write of the zip may have succeeded although it returned an error
+	writeStarted bool      // a write of the zip was started, and may have succeeded even if it returned an error
 	created      bool
 }
 
@@ -63,8 +63,8 @@ func (a *attempt) run(ctx context.Context) (*ringmodv1.PublishResponse, error) {
 	return resp, nil
 }
 
-// create writes the zip unless the version already exists. It then adds the missing files for the
-// version's zip, whether this upload or an earlier one, and returns that zip's hash.
+// create writes the zip unless the version already exists, and adds any missing files. It returns
+// the hash of the version's zip, which may differ from that of the upload.
 func (a *attempt) create(ctx context.Context) (h1 string, err error) {
 	h1, err = a.files.Hash(ctx, a.zip)
 	damaged := errors.Is(err, archivefile.ErrDamaged)
@@ -129,7 +129,7 @@ func (a *attempt) get(ctx context.Context, kind target.Kind) (*cache.Object, err
 	return a.cfg.Node.Get(ctx, cache.Request{Target: a.file(kind), Whole: true, Refresh: a.refresh})
 }
 
-// adopt archives an existing version and returns its hash, or "" if no source has its zip.
+// adopt calls archiveExisting for each file. It returns the zip's hash, or "" if there is none.
 func (a *attempt) adopt(ctx context.Context) (h1 string, err error) {
 	for _, kind := range kinds {
 		hash, err := a.archiveExisting(ctx, kind)
@@ -147,7 +147,7 @@ func (a *attempt) adopt(ctx context.Context) (h1 string, err error) {
 
 var errAbsent = errors.New("no source has the file")
 
-// archiveExisting archives the file that the cluster serves and returns its hash.
+// archiveExisting returns a served file's hash, and archives the file if cfg.Secure is set.
 func (a *attempt) archiveExisting(ctx context.Context, kind target.Kind) (h1 string, err error) {
 	obj, err := a.get(ctx, kind)
 	if err != nil && cache.ReasonOf(err).Absent() {

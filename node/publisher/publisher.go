@@ -4,8 +4,8 @@
 // publishers in any process. The go.mod, the .info and the list entry are derived from the zip, so
 // if a publisher crashes, the next one completes the version, even if its own content is rejected.
 //
-// A version that a node or upstream already has counts as existing, and is archived before Publish
-// returns. An upstream that does not respond within lookupTimeout is assumed not to have it.
+// A version that a node or upstream already has counts as existing, and is archived through
+// Config.Secure. An upstream that does not respond within lookupTimeout is assumed not to have it.
 package publisher
 
 import (
@@ -71,7 +71,7 @@ type Config struct {
 type Publisher struct {
 	cfg   Config
 	files archivefile.Files
-	locks work.KeyLock // by zip name, so that of concurrent Publish calls for a version only the first uploads its zip
+	locks work.KeyLock // by zip name, so that concurrent Publish calls for a version write only one zip
 
 	prefetches chan target.Target // zips of published versions that are waiting to be cached
 
@@ -165,8 +165,8 @@ func archiveUnavailable(err error) error {
 	return &cache.Error{Reason: cache.Busy, Source: "archive", Text: err.Error(), RetryAfter: 5 * time.Second, Err: err}
 }
 
-// Publish publishes the first size bytes of zip as m. Errors are *cache.Error or the context's
-// error. The reason is Malformed if zip is not a valid module zip for m.
+// Publish publishes the first size bytes of zip as m. Errors are *cache.Error, the context's error
+// or a local disk error. The reason is Malformed if zip is not a valid module zip for m.
 func (p *Publisher) Publish(ctx context.Context, m module.Version, zip io.ReaderAt, size int64) (*ringmodv1.PublishResponse, error) {
 	if err := p.Check(ctx, m); err != nil {
 		return nil, err

@@ -127,8 +127,8 @@ func (d *disk) PurgeObject(_ context.Context, name string) (store.Purged, error)
 	return store.Purged{}, d.err
 }
 
-// checkBlocked is called before objects under n are deleted. It fails the test unless the object
-// name example is already blocked or the tombstone for n has expired.
+// checkBlocked is called before objects under n are deleted. It fails the test unless the given
+// example object is already blocked or the tombstone for n has expired.
 func (d *disk) checkBlocked(n purge.Name, example string) {
 	if known, _ := d.set.Get(n); !d.set.Purged(example) && time.Since(known.Made) < 30*24*time.Hour {
 		d.t.Errorf("%q was deleted before it was blocked", n.Name)

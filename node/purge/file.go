@@ -20,7 +20,7 @@ import (
 // JSON encoding as 8 hex digits, a space, and the JSON.
 const (
 	fileHeader  = "ringmod tombstones 1"
-	maxFileSize = 256 << 20 // bytes; MaxTombstones records with the longest names take a third of this
+	maxFileSize = 256 << 20 // bytes; enough for MaxTombstones records with the longest names
 )
 
 func checksum(line []byte) string {

@@ -121,7 +121,8 @@ func TestLoadClampsFutureTimesToNow(t *testing.T) {
 	}
 }
 
-// FuzzDecodeState checks that DecodeState never panics and that its result survives a round trip.
+// FuzzDecodeState checks that DecodeState never panics, and that its result can be encoded and
+// decoded again.
 func FuzzDecodeState(f *testing.F) {
 	f.Add(encode(f, sampleState()))
 	f.Add([]byte("ringmod tombstones 1\n00000000 {}\n"))

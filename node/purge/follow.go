@@ -27,7 +27,7 @@ type Follower struct {
 	Nodes   Nodes
 	// Told is called with a predicate that matches newly purged names; see Config.Told.
 	Told func(purged func(name string) bool)
-	// Self is this gateway's ID. Refreshes, if set, receives the nodes' refresh commands.
+	// Self is this gateway's ID. Refreshes, if set, receives the nodes' refresh orders.
 	Self      string
 	Refreshes *refresh.Orders
 	// OnPrivate, if set, gets the node's GOPRIVATE patterns before the Heard method reports true.

@@ -60,8 +60,8 @@ type Config struct {
 	Held Counter
 	// Archived is like Held for the archive, which all nodes share. It is nil if there is none.
 	Archived Counter
-	// DeleteArchived deletes the files that new purges cover from the archive. LiftArchived
-	// prepares the archive for a lift. See archiver.Keeper. Both are nil if there is no archive.
+	// DeleteArchived deletes the archived files that new purges cover. LiftArchived prepares the
+	// archive for a lift. See archiver.Keeper. Both are nil if there is no archive.
 	DeleteArchived, LiftArchived func(ctx context.Context, purges []Tombstone) error
 	// Stat describes a stored object. If it is set, a node that missed a purge and receives only
 	// the lift deletes the unverified objects that it stored before the lift.

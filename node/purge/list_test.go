@@ -11,7 +11,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Keeper.List must return one record per purge command, named in the syntax of the command line.
+// Records are named as on the command line. A partly lifted version is listed file by file.
 func TestPurgeListCombinesTheTombstonesOfOneCommand(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

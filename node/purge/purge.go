@@ -4,7 +4,7 @@
 // A purge is a Tombstone: a target or target prefix with an epoch, which is a Lamport timestamp.
 // For the same name, the higher epoch wins, then a purge over a lift, then the greater text, so
 // merging a Set is commutative and idempotent. An object stays purged until all tombstones that
-// cover it are lifted. Checksum database records are never purged.
+// cover it are lifted or expire. Checksum database records are never purged.
 //
 // A tombstone is in force for 30 days. It is kept afterwards, so that a node that was down for
 // longer still removes its old copies; the oldest expired tombstones are evicted when the set is
@@ -13,7 +13,7 @@
 // A purge is sent to all nodes, and each confirms it after saving it and deleting the objects. Each
 // node also syncs with every other node when that node comes up, and once a minute. A starting node
 // syncs before it serves, but waits at most 5 s, because its copies may be the only reachable ones.
-// A node that has never had peers does not wait.
+// A node that has no seeds and has never had peers does not wait.
 package purge
 
 import (
@@ -58,7 +58,7 @@ type Tombstone struct {
 	Text   string    // the reason that the operator gave
 	Made   time.Time // by the local clock; only meaningful as an age
 
-	// Operator is who ran the command. It is empty if unknown, as when an older node relayed it.
+	// Operator is who ran the command. It is empty if unknown, as when an older release relayed it.
 	Operator string
 }
 

@@ -31,8 +31,7 @@ const (
 	archiveTimeout = 30 * time.Second // for deleting from the archive; the rest continues in the background
 	archiveName    = "the archive"    // label for the archive in lists of node IDs
 
-	// maxWrites limits how often Purge writes a purge, raising its epoch if a peer has a higher
-	// one.
+	// maxWrites limits Purge's attempts. It retries with a higher epoch if a peer's tombstone wins.
 	maxWrites = 3
 )
 
@@ -174,8 +173,8 @@ func (k *Keeper) Purge(ctx context.Context, names []Name, lift bool, text string
 
 type forceKey struct{}
 
-// WithForce returns a context that makes Keeper.Purge lift a purge even if the archive has its
-// files.
+// WithForce returns a context that makes Keeper.Purge lift a purge even if the archive may still
+// contain the purged files.
 func WithForce(ctx context.Context) context.Context { return context.WithValue(ctx, forceKey{}, true) }
 
 // liftArchived prepares the archive, so that lifting the purges of names restores no purged files.

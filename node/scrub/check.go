@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// An object is due between minAge and maxAge after its last check, by a hash of its name.
+	// An object is due minAge to maxAge after its last check, depending on a hash of its name.
 	minAge, maxAge = Period * 6 / 10, Period * 8 / 10
 	// startDelay is the minimum time from startup to the first background pass.
 	startDelay    = 5 * time.Minute

@@ -31,7 +31,7 @@ type testEnv struct {
 	mu        sync.Mutex
 	peers     map[string]map[string][]byte // content by node ID and object name
 	upstream  map[string][]byte            // content by object name
-	confirmed map[string]bool              // hashes that the database confirms; unless nil, it contradicts all others
+	confirmed map[string]bool              // hashes that the database confirms; if the map is not nil, all others are mismatches
 	sumdbErr  error                        // if set, the database is unavailable
 	fetched   []string                     // names requested from upstream
 	announced []string
@@ -60,7 +60,7 @@ func object(data []byte) *cache.Object {
 	}
 }
 
-// peek returns the first peer's copy of t that satisfies match.
+// peek returns a peer's copy of t that satisfies match, trying n2 before n3.
 func (w *testEnv) peek(t target.Target, match func([]byte) bool) (*cache.Object, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -196,8 +196,7 @@ func (w *testEnv) wantStored(name string, want []byte) {
 	}
 }
 
-// settle advances the fake clock by a minute, which lets queued work finish without starting a
-// background scrub.
+// settle advances the fake clock by a minute, which lets queued work finish.
 func settle() {
 	time.Sleep(time.Minute)
 	synctest.Wait()

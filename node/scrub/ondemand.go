@@ -34,7 +34,7 @@ type Finding struct {
 var ErrBusy = errors.New("a scrub is already running on this node")
 
 // ScrubNow immediately checks the objects that were not checked in the last day, or every object if
-// all is set. It then waits for a repair attempt on each corrupt object, including those found by
+// all is set. It then waits for a repair attempt for each store.Loss, including those found by
 // reads. rate limits the bytes read per second; 0 means Config.Rate.
 //
 // ScrubNow calls report about once a second and at the end. It stops if report returns an error or

@@ -10,10 +10,10 @@
 // never wait for the repair, which tries these sources, with backoff, for 30 days:
 //  1. A node in the region that has the recorded content.
 //  2. A node that has different content, unless the checksum database contradicts it.
-//  3. Upstream, if no node has a copy. Only the recorded content is accepted.
+//  3. Upstream, if no node has a usable copy. Only the recorded content is accepted.
 //
-// In a Conflict between two nodes, the copy that the checksum database confirms wins; if both or
-// neither are confirmed, the older one does. The winner announces its copy, so that the other node
+// In a Conflict between two nodes, the copy that the checksum database confirms wins, or else the
+// older one (see ageTolerance for ties). The winner announces its copy, so that the other node
 // reaches the same decision. Both copies stay until a decision is possible.
 package scrub
 
@@ -101,7 +101,7 @@ type Config struct {
 // DefaultRate is the default read limit in bytes per second.
 const DefaultRate = 50 << 20
 
-// Period is the time within which every object is checked.
+// Period is the time within which every object should be checked.
 const Period = 30 * 24 * time.Hour
 
 // Scrubber scrubs one node. Its methods may be called concurrently.

@@ -94,7 +94,7 @@ func TestScrubNowSleepsAsLongAsItReadsAndObeysTheRate(t *testing.T) {
 	}
 }
 
-// Every other object is corrupt, and peers have copies of all but one.
+// Half of the objects are corrupt, and peers have copies of all but one.
 func TestScrubNowReportsCorruptObjectsAndRepairsThemFromPeers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

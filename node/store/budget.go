@@ -20,7 +20,7 @@ const (
 	// Eviction starts above highWatermark and stops at lowWatermark, as fractions of the limit.
 	highWatermark = 0.90
 	lowWatermark  = 0.85
-	// spareWatermark is where prefetching stops, leaving room for writes before eviction starts.
+	// spareWatermark is where prefetching normally stops, leaving room before eviction starts.
 	spareWatermark = 0.88
 	// overhead estimates an object's extra space: its index entry and the rest of its last block.
 	overhead = 4 << 10

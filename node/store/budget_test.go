@@ -89,7 +89,7 @@ func TestReserveWaitsForRoom(t *testing.T) {
 			t.Error("eviction was not requested")
 		}
 
-		start = time.Now() // the first reservation still holds the remaining space
+		start = time.Now() // the first reservation leaves too little space
 		if err := b.reserve(400); !errors.Is(err, ErrFull) || time.Since(start) != reserveTimeout {
 			t.Errorf("got %v after %v, want %v after %v", err, time.Since(start), ErrFull, reserveTimeout)
 		}

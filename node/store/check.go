@@ -145,8 +145,8 @@ func (d *Disk) verifyFile(ctx context.Context, name, path string, pace func(int,
 	return err
 }
 
-// SetAside quarantines an object, if it exists, that matches its index entry but not, say, the
-// checksum database. No Loss is recorded, so different content can replace it.
+// SetAside quarantines an object, if it exists, that is intact but wrong, as when the checksum
+// database contradicts it. No Loss is kept, so different content can replace it.
 func (d *Disk) SetAside(ctx context.Context, name string, cause error) error {
 	path, release, err := d.lockPath(ctx, "check", name)
 	if err != nil {

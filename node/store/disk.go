@@ -41,12 +41,12 @@ type DiskConfig struct {
 	Purged func(name string) bool
 	// Class returns the eviction class of a module file. If nil, all module files are Public.
 	Class func(name string) Class
-	// Archive is the URL of the archive, if any. Objects not yet passed to Disk.Archived are
+	// Archive is the URL of the archive, if any. Module files not yet passed to Disk.Archived are
 	// evicted only if writes would otherwise fail, and never if they are Private.
 	Archive string
-	// Archiving, if set, is called when only unarchived files are left to evict. It should request
-	// that they be archived now, and report whether eviction should wait for that. It must not
-	// block.
+	// Archiving, if set, is called when enough space can be freed only by evicting unarchived
+	// files. It should request that they be archived now, and report whether eviction should wait
+	// for that. It must not block.
 	Archiving func() bool
 	// Place assigns objects to partitions for Sums and Keys. It must always return the same result
 	// for a name. If nil, no object is in a partition.
@@ -116,7 +116,7 @@ type Disk struct {
 	lastEviction    atomic.Pointer[evictionRecord] // nil before the first eviction
 	recentlyEvicted evictedNames
 
-	unarchived     atomic.Int64              // objects evicted before they were archived
+	unarchived     atomic.Int64              // objects evicted before they were archived, except Orphaned ones
 	lastUnarchived atomic.Pointer[time.Time] // when an object was last evicted before it was archived
 	awaitingSince  time.Time                 // when writers started waiting for the archive; used only by evictLoop
 

@@ -311,8 +311,8 @@ func (d *Disk) eachVersion(ctx context.Context, visit func(*version)) error {
 	return nil
 }
 
-// Room returns how many bytes the disk can store without evicting a private version or one that was
-// stored or used within about a day. Each object needs perObject bytes in addition to its size.
+// Room returns how many bytes the disk can store if it evicts only Orphaned versions and Public
+// ones that have been idle for about a day. Each object also needs perObject bytes.
 func (d *Disk) Room(ctx context.Context) (bytes, perObject int64, err error) {
 	capacity := d.budget.capacity()
 	if capacity == math.MaxInt64 {
@@ -378,7 +378,7 @@ type evictionRecord struct {
 	unused time.Duration
 }
 
-// recordEviction notes how long v was unused. It skips orphans, which are evicted even if in use.
+// recordEviction notes how long v was unused, unless v was evicted just for being Orphaned.
 func (d *Disk) recordEviction(v *version) {
 	if v.class != Orphaned {
 		d.lastEviction.Store(&evictionRecord{time.Now(), max(0, time.Since(v.used))})

@@ -25,7 +25,7 @@ func TestWriteErrorMakesTheDiskReadOnlyUntilAProbeSucceeds(t *testing.T) {
 		for _, failing := range []string{"create", "write", "written", "synced", "folders"} {
 			t.Run(fmt.Sprintf("%s %v", failing, errno), func(t *testing.T) {
 				t.Parallel()
-				d := openLimited(t, t.TempDir(), 2<<20) // the limit is less than the free space normally required to become writable again, which must not prevent recovery
+				d := openLimited(t, t.TempDir(), 2<<20) // the disk must recover even though its limit is below the 64 MiB that checkFreeSpace normally requires
 				mustCommit(t, d, name, older)
 				var broken atomic.Bool
 				broken.Store(true)

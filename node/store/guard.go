@@ -72,7 +72,7 @@ func (t *tree) checkPath(key []byte) {
 }
 
 // check panics if a cursor between from and to could reach a page twice or exceed maxDepth. A nil
-// key leaves that end unbounded. It reads only branch pages, about 1% of the range.
+// key leaves that end unbounded. It reads the branch pages, about 1% of the range.
 func (t *tree) check(from, to []byte) {
 	if t.root == 0 {
 		return

@@ -14,7 +14,7 @@ import (
 	"github.com/ringmod/ringmod/internal/sysfile"
 )
 
-// The store's own buckets. keyComplete is set in bucketState while every object has an index entry.
+// The store's own buckets. keyComplete is set in bucketState once a rebuild has finished.
 const (
 	bucketObjects   = "objects"
 	bucketDocuments = "documents"

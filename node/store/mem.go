@@ -238,8 +238,8 @@ type memPending struct {
 	sum  *hasher // used only by the writer
 	data *memData
 
-	// closedErr is nil until Commit or Abort. After that, Open returns it unless data is still the
-	// stored object. It is guarded by mem.mu.
+	// closedErr is nil until Commit or Abort. Open then fails with it, unless the committed object
+	// is still stored. It is guarded by mem.mu.
 	closedErr error
 }
 

@@ -46,8 +46,8 @@ func (d *Disk) Open(ctx context.Context, name string) (*Object, error) {
 	return o, nil
 }
 
-// openSlow locks the name and opens a file that is missing or needs verification. A file with no
-// entry in a complete index is probably missing, so then it waits only briefly for the disk.
+// openSlow locks the name and opens a file that is missing or needs verification. If a complete
+// index has no entry for the file, a miss is likely, so the wait for the disk is brief.
 func (d *Disk) openSlow(ctx context.Context, name, path string) (*Object, error) {
 	_, err := d.record(name)
 	likelyMiss := errors.Is(err, fs.ErrNotExist) && d.complete()

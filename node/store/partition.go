@@ -261,7 +261,7 @@ func (d *Disk) Keys(ctx context.Context, partition int, after Key, limit int) ([
 		c := s.file.span(s.tx, bucketKeys, from, end).Cursor()
 		for at, value := c.Seek(from); at != nil && len(page) < limit && bytes.HasPrefix(at, from[:2]); at, value = c.Next() {
 			k, err := decodeKey(at, value)
-			if err != nil || bytes.Equal(at, from) || s.get(bucketObjects, k.Name) == nil { // older ringmod versions leave the key of a removed object behind
+			if err != nil || bytes.Equal(at, from) || s.get(bucketObjects, k.Name) == nil { // older releases leave the key of a removed object behind
 				continue
 			}
 			k.Used = s.savedUses(versionOf(k.Name)).merge(usedAt(k.Used)).last
@@ -277,8 +277,8 @@ func (d *Disk) Keys(ctx context.Context, partition int, after Key, limit int) ([
 	return page, err
 }
 
-// Backdate moves an object's Stored time back to used, if that is earlier, so that a new replica
-// keeps the time of its last use on another node. It returns fs.ErrNotExist for a missing object.
+// Backdate moves an object's Stored time back to the given time, if that is earlier, so that a new
+// copy inherits the time of last use. It returns fs.ErrNotExist for a missing object.
 func (d *Disk) Backdate(name string, used time.Time) error {
 	release, err := d.names.Lock(context.Background(), name)
 	if err != nil {

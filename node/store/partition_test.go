@@ -125,7 +125,7 @@ func changeIndex(t *testing.T, path string, change func(*bolt.Tx) error) {
 	}
 }
 
-// Older ringmod versions remove an object's index entry without removing its partition key.
+// Older releases of ringmod remove an object's index entry without removing its partition key.
 func TestPartitionKeysOfRemovedObjectsAreNotListed(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

@@ -9,13 +9,14 @@
 //
 //   - An object is either complete or absent, even after a kill or a power failure. It is durable
 //     when Commit returns.
-//   - Reads return the committed bytes or fail. Disk verifies the CRC-32C of every chunk that is
-//     read. Open also verifies the whole file, and caches that result for a day unless the inode,
-//     size or change time changes. Corrupt files are quarantined.
+//   - Reads return the committed bytes or fail. Disk verifies all data that it reads from an
+//     object's file. Open also verifies the whole file, and caches that result for a day unless the
+//     inode, size or change time changes. Corrupt files are quarantined.
 //   - All methods are safe for concurrent use. An open file stays readable when its object is
 //     replaced or removed.
 //   - Disk evicts objects to stay within its limit. A full or failing disk still serves reads and
-//     refuses writes with ErrReadOnly. An unreadable or hung disk fails calls immediately with ErrDead.
+//     refuses writes with ErrReadOnly. Once it is found unreadable or hung, reads fail with
+//     ErrDead.
 //
 // The store does not fetch, retry or consult a checksum database. Callers verify content before
 // they commit it; DiskConfig.Inspect verifies files whose index entry was lost.

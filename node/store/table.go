@@ -15,7 +15,7 @@ import (
 // Tables returns key-value tables, stored in the index, in which other packages can keep records.
 func (d *Disk) Tables() table.DB { return tables{disk: d} }
 
-// tables implements table.DB with one index bucket per table. Its methods take no callbacks,
+// tables implements table.DB with one index bucket per table. That interface has no callbacks,
 // because a caller's panic inside a transaction would be mistaken for index corruption.
 type tables struct {
 	disk           *Disk

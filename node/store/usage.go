@@ -15,7 +15,7 @@ type Usage struct {
 	Bytes       int64 // total size of indexed objects
 	Free        int64 // free bytes on the file system; 0 if unknown
 	Quarantined int64 // number of quarantined files
-	Limit       int64 // current limit in bytes; 0 if unlimited or unknown
+	Limit       int64 // current limit in bytes; 0 if no limit is set or the disk is dead
 	Configured  int64 // limit in bytes if no other files used the file system; 0 if unlimited or unknown
 	Taken       int64 // bytes that count against Limit, including the index and reservations
 	Reserved    int64 // bytes reserved for writes in progress
@@ -29,7 +29,7 @@ type Usage struct {
 	Problem     string        // what is wrong with the disk
 	Fix         string        // what the operator should do
 
-	EvictedUnarchived     int64     // objects that were evicted before they were archived
+	EvictedUnarchived     int64     // objects of versions evicted before they were archived, not counting the Orphaned class
 	LastEvictedUnarchived time.Time // time of the last such eviction; zero if there was none
 }
 

@@ -24,7 +24,7 @@ func wantUsage(t *testing.T, d *Disk, what string, want Usage) {
 	}
 }
 
-// The test also deletes the saved total, to simulate an index written by an older ringmod version.
+// The test also deletes the saved total, to simulate an index written by an older release.
 func TestUsageTotalsSurviveARestart(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

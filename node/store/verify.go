@@ -113,14 +113,14 @@ func (b *buffers) check(ctx context.Context, f *os.File, r *record, visit func(c
 	})
 }
 
-// identity is the file metadata that changes whenever the file is modified or replaced.
+// identity is the file metadata used to detect that a file was modified or replaced.
 type identity struct {
 	inode   uint64
 	size    int64
-	changed time.Time // the file's ctime
+	changed time.Time // the file's ctime on Linux and macOS; elsewhere, its modification time
 }
 
-// ctimeGranularity is an upper bound on the resolution of file timestamps. A file verified within
+// ctimeGranularity is the assumed maximum resolution of file timestamps. A file verified within
 // this time of its last change could change again without getting a new ctime.
 const ctimeGranularity = 25 * time.Millisecond
 

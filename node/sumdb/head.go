@@ -40,7 +40,7 @@ func (d *DB) Latest(ctx context.Context) ([]byte, error) {
 	return newest.msg, nil
 }
 
-// Size returns the size of the latest tree. Unlike Latest, it fails if the database is unreachable.
+// Size returns the size of the newest tree. Unlike Latest, it fails whenever the refresh fails.
 func (d *DB) Size(ctx context.Context) (int64, error) {
 	if err := d.refresh(ctx, latestMaxAge); err != nil {
 		return 0, err
@@ -120,7 +120,7 @@ func (d *DB) open(msg []byte) (*head, error) {
 	return h, nil
 }
 
-// current returns the newest head, or an empty tree if none is known. It reads Config.Heads once.
+// current returns the newest head, loaded from Config.Heads on first use, or an empty tree.
 func (d *DB) current(ctx context.Context) (*head, error) {
 	if h := d.head.Load(); h != nil {
 		return h, nil

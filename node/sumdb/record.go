@@ -32,8 +32,8 @@ type record struct {
 // returned anyway.
 //
 // A missing record is first requested from Config.Members, whose response is verified like the
-// database's. "Not found" and rate limit errors are returned. After any other failure, Lookup tries
-// the database, and then Config.Members again if the database is unreachable.
+// database's. "Not found" and Busy errors are final. After any other failure, Lookup tries the
+// database, and then Config.Members again if the database is unreachable.
 func (d *DB) Lookup(ctx context.Context, m module.Version) ([]byte, error) {
 	return d.lookupBy(ctx, m, d.cfg.Members)
 }
@@ -75,7 +75,7 @@ func (d *DB) lookupBy(ctx context.Context, m module.Version, members Remote) ([]
 		}
 		d.log.DebugContext(ctx, "checksum lookup failed on all peers", "key", d.file(rest), "err", err)
 		data, err = d.LookupDirect(ctx, m)
-		if cache.IsUnreachable(err) { // retry the members: this failure moves this node to the end of the coordinator order, so another one is tried first
+		if cache.IsUnreachable(err) { // this node's route has just failed, so a retry may go to a member that can reach the database
 			if data, err := d.lookup(route.WithLookup(ctx, t), members, m, rest); isFinal(err) {
 				return data, err
 			}

@@ -35,8 +35,8 @@ func TestStoredLookupsCanBeVerifiedOfflineInAnyOrder(t *testing.T) {
 	}
 }
 
-// warm looks up modules while the database grows by hundreds of records at a time, and returns
-// their indexes. Some responses are delayed, so that they carry an outdated head.
+// warm looks up modules and returns their indexes. Between lookups, the database grows by up to 400
+// records. Some responses are delayed, so that they carry an outdated head.
 func (r *rig) warm(rnd *rand.Rand, size int) (known []int) {
 	r.db.grow(r.t, 0, size)
 	late := make(map[string][]byte)

@@ -2,10 +2,10 @@
 // (https://go.dev/design/25530-sumdb).
 //
 // Fills use it to get the hashes that the database recorded for a module version. Clients receive
-// the database's responses byte for byte, and their go command verifies them again. Nothing from
-// the network is stored or served until it is verified: a tree head by its signature and its
-// consistency with the previous head, a record or hash tile by its inclusion in the tree, and a
-// data tile record by record.
+// the database's responses byte for byte, and their go command verifies them again. Except in
+// DB.Relay, nothing from the network is stored or served until it is verified: a tree head by its
+// signature and its consistency with the previous head, a record or hash tile by its inclusion in
+// the tree, and a data tile record by record.
 //
 // The tree head only advances. When it does, each partial tile of the old tree is refetched at its
 // new width. As a result, lookups that succeeded once can be replayed to a go command in any order,
@@ -13,11 +13,11 @@
 //
 // Stored data is still served when the network is down. Corrupt stored data is treated as missing.
 // An inconsistent response (a fork, a bad signature, or a record that is not in the tree) is logged
-// and returned as cache.Mismatch. An outdated tree head is ignored without an error. Neither
-// changes the stored state, and DB.State reports both.
+// and returned as cache.Mismatch. An outdated tree head is ignored without an error. Neither is
+// stored, and DB.State reports both.
 //
-// Unlike golang.org/x/mod/sumdb.Client, a DB does not cache errors, preserves their identity and
-// supports cancellation. The caller must avoid looking up private modules.
+// Unlike golang.org/x/mod/sumdb.Client, a DB does not cache failed lookups, preserves the identity
+// of errors and supports cancellation. The caller must avoid looking up private modules.
 package sumdb
 
 import (
@@ -87,8 +87,8 @@ type Config struct {
 	Members Remote  // optional; other cluster members, which DB.Lookup tries before Remote
 	Storage Storage // required
 	Heads   Heads   // required
-	// Refused, if set, is called for each rejected response with the reason: Forked, Altered or
-	// Older. It must not block.
+	// Refused, if set, is called with the reason (Forked, Altered or Older) when a response fails
+	// verification or has an outdated head. It must not block.
 	Refused func(why string)
 	// Advanced, if set, is called with the size of each new verified tree head. It must not block.
 	Advanced func(size int64)
@@ -100,8 +100,8 @@ type Config struct {
 }
 
 // DB is a client of one checksum database. It is safe for concurrent use. Returned slices are
-// shared and must not be modified. Concurrent calls for the same name share one operation, which
-// continues even if the first caller is canceled.
+// shared and must not be modified. Except in Relay, identical concurrent calls share one operation,
+// which continues even if the first caller is canceled.
 type DB struct {
 	cfg       Config
 	name      string
@@ -110,7 +110,7 @@ type DB struct {
 
 	flights     singleflight.Group
 	inFlight    atomic.Int64                   // number of operations running in sharedLimited, which rejects those beyond maxWork
-	tiles       *lru.Cache[tilePos, []byte]    // verified or stored hash tiles, at their greatest known width
+	tiles       *lru.Cache[tilePos, []byte]    // verified or stored hash tiles, one width per position
 	pending     *lru.Cache[tlog.Tile, []byte]  // fetched hash tiles whose proof is in progress
 	verified    *lru.Cache[string, struct{}]   // records verified against the head
 	edges       *lru.Cache[int64, struct{}]    // tree sizes whose partial tiles keepEdge has stored

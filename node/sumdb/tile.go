@@ -41,8 +41,8 @@ func (p tilePos) width(size int64) int {
 // it. Otherwise the tile is fetched, verified and stored.
 //
 // If the tile extends beyond the newest head, the caller may have a newer head from another node,
-// so Tile refreshes the head, and does so again a second later. If that does not help, the error
-// reason is Broken for a tile at the edge of the tree and NotFound for one far beyond it.
+// so Tile refreshes the head up to twice, a second apart. If that does not help, the error reason
+// is Broken for a tile at the edge of the tree and NotFound for one far beyond it.
 func (d *DB) Tile(ctx context.Context, t target.Target) ([]byte, error) {
 	tile, err := tlog.ParseTilePath(t.Rest)
 	if err != nil || t.Kind != target.SumdbTile || t.DB != d.name {
@@ -130,8 +130,8 @@ func (d *DB) stored(ctx context.Context, tile tlog.Tile) []byte {
 	return nil
 }
 
-// widths returns the widths, in the order to try them, at which tile may be stored. Partial tiles
-// are always stored at their width in the newest tree, so no others are needed.
+// widths returns the widths at which to look for tile in storage, in order. A stored partial tile
+// is refetched at its new width whenever the head advances, so no others are needed.
 func (d *DB) widths(ctx context.Context, tile tlog.Tile) []int {
 	widths := []int{tile.W}
 	if newest, err := d.current(ctx); err == nil {

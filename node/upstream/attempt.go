@@ -109,8 +109,8 @@ type failure struct {
 }
 
 // send requests r with the extra header fields, retrying transient failures. The response has
-// status 200, or 206 or 304 for a range or conditional request. Errors are *cache.Error values,
-// except those from reading the body, which also fails if the transfer stalls.
+// status 200, or 206 or 304 for a range or conditional request. Errors are *cache.Error values.
+// Reading the body fails if the transfer stalls, and its errors are of other types.
 func (c *Client) send(ctx context.Context, r request, header http.Header) (*http.Response, error) {
 	h := r.src.host
 	deadline := time.Now()

@@ -22,9 +22,9 @@ import (
 // Fetch requests the module file t from the entries of the GOPROXY list, in order. v holds the
 // validators of an earlier response for t, or is zero.
 //
-// If every entry that was tried returns 404 or 410, the error's reason is NotFound, or Gone if any
+// If every entry that was tried reports t as absent, the error's reason is NotFound, or Gone if any
 // returned 410. NotCached means that "off" was reached before any request was sent, or that a
-// prefetch (gate.WithPrefetch) reached "direct", which is not used for prefetching.
+// prefetch (gate.WithPrefetch) or a route probe reached "direct", which neither may use.
 func (c *Client) Fetch(ctx context.Context, t target.Target, v Validators) (*Response, error) {
 	if t.Kind.Sumdb() || t.Path == "" {
 		return nil, &cache.Error{Reason: cache.Malformed, Text: "not a module file: " + t.String()}
@@ -143,7 +143,7 @@ func isNotFoundStatus(err *cache.Error) bool {
 	return err.Reason.Absent() || errors.Is(err, errFalseNotFound)
 }
 
-// fetchEntry fetches t from e. It rejects implausible content, except from a checksum database.
+// fetchEntry fetches t from e. Unless e is a sumdbEntry, it rejects implausible content.
 func (c *Client) fetchEntry(ctx context.Context, e entry, t target.Target, v Validators) (*Response, *cache.Error) {
 	var resp *Response
 	var err *cache.Error
@@ -273,7 +273,7 @@ func noDirectError(best *cache.Error, t target.Target) *cache.Error {
 }
 
 func asError(err error) *cache.Error {
-	if e, ok := err.(*cache.Error); ok { //nolint:errorlint // this package never wraps a *cache.Error
+	if e, ok := err.(*cache.Error); ok { //nolint:errorlint // only the outermost error is of interest
 		return e
 	}
 	return &cache.Error{Reason: cache.Internal, Err: err}
@@ -281,8 +281,8 @@ func asError(err error) *cache.Error {
 
 type bundleKey struct{}
 
-// WithBundle returns a context in which a Client reads from b, an archive of modules being
-// imported, instead of the GOPROXY list and the checksum databases, even if the list is "off".
+// WithBundle returns a context in which Fetch and FetchSumdb read from b, a bundle that is being
+// imported, even if the GOPROXY list is "off". See ErrNotBrought for the one fallback.
 func WithBundle(ctx context.Context, b Source) context.Context {
 	return context.WithValue(ctx, bundleKey{}, b)
 }

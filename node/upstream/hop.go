@@ -34,7 +34,7 @@ type hop struct {
 	proxy     *polite.Host // the forward proxy, or nil
 	proxyURL  *url.URL
 	proxyEnv  string       // environment variable that configured the proxy, if any
-	cleartext bool         // plain HTTP, so a response may come from the proxy itself
+	cleartext bool         // plain HTTP through a forward proxy, so a response may come from that proxy itself
 	addr      atomic.Value // string; the remote address, once connected
 }
 

@@ -41,7 +41,7 @@ func (e entry) isPublic() bool {
 	return e.kind == proxyEntry && strings.HasSuffix(strings.ToLower(strings.TrimSuffix(e.base.Hostname(), ".")), ".golang.org")
 }
 
-// parseList parses a GOPROXY list as cmd/go does (modfetch/proxy.go), but allows an empty one.
+// parseList parses a GOPROXY list, which may be empty. Compare cmd/go's modfetch/proxy.go.
 func parseList(list string) ([]entry, error) {
 	items := goenv.Split(list)
 	if len(items) == 0 && list != "" {

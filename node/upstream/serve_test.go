@@ -60,7 +60,7 @@ func inMemory(t *testing.T) (*upstreamtest.Server, dialFunc) {
 }
 
 // withUpstream runs test against a fake upstream that applies fault to paths containing match.
-// Faults that need a timeout to expire run in virtual time; the others use real sockets.
+// Faults that delay or stall a response run in virtual time; the others use real sockets.
 func withUpstream(t *testing.T, match string, fault upstreamtest.Fault, test func(*testing.T, *upstreamtest.Server, dialFunc)) {
 	t.Helper()
 	if fault.DelayHeader == 0 && fault.StallAfter == 0 {

@@ -29,9 +29,9 @@ func (c *Client) databaseEntry(base *url.URL) entry {
 
 // FetchSumdb fetches the checksum database file t. As in the go command (go/modfetch/sumdb.go,
 // initBase), it uses the first GOPROXY entry that returns 200 for "supported". If all return 404 or
-// 410, it uses the database's own base URL, direct, or https://<t.DB> if that is nil. This choice
-// is cached for 10 minutes. Any other error for "supported" is returned, or skips the entry if it
-// is followed by "|"; in both cases the choice is not cached.
+// 410, it contacts the database at the URL in the direct parameter (default https://<t.DB>). This
+// choice is cached for 10 minutes. Any other error for "supported" is returned, or skips an entry
+// that is followed by "|"; in both cases the choice is not cached.
 //
 // For SumdbSupported, FetchSumdb only chooses the source, and the response is empty.
 func (c *Client) FetchSumdb(ctx context.Context, t target.Target, direct *url.URL) (*Response, error) {
@@ -101,7 +101,7 @@ func (c *Client) routeTo(ctx context.Context, db string, direct *url.URL) (route
 	return route, routeErr
 }
 
-// findRoute returns the first entry supporting db, or else direct. It is cacheable if none failed.
+// findRoute chooses the source of db's files. cacheable is false if any entry failed.
 func (c *Client) findRoute(ctx context.Context, db string, direct *url.URL) (route entry, cacheable bool, routeErr *cache.Error) {
 	supported, err := target.ForSumdb(db, "supported")
 	if err != nil {

@@ -17,8 +17,8 @@
 //     have their own errors and backoff.
 //   - Requests wait for permission from package polite. Connection errors, 408, 429, 502, 503 and
 //     504 are retried within Timeouts.Retry, and an interrupted body is resumed.
-//   - Private module paths are never sent to a checksum database, or to an HTTP or HTTPS entry
-//     unless Config.Unproxied allows it.
+//   - Private module paths are never sent to a checksum database. They are sent to an HTTP or HTTPS
+//     entry of Config.List only if Config.Unproxied allows it.
 //
 // The package never writes to disk or buffers a zip in memory. It sends no requests if the list is
 // empty or "off". HTTP_PROXY, HTTPS_PROXY and NO_PROXY apply as they do for the go command.
@@ -217,7 +217,7 @@ type Response struct {
 	// resumes automatically or fails with a *cache.Error, never with an early io.EOF.
 	Body   io.ReadCloser
 	Size   int64  // in bytes; -1 if unknown
-	Source string // the host that responded, or the file:// URL of the directory
+	Source string // name of the source, such as a proxy's host or a directory's file:// URL
 	Validators
 	// NotModified reports that the request's validators still match. Body is then empty.
 	NotModified bool

@@ -28,8 +28,8 @@ func (v *fakeVCS) Fetch(_ context.Context, t target.Target) (*upstream.Response,
 	return &upstream.Response{Body: io.NopCloser(strings.NewReader("vcs")), Size: 3, Source: "direct"}, nil
 }
 
-// The choice of which error to report treats version control like any other GOPROXY entry, except
-// that ErrNoHost does not override a proxy's 404.
+// An error from version control is ranked like that of any other GOPROXY entry, except that
+// ErrNoHost does not override a proxy's 404.
 func TestVersionControlIsTriedOnlyWhenTheGoCommandWouldTryIt(t *testing.T) {
 	t.Parallel()
 	const tried = true

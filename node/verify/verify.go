@@ -1,12 +1,12 @@
 // Package verify validates go.mod files, .info files, version lists and module zips before they are
 // stored or served.
 //
-// Anything that passes is acceptable to the go command for the requested target. The package
-// computes h1: hashes without using the network; package sumdb decides whether they are correct.
+// The checks are based on those that the go command applies to downloads. The package computes h1:
+// hashes without using the network; package sumdb decides whether they are correct.
 //
 // All input is untrusted. No check panics, relies on a declared size, or uses memory in proportion
-// to the uncompressed size, and decompression stops at the declared size. Declared sizes may total
-// at most 500 MiB, and the central directory is limited to 32 MiB.
+// to the uncompressed size. An entry may not exceed its declared size, declared sizes may total at
+// most 500 MiB, and the central directory is limited to 32 MiB.
 //
 // Invalid content yields a *cache.Error with reason Broken. Local I/O errors have reason Internal.
 package verify

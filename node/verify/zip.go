@@ -74,12 +74,12 @@ func New(workers int) *Verifier {
 // golang.org/x/mod/zip, and verifies the size and CRC of every entry. It returns the same h1: hash
 // as golang.org/x/mod/sumdb/dirhash.HashZip.
 //
-// If f has Name and Stat methods, like *os.File, and its name still refers to it, the file is
-// checked in place. Otherwise it is first copied to a temporary file, because x/mod/zip checks only
-// named files.
+// If f has Name and Stat methods, like *os.File, is exactly size bytes long and still has that
+// name, it is checked in place. Otherwise it is first copied to a temporary file, because x/mod/zip
+// checks only named files.
 //
 // The error is ctx.Err() or a *cache.Error with reason Broken (the zip is invalid), Malformed (m is
-// not a valid module version) or Internal (f cannot be read).
+// not a valid module version) or Internal (f cannot be read or copied).
 func (v *Verifier) Zip(ctx context.Context, m module.Version, f io.ReaderAt, size int64) (h1 string, err error) {
 	d := v.Follow(ctx, f)
 	defer d.Close()

@@ -58,8 +58,8 @@ func writeFile(t testing.TB, data []byte) *os.File {
 	return f
 }
 
-// manyFiles returns a zip with n generated files, ranging from empty to several buffers long. It
-// includes directory entries, and its names are not sorted.
+// manyFiles returns a zip with n generated files of up to about 70 kB. It includes directory
+// entries, and its names are not sorted.
 func manyFiles(t testing.TB, n int) []byte {
 	t.Helper()
 	rnd := rand.New(rand.NewPCG(1, 2))
@@ -184,7 +184,7 @@ func TestCanceledZipVerificationFailsWithoutLeakingAWorkerSlot(t *testing.T) {
 	cancel()
 	data := manyFiles(t, 10)
 	v := verify.New(1)
-	for range 3 { // a leaked slot would block the next call
+	for range 3 { // a leaked slot would block the call after this loop
 		_, err := v.Zip(ctx, testModule, writeFile(t, data), int64(len(data)))
 		if !errors.Is(err, context.Canceled) {
 			t.Errorf("Zip = %v, want %v", err, context.Canceled)

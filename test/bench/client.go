@@ -130,7 +130,7 @@ func (c *conn) recv(limit int) (n int, err error) {
 	return max(n, 0), err
 }
 
-// stream downloads the paths of seq on clients connections for at most d, and returns the
+// stream downloads the paths of seq for at most d, with one connection per client, and returns the
 // throughput in bytes per second.
 func stream(ctx context.Context, addr string, seq *pathSeq, clients int, d time.Duration) (float64, error) {
 	return streamLimited(ctx, addr, seq, clients, math.MaxInt64, d)
@@ -165,14 +165,14 @@ func streamLimited(ctx context.Context, addr string, seq *pathSeq, clients int, 
 	return float64(total.Load()) / time.Since(start).Seconds(), err
 }
 
-// requestAll requests each path once, using clients connections.
+// requestAll requests each path once, with one connection per client.
 func requestAll(ctx context.Context, addr string, paths []string, clients int) error {
 	_, err := newClient(addr).requestAll(ctx, newSinglePass(paths...), clients)
 	return err
 }
 
-// requestAll requests the remaining paths of seq on conns connections, and returns the latency of
-// each in seconds.
+// requestAll requests the remaining paths of seq on the given number of connections, and returns
+// the latency of each request in seconds.
 func (c *client) requestAll(ctx context.Context, seq *pathSeq, conns int) ([]float64, error) {
 	times := make([][]float64, conns)
 	err := runConcurrently(ctx, conns, func(ctx context.Context, i int) error {
@@ -205,8 +205,8 @@ type stampedeResult struct {
 	firstByte []float64     // each client's time to first byte, in seconds
 }
 
-// stampede requests path concurrently on clients new connections. It fails if a response has fewer
-// than size bytes.
+// stampede has all clients request path concurrently, each on a new connection. It fails if a
+// response has fewer than size bytes.
 func stampede(ctx context.Context, addr, path string, clients int, size int64) (stampedeResult, error) {
 	h := stampedeResult{firstByte: make([]float64, clients)}
 	c, start := newClient(addr), time.Now()

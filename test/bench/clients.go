@@ -55,7 +55,7 @@ func (pb *projectBench) downloadPlans(ctx context.Context, n int) (plans []downl
 	return plans, nil
 }
 
-// randomGoMod returns a go.mod that requires 10 to 79 random modules from all.
+// randomGoMod returns a go.mod that requires between 10 and 79 of the given modules, at random.
 func randomGoMod(random *rand.Rand, all []module.Version) []byte {
 	text := []byte("module bench.example/client\n\ngo 1.26\n\n")
 	for _, i := range random.Perm(len(all))[:min(len(all), 10+random.IntN(70))] {

@@ -46,9 +46,9 @@ func (cb *clusterBench) stop() {
 	}
 }
 
-// clusterRow measures a gateway and a node as separate processes. To force traffic over gRPC, it
-// uses zips that a new gateway has never seen and more .info files than fit in its memory. The
-// gateway's count of requests to the node confirms that this worked.
+// clusterRow measures a gateway and a node as separate processes. The measurements of gRPC traffic
+// use zips that a new gateway has never seen and more .info files than fit in its memory. The
+// gateway's count of requests to the node confirms that they reached the node.
 func clusterRow(ctx context.Context, b *bench) (done []comparison, err error) {
 	cb, err := b.startClusterBench(ctx)
 	defer cb.stop()

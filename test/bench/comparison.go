@@ -62,10 +62,10 @@ type runPolicy struct {
 	until    time.Time // after this time, no extra pairs are started to replace noisy ones
 }
 
-// repeatBudget is how long after the benchmark starts runs disturbed by other load are repeated.
+// repeatBudget is the time, from the start of the benchmark, in which noisy runs are repeated.
 const repeatBudget = 4 * time.Minute
 
-// policy returns a policy that aims for runs undisturbed pairs, in at most twice as many attempts.
+// policy aims for the given number of undisturbed pairs, in at most twice as many attempts.
 func (b *bench) policy(runs int) runPolicy {
 	return runPolicy{runs: runs, attempts: 2 * runs, until: b.start.Add(repeatBudget)}
 }

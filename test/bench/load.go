@@ -64,7 +64,7 @@ request = function()
 end
 `
 
-// script returns the arguments that make wrk request the paths of seq, or nil if there is only one.
+// script returns the arguments that make wrk request the paths of seq, or nil for a single path.
 func (b *bench) script(seq *pathSeq) ([]string, error) {
 	if len(seq.paths) == 1 {
 		return nil, nil

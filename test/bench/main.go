@@ -1,8 +1,8 @@
 // Command bench compares the performance of ringmod with nginx on this machine.
 //
-// The comparison tolerates a noisy machine. Both servers serve the same files on loopback, their
-// runs alternate, and each speed goal is checked against the median ratio of adjacent runs, never
-// against an absolute figure. Measurements are grouped into rows. The default rows are:
+// Measurements are grouped into rows. The default rows tolerate a noisy machine: the runs of the
+// two sides alternate, and each speed goal is checked against the median ratio of adjacent runs,
+// never against an absolute figure. The default rows are:
 //
 //	warm      .info, .mod and @v/list, requests/s       at least 0.70 of nginx
 //	zip       a 69 MB zip, GB/s, 1 and 8 clients        at least 0.90 of nginx
@@ -28,9 +28,9 @@
 //	clients    50 clients with different go.mod files         no slower than readahead off
 //	regions    a cold download with a second region           see twoRegions in regions.go
 //
-// All but goproxy use a local upstream that adds latency to each request and sends 25 MB/s. It
-// serves a copy of the responses of the proxy in `go env GOPROXY`, stored on demand in the -mirror
-// directory, so the first run takes longer.
+// All but goproxy use a local upstream that delays each response and by default sends it at 25
+// MB/s. It serves a copy of the responses of the proxy in `go env GOPROXY`, stored on demand in the
+// -mirror directory, so the first run takes longer.
 //
 // The projects row runs with the checksum database on. It measures each scenario separately, under
 // the name PROJECT/SETUP/SERVER/COMMAND, such as prom/cold/cluster/go-download. -only selects
@@ -39,9 +39,9 @@
 // file. The regions row works in the same way, with names such as restic/regions/slow. It needs
 // root, for network namespaces.
 //
-// Each measurement shows min/median/max for both sides, the server's CPU seconds and peak memory
-// (summed over its processes), and the share of the machine used by other work. A pair of runs is
-// repeated a few times if that share exceeds 12%. If it still does, disregard the row.
+// The output shows min/median/max for both sides and the share of the machine used by other work.
+// Most rows add the server's CPU seconds and peak memory (summed over its processes). A pair of
+// runs is repeated a few times if other work exceeds 12%. If it still does, disregard the row.
 //
 // The exit status is 1 if a row could not be measured or, with -check, if a goal was missed. The
 // command requires Linux (/proc) and nginx, and uses wrk if available. As root on Debian, it

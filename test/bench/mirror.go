@@ -12,9 +12,9 @@ import (
 	"strings"
 )
 
-// mirror records the responses of a module proxy in a directory, including those of its checksum
-// database. Each path is fetched once, so later runs see the same versions and signed tree heads and
-// need no network. Several processes can share the directory.
+// mirror records a module proxy's 200 and 404 responses in a directory, including those of its
+// checksum database. Later runs thus see the same versions and signed tree heads, and need no
+// network. Several processes can share the directory.
 type mirror struct {
 	dir   string
 	proxy proxy

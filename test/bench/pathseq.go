@@ -12,7 +12,7 @@ type pathSeq struct {
 }
 
 // newCycle returns a sequence that repeats paths forever. Its position carries over between runs,
-// so a cache too small for all paths has always evicted the next one.
+// so a path is requested again only after all the others.
 func newCycle(paths ...string) *pathSeq { return &pathSeq{paths: paths} }
 
 // newSinglePass returns a sequence that yields each path once.

@@ -28,7 +28,7 @@ func (cb *clusterBench) profiled(ctx context.Context, s side, f func() error) fu
 	}
 }
 
-// coldProfileTime is how long a cold download is profiled. The download itself takes longer.
+// coldProfileTime is the length of a profile, chosen to be shorter than a cold download.
 const coldProfileTime = 8 * time.Second
 
 // startColdProfile starts a CPU profile if -profile is set and servers is a single ringmod. The

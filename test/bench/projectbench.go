@@ -117,7 +117,7 @@ func mainModule(ctx context.Context, m *mirror, w workload) (project, error) {
 	return p, err
 }
 
-// The servers that launch can start.
+// The servers that launch can start, in addition to goproxySide.
 var (
 	directSide  = side{name: "direct"} // no server; clients use the upstream
 	nginxSide   = side{name: "nginx"}  // with proxy_cache

@@ -156,7 +156,7 @@ func TestFleetUsageIncludesAllProcesses(t *testing.T) {
 			t.Fatal(err)
 		}
 		f = append(f, p)
-		// Its memory use grows until it has loaded its libraries and sleeps.
+		// A process's memory use grows until it has loaded its libraries and sleeps.
 		if err := p.await(t.Context(), func() bool {
 			stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", p.pid()))
 			return strings.Contains(string(stat), ") S ")

@@ -184,7 +184,7 @@ func (pb *projectBench) runOnce(ctx context.Context, s scenario) (result, error)
 	}, err
 }
 
-// warmUp loads the project's files into the server at addr. The upstream responds immediately meanwhile.
+// warmUp loads the project's files into the server at addr, with the upstream's delay suspended.
 func (pb *projectBench) warmUp(ctx context.Context, addr string) error {
 	pb.upstream.instant.Store(true)
 	defer pb.upstream.instant.Store(false)

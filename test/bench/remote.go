@@ -80,7 +80,7 @@ func (u *remote) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func (u *remote) open(r *http.Request) (io.ReadSeekCloser, int, error) {
-	if strings.HasPrefix(r.URL.Path, "/bench.example/") || strings.HasPrefix(r.URL.Path, "/"+egress.PublicProbe+"/") { // no other proxy has these
+	if strings.HasPrefix(r.URL.Path, "/bench.example/") || strings.HasPrefix(r.URL.Path, "/"+egress.PublicProbe+"/") { // never look these up in the mirror
 		if f, err := os.OpenInRoot(u.generatedDir, strings.TrimPrefix(r.URL.Path, "/")); err == nil {
 			return f, http.StatusOK, nil
 		}

@@ -80,7 +80,7 @@ func (b *bench) warm(ctx context.Context, start baselineFunc, goal float64) ([]c
 	u := newFakeUpstream(0)
 	defer u.Close()
 	const path, base = "bench.example/hot", "/bench.example/hot/@v/"
-	for i := range 240 { // yields a list of 1.9 KB, a typical size
+	for i := range 240 { // yields a list of 2 KB, a typical size
 		if err := u.add(module.Version{Path: path, Version: fmt.Sprintf("v1.%d.0", i)}, 1000); err != nil {
 			return nil, err
 		}

@@ -19,8 +19,8 @@ import (
 // commandTimeout is how long an admin command may take once all other faults are healed.
 const commandTimeout = 15 * time.Minute
 
-// retryCommand runs an admin command against the running nodes in turn, skipping the one named
-// node, until it succeeds with wantOutput in its output or ctx ends.
+// retryCommand runs an admin command against the running nodes in turn, except the given node,
+// until it succeeds with wantOutput in its output or ctx ends.
 func (c *chaos) retryCommand(ctx context.Context, node, wantOutput string, args ...string) error {
 	lastFailure := ""
 	for ctx.Err() == nil {
@@ -42,9 +42,8 @@ func (c *chaos) retryCommand(ctx context.Context, node, wantOutput string, args 
 	return fmt.Errorf("ringmod %s: %w; %s", strings.Join(args, " "), ctx.Err(), lastFailure)
 }
 
-// startCommand runs an admin command in the background and records it in c.broken under the key
-// what. Healing that entry heals all disruptive faults, waits for the command to succeed, and then
-// calls after.
+// startCommand runs an admin command in the background and registers it in c.broken. Healing that
+// entry heals all disruptive faults, waits for the command to succeed, and then runs the callback.
 func (c *chaos) startCommand(what, node, wantOutput string, after func(), args ...string) {
 	ctx, cancel := context.WithCancel(c.t.Context())
 	c.t.Cleanup(cancel)
@@ -185,8 +184,8 @@ func (c *chaos) upgrade() {
 	}
 }
 
-// purge purges purgedVersion of the next module in c.purges.paths. Two times out of three, it
-// registers a benign fault whose healing lifts the purge.
+// purge purges purgedVersion of the next module in c.purges.paths, if any is left. Two times out of
+// three, it registers a benign fault whose healing lifts the purge.
 func (c *chaos) purge() {
 	if len(c.purges.commands) == len(c.purges.paths) {
 		return
@@ -199,8 +198,8 @@ func (c *chaos) purge() {
 	c.broken["purge of "+path] = activeFault{benign: true, heal: func() { c.sendPurge(path, c.choose(plainDisk), true) }}
 }
 
-// sendPurge purges a version or lifts its purge. It tries node first, and then the other healthy
-// nodes until one accepts the command.
+// sendPurge purges a version or lifts its purge. It tries the given node first, and then the other
+// healthy nodes until one accepts the command.
 func (c *chaos) sendPurge(path, node string, lift bool) {
 	args, text := []string{"purge", path + "@" + purgedVersion, "--timeout", "30s", "--reason", purgeReason}, ""
 	if lift {
@@ -265,7 +264,7 @@ func (c *chaos) holders() map[string]map[string][]string {
 	return all
 }
 
-// checkDiskContents checks that the files on the nodes' disks match upstream's.
+// checkDiskContents checks that the nodes' copies of the test's public modules match upstream's.
 func (c *chaos) checkDiskContents() {
 	sums := maps.Clone(c.cached)
 	maps.Copy(sums, c.workload.fresh)
@@ -282,7 +281,7 @@ func (c *chaos) checkDiskContents() {
 }
 
 // checkPurged checks that no node has the purged files, and that upstream received no request for
-// them. The first skip entries of upstream's request log are ignored.
+// them. The skip argument is the number of earlier upstream requests to ignore.
 func (c *chaos) checkPurged(names []string, skip int) {
 	for _, node := range c.nodes {
 		c.eachObject(node, func(_, name string) {

@@ -36,7 +36,7 @@ type chaosArchive struct {
 	*archivetest.Server
 
 	endpoints []string       // URL of the bucket at each site
-	modules   int            // number of modules published or imported so far
+	modules   int            // number of modules that newModule has returned
 	uploads   sync.WaitGroup // uploads in progress
 
 	mu    sync.Mutex // guards acked

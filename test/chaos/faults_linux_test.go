@@ -232,8 +232,7 @@ func (c *chaos) breakLinks() {
 	}}
 }
 
-// healthyNodes returns the node with the name first, followed by all other nodes without an active
-// fault.
+// healthyNodes returns the given node, followed by all other nodes without an active fault.
 func (c *chaos) healthyNodes(first string) []*harness.Process {
 	all := []*harness.Process{c.cluster.Member(first)}
 	for _, name := range slices.Sorted(maps.Keys(c.nodeHosts)) {

@@ -39,8 +39,8 @@ type purgeCommand struct {
 	complete     bool      // all running nodes confirmed it
 }
 
-// period is an interval during which commands may not reach every member. Its to field is zero
-// until it ends.
+// period is an interval during which commands may not reach every member. While it lasts, its end
+// time is zero.
 type period struct{ from, to time.Time }
 
 // observation records whether a gateway's response showed a version as purged.
@@ -197,8 +197,8 @@ func (h *purgeHistory) isGone(gateway *harness.Process, path, what string) (bool
 	return false, fmt.Errorf("%s: %s with %.200q", gateway.Name, resp.Status, text)
 }
 
-// check verifies that no request failed, that purged versions were not served, and that no other
-// version was reported as purged.
+// check verifies that no request failed, and that each response showed its version as present or
+// purged only when that was allowed.
 func (h *purgeHistory) check() (violations []string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -236,7 +236,8 @@ func (h *purgeHistory) allowed(obs observation) (present, gone bool) {
 
 // propagated reports whether every member must have received cmd before obs began. That takes
 // gatewayDelay if all nodes confirmed cmd and no outage or start of an isolated node interfered.
-// Otherwise it takes propagationDelay, during which there must be no outage.
+// Otherwise it takes propagationDelay, and there must be no outage during obs or that long before
+// it.
 func (h *purgeHistory) propagated(cmd purgeCommand, obs observation) bool {
 	switch {
 	case cmd.ended.IsZero() || obs.start.Before(cmd.ended.Add(gatewayDelay)):
@@ -253,7 +254,7 @@ func (h *purgeHistory) outageDuring(from, to time.Time) bool {
 }
 
 // settle waits until all gateways reflect the last command for each module, and returns the files
-// that remain purged.
+// that remain purged. It skips a module if the outcome of that command is unknown.
 func (h *purgeHistory) settle(t *testing.T, gateways []*harness.Process) (gone []string) {
 	t.Helper()
 	for path, commands := range h.commands {

@@ -61,8 +61,8 @@ func (c *chaos) restoreUpstream() {
 	}
 }
 
-// keepFetcher ensures that upstream stays reachable if the node named except is disabled. It ends
-// the upstream fault unless another healthy node is outside the affected region.
+// keepFetcher ensures that upstream stays reachable if the given node is disabled. It ends the
+// upstream fault unless another healthy node is outside the affected region.
 func (c *chaos) keepFetcher(except string) {
 	if !slices.ContainsFunc(c.nodes, func(name string) bool {
 		_, broken := c.broken[name]

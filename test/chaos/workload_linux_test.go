@@ -31,7 +31,7 @@ const (
 	perFresh        = 100 // one in this many requests publishes a new version, if publishInterval has passed
 	perRecent       = 5   // one in this many requests is for a recent version
 	slowStep        = 64 << 10
-	slowPause       = 10 * time.Millisecond // delay after each slowStep bytes of an upstream body
+	slowPause       = 10 * time.Millisecond // delay after each slowStep bytes of a large write by upstream
 )
 
 // next returns the name and hash of the next object to request. It is a systest.Chooser.

@@ -10,9 +10,9 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// Upstream is unreachable, and then a node dies. The output and exit status of "ringmod status",
-// the gateway's home page and the metrics must report the failures. After the suggested "ringmod
-// forget", the node must no longer be reported.
+// Upstream is unreachable, and then a node dies. "ringmod status" and the metrics must report both
+// failures, and the gateway's home page the dead node. After the suggested "ringmod forget", status
+// must no longer report the node.
 func TestStatusReportsUpstreamAndNodeFailures(t *testing.T) {
 	t.Parallel()
 	const upstream = "127.0.0.1:1" // always closed, unlike a freed port, which another test may reuse

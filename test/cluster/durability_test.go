@@ -103,8 +103,9 @@ func TestReplicationLagStaysBelowFiveSeconds(t *testing.T) { //nolint:parallelte
 	}
 }
 
-// replicateBurst fetches many modules concurrently and returns the longest replication lag in seconds.
-// It checks that status shows the lag, and that the metric is 0 once all copies exist.
+// replicateBurst fetches many modules concurrently and returns the longest replication lag in
+// seconds. It checks that status shows a lag that lasts long enough, and that the metric is 0 once
+// all copies exist.
 func replicateBurst(t *testing.T) float64 {
 	t.Helper()
 	fake := upstreamtest.New(t)

@@ -114,8 +114,8 @@ func roundRobin(o systest.Objects, repeat int64) systest.Chooser {
 	}
 }
 
-// startClients starts n clients that wait up to 400 ms between objects, and for pause between the
-// chunks of an object.
+// startClients starts n clients that wait up to 400 ms between objects. The pause argument is the
+// delay between the chunks of an object.
 func (f *freezeTest) startClients(t *testing.T, n int, next systest.Chooser, pause time.Duration) {
 	t.Helper()
 	for i := range n {
@@ -219,8 +219,8 @@ func (f *freezeTest) checkUpstream(t *testing.T) {
 	t.Logf("upstream served %d files, %d of them twice because they were in flight at a freeze or thaw", len(requests), repeated)
 }
 
-// interrupted reports whether a request for name was in flight when a node was frozen or thawed, or
-// began shortly after.
+// interrupted reports whether a request for name was in flight at the start of a phase, such as a
+// freeze or thaw, or began shortly after.
 func (f *freezeTest) interrupted(name string) bool {
 	const settling = 100 * time.Millisecond
 	return slices.ContainsFunc(f.load.Requests, func(r systest.Request) bool {

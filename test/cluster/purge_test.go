@@ -103,8 +103,8 @@ func TestPurgeAlsoAppliesToANodeThatWasStopped(t *testing.T) {
 	}
 }
 
-// wantGone fails the test if a node stores one of names, or if upstream received a request for one.
-// The first skip entries of upstream's request log are ignored.
+// wantGone fails the test if a node stores one of the named files, or if upstream received a
+// request for one. The skip argument is the number of earlier upstream requests to ignore.
 func wantGone(t *testing.T, c *harness.Cluster, fake *upstreamtest.Server, skip int, names []string) {
 	t.Helper()
 	for _, name := range names {

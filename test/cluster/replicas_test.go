@@ -75,8 +75,9 @@ func TestReplicationFactorChangesWithoutFailedReads(t *testing.T) { //nolint:par
 	}
 }
 
-// mostlyZips returns a Chooser whose requests miss a gateway's memory cache. It selects zips from
-// large, which are too big for that cache, and occasionally a file from fresh, each only once.
+// mostlyZips returns a Chooser whose requests miss a gateway's memory cache. It selects the zips of
+// the first set, which are too big for that cache, and occasionally a file of the second set that
+// it has not selected before.
 func mostlyZips(large, fresh systest.Objects) systest.Chooser {
 	zips := maps.Clone(large)
 	maps.DeleteFunc(zips, func(name string, _ [32]byte) bool { return !strings.HasSuffix(name, ".zip") })

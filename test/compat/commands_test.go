@@ -14,7 +14,7 @@ import (
 	"github.com/ringmod/ringmod/test/harness"
 )
 
-// arguments holds the required arguments of each command that contacts a cluster.
+// arguments holds the arguments that these tests pass to each admin command.
 var arguments = map[string][]string{ //nolint:gochecknoglobals // never modified
 	"audit": {}, "drain": {"n2"}, "explain": {"example.com/a@v1.0.0"}, "export": {"--output", os.DevNull, "example.com/a@v1.0.0"},
 	"forget": {"n3", "--force"}, "import": {os.DevNull}, "purge": {"example.com/b@v1.0.0"}, "refresh": {"example.com/a"}, "scrub": {}, "status": {},
@@ -71,8 +71,8 @@ func helpOf(t *testing.T, program string) map[string]map[string]option {
 	return all
 }
 
-// Every command, flag and shorthand of the release must still exist. Each flag must accept its old
-// default, or "1" if it had none.
+// Every command, flag and shorthand of the latest release must still exist. Each flag that takes a
+// value must accept its old default, or "1" if it had none.
 func TestReleasedCommandsAndFlagsAreStillAccepted(t *testing.T) {
 	t.Parallel()
 	program := released(t)
@@ -118,8 +118,8 @@ func (o option) sample(prefix string) string {
 	}
 }
 
-// The configuration file has a key for each flag of the release, followed by an unknown key. The
-// error must name that last key, which shows that the others were accepted.
+// The configuration file has a key for each flag of the release except --config, followed by an
+// unknown key. The error must name that last key, which shows that the others were accepted.
 func TestReleasedConfigurationKeysAreStillAccepted(t *testing.T) {
 	t.Parallel()
 	for command, options := range helpOf(t, released(t)) {
@@ -160,7 +160,7 @@ func TestReleasedEnvironmentVariablesAreStillRecognized(t *testing.T) {
 		if _, hasAddr := options["addr"]; hasAddr {
 			args = append(args, "--addr", unresponsive.Addr().String(), "--timeout", "1s")
 		} else if _, configured := options["config"]; !configured {
-			continue // certs and version read no environment
+			continue // skip commands without --addr or --config, such as certs and version
 		}
 		var env []string
 		old, now := names{}, names{}

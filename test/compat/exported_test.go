@@ -84,9 +84,9 @@ func exportedBelow(t *testing.T, dir string) api {
 	return describe(public)
 }
 
-// trackTree makes go test rerun the test when a file below dir changes. The test cache records the
-// directories that a test reads, with the size and time of each entry, but not what a child process
-// such as go list reads.
+// trackTree makes go test rerun the test when a file below dir changes, except in hidden
+// directories. The test cache records the directories that a test reads, with the size and time of
+// each entry, but not what a child process such as go list reads.
 func trackTree(t *testing.T, dir string) {
 	t.Helper()
 	err := filepath.WalkDir(dir, func(name string, entry fs.DirEntry, err error) error {
@@ -106,7 +106,7 @@ func isInternal(path string) bool { return slices.Contains(strings.Split(path, "
 type api struct {
 	lines   names
 	implied names                      // lines that listing omits, because they follow from other lines or from dependencies
-	aliases map[*types.TypeName]string // public alias of each type declared under internal/
+	aliases map[*types.TypeName]string // public alias, if any, of a type declared under internal/
 }
 
 // listing returns the lines for apiFile. It omits methods promoted from other modules, which vary

@@ -176,7 +176,7 @@ func archiveAndItsMarksAreRead(t *testing.T, program string) {
 // published is the module that tests publish.
 const published = "example.com/published"
 
-// publishable returns a directory with a go.mod for the module path in the constant published.
+// publishable returns a directory that contains a go.mod file for example.com/published.
 func publishable(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -186,8 +186,8 @@ func publishable(t *testing.T) string {
 	return dir
 }
 
-// The release resolves a vanity import path and saves its repository. The current binary must use
-// that record while the vanity host is down.
+// An older release resolves a vanity import path and saves the repository's location. The current
+// binary must use that record while the vanity host is down.
 func TestVanityRecordsOfAnOlderReleaseAreUsedIfTheHostIsDown(t *testing.T) {
 	t.Parallel()
 	eachReleaseFrom(t, 1, vanityRecordsAreRead)

@@ -7,8 +7,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// Three distant regions are upgraded one after another while the go command fetches new modules in all
-// of them, so every mix of old and new nodes and gateways serves misses.
+// Three distant regions are upgraded one after another while the go command fetches new modules in
+// all of them, so a mix of old and new nodes and gateways serves cache misses.
 func TestRegionsAreUpgradedWithoutFailedBuilds(t *testing.T) {
 	t.Parallel()
 	w := systest.StartDistantRegions(t, released(t))

@@ -12,7 +12,8 @@ import (
 	"github.com/ringmod/ringmod/test/harness"
 )
 
-// newUpstream returns a fake upstream and a list of targets of every kind to request from it.
+// newUpstream returns a fake upstream and a list of targets to request from it: module files,
+// documents and checksum database paths.
 func newUpstream(t *testing.T) (fake *upstreamtest.Server, targets []string) {
 	t.Helper()
 	fake = upstreamtest.New(t,

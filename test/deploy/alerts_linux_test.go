@@ -21,7 +21,7 @@ import (
 	"github.com/ringmod/ringmod/test/wan"
 )
 
-// This test searches the source of this file for a call that waits for each alert to fire.
+// For each alert, the test looks in this source file for a call of the fires method.
 func TestEveryAlertHasATestThatFiresIt(t *testing.T) {
 	t.Parallel()
 	tests := readText(t, "alerts_linux_test.go")

@@ -23,8 +23,8 @@ type composeService struct {
 	Grace       time.Duration `yaml:"stop_grace_period"`
 }
 
-// The test starts the services of deploy/compose.yaml, builds through the gateway's published port,
-// and checks that Prometheus scrapes every member.
+// The test runs the services of deploy/compose.yaml on simulated machines, builds through the
+// gateway, and checks that Prometheus scrapes every member.
 func TestComposeServicesFormAWorkingCluster(t *testing.T) {
 	t.Parallel()
 	harness.NeedPrometheus(t)

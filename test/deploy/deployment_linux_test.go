@@ -142,8 +142,8 @@ func (d *deployment) probe(c container, path string) error {
 	return nil
 }
 
-// checkStatus runs ringmod status with the node's own certificate. It returns an error unless the
-// status is ok and lists every node.
+// checkStatus runs ringmod status with the node's own --peer-* flags. It returns an error unless
+// the status is ok and lists every node.
 func (d *deployment) checkStatus(c container) error {
 	command := fmt.Sprintf("ringmod status --addr %s:%d", c.addr, c.ports["grpc"])
 	for _, arg := range c.args {

@@ -133,8 +133,8 @@ func readText(t *testing.T, file string) string {
 }
 
 // The test evaluates every dashboard expression, and every series that an alert rule reads, on a
-// cluster with traffic. A misspelled metric, label or value returns no data. It then restarts each
-// node and checks that all alerts clear.
+// cluster with traffic. A misspelled metric, label or value would return no data. The test then
+// restarts each node and checks that all alerts clear.
 func TestDashboardAndAlertQueriesReturnData(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t)

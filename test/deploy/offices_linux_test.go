@@ -9,8 +9,8 @@ import (
 	"github.com/ringmod/ringmod/test/wan"
 )
 
-// TestOffices runs the commands of docs/deploy/multi-region.md and then checks the guarantees that
-// the page makes.
+// TestOffices runs the commands of docs/deploy/multi-region.md and then checks how the cluster
+// copes with a partition, stopped members and blocked ports.
 func TestOffices(t *testing.T) {
 	t.Parallel()
 	g := newGuide(t, "deploy/multi-region.md", nil)
@@ -63,7 +63,8 @@ func (g *guide) addSecrets() {
 }
 
 // buildUncachedModule builds with an uncached module in both offices and checks that it is fetched
-// only once. It returns the number of upstream requests, which later steps must not increase.
+// once, apart from failovers. It returns the number of upstream requests for its zip, which later
+// steps must not increase.
 func (g *guide) buildUncachedModule() (fetches int) {
 	g.build("berlin", "first")
 	g.build("lisbon", "first")

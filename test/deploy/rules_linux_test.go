@@ -32,7 +32,7 @@ tests:
           - {labels: '{alertname="RingmodUpstreamDown",host="mods.example.org"}', value: 1}
           - {labels: '{alertname="RingmodDegraded",reason="upstream-down"}', value: 1}`,
 		"0x90": `
-          - {labels: '{alertname="RingmodDegraded",reason="upstream-down"}', value: 1}`, // a fallback upstream serves the clients
+          - {labels: '{alertname="RingmodDegraded",reason="upstream-down"}', value: 1}`, // no client gets an error
 	} {
 		text := down + `
       - {series: 'ringmod_http_requests_total{instance="g1",kind="zip",status="502"}', values: '` + errorSeries + `'}

@@ -11,8 +11,8 @@ import (
 )
 
 // againFixture is the source of two tests for .ci/again to run. Each appends its flags to the file
-// "runs", and the environment variable named after it selects how it fails. The build tag ensures
-// that a retry must use the original build flags.
+// "runs", and fails as selected by the environment variable that has the test's name. The build tag
+// checks that a retry uses the original build flags.
 const againFixture = `//go:build fixture
 
 package fixture

@@ -47,9 +47,10 @@ func RemoveBinary() {
 	}
 }
 
-// buildShared updates the binary in the user's cache directory and copies it to dest. go build compares build IDs
-// and links only if the file is out of date, so the first package of a run links it and the others reuse it.
-// The lock and the copy isolate concurrent runs from different source trees.
+// buildShared updates the binary in the user's cache directory and copies it to dest. Without a
+// cache directory, it builds dest directly. go build links only if the file is out of date, so the
+// first package of a run links it and the others reuse it. The lock and the copy isolate concurrent
+// runs from different source trees.
 func buildShared(dest string) error {
 	cache, err := os.UserCacheDir()
 	dir := filepath.Join(cache, "ringmod-test")

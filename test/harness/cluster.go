@@ -52,8 +52,9 @@ type clusterMember struct {
 
 func (m *clusterMember) isNode() bool { return m.command != "gateway" }
 
-// NewCluster returns an empty cluster with a unique name and two replicas per region. Every member
-// is started with the given flags, plus "--sumdb off" unless they include --sumdb.
+// NewCluster returns an empty cluster with a unique name and two replicas per region. Members are
+// started with the given flags, plus "--sumdb off" unless they include --sumdb. Nodes do not get
+// --rules, and gateways do not get --vulndb.
 func NewCluster(t testing.TB, flags ...string) *Cluster {
 	t.Helper()
 	if !slices.Contains(flags, "--sumdb") {

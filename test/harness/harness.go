@@ -1,5 +1,6 @@
-// Package harness runs the real ringmod binary in child processes for tests. Servers listen on loopback
-// ports that the kernel assigns. The harness stops every process that it starts, by PID.
+// Package harness runs the real ringmod binary in child processes for tests. By default, servers
+// listen on loopback ports that the kernel assigns. The harness stops every process that it starts,
+// by PID.
 package harness
 
 import (
@@ -66,8 +67,8 @@ func Dev(t testing.TB, tmp string, flags ...string) *Process {
 }
 
 // Run executes a ringmod command that is expected to exit, and returns its exit status and output.
-// Server commands default to free ports and a temporary data directory, so that they fail for the
-// expected reason even if another ringmod is running.
+// The serve, node and gateway commands default to free ports and a temporary data directory, so
+// that they fail for the expected reason even if another ringmod is running.
 func Run(t testing.TB, env []string, args ...string) (status int, stdout, stderr string) {
 	t.Helper()
 	if len(args) > 0 && slices.Contains([]string{"serve", "node", "gateway"}, args[0]) {

@@ -224,8 +224,7 @@ func (p *Process) Freeze() { _ = p.cmd.Process.Signal(syscall.SIGSTOP) }
 // Thaw resumes a frozen process.
 func (p *Process) Thaw() { _ = p.cmd.Process.Signal(syscall.SIGCONT) }
 
-// Metric returns the sum of all series of a counter or gauge whose line starts
-// with prefix.
+// Metric returns the sum of the values on all lines of /metrics that start with prefix.
 func (p *Process) Metric(prefix string) float64 {
 	p.t.Helper()
 	sum, err := p.metric(prefix)

@@ -27,7 +27,7 @@ type verifyCase struct {
 	mayAbort bool // the response may be aborted instead of having an error status
 }
 
-// The error must be distinguishable from "not found", and must name the module version.
+// The error status must not be 404 or 410, and the message must name the module version.
 func TestUnverifiedContentIsRejectedAndNotStored(t *testing.T) {
 	t.Parallel()
 	fault := func(match string, f upstreamtest.Fault) func(*upstreamtest.Server) {

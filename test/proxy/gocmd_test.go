@@ -98,7 +98,7 @@ func TestGoCommandsUseStaleListsWhileUpstreamIsDown(t *testing.T) {
 	}
 }
 
-// Only 404 and 410 may make the go command try the next GOPROXY entry.
+// With a comma-separated GOPROXY list, only 404 and 410 may make the go command try the next entry.
 func TestGoCommandShowsUpstreamErrorsAndFallsBackOnlyIfNotFound(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {

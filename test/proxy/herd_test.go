@@ -127,7 +127,8 @@ func TestCacheHitsAreServedWhileFetchesHang(t *testing.T) {
 	measureWhileHanging(t, p, fake, "once")
 }
 
-// serveWithHangingUpstream starts ringmod in front of an upstream that has one module and never responds for example.com/hanging.
+// serveWithHangingUpstream starts ringmod in front of an upstream that has one module and blocks
+// requests for example.com/hanging until they are released.
 func serveWithHangingUpstream(t *testing.T) (*harness.Process, *upstreamtest.Server) {
 	t.Helper()
 	m := upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0", Pad: 512 << 10}

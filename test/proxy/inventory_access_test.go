@@ -153,7 +153,8 @@ func TestRestrictedClientsLearnNothingAboutHiddenModules(t *testing.T) {
 	gateways := []*harness.Process{c.StartGateway(harness.Spec{Name: "member-three", Flags: gatewayFlags}), nodes[1]}
 	c.WaitConverged()
 
-	// add downloads versions and imports advisories, then waits until the cluster has recorded them.
+	// add downloads versions and imports advisories, then waits until the cluster has recorded the
+	// downloads.
 	var snapshot *vulndb.Snapshot
 	var records []vulndbtest.Record
 	stored := 0

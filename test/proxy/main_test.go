@@ -1,7 +1,9 @@
 // Package proxy tests what clients see: the GOPROXY protocol with the real go command, checksum
-// verification, access control, private modules, publishing, webhooks, readahead and upstream failures.
+// verification, access control, private modules, publishing, webhooks, readahead and upstream
+// failures.
 //
-// Tests named TestReal* use the upstream in 'go env GOPROXY'. All others stay on loopback.
+// Tests named TestReal* and BenchmarkWebUI use the upstream in 'go env GOPROXY'. The others contact
+// no external host.
 package proxy
 
 import (

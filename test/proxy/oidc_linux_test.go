@@ -78,7 +78,7 @@ func TestInvalidOIDCTokensAreRejectedAndNotLogged(t *testing.T) {
 	} {
 		routes := []string{"GET /example.com/m/@v/v1.0.0.zip", "GET /-/api/v1/modules", "PUT /-/publish/example.com/m/@v/v1.9.0.zip"}
 		if name == "signature" {
-			routes = routes[:1] // bad signatures are rate limited, so each request is slow
+			routes = routes[:1] // each bad signature waits for a rate-limited key fetch
 		}
 		for _, route := range routes {
 			method, path, _ := strings.Cut(route, " ")

@@ -38,7 +38,8 @@ func privateHost(t *testing.T, token string) *gitserver.Server {
 	return s
 }
 
-// privateCluster starts a node and a gateway that can reach only s. Both log at debug level.
+// privateCluster starts a node and a gateway whose HTTP proxy leads only to s. Both log at debug
+// level.
 func privateCluster(t *testing.T, s *gitserver.Server, flags ...string) (c *harness.Cluster, gateway *harness.Process) {
 	t.Helper()
 	c = harness.NewCluster(t, "--upstream", "direct", "--private", "git.example.com", "--log-level", "debug")
@@ -49,8 +50,8 @@ func privateCluster(t *testing.T, s *gitserver.Server, flags ...string) (c *harn
 	return c, gateway
 }
 
-// privateDeveloper returns a go command that gets all modules from the gateway, as with
-// GONOPROXY=none.
+// privateDeveloper returns a go command that gets all modules, including private ones, from the
+// gateway.
 func privateDeveloper(t *testing.T, gateway *harness.Process) *harness.Go {
 	t.Helper()
 	g := harness.NewGo(t, "GOPROXY="+gateway.URL(), "GOSUMDB=off", "GOVCS=*:off", "HTTPS_PROXY=http://127.0.0.1:1", "HTTP_PROXY=http://127.0.0.1:1")

@@ -58,7 +58,8 @@ func (u *throttlingUpstream) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // backoffSpread reports whether all nodes have logged that they are backing off. A slow node can
-// miss the backoff entirely, so once Retry-After has passed, two such nodes are enough.
+// miss the backoff entirely, so once Retry-After has passed, it is enough that two nodes have
+// logged it.
 func (u *throttlingUpstream) backoffSpread(c *harness.Cluster, nodes int) bool {
 	informed := 0
 	for _, p := range c.Running() {

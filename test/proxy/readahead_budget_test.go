@@ -97,8 +97,8 @@ func TestManyRequestsForOneZipDoNotTriggerZipPrefetches(t *testing.T) {
 	}
 }
 
-// The test imitates "ringmod download", which sends 32 requests for small files and 32 for zips
-// concurrently.
+// The test imitates "ringmod download" with 32 concurrent requests for go.mod files and 32 for
+// zips.
 func TestRingmodDownloadTriggersNoReadaheadOrLoadShedding(t *testing.T) {
 	t.Parallel()
 	for name, start := range deployments() {

@@ -73,7 +73,8 @@ func (p *project) checkout(t *testing.T, gateway *harness.Process, env ...string
 	return g
 }
 
-// duplicateRequests returns the requests that upstream received more than once.
+// duplicateRequests returns the requests that upstream received more than once, except route
+// probes.
 func duplicateRequests(fake *upstreamtest.Server) (names []string) {
 	// Nodes repeat route probes when upstream is slow.
 	requests := slices.DeleteFunc(slices.Clone(fake.Requests()), func(r string) bool { return strings.Contains(r, egress.PublicProbe) })

@@ -14,8 +14,8 @@ import (
 	"github.com/ringmod/ringmod/test/harness"
 )
 
-// realUpstream returns the machine's GOPROXY setting. If its first proxy does not respond, the test
-// is skipped, or fails in CI.
+// realUpstream returns the machine's GOPROXY setting. It skips the test with -short. If the first
+// proxy does not serve a known module, the test is skipped, or fails in CI.
 func realUpstream(t *testing.T) string {
 	t.Helper()
 	if testing.Short() {

@@ -231,7 +231,7 @@ func (x *rulesMatrix) wantSignedIn(p *harness.Process) {
 	}
 }
 
-// warm requests zips until they come from p's memory or spool.
+// warm requests each zip at least three times, to put it into p's memory or spool.
 func (x *rulesMatrix) warm(p *harness.Process) {
 	for _, m := range matrixModules(inMemory, inSpool) {
 		for _, version := range []string{deniedVersion, allowedVersion} {

@@ -128,7 +128,7 @@ func (b faultCase) check(t *testing.T, stack *harness.Stack) {
 func (b faultCase) checkRecovered(t *testing.T, stack *harness.Stack) {
 	t.Helper()
 	want := http.StatusOK
-	if b.cached || b.header["Retry-After"] != "" { // the cached "not found" or the Retry-After still applies
+	if b.cached || b.header["Retry-After"] != "" {
 		want = b.status
 	}
 	got, err := systest.Fetch(t, stack.URL+"/"+b.path())

@@ -48,8 +48,8 @@ func (c uiClient) get(t *testing.T, path string) systest.Response {
 	return systest.Response{Status: resp.StatusCode, Header: resp.Header, Body: string(body)}
 }
 
-// page is like get, but also checks the security headers, caching headers and markup that every UI
-// response must have. It returns the response's links to the gateway, without uiPrefix.
+// page is like get, but also checks the response's security headers and, except for static files,
+// its caching headers and markup. It returns the response's links to the gateway, without uiPrefix.
 func (c uiClient) page(t *testing.T, path string) (resp systest.Response, links []string) {
 	t.Helper()
 	resp = c.get(t, path)
@@ -117,7 +117,8 @@ func referencesOf(t *testing.T, path, body string) (refs []string) {
 	return refs
 }
 
-// crawl returns every response that is reachable from the home page, by path. Each link must resolve.
+// crawl returns every response that is reachable from the home page, by path. An error status fails
+// the test, except 401 for the sign-in link and 410.
 func (c uiClient) crawl(t *testing.T) map[string]systest.Response {
 	t.Helper()
 	const maxPages = 500

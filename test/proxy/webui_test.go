@@ -283,8 +283,8 @@ func TestWebUIFetchesNothingAndDoesNotCountAsUse(t *testing.T) {
 		t.Errorf("browsing caused upstream requests: %q", got)
 	}
 
-	// Each gateway reports uses in order. Once a later download through it is in the inventory, any
-	// use caused by browsing would be too.
+	// Wait for a later download through each gateway to reach the inventory. Any use caused by
+	// browsing should have arrived by then.
 	for i, g := range slices.Clone(c.gateways) {
 		one := *c
 		one.gateways = []*harness.Process{g}

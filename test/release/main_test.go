@@ -111,8 +111,9 @@ func findOne(t *testing.T, dir, suffix string) string {
 	return found[0]
 }
 
-// makeRelease clones the current commit into dir, tags a new empty commit as version unless the tag
-// exists, and builds the given parts for this platform into dir/dist.
+// makeRelease clones the repository into dir, from the first release's clone if there is one. It
+// tags a new empty commit as version unless the tag exists, and builds the given parts for this
+// platform into dir/dist.
 func makeRelease(dir, version, parts string) error {
 	script := `set -eu
 from=$PLACE/clone # the checkout may move on meanwhile
@@ -137,8 +138,8 @@ fi
 	return nil
 }
 
-// The test builds firstVersion again in a different directory and compares the checksums, except
-// that of the SBOM.
+// The test builds firstVersion again, without the direct image, in a different directory. It
+// compares all checksums except that of the SBOM.
 func TestReleaseIsReproducible(t *testing.T) { //nolint:paralleltest // uses all CPUs
 	want, err := os.ReadFile(firstArtifact(t, "SHA256SUMS"))
 	if err != nil {

@@ -76,7 +76,7 @@ func (w *ageWorld) versions(mod int) (versions []string) {
 	return versions
 }
 
-// release publishes a version of each module and downloads it through a gateway.
+// release publishes a version of each module and downloads its zip through a gateway.
 func (w *ageWorld) release(gateway *machine) {
 	for mod := range zipSizes {
 		w.origin.publish(mod)
@@ -170,7 +170,8 @@ func (w *ageWorld) splitRegions() {
 	w.addCut(cut{from: in("r1", "g1"), to: in("r2", "g2"), both: true, kind: membertest.All})
 }
 
-// disturb applies each fault once, in random order, and publishes versions during each.
+// disturb applies each of five faults once, in random order, and publishes versions after starting
+// each.
 func (w *ageWorld) disturb(r *rand.Rand) {
 	for _, fault := range r.Perm(5) {
 		nodes, gateway := w.nodes(""), w.gateways()[r.IntN(2)]

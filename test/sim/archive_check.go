@@ -72,8 +72,8 @@ func (c *checker) describeUpload(u *upload) string {
 	return fmt.Sprintf("the %s of variant %d from %s to %s", u.command, u.variant, c.journal.at(u.from), c.journal.at(u.to))
 }
 
-// stable reports whether all members could reach each other and upstream during p, and for long
-// enough before it to have received every purge.
+// stable reports whether all expected members could reach each other and upstream during p, and for
+// long enough before it to have received every purge.
 func (c *checker) stable(p period) bool {
 	return c.journal.always(p.from.Add(-purgePropagation), p.to, func(e epoch) bool {
 		for a := range c.journal.w.machines {
@@ -112,8 +112,9 @@ func (c *checker) inEffect(u *upload, at time.Time) bool {
 	})
 }
 
-// acknowledged returns the earliest upload that download d must reflect, or nil. A list need only
-// reflect versions whose three files were all acknowledged.
+// acknowledged returns the earliest acknowledged upload that ended before download d and is still
+// in effect, or nil. For a list, it considers only versions whose three files were all
+// acknowledged.
 func (c *checker) acknowledged(d download) *upload {
 	for _, u := range c.uploads {
 		listed := d.target.Kind == target.List && u.target.Path == d.target.Path && c.allFilesAcknowledged(u.target.Module(), d)
@@ -148,15 +149,16 @@ func (c *checker) healthy(d download) bool {
 	return c.stable(d.period) && !c.archiveFaults.during(d.from.Add(-purgePropagation), d.to)
 }
 
-// checkRetrievable checks A1 for a failed request: a healthy cluster must serve acknowledged
-// uploads.
+// checkRetrievable checks A1 for a failed request: a healthy cluster must serve uploads that were
+// acknowledged more than negativeTTL ago.
 func (c *checker) checkRetrievable(d download) {
 	if u := c.acknowledged(d); u != nil && u.endedBefore(d.from.Add(-negativeTTL)) && c.healthy(d) {
 		c.report(invariantLoss, "%s: %s was acknowledged", c.describe(d), c.describeUpload(u))
 	}
 }
 
-// checkList checks A1 for a list response: it must include every acknowledged version.
+// checkList checks A1 for a list response: in a healthy cluster, it must include the unpurged
+// versions that were acknowledged more than negativeTTL ago.
 func (c *checker) checkList(d download) {
 	if d.target.Kind != target.List || !c.healthy(d) {
 		return
@@ -178,8 +180,8 @@ func (c *checker) allFilesAcknowledged(m module.Version, d download) bool {
 	return true
 }
 
-// checkUpload checks that the archive has an acknowledged file when the run ends (A1), and that
-// purged content did not cause a conflict (A4).
+// checkUpload checks that the archive has an acknowledged, unpurged file when the run ends (A1),
+// and that purged content did not cause a conflict (A4).
 func (c *checker) checkUpload(u *upload, end time.Time) {
 	if s, ok := c.archive.throughout(u.target, end, end); c.inEffect(u, end) && (!ok || u.exact && s.variant != u.variant) {
 		c.report(invariantLoss, "the archive lacks %s, but %s was acknowledged", u.target, c.describeUpload(u))
@@ -241,7 +243,8 @@ func (c *checker) purgeOf(t target.Target, v variant, p period) *removal {
 	return nil
 }
 
-// checkBytes checks that a served file is not corrupt (A2) and was not purged (A4).
+// checkBytes checks that a served file is not corrupt (A2) and, if the cluster was stable, was not
+// purged (A4).
 func (c *checker) checkBytes(d download) {
 	if d.variant == corrupt {
 		c.report(invariantContents, "%s: no author produced these bytes", c.describe(d))
@@ -262,7 +265,7 @@ func (c *checker) checkBytes(d download) {
 }
 
 // checkRemoval checks that a completed purge deleted the files from the archive, and that they did
-// not return (A4).
+// not return unless the purge was lifted or lost and a source supplied them again (A4).
 func (c *checker) checkRemoval(r *removal, end time.Time) {
 	if !r.complete {
 		return
@@ -297,8 +300,8 @@ func (c *checker) confirmed(m misses, d download) bool {
 }
 
 // absentInOutage reports whether the archive lacked d's target at some point during a recent
-// archive fault. During a fault, nodes may rely on their own catalogs of the archive, so a 404 is
-// then justified.
+// archive fault or the following gracePeriod. During a fault, nodes may rely on their own catalogs
+// of the archive, so a 404 is then justified.
 func (c *checker) absentInOutage(d download) bool {
 	since := d.from.Add(-negativeTTL)
 	return slices.ContainsFunc(c.archiveFaults, func(fault period) bool {
@@ -333,7 +336,7 @@ type sighting struct {
 	text    string
 }
 
-// checkContents checks A2: each file has only one content until it is purged.
+// checkContents checks A2: the content of a file does not change, except as mayDiffer allows.
 func (c *checker) checkContents() {
 	sightings := map[target.Target][]sighting{}
 	var files []target.Target
@@ -373,9 +376,9 @@ func (c *checker) checkSightings(t target.Target, all []sighting) {
 	}
 }
 
-// mayDiffer reports whether two sightings of a file may have different content: either a purge lies
-// between them, or the tag moved before the archive had the file. The latter is possible because
-// downloads do not wait for archive writes.
+// mayDiffer reports whether two sightings of a file may have different content: either a purge may
+// lie between them, or upstream's tag moved before the archive had the file. The latter is possible
+// because downloads do not wait for archive writes.
 func (c *checker) mayDiffer(t target.Target, early, late sighting) bool {
 	older, newer := c.firstOffer(t, early.variant), c.firstOffer(t, late.variant)
 	if newer.Before(older) {

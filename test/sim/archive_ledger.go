@@ -99,7 +99,7 @@ type upload struct {
 // removal is the purge of one version, and the lift that may follow.
 type removal struct {
 	version     module.Version
-	purge, lift period // durations of the calls; lift.from is zero if there was no lift
+	purge, lift period // when the calls ran; lift.from is zero if there was no lift
 	complete    bool   // all nodes and the archive confirmed the purge
 	lifted      bool   // the lift succeeded
 	forgotten   bool   // all nodes that recorded the purge may have lost their disks
@@ -164,7 +164,7 @@ func (l *ledger) tag(m module.Version, v variant) {
 	})
 }
 
-// untag removes a version from upstream.
+// untag records that upstream no longer serves version m.
 func (l *ledger) untag(m module.Version) {
 	l.record(func() {
 		for _, t := range filesOf(m) {

@@ -77,7 +77,7 @@ func (p *archivePlan) String() string {
 	return fmt.Sprintf("%s  readahead %v, archived before the start: %v", p.plan, p.readahead, p.archived)
 }
 
-// do adds an action that runs synchronously and is recorded in the timeline.
+// do schedules an action that runs synchronously and is recorded in the timeline.
 func (g *archiveGenerator) do(at time.Duration, text string, run func(w *archiveWorld)) {
 	g.add(at, text, func(*World) {
 		g.p.world.event("%s", text)
@@ -85,7 +85,7 @@ func (g *archiveGenerator) do(at time.Duration, text string, run func(w *archive
 	})
 }
 
-// user adds an action that runs in the background against a random node and gateway.
+// user schedules an action that runs in the background against a random node and gateway.
 func (g *archiveGenerator) user(at time.Duration, text string, run func(w *archiveWorld, node, gw *machine)) {
 	nodeID, gatewayID := pick(g.generator, g.plan.memberIDs(ring.Node, "")), pick(g.generator, g.plan.memberIDs(ring.Gateway, ""))
 	g.do(at, text, func(w *archiveWorld) {
@@ -109,7 +109,8 @@ func (g *archiveGenerator) read(at time.Duration, m module.Version) {
 	})
 }
 
-// publishRace adds up to three competing publishers of one version, each with different content.
+// publishRace schedules up to three competing publishes of one version, each with a new variant,
+// and a download.
 func (g *archiveGenerator) publishRace(at time.Duration) module.Version {
 	m := g.version(publishedFamily)
 	for range 1 + g.IntN(3) {
@@ -125,7 +126,8 @@ func (g *archiveGenerator) publishRace(at time.Duration) module.Version {
 	return m
 }
 
-// republish adds a publish, a purge, a lift and usually a second publish, often without pauses.
+// republish schedules a publish, a purge, a lift and usually a second publish, often without
+// pauses. It does nothing if the plan already purges the chosen version.
 func (g *archiveGenerator) republish(at time.Duration) module.Version {
 	m := g.version(publishedFamily)
 	if g.purged[m] {
@@ -154,7 +156,8 @@ func (g *archiveGenerator) republish(at time.Duration) module.Version {
 	return m
 }
 
-// purgeAny adds a download of a random version, followed by its purge and sometimes a lift.
+// purgeAny schedules a download of a random version, followed by its purge and sometimes a lift. It
+// does nothing if the plan already purges the chosen version.
 func (g *archiveGenerator) purgeAny(at time.Duration) module.Version {
 	m := g.version(pick(g.generator, families))
 	if g.purged[m] {
@@ -180,25 +183,25 @@ func (g *archiveGenerator) importAll(at time.Duration, versions []module.Version
 	return pick(g.generator, versions)
 }
 
-// importBulk adds an import that is larger than smallDisk.
+// importBulk schedules an import that is larger than smallDisk.
 func (g *archiveGenerator) importBulk(at time.Duration) module.Version {
 	return g.importAll(at, importedFamily.all(), 0)
 }
 
-// importRetired adds an import of public versions that upstream no longer has.
+// importRetired schedules an import of public versions that upstream does not have.
 func (g *archiveGenerator) importRetired(at time.Duration) module.Version {
 	return g.importAll(at, retiredFamily.all()[retiredFamily.versions:], 0)
 }
 
-// importOther adds an import of new content for a version that may already be published.
+// importOther schedules an import of new content for a version that may already be published.
 func (g *archiveGenerator) importOther(at time.Duration) module.Version {
 	m := g.version(publishedFamily)
 	g.read(at+g.randomDuration(0.1, 20), m)
 	return g.importAll(at, []module.Version{m}, g.newVariant(m))
 }
 
-// moveTag adds actions in which upstream changes the content of a private version, shortly before a
-// client downloads it.
+// moveTag schedules a change of a private version's content upstream, shortly before a client
+// downloads the version.
 func (g *archiveGenerator) moveTag(at time.Duration) module.Version {
 	m := g.version(taggedFamily)
 	v, moved := g.newVariant(m), max(0, at-g.randomDuration(0, 5))
@@ -210,7 +213,7 @@ func (g *archiveGenerator) moveTag(at time.Duration) module.Version {
 	return m
 }
 
-// loseVersion adds an upstream deletion of a version, followed by its download.
+// loseVersion schedules the deletion of a version upstream, followed by a request for its files.
 func (g *archiveGenerator) loseVersion(at time.Duration) module.Version {
 	m := g.version(pick(g.generator, []family{upstreamFamily, taggedFamily}))
 	g.do(at, "upstream: "+m.String()+" is deleted", func(w *archiveWorld) { w.ledger.untag(m) })
@@ -227,7 +230,8 @@ func (g *archiveGenerator) build(at time.Duration) module.Version {
 	return upstreamFamily.version(0, n)
 }
 
-// archiveFault adds a random archive fault. Single-object faults affect the files of m.
+// archiveFault schedules a random archive fault and its end. Faults that are limited to certain
+// objects affect the files of m.
 func (g *archiveGenerator) archiveFault(at time.Duration, m module.Version) {
 	until, object := at+g.randomDuration(2, 45), pick(g.generator, filesOf(m)).String()
 	if g.IntN(9) == 0 {
@@ -262,7 +266,8 @@ func (g *archiveGenerator) archiveFault(at time.Duration, m module.Version) {
 	g.do(until, "archive: end of "+text, func(w *archiveWorld) { w.archive.clear(&f) })
 }
 
-// diskLoss adds a node restart with an empty disk.
+// diskLoss schedules a node restart with an empty disk, unless an unmounted archive could coincide
+// with it.
 func (g *archiveGenerator) diskLoss() {
 	id, at := pick(g.generator, g.plan.memberIDs(ring.Node, "")), g.randomTime()
 	if at < g.remountedAt {

@@ -22,10 +22,10 @@ type faultKind uint8
 const (
 	faultError        faultKind = iota // calls fail
 	faultSlow                          // calls succeed after a delay
-	faultWriteError                    // writes fail, reads succeed
-	faultLostResponse                  // writes take effect and return an error
+	faultWriteError                    // writes and deletes fail, reads succeed
+	faultLostResponse                  // writes and deletes take effect and return an error
 	faultRefuseDelete                  // deletes fail
-	faultShortBody                     // bodies end early
+	faultShortBody                     // bodies and listings end early
 	faultUnmounted                     // an empty directory takes the place of the store
 )
 
@@ -329,8 +329,8 @@ func (c archiveClient) Update(ctx context.Context, name string, change func(old 
 	}
 }
 
-// swap stores data under name, unless the object has changed since the caller read it, and reports
-// whether it did. before is the object that the caller read.
+// swap stores data under name and returns true, unless the stored object is no longer the one that
+// the caller read (before).
 func (a *memoryArchive) swap(e effects, name string, before *object, data []byte) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -36,7 +36,7 @@ type family struct {
 //nolint:gochecknoglobals // read-only
 var (
 	upstreamFamily  = family{publicHost + "/dep", 4, 3, 2 << 10}   // each module requires the next, to trigger readahead
-	retiredFamily   = family{publicHost + "/old", 5, 3, 100 << 10} // only archived or imported, not upstream; importing them exceeds smallDisk
+	retiredFamily   = family{publicHost + "/old", 5, 3, 100 << 10} // only archived or imported, not upstream; larger than smallDisk in total
 	taggedFamily    = family{privateHost + "/tag", 3, 3, 70 << 10} // private modules that upstream has, with tags that move
 	publishedFamily = family{privateHost + "/lib", 3, 3, 2 << 10}
 	importedFamily  = family{privateHost + "/bulk", 4, 6, 100 << 10} // totals more than twice smallDisk
@@ -138,8 +138,8 @@ func publicSum(m module.Version) ([]byte, error) {
 	return fmt.Appendf(nil, "%[1]s %[2]s %[3]s\n%[1]s %[2]s/go.mod %[4]s\n", m.Path, m.Version, zip, gomod), err
 }
 
-// ledgerSource is a member's upstream in a plan with an archive. It serves the ledger's current
-// upstream contents.
+// ledgerSource is a member's upstream. It serves the ledger's current upstream contents, or the
+// files that an import supplies.
 type ledgerSource struct {
 	*source
 

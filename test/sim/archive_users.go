@@ -27,8 +27,8 @@ const (
 
 	// commandTimeout is how long a user waits for a publish, import or purge.
 	commandTimeout = 3 * time.Minute
-	// importWindow is the maximum number of files that an import has in flight: five versions, as
-	// admin.proto specifies.
+	// importWindow is the maximum number of files that an import has in flight. Five versions stay
+	// within the limit of ImportRequest.answers in admin.proto.
 	importWindow = 15
 )
 

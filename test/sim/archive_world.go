@@ -155,7 +155,8 @@ func (w *archiveWorld) build(gw *machine, version int) {
 	}
 }
 
-// readBack downloads every version that was uploaded or purged, and its list.
+// readBack downloads the uploaded and purged versions through each gateway, and also the lists of
+// the uploaded modules.
 func (w *archiveWorld) readBack() {
 	versions, paths := map[module.Version]bool{}, map[string]bool{}
 	w.ledger.record(func() {

@@ -89,8 +89,8 @@ func (j *journal) checkResponse(r response) string {
 }
 
 // relayedCorruptFetch reports whether the gateway got corrupt content for r's target directly from
-// upstream. A gateway that reaches no node fetches without verifying, and reuses the content for a
-// minute.
+// upstream, during r or the preceding minute. A gateway that reaches no node fetches without
+// verifying, and reuses the content for a minute.
 func (j *journal) relayedCorruptFetch(r response) bool {
 	return slices.ContainsFunc(j.w.origin.history(), func(f fetch) bool {
 		return f.by == r.gateway && f.target == r.target && f.corrupt && !f.start.After(r.end) && !f.end.Before(r.start.Add(-time.Minute-time.Second))
@@ -98,15 +98,15 @@ func (j *journal) relayedCorruptFetch(r response) bool {
 }
 
 // overlapsCorruptFetch reports whether upstream sent corrupt content for r's target to any member
-// during r.
+// during r or the preceding second.
 func (j *journal) overlapsCorruptFetch(r response) bool {
 	return slices.ContainsFunc(j.w.origin.history(), func(f fetch) bool {
 		return f.target == r.target && f.corrupt && !f.start.After(r.end) && (f.end.IsZero() || !f.end.Before(r.start.Add(-time.Second)))
 	})
 }
 
-// checkFreshness checks the first half of I9: a response that is not marked stale is at most
-// maxFreshAge old.
+// checkFreshness checks the first half of I9: a mutable response that is not marked stale is at
+// most maxFreshAge old.
 func (j *journal) checkFreshness(r response) string {
 	if r.target.Kind.Immutable() || r.stale {
 		return ""
@@ -201,7 +201,8 @@ func (j *journal) upstreamWasSlow(r response) bool {
 	})
 }
 
-// checkAbsence checks that a 404 or 410 agrees with upstream's recent responses.
+// checkAbsence checks that a 404 or 410 agrees with upstream's recent responses. It skips
+// cached-only requests and targets that may be purged.
 func (j *journal) checkAbsence(r response) string {
 	if r.cachedOnly || j.maybePurged(r.target, r.start, r.end) {
 		return ""
@@ -251,9 +252,9 @@ func (j *journal) mustSucceed(r response) string {
 	return j.upstreamFor(r)
 }
 
-// copyFor returns a node from which the gateway should have obtained r's target, or "". The node
-// must have had a copy, and have been among the candidates and reachable throughout r and the
-// preceding grace period.
+// copyFor returns a node from which the gateway should have obtained r's immutable target, or "".
+// The node had a copy when r began, and was a reachable candidate throughout r and the preceding
+// grace period.
 func (j *journal) copyFor(r response) string {
 	if !r.target.Kind.Immutable() {
 		return ""
@@ -301,14 +302,14 @@ func (j *journal) upstreamFor(r response) string {
 	return ""
 }
 
-// includes reports whether a list has all versions of another, in any order.
+// includes reports whether other has versions and r has all of them, in any order.
 func (r *response) includes(other response) bool {
 	return len(other.versions) > 0 && !slices.ContainsFunc(other.versions, func(v string) bool { return !slices.Contains(r.versions, v) })
 }
 
-// checkMonotonic checks the second half of I9: after a fresh response, a gateway never returns an
-// older one. Stale responses set no lower bound, because they may be built from cached versions of
-// unknown age.
+// checkMonotonic checks the second half of I9: after a fresh response, a gateway process does not
+// return an older one. Stale responses set no lower bound, because they may be built from cached
+// versions of unknown age.
 func (j *journal) checkMonotonic() []string {
 	type key struct {
 		gateway, target string

@@ -22,7 +22,7 @@ import (
 // requestTimeout is how long a client waits for a complete response.
 const requestTimeout = 90 * time.Second
 
-// clients simulates developers, with one HTTP client in each gateway's region.
+// clients simulates developers, with one HTTP client per gateway, in that gateway's region.
 type clients struct {
 	w       *World
 	ctx     context.Context //nolint:containedctx // bounds the lifetime of the background load
@@ -169,7 +169,8 @@ func (r *response) verify(body []byte) {
 	}
 }
 
-// hasBadPrefix reports whether an interrupted body is not a prefix of t's content.
+// hasBadPrefix reports whether an interrupted body is not a prefix of t's content. It returns false
+// for mutable targets and checksum lookups.
 func hasBadPrefix(body []byte, t target.Target) bool {
 	mod, _ := indexOf(t)
 	return t.Kind.Immutable() && t.Kind != target.SumdbLookup && !bytes.HasPrefix(immutableContent(t, mod), body)

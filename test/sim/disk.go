@@ -126,7 +126,7 @@ func (d *disk) corruptObjects(selected func() bool) (n int, err error) {
 	root := filepath.Join(d.dir, "objects")
 	err = filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error {
 		if err != nil || !e.Type().IsRegular() || strings.HasSuffix(path, "/@v/list") || !selected() {
-			return nil //nolint:nilerr // the file may have been evicted during the walk
+			return nil //nolint:nilerr // a walk error means that the file was evicted meanwhile
 		}
 		if err := d.flipBit(path); err != nil {
 			return err
@@ -186,7 +186,8 @@ func (d *disk) storedSince(name string) (at time.Time, stored bool, lost int) {
 	return at, stored, d.lost[name]
 }
 
-// storedBefore returns the objects that were stored before the given time.
+// storedBefore returns the objects that were stored before the given time and are not recorded as
+// lost.
 func (d *disk) storedBefore(at time.Time) (names []string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

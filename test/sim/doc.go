@@ -20,15 +20,15 @@
 // # Simulated events
 //
 //   - kill: like SIGKILL. Connections are reset, peers are not notified, unsaved state is lost and
-//     the disk is kept. The process restarts on the same address with a new boot ID.
+//     the disk is kept. The process restarts with a new boot ID, usually on the same address.
 //   - crash: like kill, but connections are not reset.
 //   - stop: like SIGTERM, with the shutdown order of internal/daemon.
 //   - freeze: like SIGSTOP. The process has no visible effects, and data sent to it is not lost.
 //   - cut: a partition of packets, streams or both, in one or both directions, between any two
 //     groups of members or toward upstream. An affected stream never recovers.
 //   - upstream faults: see upstreamState.
-//   - lose: like kill, but the machine never returns. An operator forgets the node at some point or
-//     after healing, or its peers do after 10 min.
+//   - lose: like kill, but the machine never returns. An operator forgets the node before or after
+//     healing, or its peers do after 10 min.
 //   - drain, join: as an operator would perform them. Several nodes may join concurrently.
 //   - empty disk: a node is killed and restarts with an empty data directory.
 //   - failing disk: every write step, every read, or both fail (store's DiskConfig.Fault) until the
@@ -37,8 +37,7 @@
 //   - corruption: object files are replaced by copies with one bit flipped.
 //   - disk limit: some plans limit disks to 2 or 3 MiB, less than the total size of the objects.
 //   - purge and lift: an operator sends the command to a reachable node.
-//   - hot object: each gateway receives 66 requests per second for an object that no node has, or
-//     that all have.
+//   - hot object: each gateway receives 66 requests per second for the same zip, for 3 s.
 //
 // A killed process still closes its disk cleanly; node/store tests the effects of power loss. Hints
 // that the process had not yet written are lost.
@@ -48,21 +47,22 @@
 // Below, a "rank" is a node in an object's preference order in a region: a replica, or one of the
 // next three nodes. "Streams" are TCP connections, and "packets" are UDP gossip.
 //
-// When the plan ends, all faults heal, and one minute later every client must be able to get every
-// object. The recorded history must then satisfy these invariants:
+// When the plan ends, all faults heal, and one minute later every gateway must serve every module,
+// unless a purge prevents it. The recorded history must then satisfy these invariants:
 //
 //   - I1, I2: Every complete response body matches upstream's content for that name. A gateway that
 //     reaches no node relays exactly what upstream sent.
 //   - I3: The k-th fetch of an immutable object satisfies k <= 1 + failures + disturbances, so
 //     without faults an object is fetched once. Failures are earlier failed fetches of the object,
-//     lost copies (evicted, purged, corrupted or lost with a disk), and fetches that the node's
-//     disk did not or may not have stored. Disturbances are events that can make members disagree
+//     lost copies (evicted, purged, corrupted or lost with a disk), and fetches whose result the
+//     node's disk may have failed to store. Disturbances are events that can make members disagree
 //     about the coordinator, from one minute before the first fetch until the k-th. A network
 //     partition counts 2, because both sides may fetch. The end of a partition counts 1, as does a
 //     process that dies, stops, starts, freezes, thaws or changes state, or whose disk starts or
 //     stops failing. After a failed fetch, one more is allowed for each additional region: when a
 //     remote coordinator reports an upstream failure, the regions fetch independently and possibly
-//     concurrently. Without such events, a mutable response is fetched once per minute.
+//     concurrently. Without such events, a mutable response is fetched at most about once every 45
+//     s.
 //   - I4: No member fetches an immutable object if a rank in the requesting region has it and, for
 //     one minute, has been up and reachable by streams and packets from every member that may have
 //     looked for it. A thawed member is exempt for one minute, because it completes requests that
@@ -85,10 +85,10 @@
 //     reads of 64 KiB. Some plans set the limit to 512 KiB/s so that it is reached. Scrub repairs
 //     and hot copies are not counted.
 //   - I9: A mutable response that is not marked stale is at most one minute old, judged by both its
-//     Age header and upstream's later publications. A gateway never reverts to an older response.
-//     While upstream reports that the module does not exist, the response may be built from cached
-//     versions. A list may also include cached versions that were published after upstream's
-//     response.
+//     Age header and upstream's later publications. After a fresh response, a gateway process does
+//     not return an older one. While upstream reports that the module does not exist, the response
+//     may be built from cached versions. A list may also include cached versions that were
+//     published after upstream's response.
 //   - I10: From 90 s after a purge, a gateway that has reached all members for 90 s neither serves
 //     nor lists the version. After healing, all members have the tombstone and no disk has its
 //     files, so no node restores them. A purge that is lifted need not reach every member. From 90
@@ -106,8 +106,9 @@
 //   - Latency: A request takes at most 10 s if a rank in the gateway's region had the object
 //     throughout, or 20 s if only another region had it. Each unresponsive node costs 3 s, and
 //     other regions are tried after a slow upstream.
-//   - Absence: A client gets a 404 or 410 only if upstream reported the object as absent within the
-//     last two minutes.
+//   - Absence: A client gets a 404 or 410 only if upstream lacked the object or reported it as
+//     absent within the last two minutes. Purged versions and clients that disable fetching are
+//     exempt.
 //
 // # Plans with unequal regions
 //
@@ -152,10 +153,10 @@
 // TestSeedsWithArchive runs another kind of plan (generateArchivePlan) on the same cluster. The
 // nodes share an in-memory archive with a file:// URL. CI publishes through the gateways, operators
 // import and purge through the admin service, and upstream deletes versions and moves private tags.
-// Most disks are smaller than the largest import, and half of the plans use readahead. The archive
-// returns errors for one call, one object, one node or everything, responds slowly, loses write
-// responses, refuses deletes, truncates objects, and looks empty like an unmounted directory. A
-// failing seed prints its plan and timeline:
+// In most plans, the disks are smaller than the largest import, and half of the plans use
+// readahead. The archive returns errors for one call, one object, one node or everything, responds
+// slowly, loses write responses, refuses deletes, truncates objects, and looks empty like an
+// unmounted directory. A failing seed prints its plan and timeline:
 //
 //	go test ./test/sim -run TestSeedsWithArchive -first 1 -seeds 300
 //

@@ -124,7 +124,8 @@ func (w *World) move(m *machine) {
 	w.applyCuts()
 }
 
-// heal ends all faults and restarts all stopped machines, except those that are permanently gone.
+// heal ends the faults of upstream, the network and the disks, and thaws frozen machines. It
+// restarts stopped machines, except those that are permanently gone.
 func (w *World) heal() {
 	w.setUpstreamState(-1, upstreamOK)
 	w.cuts = nil

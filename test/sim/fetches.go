@@ -11,9 +11,9 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// checkUnneededFetches checks I4: a node does not fetch an object that the requesting region
-// already has, and a gateway does not fetch while it can reach a node in the object's preference
-// order.
+// checkUnneededFetches checks I4: a node does not fetch an immutable object that the requesting
+// region already has, and a gateway does not fetch while it can reach a node in the object's
+// preference order.
 func (j *journal) checkUnneededFetches(fetches []fetch) []string {
 	var violations []string
 	for _, f := range fetches {
@@ -46,7 +46,8 @@ func (j *journal) reachableRank(f fetch) string {
 }
 
 // mayBeReportedDead reports whether any member regained contact with member id in the minute before
-// the given time. It may then gossip that id is dead, which others accept until id refutes it.
+// the given time. Such a member may gossip that id is dead, and others believe that until id
+// refutes it.
 func (j *journal) mayBeReportedDead(id string, at time.Time) bool {
 	lostContact := make(map[string]bool)
 	for i, e := range j.during(at.Add(-gracePeriod), at) {

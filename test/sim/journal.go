@@ -50,7 +50,7 @@ type call struct {
 	at     time.Time
 }
 
-// epoch is the state of the simulated world between two changes. Its maps are keyed by member ID.
+// epoch is the state of the simulated world between two changes. Its maps are keyed by member IDs.
 type epoch struct {
 	at              time.Time
 	alive           map[string]int // boot count of each member that is running and not frozen

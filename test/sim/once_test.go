@@ -27,7 +27,7 @@ const (
 )
 
 // An extra fetch is allowed only for a node that fails during its fetch or cannot share the result,
-// and for a gateway that reaches no node.
+// for a region that is cut off, and for a gateway that reaches no node.
 func TestMemberFailuresCauseAtMostOneExtraFetch(t *testing.T) {
 	t.Parallel()
 	if testing.Short() && raced {

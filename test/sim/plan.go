@@ -183,7 +183,7 @@ func (g *generator) randomDuration(lo, hi float64) time.Duration {
 
 func pick[T any](g *generator, all []T) T { return all[g.IntN(len(all))] }
 
-// fault adds a process fault or a network partition.
+// fault schedules a process fault or a network partition.
 func (g *generator) fault() {
 	switch g.IntN(10) {
 	case 0, 1:
@@ -199,7 +199,7 @@ func (g *generator) fault() {
 	}
 }
 
-// externalEvent adds a joining node, an upstream fault or a new version.
+// externalEvent schedules a joining node, an upstream fault or a new version.
 func (g *generator) externalEvent() {
 	switch g.IntN(4) {
 	case 0:
@@ -211,14 +211,15 @@ func (g *generator) externalEvent() {
 	}
 }
 
-// outage adds two actions: one calls end to terminate a random member, and a later one restarts it.
+// outage schedules two actions: one calls end to terminate a random member, and a later one
+// restarts that member.
 func (g *generator) outage(text string, end func(*World, *machine)) {
 	id, at := pick(g, g.plan.allIDs()), g.randomTime()
 	g.terminate(at, text, id, end)
 	g.start(at+g.randomDuration(0.5, 60), id)
 }
 
-// terminate adds an action that calls end on a member if it is running.
+// terminate schedules a call of end on a member. The call is skipped if the member is not running.
 func (g *generator) terminate(at time.Duration, text, id string, end func(*World, *machine)) {
 	g.add(at, text+" "+id, func(w *World) {
 		if m := w.machines[id]; m.running != nil {
@@ -233,7 +234,7 @@ func (g *generator) freeze() {
 	g.add(at+g.randomDuration(1, 60), "thaw "+id, func(w *World) { w.thaw(w.machines[id]) })
 }
 
-// partition adds a random network partition and its end.
+// partition schedules a random network partition and its end.
 func (g *generator) partition() {
 	c := struct {
 		from, to       []string
@@ -291,7 +292,7 @@ func (w *World) machinesByID(ids []string) []*machine {
 	return all
 }
 
-// join adds a new node that joins a random region.
+// join schedules the start of a new node in a random region.
 func (g *generator) join() {
 	var number int
 	region := pick(g, g.plan.regions())
@@ -302,7 +303,7 @@ func (g *generator) join() {
 	g.add(g.randomTime(), "join "+id+" to "+region, func(w *World) { w.run(w.add(id, region, "", ring.Node)) })
 }
 
-// upstreamFault adds a temporary upstream fault for one module or all modules.
+// upstreamFault schedules a temporary upstream fault for one module or all modules.
 func (g *generator) upstreamFault() {
 	mod, at := g.IntN(len(zipSizes)+2)-2, g.randomTime()
 	state := upstreamState(1 + g.IntN(len(upstreamStateNames)-1))
@@ -314,7 +315,7 @@ func (g *generator) upstreamFault() {
 	g.add(at+g.randomDuration(2, 60), "upstream: ok for "+what, func(w *World) { w.setUpstreamState(max(mod, -1), upstreamOK) })
 }
 
-// burst adds many concurrent requests for a file of a newly published version.
+// burst schedules many concurrent requests for a file of a newly published version.
 func (g *generator) burst() {
 	mod, n := g.IntN(len(zipSizes)), 2+g.IntN(20)
 	ext := pick(g, []string{".info", ".mod", ".zip", ".zip"})
@@ -331,7 +332,7 @@ func (g *generator) burst() {
 	})
 }
 
-// move adds actions that kill a node and restart it on another address.
+// move schedules actions that kill a node and restart it on another address.
 func (g *generator) move() {
 	id, at := pick(g, g.plan.memberIDs(ring.Node, "")), g.randomTime()
 	g.add(at, "kill "+id, func(w *World) {

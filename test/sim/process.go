@@ -173,7 +173,7 @@ func (w *World) stop(m *machine) {
 		p.stop()
 		select {
 		case <-p.done:
-		case <-time.After(time.Minute): // the process is frozen
+		case <-time.After(time.Minute): // the process may be frozen
 		}
 		p.disconnect()
 		p.forceStop()

@@ -32,7 +32,8 @@ func (rec *purgeRecord) covers(t target.Target) bool {
 	return !t.Kind.Sumdb() && mod == rec.mod && version == rec.version
 }
 
-// purge adds the purge of a random version and, in a third of the cases, its lift.
+// purge schedules the purge of a random version and, in a third of the cases, its lift. It does
+// nothing if the plan already purges that version.
 func (g *generator) purge() {
 	mod, version := g.IntN(len(zipSizes)), g.IntN(3)
 	at, lifted := g.randomTime(), g.IntN(3) == 0
@@ -108,9 +109,9 @@ func (w *World) lift(rec *purgeRecord) {
 	})
 }
 
-// losePurges marks a purge as lifted if only the machine whose disk is lost had its tombstone.
-// Losing such a purge is not a violation, because the purge command reported that no other node had
-// confirmed it.
+// losePurges marks a purge as lifted if no remaining node may have its tombstone after the given
+// machine's disk is lost. Losing such a purge is not a violation, because the purge command
+// reported that no other node had confirmed it.
 func (w *World) losePurges(lost *machine) {
 	others := slices.DeleteFunc(slices.Clone(w.nodes("")), func(m *machine) bool { return m == lost || m.gone })
 	w.journal.mu.Lock()
@@ -211,7 +212,8 @@ func (w *World) incompletePurges() (problems []string) {
 }
 
 // filteredVersionCount is like versionCountOf for a list from which purged versions may have been
-// removed. It returns the highest count that explains the list, or -1 if none does.
+// removed. It returns the highest count that explains the list, or -1 if none does or the module
+// has no purges.
 func (j *journal) filteredVersionCount(t target.Target, body string) int {
 	mod, _ := indexOf(t)
 	j.mu.Lock()

@@ -120,8 +120,8 @@ func throttled(r response, fetches []fetch) bool {
 
 func isLimited(f fetch) bool { return f.err != nil && cache.ReasonOf(f.err) == cache.Busy }
 
-// fetcherFor returns a node that could have fetched r's target, or "". The state of the node's
-// route must not have exceeded worst between the given time and the end of r.
+// fetcherFor returns a node that could have fetched r's target, or "". From the given time until
+// the end of r, the state of the node's route must have been no worse than the parameter worst.
 func (w *regionWorld) fetcherFor(r response, worst routeState, from time.Time) string {
 	gw := w.machines[r.gateway]
 	for _, m := range w.nodes("") {
@@ -212,8 +212,8 @@ func (w *regionWorld) checkSlowRoute(f fetch) {
 	}
 }
 
-// checkRepeat checks that f does not repeat an earlier fetch that succeeded (R4), or that got a 429
-// in another region (R5).
+// checkRepeat checks that f does not repeat the previous fetch of its target if that one succeeded
+// (R4) or got a 429 in another region (R5). It applies only while membership is stable.
 func (w *regionWorld) checkRepeat(f fetch, earlier []fetch) {
 	j := w.journal
 	earlier = slices.DeleteFunc(slices.Clone(earlier), func(other fetch) bool { return other.target != f.target || j.fetchScope(other) != j.fetchScope(f) })
@@ -243,9 +243,9 @@ func (w *regionWorld) requestsDuring(t target.Target, from, to time.Time) (n int
 	return n
 }
 
-// hasAlternative reports whether r's gateway could reach a suitable node without using another
-// region whose fetch mode is local. If it could not, that region may fetch for it, to avoid a
-// failed build.
+// hasAlternative reports whether r's gateway could reach a node in the target's preference order,
+// either in its own region or in one whose fetch mode is not local. If it could not, a region with
+// fetch mode local may fetch for it, to avoid a failed build.
 func (w *regionWorld) hasAlternative(r response) bool {
 	j, region := w.journal, w.machines[r.gateway].region
 	return slices.ContainsFunc(w.nodes(""), func(m *machine) bool {
@@ -291,7 +291,7 @@ func (w *regionWorld) checkDrain(d *drain) {
 		w.violate("R6", "the drain of %s did not finish: %v", d.node.id, d.err)
 		return
 	}
-	// Copies on nodes that have begun to drain do not count.
+	// Copies on draining nodes do not count.
 	staying := func(id string) bool {
 		return !slices.ContainsFunc(w.drains, func(other *drain) bool { return other.node.id == id && other.from.Before(d.to) })
 	}

@@ -94,7 +94,8 @@ func (w *regionWorld) deleteTag() {
 	w.ledger.untag(deletedTag)
 }
 
-// watchLists compares the lists of all gateways periodically, and once more when the run ends.
+// watchLists compares the gateways' responses for the changed modules periodically, and once more
+// when the run ends.
 func (w *regionWorld) watchLists() {
 	for running := true; running; {
 		running = w.wait(35 * time.Second)
@@ -113,8 +114,9 @@ func (w *regionWorld) watchLists() {
 	}
 }
 
-// compareLists checks R7: all gateways return the same versions for t, including imported ones.
-// Failures and stale responses are ignored unless last is set.
+// compareLists checks R7: all gateways return the same versions for t, including imported ones. It
+// skips the comparison soon after the list or the cluster has changed. Failures and stale responses
+// are ignored unless last is set.
 func (w *regionWorld) compareLists(gateways []*machine, t target.Target, last bool) {
 	began := time.Now()
 	all := w.listings(gateways, t, last)
@@ -176,7 +178,8 @@ func (w *regionWorld) listings(gateways []*machine, t target.Target, last bool) 
 	return slices.DeleteFunc(all, func(l listing) bool { return l.gateway == nil })
 }
 
-// checkImports checks that every gateway serves the imports, unless their region was lost.
+// checkImports checks that every running gateway serves the imports, except those whose region was
+// lost.
 func (w *regionWorld) checkImports() {
 	for _, i := range w.imports {
 		for _, gw := range w.gatewaysUp() {

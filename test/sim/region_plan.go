@@ -64,7 +64,8 @@ func generateRegionPlan(seed uint64) *regionPlan {
 	for range faults {
 		g.routeFault()
 	}
-	// Plans without faults get a new region whenever there is room, because only they can check R4.
+	// Plans without faults get a new region whenever there is room, because route faults suspend
+	// the check of R4.
 	if len(shape) < 4 && (r.IntN(4) == 0 || faults == 0) {
 		g.newRegion()
 	}
@@ -85,8 +86,8 @@ func (g *regionGenerator) do(at time.Duration, text string, do func(*regionWorld
 	g.add(at, text, func(*World) { do(p.world) })
 }
 
-// release adds actions that publish a version of a module with a small zip, download it through one
-// gateway, and later download it through the next.
+// release schedules actions that publish a version of a module with a small zip, download it
+// through one gateway, and later download it through the next.
 func (g *regionGenerator) release(at time.Duration) {
 	mod, gateway := pick(g.generator, []int{0, 0, 0, 3, 3, 4}), g.IntN(60)
 	version := -1
@@ -124,7 +125,8 @@ func (g *regionGenerator) routeFault() {
 	g.add(at+g.randomDuration(20, 200), "upstream: end of "+f.String(), func(w *World) { w.restoreRoute(f) })
 }
 
-// newRegion adds a region, whose gateway then requests the versions that are already cached.
+// newRegion schedules the start of a new region, whose gateway later requests all versions of
+// module 0.
 func (g *regionGenerator) newRegion() {
 	region, nodes, at := fmt.Sprintf("r%d", len(g.p.regions())+1), 1+g.IntN(2), g.p.length/4+g.randomTime()/4
 	g.do(at, fmt.Sprintf("add region %s with %d nodes", region, nodes), func(w *regionWorld) { w.addRegion(region, nodes) })
@@ -135,7 +137,8 @@ func (g *regionGenerator) newRegion() {
 	})
 }
 
-// departure adds at most one of: retiring a region, losing a region, and draining a node.
+// departure schedules at most one of these events: a region is retired, a region is lost, or a node
+// is drained.
 func (g *regionGenerator) departure() {
 	region := pick(g.generator, slices.DeleteFunc(g.p.regions(), func(region string) bool { return region == g.anchor }))
 	nodes, at := g.p.memberIDs(ring.Node, region), g.p.length/4+g.randomTime()/2
@@ -162,8 +165,8 @@ func (g *regionGenerator) departure() {
 	}
 }
 
-// gatewayOutage adds a gateway restart during which either all nodes or just the gateway's seeds
-// are unreachable.
+// gatewayOutage schedules a gateway restart during which either all nodes or just the gateway's
+// seeds are unreachable.
 func (g *regionGenerator) gatewayOutage() {
 	id, nodes := pick(g.generator, g.p.memberIDs(ring.Gateway, "")), g.p.memberIDs(ring.Node, "")
 	if g.IntN(2) == 0 {
@@ -190,8 +193,8 @@ func (g *regionGenerator) gatewayOutage() {
 	g.start(at+g.randomDuration(0.5, 5), id)
 }
 
-// listChanges adds imports and a tag deletion, which make the cluster's lists differ from
-// upstream's. Only one region takes part in each import or download.
+// listChanges may schedule imports and a tag deletion, which make the cluster's lists differ from
+// upstream's. Each import or download goes to a single node or gateway.
 func (g *regionGenerator) listChanges() {
 	for _, m := range []module.Version{unknownImport, unlistedImport} {
 		if node := pick(g.generator, g.p.memberIDs(ring.Node, "")); g.IntN(2) == 0 {

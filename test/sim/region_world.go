@@ -131,7 +131,8 @@ func (w *regionWorld) release(mod int) int {
 	return w.origin.count(mod) - 1
 }
 
-// build requests the files of a version in the background, from the nth running gateway.
+// build requests the files of a version in the background, through running gateway number n (modulo
+// their count).
 func (w *regionWorld) build(n, mod, version int) {
 	gateways := w.gatewaysUp()
 	if len(gateways) == 0 {
@@ -144,7 +145,8 @@ func (w *regionWorld) build(n, mod, version int) {
 	})
 }
 
-// interruptZip requests a large zip, and applies the fault to the region that is downloading it.
+// interruptZip publishes and requests a large zip, and applies the fault to the region that is
+// fetching it. It gives up if no fetch is seen within 4 s.
 func (w *regionWorld) interruptZip(gateway int, f *routeFault) {
 	const large = 2
 	version := w.release(large)

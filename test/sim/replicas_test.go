@@ -73,7 +73,8 @@ func (s *scenario) setReplicas(id string, n uint32) (inEffect uint32, down []str
 	return resp.GetReplicas(), down
 }
 
-// wantReplicas waits until all members use a replication factor of n and all nodes advertise it.
+// wantReplicas waits until all running members use a replication factor of n and all nodes
+// advertise it.
 func (s *scenario) wantReplicas(when string, n int) {
 	s.t.Helper()
 	spec := ring.DefaultSpec()

@@ -190,8 +190,8 @@ func TestCachedVersionsStayListedInEveryRegionAfterUpstreamDeletesThem(t *testin
 	})
 }
 
-// The index of a module's versions still has an entry after all copies of the version's files are
-// lost. That entry alone must not put the version in a list.
+// After all copies of a version's files are lost, the index of the module's versions may still name
+// it. That alone must not put the version in a list.
 func TestImportedVersionIsNotListedAfterAllItsCopiesAreLost(t *testing.T) {
 	t.Parallel()
 	runRetained(t, false, func(w retainedWorld) {

@@ -97,7 +97,7 @@ func (f *routeFault) hitsBefore(by incarnation, at time.Time) int {
 	return n
 }
 
-// worstFault returns the fault that applies to a member's requests to any of the hosts, or nil.
+// worstFault returns the worst fault that affects a member's requests to any of the hosts, or nil.
 func worstFault(faults []*routeFault, id, region string, hosts upstreamHosts) (worst *routeFault) {
 	for _, f := range faults {
 		if f.covers(id, region) && f.hosts&hosts != 0 && (worst == nil || f.state > worst.state) {

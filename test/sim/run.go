@@ -60,6 +60,7 @@ func (w *World) launch(p *plan) []string {
 }
 
 // perform runs the plan's actions at their scheduled times, and returns when p.length has elapsed.
+// It skips actions that are due later.
 func (w *World) perform(p *plan) {
 	begin := time.Now()
 	for _, a := range p.actions {
@@ -76,7 +77,7 @@ func (w *World) perform(p *plan) {
 }
 
 // healAndCheck ends all faults, and checks that the members converge (I5) and that every gateway
-// then serves every module.
+// then serves every module, unless a purge explains the refusal.
 func (w *World) healAndCheck() []string {
 	w.logEvent("heal")
 	w.net.SetLoss(0)

@@ -124,8 +124,8 @@ func outcome(r response) string {
 
 func short(name string) string { return strings.TrimPrefix(name, "example.com/") }
 
-// newFetches describes the upstream fetches since the previous call, except checksum lookups. The
-// description of each fetch starts with "; ".
+// newFetches describes the upstream fetches since the previous call, except those of checksum
+// database files. The description of each fetch starts with "; ".
 func (s *scenario) newFetches() string {
 	all := s.origin.history()[s.fetched:]
 	s.fetched += len(all)

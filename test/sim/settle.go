@@ -26,9 +26,9 @@ const (
 	forgetTimeout = 11 * time.Minute
 )
 
-// awaitReplication checks I7: it scrubs all nodes and waits until every replica has its objects. It
-// first makes the cluster forget lost nodes, unless autoForget is set and their region has the
-// quorum to do that automatically.
+// awaitReplication checks I7: it scrubs all running nodes and waits until every replica has its
+// objects. It first makes the cluster forget lost nodes, unless autoForget is set and their region
+// has the quorum to do that automatically.
 func (w *World) awaitReplication(autoForget bool) []string {
 	limit := replicationTimeout
 	for _, m := range w.nodes("") {
@@ -71,8 +71,8 @@ func (w *World) hasQuorum(region string) bool {
 	return 2*up >= total
 }
 
-// scrub runs a full scrub on all running nodes concurrently, and reports failures and unrepaired
-// files.
+// scrub runs a full scrub on all running nodes concurrently. It reports failures and, if the disks
+// have no limit, unrepaired files.
 func (w *World) scrub() (violations []string) {
 	var mu sync.Mutex
 	var wg sync.WaitGroup
@@ -187,7 +187,7 @@ func verifyCopy(p *process, name string) string {
 		return corrupt.Error()
 	}
 	if err != nil {
-		return "" // evicted in the meantime
+		return "" // probably evicted in the meantime
 	}
 	defer obj.File.Close()
 	data, err := io.ReadAll(obj.File)

@@ -9,8 +9,8 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// storageEvents chooses the plan's disk and replication limits, and adds events that replication
-// must handle.
+// storageEvents chooses the plan's disk and replication limits, and schedules events that
+// replication must handle.
 func (g *generator) storageEvents() {
 	if g.IntN(6) == 0 {
 		g.plan.diskLimit = []int64{2 << 20, 3 << 20}[g.IntN(2)]
@@ -24,7 +24,7 @@ func (g *generator) storageEvents() {
 	}
 }
 
-// storageEvent adds one event that destroys copies or changes where they belong.
+// storageEvent schedules one random event that destroys, moves or adds copies.
 func (g *generator) storageEvent() {
 	switch g.IntN(13) {
 	case 0, 1:
@@ -73,7 +73,8 @@ func (g *generator) expendableNode() string {
 	return id
 }
 
-// loseNode adds the permanent loss of a node. In half of the cases, an operator later forgets it.
+// loseNode schedules the permanent loss of a node, if one is expendable. In half of the cases, an
+// operator later forgets it.
 func (g *generator) loseNode() {
 	if len(g.plan.memberIDs(ring.Node, "")) < 2 {
 		return
@@ -96,7 +97,7 @@ func (g *generator) loseNode() {
 	}
 }
 
-// wipe adds a node restart with an empty disk.
+// wipe schedules a node restart with an empty disk.
 func (g *generator) wipe() {
 	id, at := pick(g, g.plan.memberIDs(ring.Node, "")), g.randomTime()
 	g.add(at, "kill "+id+", its disk is lost", func(w *World) {
@@ -110,7 +111,7 @@ func (g *generator) wipe() {
 	g.start(at+g.randomDuration(0.5, 60), id)
 }
 
-// diskFailure adds a period during which a node's disk fails reads, writes or both.
+// diskFailure schedules a period during which a node's disk fails reads, writes or both.
 func (g *generator) diskFailure() {
 	id, at, kind := pick(g, g.plan.memberIDs(ring.Node, "")), g.randomTime(), g.IntN(4)
 	what := []string{"writes", "writes", "reads", "reads and writes"}[kind]
@@ -118,7 +119,7 @@ func (g *generator) diskFailure() {
 	g.add(at+g.randomDuration(1, 60), what+" succeed again at "+id, func(w *World) { w.setDiskFaults(w.machines[id], false, false) })
 }
 
-// corruption adds the corruption of some or all objects on one node's disk.
+// corruption schedules the corruption of a share of the objects on one node's disk.
 func (g *generator) corruption() {
 	id, share, seed := pick(g, g.plan.memberIDs(ring.Node, "")), []float64{0.05, 0.3, 1}[g.IntN(3)], g.Uint64()
 	g.add(g.randomTime(), fmt.Sprintf("corrupt %.0f %% of the copies at %s", share*100, id), func(w *World) {
@@ -131,7 +132,7 @@ func (g *generator) corruption() {
 	})
 }
 
-// drain adds the drain of a node.
+// drain schedules a node to be drained, if one is expendable.
 func (g *generator) drain() {
 	if len(g.plan.memberIDs(ring.Node, "")) < 2 {
 		return
@@ -149,7 +150,8 @@ func (g *generator) drain() {
 	})
 }
 
-// hotObject adds 3 s during which every gateway receives 66 requests per second for the same zip.
+// hotObject schedules 3 s during which every gateway receives 66 requests per second for the same
+// zip.
 func (g *generator) hotObject() {
 	t, at := file(pick(g, []int{1, 3, 4}), 0, ".zip"), g.randomTime()
 	g.add(at, "all gateways receive many requests for "+t.String(), func(w *World) {
@@ -164,7 +166,8 @@ func (g *generator) hotObject() {
 	})
 }
 
-// start adds the restart of a member, unless it is running or permanently gone by then.
+// start schedules the restart of a member. The restart is skipped if the member is running or
+// permanently gone by then.
 func (g *generator) start(at time.Duration, id string) {
 	g.add(at, "start "+id, func(w *World) {
 		if m := w.machines[id]; m.running == nil && !m.gone {

@@ -34,7 +34,7 @@ var upstreamStateNames = [...]string{"ok", "slow", "hang", "stall", "500", "cut"
 
 func (state upstreamState) String() string { return upstreamStateNames[state] }
 
-// Timeouts with which source imitates node/upstream when upstream is unresponsive or unreachable.
+// Timeouts after which a source fails when upstream is unresponsive or unreachable.
 const (
 	upstreamHeaderTimeout = 20 * time.Second
 	upstreamStallTimeout  = 15 * time.Second
@@ -57,7 +57,7 @@ type fetch struct {
 // holders is a snapshot of the nodes that have an object.
 type holders struct {
 	since map[string]time.Time // when each node stored it, by node ID
-	lost  int                  // number of stored copies, of any object, that the cluster has lost so far
+	lost  int                  // number of copies of this object that nodes have lost so far
 }
 
 // failed reports whether f had ended with an error or wrong content by the given time.
@@ -69,7 +69,7 @@ func (f *fetch) String() string {
 	return fmt.Sprintf("%s fetches %s", f.by, f.target)
 }
 
-// fakeUpstream is the upstream that all members share. It records every fetch.
+// fakeUpstream is the upstream that all members share. It records their fetches.
 type fakeUpstream struct {
 	net  *membertest.Network
 	host netip.Addr
@@ -154,7 +154,8 @@ func (s *source) Entries() []string { return []string{"upstream.test"} }
 // Hosts implements daemon.Upstream.
 func (s *source) Hosts() []string { return nil }
 
-// FetchListed implements audit.Upstream. It always fails; runs end before the first audit is due.
+// FetchListed implements audit.Upstream. It always fails, because the simulation does not cover
+// audits.
 func (s *source) FetchListed(context.Context, target.Target) (*upstream.Response, bool, error) {
 	return nil, false, upstreamError(cache.Broken, "is not audited")
 }
@@ -229,9 +230,9 @@ func (s *source) respond(ctx context.Context, t target.Target, v upstream.Valida
 	return resp
 }
 
-// corruptContent returns what a faulty upstream sends in place of data. For odd versions, that is a
-// zip with a flipped bit or a different go.mod, which requires verification to detect. Otherwise it
-// is a captive portal page.
+// corruptContent returns what a faulty upstream sends in place of data. For the .zip and .mod files
+// of odd versions, it returns altered content that only verification can detect. Otherwise it
+// returns a captive portal page.
 func corruptContent(t target.Target, data []byte) []byte {
 	mod, version := indexOf(t)
 	if t.Kind == target.Zip && version%2 == 1 {

@@ -39,7 +39,7 @@ func withDownloads(t *testing.T, nodes int, f func(s *scenario)) {
 }
 
 // wantUsage checks that the running replicas of each downloaded zip have a record of the download.
-// when labels the failures.
+// The argument is a prefix for failure messages.
 func (s *scenario) wantUsage(when string) {
 	s.t.Helper()
 	for _, region := range s.regions() {

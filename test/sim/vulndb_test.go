@@ -40,7 +40,7 @@ type vulnWorld struct {
 	source     vulndbtest.Server
 	epoch      time.Time
 	newest     int
-	highest    map[string]int // highest version that each member has served
+	highest    map[string]int // version that each member served when last observed
 	violations []string
 
 	mu      sync.Mutex
@@ -120,8 +120,8 @@ func (w *vulnWorld) version(m *machine) int {
 	return int(db.Modified.Sub(w.epoch).Round(24*time.Hour) / (24 * time.Hour))
 }
 
-// observe advances time by d. Every 20 s, it checks that no member has gone back to an older
-// version of the database (invariant V2).
+// observe advances time by d. Every 20 s, it checks that no running, unfrozen member has gone back
+// to an older version of the database (invariant V2).
 func (w *vulnWorld) observe(d time.Duration) {
 	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(20 * time.Second) {
 		for _, p := range w.live() {
@@ -152,9 +152,8 @@ func (w *vulnWorld) importAt(m *machine, n int) {
 	}
 }
 
-// disturb applies one fault to the cluster and usually one to the source, and then ends them.
-// Meanwhile, an operator imports a recent and an outdated version of the database, after which a
-// refresh is due.
+// disturb applies one fault to the cluster and usually one to the source, while an operator imports
+// a recent and an outdated version of the database. It then heals the cluster.
 func (w *vulnWorld) disturb(r *rand.Rand) {
 	nodes := w.nodes("")
 	r.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })

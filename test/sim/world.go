@@ -51,8 +51,8 @@ type machine struct {
 
 func (m *machine) isNode() bool { return m.role == ring.Node }
 
-// World is a cluster in virtual time. Its methods must be called from the test's goroutine; the
-// components that run concurrently have their own locks.
+// World is a cluster in virtual time. It has no lock, so the methods that change it must not be
+// called concurrently. The components that run concurrently have their own locks.
 type World struct {
 	t       *testing.T
 	net     *membertest.Network
@@ -181,10 +181,10 @@ func (w *World) regions() []string {
 	return slices.Compact(all)
 }
 
-// seeds returns the gossip addresses that joiner's process joins: normally those of the first two
-// nodes. If joiner is a restarted node with no member addresses on disk, seeds skips joiner itself
-// and nodes that are permanently gone. Such a node has no other way to find the cluster, and peers
-// cannot find it if its address has changed.
+// seeds returns the gossip addresses through which joiner joins the cluster: normally those of the
+// first two nodes. If joiner is a restarted node with no member addresses on disk, the result omits
+// joiner itself and nodes that are permanently gone. Such a node has no other way to find the
+// cluster, and peers cannot find it if its address has changed.
 func (w *World) seeds(joiner *machine) []string {
 	nodes := w.nodes("")
 	if joiner.isNode() && joiner.boots.Load() > 1 && !joiner.disk.hasSavedSeeds() {

@@ -52,8 +52,8 @@ var archiveKinds = map[string]func(t *testing.T) testArchive{ //nolint:gocheckno
 	},
 }
 
-// libraries returns n module versions. The first two are versions of the same module; all others
-// are of distinct modules.
+// libraries returns n module versions. The first two are versions of the same module, and each of
+// the others is of a different module.
 func libraries(n int) []upstreamtest.Module {
 	mods := []upstreamtest.Module{{Path: "example.com/Lib/m0", Version: "v1.0.0"}}
 	for i := range n - 1 {
@@ -191,7 +191,8 @@ func TestFailuresOfARealS3ServerDoNotFailDownloads(t *testing.T) {
 }
 
 // downloadWithArchiveFaults downloads count module versions while the bucket suffers a series of
-// faults, each for at least the duration phase. If process is nil, the bucket is a fake.
+// faults. The parameter phase is the minimum duration of each fault. If process is nil, the bucket
+// is a fake.
 func downloadWithArchiveFaults(t *testing.T, process *archivetest.Real, count int, phase time.Duration) {
 	t.Helper()
 	s := archivetest.NewServer(t)

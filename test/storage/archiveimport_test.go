@@ -16,7 +16,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// oldStore writes n versions of 256 KiB as a GOPROXY directory, and returns it with the hashes of their zips.
+// oldStore writes n versions of 256 KiB to a directory in the GOPROXY layout. It returns the
+// directory and the hashes of the zips.
 func oldStore(t *testing.T, n int) (dir string, zips map[string][32]byte) {
 	t.Helper()
 	dir, zips = t.TempDir(), map[string][32]byte{}

@@ -127,8 +127,8 @@ func (r *bitrotTest) wantCorrect(t *testing.T, p *harness.Process, name string) 
 	}
 }
 
-// wantCorrectOrMissing checks that an offline process responds with the original content of name,
-// 404 or 503.
+// wantCorrectOrMissing checks that an offline process either serves the original content of name or
+// responds with 404 or 503.
 func (r *bitrotTest) wantCorrectOrMissing(t *testing.T, p *harness.Process, name string) (status int) {
 	t.Helper()
 	got, err := systest.Fetch(t, p.URL()+"/"+name)
@@ -161,8 +161,8 @@ func (r *bitrotTest) wantRepaired(t *testing.T, name string) {
 	systest.Eventually(t, "the original content of "+name+" on the disk", func() bool { return r.onDisk(name) == r.want[name] })
 }
 
-// The test flips a bit in each kind of stored file while the process is stopped. An offline process
-// must not serve the file, and an online one must repair it.
+// The test flips a bit in each kind of immutable file while the process is stopped. An offline
+// process must not serve the file, and an online one must repair it.
 func TestFileCorruptedAtRestIsQuarantinedAndRepaired(t *testing.T) {
 	t.Parallel()
 	rounds := 20

@@ -21,8 +21,8 @@ var largeZip = upstreamtest.Module{Path: "example.com/large", Version: "v1.0.0",
 
 const largeZipName = "example.com/large/@v/v1.0.0.zip"
 
-// downloadWhileDamaged requests largeZip from an offset, corrupts the end of the copies in dataDirs once the
-// response has begun, and returns the body.
+// downloadWhileDamaged requests largeZip, starting at offset. Once the response has begun, it
+// corrupts the end of the copies in dataDirs. It returns the body.
 func downloadWhileDamaged(t *testing.T, p *harness.Process, zip []byte, offset int, dataDirs ...string) ([]byte, error) {
 	t.Helper()
 	for _, dir := range dataDirs {

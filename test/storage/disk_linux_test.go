@@ -122,8 +122,8 @@ func wantReadOnly(t *testing.T, p *harness.Process, want bool) {
 	}
 }
 
-// The test downloads twice as much as the limit, and repeatedly reads a tenth of the modules, which
-// must stay cached.
+// The test downloads twice as much as the limit, and repeatedly reads a tenth of the modules. At
+// most 5% of those reads may miss the cache.
 func TestEvictionEnforcesTheDiskLimitAndKeepsPopularModules(t *testing.T) {
 	t.Parallel()
 	const limit, hot = 20 << 20, 4

@@ -14,8 +14,9 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// The test flips a bit in every object of one of three nodes, while clients keep reading. They must
-// get correct content, and one scrub must repair all files without upstream requests.
+// The test flips a bit in every object of one of three nodes, while clients keep reading. The
+// clients must get correct content. After one scrub, all files must be repaired, without upstream
+// requests.
 func TestScrubRepairsAllCorruptCopiesFromPeers(t *testing.T) {
 	t.Parallel()
 	count, size := 30, int64(300<<10)

@@ -1,6 +1,6 @@
-// Command release builds the release artifacts of ringmod: archives, Debian and RPM packages, container
-// images, an SBOM, release notes and checksums. The output is reproducible for a given commit. Run it
-// from the repository root.
+// Command release builds the release artifacts of ringmod: archives, Debian and RPM packages,
+// container images, an SBOM, release notes and checksums. The output is reproducible for a given
+// commit and the same Debian packages. Run it from the repository root.
 package main
 
 import (

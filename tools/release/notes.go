@@ -33,8 +33,8 @@ func (r *release) notes() error {
 }
 
 // formatNotes lists the upgrade steps in page under the releases that need them. It includes the
-// steps of all releases, because operators can skip some. previous is the last release's commit, or
-// "".
+// steps of all releases, because operators may skip releases. The parameter previous is the last
+// release's commit, or "".
 func formatNotes(page, version, previous string) (string, error) {
 	_, table, ok := strings.Cut(page, stepsHeader)
 	if !ok {

@@ -1,7 +1,7 @@
 // Package authz decides whether a gateway may serve, publish or prefetch an object.
 //
-// Authorize is the only place where tokens, purges and rules are checked against a request. It runs
-// before the memory cache is read, so a check added here applies to every route.
+// Authorize checks a request against tokens, purges and the rules for zips. It runs before the
+// memory cache is read, so a check added here also applies to memory hits.
 package authz
 
 import (
@@ -53,9 +53,9 @@ type Decision struct {
 	// Restricted is set if shared caches must not store the response.
 	Restricted bool
 	// Err is nil if the request is allowed. Otherwise it is one of this package's errors, a
-	// *target.Error for an invalid object, or the error of Authorizer.Purged or Authorizer.Policy.
+	// *target.Error, or an error from Authorizer.Tokens, Purged or Policy.
 	Err error
-	// Verdict is set if a rule objects to the requested zip, even if it is allowed, as in a dry
+	// Verdict is set if a rule objects to reading the zip, even if the read is allowed, as in a dry
 	// run.
 	Verdict *engine.Verdict
 }
@@ -84,7 +84,7 @@ func (a *Authorizer) Authorize(ctx context.Context, req *Request) (d Decision) {
 	}
 	if d.Err = a.Purged(req.Object); d.Err != nil {
 		// A rule's denial overrides the purge, whose 410 would make the go command try the next
-		// proxy. A denial for unknown age does not, since the purge may be why the age is unknown.
+		// proxy. The exception is a denial for unknown age, which the purge may have caused.
 		if req.Action == Read {
 			if v, _ := a.Policy.CheckZip(ctx, req.Object, true); v != nil && v.Denied && !v.Undated {
 				d.Verdict, d.Err = v, ErrDeniedByRule

@@ -47,7 +47,7 @@ func (a *Authorizer) checkToken(ctx context.Context, req *Request) Decision {
 	d := Decision{Reader: v.Name, Restricted: !v.Open || req.Action == Enumerate}
 	switch {
 	case v.Err != nil && (!v.Allowed || req.Action == Enumerate):
-		d.Err = v.Err // a *cache.Error that becomes 403 or 503
+		d.Err = v.Err // a *cache.Error stays unwrapped, and becomes 403 or 503
 		if _, ok := errors.AsType[*cache.Error](v.Err); !ok {
 			d.Err = &InvalidTokenError{v.Err}
 		}

@@ -22,24 +22,24 @@ type spool struct {
 	cancel    context.CancelFunc
 	changed   chan struct{} // closed and replaced at each change of state
 	clients   int
-	shared    bool // the zip must not be streamed directly to one client: another has joined, or mayPass refused
+	shared    bool // set if a second client joined or mayPass refused; prevents direct streaming
 	reserved  int64
 	idleSince time.Time // when the last client left
 }
 
-// state is a snapshot of a spool. obj is set when the response header arrives.
+// state is a snapshot of a spool. obj is nil until the response header has arrived.
 type state struct {
 	obj     *cache.Object // metadata only; Body is nil
 	data    []byte        // the content of a small zip, instead of file
 	stream  io.ReadCloser // the body of a zip that is streamed directly to its only client, instead of file
 	file    *os.File
 	written int64
-	done    bool  // the download is complete, has failed or was handed to the client as stream
-	err     error // the source's error, or errSpool
+	done    bool  // the download has completed or failed, or the client now owns the stream
+	err     error // why the download failed; errSpool if the spool file is the cause
 }
 
-// readable returns how many bytes of the file clients may read. The last byte is withheld until the
-// download succeeds, so that no client gets a complete but unverified zip.
+// readable returns how many bytes of the file clients may read. If the size is known, the last byte
+// is withheld until the download succeeds, so that an unverified zip never looks complete.
 func (st state) readable() int64 {
 	if complete := st.done && st.err == nil; !complete && st.obj != nil && st.written == st.obj.Size {
 		return st.written - 1
@@ -223,7 +223,7 @@ type MemoryBody struct {
 	Done func() // called by Close, unless nil
 }
 
-// Close calls Done to release the source of the body.
+// Close calls b.Done, if it is set.
 func (b *MemoryBody) Close() error {
 	if b.Done != nil {
 		b.Done()

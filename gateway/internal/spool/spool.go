@@ -1,9 +1,9 @@
 // Package spool shares one download of a zip among concurrent clients through a temporary file.
 //
-// A zip with a single client is streamed directly, because a file would double the cost. Clients
-// that overlap, or arrive within 10 s of each other, share an unlinked file that is written at full
-// speed and kept for 10 s after the last client leaves. If the file fails, each client resumes from
-// a node at the same offset.
+// A zip with a single client is normally streamed directly, because a file would double the cost.
+// Clients that overlap, or arrive within 10 s of each other, share an unlinked file. It is written
+// at full speed and, once complete, kept for 10 s after the last client leaves. If the file fails,
+// each client resumes from a node at the same offset.
 package spool
 
 import (
@@ -25,9 +25,9 @@ import (
 
 const (
 	defaultLimit = 1 << 30
-	maxSpools    = 1024             // maximum open spool files
+	maxSpools    = 1024             // limit on spool files in use; idle ones do not count
 	reserveStep  = 4 << 20          // bytes reserved at a time if the size is unknown
-	retention    = 10 * time.Second // how long a spool is kept after its last client leaves
+	retention    = 10 * time.Second // how long a complete spool is kept after its last client leaves
 	failurePause = 30 * time.Second // how long spooling is disabled after failing to create a file
 
 	maxPassing = 64   // maximum zips streamed directly to a client at a time
@@ -85,8 +85,8 @@ func (ss *Spools) Used() (size int64, files int) {
 	return ss.used, ss.files
 }
 
-// Get serves req from an existing spool and sets joined, or starts one from src. If no spool is
-// available, obj and err are both nil, and the caller must request the zip directly.
+// Get serves req from an existing spool and sets joined, or starts one from src. If no spool can be
+// started, obj and err are both nil, and the caller must request the zip directly.
 func (ss *Spools) Get(ctx context.Context, req cache.Request, src Source) (obj *cache.Object, joined bool, err error) {
 	s, joined := ss.join(ctx, req, &src)
 	if s == nil {
@@ -118,7 +118,7 @@ func (ss *Spools) Whole(ctx context.Context, req cache.Request) (*cache.Object, 
 	return ss.newObject(ctx, s, st, true, Source{}), nil
 }
 
-// newObject returns the object for one client, which leaves the spool when it closes the body.
+// newObject returns the object for one client. Closing its body makes the client leave the spool.
 func (ss *Spools) newObject(ctx context.Context, s *spool, st state, joined bool, src Source) *cache.Object {
 	obj := *st.obj
 	leave := sync.OnceFunc(func() { ss.leave(s) })
@@ -207,7 +207,7 @@ func (ss *Spools) pass(s *spool, meta *cache.Object, stream io.ReadCloser) bool 
 	return true
 }
 
-// Close cancels running downloads, waits for them, and stops retaining spools.
+// Close cancels the downloads into spools, waits for them, and stops retaining spools.
 func (ss *Spools) Close() {
 	ss.mu.Lock()
 	ss.closed = true
@@ -216,7 +216,7 @@ func (ss *Spools) Close() {
 	ss.running.Wait()
 }
 
-// Purge cancels the downloads of purged zips, failing their clients, and drops their idle spools.
+// Purge drops the spools of purged zips, failing the clients of those that are incomplete.
 func (ss *Spools) Purge(purged func(name string) bool) {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
@@ -239,7 +239,7 @@ func (ss *Spools) invalidate(match func(string) bool) {
 	}
 }
 
-// releaseIfUnused frees s if it has no clients, after a delay if complete. ss.mu must be held.
+// releaseIfUnused frees s if it has no clients, or schedules its expiry. ss.mu must be held.
 func (ss *Spools) releaseIfUnused(s *spool) {
 	switch {
 	case s.clients > 0:

@@ -27,7 +27,7 @@ type Machine struct {
 // Machines holds the entries of a netrc file, in file order.
 type Machines []Machine
 
-// InHome returns the path of the go command's netrc file in a home directory.
+// InHome returns the path of .netrc, or of _netrc on Windows, in a home directory.
 func InHome(home string) string {
 	if runtime.GOOS == "windows" {
 		return filepath.Join(home, "_netrc")
@@ -35,8 +35,8 @@ func InHome(home string) string {
 	return filepath.Join(home, ".netrc")
 }
 
-// Path returns the file that the go command reads: NETRC, or else the one in the home directory.
-// It returns "" if there is no home directory.
+// Path returns the netrc file named by NETRC, or else the one in the home directory. It returns ""
+// if NETRC is unset and there is no home directory.
 func Path() string {
 	name := os.Getenv("NETRC")
 	if home, err := os.UserHomeDir(); err == nil && name == "" {

@@ -1,9 +1,9 @@
 // Package patterns parses and validates lists of GOPRIVATE patterns.
 //
 // module.MatchPrefixPatterns silently ignores a pattern that cannot match, such as one with a port,
-// which would expose the modules that it was meant to protect. All user-supplied patterns therefore
-// pass through this package. It normalizes unambiguous input, rejects patterns that cannot match
-// with a suggested spelling, and never changes the meaning of a valid pattern.
+// and so exposes the modules that the pattern was meant to protect. This package normalizes
+// unambiguous input and rejects other such patterns, suggesting a spelling if it can. A valid
+// pattern still matches every module that it matched before.
 package patterns
 
 import (
@@ -66,8 +66,8 @@ func ParseRule(text string) (include, exclude string, err error) {
 
 var emptyElement = regexp.MustCompile(`(^|[,;])([,;]|$)`)
 
-// ParseOne parses a single pattern as strictly as ParseRule. It returns the pattern and, if it ends
-// in .git, its variant without that suffix.
+// ParseOne parses a single pattern as strictly as ParseRule. It returns the pattern and, for a
+// repository path without wildcards that ends in .git, the path without that suffix.
 func ParseOne(text string) ([]string, error) {
 	p, ok := normalize(text)
 	if !ok {
@@ -150,8 +150,8 @@ func normalize(text string) (pattern string, ok bool) {
 	return text, text == none || matchable(text)
 }
 
-// gitVariants returns pattern and, if it is a repository path ending in .git, the path without that
-// suffix. Many hosts accept both, so the module may use either.
+// gitVariants returns pattern and, if it is a literal repository path ending in .git, the path
+// without that suffix. Many hosts accept both, so the module may use either.
 func gitVariants(pattern string) []string {
 	trimmed, ok := strings.CutSuffix(pattern, ".git")
 	if ok && strings.Contains(trimmed, "/") && !strings.ContainsAny(trimmed, wildcards) && !strings.HasSuffix(trimmed, ".git") && matchable(trimmed) {
@@ -171,8 +171,8 @@ func join(list []string) string {
 
 func matchable(pattern string) bool { return check(pattern) == nil }
 
-// check returns an error if pattern cannot match any module path. It never rejects a pattern that
-// can match, but accepts a few that cannot, such as com[1-9], a name reserved on Windows.
+// check returns an error only if pattern cannot match any module path. It misses a few such
+// patterns, for example com[1-9], which matches only names that are reserved on Windows.
 func check(pattern string) error { return module.CheckPath(samplePath(pattern)) }
 
 const wildcards = `*?[\`
@@ -186,9 +186,9 @@ const anyChar = "?"
 // anyCharAtEdge matches anyChar at the start or end of a path element.
 var anyCharAtEdge = regexp.MustCompile(`(^|/)\?|\?(/|$)`)
 
-// samplePath replaces the wildcards in pattern to make a path that is invalid if pattern can match
-// no module. A wildcard becomes "q.q", as q is valid anywhere and a host needs a dot. One that
-// matches a single character at the start or end of an element cannot be a dot, and becomes "q".
+// samplePath replaces the wildcards in pattern to make a path that is valid if pattern can match a
+// module. A wildcard becomes "q.q", as q is valid anywhere and a host needs a dot. A single
+// character at the start or end of an element cannot be a dot, so there it becomes "q".
 func samplePath(pattern string) string {
 	path := special.ReplaceAllStringFunc(pattern, func(s string) string {
 		switch s[0] {

@@ -39,7 +39,7 @@ func TestParseNormalizesUnambiguousInput(t *testing.T) {
 		{"git.example.com/team/lib.git", "git.example.com/team/lib.git,git.example.com/team/lib"},
 		{"git.example.com/team/lib.git/", "git.example.com/team/lib.git,git.example.com/team/lib"},
 
-		// Valid GOPRIVATE values are unchanged.
+		// These valid GOPRIVATE values are unchanged.
 		{"*", "*"},
 		{"none", "none"},
 		{"*.corp.example.com,rsc.io/private,github.com/acme/*", "*.corp.example.com,rsc.io/private,github.com/acme/*"},

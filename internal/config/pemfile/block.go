@@ -26,8 +26,8 @@ type block struct {
 	data      []byte // DER; nil if encrypted
 }
 
-// parseBlocks returns the PEM blocks in text. An unpaired marker outside a comment is an error,
-// because a truncated block would otherwise be silently ignored.
+// parseBlocks returns the PEM blocks in text. An unpaired marker outside a comment is normally an
+// error, because a truncated block would otherwise be silently ignored.
 func parseBlocks(text []byte) (all []block, err error) {
 	found := findMarkers(text)
 	for i := 0; i < len(found); i++ {
@@ -51,7 +51,7 @@ func parseBlocks(text []byte) (all []block, err error) {
 	return all, nil
 }
 
-// findMarkers returns the markers in text. Of two adjacent BEGIN or END lines, it keeps the last.
+// findMarkers returns the markers in text. If a BEGIN or END line is doubled, it keeps the second.
 func findMarkers(text []byte) (all []marker) {
 	end := 0 // end of the previous marker
 	for _, at := range markerPattern.FindAllSubmatchIndex(text, -1) {
@@ -66,8 +66,8 @@ func findMarkers(text []byte) (all []marker) {
 }
 
 // isComment reports whether a marker is commented out or part of a sentence. line is the text
-// before the marker on its line, and gap is the text since the previous marker. A real marker
-// follows only white space, quotes or a key such as "tls.crt: ".
+// before the marker on its line, and gap is the text since the previous marker. A real marker may
+// follow white space, quotes, list punctuation or a key such as "tls.crt: ".
 func isComment(line, gap []byte) bool {
 	line = bytes.TrimLeft(line, " \t\ufeff")
 	if bytes.HasPrefix(line, []byte("#")) || bytes.HasPrefix(line, []byte(";")) || bytes.HasPrefix(line, []byte("//")) {

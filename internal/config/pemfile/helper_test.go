@@ -59,7 +59,7 @@ func (i issued) keyPEM(t testing.TB) string {
 	return string(encode("PRIVATE KEY", i.keyDER(t)))
 }
 
-// utf16LE encodes ASCII text as UTF-16LE with a byte order mark, which Windows calls "Unicode".
+// utf16LE encodes ASCII text as UTF-16LE with a byte order mark. Windows calls this "Unicode".
 func utf16LE(text string) string {
 	return "\xff\xfe" + strings.Join(strings.Split(text, ""), "\x00") + "\x00"
 }

@@ -22,8 +22,8 @@ func Write(name string, data []byte) error {
 	return sysfile.WriteAtomic(name, data, 0o600)
 }
 
-// Read returns a file's content, unless the file is older than maxAge or other users have
-// permissions on it or on its directory.
+// Read returns a file's content. It fails if the file is older than maxAge or, except on Windows,
+// if other users have permissions on the file or its directory.
 func Read(name string, maxAge time.Duration) ([]byte, error) {
 	if _, err := stat(filepath.Dir(name)); err != nil {
 		return nil, err

@@ -28,7 +28,7 @@ type Config[T any] struct {
 	// Parse parses the content, which has been converted to UTF-8 with \n line endings. Its errors
 	// are shown to the file's author and must not contain secrets.
 	Parse    func([]byte) (T, error)
-	Interval time.Duration // minimum time between checks; if 0, the file is checked on every use
+	Interval time.Duration // time after which a check is due; if 0, the file is checked on every use
 	Logger   *slog.Logger  // optional
 	// Optional allows the file to be missing at first. The value is the zero T until it appears.
 	Optional bool
@@ -50,7 +50,7 @@ type File[T any] struct {
 	mu        sync.Mutex        // guards the fields below and writes to value
 	loaded    os.FileInfo       // the file from which value was parsed
 	failure   string            // the last logged error; empty after a successful reload
-	pending   [sha256.Size]byte // the hash of the last changed content that was read
+	pending   [sha256.Size]byte // the hash of the last content that was read but not yet loaded
 }
 
 // Open reads the file for the first time. Its errors name the file.
@@ -73,7 +73,7 @@ func (f *File[T]) Current(ctx context.Context) (value T) {
 	return *f.value.Load()
 }
 
-// Failure returns why the last reload failed, or "" if the file's current content is in use.
+// Failure returns the last reload error, or "" if there was none or a reload has since succeeded.
 func (f *File[T]) Failure() string {
 	f.mu.Lock()
 	defer f.mu.Unlock()

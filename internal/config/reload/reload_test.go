@@ -21,8 +21,8 @@ func parse(data []byte) (string, error) {
 	return string(data), nil
 }
 
-// write replaces a file by renaming, as editors and orchestrators do. The parameter at gives the
-// modification time, in seconds after a fixed date.
+// write replaces a file by renaming, as editors and orchestrators do. It sets the modification time
+// to the given number of seconds after a fixed date.
 func write(t *testing.T, file, text string, seconds int) {
 	t.Helper()
 	next := file + ".next"

@@ -14,7 +14,6 @@ import (
 	"github.com/ringmod/ringmod/internal/config/settings"
 )
 
-// testFlags has a flag of each type.
 type testFlags struct {
 	*pflag.FlagSet
 
@@ -44,7 +43,6 @@ func newTestFlags() *testFlags {
 	return f
 }
 
-// text returns the value of a flag as a string.
 func (f *testFlags) text(name string) string { return f.Lookup(name).Value.String() }
 
 func writeConfig(t *testing.T, text string) string {
@@ -56,7 +54,7 @@ func writeConfig(t *testing.T, text string) string {
 	return file
 }
 
-// sources has a function for each source of settings that sets flag to text through that source.
+// sources maps each source of settings to a function that sets a flag through it.
 var sources = map[string]func(t *testing.T, f *testFlags, flag, text string) error{ //nolint:gochecknoglobals // a table
 	"flag": func(_ *testing.T, f *testFlags, flag, text string) error {
 		return f.Parse([]string{"--" + flag + "=" + text})

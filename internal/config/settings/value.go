@@ -16,8 +16,8 @@ import (
 	"github.com/ringmod/ringmod/internal/config/textfile"
 )
 
-// Lenient makes pflag's scalar flags accept quotes, surrounding white space and common spellings
-// such as "yes" or "1 min". Lists and this package's flag types do their own parsing.
+// Lenient makes string, bool, int, float64 and duration flags accept quotes, surrounding white
+// space and common spellings such as "yes" or "1 min". Other flag types are not affected.
 func Lenient(flags *pflag.FlagSet) {
 	flags.VisitAll(func(f *pflag.Flag) {
 		if normalize := normalizers[f.Value.Type()]; normalize != nil {

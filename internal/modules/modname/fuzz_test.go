@@ -11,7 +11,7 @@ import (
 )
 
 // FuzzParse checks that accepted names round-trip through String, that every suggestion parses, and
-// that input ending in @ never selects a whole module.
+// that input ending in @ does not select a whole module, unless it contains # or ?.
 func FuzzParse(f *testing.F) {
 	for _, seed := range []string{
 		"github.com/acme/lib@v1.2.3", "https://github.com/acme/lib/releases/tag/sub%2Fv2.0.0", "git@github.com:acme/lib.git", "github.com/acme/...",

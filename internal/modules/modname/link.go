@@ -14,7 +14,7 @@ import (
 // link is user input split into the parts of a URL. A plain module name has no scheme.
 type link struct {
 	scheme   string
-	proxy    bool     // the host is probably a module proxy: it has a port, or is an IP address or localhost
+	proxy    bool     // the host is probably a module proxy: an HTTP(S) host that has a port, or is an IP address or localhost
 	elements []string // the host, without user and port, followed by the path elements
 	version  string   // from the query or fragment
 }
@@ -26,7 +26,7 @@ var (
 	hostPort = regexp.MustCompile(`^(?:[\w.-]+|\[[0-9a-fA-F:.]+\]):[0-9]+(/|$)`)
 )
 
-// docSites are documentation hosts whose URL paths are module paths.
+// docSites are documentation hosts whose URL paths are import paths.
 var docSites = map[string]bool{"pkg.go.dev": true, "godoc.org": true}
 
 // publicHosts maps well-known module hosts to the number of elements in their repository paths, or
@@ -61,7 +61,7 @@ func parseLink(text string) (l link, err *Error) {
 	if l.scheme != "" {
 		rest, l.proxy = cleanHost(rest)
 		l.proxy = l.proxy && l.web()
-	} else if first, after, ok := strings.Cut(rest, "/pkg/mod/"); ok && !strings.Contains(first, ".") { // GOMODCACHE
+	} else if first, after, ok := strings.Cut(rest, "/pkg/mod/"); ok && !strings.Contains(first, ".") { // a path in GOMODCACHE
 		rest = strings.TrimPrefix(after, "cache/download/")
 	}
 	l.elements = strings.Split(strings.TrimLeft(rest, "/"), "/")
@@ -144,7 +144,7 @@ func (l *link) name() (Name, *Error) {
 		return n, err
 	}
 	text := strings.Join(l.elements, "/")
-	if l.scheme != "" { // a clone URL
+	if l.scheme != "" { // possibly a clone URL
 		path, version, at := strings.Cut(text, "@")
 		text = strings.TrimSuffix(strings.TrimSuffix(path, "/"), ".git")
 		if at {
@@ -154,8 +154,8 @@ func (l *link) name() (Name, *Error) {
 	return l.module(text)
 }
 
-// moduleStart returns the index in l.elements at which the module path starts, after any proxy
-// host.
+// moduleStart returns the index in l.elements at which the module path starts, after the host of a
+// proxy or documentation site if there is one.
 func (l *link) moduleStart() int {
 	hasPublicHost := false
 	if len(l.elements) > 2 && l.web() {
@@ -200,8 +200,8 @@ func (l *link) request() (Name, *Error) {
 	return newRequest(strings.Join(l.elements[from:i], "/"), "/"+strings.TrimSuffix(strings.Join(l.elements[i:], "/"), "/"))
 }
 
-// module parses MODULE, MODULE@VERSION or DIR/..., which means all modules below a path. A package
-// path after the version, as in documentation links, is ignored.
+// module parses MODULE, MODULE@VERSION or the prefix pattern DIR/... (all modules at or below DIR).
+// A package path after the version, as in documentation links, is ignored.
 func (l *link) module(text string) (Name, *Error) {
 	text = strings.TrimSuffix(text, "/")
 	path, version, at := strings.Cut(text, "@")
@@ -299,8 +299,8 @@ func (l *link) page() (Name, *Error) {
 	}
 }
 
-// repository splits l into the repository path and the remaining elements. certain is false if the
-// host is unknown and the split was guessed from an element such as "tree".
+// repository splits l into the repository path and the remaining elements. The result certain is
+// false if the split had to be guessed from an element such as "tree".
 func (l *link) repository() (root string, rest []string, certain bool) {
 	from := slices.IndexFunc(l.elements, func(e string) bool { return e == "-" || e == "+" })
 	if from > 1 { // GitLab, Gitiles

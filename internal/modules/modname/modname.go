@@ -2,8 +2,8 @@
 // go.mod file or a clone command.
 //
 // Ambiguous or invalid input yields an *Error, with a suggested spelling where there is one. An
-// empty part is always an error: "m@" usually comes from an unset shell variable and does not mean
-// all versions of m. Nearest suggests existing names that are similar to a given one.
+// empty path or version is an error: "m@" usually comes from an unset shell variable and does not
+// mean all versions of m. Nearest suggests existing names that are similar to a given one.
 package modname
 
 import (
@@ -85,7 +85,7 @@ func (e *Error) Error() string {
 	return text
 }
 
-// maxText is the input limit in bytes. It exceeds the length of any module URL.
+// maxText is the input limit in bytes, far more than a real module URL needs.
 const maxText = 4096
 
 // Parse parses one name. Errors are of type *Error.
@@ -180,7 +180,7 @@ func newPrefix(dir string) (Name, *Error) {
 	return Name{Path: dir, Below: true}, nil
 }
 
-// normalizePath lowercases the host of path and decodes its ! escapes.
+// normalizePath decodes the ! escapes in path and lowercases its host.
 func normalizePath(path string) (string, *Error) {
 	if slices.Contains(strings.Split(path, "/"), "") {
 		return "", &Error{Reason: "an element of the path is empty"}

@@ -73,7 +73,7 @@ func TestParseNormalizesUnambiguousInput(t *testing.T) {
 		{"https://github.com/acme/lib/commit/0123456789abcdef", "github.com/acme/lib@0123456789abcdef"},
 		{"https://github.com/acme/lib/releases/latest", "github.com/acme/lib@latest"},
 		{"https://www.github.com/acme/lib", "github.com/acme/lib"},
-		{"github.com/acme/lib@refs/tags/v1.2.3", "github.com/acme/lib@v1.2.3"}, // $GITHUB_REF
+		{"github.com/acme/lib@refs/tags/v1.2.3", "github.com/acme/lib@v1.2.3"}, // as in $GITHUB_REF
 		{"github.com/acme/lib@refs/heads/main", "github.com/acme/lib@main"},
 		{"https://github.com/acme/lib/pkg/sub", "github.com/acme/lib/pkg/sub"},
 		{"https://gitlab.example.com/my.group/lib", "gitlab.example.com/my.group/lib"},

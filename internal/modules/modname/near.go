@@ -96,7 +96,7 @@ func (q *nameQuery) classify(path string) similarity {
 	switch {
 	case folded == q.folded:
 		return otherCase
-	case repository == q.repository, strings.HasSuffix(q.folded, "/"+folded): // the query starts with a proxy's host
+	case repository == q.repository, strings.HasSuffix(q.folded, "/"+folded): // the suffix matches if the query starts with a proxy's host
 		return sameRepository
 	case strings.HasPrefix(q.folded, repository+"/"):
 		return ancestor

@@ -34,7 +34,7 @@ func (b *Body) WriteTo(w io.Writer) (int64, error) {
 	return n, err
 }
 
-// Close cancels the stream if it is still open.
+// Close cancels the stream if it is still open. Closing early counts as a successful call.
 func (b *Body) Close() error {
 	b.call.end(resultOK, nil)
 	return b.Body.Close()

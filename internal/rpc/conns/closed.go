@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/connectivity"
 )
 
-// closedAfter is how long dials must fail before a port is reported as closed. By then, a member
-// that has crashed is already marked as down.
+// closedAfter is how long dials must fail before a port is reported as closed. It gives gossip time
+// to mark a crashed member as down first.
 const closedAfter = 20 * time.Second
 
 // Closed describes a member that is up but whose gRPC port is unreachable.

@@ -79,8 +79,8 @@ func TestRequestsForSlowReadersUseASeparateConnection(t *testing.T) {
 	})
 }
 
-// The window is 16 MiB between regions and smaller within a region. Options.Narrow, which is meant
-// for slow readers, reduces it to 1 MiB, but only within a region.
+// The window is 16 MiB between regions, and starts smaller within a region. For slow readers,
+// Options.Narrow fixes it at 1 MiB, but only within a region.
 func TestFlowControlWindowIsSmallerWithinARegionAndForSlowReaders(t *testing.T) {
 	t.Parallel()
 	tests := []struct {

@@ -28,8 +28,8 @@ const (
 
 var errFrozen = errors.New("the peer is unresponsive, even to health checks")
 
-// failureDetector detects a frozen peer within about 0.4 s while a response is pending. A peer that
-// is only slow still responds to health checks and is not affected.
+// failureDetector detects a frozen peer while a response is pending, in about 0.4 s within a
+// region. A peer that is only slow still responds to health checks and is not affected.
 type failureDetector struct {
 	reads   atomic.Uint64              // number of reads that returned data
 	ticking atomic.Bool                // a tick is scheduled

@@ -22,7 +22,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// links is the number of connections to a peer. Two increase throughput, and more add little.
+// links is the number of regular connections to a peer. A second adds throughput; more add little.
 const links = 2
 
 // instance identifies one run of a member. When it changes, connections and statistics are reset.
@@ -42,10 +42,10 @@ type peer struct {
 	narrow    [links]*link // connections with small flow-control windows, for bodies that may be read slowly; the same as links for a peer in another region
 	breaker   breaker
 	latency   latency
-	inFlight  atomic.Int64 // calls to get that have not ended
+	inFlight  atomic.Int64 // Get calls whose bodies have not ended
 	detector  failureDetector
 	address   addressState
-	suspected atomic.Bool // a caller gave up waiting, and no call has succeeded since
+	suspected atomic.Bool // a health check is due, as after an abandoned call; cleared by the check or a successful call
 
 	stopWatch context.CancelFunc // stops the watch goroutine; nil if none is running; guarded by set.mu
 }
@@ -145,7 +145,7 @@ func (p *peer) get(ctx context.Context, req cache.Request, o wire.Options) (*cac
 	if o.Narrow {
 		l = pick(&p.narrow)
 	}
-	connected := l.ready() // otherwise the latency would include connecting
+	connected := l.ready() // a call that must connect first gives no latency sample
 	o.Alive = p.detector.alive.Load()
 	c := p.begin()
 	start := time.Now()

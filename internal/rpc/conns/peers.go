@@ -1,5 +1,5 @@
 // Package conns manages a process's gRPC connections to nodes and tracks their health. It never
-// retries or fails over, and an open breaker rejects no calls; see Usable.
+// fails over to another node, and an open breaker rejects no calls; see Usable.
 //
 // A member is dialed on first use, and again when that connection is busy, so that packet loss on
 // one stream does not stall all others. Small objects in the same region are requested over a
@@ -11,18 +11,18 @@
 // Each Get has one outcome, at the end of its body:
 //
 //   - Success: the object, any *cache.Error, or a body that the caller closes early.
-//   - Failure: a *wire.PeerError.
 //   - Flaw: a *wire.PeerError with DataLoss, for a corrupt copy or an invalid response.
 //   - None: overload (ResourceExhausted, wire.ErrStreamLimit) or a canceled context.
+//   - Failure: any other *wire.PeerError.
 //
 // A breaker opens after 5 consecutive failures, not counting flaws, or when 10 of the last 20
 // outcomes were failures or flaws. Run then sends health checks, the first within 1 s, backing off
-// to 10 s. A response makes the breaker half-open: the peer is usable, a success closes the breaker
-// and a failure opens it again. Calls that began before a state change are ignored.
+// to 10 s. A passed check makes the breaker half-open: the peer is usable, a success closes the
+// breaker and a failure opens it again. Calls that began before it opened are ignored.
 //
 // A call that is canceled before the peer responds, as in hedging, is not a failure. Neither is a
-// first-message timeout below 1 s, or below wire.Silence without an established connection. In
-// these cases Run sends a health check within a second, and a timeout opens the breaker.
+// first-message timeout below 1 s, or below wire.Silence without an established connection. Unless
+// a call succeeds first, Run then checks the peer within 1 s; a timeout opens the breaker.
 //
 // A frozen peer (see "Failure detection" in docs/design/reads.md) also opens the breaker, until it
 // responds. Pending Get calls fail with wire.ErrSilent; later ones use their own timeouts.
@@ -62,7 +62,7 @@ type View interface {
 	View() *ring.View
 	// Up reports whether the member is believed to be alive.
 	Up(id string) bool
-	// Member returns the entry for id and whether it is a cluster member.
+	// Member returns the member with the given ID, and whether there is one.
 	Member(id string) (ring.Member, bool)
 }
 
@@ -102,7 +102,7 @@ type Set struct {
 	log      *slog.Logger
 	requests *prometheus.CounterVec // by result
 	probes   *prometheus.CounterVec // by result
-	wake     work.Signal            // notified when a breaker opens or a peer needs a health check
+	wake     work.Signal            // makes Run start health checks without waiting for the next sweep
 	scale    int                    // see graceScale
 
 	mu      sync.RWMutex
@@ -145,8 +145,8 @@ func (s *Set) Conn(id string) (grpc.ClientConnInterface, error) {
 	return conn{s, id}, nil
 }
 
-// Usable reports whether a member is up and its breaker is not open. The result is advisory: a
-// caller that finds no usable member should try one anyway.
+// Usable reports whether id is another member that is up and whose breaker is not open. The result
+// is advisory: a caller that finds no usable member should try one anyway.
 func (s *Set) Usable(id string) bool {
 	if id == s.cfg.Self || !s.cfg.View.Up(id) {
 		return false
@@ -239,8 +239,8 @@ func (s *Set) peer(id string) (*peer, error) {
 	return kept, err
 }
 
-// register stores and returns p, retiring any older instance, unless the same one is already
-// stored.
+// register stores and returns p, retiring the member's previous peer. If a peer for the same
+// instance is already stored, it returns that one instead.
 func (s *Set) register(p *peer) (*peer, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -105,7 +105,7 @@ func (s *Set) watchAll(ctx context.Context, watchers *sync.WaitGroup) {
 	}
 }
 
-// watch sends one health check to a suspected peer, and repeats them while its breaker is open.
+// watch checks the health of a suspected peer once, or repeatedly while its breaker is open.
 func (s *Set) watch(ctx context.Context, p *peer) {
 	if !p.breaker.isOpen() && !p.checkSuspect(ctx) {
 		return
@@ -174,7 +174,7 @@ func (p *peer) onOpen(err error) {
 
 func (p *peer) onRecover() { p.set.log.Info("peer recovered", "peer", p.id) }
 
-// suspect makes Run check the peer's health immediately.
+// suspect marks the peer as suspected and wakes Run to check its health.
 func (p *peer) suspect() {
 	p.suspected.Store(true)
 	p.set.wake.Notify()

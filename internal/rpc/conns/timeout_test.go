@@ -200,7 +200,7 @@ func TestOneTimeoutAtAHealthyPeerDoesNotOpenTheBreaker(t *testing.T) {
 	})
 }
 
-// detectionTime is the longest time needed to detect a frozen peer.
+// detectionTime is the time needed to detect a frozen peer that was not recently probed.
 const detectionTime = 450 * time.Millisecond
 
 func TestHealthCheckFailsQuicklyForUnknownAndFrozenPeers(t *testing.T) {

@@ -60,7 +60,7 @@ var callers = map[string][]Role{
 	ringmodv1.AdminService_Refresh_FullMethodName:  {Gateway, Node, Operator}, // a gateway sends it when it receives a push webhook
 	ringmodv1.AdminService_Publish_FullMethodName:  {Gateway, Node, Operator}, // a gateway relays an upload after checking the client's token
 
-	// Gateways may call these, and limit the results to the modules that their client may read.
+	// Where gateways may call these, they limit the results to what their client may read.
 	ringmodv1.InventoryService_ListVersions_FullMethodName:  all,
 	ringmodv1.InventoryService_ListModules_FullMethodName:   all,
 	ringmodv1.InventoryService_ScanInventory_FullMethodName: nodes,

@@ -233,7 +233,7 @@ func (m *material) verify(chain []*x509.Certificate, usage x509.ExtKeyUsage) ([]
 	return chain[0].Verify(options)
 }
 
-// explain turns a verification error into a message that suggests a fix.
+// explain rewords a verification error for operators, with a fix where one is known.
 func explain(id Identity, leaf *x509.Certificate, err error) error {
 	now := time.Now()
 	invalid, _ := errors.AsType[x509.CertificateInvalidError](err)

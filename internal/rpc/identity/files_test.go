@@ -196,7 +196,7 @@ func TestCertificateExpiryLogsOneWarningBeforeAndOneErrorAfter(t *testing.T) {
 	})
 }
 
-// The certificate is replaced by one from a second CA that expires later.
+// The certificate is replaced by a longer-lived one from another CA.
 func TestStatusReportsTheCertificateAndCAInUse(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -91,8 +91,8 @@ type authInfo struct {
 	id Identity
 }
 
-// Caller returns the identity of the remote end of a call: the client on a server, or the server on
-// a client that uses grpc.Peer. It reports false if the connection does not use mTLS.
+// Caller returns the identity of the client of an incoming call. It reports false if the connection
+// does not use mTLS.
 func Caller(ctx context.Context) (Identity, bool) {
 	p, ok := peer.FromContext(ctx)
 	if !ok {
@@ -140,7 +140,7 @@ func withIdentity(conn net.Conn, info credentials.AuthInfo) (net.Conn, credentia
 	return conn, authInfo{tlsInfo, id}, nil
 }
 
-// logRejected logs a failed handshake, unless the connection was just closed, as by a port probe.
+// logRejected logs a failed handshake, with a rate limit. It ignores port probes that just close.
 func (c *Credentials) logRejected(conn net.Conn, err error) {
 	if errors.Is(err, io.EOF) || errors.Is(err, net.ErrClosed) {
 		return

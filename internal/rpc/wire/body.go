@@ -33,7 +33,7 @@ type Body struct {
 	ready    mem.BufferSlice // received but not yet returned
 	skip     int             // bytes of ready[0] already returned
 	received int64           // offset of the next byte to receive
-	end      error           // returned once ready is empty; nil while the stream is open
+	end      error           // returned once b.ready is empty; nil while the stream is open
 
 	h1       string // module hash from the header or, later, the trailer
 	verified bool

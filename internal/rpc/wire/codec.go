@@ -172,7 +172,7 @@ func crcOf(crc uint32, data []byte) uint32 {
 }
 
 // SendChunk sends buf, of 1 to ChunkSize bytes, as the chunk at offset. It takes ownership of buf
-// and returns it to pool once it is written. The server must use ServerOptions.
+// and recycles it through pool. The server must use ServerOptions.
 func SendChunk(stream grpc.ServerStream, pool *Pool, offset uint64, buf *[]byte) error {
 	if len(*buf) == 0 || len(*buf) > ChunkSize {
 		return fmt.Errorf("invalid chunk size %d", len(*buf))

@@ -45,8 +45,8 @@ func knownReason(r cache.Reason) cache.Reason {
 
 // Errors that a PeerError may wrap instead of a gRPC status.
 var (
-	// ErrSilent means that the node sent no message in time, so it is probably down or frozen. A
-	// slow upstream does not cause it, because the node keeps sending heartbeats.
+	// ErrSilent means that the node sent no message in time, or that Options.Alive was canceled.
+	// The node is probably down or frozen: with a slow upstream, it would still send heartbeats.
 	ErrSilent = errors.New("no heartbeat received")
 	// ErrStreamLimit means that all of the connection's streams are in use, so the node is busy.
 	ErrStreamLimit = errors.New("no stream available")
@@ -57,8 +57,8 @@ var (
 // PeerError is a failure of a node or of the connection. It never means that an object is missing.
 type PeerError struct {
 	Node string // the caller's name for the node; may be empty
-	// Code is the gRPC status code, received or generated locally. ResourceExhausted means that the
-	// node is busy, and DataLoss that its copy or response was corrupt.
+	// Code is the gRPC status code, received or generated locally. ResourceExhausted usually means
+	// that the node is busy. DataLoss means that its copy or response was corrupt.
 	Code codes.Code
 	Err  error // ErrSilent, ErrStreamLimit, a wrapped ErrProtocol, or a gRPC status
 }
@@ -145,7 +145,7 @@ func FromStatus(err error, node string) error {
 	return &PeerError{Node: node, Code: st.Code(), Err: err}
 }
 
-// fromDetail converts d to a *cache.Error, or returns nil if code is wrong for its known reason.
+// fromDetail converts d to a *cache.Error, or returns nil if d's reason contradicts code.
 func fromDetail(d *ringmodv1.ErrorDetail, code codes.Code, node string) error {
 	e := &cache.Error{Reason: cache.Internal, Source: Line(d.GetSource()), Text: Line(d.GetText()), RetryAfter: duration(d.GetRetryAfter())}
 	e.Source, e.MissingProof, e.Unreachable = cmp.Or(e.Source, node), MissingProof(d), d.GetUnreachable()

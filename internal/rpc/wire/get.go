@@ -31,7 +31,7 @@ type Options struct {
 	Resume *Resume
 	// CRCOnly verifies a cached object only by the CRC-32C of each chunk, because SHA-256 would
 	// double the cost of the transfer. Set it if the caller or its client hashes the data anyway.
-	// Objects that are still being filled are always hashed.
+	// Objects that are sent in the header or are still being filled are hashed regardless.
 	CRCOnly bool
 	// Narrow indicates that the body may be read slowly and should use a connection with small
 	// flow-control windows. It is a hint for the code that selects the connection; Get ignores it.
@@ -43,7 +43,7 @@ type Options struct {
 	Fanout int
 	// First, unless zero, replaces Silence for the first message. It includes the time to connect.
 	First time.Duration
-	// Alive fails the call with ErrSilent when it is canceled, as by the node's failure detector.
+	// Alive is canceled if the node is found to be down. The call then fails with ErrSilent.
 	Alive context.Context //nolint:containedctx // shared by all calls to the node
 	// OnHeader is called with the header before Get returns.
 	OnHeader func(*ringmodv1.Header)
@@ -59,10 +59,10 @@ type Resume struct {
 
 // Get requests an object from the node at cc and returns once the header arrives. The caller must
 // close the body: an io.ReadSeeker if the whole object was in the header, or a *Body if streamed.
-// With Options.Resume, the body has only the remaining bytes, but Size is still the total.
+// The body of a prefetched zip is empty. With Options.Resume, the body has only the remaining
+// bytes, but Size is still the total.
 //
-// The error is a *cache.Error from the node, a *PeerError, or that of ctx. Canceling ctx also
-// aborts the body.
+// The error is a *cache.Error, a *PeerError or ctx.Err(). Canceling ctx also aborts the body.
 func Get(ctx context.Context, cc grpc.ClientConnInterface, req cache.Request, o Options) (*cache.Object, error) {
 	if o.Silence == 0 {
 		o.Silence = Silence

@@ -15,7 +15,7 @@ const (
 	writeBuffer = 256 << 10
 	readBuffer  = 128 << 10
 
-	farStreamWindow = 16 << 20 // between regions; within a region, gRPC sizes windows dynamically
+	farStreamWindow = 16 << 20 // for Far connections; with Near, gRPC sizes windows dynamically
 	farConnWindow   = 32 << 20
 
 	// These limit how much data is buffered for a slow reader. gRPC's dynamic window would grow to

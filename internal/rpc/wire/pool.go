@@ -35,7 +35,7 @@ func (p *Pool) Get(length int) *[]byte {
 	return &buf
 }
 
-// Put returns buf to the pool.
+// Put returns buf to the pool, unless its capacity is not one of the pooled sizes.
 func (p *Pool) Put(buf *[]byte) {
 	tier := bits.Len(uint(cap(*buf))) - 1
 	if tier < minTier || tier > maxTier || cap(*buf) != 1<<tier {

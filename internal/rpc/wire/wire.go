@@ -29,5 +29,5 @@ const (
 // Protocol timing.
 const (
 	Heartbeat = time.Second     // interval between messages while a node has no data to send
-	Silence   = 3 * time.Second // time without any message after which a call fails
+	Silence   = 3 * time.Second // default time without any message after which a call fails
 )

@@ -1,8 +1,8 @@
 // Package spans records OpenTelemetry spans for requests.
 //
-// A span starts only under a parent that this process's HTTP handler or gRPC server started, and
-// uses that parent's provider. Background work is therefore never traced, there is no global state,
-// and the cost without tracing is negligible.
+// Start uses the provider of the parent span, so it needs no global state, records nothing without
+// a parent, and costs almost nothing without tracing. A Get call to a node, however, can start a
+// new trace unless its context comes from Untraced.
 package spans
 
 import (

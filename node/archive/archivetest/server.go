@@ -58,7 +58,7 @@ func NewServer(tb testing.TB) *Server {
 	return s
 }
 
-// Start is NewServer for a TestMain. The caller closes the server.
+// Start is like NewServer, for use in TestMain. The caller closes the server.
 func Start() *Server {
 	s := &Server{files: map[string]object{}, puts: map[string]int{}}
 	s.Server = httptest.NewServer(s)
@@ -66,7 +66,7 @@ func Start() *Server {
 }
 
 // Environ returns the environment variables that point package archive at the server and disable
-// all other AWS settings and credentials.
+// the AWS configuration files and the EC2 metadata service.
 func (s *Server) Environ() []string { return environ(s.URL, "secret") }
 
 func environ(url, secret string) []string {

@@ -38,7 +38,7 @@ type File struct {
 	Target  target.Target
 	Content *io.SectionReader
 	H1      string // empty for a .info
-	// Verified is set if a checksum database confirmed H1. Such content replaces any other.
+	// Verified is set if a checksum database confirmed H1. Such content may replace any other.
 	Verified bool
 	// Cached is set if the cluster already serves the content. It may then repair a damaged file
 	// that has no hash record.
@@ -50,13 +50,13 @@ type File struct {
 // Result describes the archived file after Put.
 type Result struct {
 	Written  bool      // this call stored the content
-	Created  bool      // the file had no content before
+	Created  bool      // the file is new, rather than repaired or already present
 	H1       string    // hash that the archive requires; differs from File.H1 if it already has other content
 	Modified time.Time // modification time of a file that already existed
 }
 
-// Put archives file unless the archive has other valid content for it. After an error the file may
-// or may not be stored; calling Put again is safe.
+// Put archives file. Existing content stays unless it is damaged or a known hash proves it wrong.
+// After an error the file may or may not be stored; calling Put again is safe.
 func (f Files) Put(ctx context.Context, file File) (Result, error) {
 	needsRecord := file.H1 != "" && !file.Verified
 	recorded := ""

@@ -1,5 +1,5 @@
-// Package clustertest provides an in-memory cluster for testing peer protocols. Nodes can join,
-// leave and be partitioned.
+// Package clustertest provides an in-memory cluster for testing peer protocols. Nodes can be
+// started, stopped and partitioned.
 package clustertest
 
 import (

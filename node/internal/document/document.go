@@ -1,8 +1,8 @@
 // Package document serves mutable module data: version lists, @latest and queries.
 //
 // Each response is cached as a document, which is fresh for a minute and may be served stale for a
-// week. Without a document, or if upstream is disabled or no longer has the module, package resolve
-// computes the response from the available versions. See docs/design/lists.md.
+// week. If upstream is disabled, lacks the module, or fails when no document is cached, package
+// resolve computes the response from the available versions. See docs/design/lists.md.
 package document
 
 import (
@@ -65,7 +65,7 @@ type Documents struct {
 	mu           sync.Mutex
 	refreshes    map[key]*flight
 	backoffUntil map[string]time.Time // earliest retry for documents whose last refresh failed
-	renewed      map[string]uint64    // by document, the number of the latest 'ringmod refresh' command when it was last fetched
+	renewed      map[string]uint64    // by document: number of the module's latest refresh order at the last fetch
 }
 
 // New returns a Documents for cfg.
@@ -102,7 +102,7 @@ func (d *Documents) Get(ctx context.Context, req cache.Request) (*cache.Object, 
 		obj.TTL = shortTTL
 	} else if !a.Fetched.IsZero() {
 		obj.Age = max(0, time.Since(a.Fetched))
-		obj.Stale = a.stale || obj.Age > FreshFor // it may have expired while supersede was waiting
+		obj.Stale = a.stale || obj.Age > FreshFor // it may have expired while d.supersede was waiting
 		// Expire the caller's copy when the background refresh is due, and quickly after that.
 		obj.TTL = max(refreshAfter-obj.Age, min(shortTTL, FreshFor-obj.Age), 0)
 	}
@@ -176,13 +176,13 @@ func (d *Documents) getOrRefresh(ctx context.Context, req cache.Request) (respon
 		return response{doc, cache.Disk, true}, nil
 	case d.isPublished(ctx, t):
 		return d.withoutUpstream(ctx, req, doc, nil)
-	default: // only a call of Abandon, after a disk failure, can have ended the wait
+	default: // the wait timed out, or Abandon ended it after a disk failure
 		return response{}, fault.Unreadable(store.ErrDead)
 	}
 }
 
-// await waits up to limit for r and reports whether it finished. It gives up early for a module
-// uploaded with 'ringmod publish', and repeats that check because the archive may be busy.
+// await waits up to limit for r and reports whether it finished. Except in Coordinate mode, it
+// stops early for a published module, checking repeatedly because the archive may be busy.
 func (d *Documents) await(ctx context.Context, t target.Target, r *flight, limit time.Duration, mode cache.Mode) bool {
 	for pause := publishedWait; mode != cache.Coordinate && pause < limit; pause *= 3 {
 		if r.wait(ctx, pause) {

@@ -13,8 +13,8 @@ import (
 
 // withoutUpstream returns the response when upstream has supplied no new document. cause is the
 // reason, or nil if upstream was not contacted. If upstream is off or no longer has the module, the
-// response is resolved among the available versions. During an outage the last document is served
-// instead, so that no client silently gets an older version.
+// response is normally resolved among the available versions. During an outage, a usable stored
+// document is served instead, so that no client silently gets an older version.
 func (d *Documents) withoutUpstream(ctx context.Context, req cache.Request, doc store.Document, cause error) (response, error) {
 	t, reason, usable := req.Target, cache.ReasonOf(cause), d.isUsable(doc)
 	offline, final := reason == cache.NotCached, reason.Absent()
@@ -61,7 +61,7 @@ func (d *Documents) withoutUpstream(ctx context.Context, req cache.Request, doc 
 		}
 	}
 	peersKnown := f.addPeerFiles(ctx, offline)
-	// Query other regions only if the module is known to exist and the archive does not have it.
+	// When online, query all regions only for a known module that the archive did not supply.
 	if !offline && !archive.Done && len(f.cached)+len(f.listed)+len(indexed) > 0 {
 		peersKnown = f.addPeerFiles(ctx, true)
 	} else if !f.locate(ctx, indexed, resolve.Zip) {

@@ -22,7 +22,7 @@ func (d *Documents) list(ctx context.Context, req cache.Request) (_ response, er
 	return d.getFiltered(ctx, req)
 }
 
-// nextLatest replaces a purged @latest with the best listed version. If none, it returns cause.
+// nextLatest replaces a purged @latest with the best listed version, or else returns cause.
 func (d *Documents) nextLatest(ctx context.Context, req cache.Request, cause error) (response, error) {
 	a, err := d.list(ctx, req)
 	if err != nil {

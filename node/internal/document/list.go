@@ -57,7 +57,7 @@ func (d *Documents) withAvailable(ctx context.Context, t target.Target, doc stor
 		return doc
 	}
 	// Gateways ignore a list that is older than their last one, so the new time must not precede
-	// the module's latest refresh command.
+	// the module's latest refresh order.
 	doc = store.Document{Body: withLines(doc.Body, added), Source: doc.Source, Fetched: bumpTime(doc.Fetched)}
 	if ordered := d.Jobs.Orders.Latest(t.Path).Given; ordered.After(doc.Fetched) {
 		doc.Fetched = ordered
@@ -90,8 +90,8 @@ func (d *Documents) Name(ctx context.Context, m module.Version) {
 	d.save(ctx, t, doc)
 }
 
-// retained returns the versions that are missing from current although a node has their zips, so
-// that builds can still use them. Candidates come from the module index and old, the last list.
+// retained returns the versions that the current list lacks although a node may have their zips, so
+// that builds can still use them. Candidates come from the module index and the old list.
 func (d *Documents) retained(ctx context.Context, path string, old, current []byte) []string {
 	previous := resolve.CompleteInventory(versionsOf(old)...)
 	unlisted := additions(current, resolve.CompleteInventory(d.indexed(ctx, path)...))

@@ -41,7 +41,7 @@ type flight struct {
 	forwards bool // a request that may be forwarded to another node has joined; guarded by Documents.mu, as is key
 
 	first     route.Coordinator // the coordinator to try first
-	order     uint64            // number of the module's latest refresh command when the flight began
+	order     uint64            // number of the module's latest refresh order when the flight began
 	began     time.Time
 	done      chan struct{} // closed when the refresh has finished
 	abandoned chan struct{} // closed by Abandon, because the refresh may be blocked on a dead disk
@@ -53,8 +53,8 @@ type flight struct {
 	err    error
 }
 
-// refresh joins the running refresh for req, unless it predates the latest refresh command, or
-// starts one. A request from another node joins only one in which this node contacts upstream.
+// refresh joins the running refresh for req, unless it predates the latest refresh order, or starts
+// one. A request from another node joins only one in which this node contacts upstream.
 func (d *Documents) refresh(ctx context.Context, req cache.Request, old store.Document) (r *flight, started bool, err error) {
 	t, first := req.Target, d.Routes.First(req)
 	d.mu.Lock()
@@ -283,7 +283,7 @@ func mentions(t target.Target, body []byte, version string) bool {
 	return false
 }
 
-// Abandon releases the requests that wait for refreshes, which an unreadable disk may block.
+// Abandon releases waiting requests, because an unreadable disk may block their refreshes.
 func (d *Documents) Abandon() {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -14,8 +14,9 @@ import (
 	"github.com/ringmod/ringmod/node/verify"
 )
 
-// Regions finds the versions of a module in the whole cluster. Every node has the module index, so a
-// request contacts other regions only if the index has a version that the response would otherwise lack.
+// Regions finds the versions of a module in the whole cluster. Every node has the module index, so
+// a request normally contacts other regions only for an indexed version that it would otherwise
+// lack.
 type Regions interface {
 	// Indexed returns the versions whose zips the cluster has stored at some time, without contacting
 	// other nodes. ok is false if the index is unreadable or incomplete.

@@ -28,7 +28,7 @@ func (d *Documents) isFresh(t target.Target, doc store.Document) bool {
 	return d.renewed[t.String()] >= number
 }
 
-// markRenewed records that a document was fetched after refresh command number. It requires d.mu.
+// markRenewed records the latest refresh order that a document postdates. It requires d.mu.
 func (d *Documents) markRenewed(name string, number uint64) {
 	if number <= d.renewed[name] {
 		return
@@ -66,7 +66,7 @@ func renewAt(ctx context.Context, t target.Target, number uint64, get getter) (b
 	}
 	had := err == nil
 	if !had && t.Kind == target.Latest {
-		return nil, false, nil // no client has requested this @latest, so it needs no refresh
+		return nil, false, nil // an @latest that the coordinator has not cached needs no refresh
 	}
 	obj, err := get(ctx, cache.Request{Target: t, Mode: cache.Coordinate, Hops: 1, Refresh: number})
 	if isPurgedLatest(t, err) { // the next version is resolved when a client requests it

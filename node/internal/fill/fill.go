@@ -31,7 +31,7 @@ import (
 
 const (
 	timeout = 30 * time.Minute // for one fill: 500 MiB at 300 KiB/s
-	// maxAttempts limits the fills per request, in case the object is evicted before it is read.
+	// maxAttempts limits retries, for example if the object is evicted before it is read.
 	maxAttempts         = 3
 	maxRemotePrefetches = 64
 )
@@ -49,7 +49,7 @@ type Config struct {
 	Routes   *route.Routes
 	Verifier *verify.Verifier
 	Database *sumdb.DB               // verifies public modules; optional
-	Copier   Copier                  // if set, a fill completes only after replication
+	Copier   Copier                  // if set, a fill waits for replication before it completes
 	Purged   func(name string) error // returns an error if name is purged
 	Verified func(m module.Version)  // optional; called when a zip is verified, before clients get its last bytes; must not block
 	Spool    int64                   // bytes of memory for zips that cannot be written to disk
@@ -156,8 +156,8 @@ func (f *Fills) run(t target.Target, fl *flight) {
 		fl.dequeue()
 		f.Jobs.Metrics.Ahead(ctx, t.Kind, err)
 	}
-	// Remove the flight before waking its requests, so that they cannot join it again. Any 404 has
-	// been cached by now, so a version list that they request next can clear it.
+	// Remove the flight before waking its requests, so that they cannot join it again. A 404 from
+	// f.fill is already cached, so a version list that they request next can clear it.
 	f.flights.remove(fl)
 	fl.finish(o, err)
 	spans.End(span, err)
@@ -233,8 +233,8 @@ func (f *Fills) coordinate(ctx context.Context, t target.Target, fl *flight, use
 	return nil, f.fetchExternal(ctx, t, use)
 }
 
-// fetchExternal gets t from the archive or upstream, and reports it as missing only if both do. If
-// no checksum database covers t, the archive determines the correct content.
+// fetchExternal gets t from the archive or upstream, and reports it as missing only if both lack
+// it. If no checksum database covers t, the archive determines the correct content.
 func (f *Fills) fetchExternal(ctx context.Context, t target.Target, use func(*route.Supply) error) error {
 	if !f.Routes.HasSource() {
 		return fault.Offline(t)
@@ -273,7 +273,7 @@ func (f *Fills) fetchExternal(ctx context.Context, t target.Target, use func(*ro
 	}
 }
 
-// fetchFromBundle gets t from the imported bundle. Content that differs from the archive's fails.
+// fetchFromBundle gets t from the bundle. If no database covers t, the archive's hash applies.
 func (f *Fills) fetchFromBundle(ctx context.Context, t target.Target, use func(*route.Supply) error) (err error) {
 	f.startLookup(ctx, t)
 	h1 := ""
@@ -289,7 +289,7 @@ func (f *Fills) fetchFromBundle(ctx context.Context, t target.Target, use func(*
 func (f *Fills) startLookup(ctx context.Context, t target.Target) {
 	if db := f.database(t); db != nil && t.Kind != target.Info {
 		f.Jobs.GoSubtask(ctx, t, func() error { _, err := db.Lookup(ctx, t.Module()); return err })
-		// Also fetch the latest tree head, whose tiles clients may request before the record's.
+		// Also fetch the latest tree head, because clients may request its tiles first.
 		f.Jobs.GoSubtask(ctx, t, func() error { _, err := db.Latest(ctx); return err })
 	}
 }
@@ -317,9 +317,9 @@ func (f *Fills) database(t target.Target) *sumdb.DB {
 }
 
 // check compares h1 with the archive's hash and with the checksum database. If no database covers
-// t, the proof is unverified and only an imported bundle can check h1. A .info file has no hash,
-// but an imported one must belong to a version that the database has; otherwise lists could contain
-// versions that cannot be downloaded.
+// t, it uses the imported bundle's hash, if any, and the proof is unverified. A .info file has no
+// hash, but an imported one must belong to a version that the database has; otherwise lists could
+// contain versions that cannot be downloaded.
 func (f *Fills) check(ctx context.Context, t target.Target, s *route.Supply, h1 string) (store.Proof, error) {
 	if err := s.Check(t, h1); err != nil {
 		return store.Proof{}, err
@@ -344,8 +344,8 @@ func (f *Fills) Vet(ctx context.Context, t target.Target, h1 string) (confirmed 
 	return err == nil, err
 }
 
-// isDuplicate reports whether t was stored during this fill, for example by a concurrent fill of
-// the same object. The first copy is kept, because other nodes may already have its digest.
+// isDuplicate reports whether t was stored during this fill, and is always false without a cluster.
+// The first copy is kept, because other nodes may already have its digest.
 func (f *Fills) isDuplicate(ctx context.Context, t target.Target) bool {
 	if f.Routes.Peers == nil || !f.Files.Has(ctx, t) {
 		return false
@@ -354,7 +354,7 @@ func (f *Fills) isDuplicate(ctx context.Context, t target.Target) bool {
 	return true
 }
 
-// replicate waits until a second node has t, which must already be stored locally.
+// replicate waits for the Copier, if any, to copy the locally stored t to a second node.
 func (f *Fills) replicate(ctx context.Context, t target.Target, fl *flight) {
 	if f.Copier == nil {
 		return

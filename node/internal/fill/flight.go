@@ -65,7 +65,7 @@ func (fs *flights) find(name string, directOnly bool) *flight {
 	return f
 }
 
-// outdate stops requests from joining the fills of name that predate before and have no source.
+// outdate stops requests from joining the fills of name that predate cutoff and have no source.
 func (fs *flights) outdate(name string, cutoff time.Time) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
@@ -78,8 +78,8 @@ func (fs *flights) outdate(name string, cutoff time.Time) {
 	}
 }
 
-// start returns a running fill as join does, or creates one whose first coordinator is first. If
-// started is true, the caller must run the fill in f.ctx and then call remove.
+// start returns a running fill as join does, or creates one that begins with the given coordinator.
+// If started is true, the caller must run the fill in f.ctx and then call remove.
 func (fs *flights) start(ctx context.Context, req cache.Request, first route.Coordinator) (f *flight, started bool, err error) {
 	name := req.Target.String()
 	fs.mu.Lock()
@@ -192,7 +192,7 @@ type state struct {
 	proof          store.Proof   // valid once verified or done is set
 	single         bool          // replication to a second node failed
 	next           *flight       // if set, followers continue with this flight
-	nextGeneration int           // the generation of next whose content was compared with this flight's pending file
+	nextGeneration int           // the generation at which readers continue in the next flight
 	done           bool          // the fill has succeeded or failed
 	err            error
 	changed        chan struct{} // closed when this snapshot becomes outdated
@@ -273,7 +273,7 @@ func (f *Fills) Drop(purged func(name string) bool) {
 	}
 }
 
-// Abandon fails all running fills, because the disk is unreadable.
+// Abandon is called when the disk is unreadable. It fails all fills that are not outdated.
 func (f *Fills) Abandon() {
 	f.flights.mu.Lock()
 	defer f.flights.mu.Unlock()
@@ -284,7 +284,7 @@ func (f *Fills) Abandon() {
 	}
 }
 
-// Running returns the number of running and queued fills.
+// Running returns the number of running and queued fills, excluding outdated ones.
 func (f *Fills) Running() int {
 	f.flights.mu.Lock()
 	defer f.flights.mu.Unlock()

@@ -23,8 +23,8 @@ import (
 const copyBuffer = 256 << 10
 
 // zipFill writes a zip to disk while followers read it. If a source fails partway, the next one is
-// compared with the bytes already written, so that followers are not interrupted and two different
-// zips are never mixed. If the disk fails, writing continues in a spool, except for replicas.
+// compared with the written bytes, so that followers continue and two different zips are never
+// mixed. If the disk fails, writing continues in a spool, except for replicas and prefetches.
 type zipFill struct {
 	fills   *Fills
 	target  target.Target
@@ -332,9 +332,9 @@ func (z *zipFill) markForRecovery(ctx context.Context, p store.Proof) {
 	}
 }
 
-// commit stores the zip, unless it is in memory, and hands the open file to the followers that need
-// the complete zip. If the commit fails, the zip moves to memory. If that also fails, those
-// followers fetch it again.
+// commit stores the zip, unless it is in memory or a duplicate, and hands the open file to the
+// followers that need the complete zip. If the commit fails, the zip moves to memory. If that also
+// fails, those followers fetch it again.
 func (z *zipFill) commit(ctx context.Context, p store.Proof) {
 	_, inMemory := z.pending.(*spool)
 	if !inMemory && !z.replace && z.fills.isDuplicate(ctx, z.target) {
@@ -342,7 +342,7 @@ func (z *zipFill) commit(ctx context.Context, p store.Proof) {
 	}
 	entry, err := z.pending.Commit(p)
 	if err != nil {
-		if err := z.switchFile(ctx, z.written, z.size, err); err != nil { // switchFile logs the commit error
+		if err := z.switchFile(ctx, z.written, z.size, err); err != nil { // switchFile logs the commit error, except for a prefetch
 			return
 		}
 		inMemory = true

@@ -11,12 +11,12 @@ import (
 // ErrNoPrefetchSlots is returned for a prefetch if the limit is too low to ever admit it.
 var ErrNoPrefetchSlots = errors.New("too few slots to allow prefetching")
 
-// Gate limits the number of concurrent jobs. Large jobs take at most three quarters of the slots,
-// so that they cannot starve small ones.
+// Gate limits the number of concurrent jobs. Large jobs of clients take at most three quarters of
+// the slots, so that they cannot starve small ones.
 //
-// A prefetch (see WithPrefetch) is admitted only when no client's job is queued, and leaves a
-// quarter of the slots free for clients. A queued prefetch gets normal priority when a client
-// starts waiting for it.
+// A prefetch (see WithPrefetch) is admitted only when no client's job is queued. Unless ShortJobs
+// is set, it leaves a quarter of the slots free. A queued prefetch gets normal priority when a
+// client starts waiting for it.
 type Gate struct {
 	Limit     func() int // returns the number of slots, which may change at any time
 	FIFO      bool       // admit large and small jobs in order of arrival, instead of small ones first

@@ -51,7 +51,7 @@ func WithClientTimeout(ctx context.Context, d time.Duration) (context.Context, c
 	return cancelAfterDemand(ctx, func(ctx context.Context) { _ = work.Sleep(ctx, d) })
 }
 
-// cancelAfterDemand returns a child of ctx. Once a client waits, it calls delay and cancels it.
+// cancelAfterDemand returns a child of ctx, canceled after a client waits and delay returns.
 func cancelAfterDemand(ctx context.Context, delay func(context.Context)) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	w := demandOf(ctx)

@@ -37,7 +37,7 @@ type Jobs struct {
 	failures         failureCache
 
 	stop          context.CancelCauseFunc
-	stopping      context.Context //nolint:containedctx // parent of all jobs, canceled by Run
+	stopping      context.Context //nolint:containedctx // Run cancels it to stop all jobs
 	beginShutdown context.CancelFunc
 	accepting     context.Context //nolint:containedctx // canceled when shutdown begins
 

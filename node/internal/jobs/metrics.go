@@ -56,7 +56,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	return m
 }
 
-// initSeries creates all series at 0, because increase() would otherwise miss their first event.
+// initSeries creates counters at 0, because increase() would otherwise miss their first event.
 func (m *Metrics) initSeries() {
 	results := append(cache.Reasons(), "ok")
 	for kind := target.List; kind <= target.SumdbTile; kind++ {

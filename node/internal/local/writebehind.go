@@ -39,8 +39,8 @@ const KeepUnstored = time.Minute
 
 // WriteBehind stores small verified objects without making their readers wait for fsync. Pending
 // returns an object until it is committed, so that it is not fetched twice. If the commit fails,
-// Refused returns it for another minute. Objects lost in a crash are fetched again; with
-// UseJournal, they survive the process being killed.
+// Refused returns it for another minute, memory permitting. Objects lost in a crash are fetched
+// again; with UseJournal, they survive the process being killed.
 type WriteBehind struct {
 	store store.Store
 	disk  Journaling // nil without a journal

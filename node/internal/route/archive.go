@@ -86,7 +86,7 @@ func (r *Routes) ReadArchive(ctx context.Context, t target.Target, use func(*Sup
 }
 
 // Retry repeats a read whose outcome is unknown, once and with longer timeouts, and returns Done.
-// With useCatalogs, it skips an archive that is down if no node has recorded the file as archived.
+// It skips a damaged file, and an archive that is down if Absent(ctx, useCatalogs) is true.
 func (a *ArchiveRead) Retry(ctx context.Context, useCatalogs bool) bool {
 	if a.Done || a.Err == nil || a.retried || a.damage() != nil || errors.Is(a.Err, ErrArchiveDown) && a.Absent(ctx, useCatalogs) {
 		return a.Done
@@ -102,8 +102,8 @@ func (a *ArchiveRead) Absent(ctx context.Context, useCatalogs bool) bool {
 }
 
 // AllowsUpstream reports whether upstream may supply a file that no checksum database covers, and
-// which hash it must then have. A private file needs proof that the archive has no other content;
-// a public one, which is unlikely to change upstream, is refused only if the archive is known to have it.
+// which hash it must then have. A private file needs proof that the archive has no other content. A
+// public one rarely changes, so it is refused only if a catalog shows that it may be archived.
 func (a *ArchiveRead) AllowsUpstream(ctx context.Context, private bool) (h1 string, ok bool) {
 	if damage := a.damage(); damage != nil {
 		return damage.H1, damage.H1 != "" || !private || a.target.Kind == target.Info

@@ -100,11 +100,11 @@ func (f Failover) candidates(t target.Target) []Coordinator {
 
 func isSelf(c Coordinator) bool { return c.Self }
 
-// Run calls try for the coordinator first, and then for others until a result is final. If none is,
-// it returns the most informative error: an upstream failure, or else this node's own.
+// Run calls try for the given coordinator, and then for others until a result is final. If none is,
+// it returns the most informative error: an upstream failure, or else the error of this node.
 //
 // The coordinators are listed again only after a route has failed, which changes their order. Nodes
-// notice a dead coordinator at different times, and would otherwise choose different successors.
+// notice a dead coordinator at different times, and would otherwise choose different replacements.
 func (f Failover) Run(ctx context.Context, t target.Target, first Coordinator, try func(Coordinator) error) error {
 	a := attempts{Failover: f, target: t, list: f.candidates(t), regions: map[region]failure{}}
 	for c, ok := first, true; ok; c, ok = a.next() {
@@ -166,7 +166,7 @@ func (a *attempts) next() (Coordinator, bool) {
 			return Coordinator{}, false
 		case a.wasTried(c), failed == fileFailure:
 		case c.Failing && (hasFailed || a.timedOut):
-			// Skip it. Such a node is tried only once per region, in case its route has recovered.
+			// Skip it: a Failing node is tried only until its region fails or a request times out.
 		case a.checks[c.ID] != nil && !<-a.checks[c.ID], a.isDown(c):
 			a.tried, a.unresponsive = append(a.tried, c), append(a.unresponsive, c)
 			a.count()

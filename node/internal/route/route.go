@@ -50,7 +50,7 @@ type formerHomes interface {
 
 // mirrors is an optional interface of Peers.
 type mirrors interface {
-	// HasOtherMirror reports whether this region uses upstream proxies, none of which is source.
+	// HasOtherMirror reports whether source is a proxy and this region uses only different ones.
 	HasOtherMirror(source string) bool
 }
 

@@ -70,7 +70,7 @@ func (r *Routes) copies(ctx context.Context, t target.Target, peek peekFunc, sou
 	for range maxPeeks {
 		obj, err := peek(ctx, t)
 		if err != nil {
-			return false, nil //nolint:nilerr // no node has it
+			return false, nil //nolint:nilerr // no copy was found
 		}
 		obj.Source = source
 		err = r.use(t, fromPeer, obj, use)
@@ -144,7 +144,7 @@ func (r *errorRecorder) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// ReadAll reads s, up to the size limit for the kind of t.
+// ReadAll reads s. It fails if s exceeds the size limit for the kind of t.
 func (s *Supply) ReadAll(t target.Target) ([]byte, error) {
 	limit := upstream.Limit(t.Kind)
 	data, err := io.ReadAll(io.LimitReader(s.Body, limit+1))

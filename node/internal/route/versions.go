@@ -12,8 +12,8 @@ import (
 )
 
 // ReadArchiveVersions makes a quick attempt to add the archived versions of t's module to found.
-// The archive's list has only tagged versions. If all is set, the module's files are listed too, to
-// find pseudo-versions and versions that have only a go.mod.
+// The archive's list has only tagged versions. With all set, the module's files may be listed too,
+// to find pseudo-versions and versions that have only a go.mod.
 func (r *Routes) ReadArchiveVersions(ctx context.Context, t target.Target, all bool, found resolve.Inventory) *ArchiveRead {
 	return r.startRead(ctx, t, func(ctx context.Context, patient bool) (bool, error) {
 		list, err := r.archivedText(ctx, t.Path, target.List, patient)

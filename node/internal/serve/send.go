@@ -228,7 +228,7 @@ func sendFill(out *sender, header *ringmodv1.Header, obj *cache.Object) error {
 	}
 }
 
-// readError converts a local read error to DataLoss, so that the caller tries the next rank.
+// readError returns a *cache.Error as is, and otherwise DataLoss so that the caller fails over.
 func readError(err error) error {
 	if e, ok := errors.AsType[*cache.Error](err); ok {
 		return e

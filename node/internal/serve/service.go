@@ -40,7 +40,7 @@ type HotTracker interface {
 	// Sent records that size bytes of t are being sent. It returns the number of ranks over which
 	// callers may spread requests for t during the next minute, or 0 to use only the replicas.
 	Sent(t target.Target, size int64) int
-	// Lacks records a miss for t, whose requests are spread over ranks nodes. It never blocks.
+	// Lacks records a miss for t, whose requests are spread over that many ranks. It never blocks.
 	Lacks(t target.Target, ranks int)
 }
 

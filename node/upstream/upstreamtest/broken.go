@@ -20,7 +20,7 @@ type BrokenServer struct {
 	Text string
 }
 
-// Broken starts one server for each kind of failure. The servers stop when the test ends.
+// Broken returns a BrokenServer for each kind of failure. Any listeners close when the test ends.
 func Broken(t testing.TB) []BrokenServer {
 	t.Helper()
 	unknownCA := httptest.NewUnstartedServer(http.NotFoundHandler())

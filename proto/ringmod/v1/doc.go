@@ -1,5 +1,5 @@
 // Package ringmodv1 defines the gRPC API used between cluster members and by the admin commands.
-// Members also serve the standard gRPC health service.
+// Nodes also serve the standard gRPC health service.
 //
 // Members of the current and the previous release must interoperate. Fields are only added and
 // their numbers are never reused, which `make breaking` enforces. A receiver treats an unknown enum

@@ -14,7 +14,7 @@ import (
 )
 
 // NodeMeta is gossiped by memberlist, which allows at most 512 bytes. The string lengths are the
-// maximums documented in the Member message.
+// maximums documented in the Member and NodeMeta messages.
 func TestLargestNodeMetaFitsMemberlistLimit(t *testing.T) {
 	t.Parallel()
 	limits := map[protoreflect.Name]int{"id": 64, "region": 32, "zone": 32, "grpc_address": 128}

@@ -351,7 +351,8 @@ func (r *Repo) Git(args ...string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// Commit writes files, commits them to branch main, adds tags, and returns the commit hash.
+// Commit writes files, commits them to the current branch (initially main), adds tags, and returns
+// the commit hash.
 func (r *Repo) Commit(files map[string]string, tags ...string) string {
 	r.s.t.Helper()
 	for name, content := range files {

@@ -16,8 +16,8 @@ import (
 )
 
 // LogVersions adds versions, given as escaped MODULE@VERSION, to fake's checksum database. It
-// returns an observation that all of the database's records existed at time at. There must be at
-// least one record.
+// returns an observation that all of the database's records existed at the given time. There must
+// be at least one record.
 func LogVersions(t *testing.T, fake *upstreamtest.Server, at time.Time, versions ...string) *ringmodv1.TreeObservation {
 	t.Helper()
 	get := func(name string) string {

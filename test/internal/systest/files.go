@@ -83,7 +83,8 @@ func TokenFile(t *testing.T) string {
 	return file
 }
 
-// StoredObjects returns the objects on a node's disk, by target.
+// StoredObjects returns the objects on a node's disk, by target. It omits files named "list" or
+// "supported".
 func StoredObjects(t *testing.T, c *harness.Cluster, node string) map[string][]byte {
 	t.Helper()
 	root := filepath.Join(c.DataDir(node), "objects")
@@ -102,7 +103,7 @@ func StoredObjects(t *testing.T, c *harness.Cluster, node string) map[string][]b
 	return objects
 }
 
-// CorruptAll flips a bit in the middle of each of a node's objects, in place.
+// CorruptAll flips a bit in the middle of each of the given objects on a node's disk.
 func CorruptAll(t *testing.T, c *harness.Cluster, node string, objects map[string][]byte) {
 	t.Helper()
 	for name, data := range objects {

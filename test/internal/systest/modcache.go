@@ -35,7 +35,7 @@ func Snapshot(t *testing.T, root string) map[string]string {
 	return all
 }
 
-// WantSameFiles reports the differences between two snapshots.
+// WantSameFiles fails the test if two snapshots differ, and lists up to ten differences.
 func WantSameFiles(t *testing.T, what string, got, want map[string]string) {
 	t.Helper()
 	names := maps.Clone(got)

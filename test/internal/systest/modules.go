@@ -62,13 +62,13 @@ func NewSampleUpstream(t *testing.T) *upstreamtest.Server {
 	return fake
 }
 
-// NewGo returns a go command with an empty module cache. It trusts only fake's checksum database
-// and can reach only loopback addresses.
+// NewGo returns a go command with an empty module cache. It trusts only fake's checksum database.
+// Its HTTP proxy is a closed port, so it can reach only loopback addresses and those in NO_PROXY.
 func NewGo(t *testing.T, fake *upstreamtest.Server, goproxy string, env ...string) *harness.Go {
 	t.Helper()
 	g := harness.NewGo(t, append([]string{
 		"GOPROXY=" + goproxy, "GOSUMDB=" + fake.SumdbKey(), "GOVCS=*:off",
-		"HTTP_PROXY=http://127.0.0.1:1", "HTTPS_PROXY=http://127.0.0.1:1", // not used for loopback
+		"HTTP_PROXY=http://127.0.0.1:1", "HTTPS_PROXY=http://127.0.0.1:1", // the go command bypasses proxies for loopback addresses
 	}, env...)...)
 	g.Write("go.mod", "module example.com/work\n\ngo 1.24\n")
 	return g

@@ -7,8 +7,9 @@ import (
 	"testing"
 )
 
-// MountTmpfs mounts a file system of the given size. Without permission, it skips the test, or fails it in CI.
-// The file system cannot be resized below its contents.
+// MountTmpfs mounts a tmpfs of the given size on dir until the test ends. If it cannot, the test is
+// skipped, or fails in CI. The returned function resizes the file system, but not below the size of
+// its contents.
 func MountTmpfs(t *testing.T, dir string, bytes int64) (resize func(bytes int64) error) {
 	t.Helper()
 	size := func(n int64) string { return fmt.Sprintf("size=%d", n) }

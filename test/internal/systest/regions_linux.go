@@ -12,14 +12,14 @@ import (
 	"github.com/ringmod/ringmod/test/wan"
 )
 
-// Regions is a multi-region cluster. Each region is a WAN site with two nodes, a gateway and a local
-// listener for the shared upstream.
+// Regions is a multi-region cluster. Each region is a WAN site with two nodes and a gateway. All
+// regions share one fake upstream.
 type Regions struct {
 	*wan.WAN
 
 	Fake     *upstreamtest.Server
 	Cluster  *harness.Cluster
-	Gateways []*harness.Process // one for each site
+	Gateways []*harness.Process // one for each region
 	Ports    []uint16           // gRPC ports of the nodes
 }
 

@@ -59,7 +59,7 @@ func WantNoRefetch(t *testing.T, requests []string) {
 	}
 }
 
-// WaitForCopies waits until each object is stored on all its replicas.
+// WaitForCopies waits until each object is stored on all its replicas in the default region.
 func WaitForCopies(t *testing.T, c *harness.Cluster, objects Objects) {
 	t.Helper()
 	Within(t, 2*time.Minute, "every replica has its copies", func() error {

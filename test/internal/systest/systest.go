@@ -18,8 +18,8 @@ const shortParallel = "4"
 
 // graceScaleVariable is the environment variable that multiplies a peer's 0.3 s health check
 // timeout (see package conns). Tests run dozens of processes on a few CPUs, so the real timeout
-// causes failovers from healthy nodes. The result must stay below wire.Silence, so that health
-// checks detect a frozen node first.
+// causes failovers from healthy nodes. The scaled timeout must stay below wire.Silence, so that
+// health checks detect a frozen node first.
 const graceScaleVariable, graceScale = "RINGMODTEST_GRACE_SCALE", "8"
 
 // UseRealFailureDetector restores the production health check timeout, which [Main] extends, for

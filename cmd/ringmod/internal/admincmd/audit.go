@@ -18,8 +18,8 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Audit prints the cached versions that were retagged or deleted upstream, for the given modules
-// (see [Modules]) or, if empty, for all. If now is true, the nodes check upstream first.
+// Audit prints the cached versions of modules (see [Modules]) that were retagged or deleted
+// upstream. An empty list selects all modules. With now set, the nodes check upstream first.
 func (c *Client) Audit(ctx context.Context, modules []string, now bool) error {
 	v := &auditView{json: c.JSON, now: now, out: c.Out, nodes: map[string]*ringmodv1.AuditResponse{}}
 	if now {
@@ -59,7 +59,7 @@ func Modules(args []string) ([]string, error) {
 }
 
 // uncachedNotes returns a message for each module that is not cached or cannot be checked. The
-// result all is true if at least one module was given and none is cached.
+// boolean is true if at least one module was given and none is cached.
 func (c *Client) uncachedNotes(ctx context.Context, modules []string) (lines []string, all bool, err error) {
 	lines = make([]string, len(modules))
 	var uncached atomic.Int32
@@ -95,7 +95,7 @@ type auditView struct {
 
 	nodes         map[string]*ringmodv1.AuditResponse // latest response of each node
 	findings      []*ringmodv1.AuditFinding
-	uncachedNotes []string // messages about modules that are not cached
+	uncachedNotes []string // messages about modules that are not cached or cannot be checked
 	allUncached   bool     // none of the named modules is cached
 }
 
@@ -117,7 +117,7 @@ func (v *auditView) totals() (checked, total int) {
 	return checked, total
 }
 
-// finish prints the findings. It returns an error unless every node completed its checks.
+// finish prints the text report. It returns an error unless every node completed its checks.
 func (v *auditView) finish() error {
 	v.progress.Clear()
 	if !v.json {

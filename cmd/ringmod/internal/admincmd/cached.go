@@ -14,7 +14,7 @@ import (
 // maxShown limits the versions that a message lists by name.
 const maxShown = 5
 
-// describeMatches describes the cached versions matching n. h is nil if the member is too old.
+// describeMatches describes the cached versions matching n. A nil h means an older release.
 func describeMatches(n modname.Name, h *ringmodv1.HeldResponse) string {
 	versions := sanitizeAll(h.GetVersions())
 	switch {
@@ -49,7 +49,7 @@ func describeNotCached(n modname.Name, h *ringmodv1.HeldResponse) string {
 	return fmt.Sprintf("No version of %s is cached.", n) + describeSimilar(h.GetNear())
 }
 
-// describeSimilar returns a sentence that lists near, with a leading space, or "" if it is empty.
+// describeSimilar returns a space and a sentence that lists the given names, or "" if none.
 func describeSimilar(near []string) string {
 	if len(near) == 0 {
 		return ""
@@ -61,7 +61,7 @@ func describeSimilar(near []string) string {
 	return text
 }
 
-// cachedVersions queries the cached versions of n. It returns nil, nil if the member is too old.
+// cachedVersions queries the cached versions of n. An older release yields nil, nil.
 func (c *Client) cachedVersions(ctx context.Context, n modname.Name) (*ringmodv1.HeldResponse, error) {
 	h, err := invoke(ctx, c, ringmodv1.AdminServiceClient.Held, &ringmodv1.HeldRequest{Name: n.String(), Near: true})
 	if errors.Is(err, errUnsupported) {

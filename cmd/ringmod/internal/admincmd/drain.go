@@ -72,7 +72,7 @@ func seedAdvice(nodes ...string) string {
 	return "Remove " + Sanitize(strings.Join(nodes, ", ")) + " from any --join and --view-from lists of the other members."
 }
 
-// drainView prints a drain's progress: in place on a terminal, and otherwise one line per change.
+// drainView prints a drain's progress. On a terminal, text output is updated in place.
 type drainView struct {
 	json     bool
 	out      io.Writer

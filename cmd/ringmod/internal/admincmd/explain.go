@@ -176,14 +176,14 @@ func latestFailure(x *ringmodv1.Explanation) *ringmodv1.Rank {
 	return latest(x, hasUnresolvedError, (*ringmodv1.Rank).GetLastErrorAge)
 }
 
-// hasUnresolvedError is hasDistinctError, but false if the node has stored the object since.
+// hasUnresolvedError is like hasDistinctError, but false if the object was stored afterward.
 func hasUnresolvedError(r *ringmodv1.Rank) bool {
 	cached := r.GetHolding().GetCopy()
 	stored := cached != nil && cached.GetStoredAge().AsDuration() < r.GetLastErrorAge().AsDuration()
 	return hasDistinctError(r) && !stored
 }
 
-// hasDistinctError reports whether a node's last error differs from its cached "not found".
+// hasDistinctError reports whether a node has a last error other than its cached "not found".
 func hasDistinctError(r *ringmodv1.Rank) bool {
 	negative := r.GetHolding().GetNegative()
 	return r.GetLastError() != nil && (negative == nil || negative.GetError().GetReason() != r.GetLastError().GetReason())
@@ -329,7 +329,7 @@ func origin(c *ringmodv1.Copy) string {
 	return strings.Join(parts, ", ")
 }
 
-// advisories returns one line for each audit finding, deprecation and retraction in r.
+// advisories returns lines about the audit findings, deprecation and retractions in r.
 func advisories(subject string, r *ringmodv1.ExplainResponse) []string {
 	var lines []string
 	for _, f := range r.GetFindings() {

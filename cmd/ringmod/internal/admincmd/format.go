@@ -20,7 +20,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// All text from a member must pass through Sanitize before it is printed.
+// Except in JSON output, text from a member must pass through Sanitize before it is printed.
 
 const emptyCell = "-"
 
@@ -73,7 +73,7 @@ func sanitizeAll(texts []string) []string {
 	return clean
 }
 
-// Age formats a duration in its two largest units, such as 3h12m. It returns "-" for nil.
+// Age formats a duration in at most two units, such as 3h12m. It returns "-" for nil.
 func Age(d *durationpb.Duration) string {
 	if d == nil {
 		return emptyCell

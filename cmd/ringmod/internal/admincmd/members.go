@@ -125,7 +125,7 @@ func versionCell(m *ringmodv1.MemberStatus) string {
 	return shortVersion(cmp.Or(m.GetReport().GetVersion(), m.GetVersion()))
 }
 
-// shortVersion abbreviates the long version of an untagged build to its commit hash.
+// shortVersion cuts a long version to its last part: for an untagged build, the commit hash.
 func shortVersion(version string) string {
 	const maxLen = 16
 	if i := strings.LastIndexByte(version, '-'); len(version) > maxLen && i >= 0 {

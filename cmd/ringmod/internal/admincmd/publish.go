@@ -94,7 +94,7 @@ func publishArguments(dir, version string) (m module.Version, err error) {
 	return m, modpack.CheckVersion(m)
 }
 
-// pack writes the module zip to file. It returns a report of its hash and files, and its size.
+// pack writes the module zip to file. It returns a report (hash and files) and the zip's size.
 func (c *Client) pack(ctx context.Context, file *sysfile.Temp, m module.Version, dir string, opts PublishOptions) (*ringmodv1.PublishResponse, int64, error) {
 	contents, err := modpack.FromDir(ctx, m, dir, opts.Options)
 	if err != nil {

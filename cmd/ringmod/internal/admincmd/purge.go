@@ -14,7 +14,6 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// errUnconfirmed makes the exit status show that a purge is not complete.
 var errUnconfirmed = errors.New("the purge was not confirmed by")
 
 // PurgeOptions are the settings of Purge.
@@ -23,12 +22,12 @@ type PurgeOptions struct {
 	Lift   bool
 	Force  bool // lift even if the archive may still contain the purged files
 	DryRun bool
-	// Confirm supplies the user's reply before a published version is deleted. If nil, no prompt.
+	// Confirm supplies the reply to the prompt for deleting a published version. Nil skips it.
 	Confirm io.Reader
 }
 
-// Purge removes n from all nodes and the archive and blocks it, or lifts such a purge. It returns an
-// error unless all of them confirm.
+// Purge removes n from all nodes and the archive and blocks it, or lifts such a purge. Except in a
+// dry run, it returns an error unless the nodes and the archive all confirm.
 func (c *Client) Purge(ctx context.Context, n modname.Name, o PurgeOptions) error {
 	req, err := purgeRequest(n, o.Reason, o.Lift)
 	if err != nil {
@@ -88,8 +87,8 @@ func publishedVersions(cached *ringmodv1.HeldResponse) string {
 	return count + " (" + strings.Join(versions, ", ") + ")"
 }
 
-// ParsePurgeName is like OneModule, but rejects input that could purge more than intended: a
-// trailing space without a version, or a version that is not canonical.
+// ParsePurgeName is like OneModule, but rejects input that could purge the wrong thing: a trailing
+// space without a version, or MODULE@VERSION with a version that is not canonical.
 func ParsePurgeName(usage string, args []string) (modname.Name, error) {
 	n, err := OneModule(usage, args)
 	if err != nil {

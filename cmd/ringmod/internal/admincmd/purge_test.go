@@ -180,8 +180,8 @@ func clientOf(t *testing.T, admin ringmodv1.AdminServiceServer) *Client {
 	return &Client{Addr: listener.Addr().String(), Timeout: time.Minute, Out: io.Discard, ErrOut: io.Discard}
 }
 
-// failingPreview is an admin service that accepts purges, but fails the Held RPC, which previews
-// them, with code.
+// failingPreview is an admin service that accepts purges but fails their preview (the Held RPC)
+// with the given status code.
 type failingPreview struct {
 	ringmodv1.UnimplementedAdminServiceServer
 

@@ -36,7 +36,7 @@ func (c *Client) Purges(ctx context.Context, args []string) error {
 	return c.Print(all, func() { printPurges(c.Out, filter, all.GetPurges()) })
 }
 
-// overlaps reports whether a purge covers any part of n. The zero Name overlaps every purge.
+// overlaps reports whether a purge may cover any part of n. The zero Name overlaps every purge.
 func overlaps(purged string, n modname.Name) bool {
 	p, err := modname.Parse(purged)
 	if n.Path == "" || err != nil {

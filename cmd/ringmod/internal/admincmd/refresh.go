@@ -22,8 +22,8 @@ var (
 	errUpstreamFailed = errors.New("some upstream requests failed")
 )
 
-// Refresh invalidates the cached mutable responses for names on all nodes and gateways, and queries
-// upstream again. It returns an error if a member was not notified or an upstream request failed.
+// Refresh invalidates the cached documents and 404s for the given names on all members, and queries
+// upstream again. It fails if a member was not notified or an upstream request failed.
 func (c *Client) Refresh(ctx context.Context, names []modname.Name) error {
 	for _, n := range names {
 		if semver.IsValid(n.Version) && !n.IsCanonical() { // a prefix such as v1.2 is a query that the go command resolves itself

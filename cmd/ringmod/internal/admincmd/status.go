@@ -48,7 +48,7 @@ func (c *Client) Watch(ctx context.Context) error {
 		case err != nil:
 			fmt.Fprintf(&page, "%s\n", err)
 		case c.JSON:
-			_ = buffered.Print(r, nil) // writes to a buffer
+			_ = buffered.Print(r, nil) // cannot fail to write to a buffer
 		default:
 			printStatus(&page, r, terminalWidth(c.Out))
 		}
@@ -63,7 +63,7 @@ func (c *Client) Watch(ctx context.Context) error {
 	return nil
 }
 
-// status requests the cluster status, and computes the health if the member is too old to.
+// status requests the cluster status. It computes the health if an older member omits it.
 func (c *Client) status(ctx context.Context) (*ringmodv1.StatusResponse, error) {
 	r, err := invoke(ctx, c, ringmodv1.AdminServiceClient.Status, &ringmodv1.StatusRequest{})
 	if err == nil && r.GetHealth() == nil {
@@ -72,7 +72,7 @@ func (c *Client) status(ctx context.Context) (*ringmodv1.StatusResponse, error) 
 	return r, err
 }
 
-// printStatus prints r. If width is not 0, the health summary is colored and wrapped to it.
+// printStatus prints r. A positive width enables color and wrapping for the health summary.
 func printStatus(out io.Writer, r *ringmodv1.StatusResponse, width int) {
 	v := r.GetView()
 	fmt.Fprintf(out, "cluster %s, reported by %s, view %s\n", Sanitize(v.GetCluster()), Sanitize(r.GetMemberId()), formatView(v.GetViewDigest(), v.GetViewSeq()))
@@ -128,7 +128,7 @@ func healthySummary(r *ringmodv1.StatusResponse) []string {
 	return sentences
 }
 
-// fetchesRemotely reports whether region uses --fetch remote, so other regions have its modules.
+// fetchesRemotely reports whether a member in region uses --fetch remote.
 func fetchesRemotely(r *ringmodv1.StatusResponse, region string) bool {
 	return slices.ContainsFunc(r.GetMembers(), func(m *ringmodv1.MemberStatus) bool {
 		return m.GetMember().GetRegion() == region && health.FetchMode(m) == ring.FetchRemote

@@ -32,7 +32,7 @@ func terminalWidth(w io.Writer) int {
 // unbreakable matches a word or a `quoted command`, which stays on one line for copying.
 var unbreakable = regexp.MustCompile("`[^`]*`[^ ]*|[^ ]+")
 
-// wrap breaks text into lines of at most width columns, or one line if width is not positive.
+// wrap breaks text at width columns, without splitting a word. If width <= 0, it returns one line.
 func wrap(text string, width int) (lines []string) {
 	if width <= 0 {
 		return []string{text}

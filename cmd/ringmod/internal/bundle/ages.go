@@ -26,7 +26,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Evidence of version ages is stored in PAX comments, which tar and earlier releases ignore, as
+// Evidence of version ages is stored in PAX comments, which tar and older releases ignore, as
 // agesPrefix + base64(gzip(AgeEvidence)). A zip's header has only that version's first-seen times,
 // so no other versions leak. The first header after the proofs has the dated sumdb tree sizes.
 const (

@@ -137,7 +137,7 @@ func (i *dirImporter) importVersions(ctx context.Context) error {
 	return i.enqueue(ctx, batch, queue)
 }
 
-// enqueue asks the node which files of batch it needs, and queues the versions that have any.
+// enqueue checks which files of batch the node needs, and queues the versions with such files.
 func (i *dirImporter) enqueue(ctx context.Context, batch []*dirVersion, queue chan<- *dirVersion) error {
 	var names []string
 	for _, v := range batch {

@@ -72,7 +72,7 @@ func fold(m module.Version) string {
 	return strings.ToLower(strings.NewReplacer("!", "", "_", "").Replace(m.String()))
 }
 
-// withPath adds the file's path in the directory to err, unless the path equals the target.
+// withPath adds the file's path in the directory to err, if it has one that differs from t.
 func (v *dirVersion) withPath(t target.Target, err error) error {
 	name := map[target.Kind]string{target.Mod: v.Mod, target.Zip: v.Zip, target.Info: v.Info}[t.Kind]
 	if err == nil || name == "" || name == t.String() {
@@ -125,8 +125,8 @@ func (v *dirVersion) read(name string, kind target.Kind) (*content, error) {
 	return &content{ReadCloser: file, size: size}, nil
 }
 
-// info returns the .info file if it is valid, and otherwise generates one. That has a time only for
-// a pseudo-version, because file and zip timestamps do not show when a version was created.
+// info returns the .info file if it is valid, or else generates one. Only a pseudo-version then
+// gets a time, because file and zip timestamps do not show when a version was created.
 func (v *dirVersion) info() (*content, error) {
 	type info struct {
 		Version string
@@ -184,7 +184,8 @@ func (v *dirVersion) modInZip() (*content, error) {
 	return contentOf(data), err
 }
 
-// compare returns an error if v's zip differs from the node's copy. It ignores unreadable zips.
+// compare returns an error if v's zip differs from the node's copy. It ignores unreadable zips, and
+// trusts a matching .ziphash or, if there is none, a matching size.
 func (v *dirVersion) compare(kind target.Kind, cached *ringmodv1.Copy) error {
 	if kind != target.Zip || cached.GetH1() == "" {
 		return nil

@@ -23,8 +23,8 @@ import (
 
 // Import uploads the files of bundles that a node lacks. The name "-" means stdin.
 //
-// All proofs are sent first, so the order of the bundles does not matter. A pipe cannot be read
-// twice, so it is sent in full, after the proofs of the other bundles.
+// The proofs of all regular files are sent first, so their order does not matter. A pipe cannot be
+// read twice, so it is sent in full, after those proofs.
 func Import(ctx context.Context, c *admincmd.Client, names []string, stdin io.Reader) error {
 	i := &importer{report: newReporter(c, "stored"), unverified: newUnverifiedSet(names, "")}
 	defer i.close()
@@ -106,8 +106,8 @@ func (i *importer) close() {
 	}
 }
 
-// send sends the proofs of all bundles, then the modules. It returns io.EOF if the node ended the
-// call. If a bundle is corrupt, the files before the error are still sent.
+// send sends the proofs of the seekable bundles, then everything else. It returns io.EOF if the
+// node ended the call. If a bundle is corrupt, the files before the error are still sent.
 func (i *importer) send(ctx context.Context) error {
 	var errs []error
 	var pipes, seekable []*source

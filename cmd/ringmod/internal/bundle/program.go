@@ -42,7 +42,7 @@ type argument struct {
 }
 
 // locate finds the module with the longest path that has packages in or below the named path, as
-// "go install" does. If there is none, it keeps the result for the first path that it tried.
+// "go install" does. It stops at a temporary error. If no module fits, it keeps the first result.
 func (a *argument) locate(ctx context.Context, nodes objectGetter) {
 	first := true
 	for prefix := a.name.Path; prefix != path.Dir(prefix); prefix = path.Dir(prefix) {
@@ -69,8 +69,8 @@ func canExist(modulePath, version string) bool {
 	return module.CanonicalVersion(version) == version && module.Check(modulePath, version) == nil
 }
 
-// inMajorVersion parses a package of a module with a major version suffix, such as
-// example.com/m/v2/cmd/tool@v2.0.0, which is not valid as the name of a module version.
+// inMajorVersion parses PACKAGE@VERSION for a package in a module with a major version suffix, such
+// as example.com/m/v2/cmd/tool@v2.0.0. Such a name is not a valid module version.
 func inMajorVersion(arg string) (modname.Name, bool) {
 	pkg, version, _ := strings.Cut(arg, "@")
 	if module.CheckImportPath(pkg) != nil || canExist(pkg, version) {
@@ -152,7 +152,7 @@ func classify(ctx context.Context, nodes objectGetter, m module.Version, dir str
 	return found, nil
 }
 
-// isSource reports whether the pattern ./... builds the file.
+// isSource reports whether name is a non-test Go file on a path that the pattern ./... matches.
 func isSource(name string) bool {
 	return strings.HasSuffix(name, ".go") && !strings.HasSuffix(name, "_test.go") &&
 		!slices.ContainsFunc(strings.Split(name, "/"), func(element string) bool {
@@ -163,7 +163,7 @@ func isSource(name string) bool {
 // maxHeader is the maximum number of bytes read from a source file to find its package clause.
 const maxHeader = 256 << 10
 
-// isMain reports whether f is in a main package. Code generators marked "ignore" are not.
+// isMain reports whether f is in package main and is not excluded by the "ignore" build tag.
 func isMain(f *zip.File) bool {
 	r, err := f.Open()
 	if err != nil {

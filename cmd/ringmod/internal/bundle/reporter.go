@@ -96,7 +96,7 @@ func (r *reporter) printJSONResult(t target.Target, cached bool, size int64, err
 	r.printResult(t.String(), result, size, err)
 }
 
-// setRequired sets the files and module proofs whose failure is an error. Others are skipped.
+// setRequired sets the files and module proofs that must be fetched; see isRequired.
 func (r *reporter) setRequired(targets []target.Target, modules []module.Version) {
 	r.required = make(map[string]bool, len(targets)+len(modules))
 	for _, t := range targets {
@@ -114,8 +114,8 @@ func (r *reporter) isRequired(t target.Target, err error) bool {
 		(t.Kind.Sumdb() || t.Kind == target.Info && isTemporary(err)) && r.required[t.Module().String()]
 }
 
-// expect adds a bundle file to the totals. Proofs are counted separately, because the node may have
-// stored one while verifying another, which would distort the counts.
+// expect adds a bundle file to the totals. Proofs are counted separately: the node may store one
+// while it verifies another, and would then report it as already present.
 func (r *reporter) expect(t target.Target, size int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -171,7 +171,7 @@ func (r *reporter) setEstimate(files int) {
 	r.estimate = files
 }
 
-// fail counts and prints a failure that has no valid target, such as a misnamed file.
+// fail counts and prints a failure that is not tied to a target, such as a misnamed file.
 func (r *reporter) fail(name string, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -181,7 +181,7 @@ func (r *reporter) fail(name string, err error) {
 	r.printResult(name, "failed", 0, err)
 }
 
-// isIgnorable reports whether err rejects a sumdb lookup: private module, or database not served.
+// isIgnorable reports whether t is a sumdb lookup that was refused (private) or is not served.
 func isIgnorable(t target.Target, err error) bool {
 	reason := cache.ReasonOf(err)
 	return t.Kind == target.SumdbLookup && (reason == cache.Denied || reason == cache.NotCached)

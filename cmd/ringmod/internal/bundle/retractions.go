@@ -17,8 +17,8 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 )
 
-// addRetractions adds the .info and .mod of each module's latest version if it retracts versions,
-// or if the module is a program, whose deprecation notice "go install" reads.
+// addRetractions adds the .info and .mod of each module's latest version if its go.mod retracts
+// versions, or if the module is a program, because "go install" reads its deprecation notice.
 func addRetractions(ctx context.Context, nodes objectGetter, todo *modlist.List, parallel int) {
 	var paths []string
 	for _, m := range todo.Modules() {
@@ -45,7 +45,7 @@ func addRetractions(ctx context.Context, nodes objectGetter, todo *modlist.List,
 	}
 }
 
-// latestGoMod returns a module's latest version, whose go.mod declares retractions, and that file.
+// latestGoMod returns the version that declares a module's retractions (the latest) and its go.mod.
 func latestGoMod(ctx context.Context, nodes objectGetter, path string) (module.Version, []byte, error) {
 	t, err := target.ForModule(path, target.List)
 	if err != nil {
@@ -60,7 +60,7 @@ func latestGoMod(ctx context.Context, nodes objectGetter, path string) (module.V
 		return data
 	}}
 	latest := module.Version{Path: path, Version: versions.Authority()}
-	if latest.Version == "" { // the module has no tags
+	if latest.Version == "" { // no tagged version is listed
 		if latest, err = query(ctx, nodes, modname.Name{Path: path, Version: "latest"}); err != nil {
 			return latest, nil, err
 		}

@@ -42,7 +42,7 @@ func newUnverifiedSet(names []string, dir string) *unverifiedSet {
 
 type missingProof struct {
 	database string
-	record   bool // true if the version's record is missing, false if a tile is
+	record   bool // the version's record is missing, rather than a tile
 	unknown  bool // the database does not contain the version
 }
 
@@ -80,7 +80,7 @@ func legacyMissingProof(text string) cache.MissingProof {
 	return cache.MissingProof{}
 }
 
-// add reports whether e rejects t for a missing proof, and if so records its version.
+// add reports whether e rejects t for a missing proof. If so, it records or counts t's version.
 func (u *unverifiedSet) add(t target.Target, e *ringmodv1.ErrorDetail) bool {
 	missing, ok := missingProofOf(e)
 	if !ok {

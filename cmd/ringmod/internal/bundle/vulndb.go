@@ -18,8 +18,8 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// vulnDBEntry names the vulnerability database in a bundle. It is the last entry, so older releases
-// import all modules before they fail on it, and the name in their error explains why.
+// vulnDBEntry names the vulnerability database in a bundle. It is the last entry, so an older
+// release imports that bundle's modules before it fails, with an error that shows this name.
 const vulnDBEntry = "vulndb/requires-ringmod-with-vulndb-support"
 
 // vulnDBTimeout is long because the cluster may first have to download the database itself.

@@ -285,7 +285,7 @@ func (w *Warmer) discover(ctx context.Context) (name, region string, err error) 
 	return view.GetView().GetCluster(), self.GetMember().GetRegion(), err
 }
 
-// databaseOf returns the checksum database that a member verifies against, or the zero Spec.
+// databaseOf returns a member's first checksum database, or the zero Spec if it has none.
 func databaseOf(self *ringmodv1.MemberStatus) (sumdb.Spec, error) {
 	all := self.GetReport().GetChecksumDatabases()
 	if len(all) == 0 {

@@ -19,8 +19,8 @@ import (
 	ownsumdb "github.com/ringmod/ringmod/node/sumdb"
 )
 
-// The go command verifies each record with tiles that depend on the tree size in that record and in
-// those it has seen before. This file replays the verification to fetch those tiles too.
+// The go command verifies a record with tiles that depend on the tree sizes of that record and of
+// earlier ones. This file replays the verification to fetch those tiles too.
 
 // record describes a cached checksum database lookup.
 type record struct {

@@ -1,5 +1,5 @@
 // Package doctor checks a client machine's go command settings and the gateways in GOPROXY, and
-// suggests fixes. It contacts no other hosts and changes nothing.
+// suggests fixes. It does not contact known public proxies or change any setting.
 package doctor
 
 import (
@@ -105,8 +105,8 @@ func Print(out io.Writer, findings []Finding) (failing bool) {
 	return failing
 }
 
-// setCommand returns the shell command that changes a Go setting. It changes the environment
-// variable if that is set, because the variable overrides 'go env -w'.
+// setCommand returns the shell command that changes a Go setting. The command changes the
+// environment variable if one is set, because that overrides 'go env -w'.
 func (m *Machine) setCommand(name, value string) string {
 	if m.Getenv(name) != "" {
 		return m.Shell.Export(name + "=" + value)

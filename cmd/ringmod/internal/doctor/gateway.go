@@ -94,7 +94,7 @@ func (c *checker) httpProxy(u *url.URL) (*url.URL, error) {
 	return config.ProxyFunc()(u)
 }
 
-// newClient returns a client that uses GOAUTH and then the netrc file, unless GOAUTH is off.
+// newClient returns a client that uses GOAUTH and the netrc file, or neither if GOAUTH is off.
 func (c *checker) newClient() *httpclient.Client {
 	t := httpclient.NewTransport()
 	t.DialContext, t.DisableKeepAlives = c.Dial, true

@@ -14,7 +14,7 @@ import (
 type entry struct {
 	goenv.Entry
 
-	index int // in the result of goenv.Split
+	index int // position in the result of goenv.Split
 }
 
 // entries parses GOPROXY as the go command does, ignoring everything after "direct" or "off".
@@ -27,7 +27,7 @@ func entries(list string) (all []entry) {
 	return all
 }
 
-// publicProxies lists hosts that doctor never contacts, like those in the default GOPROXY.
+// publicProxies lists hosts that doctor does not check, in addition to the default GOPROXY.
 var publicProxies = []string{ //nolint:gochecknoglobals // read-only table
 	"goproxy.io", "goproxy.cn", "goproxy.dev", "mirrors.aliyun.com", "mirrors.cloud.tencent.com", "athens.azurefd.net", "gocenter.io",
 }

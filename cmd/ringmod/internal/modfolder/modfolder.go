@@ -1,9 +1,8 @@
 // Package modfolder finds module versions in module caches and in the storage of other proxies.
 //
-// It supports github.com/goproxy/goproxy, Athens and any directory in the GOPROXY layout. The layout
-// is detected from the content, and one directory may contain several stores. The package never
-// writes to the directory or follows symbolic links out of it, and keeps at most one directory
-// listing per level in memory.
+// It supports github.com/goproxy/goproxy, Athens and any directory in the GOPROXY layout. The
+// layout is detected from the content, and one directory may contain several stores. The package
+// never writes to the directory, and does not follow symbolic links out of [Dir.Name].
 package modfolder
 
 import (
@@ -31,7 +30,7 @@ type Dir struct {
 	stores []store // stores found so far, innermost first; guarded by mu
 }
 
-// storeSubdirs are where a GOPATH, GOMODCACHE, GOMODCACHE/cache and ringmod node keep modules.
+// storeSubdirs locate the store in a GOPATH, GOMODCACHE, GOMODCACHE/cache or node data directory.
 var storeSubdirs = []string{"pkg/mod/cache/download", "cache/download", "download", "objects"} //nolint:gochecknoglobals // constant
 
 // Open opens a directory that is a module store, contains stores, or is part of one.
@@ -61,8 +60,8 @@ func Open(ctx context.Context, name string) (*Dir, error) {
 	return d, nil
 }
 
-// isStoreRoot reports whether dir is a directory that is not part of the paths of the modules in
-// it. Its name is not enough to tell, because a module path may also contain objects or download.
+// isStoreRoot reports whether dir exists and is not itself part of a module path. Its name is not
+// enough to tell, because a module path may also contain "objects" or "download".
 func isStoreRoot(ctx context.Context, dir string) bool {
 	if info, err := os.Stat(dir); err != nil || !info.IsDir() {
 		return false

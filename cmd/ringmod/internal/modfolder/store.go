@@ -18,11 +18,11 @@ import (
 // store is a directory tree laid out by module path. It is the Dir, is inside it, or contains it.
 type store struct {
 	dir    string   // the store's root relative to the Dir; empty unless the store is inside it
-	prefix string   // if the Dir is inside the store, the Dir's escaped path within it, with a trailing slash
-	sums   *os.Root // directory that contains the store's sumdb directory
+	prefix string   // if the Dir is inside the store, its path there, with a trailing slash
+	sums   *os.Root // root from which the store's sumdb directory is read
 }
 
-// pathOf derives v's module path from its directory. It fails if that is invalid or outside s.
+// pathOf derives v's module path from its directory. It fails for an invalid path or outside s.
 func (s store) pathOf(v Version) (path string, ok bool) {
 	rest, ok := strings.CutPrefix(v.dir+"/", strings.TrimPrefix(s.dir+"/", "/"))
 	if v.dir == "." {
@@ -34,7 +34,7 @@ func (s store) pathOf(v Version) (path string, ok bool) {
 
 var errFound = errors.New("found")
 
-// findFirstStore adds the store of the first zip that matches its directory, or else d itself.
+// findFirstStore adds the store of the first zip whose module path fits its location, or else d.
 func (d *Dir) findFirstStore(ctx context.Context) error {
 	w := &walk{Dir: d, ctx: ctx, locating: true, onError: func(string, error) {}}
 	w.do = func(v Version) error {
@@ -53,7 +53,7 @@ func (d *Dir) findFirstStore(ctx context.Context) error {
 	return err
 }
 
-// pathOf returns v's module path, or "" if it is invalid. It adds a store if no known one fits.
+// pathOf returns v's module path, or "" if unknown. It tries to add a store if none fits.
 func (d *Dir) pathOf(v Version) string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -77,7 +77,7 @@ func (d *Dir) addStore(v Version) bool {
 	path := d.declaredPath(v)
 	escaped, err := module.EscapePath(path)
 	if err != nil {
-		return false // the node reports invalid zips
+		return false // the node reports an invalid file on import
 	}
 	for _, modulePath := range []string{escaped, path} {
 		if start, ok := cutPathSuffix(dir, modulePath); ok {
@@ -103,7 +103,7 @@ func (d *Dir) isSumdbDir(name string) bool {
 	return slices.ContainsFunc(d.stores, func(s store) bool { return name == s.dir+"/sumdb" })
 }
 
-// cutPathSuffix is like strings.CutSuffix for whole path elements.
+// cutPathSuffix is like strings.CutSuffix for whole path elements. The suffix "." always matches.
 func cutPathSuffix(full, suffix string) (start string, ok bool) {
 	if suffix == "" || suffix == "." {
 		return full, true
@@ -133,7 +133,7 @@ func (d *Dir) sumsAbove(prefix string) *os.Root {
 	return d.root
 }
 
-// declaredPath returns the module path in v's zip, or else in its go.mod, or "" on an error.
+// declaredPath returns the module path in v's zip or, without a zip, its go.mod; "" on an error.
 func (d *Dir) declaredPath(v Version) string {
 	if v.Zip == "" {
 		data, _ := d.ReadFile(v.Mod, modzip.MaxGoMod)

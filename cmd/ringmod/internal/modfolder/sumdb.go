@@ -53,7 +53,7 @@ func (s store) readSum(name string) ([]byte, error) {
 	return s.sums.ReadFile(name)
 }
 
-// widerTiles names the wider tiles at tile's position. The full tile is last and may not exist.
+// widerTiles lists the wider tiles at tile's position. The last, a full tile, may not exist.
 func (s store) widerTiles(t target.Target, tile tlog.Tile) (names []string) {
 	full := tile
 	full.W = 1 << tile.H

@@ -32,8 +32,8 @@ var (
 	errPath = errors.New("the directory name is not a valid module path")
 )
 
-// Each calls do for each version in the directory, and onError for each file or subdirectory that
-// cannot be used. It stops when do returns an error or ctx is canceled.
+// Each calls do for each version in the directory, and onError for unreadable directories, invalid
+// module paths and some symbolic links. It stops when do returns an error or ctx is canceled.
 func (d *Dir) Each(ctx context.Context, do func(Version) error, onError func(name string, err error)) error {
 	w := &walk{Dir: d, ctx: ctx, do: do, onError: onError}
 	return w.walkDir(".")
@@ -95,7 +95,7 @@ func (w *walk) isModuleCache(dir string, entries []fs.DirEntry) bool {
 	return err == nil && info.Mode().IsRegular() && w.mayBeDir(path.Join(dir, "cache/download"))
 }
 
-// mayBeDir reports whether name is a directory or cannot be examined, like a link out of the Dir.
+// mayBeDir reports whether name is a directory or is inaccessible, like a link out of the Dir.
 func (w *walk) mayBeDir(name string) bool {
 	info, err := w.root.Stat(name)
 	return err != nil && !errors.Is(err, fs.ErrNotExist) || err == nil && info.IsDir()
@@ -136,7 +136,7 @@ func (w *walk) visitProxyDir(module, dir string, entries []fs.DirEntry) error {
 			v.Zip = path.Join(dir, name)
 		case ".ziphash":
 			v.Hash = path.Join(dir, name)
-		default: // .lock, .partial and temporary files
+		default: // other files, such as .lock and .partial
 			continue
 		}
 		found[name[:dot]] = v
@@ -175,7 +175,7 @@ func (w *walk) visitAthensDir(dir string, entries []fs.DirEntry) error {
 	return w.visitVersion(v, path.Base(dir))
 }
 
-// visitVersion sets v.Module from v's directory and the escaped version name, then calls w.do.
+// visitVersion sets v.Module and calls w.do, unless v is invalid or has no .mod or .zip.
 func (w *walk) visitVersion(v *Version, name string) error {
 	v.Module.Version = unescapeVersion(name)
 	if module.CanonicalVersion(v.Module.Version) != v.Module.Version {

@@ -87,8 +87,8 @@ func findWork(dir string) string {
 	}
 }
 
-// addGoSum adds the go.sum beside a go.mod. That lists the modules that tests of dependencies
-// import, which "go mod tidy" needs although no build does.
+// addGoSum adds the versions in the go.sum beside a go.mod. They include modules imported by the
+// tests of dependencies, which only "go mod tidy" needs.
 func (l *List) addGoSum(goMod string, f *modfile.File) error {
 	err := l.addSums(filepath.Join(filepath.Dir(goMod), "go.sum"))
 	if !errors.Is(err, fs.ErrNotExist) {
@@ -161,7 +161,7 @@ func (l *List) addWork(name string, data []byte) error {
 	l.builds = append(l.builds, workspace)
 	for _, m := range members {
 		alone := newBuild().addMain(m.dir, m.file)
-		alone.optional = true // a member need not build outside its workspace
+		alone.optional = true // a member may fail to build outside its workspace
 		l.builds = append(l.builds, alone)
 		if err := l.addGoSum(filepath.Join(m.dir, "go.mod"), m.file); err != nil {
 			return err
@@ -174,7 +174,7 @@ func (l *List) addWork(name string, data []byte) error {
 	return nil
 }
 
-// AddProgram adds what "go install" needs to build the main packages of m, whose go.mod is goMod.
+// AddProgram adds what "go install" needs to build the main packages of m, or a note if it cannot.
 func (l *List) AddProgram(m module.Version, goMod []byte) {
 	f, err := parseGoMod("go.mod", goMod)
 	switch {
@@ -203,7 +203,7 @@ func (l *List) IsProgram(path string) bool { return l.programs[path] }
 var vendored = regexp.MustCompile(`^# (\S+)( v\S+)?( => (\S+)( v\S+)?)?$`)
 
 // isVendored reports whether lines look like a vendor/modules.txt, with "# module version" lines
-// and bare package paths. In a plain list, such lines are commented-out modules.
+// and package paths or "##" markers. In a plain list, "#" starts a comment.
 func isVendored(lines []line) bool {
 	modules, marks, packages := 0, 0, 0
 	for _, line := range lines {

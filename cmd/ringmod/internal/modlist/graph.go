@@ -139,7 +139,7 @@ type step struct {
 	unpruned bool
 }
 
-// want adds m to the graph, and adds the given files of m or its replacement to the list.
+// want adds m to the graph and its files (or its replacement's) to the list, unless excluded.
 func (w *walk) want(m module.Version, files resolve.Files, required bool) {
 	if w.excluded[m] {
 		return

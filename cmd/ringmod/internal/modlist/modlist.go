@@ -1,11 +1,11 @@
 // Package modlist parses files that list module versions.
 //
-// Add detects the format from the content: go.mod, go.work, go.sum, vendor/modules.txt, the text or
-// JSON output of "go list -m all", "go mod graph" and "go version -m", or a plain list with one
-// module version per line. Graph adds the versions that the go command needs beyond those that a
-// go.mod requires.
+// Add detects the format from the name and content: go.mod, go.work, go.sum, vendor/modules.txt,
+// the output of "go list -m all", "go mod graph" or "go version -m", the JSON output of go
+// commands, or a plain list with one module version per line. For a go.mod or go.work, Graph then
+// adds the versions that the go command needs.
 //
-// Errors include the file, the line and the fix.
+// Most errors include the file, the line and the fix.
 package modlist
 
 import (
@@ -30,17 +30,17 @@ import (
 type List struct {
 	// Queries lists the version queries, such as latest, that the caller must resolve.
 	Queries []modname.Name
-	// Notes holds one-line messages for the user about input that was skipped or is incomplete.
+	// Notes holds messages for the user about input that was skipped or is incomplete.
 	Notes []string
 
-	// Literal names the input files whose versions were added without following their requirements.
+	// Literal names the inputs that are plain or JSON lists. Their requirements are not followed.
 	Literal []string
 
 	required         map[module.Version]resolve.Files
 	optional         map[module.Version]resolve.Files // may be left out if they cannot be fetched
-	found            int                              // number of versions and queries added, including duplicates
+	found            int                              // number of Want calls and queries, including duplicates
 	builds           []*build                         // roots of the module graphs that Graph follows
-	programs         map[string]bool                  // by module path
+	programs         map[string]bool                  // paths of the modules that AddProgram added
 	toolchains       []Toolchain
 	programToolchain Toolchain
 	file             string // name of the file being parsed, for messages

@@ -21,7 +21,7 @@ type Project struct {
 	build *build
 }
 
-// LoadModule reads the main module in dir. file is its go.mod, or the value of -modfile.
+// LoadModule reads the main module in dir from file: its go.mod, or the value of -modfile.
 func LoadModule(dir, file string) (*Project, error) {
 	data, err := textfile.List.ReadFile(file)
 	if err != nil {
@@ -55,8 +55,8 @@ func LoadWorkspace(file string) (*Project, error) {
 // applying replacements and exclusions. It reads the module graph with up to parallel concurrent
 // calls of fetch, and skips go.mod files that fail.
 //
-// A main module with a pruned graph lists these versions itself, so they are reported before the
-// graph is read. Otherwise they are the build list.
+// Outside a workspace, a go.mod for Go 1.17 or later lists these versions itself, so they are
+// reported before the graph is read. Otherwise they are the build list.
 func (p *Project) Downloads(ctx context.Context, parallel int, fetch FetchMod, download func(module.Version)) {
 	reported := map[module.Version]bool{}
 	report := func(m module.Version) {

@@ -16,7 +16,7 @@ import (
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 )
 
-// Sources are the module versions whose source code, not just go.mod, a project or list needs.
+// Sources lists the module versions for which a project or list needs the zip, not just go.mod.
 type Sources struct {
 	// Versions is sorted. Replaced versions appear as their replacements.
 	Versions []module.Version

@@ -18,7 +18,7 @@ const firstToolchain = "go1.21rc1"
 // Toolchain is a Go toolchain that a go.mod or go.work requires.
 type Toolchain struct {
 	Name       string // such as go1.24.0
-	RequiredBy string // file or program
+	RequiredBy string // the go.mod, go.work or program that requires it
 }
 
 // Downloadable reports whether the go command can download the toolchain.
@@ -41,7 +41,7 @@ func (l *List) Toolchains() []Toolchain {
 	return all
 }
 
-// toolchainName returns the toolchain that an older go command switches to, or "" if none.
+// toolchainName returns the toolchain that the go and toolchain lines require, or "" if none.
 func toolchainName(goLine *modfile.Go, toolchainLine *modfile.Toolchain) string {
 	name := ""
 	if goLine != nil {

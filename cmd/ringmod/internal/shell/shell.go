@@ -12,7 +12,6 @@ type Shell struct{ PowerShell bool }
 // Default returns the shell of the current operating system.
 func Default() Shell { return Shell{PowerShell: runtime.GOOS == "windows"} }
 
-// pick returns the argument that corresponds to s.
 func (s Shell) pick(sh, powerShell string) string {
 	if s.PowerShell {
 		return powerShell

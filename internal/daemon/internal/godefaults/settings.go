@@ -23,8 +23,8 @@ func current(ctx context.Context) goenv.Settings {
 	return s
 }
 
-// verifiesNothing reports whether GONOSUMDB matches all modules. Such a value turns verification
-// off and does not identify private modules.
+// verifiesNothing reports whether GONOSUMDB appears to match all modules. Such a value turns
+// verification off and does not identify private modules.
 func verifiesNothing(s goenv.Settings) bool {
 	return module.MatchPrefixPatterns(s["GONOSUMDB"], "example.com") && module.MatchPrefixPatterns(s["GONOSUMDB"], "golang.org")
 }
@@ -38,7 +38,7 @@ func Sumdb(ctx context.Context) string {
 	return s["GOSUMDB"]
 }
 
-// Private returns the patterns of GOPRIVATE and GONOSUMDB.
+// Private returns the patterns of GOPRIVATE and, unless it matches all modules, GONOSUMDB.
 func Private(ctx context.Context) (list string, err error) {
 	s := current(ctx)
 	if verifiesNothing(s) {

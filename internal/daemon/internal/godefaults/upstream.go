@@ -37,7 +37,7 @@ type Upstream struct {
 	Logger                    *slog.Logger
 }
 
-// Choose sets cfg.List, omitting entries that point back to this gateway, and cfg.Unproxied.
+// Choose sets cfg.List without this gateway's entries and, if PrivateFromGo, cfg.Unproxied.
 func (u Upstream) Choose(ctx context.Context, cfg *upstream.Config) (err error) {
 	list, dropped := u.DropSelf(u.List)
 	var env goenv.Settings
@@ -68,7 +68,7 @@ func (u Upstream) Choose(ctx context.Context, cfg *upstream.Config) (err error) 
 	return nil
 }
 
-// restoreMirror picks the upstream list if GOPROXY names this gateway. rest is GOPROXY without it.
+// restoreMirror picks the upstream list if GOPROXY names this gateway. rest is the remainder.
 func (u Upstream) restoreMirror(ctx context.Context, env goenv.Settings, rest string) (list string, origin mirror, err error) {
 	for _, file := range u.mirrorFiles(env) {
 		var saved mirror
@@ -120,8 +120,8 @@ func (u Upstream) saveMirror(ctx context.Context, env goenv.Settings, m mirror) 
 	}
 }
 
-// mirrorFiles returns the files in which the mirror is saved: one in the data directory, and one
-// per port next to the go command's own settings, which the serve, dev and gateway commands share.
+// mirrorFiles returns up to two files for saving the mirror: one in the data directory, and one
+// named after the port, next to the go command's settings so that serve, dev and gateway share it.
 func (u Upstream) mirrorFiles(env goenv.Settings) (files []string) {
 	if u.DataDir != "" {
 		files = append(files, filepath.Join(u.DataDir, "upstream.json"))

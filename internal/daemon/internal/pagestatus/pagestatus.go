@@ -27,7 +27,7 @@ const (
 	statusDeadline = 7 * time.Second         // for all attempts
 )
 
-// Source provides the cluster's status. All page views share one request to a node.
+// Source provides the cluster's status. Concurrent page views share one request to a node.
 type Source struct {
 	Nodes func() []string // the nodes to try, in order
 	Conns fanout.Conns
@@ -60,7 +60,7 @@ func (s *Source) local() cluster.Status {
 	return cluster.Status{Response: s.Local(), Time: time.Now(), Local: true}
 }
 
-// fetch requests the status from the first node that responds.
+// fetch returns the status from the first node that responds, or else the local status.
 func (s *Source) fetch(ctx context.Context) cluster.Status {
 	ctx, cancel := context.WithTimeout(ctx, statusDeadline)
 	defer cancel()
