@@ -69,7 +69,7 @@ func (x *exchange) rejectUnknownPrefix(prefix string) {
 
 const maxPrefixElements = 8
 
-// unknownPrefix guesses which prefix of the invalid target name a reverse proxy failed to strip.
+// unknownPrefix guesses which prefix a reverse proxy failed to strip from name, an invalid target.
 // The result may be all of name, or "". Unlike module hosts, prefixes have no dots.
 func (g *Gateway) unknownPrefix(name string) string {
 	rest := name
@@ -102,7 +102,7 @@ func isServed(routes []route, name string) bool {
 	return err == nil
 }
 
-// addressOf returns the gateway's address: public if it is set, or else r's scheme and host.
+// addressOf returns the gateway's address: the public URL if set, or else r's scheme and host.
 func addressOf(public *url.URL, r *http.Request) setup.Address {
 	switch {
 	case public != nil:
@@ -114,8 +114,8 @@ func addressOf(public *url.URL, r *http.Request) setup.Address {
 	}
 }
 
-// displayAddress is like addressOf, but applies X-Forwarded headers if public is nil. Any client
-// can send those, so use it only for text and links that are shown to the same client.
+// displayAddress is like addressOf, but applies X-Forwarded headers if there is no public URL. Any
+// client can send those, so use it only for text and links that are shown to the same client.
 func displayAddress(public *url.URL, r *http.Request) setup.Address {
 	a, h := addressOf(public, r), r.Header
 	if public != nil {

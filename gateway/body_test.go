@@ -80,7 +80,7 @@ func TestZipsSupportHeadRangeAndConditionalRequests(t *testing.T) {
 		name, method string
 		header       []string
 		status       int
-		from, to     int // expected slice of the content; to < 0 means its end
+		from, to     int // expected slice of the content; a negative upper bound means its end
 		contentRange string
 	}{
 		{"GET", "GET", nil, 200, 0, -1, ""},

@@ -26,8 +26,8 @@ type entry struct {
 	sha256 [32]byte
 	body   []byte
 
-	// For mutable objects only. fetched is the time of the upstream response. stale is set if the
-	// response is past its TTL, and undated if its age is unknown.
+	// These fields apply only to mutable objects: fetched is the time of the upstream response,
+	// stale is set if the response is past its TTL, and undated is set if its age is unknown.
 	fetched    time.Time
 	freshUntil time.Time
 	stale      bool
@@ -39,7 +39,8 @@ type entry struct {
 
 	filtered *lastFiltered // recent results of applying the rules to this entry; nil for immutable objects
 
-	// unclaimed is nil unless prefetched. If that caused a fetch, it is true until the first hit.
+	// unclaimed is non-nil only for a prefetched entry. If the prefetch caused a fetch, the value
+	// is true until the entry's first hit.
 	unclaimed *atomic.Bool
 }
 
@@ -50,7 +51,8 @@ func (e *entry) claim() bool {
 
 var errDigest = errors.New("object content does not match its digest")
 
-// readEntry reads obj.Body and checks its digest, if known. Above limit, it returns cache.ErrLong.
+// readEntry reads obj.Body and checks its digest, if known. It returns cache.ErrLong if the body
+// exceeds limit bytes.
 func readEntry(t target.Target, obj *cache.Object, private bool, limit int64) (*entry, error) {
 	now := time.Now() // obj.Age and obj.TTL are relative to this time
 	body, err := obj.ReadAll(limit)
@@ -94,7 +96,7 @@ func (e *entry) origin() origin {
 	return origins[cache.Memory]
 }
 
-// newerThan reports whether e was fetched after other. Undated entries count as oldest.
+// newerThan reports whether e was fetched later than the other entry. Undated entries are oldest.
 func (e *entry) newerThan(other *entry) bool {
 	if e.undated || other.undated {
 		return !e.undated
@@ -103,7 +105,7 @@ func (e *entry) newerThan(other *entry) bool {
 }
 
 // extends reports whether e is an undated list (built from cached and archived versions) that has
-// every version in other. Such a list may add versions that were published after other.
+// every version in the other list. If so, e may also have versions that were published later.
 func (e *entry) extends(other *entry) bool {
 	if !e.undated || e.target.Kind != target.List {
 		return false
@@ -208,7 +210,7 @@ func (g *Gateway) readSmall(t target.Target, obj *cache.Object) (e *entry, err e
 }
 
 // keepNewest caches and returns the newer of e and the memory cache's entry for a mutable target.
-// If allowsStale(err), it returns the cached entry as stale, up to an age of cache.MaxStale.
+// If allowsStale(err), it returns the cached entry as stale, unless older than cache.MaxStale.
 func (g *Gateway) keepNewest(req cache.Request, e *entry, o origin, err error) (*entry, origin, error) {
 	g.newestMu.Lock()
 	defer g.newestMu.Unlock()

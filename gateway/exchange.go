@@ -19,7 +19,7 @@ import (
 // writeTimeout is how long a client may stall before it is disconnected.
 const writeTimeout = 60 * time.Second
 
-// writeChunk is the minimum that a client must accept per writeTimeout. Even slow links manage it.
+// writeChunk is how many bytes a client must accept per writeTimeout. Even slow links achieve this.
 const writeChunk = 64 << 10
 
 // sendfileChunk is the number of bytes per sendfile call. It is large to amortize the overhead.
@@ -75,7 +75,7 @@ func (x *exchange) WriteHeader(status int) {
 		return
 	}
 	x.status = status
-	if status == http.StatusPreconditionFailed { // http.ServeContent sends 412 with the object's Cache-Control, which must not apply
+	if status == http.StatusPreconditionFailed { // http.ServeContent would send the 412 with the object's Cache-Control
 		x.Header()["Cache-Control"] = []string{noStore}
 	}
 	if x.hasRules && x.target.Kind == target.Zip {
@@ -92,7 +92,7 @@ func (x *exchange) Write(p []byte) (n int, err error) {
 	if len(p) == 0 {
 		return 0, nil
 	}
-	if x.status != 0 { // before the header is sent, WriteHeader extends the deadline
+	if x.status != 0 { // otherwise WriteHeader, below, extends the deadline
 		x.extendDeadline(time.Now())
 	}
 	x.WriteHeader(http.StatusOK)
@@ -107,9 +107,9 @@ func (x *exchange) Write(p []byte) (n int, err error) {
 	}
 }
 
-// ReadFrom copies src in chunks. It wraps an *os.File in at most one io.LimitedReader, which is all
-// that package net unwraps for sendfile. The first bytes go through Write (net/http would copy them
-// anyway), so that a source that fails immediately leaves the header unsent.
+// ReadFrom copies src in chunks. It wraps an *os.File in at most one io.LimitedReader, because
+// package net unwraps only one for sendfile. The first bytes go through Write (net/http would copy
+// them anyway), so that a source that fails immediately leaves the header unsent.
 func (x *exchange) ReadFrom(src io.Reader) (n int64, err error) {
 	if x.status == 0 {
 		if n, err = x.writeFirst(src); err != nil || n == 0 {
@@ -191,8 +191,7 @@ func (x *exchange) writeText(status int, text, cacheControl string) {
 	}
 }
 
-// writeReadiness responds with 503 if ready returns an error, and with 200 if ready is nil or
-// passes.
+// writeReadiness responds with 503 if the optional ready function fails, and otherwise with 200.
 func (x *exchange) writeReadiness(ready func() error) {
 	if ready != nil {
 		x.err = ready()

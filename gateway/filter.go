@@ -57,7 +57,8 @@ func (g *Gateway) serveFiltered(x *exchange, res resource) {
 }
 
 // filterOrStale removes the hidden versions from source. If a version's age or go.mod is
-// unavailable, it returns the last unexpired result for the same rules and minimum age as stale.
+// unavailable, it falls back to the last unexpired result for the same rules and minimum age,
+// marked as stale.
 func (g *Gateway) filterOrStale(x *exchange, res resource, source *entry, o origin) (*entry, origin, error) {
 	last := filtered{minAge: res.minAge, generation: g.cfg.Policy.Generation(), expires: x.start.Add(cache.MaxStale)}
 	s := g.newSelection(x.r.Context(), source.target.Path, res)
@@ -80,7 +81,7 @@ func (g *Gateway) filterOrStale(x *exchange, res resource, source *entry, o orig
 	return last.entry, o, err
 }
 
-// unavailable converts a failure to filter into Busy, so it does not look like a missing module.
+// unavailable converts a filtering error to Busy, so that it does not look like a missing module.
 func unavailable(err error) error {
 	if cache.ReasonOf(err) == cache.Busy {
 		return err
@@ -120,7 +121,7 @@ func (g *Gateway) filter(x *exchange, res resource, s *selection.Selection, sour
 	return g.readFile(ctx, module.Version{Path: t.Path, Version: version}, target.Info, res.mode)
 }
 
-// checkBranch rejects m, a branch's version, if it is too new. Other rules apply only to the zip.
+// checkBranch fails if m, a branch's current version, is too new. Other rules apply only to zips.
 func (g *Gateway) checkBranch(x *exchange, s *selection.Selection, m module.Version) error {
 	decisions, err := s.Decide([]string{m.Version})
 	if err != nil {
@@ -232,8 +233,8 @@ type filtered struct {
 	entry      *entry // nil if the result was an error
 }
 
-// lastFiltered holds the latest filtered responses for one target, to serve while filtering fails.
-// When the target's entry in the memory cache is replaced, the new entry inherits it.
+// lastFiltered holds the latest filtered responses for one target, to serve if filtering fails.
+// When the target's entry in the memory cache is replaced, the new entry inherits them.
 type lastFiltered struct {
 	mu      sync.Mutex
 	results []filtered // oldest first
@@ -249,7 +250,7 @@ func (l *lastFiltered) put(f filtered) {
 	l.results = append(l.results, f)
 }
 
-// extraCost returns the memory that the results use in addition to source. It is 0 if l is nil.
+// extraCost returns the bytes that the results use beyond the source entry, or 0 if l is nil.
 func (l *lastFiltered) extraCost(source *entry) (bytes int64) {
 	if l == nil {
 		return 0

@@ -30,11 +30,11 @@ const (
 	laterCommit = "v0.0.0-20230101000000-dddddddddddd"
 )
 
-// agedModule is a fake Cache with one module, and also reports the ages of its versions. Lists of
-// versions are separated by spaces.
+// agedModule is a fake Cache with one module, and also reports the ages of its versions. Fields
+// that hold several versions separate them with spaces.
 type agedModule struct {
 	listed, young, known, uncached string
-	latest                         string // also the result of every query
+	latest                         string // the version that @latest and every query resolve to
 	retract                        string // version that the go.mod of the latest version retracts
 	agesErr, modErr                error
 	lookups                        int
@@ -157,7 +157,7 @@ func TestRulesAndTheAgePrefixFilterListsAndLatest(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			g := test.module.gateway(t, test.rules, gateway.Config{})
-			for range 2 { // from the cache, then from memory
+			for range 2 { // first from Config.Cache, then from the gateway's memory
 				for path, want := range map[string]string{
 					aged + "/@v/list": test.list, aged + "/@latest": test.latest, aged + "/@v/latest.info": test.latest,
 					aged + "/@v/v1.2.0.info": "v1.2.0", aged + "/sub/@v/list": "404", aged + "/sub/@latest": "404", aged + "/sub/@v/main.info": "404",

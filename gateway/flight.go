@@ -29,7 +29,7 @@ type flight struct {
 	cancel context.CancelFunc
 	done   chan struct{}
 
-	// Valid once done is closed.
+	// These fields are valid once the done channel is closed.
 	entry  *entry
 	origin origin
 	err    error
@@ -108,7 +108,7 @@ func (fs *flights) join(ctx context.Context, req cache.Request) (key flightKey, 
 	return key, f, flightCtx
 }
 
-// leave removes a caller from f. The last one cancels f, so the next request starts a new flight.
+// leave removes a caller from f. If none remain, it cancels f and stops requests from joining it.
 func (fs *flights) leave(key flightKey, f *flight) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()

@@ -1,6 +1,6 @@
 // Package gateway serves the GOPROXY protocol (https://go.dev/ref/mod#goproxy-protocol) and the
 // other client routes over HTTP. routes.go lists the routes and their authorization, and
-// docs/reference/http-api.md the headers, status codes and limits.
+// docs/reference/http-api.md lists the headers, status codes and limits.
 //
 // # Guarantees
 //
@@ -8,8 +8,8 @@
 //     an error response; a later failure closes the connection or resets the HTTP/2 stream.
 //   - If the Cache fails, a GOPROXY request gets an uncacheable 5xx response, never the 404 or 410
 //     that would make the go command try the next proxy.
-//   - Except for cached-only clients, a list, @latest or query never reverts while a newer one is
-//     in memory. During transient failures, that response is served as stale for up to 7 days.
+//   - Except for cached-only clients, a list, @latest or query response is never older than the one
+//     in memory. During transient failures, that one is served as stale for up to 7 days.
 //
 // # Resource use
 //
@@ -100,15 +100,15 @@ type Config struct {
 	Available func() error
 	// Readahead enables prefetching of the objects that go commands are about to request.
 	Readahead bool
-	// Version and Upstreams are shown on the home page, without credentials.
+	// Version and Upstreams are shown on the home page. Credentials are removed from the URLs.
 	Version   string
 	Upstreams []string
 	// Regions returns the regions for the home page, sorted by name. If nil, none are shown.
 	Regions func() []Region
 	// Health, if set, returns the cluster health, which the home page shows to everyone.
 	Health func(context.Context) *ringmodv1.Health
-	// Downloaded, if set, is called after each successful GET of a zip, with the reader's name (empty
-	// for anonymous clients) and the start of the request. It must not block.
+	// Downloaded, if set, is called after each successful GET of a zip, with the name of the
+	// client's token (empty if anonymous) and the request's start time. It must not block.
 	Downloaded func(m module.Version, reader string, at time.Time)
 	// Logger receives the access log. If nil, nothing is logged.
 	Logger *slog.Logger
@@ -138,8 +138,8 @@ type Gateway struct {
 	prefetcher *readahead.Reader // nil if readahead is disabled
 
 	flights flights
-	// Mutable responses have their own cache, so that immutable objects cannot evict them. Only a
-	// list that is still in memory keeps the gateway from serving an older one.
+	// Mutable responses have their own cache, so that immutable objects cannot evict them. Once a
+	// list is evicted, the gateway can no longer tell that a later response is older.
 	immutable, mutable *memory
 
 	newestMu sync.Mutex // serializes keepNewest and Drop, which change the mutable cache

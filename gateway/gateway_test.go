@@ -183,7 +183,7 @@ func newResponse(r *http.Response) *response {
 	return &response{r.StatusCode, r.Header, r.ContentLength, r.Body}
 }
 
-// do calls h directly with one request. It returns nil if the response was aborted.
+// do passes one request directly to h. It returns nil if the response was aborted.
 func do(h http.Handler, method, url string, header ...string) (got *response) {
 	r := httptest.NewRequest(method, url, nil)
 	for i := 0; i < len(header); i += 2 {
@@ -321,8 +321,8 @@ func TestCacheStatusReportsTheObjectSource(t *testing.T) {
 	checkHeaders(t, r, "Cache-Status", `ringmod; fwd=miss; detail="upstream, one copy"`)
 }
 
-// With the object's Cache-Control header, a shared cache would serve one client's 412 in place of
-// the object for a week.
+// If the 412 kept the object's Cache-Control header, a shared cache would serve it to other clients
+// in place of the object for a week.
 func TestPreconditionFailedIsNotCacheable(t *testing.T) {
 	t.Parallel()
 	c := newFakeCache(t)

@@ -45,7 +45,8 @@ func (g *Gateway) serveIndex(x *exchange, res resource) {
 	x.writeText(http.StatusOK, lines, noStore)
 }
 
-// indexPage returns one page of the index as JSON lines. An error after the first line is dropped.
+// indexPage returns one page of the index as JSON lines. If an error occurs after it has collected
+// a line, it returns the lines so far and no error.
 func (g *Gateway) indexPage(ctx context.Context, req *ringmodv1.ModuleIndexRequest, mayRead func(path string) bool) (string, error) {
 	var lines strings.Builder
 	for more := true; more; more = req.GetSince() != 0 && req.GetLimit() > 0 && ctx.Err() == nil {

@@ -23,7 +23,7 @@ func TestIndexAcceptsCommonTimeFormatsAndRejectsBadQueries(t *testing.T) {
 		"": 0, "since=": 0, "since=0001-01-01T00:00:00Z": 0, // pkgsite sends the zero time when its database is empty
 		"since=2026-01-02T03:04:05Z": at, "since=2026-01-02T03:04:05.000007Z": at + 7, "since=2026-01-02T03:04:05.000007999Z": at + 7,
 		"since=2026-01-02T05:04:05%2B02:00": at, "since=2026-01-02T05:04:05+02:00": at,
-		"since=" + url.QueryEscape("2026-01-02 05:04:05+02:00"): at, "since=2026-01-02+05:04:05+02:00": at, // date --rfc-3339=seconds
+		"since=" + url.QueryEscape("2026-01-02 05:04:05+02:00"): at, "since=2026-01-02+05:04:05+02:00": at, // the format of 'date --rfc-3339=seconds'
 		"since=2026-01-02": -1, "since=1767323045": -1, "limit=0": -1, "limit=-1": -1, "limit=9999": 0,
 	} {
 		gotSince = -1

@@ -17,8 +17,8 @@ const (
 
 // Limit restricts s to n connections and n concurrent HTTP/2 requests, to save file descriptors,
 // and returns the listener to serve. Further clients wait in the accept queue while idle HTTP/1
-// connections are closed, longest idle first. Only the server can close an HTTP/2 connection
-// cleanly, so Limit also lowers the idle timeout to 5 s if n is below 1024.
+// connections are closed, longest idle first. Only http.Server itself can close an HTTP/2
+// connection cleanly, so Limit also lowers the idle timeout to 5 s if n is below 1024.
 func Limit(s *http.Server, l net.Listener, n int) net.Listener {
 	limited := &limitListener{Listener: l, slots: make(chan struct{}, n), idled: make(chan struct{}, 1), closed: make(chan struct{})}
 	if n < shortIdleThreshold {
@@ -40,7 +40,7 @@ type limitListener struct {
 
 	conns       sync.Map     // maps each net.Conn to an *atomic.Int64 that holds its idle sequence number, connActive or connClosing
 	lastIdleSeq atomic.Int64 // last idle sequence number assigned
-	closeMu     sync.Mutex   // ensures that closeIdle sets a read deadline before observe clears it
+	closeMu     sync.Mutex   // ensures that l.closeIdle sets a read deadline before l.observe clears it
 }
 
 const (
@@ -124,7 +124,7 @@ func (l *limitListener) closeIdle() {
 		var longest net.Conn
 		oldestSeq := int64(math.MaxInt64)
 		for conn, value := range l.conns.Range {
-			conn, seq := conn.(net.Conn), value.(*atomic.Int64).Load() //nolint:errcheck // observe stores only these types
+			conn, seq := conn.(net.Conn), value.(*atomic.Int64).Load() //nolint:errcheck // l.observe stores only these types
 			if seq > connActive && seq < oldestSeq && !isHTTP2(conn) {
 				longest, oldestSeq = conn, seq
 			}
@@ -132,7 +132,7 @@ func (l *limitListener) closeIdle() {
 		if longest == nil {
 			return
 		}
-		if turn, open := l.conns.Load(longest); open && turn.(*atomic.Int64).CompareAndSwap(oldestSeq, connClosing) { //nolint:errcheck // observe stores only this type
+		if turn, open := l.conns.Load(longest); open && turn.(*atomic.Int64).CompareAndSwap(oldestSeq, connClosing) { //nolint:errcheck // l.observe stores only this type
 			_ = longest.SetReadDeadline(time.Unix(1, 0))
 			return
 		}

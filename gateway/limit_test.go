@@ -31,8 +31,8 @@ func limitedServer(t *testing.T, h http.HandlerFunc, n int) string {
 	return "http://" + l.Addr().String()
 }
 
-// Every client keeps its connection open, so the others are served only if idle connections are
-// closed.
+// Every client keeps its connection open, so waiting clients are served only if the server closes
+// idle connections.
 func TestConnectionLimitClosesIdleConnectionsToAdmitNewClients(t *testing.T) {
 	t.Parallel()
 	const limit, clients = 4, 50

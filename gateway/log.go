@@ -100,7 +100,7 @@ func levelOf(x *exchange) slog.Level {
 	}
 }
 
-// spanOf returns r's local span, or else the one in its Traceparent header. It may be invalid.
+// spanOf returns the span in r's context or Traceparent header, or an invalid span if it has none.
 func spanOf(r *http.Request) trace.SpanContext {
 	if own := spans.Of(r.Context()); own.IsValid() || r.Header["Traceparent"] == nil {
 		return own

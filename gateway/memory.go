@@ -8,7 +8,7 @@ import (
 )
 
 // memory is a size-bounded cache with lock-free reads. It uses SIEVE eviction, so a scan over many
-// objects does not evict those in use. See evict and
+// objects does not evict those in use. See memory.evict and
 // https://www.usenix.org/conference/nsdi24/presentation/zhang-yazhuo.
 type memory struct {
 	limit int64
@@ -33,7 +33,7 @@ func slotOf(elem *list.Element) *slot { return elem.Value.(*slot) } //nolint:err
 // with 39,000 .info files of 193 bytes, which used 53.6 MB (heap_inuse).
 const overhead = 1152
 
-// newMemory returns a cache of limit bytes. It stores nothing if limit is not positive.
+// newMemory returns a cache that holds up to limit bytes, or nothing if limit is not positive.
 func newMemory(limit int64) *memory { return &memory{limit: max(0, limit)} }
 
 func (m *memory) get(name string) *entry {
@@ -62,8 +62,8 @@ func cost(e *entry) int64 {
 	return int64(len(e.body)+len(e.target.String())) + overhead + e.filtered.extraCost(e)
 }
 
-// put adds e, replacing any entry with the same name. If e is too large, it only removes that
-// entry.
+// put adds e, replacing any entry with the same name. If e is too large to cache, the old entry is
+// still removed.
 func (m *memory) put(e *entry) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

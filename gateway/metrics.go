@@ -81,7 +81,8 @@ func newMetrics(reg prometheus.Registerer, g *Gateway) (*metrics, error) {
 	return m, errors.Join(errs...)
 }
 
-// initErrorCounters creates 5xx counters for object misses, so that rates include the first error.
+// initErrorCounters exports the 5xx counters for object misses at zero, so that Prometheus rates
+// include the first error.
 func (m *metrics) initErrorCounters() {
 	for kind := uint8(target.List); kind <= uint8(target.SumdbTile); kind++ {
 		for _, status := range statuses {

@@ -29,7 +29,8 @@ import (
 
 var update = flag.Bool("update", false, "write golden files")
 
-// golden compares got with testdata/name.
+// golden compares the string got with the named file in testdata. With -update, it rewrites the
+// file.
 func golden(t *testing.T, name, got string) {
 	t.Helper()
 	file := filepath.Join("testdata", name)
@@ -287,8 +288,8 @@ func TestGatewayImportsNeitherTheNodeNorTheMemberlistPackage(t *testing.T) {
 	}
 }
 
-// FuzzServeHTTP checks that no request causes a panic or a 5xx response other than a proxy loop
-// error, or reaches the Cache with a malformed name.
+// FuzzServeHTTP checks that no request causes a panic or reaches the Cache with a malformed name,
+// and that the only 5xx response is the proxy loop error.
 func FuzzServeHTTP(f *testing.F) {
 	f.Add("GET", "/golang.org/x/mod/@v/list", "Range", "bytes=0-")
 	f.Add("HEAD", "/cached-only/golang.org/x/mod/@v/v1.0.0.zip", "If-None-Match", "*")

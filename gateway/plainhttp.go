@@ -12,7 +12,8 @@ import (
 
 // RefuseHTTP wraps the listener of an HTTPS server so that plain HTTP requests get a 400 response
 // with the correct GOPROXY URL. The go command displays that text, but not the default response of
-// net/http. If public is nil, name maps the requested host to a name in the server's certificate.
+// net/http. Without a public URL, the name function maps the requested host to a name in the
+// server's certificate.
 func RefuseHTTP(l net.Listener, public *url.URL, name func(host string) string) net.Listener {
 	return &httpsOnly{l, public, name}
 }

@@ -20,9 +20,10 @@ import (
 const downloadAgent = "ringmod-download/"
 
 // trackRequest reports a request to package readahead. It returns nil if readahead ignores the
-// request, as for a private module. hit is the entry that serves it from memory, or nil.
+// request, as for a private module. hit is the memory entry that serves the request, or nil.
 func (g *Gateway) trackRequest(x *exchange, mode cache.Mode, hit *entry) *readahead.Question {
-	// Follows ignores memory hits while readahead is idle, but a prefetch's first hit must count.
+	// g.prefetcher.Follows skips memory hits while readahead is idle, but the first hit on a
+	// prefetched entry must count.
 	repeat := hit != nil && !hit.claim()
 	if !g.prefetcher.Follows(x.target.Kind, repeat) {
 		return nil
@@ -53,9 +54,8 @@ func startedFetch(obj *cache.Object) bool {
 	return obj.Source == cache.Upstream || obj.Source == cache.Archive
 }
 
-// countFetch adds obj's size to the readahead budget if this request caused its fetch and the fetch
-// did not fail, even if the client left. Call it after the response, when the result and size are
-// known.
+// countFetch adds obj's size to the readahead budget if this request caused a fetch that did not
+// fail, even if the client left. Call it after the response, when the result and size are known.
 func countFetch(x *exchange, q *readahead.Question, obj *cache.Object) {
 	_, failed := errors.AsType[*cache.Error](x.err)
 	if startedFetch(obj) && !failed {

@@ -246,7 +246,7 @@ func TestFirstHitOnAPrefetchedObjectReportsReadaheadForAnyClient(t *testing.T) {
 				readGraph(g)
 				synctest.Wait()
 				time.Sleep(time.Minute)
-				do(g, http.MethodGet, "/example.com/m00/@v/v1.0.0.mod", "X-Forwarded-For", "192.0.2.1") // a request from another client makes readahead forget the idle first one
+				do(g, http.MethodGet, "/example.com/m00/@v/v1.0.0.mod", "X-Forwarded-For", "192.0.2.1") // another client's request makes readahead forget the first client, which is now idle
 				for _, path := range []string{"/example.com/m00/@v/v1.0.0.info", "/example.com/m00/@v/v1.0.0.zip"} {
 					for _, want := range []bool{true, false} {
 						status := do(g, http.MethodGet, path, header...).Header.Get("Cache-Status")

@@ -24,7 +24,7 @@ func (g *Gateway) parseObject(x *exchange, path string) (resource, bool) {
 		return resource{}, false
 	}
 	res := resource{object: name, mode: cache.AllowFill}
-	for { // the prefixes combine in any order
+	for { // the cached-only/ and -/age/ prefixes may come in any order
 		if rest, ok := strings.CutPrefix(res.object, "cached-only/"); ok && res.mode != cache.OnlyIfCached {
 			res.object, res.mode = strings.TrimLeft(rest, "/"), cache.OnlyIfCached
 		}

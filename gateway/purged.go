@@ -27,7 +27,7 @@ func (g *Gateway) namesPurged(e *entry) bool {
 	return err != nil || len(kept) < len(e.body) || g.cfg.Purges.Check(e.target.String()) != nil
 }
 
-// removePurged filters purged versions out of obj, whose node may not have received the purge yet.
+// removePurged filters purged versions out of obj, in case the node has not received the purge yet.
 func (g *Gateway) removePurged(t target.Target, obj *cache.Object) error {
 	if t.Kind.Immutable() || t.Kind.Sumdb() {
 		return nil

@@ -9,7 +9,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 )
 
-// get calls Cache.Get, and wraps a stored body so that it switches to a new copy if corrupt.
+// get calls Cache.Get. It wraps a body from the store in a reopeningBody, to survive corruption.
 func (g *Gateway) get(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	obj, err := g.cfg.Cache.Get(ctx, req)
 	if err != nil {

@@ -65,8 +65,8 @@ type check uint8
 const (
 	// checkPublic requires nothing. The response must not name modules.
 	checkPublic check = iota + 1
-	// checkOptional admits anyone, even with an unknown token. The handler hides unreadable
-	// modules.
+	// checkOptional admits anyone, even with an unknown token. The handler hides the modules that
+	// the client may not read.
 	checkOptional
 	// checkRead requires read access to the resource that the route's parse function returns.
 	checkRead
@@ -81,8 +81,8 @@ const (
 
 // route is a row of the route table.
 type route struct {
-	// path is matched exactly, or as a prefix if it ends in a slash and is not "/". If match or
-	// fallback is set, path is only a description.
+	// path is matched exactly, or as a prefix if it ends in a slash and is not "/". If the match or
+	// fallback field is set, path is only a description.
 	path string
 	// method is empty for a GET and HEAD route, and the router then rejects other methods. If it is
 	// set, the handler must reject wrong methods and limit the request body itself.
@@ -93,11 +93,11 @@ type route struct {
 
 	// enabled, if set, reports whether a gateway has the route.
 	enabled func(*Config) bool
-	// match, if set, selects requests instead of path.
+	// match, if set, decides which requests the route serves, and path is not compared.
 	match func(*Gateway, *http.Request) bool
 	// fallback selects every request that reaches the row.
 	fallback bool
-	// parse, if set, validates the request before the check. It responds before returning false.
+	// parse, if set, validates the request before authorization, and responds if it is invalid.
 	parse func(g *Gateway, x *exchange, path string) (resource, bool)
 	// serve writes the response after the check has passed. If it is nil, Config.Handlers[path]
 	// serves the route. Without a handler, the route uses withoutUI or is disabled.
@@ -119,7 +119,7 @@ type resource struct {
 
 func (rt *route) isPrefix() bool { return rt.path != "/" && strings.HasSuffix(rt.path, "/") }
 
-// matchesPath reports whether the route's path alone selects path.
+// matchesPath reports whether rt.path matches path. It is false for match and fallback routes.
 func (rt *route) matchesPath(path string) bool {
 	return rt.match == nil && !rt.fallback && (path == rt.path || rt.isPrefix() && strings.HasPrefix(path, rt.path))
 }
@@ -138,8 +138,8 @@ func (rt *route) validate() error {
 // router holds the routes that are enabled in one gateway.
 type router struct {
 	all []route
-	// long lists the routes that can match a long path outside "/-/", which saves module
-	// requests from being compared with every row.
+	// long lists the routes that can match a path outside "/-/" that is longer than maxShort, so
+	// that module requests need not be compared with every row.
 	long     []route
 	maxShort int // length of the longest exact path outside "/-/"
 }

@@ -121,7 +121,7 @@ func TestEveryRouteEnforcesItsDeclaredAuthorization(t *testing.T) {
 			"/sumdb/sum.golang.org/lookup/" + secretModule + "@v1.0.0",
 		},
 	}
-	// The admin goes first, which also loads the module into the memory cache.
+	// adminToken comes first, so that its request loads the module into the memory cache.
 	tokens := [...]string{adminToken, "", "an-unknown-token-0000", teamToken}
 	statuses := map[string][len(tokens)]int{
 		"public":    {200, 200, 200, 200},

@@ -32,7 +32,7 @@ func (g *Gateway) findVersion(x *exchange, v *engine.Verdict, mode cache.Mode) e
 	return err
 }
 
-// recordVerdict records a rule's decision on a zip if it is a denial or the zip was served.
+// recordVerdict records a rule's decision on a zip, if the zip was denied or successfully served.
 func (g *Gateway) recordVerdict(x *exchange) {
 	if v := x.verdict; v != nil && (v.Denied || x.status < http.StatusBadRequest) {
 		g.cfg.Policy.Record(v.Module, v.Decision, x.reader)
@@ -41,7 +41,7 @@ func (g *Gateway) recordVerdict(x *exchange) {
 	}
 }
 
-// shortLived replaces a zip's Cache-Control with a list's, so new rules apply within a minute.
+// shortLived gives a zip the Cache-Control of a list, so that new rules apply within a minute.
 func shortLived(values []string) []string {
 	zip, list := &kindHeaders[target.Zip], &kindHeaders[target.List]
 	switch {

@@ -33,7 +33,7 @@ func (g *Gateway) serveMiss(x *exchange, mode cache.Mode) {
 			e, o, err = g.readLarge(x.r.Context(), req)
 		}
 		if err != nil {
-			q.Answer(nil, o.fetchedBytes, o.fetchedBytes > 0) // the flight may have outlived its client
+			q.Answer(nil, o.fetchedBytes, o.fetchedBytes > 0) // the fetch may have succeeded after the client left
 			x.fail(err)
 			return
 		}

@@ -28,7 +28,7 @@ func Server(g http.Handler, logger *slog.Logger) *http.Server {
 }
 
 // Admin returns the handler of the admin listener, which must not be public. It serves /metrics,
-// /debug/pprof/, /healthz and /readyz. /readyz fails if ready is set and returns an error.
+// /debug/pprof/, /healthz and /readyz. /readyz fails if the optional ready function does.
 func Admin(metrics prometheus.Gatherer, ready func() error) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("/metrics", promhttp.HandlerFor(metrics, promhttp.HandlerOpts{}))
@@ -50,8 +50,8 @@ func adminExchange(w http.ResponseWriter, r *http.Request) *exchange {
 	return &exchange{ResponseWriter: w, r: r, start: now, deadline: now.Add(24 * time.Hour)}
 }
 
-// adminNotFound responds to an unknown path on the admin port. A path of the gateway port gets 400,
-// because after a 404 the go command would try the next proxy.
+// adminNotFound responds to an unknown path on the admin port. A path that the gateway port serves
+// gets 400, because after a 404 the go command would try the next proxy.
 func (x *exchange) adminNotFound() {
 	if name := strings.TrimPrefix(x.r.URL.Path, "/"); isServed(routeTable(), name) {
 		x.reject(http.StatusBadRequest, "this is the admin port (--admin-addr); set GOPROXY to the gateway port (--http-addr)")

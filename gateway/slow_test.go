@@ -45,7 +45,7 @@ func TestStalledClientIsDisconnectedButSlowClientIsNot(t *testing.T) {
 	t.Parallel()
 	const size = 1 << 20
 	for name, test := range map[string]struct {
-		pause    time.Duration // after each 16 KiB
+		pause    time.Duration // how long the client waits before reading each 16 KiB
 		complete bool
 	}{
 		"silent": {2 * time.Minute, false},

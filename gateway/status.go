@@ -123,7 +123,7 @@ func (x *exchange) fail(err error) {
 	if v.retry > 0 {
 		h["Retry-After"] = []string{inSeconds(v.retry)}
 	}
-	x.writeText(v.status, oneLine(strings.TrimPrefix(v.text, ": ")), caching) // some routes have no target to name
+	x.writeText(v.status, oneLine(strings.TrimPrefix(v.text, ": ")), caching) // the text starts with ": " if the route has no target
 }
 
 // reject writes an uncacheable error response for a request that does not reach the cache.

@@ -83,8 +83,8 @@ var errorCases = []errorCase{
 	},
 }
 
-// Each error is returned from Get and from the first read of the body, both for a go.mod, which
-// goes through memory, and for a zip, which is streamed.
+// Each error is returned from Get and from the first read of the body. Both cases are tested with a
+// go.mod, which the gateway reads into memory, and with a zip, which it streams.
 func TestCacheErrorsMapToStatusHeadersAndText(t *testing.T) {
 	t.Parallel()
 	for _, test := range errorCases {

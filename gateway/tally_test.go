@@ -44,7 +44,7 @@ func TestTallyCountsOnlyFailuresThatAffectClients(t *testing.T) {
 		tt.setup(f)
 		g := newGateway(t, gateway.Config{Cache: f, Ready: func() error { return errors.New("no node") }})
 		func() {
-			defer func() { _ = recover() }() // a broken body panics with http.ErrAbortHandler
+			defer func() { _ = recover() }() // for a broken body, ServeHTTP panics with http.ErrAbortHandler
 			g.ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(tt.ctx, http.MethodGet, tt.path, nil))
 		}()
 		got := g.Tally()

@@ -96,8 +96,9 @@ func (g *Gateway) vanityHost(r *http.Request) string {
 	return ""
 }
 
-// serveGoImport serves a go-import meta tag for this gateway. A package path gets none, as the go
-// command would then request its version list, which can fail while the repository is down.
+// serveGoImport serves a go-import meta tag that points to this gateway, but only for a module
+// path. For a package path, the tag would make the go command request that path's version list,
+// which can fail while the repository is down.
 func (g *Gateway) serveGoImport(x *exchange, list target.Target) {
 	if err := g.findModule(x.r.Context(), x.r.Header, list); err != nil {
 		x.fail(err)
@@ -123,7 +124,7 @@ func (g *Gateway) servePackagePage(x *exchange, list target.Target) {
 	g.page.write(x, vanityPage, vanityData{Style: g.page.data.Style, Path: list.Path, Module: found})
 }
 
-// findModule returns nil if the module named by list is cached or can be fetched.
+// findModule returns nil if the module of the given list target is cached or can be fetched.
 func (g *Gateway) findModule(ctx context.Context, client http.Header, list target.Target) error {
 	if g.lookup(ctx, client, list, cache.OnlyIfCached) == nil {
 		return nil
@@ -156,7 +157,7 @@ func (g *Gateway) cachedPrefix(ctx context.Context, client http.Header, path str
 	return ""
 }
 
-// lookup returns nil if the client may read the version list and mode allows it to be loaded.
+// lookup returns nil if the client may read the version list and it loads in the given mode.
 func (g *Gateway) lookup(ctx context.Context, client http.Header, list target.Target, mode cache.Mode) error {
 	if err := g.authz.Authorize(ctx, &authz.Request{Action: authz.Read, Header: client, Object: list.String()}).Err; err != nil {
 		return err

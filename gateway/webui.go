@@ -65,8 +65,8 @@ func (g *Gateway) acquirePage(x *exchange, wait bool) bool {
 	return false
 }
 
-// isUnknownRoute matches paths under "/-/" that are not GOPROXY requests. GOPROXY requests must get
-// 400, as after a 404 a typo such as "/-/ages/7d" would silently select the next proxy.
+// isUnknownRoute matches paths under "/-/" that do not look like GOPROXY requests. Those that do
+// must get 400: after a 404, a typo such as "/-/ages/7d" would silently select the next proxy.
 func (g *Gateway) isUnknownRoute(r *http.Request) bool {
 	path := g.pathOf(r)
 	if path+"/" == agePrefix { // parseObject explains the missing duration

@@ -50,8 +50,8 @@ func (n *Node) getSumdb(ctx context.Context, req cache.Request) (*cache.Object, 
 	requested := time.Now()
 	data, err := fetchSumdb(ctx, db, t, req.Mode)
 	if err != nil {
-		// Only failed lookups are recorded, because a missing tile may exist a moment later. A
-		// failed prefetch must not affect clients, so it is recorded only for a 404 or 410.
+		// Record failures only for lookups, because a missing tile may exist a moment later. The
+		// failure of a prefetch must not affect clients, so record it only if it is a 404 or 410.
 		if t.Kind == target.SumdbLookup && (!req.Ahead || cache.ReasonOf(err).Missing()) {
 			n.jobs.RecordFailure(t, err, requested)
 		}
@@ -111,7 +111,7 @@ func (c *ChecksumFiles) ReadFile(ctx context.Context, name string) ([]byte, erro
 }
 
 // WriteFile stores a verified lookup or tile. The write is asynchronous, except during an import,
-// which must report whether it succeeded.
+// because the import must report whether the file was stored.
 func (c *ChecksumFiles) WriteFile(ctx context.Context, name string, data []byte) error {
 	if upstream.HasBundle(ctx) {
 		return local.Put(c.Store, name, local.Small{Data: data})

@@ -41,8 +41,8 @@ func TestReadErrorReturnsDataLossAndReportsTheDamagedObject(t *testing.T) {
 	}
 }
 
-// The status must have no ErrorDetail, so that the caller tries another node instead of treating it
-// as a result for the object.
+// The gRPC status must have no ErrorDetail. The caller then tries another node, instead of treating
+// the error as the final result for the object.
 func TestServiceReturnsUnavailableForADeadDisk(t *testing.T) {
 	t.Parallel()
 	dead := cacheFunc(func(context.Context, cache.Request) (*cache.Object, error) {
@@ -58,7 +58,7 @@ func TestServiceReturnsUnavailableForADeadDisk(t *testing.T) {
 	}
 }
 
-// Every copy claims to be verified. Replace must ignore that claim.
+// Each object passed to Take and Replace claims to be verified. Replace must ignore that claim.
 func TestReplaceOverwritesOnlyWithValidContent(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, oneModule(1<<20))

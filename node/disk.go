@@ -11,8 +11,8 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// ClassOf returns a function that assigns objects to eviction classes. Modules that match the
-// private patterns are evicted after public ones.
+// ClassOf returns a function that assigns objects to eviction classes. Modules that match private,
+// a list of GOPRIVATE patterns, are evicted after public ones.
 func ClassOf(private string) func(name string) store.Class {
 	return func(name string) store.Class {
 		escaped, _, ok := strings.Cut(name, "/@v/")

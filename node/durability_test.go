@@ -14,7 +14,7 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// blockingCopier is a node.Copier whose Secure blocks until release is closed.
+// blockingCopier is a node.Copier whose Secure method blocks until c.release is closed.
 type blockingCopier struct {
 	t       *testing.T
 	mem     *store.Mem // must already contain the object when Secure is called

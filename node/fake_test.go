@@ -19,7 +19,7 @@ import (
 )
 
 // scriptedUpstream serves from memory, so that it works in a synctest bubble. It returns 404 for
-// names that are not in bodies. If fail is set, every request returns it.
+// names that are not in s.bodies. If s.fail is set, every request fails with that error.
 type scriptedUpstream struct {
 	offline bool
 

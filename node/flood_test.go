@@ -111,7 +111,7 @@ func TestWriteBehindRejectsPutAfterWait(t *testing.T) {
 	w := NewWriteBehind(mem, nil)
 	var late sync.WaitGroup
 	for c := range 4 {
-		late.Go(func() { // like checksum database lookups, which can outlive the node
+		late.Go(func() { // simulates writes by checksum database lookups, which can outlive the node
 			for i := range 2000 {
 				_ = w.Put(t.Context(), fmt.Sprintf("a/%d/%d", c, i), []byte("x"), store.Proof{})
 			}

@@ -64,7 +64,7 @@ func TestCallerJoiningAFailingFillGetsItsError(t *testing.T) {
 			t.Errorf("got %v, want Broken for the invalid zip", err)
 		}
 	}
-	callers.Go(func() { request(true) }) // never opens the file
+	callers.Go(func() { request(true) }) // a request for the whole zip never opens the file that is being written
 	<-mem.aborted
 	callers.Go(func() { request(false) })
 	<-mem.tried

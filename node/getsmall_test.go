@@ -53,7 +53,8 @@ func openGetSmall(t *testing.T, cc grpc.ClientConnInterface) grpc.BidiStreamingC
 	return stream
 }
 
-// Other requests get a response without a header, except one that hangs. None breaks the stream.
+// A request that cannot be served gets a response without a header, or none if it hangs. No request
+// breaks the stream.
 func TestGetSmallServesOnlySmallImmutableCachedObjects(t *testing.T) {
 	t.Parallel()
 	mod := []byte("module example.com/m\n")

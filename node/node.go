@@ -79,7 +79,7 @@ type Config struct {
 	// fills. If there is none, only the format and length of objects are checked.
 	Databases []*sumdb.DB
 	Copier    Copier                 // if set, a fill completes only after it has tried to copy the object to a second node
-	Verified  func(m module.Version) // optional; called when a fetched or pulled zip has been verified, before any caller has all of it; must not block
+	Verified  func(m module.Version) // optional; called after a fetched or pulled zip is verified and before any caller has received all of it; must not block
 	Hot       Area                   // stores hot copies; optional
 	Writes    *WriteBehind           // asynchronous writer of small objects, shared with Databases; if nil, the node creates its own
 	Verifier  *verify.Verifier
@@ -156,16 +156,17 @@ type noPurges struct{ resolve.None }
 
 func (noPurges) Wait(context.Context) error { return nil }
 
-// Run blocks until ctx is done, gives running fills up to grace to finish, cancels the rest, and
-// returns when pending writes have ended. Cached objects are still served during shutdown. A second
-// call with a shorter grace period speeds up the first.
+// Run blocks until ctx is done. It then lets running fills finish within the grace period, cancels
+// the rest, and waits for pending writes. Cached objects are still served meanwhile. Calling Run
+// again with a shorter grace period makes both calls return sooner.
 func (n *Node) Run(ctx context.Context, grace time.Duration) error {
 	n.jobs.Run(ctx, grace)
 	n.cfg.Writes.Wait()
 	return nil
 }
 
-// Drop cancels the fills of purged objects, whose requests then fail with the purge error.
+// Drop cancels the fills of objects for which purged(name) is true. Requests that wait for those
+// fills fail with the purge error.
 func (n *Node) Drop(purged func(name string) bool) { n.fills.Drop(purged) }
 
 // Abandon releases the requests that wait for running fills and refreshes. Call it when the disk is
@@ -237,8 +238,8 @@ func (n *Node) getImmutable(ctx context.Context, req cache.Request) (*cache.Obje
 }
 
 // Renew makes t's coordinator fetch t from upstream immediately, for the refresh order with the
-// given number. It returns the document and whether it changed. It skips an @latest that the
-// coordinator has not cached, as most modules are used without one. Errors are as for Get.
+// given number. It returns the document and whether it changed. The body is nil for an @latest that
+// is purged or not cached (most modules are used without one). Errors are as for Get.
 func (n *Node) Renew(ctx context.Context, t target.Target, number uint64) (body []byte, changed bool, err error) {
 	return n.documents.Renew(ctx, t, number, n.Get)
 }
@@ -247,9 +248,9 @@ func (n *Node) Renew(ctx context.Context, t target.Target, number uint64) (body 
 // is for cached versions that did not come from upstream, such as imports.
 func (n *Node) Name(ctx context.Context, m module.Version) { n.documents.Name(ctx, m) }
 
-// Take stores obj, another node's copy of t, and closes obj. It never replaces an immutable object
-// or a newer document. It checks a zip or go.mod against the checksum database unless the other
-// node already has. A failure to write a document is not returned.
+// Take stores obj, another node's copy of t, and closes its body. It never replaces an immutable
+// object or a newer document. It verifies a zip or go.mod against the checksum database unless the
+// other node has done so. It does not report a failure to write a document.
 func (n *Node) Take(ctx context.Context, t target.Target, obj *cache.Object) error {
 	return n.take(ctx, t, obj, false)
 }
@@ -285,8 +286,8 @@ func (n *Node) TakeHot(ctx context.Context, t target.Target, obj *cache.Object) 
 	return n.fills.TakeHot(ctx, t, obj)
 }
 
-// Vet checks h1 against the checksum database and reports whether it is confirmed. It returns false
-// and nil if no database covers t. The error has the reason cache.Mismatch if the database has a
+// Vet reports whether the checksum database confirms that t has the hash h1. It returns false and
+// nil if no database covers t. The error has the reason cache.Mismatch if the database has a
 // different hash; any other error means that the lookup failed.
 func (n *Node) Vet(ctx context.Context, t target.Target, h1 string) (confirmed bool, err error) {
 	return n.fills.Vet(ctx, t, h1)

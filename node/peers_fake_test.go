@@ -84,7 +84,7 @@ func (p *fakePeers) Answers(_ context.Context, id string) bool {
 	return false
 }
 
-// requests returns the IDs passed to Coordinate since requests was last called.
+// requests returns and clears the list of IDs passed to Coordinate.
 func (p *fakePeers) requests() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -136,7 +136,7 @@ func (b *watchedBody) Proof() (string, bool) {
 	return "", false
 }
 
-// fakeBody yields the content of Reader and then err.
+// fakeBody yields the content of b.Reader, and then returns b.err in place of io.EOF.
 type fakeBody struct {
 	io.Reader
 

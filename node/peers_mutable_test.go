@@ -22,8 +22,8 @@ func listObject(body string, age time.Duration, stale bool) *cache.Object {
 	}
 }
 
-// Each case sets the age of the local list (own, 0 if there is none), the coordinator's response
-// (home), and the response of another node in the same region (region).
+// In each case, test.own is the age of the local list (0 if there is none), test.home is the
+// coordinator's response, and test.region is the response of another node in the same region.
 func TestNodePrefersTheNewestListAmongLocalAndPeerCopies(t *testing.T) {
 	t.Parallel()
 	const own, home, region = "v1.0.0\n", "v1.0.0\nv1.1.0\n", "v1.0.0\nv1.2.0\n"

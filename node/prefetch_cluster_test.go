@@ -50,8 +50,8 @@ func TestResponseToAZipPrefetchHasAHeaderButNoBody(t *testing.T) {
 	}
 }
 
-// remoteCoordinator starts a node and returns peers that reach it over gRPC as the coordinator in
-// another region.
+// remoteCoordinator starts a node, and returns fake peers in which that node is the only
+// coordinator. It is reached over gRPC and counts as being in another region.
 func remoteCoordinator(t *testing.T, cfg node.Config) *fakePeers {
 	t.Helper()
 	home, _ := newNode(t, cfg)

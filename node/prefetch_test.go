@@ -60,7 +60,8 @@ func TestPrefetchedZipIsServedFromDisk(t *testing.T) {
 	}
 }
 
-// The client requests one file that is not queued, and then the last one in the queue.
+// The client requests a file that is not being prefetched, and then the file at the end of the
+// prefetch queue.
 func TestClientDoesNotWaitForQueuedPrefetches(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

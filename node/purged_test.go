@@ -19,7 +19,8 @@ import (
 	"github.com/ringmod/ringmod/node/store/storetest"
 )
 
-// fakePurges implements node.Purges. If ready is not nil, Wait blocks until it is closed.
+// fakePurges implements node.Purges. If p.ready is not nil, Wait blocks until that channel is
+// closed.
 type fakePurges struct {
 	*purge.Set
 
@@ -103,7 +104,7 @@ func TestPurgedVersionIsRejectedInEveryModeUntilLifted(t *testing.T) {
 	})
 }
 
-// The version must reappear although upstream's ETag never changes.
+// After the purge is lifted, the version must reappear although upstream's ETag has not changed.
 func TestPurgedVersionIsUnlistedUntilThePurgeIsLifted(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -183,8 +184,9 @@ func TestLatestSkipsPurgedVersions(t *testing.T) {
 	}
 }
 
-// Upstream's @latest is purged. The next-best version may be cached in the requesting node's
-// region, which a coordinator in another region does not search.
+// The version that upstream returns for @latest is purged. The requesting node must pick the
+// next-best version, because that may be cached in its region, which a coordinator in another
+// region does not search.
 func TestRequestingNodeReplacesAPurgedLatestVersionItself(t *testing.T) {
 	t.Parallel()
 	const latest = "example.com/m/@latest"

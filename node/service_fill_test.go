@@ -23,7 +23,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// pacedBody sleeps for pause before each Read. It yields one piece per Read, and then err.
+// pacedBody yields one of its pieces per Read, and then s.err. Each Read first sleeps for s.pause.
 type pacedBody struct {
 	pieces [][]byte
 	pause  time.Duration
@@ -196,7 +196,7 @@ func TestServiceSendsNoHeartbeatsWhileADiskReadHangs(t *testing.T) {
 	})
 }
 
-// slowDisk delays Open by a number of steps, and reports progress after each.
+// slowDisk makes Open sleep d.steps times for d.step, and report progress after each sleep.
 type slowDisk struct {
 	*store.Mem
 

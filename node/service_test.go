@@ -30,7 +30,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// serveCache serves cfg over in-memory gRPC and returns a connection to it.
+// serveCache runs a CacheService with cfg over in-memory gRPC and returns a connection to it.
 func serveCache(t testing.TB, cfg node.ServiceConfig) *grpc.ClientConn {
 	t.Helper()
 	pool := new(wire.Pool)

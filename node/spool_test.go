@@ -146,8 +146,8 @@ func newNodeWithBrokenDisk(t *testing.T, disk *brokenDisk, up node.Upstream, spo
 }
 
 // The disk fails before, during or at the end of the write. Streaming readers, callers that wait
-// for the whole zip, and other nodes must all get it. Config.Spool allows only one zip in memory,
-// so a leak makes the next round fail.
+// for the whole zip, and other nodes must all get the zip. Config.Spool has room for only one zip,
+// so the next round fails if that memory is not released.
 func TestZipIsServedFromMemoryWhenTheDiskFails(t *testing.T) {
 	t.Parallel()
 	zip, _ := zipOf(t, 700_000)

@@ -124,7 +124,7 @@ func TestCanceledRequestIsNotLoggedAsADiskError(t *testing.T) {
 	}
 }
 
-// openHangingStore blocks the second call to Open until recovered is closed.
+// openHangingStore blocks the second call to Open until h.recovered is closed.
 type openHangingStore struct {
 	*store.Mem
 
@@ -141,7 +141,7 @@ func (h *openHangingStore) Open(ctx context.Context, name string) (*store.Object
 	return h.Mem.Open(ctx, name)
 }
 
-// writeHangingStore blocks one step of writing until recovered is closed.
+// writeHangingStore blocks Create or PutDocument, as h.step selects, until h.recovered is closed.
 type writeHangingStore struct {
 	*store.Mem
 

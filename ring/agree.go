@@ -2,10 +2,10 @@ package ring
 
 import "slices"
 
-// Agree returns s with Replicas set to the count that is most common among the nodes, or the higher
-// in a tie. Processes with the same table thus agree regardless of their own Replicas, and a node
-// advertising another count still stores data. If no member satisfies [Spec.Places], s is
-// unchanged.
+// Agree returns s with Replicas set to the most common replica count among the nodes in table. The
+// higher count wins a tie. All processes with the same table thus get the same count, whatever
+// their own setting, and a node that advertises a different count still stores data. If no member
+// satisfies [Spec.Places], Agree returns s unchanged.
 func (s Spec) Agree(table *Members) Spec {
 	var nodes [MaxReplicas + 1]int // node count, indexed by advertised number of replicas
 	for _, m := range table.entries {

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// FetchMode determines for which regions a node fetches from upstream. It has no effect on
+// FetchMode selects the regions on whose behalf a node fetches from upstream. It has no effect on
 // placement. The numeric values are part of the protocol.
 type FetchMode uint8
 
@@ -31,7 +31,7 @@ func (f FetchMode) String() string {
 	return "unknown"
 }
 
-// UnmarshalText parses a name, ignoring case.
+// UnmarshalText parses the name of a fetch mode, ignoring case.
 func (f *FetchMode) UnmarshalText(text []byte) error {
 	i := slices.Index(fetchModeNames(), strings.ToLower(strings.TrimSpace(string(text))))
 	if i < 0 {

@@ -14,9 +14,9 @@ func TestPlacementMeetsBalanceAndMovementLimits(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		replicas, zones, nodes int
-		owners                 float64 // maximum ratio to the mean of the partitions for which one node is ranked first
-		copies                 float64 // maximum ratio to the mean of the partitions that one node stores
-		join, leave            float64 // maximum ratio of the copies made to the theoretical minimum
+		owners                 float64 // limit on the partitions for which one node is ranked first, as a multiple of the mean
+		copies                 float64 // limit on the partitions that one node stores, as a multiple of the mean
+		join, leave            float64 // limits on the copies made when a node joins or leaves, as multiples of the theoretical minimum
 		failure                float64 // like owners, but while one node is down; averaged over several choices of that node
 	}{
 		{2, 1, 3, 1.16, 1.05, 1.10, 0, 1.75},

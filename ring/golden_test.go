@@ -163,8 +163,8 @@ func (s *goldenScript) runSpec(t *testing.T, o options) string {
 	return fmt.Sprintf("%08x\n", s.spec.Hash())
 }
 
-// runPartition prints the partition for each input line, which has a key class and up to two
-// arguments.
+// runPartition prints the partition for each input line. A line consists of "version", "module" or
+// "sumdb", followed by up to two arguments.
 func runPartition(t *testing.T, input []string) string {
 	t.Helper()
 	var out strings.Builder
@@ -192,7 +192,8 @@ var (
 	roles = map[string]ring.Role{"node": ring.Node, "gateway": ring.Gateway}
 )
 
-// put merges the member described by line and returns "changed", "kept" or the error text.
+// put adds the member described by line to the member table. It returns "changed", "kept" if the
+// table is unchanged, or the error text.
 func (s *goldenScript) put(t *testing.T, line string) string {
 	t.Helper()
 	id, o := parseLine(line)
@@ -226,8 +227,9 @@ func (s *goldenScript) runMembers() string {
 	return out.String()
 }
 
-// runPlace prints a hash of each table and the ranked members of the first partitions, with "|"
-// after the last replica. It prints the members of the next table only with the option next=yes.
+// runPlace prints a hash of View.Current and View.Next for each region, and the ranked members of
+// the first few partitions, with "|" after the last replica. For View.Next, it prints the ranked
+// members only with the option next=yes.
 func (s *goldenScript) runPlace(t *testing.T, o options) string {
 	t.Helper()
 	v, err := ring.NewView(s.spec, &s.members)
@@ -282,7 +284,7 @@ func (s *goldenScript) runHomes(t *testing.T, o options) string {
 	return fmt.Sprintf("hash %s %v\n%s", hashOf(all.String()), counts, first)
 }
 
-// runPlan prints the replica changes from the current table to the next one.
+// runPlan prints the replica changes from View.Current to View.Next.
 func (s *goldenScript) runPlan(t *testing.T, o options) string {
 	t.Helper()
 	v, err := ring.NewView(s.spec, &s.members)

@@ -6,11 +6,11 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// seed is "ringmod" followed by the algorithm number. It must never change, because every key and
-// partition would move, and no stored object could be found.
+// seed is the hash seed: the bytes of "ringmod", then the algorithm number. It must never change,
+// because every key and partition would move, and no stored object could be found.
 const seed = 0x72696e676d6f6401
 
-// Domain prefixes of the hash inputs. They ensure that no two uses hash the same bytes.
+// Prefixes of the hash inputs, so that inputs hashed for different purposes are never equal.
 const (
 	domainVersion    = "\x01"
 	domainModule     = "\x02"
@@ -36,7 +36,7 @@ func newDigest() xxhash.Digest {
 	return d
 }
 
-// hashStrings returns H of the concatenated parts without allocating.
+// hashStrings hashes the concatenation of parts, as hasher would, without allocating.
 func hashStrings(parts ...string) uint64 {
 	d := newDigest()
 	for _, part := range parts {

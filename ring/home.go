@@ -4,9 +4,9 @@ import "slices"
 
 // homeTable holds the preference order of the regions for each partition.
 type homeTable struct {
-	eligible int      // number of regions that may be home; they come first in each row
+	eligible int      // number of regions that may be a home region; they come first in each row of order
 	width    int      // total number of regions
-	order    []string // one row of width regions per partition
+	order    []string // for each partition, a row that lists all regions in preference order
 }
 
 // Home returns the region that normally fetches p from upstream, or "" if none is eligible.

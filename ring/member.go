@@ -14,7 +14,8 @@ const (
 	MaxAddrLen   = 128
 	MaxWeight    = 16
 
-	// MaxEpoch is the highest valid epoch. It keeps a corrupt entry from overflowing later epochs.
+	// MaxEpoch is the highest valid epoch. It leaves room to increment even a corrupt entry's epoch
+	// without overflow.
 	MaxEpoch = 1<<62 - 1
 )
 
@@ -28,7 +29,7 @@ const (
 	Active                     // storing and serving data; in View.Current and View.Next
 	Leaving                    // handing over its data; in View.Current only
 	Left                       // left voluntarily; the entry is kept as a record of the departure (see IsTombstone)
-	Forgotten                  // removed by another member after a long absence, or by an operator; the entry is kept as for Left
+	Forgotten                  // removed by another member after a long absence, or by an operator; the entry is kept as a tombstone
 )
 
 // String returns the lower-case name, for logs and status pages.
@@ -77,8 +78,9 @@ func (r Role) String() string {
 	return "unknown"
 }
 
-// Member is an entry of the member table. A member writes only its own entry, each time with a new
-// epoch, except that others may mark the latest entry as Forgotten, keeping its epoch.
+// Member is an entry of the member table. Each member writes its own entry, with a new epoch every
+// time. The only change that other members may make is to mark the latest entry as Forgotten, which
+// leaves its epoch unchanged.
 type Member struct {
 	ID       string // name that determines the member's placement; letters, digits, '.', '_' and '-'
 	Boot     string // random for each process start; distinguishes runs of the same ID
@@ -96,7 +98,7 @@ type Member struct {
 	Replicas ReplicaSetting // the cluster-wide replication factor that this node has adopted
 }
 
-// Check returns the first error in the entry. Members.Put rejects entries that fail it.
+// Check returns an error for the first invalid field of m. Members.Put rejects invalid entries.
 func (m Member) Check() error {
 	if err := m.checkStrings(); err != nil {
 		return err
@@ -147,7 +149,7 @@ func (m Member) checkStrings() error {
 
 // CheckName returns an error unless s has minLen to maxLen bytes and consists of letters, digits,
 // '.', '_' and '-'. This excludes the separators used to join names: '|' on the hash ring, '~' in
-// gossip names and '/' in certificates. field describes s in the error.
+// gossip names and '/' in certificates. The error message refers to s by the label in field.
 func CheckName(field, s string, minLen, maxLen int) error {
 	if len(s) < minLen || len(s) > maxLen {
 		return fmt.Errorf("%s %q is %d bytes long, must be %d to %d", field, s, len(s), minLen, maxLen)

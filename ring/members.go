@@ -18,8 +18,8 @@ type Members struct {
 // the table changed. The higher epoch wins, then the higher State, then an arbitrary but fixed
 // order. If m fails Member.Check, Put returns that error and leaves the table unchanged.
 //
-// A member whose own entry is replaced by a merge has been forgotten, or shares its ID with another
-// process. To rejoin, it rewrites its entry with NextEpoch.
+// If a merge replaces a member's own entry, that member has been forgotten or shares its ID with
+// another process. To rejoin, it rewrites its entry with NextEpoch.
 func (t *Members) Put(m Member) (bool, error) {
 	if err := m.Check(); err != nil {
 		return false, err
@@ -60,8 +60,8 @@ func (t *Members) Observe(epoch uint64) {
 // Drop removes id's entry if it is still Left or Forgotten with the given epoch, and reports
 // whether it did. The sequence number does not decrease.
 //
-// The caller decides when such an entry is old enough. If it is dropped too early, a stale entry on
-// another process can resurrect the member.
+// The caller decides when such an entry is old enough to drop. If it is dropped too early, a stale
+// entry on another process can resurrect the member.
 func (t *Members) Drop(id string, epoch uint64) bool {
 	m, ok := t.entries[id]
 	if !ok || m.Epoch != epoch || !m.State.IsTombstone() {
@@ -96,5 +96,5 @@ func (t *Members) Clone() *Members {
 // If two processes have different views, the one with the lower number is probably behind.
 func (t *Members) Seq() uint64 { return t.seq }
 
-// NextEpoch returns the epoch for a new entry, which is higher than any that this table has seen.
+// NextEpoch returns the epoch for a new entry. It is higher than any epoch this table has seen.
 func (t *Members) NextEpoch() uint64 { return t.seq + 1 }

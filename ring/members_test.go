@@ -9,7 +9,8 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// randomMember picks each field from a few values, so that epochs and states often collide.
+// randomMember returns a member whose fields are each picked from a few values, so that entries
+// often have the same epoch and state.
 func randomMember(random *rand.Rand) ring.Member {
 	m := node(ring.DefaultSpec(), fmt.Sprintf("n%d", random.IntN(4)), fmt.Sprintf("z%d", random.IntN(2)), 1+random.IntN(2))
 	m.Boot = fmt.Sprintf("b%d", random.IntN(2))

@@ -10,16 +10,18 @@ import (
 // never change, because stored objects would no longer be found.
 const Partitions = 4093
 
-// Partition is a fixed part of the key space, from 0 to Partitions-1, that moves as a unit.
+// Partition identifies a fixed part of the key space, whose keys are always placed together. Its
+// value is from 0 to Partitions-1.
 type Partition uint16
 
-// OfVersion returns the partition of a canonical version's .info, .mod and .zip, so that one node
-// can serve all three. Both arguments must be escaped, as in a URL path. It does not allocate.
+// OfVersion returns the partition of a canonical version's .info, .mod and .zip. The three files
+// share a partition so that one node can serve them all. Both arguments must be escaped, as in a
+// URL path. It does not allocate.
 func OfVersion(escapedPath, escapedVersion string) Partition {
 	return partitionOf(domainVersion, escapedPath, "@", escapedVersion)
 }
 
-// OfModule returns the partition of a module's list, @latest and queries, so that one node
+// OfModule returns the partition that a module's list, @latest and queries share, so that one node
 // refreshes them all. The path must be escaped. It does not allocate.
 func OfModule(escapedPath string) Partition {
 	return partitionOf(domainModule, escapedPath)

@@ -29,9 +29,9 @@ type Moves struct {
 // Plan returns the replica changes from prev to next. The tables may belong to different views, and
 // nil is treated as an empty table.
 //
-// Gain.From lists the region's nodes ranked for the partition in prev, except the new replica. It
-// includes nodes ranked below the replicas, because they stand in for replicas that are down. The
-// caller must check whether each is up and still a member.
+// Gain.From lists the nodes that prev ranks for the partition in that region, except the new
+// replica. It includes nodes ranked below the replicas, because they stand in for replicas that are
+// down. The caller must check whether each node is up and still a member.
 func Plan(prev, next *Table) (moves Moves) {
 	prev = cmp.Or(prev, &Table{})
 	next = cmp.Or(next, &Table{})

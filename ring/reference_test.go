@@ -70,7 +70,7 @@ type refPoint struct {
 	unit int
 }
 
-// refOwners returns the owner of each partition; members are in id order.
+// refOwners returns the ID of each partition's first-ranked member. members must be sorted by ID.
 func refOwners(spec ring.Spec, members []ring.Member) []string {
 	var unitOf []string
 	var points []refPoint

@@ -6,12 +6,12 @@ import (
 	"slices"
 )
 
-// contender is a member or region in the rendezvous order of one partition.
+// contender is a member or region that is being ranked for a partition by rendezvous hashing.
 type contender struct {
 	index  Index  // position in name order; the final tiebreaker
 	weight uint64 // 1 or more
 	hash   uint64
-	cost   uint64 // result of the cost function for hash, or 0 if all contenders have the same weight
+	cost   uint64 // cost(hash); left at 0 if all contenders have the same weight
 }
 
 // contenders returns a contender for each index and reports whether their weights differ. Weights
@@ -25,9 +25,10 @@ func contenders(indexes []Index, weight func(Index) int) (cs []contender, weight
 	return cs, weighted
 }
 
-// compare orders by ascending cost/weight, then by descending hash, then by index. The products
-// cannot overflow, because cost is at most 64<<32 and weight at most MaxHomeWeight. Cost falls as
-// hash rises, so contenders of equal weight are ordered correctly without computing it.
+// compare orders by ascending cost/weight, then by descending hash, then by index.
+// Cross-multiplying cannot overflow, because cost is at most 64<<32 and weight at most
+// MaxHomeWeight. Cost falls as hash rises, so if all weights are equal, the order is correct even
+// if the costs are not computed.
 func (c contender) compare(o contender) int {
 	if n := cmp.Compare(c.cost*o.weight, o.cost*c.weight); n != 0 {
 		return n
@@ -51,8 +52,8 @@ func rendezvous(cs []contender, weighted bool, hash func(Index) uint64) {
 	slices.SortFunc(cs, contender.compare)
 }
 
-// cost returns -log2(hash/2^64) in fixed point with 32 fractional bits, squaring the mantissa once
-// per bit. It uses only integers, because floating-point logarithms differ between CPUs.
+// cost returns -log2(hash/2^64) in fixed point with 32 fractional bits. It uses only integer
+// arithmetic, because floating-point logarithms differ between CPUs.
 func cost(hash uint64) uint64 {
 	x := hash | 1
 	zeros := bits.LeadingZeros64(x)

@@ -31,7 +31,7 @@ func TestCostMatchesTheFloatingPointLogarithm(t *testing.T) {
 }
 
 // When all weights are equal, rendezvous sorts by hash and skips computing costs. That is correct
-// only if this property holds.
+// only if a higher hash never has a higher cost.
 func TestHigherHashNeverCostsMore(t *testing.T) {
 	t.Parallel()
 	random := rand.New(rand.NewPCG(2, 2))
@@ -54,7 +54,7 @@ func TestEqualWeightShortcutGivesTheSameOrderAsWeightedRendezvous(t *testing.T) 
 	for range 2000 {
 		hashes := make([]uint64, len(indexes))
 		for i := range hashes {
-			hashes[i] = random.Uint64N(12) << (random.UintN(2) * 60) // many ties
+			hashes[i] = random.Uint64N(12) << (random.UintN(2) * 60) // few distinct values, so that hashes often tie
 		}
 		hash := func(i Index) uint64 { return hashes[i] }
 		got, _ := contenders(indexes, func(Index) int { return 3 })
@@ -104,7 +104,7 @@ func TestPackageImportsOnlyAllowedPackages(t *testing.T) {
 	allowed := []string{
 		"cmp", "encoding/binary", "fmt", "maps", "math", "math/bits", "slices", "strconv", "strings",
 		"github.com/buraksezer/consistent", "github.com/cespare/xxhash/v2",
-		"github.com/ringmod/ringmod/internal/target", // object names
+		"github.com/ringmod/ringmod/internal/target", // parses object names
 	}
 	files, err := filepath.Glob("*.go")
 	if err != nil {

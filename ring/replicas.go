@@ -5,8 +5,9 @@ import "cmp"
 // ReplicaSetting is a replication factor that an operator has set for the whole cluster. The zero
 // value means that there is none.
 //
-// Placement does not read it. A node that adopts a setting hashes its Count into Member.Spec, so
-// that members running releases without this type reach the same result in [Spec.Agree].
+// Placement does not read the setting directly. A node that adopts one includes its Count in the
+// hash that it advertises in Member.Spec, so [Spec.Agree] gives the same result on older releases,
+// which lack this type.
 type ReplicaSetting struct {
 	Count      int    `json:"count"`      // 1 to MaxReplicas
 	Generation uint64 `json:"generation"` // one more than that of the setting it replaced
@@ -17,8 +18,9 @@ func (s ReplicaSetting) Compare(o ReplicaSetting) int {
 	return cmp.Or(cmp.Compare(s.Generation, o.Generation), cmp.Compare(s.Count, o.Count))
 }
 
-// validAt reports whether s is valid in a member entry with the given epoch. Each new generation
-// takes a new epoch, so Generation may not exceed epoch, and a corrupt entry cannot overflow it.
+// validAt reports whether s is valid in a member entry with the given epoch. Each new generation is
+// published with a new epoch, so a valid Generation never exceeds epoch. This bound keeps a corrupt
+// entry from causing Generation to overflow.
 func (s ReplicaSetting) validAt(epoch uint64) bool {
 	return s == ReplicaSetting{} || s.Count >= 1 && s.Count <= MaxReplicas && s.Generation >= 1 && s.Generation <= epoch
 }

@@ -24,9 +24,9 @@ const (
 // Start from DefaultSpec: Validate rejects a zero value in every field except HomeWeights.
 type Spec struct {
 	Algorithm    int // placement algorithm; only 1 exists
-	Partitions   int // always Partitions with algorithm 1
+	Partitions   int // must equal the constant Partitions
 	VirtualNodes int // points on the hash ring for each unit of a member's weight, 1 to 1024
-	LoadPermille int // maximum partitions for which one unit of weight ranks first, in thousandths of the mean, 1001 to 4000
+	LoadPermille int // limits the partitions for which one unit of weight ranks first; 1150 means 1.15 times the mean; 1001 to 4000
 	Replicas     int // copies in each region, 1 to 5; limited to the nodes present
 
 	// HomeWeights sets each region's relative chance of being a partition's home region, from 0
@@ -36,8 +36,9 @@ type Spec struct {
 }
 
 // DefaultSpec returns the default placement parameters, chosen by measurement (see
-// TestPlacementMeetsBalanceAndMovementLimits): no node is ranked first for more than about 1.16
-// times the mean number of partitions, and a join copies 1.0 to 1.3 times the minimum.
+// TestPlacementMeetsBalanceAndMovementLimits). With equal weights, no node is ranked first for more
+// than about 1.16 times the mean number of partitions, and adding a node moves 1.0 to 1.3 times as
+// much data as the theoretical minimum.
 func DefaultSpec() Spec {
 	return Spec{
 		Algorithm:    algorithm,
@@ -84,15 +85,16 @@ func (s Spec) validateHomeWeights() error {
 	return nil
 }
 
-// Hash returns a 32-bit fingerprint of s: the xxHash64 of its canonical encoding, folded by XOR.
-// Barring collisions, only equivalent specs share a hash. Home weights of 1 are omitted.
+// Hash returns a 32-bit fingerprint of s: the XOR of both halves of the xxHash64 of its canonical
+// encoding. Barring collisions, only equivalent specs share a hash. A home weight of 1 is the
+// default and does not affect the hash.
 func (s Spec) Hash() uint32 {
 	h := hasher{}.Sum64(s.append(nil))
 	return uint32(h>>32) ^ uint32(h)
 }
 
-// append appends the canonical encoding: 0x20, the five numbers as u32, and the
-// home weights that are not 1, sorted by region, each as u32 length, name, u32.
+// append appends the canonical encoding of s to b: 0x20, the five int fields as u32, and the home
+// weights other than 1, sorted by region, each as a length-prefixed name and a u32 weight.
 func (s Spec) append(b []byte) []byte {
 	b = append(b, domainSpec)
 	for _, n := range []int{s.Algorithm, s.Partitions, s.VirtualNodes, s.LoadPermille, s.Replicas} {

@@ -7,7 +7,8 @@ import (
 	"github.com/buraksezer/consistent"
 )
 
-// maxUnits limits a region's total weight. Fewer than 16 partitions per unit spread too unevenly.
+// maxUnits limits the sum of a region's weights. With fewer than 16 partitions per unit of weight,
+// the partitions would be distributed too unevenly.
 const maxUnits = Partitions / 16
 
 // Index is the position of a member in View.Members. It is valid only for that view.
@@ -26,8 +27,8 @@ type Table struct {
 type regionTable struct {
 	nodes    []Index // the region's members, in ID order
 	replicas int     // Spec.Replicas, at most len(nodes)
-	width    int     // Spec.Replicas+3, at most len(nodes)
-	ranks    []Index // one row of width ranks per partition
+	width    int     // ranks per partition: min(Spec.Replicas+3, len(nodes))
+	ranks    []Index // for each partition, a row of members in preference order; width is the row length
 }
 
 // Ranks returns up to Spec.Replicas+3 of a region's members in preference order for p: the
@@ -47,7 +48,8 @@ func (t *Table) Replicas(region string, p Partition) []Index {
 	return ranks[:min(len(ranks), t.ReplicaCount(region))]
 }
 
-// ReplicaCount returns a region's copies per partition: Spec.Replicas, at most its node count.
+// ReplicaCount returns the number of copies of each partition in a region: Spec.Replicas, or the
+// region's node count if that is lower.
 func (t *Table) ReplicaCount(region string) int {
 	if r := t.regions[region]; r != nil {
 		return r.replicas
@@ -55,8 +57,8 @@ func (t *Table) ReplicaCount(region string) int {
 	return 0
 }
 
-// CountMissing counts the partitions of a region that have at least one replica down (degraded) and
-// all replicas down (lost). The predicate is called once for each member of the region.
+// CountMissing returns how many of a region's partitions have at least one replica down (degraded),
+// and how many have all replicas down (lost). It calls up once for each member of the region.
 func (t *Table) CountMissing(region string, up func(Member) bool) (degraded, lost int) {
 	r := t.regions[region]
 	if r == nil {
@@ -128,7 +130,8 @@ type unit struct {
 
 func (u unit) String() string { return u.name }
 
-// owners returns the first-ranked member of each partition. It returns panics as errors.
+// owners returns the first-ranked member of each partition. It returns an error if the total weight
+// exceeds maxUnits or the consistent library panics.
 func owners(spec Spec, members []Member, nodes []Index) (owners []Index, err error) {
 	units := units(members, nodes)
 	if len(units) > maxUnits {
@@ -166,7 +169,7 @@ func units(members []Member, nodes []Index) []consistent.Member {
 // picker orders a partition's members so that the first ones are in different zones.
 type picker struct {
 	zone  []int   // zone number, by member Index
-	used  []bool  // by zone number
+	used  []bool  // by zone number: whether the zone already has a rank for the current partition
 	spare []Index // members skipped because their zone was already used
 }
 
@@ -185,7 +188,8 @@ func newPicker(members []Member, nodes []Index) *picker {
 	return k
 }
 
-// append appends n members: owner, then the contenders that add a new zone, then the others.
+// append appends n members to ranks: first owner, then each contender whose zone is not yet used,
+// then the remaining contenders.
 func (k *picker) append(ranks []Index, n int, owner Index, order []contender) []Index {
 	clear(k.used)
 	k.spare = k.spare[:0]

@@ -71,8 +71,8 @@ func checkSameTable(t *testing.T, got, want *ring.Table) {
 	}
 }
 
-// Every partition has as many ranks as possible, all distinct and in the region, and no zone
-// repeats before all zones are used.
+// For every partition, the ranked members must be distinct, belong to the region, and be as many as
+// the spec and the region's size allow. No zone may repeat until all zones are used.
 func TestRanksAreDistinctAndSpreadAcrossZones(t *testing.T) {
 	t.Parallel()
 	for n := 1; n <= ring.MaxReplicas; n += 2 {
@@ -164,8 +164,8 @@ func TestFirstRanksAndCopiesAreRoughlyProportionalToWeight(t *testing.T) {
 		if share < 0.8 || share > 1.16 {
 			t.Errorf("%s owns %.2f times its weighted share", id, share)
 		}
-		// The second copy is never on the first-ranked node. This lowers the share of nodes with a
-		// high weight.
+		// A node cannot hold both copies of a partition, so nodes with a high weight get a little
+		// less than their share of copies.
 		share = float64(copies[id]) / ring.Partitions / 2 * 16 / float64(w)
 		if share < 0.8 || share > 1.25 {
 			t.Errorf("%s stores %.2f times its weighted share of copies", id, share)
@@ -193,8 +193,8 @@ func TestAlmostAllDataMovedByAJoinGoesToTheNewNode(t *testing.T) {
 		if share := float64(toNewcomer) * float64(n+1) / float64(copies); share < 0.8 || share > 1.15 {
 			t.Errorf("%d nodes: newcomer gets %.2f of its share", n, share)
 		}
-		// The limit on partitions per node also moves about 0.1% of the copies between existing
-		// nodes.
+		// Because the number of partitions per node is bounded, a join also moves about 0.1% of the
+		// copies between existing nodes.
 		if moved := float64(toOthers) / float64(copies); moved > 0.005 {
 			t.Errorf("%d nodes: %.3f of the copies move between old members", n, moved)
 		}

@@ -11,7 +11,7 @@ import (
 const maxMembers = math.MaxUint16 // limited by the size of Index
 
 // View is a snapshot of the placement, computed from a member table. It is immutable, so it can be
-// published through an atomic pointer and takes no lock. A nil View has no members.
+// published through an atomic pointer and read without a lock. A nil View has no members.
 type View struct {
 	spec    Spec
 	members []Member
@@ -22,8 +22,8 @@ type View struct {
 }
 
 // NewView computes the placement for table, using the number of replicas that the nodes agree on
-// (see [Spec.Agree]). It takes 2 to 60 ms of CPU for regions with up to 48 units of weight and
-// grows quadratically, so call it with a clone of the table and outside the request path.
+// (see [Spec.Agree]). It takes 2 to 60 ms of CPU for regions with a total weight of up to 48, and
+// that time grows quadratically, so call it with a clone of the table and outside the request path.
 //
 // It returns an error if spec is invalid or the limits on members, regions or total weight are
 // exceeded. The caller should then keep its current view.
@@ -92,8 +92,8 @@ func newTable(spec Spec, members []Member, regions map[string][]Index, base *Tab
 	return t, nil
 }
 
-// digest hashes the inputs of the placement: 0x21, the encoded spec, and each member's ID, region
-// and zone (each a u32 length and the bytes), weight and state (u8 each).
+// digest hashes the inputs of the placement: 0x21, the encoded spec, and for each member its ID,
+// region and zone as length-prefixed strings, followed by its weight and state as one byte each.
 func digest(spec Spec, members []Member) uint64 {
 	b := spec.append([]byte{domainMembership})
 	for _, m := range members {

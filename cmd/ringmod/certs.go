@@ -131,8 +131,8 @@ func (c *certGenerator) generate(out io.Writer) error {
 	return nil
 }
 
-// writeMemberDir copies a member's files to a directory, with the names its systemd unit uses. They
-// are group-readable so that the service can read them in /etc/ringmod.
+// writeMemberDir copies a member's files to DIR/ID, under the names that its systemd unit expects.
+// They are group-readable so that the service can read them in /etc/ringmod. Operators are skipped.
 func (c *certGenerator) writeMemberDir(ident identity.Identity) error {
 	if ident.Role == identity.Operator {
 		return nil

@@ -13,7 +13,6 @@ import (
 	"github.com/ringmod/ringmod/internal/rpc/identity"
 )
 
-// runCerts runs 'ringmod certs' with the given arguments.
 func runCerts(t *testing.T, args ...string) (exit int, stdout, stderr string) {
 	t.Helper()
 	var out, errs bytes.Buffer
@@ -21,7 +20,7 @@ func runCerts(t *testing.T, args ...string) (exit int, stdout, stderr string) {
 	return exit, out.String(), errs.String()
 }
 
-// contents returns the contents of the files in dir by name. A missing dir counts as empty.
+// contents returns the contents of the files in dir, keyed by name. A missing dir counts as empty.
 func contents(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	entries, err := os.ReadDir(dir)
@@ -39,7 +38,7 @@ func contents(t *testing.T, dir string) map[string]string {
 	return all
 }
 
-// changed returns the sorted names of the files that are new or modified in after.
+// changed returns the sorted names of the files that are new or modified in the second snapshot.
 func changed(before, after map[string]string) []string {
 	var names []string
 	for _, name := range slices.Sorted(maps.Keys(after)) {

@@ -45,7 +45,7 @@ func (m *fakeMember) Explain(_ context.Context, req *ringmodv1.ExplainRequest) (
 	return &ringmodv1.ExplainResponse{ViewSeq: 7}, m.err
 }
 
-// listen runs serve in a goroutine on a new loopback listener, and returns its address.
+// listen opens a loopback listener, passes it to serve in a goroutine, and returns its address.
 func listen(t *testing.T, serve func(net.Listener)) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")

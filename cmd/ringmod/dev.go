@@ -20,7 +20,7 @@ import (
 
 const (
 	maxDevMembers = 32               // maximum value of --nodes, --regions and --gateways
-	devTimeout    = 30 * time.Second // limits waits for node discovery and for status requests
+	devTimeout    = 30 * time.Second // timeout for node discovery and for status requests
 )
 
 // dev implements the dev command, which runs a whole cluster in one process.
@@ -83,7 +83,7 @@ While the cluster runs, you can enter these commands on standard input:
 	return cmd
 }
 
-// bind adds the shared flags, and the listen addresses of the first node and gateway.
+// bind adds the flags that all members share, and the address flags of the first node and gateway.
 func (d *dev) bind(flags *pflag.FlagSet) {
 	o := &d.options
 	o.bindAddrs(flags)
@@ -128,7 +128,7 @@ func (d *dev) resolve() error {
 	return d.options.Resolve()
 }
 
-// run executes commands from stdin until a signal or a member's failure stops the cluster.
+// run starts the cluster and executes commands from stdin until a signal arrives or a member fails.
 func (d *dev) run(ctx context.Context, stdin io.Reader, stdout, stderr io.Writer) error {
 	log, out, err := d.options.logger(stderr)
 	if err != nil {

@@ -27,8 +27,8 @@ type devMember struct {
 
 	process         *daemon.Process
 	killed          *atomic.Bool
-	shutdown, abort context.CancelFunc // shutdown starts a graceful stop; abort ends its wait for active requests
-	done            chan struct{}      // closed when the run has finished
+	shutdown, abort context.CancelFunc // m.shutdown starts a graceful stop; m.abort ends the wait for active requests
+	done            chan struct{}      // closed when the member has stopped
 }
 
 // start starts m, or restarts it on its previous addresses. Canceling ctx shuts it down.
@@ -64,7 +64,7 @@ func (c *devCluster) start(ctx context.Context, m *devMember) error {
 	return nil
 }
 
-// saveAddrs prepares m for a restart: it keeps l's addresses and clears Bootstrap.
+// saveAddrs records l's addresses in m for a restart, and clears m.Bootstrap.
 func (m *devMember) saveAddrs(l *daemon.Listeners) {
 	m.GossipAddr, m.AdminAddr, m.Bootstrap = l.Gossip.Addr().String(), l.Admin.Addr().String(), false
 	if l.GRPC != nil {

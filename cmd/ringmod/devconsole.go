@@ -14,7 +14,7 @@ import (
 
 const consoleHelp = `Commands: kill n2 (crash), stop n2 (graceful), start n2, add (new node), status. Press Ctrl-C to exit.`
 
-// readLines sends input lines on a channel that is never closed, so EOF does not stop dev.
+// readLines sends input lines on a channel that stays open, so EOF does not stop 'ringmod dev'.
 func readLines(ctx context.Context, in io.Reader) <-chan string {
 	ignoreSIGTTIN()
 	lines := make(chan string)

@@ -98,7 +98,7 @@ func commandSection(cmd *cobra.Command, connection []string) string {
 	return b.String()
 }
 
-// helpToMarkdown converts help text, in which indented lines are preformatted.
+// helpToMarkdown converts help text to Markdown. Indented lines become code blocks.
 func helpToMarkdown(text string) string {
 	var parts []string
 	for _, part := range regexp.MustCompile(`(?m)(?:^ .*\n?)+|(?:^\S.*\n?)+`).FindAllString(text, -1) {

@@ -166,8 +166,8 @@ func TestMetricTableListsRingmodMetricsOfARunningServer(t *testing.T) {
 	}
 }
 
-// packageGroups assigns packages to the sections of the architecture page by a regular expression
-// for their directory. The first match wins.
+// packageGroups returns the package sections of the architecture page. A package belongs to the
+// first section whose regular expression matches its directory.
 func packageGroups() []struct{ title, dirs string } {
 	return []struct{ title, dirs string }{
 		{"Testing and tools", `(test|tools|internal/testing)/.*|.*/\w+test`},

@@ -68,7 +68,7 @@ func TestDrainPrintsProgressUntilTheNodeLeaves(t *testing.T) {
 	} {
 		addr := serveMember(t, &fakeMember{drainResponses: test.responses, err: test.err})
 		exit, stdout, stderr := runCLI(t, append([]string{"drain", "--addr", addr}, strings.Fields(test.args)...)...)
-		got := strings.ReplaceAll(stdout, `, "`, `,"`) // protojson varies its spaces
+		got := strings.ReplaceAll(stdout, `, "`, `,"`) // protojson varies its white space
 		if exit != test.exit || got != test.stdout || !strings.Contains(stderr, test.stderr) || strings.Count(stderr, "\n") > 1 {
 			t.Errorf("drain %s: exit %d\n%s%s\nwant %d\n%s%s", test.args, exit, stdout, stderr, test.exit, test.stdout, test.stderr)
 		}

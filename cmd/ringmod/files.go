@@ -17,7 +17,6 @@ import (
 	"github.com/ringmod/ringmod/internal/daemon"
 )
 
-// filesCommand returns the command that generates the sample config, man pages and completions.
 func filesCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "files DIR",

@@ -25,7 +25,8 @@ func generatedFile(t *testing.T, name string) string {
 	return string(text)
 }
 
-// Each setting must be commented out, and serve must accept its settings once they are uncommented.
+// Each setting must be commented out, and 'ringmod serve' must accept its own settings once they
+// are uncommented.
 func TestSampleConfigListsServeNodeAndGatewaySettings(t *testing.T) {
 	t.Parallel()
 	text := generatedFile(t, "config.yaml")
@@ -43,7 +44,7 @@ func TestSampleConfigListsServeNodeAndGatewaySettings(t *testing.T) {
 		})
 	}
 	file := filepath.Join(t.TempDir(), "config.yaml")
-	text, _, _ = strings.Cut(text, "#view-from:") // drop the gateway-only settings, which serve rejects
+	text, _, _ = strings.Cut(text, "#view-from:") // drop the gateway-only settings, which 'ringmod serve' rejects
 	set := regexp.MustCompile(`(?m)^#([a-z-]+:)`).ReplaceAllString(text, "$1")
 	if err := os.WriteFile(file, []byte(set), 0o600); err != nil {
 		t.Fatal(err)

@@ -107,7 +107,7 @@ func runGuide(t *testing.T, runnable []block) {
 	for name, text := range map[string]string{
 		project + "/go.mod":  "module example.com/work\n\ngo 1.24\n\nrequire golang.org/x/text v0.31.0\n",
 		project + "/main.go": "package main\n\nimport _ \"golang.org/x/text\"\n\nfunc main() {}\n",
-		// Otherwise the go command's telemetry child process would write here during cleanup.
+		// Turn telemetry off, or a child process of the go command would write here during cleanup.
 		home + "/.config/go/telemetry/mode": "off\n",
 	} {
 		if err := errors.Join(os.MkdirAll(filepath.Dir(name), 0o755), os.WriteFile(name, []byte(text), 0o600)); err != nil {
@@ -166,9 +166,9 @@ func collapseSpaces(text string) string {
 	return regexp.MustCompile(`(?m) +$`).ReplaceAllString(regexp.MustCompile(` {2,}`).ReplaceAllString(text, " "), "")
 }
 
-// reserveAddresses reserves a free address for each default address and each other fixed loopback
-// address in the blocks. It returns old, new pairs for strings.NewReplacer, and the environment
-// variables that override the defaults.
+// reserveAddresses reserves a free address to replace each default address, and any other fixed
+// loopback address in the blocks. It returns (old, new) pairs for strings.NewReplacer, and the
+// environment variables that override the defaults.
 func reserveAddresses(t *testing.T, runnable []block) (replace, env []string) {
 	t.Helper()
 	reserved := map[string]string{}

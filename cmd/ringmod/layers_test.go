@@ -12,8 +12,9 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// The diagram in the architecture page must name each top-level product directory, or for internal
-// each subdirectory, once. Each layer below the top must have a matching depguard rule.
+// The diagram in the architecture page must name each top-level product directory exactly once,
+// except that it lists the subdirectories of internal/ individually. Each layer below the top must
+// have a matching depguard rule.
 func TestLayerDiagramMatchesDirectoriesAndDepguardRules(t *testing.T) {
 	t.Parallel()
 	_, diagram, _ := strings.Cut(pages(t)["docs/design/architecture.md"], "## Layers")
@@ -63,8 +64,8 @@ func TestLayerDiagramMatchesDirectoriesAndDepguardRules(t *testing.T) {
 	}
 }
 
-// directoriesOf returns the sorted directories that depguard file patterns such as
-// "${config-path}/internal/{a,b}/**.go" include.
+// directoriesOf returns the sorted directories that are named by depguard file patterns such as
+// "${config-path}/internal/{a,b}/**.go".
 func directoriesOf(patterns []string) (dirs []string) {
 	for _, pattern := range patterns {
 		if pattern, ok := strings.CutPrefix(strings.TrimSuffix(pattern, "/**.go"), "${config-path}/"); ok {

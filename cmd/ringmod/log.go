@@ -44,7 +44,7 @@ const logDelay = 100 * time.Millisecond
 // startup fails sooner, so that the error is the only output; a slower startup shows its progress.
 const startupLogDelay = 5 * time.Second
 
-// batchWriter buffers log lines and writes them within delay. It is safe for concurrent use.
+// batchWriter buffers log lines for at most b.delay. It is safe for concurrent use.
 type batchWriter struct {
 	out io.Writer
 
@@ -58,7 +58,8 @@ func newBatchWriter(w io.Writer) *batchWriter {
 	return &batchWriter{out: w, delay: logDelay, buf: bufio.NewWriterSize(w, 64<<10)}
 }
 
-// Started ends the startup phase. It flushes the delayed lines, or drops them if err is not nil.
+// Started ends the startup phase and flushes the buffer. If err is not nil, it drops any lines that
+// were held back by startupLogDelay.
 func (b *batchWriter) Started(err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// The error must not contain secrets, and standard output must stay empty, because scripts read the
+// The error must not contain secrets. Standard output must stay empty, because scripts read the
 // "ready" line from it.
 func TestInvalidServeSettingsPrintOneLineError(t *testing.T) {
 	invalidFile := filepath.Join(t.TempDir(), "text.yaml")
@@ -72,7 +72,7 @@ func TestInvalidServeSettingsPrintOneLineError(t *testing.T) {
 	}
 }
 
-// fullDisk is a buffer whose writes fail while fail is true.
+// fullDisk is a buffer that rejects writes while its fail field is true.
 type fullDisk struct {
 	bytes.Buffer
 

@@ -88,7 +88,6 @@ func (o *options) bindMember(flags *pflag.FlagSet) {
 	flags.BoolVar(&o.Insecure, "insecure", false, "allow non-loopback addresses without mTLS or a gossip key; peers are not authenticated")
 }
 
-// bindRing adds the cluster-wide flags, --cluster and --replicas.
 func (o *options) bindRing(flags *pflag.FlagSet) {
 	flags.StringVar(&o.Cluster, "cluster", defaultCluster, "cluster `name`; members of other clusters are rejected")
 	flags.IntVar(&o.Replicas, "replicas", ring.DefaultSpec().Replicas, "replication factor per region, 1 to 5, capped at the number of nodes; the cluster uses the value of most nodes, until 'ringmod replicas' overrides it")

@@ -88,15 +88,17 @@ func (o *options) run(ctx context.Context, stdout, stderr io.Writer) error {
 	})
 }
 
-// tuneGC makes GC less frequent unless GOGC is set: a gateway's many small objects make it costly.
+// tuneGC makes garbage collection less frequent, because a gateway's many small objects make each
+// cycle costly. It does nothing if GOGC is set.
 func tuneGC() {
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(150)
 	}
 }
 
-// goEnvCommand returns a shell command that applies env: 'go env -w', or an export if GOPROXY is in
-// the environment (inEnviron). host is the gateway's name for other machines, or "".
+// goEnvCommand returns a shell command that applies env with 'go env -w'. If inEnviron is true,
+// GOPROXY is set in the environment, so the command exports the variables instead. host, if not
+// empty, is the name by which other machines reach the gateway.
 func goEnvCommand(sh shell.Shell, env []string, host string, inEnviron bool) string {
 	text, undo := sh.GoEnv(env...), "go env -u GOPROXY"
 	if inEnviron {
@@ -116,8 +118,9 @@ func (o *options) logSettingWarnings(ctx context.Context, log *slog.Logger) {
 	o.LogNotices(ctx, log)
 }
 
-// signalContexts returns two contexts: the first SIGINT, SIGTERM or SIGHUP cancels graceful, and a
-// signal during shutdown cancels immediate. An ignored SIGHUP (nohup) stays ignored.
+// signalContexts returns two contexts. The first SIGINT, SIGTERM or SIGHUP cancels the graceful
+// context, and a signal during shutdown cancels the immediate context. If SIGHUP is ignored, as
+// under nohup, it stays ignored.
 func signalContexts(ctx context.Context) (graceful, immediate context.Context, stop func()) {
 	signals := []os.Signal{syscall.SIGTERM, os.Interrupt}
 	if !signal.Ignored(syscall.SIGHUP) {

@@ -11,7 +11,7 @@ import (
 
 func rulesCommand() *cobra.Command {
 	c := &rules.Checker{}
-	rulesFlagSet := false // --rules was on the command line; RINGMOD_RULES does not imply validate-only mode
+	rulesFlagSet := false // --rules was on the command line; RINGMOD_RULES alone does not select c.Validate
 	cmd := &cobra.Command{
 		Use:   "rules check [PROJECT]",
 		Short: "Check a project against rules, or validate a rules file",

@@ -91,8 +91,8 @@ func randomHostList(r *rand.Rand, hosts []string) string {
 	return around + strings.Join(parts, separator) + pick("", ",", "\n", "\r\n", " ") + strings.TrimPrefix(around, "\ufeff")
 }
 
-// However the --private list is formatted, in a flag, a variable or the configuration file, either
-// startup fails or no request for a private module reaches the public upstream.
+// For any formatting of the --private list, in a flag, an environment variable or the configuration
+// file, either startup must fail or no request for a private module may reach the public upstream.
 func TestPrivateModulesStayPrivateWithAnyListFormat(t *testing.T) { //nolint:paralleltest // sets environment variables
 	public := newRecordingUpstream(t)
 	all := []string{"git.example.com", "corp.example.org", "go.example.net", "src.team.example"}

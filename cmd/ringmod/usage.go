@@ -41,7 +41,7 @@ func flagError(cmd *cobra.Command, err error) error {
 	return settings.Usagef("%s", text)
 }
 
-// commandsWithFlag returns a short list of the commands that have a flag, or "" if cmd has it.
+// commandsWithFlag returns a short list of the commands that accept flag, or "" if cmd accepts it.
 func commandsWithFlag(cmd *cobra.Command, flag string) string {
 	var names []string
 	for _, other := range append(cmd.Root().Commands(), cmd.Root()) {

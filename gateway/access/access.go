@@ -35,7 +35,7 @@ type List struct {
 	verifier *oidc.Verifier
 }
 
-// Open reads a token file. Syntax errors explain how to fix it.
+// Open reads a token file. A syntax error includes advice on how to fix the file.
 func Open(file string, log *slog.Logger) (*List, error) {
 	return OpenWith(file, oidc.Config{Logger: log})
 }
@@ -49,8 +49,8 @@ func OpenWith(file string, cfg oidc.Config) (*List, error) {
 	return &List{f, oidc.NewVerifier(cfg)}, err
 }
 
-// Run keeps the keys of the file's OIDC issuers current until ctx is done. Without it, keys are
-// fetched only when tokens arrive.
+// Run keeps the keys of the file's OIDC issuers current until ctx is done. If Run is not called,
+// keys are fetched only when tokens arrive.
 func (l *List) Run(ctx context.Context) {
 	for ok := true; ok; ok = work.Sleep(ctx, keyRefreshInterval) == nil {
 		l.verifier.Refresh(ctx, l.file.Current(ctx).issuers)
@@ -83,7 +83,7 @@ func (l *List) Judge(ctx context.Context, h http.Header, path string) Verdict {
 		v.Name = id[0].name
 		v.Allowed = v.Open || id.mayRead(path)
 	} else {
-		v.Unknown = token != "" // CI systems set secrets to "" in jobs for forks
+		v.Unknown = token != "" // an empty token is ignored, as CI systems set secrets to "" in jobs for forks
 	}
 	return v
 }

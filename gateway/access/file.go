@@ -145,7 +145,7 @@ func (r *rule) grant(field string, parsePatterns func(string) (patterns.Set, err
 	return nil
 }
 
-// setExpiry parses an RFC 3339 time, or a date, which is the rule's last valid day (UTC).
+// setExpiry parses an RFC 3339 time or a date. A date is the rule's last valid day, in UTC.
 func (r *rule) setExpiry(text string) (err error) {
 	if !r.expires.IsZero() {
 		return errors.New("duplicate expires=: remove one")

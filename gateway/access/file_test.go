@@ -9,7 +9,7 @@ import (
 )
 
 // FuzzParse checks that CRLF line endings and a byte-order mark do not change the result, and that
-// errors do not contain the token of a three-field line.
+// errors never reveal a token (the middle field of a line with three fields).
 func FuzzParse(f *testing.F) {
 	const token = "ci-JX2wq5bTdcqHmS"
 	for _, seed := range []string{

@@ -65,8 +65,8 @@ func (l *List) identify(ctx context.Context, t *table, token string) (identity, 
 	return id, err
 }
 
-// match returns the rules of all token file lines that accept a verified token. It sets the first
-// rule's expires to the time at which a cached result must be computed again.
+// match returns the rules of all token file lines that accept a verified token. It sets
+// id[0].expires to the time until which the result may be cached.
 func (t *table) match(token *oidc.Token) (id identity, err error) {
 	var audience string
 	var expired error

@@ -118,7 +118,7 @@ func TestOIDCGrantsAreCombinedAndClaimValuesAreNeverWildcards(t *testing.T) {
 
 func TestAccessEndsWhenTheOIDCTokenOrItsTokenFileLineExpires(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) { // starts at 2000-01-01T00:00:00Z
+	synctest.Test(t, func(t *testing.T) { // the fake clock starts at 2000-01-01T00:00:00Z
 		l, issuer, _ := startList(t, "day "+hash(ciToken)+" * expires=2000-01-01 publish=*\n"+trustLine+" claim.repository_owner_id=42 expires=2000-01-01T01:30:00+01:00\n")
 		start := time.Now()
 		for _, tt := range []struct {

@@ -24,7 +24,7 @@ func parseSet(text string) (patterns.Set, error) {
 	return patterns.Set{Include: include, Exclude: exclude}, err
 }
 
-// parseTemplate is parseSet for patterns that may have placeholders, which it keeps.
+// parseTemplate is like parseSet, but allows placeholders and leaves them in the result.
 func parseTemplate(text string) (patterns.Set, error) {
 	var pairs []string
 	valid := placeholder.ReplaceAllStringFunc(text, func(name string) string {

@@ -31,7 +31,7 @@ type condition struct {
 	values []string
 }
 
-// issuerLike matches a second field that looks like an OIDC issuer. Such a field is easy to guess,
+// issuerLike matches a token field that looks like an OIDC issuer. Such a value is easy to guess,
 // so it must never be taken as a static token, even if the rest of its line is missing.
 var issuerLike = regexp.MustCompile(`(?i)^oidc[:=](https?://|[a-z0-9-]+(\.[a-z0-9-]+)*\.[a-z]+(/|$))`)
 
@@ -42,8 +42,9 @@ func isTrust(fields []string) bool {
 		})
 }
 
-// ownerClaims are the claims that identify a customer of an issuer. A value may end in * only if it
-// matches the claim's regexp (never if nil), which requires a full owner name and a separator.
+// ownerClaims are the claims that identify a customer of an issuer. A value that ends in * counts
+// only if it matches the claim's regexp, which requires a full owner name and a separator. A nil
+// regexp means that only exact values count.
 var ownerClaims = map[string]*regexp.Regexp{
 	"repository_owner_id": nil,
 	"repository_owner":    nil,
@@ -118,7 +119,8 @@ func (t *trust) addCondition(field string) error {
 	return nil
 }
 
-// check rejects a line that would accept tokens for other services or the issuer's other customers.
+// check rejects a line that would accept tokens meant for other services, or tokens of the issuer's
+// other customers.
 func (t *trust) check() error {
 	if t.audience == "" || strings.ContainsAny(t.audience, "*,") {
 		return errors.New("an issuer requires one exact audience: add audience= with the gateway's URL")

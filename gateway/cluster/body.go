@@ -15,7 +15,7 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 )
 
-// maxTakeovers limits the attempts to resume a download on a node at the same offset.
+// maxTakeovers limits the attempts to resume a download that keeps failing at the same offset.
 const maxTakeovers = 4
 
 var errPrefix = errors.New("cannot resume: another node's content differs from the bytes already sent")
@@ -37,7 +37,8 @@ type body struct {
 	closed bool
 }
 
-// object converts r to the result of Get. A streamed body gets failover and is aborted with ctx.
+// object converts r to the result of Get. If the body is streamed, it is wrapped so that it can
+// resume on another node and is aborted when ctx ends.
 func (c *Cluster) object(ctx context.Context, q query, r reply) *cache.Object {
 	obj := *r.Object
 	if r.node.far && obj.Source != cache.Inflight && obj.Source != cache.Upstream && obj.Source != cache.Archive {
@@ -144,7 +145,8 @@ func (b *body) swap(r reply) error {
 	return nil
 }
 
-// resume switches to another node after src has failed with cause, or returns the error for Read.
+// resume switches to another node after src has failed with cause. If it cannot, it returns the
+// error that Read should report.
 func (b *body) resume(src reply, cause error) error {
 	at, ok := positionOf(src)
 	if !ok || !b.q.req.Target.Kind.Immutable() {
@@ -207,7 +209,8 @@ func positionOf(src reply) (spool.Position, bool) {
 	return spool.Position{Offset: n, Sum: sum}, true
 }
 
-// takeover runs q, continues b from the reply at the given position, and returns the node ID.
+// takeover requests the object with q and makes the reply b's new source, starting at the given
+// position. It returns the ID of the node that replied.
 func (b *body) takeover(at spool.Position, q query) (string, error) {
 	q.slow = b.q.slow
 	r, err := b.c.find(b.ctx, q)
@@ -226,7 +229,7 @@ func (b *body) takeover(at spool.Position, q query) (string, error) {
 	return r.node.id, b.swap(r)
 }
 
-// skip discards the first at.Offset bytes of from and checks them against at.Sum.
+// skip discards the next at.Offset bytes from the reader and checks that they hash to at.Sum.
 func skip(from io.Reader, at spool.Position) error {
 	sum := sha256.New()
 	switch _, err := io.CopyN(sum, from, at.Offset); {

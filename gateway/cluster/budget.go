@@ -2,8 +2,8 @@ package cluster
 
 import "sync"
 
-// Each request adds its share, in hundredths of a call, to the budgets for retries and hedges. The
-// burst is the maximum number of calls that a budget can accumulate.
+// Each request adds retryShare and hedgeShare, in hundredths of a call, to the retry and hedge
+// budgets. The budgets hold at most retryBurst and hedgeBurst calls, respectively.
 const (
 	retryShare, retryBurst = 10, 50
 	hedgeShare, hedgeBurst = 5, 20
@@ -12,7 +12,7 @@ const (
 )
 
 // budget keeps retries and hedges from amplifying overload. Failover from a dead node is charged
-// but never denied, because candidates are few and circuit breakers soon exclude dead ones.
+// but never denied, because there are few nodes to try and circuit breakers soon exclude dead ones.
 type budget struct {
 	mu      sync.Mutex
 	retries int
@@ -30,7 +30,7 @@ func (b *budget) earn() {
 	b.hedges = min(b.hedges+hedgeShare, hedgeBurst*callCost)
 }
 
-// hedge charges for a hedge, which also counts as a retry, and reports whether it is allowed.
+// hedge reports whether a hedge is allowed and, if so, charges both budgets for it.
 func (b *budget) hedge() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -42,7 +42,7 @@ func (b *budget) hedge() bool {
 	return true
 }
 
-// retry charges for a retry and reports whether it is allowed.
+// retry reports whether a retry is allowed and, if so, charges the retry budget for it.
 func (b *budget) retry() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -53,7 +53,7 @@ func (b *budget) retry() bool {
 	return true
 }
 
-// spend charges for a failover, which cannot be denied.
+// spend charges the retry budget for a failover, which cannot be denied.
 func (b *budget) spend() {
 	b.mu.Lock()
 	defer b.mu.Unlock()

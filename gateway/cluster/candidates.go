@@ -23,8 +23,8 @@ type candidate struct {
 	stats      conns.Stats
 }
 
-// minLatency is the lowest latency that score assumes, as for a node without samples. It is low so
-// that such a node gets tried, but not zero, so that gateways do not all rush to it.
+// minLatency is the lowest latency that a score is based on. It is low so that a node without
+// latency samples gets tried, but not zero, so that gateways do not all rush to that node.
 const minLatency = 100 * time.Microsecond
 
 // score estimates how long n will take to respond. Lower is better.
@@ -88,9 +88,10 @@ func (g group) without(ids []string) group {
 	return g
 }
 
-// readers returns the candidates in reading order: replicas before other nodes, and within each,
-// the local zone first. All nodes with rank < spread tie for first. Ties are shuffled, favoring the
-// faster of the first two. draw(n) must return a random number in [0, n).
+// readers returns the candidates in the order to try for a read: replicas before other nodes, and
+// within each set, the local zone first. All nodes with rank < spread tie for first. Ties are
+// shuffled, and the faster of the first two is favored. draw(n) must return a random number in [0,
+// n).
 func (g group) readers(spread int, draw func(n int) int) []candidate {
 	order := slices.Clone(g.ranks)
 	for i := len(order) - 1; i > 0; i-- {
@@ -176,9 +177,9 @@ func (a selector) candidate(m ring.Member, rank, replicas, order int) candidate 
 	}
 }
 
-// groups yields candidates in failover order: the local region, then the others (see nearer). Nodes
-// believed to be down follow in the same order, because that belief may be wrong. Other regions are
-// looked up only if the iteration reaches them.
+// groups yields candidates in failover order: the local region, then the others, sorted by the
+// function nearer. Nodes believed to be down follow in the same order, because that belief may be
+// wrong. Other regions are looked up only if the iteration reaches them.
 func (a selector) groups(v *ring.View, p ring.Partition) iter.Seq[group] {
 	return func(yield func(group) bool) {
 		own, rest := a.group(v, a.region, p)

@@ -48,7 +48,7 @@ type Peers interface {
 	Answers(ctx context.Context, id string) bool
 }
 
-// View provides the placement of objects on nodes, which is nil until one is known.
+// View provides the placement of objects on nodes. Its method returns nil until that is known.
 type View interface {
 	View() *ring.View
 }
@@ -128,7 +128,7 @@ func (c *Cluster) Run(ctx context.Context) error {
 	return nil
 }
 
-// Drop discards the spools and cached upstream responses whose names satisfy purged.
+// Drop discards the spools and cached upstream responses for which purged(name) is true.
 func (c *Cluster) Drop(purged func(name string) bool) {
 	c.spools.Purge(purged)
 	c.outageCache.drop(purged)
@@ -168,8 +168,8 @@ func (c *Cluster) getSmall(ctx context.Context, req cache.Request) (*cache.Objec
 
 var errSmallTimeout = errors.New("request for a small object timed out")
 
-// getSmallWithRetry starts over once if the body fails and cannot be resumed, as with a list, which
-// may differ between nodes.
+// getSmallWithRetry requests an object, and starts over once if reading its body fails. This covers
+// bodies that cannot be resumed, such as a version list, which may differ between nodes.
 func (c *Cluster) getSmallWithRetry(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	q := query{req: req}
 	obj, from, err := c.getBuffered(ctx, q, cache.MaxText)
@@ -235,7 +235,7 @@ func (c *Cluster) getZip(ctx context.Context, req cache.Request) (*cache.Object,
 	case obj == nil && err == nil:
 		return c.getUnspooled(ctx, own)
 	case joined && req.Mode == cache.AllowFill && isFillFailure(err):
-		// A copy may have appeared after the spool's search but before this request.
+		// This request joined a failed spool. A copy may have appeared since that spool's search.
 		req.Mode = cache.OnlyIfCached
 		if obj, copyErr := c.getZip(ctx, req); copyErr == nil {
 			return obj, nil
@@ -246,7 +246,7 @@ func (c *Cluster) getZip(ctx context.Context, req cache.Request) (*cache.Object,
 
 func overloadError(err error) error { return orBusy(err, "the nodes are overloaded") }
 
-// asError turns any error other than a context error or a *cache.Error into Busy.
+// asError returns nil, context errors and *cache.Error as they are, and turns others into Busy.
 func asError(err error) error {
 	if err == nil || isContextError(err) {
 		return err

@@ -17,7 +17,7 @@ const (
 	stepFail step = iota
 	// stepFill follows an inconclusive miss on one node: try the coordinator with AllowFill.
 	stepFill
-	// stepNext follows a node failure: try another node, or the next coordinator if this was one.
+	// stepNext follows a node failure: try another node, or the next coordinator if filling.
 	stepNext
 	// stepRetry follows an overload: try another node if the retry budget allows.
 	stepRetry
@@ -25,8 +25,8 @@ const (
 	stepFindCopy
 )
 
-// steps maps a node's error to the next step. The columns are OnlyIfCached calls, and AllowFill
-// calls by kind of object. For a mutable object, NotFound is preferred to an outdated copy.
+// steps maps a node's error to the next step. The first column applies to OnlyIfCached calls, the
+// others to AllowFill calls. For a mutable object, NotFound is preferred to an outdated copy.
 var steps = [...]struct{ cached, immutable, mutable step }{
 	cache.Internal:  {stepNext, stepNext, stepNext},
 	cache.NotFound:  {stepFill, stepFindCopy, stepFail},
@@ -74,7 +74,7 @@ func isOverloaded(err error) bool {
 	return ok && e.Code == codes.ResourceExhausted
 }
 
-// failoverReason returns the metric label for err.
+// failoverReason returns the "reason" label of ringmod_cluster_failovers_total for err.
 func failoverReason(err error) string {
 	if e, ok := errors.AsType[*cache.Error](err); ok {
 		return e.Reason.String()

@@ -64,8 +64,8 @@ func byRank(ranks []string, calls []string) []string {
 	return calls
 }
 
-// Exercises the steps table through Get, with errors from the coordinator and from a "reader", a
-// replica that is not the coordinator.
+// This test exercises the table named steps through Cluster.Get. The errors come from the
+// coordinator or from a "reader", which is a replica other than the coordinator.
 func TestEachNodeErrorLeadsToTheExpectedFailover(t *testing.T) {
 	t.Parallel()
 	data := []byte("module example.com/m\n")
@@ -83,7 +83,7 @@ func TestEachNodeErrorLeadsToTheExpectedFailover(t *testing.T) {
 		{"not cached", modName, 1, func([]*fakeNode) {}, []string{"r1 cached", "r0 fill"}, 0, true},
 		{"not cached, coordinator near", modName, 0, func([]*fakeNode) {}, []string{"r0 fill"}, 0, true},
 		{"list", listName, 1, func(r []*fakeNode) { r[1].objects[listName] = []byte("old") }, []string{"r0 fill"}, 0, true},
-		// Errors from a node that may not fill are not final, except Malformed and Purged.
+		// In an OnlyIfCached call, only Malformed and Purged are final errors.
 		{"reader: not found", modName, 1, func(r []*fakeNode) { r[1].missErr = cacheError(cache.NotFound) }, []string{"r1 cached", "r0 fill"}, 0, true},
 		{"reader: gone", modName, 1, func(r []*fakeNode) { r[1].missErr = cacheError(cache.Gone) }, []string{"r1 cached", "r0 fill"}, 0, true},
 		{"reader: denied", modName, 1, func(r []*fakeNode) { r[1].missErr = cacheError(cache.Denied) }, []string{"r1 cached", "r0 fill"}, 0, true},
@@ -208,7 +208,7 @@ func TestCachedOnlyRequestSearchesAllNodesAndNeverFills(t *testing.T) {
 	}
 }
 
-// The fake also checks that only one node at a time is allowed to fill.
+// During the failover, fakeNodes also checks that only one node at a time is allowed to fill.
 func TestTimeoutsOfUnresponsiveNodesDoNotAddUp(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{zipName, modName, listName} {

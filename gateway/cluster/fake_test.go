@@ -107,7 +107,7 @@ type fakeNodes struct {
 	calls    []nodeCall
 	narrow   int            // calls with Options.Narrow
 	filling  map[string]int // AllowFill calls in flight, by target
-	maxFills int            // limit for each entry in filling
+	maxFills int            // maximum concurrent AllowFill calls per target
 	open     int            // bodies not yet closed
 	spreads  map[string]int // last Options.Fanout received, by node ID
 	fetched  int            // upstream fetches
@@ -145,7 +145,7 @@ func newNodesOf(t testing.TB, members ...ring.Member) *fakeNodes {
 	return f
 }
 
-// views caches built views, because building one takes longer than most tests.
+// views caches the results of viewOf, because building a view takes longer than most tests.
 var views sync.Map
 
 func viewOf(t testing.TB, members ...ring.Member) *ring.View {

@@ -27,7 +27,7 @@ type hotVersion struct {
 	since time.Time
 }
 
-// get returns how many top-ranked nodes should share the reads of t, or 0 for only its replicas.
+// get returns how many top-ranked nodes should share the reads of t, or 0 if only replicas should.
 func (f fanouts) get(t target.Target) int {
 	if hot, ok := f.Peek(t.Module()); ok && canSpread(t.Kind) && time.Since(hot.since) <= fanoutTTL {
 		return hot.ranks

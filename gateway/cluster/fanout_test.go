@@ -8,7 +8,8 @@ import (
 
 var sixNodes = []string{"eu/a/n1", "eu/a/n2", "eu/b/n3", "eu/b/n4", "eu/c/n5", "eu/c/n6"}
 
-// countCalls runs read the given number of times and returns the number of calls to each node.
+// countCalls runs the read function the given number of times and returns the number of calls that
+// each node received.
 func countCalls(t *testing.T, f *fakeNodes, read func(), times int) map[string]int {
 	t.Helper()
 	f.takeCalls()
@@ -25,7 +26,8 @@ func countCalls(t *testing.T, f *fakeNodes, read func(), times int) map[string]i
 	return counts
 }
 
-// A node reports the version as hot in its response for the .mod, which also affects the .zip.
+// A node reports the version as hot in its response for the .mod file. Reads of the version's .zip
+// are then spread too.
 func TestReadsOfAHotVersionAreSpreadBeyondItsReplicasForAMinute(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -37,7 +37,8 @@ func (s *search) check(ctx context.Context, g group) {
 	}
 }
 
-// passesCheck awaits and consumes the node's health check result. With no check, it returns true.
+// passesCheck waits for the node's pending health check, removes it and reports whether it passed.
+// It returns true if no check is pending.
 func (s *search) passesCheck(ctx context.Context, id string) bool {
 	check := s.checks[id]
 	if check == nil {

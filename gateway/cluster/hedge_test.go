@@ -14,8 +14,9 @@ import (
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 )
 
-// Without a hedge, an unresponsive coordinator delays a read by wire.Silence, and any other replica
-// by its first-message timeout. With a hedge, the read waits only for the hedge delay.
+// Without a hedge, an unresponsive coordinator delays a read by wire.Silence, and any other
+// unresponsive replica delays it by the shorter timeout from firstTimeout. With a hedge, the read
+// waits only for the hedge delay.
 func TestUnresponsiveNodeDelaysAReadUntilHedgeOrTimeout(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -113,7 +113,7 @@ func request(t testing.TB, name string) cache.Request {
 	return cache.Request{Target: mustParse(t, name)}
 }
 
-// checkGet fails the test unless req returns want.
+// checkGet sends req and fails the test unless the response body equals want.
 func checkGet(t testing.TB, c *cluster.Cluster, req cache.Request, want []byte) *cache.Object {
 	t.Helper()
 	got, obj, err := get(t, c, req)

@@ -34,7 +34,7 @@ func (u *slowUpstream) Get(ctx context.Context, _ cache.Request) (*cache.Object,
 	}
 }
 
-// count adds n to the running requests and returns the peak so far.
+// count adds n to the number of running requests and returns the peak so far.
 func (u *slowUpstream) count(n int) int {
 	u.mu.Lock()
 	defer u.mu.Unlock()

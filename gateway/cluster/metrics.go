@@ -58,7 +58,7 @@ func (m *metrics) failover(err error) { m.failovers.WithLabelValues(failoverReas
 
 func (m *metrics) repaired(result string) { m.repairs.WithLabelValues(result).Inc() }
 
-// spread counts the result of a request for a hot object to a node that is not its replica.
+// spread counts, by result, the requests for hot objects that are sent to non-replica nodes.
 func (m *metrics) spread(err error) {
 	result := "ok"
 	switch {

@@ -129,7 +129,7 @@ func TestTimeoutBeforeTheNodeRespondsLeaksNoStream(t *testing.T) {
 		f.nodes["n1"].objects[zipName], f.nodes["n1"].delay = data, time.Second
 		reg := prometheus.NewRegistry()
 		c := newCluster(t, f, func(cfg *cluster.Config) { cfg.Metrics = reg })
-		for _, limit := range []time.Duration{time.Millisecond, time.Second} { // the second expires just as the header arrives
+		for _, limit := range []time.Duration{time.Millisecond, time.Second} { // the longer timeout expires just as the node responds
 			ctx, cancel := context.WithTimeout(t.Context(), limit)
 			if obj, err := c.Get(ctx, request(t, zipName)); err == nil {
 				obj.Body.Close()

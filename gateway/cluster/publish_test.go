@@ -23,8 +23,8 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// publishers fakes the Publish call. Each node returns its results in order and then repeats the
-// last one.
+// publishers fakes the nodes' Publish RPC. Each node returns its results in order and then repeats
+// the last one.
 type publishers struct {
 	mu      sync.Mutex
 	results map[string][]error
@@ -126,7 +126,7 @@ func TestPublishFailsOverOnNodeFailuresButNotOnRejections(t *testing.T) {
 	}
 }
 
-// versionOwnedBy returns a version for which node id has the first rank.
+// versionOwnedBy returns a module version for which the given node ranks first.
 func versionOwnedBy(v *ring.View, id string) module.Version {
 	for i := 0; ; i++ {
 		version := fmt.Sprintf("v1.%d.0", i)

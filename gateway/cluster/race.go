@@ -43,8 +43,8 @@ func (c *Cluster) race(size int) *race {
 	return &race{c: c, outcomes: make(chan outcome, size), calls: make(map[string]context.CancelFunc, size)}
 }
 
-// start calls n in a new goroutine. The caller must either receive the outcome and decrement
-// running, or call end.
+// start calls n in a new goroutine. The caller must either receive from r.outcomes and decrement
+// r.running, or call r.end.
 func (r *race) start(ctx context.Context, q query, n candidate, mode cache.Mode) {
 	ctx, cancel := context.WithCancel(ctx)
 	r.calls[n.id] = cancel
@@ -52,7 +52,7 @@ func (r *race) start(ctx context.Context, q query, n candidate, mode cache.Mode)
 	go func() { r.outcomes <- r.c.call(ctx, cancel, q, n, mode) }()
 }
 
-// end cancels all calls except the one to node winner, if any, and closes unreceived replies.
+// end cancels all calls except the winner's, if any, and closes the replies not yet received.
 func (r *race) end(winner string) {
 	for id, cancel := range r.calls {
 		if id != winner {
@@ -71,8 +71,8 @@ func (r *race) end(winner string) {
 	}()
 }
 
-// call sends q to n. cancel must cancel ctx; it is called immediately on error, and otherwise when
-// the reply is closed.
+// call sends q to node n. The cancel function must cancel ctx; it is called immediately on error,
+// and otherwise when the reply is closed.
 func (c *Cluster) call(ctx context.Context, cancel context.CancelFunc, q query, n candidate, mode cache.Mode) outcome {
 	req := q.req
 	req.Mode = mode
@@ -104,10 +104,10 @@ func (c *Cluster) get(ctx context.Context, id string, req cache.Request, o wire.
 	return c.cfg.Peers.Get(ctx, id, req, o)
 }
 
-// firstTimeout returns the timeout for n's first message, or 0 for the default, wire.Silence. A
-// short timeout still outlasts one heartbeat, in case the call joins a fill. The default applies if
-// n is believed to be up and the call may start a fill or goes to another region, because failing
-// over early then costs more than waiting.
+// firstTimeout returns the timeout for n's first message, or 0 for the default, wire.Silence. The
+// default applies if n is believed to be up and the call may start a fill or goes to another
+// region, because failing over early then costs more than waiting. Other calls get a shorter
+// timeout, which still outlasts one heartbeat in case the call joins a running fill.
 func firstTimeout(n candidate, mode cache.Mode) time.Duration {
 	if n.usable && (n.far || mode == cache.AllowFill) {
 		return 0

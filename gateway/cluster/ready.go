@@ -13,12 +13,12 @@ import (
 )
 
 const (
-	// discoveryTimeout is how long requests wait for the first node to be discovered. After it
-	// expires, requests do not wait again for outageTTL.
+	// discoveryTimeout is how long requests wait for the first node to be discovered. Once it has
+	// expired, requests skip the wait until outageTTL has passed.
 	discoveryTimeout      = 5 * time.Second
 	discoveryPollInterval = 20 * time.Millisecond
 
-	maxReadyChecks        = 3 // maximum nodes that Ready sends a health check to
+	maxReadyChecks        = 3 // maximum number of nodes that Cluster.Ready checks
 	unreachableRetryAfter = 3 * time.Second
 )
 
@@ -44,8 +44,8 @@ func (c *Cluster) awaitDiscovery(ctx context.Context) error {
 	}
 }
 
-// Ready returns a *cache.Error unless one of a few sampled nodes passes a health check, so that
-// traffic can be sent to other gateways. It takes up to 1.5 s if the nodes are unresponsive.
+// Ready checks a few random nodes. If none is healthy, it returns a *cache.Error, so that traffic
+// can be sent to other gateways. It takes up to 1.5 s if the nodes are unresponsive.
 func (c *Cluster) Ready() error {
 	_, usable := c.nodes()
 	switch {
@@ -111,7 +111,8 @@ func errNoNode() error {
 	}
 }
 
-// unreachable returns the error when no node can serve. cause is the last node failure, if any.
+// unreachable returns a Busy error saying that no node can serve the request. The error wraps
+// cause, which is the last node failure or nil.
 func (c *Cluster) unreachable(cause error) error {
 	known, usable := c.nodes()
 	problem := "can serve the request"

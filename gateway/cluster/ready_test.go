@@ -42,7 +42,7 @@ func TestRequestsWaitUpTo5SecondsForTheFirstNodeToBeDiscovered(t *testing.T) {
 		name          string
 		after         time.Duration // when the node becomes known
 		secondAt      time.Duration // when the second request is sent
-		first, second time.Duration // expected duration of each request; a negative value also expects an error
+		first, second time.Duration // expected duration of each request; negated if the request must fail
 	}{
 		{"immediately", 0, 0, 0, 0},
 		{"soon", 300 * time.Millisecond, 200 * time.Millisecond, 300 * time.Millisecond, 100 * time.Millisecond},

@@ -18,7 +18,7 @@ const (
 	refreshTimeout  = 3 * time.Second // per node
 )
 
-// Refresh sends a refresh to one node, preferably in this region, which relays it to the others.
+// Refresh sends a refresh order to one node, preferably in this region. That node relays it.
 func (c *Cluster) Refresh(ctx context.Context, s refresh.Subject) error {
 	nodes := c.nearest()
 	req := &ringmodv1.RefreshRequest{Subject: &ringmodv1.RefreshRequest_Prefix{Prefix: s.Path}}

@@ -36,7 +36,7 @@ func TestHungNodesDoNotUseUpTheRefreshDeadline(t *testing.T) {
 	for _, hung := range []int{1, 2} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, newNodes(t, "eu//a", "eu//b", "eu//c"), func(cfg *cluster.Config) { cfg.Conns = &hangingConns{hang: hung} })
-			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second) // as for a webhook
+			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second) // the deadline of a webhook's refresh
 			defer cancel()
 			if err := c.Refresh(ctx, refresh.Subject{Path: "example.com/m", Below: true}); err != nil {
 				t.Errorf("with %d hung nodes: %v", hung, err)

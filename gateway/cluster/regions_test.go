@@ -122,8 +122,8 @@ func TestFallbackToOtherRegionsDependsOnTheKindOfFailure(t *testing.T) {
 	}
 }
 
-// The copy must match the bytes already sent. A small zip is still buffered when the fill fails, so
-// its copy may even have a different size.
+// The cached copy must match the bytes already sent to the client. Nothing of a small zip has been
+// sent when its fill fails, because it is buffered, so the copy may even have a different size.
 func TestFillThatFailsMidBodyFallsBackToAMatchingCopy(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {

@@ -118,7 +118,8 @@ func (p *repairs) run(ctx context.Context) {
 	}
 }
 
-// gather groups the given repair and queued ones by pair of nodes, up to maxRepairs in total.
+// gather batches the given repair with those in the queue, up to maxRepairs in total, and groups
+// them by the two nodes involved.
 func (p *repairs) gather(first repair) map[pair][]*ringmodv1.Copy {
 	batch := map[pair][]*ringmodv1.Copy{first.pair: {first.copy}}
 	for n := 1; n < maxRepairs; n++ {

@@ -53,7 +53,7 @@ func (c *announceConn) Invoke(_ context.Context, method string, args, reply any,
 			c.f.t.Errorf("invalid copy announced: %v", item)
 		}
 		c.f.lines = append(c.f.lines, fmt.Sprintf("%s: %s at %s", c.id, item.GetTarget(), req.GetHolder()))
-		resp.Outcomes = append(resp.Outcomes, ringmodv1.Outcome(len(c.f.lines))) // includes undefined values
+		resp.Outcomes = append(resp.Outcomes, ringmodv1.Outcome(len(c.f.lines))) // some of these values are not defined in the enum
 	}
 	proto.Merge(reply.(proto.Message), resp)
 	return c.f.err

@@ -15,11 +15,12 @@ import (
 
 const (
 	// lastResortDelay is how long a request retries failing nodes before it tries Config.Upstream.
-	// Once all nodes have failed, requests skip that delay for outageTTL, or until a node serves.
+	// Once all nodes have failed, requests skip that delay for outageTTL or until a node recovers.
 	lastResortDelay = 2 * time.Second
 	outageTTL       = 10 * time.Second
 	// copyTimeout is how long other replicas have to return a copy after a failed fill. Replicas
-	// believed to be down are tried next, for only unusableCopyTimeout if all are in this region.
+	// believed to be down are tried next, and get only unusableCopyTimeout if none of them is in
+	// another region.
 	copyTimeout         = 2 * time.Second
 	unusableCopyTimeout = 500 * time.Millisecond
 	maxCopyRequests     = 16 // maximum concurrent requests for a copy
@@ -77,7 +78,7 @@ func (c *Cluster) findCopy(ctx context.Context, q query) (reply, error) {
 	return reply{}, errNoCopy
 }
 
-// find requests an object from the nodes, with failover and retries, and finally Config.Upstream.
+// find requests an object from the nodes, with failover and retries, and then from Config.Upstream.
 // The error is a *cache.Error or the context's error, or errNoCopy if q.copiesOnly is set.
 func (c *Cluster) find(ctx context.Context, q query) (reply, error) {
 	if q.copiesOnly {
@@ -135,7 +136,8 @@ func (c *Cluster) find(ctx context.Context, q query) (reply, error) {
 	}
 }
 
-// awaitReplicas waits for a copy after a failed fill, but only if all replicas are unresponsive.
+// awaitReplicas waits for a replica to recover and return a copy after a failed fill. It waits only
+// if all replicas are unresponsive, and never for a mutable object or a prefetch.
 func (s *search) awaitReplicas(ctx context.Context, w *waiter, view *ring.View, p ring.Partition) (reply, bool) {
 	if !s.immutable || s.req.Mode != cache.AllowFill || s.req.Ahead {
 		return reply{}, false
@@ -171,7 +173,7 @@ func (s *search) round(ctx context.Context, w *waiter) (reply, error) {
 		return reply{}, errNoNode()
 	}
 	p := ring.OfTarget(s.req.Target)
-	var isolated error // from a coordinator that reaches neither upstream nor another region
+	var isolated error // error from a coordinator that can reach neither upstream nor another region
 	var isolatedRegion string
 	for g := range s.selector.groups(view, p) {
 		if isolated != nil && (g.region == isolatedRegion || !g.fetchesForOthers()) {
@@ -261,7 +263,7 @@ func (s *search) tryGroup(ctx context.Context, g group) (reply, step, error) {
 	}
 }
 
-// choose returns the next node to call and the node to hedge with (zero if none), and the mode.
+// choose returns the next node to call, the node to hedge with (zero if none) and the request mode.
 func (s *search) choose(g group, filling bool) (first, second candidate, mode cache.Mode) {
 	g = g.without(s.failed)
 	if len(g.ranks) == 0 {
@@ -304,7 +306,7 @@ func (s *search) recordFailure(ctx context.Context, n candidate, err error, acti
 	}
 }
 
-// allowRetry charges for a call after a node was busy, and reports whether the budget allows it.
+// allowRetry reports whether the budget allows a call after a node was busy, and charges for it.
 func (s *search) allowRetry() bool {
 	s.needsBudget = false
 	if s.budget.retry() {

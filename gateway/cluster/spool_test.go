@@ -18,7 +18,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 )
 
-// zipsOf stores data on node id under n different zip names and returns requests for them.
+// zipsOf stores data on the given node under n different zip names and returns requests for them.
 func zipsOf(t testing.TB, f *fakeNodes, id string, n int, data []byte) []cache.Request {
 	t.Helper()
 	var reqs []cache.Request
@@ -319,8 +319,8 @@ func TestSmallZipIsFetchedOnceWithoutASpoolFile(t *testing.T) {
 	}
 }
 
-// The copy appears after the first request has searched the replicas, but before the second request
-// joins its spool.
+// A replica gets a copy after the first request has searched it, but before the second request
+// joins the first one's spool.
 func TestClientThatJoinsAFailingSpoolSearchesAgainForACopy(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -56,7 +56,7 @@ func unresponsive(err error) bool {
 	return ok && (e.Code == codes.Unavailable || e.Code == codes.DeadlineExceeded || e.Code == codes.Canceled)
 }
 
-// waiter paces the attempts of one request. The caller must call done.
+// waiter paces the attempts of one request. The caller must call w.done to release its slot.
 type waiter struct {
 	c       *Cluster
 	start   time.Time

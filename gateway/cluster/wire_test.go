@@ -170,8 +170,9 @@ func TestDownloadCompletesWhenItsNodeIsKilledAtARandomOffset(t *testing.T) {
 					offsets = append(offsets, n.offsets...)
 				}
 				slices.Sort(offsets)
-				// Chunks in flight may be lost. During a fill the digest is unknown, so the second
-				// node starts from the beginning.
+				// Chunks in flight may be lost, so the download may resume before the kill offset.
+				// During a fill the digest is unknown, so the second node starts from the
+				// beginning.
 				maxOffset := at
 				if fills {
 					maxOffset = 0

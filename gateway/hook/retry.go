@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	retryFor    = 10 * time.Minute // stated in the 202 response
+	retryFor    = 10 * time.Minute // keep in sync with the text of the 202 response
 	maxRetrying = 64               // maximum webhooks retried concurrently
 )
 

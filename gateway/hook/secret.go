@@ -59,8 +59,9 @@ func parseSecrets(data []byte, log *slog.Logger) (all [][]byte, err error) {
 	return all, nil
 }
 
-// candidateSecrets returns the secrets that a line may represent: the whole line, as any character
-// is allowed, and, if it is long enough, the line without a variable name, quotes or comment.
+// candidateSecrets returns the secrets that a line may represent. The whole line always counts,
+// because a secret may contain any character. The line without its variable name, quotes or comment
+// also counts, if it is long enough.
 func candidateSecrets(line []byte, log *slog.Logger) [][]byte {
 	value := []byte(textfile.Value(string(line)))
 	if len(value) < minSecret {
@@ -76,7 +77,7 @@ func candidateSecrets(line []byte, log *slog.Logger) [][]byte {
 	return [][]byte{line, value}
 }
 
-// signatures lists the headers with a hex HMAC-SHA256 of the body, and the prefixes of the values.
+// signatures lists the headers that carry a hex HMAC-SHA256 of the body, and the prefix before it.
 //
 //nolint:gochecknoglobals // a table that never changes
 var signatures = [...]struct{ header, prefix string }{

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// FuzzParseSecrets checks that, in a valid file, each line that is not blank or a comment is
+// FuzzParseSecrets checks that every line of a valid file, except blank lines and comments, is
 // accepted verbatim as a secret, and that no secret is shorter than minSecret.
 func FuzzParseSecrets(f *testing.F) {
 	for _, seed := range []string{"", "0123456789abcdef", "# a\n\"0123456789abcdef\" # b\n", "SECRET=0123456789abcdef", "hunter2 # the secret", "a b c d e f g h i j"} {

@@ -49,7 +49,8 @@ type deliveries struct {
 	all *lru.Cache[[sha256.Size]byte, time.Time] // when each delivery was seen, by the hash of its ID or body
 }
 
-// add records a delivery unless its ID or body was seen within seenTTL. forget removes the record.
+// add records a delivery and returns a function that removes the record. If the ID or body was seen
+// within seenTTL, it reports a replay instead.
 func (d *deliveries) add(id string, body []byte) (forget func(), replayed bool) {
 	keys := [][sha256.Size]byte{sha256.Sum256(append([]byte("body:"), body...))}
 	if id != "" {

@@ -9,7 +9,7 @@ import (
 const (
 	// minVotes is the number of modules that must require a version before its zip is predicted.
 	minVotes = 2
-	smallZip = 1 << 20 // assumed size in bytes of a zip that is prefetched because of minVotes
+	smallZip = 1 << 20 // assumed size in bytes of a zip that run.vote predicts
 	// minPairs is how many zips must be followed by their go.mod before "go build" is assumed.
 	minPairs = 2
 )

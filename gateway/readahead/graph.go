@@ -8,8 +8,8 @@ import (
 )
 
 const (
-	// minRoots is how many go.mod requests it takes to predict .info files and zips from them
-	// alone.
+	// minRoots is how many roots (see type graph) must be known before their .info files and zips
+	// are predicted.
 	minRoots = 32
 	// maxDepth limits how many levels of requirements are followed for tentativeMod predictions.
 	maxDepth  = 2
@@ -17,9 +17,9 @@ const (
 	largeZip  = 16 << 20 // assumed size in bytes of the zip of a module that the main module requires
 )
 
-// graph tracks a go command that is loading the module graph. It first requests the go.mod files of
-// the main module's requirements (the roots) in path order, and then those required by modules
-// older than Go 1.17.
+// graph tracks a go command that is loading the module graph. The command first requests the go.mod
+// files of the main module's requirements (the roots) in path order, and then those required by
+// modules that declare a Go version before 1.17.
 type graph struct {
 	mods        int // distinct go.mod requests, except those that follow their zip
 	pending     int // go.mod requests in progress
@@ -75,9 +75,10 @@ func (c *run) predictRootFiles() {
 	}
 }
 
-// predictFromMod predicts requests from the go.mod of m. If certain is set, the go command loads
-// that file and will request the versions from modgraph.Mod.Next. Other requirements are only
-// tentative: they are requested if the main module has them too, often at a newer version.
+// predictFromMod predicts requests from the go.mod of m; in a build, it only calls c.vote. If
+// certain is true, the go command loads that file and will request the versions returned by
+// modgraph.Mod.Next. Other requirements are only tentative: they are requested if the main module
+// has them too, often at a newer version.
 func (c *run) predictFromMod(m module.Version, text []byte, depth int, certain bool) {
 	mod, err := modgraph.Parse(text)
 	switch {

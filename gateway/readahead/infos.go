@@ -9,8 +9,8 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// minInfos is the number of .info requests that identify a pattern: sequential ones predict zips,
-// and concurrent ones predict more .info files.
+// minInfos is the number of .info requests needed to recognize a pattern. If they are sequential,
+// zips are predicted; if they are concurrent, more .info files are.
 const minInfos = 8
 
 // infos tracks a client's .info requests. "go mod download" sends them sequentially and then

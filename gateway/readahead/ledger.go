@@ -47,7 +47,8 @@ func (l *ledger) overBudget(now time.Time) bool {
 	return unused > fetched/wasteDivisor+wasteAllowance
 }
 
-// canAfford reports whether size more bytes fit the limit even if all speculative zips are wasted.
+// canAfford reports whether the waste limit would still hold if size more bytes and all speculative
+// zips went unused.
 func (l *ledger) canAfford(now time.Time, size int64) bool {
 	fetched, unused := l.lastHour(now)
 	return unused+l.speculative+size <= fetched/wasteDivisor+wasteAllowance
@@ -129,7 +130,7 @@ func (l *ledger) forget(i *item) {
 	delete(l.items, i.target.String())
 }
 
-// use marks a prefetched object as requested. It returns its item on the first request, else nil.
+// use marks a prefetched object as requested. It returns the item only on the first request.
 func (l *ledger) use(name string) *item {
 	i := l.items[name]
 	if i == nil || i.used {

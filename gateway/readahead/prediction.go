@@ -6,7 +6,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// class is the priority of a prediction, highest first.
+// class is the kind of a prediction. Lower values have higher priority.
 type class uint8
 
 const (
@@ -26,8 +26,8 @@ type prediction struct {
 	estimate int64 // assumed bytes of a speculative zip, otherwise 0
 }
 
-// window limits the prefetches of one class that no client has requested yet. size is the number
-// that may still be started, and limit is its maximum.
+// window limits the prefetches of one class that no client has requested yet. The size field is how
+// many more may be started, and the limit field caps it.
 type window struct{ size, limit int }
 
 var initialWindows = [numClasses]window{likelyFile: {256, 1024}, tentativeMod: {256, 1024}, likelyZip: {48, 512}, deferredInfo: {512, 1024}, speculativeZip: {64, 256}} //nolint:gochecknoglobals // constant
@@ -62,8 +62,9 @@ func (l *predictions) put(m module.Version, kind target.Kind, p prediction) {
 	}
 }
 
-// next pops the highest-priority prediction whose class has room in its window, discarding any that
-// were requested or satisfy skip. A speculative zip stays queued until canAfford accepts it.
+// next pops the highest-priority prediction whose class has room in its window. It discards those
+// that the client has already requested or for which skip returns true. A speculative zip stays
+// queued until canAfford accepts it.
 func (l *predictions) next(skip func(prediction) bool, canAfford func(size int64) bool) (prediction, bool) {
 	for class := range l.queues {
 		for l.windows[class].size > 0 && len(l.queues[class]) > 0 {

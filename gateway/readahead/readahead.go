@@ -25,7 +25,7 @@ const (
 	idleTimeout      = 10 * time.Second // a run ends after this long without a request
 	backoff          = time.Second      // a run's pause after a failed prefetch; also the minimum time between sweeps
 	maxRuns          = 512
-	maxTotalNames    = 1 << 19 // no run starts while all runs together track this many names, about 60 MB
+	maxTotalNames    = 1 << 19 // limit on the map entries of all runs (about 60 MB); no run starts once it is reached
 	maxFetchesPerRun = 40      // maximum concurrent prefetches per run
 	maxFetches       = 256     // maximum concurrent prefetches in total
 )
@@ -60,7 +60,7 @@ type Reader struct {
 	closed  bool
 	runs    map[uint64]*run
 	swept   time.Time
-	names   int // names tracked by all runs at the last sweep
+	names   int // sum of run.names over all runs at the last sweep
 	running int // prefetches in progress
 	ledger  ledger
 }
@@ -136,7 +136,7 @@ func (r *Reader) touch(c *run) {
 }
 
 // Answer records the response. text is its body, or nil for a zip. missed means that the request
-// waited for a fetch; size then adds to the prefetch budget, so report it only once per fetch.
+// waited for a fetch. The size then adds to the prefetch budget, so pass it only once per fetch.
 //
 // Each Question needs a call to Answer or Failed. Repeated calls only add size to the budget.
 func (q *Question) Answer(text []byte, size int64, missed bool) {
@@ -178,7 +178,7 @@ func (r *Reader) Follows(k target.Kind, inMemory bool) bool {
 	return k == target.Info || k == target.Mod || k == target.Zip || k == target.List
 }
 
-// runFor returns the client's run, creating it if the limits allow, or nil. r.mu must be held.
+// runFor returns the client's run or creates one. At a limit, it returns nil. r.mu must be held.
 func (r *Reader) runFor(client uint64) *run {
 	r.sweep(time.Now())
 	c := r.runs[client]

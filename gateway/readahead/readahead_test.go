@@ -150,8 +150,8 @@ func (w *fixture) prefetched(kind target.Kind) int {
 }
 
 // project returns the dependencies of a main module with n requirements (roots). Each root requires
-// the next ten. The last ten instead predate graph pruning, and each require old versions of two
-// other roots.
+// the next ten, except that the last ten roots predate graph pruning and each require old versions
+// of two other roots.
 func project(n int) (roots, old []module.Version, mods map[module.Version]string) {
 	mods = map[module.Version]string{}
 	for i := range n {

@@ -90,8 +90,7 @@ func (c *run) names() int {
 // versions maps each module path to its newest known version.
 type versions map[string]string
 
-// update records m if it is its module's newest version and there is room, and reports whether it
-// did.
+// update records m if it is its module's newest version and fits. It reports whether v changed.
 func (v *versions) update(m module.Version) bool {
 	known, ok := (*v)[m.Path]
 	if ok && semver.Compare(m.Version, known) <= 0 || !ok && len(*v) >= maxNames {

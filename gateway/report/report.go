@@ -26,7 +26,7 @@ const (
 	interval   = 10 * time.Second
 	window     = 5 * time.Minute // period that a report's request and failure counts cover
 	timeout    = 3 * time.Second // per node
-	attempts   = 3               // maximum nodes tried per report, as nodes on an older release reject it
+	attempts   = 3               // maximum nodes tried per report; nodes on an older release reject reports
 	retryDelay = time.Second     // wait before the first report, and between tries while no node is usable
 )
 
@@ -47,7 +47,7 @@ type Config struct {
 	Rules func() *ringmodv1.RulesStatus
 
 	View func() *ring.View
-	// Nodes receive the reports. It is nil if a node in this process calls Reporter.Now instead.
+	// Nodes connects to the recipients. It is nil if a node in this process calls Reporter.Now.
 	Nodes Nodes
 }
 

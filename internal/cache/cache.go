@@ -39,7 +39,7 @@ type Scope uint8
 const (
 	AllVersions  Scope = iota
 	Downloadable       // versions that can be downloaded without a fill
-	AnyFile            // like AllVersions, but a list succeeds, possibly empty, if any file of the module is cached
+	AnyFile            // like AllVersions, but a list request succeeds if any file of the module is cached, even if the list is empty
 )
 
 // Request is a request for one object.
@@ -50,8 +50,7 @@ type Request struct {
 	// Whole makes a node delay its response until the object is complete and verified, so that its
 	// size and digest are known and Body can seek. HEAD, range and conditional requests need it.
 	Whole bool
-	// Hops counts the nodes that have forwarded the request. Only a request with 0 may be
-	// forwarded.
+	// Hops counts the nodes that have forwarded the request. It may be forwarded only if Hops is 0.
 	Hops int
 	// Refresh is the number of the module's latest refresh order that the caller knows of (see
 	// package refresh), or 0. A document that was cached before that order is outdated.

@@ -10,7 +10,8 @@ import (
 	"github.com/ringmod/ringmod/internal/oidc"
 )
 
-// openAccess reads --auth-file and keeps the keys of its OIDC issuers current.
+// openAccess reads --auth-file, or returns nil if it is not set. It adds a task that keeps the keys
+// of the file's OIDC issuers current.
 func (b *base) openAccess() (*access.List, error) {
 	if b.AuthFile == "" {
 		return nil, nil //nolint:nilnil // no authentication

@@ -19,7 +19,7 @@ const (
 	probeInterval = 10 * time.Second
 )
 
-// available returns nil if the gateway can serve from a node or upstream, or else the reason.
+// available returns an error unless the gateway can serve from a node or from upstream.
 func (g *gatewayRole) available() error {
 	nodeErr := g.ready()
 	if nodeErr == nil || errors.Is(nodeErr, errStopping) {
@@ -48,7 +48,7 @@ type upstreamProbe struct{ result work.Memo[error] }
 // recorded, because they may concern only one module.
 func (p *upstreamProbe) responded() { p.result.Set(nil) }
 
-// check returns the latest result, after sending a request if that result has expired.
+// check returns the latest result. If that has expired, it first probes upstream again.
 func (p *upstreamProbe) check(source Upstream) error {
 	return p.result.Get(probeInterval, func() error { return probeUpstream(source) })
 }

@@ -50,7 +50,8 @@ func (o *Options) checkArchive() error {
 	return nil
 }
 
-// checkSecurity requires mTLS and gossip encryption off loopback, unless --insecure is set.
+// checkSecurity requires mTLS and gossip encryption on addresses that other machines can reach,
+// unless --insecure is set.
 func (o *Options) checkSecurity() error {
 	hasCerts, err := identity.CheckFiles(o.PeerCert, o.PeerKey, o.PeerCA)
 	if err != nil {

@@ -45,7 +45,7 @@ type diskHealth interface {
 // the node may have missed objects.
 func (n *NodeRole) watchDisk(ctx context.Context, catchUp func()) error {
 	err := watchDisk(ctx, n.disk, func(readOnly, dead bool) {
-		n.server.health.SetServingStatus("", servingStatus(!dead)) // first, because the calls below may block on the disk
+		n.server.health.SetServingStatus("", servingStatus(!dead)) // do this first, because the calls below may block on the disk
 		if dead {
 			n.node.Abandon()
 		}

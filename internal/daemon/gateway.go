@@ -148,7 +148,7 @@ func (g *gatewayRole) serve() error {
 	return g.server.Serve(listener)
 }
 
-// drain waits for active requests to finish, or until ctx ends.
+// drain stops the HTTP server and waits until active requests finish or ctx ends.
 func (g *gatewayRole) drain(ctx context.Context) {
 	if listener, ok := g.Listeners.HTTP.(interface{ Leave(ctx context.Context) }); ok {
 		listener.Leave(ctx)
@@ -196,7 +196,7 @@ func (g *gatewayRole) isNodePseudonym(pseudonym string) bool {
 // pseudonymOf returns the prefix of a member's pseudonym in Via headers.
 func pseudonymOf(id string) string { return "ringmod-" + id + "-" }
 
-// regions summarizes the cluster for the gateway's page.
+// regions summarizes the cluster's regions for the gateway's web page.
 func (g *gatewayRole) regions() []gateway.Region {
 	var all []gateway.Region
 	for _, r := range admin.Regions(g.members.View(), g.members.Up) {

@@ -13,9 +13,9 @@ import (
 
 const nodeIDFile = "node-id"
 
-// identity returns the member ID. A node saves its ID in the data directory, so that it survives a
-// change of host name. --node-id can replace a saved ID only until the node has met other members,
-// because they identify it by that ID.
+// identity returns the member ID. A node saves its ID in the data directory, so that the ID
+// survives a change of host name. --node-id can replace a saved ID only until the node has met
+// other members, because they identify the node by that ID.
 func (o *Options) identity() (string, error) {
 	if !o.Node {
 		return o.newIdentity()

@@ -19,9 +19,10 @@ import (
 
 const discoveryPollInterval = 20 * time.Millisecond
 
-// localFirst serves a gateway's request from the node in its process if that node has the immutable
-// object, which can then go straight from file to socket. Other requests wait for member discovery,
-// to avoid fetching objects that other nodes have, then go to the cluster or a lone local node.
+// localFirst serves an immutable object from the node in this process if that node has it, so that
+// it can go straight from file to socket. Other requests wait for member discovery, to avoid
+// fetching objects that other nodes have. They then go to the cluster, or to the local node if it
+// is alone.
 type localFirst struct {
 	node    *node.Node
 	members *member.Membership
@@ -90,7 +91,7 @@ func (r localConns) Get(ctx context.Context, id string, req cache.Request, o wir
 	return r.resume(ctx, req, o.Resume)
 }
 
-// resume continues an interrupted stream from another node by reading the local replica.
+// resume reads the rest of an object from the local node after another node's stream has failed.
 func (r localConns) resume(ctx context.Context, req cache.Request, from *wire.Resume) (*cache.Object, error) {
 	req.Whole = true
 	obj, err := r.node.Get(ctx, req)

@@ -30,7 +30,7 @@ type members interface {
 	member.Observed
 
 	Changed() <-chan struct{}
-	// Run notifies the other members before it returns, if the process gossips.
+	// Run keeps the view current. With gossip, it notifies the other members before it returns.
 	Run(ctx context.Context) error
 }
 
@@ -173,7 +173,7 @@ func (b *base) limitHosts() {
 	b.hosts.Register(b.Metrics)
 }
 
-// AwaitNodes waits until the process sees n nodes up.
+// AwaitNodes waits until at least n nodes are up in this process's view, or ctx ends.
 func (b *base) AwaitNodes(ctx context.Context, n int) error {
 	for {
 		changed := b.members.Changed()

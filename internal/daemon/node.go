@@ -21,7 +21,6 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Names in the data directory.
 const (
 	tombstonesFile = "tombstones"
 	hintsDir       = "hints"
@@ -46,7 +45,8 @@ type NodeRole struct {
 	reporter *admin.Local
 }
 
-// lateComponents holds components that are built after their callers, but before tasks run.
+// lateComponents holds components that are built after the components that call them. They are all
+// set before any task runs.
 type lateComponents struct {
 	archiver atomic.Pointer[archiver.Keeper] // atomic, because the disk's goroutines start earlier
 	writes   *node.WriteBehind
@@ -124,7 +124,8 @@ func (n *NodeRole) ready() error {
 	return n.Life.Ready()
 }
 
-// drain waits until active calls finish or ctx ends. Running fills get up to FillGrace.
+// drain stops the gRPC server and waits until active calls finish or ctx ends. Running fills may
+// continue for up to FillGrace.
 func (n *NodeRole) drain(ctx context.Context) {
 	n.server.health.Shutdown()
 	close(n.server.ending)

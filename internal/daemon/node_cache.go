@@ -18,7 +18,7 @@ type nodeCache struct {
 	dbs  []*sumdb.DB // the checksum databases; only the first is used to verify modules
 }
 
-// openCache builds the request path of a node, and sets later.writes.
+// openCache builds the components that serve a node's requests. It also sets later.writes.
 func (b *base) openCache(
 	s storage, copier *copies.Keeper, r routes, a nodeArchive, purger *purge.Keeper, modules *modindex.Keeper, later *lateComponents,
 ) (nodeCache, error) {
@@ -67,7 +67,7 @@ func (b *base) openCache(
 	return nodeCache{n, dbs}, nil
 }
 
-// purges extends purge.Set with purge.Keeper.Wait, which waits for the first exchange of purges.
+// purges adds a Wait method to purge.Set. It waits for the node's first exchange of purges.
 type purges struct {
 	*purge.Set
 

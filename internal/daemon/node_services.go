@@ -58,8 +58,8 @@ func (b *base) newRPCServer() *rpcServer {
 	return s
 }
 
-// readyService is the gRPC health service that mirrors /readyz. The service "" reports liveness,
-// because members must call a running node even before it is ready.
+// readyService is the gRPC health service that mirrors /readyz. The default service, named "",
+// reports liveness instead, because members must call a running node even before it is ready.
 const readyService = "ready"
 
 func (s *rpcServer) setReady(ok bool) { s.health.SetServingStatus(readyService, servingStatus(ok)) }
@@ -135,7 +135,7 @@ func (n *NodeRole) servePeers(r replication, vcs *direct.Direct) *admin.Refreshe
 	return refreshes
 }
 
-// newReporter returns the source of this node's part of 'ringmod status'.
+// newReporter returns the component that describes this node in 'ringmod status'.
 func (n *NodeRole) newReporter(replicas replication, r routes, a nodeArchive, dbs []*sumdb.DB) *admin.Local {
 	return &admin.Local{
 		Version:      Version(),

@@ -179,7 +179,7 @@ func (o *Options) readPrivate() (err error) {
 	return err
 }
 
-// ResolveCacheDir applies the default to CacheDir. It clears CacheDir for a node, or if "off".
+// ResolveCacheDir applies the default to CacheDir, or clears it if it is "off" or Node is set.
 func (o *Options) ResolveCacheDir() {
 	switch {
 	case o.Node || o.CacheDir == "off":

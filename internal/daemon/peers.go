@@ -20,7 +20,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Timeouts for a request to other nodes for the files of a module.
+// Timeouts for asking other nodes, in this region or in all regions, for the files of a module.
 const (
 	regionInventoryTimeout  = 500 * time.Millisecond
 	clusterInventoryTimeout = 2 * time.Second
@@ -42,7 +42,8 @@ func (b *base) inventories(ctx context.Context, path string, allRegions bool) (r
 	return b.collectFiles(ctx, path, allRegions, func(resolve.Inventory) bool { return false })
 }
 
-// collectFiles is like inventories, but succeeds as soon as enough returns true.
+// collectFiles is like b.inventories, but it stops early and reports success once the function
+// enough accepts the files found so far.
 func (b *base) collectFiles(ctx context.Context, path string, allRegions bool, enough func(resolve.Inventory) bool) (resolve.Inventory, bool) {
 	if b.members.View() == nil {
 		return nil, false
@@ -80,8 +81,8 @@ type regions struct {
 // Indexed returns the versions of a module in this node's module index.
 func (r regions) Indexed(path string) ([]string, bool) { return r.modules.Versions(path) }
 
-// Locate collects a module's files from the usable nodes of all regions, stopping early if enough
-// returns true.
+// Locate collects a module's files from the usable nodes of all regions. It stops early once the
+// function enough accepts the files found so far.
 func (r regions) Locate(ctx context.Context, path string, enough func(resolve.Inventory) bool) (resolve.Inventory, bool) {
 	return r.b.collectFiles(ctx, path, true, enough)
 }

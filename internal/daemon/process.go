@@ -2,7 +2,7 @@
 //
 // Apart from tests, only this package imports both node and gateway. A Process consists of shared
 // state (base) and a NodeRole, a gatewayRole or both. openNode and openGateway build the roles in
-// steps: methods of base that take the components they need and return new ones.
+// steps. Each step is a method of base that takes the components it needs and returns new ones.
 package daemon
 
 import (
@@ -121,8 +121,8 @@ func (p *Process) Close() {
 func (p *Process) CloseListeners() { p.Listeners.close() }
 
 // Run serves until ctx is done, the node has left the cluster or a component fails. It then
-// notifies the other members, stops accepting connections, and waits for active streams and fills.
-// Canceling abort ends that wait. Run calls ready once the servers have started.
+// notifies the other members, stops accepting connections, and waits for active streams and fills
+// unless the abort context ends. It calls the ready function once the servers have started.
 func (p *Process) Run(ctx, abort context.Context, ready func()) error {
 	var group errgroup.Group
 	serving, stop := context.WithCancelCause(ctx)

@@ -50,7 +50,7 @@ func (b *base) checkSeedsRemain(ctx context.Context) error {
 	return nil
 }
 
-// memberAddresses returns the other members' addresses. up is that of a usable node, or "".
+// memberAddresses returns the addresses of all other members, and that of one usable node or "".
 func (b *base) memberAddresses() (all []string, up string) {
 	for _, m := range b.members.Members() {
 		addr := m.Entry.Addr

@@ -27,7 +27,7 @@ import (
 	"github.com/ringmod/ringmod/node/upstream"
 )
 
-// openUpstream sets b.upstream. vcs is nil without a node, because clones need a disk.
+// openUpstream sets b.upstream. vcs is nil without a node, because git clones need a disk.
 func (b *base) openUpstream(ctx context.Context, vcs *direct.Direct) error {
 	if b.upstream = b.machine.Upstream; b.upstream != nil {
 		return nil
@@ -223,7 +223,7 @@ func netrcFile() string {
 	return file
 }
 
-// warnIfNetrcMissing warns if the file in $NETRC is missing. It may appear later.
+// warnIfNetrcMissing only warns if the file in $NETRC is missing, because it may appear later.
 func warnIfNetrcMissing(log *slog.Logger) {
 	file := os.Getenv("NETRC")
 	if file == "" {

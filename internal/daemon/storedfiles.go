@@ -35,8 +35,8 @@ func (s storedFiles) Stat(ctx context.Context, t target.Target) (*cache.Object, 
 	return s.first(ctx, t, func(id string) (*cache.Object, error) { return s.stat(ctx, id, t) })
 }
 
-// first calls get for each node in rank order until one succeeds or reports a purge. Otherwise it
-// returns the last error other than "not found", or else NotCached.
+// first calls the get function for each node in rank order until one succeeds or reports a purge.
+// If none does, it returns the last error other than "not found", or else NotCached.
 func (s storedFiles) first(ctx context.Context, t target.Target, get func(id string) (*cache.Object, error)) (*cache.Object, error) {
 	var failure error = &cache.Error{Reason: cache.NotCached}
 	for _, id := range s.nodes.ranked(t) {

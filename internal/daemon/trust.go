@@ -17,7 +17,7 @@ import (
 )
 
 // upstreamTLSConfig trusts the system's CAs and those in SSL_CERT_FILE. Go reads that variable too,
-// but silently ignores a missing file, and certificates that an editor has re-encoded.
+// but it silently ignores both a missing file and certificates that an editor has re-encoded.
 func upstreamTLSConfig(log *slog.Logger) (*tls.Config, error) {
 	cfg := &tls.Config{MinVersion: tls.VersionTLS12}
 	name := os.Getenv("SSL_CERT_FILE")

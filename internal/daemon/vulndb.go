@@ -124,7 +124,7 @@ func (u uncachedModules) latest(ctx context.Context, path string) (string, time.
 	return info.Version, info.Time, err
 }
 
-// zip downloads and verifies a module zip and passes it to read.
+// zip downloads and verifies a module zip and passes it to the read function.
 func (u uncachedModules) zip(ctx context.Context, path, version string, read func(zip io.ReaderAt, size int64) error) error {
 	m := module.Version{Path: path, Version: version}
 	t, err := target.ForVersion(m, target.Zip)

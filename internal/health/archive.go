@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	archiveFailureGrace = 2 * time.Minute // a shorter failure is reported, but with the verdict ok
-	maxArchiveLag       = time.Hour       // a shorter lag is not reported
+	archiveFailureGrace = 2 * time.Minute // an archive that has been failing for less time is reported with the verdict ok
+	maxArchiveLag       = time.Hour       // the archive's backlog is reported once its oldest object has waited this long
 )
 
 func archiveDown(c *cluster) []finding {
@@ -43,7 +43,7 @@ const evictionReportPeriod = 24 * time.Hour
 
 func archiveOf(m *ringmodv1.MemberStatus) *ringmodv1.ArchiveReport { return m.GetReport().GetArchive() }
 
-// archiveDiffers finds, if any node has an archive, the nodes with none or with a different one. It
+// archiveDiffers finds the nodes that lack the archive that most nodes use, if any node has one. It
 // compares archive IDs, not URLs, because the same archive may be mounted at different paths.
 func archiveDiffers(c *cluster) []finding {
 	var ids []string

@@ -134,7 +134,7 @@ func (c *cluster) group(ids ...string) group {
 	}
 }
 
-// findingFor returns a single finding about members, or nil if members is empty.
+// findingFor returns a single finding about the given members, or nil if there are none.
 func (c *cluster) findingFor(members []*ringmodv1.MemberStatus, w placeholders) []finding {
 	if len(members) == 0 {
 		return nil
@@ -168,7 +168,7 @@ func maxDuration(members []*ringmodv1.MemberStatus, get func(*ringmodv1.MemberSt
 	return longest
 }
 
-// longestSince returns the longest time since any of members last came up or went down.
+// longestSince returns the longest time since one of the members last came up or went down.
 func longestSince(members []*ringmodv1.MemberStatus) time.Duration {
 	return maxDuration(members, func(m *ringmodv1.MemberStatus) time.Duration { return m.GetSince().AsDuration() })
 }

@@ -17,7 +17,7 @@ import (
 // finding is one occurrence of a reason.
 type finding struct {
 	who     group                   // the affected members, hosts or other things
-	region  string                  // if set, it is the reason's subject instead of who
+	region  string                  // if set, becomes the reason's subject in place of the field who
 	values  placeholders            // values for the reason's placeholders
 	effect  string                  // if set, overrides the reason's effect
 	cure    string                  // if it expands to a non-empty text, overrides the reason's cure (the suggested fix)
@@ -87,7 +87,7 @@ func (r reason) render(f finding, public bool) *ringmodv1.HealthReason {
 	}
 }
 
-// expand keeps or drops each [optional] part of a sentence (see reason) and then replaces its
+// expand keeps or drops each [optional] part of a sentence (see type reason) and then replaces its
 // placeholders. Values are inserted last, so that brackets and braces in them stay literal.
 func (f finding) expand(sentence string, public bool) string {
 	sentence = optional.ReplaceAllStringFunc(sentence, func(part string) string {
@@ -122,7 +122,7 @@ func (f finding) lookup(placeholder string, public bool) string {
 	return text
 }
 
-// builtin returns the value of a predefined placeholder: {who}, {first} or a word in forms.
+// builtin returns the value of a predefined placeholder: {who}, {first} or a key of the map forms.
 func (f finding) builtin(name string, public bool) string {
 	switch {
 	case name == "who":

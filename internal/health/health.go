@@ -1,8 +1,8 @@
 // Package health derives a cluster's health (ok, degraded or failing) from its members' reports.
 //
-// Each reason states the problem, its effect on developers and the fix. 'ringmod status', the
-// gateway's page and the ringmod_health metric all use this package. A reason is omitted while one
-// of its known causes needs attention.
+// Each problem is reported as a reason, with its effect on developers and the fix. A reason is
+// omitted while one of its known causes needs attention. 'ringmod status', the gateway's web page
+// and the ringmod_health metric all use this package.
 package health
 
 import (

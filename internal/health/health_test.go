@@ -163,8 +163,8 @@ func TestMetricIsOneOnlyForTheActiveReason(t *testing.T) {
 	}
 }
 
-// A gateway may restart on another port. Only gateways that use --view-from can share an ID, so
-// only they are told apart by address.
+// A gateway may restart on another port, so a new address does not normally mean a second gateway.
+// Only gateways that use --view-from can share an ID, so only they are told apart by address.
 func TestReportsWithTheSameIDAreMergedOnlyForGossipingGateways(t *testing.T) {
 	t.Parallel()
 	report := func(port string, age time.Duration, follows bool) *ringmodv1.GatewayReport {

@@ -17,7 +17,7 @@ const (
 	expiryWarning  = 30 * 24 * time.Hour // "certificate-ending" starts this long before expiry, or a tenth of the lifetime if that is less
 	expiryCritical = 3 * 24 * time.Hour  // "certificate-ended" starts this long before expiry, or a thirtieth of the lifetime if that is less
 	minEvictedIdle = 24 * time.Hour      // evicting a module that was used within this time is reported
-	maxClockSkew   = 30 * time.Second    // well above the 2 s status timeout and the error of NTP
+	maxClockSkew   = 30 * time.Second    // well above both the 2 s timeout of a status request and the error of NTP
 
 	minCacheSize = 2 << 30 // in bytes; a smaller cache is of little use
 )
@@ -38,8 +38,8 @@ func diskReadOnly(c *cluster) (found []finding) {
 	return append(found, c.findingFor(unexplained, placeholders{})...)
 }
 
-// isSqueezed reports whether m has a disk problem, or a very small or nearly full cache that other
-// files have cut to under half the configured size. Merely sharing a disk is fine.
+// isSqueezed reports whether m has a disk problem, or other files have cut its cache to under half
+// the configured size and left it very small or nearly full. Merely sharing a disk is fine.
 func isSqueezed(m *ringmodv1.MemberStatus) bool {
 	r := m.GetReport()
 	limit, configured := r.GetDiskLimit(), r.GetDiskConfigured()
@@ -85,7 +85,7 @@ type memberCert struct {
 	id string
 }
 
-// lifetime returns the length of the validity period, or the maximum if its start is unknown.
+// lifetime returns the length of the validity period, or math.MaxInt64 if its start is unknown.
 func (h memberCert) lifetime() time.Duration {
 	if h.GetNotBefore() == nil {
 		return math.MaxInt64
@@ -130,7 +130,8 @@ func (c *cluster) certificates(match func(h memberCert, left time.Duration) bool
 	return []finding{{who: c.group(unique(who)...), values: withExpiry(w, len(expiring), first.Before(c.now), formatDuration(first.Sub(c.now).Abs()))}}
 }
 
-// withExpiry sets {end} and {s} for n certificates. when is the time to or since the first expiry.
+// withExpiry sets the placeholders {end} and {s} for n certificates. The argument when is the time
+// until or since the first expiry.
 func withExpiry(w placeholders, n int, expired bool, when string) placeholders {
 	switch {
 	case expired && n == 1:

@@ -11,7 +11,7 @@ import (
 const (
 	forgetAfter       = 10 * time.Minute // how long a member is down before it is removed from the cluster (member.Config.OutAfter)
 	maxJoinTime       = 15 * time.Minute // the longest that a node stays in the joining state (node/life)
-	maxReplicationLag = time.Minute      // a longer lag is reported; replication usually takes about two seconds
+	maxReplicationLag = time.Minute      // a node is reported if its new objects wait this long for replication, which usually takes about two seconds
 )
 
 func noNodes(c *cluster) []finding {
@@ -21,8 +21,8 @@ func noNodes(c *cluster) []finding {
 	return []finding{{}}
 }
 
-// copiesUnreachable finds regions that have nodes up but no reachable replica of some partitions,
-// unless another region has all partitions.
+// copiesUnreachable finds regions that have running nodes but no reachable replica of some
+// partitions. It finds none if another region has all partitions.
 func copiesUnreachable(c *cluster) (found []finding) {
 	for _, name := range c.regions() {
 		if c.isWithoutCopies(name) {
@@ -153,7 +153,8 @@ func nodeLeaving(c *cluster) (found []finding) {
 	return append(found, c.findingFor(all, placeholders{"moved": progress(all, " and has transferred %d%%")})...)
 }
 
-// progress formats the percentage that a single joining or leaving member has moved, or "".
+// progress formats the percentage of its data that a joining or leaving member has moved. It
+// returns "" unless there is exactly one member and it reports its progress.
 func progress(members []*ringmodv1.MemberStatus, format string) string {
 	if len(members) != 1 || members[0].GetReport() == nil || members[0].GetReport().MovedPerMille == nil {
 		return ""

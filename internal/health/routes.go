@@ -49,8 +49,8 @@ func (c *cluster) hasSubstitute(m *ringmodv1.MemberStatus, source string) bool {
 	})
 }
 
-// routeFindings returns a finding for each region with routes that are in state and satisfy match.
-// It skips nodes with --fetch remote, which are not expected to have a good route.
+// routeFindings returns a finding for each region that has matching routes in the given state. It
+// skips nodes with --fetch remote, which are not expected to have a good route.
 func (c *cluster) routeFindings(state ringmodv1.RouteState, match func(*ringmodv1.MemberStatus, *ringmodv1.UpstreamRoute) bool) (found []finding) {
 	for _, region := range c.regions() {
 		var nodes, sources []string
@@ -107,7 +107,7 @@ func noRoute(c *cluster) []finding {
 	return []finding{{who: c.group(nodes...), values: found[0].values}} // merge the regions into one finding, because they probably share a cause
 }
 
-// routeIsSlow finds slow routes. They count as ok at first, since a load spike can delay a probe.
+// routeIsSlow finds slow routes. They are ok for the first minute, as load can delay a probe.
 func routeIsSlow(c *cluster) []finding {
 	const slowFor = time.Minute
 	found := c.routeFindings(routeSlow, func(*ringmodv1.MemberStatus, *ringmodv1.UpstreamRoute) bool { return true })

@@ -31,12 +31,13 @@ import (
 )
 
 const (
-	// Retention is how long an order is kept. It outlasts cached lists and 404s, but not 410s.
+	// Retention is how long an order is kept. It is longer than the time for which version lists
+	// and 404 responses are cached, but shorter than that for 410 responses.
 	Retention = 2 * time.Minute
 
 	maxOrders    = 16384
 	maxPath      = 2048           // bytes
-	maxClockSkew = 24 * time.Hour // how far in the future the time in an order's number may be
+	maxClockSkew = 24 * time.Hour // an order number whose time is further in the future than this is rejected
 )
 
 // Subject selects the modules that an order covers.
@@ -112,8 +113,8 @@ func (o *Orders) Give(subjects ...Subject) ([]Order, error) {
 	return orders, err
 }
 
-// Take adds the unexpired orders that are newer than the known ones for their subjects, and returns
-// how many it added. It skips invalid orders and those over the limit, and returns the first error.
+// Take adds each unexpired order that is newer than the stored order for its subject, and returns
+// how many it added. It skips orders that are invalid or do not fit, and returns the first error.
 func (o *Orders) Take(orders ...Order) (added int, err error) {
 	now := time.Now()
 	o.mu.Lock()
@@ -170,7 +171,8 @@ func (o *Orders) prune(now time.Time) {
 	o.nonEmpty.Store(len(o.all) > 0)
 }
 
-// Learn adds an order for path from the number in an incoming request, if it is newer and valid.
+// Learn records the order number that an incoming request for the module path carried, by adding an
+// order. It ignores a number that is invalid or not higher than that of o.Latest(path).
 func (o *Orders) Learn(path string, number uint64) {
 	if number > o.Latest(path).Number {
 		_, _ = o.Take(Order{Subject{Path: path}, number, time.Now()}) // the request is served even if the order is rejected
@@ -200,8 +202,8 @@ func (o *Orders) Latest(path string) (latest Order) {
 // orders, so that no change is missed.
 func (o *Orders) Changed() <-chan struct{} { return o.changed.Wait() }
 
-// News returns, in wire form, the unexpired orders added since the call that returned seq, or all
-// of them if seq is 0. It also returns the seq for the next call.
+// News returns, in wire form, the unexpired orders added after sequence number seq. Pass 0 to get
+// all orders, and the returned value of next to get only later ones.
 func (o *Orders) News(seq uint64) (all []*ringmodv1.RefreshOrder, next uint64) {
 	o.mu.RLock()
 	defer o.mu.RUnlock()

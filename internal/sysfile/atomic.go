@@ -17,7 +17,7 @@ func WriteAtomic(path string, data []byte, mode fs.FileMode) error {
 	})
 }
 
-// FillAtomic is like WriteAtomic, but write supplies the content. On error, path is unchanged.
+// FillAtomic is like WriteAtomic, but write() supplies the content. On error, path is unchanged.
 func FillAtomic(path string, mode fs.FileMode, write func(to io.Writer) error) error {
 	temp, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*")
 	if err != nil {

@@ -65,7 +65,8 @@ func rename(dir, from, to string) error {
 	return err
 }
 
-// inDir calls do in name's directory, retrying sharing violations. It puts op and name in errors.
+// inDir calls do with the directory and base name of the file name, and retries after a sharing
+// violation. A path error is rewritten to report op and the full name.
 func inDir(op, name string, do func(dir *os.Root, base string) error) error {
 	dir, err := os.OpenRoot(filepath.Dir(name))
 	if err == nil {

@@ -18,8 +18,8 @@ func TryLock(f *os.File) (bool, error) {
 	return err == nil, err
 }
 
-// Unlock releases the lock taken by TryLock. Closing f is not enough while a child process that is
-// starting still has a copy of the descriptor.
+// Unlock releases the lock taken by TryLock. Closing f may not release it, because a newly forked
+// child process can still have a copy of the descriptor.
 func Unlock(f *os.File) error { return syscall.Flock(int(f.Fd()), syscall.LOCK_UN) }
 
 // SyncDir flushes a directory's entries to stable storage.

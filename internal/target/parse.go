@@ -166,8 +166,8 @@ func checkCanonical(path, version string) error {
 	return module.CheckPathMajor(version, major)
 }
 
-// parseSumdb parses the text after "sumdb/". A database name may contain slashes, so it extends to
-// the start of the operation: supported, latest, tile or lookup.
+// parseSumdb parses the text after "sumdb/". The database name may contain slashes, so it is taken
+// to be everything before the operation (supported, latest, tile or lookup).
 func parseSumdb(rest string) (Target, error) {
 	for _, op := range []struct {
 		suffix string

@@ -21,14 +21,15 @@ import (
 // Kind is the type of object that a target names.
 type Kind uint8
 
-// The kinds. Info, Mod, Zip, SumdbTile and the record in a SumdbLookup never change; others can.
+// Values of Kind. Objects of kind Info, Mod, Zip and SumdbTile never change, and neither does the
+// record in a SumdbLookup. The other kinds can change.
 const (
 	List           Kind = iota + 1 // <path>/@v/list
 	Latest                         // <path>/@latest
 	Info                           // <path>/@v/<version>.info of a canonical version
 	Mod                            // <path>/@v/<version>.mod
 	Zip                            // <path>/@v/<version>.zip
-	Query                          // <path>/@v/<query>.info of anything else, such as a branch or commit
+	Query                          // <path>/@v/<query>.info, for a branch, commit or other non-canonical version
 	SumdbSupported                 // sumdb/<database>/supported
 	SumdbLatest                    // sumdb/<database>/latest
 	SumdbLookup                    // sumdb/<database>/lookup/<path>@<version>
@@ -93,7 +94,7 @@ func (t Target) Describe() string {
 // Sibling returns the Info, Mod or Zip target of the same module version.
 func (t Target) Sibling(kind Kind) (Target, error) { return ForVersion(t.Module(), kind) }
 
-// ForVersion returns the target of kind Info, Mod or Zip of a canonical version.
+// ForVersion returns the Info, Mod or Zip target for m, whose version must be canonical.
 func ForVersion(m module.Version, kind Kind) (Target, error) {
 	ext, ok := map[Kind]string{Info: ".info", Mod: ".mod", Zip: ".zip"}[kind]
 	if !ok {
@@ -106,7 +107,7 @@ func ForVersion(m module.Version, kind Kind) (Target, error) {
 	return fromParts("", m.Path, "/@v/"+version+ext)
 }
 
-// ForModule returns the target of kind List or Latest of a module.
+// ForModule returns the List or Latest target for the module path.
 func ForModule(path string, kind Kind) (Target, error) {
 	rest, ok := map[Kind]string{List: "/@v/list", Latest: "/@latest"}[kind]
 	if !ok {

@@ -8,14 +8,14 @@ import (
 // Backoff computes exponentially growing retry delays.
 type Backoff struct{ Min, Max time.Duration }
 
-// Delay returns how long to wait before a retry, given the number of failures before the latest
-// one. The result is random, between half of Ceiling(earlier) and all of it.
+// Delay returns a random retry delay between 50% and 100% of b.Ceiling(earlier). The argument
+// counts the failures before the latest one, so it is 0 for the first retry.
 func (b Backoff) Delay(earlier int) time.Duration {
 	delay := b.Ceiling(earlier)
 	return delay - rand.N(delay/2+1)
 }
 
-// Ceiling is Delay without jitter: Min doubled once for each earlier failure, at most Max.
+// Ceiling returns the delay without jitter: b.Min, doubled for each earlier failure, up to b.Max.
 func (b Backoff) Ceiling(earlier int) time.Duration {
 	delay := b.Min
 	for ; earlier > 0 && delay < b.Max; earlier-- {

@@ -6,7 +6,7 @@ import (
 )
 
 // Jitter returns period, randomly lengthened or shortened by up to the given fraction of it, so
-// that periodic tasks of different processes do not run in step. Retries use Backoff.
+// that periodic tasks of different processes do not run in step. For retries, use Backoff.
 func Jitter(period time.Duration, fraction float64) time.Duration {
 	return time.Duration(float64(period) * (1 + fraction*(2*rand.Float64()-1)))
 }

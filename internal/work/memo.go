@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// Memo keeps the latest result of a slow operation, and shares a running one among its callers.
-// The zero value is ready for use.
+// Memo caches the latest result of a slow operation. Concurrent callers share one run of the
+// operation. The zero value is ready for use.
 type Memo[T any] struct {
 	mu      sync.Mutex
 	value   T
@@ -29,7 +29,7 @@ func (m *Memo[T]) Set(value T) {
 	m.value, m.at = value, time.Now()
 }
 
-// Refresh starts do in a goroutine, unless a run is in progress or the latest result is younger
+// Refresh runs do() in a goroutine, unless a run is in progress or the latest result is younger
 // than ttl. It returns a channel that is closed when [Memo.Last] is up to date.
 func (m *Memo[T]) Refresh(ttl time.Duration, do func() T) <-chan struct{} {
 	m.mu.Lock()

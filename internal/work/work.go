@@ -33,8 +33,8 @@ func Sleep(ctx context.Context, d time.Duration) error {
 // ErrTimeout reports that an operation exceeded its time limit.
 var ErrTimeout = errors.New("timed out waiting for a response")
 
-// Within returns the result of do, or ErrTimeout if do takes longer than limit. In that case, do
-// keeps running and its result is passed to late.
+// Within returns the result of do(), or ErrTimeout if the call takes longer than limit. After a
+// timeout, the call keeps running and its result is passed to the function late.
 func Within[T any](limit time.Duration, do func() (T, error), late func(T, error)) (T, error) {
 	type result struct {
 		value T
@@ -59,8 +59,8 @@ func Within[T any](limit time.Duration, do func() (T, error), late func(T, error
 	}
 }
 
-// Each calls do for each item of list, with at most parallel calls at a time. It stops scheduling
-// calls when ctx is done, and waits for all scheduled calls to return.
+// Each calls do(item) for each item of list; the parallel argument limits concurrent calls. It
+// stops scheduling calls when ctx is done, and waits for all scheduled calls to return.
 func Each[T any](ctx context.Context, parallel int, list []T, do func(T)) {
 	var group errgroup.Group
 	group.SetLimit(parallel)
@@ -76,8 +76,8 @@ func Each[T any](ctx context.Context, parallel int, list []T, do func(T)) {
 	_ = group.Wait()
 }
 
-// Recover must be deferred directly. It recovers from a panic and logs it with its stack. If
-// err is not nil, it sets *err to an internal error. doing completes the message "panic while …".
+// Recover recovers from a panic and logs "panic while "+doing with the stack trace. If err is not
+// nil, it also sets *err to an internal error. It must be deferred directly.
 func Recover(ctx context.Context, log *slog.Logger, doing string, err *error, attrs ...any) {
 	p := recover()
 	if p == nil {

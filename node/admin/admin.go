@@ -3,14 +3,14 @@
 // Status and Explain are read-only. Membership, placement and liveness come from the serving
 // member's view. Everything else is requested concurrently from the members, including those that
 // appear down, with a 2 s timeout, so an unhealthy cluster is described almost as quickly as a
-// healthy one. Held aggregates the nodes' inventories, and lists nodes that do not respond as
-// unknown rather than empty.
+// healthy one. The Held method merges the nodes' lists of cached versions, and reports nodes that
+// do not respond as unknown rather than empty.
 //
-// Drain is forwarded to the node, which continues even if the client disconnects. Scrub and Audit
-// run on each node while the client stays connected, and the failure of one node does not stop the
-// others. Import verifies and stores the files that the client sends. Refresh broadcasts a refresh
-// order (see internal/refresh) and fetches the named objects again. Purge and Publish delegate to
-// Config.Purger and Config.Publisher.
+// Drain is forwarded to the node, which keeps draining even if the client disconnects. Scrub and
+// Audit run on each node while the client stays connected, and the failure of one node does not
+// stop the others. Import verifies and stores the files that the client sends. Refresh broadcasts a
+// refresh order (see internal/refresh) and fetches the named objects again. Purge and Publish
+// delegate to Config.Purger and Config.Publisher.
 //
 // An invalid request fails only that call, and a member's invalid response is discarded. The
 // server's interceptors authorize calls. With mTLS, commands are logged with the operator's name.
@@ -77,7 +77,7 @@ type Leaver interface {
 type Config struct {
 	Self       string // this member's ID
 	Membership Membership
-	Conns      Conns     // never called with Self
+	Conns      Conns     // never used to connect to this member itself
 	Reporter   Reporter  // optional
 	Holder     Holder    // nil on a gateway
 	Leaver     Leaver    // nil on a gateway
@@ -104,7 +104,7 @@ type Config struct {
 
 // Archive holds the methods of *archiver.Keeper that the service uses.
 type Archive struct {
-	Secure    func(ctx context.Context, t target.Target, obj *cache.Object) error // writes obj to the archive and waits for it; nil if the archive is read-only
+	Secure    func(ctx context.Context, t target.Target, obj *cache.Object) error // returns once obj is in the archive; nil if the archive is read-only
 	Published func(ctx context.Context, name string, prefix bool) []string
 }
 
@@ -116,7 +116,6 @@ func Register(server grpc.ServiceRegistrar, cfg Config) ringmodv1.AdminServiceSe
 	return s
 }
 
-// service implements AdminService.
 type service struct {
 	ringmodv1.UnimplementedAdminServiceServer
 
@@ -132,12 +131,11 @@ func (s *service) finish(ctx context.Context, method string, err *error) {
 	*err = wire.Status(*err)
 }
 
-// operatorLog returns a logger that identifies the operator who sent the command.
 func (s *service) operatorLog(ctx context.Context) *slog.Logger {
 	return identity.LogOf(s.cfg.Logger, identity.OperatorOf(ctx))
 }
 
-// liveness returns a function that reports whether a member is up. This member always is.
+// liveness returns a function that reports whether a member is up. This member always counts as up.
 func (s *service) liveness(members []member.Status) func(id string) bool {
 	up := map[string]bool{s.cfg.Self: true}
 	for _, m := range members {

@@ -22,7 +22,7 @@ import (
 
 const (
 	maxAdvice = 100      // maximum number of audit findings, and of retractions, in a response
-	maxRead   = 16 << 20 // maximum bytes read of a list or go.mod; the go command's limit for go.mod
+	maxRead   = 16 << 20 // maximum bytes to read from a list or go.mod; equals the go command's limit for go.mod
 )
 
 // startAdvice starts collecting m's open audit findings, deprecation and retractions, without
@@ -74,7 +74,8 @@ func (s *service) openFindings(ctx context.Context, m *ringmodv1.ModuleVersion) 
 	return all
 }
 
-// advice returns the deprecation and retractions in the cached go.mod of a module's latest version.
+// advice returns the deprecation notice and the retractions that apply to m. They are read from the
+// cached go.mod of the module's latest version.
 func (s *service) advice(ctx context.Context, v *ring.View, m *ringmodv1.ModuleVersion) *ringmodv1.Advice {
 	a := &ringmodv1.Advice{}
 	list, err := target.ForModule(m.GetPath(), target.List)

@@ -156,7 +156,7 @@ func findingOf(f store.Finding, now time.Time) *ringmodv1.AuditFinding {
 	return out
 }
 
-// addUses sets each finding's recent request count and last use, combining those of all nodes.
+// addUses sets the recent request count and last use of each finding's target, across all nodes.
 func (s *service) addUses(ctx context.Context, findings []*ringmodv1.AuditFinding) {
 	v := s.cfg.Membership.View()
 	var targets []target.Target
@@ -181,7 +181,8 @@ func (s *service) addUses(ctx context.Context, findings []*ringmodv1.AuditFindin
 	}
 }
 
-// MergeFindings returns the latest finding per target, sorted, with the earliest first-seen time.
+// MergeFindings returns one finding per target, sorted by target. It keeps the most recently
+// checked finding, and gives it the earliest first-seen time of all findings for that target.
 func MergeFindings(all []*ringmodv1.AuditFinding) []*ringmodv1.AuditFinding {
 	byTarget := make(map[string]*ringmodv1.AuditFinding, len(all))
 	for _, f := range all {

@@ -46,7 +46,6 @@ func (s *service) otherNodeIDs() []string {
 	return slices.DeleteFunc(s.nodeIDs(), func(id string) bool { return id == s.cfg.Self })
 }
 
-// collect runs call.Local or call.Remote for each of ids and returns the successful responses.
 func collect[T any](ctx context.Context, s *service, ids []string, call fanout.Call[T]) map[string]T {
 	call.Conns, call.Self, call.Timeout, call.Logger = s.cfg.Conns, s.cfg.Self, callTimeout, s.cfg.Logger
 	responses := make(map[string]T, len(ids))
@@ -65,13 +64,13 @@ type streamCall[R any] struct {
 	local  func(ctx context.Context, send func(*R) error) error
 	remote func(ctx context.Context, client ringmodv1.AdminServiceClient, id string) (grpc.ServerStreamingClient[R], error)
 	valid  func(r *R, id string) bool
-	// timeout, if nonzero, limits each stream. It replaces fanout.Call.Timeout, which would return
-	// while a local call may still be sending.
+	// timeout, if nonzero, limits each stream. fanout.Call.Timeout is not used, because with it
+	// relay could return while a local call is still sending.
 	timeout time.Duration
 }
 
-// relay runs call concurrently on the given nodes and passes their messages to send. For each
-// stream that ends, it yields the last message (nil if there was none) and the error.
+// relay makes the streaming call on the given nodes concurrently, and passes each message to
+// send(). As each stream ends, it yields the last message (nil if there was none) and the error.
 func relay[R any](ctx context.Context, s *service, ids []string, call streamCall[R], send func(*R) error) iter.Seq[fanout.Result[*R]] {
 	run := func(ctx context.Context, stream func(context.Context, func(*R) error) error) (last *R, err error) {
 		if call.timeout > 0 {

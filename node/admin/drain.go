@@ -143,7 +143,7 @@ func errDrainGateway(id string) error {
 	return status.Errorf(codes.InvalidArgument, "%s is a gateway and stores no modules: stop it without draining", id)
 }
 
-// SetState forgets a member. It accepts only FORGOTTEN; members set the other states themselves.
+// SetState marks a member as forgotten. It rejects any other state, which members set themselves.
 func (s *service) SetState(ctx context.Context, req *ringmodv1.SetStateRequest) (_ *ringmodv1.SetStateResponse, err error) {
 	defer s.finish(ctx, "SetState", &err)
 	id := req.GetMemberId()
@@ -172,8 +172,8 @@ func (s *service) SetState(ctx context.Context, req *ringmodv1.SetStateRequest) 
 	return &ringmodv1.SetStateResponse{}, nil
 }
 
-// isUnresponsive reports whether a member ignores health checks for probeTimeout; gossip takes
-// longer to notice a crash. Any response, even an error, shows that the member is running.
+// isUnresponsive reports whether a member fails to respond to health checks for probeTimeout. This
+// detects a crash sooner than gossip does. Any response, even an error, means that it is running.
 func (s *service) isUnresponsive(ctx context.Context, id string) bool {
 	conn, err := s.cfg.Conns.Conn(id)
 	if err != nil {

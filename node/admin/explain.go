@@ -53,7 +53,8 @@ func (s *service) Explain(ctx context.Context, req *ringmodv1.ExplainRequest) (_
 	return resp, nil
 }
 
-// alternatives suggests similar cached names and archived versions for t, unless a node has a copy.
+// alternatives returns cached names that are similar to t, and archived versions that match t. It
+// returns nothing if holdings shows a copy on any node, or if t has no module path.
 func (s *service) alternatives(ctx context.Context, t target.Target, holdings map[string][]*ringmodv1.Holding) (near, archived []string) {
 	for _, all := range holdings {
 		if slices.ContainsFunc(all, func(h *ringmodv1.Holding) bool { return h.GetCopy() != nil }) {
@@ -127,8 +128,8 @@ func explain(v *ring.View, up func(id string) bool, t target.Target, holding fun
 	return x
 }
 
-// ranks returns the replicas of p in a region, followed in ID order by the region's other nodes
-// that coordinate p or have a copy, a cached miss, a fill or an error for the target.
+// ranks returns a region's replicas of partition p. They are followed, in ID order, by its other
+// nodes that coordinate p or report a copy, a cached miss, a fill or an error for the target.
 func ranks(v *ring.View, region string, p ring.Partition, up func(id string) bool, holding func(id string) *ringmodv1.Holding) []*ringmodv1.Rank {
 	coord, hasCoord := coordinator(v, region, p, up)
 	replicas := v.Next().Replicas(region, p)
@@ -158,8 +159,8 @@ func ranks(v *ring.View, region string, p ring.Partition, up func(id string) boo
 	return all
 }
 
-// coordinator returns the region's coordinator of p: the first active node that is up in the
-// ranking of v.Next or, if there is none, the first node that is up in that of v.Current.
+// coordinator returns the region's coordinator of partition p: the top-ranked node in v.Next that
+// is active and up. If there is none, it is the top-ranked node in v.Current that is up.
 func coordinator(v *ring.View, region string, p ring.Partition, up func(id string) bool) (ring.Index, bool) {
 	for _, i := range v.Next().Ranks(region, p) {
 		if m := v.Member(i); m.State == ring.Active && up(m.ID) {

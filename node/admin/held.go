@@ -66,7 +66,8 @@ func nameStrings(names []modname.Name) []string {
 	return all
 }
 
-// cachedVersions merges the nodes' versions of n. With near, it suggests names if there are none.
+// cachedVersions returns the versions that match n and are cached on any of the given nodes. If
+// there are none and the near argument is true, the response suggests similar names.
 func (s *service) cachedVersions(ctx context.Context, n modname.Name, near bool, ids []string) *ringmodv1.HeldResponse {
 	responses := s.collectHeld(ctx, ids, &ringmodv1.HeldRequest{Name: n.String(), Local: true})
 	merged := &ringmodv1.HeldResponse{}

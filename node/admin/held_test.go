@@ -51,8 +51,8 @@ func (s fakeInventory) Near(_ context.Context, n modname.Name) ([]modname.Name, 
 	}, 5), nil
 }
 
-// newInventoryCluster returns a cluster of two nodes with inventories. It applies edits before
-// serving.
+// newInventoryCluster returns a cluster of two nodes with inventories. It calls each edit function
+// on the cluster before starting the nodes.
 func newInventoryCluster(t *testing.T, edits ...func(*cluster)) *cluster {
 	t.Helper()
 	c := newCluster(t, entry("n1", "eu", ""), entry("n2", "eu", ""))

@@ -91,13 +91,13 @@ type importer struct {
 	stream      grpc.BidiStreamingServer[ringmodv1.ImportRequest, ringmodv1.ImportResponse]
 	proofs      proofs
 	requester   *proofRequester // nil unless the client sends proofs on demand
-	proofSource upstream.Source // &proofs, or requester if it is set
+	proofSource upstream.Source // i.requester if it is set, otherwise &i.proofs
 	group       errgroup.Group
 	retention   retention
 
 	proofsDone int // number of proofs.names already processed
 
-	// mu serializes sends on stream and guards updated.
+	// mu serializes sends on i.stream and guards i.updated.
 	mu      sync.Mutex
 	updated map[string]bool // paths of the modules with new versions
 }
@@ -112,7 +112,7 @@ type proofs struct {
 }
 
 // NotInBundle starts the error text for a checksum database file that an import needs but was not
-// given. Clients match this text if they or the node predate ErrorDetail.missing_proof.
+// given. A client looks for this text if it or the node is too old for ErrorDetail.missing_proof.
 const NotInBundle = "the bundle has no "
 
 func (p *proofs) Fetch(_ context.Context, t target.Target) (*upstream.Response, error) {
@@ -142,7 +142,8 @@ func bundleResponse(body io.ReadCloser, size int64) *upstream.Response {
 	return &upstream.Response{Body: body, Size: size, Source: "bundle"}
 }
 
-// importedFile is an upstream.Source that serves one module file, and proofs from its Source field.
+// importedFile is an upstream.Source for one module file that the client sent. Requests for other
+// files, such as proofs, go to the embedded Source.
 type importedFile struct {
 	upstream.Source
 
@@ -234,7 +235,8 @@ func (i *importer) receiveZip(ctx context.Context, b *importedFile, in io.Reader
 	return i.store(ctx, b, cleanup)
 }
 
-// store stores the buffered proofs, then b in the background. It calls done when finished with b.
+// store stores any buffered proofs, and then starts storing the file b in the background. It calls
+// done() when it no longer needs b.
 func (i *importer) store(ctx context.Context, b *importedFile, done func()) error {
 	if err := i.storeProofs(ctx); err != nil {
 		done()
@@ -242,7 +244,7 @@ func (i *importer) store(ctx context.Context, b *importedFile, done func()) erro
 	}
 	i.group.Go(func() error {
 		defer done()
-		if b.generated && i.fetchOriginal(ctx, b) { // the original was stored instead, so the version need not be added to its list
+		if b.generated && i.fetchOriginal(ctx, b) { // the original came from the cache or upstream, so skip adding the version to its module's list
 			i.send(&ringmodv1.ImportResponse{Target: b.target.String()})
 			return nil
 		}
@@ -257,7 +259,7 @@ func (i *importer) storeProofs(ctx context.Context) error {
 	ctx = upstream.WithBundle(ctx, &i.proofs)
 	names := i.proofs.names[i.proofsDone:]
 	i.proofsDone = len(i.proofs.names)
-	for _, kind := range []target.Kind{target.SumdbLookup, target.SumdbTile} { // a lookup supplies the tree head that verifies the tiles
+	for _, kind := range []target.Kind{target.SumdbLookup, target.SumdbTile} { // lookups go first, because they supply the tree head that verifies the tiles
 		work.Each(ctx, importConcurrency, names, func(t target.Target) {
 			if t.Kind == kind {
 				i.storeAndReport(ctx, t, func() (bool, error) { return i.get(ctx, t, nil) })
@@ -281,7 +283,7 @@ func (i *importer) storeAndReport(ctx context.Context, t target.Target, store fu
 		i.updated[t.Path] = true
 		i.mu.Unlock()
 	}
-	if err != nil && ctx.Err() != nil { // the call's status reports the cause
+	if err != nil && ctx.Err() != nil { // the import was canceled, which the RPC's status reports
 		return
 	}
 	if err != nil {
@@ -315,10 +317,10 @@ func (i *importer) invalidateLists(ctx context.Context) {
 func (i *importer) send(resp *ringmodv1.ImportResponse) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	_ = i.stream.Send(resp) // Recv reports a disconnected client
+	_ = i.stream.Send(resp) // if the client has disconnected, Recv reports it
 }
 
-// recv returns the client's next message, diverting replies to proof requests to i.requester.
+// recv returns the client's next message. Replies to proof requests go to i.requester instead.
 func (i *importer) recv() (*ringmodv1.ImportRequest, error) {
 	for {
 		req, err := i.stream.Recv()
@@ -328,7 +330,8 @@ func (i *importer) recv() (*ringmodv1.ImportRequest, error) {
 	}
 }
 
-// fetchOriginal tries to store the real file in place of the generated b, and reports success.
+// fetchOriginal is for a file b that the client generated. It tries to get the original from the
+// cache or upstream instead, and reports whether it succeeded.
 func (i *importer) fetchOriginal(ctx context.Context, b *importedFile) bool {
 	_, err := i.retain(ctx, b, func() (bool, error) {
 		return i.fetch(ctx, cache.Request{Target: b.target, Mode: cache.AllowFill, Whole: true}, nil)
@@ -347,14 +350,16 @@ func (i *importer) storeFile(ctx context.Context, b *importedFile) (existed bool
 	return existed, err
 }
 
-// get makes the node fill t from the import's files in ctx, and returns when t is stored.
+// get makes the node fill t from the import's files instead of upstream, and returns when t is
+// stored. The files must have been attached to ctx with upstream.WithBundle.
 func (i *importer) get(ctx context.Context, t target.Target, b *importedFile) (existed bool, err error) {
 	return i.fetch(ctx, cache.Request{Target: t, Mode: cache.Coordinate, Hops: wire.MaxHops, Whole: true}, b)
 }
 
-// fetch runs req and waits until the file is cached and, for a module file, in any writable
-// archive. If b is a go.mod or zip that was not generated, an unverified cached copy must match it.
-// The result reports whether the node already had the file on disk.
+// fetch runs req and waits until the file is cached. For a module file, it also waits until the
+// file is in the archive, if there is a writable one. It reports whether the node already had the
+// file on disk. It fails if the cluster has an unverified go.mod or zip that differs from b, the
+// client's copy, unless b is nil or was generated by the client.
 func (i *importer) fetch(ctx context.Context, req cache.Request, b *importedFile) (existed bool, err error) {
 	obj, err := i.fill.Get(ctx, req)
 	if err != nil {
@@ -372,7 +377,7 @@ func (i *importer) fetch(ctx context.Context, req cache.Request, b *importedFile
 	return obj.Source == cache.Disk, err
 }
 
-// compare returns an error unless b has the hash of the go.mod or zip that the cluster already has.
+// compare returns an error unless b, a go.mod or zip, has the same hash as the cached copy.
 func (b *importedFile) compare(ctx context.Context, cached string) error {
 	body, err := b.open()
 	if err != nil {
@@ -397,7 +402,6 @@ func (b *importedFile) compare(ctx context.Context, cached string) error {
 // errWithdrawn means that the client abandoned a file that it could not read completely.
 var errWithdrawn = errors.New("file withdrawn by the client")
 
-// fileReader reads the content of one file from the import stream.
 type fileReader struct {
 	recv      func() (*ringmodv1.ImportRequest, error)
 	next      *ringmodv1.ImportRequest // the file's first message, until it is consumed

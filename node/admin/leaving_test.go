@@ -39,7 +39,7 @@ func TestLeavingNodeRefusesImports(t *testing.T) {
 		refused    bool
 	}{
 		{ring.Active, ring.Active, false},
-		{ring.Leaving, ring.Active, true}, // only the check at the start can refuse this one
+		{ring.Leaving, ring.Active, true}, // the node is Leaving only when the import starts
 		{ring.Active, ring.Leaving, true},
 		{ring.Active, ring.Left, true},
 	} {

@@ -25,8 +25,8 @@ type proofRequester struct {
 	pending map[string]*proofRequest
 }
 
-// mayHaveCaused reports whether err came from a database for which the client supplied files. Those
-// files may be corrupt or belong to another database with the same name. w may be nil.
+// mayHaveCaused reports whether err came from a checksum database for which the client supplied
+// files. Those may be corrupt, or from another database with the same name. w may be nil.
 func (w *proofRequester) mayHaveCaused(err error) bool {
 	e, ok := errors.AsType[*cache.Error](err)
 	if w == nil || !ok {
@@ -56,14 +56,15 @@ func (w *proofRequester) Fetch(ctx context.Context, t target.Target) (*upstream.
 	return noProofs{}.Fetch(ctx, t)
 }
 
-// noProofs is an upstream.Source whose error makes the node query the checksum database itself.
+// noProofs is an empty upstream.Source. Its error makes the node query the checksum database.
 type noProofs struct{}
 
 func (noProofs) Fetch(_ context.Context, t target.Target) (*upstream.Response, error) {
 	return nil, &cache.Error{Reason: cache.NotCached, Source: "import", Text: NotInBundle + t.String(), MissingProof: cache.MissingFile(t), Err: upstream.ErrNotBrought}
 }
 
-// request waits for a file from the client. Concurrent calls for a name share one request.
+// request asks the client for the named file and waits for it. It returns nil if the client does
+// not have the file. Concurrent calls for a name share one request.
 func (w *proofRequester) request(ctx context.Context, name string) ([]byte, error) {
 	w.mu.Lock()
 	req, inFlight := w.pending[name]
@@ -85,7 +86,7 @@ func (w *proofRequester) request(ctx context.Context, name string) ([]byte, erro
 	}
 }
 
-// handleReply reports whether req names a checksum database file, and delivers it to any waiters.
+// handleReply reports whether req is a reply to a proof request and, if so, wakes its waiters.
 func (w *proofRequester) handleReply(req *ringmodv1.ImportRequest) bool {
 	name := req.GetTarget()
 	if !strings.HasPrefix(name, "sumdb/") {

@@ -86,13 +86,14 @@ func (s *service) publish(ctx context.Context, m module.Version, zip io.ReaderAt
 	}
 	s.publisherLog(ctx).InfoContext(ctx, "version published", "module", m.Path, "version", m.Version, "outcome", resp.GetOutcome().String(), "h1", resp.GetH1())
 	orders, err := s.cfg.Refreshes.Orders.Give(refresh.Subject{Path: m.Path})
-	if err == nil { // otherwise cached lists expire within a minute
+	if err == nil { // on error, leave the cached lists to expire, which takes at most a minute
 		s.invalidate(ctx, orders[0])
 	}
 	return resp, nil
 }
 
-// publisherLog returns a logger that identifies the operator, or the token and the calling member.
+// publisherLog returns a logger that identifies who is publishing: an operator, or else the
+// client's token and the caller's member ID or address.
 func (s *service) publisherLog(ctx context.Context) *slog.Logger {
 	log := s.operatorLog(ctx)
 	caller, authenticated := identity.Caller(ctx)

@@ -61,7 +61,8 @@ func (s *service) Purge(ctx context.Context, req *ringmodv1.PurgeRequest) (_ *ri
 	return resp, err
 }
 
-// published returns the directly published versions that a purge would delete from the archive.
+// published returns the archived versions that a purge of names would delete and that were uploaded
+// with Publish rather than fetched from upstream.
 func (s *service) published(ctx context.Context, names []purge.Name) []string {
 	if s.cfg.Archive == nil || s.cfg.Archive.Secure == nil {
 		return nil
@@ -83,7 +84,7 @@ func (s *service) addArchived(ctx context.Context, n modname.Name, held *ringmod
 	held.More = held.GetMore() || more
 	names := []purge.Name{{Name: n.Escaped() + "/", Prefix: true}}
 	if !n.Below {
-		names, _ = purge.Names(module.Version{Path: n.Path, Version: n.Version}) // n is valid
+		names, _ = purge.Names(module.Version{Path: n.Path, Version: n.Version}) // cannot fail, because the caller has validated n
 	}
 	held.Published = s.published(ctx, names)
 }
@@ -107,7 +108,7 @@ func (s *service) Purges(_ *ringmodv1.PurgesRequest, stream grpc.ServerStreaming
 	return nil
 }
 
-// suggest adds similar cached names to held, for a purge that matched nothing.
+// suggest sets held.Near to cached names similar to the one in req, a purge that matched nothing.
 func (s *service) suggest(ctx context.Context, req *ringmodv1.PurgeRequest, held *ringmodv1.HeldResponse) {
 	text := req.GetTarget()
 	if m := req.GetModule(); m != nil {

@@ -25,7 +25,7 @@ import (
 )
 
 // renewTimeout limits how long Refresh waits for upstream per object. It is below the CLI's 10 s
-// timeout. The upstream request continues in the background.
+// timeout. After a timeout, the upstream request continues in the background.
 const renewTimeout = 8 * time.Second
 
 // Renewer fetches objects from upstream again. *node.Node implements it.
@@ -60,10 +60,10 @@ func (r *Refreshes) followers() []string {
 	return r.Followers()
 }
 
-const maxInvalidations = 256 // maximum per Outdate request; see peer.proto
+const maxInvalidations = 256 // maximum refresh orders per Outdate request; see peer.proto
 
-// Refresh broadcasts a refresh order and fetches the objects concurrently. Each fetch carries the
-// order's number, so a coordinator need not have received the broadcast.
+// Refresh broadcasts a refresh order and, concurrently, fetches the named objects again. Each fetch
+// carries the order's number, so it works even if the coordinator has not seen the broadcast.
 func (s *service) Refresh(ctx context.Context, req *ringmodv1.RefreshRequest) (_ *ringmodv1.RefreshResponse, err error) {
 	defer s.finish(ctx, "Refresh", &err)
 	if s.cfg.Refreshes == nil {
@@ -93,7 +93,6 @@ func (s *service) Refresh(ctx context.Context, req *ringmodv1.RefreshRequest) (_
 	return resp, nil
 }
 
-// refreshTargets returns the subject to invalidate and the targets to fetch immediately.
 func refreshTargets(req *ringmodv1.RefreshRequest) (refresh.Subject, []target.Target, error) {
 	switch s := req.GetSubject().(type) {
 	case *ringmodv1.RefreshRequest_Prefix:
@@ -115,8 +114,8 @@ func refreshTargets(req *ringmodv1.RefreshRequest) (refresh.Subject, []target.Ta
 	}
 }
 
-// renew refetches t and describes the result. Unless explicit is set, it skips an uncached @latest
-// and returns nil.
+// renew fetches t again and describes the result. It returns nil for an uncached @latest, unless
+// explicit is true, meaning that the request named @latest specifically.
 func (s *service) renew(ctx context.Context, t target.Target, number uint64, explicit bool) (result *ringmodv1.Refreshed) {
 	ctx, cancel := context.WithTimeout(ctx, renewTimeout)
 	defer cancel()
@@ -148,7 +147,6 @@ func (s *service) renew(ctx context.Context, t target.Target, number uint64, exp
 	return result
 }
 
-// fetch requests t like a client, passing the number of the refresh order.
 func (s *service) fetch(ctx context.Context, t target.Target, number uint64) ([]byte, error) {
 	if s.cfg.Filler == nil {
 		return nil, nil

@@ -31,7 +31,8 @@ func (u fakeRenewer) Renew(_ context.Context, t target.Target, number uint64) (b
 	return []byte(text), true, nil
 }
 
-// refreshes returns the Refreshes of member id. Node nN forwards refresh orders to gateway gN.
+// refreshes returns the admin.Refreshes of a member. Node n1 forwards refresh orders to gateway g1,
+// n2 to g2, and so on.
 func (c *cluster) refreshes(id string) *admin.Refreshes {
 	if c.orders[id] == nil {
 		if c.orders == nil {

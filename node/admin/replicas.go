@@ -59,8 +59,8 @@ func (s *service) Replicas(ctx context.Context, req *ringmodv1.ReplicasRequest) 
 
 func isPending(n *ringmodv1.NodeReplicas) bool { return n.GetUp() && !n.GetAdopted() }
 
-// awaitAdoption waits until the replication factor is want and all nodes that are up have adopted
-// it, or until the deadline. It does not wait for the nodes marked in down.
+// awaitAdoption waits until the replication factor equals want and all nodes that are up have
+// adopted it, or until the deadline. It does not wait for a node if down[id] is true.
 func (s *service) awaitAdoption(ctx context.Context, want uint32, deadline time.Time, down map[string]bool) *ringmodv1.ReplicasResponse {
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()

@@ -21,8 +21,8 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// importStallTimeout is how long an import retries without progress when the archive fails, or the
-// disk is full of files that are not archived yet. After that, each file gets only one attempt.
+// importStallTimeout is how long an import keeps retrying without progress while the archive is
+// failing or the disk is full of unarchived files. After that, each file gets only one attempt.
 const importStallTimeout = 2 * time.Minute
 
 var importBackoff = work.Backoff{Min: 200 * time.Millisecond, Max: 5 * time.Second}
@@ -77,7 +77,8 @@ func (s *service) ownShare() float64 {
 	return min(1, float64(view.Spec().Replicas*self.Weight)/float64(max(1, total)))
 }
 
-// retain calls store if b fits on disk or is already cached, and retries as mayRetry allows.
+// retain calls store() to store the file b, and retries while mayRetry allows it. It fails without
+// calling store() if b exceeds the room left for the import and is not already cached.
 func (i *importer) retain(ctx context.Context, b *importedFile, store func() (existed bool, err error)) (existed bool, err error) {
 	cost := float64(b.size+i.retention.perObject) * i.retention.share
 	if !i.retention.charge(cost) {
@@ -110,7 +111,8 @@ func (r *retention) charge(cost float64) bool {
 	return true
 }
 
-// mayRetry reports whether err is an archive or disk error to retry; see importStallTimeout.
+// mayRetry reports whether to retry after err. Only archive failures and, with a writable archive,
+// disk errors are retried, and only until importStallTimeout has passed without progress.
 func (r *retention) mayRetry(err error) bool {
 	e, ok := errors.AsType[*cache.Error](err)
 	fromArchive := ok && e.Source == "archive" && (e.Reason == cache.Broken || e.Reason == cache.Slow)
@@ -134,8 +136,9 @@ func (r *retention) acknowledge(t target.Target) {
 	}
 }
 
-// checkRetained fails if an import without a writable archive has a file on no reachable node. The
-// space estimate in retain cannot rule that out: it ignores downloads and other nodes' disks.
+// checkRetained fails if an imported file has already been evicted from all reachable nodes. It
+// applies only without a writable archive. The space estimate in i.retain cannot rule out such
+// evictions, because it ignores concurrent downloads and other nodes' disks.
 func (i *importer) checkRetained(ctx context.Context) error {
 	var evicted []string
 	for _, name := range i.retention.acknowledged {

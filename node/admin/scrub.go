@@ -77,7 +77,6 @@ func (s *service) withShutdown(parent context.Context) (context.Context, func())
 	return ctx, func() { cancel(nil) }
 }
 
-// nodesToScrub returns the nodes that req names or, by default, those that are up.
 func (s *service) nodesToScrub(req *ringmodv1.ScrubRequest) ([]string, error) {
 	if req.GetLocal() {
 		if !slices.Equal(req.GetNodeIds(), []string{s.cfg.Self}) || s.cfg.Scrubber == nil {
@@ -106,13 +105,12 @@ func (s *service) nodesToScrub(req *ringmodv1.ScrubRequest) ([]string, error) {
 
 func malformed(text string) error { return &cache.Error{Reason: cache.Malformed, Text: text} }
 
-// scrubResult builds a node's final message from its last message and the stream's error.
 func scrubResult(id string, last *ringmodv1.ScrubResponse, err error) *ringmodv1.ScrubResponse {
 	result := &ringmodv1.ScrubResponse{
 		NodeId: id, ObjectsChecked: last.GetObjectsChecked(), ObjectsTotal: last.GetObjectsTotal(),
 		BytesChecked: last.GetBytesChecked(), BytesTotal: last.GetBytesTotal(), Done: true, Error: last.GetError(),
 	}
-	if last.GetDone() { // if last is a progress message, its findings were already relayed
+	if last.GetDone() { // otherwise it was a progress message, whose findings were already relayed
 		result.Findings = last.GetFindings()
 	}
 	if err != nil {

@@ -143,14 +143,14 @@ func Regions(v *ring.View, up func(id string) bool) []*ringmodv1.RegionStatus {
 	return all
 }
 
-// regionsOf returns the regions that have nodes or are about to, sorted.
+// regionsOf returns the sorted names of the regions that have nodes in v.Current or v.Next.
 func regionsOf(v *ring.View) []string {
 	both := slices.Concat(v.Current().Regions(), v.Next().Regions())
 	slices.Sort(both)
 	return slices.Compact(both)
 }
 
-// Local builds the status report of this process. View is required; the other sources may be nil.
+// Local builds the status report of this process. Only the View field is required.
 type Local struct {
 	Version string            // version of the ringmod binary
 	Started time.Time         // process start time
@@ -171,8 +171,8 @@ type Local struct {
 	// Databases are the checksum databases that this node serves.
 	Databases []*sumdb.DB
 	Replicas  int // configured replicas per region
-	// ReplicaSetting returns the cluster-wide replication factor that overrides Replicas (0 if
-	// none), and a locally configured factor that is ignored; see
+	// ReplicaSetting returns the cluster-wide replication factor, which overrides Replicas unless
+	// it is 0. The second result is a locally configured factor that is being ignored; see
 	// member.Membership.IgnoredReplicas.
 	ReplicaSetting func() (count, ignored int)
 	// Archive reports the archive's backlog and errors. It is nil without an archive.

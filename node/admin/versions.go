@@ -50,7 +50,8 @@ func (s *service) startVersions(ctx context.Context, m *ringmodv1.ModuleVersion)
 	return func() *ringmodv1.HeldModule { return <-found }
 }
 
-// mergeVersions merges the nodes' versions, newest first. Older releases send no version details.
+// mergeVersions merges the versions that the nodes have cached, and sorts them newest first. Nodes
+// that run an older ringmod release send only names, without sizes or other details.
 func mergeVersions(ids []string, responses map[string]*ringmodv1.HeldResponse) *ringmodv1.HeldModule {
 	all, merged := map[string]*ringmodv1.HeldVersion{}, &ringmodv1.HeldModule{}
 	for _, id := range ids {

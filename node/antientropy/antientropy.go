@@ -1,8 +1,8 @@
 // Package antientropy compares the contents of a region's nodes and pulls missing objects. It
-// repairs what announcements missed; see docs/design/replication.md.
+// copies objects whose announcements were missed; see docs/design/replication.md.
 //
-// A node owns the partitions of which it is a replica in View.Next. Each round compares them with
-// its partners: the other replicas in Next and those in Current. It does not pull:
+// A node owns the partitions of which it is a replica in View.Next. In each round, it compares each
+// of them with its partners: the other replicas in View.Next and View.Current. It does not pull:
 //
 //   - objects unused for 7 days;
 //   - anything while the disk is read-only or above the eviction target;
@@ -12,8 +12,8 @@
 // When a node is Leaving or no longer owns a partition, it hands the partition over to the replicas
 // in Next, its heirs. A Leaving node announces each object and document until every heir has
 // confirmed or declined it. Any other node needs only one heir to have it. If all nodes of a region
-// are Leaving, the heirs are in another region. A partition is orphaned once it has been unowned
-// for 24 hours and none of its objects awaits handover.
+// are Leaving, the heirs are in another region. A partition is orphaned once the node has not owned
+// it for 24 hours and none of its objects awaits handover.
 //
 // Comparing with a faulty peer costs at most 5 minutes per round and about 20 MiB of memory. Names
 // from peers must match the requested partition and hash, and content is verified when stored.
@@ -39,8 +39,8 @@ import (
 // Scheduling of rounds.
 const (
 	DefaultPeriod = 5 * time.Minute
-	debounceDelay = time.Second      // between a placement change or Wake and the next round
-	minRetryDelay = 5 * time.Second  // after an incomplete round; doubles up to the period
+	debounceDelay = time.Second      // delay from a placement change or a call to Wake until the next round
+	minRetryDelay = 5 * time.Second  // delay after an incomplete round; doubles with each further one, up to Config.Period
 	drainInterval = time.Second      // between the rounds of a Leaving node
 	startupGrace  = 15 * time.Second // for this long after startup, an unreachable partner makes Progress report known = false
 )
@@ -88,7 +88,7 @@ type Config struct {
 	Declines func(t target.Target, theirs *ringmodv1.Copy) bool
 	// Unflushed reports whether fetched objects are waiting to be written to Store. It may be nil.
 	Unflushed func() bool
-	// OnConflict, if set, is called when a peer's copy differs from this one. It must not block.
+	// OnConflict, if set, is called when a peer's copy differs from ours. It must not block.
 	OnConflict func(t target.Target, peer string, theirs *ringmodv1.Copy)
 	Orphans    *Orphans // optional; updated with the orphaned partitions after each round
 	// OnView is called when a member's view differs from this node's. Caller returns the ID of the
@@ -99,8 +99,8 @@ type Config struct {
 	Logger  *slog.Logger          // optional
 }
 
-// Place returns the partition of an immutable object, or -1 for any other name. fixed reports
-// whether all copies must be identical. It is false for checksum lookups, whose tree head varies.
+// Place returns the partition of an immutable object, or -1 for any other name. The result fixed is
+// true if all copies must be identical; checksum database lookups differ in their tree head.
 func Place(name string) (partition int, fixed bool) {
 	t, err := target.Parse(name)
 	if err != nil || !t.Kind.Immutable() {
@@ -109,8 +109,8 @@ func Place(name string) (partition int, fixed bool) {
 	return int(ring.OfTarget(t)), t.Kind != target.SumdbLookup
 }
 
-// Progress describes how much of its partitions' data this node has. It counts the bytes of objects
-// used in the last 7 days, or all bytes if a partition needed no key-by-key comparison.
+// Progress describes how much of its partitions' data this node has. In partitions that were
+// compared key by key, it counts only objects used in the last 7 days; in others, it counts all.
 type Progress struct {
 	Missing    int64 // bytes that a partner has and this node lacks
 	Total      int64 // bytes, including Missing
@@ -131,7 +131,7 @@ type Comparer struct {
 	progress   Progress
 	compared   bool // all reachable partners were compared
 	leaving    bool // this node is Leaving
-	drainKnown bool // drain is valid
+	drainKnown bool // c.drain is valid
 	drain      drainState
 }
 
@@ -188,7 +188,8 @@ func (c *Comparer) Run(ctx context.Context) error {
 	return nil
 }
 
-// waitForNextRound waits for pause, or until debounceDelay after a Wake or a placement change.
+// waitForNextRound sleeps for the given pause. A call to Wake or a placement change ends the sleep
+// after debounceDelay instead.
 func (c *Comparer) waitForNextRound(ctx context.Context, view *ring.View, pause time.Duration) {
 	timeout := time.After(pause)
 	for woken := false; !woken; {

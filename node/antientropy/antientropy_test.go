@@ -129,7 +129,7 @@ func TestJoiningNodePullsItsShareMostRecentlyUsedFirst(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		pulled := n.takePulled()
-		if !slices.IsSortedFunc(pulled, func(a, b string) int { return (days[a] - days[b]) / 2 }) { // concurrent pulls may swap adjacent days
+		if !slices.IsSortedFunc(pulled, func(a, b string) int { return (days[a] - days[b]) / 2 }) { // concurrent pulls may swap objects whose last use differs by one day
 			t.Error("recently used objects were not pulled first")
 		}
 		want := 0
@@ -164,7 +164,7 @@ func TestEvictedObjectsAreNotPulledBack(t *testing.T) {
 			a.evict(modName(i))
 			b.evict(modName(50 + i))
 		}
-		a.room = 60 // a is full, b is not
+		a.room = 60 // a1 is full; a2 is not
 		w.run()
 		time.Sleep(4 * time.Hour)
 		if got := append(a.takePulled(), b.takePulled()...); len(got) > 0 {

@@ -62,8 +62,8 @@ func (r *round) reportConflicts(ctx context.Context, ch check, hashes []uint64) 
 	})
 }
 
-// merge visits the local and the peer's keys of a partition in hash order. If only one node has a
-// key, the other argument of visit is nil.
+// merge calls visit for each key that this node or the peer has in partition p, in hash order. If
+// only one of them has the key, the argument for the other is nil.
 func (c *Comparer) merge(ctx context.Context, id string, p ring.Partition, visit func(ours *store.Key, theirs *ringmodv1.Key)) error {
 	next, stop := iter.Pull2(c.ourKeys(ctx, p))
 	defer stop()

@@ -29,11 +29,11 @@ const (
 	// Without it, a node that keeps serving misses, or whose heirs keep evicting, would never leave.
 	drainGrace   = 30 * time.Second
 	recentAge    = 10 * time.Second // objects stored more recently than this count as new
-	stallTimeout = 30 * time.Second // time without progress after which the heirs are reported as obstacles
+	stallTimeout = 30 * time.Second // after this long without progress, a drain reports the heirs that it is waiting for
 
 	lossPageSize  = 1024
 	documentBatch = 32
-	maxAttached   = 1 << 20 // bytes of documents in one announcement; the heir pulls any others
+	maxAttached   = 1 << 20 // maximum bytes of documents attached to an announcement; the heir pulls those that do not fit
 )
 
 // documentStore is an optional interface of Store, needed to hand over documents.
@@ -62,7 +62,7 @@ var (
 // remainder counts the objects that heirs have not confirmed.
 type remainder struct {
 	objects, bytes int64 // pending objects and their total size
-	recent         int64 // pending objects that are new
+	recent         int64 // pending objects that were stored less than recentAge ago
 	declined       int64
 }
 
@@ -70,8 +70,8 @@ func (a *remainder) add(b remainder) {
 	*a = remainder{a.objects + b.objects, a.bytes + b.bytes, a.recent + b.recent, a.declined + b.declined}
 }
 
-// unconfirmed maps the name of each unconfirmed object to its share of the remainder. An object
-// counts once, however many heirs lack it.
+// unconfirmed maps the name of each object that heirs have not confirmed to its contribution to the
+// total remainder. An object counts once, however many heirs lack it.
 type unconfirmed map[string]remainder
 
 func (u unconfirmed) record(c *ringmodv1.Copy, v verdict) {
@@ -102,17 +102,17 @@ type drainState struct {
 	remainder
 
 	sums     []store.Sum // the store's sums at the start of the round
-	lost     int64       // see Lost
+	lost     int64       // see Comparer.Lost
 	waiting  string
-	caughtUp time.Time // start of the period in which only new or declined objects have remained; zero if others remain
+	caughtUp time.Time // since when only new or declined objects have remained; zero if others remain or an heir blocks the drain
 	changed  time.Time // when the number of pending objects last changed
 }
 
-// Left returns the objects and bytes that a Leaving node has yet to hand over to at least one heir.
-// known is false unless the node is Leaving and has completed a round in the current placement.
+// Left returns the number and size of the objects that a Leaving node has yet to hand over. known
+// is false unless the node is Leaving and has completed a round in the current placement.
 //
-// Once all other objects are confirmed, those that are still arriving, were declined or await
-// repair delay the result (0, 0, true) by at most 30 s.
+// The result (0, 0, true) means that the handover is complete. Objects that are still arriving,
+// were declined or await repair delay it by at most 30 s after all others are confirmed.
 func (c *Comparer) Left() (objects, bytes int64, known bool) {
 	digest := c.cfg.View().Digest()
 	c.mu.Lock()
@@ -150,8 +150,8 @@ func (c *Comparer) Lost() int64 {
 	return c.drain.lost
 }
 
-// waitFor records that an heir lacks objects. reason completes a sentence that starts with the
-// heir's ID, and is empty if the heir is copying the objects.
+// waitFor records that the drain is waiting for an heir. The reason is a phrase to follow the
+// heir's ID in messages, such as "is down", or "" if the heir is just busy copying.
 func (r *round) waitFor(id, reason string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -169,7 +169,7 @@ func (r *round) checkReachable(id string) bool {
 
 func (r *round) heirFailed(id string, err error) {
 	r.exclude(id)
-	if s := status.Convert(err); s.Code() == codes.ResourceExhausted { // its pull queue is full
+	if s := status.Convert(err); s.Code() == codes.ResourceExhausted { // the heir's pull queue is full
 		r.waitFor(id, "")
 	} else {
 		r.waitFor(id, "failed: "+s.Message())
@@ -196,10 +196,11 @@ func (r *round) countLost() (lost int64, err error) {
 	return lost, err
 }
 
-// finishDrainRound has the heirs check their files, hands over documents and publishes the result.
+// finishDrainRound completes a round of a Leaving node and stores the result in r.drain. If only
+// new objects are still pending, it has the heirs verify their files and then hands over documents.
 func (r *round) finishDrainRound(ctx context.Context, left remainder) {
-	// handOver has only compared indexes. Heirs verify files last, to find damage done during the
-	// drain.
+	// So far only indexes have been compared. The heirs verify their files at the end, so that
+	// damage done during the drain is found too.
 	if left.objects == left.recent {
 		r.verifying = true
 		left = r.handOver(ctx)
@@ -241,8 +242,8 @@ func (r *round) finishDrainRound(ctx context.Context, left remainder) {
 
 type documentKey struct{ heir, name string }
 
-// handOverDocuments sends each document to the heirs that have not confirmed its content. They
-// cannot refetch it: it may name versions that were imported, or that upstream has deleted.
+// handOverDocuments sends each document to the heirs that have not confirmed its content. Heirs
+// cannot just fetch it from upstream, because it may list imported or since-deleted versions.
 func (r *round) handOverDocuments(ctx context.Context) (remainder, error) {
 	documents, ok := r.cfg.Store.(documentStore)
 	if !ok {
@@ -279,7 +280,7 @@ func (r *round) handOverDocuments(ctx context.Context) (remainder, error) {
 	return outstanding.total(), err
 }
 
-// documentRequest returns an announcement of the named documents that an heir has not confirmed.
+// documentRequest builds an announcement of those named documents that the heir has not confirmed.
 func (r *round) documentRequest(documents documentStore, id string, names []string) (*ringmodv1.AnnounceRequest, error) {
 	req := &ringmodv1.AnnounceRequest{Wait: true, Documents: map[string][]byte{}}
 	size := 0

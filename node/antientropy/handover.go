@@ -40,11 +40,11 @@ func (o *Orphans) ClassOf(fallback func(name string) store.Class) func(name stri
 	}
 }
 
-// heirSums maps each heir that responded to its sums that differ from this node's.
+// heirSums holds, for each heir that responded, the partition sums that differ from this node's.
 type heirSums map[string]map[ring.Partition]store.Sum
 
-// handOver announces unowned partitions to their heirs and returns the unconfirmed remainder. A
-// partition with nothing pending is orphaned once it has been unowned for orphanGrace.
+// handOver announces the partitions that this node does not own to their heirs, and returns what
+// remains unconfirmed. Those with nothing pending become orphans after orphanGrace.
 func (r *round) handOver(ctx context.Context) (left remainder) {
 	sums := heirSums{}
 	for _, id := range sortedIDs(r.plan.heirs) {
@@ -88,8 +88,8 @@ func (r *round) handOver(ctx context.Context) (left remainder) {
 	return left
 }
 
-// handOverPartition hands over one partition and returns the unconfirmed remainder. A leaving node
-// needs confirmation from every heir. Any other node needs only one, because it keeps its own copy.
+// handOverPartition hands over one partition and returns what remains unconfirmed. A Leaving node
+// needs confirmation from every heir. Any other node keeps its copy, so one heir is enough.
 func (r *round) handOverPartition(ctx context.Context, p ring.Partition, sums heirSums) remainder {
 	ids := r.plan.heirIDs(p)
 	groups := [][]string{ids}
@@ -112,7 +112,8 @@ func (r *round) handOverPartition(ctx context.Context, p ring.Partition, sums he
 
 var errNoHeir = errors.New("no new replica is reachable")
 
-// handToAny announces the objects that none of ids has, and adds unconfirmed ones to outstanding.
+// handToAny announces the objects in p that none of the heirs has, and adds unconfirmed ones to the
+// outstanding map. If r.verifying is set and p is not yet verified, it calls r.verify instead.
 func (r *round) handToAny(ctx context.Context, p ring.Partition, ids []string, sums heirSums, outstanding unconfirmed) error {
 	ids = slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return sums[id] == nil || r.isExcluded(id) })
 	if len(ids) == 0 {
@@ -133,7 +134,7 @@ func (r *round) handToAny(ctx context.Context, p ring.Partition, ids []string, s
 	return r.announce(ctx, lacking, ids, outstanding)
 }
 
-// isVerified reports whether heir id recently verified its copies of all this node's objects in p.
+// isVerified reports whether the heir recently verified its copies of this node's objects in p.
 func (r *round) isVerified(id string, p ring.Partition) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -141,8 +142,8 @@ func (r *round) isVerified(id string, p ring.Partition) bool {
 	return ok && v.ours == r.sums[p] && time.Since(v.at) < verifiedTTL
 }
 
-// verify has heir id verify its copies of the objects in p, and adds unconfirmed ones to
-// outstanding.
+// verify makes the heir check its copies of this node's objects in partition p. Objects that it
+// does not confirm are added to the outstanding map.
 func (r *round) verify(ctx context.Context, id string, p ring.Partition, outstanding unconfirmed) error {
 	var keys []store.Key
 	for k, err := range r.ourKeys(ctx, p) {
@@ -160,8 +161,8 @@ func (r *round) verify(ctx context.Context, id string, p ring.Partition, outstan
 	return nil
 }
 
-// missingFromAll returns the local keys of a partition that none of the given heirs has. If one
-// heir has them all, it records that, so that the comparison is skipped until a sum changes.
+// missingFromAll returns the local keys of partition p that none of the given heirs has. If an heir
+// has every key, it is recorded in r.mem.settled, to skip the comparison until a sum changes.
 func (r *round) missingFromAll(ctx context.Context, p ring.Partition, ids []string, sums heirSums) ([]store.Key, error) {
 	var lacking map[string]store.Key
 	for i, id := range ids {
@@ -189,7 +190,8 @@ func (r *round) missingFromAll(ctx context.Context, p ring.Partition, ids []stri
 	return slices.Collect(maps.Values(lacking)), nil
 }
 
-// announce announces keys to the given heirs, and adds those that none confirms to outstanding.
+// announce announces the objects with the given keys to each of the heirs. Objects that no heir
+// confirms are added to the outstanding map.
 func (r *round) announce(ctx context.Context, keys []store.Key, ids []string, outstanding unconfirmed) error {
 	for batch := range slices.Chunk(keys, handoverBatch) {
 		req := &ringmodv1.AnnounceRequest{Verify: r.verifying}
@@ -225,7 +227,7 @@ func (r *round) announce(ctx context.Context, keys []store.Key, ids []string, ou
 	return nil
 }
 
-// verdict is an heir's response to an announced object, ordered from worst to best.
+// verdict is an heir's response to an announced object. Higher values are better.
 type verdict uint8
 
 const (
@@ -234,7 +236,7 @@ const (
 	confirmed
 )
 
-// sendAnnouncement fills in the holder and view of req, sends it and returns a verdict per copy.
+// sendAnnouncement sets req's holder and view, sends it, and returns a verdict for each object.
 func (r *round) sendAnnouncement(ctx context.Context, id string, req *ringmodv1.AnnounceRequest) ([]verdict, error) {
 	conn, err := r.cfg.Nodes.Conn(id)
 	if err != nil {
@@ -270,7 +272,7 @@ func (r *round) sendAnnouncement(ctx context.Context, id string, req *ringmodv1.
 		case outcome == ringmodv1.Outcome_OUTCOME_HELD:
 			verdicts[n] = confirmed
 		case outcome == ringmodv1.Outcome_OUTCOME_WANTED && req.GetWait() && (!attached || !resp.GetSupportsHandover()):
-			verdicts[n] = confirmed // the heir pulls the document and may merge it with its own, so it might never report HELD
+			verdicts[n] = confirmed // the heir will pull the document and may merge it with its own, so it might never report OUTCOME_HELD
 		case outcome == ringmodv1.Outcome_OUTCOME_WANTED:
 			r.waitFor(id, "")
 			verdicts[n] = pending

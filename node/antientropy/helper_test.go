@@ -109,7 +109,6 @@ func (w *cluster) count(method string) int {
 	return w.calls[method]
 }
 
-// node is one node of a cluster.
 type node struct {
 	*antientropy.Comparer
 	*store.Mem
@@ -124,14 +123,14 @@ type node struct {
 	room      int
 	evicted   map[string]time.Time
 	used      map[string]time.Time
-	pulled    []string // in order
+	pulled    []string // names of the pulled objects, in order
 	pulling   int
 	refuses   bool // Announce declines every object
 	old       bool // Announce behaves like an older release that does not set SupportsHandover
 	stuck     bool // Announce responds WANTED but never pulls the objects
 	receiving bool
 	unflushed atomic.Bool
-	damaged   map[string]bool // in the index, but the file is corrupt
+	damaged   map[string]bool // objects that are in the index but whose files are corrupt
 	losses    []store.Loss
 	announced map[string]bool // targets that were pulled because of an announcement
 	pullErr   error
@@ -296,7 +295,7 @@ func (n *node) Pull(ctx context.Context, t target.Target, sum [32]byte, holder s
 		if !n.announced[t.String()] {
 			n.w.t.Errorf("%s was pulled by %s, which already stores it", t, n.id)
 		}
-		return false, nil // it was announced meanwhile
+		return false, nil // an announcement has delivered the object meanwhile
 	}
 	err = n.fetch(ctx, t, sum, holder)
 	return err == nil, err

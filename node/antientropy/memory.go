@@ -34,7 +34,7 @@ type pairKey struct {
 	heir      bool // peer is an heir rather than a partner
 }
 
-// pair holds the sums of two nodes at a time when their difference required no further action.
+// pair records this node's and a peer's sums of a partition when there was nothing left to copy.
 type pair struct {
 	ours, theirs store.Sum
 	at           time.Time
@@ -74,8 +74,8 @@ func (m *memory) inBackoff(hash uint64) bool {
 	return ok && time.Now().Before(f.until)
 }
 
-// recordFailure extends an object's pull backoff. It clears a full table, which is harmless: each
-// forgotten object is retried early, but only once per round.
+// recordFailure extends an object's pull backoff. If m.failed is full, it is cleared first. That is
+// harmless: the affected objects are retried early, but only once per round.
 func (m *memory) recordFailure(hash uint64) {
 	if len(m.failed) >= maxFailures {
 		clear(m.failed)

@@ -40,8 +40,8 @@ func sumOf(d *ringmodv1.PartitionDigest) (p ring.Partition, s store.Sum, ok bool
 	return ring.Partition(d.GetPartition()), s, true
 }
 
-// digests sends a peer the local sums of the given partitions, and returns the peer's differing
-// sums.
+// digests sends a peer the local sums of the given partitions, and returns the peer's sums for
+// those partitions in which they differ.
 func (c *Comparer) digests(ctx context.Context, id string, parts []ring.Partition, sums []store.Sum) (map[ring.Partition]store.Sum, error) {
 	conn, err := c.cfg.Nodes.Conn(id)
 	if err != nil {

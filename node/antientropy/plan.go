@@ -8,12 +8,12 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// plan lists the partitions that this node compares or hands over in one view, and with whom.
+// plan lists, for one view, which partitions this node compares or hands over, and with whom.
 type plan struct {
 	view     *ring.View
 	region   string
 	leaving  bool                        // this node is Leaving
-	owned    []bool                      // by partition: this node is a replica in Next
+	owned    []bool                      // by partition: this node is a replica in view.Next()
 	unowned  []bool                      // by partition: local objects must be handed over to the heirs
 	partners map[string][]ring.Partition // owned partitions to compare, by member ID
 	heirs    map[string][]ring.Partition // unowned partitions to hand over, by member ID
@@ -26,7 +26,7 @@ func newPlan(view *ring.View, self, region string) *plan {
 	}
 	me, in := view.Find(self)
 	if !in {
-		me = math.MaxUint16 // matches no member
+		me = math.MaxUint16 // not in the view: use an index that matches no member
 	}
 	p.leaving = in && view.Member(me).State == ring.Leaving
 	for part := range ring.Partition(ring.Partitions) {
@@ -43,8 +43,9 @@ func newPlan(view *ring.View, self, region string) *plan {
 	return p
 }
 
-// heirsOf returns the nodes that take over an unowned partition. If the whole region is leaving,
-// they are in the first other region with the best fetch mode (shared, then local, then remote).
+// heirsOf returns the nodes that take over an unowned partition: normally its replicas in this
+// region. If the whole region is leaving, it returns the replicas in the first other region that
+// has the best fetch mode (shared, then local, then remote).
 func (p *plan) heirsOf(part ring.Partition) []ring.Index {
 	next := p.view.Next()
 	if !p.leaving || next.Size(p.region) > 0 {
@@ -68,7 +69,7 @@ func (p *plan) heirIDs(part ring.Partition) []string {
 	return ids
 }
 
-// addPartition appends p once to the entry of each member in lists, except me.
+// addPartition adds p to byMember for each member in lists other than me, without duplicates.
 func addPartition(byMember map[string][]ring.Partition, view *ring.View, p ring.Partition, me ring.Index, lists ...[]ring.Index) {
 	for _, list := range lists {
 		for _, i := range list {

@@ -18,7 +18,7 @@ const (
 	recentDays      = 7 // only objects used within this many days are pulled
 	maxWants        = 1 << 17
 	concurrency     = 8 // partitions or document batches processed concurrently
-	pullConcurrency = 4 // the Puller applies its own limit as well
+	pullConcurrency = 4 // batches pulled concurrently; the Puller applies its own limit as well
 )
 
 // round is the state of one pass of comparing, pulling and handing over.
@@ -34,7 +34,7 @@ type round struct {
 
 	mu             sync.Mutex // guards the fields below and Comparer.mem
 	wants          map[wantKey]*want
-	missing        int64 // bytes of all missing objects, including those in backoff
+	missing        int64 // bytes of all missing objects, including those in backoff after a failed pull
 	coldBytes      map[ring.Partition]int64
 	checks         []check
 	openWants      map[ring.Partition]int // missing objects by partition, excluding declined ones
@@ -64,7 +64,8 @@ type check struct {
 	ours, theirs store.Sum
 }
 
-// round runs one round. complete reports whether nothing is left to retry.
+// round compares, pulls and hands over partitions once. It reports whether nothing is left to
+// retry, and whether this node is leaving.
 func (c *Comparer) round(ctx context.Context, view *ring.View) (complete, leaving bool) {
 	if c.mem.plan == nil || c.mem.plan.view != view {
 		c.mem.plan = newPlan(view, c.cfg.Self, c.cfg.Region)
@@ -117,7 +118,7 @@ func (r *round) compareWith(ctx context.Context, id string) {
 	}
 	r.metrics.compared.Add(float64(len(parts)))
 	r.metrics.differing.Add(float64(len(differing)))
-	// Hide the timeout from Each, so that remaining partitions fail instead of being skipped.
+	// Hide the timeout from work.Each, so that remaining partitions fail instead of being skipped.
 	work.Each(context.WithoutCancel(ctx), concurrency, slices.Collect(maps.Keys(differing)), func(p ring.Partition) {
 		ch := check{pairKey{id, p, false}, r.sums[p], differing[p]}
 		if !r.hasRoom || r.isSettled(ch) {
@@ -212,8 +213,9 @@ func (c *Comparer) reduceMissing(n int64) {
 	}
 }
 
-// recordSettled remembers comparisons that found nothing to pull, to skip them until a sum changes.
-// It does nothing if the store is full, because objects may have been declined for lack of room.
+// recordSettled remembers the comparisons that found nothing to pull, so that later rounds can skip
+// them while the partition's sums are unchanged. It does nothing if the store is full, because
+// objects may have been declined for lack of room.
 func (r *round) recordSettled() {
 	if !r.cfg.Store.HasRoom() {
 		return

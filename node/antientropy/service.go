@@ -145,7 +145,7 @@ func unusedDays(used, now time.Time) uint32 {
 	return uint32(min(max(0, now.Sub(used)/day), 1<<20))
 }
 
-// copyBatch is the maximum number of keys per message if each includes a Copy, to stay below 1 MiB.
+// copyBatch limits the keys per message if each includes a Copy, so messages stay below 1 MiB.
 const copyBatch = 128
 
 // find returns the key, including its Copy, of the first object with the given hash, or nil.

@@ -54,14 +54,14 @@ type Store interface {
 	// content was stored. After an error the write may have succeeded or still succeed, so a caller
 	// that retries and finds a file should compare the content with Same.
 	Create(ctx context.Context, name string, content *io.SectionReader) (existing *Info, err error)
-	// Update replaces a small file with the result of change. old is nil if the file does not
-	// exist. Nothing is written if the content is unchanged. change may be called several times,
-	// even with its own earlier result.
+	// Update replaces a small file with the result of change(old), where old is nil if the file
+	// does not exist. Nothing is written if the content is unchanged. The change function may be
+	// called several times, even with its own earlier result.
 	Update(ctx context.Context, name string, change func(old []byte) []byte) error
 	// Remove removes a file. It is not an error if the file does not exist.
 	Remove(ctx context.Context, name string) error
-	// List yields the files whose names start with prefix and are greater than after, in any order.
-	// It stops after yielding an error.
+	// List yields, in any order, the files whose names start with prefix and satisfy name > after.
+	// It stops once it has yielded an error.
 	List(ctx context.Context, prefix, after string) iter.Seq2[Info, error]
 }
 

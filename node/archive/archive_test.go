@@ -17,8 +17,8 @@ import (
 
 var server *archivetest.Server
 
-// TestMain points the AWS environment variables at a test server, instead of the machine's AWS
-// files and role.
+// TestMain points the AWS environment variables at a test server, so that the tests never use the
+// machine's AWS files or role.
 func TestMain(m *testing.M) {
 	server = archivetest.Start()
 	for _, kv := range server.Environ() {
@@ -110,7 +110,7 @@ func TestProbeDetectsStoresWithoutConditionalWrites(t *testing.T) { //nolint:par
 		if left := srv.Files(); len(left) > 0 {
 			t.Errorf("the probe left %v", left)
 		}
-		var adding sync.WaitGroup // the store still works as an archive
+		var adding sync.WaitGroup // even without conditional writes, the store must work as an archive
 		for _, version := range []string{"v1.0.0", "v1.1.0", "v1.2.0", "v1.3.0", "v1.4.0"} {
 			adding.Go(func() { addVersions(t, s, version) })
 		}
@@ -174,7 +174,7 @@ func TestProbeDetectsNonAtomicCreateEvenIfTheFirstWriteIsDelayed(t *testing.T) {
 	srv := archivetest.NewServer(t)
 	srv.Hasty = true
 	srv.Trouble(func(_ *archivetest.Server, _ http.ResponseWriter, r *http.Request) bool {
-		if r.ContentLength > 64<<10 { // the first writer
+		if r.ContentLength > 64<<10 { // only the probe's first writer sends this much
 			<-time.After(20 * time.Millisecond)
 		}
 		return false

@@ -102,7 +102,7 @@ func (b *bucket) Create(ctx context.Context, name string, content *io.SectionRea
 	}
 	defer release()
 	existing, err := b.create(ctx, name, content, false)
-	if err == nil && existing == nil { // the retry succeeded, so the 501 was for If-None-Match, not for the encryption headers
+	if err == nil && existing == nil { // the unconditional write succeeded, so any earlier 501 was for If-None-Match, not for the encryption headers
 		b.unconditional.Store(true)
 	}
 	return existing, b.failure(err)
@@ -117,7 +117,7 @@ func (b *bucket) create(ctx context.Context, name string, content *io.SectionRea
 		opts.SetMatchETagExcept("*")
 	}
 	existing := func(info minio.ObjectInfo) *Info {
-		if info.UserMetadata[writerKey] == writer { // the response to an earlier attempt was lost
+		if info.UserMetadata[writerKey] == writer { // this call wrote the object, but the response was lost
 			return nil
 		}
 		return &Info{Name: name, Size: info.Size, Modified: info.LastModified}
@@ -257,7 +257,7 @@ func (b *bucket) List(ctx context.Context, prefix, after string) iter.Seq2[Info,
 					return nil
 				}
 			}
-			return ctx.Err() // the iterator ends without an error when ctx does
+			return ctx.Err() // if ctx ends, the iterator stops without reporting an error
 		})
 		if err != nil {
 			yield(Info{}, b.failure(err))

@@ -16,8 +16,8 @@ import (
 const credentialsTimeout = 10 * time.Second
 
 // credentialChain finds credentials in the environment, the AWS profile, or the role of the service
-// account, container or machine, in that order. Without any, requests are unsigned, unless the user
-// has configured a source explicitly. It implements credentials.Provider.
+// account, container or machine, in that order. If it finds none, requests are sent unsigned, or
+// fail if the user configured a source explicitly. It implements credentials.Provider.
 type credentialChain struct {
 	env     credentials.EnvAWS
 	profile profile
@@ -65,7 +65,7 @@ func (s *credentialChain) RetrieveWithCredContext(cc *credentials.CredContext) (
 		return value, nil
 	}
 	if name != "" || !errors.Is(err, errNoSource) { // falling back would silently switch to another identity
-		return value, fmt.Errorf("no credentials from AWS profile %q: %v", cmp.Or(name, "default"), err) //nolint:errorlint // bucket.failure would mistake a wrapped URL for the store's
+		return value, fmt.Errorf("no credentials from AWS profile %q: %v", cmp.Or(name, "default"), err) //nolint:errorlint // bucket.failure would report the URL in a wrapped error as the store's endpoint
 	}
 	if s.role != nil {
 		if value, err = s.role.RetrieveWithCredContext(cc); hasKeys(value) {
@@ -76,7 +76,7 @@ func (s *credentialChain) RetrieveWithCredContext(cc *credentials.CredContext) (
 	if s.roleEnv == "" {
 		return credentials.Value{SignerType: credentials.SignatureAnonymous}, nil
 	}
-	return credentials.Value{}, fmt.Errorf("no credentials from %s: %v", s.roleEnv, cmp.Or(err, errNoKeys)) //nolint:errorlint // bucket.failure would mistake a wrapped URL for the store's
+	return credentials.Value{}, fmt.Errorf("no credentials from %s: %v", s.roleEnv, cmp.Or(err, errNoKeys)) //nolint:errorlint // bucket.failure would report the URL in a wrapped error as the store's endpoint
 }
 
 func hasKeys(v credentials.Value) bool { return v.AccessKeyID != "" && v.SecretAccessKey != "" }

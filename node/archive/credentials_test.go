@@ -17,7 +17,7 @@ import (
 	"github.com/ringmod/ringmod/node/archive/archivetest"
 )
 
-// acceptOnlyKey makes the server reject all other access keys as expired.
+// acceptOnlyKey makes the server reject every access key except key, with ExpiredToken.
 func acceptOnlyKey(t *testing.T, key string) {
 	t.Helper()
 	t.Cleanup(func() { server.Trouble(nil) })
@@ -89,7 +89,8 @@ func TestProfileWithoutCredentialsIsNamedInTheError(t *testing.T) {
 	}
 }
 
-// useConfig makes text the only AWS configuration, and returns its file.
+// useConfig writes text to a file, makes that file the only AWS configuration, and returns its
+// path.
 func useConfig(t *testing.T, text string) string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "config")

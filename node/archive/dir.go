@@ -26,7 +26,7 @@ import (
 // temporary name and then links or renames it into place.
 type dirStore struct {
 	root      string
-	cleanOnce func() // calls removeStaleTemps the first time
+	cleanOnce func() // calls removeStaleTemps at most once
 }
 
 // staleTempAge is the age at which a temporary file is assumed to belong to a crashed writer.
@@ -66,8 +66,9 @@ func infoOf(name string, info fs.FileInfo) Info {
 	return Info{Name: name, Size: info.Size(), Modified: info.ModTime()}
 }
 
-// failure adds advice to err. If the archive's root is missing, the result does not match
-// fs.ErrNotExist, so that it is not mistaken for an absent file.
+// failure adds advice to err if the file system is read-only or the archive's root is missing. In
+// the latter case the result does not match fs.ErrNotExist, so it is not mistaken for an absent
+// file.
 func (f *dirStore) failure(err error) error {
 	if errors.Is(err, syscall.EROFS) {
 		return fmt.Errorf("%w: mount it read-write; under systemd, add ReadWritePaths=%s to the unit", err, f.root)
@@ -115,7 +116,6 @@ func (f *dirStore) Create(ctx context.Context, name string, content *io.SectionR
 	}
 }
 
-// renameNew renames temp to path unless path exists.
 func (f *dirStore) renameNew(ctx context.Context, temp, path string) error {
 	unlock, err := f.lock(ctx)
 	if err != nil {
@@ -180,7 +180,6 @@ func mkdirAll(dir string) error {
 	return syncDir(filepath.Dir(dir))
 }
 
-// syncDir makes a directory's entries durable.
 func syncDir(name string) error {
 	if err := sysfile.SyncDir(name); !errors.Is(err, syscall.EINVAL) { // some network file systems cannot sync directories
 		return err
@@ -193,7 +192,7 @@ const (
 	lockPollInterval = 2 * time.Millisecond
 )
 
-// lock acquires the archive-wide lock, which covers other machines if the file system supports it.
+// lock acquires the archive-wide lock. It works across machines if the file system supports that.
 func (f *dirStore) lock(ctx context.Context) (unlock func(), err error) {
 	if err := f.makeAuxDir(); err != nil {
 		return nil, err

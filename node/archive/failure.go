@@ -33,7 +33,7 @@ func (b *bucket) failure(err error) error {
 	if resp.StatusCode == 0 {
 		if urlErr, ok := errors.AsType[*url.Error](err); ok {
 			err = urlErr.Err
-			if used, parseErr := url.Parse(urlErr.URL); parseErr == nil { // it may be a regional or virtual host
+			if used, parseErr := url.Parse(urlErr.URL); parseErr == nil { // the request may have gone to a regional or virtual host instead of the configured endpoint
 				endpoint = &url.URL{Scheme: used.Scheme, Host: used.Host}
 			}
 		}

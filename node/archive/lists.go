@@ -17,8 +17,8 @@ import (
 // maxText is the size limit of any file except a zip.
 const maxText = 16 << 20
 
-// AddVersion rebuilds a module's list and @latest from the archived files, restoring them if lost.
-// All three files of m must be archived, and info is the content of its .info file.
+// AddVersion adds m to its module's list and @latest by rebuilding both from the archived files.
+// The .info, .mod and .zip of m must already be archived; info is the content of the .info file.
 func AddVersion(ctx context.Context, s Store, m module.Version, info []byte) error {
 	return (&rebuild{store: s, path: m.Path, added: m.Version, info: info}).run(ctx)
 }
@@ -29,7 +29,7 @@ func DropVersions(ctx context.Context, s Store, path string, isGone func(version
 	return (&rebuild{store: s, path: path, isGone: isGone}).run(ctx)
 }
 
-// rebuild is one update of the list and @latest of a module.
+// rebuild is the state of one update of a module's list and @latest files.
 type rebuild struct {
 	store  Store
 	path   string
@@ -39,7 +39,7 @@ type rebuild struct {
 
 	prefix string   // name prefix of the module's files
 	listed []string // versions in the list file, assumed to have all three files
-	err    error    // the first failed read; nothing is written after one
+	err    error    // the first read error; once it is set, nothing is written
 }
 
 // run updates the list, then @latest. It lists the module's files inside each Update callback, so

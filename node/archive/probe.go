@@ -21,7 +21,7 @@ const (
 	// probeName is the name, or name prefix, of the objects that TryCreate's writers race to
 	// create.
 	probeName = auxDir + "trial"
-	// deleteCheck is deleted before each probe, to find out whether the store allows deletes.
+	// deleteCheck names an object that each probe deletes first, to test if deletes are allowed.
 	deleteCheck = auxDir + "delete-check"
 	// probeSize is the size of the first writer's object in a probe. It is meant to exceed the
 	// network buffers.
@@ -60,8 +60,8 @@ func TryCreate(ctx context.Context, s Store) error {
 	return err
 }
 
-// raceInPlace probes a store that denies deletes. The probe object then stays and later probes
-// cannot race to create it, so an ErrOverwrites result is recorded in its content.
+// raceInPlace probes a store that denies deletes. The probe object cannot be removed, so later
+// probes cannot repeat the race. An ErrOverwrites result is therefore saved in the object.
 func raceInPlace(ctx context.Context, s Store) error {
 	const overwrites = "overwrites\n"
 	recorded, err := Read(ctx, s, probeName, probeSize)
@@ -77,8 +77,9 @@ func raceInPlace(ctx context.Context, s Store) error {
 	return err
 }
 
-// race makes up to three writers create name. The second starts while the first is still writing,
-// because a store may check the condition only when a request begins. The third follows both.
+// race tries to create name with up to three writers, and returns ErrOverwrites if more than one
+// succeeds or the store rejects conditional writes. The second starts while the first is still
+// writing, because a store may check the condition only when a request begins. The third runs last.
 func race(ctx context.Context, s Store, name string) error {
 	var wins atomic.Int32
 	create := func(content *io.SectionReader) error {
@@ -111,8 +112,8 @@ func race(ctx context.Context, s Store, name string) error {
 	return err
 }
 
-// stallingReader returns zeros. Reads in its second half block until resumed is closed, for at most
-// maxStall.
+// stallingReader reads as zeros. A read at offset probeSize/2 or beyond blocks until the resumed
+// channel is closed, for at most maxStall.
 type stallingReader struct {
 	once             sync.Once
 	stalled, resumed chan struct{}

@@ -22,14 +22,14 @@ import (
 
 const (
 	refreshAhead = 5 * time.Minute
-	// processLifetime is how long the output of a credential_process is used if it has no expiry.
+	// processLifetime is how long to use credentials from a credential_process that sets no expiry.
 	processLifetime = 5 * time.Minute
 )
 
 var errNoSource = errors.New("the profile has neither aws_access_key_id nor role_arn, credential_process or SSO settings, or does not exist: " +
 	"correct it, or unset AWS_PROFILE to use the role of the machine, container or service account")
 
-// profile gets credentials from an AWS profile. It rereads the files, so rotation needs no restart.
+// profile gets credentials from an AWS profile. It rereads the files to pick up rotated keys.
 type profile struct {
 	tls *tls.Config // for STS and SSO; if nil, the system's CAs are trusted
 
@@ -39,7 +39,7 @@ type profile struct {
 
 func (p *profile) expired() bool { return !time.Now().Before(p.refresh) }
 
-// retrieve returns errNoSource if the profile configures no credentials.
+// retrieve returns the named profile's credentials, or errNoSource if it configures none.
 func (p *profile) retrieve(name string) (credentials.Value, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), credentialsTimeout)
 	defer cancel()
@@ -88,7 +88,7 @@ func (p *profile) load(ctx context.Context, name string) (aws.Credentials, error
 	client := awshttp.NewBuildableClient().WithTransportOptions(func(t *http.Transport) {
 		t.DisableKeepAlives = true // the client is used once
 		if t.TLSClientConfig = p.tls.Clone(); p.tls != nil && p.tls.RootCAs != nil {
-			t.TLSClientConfig.RootCAs = p.tls.RootCAs.Clone() // the SDK adds AWS_CA_BUNDLE to it
+			t.TLSClientConfig.RootCAs = p.tls.RootCAs.Clone() // copy the pool, because the SDK adds AWS_CA_BUNDLE to it
 		}
 	})
 	cfg, err := config.LoadDefaultConfig(ctx, config.WithSharedConfigProfile(name),

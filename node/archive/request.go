@@ -19,8 +19,8 @@ import (
 
 var regionName = regexp.MustCompile(`^[\w.-]{1,64}$`)
 
-// inRegion runs request. If it is redirected to another region, inRegion switches the client to
-// that region and runs it again.
+// inRegion calls request with the current client. If the server redirects to another region,
+// inRegion switches the client to that region and calls request again.
 func (b *bucket) inRegion(request func(minio.Core) error) error {
 	err := request(minio.Core{Client: b.client.Load()})
 	resp := responseOf(err)
@@ -61,14 +61,14 @@ type putError struct{ error }
 
 func (e putError) Unwrap() error { return e.error }
 
-// put stores content in one request, because a multipart upload would drop the condition.
+// put stores content in one request, because a multipart upload would not be conditional.
 func (b *bucket) put(ctx context.Context, key string, content *io.SectionReader, opts *minio.PutObjectOptions) error {
 	sum, err := contentMD5(content) // buckets with Object Lock require Content-MD5
 	if err != nil {
 		return err
 	}
 	size := content.Size()
-	opts.DisableContentSha256 = size == 0 // the server would leave an empty body's final signed chunk unread and parse it as the next request
+	opts.DisableContentSha256 = size == 0 // with chunk signing, the server would leave an empty body's final chunk unread and parse it as the next request
 	opts.ContentType = contentType(key)
 	opts.ServerSideEncryption = b.encryption
 	return b.inRegion(func(c minio.Core) error {
@@ -85,7 +85,7 @@ func (b *bucket) put(ctx context.Context, key string, content *io.SectionReader,
 
 func contentMD5(content *io.SectionReader) (string, error) {
 	var source io.ReaderAt = content
-	if outer, _, _ := content.Outer(); isStalling(outer) { // hashing must not trigger the stall, which has to occur during the request
+	if outer, _, _ := content.Outer(); isStalling(outer) { // hashing must not trigger the stallingReader's pause, which has to occur during the request
 		source = zeros{}
 	}
 	sum := md5.New()
@@ -93,7 +93,6 @@ func contentMD5(content *io.SectionReader) (string, error) {
 	return base64.StdEncoding.EncodeToString(sum.Sum(nil)), err
 }
 
-// contentType returns the GOPROXY protocol's media type for the named file.
 func contentType(name string) string {
 	switch path.Ext(name) {
 	case ".zip":
@@ -139,7 +138,6 @@ const (
 
 var writeBackoff = work.Backoff{Min: 15 * time.Millisecond, Max: 1500 * time.Millisecond}
 
-// retrier paces the attempts of one write.
 type retrier struct {
 	pauses   int
 	failures int

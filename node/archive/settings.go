@@ -28,7 +28,7 @@ type settings struct {
 	creds    *credentials.Credentials
 
 	dualStack bool            // use Amazon's IPv4 and IPv6 endpoints
-	transport *http.Transport // for the store and for the role of the machine, container or service account
+	transport *http.Transport // for requests to the store and for fetching the credentials of a role
 }
 
 func readSettings(tlsConfig *tls.Config) (*settings, error) {
@@ -60,7 +60,7 @@ func readSettings(tlsConfig *tls.Config) (*settings, error) {
 	}, nil
 }
 
-// checkFileSizes refuses oversized AWS files, which the libraries would read without a limit.
+// checkFileSizes rejects oversized AWS settings files, which the libraries would read in full.
 func checkFileSizes() error {
 	home, _ := os.UserHomeDir()
 	for _, file := range []string{
@@ -76,7 +76,8 @@ func checkFileSizes() error {
 	return nil
 }
 
-// readProfile parses the AWS profile's settings itself, because the SDK hides those under "s3".
+// readProfile returns the AWS profile's settings. It parses the file directly, because the SDK does
+// not expose the settings nested under "s3".
 func readProfile() map[string]string {
 	file := os.Getenv("AWS_CONFIG_FILE")
 	if home, err := os.UserHomeDir(); file == "" && err == nil {
@@ -116,7 +117,8 @@ func (s *settings) client() (*minio.Client, error) {
 	return client, nil
 }
 
-// parseEncryption parses --archive-encryption, or the AWS CLI's names. It returns nil for mode "".
+// parseEncryption parses the value of --archive-encryption. It also accepts the AWS CLI's names,
+// AES256 and aws:kms. It returns nil if mode is empty.
 func parseEncryption(mode, keyID string) (encrypt.ServerSide, error) {
 	if strings.ContainsFunc(keyID, func(r rune) bool { return r <= ' ' || r > '~' }) {
 		return nil, fmt.Errorf("--archive-kms-key-id %q is not a key ID, alias or ARN", keyID)

@@ -11,7 +11,8 @@ import (
 
 const maxErrorBody = 64 << 10
 
-// unquotedETag is the context key of an If-Match value to send as is. minio-go always adds quotes.
+// unquotedETag is the context key for an ETag that s3Transport sends in If-Match without quotes. It
+// is needed because minio-go always adds them.
 type unquotedETag struct{}
 
 // s3Transport rejects responses that do not come from an S3 API, such as a proxy's error page.

@@ -1,9 +1,9 @@
 // Package archiver writes a node's objects to the archive and reads them back on cache misses.
 //
 // The write queue is derived from the disk index: every file not marked as archived is pending, so
-// the queue survives restarts. The first coordinator of a version writes it shortly after it is
-// stored. Other replicas check later, or immediately when their disk needs the space. A version is
-// written with its checksum proofs and is listed once all three of its files are archived.
+// the queue survives restarts. A version's first coordinator archives it shortly after storing it.
+// Other replicas check later, or immediately when their disk needs the space. A version is written
+// with its checksum proofs and joins its module's list once its .info, .mod and .zip are archived.
 //
 // A read has three outcomes: found, absent or unknown. Reads are retried within a time limit, and
 // only a periodic health probe marks the archive down. During an outage, the nodes' local catalogs
@@ -36,7 +36,7 @@ import (
 
 const (
 	writers             = 8                      // concurrent write jobs
-	batchDelay          = 6 * time.Second        // wait for a version's other files; small ones reach the disk up to 5 s late
+	batchDelay          = 6 * time.Second        // how long to wait for a version's other files; small ones reach the disk up to 5 s late
 	takeoverDelay       = 15 * time.Minute       // age at which a node archives a file that another node should have written
 	sweepInterval       = 10 * time.Minute       // between scans of the disk index
 	knownCacheSize      = 1 << 14                // maximum entries in each of Keeper.fetched and Keeper.proofs
@@ -72,8 +72,8 @@ type Config struct {
 	Verifier *verify.Verifier // if nil, a new one is created
 	// Tables stores the table of archived versions. If nil, the table is disabled.
 	Tables table.DB
-	// Private has the path patterns of private modules. After a listing, only their .info files are
-	// read to find the versions that were published directly.
+	// Private holds the path patterns of private modules. After listing the archive, the Keeper
+	// reads the .info files of these modules only, to find directly published versions.
 	Private string
 	// Peers, if not nil, looks up name in the catalog of each other node. It returns
 	// ARCHIVE_PRESENCE_UNSPECIFIED for a node that does not respond.

@@ -89,7 +89,8 @@ func (c *catalog) addFile(name string) {
 	}
 }
 
-// presence looks up t. A list or @latest counts as possibly present if any file of its module is.
+// presence reports whether the archive may contain t, according to this catalog. A list or @latest
+// counts as possibly present if the catalog has any file of its module.
 func (c *catalog) presence(t target.Target) ringmodv1.ArchivePresence {
 	key := t.String()
 	if !t.Kind.Immutable() {
@@ -146,7 +147,7 @@ func (c *catalog) save() error {
 }
 
 // Presence reports whether the archive may contain t, without contacting it. A node's catalog lacks
-// the files that other nodes wrote since its last listing, so every node must confirm absence.
+// the files that other nodes wrote since its last listing, so t is absent only if all nodes agree.
 func (k *Keeper) Presence(ctx context.Context, t target.Target) ringmodv1.ArchivePresence {
 	result := k.catalog.presence(t)
 	if result == ringmodv1.ArchivePresence_ARCHIVE_PRESENCE_POSSIBLE || k.cfg.Peers == nil {

@@ -58,7 +58,7 @@ func provenanceOf(info []byte) provenance {
 	return provenanceUpstream
 }
 
-// contentsRow is stored as rowFormat followed by the archive's ID and these fields, all varints.
+// contentsRow is encoded as the rowFormat byte, then the archive's ID and these fields as varints.
 type contentsRow struct {
 	zipSize    int64
 	modified   int64 // modification time of the version's oldest file, in Unix seconds
@@ -170,7 +170,7 @@ func (c *Contents) dropLocked() {
 	c.listed.Store(false)
 }
 
-// created records the result of archive.Store.Create. It does not wait for the disk.
+// created queues a row for a file after archive.Store.Create. It does not wait for the disk.
 func (c *Contents) created(name string, content *io.SectionReader, existing *archive.Info) {
 	file, from := archive.Info{Name: name, Size: content.Size(), Modified: time.Now()}, provenanceUnread
 	if existing != nil {
@@ -183,7 +183,8 @@ func (c *Contents) created(name string, content *io.SectionReader, existing *arc
 	c.add(file, from)
 }
 
-// found records a file of a complete listing and appends the hash of its key to seen.
+// found queues a row for a file seen while listing the whole archive, and returns seen with the
+// hash of the row's key added.
 func (c *Contents) found(file archive.Info, seen []uint64) []uint64 {
 	key, unsaved := c.add(file, provenanceUnread)
 	if unsaved >= contentsPage && unsaved < maxUnsaved && unsaved%contentsPage == 0 {
@@ -258,8 +259,9 @@ func (c *Contents) save() error {
 	return nil
 }
 
-// reconcile updates the table after a listing that began at start. It deletes earlier rows that are
-// not in seen, and reads the .info of new private versions to learn which were published.
+// reconcile updates the table after a listing that began at start. It deletes the rows that predate
+// the listing and whose key hashes are not in seen. It also reads the .info files of new private
+// versions, to learn which were published directly.
 func (c *Contents) reconcile(ctx context.Context, store archive.Store, seen []uint64, start time.Time) (err error) {
 	if c.cfg.Tables == nil {
 		return nil

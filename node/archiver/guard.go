@@ -13,8 +13,8 @@ import (
 	"github.com/ringmod/ringmod/node/archive"
 )
 
-// marker is a file whose presence shows that a directory archive is mounted. It has an ID or is
-// empty.
+// marker names a file whose presence shows that a directory archive is mounted. The file contains a
+// random ID, or is empty if an operator created it.
 const (
 	marker    = ".ringmod-archive"
 	maxMarker = 1 << 10
@@ -39,8 +39,8 @@ type guard struct {
 	id        atomic.Pointer[string] // content of the marker
 }
 
-// check fails for an unmounted archive or a write in read-only mode. The first write creates the
-// marker.
+// check returns an error if the archive is unmounted, or if write is set in read-only mode. It
+// creates the marker file on the first write to a directory archive.
 func (g *guard) check(ctx context.Context, write bool) error {
 	if write && g.readOnly {
 		return errReadOnly
@@ -73,7 +73,7 @@ func (g *guard) check(ctx context.Context, write bool) error {
 	return g.check(ctx, false)
 }
 
-// checked calls g.check before and after do, because the mount may disappear or return at any time.
+// checked calls do, with g.check before and after, because the mount may come and go at any time.
 func (g *guard) checked(ctx context.Context, write bool, do func() error) error {
 	if err := g.check(ctx, write); err != nil {
 		return err

@@ -38,7 +38,7 @@ func (k *Keeper) archiveProofs(ctx context.Context, t target.Target) error {
 		if failed := r.failed.Load(); failed != nil {
 			return *failed
 		}
-		if err != nil { // the node has verified m, so archive it anyway; readers can query the database
+		if err != nil { // the node has verified m, so archive it without a proof; clients can query the checksum database
 			k.log.DebugContext(ctx, "version archived without its proof", "key", m.String(), "err", err)
 			return nil
 		}

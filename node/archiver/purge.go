@@ -52,7 +52,7 @@ func (d *deletions) add(next deletion) {
 	}
 }
 
-// take removes the deletions that are due. It also returns the time until the next one.
+// take removes and returns the deletions that are due, along with the time until the next one.
 func (d *deletions) take() (due []deletion, delay time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -68,7 +68,8 @@ func (d *deletions) take() (due []deletion, delay time.Duration) {
 	return due, delay
 }
 
-// Purge deletes the purged files. After an error, it retries in the background unless read-only.
+// Purge deletes the archived files that the tombstones cover. After an error, it retries in the
+// background, unless the archive is read-only.
 func (k *Keeper) Purge(ctx context.Context, tombstones []purge.Tombstone) error {
 	err := k.deleteNow(ctx, tombstones, func(context.Context, purge.Tombstone) error { return nil })
 	if err != nil && !k.cfg.ReadOnly {
@@ -79,8 +80,9 @@ func (k *Keeper) Purge(ctx context.Context, tombstones []purge.Tombstone) error 
 	return err
 }
 
-// Lift prepares a writable archive for a lift of the tombstones. It deletes any remaining files,
-// then writes a fence (see fenceName) so that nodes unaware of the lift keep republished files.
+// Lift prepares the archive for undoing the given purges. It deletes any remaining purged files,
+// then writes a fence (see fenceName) so that nodes unaware of the lift do not delete republished
+// files. It does nothing if the archive is read-only.
 func (k *Keeper) Lift(ctx context.Context, tombstones []purge.Tombstone) error {
 	if k.cfg.ReadOnly {
 		return nil
@@ -109,7 +111,8 @@ func (k *Keeper) deleteNow(ctx context.Context, tombstones []purge.Tombstone, th
 	return err
 }
 
-// watchPurges schedules a check of the archive for each new purge, and at startup for all of them.
+// watchPurges drops cached state for each purge or lift. If the archive is writable, it also
+// schedules the deletion of each purge's leftover files. At startup it handles all known purges.
 func (k *Keeper) watchPurges(ctx context.Context) {
 	for seq := uint64(0); ctx.Err() == nil; {
 		changed := k.cfg.Purges.Changed()
@@ -154,8 +157,9 @@ func (k *Keeper) isActive(t purge.Tombstone) bool {
 	return !current.Lifted && k.cfg.Purges.Purged(t.Name.Name)
 }
 
-// delete removes the files that t covers and takes their versions out of the module's list. local
-// means that this node received the purge command, so any fence file (see fenceName) is obsolete.
+// delete removes the files that t covers and takes their versions out of the module's list, unless
+// the purge has been lifted. If local is set, this node received the purge command, so any fence
+// file (see fenceName) is obsolete.
 func (k *Keeper) delete(ctx context.Context, t purge.Tombstone, local bool) error {
 	names, err := k.covered(ctx, t.Name)
 	if err != nil || k.cfg.ReadOnly && len(names) == 0 {
@@ -200,7 +204,8 @@ func (k *Keeper) rebuildList(ctx context.Context, path string) error {
 	})
 }
 
-// covered lists the archived files that n covers, or n itself if only its hash record remains.
+// covered returns the names of the archived files that n covers. If n names a file that is gone but
+// whose recorded hash remains, it returns that name.
 func (k *Keeper) covered(ctx context.Context, n purge.Name) (names []string, err error) {
 	for file, err := range k.store.List(ctx, n.Name, "") {
 		if err != nil {
@@ -236,7 +241,7 @@ func (k *Keeper) fence(ctx context.Context, n purge.Name) (epoch uint64, err err
 	return epoch, err
 }
 
-// forget drops the sizes and problems of the files that n covers, and all cached listings.
+// forget drops the cached state of the files that n covers, and all cached listings and lists.
 func (k *Keeper) forget(n purge.Name) {
 	for _, name := range k.fetched.Keys() {
 		if covers(n, name) {

@@ -26,7 +26,6 @@ type job struct {
 
 func keyOf(name string) string { return strings.TrimSuffix(name, path.Ext(name)) }
 
-// queue holds write jobs, ordered by due time.
 type queue struct {
 	wake work.Signal
 

@@ -20,7 +20,7 @@ import (
 // Time limits of a read, including retries.
 const (
 	quickTimeout = time.Second      // until the first byte, if another source can supply the file
-	slowTimeout  = 10 * time.Second // until the first byte, if the response depends on the archive
+	slowTimeout  = 10 * time.Second // until the first byte, if the client's request cannot be served without the archive
 	stallTimeout = 10 * time.Second // between later bytes
 
 	quickAttempts = 3
@@ -32,9 +32,10 @@ var (
 	readBackoff = work.Backoff{Min: 50 * time.Millisecond, Max: time.Second}
 )
 
-// Open returns an unverified immutable object. If no checksum database covers t, H1 is its recorded
-// hash, if any. The error matches fs.ErrNotExist only if absence is confirmed. If required is true,
-// Open waits longer and contacts the archive even while it is down.
+// Open returns the archived copy of the immutable object t, without verifying it. If no checksum
+// database covers t, the result's H1 is the hash recorded in the archive, if any. The error matches
+// fs.ErrNotExist only if absence is confirmed. If required is true, Open waits longer and contacts
+// the archive even while it is down.
 func (k *Keeper) Open(ctx context.Context, t target.Target, required bool) (*cache.Object, error) {
 	type result struct {
 		file *archive.Object // nil if absent
@@ -73,7 +74,7 @@ func (k *Keeper) Refuse(ctx context.Context, t target.Target, cause error) {
 	k.problems.add(t.String(), fmt.Errorf("%w: %w", archivefile.ErrDamaged, cause))
 }
 
-// Hash returns the recorded or computed hash of an archived go.mod or zip, or "" if it has none.
+// Hash returns the recorded or computed hash of an archived go.mod or zip, or "" if it is absent.
 func (k *Keeper) Hash(ctx context.Context, t target.Target) (string, error) {
 	h1, err := within(ctx, k, fetchTimeout, func(ctx context.Context) (string, error) { return k.files.Hash(ctx, t) })
 	if errors.Is(err, archivefile.ErrDamaged) {
@@ -98,8 +99,8 @@ func unavailable(err error) error {
 	return e
 }
 
-// read calls do with retries on behalf of a client; required is as for Open. A failure does not
-// mark the archive down, but makes probe check it early.
+// read calls do with retries on behalf of a client; see Open for the required parameter. A failure
+// does not mark the archive down, but triggers an early check by k.probe.
 func read[T any](ctx context.Context, k *Keeper, name string, required bool, do func(context.Context) (T, error), late func(T)) (value T, err error) {
 	reason, downFor := k.reading.status()
 	limit, attempts := quickTimeout, quickAttempts
@@ -125,9 +126,9 @@ func read[T any](ctx context.Context, k *Keeper, name string, required bool, do 
 	return value, unavailable(err)
 }
 
-// retry calls do until it succeeds or confirms absence. It gives up when limit has elapsed or after
-// attempts calls (0 means unlimited). A hung file system cannot be interrupted, so each call runs
-// on its own goroutine; late receives the result of an abandoned call that succeeds.
+// retry calls do until it returns nil or fs.ErrNotExist, within the given limits on time and
+// attempts (0 means any number). A hung file system cannot be interrupted, so each call runs on its
+// own goroutine. If an abandoned call succeeds, the late callback gets its result.
 func retry[T any](ctx context.Context, k *Keeper, limit time.Duration, attempts int, do func(context.Context) (T, error), late func(T)) (T, error) {
 	deadline := time.Now().Add(limit)
 	for n := 1; ; n++ {
@@ -183,7 +184,7 @@ func (k *Keeper) open(ctx context.Context, name string) (*archive.Object, error)
 }
 
 const (
-	probeName     = ".ringmod/probe" // never exists
+	probeName     = ".ringmod/probe" // the file that the health check reads; it never exists
 	probeInterval = 15 * time.Second
 )
 

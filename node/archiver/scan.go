@@ -10,8 +10,8 @@ import (
 	"github.com/ringmod/ringmod/node/archive"
 )
 
-// The interval between complete listings grows with the archive, within limits. At 1000 files per
-// request, each node then averages one request per 100 seconds.
+// The interval between complete listings grows with the number of archived files, within limits.
+// With 1000 files per list request, each node then averages one request per 100 seconds.
 const (
 	minScanInterval     = 10 * time.Minute
 	maxScanInterval     = 24 * time.Hour
@@ -66,8 +66,8 @@ func (k *Keeper) scan(ctx context.Context) (files int, err error) {
 // escaped, a version may be a directory with source.zip, and no module has a list.
 type layoutCheck struct {
 	example string
-	zips    map[string]string // by module: one of its zips
-	lists   map[string]bool   // by module
+	zips    map[string]string // by module: one of its zips that is older than listDelay
+	lists   map[string]bool   // modules that have a version list
 }
 
 // listDelay is the age above which a zip without a version list suggests another proxy's layout.

@@ -16,7 +16,7 @@ type stallReader struct {
 	free, full chan []byte
 	closed     chan struct{} // closed by Close
 	cancel     func()
-	err        error  // the final error; valid once full is closed
+	err        error  // the final error; valid once the channel named full is closed
 	buf, rest  []byte // the current buffer and its unread part
 }
 

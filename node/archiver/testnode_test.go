@@ -100,7 +100,8 @@ func (s *testNode) replaceDisk() {
 	s.start()
 }
 
-// fakeUpstream serves every version of the modules in texts, with the module's text in its go.mod.
+// fakeUpstream serves every version of each module in its texts map. The string stored there
+// appears as a comment in the go.mod.
 type fakeUpstream struct {
 	texts   sync.Map // by module path
 	offline bool

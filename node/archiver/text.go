@@ -34,8 +34,8 @@ func newTextCache() *textCache {
 	return &textCache{c}
 }
 
-// load returns name's cached data if it is unexpired and not older than since; otherwise it calls
-// read.
+// load returns the cached data for name if it is unexpired and was read no earlier than the given
+// time. Otherwise it calls read and caches the result.
 func (t *textCache) load(name string, since time.Time, read func() ([]byte, error)) ([]byte, error) {
 	now := time.Now()
 	if entry, ok := t.Get(name); ok && now.Sub(entry.readAt) < textTTL && !entry.readAt.Before(since) {
@@ -65,8 +65,8 @@ func (k *Keeper) Text(ctx context.Context, t target.Target, since time.Time) []b
 	return data
 }
 
-// ReadText returns a list, an @latest or another small file. It uses no cached result older than
-// since. The required parameter and the errors are as for Open.
+// ReadText returns a list, an @latest or another small file. It ignores cached results that were
+// read before the given time. The required parameter and the errors are as for Open.
 func (k *Keeper) ReadText(ctx context.Context, t target.Target, since time.Time, required bool) ([]byte, error) {
 	if t.Kind != target.List && t.Kind != target.Latest {
 		return k.readSmall(ctx, t.String(), required)
@@ -84,7 +84,8 @@ func (k *Keeper) ReadText(ctx context.Context, t target.Target, since time.Time,
 	return data, err
 }
 
-// Files returns the names of the archived files in a module's @v directory; see ReadText for since.
+// Files returns the names of the archived files in a module's @v directory. The since and required
+// parameters are as for ReadText.
 func (k *Keeper) Files(ctx context.Context, path string, since time.Time, required bool) ([]string, error) {
 	prefix := modname.Name{Path: path}.Escaped() + "/@v/"
 	data, err := k.texts.load(prefix, since, func() ([]byte, error) {
@@ -105,8 +106,9 @@ func (k *Keeper) readSmall(ctx context.Context, name string, required bool) ([]b
 	return read(ctx, k, name, required, func(ctx context.Context) ([]byte, error) { return archive.Read(ctx, k.store, name, maxText) }, nil)
 }
 
-// Wider returns the partial checksum database tile t, cut to size bytes from an archived partial
-// tile, or nil if none is wide enough. The tree grows, so the exact width may be missing.
+// Wider returns the partial checksum database tile t by truncating an archived partial tile of
+// equal or greater width to size bytes. It returns nil if there is none. The tree keeps growing, so
+// the archive may not have a tile of the exact width.
 func (k *Keeper) Wider(ctx context.Context, t target.Target, size int) []byte {
 	tile, _, partial := strings.Cut(t.String(), ".p/")
 	if !partial {

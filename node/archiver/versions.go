@@ -15,10 +15,9 @@ import (
 	"github.com/ringmod/ringmod/node/internal/archivefile"
 )
 
-// maxVersions limits the results of Versions and Matching.
 const maxVersions = 1000
 
-// Versions returns the versions of n with an archived zip as MODULE@VERSION, or nil on failure.
+// Versions lists the archived zips that match n, each as MODULE@VERSION. On failure it returns nil.
 func (k *Keeper) Versions(ctx context.Context, n modname.Name) []string {
 	prefix := n.Escaped() + "/"
 	if !n.Below {
@@ -28,8 +27,8 @@ func (k *Keeper) Versions(ctx context.Context, n modname.Name) []string {
 	return found
 }
 
-// Matching returns up to 1000 versions that have an archived file called name or, if prefix is set,
-// starting with name. more reports whether the result was truncated.
+// Matching returns up to 1000 versions that have an archived file with the given name or, if prefix
+// is set, with a name that starts with it. The more result is true if the list was truncated.
 func (k *Keeper) Matching(ctx context.Context, name string, prefix bool) (versions []string, more bool, err error) {
 	return k.matching(ctx, name, func(t target.Target) bool { return prefix || t.String() == name })
 }

@@ -41,7 +41,7 @@ func (k *Keeper) writeLoop(ctx context.Context) {
 			wait(ctx, k.queue.wake, delay)
 			continue
 		}
-		k.queue.wake.Notify() // another writer takes the next job
+		k.queue.wake.Notify() // wake another writer for the next job
 		var err error
 		func() {
 			defer work.Recover(ctx, k.log, "archiving", &err, "key", j.key)
@@ -78,7 +78,7 @@ func (k *Keeper) writePause() time.Duration {
 	return k.writing.pause()
 }
 
-// runJob writes the files of j and their proofs, then lists the version if it is complete.
+// runJob archives j's files and their proofs, then adds the version to its list if it is complete.
 func (k *Keeper) runJob(ctx context.Context, j *job) error {
 	var done []store.Entry
 	var version target.Target
@@ -122,7 +122,8 @@ func (k *Keeper) runJob(ctx context.Context, j *job) error {
 	return k.cfg.Disk.Archived(done...)
 }
 
-// hasSame reports whether the archive has e's size and, for an unverified zip or .mod, its hash.
+// hasSame reports whether the archive already has an undamaged copy of e. It compares the sizes
+// and, for an unverified zip or .mod, the hashes.
 func (k *Keeper) hasSame(ctx context.Context, t target.Target, e store.Entry) (bool, error) {
 	size, listed, err := k.listings.size(ctx, e.Name)
 	if err != nil || !listed || size != e.Size || k.problems.isDamaged(e.Name) {
@@ -158,8 +159,8 @@ func (k *Keeper) putCached(ctx context.Context, t target.Target) (store.Entry, e
 }
 
 // put archives the content of e. If the archive keeps different content, put replaces the node's
-// copy and returns errConflict. lastPurge is the time of the version's last purge or lift before
-// content was opened; if it changes during the write, the file is removed again.
+// copy and returns errConflict. The caller reads lastPurge, the time of the version's last purge or
+// lift, before opening content. If that time has changed, put removes the file again.
 func (k *Keeper) put(ctx context.Context, t target.Target, e store.Entry, content io.ReaderAt, lastPurge time.Time) error {
 	ctx, cancel := withTransferTimeout(ctx, 2*e.Size)
 	defer cancel()
@@ -190,13 +191,14 @@ type replacer interface {
 	Replace(ctx context.Context, t target.Target, obj *cache.Object) error
 }
 
-// replaceCached tries to replace the node's copy of t with the archived one. It returns conflict.
+// replaceCached tries to replace the node's copy of t with the archived one. Whether or not that
+// succeeds, it records and returns the given conflict error.
 func (k *Keeper) replaceCached(ctx context.Context, t target.Target, conflict error) error {
 	k.log.ErrorContext(ctx, "cached file differs from the archive, replacing the cached copy", "key", t.String(), "err", conflict)
 	if node, ok := k.node.(replacer); ok {
 		obj, err := k.Open(ctx, t, true)
 		if err == nil {
-			obj.H1 = "" // so that the node computes it
+			obj.H1 = "" // make the node compute the hash
 			err = node.Replace(ctx, t, obj)
 		}
 		if err != nil {
@@ -244,8 +246,9 @@ func (k *Keeper) Secure(ctx context.Context, t target.Target, obj *cache.Object)
 	return nil
 }
 
-// addToList lists t's version if the archive has all three files and it is not purged. done has the
-// files just archived. If fetch is set, a missing .mod or .info is fetched and archived.
+// addToList adds t's version to its module's list if its .info, .mod and .zip are archived and it
+// is not purged. If a file is missing, it only applies the version's retractions. The done slice
+// holds the files just archived. If fetch is set, a missing .mod or .info is fetched and archived.
 func (k *Keeper) addToList(ctx context.Context, t target.Target, done []store.Entry, fetch bool) error {
 	var info target.Target
 	for _, kind := range []target.Kind{target.Zip, target.Mod, target.Info} {
@@ -272,7 +275,7 @@ func (k *Keeper) addToList(ctx context.Context, t target.Target, done []store.En
 	defer cancel()
 	data, err := archive.Read(ctx, k.store, info.String(), maxText)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil // deleted since it was archived; a sweep rewrites it when its index mark expires
+		return nil // deleted from the archive; a sweep writes it again once its archived mark in the index expires
 	}
 	if err != nil {
 		return err
@@ -358,6 +361,6 @@ func (k *Keeper) putFetched(ctx context.Context, t target.Target) error {
 	if err := k.put(ctx, t, e, archive.Bytes(data), lastPurge); err != nil {
 		return err
 	}
-	k.fetched.Add(e.Name, e.Size) // the node is about to store it, and need not write it again
+	k.fetched.Add(e.Name, e.Size) // the node is about to cache the file, and need not archive it again
 	return nil
 }

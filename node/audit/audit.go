@@ -1,10 +1,10 @@
 // Package audit detects cached module versions that have changed or disappeared upstream, and
 // records each as a finding. It never changes what is served. See docs/operate/integrity.md.
 //
-// Each version is checked once per Period, oldest check first, by the node that Config.Mine
-// selects. Checks use the sources and rate limits of a fill, so private names are not sent to a
-// public proxy. An upstream failure never counts as a change. Background audits obey robots.txt
-// (see package polite); audits started by an operator do not.
+// Each version is checked once per Period, least recently checked first, by the node that
+// Config.Mine selects. Checks use the sources and rate limits of a fill, so private names are not
+// sent to a public proxy. An upstream failure never counts as a change. Background audits obey
+// robots.txt (see package polite); audits started by an operator do not.
 package audit
 
 import (
@@ -156,9 +156,9 @@ func (a *Auditor) auditDue(ctx context.Context, now time.Time) (done int) {
 	return done
 }
 
-// due returns the .info targets to check for modules (see Match): up to limit of this node's
-// versions last checked before the given time, plus those with an open finding not checked since
-// openBefore. They are sorted by name, so that the versions in a repository are adjacent.
+// due returns the .info targets to check in the given modules (see Match): up to limit of this
+// node's versions last checked before the given time, plus those with an open finding not checked
+// since openBefore. They are sorted by name, so that a repository's versions are adjacent.
 func (a *Auditor) due(ctx context.Context, before time.Time, limit int, modules []string, openBefore time.Time) ([]string, error) {
 	b, err := a.cfg.Disk.Unaudited(ctx, before, limit, func(name string) bool {
 		t, err := target.Parse(name)

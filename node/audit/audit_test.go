@@ -24,8 +24,8 @@ import (
 	"github.com/ringmod/ringmod/node/upstream"
 )
 
-// fakeEnv implements both audit.Disk and audit.Upstream. Upstream acts as a proxy, or as version
-// control if vcs is set.
+// fakeEnv implements both audit.Disk and audit.Upstream. The fake upstream acts as a proxy, or as
+// version control if vcs is set.
 type fakeEnv struct {
 	t *testing.T
 
@@ -73,7 +73,6 @@ func (w *fakeEnv) addVersion(version, commit string) {
 	w.cached[name(version)], w.upstream[name(version)], w.tags["refs/tags/"+version] = text, text, commit
 }
 
-// auditor returns an Auditor that uses w.
 func (w *fakeEnv) auditor() *audit.Auditor {
 	a := audit.New(audit.Config{
 		Disk: w, Upstream: w, Mine: func(target.Target) bool { return !w.notMine },

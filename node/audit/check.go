@@ -19,7 +19,7 @@ import (
 
 const (
 	maxInfoSize   = 1 << 20          // maximum bytes read from a .info file
-	refsCacheSize = 8                // maximum repositories whose Git tags a round caches
+	refsCacheSize = 8                // maximum number of repositories whose Git tags are cached during a round
 	refsTTL       = 10 * time.Minute // how long cached tags are used
 )
 
@@ -55,7 +55,6 @@ type round struct {
 	refs      map[string]refs
 }
 
-// refs is a cached result of Upstream.Refs.
 type refs struct {
 	commits map[string]string
 	err     error
@@ -72,7 +71,7 @@ func (r *round) throttle(ctx context.Context) {
 	}
 }
 
-// check audits one version and records the result. The error is nil unless the verdict is failed.
+// check audits one version and records the result. The error is non-nil only if the check failed.
 func (r *round) check(ctx context.Context, name string) (verdict, error) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()

@@ -83,7 +83,8 @@ func (a *Auditor) record(ctx context.Context, t target.Target, v verdict, cached
 	}
 }
 
-// deleteExpired deletes findings not checked for findingRetention, unless open and still cached.
+// deleteExpired deletes the findings that have not been checked for findingRetention, except open
+// findings about versions that are still cached.
 func (a *Auditor) deleteExpired(ctx context.Context, now time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

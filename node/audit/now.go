@@ -22,9 +22,9 @@ var (
 	ErrOffline = errors.New("cannot audit: upstream is disabled (--offline or --upstream off)")
 )
 
-// AuditNow immediately checks the versions of modules (see Match) that this node is responsible for
-// or has open findings about. It calls report between checks, at most once a second, and at the
-// end. It stops if report returns an error or ctx is done.
+// AuditNow immediately checks the versions of the given modules (see Match) that this node is
+// responsible for or has open findings about. It calls report at most once a second between checks,
+// and once at the end. It stops if report returns an error or ctx is done.
 func (a *Auditor) AuditNow(ctx context.Context, modules []string, report func(Progress) error) error {
 	select {
 	case a.busy <- struct{}{}:

@@ -10,10 +10,10 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// Leads records that a fetch found a module path resolving to a different repository. The path is
-// root; before and now are the old and new repository URLs, and now is empty if there is none. The
-// finding is stored under the module's list target. It is closed when the original repository
-// returns, and expires 30 days after its last update.
+// Leads records a finding that the module path root now resolves to a different repository. The
+// parameters before and now are the old and new repository URLs; the new one is empty if there is
+// none. The finding is stored under the module's list target. It is closed when the path resolves
+// to the original repository again, and expires 30 days after its last update.
 func (a *Auditor) Leads(ctx context.Context, root, before, now string) {
 	list, err := target.ForModule(root, target.List)
 	if err != nil {
@@ -54,5 +54,5 @@ func (a *Auditor) Leads(ctx context.Context, root, before, now string) {
 	a.recount(ctx)
 }
 
-// isRepositoryChange reports whether f was created by Leads. Checking a version cannot close it.
+// isRepositoryChange reports whether Auditor.Leads created f. Checking a version cannot close it.
 func isRepositoryChange(f store.Finding) bool { return strings.HasSuffix(f.Name, "/@v/list") }

@@ -23,7 +23,7 @@ const (
 
 var callBackoff = work.Backoff{Min: time.Second, Max: 15 * time.Second}
 
-// deliver starts b's delivery goroutine if necessary. ctx is that of Run. k.mu must be held.
+// deliver starts b's delivery goroutine if needed. ctx is the context of k.Run. k.mu must be held.
 func (k *Keeper) deliver(ctx context.Context, b *backlog) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -63,7 +63,7 @@ func (k *Keeper) deliver(ctx context.Context, b *backlog) {
 }
 
 // isRemoved reports whether b's member was forgotten or has left. A node that has just started may
-// have only itself in its view, so absence from that view is not conclusive.
+// have only itself in its view, so a member that is missing from such a view is not yet removed.
 func (k *Keeper) isRemoved(b *backlog) bool {
 	view := k.cfg.View()
 	_, in := view.Find(b.id)
@@ -102,7 +102,8 @@ func (k *Keeper) announce(ctx context.Context, b *backlog, batch []string) (err 
 }
 
 // buildRequest returns an announcement of batch. It drops an object from b if it is not stored here
-// or b's member is not its replica. Objects that cannot be looked up or do not fit stay.
+// or b's member is not one of its replicas. Objects that cannot be looked up or do not fit in the
+// request stay in b for a later call.
 func (k *Keeper) buildRequest(ctx context.Context, b *backlog, batch []string) *ringmodv1.AnnounceRequest {
 	view := k.cfg.View()
 	req := &ringmodv1.AnnounceRequest{Holder: k.cfg.Self, ViewDigest: view.Digest(), ViewSeq: view.Seq()}
@@ -128,7 +129,7 @@ func (k *Keeper) buildRequest(ctx context.Context, b *backlog, batch []string) *
 }
 
 // handleOutcome drops an object from b or schedules a retry. Documents are not retried. A declined
-// object is retried if the two views differ, because it may be accepted once they converge.
+// object is retried if the member has a different view, as it may accept once the views agree.
 func (k *Keeper) handleOutcome(b *backlog, name string, outcome ringmodv1.Outcome, sameView bool, retries retryTimes) {
 	t, err := target.Parse(name)
 	bestEffort := err != nil || !t.Kind.Immutable()

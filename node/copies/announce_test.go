@@ -107,7 +107,7 @@ func TestAnnouncementIsRetriedOnlyIfPeerWantsItOrHasAnotherView(t *testing.T) {
 		{declined, 0, 1, false},
 		{declined, 12345, 16, true}, // the peer's view differs, so it may yet become a replica
 		{conflict, 0, 1, false},
-		{wanted, 0, 16, true}, // every second at first, then after up to 2, 4, 8 and 16 s
+		{wanted, 0, 16, true}, // announced every second at first, then at intervals of up to 2, 4, 8 and 16 s
 		{99, 0, 1, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -377,7 +377,8 @@ func TestHintsAreDroppedWhenTheirMemberIsRemoved(t *testing.T) {
 	})
 }
 
-// The lag must measure the pull, not the delay until the next announcement.
+// The replication lag must reflect how long the pull takes, not the delay until the next
+// announcement.
 func TestLagDropsToZeroSoonAfterThePullEnds(t *testing.T) {
 	t.Parallel()
 	for _, pullTime := range []time.Duration{time.Second, 2500 * time.Millisecond, 3500 * time.Millisecond, 4700 * time.Millisecond} {

@@ -20,7 +20,6 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Batching and retries of announcements.
 const (
 	batchDelay = 100 * time.Millisecond // time to collect objects into one call
 	maxBatch   = 1024                   // maximum objects per call; see peer.proto
@@ -74,7 +73,8 @@ func (b *backlog) add(name string, bestEffort bool) {
 	b.wake.Notify()
 }
 
-// put adds an entry or resets its retries. If b overflows, it is emptied and left to anti-entropy.
+// put adds an entry, or resets the retries of an existing one. If b overflows, put empties it, and
+// anti-entropy must copy the objects instead.
 func (b *backlog) put(name string, w backlogEntry) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -245,7 +245,6 @@ func (b *backlog) persist() {
 	}
 }
 
-// write replaces the hint file with text, or removes the file if text is empty.
 func (b *backlog) write(text []byte) error {
 	switch {
 	case b.path == "", len(text) == 0 && !b.fileExists:

@@ -47,7 +47,7 @@ type fakePeers struct {
 	mu           sync.Mutex
 	down         bool
 	callErr      error
-	view         uint64 // view digest in responses; if zero, the caller's
+	view         uint64 // view digest in responses; if zero, the caller's digest is echoed
 	outcome      func(name string) ringmodv1.Outcome
 	requests     []*ringmodv1.AnnounceRequest
 	lastPeer     string            // recipient of the last announcement

@@ -37,7 +37,7 @@ type pull struct {
 	target target.Target
 	digest [32]byte // expected SHA-256
 	holder string
-	done   chan pullResult // receives the result, with a buffer of one; nil unless created by Pull
+	done   chan pullResult // buffered channel for the result; nil unless Keeper.Pull created this request
 
 	// Guarded by pulls.mu.
 	urgent    bool // the holder is waiting for the copy
@@ -54,7 +54,7 @@ type pullResult struct {
 type pulls struct {
 	rate        *rate.Limiter
 	queue       chan *pull // announced objects
-	urgentQueue chan *pull // urgent pulls, which may also be in queue
+	urgentQueue chan *pull // urgent pulls; one that became urgent later is also in the normal queue
 	lowPriority chan *pull // requests from Pull
 
 	mu     sync.Mutex
@@ -106,7 +106,8 @@ func (p *pull) addFollowUp(next *pull) {
 	}
 }
 
-// begin marks item as started. It reports false if item has started or its target has another pull.
+// begin marks item as started. It reports false if item has already started, or if another pull of
+// the same target is queued or running.
 func (p *pulls) begin(item *pull) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -220,7 +221,7 @@ func (k *Keeper) pullOne(ctx context.Context, p *pull) {
 	}
 }
 
-// Values of the result label of the pull metric.
+// Values of the "result" label of ringmod_replication_pulls_total.
 const (
 	pulledOK      = "ok"
 	pulledSkipped = "held"    // the object was already stored or being filled
@@ -281,7 +282,7 @@ func (k *Keeper) isIntact(ctx context.Context, t target.Target) bool {
 }
 
 // hasFixedContent reports whether all copies of a target must be identical. Checksum lookups are
-// immutable, but include the tree head that was current when they were fetched.
+// immutable but may differ, because each includes the tree head from the time it was fetched.
 func hasFixedContent(kind target.Kind) bool { return kind.Immutable() && kind != target.SumdbLookup }
 
 type throttledBody struct {

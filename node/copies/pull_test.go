@@ -350,7 +350,7 @@ func TestAnnounceIsRejectedWhenThePullQueueIsFull(t *testing.T) {
 }
 
 // FuzzAnnounce checks that Announce either rejects a request as invalid or returns one outcome per
-// copy, and wants only objects of which the node is a replica.
+// copy, and that it responds WANTED only if this node is a replica of the object.
 func FuzzAnnounce(f *testing.F) {
 	for _, req := range []*ringmodv1.AnnounceRequest{
 		{Holder: "a2", Copies: []*ringmodv1.Copy{copyOf(modName(1), "x")}, ViewDigest: 1, ViewSeq: 2},

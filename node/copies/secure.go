@@ -18,7 +18,6 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Time limits of Secure.
 const (
 	secureTimeout       = 5 * time.Second // plus the transfer time at secureRate
 	secureRate          = 20 << 20        // lowest expected transfer rate, in bytes per second
@@ -35,8 +34,8 @@ var (
 )
 
 // Secure replicates the locally stored object t synchronously, and returns nil once another node
-// has a durable copy. If no replica accepts t, it tries the next nodes by rank, which hand it over
-// later.
+// has a durable copy. If no replica accepts t, it tries the next nodes by rank; such a node later
+// hands t over to the replicas.
 //
 // The overall timeout is 5 s plus the transfer time at 20 MiB/s. An unresponsive node is skipped
 // for the next 10 s, and the error is ErrAlone if there is no node to try. Whatever the result, t
@@ -129,7 +128,6 @@ func (k *Keeper) secureAt(ctx context.Context, conn grpc.ClientConnInterface, id
 	}
 }
 
-// watchHealth cancels a call to a member if the member stops passing health checks.
 func (k *Keeper) watchHealth(ctx context.Context, id string, cancel context.CancelCauseFunc) {
 	defer work.Recover(ctx, k.log, "monitoring a replica", nil, "peer", id)
 	for work.Sleep(ctx, healthCheckInterval) == nil {

@@ -61,7 +61,7 @@ func TestSecureSucceedsOnlyIfAnotherNodeConfirms(t *testing.T) {
 	}
 }
 
-// The object must also be replicated in the background as usual.
+// Background replication must still deliver the object once the replica recovers.
 func TestSecureTemporarilySkipsAnUnresponsiveReplica(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -83,7 +83,7 @@ func (k *Keeper) handleCopy(ctx context.Context, c *ringmodv1.Copy, req *ringmod
 	}
 }
 
-// takeDocument merges a document that came with its announcement into the stored one.
+// takeDocument merges a document that was attached to an announcement into the stored document.
 func (k *Keeper) takeDocument(ctx context.Context, t target.Target, c *ringmodv1.Copy, body []byte) ringmodv1.Outcome {
 	age := max(0, c.GetAge().AsDuration())
 	fetched := time.Now().Add(-age)
@@ -92,8 +92,8 @@ func (k *Keeper) takeDocument(ctx context.Context, t target.Target, c *ringmodv1
 		k.log.WarnContext(ctx, "rejected a document from a draining node", "key", t.String(), "err", err)
 		return ringmodv1.Outcome_OUTCOME_DECLINED
 	}
-	// Take does not report disk errors, so read the document back. The index may round its time by
-	// 1 s.
+	// k.node.Take does not report disk errors, so read the document back. The index may round the
+	// fetch time by up to 1 s.
 	if doc, err := k.cfg.Documents.Document(t.String()); err != nil || doc.Fetched.Before(fetched.Add(-time.Second)) {
 		return ringmodv1.Outcome_OUTCOME_WANTED
 	}
@@ -123,7 +123,7 @@ func (k *Keeper) outcome(t target.Target, c *ringmodv1.Copy, digest [32]byte) ri
 	}
 }
 
-// await updates outcomes once each wanted object is stored or is no longer being pulled or filled.
+// await waits for the pull or fill of each wanted object to end, and updates outcomes.
 func (k *Keeper) await(ctx context.Context, req *ringmodv1.AnnounceRequest, outcomes []ringmodv1.Outcome) error {
 	for i, c := range req.GetCopies() {
 		t, err := target.Parse(c.GetTarget())
@@ -143,8 +143,8 @@ func (k *Keeper) await(ctx context.Context, req *ringmodv1.AnnounceRequest, outc
 	return nil
 }
 
-// mayHold reports whether this node accepts t. Replicas always do. A node ranked after them does
-// only for urgent announcements, which Secure sends it if no replica can store a second copy.
+// mayHold reports whether this node accepts t. Replicas always do. Other ranked nodes accept only
+// urgent announcements, which Secure sends them if no replica can store a second copy.
 func (k *Keeper) mayHold(t target.Target, urgent bool) bool {
 	view := k.cfg.View()
 	i, in := view.Find(k.cfg.Self)
@@ -158,7 +158,8 @@ func (k *Keeper) isReplica(t target.Target, id string) bool {
 	return in && (slices.Contains(view.Next().Replicas(k.cfg.Region, p), i) || slices.Contains(view.Current().Replicas(k.cfg.Region, p), i))
 }
 
-// isHolder reports whether this node may pull from id: id is in this region or in a leaving region.
+// isHolder reports whether this node may pull from member id, which must be in this region or in a
+// region whose nodes are all leaving.
 func (k *Keeper) isHolder(id string) bool {
 	view := k.cfg.View()
 	i, in := view.Find(id)

@@ -7,7 +7,7 @@ func (k *Keeper) Store() store.Store {
 	return store.Watch(k.cfg.Store, func(e store.Entry) { k.onStored(e.Name) })
 }
 
-// Documents returns a wrapper of Config.Documents that announces module documents unless pulled.
+// Documents wraps Config.Documents to announce stored module documents, except pulled ones.
 func (k *Keeper) Documents() store.Documents { return watchedDocuments{k.cfg.Documents, k} }
 
 type watchedDocuments struct {

@@ -41,7 +41,7 @@ func (r *reader) parse(data []byte) ([]Entry, error) {
 	if err != nil {
 		return nil, err
 	}
-	var entries, aliases []Entry // aliases are a key's equivalent patterns; they come last, so that an explicit key for the same pattern wins
+	var entries, aliases []Entry // aliases are entries for the equivalent spellings of a pattern; they come last, so that an explicitly written pattern wins
 	seen := make(map[string]bool)
 	for i := 0; i+1 < len(nodes); i += 2 {
 		key := nodes[i]
@@ -70,11 +70,11 @@ func (r *reader) parse(data []byte) ([]Entry, error) {
 
 func lineError(node *yaml.Node, text string) error { return fmt.Errorf("line %d: %s", node.Line, text) }
 
-// pattern validates a key and returns its equivalent patterns, the written one first.
+// pattern validates a YAML key as a pattern, and returns it followed by its equivalent spellings.
 func (r *reader) pattern(key *yaml.Node) ([]string, error) {
 	spellings, err := patterns.ParseOne(key.Value)
 	switch {
-	case key.Kind != yaml.ScalarNode, err != nil && !strings.Contains(key.Value, "."): // do not quote the key, which may be a misplaced secret
+	case key.Kind != yaml.ScalarNode, err != nil && !strings.Contains(key.Value, "."): // keep the key out of the error, because it may be a misplaced secret
 		return nil, lineError(key, "expected a single GOPRIVATE pattern, such as git.example.com/team")
 	case err != nil:
 		return nil, lineError(key, "expected a single GOPRIVATE pattern: "+err.Error())
@@ -105,7 +105,7 @@ func (r *reader) entry(e *Entry, key, fields *yaml.Node) error {
 			*text, err = r.text(value)
 		} else if name.Value == "host" {
 			e.Hosts, err = r.hosts(value)
-		} else { // do not quote the key, which may be a misplaced secret
+		} else { // keep the key out of the error, because it may be a misplaced secret
 			err = lineError(name, "unknown key; expected login, password, token, host, ssh-key, ssh-user, ssh-host or known-hosts")
 		}
 		if err != nil {
@@ -190,8 +190,8 @@ func literals(pattern string) (n int) {
 	return n
 }
 
-// looksLikeReference matches, by field name, inline secrets that are probably file paths or
-// variables. A token is judged by its first characters, a password by its whole value. A real
+// looksLikeReference maps a field name to a regexp for inline secrets that are probably file paths
+// or variables. A token is judged by its first characters, a password by its whole value. A real
 // secret that matches can be given with file:PATH.
 var looksLikeReference = map[string]*regexp.Regexp{
 	"token":    regexp.MustCompile(`^(/|~/|\$)`),
@@ -208,7 +208,7 @@ func (r *reader) text(value *yaml.Node) (string, error) {
 	return value.Value, nil
 }
 
-// secret returns the value of the field name, which is either inline or a file:PATH reference.
+// secret returns the value of the named secret field, reading it from a file if it is file:PATH.
 func (r *reader) secret(name string, value *yaml.Node) (string, error) {
 	text, err := r.text(value)
 	if err != nil {

@@ -59,8 +59,8 @@ func (d *Direct) prepare() error {
 	}
 	// With telemetry on (golang.org/x/telemetry), the go command leaves a child process running.
 	telemetry := filepath.Join(d.home(), ".config", "go", "telemetry")
-	err := os.RemoveAll(d.visitsDir())                                                // left by a process that was killed
-	if _, statErr := os.Stat(d.privateCaches()); errors.Is(statErr, fs.ErrNotExist) { // older releases kept private and public clones together
+	err := os.RemoveAll(d.visitsDir())                                                // remove temporary files left by a killed process
+	if _, statErr := os.Stat(d.privateCaches()); errors.Is(statErr, fs.ErrNotExist) { // older releases kept private clones in the public cache, so discard its clones
 		err = errors.Join(err, os.RemoveAll(filepath.Join(d.publicCache(), "cache")))
 	}
 	for _, dir := range []string{telemetry, d.publicCache(), d.privateCaches(), d.workDir()} {
@@ -89,7 +89,8 @@ func (d *Direct) linkNetrc() error {
 
 func (d *Direct) home() string { return filepath.Join(d.cfg.Dir, "home") }
 
-// workDir contains an empty module, so that commands ignore any go.mod above the data directory.
+// workDir returns the directory in which commands run. It contains an empty module, so that they
+// ignore any go.mod above the data directory.
 func (d *Direct) workDir() string { return filepath.Join(d.cfg.Dir, "work") }
 
 // environ returns the environment of a command. For duplicate names, the last value wins.
@@ -151,13 +152,13 @@ func (d *Direct) run(ctx context.Context, t target.Target, args ...string) (*mod
 		text += "\n" + d.diagnose(ctx, t, v, "https")
 	}
 	err = d.classify(ctx, t, v, text)
-	if !errors.Is(err, errDiscovery) { // the go-import tag is valid, even if the path is a package rather than a module
+	if !errors.Is(err, errDiscovery) { // discovery succeeded, so keep the go-import tag, even if the path is a package rather than a module
 		d.storeImport(ctx, t.Path, tag, false)
 	}
 	return nil, err
 }
 
-// execute is like pipe, but uses the environment of v and returns stdout.
+// execute runs program with the environment of v, and returns its output. See d.pipe for errors.
 func (d *Direct) execute(ctx context.Context, t target.Target, v *visit, program string, args ...string) (out []byte, stderr string, err error) {
 	var stdout bytes.Buffer
 	stderr, err = d.pipe(ctx, t, command{program: program, args: args, env: d.environ(v), stdout: &stdout, limit: maxOutput, limitErr: errOutputTooLarge})
@@ -222,8 +223,8 @@ func (d *Direct) contextError(ctx context.Context) error {
 	return &cache.Error{Reason: cache.Slow, Source: source, Text: "request canceled before a response arrived", Err: ctx.Err()}
 }
 
-// limitWriter discards bytes past its limit and calls exceeded, so the command never blocks on
-// output.
+// limitWriter discards bytes past its limit, so that the command never blocks on output, and
+// reports the overflow through a callback.
 type limitWriter struct {
 	w         io.Writer
 	remaining int64
@@ -253,8 +254,8 @@ func asError(err error) error {
 	return internalError("reading the downloaded file", err)
 }
 
-// modCache returns the module cache for path. Each credentials pattern has its own. Otherwise any
-// module's go-import tag could name a private repository and get its files from the existing clone.
+// modCache returns the module cache for path. Each credentials pattern has its own, because
+// otherwise any go-import tag could name a private repository and get its files from the clone.
 func (d *Direct) modCache(ctx context.Context, path string) string {
 	if e, ok := d.cfg.Credentials.For(ctx, path); ok {
 		return d.cacheOf(&e)
@@ -272,7 +273,7 @@ func (d *Direct) privateCaches() string { return filepath.Join(d.cfg.Dir, "priva
 
 const cloneKey = "git3:"
 
-// cloneDir returns the go command's clone of the git repository at url in path's module cache.
+// cloneDir returns the directory in path's module cache to which the go command clones url.
 func (d *Direct) cloneDir(ctx context.Context, path, url string) string {
 	return filepath.Join(d.modCache(ctx, path), "cache", "vcs", fmt.Sprintf("%x", sha256.Sum256([]byte(cloneKey+url))))
 }

@@ -92,8 +92,8 @@ type Config struct {
 	Via    string
 	Logger *slog.Logger
 	// Moved, if not nil, is called when a go-import tag names a different repository than before,
-	// disappears (now is ""), or reappears. root is the path prefix of the repository's modules,
-	// and before and now are repository URLs.
+	// disappears or reappears. It receives the path prefix of the repository's modules and the old
+	// and new repository URLs. The new URL is "" if the tag has disappeared.
 	Moved func(ctx context.Context, root, before, now string)
 	// Others, if not nil, returns connections to the other nodes, whose go-import records are used
 	// while a vanity host is down.
@@ -106,7 +106,7 @@ type Direct struct {
 	log   *slog.Logger
 	slots chan struct{} // semaphore that limits concurrent commands
 
-	sweeping sync.Mutex // held during a sweep; two sweeps that each took some of the slots would deadlock
+	sweeping sync.Mutex // held by Direct.sweep; two concurrent calls would deadlock, each holding some of the slots
 
 	mu        sync.Mutex
 	prepared  bool      // the sandbox has been created
@@ -152,7 +152,7 @@ func (d *Direct) Fetch(ctx context.Context, t target.Target) (*upstream.Response
 	needsDiscovery := !staticPath.MatchString(t.Path)
 	resp, err := d.withHostLimits(ctx, t, needsDiscovery, func() (*upstream.Response, error) {
 		cmdCtx, done := ctx, func() {}
-		if needsDiscovery && !d.isInsecure(t.Path) { // a GOINSECURE host may not serve HTTPS, which watchDiscovery uses to probe it
+		if needsDiscovery && !d.isInsecure(t.Path) { // watchDiscovery probes over HTTPS, which a GOINSECURE host may not serve
 			cmdCtx, done = d.watchDiscovery(ctx, t)
 		}
 		defer done()
@@ -230,7 +230,7 @@ func (d *Direct) list(ctx context.Context, t target.Target) (*upstream.Response,
 	if err != nil {
 		return nil, err
 	}
-	if len(f.Versions) == 0 { // any directory of a repository has an empty list, so check that this is a module
+	if len(f.Versions) == 0 { // the go command also returns an empty list for a directory that is not a module, so check for one
 		if _, err := d.goList(ctx, t, t.Path+"@latest"); err != nil {
 			return nil, err
 		}

@@ -28,7 +28,7 @@ import (
 type repository struct {
 	t    *testing.T
 	dir  string
-	home string // HOME for git; its .gitconfig redirects that URL to dir
+	home string // HOME for git; its .gitconfig redirects https://example.com/repo to dir
 }
 
 func newRepository(t *testing.T) *repository {
@@ -78,8 +78,8 @@ func (r *repository) commit(files map[string]string, tags ...string) {
 	}
 }
 
-// newDirect returns a Direct that fetches from r, if r is not nil, and its sandbox directory. The
-// optional change function adjusts the configuration.
+// newDirect returns a Direct and its sandbox directory. If r is not nil, the Direct fetches from
+// it. The optional change function adjusts the configuration.
 func newDirect(t *testing.T, r *repository, change func(*direct.Config)) (d *direct.Direct, dir string) {
 	t.Helper()
 	var configured *credentials.Credentials

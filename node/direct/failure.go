@@ -27,8 +27,8 @@ const (
 	// noProtocol is the go command's error for any failure to reach a repository whose module path
 	// contains .git.
 	noProtocol = "no secure protocol found for repository"
-	// unrecognized starts every error from go-import discovery, the request for
-	// https://<module>?go-get=1 by which the go command locates a repository.
+	// unrecognized is the prefix of every error from go-import discovery, in which the go command
+	// locates a repository by requesting https://<module>?go-get=1.
 	unrecognized = "unrecognized import path"
 )
 
@@ -70,7 +70,8 @@ func (d *Direct) assess(ctx context.Context, t target.Target, v *visit, output s
 	return a
 }
 
-// cause returns an error that may wrap errDiscovery and either ErrNoHost or errUnreachable.
+// cause returns the underlying error of a failed command. It wraps upstream.ErrNoHost if the host
+// does not exist or errUnreachable if it is unreachable, and also errDiscovery if discovery failed.
 func (d *Direct) cause(ctx context.Context, a assessment) error {
 	err := errors.New("go command failed")
 	if a.unreachable {
@@ -117,8 +118,8 @@ type assessment struct {
 	visit   *visit
 }
 
-// authenticated reports whether the command had credentials for the host. If it had none and the
-// host reports a missing repository instead of demanding them, the repository does not exist.
+// authenticated reports whether the command had credentials for the host. A host that reports a
+// missing repository without first demanding credentials is not hiding it: it does not exist.
 func (a assessment) authenticated() bool {
 	return a.visit.entry != nil || a.visit.hasLogin || strings.Contains(a.output, "Could not read from remote repository") // git's message for SSH, which always authenticates
 }

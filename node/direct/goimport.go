@@ -26,8 +26,8 @@ type goImport struct {
 	Prefix, VCS, URL, Subdir string
 }
 
-// importRecord is the go-import tag last served for one import path. Longer paths may have their
-// own.
+// importRecord is the go-import tag last served for one import path. Paths below it may have
+// records of their own.
 type importRecord struct {
 	goImport
 
@@ -101,8 +101,9 @@ func (d *Direct) loadImport(path string) (r importRecord, ok bool) {
 	return r, ok
 }
 
-// storeImport stores the go-import tag that the go command accepted for path, unless a replayProxy
-// served it or maxImports applies. It is also stored for tag.Prefix, whose page was checked too.
+// storeImport saves the go-import tag that the go command accepted for path, unless it came from a
+// replayProxy (see also maxImports). The tag is saved for tag.Prefix too, because the go command
+// checks that page as well. If the repository has changed, storeImport calls Config.Moved.
 func (d *Direct) storeImport(ctx context.Context, path string, tag goImport, isModule bool) {
 	if tag.Prefix == "" || replayFrom(ctx) != nil {
 		return

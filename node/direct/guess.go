@@ -26,7 +26,7 @@ func (d *Direct) loadGuess(root string) (p location, ok bool) {
 	return p, ok
 }
 
-// confirm checks that t's module is in the guessed repository that ctx's replayProxy points to.
+// confirm checks that a guessed repository, the one in ctx's replayProxy, contains t's module.
 func (d *Direct) confirm(ctx context.Context, t target.Target) error {
 	w := *replayFrom(ctx)
 	key := [2]any{t.Path, w.location}
@@ -70,8 +70,8 @@ func (d *Direct) checkDeclared(ctx context.Context, t target.Target) error {
 	return nil
 }
 
-// fetchedFrom reports whether the module cache has a version of a module from the repository at
-// url. That is the only evidence for a module without a go.mod file.
+// fetchedFrom reports whether the module cache has a version of modPath that came from url. For a
+// module without a go.mod file, nothing else can show that the repository contains it.
 func (d *Direct) fetchedFrom(ctx context.Context, modPath, url string) bool {
 	escaped, err := module.EscapePath(modPath)
 	if err != nil {

@@ -23,11 +23,12 @@ const (
 	maxOrigins  = 4096             // limits the size of the origins map
 )
 
-// errNotSent marks an error for which no command was run, usually because of a host's limits.
+// errNotSent marks a request that failed before any command ran, usually due to a host's limits.
 var errNotSent = errors.New("no request was sent to the host")
 
 // withHostLimits calls fn once t's hosts may be contacted, and records the outcome for their
-// backoff. The go-import server is tracked separately, because many hosts offer git only over SSH.
+// backoff. The HTTPS server that serves go-import tags is tracked separately from the repository
+// host, because many hosts offer git only over SSH.
 func (d *Direct) withHostLimits(ctx context.Context, t target.Target, needsDiscovery bool, fn func() (*upstream.Response, error)) (*upstream.Response, error) {
 	if err := d.checkRobots(ctx, t.Path, needsDiscovery); err != nil {
 		return nil, d.waitError(ctx, err)
@@ -152,9 +153,9 @@ func (d *Direct) waitError(ctx context.Context, err error) error {
 	return asError(err)
 }
 
-// report records a command's outcome for host. A failure counts against host only if responsible is
-// set. A nonexistent host is not marked down, nor is one whose repository is too large to fetch in
-// time.
+// report records a command's outcome for host. A failure counts against host only if the
+// responsible parameter is true. A host is not marked down for not existing, or because a large
+// repository could not be fetched in time.
 func report(ctx context.Context, t target.Target, host *polite.Host, began time.Time, err error, responsible bool) {
 	e, ok := errors.AsType[*cache.Error](err)
 	switch {

@@ -13,8 +13,8 @@ import (
 	"github.com/ringmod/ringmod/test/harness/gitserver"
 )
 
-// discoveryScript returns a fake go command that succeeds if its arguments contain match, and
-// otherwise fails go-import discovery with message.
+// discoveryScript returns a fake go command that succeeds if its arguments contain the string
+// match. Otherwise it fails go-import discovery with the given message.
 func discoveryScript(match, message string) string {
 	return fmt.Sprintf(`case "$*" in *%s*) echo '{"Version":"v1.0.0","Origin":{"VCS":"git","URL":"https://github.com/a/b"}}';; `+
 		`*) echo 'go: unrecognized import path "x": %s' >&2; exit 1;; esac`, match, message)

@@ -34,9 +34,8 @@ func (d *Direct) moved(ctx context.Context, root, before, now string) {
 }
 
 // detectLostTag calls Config.Moved if err, the result of fetching t, shows that the vanity host no
-// longer serves a recorded go-import tag. Only list requests are checked: the go command does not
-// contact the host for a version that it has cached, and a single node fetches all of a module's
-// lists.
+// longer serves a recorded go-import tag. Only list requests are checked, because they always
+// contact the host (a version may be cached) and all go to one node for a given module.
 func (d *Direct) detectLostTag(ctx context.Context, t target.Target, err error) {
 	if t.Kind != target.List || !errors.Is(err, errDiscovery) || !cache.ReasonOf(err).Absent() {
 		return
@@ -68,8 +67,8 @@ func (d *Direct) longestGuess(path string) location {
 // is true, the caller must verify the location with Direct.confirm.
 func (d *Direct) locate(path string) (p location, guessed bool) {
 	own, known := d.loadImport(path)
-	// Without a record for path, use that of the nearest parent, unless its prefix is a whole host:
-	// the paths of such a host commonly have their own go-import tags.
+	// Without a record for path, use that of the nearest parent. Skip records whose prefix is a
+	// whole host, because the paths on such a host commonly have their own go-import tags.
 	for parent := range prefixes(path) {
 		if r, ok := d.loadImport(parent); ok && !known && strings.Contains(r.Prefix, "/") {
 			own, known = r, true
@@ -84,8 +83,8 @@ func (d *Direct) locate(path string) (p location, guessed bool) {
 	if !isRemote(p.URL) {
 		return location{}, false
 	}
-	// Give up if a parent path within p.Root has a different, newer go-import tag, which may apply
-	// here.
+	// Give up if a parent path within p.Root has a different, newer go-import tag, because that tag
+	// may apply to path too.
 	for parent := range prefixes(path) {
 		r, ok := d.loadImport(parent)
 		if ok && len(parent) >= len(p.Root) && (known && r.Seen > own.Seen && r.goImport != own.goImport || !known && r.URL != p.URL) {
@@ -95,8 +94,8 @@ func (d *Direct) locate(path string) (p location, guessed bool) {
 	return p, !known
 }
 
-// fetchFromLastLocation fetches t from its last known repository, because err prevented go-import
-// discovery. It returns err unless that repository has the file or reports it missing.
+// fetchFromLastLocation fetches t from its last known repository, after go-import discovery has
+// failed with err. It returns err unless that repository has the file or reports it missing.
 func (d *Direct) fetchFromLastLocation(ctx context.Context, t target.Target, err error) (*upstream.Response, error) {
 	site, _, _ := strings.Cut(t.Path, "/")
 	d.syncRecords(ctx, t.Path)

@@ -36,7 +36,7 @@ func vanityHost(t *testing.T) (*gitserver.Server, *gitserver.Repo) {
 }
 
 // withServer returns an option that makes the go and git commands use s instead of the network, and
-// then calls more to adjust the configuration further.
+// then applies the option passed as more.
 func withServer(s *gitserver.Server, more func(*direct.Config)) func(*direct.Config) {
 	return func(cfg *direct.Config) {
 		cfg.Env, cfg.CAFile, cfg.Credentials = append(s.Env(), "PATH="+os.Getenv("PATH")), s.CAFile, nil

@@ -20,10 +20,10 @@ import (
 
 const helperTimeout = 10 * time.Second
 
-// writeLogins writes the netrc file for a module without a --credentials entry: the operator's
-// entries and, for a private module, any login from a git credential helper. The go command uses
-// helpers only after a denial, but GitLab does not deny an anonymous request for a subgroup: it
-// names the wrong repository.
+// writeLogins writes the netrc file for a module without a --credentials entry. It holds the
+// operator's netrc entries and, for a private module, any login from a git credential helper. The
+// go command would call helpers only after a denial, but GitLab responds to an anonymous request
+// for a subgroup by naming the wrong repository instead of denying it.
 func (d *Direct) writeLogins(ctx context.Context, t target.Target, v *visit, useHelpers bool) error {
 	data, _ := textfile.Netrc.ReadFile(d.cfg.Netrc) // it may be missing
 	machines := netrc.Parse(data)
@@ -71,8 +71,8 @@ func (d *Direct) credentialFill(ctx context.Context, t target.Target, v *visit, 
 	return m, err == nil && m.Login != "" && m.Password != ""
 }
 
-// decodeNetrc gives git a plain copy of a netrc file that it cannot read, such as one with a
-// byte-order mark or in UTF-16. On Windows it always makes a copy.
+// decodeNetrc gives git a plain copy of the netrc file if git cannot read the original, such as one
+// with a byte-order mark or in UTF-16. On Windows it always makes a copy.
 func (v *visit) decodeNetrc(file string) error {
 	data, err := textfile.Netrc.ReadFile(file)
 	if file == "" || errors.Is(err, fs.ErrNotExist) {

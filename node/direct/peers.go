@@ -20,7 +20,7 @@ func (d *Direct) Place(_ context.Context, req *ringmodv1.PlaceRequest) (*ringmod
 		return &ringmodv1.PlaceResponse{}, nil //nolint:nilerr // an invalid path has no records
 	}
 	resp := &ringmodv1.PlaceResponse{}
-	if !req.GetConfirmsRoot() { // the caller is an older node, which would apply a root to all paths below it without confirming it
+	if !req.GetConfirmsRoot() { // the caller is an older node, which would use a guessed root for all paths below it without confirming the guess
 		return resp, nil
 	}
 	p := d.longestGuess(req.GetPath())
@@ -33,8 +33,8 @@ func (d *Direct) Place(_ context.Context, req *ringmodv1.PlaceRequest) (*ringmod
 	return resp, nil
 }
 
-// syncRecords copies newer go-import records and longer guesses for path and its parents from
-// peers.
+// syncRecords asks the other nodes about path and its parents. It stores their go-import records if
+// they are newer, and their guesses (see guessesDir) if they have a longer root.
 func (d *Direct) syncRecords(ctx context.Context, path string) {
 	if d.cfg.Others == nil {
 		return

@@ -16,8 +16,8 @@ import (
 // hash, without fetching the commits. path is the module that url is claimed to contain.
 //
 // Refs contacts only URLs that this node's go command has discovered itself. For an unknown URL it
-// first has the go command locate the repository of path, and returns a cache.Broken error if that
-// is a different one. A NotFound or Gone error means that the repository or module is missing.
+// first runs the go command to locate path's repository, and returns a cache.Broken error if that
+// is not url. A NotFound or Gone error means that the repository or module is missing.
 func (d *Direct) Refs(ctx context.Context, path, url string) (map[string]string, error) {
 	list, err := target.ForModule(path, target.List)
 	if err != nil {

@@ -92,7 +92,7 @@ func (w *replayProxy) environ() []string {
 	return env
 }
 
-// gitConfig returns the configuration that makes git use the operator's proxy, if any, and not w.
+// gitConfig returns the configuration that makes git bypass w for the operator's proxy, if any.
 func (w *replayProxy) gitConfig() string {
 	if w.operatorProxy == nil {
 		return ""
@@ -138,7 +138,7 @@ func (w *replayProxy) connect(rw http.ResponseWriter, r *http.Request) {
 
 var errInternalAddress = errors.New("refusing to connect to a private address for a public module: if the module is private, add it to --private")
 
-// resolve returns the first address of host that the module may use; see w.private.
+// resolve returns the first address of host, skipping internal ones unless the module is private.
 func (w *replayProxy) resolve(ctx context.Context, host string) (string, error) {
 	addrs, err := w.lookup(ctx, host)
 	if err != nil {

@@ -13,8 +13,8 @@ import (
 
 const sweepInterval = 10 * time.Minute
 
-// maybeSweep starts a sweep if one is due. The sweep runs in the background, because it needs every
-// command slot, including the caller's.
+// maybeSweep calls d.sweep to trim the clones if that is due. The call runs in the background,
+// because it needs every command slot, including the caller's.
 func (d *Direct) maybeSweep(ctx context.Context) {
 	d.mu.Lock()
 	due := time.Since(d.lastSweep) > sweepInterval

@@ -148,7 +148,7 @@ func (v *visit) writePassword() error {
 	return errors.Join(v.write("netrc", netrc.String()), v.write("store", store.String()))
 }
 
-// addSecret makes scrub remove a password in its plain, URL-escaped and Basic auth forms.
+// addSecret makes v.scrub remove a password in its plain, URL-escaped and Basic auth forms.
 func (v *visit) addSecret(login, password string) {
 	_, escaped, _ := strings.Cut(url.UserPassword(login, password).String(), ":")
 	v.secrets = append(v.secrets, password, escaped, url.QueryEscape(password), base64.StdEncoding.EncodeToString([]byte(login+":"+password)))

@@ -48,8 +48,8 @@ func directWithCredentials(t *testing.T, goScript string) (*direct.Direct, strin
 	})
 }
 
-// runScript fetches a file of module with script standing in for the go command, and returns the
-// script's output. It checks that no temporary files remain.
+// runScript fetches a file of the given module with a shell script in place of the go command, and
+// returns the script's output. It checks that no temporary files remain.
 func runScript(t *testing.T, script, module string) string {
 	t.Helper()
 	out := filepath.Join(t.TempDir(), "out")

@@ -25,8 +25,9 @@ import (
 	"github.com/ringmod/ringmod/node/upstream"
 )
 
-// zip builds the zip of a git module from the go command's clone. 'go mod download' would reject a
-// module that requires a newer Go, and would apply the operator's git filters.
+// zip returns a module zip. For git it builds the zip from the go command's clone, because 'go mod
+// download' would reject a module that requires a newer Go and would apply the operator's git
+// filters. Otherwise it falls back to d.download.
 func (d *Direct) zip(ctx context.Context, t target.Target) (*upstream.Response, error) {
 	for range 2 {
 		f, err := d.goList(ctx, t, t.Path+"@"+t.Version)
@@ -62,8 +63,7 @@ func (f *moduleInfo) origin() (o origin) {
 	return o
 }
 
-// download has the go command build the zip when d.archive cannot, usually for a VCS other than
-// git.
+// download runs 'go mod download' to build a zip that d.archive cannot, usually for a non-git VCS.
 func (d *Direct) download(ctx context.Context, t target.Target) (*upstream.Response, error) {
 	f, err := d.run(ctx, t, "mod", "download", "-json", t.Path+"@"+t.Version)
 	if err != nil {
@@ -120,7 +120,7 @@ func (d *Direct) archive(ctx context.Context, t target.Target, f *moduleInfo) (*
 }
 
 // moduleDir returns the module's directory in the repository. A module with a major version suffix
-// is in a subdirectory such as v2, unless the parent directory has its go.mod.
+// is in a subdirectory such as v2, unless its go.mod is in the directory above that.
 func (c *commit) moduleDir(ctx context.Context, f *moduleInfo) (string, error) {
 	dir := f.origin().Subdir
 	_, major, _ := module.SplitPathVersion(c.t.Path)
@@ -149,8 +149,8 @@ func (e entry) Path() string                 { return e.name }
 func (e entry) Lstat() (fs.FileInfo, error)  { return e.info, nil }
 func (e entry) Open() (io.ReadCloser, error) { return e.open() }
 
-// files returns the files that git archive exports from dir. archive is an empty scratch file that
-// receives git's output. If dir has no LICENSE, the one at the repository root is added.
+// files returns the files that 'git archive' exports from dir. The archive parameter is an empty
+// scratch file for git's output. If dir has no LICENSE, the one at the repository root is added.
 func (c *commit) files(ctx context.Context, archive *os.File, dir string) ([]modzip.File, error) {
 	args := []string{"archive", "--format=zip", c.hash}
 	if dir != "" {
@@ -284,7 +284,6 @@ func (d *Direct) commit(ctx context.Context, t target.Target, o origin) (*commit
 	return c, nil
 }
 
-// commitHash matches a full SHA-1 or SHA-256 commit hash.
 var commitHash = regexp.MustCompile(`^[0-9a-f]{40}([0-9a-f]{24})?$`)
 
 var errNoCommit = errors.New("commit not found in any clone")

@@ -3,8 +3,8 @@
 //
 // A node marks a version (its .info, .mod and .zip together) as hot based on the traffic that it
 // serves. Its responses then carry a fanout: the number of ranks over which callers may spread
-// requests for a minute. The fanout grows with the load, and ends when the total load falls below
-// half of the replicas' combined limit.
+// requests for a minute. The fanout grows with the load. Spreading ends when the total load falls
+// below half of what the replicas alone could serve without the version becoming hot.
 //
 // A node within the fanout that is not a replica pulls a missing object from a replica's disk. It
 // runs up to two pulls at a time, one per object, and waits 5 s after a failure.
@@ -40,7 +40,7 @@ const (
 	minBytes = 8 << 20 // bytes per second
 	minRate  = 2.0     // requests per second
 
-	coolBelow = 0.5 // fraction of the replicas' combined limit below which a version is no longer hot
+	coolBelow = 0.5 // a version stops being hot when its total load (see usage.load) per replica falls below this
 	maxHot    = 256 // maximum number of hot versions at a time
 
 	// widenDelay is the time needed to measure the effect of a fanout before increasing it.
@@ -71,8 +71,8 @@ type Config struct {
 	Logger       *slog.Logger          // optional
 }
 
-// Keys tracks the hot versions of one node. It also pulls hot copies of requested objects of which
-// the node is not a replica. It is safe for concurrent use.
+// Keys tracks the hot versions of one node. It also pulls hot copies when callers spread requests
+// to this node although it is not a replica. It is safe for concurrent use.
 type Keys struct {
 	cfg    Config
 	log    *slog.Logger
@@ -88,7 +88,7 @@ type Keys struct {
 
 type hotVersion struct {
 	ranks int          // number of ranks over which callers may spread requests
-	since time.Time    // when ranks was set
+	since time.Time    // when the number of ranks was last set
 	last  atomic.Int64 // time of the last request, in Unix nanoseconds
 }
 
@@ -132,7 +132,8 @@ func (k *Keys) Sent(t target.Target, size int64) int {
 	return k.updateRanks(t, current, load, now)
 }
 
-// updateRanks returns a hot version's number of ranks. current is nil if it has just become hot.
+// updateRanks adjusts a hot version's fanout to its load and returns it, or 0 if requests are not
+// to be spread. The current parameter is nil if the version has just become hot.
 func (k *Keys) updateRanks(t target.Target, current *hotVersion, load float64, now time.Time) int {
 	next := k.cfg.View().Next()
 	replicas, maxRanks := next.ReplicaCount(k.cfg.Region), len(next.Ranks(k.cfg.Region, ring.OfTarget(t)))
@@ -154,8 +155,8 @@ func (k *Keys) updateRanks(t target.Target, current *hotVersion, load float64, n
 	}
 }
 
-// set records over how many ranks a version is spread, where 0 means not hot, and drops idle
-// versions. It returns ranks, or 0 if too many versions are hot.
+// set records a version's fanout, where 0 means not hot, and drops idle versions. It returns that
+// fanout, or 0 if too many versions are hot.
 func (k *Keys) set(key module.Version, ranks int, now time.Time) int {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -27,7 +27,7 @@ type sketch struct {
 	start   time.Time
 	seed    maphash.Seed
 	current atomic.Int64 // number of the current window
-	// windows holds the previous, current and empty next window, indexed by number modulo 3.
+	// windows holds the previous, current and (empty) next windows, indexed by number modulo 3.
 	windows [3]window
 }
 

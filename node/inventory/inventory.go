@@ -2,7 +2,7 @@
 //
 // It reads only the index, never objects. Versions returns up to 1000 versions, and Describe
 // returns all versions of one module. Near reads one name per module, which takes about 0.25 s of
-// CPU time for a million objects, so only one call runs at a time.
+// CPU time for a million objects, so only one call of Near runs at a time.
 package inventory
 
 import (
@@ -47,12 +47,12 @@ func New(disk Disk) *Inventory {
 	return &Inventory{disk, func(string) []string { return nil }, make(chan struct{}, 1)}
 }
 
-// Use sets a function that lists the objects with a given prefix that are waiting to be written to
-// disk, so that results include them. It must be called before any other method.
+// Use makes results include objects that are waiting to be written to disk. The pending function
+// lists those with a given prefix. Use must be called before any other method.
 func (i *Inventory) Use(pending func(prefix string) []string) { i.pending = pending }
 
-// Matching returns the versions that have an object with the given name or, if prefix is true, with
-// a name that starts with it. They are sorted and have the form MODULE@VERSION. more reports
+// Matching returns the versions that have an object called name or, if prefix is true, an object
+// whose name starts with name. They are sorted and have the form MODULE@VERSION. more reports
 // whether the list is truncated.
 func (i *Inventory) Matching(ctx context.Context, name string, prefix bool) (versions []string, more bool, err error) {
 	return i.versions(ctx, name, func(t target.Target) bool { return prefix || t.String() == name })

@@ -20,7 +20,7 @@ const (
 type admission struct {
 	blockedFor time.Duration // time from startup until the cluster was last found unreachable; used only by Run
 	reached    bool          // a node with data has responded over gRPC; used only by Run
-	err        error         // why reached is still false; guarded by Life.mu
+	err        error         // why no such node has responded yet; guarded by Life.mu
 }
 
 // JoinError returns the reason why the node cannot reach its cluster, or nil.
@@ -48,7 +48,7 @@ func (l *Life) admitted(ctx context.Context) bool {
 	return true
 }
 
-// sources returns the nodes of the region that are up and have data.
+// sources returns the region's other nodes that are up and have data (Active or Leaving).
 func (l *Life) sources() (ids []string) {
 	for _, s := range l.cfg.Membership.Members() {
 		if e := s.Entry; s.Up && e.ID != l.self && e.Role == ring.Node && e.Region == l.region && (e.State == ring.Active || e.State == ring.Leaving) {
@@ -58,8 +58,8 @@ func (l *Life) sources() (ids []string) {
 	return ids
 }
 
-// reachSource reports whether one of the sources has responded over gRPC, or there are none. Gossip
-// uses another port and no certificates, so it does not prove that replication works.
+// reachSource reports whether a node in l.sources has responded over gRPC, or there is no such
+// node. Gossip uses another port and no certificates, so it does not prove that replication works.
 func (l *Life) reachSource(ctx context.Context) bool {
 	if l.admission.reached {
 		return true

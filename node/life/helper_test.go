@@ -151,7 +151,6 @@ func (c *fakeCopies) onReady(ready bool) {
 	c.set(func(c *fakeCopies) { c.readyCalls = append(c.readyCalls, ready) })
 }
 
-// checkReadyCalls checks the arguments of the OnReady calls so far.
 func (c *fakeCopies) checkReadyCalls(t *testing.T, want ...bool) {
 	t.Helper()
 	c.mu.Lock()
@@ -206,8 +205,9 @@ func (c conn) Invoke(_ context.Context, method string, _, reply any, _ ...grpc.C
 	return nil
 }
 
-// awaitState waits until all running nodes see node id in state want, and returns the elapsed time.
-// At least one must see that state within limit, and the others within limit+gossipRepair.
+// awaitState waits until all nodes see the node with the given ID in the wanted state, and returns
+// the elapsed time. At least one must see that state within limit, and the others within
+// limit+gossipRepair.
 func (w *world) awaitState(id string, want ring.State, limit time.Duration) time.Duration {
 	w.t.Helper()
 	start := time.Now()

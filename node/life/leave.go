@@ -13,7 +13,7 @@ import (
 // Drain starts removing the node from the cluster permanently and returns without waiting. After
 // the handover, running streams get up to timeout to finish; 0 keeps the current value, 30 s by
 // default. Calling Drain again only updates the timeout. It returns ErrLast if no other active node
-// is up, or an error if the state cannot be changed.
+// is up, or another error if the state cannot be changed.
 func (l *Life) Drain(ctx context.Context, timeout time.Duration) error {
 	l.mu.Lock()
 	if timeout > 0 {

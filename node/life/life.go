@@ -6,22 +6,22 @@
 // A Joining node pulls its share of the data and receives no requests for it. It becomes Active
 // when it has 95% of the bytes used in the last 7 days, or after 15 min; the previous owners supply
 // the rest on demand. It becomes Active immediately if no node with data is up in its region, as in
-// a new cluster. A node that cannot reach the cluster stays Joining, and the 15 min start when it
-// can; see member.Membership.JoinError for the nodes that may start a cluster.
+// a new cluster. A node that cannot reach the cluster stays Joining, and that time does not count
+// toward the 15 min. See member.Membership.JoinError for the nodes that may start a cluster.
 //
 // # Leaving
 //
-// Drain makes a node Leaving. It keeps serving while its heirs pull the objects that they lack. It
-// then becomes Left, announces its departure, lets running streams finish and closes Gone, which
-// ends the process. A node refuses to drain if no other active node is up. An interrupted drain
-// resumes after a restart.
+// Drain makes a node Leaving. The node keeps serving while its heirs pull the objects that they
+// lack. It then becomes Left, announces its departure, lets running streams finish and closes the
+// Gone channel, which ends the process. A node refuses to drain if no other active node is up. An
+// interrupted drain resumes after a restart.
 //
 // # Readiness
 //
 // A node is ready when it is Active, two other nodes (or all, if there are fewer) have listed it as
 // active for 2 s, and 99% of its partitions have all objects that were used in the last 7 days and
-// exist on another node. After 15 min it reports ready anyway and logs the failed check. It then
-// stays ready until it leaves, regardless of the state of other nodes.
+// exist on another node. After 15 min it reports ready anyway and logs the failed check. Once
+// ready, it stays ready until it leaves, regardless of the state of other nodes.
 package life
 
 import (
@@ -44,14 +44,13 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Timeouts, thresholds and intervals.
 const (
-	bootstrapDelay       = 3 * time.Second  // wait before a node that may start a new cluster, and has met no member, does so
-	seedTimeout          = 15 * time.Second // wait before an Active node that has met no member reports ready
+	bootstrapDelay       = 3 * time.Second  // how long a node that has met no member waits before it starts a new cluster, if permitted
+	seedTimeout          = 15 * time.Second // how long an Active node that has met no member waits before it reports ready
 	joinTimeout          = 15 * time.Minute // maximum wait before a Joining node becomes Active despite missing data
 	readyTimeout         = 15 * time.Minute // maximum wait before a node reports ready despite failing checks
-	joinMissingPerMille  = 50               // maximum thousandths of its bytes that a node may lack when its join ends
-	readyMissingPerMille = 10               // maximum thousandths of its partitions that may be incomplete on a ready node
+	joinMissingPerMille  = 50               // share of its bytes, in thousandths, that a node may still lack when it becomes Active
+	readyMissingPerMille = 10               // share of its partitions, in thousandths, that may be incomplete on a ready node
 	defaultStreamTimeout = 30 * time.Second // for streams still running after the handover
 
 	pollInterval     = time.Second            // between progress checks
@@ -66,7 +65,7 @@ type Conns interface {
 
 // Copies reports the progress of replication. *antientropy.Comparer implements it.
 type Copies interface {
-	// Progress reports how much of this node's share of recently used objects it has.
+	// Progress reports how much this node has of the recently used objects that it should store.
 	Progress() (p antientropy.Progress, known bool)
 	// Left returns the number and size of local objects that some heir has not confirmed.
 	Left() (objects, bytes int64, known bool)
@@ -84,9 +83,9 @@ type Config struct {
 	Metrics    prometheus.Registerer // optional
 	Logger     *slog.Logger          // optional
 
-	// Obstacles returns Handover.Waiting and Handover.Declined. It may be nil.
+	// Obstacles, if set, supplies the values of Handover.Waiting and Handover.Declined.
 	Obstacles func() (waiting string, declined int64)
-	// Lost returns Handover.Lost. It may be nil.
+	// Lost, if set, supplies the value of Handover.Lost.
 	Lost func() int64
 }
 
@@ -110,7 +109,7 @@ type Life struct {
 	stateMu sync.Mutex // serializes state changes
 
 	mu            sync.Mutex // guards the fields below
-	notReady      error      // why an Active node is not ready; nil once it is
+	notReady      error      // why an Active node is not ready; nil once it is ready
 	streamTimeout time.Duration
 	handover      Handover
 	peakBytes     int64 // highest value of handover.Bytes; the total from which Life.Moved computes progress
@@ -241,7 +240,6 @@ func (l *Life) tryActivate(ctx context.Context) {
 	l.log.InfoContext(ctx, "node has joined", "reason", reason, "duration_ms", time.Since(l.started).Milliseconds())
 }
 
-// joinComplete reports whether the node may become Active, and the reason to log.
 func (l *Life) joinComplete() (reason string, done bool) {
 	switch {
 	case !l.metCluster():
@@ -281,7 +279,6 @@ func (l *Life) viewIsCurrent() bool {
 	return true
 }
 
-// countOthers counts the region's other nodes in the view that are up and in one of the states.
 func (l *Life) countOthers(states ...ring.State) int {
 	n, spec := 0, l.cfg.Membership.View().Spec()
 	for _, s := range l.cfg.Membership.Members() {
@@ -293,7 +290,8 @@ func (l *Life) countOthers(states ...ring.State) int {
 	return n
 }
 
-// requestCompare requests an anti-entropy round if the view changed or compareInterval has passed.
+// requestCompare requests an anti-entropy round if the view has changed or compareInterval has
+// passed since the last request. It does nothing while the view lags behind the member table.
 func (l *Life) requestCompare() {
 	if l.cfg.Copies == nil || !l.viewIsCurrent() {
 		return

@@ -21,7 +21,8 @@ const (
 	maxQueried       = 8 // maximum number of nodes whose member tables are requested
 	queryTimeout     = time.Second
 
-	// gossipDelay allows gossip to reach all members, including gateways, which cannot be queried.
+	// gossipDelay is how long a node waits after these confirmations, so that gossip also reaches
+	// the other members, including gateways, which cannot be queried.
 	gossipDelay = 2 * time.Second
 )
 
@@ -110,7 +111,7 @@ func (l *Life) partitions() int {
 	return n
 }
 
-// confirmations returns how many other nodes list this one as active, and how many must.
+// confirmations returns how many other nodes list this one as active, and how many are required.
 func (l *Life) confirmations(ctx context.Context) (seen, wanted int) {
 	own := l.cfg.Membership.Entry()
 	var ids []string
@@ -144,7 +145,6 @@ func (l *Life) views(ctx context.Context, ids []string) iter.Seq[fanout.Result[*
 	})
 }
 
-// isActiveIn reports whether view lists the node as active with its current boot ID.
 func isActiveIn(view *ringmodv1.View, own ring.Member) bool {
 	return slices.ContainsFunc(view.GetMembers(), func(m *ringmodv1.Member) bool {
 		return m.GetId() == own.ID && fmt.Sprintf("%016x", m.GetBootId()) == own.Boot && m.GetState() == ringmodv1.MemberState_MEMBER_STATE_ACTIVE

@@ -17,7 +17,7 @@ type outcome int
 
 const (
 	untried     outcome = iota
-	reached             // the tables were exchanged
+	reached             // the member tables were exchanged
 	absent              // the host is up, but nothing listens on the port
 	unreachable         // no response: a firewall, or a host that is off
 	rejected            // the peer has another gossip key or cluster name, or is not a member
@@ -75,10 +75,10 @@ func (r *rejoiner) publish(wanted []netip.AddrPort) {
 // JoinError returns the reason why this process has not reached its cluster, or nil.
 //
 // A Joining node must not become Active until JoinError returns nil: it has then met the cluster,
-// or may start a new one. In other states, the error only reports that the process knows no other
-// member, and that a seed is unreachable or rejects it.
+// or may start a new one. In other states, there is an error only if the process knows no other
+// member and a seed is unreachable or rejects it.
 func (m *Membership) JoinError() error {
-	// Load the report first: if it shows a successful attempt, the table already has the result.
+	// Load the report first, so that the member table reflects every join that the report shows.
 	seeds := m.rejoin.report.Load()
 	members := m.Members()
 	if m.Entry().State != ring.Joining {
@@ -98,8 +98,9 @@ func (m *Membership) JoinError() error {
 // A seed that is not running may belong to an existing cluster. A node with seeds therefore starts
 // a cluster only if it is a seed itself, if a seed is another new node, or if it has met another
 // member (such as a gateway) and every seed has responded. The new nodes must also outnumber the
-// seeds that are untried, unreachable or reject this node. A host that is off looks like one behind
-// a firewall, so only the node listed as the first seed ignores unreachable seeds.
+// seeds that are untried, unreachable or reject this node. Unreachable seeds count because a host
+// that is off looks like one behind a firewall; only the node listed as the first seed ignores
+// them.
 func (m *Membership) admitted(seeds *seedReport, members []Status) bool {
 	select {
 	case <-m.Joined():
@@ -136,7 +137,7 @@ func (s *seedReport) reachedAll(members []Status) bool {
 	})
 }
 
-// reachedNode reports whether a seed has responded that is not known to be a gateway.
+// reachedNode reports whether any seed that is not known to be a gateway has responded.
 func (s *seedReport) reachedNode(members []Status) bool {
 	return slices.ContainsFunc(s.addrs, func(addr netip.AddrPort) bool {
 		if i := slices.IndexFunc(members, func(m Status) bool { return m.Up && m.Gossip == addr }); i >= 0 {

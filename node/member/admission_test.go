@@ -137,8 +137,8 @@ func TestNewNodeWhoseSeedIsDownKeepsWaitingAfterMeetingAGateway(t *testing.T) {
 	}
 }
 
-// A headless Kubernetes service resolves to all pods. No pod therefore counts as the first seed,
-// which could start a cluster despite unreachable seeds.
+// The node listed as the first seed ignores unreachable seeds when it starts a cluster. A headless
+// Kubernetes service resolves to all pods, so no pod may count as that first seed.
 func TestNewPodThatCannotReachTheOtherPodsDoesNotStartACluster(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {

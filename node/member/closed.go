@@ -23,12 +23,12 @@ const (
 )
 
 const (
-	portProbeTick       = 5 * time.Second        // how often due probes start; a failing port is probed on every tick
+	portProbeTick       = 5 * time.Second        // how often to check for ports that need a probe; a failing port is probed every time
 	portProbeInterval   = 15 * time.Second       // minimum time between probes of a working port
-	portProbeSpacing    = 500 * time.Millisecond // in large clusters, the probe interval is this times the number of other members
+	portProbeSpacing    = 500 * time.Millisecond // multiplied by the number of other members, gives the probe interval in large clusters
 	maxConcurrentProbes = 16
 	closedMinFailures   = 4                // consecutive failures before a port counts as closed
-	closedAfter         = 20 * time.Second // minimum time of failure; long enough to detect a dead member
+	closedAfter         = 20 * time.Second // how long a port must fail to count as closed; a dead member is detected sooner
 )
 
 // ClosedPort is a gossip port that is unreachable although its member is up.
@@ -83,7 +83,7 @@ func (m *Membership) probePorts(ctx context.Context, list *memberlist.Memberlist
 					_, err := list.Ping(to, net.UDPAddrFromAddrPort(in.gossip))
 					return err
 				},
-				// Probe with a claim to this process's own node ID, which other members ignore.
+				// The TCP probe is a claim message for this node's ID, which other members ignore.
 				GossipTCP: func() error {
 					return list.SendReliable(&memberlist.Node{Name: to, Addr: in.gossip.Addr().AsSlice(), Port: in.gossip.Port()},
 						claim{m.id, bootNumber(m.boot), bootNumber(in.boot), time.Since(m.started)}.encode())
@@ -141,7 +141,6 @@ func (ps *portMonitor) record(p portKey, in instance, err error) {
 	}
 }
 
-// isTimeout reports whether err means only that no response arrived.
 func isTimeout(err error) bool {
 	_, unanswered := errors.AsType[memberlist.NoPingResponseError](err)
 	timeout, ok := errors.AsType[net.Error](err)

@@ -22,7 +22,7 @@ import (
 
 const (
 	firstMessageTimeout = 10 * time.Second
-	messageTimeout      = 25 * time.Second       // timeout for later WatchView messages, which tolerates one missed heartbeat
+	messageTimeout      = 25 * time.Second       // for later WatchView messages; long enough to tolerate one missed heartbeat
 	attemptDelay        = 500 * time.Millisecond // delay before the next address is tried concurrently
 )
 
@@ -97,8 +97,8 @@ func explainFollowError(text string) string {
 	}
 }
 
-// round follows the first member that responds, until the connection is lost, and reports whether
-// there was one. Attempts overlap, so that unresponsive addresses do not delay the others.
+// round follows the first member that responds, until the connection is lost. It reports whether
+// any member responded. Attempts overlap, so that unresponsive addresses do not delay the others.
 func (f *Follower) round(ctx context.Context) bool {
 	r := &race{won: work.NewLatch()}
 	var attempts sync.WaitGroup
@@ -161,8 +161,8 @@ func (f *Follower) attempt(ctx context.Context, r *race, c candidate, t *followA
 	}
 }
 
-// candidates returns the seeds, plus the known nodes or, if there are none, the saved addresses. It
-// prunes f.history to them. The least recently tried come first, and down nodes come last.
+// candidates returns the seeds plus the known nodes (or, if none, the saved addresses), least
+// recently tried first and down nodes last. It removes all other addresses from f.history.
 func (f *Follower) candidates(ctx context.Context) []candidate {
 	var all []candidate
 	for _, a := range f.seeds.resolve(ctx) {
@@ -236,7 +236,7 @@ func (f *Follower) markJoined(ctx context.Context) {
 	}
 }
 
-// dial returns a client for c, which connects on first use.
+// dial returns a gRPC client for c. The client connects on first use.
 func (f *Follower) dial(c candidate) (*grpc.ClientConn, error) {
 	options := wire.DialOptions(&wire.Pool{}, wire.Near)
 	creds := insecure.NewCredentials()

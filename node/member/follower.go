@@ -57,11 +57,11 @@ type FollowerConfig struct {
 }
 
 // Follower tracks the cluster through one member's WatchView stream, for gateways that must not
-// have the gossip key. If that member stops responding, it keeps its last view while it finds
-// another. It is safe for concurrent use.
+// have the gossip key. If that member stops responding, the Follower keeps its last view while it
+// finds another member. It is safe for concurrent use.
 //
-// The followed member's table may be incomplete, so it is only merged for the first 5 min. It then
-// replaces the local one, which removes stale entries if the cluster was recreated.
+// The followed member's table may be incomplete, so for 5 min it is only merged into the local
+// table. It then replaces that table, which removes stale entries if the cluster was recreated.
 type Follower struct {
 	*roster
 
@@ -168,7 +168,6 @@ func (f *Follower) checkCluster(v *ringmodv1.View) error {
 	return fmt.Errorf("the member belongs to cluster %q, not %q", v.GetCluster(), f.cfg.Cluster)
 }
 
-// addEntries adds the entries of v to ws, rejecting those that are invalid or exceed maxEntries.
 func (f *Follower) addEntries(ws *watchState, v *ringmodv1.View) {
 	for _, p := range v.GetMembers() {
 		e, err := decodeMember(p)
@@ -213,8 +212,8 @@ func (ws *watchState) updateSpec(p *ringmodv1.RingSpec, known *ring.Members) err
 	return nil
 }
 
-// commit applies ws to the member table. up has the reported liveness by ID. Members not in it keep
-// their status or, if new and not Left or Forgotten, count as up. The caller must hold mu.
+// commit applies ws to the member table. up[id] is the reported liveness. Unreported members keep
+// their status; new ones count as up unless Left or Forgotten. The caller must hold mu.
 func (f *Follower) commit(ws *watchState, up map[string]bool) {
 	before := f.members.All()
 	specChanged := f.spec.Hash() != ws.spec.Hash()

@@ -211,8 +211,8 @@ func TestFollowerRejectsAnInvalidViewAndTriesAnotherMember(t *testing.T) {
 	}
 }
 
-// A member that has just started may have an incomplete table, so it must not replace the
-// follower's table immediately. It must do so eventually, in case the cluster was recreated.
+// A member that has just started may have an incomplete table, so that table must not replace the
+// follower's immediately. It must replace it eventually, in case the cluster was recreated.
 func TestFollowerReplacesItsTableOnlyAfterFiveMinutes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -410,7 +410,7 @@ func FuzzFollowerTakes(f *testing.F) {
 			}
 		}
 		if err := follower.build(t.Context()); err != nil && len(follower.Members()) < 100 {
-			t.Error(err) // a table this small should always be placeable
+			t.Error(err) // building a view from a table this small should always succeed
 		}
 	})
 }

@@ -24,7 +24,7 @@ func TestGatewayReportsAreValidatedCappedInNumberAndKeptForAMinute(t *testing.T)
 		}
 		for _, r := range []*ringmodv1.GatewayReport{
 			{Id: "g2"},
-			{Id: "g1", Host: "b", Address: ":8080"}, // same ID as the next, as with a shared certificate
+			{Id: "g1", Host: "b", Address: ":8080"}, // same ID as the next gateway, as when they share a certificate
 			{Id: "g1", Host: "a", Address: ":8080", Requests: 1},
 			{Id: "g1", Host: "a", Address: ":8080", Requests: 2, LastError: "two\nlines"},
 		} {

@@ -23,10 +23,10 @@ const (
 	claimHeaderLen     = 25 // bytes before the node ID
 )
 
-// duplicate tracks the conflict with another instance that uses this process's node ID.
+// duplicate tracks the conflict with another process that uses this process's node ID.
 type duplicate struct {
-	lastClaim time.Time // when the last claim was sent to it
-	lost      bool      // its claim showed that it is the process that must stop
+	lastClaim time.Time // when the last claim was sent to the other process
+	lost      bool      // the other process's claim showed that it must stop, not this one
 }
 
 // claim is the message by which two processes with the same node ID decide which one keeps running.
@@ -34,7 +34,7 @@ type duplicate struct {
 // sender's age in ms) and the node ID.
 type claim struct {
 	id       string
-	from, to uint64 // boot ids
+	from, to uint64 // boot IDs of the sender and the receiver
 	age      time.Duration
 }
 
@@ -89,7 +89,8 @@ func (t *table) handleClaim(c claim, age time.Duration) error {
 	return nil
 }
 
-// dueDuplicates returns the same-ID processes that are due for a claim, and records it as sent.
+// dueDuplicates returns, by boot ID, the other processes with this node ID to which a claim should
+// be sent now. It records those claims as sent.
 func (t *table) dueDuplicates(ctx context.Context) map[uint64]memberlist.Node {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -104,7 +105,7 @@ func (t *table) dueDuplicates(ctx context.Context) map[uint64]memberlist.Node {
 		}
 		if in.dup.lastClaim.IsZero() {
 			level := slog.LevelWarn
-			if time.Since(t.started) < time.Minute { // it may be a stale record of the previous run
+			if time.Since(t.started) < time.Minute { // the duplicate may be a stale record of this node's previous run
 				level = slog.LevelInfo
 			}
 			t.log.Log(ctx, level, "another process with this node ID appears to be running", "member", t.id, "gossip", in.gossip.String())
@@ -116,8 +117,9 @@ func (t *table) dueDuplicates(ctx context.Context) map[uint64]memberlist.Node {
 }
 
 // mustRewrite reports whether the local entry needs a new epoch: the table has lost or replaced it,
-// or it must adopt a replica setting or its previous run's state. A conflict with a live duplicate
-// first gets duplicateGrace to resolve, so that the two do not keep overwriting each other.
+// or it must adopt a replica setting or its previous run's state. If a live process with the same
+// node ID replaced it, the conflict first gets duplicateGrace to resolve, so that the two processes
+// do not keep overwriting each other's entry.
 func (t *table) mustRewrite() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -155,7 +157,7 @@ func (m *Membership) maintainLocalEntry(ctx context.Context, list *memberlist.Me
 		}
 		for boot, to := range m.dueDuplicates(ctx) {
 			msg := claim{m.id, bootNumber(m.boot), boot, time.Since(m.started)}.encode()
-			claims.Go(func() { // UDP or TCP may be blocked; claims repeat while both processes run
+			claims.Go(func() { // use both UDP and TCP, as one may be blocked; ignore errors, as claims are repeated
 				_ = list.SendBestEffort(&to, msg)
 				_ = list.SendReliable(&to, msg)
 			})

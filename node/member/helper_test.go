@@ -29,7 +29,7 @@ type world struct {
 	all []*proc
 }
 
-// proc is a running member of a world.
+// proc is a running member of a simulated cluster.
 type proc struct {
 	*Membership
 	t         *testing.T
@@ -204,7 +204,8 @@ func converged(all ...*proc) bool {
 	return true
 }
 
-// within waits until ok returns true and returns the elapsed time. It fails the test after limit.
+// within polls the ok function until it returns true, and returns the elapsed time. It fails the
+// test if that takes longer than limit.
 func within(t *testing.T, limit time.Duration, ok func() bool) time.Duration {
 	t.Helper()
 	start := time.Now()

@@ -23,7 +23,7 @@ type keyring struct {
 	log  *slog.Logger
 	ring *memberlist.Keyring
 
-	mu      sync.Mutex // guards text and serializes changes to ring
+	mu      sync.Mutex // guards the text field and serializes changes to k.ring
 	text    []byte     // the file content that was last applied
 	lastErr string     // kept so that an error is logged only once; used only by refresh
 }
@@ -37,7 +37,6 @@ func openKeyring(path string, log *slog.Logger) (*keyring, error) {
 	return k, k.reload()
 }
 
-// refresh reloads the file and logs a new primary key or a new error.
 func (k *keyring) refresh(ctx context.Context) {
 	before := k.primary()
 	err := k.reload()
@@ -76,7 +75,7 @@ func (k *keyring) reload() error {
 	return nil
 }
 
-// apply sets the ring's keys to want, with want[0] as the primary. It only ever removes the last
+// apply sets the keyring's keys to want, with want[0] as the primary. It only ever removes the last
 // key, because memberlist removes in place and a concurrent decryption would see keys shift.
 func (k *keyring) apply(want [][]byte) error {
 	err := k.addAll(want)

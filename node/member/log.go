@@ -125,8 +125,8 @@ type logLimiter struct {
 	dropped     int
 }
 
-// allow reports whether a line may be logged and, for the first line of a window, how many the rate
-// limit dropped in the previous one. An empty text is never a repeat.
+// allow reports whether a line may be logged. For the first line of a window, it also returns how
+// many lines the rate limit dropped in the previous window. An empty text never counts as a repeat.
 func (l *logLimiter) allow(text string) (dropped int, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -2,9 +2,9 @@
 // snapshots. Nodes and gateways both use it; see docs/design/placement.md and
 // docs/design/lifecycle.md.
 //
-// A member's entry alone determines placement; memberlist determines whether it is up. A dead
-// member keeps its entry for Config.OutAfter. It is then marked Forgotten by a member that saw it
-// down for that whole time while at least half of the region's nodes were up.
+// A member's entry alone determines placement; memberlist determines whether the member is up. A
+// dead member keeps its entry for Config.OutAfter. It is then marked Forgotten by a member that saw
+// it down for that whole time while at least half of the region's nodes were up.
 //
 // The local entry travels in memberlist's metadata, and the whole table (a ringmodv1.View) in each
 // push/pull. The table holds up to 4096 entries, and rejects those that fail [ring.Member.Check] or
@@ -16,9 +16,9 @@
 // their ages, and one, normally the younger, stops with ErrDuplicate. No other remote input stops
 // the process. Without a key file, peers are not authenticated.
 //
-// memberlist does not heal network partitions, so about every 15 s each process rejoins its seeds,
-// resolving their names again, and the members that are down but have not left. The last known
-// members are saved and serve as seeds after a restart.
+// memberlist does not heal network partitions, so about every 15 s each process tries to rejoin its
+// seeds (whose names it resolves again) and any members that are down but have not left. The last
+// known members are saved and serve as seeds after a restart.
 //
 // [Register] serves the table over gRPC. A [Follower] reads it from there, for gateways that must
 // not have the gossip key. Only members that gossip are probed by the others.
@@ -165,7 +165,7 @@ type Membership struct {
 
 	updating   chanMutex // serializes updates of memberlist's metadata
 	leaving    chanMutex // serializes memberlist's Leave and Shutdown; Leave panics after Shutdown
-	listClosed bool      // memberlist has been shut down; guarded by leaving
+	listClosed bool      // memberlist has been shut down; guarded by the leaving mutex
 }
 
 // chanMutex is a mutex that may be held while sleeping. Under testing/synctest, a goroutine that
@@ -239,8 +239,8 @@ func (m *Membership) SetReadOnly(ctx context.Context, readOnly bool) error {
 }
 
 // Forget marks a member as Forgotten without waiting for Config.OutAfter. The member must be down
-// unless force is set. The change reaches the others within seconds, and a forgotten member that is
-// running or restarts rejoins. The error matches ErrUp, ErrUnknown or ErrSelf.
+// unless force is set. The change reaches the others within seconds. A forgotten member rejoins if
+// it is still running or is restarted. The error matches ErrUp, ErrUnknown or ErrSelf.
 func (m *Membership) Forget(ctx context.Context, id string, force bool) error {
 	if err := m.forgetByOperator(ctx, id, force); err != nil {
 		return fmt.Errorf("forgetting %q: %w", id, err)

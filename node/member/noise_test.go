@@ -255,7 +255,7 @@ func TestSetReadOnlyDoesNotBlockOnAHungDisk(t *testing.T) {
 		state.mu.Lock()
 		state.block = make(chan struct{})
 		state.mu.Unlock()
-		all = append(all, w.start(w.config(3), gossipAddr(3))) // its address triggers a save
+		all = append(all, w.start(w.config(3), gossipAddr(3))) // a new member's address makes n1 save its state
 		time.Sleep(2 * saveInterval)
 		result := make(chan error, 1)
 		go func() { result <- all[0].SetReadOnly(t.Context(), true) }()

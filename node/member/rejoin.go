@@ -20,7 +20,7 @@ const (
 	seedWarnFailures    = 3 // consecutive failures before a seed causes a warning
 )
 
-// rejoiner periodically joins the seeds and known members that memberlist does not consider alive.
+// rejoiner periodically tries to join the seeds and known members that do not appear to be alive.
 type rejoiner struct {
 	table    *table
 	seeds    *seeds
@@ -29,7 +29,7 @@ type rejoiner struct {
 	failures atomic.Uint64
 	report   atomic.Pointer[seedReport] // never nil
 
-	// The remaining fields are used only by run.
+	// The remaining fields are used only by the run method.
 	seedAddrs  []netip.AddrPort // the latest resolved addresses of the seeds
 	savedAddrs []netip.AddrPort // from the previous run; cleared once a member has been reached
 	attempts   map[netip.AddrPort]attempt
@@ -63,8 +63,8 @@ func (r *rejoiner) run(ctx context.Context, join func(addr string) error) {
 	}
 }
 
-// round tries each address from r.wanted whose backoff has expired, and always the least recently
-// tried one, so that a long network partition does not take another rejoinMaxBackoff to heal.
+// round tries each address from r.wanted whose backoff has expired. It always includes the least
+// recently tried one, so that recovery from a network partition does not wait for rejoinMaxBackoff.
 func (r *rejoiner) round(ctx context.Context, join func(addr string) error) {
 	wanted := r.wanted(ctx)
 	maps.DeleteFunc(r.attempts, func(a netip.AddrPort, _ attempt) bool { return !slices.Contains(wanted, a) })
@@ -139,7 +139,7 @@ func removedAt(members []Status, addr netip.AddrPort) (id string) {
 	return id
 }
 
-// wanted returns the addresses to join: seeds and known members, except live ones and this one.
+// wanted returns the addresses to join: seeds and known members, except live ones and this process.
 func (r *rejoiner) wanted(ctx context.Context) []netip.AddrPort {
 	r.seedAddrs = r.seeds.resolve(ctx)
 	if r.table.hasMerged() {

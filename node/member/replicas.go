@@ -19,8 +19,9 @@ func (m *Membership) SetReplicas(ctx context.Context, count int) error {
 	})
 }
 
-// IgnoredReplicas returns the value of --replicas if it was edited after the node adopted the
-// cluster-wide replication factor and differs from it, so that it has no effect. Otherwise, 0.
+// IgnoredReplicas returns the value of --replicas if an edit of that flag has no effect, and 0
+// otherwise. An edit has no effect if it was made after the node adopted the cluster-wide
+// replication factor and differs from that factor.
 func (m *Membership) IgnoredReplicas() int {
 	saved, flag := m.persister.saved.Load(), m.cfg.Spec.Replicas
 	if saved == nil || saved.Replicas.Generation == 0 || flag == saved.Replicas.Count || flag == saved.ReplicasFlag {
@@ -38,7 +39,8 @@ func (m *Membership) logReplicas(ctx context.Context, setting ring.ReplicaSettin
 		"replicas", setting.Count, "generation", setting.Generation, "flag", flag)
 }
 
-// noteReplicas keeps a validated setting if it is the newest, except on a gateway. It requires mu.
+// noteReplicas records a replica setting if it is the newest so far. It does nothing on a gateway.
+// The caller must have validated the setting and must hold mu.
 func (t *table) noteReplicas(setting ring.ReplicaSetting) {
 	if t.own.Role == ring.Node && setting.Compare(t.replicas) > 0 {
 		t.replicas = setting

@@ -8,8 +8,8 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Nodes restart one by one with a different replica count. All members and followers switch at the
-// same step, and no node drops out of the placement.
+// Nodes restart one by one with a different replica count. Nodes, gateways and Followers all switch
+// to the new count after the same restart, and no node drops out of the placement.
 func TestRollingReplicaCountChangeKeepsAllNodesInThePlacement(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
@@ -51,7 +51,7 @@ func TestRollingReplicaCountChangeKeepsAllNodesInThePlacement(t *testing.T) {
 }
 
 // watchReplicas returns a channel that always yields the replica count last sent by the member at
-// addr. Older followers rely on that value instead of computing it.
+// addr. Gateways that run an older release rely on that value instead of computing it.
 func watchReplicas(t *testing.T, servers *grpcNetwork, addr string) <-chan int {
 	t.Helper()
 	servers.listeners[firstAddr] = servers.listeners[addr]

@@ -8,14 +8,14 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// resumeFrom configures a node to resume the lifecycle state of its previous run, with state as its
-// storage.
+// resumeFrom configures a node to resume the lifecycle state of its previous run, which it loads
+// from the given storage.
 func resumeFrom(state State) func(*Config) {
 	return func(c *Config) { c.Entry.State, c.State = ring.Joining, state }
 }
 
-// A node normally starts in the state saved in its data directory, and corrects it once it receives
-// the other members' entry for its previous run.
+// A node normally starts in the state saved in its data directory. It may change that state when
+// other members send it the entry of its previous run.
 func TestRestartedNodeCombinesSavedAndGossipedState(t *testing.T) {
 	t.Parallel()
 	const none = ring.State(0)
@@ -92,8 +92,8 @@ func (w *world) runUntilState(n int, last ring.State) {
 	}
 }
 
-// Two nodes start as Active: the first node of a new cluster, and a node whose data directory was
-// written by an older release that did not save the lifecycle state.
+// The two cases are the first node of a new cluster, and a node whose data directory was written by
+// an older release that did not save the lifecycle state.
 func TestNodeWithoutSeedsOrSavedLifecycleStateStartsActive(t *testing.T) {
 	t.Parallel()
 	for _, saved := range []Saved{{}, {Epoch: 7, Seeds: []string{gossipAddr(9).String()}}} {

@@ -54,8 +54,8 @@ func (k *roster) View() *ring.View { return k.view.Load() }
 // down. To avoid missing a change, call it before reading the state.
 func (k *roster) Changed() <-chan struct{} { return k.changed.Wait() }
 
-// Up reports whether the process with the boot ID in the member's entry appears to be alive. The
-// result lags by seconds, so callers also need their own failure detection.
+// Up reports whether the member's current process, identified by the boot ID in its entry, appears
+// to be alive. The result lags by seconds, so callers also need their own failure detection.
 func (k *roster) Up(id string) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -84,7 +84,7 @@ func (m *Membership) initialState(saved Saved) ring.State {
 	}
 }
 
-// shutdown announces the stop, so that the others need not wait for failure detection.
+// shutdown stops gossip and notifies other members, so they need not wait for failure detection.
 func (m *Membership) shutdown(list *memberlist.Memberlist) {
 	m.leaving.lock()
 	defer m.leaving.unlock()
@@ -152,7 +152,7 @@ func (m *Membership) gossipConfig() *memberlist.Config {
 	c.BindAddr, c.BindPort = c.AdvertiseAddr, c.AdvertisePort
 	c.ProbeInterval, c.ProbeTimeout = 1500*time.Millisecond, 800*time.Millisecond
 	c.SuspicionMult = 4
-	c.RetransmitMult = 8 // with 4, 7 of 40 starts of 8 members needed a push/pull to converge; with 6, none did
+	c.RetransmitMult = 8 // with 4, an 8-member cluster needed a push/pull to converge in 7 of 40 starts; with 6, in none
 	c.PushPullInterval = 15 * time.Second
 	c.GossipToTheDeadTime = time.Minute
 	c.TCPTimeout = 5 * time.Second

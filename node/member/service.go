@@ -20,7 +20,7 @@ import (
 const (
 	maxWatchers       = 1024
 	heartbeatInterval = 10 * time.Second // maximum time between two WatchView messages
-	maxBatch          = 256              // maximum number of tombstones, and separately of refresh commands, in one message
+	maxBatch          = 256              // limits the tombstones in one message, and separately the refresh commands
 )
 
 // Register registers ClusterService, backed by m, on server. WatchView streams end when m stops.
@@ -81,13 +81,14 @@ func (s *service) WatchView(req *ringmodv1.WatchViewRequest, stream grpc.ServerS
 	}
 }
 
-// delta returns the changes relative to the table in sent (everything if it is nil), the IDs of the
-// members that are down, and the table to pass as sent next time.
+// delta returns the changes since sent, the table that the client last received, or the whole table
+// if sent is nil. It also returns the IDs of the members that are down, and the current table,
+// which the caller passes to the next call.
 func (m *Membership) delta(sent *ring.Members) (v *ringmodv1.View, down []string, current *ring.Members) {
 	current = m.clone()
 	v = &ringmodv1.View{Cluster: m.cfg.Cluster, ViewDigest: m.View().Digest(), ViewSeq: current.Seq()}
 	spec := m.cfg.Spec.Agree(current)
-	if sent == nil || m.cfg.Spec.Agree(sent).Replicas != spec.Replicas { // followers that run an older release do not compute the replica count
+	if sent == nil || m.cfg.Spec.Agree(sent).Replicas != spec.Replicas { // gateways that run an older release do not compute the replica count themselves
 		v.Spec = encodeSpec(spec)
 	}
 	sent = cmp.Or(sent, &ring.Members{})
@@ -108,7 +109,7 @@ type feed[T any] struct {
 		Changed() <-chan struct{}
 		News(seq uint64) (all []T, now uint64)
 	} // may be nil
-	seq     uint64 // source position of the last load
+	seq     uint64 // sequence number for the next call of source.News
 	pending []T
 }
 

@@ -26,7 +26,8 @@ func TestMembersJoinAndStopWithinSecondsOverLoopback(t *testing.T) { //nolint:pa
 	runOverLoopback(t, 10*time.Second, 5*time.Second)
 }
 
-// runOverLoopback fails if a member takes longer than limit to see another start or stop, or longer than stopLimit to stop.
+// runOverLoopback runs three members on real sockets. It fails the test if a member takes longer
+// than limit to notice that another has started or stopped, or longer than stopLimit to shut down.
 func runOverLoopback(t *testing.T, limit, stopLimit time.Duration) {
 	t.Helper()
 	first := listen(t)

@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	epochReserve = 1024 // how far the saved epoch is ahead of the current one, so that most updates need no write
+	epochReserve = 1024 // how far ahead of the current epoch the saved one is set, so that most updates need no write
 	maxSaved     = 64   // limit on saved member addresses
 )
 
@@ -83,7 +83,8 @@ type persister struct {
 	saved  atomic.Pointer[Saved]
 }
 
-// load returns the saved state, or zero if it is unreadable: the other members know the epochs.
+// load returns the saved state. If that is unreadable, it returns the zero value, which is safe
+// because the node learns its previous epoch from the other members.
 func (p *persister) load(ctx context.Context) (s Saved) {
 	if p.state != nil {
 		var err error
@@ -132,7 +133,8 @@ func (p *persister) saveSeeds(ctx context.Context, live []netip.AddrPort) {
 	})
 }
 
-// update saves a changed copy of the state if change returns true. A failure is only logged.
+// update calls change on a copy of the state, and saves the copy if change returns true. A failure
+// to save is only logged.
 func (p *persister) update(ctx context.Context, change func(*Saved) bool) {
 	if p.state == nil {
 		return

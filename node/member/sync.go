@@ -105,7 +105,7 @@ func (s *Syncer) Run(ctx context.Context) error {
 	return nil
 }
 
-// next marks and returns the members that are due for a fetch, and the time until another is due.
+// next returns the members due for a fetch, marking them busy, and the time until another is due.
 func (s *Syncer) next() (ids []string, wait time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -125,8 +125,8 @@ func TestSyncerFetchesOnlyDifferentViewsThatAreNotOlder(t *testing.T) {
 	}
 }
 
-// However often Observe is called, there is at most one fetch per member at a time, and the
-// interval grows while the digest stays the same.
+// No matter how often Observe is called, there is at most one fetch per member at a time, and the
+// interval between fetches grows while the digest stays the same.
 func TestSyncerBacksOffWhileTheDigestIsUnchanged(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -150,8 +150,8 @@ func TestSyncerBacksOffWhileTheDigestIsUnchanged(t *testing.T) {
 			}
 		}
 		observeFor(9*time.Second, 1)
-		// Fetches start at 0 s and no earlier than 1, 3 and 7 s. Each fetch from the dead member
-		// times out after 5 s.
+		// The first fetch starts immediately, and the next ones no earlier than at 1, 3 and 7 s.
+		// Each fetch from the dead member times out after 5 s.
 		if got := slow.count(); got < 3 || got > 4 {
 			t.Errorf("fetched from the slow member at %v, want 3 or 4 times", slow.calls)
 		}
@@ -159,7 +159,7 @@ func TestSyncerBacksOffWhileTheDigestIsUnchanged(t *testing.T) {
 			t.Errorf("fetched from the dead member at %v, want twice", dead.calls)
 		}
 		observeFor(10*time.Minute, 1)
-		if got := slow.count(); got > 25 { // from the sixth fetch on, they are at least 30 s apart
+		if got := slow.count(); got > 25 { // from the sixth on, fetches are at least 30 s apart
 			t.Errorf("fetched from the slow member %d times in 10m", got)
 		}
 		before := slow.count()

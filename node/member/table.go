@@ -32,7 +32,7 @@ type table struct {
 	id, boot string // node ID and boot ID of this process
 	spec     ring.Spec
 	started  time.Time
-	guard    work.Signal // the local entry or a duplicate may need attention
+	guard    work.Signal // wakes maintainLocalEntry to check the local entry and any process with the same node ID
 
 	// The remaining fields are guarded by mu.
 
@@ -67,7 +67,7 @@ func newTable(log *slog.Logger, own ring.Member, spec ring.Spec, version string)
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	_ = t.put(own) // the caller has validated own
+	_ = t.put(own) // the caller has validated the entry
 	t.records[own.ID].Version = version
 	return t
 }
@@ -118,7 +118,7 @@ func (t *table) put(m ring.Member) error {
 }
 
 // plausible reports whether epoch is low enough to accept, so that no member can exhaust the
-// epochs. Before the first merge there is no reference, so it accepts the lower half of the range.
+// epochs. Before the first merge there is no baseline, so it accepts up to ring.MaxEpoch/2.
 func (t *table) plausible(epoch uint64) bool {
 	if !t.merged {
 		return epoch <= ring.MaxEpoch/2
@@ -203,7 +203,7 @@ func (t *table) merge(cluster string, v *ringmodv1.View) error {
 	return nil
 }
 
-// observe raises the sequence number to a plausible epoch saved by the previous run.
+// observe raises the table's sequence number to the previous run's saved epoch, if plausible.
 func (t *table) observe(epoch uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -250,7 +250,8 @@ func (t *table) ownMeta() meta {
 	return meta{t.own, uint32(r.Disk), uint32(r.Load), r.Version}
 }
 
-// inherit sets e.State from inheritedState, at most once, if other members report a previous run.
+// inherit sets e.State to the result of t.inheritedState if other members have reported a previous
+// run of this node. A state is inherited at most once.
 func (t *table) inherit(e *ring.Member) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -343,7 +344,6 @@ func (t *table) forget(ctx context.Context, e ring.Member, msg string) error {
 	return nil
 }
 
-// forgetByOperator implements Membership.Forget.
 func (t *table) forgetByOperator(ctx context.Context, id string, force bool) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -361,8 +361,8 @@ func (t *table) forgetByOperator(ctx context.Context, id string, force bool) err
 	return t.forget(ctx, e, "member forgotten by operator")
 }
 
-// drop removes a Left or Forgotten entry after tombstoneTTL. Its epoch is remembered for as long
-// again, so that members that drop it later cannot bring it back. The caller must hold mu.
+// drop removes a Left or Forgotten entry after tombstoneTTL. Its epoch is kept for another
+// tombstoneTTL, so that other members cannot bring the entry back. The caller must hold mu.
 func (t *table) drop(e ring.Member, r *record) {
 	if e.ID == t.id || time.Since(r.tombstonedAt) < tombstoneTTL || !t.members.Drop(e.ID, e.Epoch) {
 		return
@@ -372,7 +372,7 @@ func (t *table) drop(e ring.Member, r *record) {
 	t.entriesChanged.Notify()
 }
 
-// downMinusUp returns, per region, the number of down nodes minus up nodes. It requires mu.
+// downMinusUp returns each region's count of down nodes minus up nodes. The caller must hold mu.
 func (t *table) downMinusUp() map[string]int {
 	diff := make(map[string]int)
 	for _, e := range t.members.All() {

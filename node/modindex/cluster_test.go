@@ -41,7 +41,6 @@ func newCluster(t *testing.T, ids ...string) *cluster {
 	return &cluster{clustertest.New(t, ids...), t}
 }
 
-// start starts a node on the given disk.
 func (w *cluster) start(id string, disk *disk, options ...func(*modindex.Config)) *keeper {
 	w.t.Helper()
 	cfg := modindex.Config{

@@ -26,7 +26,7 @@ const (
 // followAll streams the index from every reachable node until ctx is done.
 func (k *Keeper) followAll(ctx context.Context) {
 	k.peers.Run(ctx, peersync.Loop{Retry: reconnectDelay, Interval: reconnectDelay, Exchange: func(ctx context.Context, peer ring.Member) error {
-		// Sync with only the first node at startup, so that the others need to send only
+		// At startup, sync with the first node before the others, so that they need to send only
 		// differences.
 		if !k.ready.IsOpen() && slices.Index(k.peers.UsableIDs(), peer.ID) > 0 {
 			select {
@@ -41,7 +41,8 @@ func (k *Keeper) followAll(ctx context.Context) {
 	}})
 }
 
-// follow merges another node's index, and then its additions, for about streamLifetime.
+// follow merges another node's index into this one, and then keeps merging that node's new entries
+// for about streamLifetime.
 func (k *Keeper) follow(ctx context.Context, id string) (err error) {
 	defer work.Recover(ctx, k.log, "following the module index", &err, "peer", id)
 	ctx, cancel := context.WithTimeout(ctx, work.Jitter(streamLifetime, 0.25))

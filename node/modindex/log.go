@@ -20,13 +20,13 @@ import (
 // clock time, so that they do not elapse while the process is suspended and receives nothing.
 const (
 	tickInterval = 500 * time.Millisecond
-	closeAfter   = 10 // ticks after which no new version may be inserted before an entry
-	showAfter    = 20 // ticks after which readers see an entry
+	closeAfter   = 10 // age of an entry, in ticks, after which no new version may be inserted before it
+	showAfter    = 20 // age of an entry, in ticks, after which readers see it
 )
 
 const (
 	pageSize        = 1024    // maximum entries per disk read, disk write or message
-	maxFeed         = 1 << 16 // maximum entries that a follower may lag behind, or that may be unsaved
+	maxFeed         = 1 << 16 // limits how many entries another node's stream may lag behind, and how many may be unsaved
 	startupHoldback = 10 * time.Second
 
 	addTimeout = 100 * time.Millisecond // short, because a client is waiting
@@ -87,9 +87,9 @@ func hourOf(t int64) uint32 { return uint32(t / time.Hour.Microseconds()) }
 
 func startOf(hour uint32) int64 { return max(1, int64(hour)*time.Hour.Microseconds()) }
 
-// load recomputes the hourly sums from disk. The first load also hides the last startupHoldback of
-// the index from readers for showAfter ticks, so that peers can first send any entries that this
-// node missed.
+// load recomputes the hourly sums from disk. The first load also hides the newest entries (those
+// within startupHoldback of the latest) from readers for showAfter ticks, so that peers can first
+// send any entries that this node missed.
 func (x *index) load() error {
 	x.writing <- struct{}{}
 	defer func() { <-x.writing }()
@@ -142,8 +142,8 @@ func (x *index) add(all []store.First) error {
 }
 
 // localTime returns the index time for a locally stored version: f.Time if that is later than all
-// entries, or else a new time. It returns 0 if the version is already indexed (known is its time)
-// and has not been purged since. x.mu must be held.
+// entries, or else a new time. It returns 0 if the version is already indexed (known != 0) and has
+// not been purged since then. x.mu must be held.
 func (x *index) localTime(f store.First, known int64) int64 {
 	switch {
 	case known != 0 && known >= x.lastPurge(parse(f.Version)).UnixMicro():
@@ -168,8 +168,8 @@ func (x *index) tryAdd(f store.First) bool {
 	}
 }
 
-// merge adds entries from another node. For an indexed version, the later time wins. A new version
-// that would be inserted where readers may already have passed gets a new time.
+// merge adds entries from another node. If a version is already indexed, the later time wins.
+// Otherwise, the version gets a new time if readers may already have read past its position.
 func (x *index) merge(all []store.First) error {
 	return x.put(all, func(f store.First, known int64) int64 {
 		switch {
@@ -186,8 +186,8 @@ func (x *index) merge(all []store.First) error {
 // next returns the current time, advanced if necessary past all entries. x.mu must be held.
 func (x *index) next() int64 { return max(time.Now().UnixMicro(), x.latest+1) }
 
-// put adds entries at the times that decide returns, and skips those for which it returns 0. decide
-// is called with x.mu held and with the version's indexed time, or 0 if it has none.
+// put adds each entry at the time returned by the decide callback, or skips it if that is 0. The
+// callback runs with x.mu held and receives the version's indexed time, or 0 if it has none.
 func (x *index) put(all []store.First, decide func(f store.First, known int64) int64) error {
 	x.writing <- struct{}{}
 	defer func() { <-x.writing }()
@@ -227,7 +227,7 @@ func (x *index) putLocked(all []store.First, decide func(f store.First, known in
 // times returns the indexed time of each version, or 0 if it has none.
 func (x *index) times(versions []string) ([]int64, error) {
 	unsaved := make([]int64, len(versions))
-	x.mu.Lock() // read unsaved before the disk, so that a concurrent save cannot hide an entry
+	x.mu.Lock() // read x.unsaved before the disk, so that a concurrent save cannot hide an entry
 	for i, v := range versions {
 		unsaved[i] = x.unsaved[v]
 	}
@@ -282,8 +282,8 @@ func newest(all []store.First) []store.First {
 	})
 }
 
-// commit records added entries, which replace those in old, and schedules a save. Followers are
-// notified immediately, without waiting for the disk. x.mu must be held.
+// commit records the added entries, which replace the old ones, and schedules a save. Streams to
+// other nodes are notified immediately, without waiting for the disk. x.mu must be held.
 func (x *index) commit(added, old []store.First) {
 	if len(added) == 0 {
 		return
@@ -326,7 +326,8 @@ func (x *index) sums() (seq int, hours map[uint32]hourSum, unsaved []store.First
 	return x.seq, maps.Clone(x.hours), unsaved
 }
 
-// visibleEnd returns the time from which entries are hidden as too recent or unsaved.
+// visibleEnd returns the time from which entries are hidden from readers, because they are too
+// recent or not yet saved.
 func (x *index) visibleEnd() int64 {
 	x.mu.Lock()
 	defer x.mu.Unlock()

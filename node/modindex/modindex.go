@@ -1,9 +1,9 @@
 // Package modindex maintains a feed of versions in the order the cluster first cached them.
 //
 // Tools such as pkgsite poll it. Every node has the whole index and streams updates from all
-// others. A node appends a version when it first stores its zip. Readers see it a few seconds
-// later, after earlier entries from other nodes have arrived. An entry that arrives too late, as
-// after a network partition, gets a new time: readers may see it twice, but never miss it.
+// others. A node appends a version when it first stores its zip. Readers see the entry a few
+// seconds later, after earlier entries from other nodes have arrived. An entry that arrives too
+// late, as after a network partition, gets a new time: readers may see it twice, but never miss it.
 package modindex
 
 import (
@@ -72,11 +72,11 @@ type Keeper struct {
 	loaded   *work.Latch // opened when the index has been loaded from disk
 	ready    *work.Latch // opened when the initial sync has completed or timed out
 	received work.Signal // signals a message from another node
-	wake     work.Signal // notified when queued or overflowed changes
+	wake     work.Signal // notified when k.queued or k.overflowed changes
 
 	mu         sync.Mutex
 	queued     []store.First // local versions not yet added to the index
-	overflowed bool          // queued was full, so the disk must be rescanned
+	overflowed bool          // k.queued was full, so the disk must be rescanned
 }
 
 // New returns a Keeper without doing any I/O. It panics if the metrics are already registered.
@@ -95,7 +95,7 @@ func New(cfg Config) *Keeper {
 }
 
 // Add indexes a new version, even if no node has stored it yet. Unless the index is busy or not
-// ready, other nodes can read the entry before Add returns, so it can survive a crash here.
+// ready, other nodes can read the entry before Add returns, so it can survive a crash of this node.
 func (k *Keeper) Add(m module.Version) {
 	f := store.First{Version: m.String(), Time: time.Now().UnixMicro()}
 	if !k.ready.IsOpen() || !k.index.tryAdd(f) {

@@ -12,8 +12,8 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// MaxPage caps the limit of a ModuleIndex request. A page exceeds its limit only to include all
-// entries that have the same time as its last one.
+// MaxPage is the highest limit that a ModuleIndex request can set. A page exceeds its limit only to
+// include all entries that have the same time as its last one.
 const MaxPage = 2000
 
 const (

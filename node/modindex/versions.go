@@ -7,15 +7,15 @@ import (
 	"github.com/ringmod/ringmod/node/internal/indexorder"
 )
 
-// Versions returns the versions of a module whose zips the cluster has ever stored, including
-// purged ones, unordered and possibly repeated. It contacts no other node. ok is false if the index
-// cannot be read or has not caught up with the cluster yet.
+// Versions returns each version of a module whose zip the cluster has ever stored, even if purged.
+// The list is unordered and may have duplicates. Versions contacts no other node. ok is false if
+// the index cannot be read or has not caught up with the cluster yet.
 func (k *Keeper) Versions(path string) (versions []string, ok bool) {
 	disk, ok := k.cfg.Disk.(interface{ Tables() table.DB })
 	if !ok || !k.ready.IsOpen() {
 		return nil, false
 	}
-	k.index.mu.Lock() // read unsaved before the disk, so that a concurrent save cannot hide an entry
+	k.index.mu.Lock() // read the unsaved entries before the disk, so that a concurrent save cannot hide one
 	for entry := range k.index.unsaved {
 		if rest, ok := strings.CutPrefix(entry, path); ok && strings.HasPrefix(rest, "@") {
 			versions = append(versions, rest[1:])

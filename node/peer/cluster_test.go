@@ -44,7 +44,7 @@ type world struct {
 	disks map[string]*store.Mem
 }
 
-// process is one node of a world.
+// process is one node of a simulated cluster.
 type process struct {
 	*node.Node
 
@@ -164,8 +164,8 @@ func (w *world) kill(id string) {
 	w.stop(m)
 }
 
-// checkFetch requests name from node id over gRPC, allowing a fill, and checks that the content
-// matches upstream's.
+// checkFetch requests the named object from a node over gRPC, allowing a fill, and checks that the
+// content matches upstream's.
 func (w *world) checkFetch(set *conns.Set, id, name string) {
 	w.t.Helper()
 	got, err := fetch(w.t.Context(), set, id, target.MustParse(name))

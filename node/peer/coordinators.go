@@ -18,12 +18,12 @@ type preference uint8
 
 const (
 	ownLocal     preference = iota // in this region, with --fetch local and a healthy route to upstream
-	shared                         // with --fetch shared
+	shared                         // in any region, with --fetch shared
 	sharedSlow                     // with --fetch shared or local, but its route to upstream is much slower than another region's
 	ownRemote                      // in this region, with --fetch remote
 	otherRemote                    // in another region, with --fetch remote; used only as a last resort
 	routeFailing                   // has reported that it cannot reach upstream, but may have recovered since
-	excluded                       // in another region, with --fetch local
+	excluded                       // in another region, with --fetch local; never used
 )
 
 func (p *Peers) preference(node ring.Member, t target.Target) preference {
@@ -83,8 +83,9 @@ func (p *Peers) Coordinators(t target.Target) []route.Coordinator {
 	return coordinators
 }
 
-// HasOtherMirror reports whether this node fetches from proxies that do not include source, the
-// host that returned an error. It is false for "direct", which is the same in all regions.
+// HasOtherMirror reports whether source, the host that returned an error, is not among the proxies
+// from which this node fetches. It is false if the node uses no proxies or has --fetch remote, and
+// for "direct", which is the same in all regions.
 func (p *Peers) HasOtherMirror(source string) bool {
 	self, _ := p.self(p.cfg.View())
 	return self.Fetch() != ring.FetchRemote && len(p.cfg.Upstreams) > 0 && source != "direct" && !slices.Contains(p.cfg.Upstreams, source)

@@ -23,7 +23,7 @@ import (
 
 const firstZip = "example.com/m0/@v/v1.0.0.zip"
 
-// replicasOf returns the IDs of a target's replicas in region a, and of the nodes ranked after
+// replicasOf returns the IDs of a target's replicas in region "a", and of the nodes ranked after
 // them.
 func replicasOf(t *testing.T, view *ring.View, name string) (replicas, spare []string) {
 	t.Helper()
@@ -38,7 +38,7 @@ func replicasOf(t *testing.T, view *ring.View, name string) (replicas, spare []s
 	return replicas, spare
 }
 
-// hasStored reports whether a node's disk has name with the same content as upstream.
+// hasStored reports whether a node's disk has the named object, with the same content as upstream.
 func (w *world) hasStored(id, name string) bool {
 	w.t.Helper()
 	if !target.MustParse(name).Kind.Immutable() {
@@ -66,7 +66,7 @@ func (w *world) await(limit time.Duration, what string, ok func() bool) {
 }
 
 // Whichever node fetches an object, both replicas have it within 6 s (small files are written up to
-// 5 s late). It is then served without upstream after one replica dies.
+// 5 s late). After one replica dies, the other serves the object without an upstream request.
 func TestFetchedObjectsReachBothReplicasAndSurviveAFailure(t *testing.T) {
 	t.Parallel()
 	for from := range 4 { // rank of the node that gets the request: the coordinator, the other replica, then two non-replicas

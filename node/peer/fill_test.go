@@ -71,8 +71,8 @@ func TestClusterFetchesEachObjectFromUpstreamOnce(t *testing.T) {
 	})
 }
 
-// The home coordinator is killed at various points of a fill. Requests on other nodes still
-// succeed, with at most one more upstream request.
+// The home region's coordinator is killed at various points of a fill. Requests to other nodes
+// still succeed, with at most one more upstream request.
 func TestRequestsSurviveAHomeCoordinatorCrashDuringAFill(t *testing.T) {
 	t.Parallel()
 	const zip = "example.com/m0/@v/v1.0.0.zip"
@@ -108,8 +108,8 @@ func TestRequestsSurviveAHomeCoordinatorCrashDuringAFill(t *testing.T) {
 	}
 }
 
-// conflictingViews returns a view for each of two single-node regions, in which the other region is
-// the home of every partition.
+// conflictingViews returns one view for each of two single-node regions. In each region's view, the
+// other region is the home of every partition.
 func conflictingViews(t *testing.T) map[string]*ring.View {
 	t.Helper()
 	views := map[string]*ring.View{}
@@ -281,8 +281,8 @@ func TestOfflineRegionFetchesThroughAnOnlineOneAndSurvivesItsOutage(t *testing.T
 	})
 }
 
-// While the home coordinator waits for a slow upstream, callers must not treat it or a forwarding
-// node as dead.
+// While the home region's coordinator waits for a slow upstream, callers must not conclude that it,
+// or a node that forwards to it, is dead.
 func TestSlowUpstreamDoesNotTriggerFailover(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// nodesOf returns n active nodes of region a.
+// nodesOf returns n active nodes of region "a".
 func nodesOf(n int) []ring.Member {
 	var all []ring.Member
 	for i := range n {

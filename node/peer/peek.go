@@ -23,13 +23,13 @@ func (p *Peers) Peek(ctx context.Context, t target.Target) (*cache.Object, error
 func anyCopy(*cache.Object) bool { return true }
 
 // PeekFormerHomes is like Peek, but searches the other regions that may have fetched t before this
-// node became its coordinator.
+// node became the coordinator for t.
 func (p *Peers) PeekFormerHomes(ctx context.Context, t target.Target) (*cache.Object, error) {
 	return p.peekAt(ctx, t, nil, p.formerHomes(t, route.Searched(ctx)), anyCopy)
 }
 
-// formerHomes returns the nodes for PeekFormerHomes to query, omitting the already searched region.
-// A query costs a round trip, so only regions that are likely to have fetched t count.
+// formerHomes returns the nodes for PeekFormerHomes to query, omitting the region already searched.
+// A query costs a round trip, so only regions that are likely to have fetched t are included.
 func (p *Peers) formerHomes(t target.Target, searched string) []string {
 	view, partition := p.cfg.View(), ring.OfTarget(t)
 	self, ok := p.self(view)
@@ -132,9 +132,11 @@ func (p *Peers) peekNode(ctx context.Context, id string, t target.Target, timeou
 	return p.cfg.Nodes.Get(ctx, id, cache.Request{Target: t, Mode: cache.Peek, Hops: 1}, wire.Options{First: timeout})
 }
 
-// holders returns the region's other usable nodes that may have t: those ranked for it, its recent
-// replicas and, if t is a tile for a forwarded lookup, the lookup's coordinators. A new process
-// does not know the recent replicas, so it pads the list up to maxPeeksAfterStart.
+// holders returns the region's other usable nodes that may have t:
+//   - the nodes ranked for t, and its recent replicas;
+//   - if t is a tile needed to verify a forwarded lookup, that lookup's coordinators.
+//
+// A new process does not know the recent replicas, so it pads the list to maxPeeksAfterStart nodes.
 func (p *Peers) holders(ctx context.Context, t target.Target) []string {
 	view := p.cfg.View()
 	if view == nil {
@@ -171,8 +173,8 @@ func (p *Peers) holders(ctx context.Context, t target.Target) []string {
 	return ids
 }
 
-// remoteHolders returns the coordinators of t in the other regions that may have objects missing
-// here: all regions if this node is read-only, and otherwise the recently unreachable ones.
+// remoteHolders returns the coordinators of t in other regions that may have objects that this one
+// lacks. These are all regions if this node is read-only, or else the recently unreachable ones.
 func (p *Peers) remoteHolders(t target.Target) []string {
 	view := p.cfg.View()
 	if view == nil {

@@ -53,7 +53,7 @@ type Config struct {
 	Region string            // this node's region
 	View   func() *ring.View // returns the current placement, or nil if there is none
 	Nodes  Nodes
-	// Upstreams are the hosts of this node's proxies and checksum databases. It may be empty.
+	// Upstreams lists the hosts of this node's proxies and checksum databases. It may be empty.
 	Upstreams []string
 	Egress    *egress.Monitor // nil means that all routes to upstream are healthy
 	Logger    *slog.Logger    // optional

@@ -78,7 +78,7 @@ func (f *fakeNodes) Get(ctx context.Context, id string, req cache.Request, o wir
 	f.queried = append(f.queried, id)
 	f.mu.Unlock()
 	limit := 500 * time.Millisecond
-	if !strings.HasPrefix(id, "a-") { // all tests that peek do so from region a
+	if !strings.HasPrefix(id, "a-") { // all tests that call Peek do so from region "a"
 		limit = 2 * time.Second
 	}
 	if req.Mode != cache.Peek || req.Hops != 1 || o.First != limit {
@@ -95,8 +95,8 @@ func (f *fakeNodes) Get(ctx context.Context, id string, req cache.Request, o wir
 	return obj, nil
 }
 
-// trackedBody counts as open until it is closed. Like a gRPC stream, it fails once its call is
-// canceled.
+// trackedBody is a response body that fakeNodes counts as open until it is closed. Like a gRPC
+// stream, it fails once its call is canceled.
 type trackedBody struct {
 	io.ReadCloser
 

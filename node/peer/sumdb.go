@@ -22,7 +22,7 @@ type lookups struct{ peers *Peers }
 
 func (p *Peers) failover() route.Failover { return route.Failover{Peers: p, Log: p.cfg.Logger} }
 
-// errOwnTurn ends a failover that has reached this node.
+// errOwnTurn ends a failover when this node is the next coordinator to try.
 var errOwnTurn = errors.New("this node is the next coordinator")
 
 // Fetch implements sumdb.Remote.
@@ -68,9 +68,9 @@ func (l lookups) forward(ctx context.Context, id string, t target.Target) ([]byt
 	return send(ctx, false)
 }
 
-// Copies wraps direct, a source of checksum database files, to try the region's stored copies
-// first. Because one proof needs many tiles, it waits for a coordinator to fetch a tile or tree
-// head only if this node should not or cannot reach the database itself.
+// Copies returns a source of checksum database files that tries the region's stored copies before
+// the direct source. One proof needs many tiles, so a missing tile or tree head is requested from a
+// coordinator only if this node should not or cannot reach the database itself.
 func (p *Peers) Copies(direct sumdb.Remote) sumdb.Remote { return copies{p, direct} }
 
 type copies struct {

@@ -40,7 +40,7 @@ func newForwardedLookup(view *ring.View, path string) forwardedLookup {
 	return forwardedLookup{lookup.Module(), view.Member(ranks[0]).ID, view.Member(ranks[1]).ID}
 }
 
-// startWithDatabase starts all members of view and returns their clients of the database.
+// startWithDatabase starts all members of view and returns each one's checksum database client.
 func (w *world) startWithDatabase(t *testing.T, view *ring.View, d *database) map[string]*sumdb.DB {
 	t.Helper()
 	clients := map[string]*sumdb.DB{}
@@ -125,7 +125,8 @@ func TestPrefetchLookupRetriesAtNormalPriorityOnOlderNodes(t *testing.T) {
 	}
 }
 
-// olderNodes have nothing cached, reject prefetches of lookups, and otherwise respond with their ID.
+// olderNodes simulates nodes of an older release. They have nothing cached, reject prefetches of
+// lookups, and otherwise respond with their own ID.
 type olderNodes struct{ peer.Nodes }
 
 func (olderNodes) Usable(string) bool { return true }

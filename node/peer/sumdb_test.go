@@ -30,7 +30,7 @@ const dbName = "sum.example.com"
 type database struct {
 	server  *xsumdb.Server
 	spec    sumdb.Spec
-	observe func(ctx context.Context, rest string) // called with each request, unless nil
+	observe func(ctx context.Context, rest string) // if not nil, called for each request
 
 	mu       sync.Mutex
 	requests map[string]int
@@ -209,7 +209,7 @@ func TestLookupUsesACopyInTheRegionBeforeUpstream(t *testing.T) {
 				return view.Member(view.Next().Ranks(region, partition)[rank]).ID
 			}
 			home := view.Next().Homes(partition)[0]
-			other := regions[len(regions)-1] // the home region if there is only one region
+			other := regions[len(regions)-1] // a region other than the home region, unless there is only one
 			if other == home {
 				other = regions[0]
 			}

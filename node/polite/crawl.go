@@ -31,8 +31,8 @@ func WithBackground(ctx context.Context) context.Context {
 	return context.WithValue(ctx, backgroundKey{}, true)
 }
 
-// GetRobots fetches a host's robots.txt over HTTPS, and returns the status after redirects and the
-// body. An error means that no complete response was received.
+// GetRobots fetches a host's robots.txt over HTTPS, following redirects, and returns the final
+// status and body. An error means that no complete response was received.
 type GetRobots func(ctx context.Context, host string) (status int, body []byte, err error)
 
 // UseRobots sets the function that fetches robots.txt. It must be called before s is used. Without
@@ -50,9 +50,9 @@ type robotsState struct {
 // request marked by WithBackground needs a robots.txt that allows it or does not exist (4xx), and
 // waits for the Crawl-delay, which applies to the cluster as a whole.
 //
-// The error is that of ctx or a *cache.Error. Its reason is Denied, wrapping ErrDisallowed, if the
-// path is forbidden. It is Busy if robots.txt cannot be read (429, 5xx or no response), or if the
-// delay would outlast the deadline of ctx.
+// The error is ctx.Err() or a *cache.Error. The latter has reason Denied and wraps ErrDisallowed if
+// the path is forbidden. It has reason Busy if robots.txt cannot be read (429, 5xx or no response),
+// or if the delay would outlast the deadline of ctx.
 func (h *Host) Crawl(ctx context.Context, path string) error {
 	if ctx.Value(backgroundKey{}) == nil {
 		return nil
@@ -186,7 +186,8 @@ var (
 	unreserved = regexp.MustCompile(`^[\w.~-]$`)
 )
 
-// normalize decodes unreserved characters and percent-encodes all but visible ASCII ones.
+// normalize puts a path in the form used for matching: unreserved characters are decoded, and all
+// characters other than visible ASCII are percent-encoded.
 func normalize(path string) string {
 	return encoded.ReplaceAllStringFunc(path, func(s string) string {
 		if s[0] != '%' {
@@ -200,7 +201,7 @@ func normalize(path string) string {
 }
 
 // Allow reports whether path, which begins with a slash, may be requested. The longest matching
-// pattern decides, and Allow wins a tie.
+// pattern decides, and an Allow rule wins a tie.
 func (r *Rules) Allow(path string) bool {
 	path = normalize(path)
 	longest, allow := -1, true
@@ -212,7 +213,8 @@ func (r *Rules) Allow(path string) bool {
 	return allow
 }
 
-// matches reports whether pattern matches a prefix of path. * is a wildcard; a final $ anchors it.
+// matches reports whether pattern matches a prefix of path, or all of path if it ends with "$". A
+// "*" matches any sequence of characters.
 func matches(pattern, path string) bool {
 	pattern, whole := strings.CutSuffix(pattern, "$")
 	if !whole {

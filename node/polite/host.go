@@ -47,7 +47,7 @@ type Hold struct {
 	Error *cache.Error  // error for requests to the host; its reason is Busy if throttled; nil if State is OK
 }
 
-// Host is the limits and state shared by all of a process's requests to one host.
+// Host holds the limits and state shared by all of a process's requests to one host.
 //
 // A request calls Enter once to take a slot. Each attempt calls Turn before it is sent, and the
 // outcome is reported with Answered, Refused, Failed or Dropped.
@@ -62,12 +62,12 @@ type Host struct {
 
 	mu           sync.Mutex
 	kind         Kind
-	limiter      *rate.Limiter // nil until pace creates it
-	drainTokens  bool          // restart limiter without tokens, to avoid a burst after throttling
+	limiter      *rate.Limiter // nil until h.pace creates it
+	drainTokens  bool          // the limiter must restart without tokens, to avoid a burst after throttling
 	state        State
 	until        time.Time // end of the backoff, if state is not OK
 	err          *cache.Error
-	fails        int  // consecutive times throttled, or failed probes; determines the backoff
+	fails        int  // number of consecutive throttling periods or failed probes; determines the backoff
 	probing      bool // a request is probing a host that is down
 	lastResponse time.Time
 	failed       []string // distinct requests that failed since markHealthy, up to failureThreshold
@@ -97,7 +97,7 @@ func (h *Host) limit() int {
 
 // Enter waits for a concurrency slot. Like Turn, it fails immediately if the host's backoff rules
 // out the request; any backoff rules out a prefetch (gate.WithPrefetch). The caller must call leave
-// when it has finished with the body; further calls have no effect.
+// when it has finished with the response body. Calling leave again has no effect.
 func (h *Host) Enter(ctx context.Context, large bool, deadline time.Time) (leave func(), err error) {
 	select {
 	case <-h.set.ready:
@@ -120,9 +120,9 @@ func (h *Host) Enter(ctx context.Context, large bool, deadline time.Time) (leave
 	return sync.OnceFunc(leave), nil
 }
 
-// Turn waits until throttling and the rate limit allow a request, or until ctx is done. It fails
-// with a *cache.Error if the wait would pass deadline or a prefetch is not admitted (reason Busy),
-// or if the host is down and not due for a probe (the last connection error).
+// Turn waits until throttling and the rate limit allow a request, or until ctx is done. It returns
+// a Busy error if the wait would pass deadline or a prefetch is not admitted. If the host is down
+// and not due for a probe, it returns the last connection error. Both are *cache.Error values.
 func (h *Host) Turn(ctx context.Context, deadline time.Time) error {
 	return h.wait(ctx, deadline, true)
 }
@@ -249,7 +249,7 @@ func (h *Host) IsDown() bool {
 	return h.state == Down
 }
 
-// Answered records a response other than a throttling one.
+// Answered records that the host sent a response that does not signal rate limiting.
 func (h *Host) Answered() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -272,8 +272,8 @@ func (h *Host) markHealthy(now time.Time) {
 	h.set.markChanged(h.name)
 }
 
-// Refused records a throttling response whose message is text, and returns the resulting delay: d,
-// capped at one hour, if hasDelay is set, and otherwise an exponential backoff.
+// Refused records a throttling response with the given text, and returns the resulting delay. If
+// hasDelay is set, the delay is d, capped at one hour. Otherwise it is an exponential backoff.
 func (h *Host) Refused(d time.Duration, hasDelay bool, text string) time.Duration {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -306,7 +306,7 @@ func (h *Host) Failed(request string, began time.Time, connected bool, err *cach
 	h.probing = false
 	h.recordError(now, err.Error())
 	if h.lastResponse.After(began) || h.until.After(now) {
-		return // the host has responded since, or is already in backoff
+		return // the host has responded since the attempt began, or is already in backoff
 	}
 	if connected {
 		if h.state == Down {
@@ -335,7 +335,7 @@ func addFailure(failed []string, request string) []string {
 	return append(failed, request)
 }
 
-// Unreachable is like Failed for a connection failure. The start time identifies the request.
+// Unreachable is like Failed for a connection failure. It uses began to tell requests apart.
 func (h *Host) Unreachable(began time.Time, err *cache.Error) {
 	h.Failed(began.String(), began, false, err)
 }

@@ -49,8 +49,8 @@ type KeeperConfig struct {
 	Logger *slog.Logger // optional
 }
 
-// Keeper synchronizes host states between nodes. It sends changes immediately, and fetches all
-// states from each node that comes up and, to cover lost messages, from a random one every 15 s.
+// Keeper synchronizes host states between nodes. It sends changes immediately. It fetches all
+// states from each node that comes up, and from a random node every 15 s in case of lost messages.
 type Keeper struct {
 	cfg   KeeperConfig
 	log   *slog.Logger
@@ -92,7 +92,8 @@ func (k *Keeper) Run(ctx context.Context) error {
 	}
 }
 
-// broadcast sends changed host states to the other nodes. Other regions get only throttled ones.
+// broadcast sends changed host states to the other nodes. Nodes in other regions are told only
+// about throttled hosts.
 func (k *Keeper) broadcast(ctx context.Context, group *errgroup.Group) {
 	changes := k.cfg.Hosts.takeChanges()
 	if len(changes) == 0 {
@@ -188,7 +189,7 @@ func decode(all []*ringmodv1.HostHold, sameRegion bool) []Hold {
 	return holds
 }
 
-// holdError converts a peer's error for a host. Its reason is never NotFound or Gone.
+// holdError converts the error that a peer reported for a host. It never yields NotFound or Gone.
 func holdError(hold Hold, detail *ringmodv1.ErrorDetail) *cache.Error {
 	e := &cache.Error{Reason: cache.Broken, Source: hold.Host, Text: wire.Line(detail.GetText())}
 	switch {
@@ -228,7 +229,7 @@ func Share(view *ring.View, self string) float64 {
 }
 
 // ShareOfGateway returns the fraction of the cluster's limits for a gateway that reaches no node
-// and fetches from upstream itself: that of one additional node of equal weight.
+// and fetches from upstream itself. The gateway counts as one more node, all with equal weight.
 func ShareOfGateway(view *ring.View) float64 {
 	if view == nil {
 		return 1

@@ -34,7 +34,7 @@ type testNode struct {
 	keeper *Keeper
 }
 
-// newTestCluster starts nodes a1, a2 and a3 in region a, and b1 in region b.
+// newTestCluster starts nodes a1, a2 and a3 in region "a", and b1 in region "b".
 func newTestCluster(t *testing.T) *testCluster {
 	t.Helper()
 	var members []ring.Member
@@ -91,7 +91,7 @@ func (v *testCluster) states() string {
 	return text
 }
 
-// testNodes implements Nodes for the node self.
+// testNodes implements Nodes from the point of view of one node, whose ID is self.
 type testNodes struct {
 	*testCluster
 

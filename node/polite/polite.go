@@ -86,7 +86,7 @@ type Config struct {
 type Hosts struct {
 	cfg    Config
 	log    *slog.Logger
-	wake   work.Signal // signaled when a host is added to changed
+	wake   work.Signal // signaled when a host is added to s.changed
 	robots GetRobots
 	ready  <-chan struct{} // closed when upstream requests may start
 
@@ -95,7 +95,7 @@ type Hosts struct {
 	mu    sync.Mutex // acquired before Host.mu
 	hosts map[string]*Host
 
-	changedMu sync.Mutex      // guards changed; acquired after all other locks
+	changedMu sync.Mutex      // guards the changed map; acquired after all other locks
 	changed   map[string]bool // hosts whose state has yet to be sent to other nodes
 }
 
@@ -142,7 +142,6 @@ func (s *Hosts) Host(name string, kind Kind) *Host {
 	return h
 }
 
-// limits returns the cluster-wide requests per second and concurrent requests for a kind of host.
 func (s *Hosts) limits(kind Kind) (rate float64, concurrency int) {
 	if kind == Repository {
 		return min(s.cfg.Rate, repositoryRate), min(s.cfg.AtOnce, repositoryConcurrency)
@@ -176,7 +175,6 @@ func (s *Hosts) markChanged(name string) {
 	s.wake.Notify()
 }
 
-// takeChanges returns the states queued by markChanged and clears the queue.
 func (s *Hosts) takeChanges() (holds []Hold) {
 	s.changedMu.Lock()
 	changed := s.changed
@@ -209,7 +207,7 @@ func (s *Hosts) Learn(at time.Time, holds []Hold) {
 }
 
 // Heed marks the host e.Source as throttled if e, an error from a node, is Busy with a retry delay
-// and s already tracks that host. This is the only way gateways learn of throttling from nodes.
+// and s already tracks that host. This is the only way that nodes tell gateways about throttling.
 func (s *Hosts) Heed(e *cache.Error) {
 	if e.Reason != cache.Busy || e.RetryAfter <= 0 {
 		return

@@ -167,7 +167,7 @@ func TestHostPassSkipsTheRateLimitButNotTheBackoff(t *testing.T) {
 			t.Errorf("Pass on a host that is down returned %v", err)
 		}
 		time.Sleep(minDownBackoff)
-		for range 3 { // Pass never marks its request as the probe, which would block the others until an outcome is reported
+		for range 3 { // Pass never starts a probe, which would block other requests until its outcome is reported
 			if err := h.Pass(t.Context(), soon()); err != nil {
 				t.Error(err)
 			}

@@ -57,7 +57,7 @@ func TestInvalidModuleZipIsRejected(t *testing.T) {
 	}
 }
 
-// makeZip returns a zip of files, which alternates between names and contents.
+// makeZip returns a zip. The arguments alternate between file names and contents.
 func makeZip(t *testing.T, files ...string) []byte {
 	t.Helper()
 	var b bytes.Buffer

@@ -26,7 +26,7 @@ type attempt struct {
 	*Publisher
 	*version
 
-	purgedAt     time.Time // when the version was last purged or its purge lifted, as of the start of the attempt
+	purgedAt     time.Time // time of the version's last purge or lift before the attempt began
 	refresh      uint64    // sent as cache.Request.Refresh, so that nodes ignore a cached 404
 	writeStarted bool      // a write of the zip was started, and may have succeeded even if it returned an error
 	created      bool
@@ -101,7 +101,8 @@ func (a *attempt) create(ctx context.Context) (h1 string, err error) {
 	return h1, a.complete(ctx, h1, existing, published)
 }
 
-// existingFiles returns the hashes of the version's files in the cluster, archive or upstream.
+// existingFiles returns, by kind, the hashes of those files of the version that already exist in
+// the cluster, the archive or upstream.
 func (a *attempt) existingFiles(ctx context.Context) map[target.Kind]string {
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
@@ -129,7 +130,8 @@ func (a *attempt) get(ctx context.Context, kind target.Kind) (*cache.Object, err
 	return a.cfg.Node.Get(ctx, cache.Request{Target: a.file(kind), Whole: true, Refresh: a.refresh})
 }
 
-// adopt calls archiveExisting for each file. It returns the zip's hash, or "" if there is none.
+// adopt archives the existing files of a version that a node or upstream already has, and returns
+// the zip's hash. If no source has the zip, it archives nothing and returns "".
 func (a *attempt) adopt(ctx context.Context) (h1 string, err error) {
 	for _, kind := range kinds {
 		hash, err := a.archiveExisting(ctx, kind)
@@ -147,7 +149,8 @@ func (a *attempt) adopt(ctx context.Context) (h1 string, err error) {
 
 var errAbsent = errors.New("no source has the file")
 
-// archiveExisting returns a served file's hash, and archives the file if cfg.Secure is set.
+// archiveExisting gets one of the version's files through the node, archives it if Config.Secure is
+// set, and returns its hash. It returns errAbsent if no source has the file.
 func (a *attempt) archiveExisting(ctx context.Context, kind target.Kind) (h1 string, err error) {
 	obj, err := a.get(ctx, kind)
 	if err != nil && cache.ReasonOf(err).Absent() {
@@ -180,7 +183,7 @@ func (a *attempt) complete(ctx context.Context, h1 string, existing map[target.K
 			if data = a.goModOf(ctx, h1); data == nil {
 				return nil // another publisher's zip is unreadable or has no go.mod; the result is a conflict anyway
 			}
-			file.H1, _ = verify.Mod(file.Target, data) // goMod has already validated it
+			file.H1, _ = verify.Mod(file.Target, data) // the goMod function has already validated the data
 		}
 		file.Content = archive.Bytes(data)
 		if _, err := a.files.Put(ctx, file); err != nil {

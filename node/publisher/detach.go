@@ -10,9 +10,9 @@ import (
 
 var errTimeout = errors.New("the archive did not respond in time")
 
-// runDetached calls do on its own goroutine, because a hung archive may ignore the context. It
-// stops waiting after limit or when ctx is done. Canceling ctx does not cancel do, so that a write
-// that has started can complete.
+// runDetached runs the do callback on its own goroutine, because a hung archive may ignore the
+// context. It stops waiting after limit or when ctx is done. Canceling ctx does not cancel the
+// callback, so that a write that has started can complete.
 func runDetached[T any](ctx context.Context, p *Publisher, limit time.Duration, do func(ctx context.Context) (T, error)) (T, error) {
 	type result struct {
 		value T

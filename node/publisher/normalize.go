@@ -12,7 +12,7 @@ import (
 	"github.com/ringmod/ringmod/node/verify"
 )
 
-// maxReport limits the bytes of file names and reasons in a response.
+// maxReport limits the total size in bytes of the file names and reasons in a PublishResponse.
 const maxReport = 512 << 10
 
 // normalize sets v.content to the zip that the go command would build from the files in an upload,

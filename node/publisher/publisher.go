@@ -1,8 +1,9 @@
-// Package publisher publishes module versions that have no repository to the cluster's archive.
+// Package publisher writes module versions that have no repository to the cluster's archive.
 //
-// The zip is written first, with a conditional create. That write decides between concurrent
-// publishers in any process. The go.mod, the .info and the list entry are derived from the zip, so
-// if a publisher crashes, the next one completes the version, even if its own content is rejected.
+// The zip is written first, with a conditional create. That write picks the winner among concurrent
+// publishers, even across processes. The go.mod, the .info and the list entry are derived from the
+// zip, so if a publisher crashes, the next one completes the version, even if its own content is
+// rejected.
 //
 // A version that a node or upstream already has counts as existing, and is archived through
 // Config.Secure. An upstream that does not respond within lookupTimeout is assumed not to have it.
@@ -61,8 +62,8 @@ type Config struct {
 
 	// Guarded is Archive wrapped by archiver.Keeper.Archive. If nil, Archive is used directly.
 	Guarded archive.Store
-	// Secure archives a cached file now (archiver.Keeper.Secure). If nil, the archiver does so
-	// later.
+	// Secure archives a cached file immediately; see archiver.Keeper.Secure. If Secure is nil, the
+	// file is archived later.
 	Secure   func(ctx context.Context, t target.Target, obj *cache.Object) error
 	ReadOnly bool // the archive must not be written
 }
@@ -166,7 +167,7 @@ func archiveUnavailable(err error) error {
 }
 
 // Publish publishes the first size bytes of zip as m. Errors are *cache.Error, the context's error
-// or a local disk error. The reason is Malformed if zip is not a valid module zip for m.
+// or a local disk error. The error's reason is Malformed if zip is not a valid module zip for m.
 func (p *Publisher) Publish(ctx context.Context, m module.Version, zip io.ReaderAt, size int64) (*ringmodv1.PublishResponse, error) {
 	if err := p.Check(ctx, m); err != nil {
 		return nil, err
@@ -182,7 +183,7 @@ func (p *Publisher) Publish(ctx context.Context, m module.Version, zip io.Reader
 	}
 	select {
 	case p.prefetches <- v.zip:
-	default: // the first download will cache it
+	default: // the queue is full; the first download will cache the version
 	}
 	resp.Omitted, resp.Included, resp.Unlisted = v.report.GetOmitted(), v.report.GetIncluded(), v.report.GetUnlisted()
 	return resp, nil

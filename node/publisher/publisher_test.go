@@ -135,8 +135,8 @@ func (n *fakeNode) Vet(context.Context, target.Target, string) (bool, error) {
 	return false, n.vet()
 }
 
-// publisher returns a new Publisher, as if in a separate process, and its archive for fault
-// injection.
+// publisher returns a new Publisher, as if in a separate process, and a wrapper of its archive
+// through which the test can inject faults.
 func (w *fixture) publisher() (*Publisher, *archivetest.Moody) {
 	w.t.Helper()
 	faulty := &archivetest.Moody{Store: w.store}
@@ -157,8 +157,8 @@ func publish(ctx context.Context, p *Publisher, m module.Version, content []byte
 	return p.Publish(ctx, m, bytes.NewReader(content), int64(len(content)))
 }
 
-// wantPublish publishes content and checks the outcome and that the returned hash is that of
-// winner.
+// wantPublish publishes content and checks the outcome. It also checks that the returned hash is
+// that of winner, the zip that the version should end up with.
 func (w *fixture) wantPublish(p *Publisher, m module.Version, content []byte, outcome ringmodv1.PublishOutcome, winner []byte) {
 	w.t.Helper()
 	resp, err := publish(w.t.Context(), p, m, content)
@@ -285,8 +285,8 @@ func TestConcurrentPublishesOfAVersionWriteOnlyOneZip(t *testing.T) {
 	}
 }
 
-// faultPoints lists the points, as archive operation and file name, at which tests inject faults:
-// before and after each write that Publish makes.
+// faultPoints lists the points at which tests inject faults: before and after each write that
+// Publish makes. Each point is an archive operation and a file name.
 var faultPoints = [][2]string{
 	{"create", files + "v1.0.0.zip"},
 	{"created", files + "v1.0.0.zip"},
@@ -316,7 +316,8 @@ func forEachFaultPoint(t *testing.T, test func(t *testing.T, w *fixture, point [
 	}
 }
 
-// onceAt returns a hook that calls do the first time point is reached and returns its error.
+// onceAt returns a hook that runs the do callback the first time that the given point is reached,
+// and returns the callback's error.
 func onceAt(point [2]string, do func() error) archivetest.Mood {
 	var once sync.Once
 	return func(op, name string) (err error) {

@@ -33,7 +33,7 @@ func TestPurgeReportsTheVersionsThatWereCached(t *testing.T) {
 	const version = "example.com/m@v1.0.0"
 	for name, row := range map[string]struct {
 		onA, onB               []string // objects on each node's disk
-		noCounter, unreachable bool     // conditions of node b
+		noCounter, unreachable bool     // node "b" cannot count its versions, or cannot be reached
 		lift                   bool
 		versions               []string
 		unknown                []string

@@ -25,7 +25,7 @@ type fakeNode struct {
 
 	t        *testing.T
 	listener *memconn.Listener
-	messages chan *ringmodv1.WatchViewResponse // nil ends a stream
+	messages chan *ringmodv1.WatchViewResponse // a nil message ends the stream
 	watches  chan struct{}
 }
 

@@ -28,8 +28,8 @@ type Nodes interface {
 	Usable(id string) bool
 }
 
-// Disk is the store from which purged objects are deleted. It is implemented by *store.Disk, whose
-// DiskConfig.Purged must be the Purged method of Config.Set.
+// Disk is the store from which purged objects are deleted. It is implemented by *store.Disk, which
+// must be opened with DiskConfig.Purged set to Config.Set.Purged.
 type Disk interface {
 	// Purge deletes the objects and documents whose names start with prefix and satisfy match.
 	Purge(ctx context.Context, prefix string, match func(name string) bool) (store.Purged, error)
@@ -58,20 +58,20 @@ type Config struct {
 	// Held lists the versions cached on this node, as inventory.Inventory.Matching does. If nil,
 	// the versions that a purge deletes here are reported as unknown.
 	Held Counter
-	// Archived is like Held for the archive, which all nodes share. It is nil if there is none.
+	// Archived is like Held, but for the archive that all nodes share. It is nil without one.
 	Archived Counter
 	// DeleteArchived deletes the archived files that new purges cover. LiftArchived prepares the
 	// archive for a lift. See archiver.Keeper. Both are nil if there is no archive.
 	DeleteArchived, LiftArchived func(ctx context.Context, purges []Tombstone) error
-	// Stat describes a stored object. If it is set, a node that missed a purge and receives only
-	// the lift deletes the unverified objects that it stored before the lift.
+	// Stat describes a stored object. If Stat is set, a node that receives the lift of a purge that
+	// it missed deletes the unverified objects that it stored before the lift.
 	Stat    func(name string) (store.Entry, error)
 	Metrics prometheus.Registerer // optional
 	Logger  *slog.Logger          // optional
 }
 
-// Counter returns the versions that have an object with the given name or, if prefix is true, with
-// a name that starts with it. more reports whether the list is truncated.
+// Counter returns the versions that have an object called name or, if prefix is true, an object
+// whose name starts with name. more reports whether the list is truncated.
 type Counter func(ctx context.Context, name string, prefix bool) (versions []string, more bool, err error)
 
 // Keeper applies a node's purges and exchanges them with its peers. It is safe for concurrent use.
@@ -112,7 +112,7 @@ func New(cfg Config) *Keeper {
 	return k
 }
 
-// Wait blocks until the node may serve requests (see Run), or returns the cause of ctx if it ends.
+// Wait blocks until the node may serve requests (see Run). If ctx ends first, it returns the cause.
 func (k *Keeper) Wait(ctx context.Context) error {
 	if k.ready.IsOpen() {
 		return nil
@@ -144,8 +144,8 @@ func (k *Keeper) recordAdded(ctx context.Context, added []Tombstone) {
 	notifyPurged(k.cfg.Told, added)
 }
 
-// learn is like Merge, but also calls notify for the lift of a purge that s never had in force,
-// because copies in memory may predate the missed purge.
+// learn is like Merge, but also calls notify when it receives the lift of a purge that s was not
+// enforcing. The purge may have been missed, so copies in memory may predate it.
 func (s *Set) learn(notify func(purged func(name string) bool), all []Tombstone) (added []Tombstone, err error) {
 	before := s.rules.Load()
 	added, err = s.Merge(all...)
@@ -159,7 +159,8 @@ func (s *Set) learn(notify func(purged func(name string) bool), all []Tombstone)
 	return added, err
 }
 
-// notifyPurged calls notify with a predicate that matches the names purged by added, if any.
+// notifyPurged calls notify with a predicate that matches the names that the added tombstones
+// purge. It does nothing if there are only lifts.
 func notifyPurged(notify func(purged func(name string) bool), added []Tombstone) {
 	var purged []*Tombstone
 	for _, t := range added {
@@ -241,8 +242,8 @@ func (k *Keeper) save(ctx context.Context) error {
 	return nil
 }
 
-// removeAll deletes the objects covered by pendingTombstones(expired), and removes their versions
-// from cached lists. The caller must hold diskLock.
+// removeAll deletes the objects covered by the pending tombstones, either the expired or the
+// unexpired ones, and removes their versions from cached lists. The caller must hold diskLock.
 func (k *Keeper) removeAll(ctx context.Context, expired bool) (err error) {
 	lists := map[string]bool{}
 	for _, t := range k.pendingTombstones(expired) {
@@ -288,8 +289,8 @@ func (k *Keeper) remove(ctx context.Context, t Tombstone) (err error) {
 	return err
 }
 
-// predates reports whether name is an unverified object stored before the lift t, which means this
-// node missed the purge. Verified objects are kept, because their content cannot change.
+// predates reports whether the named object is unverified and was stored before t, a lift. If so,
+// this node missed the purge. Verified objects are kept, because their content cannot change.
 func (k *Keeper) predates(name string, t Tombstone) bool {
 	if k.cfg.Stat == nil {
 		return false

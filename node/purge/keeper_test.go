@@ -130,7 +130,7 @@ func TestRestartedNodeSyncsPurgesBeforeItServes(t *testing.T) {
 		wantStored(t, b)
 		b.stop()
 		a.stop()
-		b.disk.names = []string{bad} // as if a crash had left it
+		b.disk.names = []string{bad} // as if a crash had prevented the deletion
 		b = w.start("b", b.disk)
 		if !b.set.Purged(bad) {
 			t.Error("b lost the purge in a restart")
@@ -262,7 +262,7 @@ func TestSlowDeletionIsUnconfirmedAndFinishesInTheBackground(t *testing.T) {
 func TestExpiredPurgeStillDeletesCopiesOnAReturningNode(t *testing.T) {
 	t.Parallel()
 	const day = 24 * time.Hour
-	for _, hadPeers := range []bool{true, false} { // whether b has synced with a before
+	for _, hadPeers := range []bool{true, false} { // whether node "b" has previously synced with node "a"
 		synctest.Test(t, func(t *testing.T) {
 			w := newCluster(t, "a", "b")
 			a := w.start("a", newDisk(t, good))
@@ -283,7 +283,7 @@ func TestExpiredPurgeStillDeletesCopiesOnAReturningNode(t *testing.T) {
 			if err := b.Wait(t.Context()); err != nil {
 				t.Fatal(err)
 			}
-			if !hadPeers { // b does not wait for the initial sync
+			if !hadPeers { // in this case, b.Wait returns before the initial sync
 				time.Sleep(time.Second)
 			}
 			wantStored(t, b, good, "sumdb/sum.golang.org/latest")

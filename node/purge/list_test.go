@@ -11,7 +11,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Records are named as on the command line. A partly lifted version is listed file by file.
+// Records use the same names as the command line. A partly lifted version is listed file by file.
 func TestPurgeListCombinesTheTombstonesOfOneCommand(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -2,9 +2,9 @@
 // docs/design/purge.md.
 //
 // A purge is a Tombstone: a target or target prefix with an epoch, which is a Lamport timestamp.
-// For the same name, the higher epoch wins, then a purge over a lift, then the greater text, so
-// merging a Set is commutative and idempotent. An object stays purged until all tombstones that
-// cover it are lifted or expire. Checksum database records are never purged.
+// For the same name, the higher epoch wins. On a tie, a purge beats a lift, and then the greater
+// Text wins. Merging Sets is therefore commutative and idempotent. An object stays purged until all
+// tombstones that cover it are lifted or expire. Checksum database records are never purged.
 //
 // A tombstone is in force for 30 days. It is kept afterwards, so that a node that was down for
 // longer still removes its old copies; the oldest expired tombstones are evicted when the set is
@@ -56,9 +56,9 @@ type Tombstone struct {
 	Epoch  uint64
 	Lifted bool
 	Text   string    // the reason that the operator gave
-	Made   time.Time // by the local clock; only meaningful as an age
+	Made   time.Time // when the command ran, by the local clock; nodes exchange only its age
 
-	// Operator is who ran the command. It is empty if unknown, as when an older release relayed it.
+	// Operator is who ran the command, or "" if unknown, as when relayed by an older release.
 	Operator string
 }
 

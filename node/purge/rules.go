@@ -15,9 +15,9 @@ import (
 // rules is an immutable lookup index of tombstones, excluding lifted ones.
 type rules struct {
 	exact map[string]*Tombstone
-	names []string // sorted keys of exact
+	names []string // sorted keys of the exact map
 	// prefixes is sorted by name, and no entry is a prefix of another. The only entry that can
-	// match a name is therefore the last one that is not greater than it.
+	// match a target is therefore the last one that does not sort after the target.
 	prefixes []*Tombstone
 }
 
@@ -95,7 +95,7 @@ func (s *Set) Find(name string) (Tombstone, bool) {
 	return Tombstone{}, false
 }
 
-// CheckVersion is like Check for a version, which is purged if any of its files is.
+// CheckVersion is like Check for a version, which counts as purged if any of its files is purged.
 func (s *Set) CheckVersion(m module.Version) error {
 	r := s.rules.Load()
 	dir, ok := versionPrefix(m.Path)
@@ -108,7 +108,7 @@ func (s *Set) CheckVersion(m module.Version) error {
 	return nil
 }
 
-// List returns the version list of the module path without its purged versions.
+// List returns list, a version list of the given module, with the purged versions removed.
 func (s *Set) List(path string, list []byte) []byte {
 	dir, ok := versionPrefix(path)
 	if !ok {

@@ -28,10 +28,11 @@ const (
 	responseMargin = time.Second // time reserved for delivering a response before a deadline
 	countTimeout   = time.Second // for listing the versions that a purge covers
 
-	archiveTimeout = 30 * time.Second // for deleting from the archive; the rest continues in the background
+	archiveTimeout = 30 * time.Second // how long Purge waits for the archive; deletion then continues in the background
 	archiveName    = "the archive"    // label for the archive in lists of node IDs
 
-	// maxWrites limits Purge's attempts. It retries with a higher epoch if a peer's tombstone wins.
+	// maxWrites limits how often Keeper.Purge writes and sends its tombstones. It retries with a
+	// higher epoch if a peer has a tombstone that supersedes them.
 	maxWrites = 3
 )
 
@@ -73,7 +74,7 @@ func (k *Keeper) Tombstones(req *ringmodv1.TombstonesRequest, stream grpc.Server
 
 // outcome is the result of a purge on one node.
 type outcome struct {
-	held *ringmodv1.HeldVersions // the versions that it deleted; nil if unknown
+	held *ringmodv1.HeldVersions // the versions that the node deleted; nil if unknown
 	err  error
 }
 
@@ -95,8 +96,8 @@ func purgedNames(all []Tombstone) (names []Name) {
 	return names
 }
 
-// count returns the versions that counter finds under names, or nil if counter is nil or fails. It
-// must be called before the objects are deleted.
+// count returns the versions that the given names cover, as listed by counter, or nil if counter is
+// nil or fails. It must be called before the objects are deleted.
 func (k *Keeper) count(ctx context.Context, counter Counter, names []Name) *ringmodv1.HeldVersions {
 	if counter == nil {
 		return nil
@@ -120,9 +121,9 @@ func union(a, b *ringmodv1.HeldVersions) *ringmodv1.HeldVersions {
 	return &ringmodv1.HeldVersions{Versions: versions, More: more || a.GetMore() || b.GetMore()}
 }
 
-// Purge purges names, or lifts their purges, and sends the tombstones to all nodes in the view. It
-// returns when each node has confirmed, failed or timed out. The operator's identity is taken from
-// ctx.
+// Purge purges the given names, or lifts their purges, and sends the tombstones to all nodes in the
+// view. It returns when each node has confirmed, failed or timed out. The operator's identity is
+// taken from ctx.
 //
 // Errors are of type *cache.Error, are worded for the operator, and mean that nothing was written.
 func (k *Keeper) Purge(ctx context.Context, names []Name, lift bool, text string) (*ringmodv1.PurgeResponse, error) {
@@ -177,7 +178,7 @@ type forceKey struct{}
 // contain the purged files.
 func WithForce(ctx context.Context) context.Context { return context.WithValue(ctx, forceKey{}, true) }
 
-// liftArchived prepares the archive, so that lifting the purges of names restores no purged files.
+// liftArchived prepares the archive for a lift, so that the lift does not restore purged files.
 func (k *Keeper) liftArchived(ctx context.Context, names []Name) error {
 	if k.cfg.LiftArchived == nil {
 		return nil
@@ -195,7 +196,7 @@ func (k *Keeper) liftArchived(ctx context.Context, names []Name) error {
 	return nil
 }
 
-// withArchive adds the archived versions to h. If archived is nil, it lists the archive as unknown.
+// withArchive adds the archived versions to h or, if they are nil, lists the archive in h.Unknown.
 func withArchive(h *ringmodv1.HeldResponse, archived *ringmodv1.HeldVersions) *ringmodv1.HeldResponse {
 	if archived == nil {
 		h.Unknown = append(h.GetUnknown(), archiveName)
@@ -258,8 +259,8 @@ func (k *Keeper) check(names []Name, lift bool) error {
 	return &cache.Error{Reason: cache.Malformed, Text: "not purged, so nothing was lifted; run 'ringmod purge --list' to see the purges"}
 }
 
-// broadcast applies tombstones on all nodes and returns the outcomes by node ID. If the purge is
-// being resent, before holds the earlier outcomes, whose deleted versions are carried over.
+// broadcast applies tombstones on all nodes and returns the outcomes by node ID. On a retry, the
+// map before holds the previous outcomes, whose deleted versions are added to the new ones.
 func (k *Keeper) broadcast(ctx context.Context, all []Tombstone, before map[string]outcome) map[string]outcome {
 	ids := []string{k.cfg.Self}
 	for _, m := range k.peers.Others() {

@@ -108,8 +108,8 @@ func (s *Set) shrink() {
 	}
 }
 
-// Write adds tombstones for names with a new highest epoch, and returns them. A lift without a
-// reason keeps the reason of the purge.
+// Write adds a tombstone for each name, with an epoch above all known ones, and returns them. A
+// lift without a reason keeps the reason of the purge.
 func (s *Set) Write(names []Name, lifted bool, text string) ([]Tombstone, error) {
 	return s.WriteFor("", names, lifted, text)
 }
@@ -179,8 +179,8 @@ func (s *Set) Since(seq uint64) (all []Tombstone, current uint64) {
 	return all, s.seq
 }
 
-// WatchLifted calls lifted whenever a purge is lifted, until ctx is done. The caller can then catch
-// up on objects that other nodes stored while this node was still rejecting them.
+// WatchLifted runs the callback whenever a purge is lifted, until ctx is done. The caller can then
+// catch up on objects that other nodes stored while this node was still rejecting them.
 func (s *Set) WatchLifted(ctx context.Context, lifted func()) error {
 	_, seq := s.Since(0)
 	for {
@@ -217,7 +217,7 @@ func (s *Set) Get(n Name) (Tombstone, bool) {
 }
 
 // Ordered returns the time of the last purge or lift that covers m's zip, or the zero time if there
-// is none. Only prefixes that end in a slash are considered.
+// is none. It ignores prefix tombstones whose name does not end in a slash.
 func (s *Set) Ordered(m module.Version) (last time.Time) {
 	zip, err := target.ForVersion(m, target.Zip)
 	if err != nil {

@@ -51,7 +51,7 @@ func TestMergeIsCommutativeAssociativeAndIdempotent(t *testing.T) {
 			sets[i] = purge.NewSet()
 			mine := slices.Clone(all)
 			r.Shuffle(len(mine), func(a, b int) { mine[a], mine[b] = mine[b], mine[a] })
-			if i > 1 { // merge through another set, and twice
+			if i > 1 { // merge indirectly through another set, and merge everything more than once
 				other := purge.NewSet()
 				k := r.IntN(len(mine) + 1)
 				merge(t, other, mine[k:]...)

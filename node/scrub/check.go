@@ -17,20 +17,21 @@ import (
 )
 
 const (
-	// An object is due minAge to maxAge after its last check, depending on a hash of its name.
+	// An object is due for a check between minAge and maxAge after its last one. The exact time
+	// depends on a hash of its name.
 	minAge, maxAge = Period * 6 / 10, Period * 8 / 10
 	// startDelay is the minimum time from startup to the first background pass.
 	startDelay    = 5 * time.Minute
 	idleInterval  = time.Hour // between passes when few objects are due; each pass scans the index
 	batchSize     = 4096      // maximum objects selected per index scan
-	saveBatchSize = 256       // check times saved together
+	saveBatchSize = 256       // number of check times that are saved in one write
 
-	maxSuspects = 1 << 10 // capacity of the Suspect queue
+	maxSuspects = 1 << 10 // capacity of the queue that Scrubber.Suspect fills
 
 	// Seconds of sleep per second of work, for background and on-demand scrubs.
 	backgroundSleepRatio, onDemandSleepRatio = 4, 1
 	minSleep                                 = 20 * time.Millisecond // shorter sleeps are accumulated
-	maxChunk                                 = 1 << 20               // upper bound on the bytes per call to pace; the rate limiter's burst
+	maxChunk                                 = 1 << 20               // the rate limiter's burst; at least the number of bytes in any one call to pass.pace
 )
 
 func (s *Scrubber) scrubLoop(ctx context.Context) {
@@ -43,7 +44,7 @@ func (s *Scrubber) scrubLoop(ctx context.Context) {
 	}
 }
 
-// checkDue checks up to batchSize due objects and returns how many it could check.
+// checkDue checks up to batchSize objects that are due, and returns how many it could check.
 func (s *Scrubber) checkDue(ctx context.Context) (done int) {
 	now := time.Now()
 	b, err := s.cfg.Disk.Unchecked(ctx, now.Add(-minAge), batchSize)

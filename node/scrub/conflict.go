@@ -41,8 +41,8 @@ type conflict struct {
 	stored int64 // when the peer stored it, in Unix milliseconds by the local clock
 }
 
-// Conflict queues a check of which copy of t to keep: the local one, or theirs on node holder. It
-// never blocks: if the queue is full, anti-entropy will find the conflict again.
+// Conflict queues a check of which copy of t to keep: the local one, or the one on the node whose
+// ID is holder. It never blocks: if the queue is full, anti-entropy will find the conflict again.
 func (s *Scrubber) Conflict(t target.Target, holder string, theirs *ringmodv1.Copy) {
 	if len(theirs.GetSha256()) != sha256.Size || !t.Kind.Immutable() || !hasFixedContent(t) {
 		return

@@ -31,8 +31,8 @@ type testEnv struct {
 	mu        sync.Mutex
 	peers     map[string]map[string][]byte // content by node ID and object name
 	upstream  map[string][]byte            // content by object name
-	confirmed map[string]bool              // hashes that the database confirms; if the map is not nil, all others are mismatches
-	sumdbErr  error                        // if set, the database is unavailable
+	confirmed map[string]bool              // hashes that the checksum database confirms; if the map is not nil, all others are mismatches
+	sumdbErr  error                        // if set, the checksum database is unavailable
 	fetched   []string                     // names requested from upstream
 	announced []string
 }

@@ -33,7 +33,7 @@ type fakeDisk struct {
 	readOnly      error
 	reads         []string // names in the order in which they were checked
 	checks        int      // number of running checks
-	maxChecks     int      // more concurrent checks than this fail the test
+	maxChecks     int      // the test fails if more checks than this run concurrently
 	totalReadTime time.Duration
 	failing       map[string]bool // objects that cannot be opened
 }

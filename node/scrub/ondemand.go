@@ -26,7 +26,7 @@ type Progress struct {
 // Finding describes a corrupt object.
 type Finding struct {
 	Name     string
-	Text     string // the corruption and, if it was not repaired, the reason
+	Text     string // describes the corruption and, if it was not repaired, why not
 	Repaired bool
 }
 
@@ -34,8 +34,8 @@ type Finding struct {
 var ErrBusy = errors.New("a scrub is already running on this node")
 
 // ScrubNow immediately checks the objects that were not checked in the last day, or every object if
-// all is set. It then waits for a repair attempt for each store.Loss, including those found by
-// reads. rate limits the bytes read per second; 0 means Config.Rate.
+// all is true. It then waits for one repair attempt for each corrupt object, including those found
+// by reads. rate limits the bytes read per second; 0 means Config.Rate.
 //
 // ScrubNow calls report about once a second and at the end. It stops if report returns an error or
 // ctx is done. Repairs require Run to be running.
@@ -110,7 +110,6 @@ func (n *onDemandScrub) run(ctx context.Context, before time.Time) error {
 
 var errUnreadable = errors.New("they cannot be opened; see the node's log")
 
-// checkAll checks objects and returns how many of them it could check.
 func (n *onDemandScrub) checkAll(ctx context.Context, objects []store.Stale) (done int64) {
 	defer n.saveCheckTimes()
 	for _, o := range objects {
@@ -162,7 +161,7 @@ func (n *onDemandScrub) maybeReport() {
 	}
 }
 
-// sendReport reports the progress and the findings whose repair has finished.
+// sendReport reports the progress and those findings that are not waiting for a repair.
 func (n *onDemandScrub) sendReport() {
 	p := n.progress
 	p.Bytes += n.bytes

@@ -38,7 +38,8 @@ type repair struct {
 
 var errQueueFull = errors.New("the repair queue is full; the repair will run later")
 
-// enqueueRepair queues a repair of l, or returns the one that is already queued or running.
+// enqueueRepair queues a repair of l, or returns the one that is already queued or running. If the
+// queue is full, it returns a repair that has already failed with errQueueFull.
 func (s *Scrubber) enqueueRepair(l store.Loss) *repair {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -75,7 +76,7 @@ func (s *Scrubber) watchLosses(ctx context.Context) {
 
 func (s *Scrubber) enqueueDueRepairs(ctx context.Context) error {
 	if s.cfg.Disk.ReadOnly() != nil {
-		return nil //nolint:nilerr // repaired objects could not be stored
+		return nil //nolint:nilerr // a read-only disk cannot store repaired objects
 	}
 	lost := 0
 	err := s.forEachLoss(ctx, func(l store.Loss) {
@@ -158,7 +159,7 @@ func (s *Scrubber) restore(ctx context.Context, l store.Loss) (origin string, er
 	if _, err := s.cfg.Disk.Lost(l.Name); errors.Is(err, fs.ErrNotExist) {
 		return fromClient, nil
 	}
-	if err := s.cfg.Disk.ReadOnly(); err != nil { // the object could not be stored
+	if err := s.cfg.Disk.ReadOnly(); err != nil { // a read-only disk cannot store the repaired object
 		return "", err
 	}
 	if s.restoreFromPeer(ctx, t, l) {
@@ -229,8 +230,8 @@ func (s *Scrubber) adoptDifferentCopy(ctx context.Context, t target.Target, l st
 	return err == nil
 }
 
-// fetch restores an object from upstream through the coordinators, like any fill, because other
-// nodes may be repairing it too. The store rejects content that differs from the recorded hash.
+// fetch restores an object from upstream. It goes through the coordinators, because other nodes may
+// be repairing the object too. The store rejects content that differs from the recorded hash.
 func (s *Scrubber) fetch(ctx context.Context, t target.Target, l store.Loss) error {
 	obj, err := s.cfg.Node.Get(ctx, cache.Request{Target: t, Mode: cache.AllowFill})
 	if err != nil {
@@ -248,7 +249,7 @@ func (s *Scrubber) fetch(ctx context.Context, t target.Target, l store.Loss) err
 	return s.awaitStored(ctx, l.Name)
 }
 
-// awaitStored waits until an object is committed, which may be after its fill has served it.
+// awaitStored waits for an object's commit, which may happen after its fill has served it.
 func (s *Scrubber) awaitStored(ctx context.Context, name string) error {
 	for start := time.Now(); ; {
 		_, err := s.cfg.Disk.Stat(name)

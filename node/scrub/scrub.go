@@ -1,10 +1,10 @@
 // Package scrub periodically verifies a node's objects and repairs corrupt ones. See
 // docs/operate/integrity.md.
 //
-// An object is due 18 to 24 days after its last check. The delay depends on its name, to spread out
-// objects that were stored together. Unverified hashes are also checked against the checksum
-// database. To yield to a busy disk, a background scrub sleeps four times as long as it reads, and
-// ScrubNow as long as it reads. Only corrupt or replaced objects are removed.
+// An object is due for a check 18 to 24 days after the last one. The delay depends on its name, to
+// spread out objects that were stored together. Unverified hashes are also checked against the
+// checksum database. To yield to a busy disk, a background scrub sleeps four times as long as it
+// reads, and ScrubNow sleeps as long as it reads. Only corrupt or replaced objects are removed.
 //
 // The store quarantines a corrupt object and records a store.Loss. Clients see a cache miss and
 // never wait for the repair, which tries these sources, with backoff, for 30 days:
@@ -12,9 +12,9 @@
 //  2. A node that has different content, unless the checksum database contradicts it.
 //  3. Upstream, if no node has a usable copy. Only the recorded content is accepted.
 //
-// In a Conflict between two nodes, the copy that the checksum database confirms wins, or else the
-// older one (see ageTolerance for ties). The winner announces its copy, so that the other node
-// reaches the same decision. Both copies stay until a decision is possible.
+// When two nodes have different copies (see Scrubber.Conflict), the copy that the checksum database
+// confirms wins, or else the older one (see ageTolerance for ties). The winner announces its copy,
+// so that the other node reaches the same decision. Both copies stay until a decision is possible.
 package scrub
 
 import (
@@ -91,7 +91,7 @@ type Config struct {
 	Node   Node
 	Copies Copies
 	Nodes  Nodes
-	// Announce, if set, notifies a member of an object on this node. It must not block.
+	// Announce, if set, notifies a member that this node has the named object. It must not block.
 	Announce func(member, name string)
 	Rate     int64                 // read limit in bytes per second; 0 means DefaultRate
 	Metrics  prometheus.Registerer // optional
@@ -137,7 +137,7 @@ func New(cfg Config) *Scrubber {
 	}
 }
 
-// Run checks and repairs until ctx is done.
+// Run checks and repairs objects and resolves conflicts until ctx is done.
 func (s *Scrubber) Run(ctx context.Context) error {
 	var running sync.WaitGroup
 	running.Go(func() { s.scrubLoop(ctx) })

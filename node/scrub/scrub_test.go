@@ -94,7 +94,7 @@ func TestScrubNowSleepsAsLongAsItReadsAndObeysTheRate(t *testing.T) {
 	}
 }
 
-// Half of the objects are corrupt, and peers have copies of all but one.
+// Half of the objects are corrupt, and peers have good copies of all but one of them.
 func TestScrubNowReportsCorruptObjectsAndRepairsThemFromPeers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -154,7 +154,7 @@ func TestScrubNowReportsCorruptObjectsAndRepairsThemFromPeers(t *testing.T) {
 	})
 }
 
-// counterValue returns the value of the named counter whose first label has the given value.
+// counterValue returns the named counter's value in the series whose first label value is label.
 func counterValue(t *testing.T, reg *prometheus.Registry, name, label string) float64 {
 	t.Helper()
 	all, err := reg.Gather()
@@ -203,8 +203,8 @@ func TestScrubNowFailsIfReportFailsContextExpiresOrAnotherScrubRuns(t *testing.T
 	})
 }
 
-// The test stores more than one batch of objects. First the disk cannot save check times, and then
-// one object cannot be opened.
+// The test stores more objects than fit in one scrub batch. In the first scrub, the disk cannot
+// save check times. In the second, one object cannot be opened.
 func TestScrubNowFailsIfObjectsRemainUnchecked(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -242,7 +242,7 @@ func TestUnreadableObjectDoesNotCauseABusyRetryLoop(t *testing.T) {
 	})
 }
 
-// A file that was added manually has a hash that the checksum database has not confirmed.
+// Unverified hashes occur, for example, when a file is added to the data directory manually.
 func TestScrubChecksOnlyUnverifiedHashesAgainstTheSumdb(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

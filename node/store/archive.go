@@ -26,7 +26,6 @@ const (
 
 type archiveMarker struct{ urlHash uint32 }
 
-// newArchiveMarker returns nil if url is empty.
 func newArchiveMarker(url string) *archiveMarker {
 	if url == "" {
 		return nil
@@ -69,7 +68,7 @@ func (d *Disk) Unarchived(from string, limit int) (entries []Entry, next string,
 
 // IsArchived reports whether an object is stored and known to be in the archive.
 func (d *Disk) IsArchived(name string) (archived bool) {
-	_ = d.index.view(func(s *snapshot) error { // an unreadable index counts as not archived
+	_ = d.index.view(func(s *snapshot) error { // if the index is unreadable, the object counts as not archived
 		e, err := decodeEntry(name, s.get(bucketObjects, name))
 		archived = err == nil && d.archive != nil && s.isArchived(d.archive, &e)
 		return nil

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// Unaudited returns the matching objects that were last compared with upstream, or else stored,
-// before the given time. It lists up to limit of them, oldest first, and scans the whole index.
+// Unaudited is like Unchecked, but uses the time at which each object was last compared with
+// upstream, and considers only the objects whose names satisfy match.
 func (d *Disk) Unaudited(ctx context.Context, before time.Time, limit int, match func(name string) bool) (Backlog, error) {
 	return d.backlog(ctx, bucketAudits, before, limit, match)
 }
@@ -23,7 +23,7 @@ func (d *Disk) Used(name string) (last time.Time, recent float64) {
 	version := versionOf(name)
 	unsaved, _ := d.uses.get(version)
 	saved := noUses()
-	_ = d.index.view(func(s *snapshot) error { // an unreadable index counts as no saved uses
+	_ = d.index.view(func(s *snapshot) error { // if the index is unreadable, only the unsaved uses count
 		saved = s.savedUses(version)
 		return nil
 	})

@@ -28,12 +28,12 @@ const (
 	reserveStep = 4 << 20
 	// reserveTimeout is how long a writer waits for eviction to free space.
 	reserveTimeout = 5 * time.Second
-	// crowdedDivisor sets when a file system counts as crowded: when other files leave less than
-	// 1/crowdedDivisor of it for the cache.
+	// crowdedDivisor sets the low-space threshold: a file system is crowded if other files leave
+	// less than 1/crowdedDivisor of it for the cache.
 	crowdedDivisor = 10
 )
 
-// charge returns the number of bytes that an object of the given size counts against the limit.
+// charge returns how many bytes of the disk limit an object of the given size uses.
 func charge(size int64) int64 { return size + overhead }
 
 // budget enforces the disk limit. Writers reserve space before they write, and a reservation is
@@ -47,7 +47,7 @@ type budget struct {
 	mu             sync.Mutex
 	reserved       int64          // bytes reserved for writes in progress
 	written        int64          // reserved bytes that are already on disk
-	committing     int64          // reserved bytes that are being committed, and that b.used may therefore count too
+	committing     int64          // reserved bytes that are being committed; b.used may already include them
 	requested      int64          // bytes that blocked writers are waiting for
 	nothingToEvict bool           // the last eviction pass needed space but freed none
 	changed        work.Broadcast // notified when space may have become available
@@ -174,7 +174,7 @@ func (b *budget) wrote(n int64) {
 	b.written += n
 }
 
-// release ends a reservation. written is the total that was passed to wrote for it.
+// release ends a reservation. written is the sum of the reservation's calls to b.wrote.
 func (b *budget) release(reserved, written int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -221,7 +221,8 @@ func (b *budget) shortfall() int64 {
 	return 0
 }
 
-// excess returns the bytes to evict: 0 if usage is within highWatermark and blocked writers fit.
+// excess returns how many bytes to evict to get down to lowWatermark and make room for blocked
+// writers. It is 0 while usage is within highWatermark and those writers fit within the limit.
 func (b *budget) excess() int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()

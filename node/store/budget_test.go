@@ -89,7 +89,7 @@ func TestReserveWaitsForRoom(t *testing.T) {
 			t.Error("eviction was not requested")
 		}
 
-		start = time.Now() // the first reservation leaves too little space
+		start = time.Now() // the first reservation leaves too little space for the next one
 		if err := b.reserve(400); !errors.Is(err, ErrFull) || time.Since(start) != reserveTimeout {
 			t.Errorf("got %v after %v, want %v after %v", err, time.Since(start), ErrFull, reserveTimeout)
 		}
@@ -99,11 +99,11 @@ func TestReserveWaitsForRoom(t *testing.T) {
 
 		b.release(200, 0)
 		time.AfterFunc(time.Second, func() { b.evicted(false) })
-		start = time.Now() // nothing is left to evict
+		start = time.Now() // this time, the eviction pass frees nothing
 		if err := b.reserve(600); !errors.Is(err, ErrFull) || time.Since(start) != time.Second {
 			t.Errorf("got %v after %v, want %v after 1 s", err, time.Since(start), ErrFull)
 		}
-		start = time.Now() // larger than the limit
+		start = time.Now() // the next reservation is larger than the limit
 		if err := b.reserve(1001); !errors.Is(err, ErrFull) || time.Since(start) != 0 {
 			t.Errorf("got %v after %v, want %v immediately", err, time.Since(start), ErrFull)
 		}
@@ -143,7 +143,7 @@ func TestCommitInProgressIsNotCountedTwiceForEviction(t *testing.T) {
 		t.Fatal(err)
 	}
 	done := b.beginCommit(200)
-	used += 200 // indexed, and still reserved
+	used += 200 // the object is now indexed, but its space is still reserved
 	if excess := b.excess(); excess != 0 {
 		t.Errorf("at 80%% of the limit: excess = %d, want 0", excess)
 	}

@@ -29,8 +29,8 @@ type Backlog struct {
 	Objects, Bytes int64   // totals for all due objects, not only those in Oldest
 }
 
-// Unchecked returns the objects that were last checked, or else stored, before the given time. It
-// lists up to limit of them, oldest first, and scans the whole index.
+// Unchecked returns the objects that were last checked (or stored, if never checked) before the
+// given time. It lists up to limit of them, oldest first, and scans the whole index.
 func (d *Disk) Unchecked(ctx context.Context, before time.Time, limit int) (Backlog, error) {
 	return d.backlog(ctx, bucketChecks, before, limit, func(string) bool { return true })
 }
@@ -145,8 +145,9 @@ func (d *Disk) verifyFile(ctx context.Context, name, path string, pace func(int,
 	return err
 }
 
-// SetAside quarantines an object, if it exists, that is intact but wrong, as when the checksum
-// database contradicts it. No Loss is kept, so different content can replace it.
+// SetAside quarantines an object that is intact but wrong, for example one that the checksum
+// database contradicts. No Loss is kept, so different content can replace the object. SetAside does
+// nothing if the object does not exist.
 func (d *Disk) SetAside(ctx context.Context, name string, cause error) error {
 	path, release, err := d.lockPath(ctx, "check", name)
 	if err != nil {

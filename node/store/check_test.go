@@ -123,7 +123,7 @@ func TestUncheckedReturnsLeastRecentlyCheckedObjectsFirst(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := d.Checked(day(-5), "a/0"); err != nil { // before the object was stored, so the commit time counts as its last check
+	if err := d.Checked(day(-5), "a/0"); err != nil { // this time precedes the commit, so the commit time counts as the object's last check
 		t.Fatal(err)
 	}
 	d.Close()

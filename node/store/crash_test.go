@@ -181,8 +181,8 @@ func TestCommittedObjectsSurviveAKill(t *testing.T) {
 	}
 }
 
-// runAndKill starts a child process and kills it the given time after it prints a line that starts
-// with trigger. It returns the names that the child committed.
+// runAndKill starts a child process, waits for it to print a line that starts with trigger, and
+// kills it after the given delay. It returns the names that the child committed.
 func runAndKill(t *testing.T, dir, trigger string, after time.Duration) []string {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestKilledChild$")

@@ -14,7 +14,7 @@ import (
 //
 // An existing directory is not necessarily durable: it may have been created without syncing its
 // parent, possibly by a process that was then killed. Each process therefore syncs the parent of
-// every directory that it commits to, and caches the result.
+// every directory into which it commits a file, and remembers that it has done so.
 type dirs struct {
 	root    string                       // assumed to exist and be durable
 	durable *lru.Cache[string, struct{}] // a cache miss only costs extra fsyncs
@@ -39,7 +39,7 @@ func (d *dirs) ensure(dir string) error {
 	if err := d.ensure(parent); err != nil {
 		return err
 	}
-	if err := os.MkdirAll(dir, 0o777); err != nil { // even root may have been deleted
+	if err := os.MkdirAll(dir, 0o777); err != nil { // MkdirAll, because even d.root may have been deleted
 		return err
 	}
 	if err := sysfile.SyncDir(parent); err != nil {

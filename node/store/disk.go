@@ -22,7 +22,8 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 )
 
-// format is the data layout version. Increment it if older releases would damage the directory.
+// format is the version of the data directory's layout. Increment it if older releases would damage
+// a directory that uses the new layout.
 const format = 1
 
 // DiskConfig configures a Disk.
@@ -106,7 +107,7 @@ type Disk struct {
 	quarantine quarantine
 	hot        *HotArea
 	temps      atomic.Uint64                           // counter for naming temporary files
-	fault      atomic.Pointer[func(step string) error] // DiskConfig.Fault or a test hook; see step
+	fault      atomic.Pointer[func(step string) error] // DiskConfig.Fault or a test hook; called by Disk.step
 
 	budget          *budget
 	uses            useTracker
@@ -121,11 +122,11 @@ type Disk struct {
 	awaitingSince  time.Time                 // when writers started waiting for the archive; used only by evictLoop
 
 	names    work.KeyLock // per object name; held while the file and its index entry may disagree
-	removing sync.Mutex   // held while several names are locked
+	removing sync.Mutex   // serializes callers that lock several names, to prevent deadlock
 
 	rebuild   work.Signal // requests an index rebuild
 	evictNow  work.Signal // requests an eviction pass
-	flush     work.Signal // requests that uses be saved
+	flush     work.Signal // requests that use counts be saved to the index
 	recovered work.Signal // the disk has become writable again
 
 	lossFound work.Signal // a Loss was recorded
@@ -256,7 +257,7 @@ func (d *Disk) takeLock() error {
 	}
 	d.lock = f
 	ok, err := sysfile.TryLock(f)
-	if errors.Is(err, errors.ErrUnsupported) { // bbolt locks the index on every system
+	if errors.Is(err, errors.ErrUnsupported) { // safe to continue, because bbolt locks the index on every system
 		return nil
 	}
 	if err != nil {
@@ -317,7 +318,6 @@ func (d *Disk) createTemp(subdir string) (*os.File, error) {
 	return sysfile.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o666)
 }
 
-// path validates an object name and returns the path of its file.
 func (d *Disk) path(op, name string) (string, error) {
 	if err := checkName(op, name); err != nil {
 		return "", err

@@ -30,7 +30,7 @@ func TestOpenDiskReportsAnUnwritableDirectory(t *testing.T) {
 			}
 		}
 		if os.Getuid() == 0 {
-			syscall.RawSyscall(syscall.SYS_SETFSUID, 65534, 0, 0) //nolint:errcheck // it reports no errors
+			syscall.RawSyscall(syscall.SYS_SETFSUID, 65534, 0, 0) //nolint:errcheck // setfsuid never reports an error
 		}
 		var d *Disk
 		if d, err = OpenDisk(DiskConfig{Dir: dir}); err == nil {

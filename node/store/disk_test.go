@@ -107,7 +107,7 @@ func TestExternallyDeletedObjectIsAbsentAndCanBeStoredAgain(t *testing.T) {
 	d := openTest(t, t.TempDir())
 	mustCommit(t, d, "a/b/1", "x")
 	want(t, d, "a/b/1", "x")
-	// Windows refuses to remove a directory while the background walk is reading it.
+	// Retry, because Windows cannot remove a directory while the index rebuild is reading it.
 	eventually(t, "the directory is removed", func() bool { return os.RemoveAll(file(d, "a")) == nil })
 	wantAbsent(t, d, "a/b/1")
 	if got := walkNames(t, d); len(got) != 0 {
@@ -152,7 +152,7 @@ func TestQuarantineIsBounded(t *testing.T) {
 		if err := os.WriteFile(bad, nil, 0o666); err != nil {
 			t.Fatal(err)
 		}
-		if err := os.Truncate(bad, size); err != nil { // sparse
+		if err := os.Truncate(bad, size); err != nil { // a sparse file takes no disk space
 			t.Fatal(err)
 		}
 		if err := d.quarantine.add(bad, name, os.Rename); err != nil {

@@ -19,7 +19,7 @@ type Class uint8
 // The classes, in eviction order. Objects that are not part of a module version, such as checksum
 // database records, are Lasting.
 const (
-	Orphaned Class = iota // this node is no longer a replica of it
+	Orphaned Class = iota // this node is no longer a replica of the object
 	Public
 	Private // may not be available anywhere else
 	Lasting // small, and needed to verify other objects
@@ -59,7 +59,7 @@ func (v *version) compare(w *version) int {
 	return cmp.Or(cmp.Compare(v.class, w.class), cmp.Compare(v.score, w.score))
 }
 
-// evictLoop keeps the disk within its limit and periodically saves uses to the index.
+// evictLoop keeps the disk within its limit and periodically saves use counts to the index.
 func (d *Disk) evictLoop(ctx context.Context) {
 	check, flush := time.NewTicker(evictionInterval), time.NewTicker(useFlushInterval)
 	defer check.Stop()
@@ -191,7 +191,7 @@ func (d *Disk) evictVersions(ctx context.Context, batch []*version) (stuck []*ve
 	return stuck, err
 }
 
-// evictAll removes the named objects and their index records, and remembers the names for Evicted.
+// evictAll removes the named objects and their index records, and records the names for d.Evicted.
 func (d *Disk) evictAll(ctx context.Context, names []string) error {
 	release, err := d.lockAll(ctx, names)
 	if err != nil {
@@ -215,7 +215,7 @@ const archiveWait = 3 * time.Second
 
 var errAwaitingArchive = errors.New("waiting for files to be archived")
 
-// awaitsArchive requests archival and reports whether eviction should wait for it.
+// awaitsArchive requests that files be archived, and reports whether eviction should wait for that.
 func (d *Disk) awaitsArchive() bool {
 	if d.archiving == nil || !d.archiving() {
 		return false
@@ -289,7 +289,7 @@ func (d *Disk) coldest(ctx context.Context, need int64) (candidates []*version, 
 
 // eachVersion visits the versions in the index, one page at a time.
 func (d *Disk) eachVersion(ctx context.Context, visit func(*version)) error {
-	var last *version // its remaining objects may be on the next page
+	var last *version // not visited yet, because more of its objects may follow on the next page
 	for page, err := range scan(ctx, d.index, bucketObjects, "", d.readVersion) {
 		if err != nil {
 			return err
@@ -355,8 +355,9 @@ func (v *version) add(other *version) {
 	}
 }
 
-// isEvictable reports whether v may be evicted: it is not pinned, as during a write, and not an
-// unarchived private version. As a side effect, it sets v's class and adds its unsaved uses.
+// isEvictable reports whether v may be evicted. A version must stay if it is pinned (for example by
+// a write), or if it is private and not yet archived. As a side effect, isEvictable sets v.class
+// and adds the uses that are not yet in the index to v.score and v.used.
 func (d *Disk) isEvictable(v *version) bool {
 	unsaved, pinned := d.uses.get(v.name)
 	// Cap the score, so that uses recorded while the clock was ahead do not protect v forever.
@@ -368,7 +369,7 @@ func (d *Disk) isEvictable(v *version) bool {
 	return !pinned && !(v.unarchived && v.class == Private)
 }
 
-// maxScore caps a version's weighted use count at about a million (2^maxScore) as of now.
+// maxScore caps a version's current weighted use count at 2^maxScore, about a million.
 const maxScore = 20
 
 type evictedCount struct{ objects, bytes atomic.Int64 }
@@ -403,8 +404,9 @@ func (n evictedNames) add(name string) { n.Add(xxhash.Sum64String(name), time.No
 
 func (n evictedNames) forget(name string) { n.Remove(xxhash.Sum64String(name)) }
 
-// Evicted returns when the object was evicted, or the zero time if that was over a day ago or it
-// has been stored since. The record is bounded and does not survive a restart.
+// Evicted returns when the object was last evicted. It returns the zero time if the object was not
+// evicted within the last day or has been stored since. Only a limited number of evictions are
+// remembered, and not across a restart.
 func (d *Disk) Evicted(name string) time.Time {
 	if at, ok := d.recentlyEvicted.Peek(xxhash.Sum64String(name)); ok && time.Since(at) < evictedNameTTL {
 		return at

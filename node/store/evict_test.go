@@ -63,7 +63,7 @@ func diskUsage(t testing.TB, dir string) (sum int64) {
 	t.Helper()
 	sizes := map[string]int64{}
 	_ = filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
-		if err != nil || e.IsDir() || strings.HasPrefix(e.Name(), "gone-") { // on Windows, discard renames a file to this prefix before deleting it
+		if err != nil || e.IsDir() || strings.HasPrefix(e.Name(), "gone-") { // on Windows, Disk.discard gives a file this prefix before deleting it
 			return nil //nolint:nilerr // files may be deleted during the walk
 		}
 		if info, err := e.Info(); err == nil {

@@ -25,7 +25,7 @@ func TestWriteErrorMakesTheDiskReadOnlyUntilAProbeSucceeds(t *testing.T) {
 		for _, failing := range []string{"create", "write", "written", "synced", "folders"} {
 			t.Run(fmt.Sprintf("%s %v", failing, errno), func(t *testing.T) {
 				t.Parallel()
-				d := openLimited(t, t.TempDir(), 2<<20) // the disk must recover even though its limit is below the 64 MiB that checkFreeSpace normally requires
+				d := openLimited(t, t.TempDir(), 2<<20) // the disk must recover even though its limit is below the 64 MiB of free space that checkFreeSpace normally requires
 				mustCommit(t, d, name, older)
 				var broken atomic.Bool
 				broken.Store(true)
@@ -131,7 +131,7 @@ func newFaultyDisk(t *testing.T) *faultyDisk {
 	return d
 }
 
-// inject makes the disk call do at the given I/O step. If do is nil, the fault is removed.
+// inject installs the fault function do at the given I/O step. A nil function removes the fault.
 func (d *faultyDisk) inject(step string, do func() error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -347,7 +347,7 @@ func TestOpenOfAnUnindexedNameFailsFastOnAHungDisk(t *testing.T) {
 		if took, err := timeOpen(name); took != 5*time.Second || err != nil {
 			t.Errorf("indexed object: %v after %v", err, took)
 		}
-		synctest.Wait() // let the disk operation of the Open that timed out finish
+		synctest.Wait() // the Open that timed out is still running in the background; let it finish
 		if took, err := timeOpen("example.com/new/@v/v1.0.0.zip"); took != 0 || !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("after recovery: %v after %v", err, took)
 		}

@@ -24,7 +24,8 @@ func (d *Disk) Firsts(from int64, limit int) (all []First, next int64, err error
 	return indexorder.Scan(d.Tables(), from, limit)
 }
 
-// PutFirsts stores or replaces the times of distinct versions. Calls must not overlap.
+// PutFirsts stores or replaces the time at which each version was first cached. The versions must
+// be distinct, and calls must not overlap.
 func (d *Disk) PutFirsts(all ...First) error { return indexorder.Put(d.Tables(), all...) }
 
 // Finding records that upstream's response for a cached object has changed.

@@ -62,9 +62,10 @@ func (h *health) state() (writeErr, readErr error) {
 	return h.writeErr, h.readErr
 }
 
-// ReadOnly returns an error wrapping ErrReadOnly if the disk refuses writes: after a write fails
-// because it is full or failing, after a write probe takes more than 10 s, or while it is Dead. It
-// becomes writable again when a probe, run every 15 s, succeeds.
+// ReadOnly returns an error wrapping ErrReadOnly if the disk refuses writes. That is the case after
+// a write fails because the disk is full or failing, after a write probe takes more than 10 s, and
+// while Dead returns an error. The disk becomes writable again when a probe, run every 15 s,
+// succeeds.
 func (d *Disk) ReadOnly() error {
 	if cause := cmp.Or(d.health.state()); cause != nil {
 		return fmt.Errorf("%w: %w", ErrReadOnly, cause)
@@ -93,7 +94,8 @@ func (d *Disk) WatchHealth(ctx context.Context, notify func(readOnly, dead error
 	}
 }
 
-// Trouble describes a problem with the disk and its fix for an operator, or returns "".
+// Trouble returns a message for an operator that describes the disk's current problem and how to
+// fix it, or "" if there is no problem.
 func (d *Disk) Trouble() string { return joinProblem(d.problem()) }
 
 // joinProblem formats "problem: fix", which peers on older releases split at the first colon.
@@ -268,8 +270,7 @@ func (d *Disk) probeWrite() error {
 	return d.index.put(bucketState, "probe", nil)
 }
 
-// checkFreeSpace returns ENOSPC if cause says the disk was full and too little has been freed
-// since.
+// checkFreeSpace returns ENOSPC if cause is a full-disk error and free space is still too low.
 func (d *Disk) checkFreeSpace(cause error) error {
 	if !isFull(cause) {
 		return nil

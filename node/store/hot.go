@@ -131,7 +131,7 @@ func (h *HotArea) shed(need int64) (freed int64) {
 	return before - h.bytes
 }
 
-// makeRoom removes copies until size more bytes fit in the hot area, and reports whether they do.
+// makeRoom removes copies until another size bytes fit in the hot area, and reports success.
 func (h *HotArea) makeRoom(size int64) bool {
 	limit := max(0, h.disk.budget.capacity()) / hotShare
 	if size > limit {

@@ -28,7 +28,7 @@ const (
 	keyComplete     = "complete"
 )
 
-// ownBuckets exist in every intact index. Any other bucket is a table, created by its first write.
+// ownBuckets exist in every intact index. Any other bucket is a table, created when first written.
 var ownBuckets = []string{bucketObjects, bucketDocuments, bucketUses, bucketKeys, bucketChecks, bucketLost, bucketAudits, bucketArchived, bucketState}
 
 // index stores sealed values by bucket and name in one bbolt file. A corrupt file is renamed and
@@ -54,7 +54,7 @@ type index struct {
 
 type indexWrite struct {
 	bucket, name string
-	value        []byte // sealed; nil deletes the key
+	value        []byte // as returned by seal; nil deletes the key
 	keyOnly      bool   // leave the object's entry unchanged and only rewrite its row in bucketKeys
 }
 
@@ -107,7 +107,7 @@ func readOne[T any](ix *index, bucket, name string, decode func(name string, pay
 	return value, err
 }
 
-// put seals payload and stores it durably.
+// put appends a checksum to payload and stores it durably.
 func (ix *index) put(bucket, name string, payload []byte) error {
 	return ix.submit(&indexWrite{bucket: bucket, name: name, value: seal(bucket, name, payload)})
 }
@@ -154,7 +154,8 @@ func (ix *index) view(fn func(*snapshot) error) error {
 	return ix.withFile(func(f *indexFile) error { return f.view(fn) })
 }
 
-// withFile runs fn under guard. If the file is corrupt or closed, it retries on the replacement.
+// withFile calls fn with the index file, converting panics to errors (see guard). If the file
+// proves corrupt or has just been replaced, it retries with the new file, for up to three attempts.
 func (ix *index) withFile(fn func(*indexFile) error) error {
 	var err error
 	for range 3 {
@@ -195,7 +196,6 @@ func (ix *index) current() (*indexFile, error) {
 	return ix.file, nil
 }
 
-// openLocked opens the file, replacing it with an empty one if it is corrupt.
 func (ix *index) openLocked() (err error) {
 	ix.file, err = openIndexFile(ix.path, ix.partition)
 	if isBroken(err) {
@@ -214,8 +214,8 @@ func (ix *index) replace(f *indexFile, cause error) {
 		return
 	}
 	ix.file = nil
-	// Close in the background: it waits for readers of the mapped memory, and blocks forever if a
-	// panic inside bbolt left a lock held.
+	// Close the file in the background, because bbolt's Close waits for readers of the mapped
+	// memory, and blocks forever if a panic inside bbolt left a lock held.
 	go guard(f.bolt.Close) //nolint:errcheck // the file is no longer used
 	err := ix.renameCorrupt(cause)
 	if err == nil {
@@ -288,8 +288,8 @@ func (s *snapshot) get(bucket, name string) []byte {
 	return payload
 }
 
-// all returns a bucket that is safe to iterate over. The first call checks all of its branch pages,
-// after which get skips its per-key check.
+// all returns a bucket that is safe to iterate over. The first call checks all of the bucket's
+// branch pages, after which s.get skips its per-key check.
 func (s *snapshot) all(bucket string) *bolt.Bucket {
 	b := s.validated[bucket]
 	if b == nil {

@@ -15,11 +15,10 @@ import (
 	"github.com/ringmod/ringmod/internal/sysfile"
 )
 
-// indexFile is an open bbolt file.
 type indexFile struct {
 	bolt       *bolt.DB
 	file       *os.File              // opened and closed by bolt
-	total      atomic.Pointer[total] // totals of bucketObjects
+	total      atomic.Pointer[total] // number and size of the objects in bucketObjects
 	partitions partitionSums
 	size       atomic.Int64 // allocated size of the file in bytes
 }
@@ -127,7 +126,7 @@ func (f *indexFile) tree(tx *bolt.Tx, bucket string) (*bolt.Bucket, *tree) {
 }
 
 // apply performs all writes in one transaction and then reads them back, because a write to a tree
-// with a corrupt page can succeed and still be unreachable.
+// with a corrupt page can succeed but leave the value unreachable.
 func (f *indexFile) apply(batch []*indexWrite) error {
 	if !f.partitions.counted.Load() {
 		f.partitions.countMu.Lock()
@@ -205,7 +204,7 @@ func putOrDelete(b *bolt.Bucket, key, value []byte) error {
 	return b.Put(key, value)
 }
 
-// fullCheckThreshold is the key count from which a whole-bucket check is cheaper than one per key.
+// fullCheckThreshold is the key count at which checking a whole bucket beats checking each key.
 const fullCheckThreshold = 64
 
 // checkSearches panics unless it is safe to look up every name in batch.

@@ -37,8 +37,8 @@ var (
 
 var errLimit = errors.New("must be a size such as 20GiB or 500MB, or a percentage of the file system such as 90%")
 
-// ParseLimit parses a size in bytes, with an optional unit, or a percentage. The errors are
-// suitable for showing to users.
+// ParseLimit parses either a size with an optional unit, such as 20GiB, or a percentage, such as
+// 90%. The errors are suitable for showing to users.
 func ParseLimit(text string) (Limit, error) {
 	number, unit := decimalComma.ReplaceAllString(strings.TrimSpace(text), "$1.$2$3"), ""
 	if digitGroups.MatchString(number) {
@@ -78,5 +78,5 @@ type space struct{ used, free int64 }
 
 func (s space) total() int64 { return s.used + s.free }
 
-// available returns the space that other files do not use, if the store occupies taken bytes.
+// available returns the space that other files do not use. taken is the store's own size in bytes.
 func (s space) available(taken int64) int64 { return min(s.total(), s.free+taken) }

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// The duplicate simulates a child process, which holds a copy of the lock file's descriptor between
-// fork and exec.
+// The duplicated descriptor simulates a child process, which holds a copy of the lock file's
+// descriptor between fork and exec.
 func TestCloseUnlocksDespiteADuplicatedDescriptor(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

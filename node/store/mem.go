@@ -238,8 +238,8 @@ type memPending struct {
 	sum  *hasher // used only by the writer
 	data *memData
 
-	// closedErr is nil until Commit or Abort. Open then fails with it, unless the committed object
-	// is still stored. It is guarded by mem.mu.
+	// closedErr is nil until Commit or Abort. After that, p.Open returns it, unless the committed
+	// object is still stored. It is guarded by mem.mu.
 	closedErr error
 }
 
@@ -307,7 +307,6 @@ type memFile struct {
 	closed bool
 }
 
-// withReader calls fn with a reader at f's offset, and saves the new offset.
 func (f *memFile) withReader(fn func(r *bytes.Reader) error) error {
 	f.data.mu.RLock()
 	r := bytes.NewReader(f.data.bytes)

@@ -16,8 +16,8 @@ func indexed(d *Disk, name string) bool {
 	return err == nil
 }
 
-// A crash, a failing disk or an external deletion can leave such an entry. It is dropped at
-// startup, when the disk becomes writable again, and by Check.
+// A crash, a failing disk or an external deletion can leave an index entry without a file. The
+// entry is dropped at startup, when the disk becomes writable again, and by Disk.Check.
 func TestIndexEntryWithoutAFileIsDropped(t *testing.T) {
 	t.Parallel()
 	const name, other = "example.com/a/@v/v1.0.0.info", "example.com/a/@v/v1.0.0.mod"

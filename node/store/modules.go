@@ -53,7 +53,7 @@ func (d *Disk) ModulesFrom(from string, limit int) (paths []string, err error) {
 
 // Version summarizes the stored files of a module version.
 type Version struct {
-	Version   string    // escaped
+	Version   string    // escaped as in a GOPROXY path
 	Stored    time.Time // when its oldest file was stored
 	Used      time.Time // last request for any of its files; zero if there was none
 	ZipSize   int64
@@ -110,8 +110,8 @@ func (d *Disk) versionsIn(s *snapshot, c *bolt.Cursor, dir string) (all []Versio
 	return all
 }
 
-// moduleOf returns the escaped path of an object's module, or "" if it has none. next is the name
-// to seek to in order to skip the rest of that module, or else of that top-level directory.
+// moduleOf returns the escaped path of an object's module, or "" if it has none. Seeking to next
+// skips the module's remaining objects or, if there is no module, the top-level directory's.
 func moduleOf(name string) (path, next string) {
 	if path, _, ok := strings.Cut(name, "/@v/"); ok {
 		return path, path + "/@v0" // '0' is the byte after '/'

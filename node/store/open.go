@@ -46,8 +46,9 @@ func (d *Disk) Open(ctx context.Context, name string) (*Object, error) {
 	return o, nil
 }
 
-// openSlow locks the name and opens a file that is missing or needs verification. If a complete
-// index has no entry for the file, a miss is likely, so the wait for the disk is brief.
+// openSlow locks the name and opens a file that is missing or needs verification. If the index is
+// complete and has no entry for the file, a miss is likely, so openSlow waits for the disk only up
+// to the Patience timeout.
 func (d *Disk) openSlow(ctx context.Context, name, path string) (*Object, error) {
 	_, err := d.record(name)
 	likelyMiss := errors.Is(err, fs.ErrNotExist) && d.complete()
@@ -68,8 +69,9 @@ func (d *Disk) openSlow(ctx context.Context, name, path string) (*Object, error)
 	return open()
 }
 
-// lockForOpen locks name. It fails if the disk is dead or, if likelyMiss is set, an earlier open is
-// still hung. It reports progress while waiting, as a commit may hold the lock for a slow fsync.
+// lockForOpen locks name. It fails if the disk is dead. If likelyMiss is set, it also fails while
+// an earlier open is hung. It reports progress while it waits, because a commit may hold the lock
+// during a slow fsync.
 func (d *Disk) lockForOpen(ctx context.Context, name string, likelyMiss bool) (release func(), err error) {
 	checkDisk := func() error {
 		if likelyMiss && d.health.overdue.Load() > 0 {
@@ -89,7 +91,7 @@ func (d *Disk) lockForOpen(ctx context.Context, name string, likelyMiss bool) (r
 // Patience is the timeout for disk operations whose callers have a fallback.
 const Patience = time.Second
 
-// openWithTimeout returns the result of open, or an ErrDead if it takes longer than Patience.
+// openWithTimeout calls open. If that exceeds the Patience timeout, the error wraps ErrDead.
 func (d *Disk) openWithTimeout(ctx context.Context, name string, open func() (*Object, error)) (*Object, error) {
 	o, err := work.Within(Patience, func() (o *Object, err error) {
 		defer work.Recover(ctx, d.logger, "opening "+name, &err, "key", name)
@@ -184,7 +186,8 @@ func (d *Disk) openUnchecked(ctx context.Context, name, path string) (*Object, e
 	return nil, d.handleVerifyError(ctx, name, path, err)
 }
 
-// handleVerifyError quarantines the file for a *badCopyError, unless the whole disk is unreadable.
+// handleVerifyError quarantines the file if err is a *badCopyError, unless the whole disk is
+// unreadable. Other errors are returned unchanged.
 func (d *Disk) handleVerifyError(ctx context.Context, name, path string, err error) error {
 	bad, ok := errors.AsType[*badCopyError](err)
 	if !ok {
@@ -200,8 +203,8 @@ func isMissing(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) || errors.Is(err, syscall.ENAMETOOLONG)
 }
 
-// dropEntry deletes an index entry whose file is missing, because it was deleted externally or a
-// commit stopped before the rename. On success, it returns fs.ErrNotExist.
+// dropEntry deletes an index entry whose file is missing, because the file was deleted externally
+// or a commit stopped before the rename. On success, it returns fs.ErrNotExist.
 func (d *Disk) dropEntry(name string) error {
 	d.checked.Remove(name)
 	if _, err := d.record(name); err == nil {
@@ -304,7 +307,7 @@ func (d *Disk) adopt(ctx context.Context, name string, f *os.File, id identity) 
 }
 
 // quarantineObject moves a corrupt file to the quarantine, records a Loss if it was indexed, and
-// returns a *CorruptError. The name must be locked, so that no commit replaces the verified file.
+// returns a *CorruptError. The name must be locked, so that no commit replaces the file first.
 func (d *Disk) quarantineObject(ctx context.Context, name, path string, cause error) error {
 	d.checked.Remove(name)
 	d.logger.ErrorContext(ctx, "quarantined corrupt object", "key", name, "err", cause)

@@ -69,12 +69,12 @@ func keyAndSum(e Entry, fixed bool) (Key, Sum) {
 	return key, Sum{1, e.Size, binary.BigEndian.Uint64(hash[:]), binary.BigEndian.Uint64(hash[8:])}
 }
 
-// partitionSums holds the Sum of every partition. The first call to Sums or Keys computes them, in
-// 0.2 s of CPU time per 100,000 objects, and writes then update them. Persisting them would cost an
-// extra page write per commit, and an error would outlive the process.
+// partitionSums holds the Sum of every partition. The first call to Sums or Keys computes them (the
+// initial count), in 0.2 s of CPU time per 100,000 objects, and writes then update them. Persisting
+// them would cost an extra page write per commit, and a wrong sum would survive restarts.
 //
-// Keys must be listed by partition, so they are persisted in bucketKeys, in the same transaction as
-// the object's entry. An older index may lack keys; the initial count adds them.
+// Each object's Key is persisted in bucketKeys, in the same transaction as its entry, so that keys
+// can be listed by partition. An older index may lack keys; the initial count adds them.
 type partitionSums struct {
 	partition Place       // if nil, no object is in a partition
 	counted   atomic.Bool // the initial count is complete
@@ -234,7 +234,8 @@ func (f *indexFile) countPage() (missing []*indexWrite, err error) {
 	return missing, err
 }
 
-// count adds an object to its Sum and returns its bucketKeys key, or nil if it is not counted.
+// count adds an object to its partition's Sum and returns its key in bucketKeys. It returns nil if
+// the object has no partition or its entry is corrupt.
 func (s *partitionSums) count(name string, value []byte) (at []byte) {
 	p, fixed := s.partition(name)
 	e, err := unsealEntry(name, value)
@@ -277,8 +278,9 @@ func (d *Disk) Keys(ctx context.Context, partition int, after Key, limit int) ([
 	return page, err
 }
 
-// Backdate moves an object's Stored time back to the given time, if that is earlier, so that a new
-// copy inherits the time of last use. It returns fs.ErrNotExist for a missing object.
+// Backdate moves an object's Stored time back to the given time, if that is earlier. This lets a
+// copy from another node keep the original's time of last use. Backdate returns fs.ErrNotExist for
+// a missing object.
 func (d *Disk) Backdate(name string, used time.Time) error {
 	release, err := d.names.Lock(context.Background(), name)
 	if err != nil {

@@ -18,7 +18,8 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// placeTest uses a name's last digit, 0 to 7, as its partition. Other names have no partition.
+// placeTest uses a name's last character as its partition if it is a digit from 0 to 7. Other names
+// have no partition.
 func placeTest(name string) (int, bool) {
 	last := name[len(name)-1]
 	if last < '0' || last > '7' {

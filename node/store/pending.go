@@ -21,12 +21,12 @@ type pending struct {
 	name string
 	path string // final path; for a hot copy, empty until the commit
 
-	// Owned by the writer, except as noted for sumMu.
+	// Only the writer uses these fields, except that readers may access sum while holding sumMu.
 	sum      *hasher
 	failed   error       // first error from Write or Reserve
 	reserved int64       // bytes reserved in the budget; 0 once released
 	written  int64       // reserved bytes that have been written
-	survives atomic.Bool // whether the file is committed after a crash; see Survive
+	survives atomic.Bool // set by Survive; if this process is killed, the next one commits the file
 
 	sumMu sync.Mutex // held to modify sum, and by readers to access it
 
@@ -75,8 +75,8 @@ func (p *pending) Reserve(size int64) error {
 	return p.failed
 }
 
-// reserve grows the reservation to total bytes. For hot copies and speculative reservations, it
-// fails with ErrFull instead of triggering eviction.
+// reserve grows the reservation to total bytes. For a hot copy, or if speculative is set, it fails
+// with ErrFull instead of triggering eviction.
 func (p *pending) reserve(total int64, speculative bool) (err error) {
 	extra := total - p.reserved
 	switch {
@@ -173,7 +173,7 @@ func (p *pending) Abort() {
 	}
 }
 
-// drop deletes the temporary file, if there still is one, and reports whether there was.
+// drop deletes the temporary file and reports whether there still was one.
 func (p *pending) drop() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -329,7 +329,7 @@ func (p *pending) rename(f *os.File) error {
 	return f.Close()
 }
 
-// clearTemp forgets the temporary file and deletes its Survive marker. p.mu must be held.
+// clearTemp clears p.file and deletes the marker file that Survive wrote. p.mu must be held.
 func (p *pending) clearTemp() {
 	if p.survives.Load() {
 		sysfile.Remove(p.file.Name() + markerSuffix) //nolint:errcheck // leftovers are deleted at startup

@@ -27,8 +27,8 @@ type Purged struct {
 const purgeBatch = 256
 
 // Purge durably removes the objects and documents whose names start with prefix and satisfy match,
-// including unindexed files and hot and quarantined copies. To keep them from being stored again,
-// DiskConfig.Purged must match them before the call.
+// including unindexed files, hot copies and quarantined copies. To keep them from being stored
+// again, DiskConfig.Purged must match them before the call.
 func (d *Disk) Purge(ctx context.Context, prefix string, match func(name string) bool) (removed Purged, err error) {
 	path := d.dirs.root
 	if dir := prefix[:strings.LastIndexByte(prefix, '/')+1]; dir != "" {
@@ -75,7 +75,8 @@ func (d *Disk) PurgeObject(ctx context.Context, name string) (removed Purged, er
 	return removed, d.purge(ctx, []string{name}, func(other string) bool { return other == name })
 }
 
-// purge removes names from disk and index, and the hot and quarantined copies that satisfy match.
+// purge deletes the files and index records of the given names. It also deletes the hot copies and
+// quarantined copies that satisfy match.
 func (d *Disk) purge(ctx context.Context, names []string, match func(name string) bool) error {
 	d.hot.purge(match)
 	for batch := range slices.Chunk(names, purgeBatch) {

@@ -124,7 +124,7 @@ func TestPurgedNamesAreAbsentAndCannotBeStored(t *testing.T) {
 	}
 }
 
-// purgeable is Disk or Mem.
+// purgeable is the set of methods that the purge tests need from Disk and Mem.
 type purgeable interface {
 	Store
 	Documents
@@ -185,8 +185,8 @@ func testPurged(t *testing.T, d purgeable, b *purgeList) {
 	put()
 }
 
-// The purge starts after the commit has checked that the name is not purged, so it could miss the
-// new file. The commit itself must delete it.
+// The purge starts after the commit has checked that the name is not purged, so the purge could
+// miss the new file. The commit itself must delete the file.
 func TestPurgeDuringCommitLeavesNoFileOrEntry(t *testing.T) {
 	t.Parallel()
 	const name = "a.b/c/@v/v1.0.0.zip"

@@ -15,7 +15,7 @@ import (
 
 // checksums describes the expected content of a file, which may still be growing.
 type checksums interface {
-	// at returns the size and, if off is below it, the CRC-32C of the chunk that contains off.
+	// at returns the file's size and, if off is within it, the CRC-32C of the chunk at off.
 	at(off int64) (size int64, sum uint32)
 }
 
@@ -47,7 +47,7 @@ type verifiedFile struct {
 	buf   *[chunkSize]byte // nil until needed
 	start int64            // offset of the chunk in buf
 	valid int              // number of verified bytes in buf
-	sum   uint32           // CRC-32C of those bytes
+	sum   uint32           // CRC-32C of buf[:valid]
 }
 
 func (d *Disk) verified(name string, f *os.File, want checksums) *verifiedFile {
@@ -76,7 +76,7 @@ func (d *Disk) quarantineOpen(name string, f *os.File, cause error) {
 	}
 }
 
-// Name and Stat let the zip verifier use the file in place.
+// Name and Stat let the zip verifier read the file directly, without making a copy.
 func (f *verifiedFile) Name() string               { return f.file.Name() }
 func (f *verifiedFile) Stat() (fs.FileInfo, error) { return f.file.Stat() }
 
@@ -117,7 +117,8 @@ func (f *verifiedFile) ReadAt(p []byte, off int64) (n int, err error) {
 		return n, err
 	}
 	f.corrupt(err)
-	// A *CorruptError would make a caller in the middle of a read treat the object as missing.
+	// Do not return a *CorruptError: it matches fs.ErrNotExist, so a caller in the middle of a read
+	// would treat the object as missing.
 	return n, &fs.PathError{Op: "read", Path: f.Name(), Err: fmt.Errorf("%w: %w", cache.ErrCorrupt, err)}
 }
 
@@ -154,7 +155,7 @@ func (f *verifiedFile) readChunk(p []byte, off int64) (int, error) {
 	return copy(p, f.buf[skip:f.valid]), nil
 }
 
-// load reads p at off. It fails unless the CRC-32C of p, continued from prefix, equals want.
+// load fills p from offset off. It fails unless updating the CRC-32C prefix with p yields want.
 func (f *verifiedFile) load(p []byte, off int64, prefix, want uint32) error {
 	_, err := f.file.ReadAt(p, off)
 	switch {

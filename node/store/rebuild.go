@@ -47,7 +47,7 @@ func (d *Disk) rebuildLoop(ctx context.Context) {
 }
 
 // adoptAll indexes or quarantines every unindexed file. It sleeps about as long as it works, to
-// leave disk bandwidth for readers. Files that it has not reached yet count against the limit.
+// leave disk bandwidth for readers. Files that it has yet to reach count against the disk limit.
 func (d *Disk) adoptAll(ctx context.Context) (adopted int, err error) {
 	defer d.unindexed.Store(0)
 	var remaining int64
@@ -80,7 +80,7 @@ func (d *Disk) walkUnindexed(ctx context.Context, visit func(name string, size i
 }
 
 // adoptOne indexes a file by opening it, and reports whether that succeeded. Unlike Open, it
-// ignores a cached verification, which would leave the object without an index entry.
+// bypasses the verification cache, because a cache hit would leave the object unindexed.
 func (d *Disk) adoptOne(ctx context.Context, name string) bool {
 	path, release, err := d.lockPath(ctx, "open", name)
 	if err != nil {
@@ -96,12 +96,12 @@ func (d *Disk) adoptOne(ctx context.Context, name string) bool {
 	return err == nil
 }
 
-// commitWindow is how much older than the newest entry an interrupted commit can be.
+// commitWindow bounds how far an interrupted commit's entry can predate the newest index entry.
 const commitWindow = time.Minute
 
 // dropOrphans deletes recent index entries that have no file, at startup and whenever the disk
 // becomes writable again, until ctx is done. A crash or a failed commit can leave such entries, and
-// they would keep replication from restoring the object. Check finds any older ones.
+// they would keep replication from restoring the object. Disk.Check finds any older ones.
 func (d *Disk) dropOrphans(ctx context.Context) {
 	for ctx.Err() == nil {
 		recent, err := d.recentEntries(ctx)

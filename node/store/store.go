@@ -45,7 +45,8 @@ type File interface {
 
 type unusedKey struct{}
 
-// Unused returns a context in which Open does not count as a use for eviction, as when replicating.
+// Unused returns a context in which Open does not count as a use of the object, and so does not
+// delay its eviction. It is meant for internal reads such as replication.
 func Unused(ctx context.Context) context.Context { return context.WithValue(ctx, unusedKey{}, true) }
 
 type progressKey struct{}

@@ -12,8 +12,8 @@ import (
 	"github.com/ringmod/ringmod/internal/sysfile"
 )
 
-// markerSuffix names the marker file next to a complete temporary file. The marker contains the
-// object's name, a newline and the object's index value.
+// markerSuffix is appended to the name of a complete temporary file to name its marker, which
+// Survive writes. The marker contains the object's name, a newline and the object's index value.
 const markerSuffix = ".whole"
 
 // Survive lets the next process commit p, which must be complete and verified, if this process is
@@ -46,13 +46,13 @@ func unwrap(p Pending) Pending {
 func (p *pending) survive(proof Proof) error {
 	f := p.current()
 	if f == nil || p.hot || p.failed != nil {
-		return nil //nolint:nilerr // there is nothing to recover, and Commit reports the failure
+		return nil //nolint:nilerr // there is nothing to recover; Commit reports p.failed
 	}
 	p.survives.Store(true)
 	return os.WriteFile(f.Name()+markerSuffix, append([]byte(p.name+"\n"), p.sum.record(p.name, proof).write().value...), 0o666)
 }
 
-// recoverTempFiles commits the complete temporary files of a process that was killed.
+// recoverTempFiles commits the temporary files that a killed process had marked with Survive.
 func (d *Disk) recoverTempFiles() {
 	entries, _ := os.ReadDir(filepath.Join(d.dir, "tmp"))
 	for _, e := range entries {

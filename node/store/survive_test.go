@@ -29,7 +29,7 @@ func TestSurviveUnwrapsNestedPendingWrappers(t *testing.T) {
 	if err := Survive(transparent{transparent{p}}, Proof{H1: "h1:x"}); err != nil {
 		t.Fatal(err)
 	}
-	unwrap(p).(*pending).current().Close() // the process is killed before Commit
+	unwrap(p).(*pending).current().Close() // simulate a process that is killed before Commit
 	d.Close()
 	want(t, openTest(t, dir), name, data)
 }

@@ -21,8 +21,9 @@ func identityOf(info fs.FileInfo) identity {
 	return identity{inode: st.Ino, size: st.Size, changed: time.Unix(st.Ctim.Unix())}
 }
 
-// blockSize returns the unit of st's block counts. If f_frsize is set, f_bsize is only the
-// preferred transfer size: virtiofs in Docker Desktop reports 4 KiB and 1 MiB, respectively.
+// blockSize returns the unit of st's block counts: f_frsize if it is set, because f_bsize is then
+// only the preferred transfer size. For example, virtiofs in Docker Desktop reports an f_frsize of
+// 4 KiB and an f_bsize of 1 MiB.
 func blockSize(st *syscall.Statfs_t) uint64 {
 	if st.Frsize != 0 {
 		return uint64(st.Frsize)

@@ -15,7 +15,7 @@ func failing() []error {
 	return []error{syscall.EIO, syscall.EROFS, syscall.ENODEV, syscall.ENXIO}
 }
 
-// place renames a file, replacing any existing one. Both may be open.
+// place renames a file, replacing any existing one. Both files may be open.
 func (*Disk) place(from, to string) error { return os.Rename(from, to) }
 
 // discard removes a file, which may be open.

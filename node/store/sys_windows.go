@@ -12,7 +12,7 @@ import (
 	"github.com/ringmod/ringmod/internal/sysfile"
 )
 
-// full returns the errors that indicate a full disk. This package itself generates ENOSPC.
+// full returns the errors that indicate a full disk, including ENOSPC, which this package returns.
 func full() []error {
 	return []error{syscall.ENOSPC, syscall.EDQUOT, windows.ERROR_DISK_FULL, windows.ERROR_HANDLE_DISK_FULL, windows.ERROR_DISK_QUOTA_EXCEEDED}
 }
@@ -53,7 +53,7 @@ func spaceOf(dir string) (space, error) {
 	return space{used: int64(total - free), free: int64(mine)}, nil
 }
 
-// place renames a file, replacing any existing one. Both may be open.
+// place renames a file, replacing any existing one. Both files may be open.
 func (d *Disk) place(from, to string) error {
 	if isFile(to) {
 		if err := d.discard(to); err != nil {
@@ -64,7 +64,7 @@ func (d *Disk) place(from, to string) error {
 }
 
 // discard removes a file, which may be open. Some file systems keep a deleted file's name in use
-// until it is closed, so the file is first moved to tmp.
+// until the file is closed, so it is first moved to the tmp directory.
 func (d *Disk) discard(path string) error {
 	gone := filepath.Join(d.dir, "tmp", "gone-"+strconv.FormatUint(d.temps.Add(1), 10))
 	if !isFile(path) || sysfile.Rename(path, gone) != nil { // tmp may have been deleted externally

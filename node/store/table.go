@@ -15,8 +15,8 @@ import (
 // Tables returns key-value tables, stored in the index, in which other packages can keep records.
 func (d *Disk) Tables() table.DB { return tables{disk: d} }
 
-// tables implements table.DB with one index bucket per table. That interface has no callbacks,
-// because a caller's panic inside a transaction would be mistaken for index corruption.
+// tables implements table.DB with one index bucket per table. table.DB deliberately takes no
+// callbacks, because a caller's panic inside a transaction would be mistaken for index corruption.
 type tables struct {
 	disk           *Disk
 	ignoreReadOnly bool
@@ -67,7 +67,7 @@ func (t tables) Apply(changes ...table.Change) error {
 	}
 	writes := make([]*indexWrite, len(changes))
 	for i, c := range changes {
-		// Writers share transactions, so an invalid change would also fail the writes of others.
+		// Validate first: writers share transactions, so an invalid change would fail theirs too.
 		if err := cmp.Or(checkTable(c.Table), checkKey(c.Key)); err != nil {
 			return err
 		}

@@ -20,7 +20,8 @@ func mustApply(t *testing.T, d *Disk, changes ...table.Change) {
 	}
 }
 
-// wantRows scans a table, one row at a time, and compares it with KEY=VALUE pairs.
+// wantRows scans a table one row at a time, and compares the rows with want, a list of KEY=VALUE
+// strings.
 func wantRows(t *testing.T, d *Disk, name string, want ...string) {
 	t.Helper()
 	var got []string

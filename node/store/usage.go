@@ -23,13 +23,13 @@ type Usage struct {
 	LastEvicted time.Time     // time of the last eviction, not counting the Orphaned class; zero if there was none
 	Unused      time.Duration // how long the version evicted at LastEvicted had been unused
 	ReadOnly    bool          // the disk refuses writes
-	Hot         int64         // bytes of Taken that hot copies use
+	Hot         int64         // the part of Taken that hot copies use
 	Dead        bool          // the disk is unreadable
 	Trouble     string        // Problem and Fix in one line; empty if the disk is healthy
 	Problem     string        // what is wrong with the disk
 	Fix         string        // what the operator should do
 
-	EvictedUnarchived     int64     // objects of versions evicted before they were archived, not counting the Orphaned class
+	EvictedUnarchived     int64     // number of objects whose version was evicted before it was archived, not counting the Orphaned class
 	LastEvictedUnarchived time.Time // time of the last such eviction; zero if there was none
 }
 
@@ -41,8 +41,9 @@ func (u Usage) EvictedLately() bool {
 	return !u.LastEvicted.IsZero() && time.Since(u.LastEvicted) < time.Hour
 }
 
-// Spare returns ErrDead, ErrReadOnly or ErrFull if size bytes should not be prefetched. A nearly
-// full disk yields ErrFull unless the last evicted version had been unused for at least a day.
+// Spare returns nil if the disk can spare size bytes for prefetching, and otherwise ErrDead,
+// ErrReadOnly or ErrFull. A nearly full disk yields ErrFull unless the last evicted version had
+// been unused for at least a day.
 func (u Usage) Spare(size int64) error {
 	const day = 24 * time.Hour
 	switch {
@@ -87,7 +88,7 @@ func (d *Disk) Usage() Usage {
 	return u
 }
 
-// space returns the file system's usage. It avoids the system call on a dead disk, which may hang.
+// space returns the file system's usage. On a dead disk it skips the system call, which could hang.
 func (d *Disk) space() (space, error) {
 	if err := d.Dead(); err != nil {
 		return space{}, err

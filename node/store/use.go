@@ -15,8 +15,8 @@ import (
 // useStats summarizes the uses of a version, to rank it for eviction.
 //
 // A use at time t has the weight 2^(t/halfLife), so it counts half as much as a use one halfLife
-// later. score is the base-2 logarithm of the total weight. The passage of time does not change the
-// order of two scores, so decay needs no writes. The encoding is:
+// later. score is the base-2 logarithm of the total weight. Time does not change the order of two
+// scores, so saved scores never need to be rewritten as they age. The encoding is:
 //
 //	use = 1 last(varint, seconds) score(8 bytes, little endian)
 type useStats struct {
@@ -45,7 +45,7 @@ func (u useStats) merge(v useStats) useStats {
 	return u
 }
 
-// noUses returns the stats of a version that was never used. It is the identity for merge.
+// noUses returns the stats of a version that was never used. Merging them changes nothing.
 func noUses() useStats { return useStats{score: math.Inf(-1)} }
 
 func (u useStats) encode() []byte {
@@ -187,7 +187,7 @@ func (d *Disk) flushUses() error {
 	return err
 }
 
-// mergeUses returns the index writes that add unsaved to the saved uses, skipping deleted versions.
+// mergeUses returns the writes that add the unsaved uses to the index. It skips deleted versions.
 func (d *Disk) mergeUses(unsaved map[string]useStats) (writes []*indexWrite, err error) {
 	err = d.index.view(func(s *snapshot) error {
 		writes = nil

@@ -58,7 +58,6 @@ func (s *hasher) record(name string, proof Proof) *record {
 	return r
 }
 
-// buffers is a pool of *[chunkSize]byte.
 type buffers struct{ pool sync.Pool }
 
 func (b *buffers) get() *[chunkSize]byte {
@@ -93,7 +92,7 @@ func (b *buffers) read(ctx context.Context, f *os.File, size int64, visit func(i
 	return nil
 }
 
-// check verifies f's size and chunk checksums against r, passing each chunk to the optional visit.
+// check verifies f's size and chunk checksums against r. If visit is not nil, it gets each chunk.
 func (b *buffers) check(ctx context.Context, f *os.File, r *record, visit func(chunk []byte) error) error {
 	id, err := stat(f)
 	if err == nil && id.size != r.Size {
@@ -120,11 +119,11 @@ type identity struct {
 	changed time.Time // the file's ctime on Linux and macOS; elsewhere, its modification time
 }
 
-// ctimeGranularity is the assumed maximum resolution of file timestamps. A file verified within
+// ctimeGranularity is the assumed coarsest resolution of file timestamps. A file verified within
 // this time of its last change could change again without getting a new ctime.
 const ctimeGranularity = 25 * time.Millisecond
 
-// checkedFile is a cached verification: the file with identity id matched record at the given time.
+// checkedFile is a cached verification: it records when a file was found to match its index entry.
 type checkedFile struct {
 	*record
 

@@ -115,7 +115,7 @@ func (r *remote) set(intercept func(rest string, data []byte, err error) ([]byte
 	r.intercept = intercept
 }
 
-// requests returns the number of requests whose target begins with prefix.
+// requests returns the number of requests whose path within the database begins with prefix.
 func (r *remote) requests(prefix string) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -179,8 +179,8 @@ func (s *storage) snapshot() map[string][]byte {
 	return maps.Clone(s.files)
 }
 
-// damage applies change to each file whose name contains part, and returns the number of such
-// files.
+// damage applies the change function to each file whose name contains the substring part, and
+// returns the number of such files.
 func (s *storage) damage(part string, change func([]byte) []byte) (n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -228,7 +228,7 @@ type rig struct {
 	remote  *remote
 	storage *storage
 	heads   *heads
-	members sumdb.Remote // Config.Members after the next restart
+	members sumdb.Remote // passed as Config.Members by the next call to restart
 }
 
 func newRig(t testing.TB) *rig {

@@ -23,8 +23,8 @@ type head struct {
 }
 
 // Latest returns the newest known signed tree head, exactly as the database sent it. It queries the
-// database if the last response is over a minute old. If the query fails, it returns the stored
-// head, but returns the error if no head is stored or the response failed verification.
+// database if the last response is over a minute old. If the query fails, it falls back to the
+// stored head, unless there is none or the response failed verification.
 func (d *DB) Latest(ctx context.Context) ([]byte, error) {
 	refreshErr := d.refresh(ctx, latestMaxAge)
 	if cause := context.Cause(ctx); cause != nil {
@@ -94,7 +94,7 @@ func (d *DB) beginRefresh(maxAge time.Duration) (bool, error) {
 	return true, nil
 }
 
-// treePair is two trees of which older is a prefix of newer.
+// treePair holds two trees, where the older one is a prefix of the newer one.
 type treePair struct{ newer, older tlog.Tree }
 
 // open verifies and parses a signed tree head. It caches results, as many records share a head.
@@ -120,7 +120,8 @@ func (d *DB) open(msg []byte) (*head, error) {
 	return h, nil
 }
 
-// current returns the newest head, loaded from Config.Heads on first use, or an empty tree.
+// current returns the newest head, which it loads from Config.Heads on first use. If no valid head
+// is stored, it returns the head of an empty tree.
 func (d *DB) current(ctx context.Context) (*head, error) {
 	if h := d.head.Load(); h != nil {
 		return h, nil
@@ -166,7 +167,7 @@ func (d *DB) merge(ctx context.Context, h *head) error {
 	}
 }
 
-// advance replaces the newest head, provided that it still equals from, and reports whether it did.
+// advance stores a new head, provided that d.head still equals from, and reports whether it did.
 func (d *DB) advance(ctx context.Context, from, to *head) bool {
 	d.headMu.Lock()
 	defer d.headMu.Unlock()
@@ -183,8 +184,9 @@ func (d *DB) advance(ctx context.Context, from, to *head) bool {
 	return true
 }
 
-// checkContains proves that older's tree is a prefix of newer's. The proof also stores older's
-// partial tiles at their width in newer, which is needed to serve earlier lookups offline.
+// checkContains proves that the older tree is a prefix of the newer one. As a side effect, it
+// stores the older tree's partial tiles at the width that they have in the newer tree, which is
+// needed to serve earlier lookups offline.
 func (d *DB) checkContains(ctx context.Context, newer, older *head) error {
 	if newer.Tree == older.Tree {
 		return nil

@@ -19,8 +19,8 @@ type remoteFunc func(ctx context.Context, t target.Target) ([]byte, error)
 
 func (f remoteFunc) Fetch(ctx context.Context, t target.Target) ([]byte, error) { return f(ctx, t) }
 
-// Responses from members are verified like those from the database. "Not found" is final; after the
-// other failures tested here, Lookup falls back to the database.
+// Responses from members are verified like those from the database. A member's "not found" ends the
+// lookup; after the other failures tested here, Lookup falls back to the database.
 func TestLookupTriesMembersBeforeTheDatabase(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {

@@ -32,8 +32,8 @@ type record struct {
 // returned anyway.
 //
 // A missing record is first requested from Config.Members, whose response is verified like the
-// database's. "Not found" and Busy errors are final. After any other failure, Lookup tries the
-// database, and then Config.Members again if the database is unreachable.
+// database's. Their "not found" and Busy errors are returned to the caller. After any other
+// failure, Lookup tries the database, and then Config.Members again if the database is unreachable.
 func (d *DB) Lookup(ctx context.Context, m module.Version) ([]byte, error) {
 	return d.lookupBy(ctx, m, d.cfg.Members)
 }
@@ -75,7 +75,7 @@ func (d *DB) lookupBy(ctx context.Context, m module.Version, members Remote) ([]
 		}
 		d.log.DebugContext(ctx, "checksum lookup failed on all peers", "key", d.file(rest), "err", err)
 		data, err = d.LookupDirect(ctx, m)
-		if cache.IsUnreachable(err) { // this node's route has just failed, so a retry may go to a member that can reach the database
+		if cache.IsUnreachable(err) { // this node has just found the database unreachable, so a retry may be routed to a member that can reach it
 			if data, err := d.lookup(route.WithLookup(ctx, t), members, m, rest); isFinal(err) {
 				return data, err
 			}
@@ -84,8 +84,8 @@ func (d *DB) lookupBy(ctx context.Context, m module.Version, members Remote) ([]
 	})
 }
 
-// Relay fetches a tile or the tree head from Config.Remote for another node, which verifies it. It
-// is not coalesced with this node's own requests, because those may be waiting for that node.
+// Relay fetches a tile or the tree head from Config.Remote for another node, which verifies it. The
+// fetch is not coalesced with this node's own requests, which may be waiting for that node.
 func (d *DB) Relay(ctx context.Context, t target.Target) ([]byte, error) {
 	return d.cfg.Remote.Fetch(route.WithRelay(ctx), t)
 }
@@ -102,7 +102,6 @@ func (d *DB) storedRecord(ctx context.Context, m module.Version, rest string) ([
 	return data, rec, err == nil
 }
 
-// lookup fetches, verifies and stores a record.
 func (d *DB) lookup(ctx context.Context, from Remote, m module.Version, rest string) ([]byte, error) {
 	data, err := d.fetch(ctx, from, rest)
 	if err != nil {
@@ -151,15 +150,15 @@ func (d *DB) Position(m module.Version, lookup []byte) (id, size int64, zipH1 st
 	return rec.id, rec.head.N, append(hashes(rec.text, m.Path, m.Version), "")[0], nil
 }
 
-// verify proves that rec is in the tree and that its head is consistent with the newest one. The two
-// proofs run concurrently, so that their tiles cost one round trip.
+// verify proves that rec is in the tree and that its head is consistent with the newest one. The
+// two proofs run concurrently, so that fetching their tiles takes only one round trip.
 func (d *DB) verify(ctx context.Context, rec record) error {
 	newest, err := d.current(ctx)
 	if err != nil {
 		return err
 	}
 	if rec.head.N > newest.N {
-		newest = rec.head // not trusted until merge succeeds
+		newest = rec.head // not trusted until d.merge succeeds
 	}
 	merged := make(chan error, 1)
 	go func() {
@@ -180,8 +179,7 @@ func (d *DB) verify(ctx context.Context, rec record) error {
 	if err := cmp.Or(mergeErr, err); err != nil { // report mergeErr first: a fork also makes the record's proof fail
 		return err
 	}
-	// keepEdge must run after the proofs, which fetch the newest tree's partial tiles that it
-	// needs.
+	// keepEdge must run after the proofs, because it derives its tiles from those they fetch.
 	d.keepEdge(ctx, rec.head)
 	if found[0] != tlog.RecordHash(rec.text) {
 		return d.mismatch(fmt.Sprintf("record %d does not match the signed tree", rec.id), nil)
@@ -189,8 +187,8 @@ func (d *DB) verify(ctx context.Context, rec record) error {
 	return nil
 }
 
-// recheckStored verifies a stored record and reports whether it may be served, which is true unless
-// it finds a mismatch. Any other failure suspends these checks for recheckBackoff.
+// recheckStored verifies a stored record and reports whether it may be served. Only a mismatch
+// makes it return false. After any other failure, it skips verification for recheckBackoff.
 func (d *DB) recheckStored(ctx context.Context, rest string, rec record) bool {
 	if _, ok := d.verified.Get(rest); ok {
 		return true
@@ -269,7 +267,6 @@ func (d *DB) Check(ctx context.Context, m module.Version, kind target.Kind, h1 s
 	return d.mismatch(fmt.Sprintf("%s@%s: downloaded content has hash %s, but the checksum database %s", m.Path, version, h1, detail), nil)
 }
 
-// text returns the go.sum lines of m.
 func (d *DB) text(ctx context.Context, m module.Version) ([]byte, error) {
 	data, err := d.Lookup(ctx, m)
 	if err != nil {
@@ -279,7 +276,8 @@ func (d *DB) text(ctx context.Context, m module.Version) ([]byte, error) {
 	return text, err
 }
 
-// hashes returns the h1: hashes in go.sum lines for a version such as v1.2.3 or v1.2.3/go.mod.
+// hashes returns the h1: hashes that the go.sum lines in text list for path and version. The
+// version may end in "/go.mod".
 func hashes(text []byte, path, version string) []string {
 	var found []string
 	prefix := []byte(path + " " + version + " h1:")

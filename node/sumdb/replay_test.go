@@ -50,7 +50,7 @@ func (r *rig) warm(rnd *rand.Rand, size int) (known []int) {
 	})
 	for range 40 {
 		i := rnd.IntN(size + 1)
-		if rnd.IntN(3) == 0 { // save the response for later
+		if rnd.IntN(3) == 0 { // save the current response and serve it later, when its head is outdated
 			rest := "lookup/" + mod(i).String()
 			data, err := r.db.get(rest)
 			if err != nil {

@@ -21,7 +21,7 @@ type Trouble struct {
 	At   time.Time // time of the last rejected response or, for Older, of the first outdated head
 }
 
-// mismatchTTL is how long State reports an inconsistent response.
+// mismatchTTL is how long DB.State keeps reporting an inconsistent response.
 const mismatchTTL = 24 * time.Hour
 
 var errForked = errors.New("signed tree heads are inconsistent")
@@ -60,9 +60,9 @@ func (d *DB) recordMismatch(ctx context.Context, work string, err error) {
 	d.lastMismatch = t
 }
 
-// recordHeadAge records whether h, which the database returned as its latest head, is older than
-// known, the newest head before the request. An intermediate cache may lag briefly, so only the
-// first of several consecutive outdated heads is logged.
+// recordHeadAge records whether the database returned an outdated head. h is the head that it
+// returned as its latest, and known is the newest head from before the request. An intermediate
+// cache may lag briefly, so only the first of several consecutive outdated heads is logged.
 func (d *DB) recordHeadAge(ctx context.Context, h, known *head) {
 	older := known != nil && h.N < known.N
 	if older {

@@ -47,7 +47,7 @@ const (
 	maxWork            = 4096             // maximum number of concurrent lookups and tile proofs
 	busyRetryAfter     = 5 * time.Second  // suggested to callers when maxWork is exceeded
 	recheckTimeout     = 2 * time.Second  // timeout for verifying a stored record again
-	recheckBackoff     = 30 * time.Second // how long stored records are served unverified after such a check could not be completed
+	recheckBackoff     = 30 * time.Second // how long stored records are served unverified after an attempt to verify one could not be completed
 	latestMaxAge       = time.Minute      // age at which Latest and Size refresh the head
 	minRefreshInterval = time.Second      // minimum time between requests for the head
 	tileCacheSize      = 1024             // maximum entries in DB.tiles, of up to 8 KiB each
@@ -114,12 +114,12 @@ type DB struct {
 	pending     *lru.Cache[tlog.Tile, []byte]  // fetched hash tiles whose proof is in progress
 	verified    *lru.Cache[string, struct{}]   // records verified against the head
 	edges       *lru.Cache[int64, struct{}]    // tree sizes whose partial tiles keepEdge has stored
-	signedHeads *lru.Cache[string, *head]      // heads with a verified signature, by note
+	signedHeads *lru.Cache[string, *head]      // heads with a verified signature, keyed by the signed note
 	consistent  *lru.Cache[treePair, struct{}] // pairs of trees that are proven consistent
 
 	probe  work.Signal          // wakes Run after a failed lookup
 	head   atomic.Pointer[head] // nil until loaded
-	headMu sync.Mutex           // held to load or replace head
+	headMu sync.Mutex           // held while the head field is loaded from storage or replaced
 	joint  gate.SharedWork      // tracks whether a client is waiting for each shared operation
 
 	mu           sync.Mutex // guards the fields below
@@ -129,7 +129,7 @@ type DB struct {
 	reach        reachability
 	recheckAfter time.Time // stored records are not verified before this time
 	lastMismatch Trouble
-	olderSince   time.Time // start of the current run of outdated heads from the database; zero if the last head was current
+	olderSince   time.Time // when the database started returning outdated heads; zero if its last head was current
 	olderN       int64     // tree size of the last head that the database returned as its latest
 }
 
@@ -181,8 +181,8 @@ func (d *DB) Name() string { return d.name }
 // Key returns the verifier key for the database's signatures.
 func (d *DB) Key() string { return d.cfg.Spec.Key }
 
-// shared runs do once for all concurrent callers with the same key, such as "latest". Canceling ctx
-// ends only the caller's wait; do keeps running for up to workTimeout.
+// shared calls the function do once for all concurrent callers with the same key, such as "latest".
+// Canceling ctx ends only the caller's wait; the function keeps running for up to workTimeout.
 func (d *DB) shared(ctx context.Context, key string, do func(context.Context) ([]byte, error)) ([]byte, error) {
 	if d.cfg.Brought(ctx) {
 		key = "brought " + key
@@ -190,7 +190,7 @@ func (d *DB) shared(ctx context.Context, key string, do func(context.Context) ([
 	ctx, leave := d.joint.Join(ctx, key)
 	defer leave()
 	done := d.flights.DoChan(key, func() (_ any, err error) {
-		ctx, leave := d.joint.Join(ctx, key) // keep the operation's priority registered in d.joint even if all its callers leave
+		ctx, leave := d.joint.Join(ctx, key) // join again, so that d.joint keeps tracking the operation even if all its callers leave
 		defer leave()
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), workTimeout)
 		defer cancel()
@@ -213,8 +213,9 @@ func (d *DB) shared(ctx context.Context, key string, do func(context.Context) ([
 	}
 }
 
-// sharedLimited is like shared, but fails with cache.Busy beyond maxWork running operations.
-// Clients choose the keys, and operations outlive their callers, so made-up names could pile up.
+// sharedLimited is like d.shared, but fails with cache.Busy if maxWork operations are already
+// running. Clients choose the keys, and operations outlive their callers, so without a limit,
+// requests for made-up names could pile up.
 func (d *DB) sharedLimited(ctx context.Context, key string, do func(context.Context) ([]byte, error)) ([]byte, error) {
 	return d.shared(ctx, key, func(ctx context.Context) ([]byte, error) {
 		defer d.inFlight.Add(-1)
@@ -225,7 +226,7 @@ func (d *DB) sharedLimited(ctx context.Context, key string, do func(context.Cont
 	})
 }
 
-// fetch requests rest, a path within the database such as "latest", from r.
+// fetch requests a file from r. rest is the file's path within the database, such as "latest".
 func (d *DB) fetch(ctx context.Context, r Remote, rest string) ([]byte, error) {
 	t, err := target.ForSumdb(d.name, rest)
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	tileHeight = 8 // the height that databases serve and the go command requests
+	tileHeight = 8 // the tile height that databases serve and the go command requests
 	fullWidth  = 1 << tileHeight
 	maxLevel   = 64/tileHeight - 1
 )
@@ -31,8 +31,8 @@ func posOf(t tlog.Tile) tilePos { return tilePos{t.L, t.N} }
 // at returns the tile at p that is w hashes wide.
 func (p tilePos) at(w int) tlog.Tile { return tlog.Tile{H: tileHeight, L: p.level, N: p.n, W: w} }
 
-// width returns the width of the tile at p in a tree of size records, or 0 if the tile is outside
-// that tree. A data tile is as wide as the hash tile of its records.
+// width returns the width of the tile at p in a tree with the given number of records, or 0 if the
+// tile is outside that tree. A data tile is as wide as the hash tile of its records.
 func (p tilePos) width(size int64) int {
 	return int(min(max(size>>(tileHeight*max(p.level, 0))-p.n<<tileHeight, 0), fullWidth))
 }
@@ -41,8 +41,8 @@ func (p tilePos) width(size int64) int {
 // it. Otherwise the tile is fetched, verified and stored.
 //
 // If the tile extends beyond the newest head, the caller may have a newer head from another node,
-// so Tile refreshes the head up to twice, a second apart. If that does not help, the error reason
-// is Broken for a tile at the edge of the tree and NotFound for one far beyond it.
+// so Tile refreshes the head up to twice, a second apart. If the tile is still outside the tree,
+// the error reason is Broken if it is at the tree's edge and NotFound if it is far beyond.
 func (d *DB) Tile(ctx context.Context, t target.Target) ([]byte, error) {
 	tile, err := tlog.ParseTilePath(t.Rest)
 	if err != nil || t.Kind != target.SumdbTile || t.DB != d.name {
@@ -66,7 +66,7 @@ func (d *DB) Tile(ctx context.Context, t target.Target) ([]byte, error) {
 	})
 }
 
-// proven returns a hash tile that is verified against the newest head.
+// proven returns a hash tile after verifying it against the newest head, fetching it if necessary.
 func (d *DB) proven(ctx context.Context, tile tlog.Tile) ([]byte, error) {
 	tree, err := d.covering(ctx, tile)
 	if err != nil {
@@ -84,7 +84,8 @@ func (d *DB) proven(ctx context.Context, tile tlog.Tile) ([]byte, error) {
 	return r.proven[posOf(tile)][:size:size], nil
 }
 
-// covering returns the newest tree, refreshing the head up to twice until it contains all of tile.
+// covering returns the newest tree once that contains the whole tile. It refreshes the head up to
+// twice, and fails if the tree is still too small.
 func (d *DB) covering(ctx context.Context, tile tlog.Tile) (_ tlog.Tree, err error) {
 	for try := range 3 {
 		if try == 2 {
@@ -114,7 +115,7 @@ func (d *DB) tooFar(tile tlog.Tile) error {
 	return &cache.Error{Reason: cache.NotFound, Source: d.name, Text: tile.Path() + " is outside the tree"}
 }
 
-// stored returns a hash tile, or the prefix of a wider one, from memory or storage, or else nil.
+// stored returns a hash tile from memory or storage, or nil. It may cut the tile from a wider one.
 func (d *DB) stored(ctx context.Context, tile tlog.Tile) []byte {
 	size := tile.W * tlog.HashSize
 	if data, ok := d.tiles.Get(posOf(tile)); ok && len(data) >= size {
@@ -130,8 +131,9 @@ func (d *DB) stored(ctx context.Context, tile tlog.Tile) []byte {
 	return nil
 }
 
-// widths returns the widths at which to look for tile in storage, in order. A stored partial tile
-// is refetched at its new width whenever the head advances, so no others are needed.
+// widths returns the widths at which to look for the tile in storage, in order: the requested
+// width, the width in the newest tree and the full width. No others are needed, because a stored
+// partial tile is refetched at its new width whenever the head advances.
 func (d *DB) widths(ctx context.Context, tile tlog.Tile) []int {
 	widths := []int{tile.W}
 	if newest, err := d.current(ctx); err == nil {
@@ -145,8 +147,9 @@ func (d *DB) widths(ctx context.Context, tile tlog.Tile) []int {
 	return widths
 }
 
-// prove calls read with a reader of hashes that are verified against tree. If stored tiles are
-// corrupt, it retries with fetched ones. On success, the caller must call finish on the result.
+// prove calls the read function with a HashReader that verifies hashes against tree. If stored
+// tiles are corrupt, it retries with fetched ones. On success, the caller must call finish on the
+// result.
 func (d *DB) prove(ctx context.Context, tree tlog.Tree, read func(tlog.HashReader) error) (*tileReader, error) {
 	r := &tileReader{ctx: ctx, db: d}
 	err := read(tlog.TileHashReader(tree, r))
@@ -168,7 +171,7 @@ func (d *DB) prove(ctx context.Context, tree tlog.Tree, read func(tlog.HashReade
 
 // tileReader is the tlog.TileReader for one proof.
 type tileReader struct {
-	ctx     context.Context //nolint:containedctx // the interface passes no context
+	ctx     context.Context //nolint:containedctx // tlog.TileReader's methods take no context
 	db      *DB
 	refetch bool // ignore stored and cached tiles
 	proven  map[tilePos][]byte
@@ -212,7 +215,7 @@ func (r *tileReader) readTile(tile tlog.Tile) []byte {
 	return data
 }
 
-// SaveTiles implements tlog.TileReader. It only remembers the verified tiles; finish stores them.
+// SaveTiles implements tlog.TileReader. It only remembers the verified tiles; r.finish stores them.
 func (r *tileReader) SaveTiles(tiles []tlog.Tile, data [][]byte) {
 	r.proven = make(map[tilePos][]byte, len(tiles))
 	for i, tile := range tiles {
@@ -279,7 +282,6 @@ func (d *DB) fetchWide(ctx context.Context, tile tlog.Tile) ([]byte, tlog.Tile, 
 	return nil, tile, err
 }
 
-// storedRecords returns a data tile from storage, or nil.
 func (d *DB) storedRecords(ctx context.Context, tile tlog.Tile) []byte {
 	for _, w := range d.widths(ctx, tile) {
 		if data, ok := cutRecords(d.load(ctx, posOf(tile).at(w).Path()), w, tile.W); ok {
@@ -311,7 +313,7 @@ func (d *DB) provenRecords(ctx context.Context, tile tlog.Tile) ([]byte, error) 
 }
 
 // cutRecords returns the first n records of a data tile, in which each record ends with a blank
-// line. ok is false unless the tile has exactly total records.
+// line. ok is false unless the tile's number of records equals total.
 func cutRecords(data []byte, total, n int) (prefix []byte, ok bool) {
 	if bytes.Count(data, blankLine) != total || !bytes.HasSuffix(data, blankLine) {
 		return nil, false

@@ -106,7 +106,7 @@ func TestRequestsForTilesBeyondTheTreeRefreshTheHeadAtMostOncePerSecond(t *testi
 		if got := r.remote.requests("latest"); got != 1 {
 			t.Errorf("%d requests for the head, want 1", got)
 		}
-		r.db.grow(t, 600, 601) // within the same second, as if a client got a newer head from another node
+		r.db.grow(t, 600, 601) // grow again within the same second, as if a client had got a newer head from another node
 		if _, err := r.tile("tile/8/0/002.p/89"); err != nil {
 			t.Errorf("the tree has grown again: %v", err)
 		}

@@ -109,8 +109,9 @@ type failure struct {
 }
 
 // send requests r with the extra header fields, retrying transient failures. The response has
-// status 200, or 206 or 304 for a range or conditional request. Errors are *cache.Error values.
-// Reading the body fails if the transfer stalls, and its errors are of other types.
+// status 200, 206 (for a range request) or 304 (for a conditional one). Errors from send are
+// *cache.Error values, but errors from reading the body are not. Reading fails if the transfer
+// stalls.
 func (c *Client) send(ctx context.Context, r request, header http.Header) (*http.Response, error) {
 	h := r.src.host
 	deadline := time.Now()
@@ -257,7 +258,8 @@ func checkResponse(r request, last *hop, resp *http.Response, header http.Header
 	return nil
 }
 
-// stallReader cancels its attempt with a *timeoutError if a read blocks for longer than limit.
+// stallReader wraps a response body. If a read blocks for longer than limit, it cancels the request
+// with a *timeoutError.
 type stallReader struct {
 	ctx    context.Context //nolint:containedctx // the attempt's context lives as long as its body
 	rc     io.ReadCloser
@@ -290,7 +292,8 @@ func (w *stallReader) Close() error {
 	return w.rc.Close()
 }
 
-// authorization returns the Authorization header from s's URL or else the netrc file, or "".
+// authorization returns the Authorization header for s, using the credentials in its URL or else
+// those in the netrc file. It returns "" if there are none that may be sent.
 func (c *Client) authorization(ctx context.Context, s *source) string {
 	if s.auth != "" || !maySendCredentials(s.base) {
 		return s.auth
@@ -305,7 +308,8 @@ func basicAuth(login, password string) string {
 	return "Basic " + base64.StdEncoding.EncodeToString([]byte(login+":"+password))
 }
 
-// explainDenial notes in f which credentials were sent, and makes f retryable if they have changed.
+// explainDenial adds to f's message which credentials were sent, or why none were. It makes f
+// retryable if the credentials have changed since the request.
 func (c *Client) explainDenial(ctx context.Context, f *failure, s *source, status int, sent string) {
 	f.retry = c.authorization(ctx, s) != sent
 	switch {

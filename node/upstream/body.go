@@ -52,7 +52,7 @@ type body struct {
 	size      int64 // -1 while unknown
 	validator string
 	off       int64
-	sum       maphash.Hash // hash of the first off bytes
+	sum       maphash.Hash // hash of the bytes read so far
 	err       error        // if set, returned by all further reads
 
 	resumes  int
@@ -108,7 +108,8 @@ func (b *body) advance(p []byte) {
 	}
 }
 
-// handleEnd resumes the download after the read error err, or sets b.err.
+// handleEnd handles an error from reading b.rc, including io.EOF. It resumes an incomplete download
+// if it can, and otherwise sets b.err.
 func (b *body) handleEnd(err error) {
 	if errors.Is(err, io.EOF) && b.size < 0 || b.off == b.size {
 		b.fail(io.EOF)
@@ -175,7 +176,7 @@ func (b *body) requestRest(err error) (*http.Response, error) {
 // b.err is set. If it returns an error, the caller may try again.
 func (b *body) resume(err error) error {
 	_ = b.rc.Close()
-	resp, err := b.requestRest(err) //nolint:bodyclose // becomes b.rc, which fail closes
+	resp, err := b.requestRest(err) //nolint:bodyclose // the body becomes b.rc, which b.fail closes
 	if err != nil {
 		if e := asError(err); e.Reason.Absent() || e.Reason == cache.Denied { // the file existed a moment ago, so this must not be reported as "not found" or "denied"
 			err = broken(e.Source, e, "file changed during the download: %s", e.Text)
@@ -209,8 +210,9 @@ func (b *body) acceptRange(resp *http.Response) error {
 	return nil
 }
 
-// skipPrefix handles a 200 response by discarding the bytes that were already returned, after
-// comparing their hash. The hash seed is random, so an upstream cannot construct a collision.
+// skipPrefix handles a 200 response, which starts the file over. It discards as many bytes as were
+// already returned, and fails the download if their hash differs. The hash seed is random, so an
+// upstream cannot construct a collision.
 func (b *body) skipPrefix(resp *http.Response) error {
 	if resp.ContentLength >= 0 && b.size >= 0 && resp.ContentLength != b.size {
 		return b.failChanged()
@@ -233,7 +235,7 @@ func (b *body) skipPrefix(resp *http.Response) error {
 	return nil
 }
 
-// parseContentRange parses "bytes <start>-<end>/<total>". For a total of "*" it returns -1.
+// parseContentRange parses "bytes <start>-<end>/<total>". A total of "*" is returned as -1.
 func parseContentRange(value string) (start, total int64, ok bool) {
 	var end int64
 	var size string

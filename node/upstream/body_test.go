@@ -223,7 +223,8 @@ func TestReadAfterCloseFails(t *testing.T) {
 	checkError(t, err, cache.Broken, "read after close")
 }
 
-// The first resumption gets the whole file again and must skip its prefix. The second gets a range.
+// The first resumption gets the whole file again and must skip the bytes that were already read.
+// The second gets only the missing range.
 func TestDownloadResumesAfterTwoInterruptions(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)

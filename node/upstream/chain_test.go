@@ -23,7 +23,7 @@ func TestGOPROXYListFallsThroughLikeTheGoCommand(t *testing.T) {
 	tests := []struct {
 		list, statuses string // statuses of A, B, C
 		requested      string
-		reason         cache.Reason // ignored if text is empty, which means success
+		reason         cache.Reason // ignored if the text field is empty; an empty text means that the fetch succeeds
 		text           string
 	}{
 		{"A,B", "200 200", "A", 0, ""},

@@ -21,8 +21,9 @@ import (
 	"github.com/ringmod/ringmod/node/verify"
 )
 
-// checkContent closes the body and returns an error if it is implausible for t, such as a login
-// page. It reads small files into memory, and filters version lists with versionLines.
+// checkContent rejects a body that is implausible for t, such as a login page, and closes it. To
+// check a file other than a zip or tile, it reads the file into memory. It also filters version
+// lists with versionLines.
 func checkContent(t target.Target, resp *Response) (*Response, *cache.Error) {
 	var err error
 	switch {
@@ -43,7 +44,7 @@ func checkContent(t target.Target, resp *Response) (*Response, *cache.Error) {
 }
 
 func checkSmall(t target.Target, resp *Response) error {
-	data, err := io.ReadAll(resp.Body) // the body enforces a size limit
+	data, err := io.ReadAll(resp.Body) // resp.Body enforces a size limit
 	if err != nil {
 		return err
 	}
@@ -73,8 +74,9 @@ func checkForm(t target.Target, data []byte) (err error) {
 	return nil
 }
 
-// versionLines keeps the lines that begin with a valid version for path: some proxies also list
-// other major versions or other Git tags. Data that is not a list is left for checkForm to reject.
+// versionLines returns the lines of a version list that begin with a valid version of the module,
+// because some proxies also list other major versions or other Git tags. Data that is not a list is
+// returned unchanged, for checkForm to reject.
 func versionLines(path string, data []byte) []byte {
 	_, major, _ := module.SplitPathVersion(path)
 	var lines []byte
@@ -95,7 +97,7 @@ func versionLines(path string, data []byte) []byte {
 	return lines
 }
 
-// checkZip checks the zip signature without consuming it.
+// checkZip checks that the body starts with a zip signature, without consuming any of it.
 func checkZip(resp *Response) error {
 	head := make([]byte, 4)
 	n, err := io.ReadFull(resp.Body, head)
@@ -169,8 +171,9 @@ func encodingError(source string, err error) *cache.Error {
 	return broken(source, err, "response body does not match its Content-Encoding")
 }
 
-// latestFromList computes @latest, which proxies need not support, from the version list, as the go
-// command would. If no version can be selected, it returns fetchErr, the error from @latest.
+// latestFromList derives @latest from the version list, as the go command would, because proxies
+// need not support @latest. If no version can be selected, it returns fetchErr, the error from the
+// request for @latest.
 func (c *Client) latestFromList(ctx context.Context, e entry, path string, fetchErr *cache.Error) (*Response, *cache.Error) {
 	list, ok := c.readFile(ctx, e, path, "", target.List)
 	if !ok {

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// fallbackDivisor divides an address's timeouts while its host has more addresses to try,
+	// fallbackDivisor shortens the timeouts for an address if its host has more addresses to try,
 	// because they are tried in sequence and some may never respond.
 	fallbackDivisor = 3
 	maxKnown        = 4096 // limits the size of dialer.known
@@ -21,7 +21,7 @@ const (
 // dialer connects to hosts. It remembers which addresses have failed and tries them last.
 type dialer struct {
 	dial     func(ctx context.Context, network, addr string) (net.Conn, error)
-	lookup   func(ctx context.Context, host string) ([]string, error) // if nil, dial resolves names
+	lookup   func(ctx context.Context, host string) ([]string, error) // if nil, the dial function resolves names itself
 	tls      *tls.Config
 	timeouts Timeouts
 
@@ -60,7 +60,7 @@ func (d *dialer) dialPlain(ctx context.Context, network, addr string) (net.Conn,
 	})
 }
 
-// dialTLS treats a failed handshake as a failure of the address, and tries the next one.
+// dialTLS opens a TLS connection. If the handshake with one address fails, it tries the next.
 func (d *dialer) dialTLS(ctx context.Context, network, addr string) (net.Conn, error) {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -97,7 +97,8 @@ func (d *dialer) handshake(ctx context.Context, conn net.Conn, host string, hasF
 	return tlsConn, causeOf(ctx, tlsConn.HandshakeContext(ctx))
 }
 
-// withTimeout limits ctx with a *timeoutError cause. If hasFallback is set, the limit is shortened.
+// withTimeout returns a context that expires after limit, with a *timeoutError as its cause. If
+// hasFallback is set, limit is divided by fallbackDivisor.
 func withTimeout(ctx context.Context, limit time.Duration, hasFallback bool, what string) (context.Context, context.CancelFunc) {
 	if hasFallback {
 		limit /= fallbackDivisor
@@ -182,7 +183,8 @@ func (d *dialer) order(all []string) {
 	slices.SortStableFunc(all, func(a, b string) int { return d.known[a].failed.Compare(d.known[b].failed) })
 }
 
-// isUnproven reports whether addr is not known to respond and its host has another usable address.
+// isUnproven reports whether addr is worth abandoning early: it is not known to respond, and its
+// host has another address that is not marked as failed.
 func (d *dialer) isUnproven(addr string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

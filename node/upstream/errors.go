@@ -40,7 +40,6 @@ type timeoutError struct {
 
 func (s *timeoutError) Error() string { return s.text }
 
-// redirectError describes a redirect that is not followed.
 type redirectError string
 
 func (e redirectError) Error() string { return string(e) }
@@ -66,13 +65,13 @@ func slow(source string, err error, text string) *cache.Error {
 	return &cache.Error{Reason: cache.Slow, Source: source, Text: text, Err: err}
 }
 
-// requestFailure classifies an error from http.Client.Do for an attempt at host. cause is the cause
-// of the attempt's context, if it is done.
+// requestFailure classifies an error that http.Client.Do returned for a request to host. cause is
+// the context.Cause of the attempt's context, or nil if that is not done.
 func requestFailure(host *polite.Host, err, cause error) *failure {
 	if e, ok := errors.AsType[*hopError](err); ok {
 		return e.failure(cause)
 	}
-	if backoffErr, ok := errors.AsType[*cache.Error](err); ok { // backing off from a redirect target or forward proxy
+	if backoffErr, ok := errors.AsType[*cache.Error](err); ok { // the request was held back because a redirect target or forward proxy is in backoff
 		return &failure{err: backoffErr, host: host}
 	}
 	f := transportError(host.Name(), err, cause)
@@ -115,7 +114,8 @@ func transportError(source string, err, cause error) *failure {
 	return &failure{err: broken(source, err, "%s", text), retry: true, unavailable: true}
 }
 
-// errnoText returns the message of errno as a phrase. On Windows it is a full sentence.
+// errnoText returns errno's message as a phrase. Windows messages are full sentences, so it removes
+// their period and initial capital.
 func errnoText(errno syscall.Errno) string {
 	text := errno.Error()
 	if short, ok := strings.CutSuffix(text, "."); ok {

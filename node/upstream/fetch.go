@@ -23,8 +23,9 @@ import (
 // validators of an earlier response for t, or is zero.
 //
 // If every entry that was tried reports t as absent, the error's reason is NotFound, or Gone if any
-// returned 410. NotCached means that "off" was reached before any request was sent, or that a
-// prefetch (gate.WithPrefetch) or a route probe reached "direct", which neither may use.
+// returned 410. NotCached means that "off" was reached before any request was sent. Prefetches
+// (gate.WithPrefetch) and route probes (egress.IsProbe) may not use "direct". On reaching it, they
+// also fail with NotCached, except that a probe returns an earlier entry's error if there is one.
 func (c *Client) Fetch(ctx context.Context, t target.Target, v Validators) (*Response, error) {
 	if t.Kind.Sumdb() || t.Path == "" {
 		return nil, &cache.Error{Reason: cache.Malformed, Text: "not a module file: " + t.String()}
@@ -113,12 +114,13 @@ func (c *Client) isUnproxied(path string) bool {
 	return module.MatchPrefixPatterns(c.cfg.Private, path)
 }
 
-// walk tries the entries in order until one returns the file or the list stops. vcs reports that it
-// reached "direct". If there is no response, best is the most relevant error so far.
+// walk tries the GOPROXY entries in order until one returns the file or ends the search. vcs
+// reports that it reached "direct". If there is no response, best is the most relevant error so
+// far.
 func (c *Client) walk(ctx context.Context, t target.Target, v Validators) (resp *Response, vcs bool, best *cache.Error) {
 	entries := c.listFor(t.Path)
 	if v.ETag != "" || len(entries) > 1 && entries[1].kind != directEntry {
-		v.LastModified = "" // the time may have come from a different entry and match by accident; an ETag identifies the content
+		v.LastModified = "" // the time may have come from a different entry and match by accident, and an ETag makes it redundant
 	}
 	for _, e := range entries {
 		if e.kind == offEntry {
@@ -227,8 +229,8 @@ func (c *Client) Robots(ctx context.Context, host string) (status int, body []by
 	return resp.StatusCode, body, err
 }
 
-// worse returns the error to report of the two. A failure outranks Gone, which outranks NotFound.
-// Between two failures or two NotFound errors, it returns the later one, err.
+// worse returns whichever of two errors should be reported. A failure outranks Gone, which outranks
+// NotFound. Between two failures or two NotFound errors, it returns the later one, err.
 func worse(best, err *cache.Error) *cache.Error {
 	switch {
 	case best == nil, !err.Reason.Absent():

@@ -30,7 +30,7 @@ type hopTransport struct {
 type hop struct {
 	host      *polite.Host // the destination
 	hostname  string       // the destination's name without the port
-	from      string       // the first other host in the redirect chain, or ""
+	from      string       // the earliest host in the redirect chain that differs from the destination, or ""
 	proxy     *polite.Host // the forward proxy, or nil
 	proxyURL  *url.URL
 	proxyEnv  string       // environment variable that configured the proxy, if any
@@ -76,9 +76,9 @@ func (h *hopTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	return nil, &hopError{hp, err}
 }
 
-// startTimer cancels a request early in two cases: it cannot connect through its forward proxy in
-// time, or it is connected but gets no response from an address that is not known to work, while
-// the host has others. Without TLS, an accepted connection does not show that the server works.
+// startTimer starts a timer that cancels the request early if it has not connected through its
+// forward proxy in time, or if it has connected to an unproven address (see dialer.isUnproven) but
+// got no response. Without TLS, an accepted connection does not show that the server works.
 func (h *hopTransport) startTimer(hp *hop, cancel context.CancelCauseFunc) *time.Timer {
 	limit := h.dialer.timeouts.Connect
 	if hp.proxy != nil {
@@ -130,7 +130,7 @@ func (h *hopTransport) waitForHosts(ctx context.Context, hp *hop) error {
 	return nil
 }
 
-// attribute assigns f to the destination host, and mentions any redirect in its message.
+// attribute blames the failure f on the destination host, and mentions any redirect in its message.
 func (hp *hop) attribute(f *failure) *failure {
 	f.host = hp.host
 	if hp.from != "" {
@@ -139,7 +139,8 @@ func (hp *hop) attribute(f *failure) *failure {
 	return f
 }
 
-// attributeResponse is like attribute for an error response, which may come from the forward proxy.
+// attributeResponse is like hp.attribute, but for an error response, which may have come from the
+// forward proxy instead of the destination.
 func (hp *hop) attributeResponse(f *failure, status int) *failure {
 	f.connected = true
 	switch {
@@ -154,8 +155,8 @@ func (hp *hop) attributeResponse(f *failure, status int) *failure {
 	return hp.attribute(f)
 }
 
-// failure classifies e and assigns it to the forward proxy or the destination. cause is the cause
-// of the attempt's context, if it is done.
+// failure classifies e and blames it on the forward proxy or the destination. cause is the
+// context.Cause of the attempt's context, or nil if that is not done.
 func (e *hopError) failure(cause error) *failure {
 	f := transportError(e.host.Name(), e.err, cause)
 	addr, connected := e.connection()

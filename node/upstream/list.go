@@ -62,8 +62,8 @@ func parseList(list string) ([]entry, error) {
 	return entries, nil
 }
 
-// badSeparator matches entries separated by whitespace or a semicolon. It requires the start of
-// another entry to follow, because a URL path may contain a semicolon and a directory name a space.
+// badSeparator matches entries separated by whitespace or a semicolon. Another entry must follow
+// the separator, because URL paths may contain semicolons and directory names may contain spaces.
 var badSeparator = regexp.MustCompile(`[\s;](\w+://|(?i:direct|off)$)`)
 
 var errBadSeparator = errors.New("multiple entries must be separated by , or |")
@@ -146,8 +146,8 @@ func redact(text string) string {
 // dropped entries in redacted form. In self, 0.0.0.0 or :: stands for all addresses of this
 // machine.
 //
-// It resolves a host name only if the entry has the port of a listener. Loops through another proxy
-// are detected by the Via header instead.
+// It resolves an entry's host name only if the entry's port matches one in self. Loops through
+// another proxy are detected by the Via header instead.
 func DropSelf(list string, self []netip.AddrPort) (kept string, dropped []string) {
 	ownName, _ := os.Hostname()
 	var ownIPs []netip.Addr
@@ -188,7 +188,7 @@ func dropSelf(list string, m machine, self []netip.AddrPort) (kept string, dropp
 	return goenv.Join(items), dropped
 }
 
-// pointsTo reports whether the entry text is the URL of one of the listeners in self.
+// pointsTo reports whether text, a GOPROXY entry, is the URL of one of the listeners in self.
 func (m machine) pointsTo(text string, self []netip.AddrPort) bool {
 	u, err := url.Parse(goenv.WithScheme(text))
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" {

@@ -12,7 +12,7 @@ import (
 // recheckInterval is how often proxies that are down are probed, subject to their backoff.
 const recheckInterval = 5 * time.Second
 
-// Run probes unreachable proxies, to notice recovery without client requests, until ctx is done.
+// Run probes unreachable proxies until ctx is done, to detect recovery without client requests.
 func (c *Client) Run(ctx context.Context) error {
 	probe := target.MustParse("sumdb/sum.golang.org/supported") // small, and any proxy can respond to it
 	for work.Sleep(ctx, recheckInterval) == nil {

@@ -59,8 +59,9 @@ func inMemory(t *testing.T) (*upstreamtest.Server, dialFunc) {
 	return s, func(ctx context.Context, _, _ string) (net.Conn, error) { return l.DialContext(ctx) }
 }
 
-// withUpstream runs test against a fake upstream that applies fault to paths containing match.
-// Faults that delay or stall a response run in virtual time; the others use real sockets.
+// withUpstream calls the test function with a fake upstream that applies the fault to every path
+// containing the substring match. Faults that delay or stall a response run in virtual time; the
+// others use real sockets.
 func withUpstream(t *testing.T, match string, fault upstreamtest.Fault, test func(*testing.T, *upstreamtest.Server, dialFunc)) {
 	t.Helper()
 	if fault.DelayHeader == 0 && fault.StallAfter == 0 {

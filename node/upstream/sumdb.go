@@ -13,7 +13,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// decisionTTL is how long the choice of the source for a checksum database's files is cached.
+// decisionTTL is how long FetchSumdb caches its choice of source for a checksum database.
 const decisionTTL = 10 * time.Minute
 
 type sumdbRoute struct {
@@ -30,10 +30,10 @@ func (c *Client) databaseEntry(base *url.URL) entry {
 // FetchSumdb fetches the checksum database file t. As in the go command (go/modfetch/sumdb.go,
 // initBase), it uses the first GOPROXY entry that returns 200 for "supported". If all return 404 or
 // 410, it contacts the database at the URL in the direct parameter (default https://<t.DB>). This
-// choice is cached for 10 minutes. Any other error for "supported" is returned, or skips an entry
-// that is followed by "|"; in both cases the choice is not cached.
+// choice is cached for 10 minutes. If an entry fails in another way, FetchSumdb returns the error,
+// or tries the next entry if the separator is "|". In both cases the choice is not cached.
 //
-// For SumdbSupported, FetchSumdb only chooses the source, and the response is empty.
+// If t.Kind is SumdbSupported, FetchSumdb only chooses the source, and the response is empty.
 func (c *Client) FetchSumdb(ctx context.Context, t target.Target, direct *url.URL) (*Response, error) {
 	if direct == nil {
 		direct = &url.URL{Scheme: "https", Host: t.DB}

@@ -8,15 +8,15 @@
 //   - As in cmd/go (go/modfetch/proxy.go, TryProxies), 404 and 410 fall through to the next entry,
 //     and other errors only after "|". A file is absent only if every entry tried reported that.
 //   - Errors, including those of a body, are *cache.Error values with a one-line message and no
-//     credentials. If the context ends, the reason is Slow and the error matches the context's.
+//     credentials. If the context ends, the reason is Slow and the error wraps ctx.Err().
 //   - An implausible response, such as a login page or a 404 whose body reports a failure, is an
-//     error of that entry. For a source without @latest, the version is selected from its list.
+//     error of that entry. If a source lacks @latest, its version list is used instead.
 //   - Redirects, size and each phase of a request are limited (see Timeouts), but a body that keeps
 //     arriving has no overall time limit. The defaults allow for slow public proxies.
 //   - If one address of a host fails, the others are tried. Redirect targets and forward proxies
 //     have their own errors and backoff.
-//   - Requests wait for permission from package polite. Connection errors, 408, 429, 502, 503 and
-//     504 are retried within Timeouts.Retry, and an interrupted body is resumed.
+//   - Requests obey the per-host limits of package polite. Connection errors, 408, 429, 502, 503
+//     and 504 are retried within Timeouts.Retry, and an interrupted body is resumed.
 //   - Private module paths are never sent to a checksum database. They are sent to an HTTP or HTTPS
 //     entry of Config.List only if Config.Unproxied allows it.
 //
@@ -106,7 +106,7 @@ type Timeouts struct {
 	Connect time.Duration // for name resolution, and for connecting; default 5 s
 	TLS     time.Duration // for the TLS handshake; default 10 s
 	Header  time.Duration // until the response header, including connecting and redirects; default 70 s
-	Stall   time.Duration // without receiving any body data; default 60 s
+	Stall   time.Duration // longest wait for more body data; default 60 s
 	Retry   time.Duration // how long after the first attempt retries may still start; default 10 s
 }
 
@@ -163,7 +163,7 @@ func New(cfg Config) (*Client, error) {
 			}
 		}
 	}
-	if len(c.private) == 0 { // GOPRIVATE implies direct
+	if len(c.private) == 0 { // as in the go command, GOPRIVATE implies "direct"
 		local := slices.DeleteFunc(slices.Clone(c.entries), func(e entry) bool { return e.kind == proxyEntry })
 		c.private = append(local, entry{kind: directEntry, name: "direct"})
 	}

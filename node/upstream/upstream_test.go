@@ -30,7 +30,8 @@ const (
 	zip  = "example.com/a/@v/v1.0.0.zip"
 )
 
-// testTimeouts are long enough not to expire on a busy machine. Retry leaves time for all attempts.
+// testTimeouts are long enough not to expire on a busy machine. The Retry timeout leaves time for
+// all attempts.
 var testTimeouts = upstream.Timeouts{Connect: 30 * time.Second, TLS: 30 * time.Second, Header: 30 * time.Second, Stall: 30 * time.Second, Retry: 5 * time.Second}
 
 func client(t *testing.T, cfg upstream.Config) *upstream.Client {
@@ -143,7 +144,8 @@ func TestRequestsHaveEscapedPathsAndExpectedHeaders(t *testing.T) {
 	}
 }
 
-// record serves s, with or without the path prefix /base, and sends a copy of each request on seen.
+// record starts a server for s that accepts paths with or without the prefix /base. It sends a copy
+// of each request on the returned channel.
 func record(t *testing.T, s http.Handler) (base string, seen <-chan *http.Request) {
 	t.Helper()
 	requests := make(chan *http.Request, 100)
@@ -224,7 +226,7 @@ func TestUpstreamFaultsDetermineTheErrorAndRetryCount(t *testing.T) {
 				if test.fault.StallAfter > 0 {
 					timeouts.Stall = 300 * time.Millisecond
 				}
-				if test.requests == 0 { // the number of requests depends on the retry budget
+				if test.requests == 0 { // 0 means that the number of requests depends on the retry budget
 					timeouts.Retry = 400 * time.Millisecond
 				}
 				c := client(t, upstream.Config{List: s.URL, Dial: dial, Timeouts: timeouts})

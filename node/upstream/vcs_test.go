@@ -42,7 +42,7 @@ func TestVersionControlIsTriedOnlyWhenTheGoCommandWouldTryIt(t *testing.T) {
 		fault         upstreamtest.Fault
 		vcs           *cache.Error
 		tried         bool
-		reason        cache.Reason // zero, with empty text, means success
+		reason        cache.Reason // if this is zero and the text field is empty, the fetch must succeed
 		text          string
 	}{
 		{"direct", "", upstreamtest.Fault{}, nil, tried, 0, ""},

@@ -21,9 +21,9 @@ const (
 	maxStreamedEntries = 1 << 16
 )
 
-// Download hashes a zip's entries while the zip arrives, so that little work remains after its last
-// byte. Its Zip method trusts only the central directory, and reuses a hash computed during the
-// download only if the entry's offset, method, sizes and CRC match the directory.
+// Download hashes a zip's entries while the zip arrives (streaming), so that little work remains
+// after its last byte. Its Zip method trusts only the central directory, and reuses a streamed hash
+// only if the entry's offset, method, sizes and CRC match the directory.
 //
 // Advance, Zip and Close must be called from a single goroutine.
 type Download struct {
@@ -33,13 +33,13 @@ type Download struct {
 	cancel context.CancelFunc
 
 	started    bool
-	lastWake   int64         // value of available at the last wakeup
+	lastWake   int64         // value of d.available when the streaming goroutine was last woken
 	wake       work.Signal   // wakes the streaming goroutine
 	done       chan struct{} // closed when streaming has stopped
 	panicValue any           // recovered from the streaming goroutine; valid once done is closed
 
 	available atomic.Int64 // number of bytes that can be read
-	complete  atomic.Bool  // available is the final size
+	complete  atomic.Bool  // set once d.available is the zip's final size
 
 	stopStreaming atomic.Bool     // stop after the current entry; Zip hashes the rest in parallel
 	entries       []streamedEntry // sorted by offset; valid once done is closed

@@ -73,7 +73,8 @@ func (v *Verifier) hashAll(ctx context.Context, src *source, items []*item) erro
 	return group.Wait()
 }
 
-// hashEntries hashes one group of items, holding a worker slot only that long so fills take turns.
+// hashEntries hashes one group of items. It holds a worker slot for just this group, so that
+// concurrent fills take turns.
 func (v *Verifier) hashEntries(ctx context.Context, src *source, items []*item) error {
 	release, err := v.slots.Enter(ctx, false)
 	if err != nil {
@@ -93,7 +94,7 @@ func (v *Verifier) hashEntries(ctx context.Context, src *source, items []*item) 
 	return nil
 }
 
-// digest sets it.sum and checks the content against the declared size and CRC.
+// digest computes the item's SHA-256 and checks its content against the declared size and CRC.
 func (s *scratch) digest(ctx context.Context, it *item) error {
 	r, err := s.content(it)
 	if err != nil {
@@ -142,8 +143,8 @@ func (s *sink) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// content returns a reader of the item's uncompressed content. Unlike zip.File.Open, it reuses the
-// decompressor and reads from the window if possible, which takes about 25% less time.
+// content returns a reader of the item's uncompressed content. It takes about 25% less time than
+// zip.File.Open, because it reuses the decompressor and reads from s.window if possible.
 func (s *scratch) content(it *item) (io.Reader, error) {
 	if it.offset < 0 {
 		_, err := it.DataOffset()
@@ -185,7 +186,7 @@ func (it *item) checkDescriptor(src io.ReaderAt) error {
 }
 
 // descriptorCRC returns the CRC in the data descriptor at the start of b, and the offset just after
-// it, which depends on an optional signature (APPNOTE.TXT 4.3.9.3).
+// the CRC. The descriptor may begin with a signature (APPNOTE.TXT 4.3.9.3).
 func descriptorCRC(b []byte) (crc uint32, end int) {
 	const signature = 0x08074b50
 	if crc := binary.LittleEndian.Uint32(b); crc != signature {

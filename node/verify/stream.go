@@ -26,7 +26,7 @@ type streamReader struct {
 // Read returns bytes that have arrived. It releases the worker slot while it waits for more.
 func (s *streamReader) Read(p []byte) (int, error) {
 	for {
-		complete := s.d.complete.Load() // load this before available, so that if it is true, available has its final value
+		complete := s.d.complete.Load() // load this first: if it is true, s.d.available already has its final value
 		n := s.d.available.Load() - s.off
 		if n > 0 {
 			got, err := s.d.r.ReadAt(p[:min(int64(len(p)), n)], s.off)
@@ -137,7 +137,7 @@ func (s *streamReader) content(e *streamedEntry) error {
 	var r io.Reader
 	switch {
 	case e.method == zip.Store && e.compressedSize <= s.remaining:
-		r = io.LimitReader(sc.raw, int64(e.compressedSize)) //nolint:gosec // below 500 MiB
+		r = io.LimitReader(sc.raw, int64(e.compressedSize)) //nolint:gosec // at most 500 MiB
 	case e.method == zip.Deflate:
 		if err := sc.inflate.(flate.Resetter).Reset(sc.raw, nil); err != nil { //nolint:errcheck // flate.NewReader documents that its result is a Resetter
 			return err
@@ -175,7 +175,7 @@ func (s *streamReader) sum(r io.Reader, e *streamedEntry) error {
 // skipDescriptor checks and skips the data descriptor that follows an entry: an optional signature,
 // the CRC and two sizes of 4 or 8 bytes each (APPNOTE.TXT 4.3.9).
 func (e *streamedEntry) skipDescriptor(r *bufio.Reader) error {
-	b, err := r.Peek(24) // the longest form; a shorter one is always followed by enough other bytes
+	b, err := r.Peek(24) // the size of the longest descriptor; a shorter one is always followed by enough other bytes
 	if err != nil {
 		return err
 	}
@@ -184,7 +184,7 @@ func (e *streamedEntry) skipDescriptor(r *bufio.Reader) error {
 	switch {
 	case crc != e.crc:
 		return errStopStreaming
-	case le.Uint64(b[n:]) == e.compressedSize && le.Uint64(b[n+8:]) == e.size: // try zip64 first, because its descriptor for an empty file matches both forms
+	case le.Uint64(b[n:]) == e.compressedSize && le.Uint64(b[n+8:]) == e.size: // try 8-byte sizes first, because an empty file's zip64 descriptor also matches the 4-byte form
 		n += 16
 	case uint64(le.Uint32(b[n:])) == e.compressedSize && uint64(le.Uint32(b[n+4:])) == e.size:
 		n += 8

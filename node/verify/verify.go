@@ -42,9 +42,9 @@ type revision struct {
 	Origin  *struct{ VCS, URL, Subdir, Hash, TagPrefix, TagSum, Ref, RepoSum string }
 }
 
-// Info validates the JSON response for an Info, Query or Latest target. Version must be canonical
-// and valid for the module path; for Info, it must be the requested version (see cmd/go's
-// modfetch/proxy.go). Time is optional, but must be in RFC 3339 format if present.
+// Info validates the JSON response for an Info, Query or Latest target. Its Version must be
+// canonical and valid for the module path, and for an Info target must be the requested one (see
+// cmd/go's modfetch/proxy.go). Its Time is optional, but must be in RFC 3339 format if present.
 func Info(t target.Target, data []byte) error {
 	var rev revision
 	if err := json.Unmarshal(data, &rev); err != nil {
@@ -80,8 +80,8 @@ func Mod(t target.Target, data []byte) (h1 string, err error) {
 	return modhash.Mod(data), nil
 }
 
-// List validates a version list: each non-blank line must start with a semantic version. The go
-// command would read an HTML page as an empty list, which hides every version of the module.
+// List checks that each non-blank line of a version list starts with a semantic version. Otherwise
+// the go command could take an HTML page for an empty list and see no versions of the module.
 func List(t target.Target, data []byte) error {
 	for line := range bytes.Lines(data) {
 		fields := bytes.Fields(line)

@@ -7,7 +7,7 @@ import (
 )
 
 const (
-	// windowSize is the most bytes of a zip buffered per read. A typical entry takes about 3 KB.
+	// windowSize limits how many bytes of a zip a window caches. A typical entry takes about 3 KB.
 	windowSize = 256 << 10
 	// descriptorSize is how many bytes checkDescriptor reads after an entry's data.
 	descriptorSize = 8
@@ -20,7 +20,7 @@ type window struct {
 	data []byte // reused across loads
 }
 
-// load caches the data of items, which must be sorted by offset, unless the range is too large.
+// load caches the data of items, unless it exceeds windowSize. The items must be sorted by offset.
 func (w *window) load(src *source, items []*item) error {
 	w.src, w.at, w.data = src, items[0].offset, w.data[:0]
 	last := items[len(items)-1]
@@ -66,5 +66,5 @@ func (it *item) end() int64 {
 	return it.offset + int64(it.CompressedSize64) + descriptorSize //nolint:gosec // overflow is checked above
 }
 
-// fits reports whether the item ends within windowSize bytes of the offset from.
+// fits reports whether the item ends within windowSize bytes after the given offset.
 func (it *item) fits(from int64) bool { return from >= 0 && it.end()-from <= windowSize }

@@ -53,7 +53,7 @@ type scratch struct {
 	window  window
 	cached  *bytes.Reader // reads an entry's data from window
 	raw     *bufio.Reader
-	inflate io.Reader // decompresses from cached or raw
+	inflate io.Reader // decompresses from the cached or raw field
 }
 
 // New returns a Verifier with the given number of worker slots. If workers is not positive, it uses
@@ -74,9 +74,9 @@ func New(workers int) *Verifier {
 // golang.org/x/mod/zip, and verifies the size and CRC of every entry. It returns the same h1: hash
 // as golang.org/x/mod/sumdb/dirhash.HashZip.
 //
-// If f has Name and Stat methods, like *os.File, is exactly size bytes long and still has that
-// name, it is checked in place. Otherwise it is first copied to a temporary file, because x/mod/zip
-// checks only named files.
+// x/mod/zip checks only named files, so f is first copied to a temporary file. The copy is skipped
+// if f has Name and Stat methods (like *os.File), is exactly size bytes long, and has not been
+// renamed or removed.
 //
 // The error is ctx.Err() or a *cache.Error with reason Broken (the zip is invalid), Malformed (m is
 // not a valid module version) or Internal (f cannot be read or copied).
@@ -117,8 +117,8 @@ func (d *Download) Zip(m module.Version, size int64) (h1 string, err error) {
 	return h1, nil
 }
 
-// open parses and validates the central directory. It reads it with a size limit before calling
-// modzip.CheckZip, which has none. It holds a worker slot to bound the memory used for parsing.
+// open parses and validates the central directory, holding a worker slot to bound the memory used.
+// It first reads the directory with a size limit, because modzip.CheckZip has none.
 func (v *Verifier) open(ctx context.Context, m module.Version, src *source, name string) ([]*zip.File, error) {
 	release, err := v.slots.Enter(ctx, false)
 	if err != nil {

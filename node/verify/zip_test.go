@@ -109,7 +109,7 @@ func TestInvalidModuleZipsAreRejected(t *testing.T) {
 	good := makeZip(t, prefix+"go.mod", "module example.com/m\n")
 	large := makeZip(t, prefix+"a", strings.Repeat("a", 1<<20))
 	flipped := bytes.Clone(large)
-	flipped[30+len(prefix+"a")+10] ^= 1 // in the compressed data, after the local header
+	flipped[30+len(prefix+"a")+10] ^= 1 // flips a bit of the compressed data, which follows the local header
 	tests := []struct {
 		name, want string
 		data       []byte
@@ -160,8 +160,8 @@ func TestZipRejectsAnOversizedCentralDirectory(t *testing.T) {
 	}
 	w.Close()
 	data := b.Bytes()
-	binary.LittleEndian.PutUint16(data[len(data)-14:], 1) // entries on this disk
-	binary.LittleEndian.PutUint16(data[len(data)-12:], 1) // entries
+	binary.LittleEndian.PutUint16(data[len(data)-14:], 1) // entry count for this disk, in the end-of-directory record
+	binary.LittleEndian.PutUint16(data[len(data)-12:], 1) // total entry count
 	_, err := verify.New(1).Zip(t.Context(), testModule, bytes.NewReader(data), int64(len(data)))
 	checkBroken(t, "directory of 36 MB", err, "directory is larger than 33554432 bytes")
 }

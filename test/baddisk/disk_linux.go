@@ -163,7 +163,7 @@ func (d *Disk) handle(r *request) {
 	out := make(reply, 0, 16+len(body))
 	out.u32(uint32(16+len(body)), uint32(-int32(errno)))
 	out.u64(r.unique)
-	_, _ = syscall.Write(d.fd, append(out, body...)) // the requesting process may have exited
+	_, _ = syscall.Write(d.fd, append(out, body...)) // can fail if the requesting process has exited
 }
 
 func (d *Disk) do(r *request) (out reply, err error) {
@@ -210,8 +210,8 @@ func (d *Disk) do(r *request) (out reply, err error) {
 
 func (d *Disk) backingPath(path string) string { return filepath.Join(d.backing, path) }
 
-// path returns the path, relative to backing, of name in the directory with the given node ID. If
-// name is empty, it returns the path of the node itself.
+// path joins name to the path of the given FUSE node. The result is relative to d.backing. If name
+// is empty, it is the path of the node itself.
 func (d *Disk) path(node uint64, name string) string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -322,7 +322,8 @@ func (d *Disk) handleIO(r *request) (out reply, err error) {
 	}
 }
 
-// list returns the readdir reply for f, starting at index from and limited to size bytes.
+// list returns the readdir reply for the directory f. It starts at the given entry index and has at
+// most size bytes.
 func (d *Disk) list(f *os.File, from, size int) (out reply, err error) {
 	all, err := os.ReadDir(f.Name())
 	if err != nil {

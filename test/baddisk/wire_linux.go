@@ -6,7 +6,8 @@ import (
 	"syscall"
 )
 
-// Opcodes of the FUSE protocol (linux/fuse.h), version 7.31. All others fail with ENOSYS.
+// The supported opcodes of the FUSE protocol (linux/fuse.h), version 7.31. Requests with any other
+// opcode fail with ENOSYS.
 const (
 	opLookup      = 1
 	opForget      = 2
@@ -63,7 +64,7 @@ func parse(b []byte) request {
 func (r *request) u32(at int) uint32 { return binary.LittleEndian.Uint32(r.body[at:]) }
 func (r *request) u64(at int) uint64 { return binary.LittleEndian.Uint64(r.body[at:]) }
 
-// names returns the NUL-terminated strings in the body, starting at offset at.
+// names returns the NUL-terminated strings in r.body, starting at the given offset.
 func (r *request) names(at int) (names []string) {
 	from := at
 	for i := at; i < len(r.body); i++ {

@@ -32,8 +32,8 @@ var bars = []bar{
 	{"ringmod download", "#0550ae", ringmodSide, ringmodDownload},
 }
 
-// chart returns an SVG with a cold and a warm panel for each project. Its background is opaque, so
-// that it is readable on light and dark pages.
+// chart returns an SVG bar chart with two panels for each project, one for a cold cache and one for
+// a warm cache. Its background is opaque, so that it is readable on light and dark pages.
 func (all results) chart() string {
 	var panels strings.Builder
 	y := chartHeader
@@ -43,7 +43,7 @@ func (all results) chart() string {
 		bars  []bar
 	}{
 		{"cold cache, upstream at 200 ms", coldFar, bars},
-		{"warm cache on loopback", warmLocal, bars[1:]}, // direct has no cache
+		{"warm cache on loopback", warmLocal, bars[1:]}, // omits "direct + go", which has no cache to warm
 	} {
 		for i, w := range projects {
 			fmt.Fprintf(&panels, "<g transform=\"translate(%d %d)\">\n", chartMargin+i*panelWidth, y)
@@ -60,7 +60,8 @@ func (all results) chart() string {
 `, 2*chartMargin+len(projects)*panelWidth, y+chartMargin, "Time to fill an empty module cache (shorter is better)", chartMargin, panels.String())
 }
 
-// panel returns labeled bars, scaled to the longest.
+// panel returns the SVG elements of a labeled bar for each duration, scaled relative to the
+// longest.
 func (all results) panel(w workload, s setup, bars []bar) string {
 	duration := func(b bar) float64 { return all[scenario{s, b.server, b.command}.name(w)].Seconds }
 	longest := 0.0

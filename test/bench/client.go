@@ -72,7 +72,7 @@ func (c *conn) get(path string, last bool, onData func(n int) bool) (total int64
 	if _, err := io.WriteString(c.Conn, request+"\r\n"); err != nil {
 		return 0, fmt.Errorf("asking for %s: %w", path, err)
 	}
-	resp, err := http.ReadResponse(c.headerReader, nil) //nolint:bodyclose // discard reads the body from the connection
+	resp, err := http.ReadResponse(c.headerReader, nil) //nolint:bodyclose // c.discard reads the body directly from the connection
 	if err != nil {
 		return 0, fmt.Errorf("reading the answer for %s: %w", path, err)
 	}
@@ -201,7 +201,7 @@ func newClientAt(addr string, n int) *client {
 
 // stampedeResult holds the timings of concurrent requests for one object.
 type stampedeResult struct {
-	wall      time.Duration // until the last client finished
+	wall      time.Duration // time until the last client finished
 	firstByte []float64     // each client's time to first byte, in seconds
 }
 

@@ -46,9 +46,9 @@ func (cb *clusterBench) stop() {
 	}
 }
 
-// clusterRow measures a gateway and a node as separate processes. The measurements of gRPC traffic
-// use zips that a new gateway has never seen and more .info files than fit in its memory. The
-// gateway's count of requests to the node confirms that they reached the node.
+// clusterRow measures a gateway and a node that run as separate processes. To measure gRPC traffic,
+// it avoids the gateway's cache by requesting zips that the gateway has never seen, and more .info
+// files than fit in its memory. The gateway's metrics confirm that these requests reached the node.
 func clusterRow(ctx context.Context, b *bench) (done []comparison, err error) {
 	cb, err := b.startClusterBench(ctx)
 	defer cb.stop()
@@ -157,8 +157,9 @@ func (cb *clusterBench) prime(ctx context.Context, paths []string, clients int) 
 	return nil
 }
 
-// withFreshGateway calls f with s. If s is the ringmod side, its gateway is replaced by a new one
-// with an empty cache for the call. The other sides cache nothing.
+// withFreshGateway calls f(s). If s is the ringmod side, it first starts a gateway with an empty
+// cache, which replaces s.proc for that call. The other sides need none, because they cache
+// nothing.
 func (cb *clusterBench) withFreshGateway(ctx context.Context, s side, f func(side) error) error {
 	if s.name != clusterPair {
 		return f(s)
@@ -310,7 +311,8 @@ type sideUsage struct {
 }
 
 // metered calls f and returns the side's resource usage. f must request paths from seq with the
-// given concurrency. For the ringmod side, a response origin other than want is an error.
+// given concurrency. For the ringmod side, it returns an error if the responses did not come from
+// the wanted origin (see origin.check).
 func (s side) metered(ctx context.Context, seq *pathSeq, want origin, concurrency int, f func() error) (sideUsage, error) {
 	var took sideUsage
 	before, err := s.nodeRequests(ctx)
@@ -333,9 +335,9 @@ func (s side) metered(ctx context.Context, seq *pathSeq, want origin, concurrenc
 	return took, want.check(int(after-before), int(seq.count.Load()-requests), concurrency)
 }
 
-// check returns an error if a gateway's responses did not come from origin o. requests counts its
-// client requests, and nodeRequests those that it sent to its node. Some slack is allowed, because
-// requests in flight may appear in only one count.
+// check returns an error if a gateway's responses did not come from origin o. It compares the
+// number of requests that the gateway sent to its node with the number that it received from
+// clients. Some slack is allowed, because requests in flight may appear in only one count.
 func (o origin) check(nodeRequests, requests, concurrency int) error {
 	slack := concurrency + requests/20
 	if o == fromGateway && nodeRequests > slack || o == fromNode && nodeRequests < requests-slack {
@@ -357,7 +359,8 @@ func (s side) nodeRequests(ctx context.Context) (float64, error) {
 	return sumMetric(string(text), "ringmod_peer_requests_total")
 }
 
-// sumMetric returns the sum of the named metric's samples in Prometheus text format.
+// sumMetric parses text in the Prometheus text format and returns the sum of the named metric's
+// samples.
 func sumMetric(text, name string) (float64, error) {
 	sum := 0.0
 	for _, sample := range regexp.MustCompile(`(?m)^`+name+`(?:\{.*\})? ([^ \n]+)$`).FindAllStringSubmatch(text, -1) {

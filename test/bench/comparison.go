@@ -28,7 +28,7 @@ type side struct {
 	proc *process // the server to measure; may be nil
 	node *process // the node behind proc, if proc is a separate gateway
 
-	flags []string // extra flags, if ringmod is started for each run
+	flags []string // extra flags for ringmod, used by projectBench.launch
 }
 
 // comparison holds the results of alternating runs of two sides.
@@ -55,17 +55,18 @@ type usage struct {
 	rss float64 // peak resident memory in MB, summed over its processes
 }
 
-// runPolicy determines how many pairs a comparison runs.
+// runPolicy determines how many pairs of runs a comparison measures.
 type runPolicy struct {
-	runs     int       // number of pairs wanted with otherWork at most maxOtherWork
-	attempts int       // maximum number of pairs; treated as runs if lower
+	runs     int       // number of quiet pairs wanted (see maxOtherWork)
+	attempts int       // maximum number of pairs, including noisy ones; the effective limit is max(attempts, runs)
 	until    time.Time // after this time, no extra pairs are started to replace noisy ones
 }
 
-// repeatBudget is the time, from the start of the benchmark, in which noisy runs are repeated.
+// repeatBudget is how long after the start of the benchmark noisy runs may still be repeated.
 const repeatBudget = 4 * time.Minute
 
-// policy aims for the given number of undisturbed pairs, in at most twice as many attempts.
+// policy returns a runPolicy that aims for the given number of quiet pairs, in at most twice as
+// many attempts.
 func (b *bench) policy(runs int) runPolicy {
 	return runPolicy{runs: runs, attempts: 2 * runs, until: b.start.Add(repeatBudget)}
 }

@@ -7,7 +7,8 @@ import (
 	"strconv"
 )
 
-// fleet is the server processes of a side. Clients connect to the first.
+// fleet holds the server processes of one side of a comparison. Clients connect to the first
+// process.
 type fleet []*process
 
 func (f fleet) stop() {
@@ -32,8 +33,8 @@ func (f fleet) metered(run func() error) (usage, error) {
 	return usage{cpu: first.cpu + others.cpu, rss: first.rss + others.rss}, err
 }
 
-// startCluster starts a gateway and the given number of nodes, with their data directories under
-// data, and waits for membership to converge.
+// startCluster starts a gateway and the given number of nodes, and waits for membership to
+// converge. Each node stores its files in a subdirectory of data.
 func (b *bench) startCluster(ctx context.Context, data, upstream, sumdb string, nodes int) (f fleet, err error) {
 	defer func() {
 		if err != nil {
@@ -63,7 +64,7 @@ func (b *bench) startCluster(ctx context.Context, data, upstream, sumdb string, 
 // awaitConverged waits until every member sees all members up and no node joining or leaving.
 func (f fleet) awaitConverged(ctx context.Context) error { return f.awaitConvergedVia(ctx, fetch) }
 
-// awaitConvergedVia is like awaitConverged, but reads the members' metrics with get.
+// awaitConvergedVia is like awaitConverged, but calls get to read each member's metrics.
 func (f fleet) awaitConvergedVia(ctx context.Context, get func(ctx context.Context, addr, path string) ([]byte, error)) error {
 	for _, p := range f {
 		err := p.await(ctx, func() bool {

@@ -50,8 +50,8 @@ func generateInfos(objects string, n int) ([]string, error) {
 	})
 }
 
-// writeVersions writes one file for each of n versions under objects, and returns their request
-// paths.
+// writeVersions writes one file for each of n versions into the directory objects/dir, and returns
+// their request paths.
 func writeVersions(objects, dir, suffix string, n int, content func(version string) []byte) ([]string, error) {
 	if err := os.MkdirAll(filepath.Join(objects, dir), 0o755); err != nil {
 		return nil, err

@@ -113,8 +113,8 @@ type project struct {
 	source   fs.FS    // the whole module; nil if it has no packages
 }
 
-// project returns a main module that requires only w. Its args are "all", because go mod download
-// otherwise downloads only the modules listed in go.mod.
+// project returns a main module that requires only w. It passes the argument "all" to the command,
+// because go mod download otherwise downloads only the modules listed in go.mod.
 func (w workload) project() project {
 	mod := fmt.Appendf(nil, "module bench.example/client\n\ngo 1.26\n\nrequire %s %s\n", w.path, w.version)
 	return project{mod: mod, args: []string{"all"}}
@@ -147,7 +147,8 @@ var (
 // toolRun is the duration, CPU seconds and peak memory in MB of a command.
 type toolRun struct{ seconds, cpu, rss float64 }
 
-// runCommand runs c in a copy of p with an empty module cache, and then removes both.
+// runCommand runs c in a temporary copy of project p with an empty module cache. It removes the
+// copy and the cache afterwards.
 func (b *bench) runCommand(ctx context.Context, c command, p project, proxyList, sumdb string) (took toolRun, err error) {
 	root, err := os.MkdirTemp(b.cache, "go-")
 	if err != nil {
@@ -212,8 +213,9 @@ func (b *bench) meteredDownload(ctx context.Context, p *process, m project, prox
 	return []float64{took.seconds, u.cpu, u.rss}, err
 }
 
-// downloadRow fills a ringmod using the go command, and then compares nginx and an offline ringmod
-// that serve the stored files. The checksum database is off for both.
+// downloadRow times go mod download against a warm cache. It first fills a ringmod data directory,
+// and then compares nginx with an offline ringmod, both serving the files from that directory. The
+// checksum database is off for both.
 func downloadRow(ctx context.Context, b *bench) ([]comparison, error) {
 	if _, err := b.proxy.probe(ctx, b.workload); err != nil {
 		return nil, err
@@ -278,9 +280,9 @@ func coldRow(ctx context.Context, b *bench) ([]comparison, error) {
 	return []comparison{c}, err
 }
 
-// coldRun downloads through a new, empty ringmod. Its data is not deleted until the benchmark ends,
-// because that would make file creation in the next run ten times slower: ext4 without a journal
-// skips over inodes freed in the last half minute (see recently_deleted in ext4/ialloc.c).
+// coldRun downloads through a new, empty ringmod. Its data is kept until the benchmark ends,
+// because deleting it would make file creation in the next run ten times slower: ext4 without a
+// journal skips over inodes freed in the last half minute (see recently_deleted in ext4/ialloc.c).
 func (b *bench) coldRun(ctx context.Context, sumdb string) ([]float64, error) {
 	data, err := os.MkdirTemp(b.dir, "cold-")
 	if err != nil {

@@ -12,7 +12,8 @@ import (
 // goproxySide is github.com/goproxy/goproxy with a directory as its cache.
 var goproxySide = side{name: "goproxy"}
 
-// goproxyRow runs the warm and zip measurements with goproxy as the baseline.
+// goproxyRow runs the measurements of warmRow and zipRow with goproxy as the baseline instead of
+// nginx.
 func goproxyRow(ctx context.Context, b *bench) (done []comparison, err error) {
 	for _, compare := range []func() ([]comparison, error){
 		func() ([]comparison, error) { return b.warm(ctx, goproxyBaseline, 1) },

@@ -24,8 +24,8 @@ type load struct {
 	p99      float64 // milliseconds
 }
 
-// load requests the paths of seq, which must be a cycle, on persistent connections for d. It uses
-// wrk if available.
+// load runs a load test for the duration d, requesting the paths of seq on persistent connections.
+// seq must come from newCycle. It uses wrk if available.
 func (b *bench) load(ctx context.Context, addr string, seq *pathSeq, d time.Duration) (load, error) {
 	if b.wrk == "" {
 		return builtinLoad(ctx, addr, seq, d)

@@ -77,7 +77,7 @@ func main() {
 // errSkipped marks a row that this machine cannot measure.
 var errSkipped = errors.New("skipped")
 
-// options holds the command-line flags. parse sets the defaults.
+// options holds the command-line flags. Their defaults are in the parse function.
 type options struct {
 	rows     []string
 	runs     int
@@ -172,8 +172,8 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	return o, err
 }
 
-// defaultMirror returns a path in the user's cache directory, or in the temporary directory if
-// there is none.
+// defaultMirror returns the default for -mirror: a subdirectory of the user's cache directory, or
+// of the temporary directory if the user has no cache directory.
 func defaultMirror() string {
 	dir, err := os.UserCacheDir()
 	if err != nil {

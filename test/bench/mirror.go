@@ -20,7 +20,8 @@ type mirror struct {
 	proxy proxy
 }
 
-// open returns the body and status of the response for a path of the GOPROXY protocol.
+// open returns the body and status of the response for a path of the GOPROXY protocol. If no
+// response is recorded yet, it fetches one from the proxy.
 func (m *mirror) open(ctx context.Context, path string) (io.ReadSeekCloser, int, error) {
 	for _, status := range []int{http.StatusOK, http.StatusNotFound} {
 		if f, err := os.Open(m.file(path, status)); err == nil {

@@ -81,7 +81,7 @@ func (n naiveNode) Get(req *ringmodv1.GetRequest, stream grpc.ServerStreamingSer
 		return err
 	}
 	for offset := uint64(0); ; {
-		buf := make([]byte, naiveChunk) // grpc.ServerStream forbids modifying a sent message
+		buf := make([]byte, naiveChunk) // allocated for each chunk, because grpc.ServerStream forbids modifying a sent message
 		got, err := io.ReadFull(f, buf)
 		if got > 0 {
 			c := &ringmodv1.Chunk{Offset: offset, Data: buf[:got]}

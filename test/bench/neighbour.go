@@ -19,8 +19,8 @@ const (
 
 // neighbourRow measures how readahead for one client affects another client, the neighbour, that
 // uses the same upstream host. The neighbour downloads zips sequentially, and readahead cannot
-// predict them. The first client requests the same files with and without readahead, which only
-// changes when they are fetched.
+// predict them. The first client requests the same files on both sides, so readahead changes only
+// when those files are fetched.
 func neighbourRow(ctx context.Context, b *bench) ([]comparison, error) {
 	return b.withProject(ctx, prom, nearDelay, func(ctx context.Context, pb *projectBench) ([]comparison, error) {
 		zips, err := pb.generateNeighbourModules()

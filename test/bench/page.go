@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// render rewrites the chart and the tables of the page next to a results file.
+// render regenerates the chart NAME.svg and the tables in NAME.md from the results file NAME.json.
 func render(resultsFile string) error {
 	files, err := rendered(resultsFile)
 	if err != nil {

@@ -128,7 +128,7 @@ func TestResourceUsageCanBeReadOnlyForExistingProcesses(t *testing.T) {
 	if err != nil || got.rss < 1 {
 		t.Errorf("got %+v, %v; want more than 1 MB of memory", got, err)
 	}
-	// This exceeds the largest PID that Linux allows.
+	// 1<<23 exceeds the largest PID that Linux allows.
 	if got, err := readTree(1 << 23); err == nil {
 		t.Errorf("for a process that is gone: got %+v, want an error", got)
 	}

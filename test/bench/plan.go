@@ -31,7 +31,7 @@ func newDownloadPlan(ctx context.Context, m *mirror, mod []byte) (downloadPlan, 
 	return plan, err
 }
 
-// graph returns the paths of the go.mod files in the pruned module graph of main.
+// graph returns the request paths of the go.mod files in the main module's pruned module graph.
 func graph(ctx context.Context, m *mirror, main modgraph.Mod) (paths []string, err error) {
 	queue, read, unpruned := main.Require, map[module.Version]bool{}, map[module.Version]bool{}
 	for len(queue) > 0 {

@@ -17,7 +17,7 @@ const ticksPerSecond = 100
 // stat holds fields of /proc/PID/stat; see proc_pid_stat(5).
 type stat struct {
 	parent int
-	cpu    float64 // seconds, user and system, reaped children included
+	cpu    float64 // user and system CPU seconds, including those of reaped children
 }
 
 // parseStat parses /proc/PID/stat. The parenthesized command name may contain spaces and
@@ -123,7 +123,8 @@ func readMachine() (machine, error) {
 	return parseMachine(string(text))
 }
 
-// tree returns root and its descendants, by PID. It omits processes that exit during the scan.
+// tree returns the stat of process root and of each of its descendants, by PID. It omits processes
+// that exit during the scan.
 func tree(root int) map[int]stat {
 	names, _ := filepath.Glob("/proc/[0-9]*/stat") // the pattern is well formed
 	all := map[int]stat{}

@@ -28,11 +28,13 @@ func (cb *clusterBench) profiled(ctx context.Context, s side, f func() error) fu
 	}
 }
 
-// coldProfileTime is the length of a profile, chosen to be shorter than a cold download.
+// coldProfileTime is how long startColdProfile profiles a server. It is shorter than a cold
+// download.
 const coldProfileTime = 8 * time.Second
 
 // startColdProfile starts a CPU profile if -profile is set and servers is a single ringmod. The
-// returned function waits for the profile and adds any error to the one its argument points to.
+// returned function waits for the profile to finish and joins any profiling error to the error that
+// its argument points to.
 func (pb *projectBench) startColdProfile(ctx context.Context, servers fleet) func(*error) {
 	if pb.profile == "" || len(servers) != 1 || servers[0].ready["admin"] == "" {
 		return func(*error) {}

@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	farDelay  = 200 * time.Millisecond // typical of another continent
-	nearDelay = 25 * time.Millisecond  // typical of a nearby city
+	farDelay  = 200 * time.Millisecond // latency typical of a server on another continent
+	nearDelay = 25 * time.Millisecond  // latency typical of a server in a nearby city
 )
 
 // defaultSumDB is the default checksum database of both ringmod and the go command.
@@ -117,7 +117,7 @@ func mainModule(ctx context.Context, m *mirror, w workload) (project, error) {
 	return p, err
 }
 
-// The servers that launch can start, in addition to goproxySide.
+// The sides that projectBench.launch can start, in addition to goproxySide.
 var (
 	directSide  = side{name: "direct"} // no server; clients use the upstream
 	nginxSide   = side{name: "nginx"}  // with proxy_cache

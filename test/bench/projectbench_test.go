@@ -16,7 +16,8 @@ import (
 	"time"
 )
 
-// newMirror returns a mirror that contains files and has no proxy.
+// newMirror returns a mirror that already contains the given files and has no proxy to fetch others
+// from.
 func newMirror(t *testing.T, files map[string]string) *mirror {
 	t.Helper()
 	m := &mirror{dir: t.TempDir()}
@@ -156,7 +157,7 @@ func TestFleetUsageIncludesAllProcesses(t *testing.T) {
 			t.Fatal(err)
 		}
 		f = append(f, p)
-		// A process's memory use grows until it has loaded its libraries and sleeps.
+		// Wait until the process sleeps, because its memory use grows while it loads its libraries.
 		if err := p.await(t.Context(), func() bool {
 			stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", p.pid()))
 			return strings.Contains(string(stat), ") S ")

@@ -19,7 +19,8 @@ import (
 	"golang.org/x/mod/sumdb/dirhash"
 )
 
-// setup is the state of a server's cache and the latencies around it.
+// setup describes the conditions of a measurement: whether the server's cache is warm, and the
+// simulated network latencies.
 type setup struct {
 	name     string
 	warm     bool
@@ -69,7 +70,7 @@ var scenarios = []scenario{
 	{warmNear, ringmodSide, ringmodDownload},
 }
 
-// projects are the workloads of the projects row.
+// projects are the workloads that projectsRow measures.
 var projects = []workload{prom, restic}
 
 // projectsRow measures the scenarios that -only selects, and compares them with each other and with
@@ -100,7 +101,8 @@ func projectsRow(ctx context.Context, b *bench) ([]comparison, error) {
 	return all.comparisons(), failed
 }
 
-// measure calls run b.runs times, prints each result, and stores the one with the median duration.
+// measure repeats a measurement b.runs times, prints each result, and stores the one with the
+// median duration.
 func (b *bench) measure(all results, name string, run func() (result, error)) error {
 	var runs []result
 	for range b.runs {
@@ -123,7 +125,8 @@ func (b *bench) measure(all results, name string, run func() (result, error)) er
 	return storeResult(b.results, name, all[name])
 }
 
-// maxLate limits the total time that a valid run's responses wait for downloads into the mirror.
+// maxLate limits the total extra delay that responses may incur while missing files are downloaded
+// into the mirror. A run that reaches this limit is discarded.
 const maxLate = time.Second
 
 // run measures a scenario.
@@ -131,8 +134,8 @@ func (pb *projectBench) run(ctx context.Context, s scenario) (result, error) {
 	return pb.repeatWhileLate(func() (result, error) { return pb.runOnce(ctx, s) })
 }
 
-// repeatWhileLate repeats run, up to four attempts, while mirror downloads delay it by maxLate or
-// more.
+// repeatWhileLate calls run again if downloads into the mirror delayed its responses by maxLate or
+// more. It returns an error after four such attempts.
 func (pb *projectBench) repeatWhileLate(run func() (result, error)) (result, error) {
 	const attempts = 4
 	for range attempts {
@@ -207,10 +210,10 @@ func slowLink(addr string, delay time.Duration) *httptest.Server {
 
 const (
 	largeName = "large/ringmod-download"
-	largeSize = 500e6 // bytes; the go command accepts 500 MiB
+	largeSize = 500e6 // bytes; just under the go command's limit of 500 MiB
 )
 
-// large measures ringmod download for a project that requires one generated module of largeSize.
+// large measures 'ringmod download' for a project that requires one generated module of largeSize.
 func (b *bench) large(ctx context.Context) (result, error) {
 	u := newFakeUpstream(0)
 	defer u.Close()

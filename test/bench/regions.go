@@ -12,7 +12,7 @@ type layout struct {
 	name, label string
 	atMost      float64 // goal: the maximum duration relative to singleRegion
 
-	// These fields describe the second region. There is none if upstream is zero.
+	// These fields describe the second region. If upstream is zero, there is no second region.
 	upstream time.Duration // latency of its upstream
 	rate     float64       // rate of its upstream, in bytes per second for each response
 	distance time.Duration // round-trip time to the first region
@@ -47,7 +47,7 @@ var (
 // key identifies a measurement in -only and in the results file.
 func (l layout) key() string { return restic.name + "/regions/" + l.name }
 
-// regionComparisons compares each measured layout with the single region.
+// regionComparisons compares each measured two-region layout with singleRegion.
 func (all results) regionComparisons() (done []comparison) {
 	base, ok := all[singleRegion.key()]
 	for _, l := range twoRegions {

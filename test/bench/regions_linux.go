@@ -41,7 +41,7 @@ func (pb *projectBench) runLayout(ctx context.Context, l layout) (result, error)
 	defer far.Close()
 	far.rate = l.rate
 	return pb.repeatWhileLate(func() (result, error) {
-		network, err := wan.Open(2, wan.Path{Delay: l.distance / 2}) //nolint:contextcheck // the links must outlive the members, until Close
+		network, err := wan.Open(2, wan.Path{Delay: l.distance / 2}) //nolint:contextcheck // the network must stay up after ctx is done, until the members have stopped
 		if errors.Is(err, fs.ErrPermission) {
 			return result{}, fmt.Errorf("%w: network namespaces require root: %w", errSkipped, err)
 		} else if err != nil {
@@ -61,7 +61,7 @@ func (pb *projectBench) downloadIn(ctx context.Context, l layout, network *wan.W
 	c := &siteCluster{bench: pb.bench, data: data, transport: network.Sites[0].Transport()}
 	defer c.stop()
 	first, second := network.Sites[0], network.Sites[1]
-	if l.distance == 0 { // avoids the CPU cost of the simulated link
+	if l.distance == 0 { // use one site for both regions, which avoids the CPU cost of the simulated link
 		second = first
 	}
 	err = c.addRegion(ctx, "first", first, pb.upstream, true, l.firstFlags)
@@ -100,7 +100,7 @@ type siteCluster struct {
 	*bench
 
 	data      string
-	transport *http.Transport // reaches all members
+	transport *http.Transport // can connect to members at any site
 	members   fleet
 	gateway   *process
 	upstreams []*httptest.Server

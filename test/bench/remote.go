@@ -27,13 +27,13 @@ type remote struct {
 	delay        time.Duration
 	rate         float64 // bytes per second for each response; if 0, remoteRate
 
-	instant atomic.Bool // suspends the delay
+	instant atomic.Bool // if set, responses skip the delay
 
 	mu     sync.Mutex
 	tally  tally
 	seen   map[string]bool
 	active int
-	late   time.Duration // total delay beyond the configured one
+	late   time.Duration // total time by which responses started later than the configured delay
 	last   time.Time     // when the last response ended
 	err    error         // first error in serving a request
 }
@@ -53,7 +53,8 @@ func newRemote(m *mirror, delay time.Duration) *remote {
 	return u
 }
 
-// ServeHTTP serves a file from the mirror. The time to open it counts toward the delay.
+// ServeHTTP serves a file from the mirror after u.delay. The time spent opening the file counts as
+// part of that delay.
 func (u *remote) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	due := time.Now().Add(u.delay)
 	u.begin(r.URL.Path)
@@ -80,7 +81,7 @@ func (u *remote) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func (u *remote) open(r *http.Request) (io.ReadSeekCloser, int, error) {
-	if strings.HasPrefix(r.URL.Path, "/bench.example/") || strings.HasPrefix(r.URL.Path, "/"+egress.PublicProbe+"/") { // never look these up in the mirror
+	if strings.HasPrefix(r.URL.Path, "/bench.example/") || strings.HasPrefix(r.URL.Path, "/"+egress.PublicProbe+"/") { // generated modules and ringmod's probe requests must not go to the mirror
 		if f, err := os.OpenInRoot(u.generatedDir, strings.TrimPrefix(r.URL.Path, "/")); err == nil {
 			return f, http.StatusOK, nil
 		}
@@ -131,8 +132,8 @@ func (u *remote) reset() {
 	u.tally, u.seen, u.late, u.err = tally{}, map[string]bool{}, 0, nil
 }
 
-// lateness returns how much longer than the configured delay responses took to start, summed since
-// the last reset. The usual cause is downloading missing files into the mirror.
+// lateness returns the total time, since the last reset, by which responses started later than
+// u.delay. The usual cause is downloading missing files into the mirror.
 func (u *remote) lateness() time.Duration {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -162,7 +163,7 @@ func (u *remote) settled(ctx context.Context) (tally, error) {
 	}
 }
 
-// paced sends a body at a fixed rate.
+// paced is an http.ResponseWriter that sends the body at a fixed rate.
 type paced struct {
 	http.ResponseWriter
 	rate  float64 // bytes per second; if 0, remoteRate

@@ -19,7 +19,7 @@ type result struct {
 	SumDBRequests  int     `json:"sumdb_requests"`
 	Repeated       int     `json:"repeated_module_requests"`
 	ModuleMB       float64 `json:"module_mb"`
-	OtherWork      float64 `json:"other_work"` // share of the machine's CPU time, 0 to 1
+	OtherWork      float64 `json:"other_work"` // share of the machine's CPU time used by unrelated processes, 0 to 1
 }
 
 // String returns the result as one line.
@@ -69,7 +69,7 @@ func storeResult(file, name string, r result) error {
 type ratioSpec struct {
 	label      string
 	ours, base scenario
-	atMost     float64 // goal: the maximum ratio of ours to base; zero means none
+	atMost     float64 // goal: maximum for the duration of ours divided by that of base; zero means no goal
 }
 
 var ratioSpecs = []ratioSpec{
@@ -85,7 +85,7 @@ var ratioSpecs = []ratioSpec{
 }
 
 const (
-	maxDownloadMB = 150  // goal for the peak memory of ringmod download
+	maxDownloadMB = 150  // goal for the peak memory of 'ringmod download'
 	maxTraffic    = 1.05 // goal: maximum upstream bytes of a cold go mod download, relative to running it without a cache
 )
 

@@ -22,8 +22,8 @@ func (s serverPair) stop() {
 	}
 }
 
-// baselineFunc starts the server that ringmod is compared with, using dir for its files. objects is
-// ringmod's objects directory, which already contains the files to serve.
+// baselineFunc starts the server that ringmod is compared with, using dir for its files. The
+// objects argument is ringmod's objects directory, which already contains the files to serve.
 type baselineFunc func(ctx context.Context, b *bench, dir, objects string, u *fakeUpstream) (side, error)
 
 func nginxBaseline(ctx context.Context, b *bench, dir, objects string, _ *fakeUpstream) (side, error) {
@@ -31,8 +31,9 @@ func nginxBaseline(ctx context.Context, b *bench, dir, objects string, _ *fakeUp
 	return side{name: "nginx", proc: p}, err
 }
 
-// startServerPair has a new ringmod fetch paths from u, then starts the baseline and checks that
-// both serve the same content. The caller must call stop, even after an error.
+// startServerPair starts ringmod and requests paths through it, so that it caches them from u. It
+// then starts the baseline and checks that both serve the same content. The caller must call stop,
+// even after an error.
 func (b *bench) startServerPair(ctx context.Context, start baselineFunc, u *fakeUpstream, paths []string) (s serverPair, err error) {
 	data, err := os.MkdirTemp(b.dir, "stage-")
 	if err != nil {
@@ -75,7 +76,8 @@ func warmRow(ctx context.Context, b *bench) ([]comparison, error) {
 	return b.warm(ctx, nginxBaseline, 0.70)
 }
 
-// warm compares the request rates for .info, .mod and @v/list.
+// warm compares the rates at which ringmod and a baseline serve cached .info, .mod and @v/list
+// responses.
 func (b *bench) warm(ctx context.Context, start baselineFunc, goal float64) ([]comparison, error) {
 	u := newFakeUpstream(0)
 	defer u.Close()
@@ -132,7 +134,7 @@ func zipRow(ctx context.Context, b *bench) ([]comparison, error) {
 	return b.zips(ctx, nginxBaseline, 0.90)
 }
 
-// zips compares the throughput for a large zip.
+// zips compares the throughput of ringmod and a baseline for a large cached zip.
 func (b *bench) zips(ctx context.Context, start baselineFunc, goal float64) ([]comparison, error) {
 	u := newFakeUpstream(0)
 	defer u.Close()

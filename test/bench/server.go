@@ -21,7 +21,7 @@ const startTimeout = time.Minute
 // process is a server that runs as a child process.
 type process struct {
 	addr   string            // host:port of its HTTP listener
-	ready  map[string]string // addresses from its ready line, by name
+	ready  map[string]string // listener addresses that it printed at startup, by name (see parseReady)
 	cmd    *exec.Cmd
 	log    *tail
 	cancel context.CancelFunc
@@ -60,8 +60,9 @@ func (p *process) stop() {
 // logTail returns the end of the server's output.
 func (p *process) logTail() string { return p.log.String() }
 
-// await polls until ready returns true. If the process exits first, ctx is done or startTimeout
-// passes, await stops the process and returns an error with the end of its output.
+// await polls until ready returns true. If the process exits first, or if ctx is done or
+// startTimeout passes, await stops the process and returns an error that includes its latest
+// output.
 func (p *process) await(ctx context.Context, ready func() bool) error {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
@@ -84,7 +85,7 @@ func (p *process) await(ctx context.Context, ready func() bool) error {
 type serveConfig struct {
 	dataDir  string
 	upstream string // GOPROXY syntax; ignored when offline
-	sumdb    string // "off" or a name
+	sumdb    string // name of the checksum database, or "off"
 	offline  bool
 	flags    []string // additional flags
 }
@@ -143,7 +144,8 @@ func freeAddr() (string, error) {
 	return l.Addr().String(), nil
 }
 
-// tail is an io.Writer that keeps the end of a child's output and its first ready line.
+// tail is an io.Writer that keeps the end of a child process's output, and the addresses in the
+// first "ready ..." line that it printed.
 type tail struct {
 	mu    sync.Mutex
 	text  []byte

@@ -42,7 +42,8 @@ func number(v float64) string {
 	return strconv.FormatFloat(v, 'g', 3, 64)
 }
 
-// column returns the spreads of the ith metric for both sides, and of the ratio within each pair.
+// column returns the spread of the ith metric for each side, and the spread of the ratio ours/base
+// across the pairs of runs.
 func (c *comparison) column(i int) (base, ours, ratio spread) {
 	var baseValues, ourValues, ratios []float64
 	for _, p := range c.pairs {

@@ -19,8 +19,8 @@ import (
 // commandTimeout is how long an admin command may take once all other faults are healed.
 const commandTimeout = 15 * time.Minute
 
-// retryCommand runs an admin command against the running nodes in turn, except the given node,
-// until it succeeds with wantOutput in its output or ctx ends.
+// retryCommand runs an admin command against each running node in turn, skipping the given node. It
+// repeats until the command succeeds and prints wantOutput, or ctx ends.
 func (c *chaos) retryCommand(ctx context.Context, node, wantOutput string, args ...string) error {
 	lastFailure := ""
 	for ctx.Err() == nil {
@@ -42,8 +42,9 @@ func (c *chaos) retryCommand(ctx context.Context, node, wantOutput string, args 
 	return fmt.Errorf("ringmod %s: %w; %s", strings.Join(args, " "), ctx.Err(), lastFailure)
 }
 
-// startCommand runs an admin command in the background and registers it in c.broken. Healing that
-// entry heals all disruptive faults, waits for the command to succeed, and then runs the callback.
+// startCommand runs an admin command in the background and registers it as a fault in c.broken.
+// Healing that fault first heals all other disruptive faults, then waits for the command to
+// succeed, and finally calls after().
 func (c *chaos) startCommand(what, node, wantOutput string, after func(), args ...string) {
 	ctx, cancel := context.WithCancel(c.t.Context())
 	c.t.Cleanup(cancel)
@@ -115,8 +116,8 @@ func (c *chaos) wipe() {
 	c.restartNode(name)
 }
 
-// corrupt waits for full replication and flips a bit in every second object of a node. Healing the
-// fault scrubs the node.
+// corrupt waits for full replication and flips a bit in every second object of a random node.
+// Healing the fault runs 'ringmod scrub' on that node.
 func (c *chaos) corrupt() {
 	c.settle()
 	name := c.choose(plainDisk)
@@ -185,7 +186,8 @@ func (c *chaos) upgrade() {
 }
 
 // purge purges purgedVersion of the next module in c.purges.paths, if any is left. Two times out of
-// three, it registers a benign fault whose healing lifts the purge.
+// three, the purge is temporary: it is registered as a benign fault, and healing that fault lifts
+// it.
 func (c *chaos) purge() {
 	if len(c.purges.commands) == len(c.purges.paths) {
 		return
@@ -229,8 +231,8 @@ func (c *chaos) allConfirmed(text string) bool {
 	return !slices.ContainsFunc(absent, func(name string) bool { return slices.Contains(c.nodes, name) && c.cluster.Member(name).Running() })
 }
 
-// waitReplicated waits until every object that exists in a region is on all of that region's
-// replicas.
+// waitReplicated waits until every object that is stored in a region is on all of its replicas in
+// that region.
 func (c *chaos) waitReplicated() {
 	c.t.Helper()
 	took := systest.Within(c.t, replicationTimeout, "all objects to be on their replicas", func() error {

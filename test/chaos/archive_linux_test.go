@@ -68,7 +68,8 @@ func (a *chaosArchive) newModule() upstreamtest.Module {
 	return upstreamtest.Module{Path: fmt.Sprintf("%s/m%d", chaosPrivate, a.modules), Version: "v1.0.0", Pad: 200 << 10}
 }
 
-// filesOfVariant returns the .mod and .zip files of one variant of m, by object name.
+// filesOfVariant returns the .mod and .zip files of m, by object name. Each variant number yields
+// different contents for the same version.
 func filesOfVariant(t *testing.T, m upstreamtest.Module, variant int) map[string][]byte {
 	t.Helper()
 	m.Files = map[string]string{"go.mod": fmt.Sprintf("module %s\n\n// variant %d\n", m.Path, variant)}
@@ -139,7 +140,8 @@ func (c *chaos) publish() {
 	}
 }
 
-// importModules imports a directory of private modules at a node.
+// importModules writes new private modules to a directory and runs 'ringmod import' on it in the
+// background, at a random node.
 func (c *chaos) importModules() {
 	dir, files, begun := c.t.TempDir(), map[string][]byte{}, time.Now()
 	for range 5 {
@@ -189,8 +191,8 @@ func chaosRequest(ctx context.Context, gateway *harness.Process, method, path st
 }
 
 // watchUploads downloads successfully published or imported files until stop is closed. A request
-// may fail during a fault, but must not return other content. It may report the file as absent only
-// within cachedAbsence of an upload that overlapped an outage.
+// may fail during a fault, but must never return wrong content. A 404 or 410 is allowed only if the
+// upload overlapped an outage and ended at most cachedAbsence ago.
 func (c *chaos) watchUploads(stop <-chan struct{}, random *rand.Rand) {
 	for {
 		select {

@@ -24,7 +24,7 @@ import (
 type chaos struct {
 	*wan.WAN
 
-	Sites       []*wan.Site // sites that run members: all except internet
+	Sites       []*wan.Site // sites that run members, which excludes c.internet
 	internet    *wan.Site   // site of the public upstream
 	upstream    string      // URL of the public upstream
 	faultRegion int         // region of the last upstream fault
@@ -49,12 +49,12 @@ type chaos struct {
 	archive  *chaosArchive
 }
 
-// healthyPath is the path between sites when there is no fault.
+// healthyPath describes the network link between two sites when there is no fault.
 var healthyPath = wan.Path{Delay: time.Millisecond} //nolint:gochecknoglobals // read-only
 
 const (
 	maxNodes   = 8
-	maxFetches = 6 // maximum upstream requests per object; several coordinators may fail in a row
+	maxFetches = 6 // maximum upstream requests per object; more than one, because several coordinators may fail in a row
 	// replicationTimeout is how long a healthy cluster may take to restore all replicas. Failed
 	// pulls are retried by anti-entropy, which runs every 5 min.
 	replicationTimeout = 12 * time.Minute

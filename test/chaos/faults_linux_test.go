@@ -112,8 +112,9 @@ func (c *chaos) remove(name string) {
 	c.nodes = slices.DeleteFunc(c.nodes, func(n string) bool { return n == name })
 }
 
-// choose returns a random healthy node with the given kind of disk, where plainDisk matches any. If
-// none is healthy, it heals one. The caller may then disable the node; see keepFetcher.
+// choose returns a random healthy node with the given kind of disk; plainDisk matches any kind. If
+// no such node is healthy, it heals one. It also calls keepFetcher, so that the caller can disable
+// the node without cutting the cluster off from upstream.
 func (c *chaos) choose(kind diskKind) string {
 	candidates := slices.DeleteFunc(slices.Clone(c.nodes), func(name string) bool { return kind != plainDisk && c.nodeHosts[name].kind != kind })
 	isHealthy := func(name string) bool { _, broken := c.broken[name]; return !broken }

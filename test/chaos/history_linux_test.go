@@ -110,9 +110,9 @@ func versionsUpTo(body []byte) (versions []string) {
 	return versions
 }
 
-// check verifies that every response is one that upstream has given, that outdated responses are
-// marked stale, and that no gateway returned an older response after a fresh one. Violations are
-// labeled with the invariant that they break: I1 for the first, I9 for the others.
+// check verifies three rules: every response is one that upstream could have given, outdated
+// responses are marked stale, and a gateway never returns fewer versions than it did in an earlier
+// fresh response. Violations of the first rule are labeled as invariant I1, and the others as I9.
 func (h *history) check() (violations []string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

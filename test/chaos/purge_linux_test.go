@@ -39,8 +39,8 @@ type purgeCommand struct {
 	complete     bool      // all running nodes confirmed it
 }
 
-// period is an interval during which commands may not reach every member. While it lasts, its end
-// time is zero.
+// period is an outage: an interval during which purges and lifts may not reach every member. Its
+// end time is zero until the outage is over.
 type period struct{ from, to time.Time }
 
 // observation records whether a gateway's response showed a version as purged.
@@ -62,7 +62,8 @@ const (
 	propagationDelay = 90 * time.Second
 )
 
-// newPurgeHistory publishes n modules with two versions each.
+// newPurgeHistory adds n modules with two versions each to the fake upstream, and returns an empty
+// history for them.
 func newPurgeHistory(t *testing.T, fake *upstreamtest.Server, n int) *purgeHistory {
 	t.Helper()
 	all := systest.AddModules(t, fake, "doomed", n, 100<<10)
@@ -77,7 +78,8 @@ func newPurgeHistory(t *testing.T, fake *upstreamtest.Server, n int) *purgeHisto
 	return h
 }
 
-// beginOutage records that commands may not reach every member until end is called.
+// beginOutage records the start of an outage, during which purges and lifts may not reach every
+// member. The returned function records its end.
 func (h *purgeHistory) beginOutage() (end func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -136,7 +138,7 @@ func (h *purgeHistory) choose(random *rand.Rand) string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if n := len(h.commands); n > 0 && random.IntN(4) > 0 {
-		return h.paths[random.IntN(n)] // modules are purged in the order of paths
+		return h.paths[random.IntN(n)] // the first n entries of h.paths are the modules purged so far
 	}
 	return systest.Pick(random, h.paths)
 }
@@ -197,8 +199,8 @@ func (h *purgeHistory) isGone(gateway *harness.Process, path, what string) (bool
 	return false, fmt.Errorf("%s: %s with %.200q", gateway.Name, resp.Status, text)
 }
 
-// check verifies that no request failed, and that each response showed its version as present or
-// purged only when that was allowed.
+// check verifies that no request failed, and that each response was consistent with the purges and
+// lifts issued so far (see h.allowed).
 func (h *purgeHistory) check() (violations []string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -215,9 +217,9 @@ func (h *purgeHistory) check() (violations []string) {
 	return violations
 }
 
-// allowed reports whether obs may show the version as present, and whether it may show it as gone.
-// It may reflect the last command that all members must have received, or any later command. Lists
-// and @latest may still omit the version after a lift.
+// allowed reports whether obs may show the version as present, and whether it may show it as
+// purged. A response may reflect the last command that all members must have received, or any later
+// command. Lists and @latest may still omit the version after a lift.
 func (h *purgeHistory) allowed(obs observation) (present, gone bool) {
 	present = true
 	for _, cmd := range h.commands[obs.path] {
@@ -234,10 +236,10 @@ func (h *purgeHistory) allowed(obs observation) (present, gone bool) {
 	return present, gone
 }
 
-// propagated reports whether every member must have received cmd before obs began. That takes
-// gatewayDelay if all nodes confirmed cmd and no outage or start of an isolated node interfered.
-// Otherwise it takes propagationDelay, and there must be no outage during obs or that long before
-// it.
+// propagated reports whether every member must have received cmd before obs began. Propagation
+// takes gatewayDelay if all nodes confirmed cmd and neither an outage nor the start of an isolated
+// node interfered. Otherwise it takes propagationDelay, and requires that there was no outage from
+// propagationDelay before the start of obs until its end.
 func (h *purgeHistory) propagated(cmd purgeCommand, obs observation) bool {
 	switch {
 	case cmd.ended.IsZero() || obs.start.Before(cmd.ended.Add(gatewayDelay)):

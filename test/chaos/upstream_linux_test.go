@@ -19,7 +19,7 @@ const (
 // regionOf returns the number of a site's region.
 func regionOf(site int) int { return site / 2 }
 
-// setUpstreamPath changes the path between a region and upstream.
+// setUpstreamPath sets the network conditions between a region's sites and upstream.
 func (c *chaos) setUpstreamPath(region int, path wan.Path) {
 	for i, site := range c.Sites {
 		if regionOf(i) == region {
@@ -40,9 +40,10 @@ func (c *chaos) upstreamEvents() []event {
 	}
 }
 
-// breakUpstream heals the cluster and then applies path to a random region's route to upstream. No
-// request may fail, so later events end this fault before they separate the regions or disable the
-// other region's last healthy node.
+// breakUpstream heals all disruptive faults and then applies the network conditions in path to a
+// random region's route to upstream. Client requests must still succeed through the other region,
+// so later events end this fault before they partition the regions or disable the other region's
+// last healthy node.
 func (c *chaos) breakUpstream(name string, path wan.Path) {
 	c.healDisruptive()
 	c.cluster.WaitConverged()

@@ -20,7 +20,7 @@ type workload struct {
 
 	mu     sync.Mutex
 	fresh  systest.Objects
-	recent []string // names of the newest objects in fresh
+	recent []string // names of the newest objects in the fresh map
 	last   time.Time
 }
 
@@ -31,7 +31,7 @@ const (
 	perFresh        = 100 // one in this many requests publishes a new version, if publishInterval has passed
 	perRecent       = 5   // one in this many requests is for a recent version
 	slowStep        = 64 << 10
-	slowPause       = 10 * time.Millisecond // delay after each slowStep bytes of a large write by upstream
+	slowPause       = 10 * time.Millisecond // pause after each slowStep bytes when upstream writes a large response
 )
 
 // next returns the name and hash of the next object to request. It is a systest.Chooser.

@@ -132,8 +132,8 @@ func TestFlagOverridesTheConfigFile(t *testing.T) {
 	}
 }
 
-// Allowing the change lets a standalone cache join a cluster whose certificates require specific
-// node IDs.
+// The node ID may change so that a standalone cache can later join a cluster whose certificates
+// require specific node IDs.
 func TestNodeIDCanChangeUntilTheNodeHasMetAPeer(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -153,8 +153,8 @@ func TestNodeIDCanChangeUntilTheNodeHasMetAPeer(t *testing.T) {
 	}
 }
 
-// The file has gossip settings for the node and view-from for the gateway. The gateway must use
-// view-from and ignore the gossip settings.
+// The configuration file has gossip settings for the node and a view-from setting for the gateway.
+// The gateway must use view-from and ignore the gossip settings.
 func TestNodeAndGatewayCanShareAConfigFile(t *testing.T) {
 	t.Parallel()
 	gossip, grpc, config := reserve.Address(t), reserve.Address(t), filepath.Join(t.TempDir(), "config.yaml")

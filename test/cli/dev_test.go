@@ -23,8 +23,8 @@ func TestDevClusterServesModulesAndRemovesItsTemporaryData(t *testing.T) {
 	if got, err := systest.Digest(t.Context(), p.URL()+"/example.com/m/@v/v1.0.0.zip"); err != nil || got != want {
 		t.Errorf("the zip from the cluster differs from upstream's, or the download failed: %v", err)
 	}
-	// The ready line is printed once the nodes are up. Gateways appear in the status only after
-	// gossip has spread their entries.
+	// "ringmod dev" reports that it is ready once the nodes are up. Poll, because gateways appear
+	// in "ringmod status" only after gossip has spread their entries.
 	systest.Within(t, systest.Timeout, "all members to be up", func() error {
 		status, stdout, stderr := harness.Run(t, nil, "status", "--json", "--addr", p.GRPC)
 		var view struct {

@@ -11,8 +11,8 @@ import (
 )
 
 // Upstream is unreachable, and then a node dies. "ringmod status" and the metrics must report both
-// failures, and the gateway's home page the dead node. After the suggested "ringmod forget", status
-// must no longer report the node.
+// failures, and the gateway's home page must report the dead node. After the "ringmod forget" that
+// it suggests, "ringmod status" must no longer report the node.
 func TestStatusReportsUpstreamAndNodeFailures(t *testing.T) {
 	t.Parallel()
 	const upstream = "127.0.0.1:1" // always closed, unlike a freed port, which another test may reuse
@@ -22,7 +22,7 @@ func TestStatusReportsUpstreamAndNodeFailures(t *testing.T) {
 	}
 	gateway := c.StartGateway(harness.Spec{Name: "g1"})
 	wantStatus(t, c, 0, "\nok        4 members are up")
-	systest.Eventually(t, "the home page to report a healthy cluster", func() bool { // the gateway may learn of the last node later than n1
+	systest.Eventually(t, "the home page to report a healthy cluster", func() bool { // poll, because the gateway may learn of the last node after n1 does
 		return strings.Contains(textOf(t, gateway.URL()+"/"), "<h2>Healthy</h2>")
 	})
 
@@ -56,8 +56,9 @@ func TestStatusReportsUpstreamAndNodeFailures(t *testing.T) {
 	})
 }
 
-// wantStatus waits until "ringmod status" exits with the given status and prints all of texts. The
-// first address in --addr is closed, so the command must fall back to the second.
+// wantStatus waits until "ringmod status" exits with the given status and prints all the given
+// texts. Nothing listens on the first address in --addr, so the command must fall back to the
+// second.
 func wantStatus(t *testing.T, c *harness.Cluster, exit int, texts ...string) {
 	t.Helper()
 	systest.Eventually(t, strings.Join(texts, " and "), func() bool {

@@ -56,8 +56,8 @@ func gatewaysOf(t *testing.T, p *harness.Process, flags ...string) map[string]*r
 	return all
 }
 
-// One gateway gossips, and two use --view-from and share an ID. An upstream failure must be
-// attributed only to the gateway that returned the error to a client.
+// One gateway uses gossip. Two others use --view-from and have the same ID. An upstream failure
+// must be attributed only to the gateway that returned the error to a client.
 func TestStatusReportsRequestsAndFailuresPerGateway(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t)
@@ -222,7 +222,7 @@ func TestStatusReportsCertificateExpiryAcrossRenewals(t *testing.T) {
 		}
 	}
 	check(issue(identity.Node, "n1"), issue(identity.Gateway, "g1"))
-	<-time.After(time.Second) // so that the new expiry times differ
+	<-time.After(time.Second) // wait, so that the renewed certificates get a different expiry time
 	check(issue(identity.Node, "n1"), issue(identity.Gateway, "g1"))
 }
 

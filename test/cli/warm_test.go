@@ -13,8 +13,9 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// The go command must be able to download and verify the warmed modules offline. A second warm must
-// fetch nothing, and files that cannot be fetched must be listed.
+// After "ringmod warm", the go command must be able to download and verify the modules from an
+// offline server. A second run must fetch nothing, and the command must list any files that it
+// cannot fetch.
 func TestWarmedModulesAreAvailableOffline(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t,

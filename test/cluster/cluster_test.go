@@ -21,7 +21,7 @@ func TestReadsSucceedWhileNodesAreKilledAndFrozen(t *testing.T) { //nolint:paral
 	fake := upstreamtest.New(t)
 	c, gateways := systest.StartCluster(t, fake, 5, 2)
 	objects := systest.Place(t, c, fake, systest.AddModules(t, fake, "m", mods, 300<<10))
-	unavailable := func(name string) bool { // n2 and n4 have the only copies
+	unavailable := func(name string) bool { // true if the replicas are n2 and n4, the two nodes that will fail
 		return slices.Equal(slices.Sorted(slices.Values(c.Replicas("default", name))), []string{"n2", "n4"})
 	}
 	available := func(name string) bool { return !unavailable(name) }

@@ -25,7 +25,7 @@ func TestOlderCopyWinsAReplicaConflict(t *testing.T) {
 	const older, younger = `{"Version":"v1.0.0","Time":"2026-01-01T00:00:00Z"}`, `{"Version":"v1.0.0","Time":"2026-02-05T00:00:00Z"}`
 	fake := upstreamtest.New(t)
 	c := harness.NewCluster(t, "--upstream", fake.URL)
-	synctest.Test(t, func(t *testing.T) { // the fake clock starts in 2000, which backdates the copy
+	synctest.Test(t, func(t *testing.T) { // synctest's clock starts in 2000, so n1's copy is recorded as the older one
 		disk, err := store.OpenDisk(store.DiskConfig{Dir: c.DataDir("n1"), Logger: slog.New(slog.DiscardHandler)})
 		if err != nil {
 			t.Fatal(err)

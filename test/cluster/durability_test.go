@@ -104,8 +104,8 @@ func TestReplicationLagStaysBelowFiveSeconds(t *testing.T) { //nolint:parallelte
 }
 
 // replicateBurst fetches many modules concurrently and returns the longest replication lag in
-// seconds. It checks that status shows a lag that lasts long enough, and that the metric is 0 once
-// all copies exist.
+// seconds. It checks that "ringmod status" reports the lag if a copy stays pending while that
+// command runs, and that ringmod_replication_lag_seconds returns to 0 once all copies exist.
 func replicateBurst(t *testing.T) float64 {
 	t.Helper()
 	fake := upstreamtest.New(t)
@@ -120,7 +120,7 @@ func replicateBurst(t *testing.T) float64 {
 	}
 	objects := systest.ObjectsOf(fake, systest.AddModules(t, fake, "m", 40, 1<<20))
 	systest.ReadConcurrently(t, gateways[0], objects)
-	const reportTimeout = 2 * time.Second // after this long, status omits a node's report
+	const reportTimeout = 2 * time.Second // "ringmod status" omits the report of a node that takes longer than this
 	start, maxLag, shown, mustShow := time.Now(), 0., false, false
 	systest.Eventually(t, "all copies", func() bool {
 		now := lag()
@@ -129,8 +129,8 @@ func replicateBurst(t *testing.T) float64 {
 			began := time.Now()
 			_, text, _ := harness.Run(t, nil, "status", "--addr", c.Member("n1").GRPC)
 			shown = strings.Contains(text, "REPLICATION LAG")
-			// Status is only required to show a lag if a copy was pending for the command's whole
-			// duration, and the command was too fast to have omitted a report.
+			// "ringmod status" has to show a lag only if a copy was pending for the whole time that
+			// it ran, and it finished within reportTimeout, so that no node's report was omitted.
 			after := lag()
 			took := time.Since(began)
 			mustShow = mustShow || after >= took.Seconds() && took < reportTimeout

@@ -55,7 +55,7 @@ func TestFrozenNodesCauseNoFailedRequests(t *testing.T) { //nolint:paralleltest 
 // freezeTest is a cluster under load whose nodes the test freezes.
 type freezeTest struct {
 	cluster *harness.Cluster
-	front   *cluster.Cluster // a gateway without a cache, so that every request reaches a node
+	front   *cluster.Cluster // a gateway's cluster client; it has no cache, so every request reaches a node
 	fake    *upstreamtest.Server
 	load    *systest.Load
 	phases  []phase
@@ -76,7 +76,7 @@ func startFreezeTest(t *testing.T, nodes, versions int) *freezeTest {
 	f.front = f.cluster.Fronts(1)[0]
 	cached := systest.Place(t, f.cluster, f.fake, systest.AddModules(t, f.fake, "held", 200, 20<<10))
 	large := onlyZips(systest.Place(t, f.cluster, f.fake, systest.AddModules(t, f.fake, "stream", 20, 2<<20)))
-	for _, objects := range []systest.Objects{cached, large} { // a node inspects a file that was written directly to its disk on first read, so do that before measuring
+	for _, objects := range []systest.Objects{cached, large} { // read everything once before measuring, because nodes inspect directly placed files on their first read
 		for name, want := range objects {
 			if _, err := f.read(t.Context(), name, want, 0); err != nil {
 				t.Fatal(err)
@@ -114,8 +114,8 @@ func roundRobin(o systest.Objects, repeat int64) systest.Chooser {
 	}
 }
 
-// startClients starts n clients that wait up to 400 ms between objects. The pause argument is the
-// delay between the chunks of an object.
+// startClients starts n clients that each wait up to 400 ms between requests. The pause argument is
+// how long they sleep between the chunks of a response.
 func (f *freezeTest) startClients(t *testing.T, n int, next systest.Chooser, pause time.Duration) {
 	t.Helper()
 	for i := range n {
@@ -131,8 +131,8 @@ func (f *freezeTest) startClients(t *testing.T, n int, next systest.Chooser, pau
 	}
 }
 
-// read reads and verifies an object, sleeping for pause after each 128 KiB. It returns the time
-// spent waiting for data.
+// read reads and verifies an object, sleeping for the given pause after each 128 KiB. It returns
+// the time spent waiting for data.
 func (f *freezeTest) read(ctx context.Context, name string, want [32]byte, pause time.Duration) (took time.Duration, err error) {
 	start := time.Now()
 	parsed, err := target.Parse(name)
@@ -158,7 +158,8 @@ func (f *freezeTest) read(ctx context.Context, name string, want [32]byte, pause
 	return took, fmt.Errorf("incorrect or incomplete content: %w", err)
 }
 
-// runPhase calls do, lets the load run for duration, and records the period as a phase.
+// runPhase performs the given action, lets the load run for the given duration, and records the
+// period in f.phases.
 func (f *freezeTest) runPhase(name string, duration time.Duration, do func()) {
 	from := time.Now()
 	do()
@@ -181,7 +182,8 @@ func (f *freezeTest) counts() requestCounts {
 	return c
 }
 
-// ratioSince returns the number of member requests per client request since before.
+// ratioSince returns the number of requests between members per client request, counting from the
+// earlier snapshot.
 func (c requestCounts) ratioSince(before requestCounts) float64 {
 	return (c.members - before.members) / (c.clients - before.clients)
 }

@@ -52,8 +52,8 @@ func TestNoObjectIsLostWhenNodesJoinDrainOrDie(t *testing.T) { //nolint:parallel
 }
 
 // joinNode starts a node and waits until it is ready and all objects are on their replicas. It
-// checks that neither the bytes assigned to any node nor the bytes moved by the join exceed 1.25
-// times the mean per node.
+// checks that no node is assigned more than 1.25 times the mean number of bytes per node, and that
+// the join moves no more than that amount.
 func joinNode(t *testing.T, c *harness.Cluster, name string, objects systest.Objects) {
 	t.Helper()
 	moved := -pulledBytes(c)
@@ -89,8 +89,8 @@ func pulledBytes(c *harness.Cluster) float64 {
 	return n
 }
 
-// ownedBytes returns the size of the objects that each node is a replica of, and the sum of those
-// sizes.
+// ownedBytes returns, by node, the total size of the objects that the node is a replica of. It also
+// returns the sum over all nodes.
 func ownedBytes(c *harness.Cluster, objects systest.Objects) (sizes map[string]float64, total float64) {
 	sizes = map[string]float64{}
 	for name := range objects {
@@ -186,7 +186,7 @@ func TestConcurrentJoinsAndDrainResumeAfterKills(t *testing.T) {
 	}
 	c.Restart("n5")
 	c.Restart("n1")
-	systest.Eventually(t, "n1 to resume draining", func() bool { // it may already have left
+	systest.Eventually(t, "n1 to resume draining", func() bool { // n1 may also have finished draining and left by now
 		n2 := c.Member("n2")
 		return n2.Metric(`ringmod_members_up{role="node",state="leaving"}`) == 1 || n2.Metric(`ringmod_members{role="node",state="left"}`) == 1
 	})

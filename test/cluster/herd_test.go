@@ -61,7 +61,8 @@ func startHerd(t *testing.T) *herd {
 }
 
 // finish lets upstream's stalled responses continue and checks the clients' results. Upstream may
-// receive at most limit requests per file, or up to one per node after failovers.
+// receive at most limit requests per file. If failovers occurred, it may receive more, up to one
+// request per node.
 func (h *herd) finish(t *testing.T, limit int) {
 	t.Helper()
 	done := make(chan struct{})

@@ -21,13 +21,13 @@ import (
 // fetchFunc requests an object from a random gateway and checks its hash.
 type fetchFunc func(random *rand.Rand, name string, want [32]byte) error
 
-// One module gets a fifth of all requests, and no node may serve more than twice the mean. The hot
-// zip is six times as large as the others, so without hot copies each of its two replicas would
-// send about 2.2 times the mean.
+// One module gets a fifth of all requests, yet no node may serve more than twice the mean load per
+// node. The hot zip is six times as large as the others, so without hot copies each of its two
+// replicas would send about 2.2 times the mean number of bytes.
 //
 // Gateway caches would hide the load from the nodes. Small files are therefore requested through
-// many gateways without a memory cache, as if each CI machine started its own, and zips through
-// gateways without a spool.
+// many gateways without a memory cache, as if each CI machine started its own. Zips are requested
+// through gateways without a spool.
 func TestLoadOfAPopularModuleIsSpreadBeyondItsReplicas(t *testing.T) { //nolint:paralleltest // needs a steady share of the CPU
 	if testing.Short() {
 		t.Skip("keeps the machine busy for most of a minute; tests in node/hot and gateway/cluster cover this in virtual time")
@@ -134,8 +134,8 @@ func nodeLoads(c *harness.Cluster) map[string]nodeLoad {
 	return all
 }
 
-// checkSpread checks that no node served more than twice the mean number of requests or bytes
-// between before and after.
+// checkSpread checks that, between the two snapshots, no node served more than twice the mean
+// number of requests or bytes.
 func checkSpread(t *testing.T, what string, before, after map[string]nodeLoad) {
 	t.Helper()
 	var sum, peak nodeLoad

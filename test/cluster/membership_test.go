@@ -74,7 +74,7 @@ func TestNodeWithAWrongOrMissingGossipKeyCannotJoin(t *testing.T) {
 func TestSecondProcessWithTheSameNodeIDExits(t *testing.T) {
 	t.Parallel()
 	c, wantWorking := startSmallCluster(t)
-	time.Sleep(6 * time.Second) // the newer process exits, but only if it started over 5 s later; otherwise the random boot ID decides
+	time.Sleep(6 * time.Second) // the newer process exits only if it started over 5 s after the older one; otherwise their random boot IDs decide which exits
 	twin := c.StartNode(harness.Spec{Name: "twin", Flags: []string{"--node-id", "n1"}})
 	if err := twin.Wait(); err == nil || !strings.Contains(twin.Log(), "node id is in use by another process: n1 at ") || !strings.Contains(twin.Log(), "use a different --node-id") {
 		t.Errorf("the second process with the ID exited with %v, want an error that the ID is in use, with a fix", err)
@@ -120,7 +120,8 @@ func TestGatewayWithoutNodesUsesUpstreamButStillBlocksPurgedVersions(t *testing.
 	if status, _, stderr := harness.Run(t, nil, "purge", "example.com/leaked0@v1.0.0", "--reason", "leaked", "--addr", c.Member("n1").GRPC); status != 0 {
 		t.Fatalf("purge exited with status %d: %s", status, stderr)
 	}
-	// A gateway falls back to upstream only after it has received the purges from a node.
+	// A gateway falls back to upstream only after it has received the list of purges from a node,
+	// so retry until it has.
 	systest.Within(t, time.Minute, "the gateway to enforce the purge without the node", func() error {
 		c.Member("n1").Freeze()
 		defer c.Member("n1").Thaw()

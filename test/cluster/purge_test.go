@@ -29,9 +29,9 @@ func checkPurged(p *harness.Process, reason string, names ...string) error {
 	return nil
 }
 
-// A version is purged while one of its replicas is stopped. All gateways must refuse it, and
-// nothing may fetch it again. The replica must delete its copy when it returns, even without its
-// index. Finally, the purge is lifted.
+// A version is purged while one of its replicas is stopped. All gateways must refuse the version,
+// and no member may fetch it again. The replica must delete its copy when it restarts, even if its
+// index is lost. Finally, the purge is lifted.
 func TestPurgeAlsoAppliesToANodeThatWasStopped(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t)

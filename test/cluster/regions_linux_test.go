@@ -53,7 +53,7 @@ func (w regionTest) checkWarmReads(t *testing.T, objects systest.Objects) {
 	for i, gateway := range w.Gateways {
 		before := w.crossRegionBytes()
 		systest.ReadAll(t, gateway, objects)
-		// Allow for pings and health probes, but not for a zip.
+		// The limit leaves room for pings and health probes, but is smaller than one zip.
 		if got := w.crossRegionBytes() - before; got > 64<<10 {
 			t.Errorf("%d bytes of gRPC traffic crossed regions during warm reads in %s, want no object transfers", got, systest.RegionName(i))
 		}
@@ -80,8 +80,8 @@ func TestDistantRegionsDoNotSlowDownWarmReads(t *testing.T) { //nolint:parallelt
 	}
 }
 
-// medianLatency reads objects through a new gateway in the first region, whose cache is empty, and
-// returns the median latency.
+// medianLatency starts a gateway with an empty cache in the first region, reads the objects through
+// it, and returns the median latency.
 func (w regionTest) medianLatency(t *testing.T, name string, objects systest.Objects) time.Duration {
 	t.Helper()
 	gateway := w.Cluster.StartGateway(harness.Spec{Name: name, Region: systest.RegionName(0), Host: w.Sites[0]})
@@ -156,7 +156,8 @@ func (w regionTest) wantFetches(t *testing.T, when string, fresh, warm systest.O
 	}
 }
 
-// readInAllRegions reads warm and fresh[i] through the gateway of each region i, concurrently.
+// readInAllRegions reads through the gateways of all regions concurrently. Region i reads the warm
+// objects and then fresh[i].
 func (w regionTest) readInAllRegions(t *testing.T, warm systest.Objects, fresh []systest.Objects) {
 	t.Helper()
 	var readers sync.WaitGroup

@@ -45,7 +45,7 @@ func TestReplicationFactorChangesWithoutFailedReads(t *testing.T) { //nolint:par
 		start := time.Now()
 		for _, name := range nodes {
 			l.More(t, reads)
-			if name == "serve" { // its gateway restarts too, so pause the clients of that gateway
+			if name == "serve" { // this member is also a gateway, so stop its clients during the restart
 				serveLoad.Finish(t)
 			}
 			c.Member(name).Stop()
@@ -75,9 +75,9 @@ func TestReplicationFactorChangesWithoutFailedReads(t *testing.T) { //nolint:par
 	}
 }
 
-// mostlyZips returns a Chooser whose requests miss a gateway's memory cache. It selects the zips of
-// the first set, which are too big for that cache, and occasionally a file of the second set that
-// it has not selected before.
+// mostlyZips returns a Chooser whose requests miss a gateway's memory cache. It usually selects a
+// zip from the first set, whose zips are too big for that cache. Occasionally it selects a file
+// from the second set, but never the same one twice.
 func mostlyZips(large, fresh systest.Objects) systest.Chooser {
 	zips := maps.Clone(large)
 	maps.DeleteFunc(zips, func(name string, _ [32]byte) bool { return !strings.HasSuffix(name, ".zip") })

@@ -11,8 +11,9 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// restartableGateway returns a function that starts a gateway, and the cache directory that all its
-// runs share. flag is --join or --view-from, and is given the address of seed.
+// restartableGateway returns a function that starts a gateway, and the cache directory that all
+// runs of that gateway share. The flag argument is --join or --view-from; its value will be the
+// matching address of seed.
 func restartableGateway(t *testing.T, flag string, seed *harness.Process, upstream string) (start func(flags ...string) *harness.Process, dir string) {
 	t.Helper()
 	dir = t.TempDir()

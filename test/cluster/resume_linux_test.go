@@ -70,7 +70,7 @@ func (r *resumeTest) killAfter(n int64, stop <-chan struct{}) (victim string) {
 // round downloads the zip, and kills the sending node once it has sent offset bytes.
 func (r *resumeTest) round(t *testing.T, offset int64, env []string) {
 	t.Helper()
-	gateway := r.cluster.StartGateway(harness.Spec{Name: "g1", Host: r.gatewaySite, Env: env}) // a new gateway has no record of earlier failures
+	gateway := r.cluster.StartGateway(harness.Spec{Name: "g1", Host: r.gatewaySite, Env: env}) // start a new gateway in each round, so that it has no record of earlier failures
 	defer gateway.Kill()
 	r.cluster.WaitConverged()
 	before := r.sent("n1") + r.sent("n2")

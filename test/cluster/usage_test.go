@@ -53,7 +53,7 @@ func TestPerClientDownloadRecordsSurviveAKilledNode(t *testing.T) {
 	systest.Eventually(t, "the records to be sent", func() bool { return g.Metric("ringmod_gateway_usage_pending") == 0 })
 	c.Member("n1").Kill()
 	download("")
-	g.Stop() // sends the last records
+	g.Stop() // the gateway sends its pending download records when it stops
 	c.Member("n2").Stop()
 	c.Member("n3").Stop()
 	for _, m := range all {

@@ -105,8 +105,8 @@ func namesIn(help map[string]map[string]option) names {
 	return all
 }
 
-// sample returns prefix followed by a value that the release accepts, or "" if the flag takes no
-// value.
+// sample returns prefix followed by a valid value for the flag: its default, or else "1". It
+// returns "" if the flag takes no value.
 func (o option) sample(prefix string) string {
 	switch {
 	case !o.takesValue:
@@ -146,15 +146,16 @@ func TestReleasedConfigurationKeysAreStillAccepted(t *testing.T) {
 	}
 }
 
-// The test misspells the environment variable for each flag of the release and looks for the
-// correct name in the "did you mean" suggestions, so that no server has to start.
+// For each flag of the release, the test sets a misspelled environment variable and expects the
+// correct name in a "did you mean" suggestion. This shows that the name is still recognized,
+// without starting a server.
 func TestReleasedEnvironmentVariablesAreStillRecognized(t *testing.T) {
 	t.Parallel()
 	unresponsive, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer unresponsive.Close() // never responds, in case a command connects
+	defer unresponsive.Close() // a command that connects to this listener gets no response
 	for command, options := range helpOf(t, released(t)) {
 		args := append([]string{command}, arguments[command]...)
 		if _, hasAddr := options["addr"]; hasAddr {

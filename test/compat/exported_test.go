@@ -67,7 +67,7 @@ func exportedBelow(t *testing.T, dir string) api {
 	trackTree(t, dir)
 	all, err := packages.Load(&packages.Config{
 		Dir: dir, Mode: packages.NeedName | packages.NeedTypes, BuildFlags: []string{"-pgo=off"},
-		Env: append(os.Environ(), "GOOS=linux"), // the same result on every development machine
+		Env: append(os.Environ(), "GOOS=linux"), // so that the API is the same on every development machine
 	}, "./...")
 	if err != nil {
 		t.Fatal(err)
@@ -105,7 +105,7 @@ func isInternal(path string) bool { return slices.Contains(strings.Split(path, "
 // api describes a public API, with one line for each declaration that users can rely on.
 type api struct {
 	lines   names
-	implied names                      // lines that listing omits, because they follow from other lines or from dependencies
+	implied names                      // lines that api.listing omits, because they follow from other lines or from dependencies
 	aliases map[*types.TypeName]string // public alias, if any, of a type declared under internal/
 }
 
@@ -146,8 +146,8 @@ func describe(public []*types.Package) api {
 }
 
 // addType adds a type with its fields and methods. An interface also gets a line for its whole
-// method set, because a new method breaks implementations. Generated interfaces under proto/ are
-// exempt.
+// method set, because adding a method breaks existing implementations. Generated interfaces under
+// proto/ do not get that line.
 func (a api) addType(name string, t types.Type) {
 	switch under := t.Underlying().(type) {
 	case *types.Struct:

@@ -17,7 +17,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// waitLimit is generous because the tests run several ringmod versions concurrently.
+// waitLimit is the timeout for waits in this package. It is generous because the tests run several
+// ringmod versions concurrently.
 const waitLimit = 2 * time.Minute
 
 // mustGet returns the body of a successful response.
@@ -30,7 +31,7 @@ func mustGet(t *testing.T, p *harness.Process, name string) string {
 	return body
 }
 
-// contents returns the files below dir by relative path.
+// contents returns the content of each file below dir, by relative path.
 func contents(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	all, tree := map[string]string{}, os.DirFS(dir)
@@ -112,8 +113,9 @@ func moduleIndexIsUnchanged(t *testing.T, program string) {
 	systest.EventuallyWithin(t, waitLimit, "the index\n"+index, func() bool { return mustGet(t, current, "-/index") == index })
 }
 
-// The current code must read the release's records of which objects are archived. A node with only
-// the release's archive must serve both fetched and published versions.
+// The current code must be able to read an older release's records of which objects are archived. A
+// new node that has only the archive written by that release must serve both fetched and published
+// versions from it.
 func TestArchiveAndArchivedFlagsOfAnOlderReleaseAreReadable(t *testing.T) {
 	t.Parallel()
 	eachReleaseFrom(t, 1, archiveAndItsMarksAreRead)

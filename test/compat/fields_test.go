@@ -21,13 +21,13 @@ import (
 )
 
 // Scripts and dashboards rely on --json fields, metrics and labels. The current binary must produce
-// all those that the release produces in the same scenario.
+// every one that the latest release produces in the same scenario.
 func TestReleasedJSONFieldsAndMetricsStillExist(t *testing.T) {
 	t.Parallel()
 	program := released(t)
 	oldFields, oldMetrics := runScenario(t, program)
 	fields, metrics := runScenario(t, harness.Binary(t))
-	if len(fields.missing(oldFields))+len(metrics.missing(oldMetrics)) > 0 { // some depend on timing, so try again
+	if len(fields.missing(oldFields))+len(metrics.missing(oldMetrics)) > 0 { // some fields and metrics appear only with the right timing, so try again
 		more, moreMetrics := runScenario(t, harness.Binary(t))
 		maps.Copy(fields, more)
 		maps.Copy(metrics, moreMetrics)
@@ -147,8 +147,8 @@ var (
 	label  = regexp.MustCompile(`(\w+)="(?:[^"\\]|\\.)*"`)
 )
 
-// metricsOf returns the ringmod metrics in Prometheus text format, each with its sorted label
-// names.
+// metricsOf parses a page in the Prometheus text format and returns the names of its ringmod
+// metrics, each with its sorted label names.
 func metricsOf(page string) names {
 	metrics := names{}
 	for _, s := range series.FindAllStringSubmatch(page, -1) {
@@ -179,7 +179,8 @@ func get(t *testing.T, p *harness.Process, name string) (status int, body string
 	return resp.StatusCode, string(data)
 }
 
-// wantBody checks that p serves want for the target name.
+// wantBody checks that p responds to a request for the named target with status 200 and the given
+// body.
 func wantBody(t *testing.T, p *harness.Process, name, want string) {
 	t.Helper()
 	if status, body := get(t, p, name); status != http.StatusOK || body != want {

@@ -97,8 +97,8 @@ func bundleIsImportedOffline(t *testing.T, program string) {
 	}
 }
 
-// operatorFiles are configuration files in the format of the releases, by file name. $DIR stands
-// for their directory.
+// operatorFiles holds configuration files as written for the released versions, by file name. $DIR
+// stands for their directory.
 var operatorFiles = map[string]string{ //nolint:gochecknoglobals // never modified
 	"tokens":      "# who may read what\nteam secret-of-the-team example.com/a\nci secret-of-ci-builds *\n",
 	"hooks":       "secret-of-the-hooks\n",

@@ -50,7 +50,7 @@ func (tr *traffic) start(t *testing.T, clients int) {
 	for range clients {
 		tr.clients.Go(func() {
 			for !tr.stopping.Load() {
-				for name, want := range tr.want { // in random order
+				for name, want := range tr.want { // map iteration makes the order random
 					if err := tr.to.read(name, want); err != nil {
 						t.Errorf("%s %v", time.Now().Format("15:04:05.000"), err)
 						return
@@ -80,7 +80,8 @@ func (tr *traffic) more(t *testing.T) {
 	}
 }
 
-// read requests the target name and returns an error unless the body is want.
+// read requests the named target and returns an error unless the response has status 200 and the
+// given body.
 func (b *balancer) read(name string, want []byte) error {
 	resp, err := b.get(name)
 	if err != nil {
@@ -94,8 +95,8 @@ func (b *balancer) read(name string, want []byte) error {
 	return nil
 }
 
-// The nodes and gateways of a released cluster are upgraded one at a time while clients read. No
-// request may fail or reach upstream.
+// The nodes and gateways of a cluster that runs the latest release are upgraded one at a time while
+// clients read. No request may fail or reach upstream.
 func TestRollingUpgradeUnderLoadFailsNoRequests(t *testing.T) {
 	t.Parallel()
 	program := released(t)

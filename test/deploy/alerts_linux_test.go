@@ -21,7 +21,7 @@ import (
 	"github.com/ringmod/ringmod/test/wan"
 )
 
-// For each alert, the test looks in this source file for a call of the fires method.
+// For each alert, the test looks in this source file for a call of monitoredCluster.fires.
 func TestEveryAlertHasATestThatFiresIt(t *testing.T) {
 	t.Parallel()
 	tests := readText(t, "alerts_linux_test.go")

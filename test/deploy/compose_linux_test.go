@@ -18,8 +18,8 @@ import (
 type composeService struct {
 	Command     []string
 	Environment map[string]string
-	Volumes     []string      // source:path
-	Ports       []string      // host address:host port:container port
+	Volumes     []string      // each in the form SOURCE:PATH
+	Ports       []string      // each in the form HOST_ADDRESS:HOST_PORT:CONTAINER_PORT
 	Grace       time.Duration `yaml:"stop_grace_period"`
 }
 

@@ -25,8 +25,8 @@ type container struct {
 	envFrom []string       // Secrets whose keys become environment variables
 	mounts  []mount        // paths must be under /etc or /var/lib, which are private to each machine
 	ports   map[string]int // by name
-	probes  []string       // paths on the admin port
-	grace   time.Duration  // from SIGTERM to SIGKILL
+	probes  []string       // URL paths of the health probes, on the admin port
+	grace   time.Duration  // time between SIGTERM and SIGKILL
 }
 
 // mount is a directory that contains the files of the Kubernetes Secret named source. If source is
@@ -142,8 +142,8 @@ func (d *deployment) probe(c container, path string) error {
 	return nil
 }
 
-// checkStatus runs ringmod status with the node's own --peer-* flags. It returns an error unless
-// the status is ok and lists every node.
+// checkStatus runs "ringmod status" with the node's own --peer-* flags. It returns an error unless
+// the output reports the cluster as ok and lists every node.
 func (d *deployment) checkStatus(c container) error {
 	command := fmt.Sprintf("ringmod status --addr %s:%d", c.addr, c.ports["grpc"])
 	for _, arg := range c.args {

@@ -39,7 +39,8 @@ type member struct{ role, name, region, addr string }
 // guideUpstream is the address of the fake upstream. No machine in the manual uses it.
 const guideUpstream = "198.18.0.1"
 
-// newGuide creates the machines for a page. members may be nil if the page has a table of them.
+// newGuide creates the machines for a page of the manual. members may be nil if the page lists its
+// machines in a table.
 func newGuide(t *testing.T, page string, members []member) *guide {
 	t.Helper()
 	if _, err := exec.LookPath("nft"); err != nil && os.Getenv("CI") != "true" {
@@ -126,9 +127,9 @@ func (g *guide) runOn(name, text string) string {
 	return out
 }
 
-// runOnMembers runs a block on each member with the given role, or on every member if role is
-// "all". It replaces the block's example region, address and certificates with the member's own, as
-// the reader is told to do.
+// runOnMembers runs a shell block from the manual on each member with the given role, or on every
+// member if role is "all". It replaces the block's example region, address and certificates with
+// the member's own, as the manual instructs the reader to do.
 func (g *guide) runOnMembers(role, text string) {
 	g.t.Helper()
 	for _, m := range g.members {
@@ -195,7 +196,7 @@ func (g *guide) failovers() (n int) {
 	return n
 }
 
-// checkHealthy returns an error unless the overall status is ok.
+// checkHealthy returns an error unless "ringmod status" reports the cluster as ok.
 func (g *guide) checkHealthy() error {
 	if out := g.status(); !strings.Contains(out, "\nok ") {
 		return fmt.Errorf("status printed %s", out)

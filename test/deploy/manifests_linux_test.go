@@ -64,7 +64,7 @@ func (d *deployment) makeSecrets(all manifest) {
 	for _, line := range regexp.MustCompile(`(?m)^(ringmod certs .* --operator me|secret.*)$`).FindAllString(d.page, -1) {
 		script += line + "\n"
 	}
-	for _, o := range all { // imitate cert-manager
+	for _, o := range all { // issue a certificate for each Certificate object, as cert-manager would
 		for _, uri := range o.Spec.URIs {
 			id := strings.Split(strings.TrimPrefix(uri, "spiffe://"), "/")
 			script += fmt.Sprintf("ringmod certs certs --cluster %s --%s %s\n", id[0], id[1], id[2])
@@ -181,8 +181,8 @@ func readManifest(t *testing.T, file string) (all manifest) {
 	}
 }
 
-// containers returns the container of each pod. Its additional host names are the Services that
-// select it.
+// containers returns the container of each pod. Each container gets the names of the Services that
+// select its pod as additional host names.
 func (all manifest) containers() (containers []container) {
 	for _, o := range all {
 		for i := range o.Spec.Replicas {
@@ -255,5 +255,5 @@ func (spec podSpec) mounts(volume, path string) (all []mount) {
 		}
 		return all
 	}
-	return []mount{{path: path}} // a persistent volume claim
+	return []mount{{path: path}} // not among the pod's volumes, so it is a persistent volume claim
 }

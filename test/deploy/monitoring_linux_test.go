@@ -210,7 +210,7 @@ func readDashboard(t *testing.T) (d dashboard) {
 	return d
 }
 
-// expanded returns the expression with Grafana's variables replaced, selecting all nodes.
+// expanded returns the expression with Grafana's variables filled in, so that it selects all nodes.
 func (p panelTarget) expanded() string {
 	return strings.NewReplacer("$__rate_interval", "1m", "$node", ".+").Replace(p.Expr)
 }

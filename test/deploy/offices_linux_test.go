@@ -130,8 +130,8 @@ func (g *guide) loseGateway() {
 	g.machines["berlin gateway"].StartUnit("ringmod-gateway")
 }
 
-// closePorts blocks each cluster port of one node in turn, and checks that the status or a log
-// reports the problem.
+// closePorts blocks each cluster port of one node in turn, and checks that "ringmod status" or a
+// member's log reports the problem.
 func (g *guide) closePorts() {
 	for _, port := range []string{"tcp dport 8082", "udp dport 8083", "tcp dport 8083"} {
 		g.runOn("l2 node", "nft insert rule inet ringmod input "+port+" drop")

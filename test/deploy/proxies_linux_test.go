@@ -15,8 +15,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// The test runs the reverse proxy configurations of docs/deploy/migration.md in front of a gateway,
-// and downloads using the URL and credentials of the previous module proxy.
+// The test runs the reverse proxy configurations of docs/deploy/migration.md in front of a gateway.
+// It then downloads with the URL and credentials of the module proxy that ringmod replaces.
 func TestDocumentedReverseProxiesKeepOldURLsWorking(t *testing.T) {
 	t.Parallel()
 	page, err := os.ReadFile("../../docs/deploy/migration.md")

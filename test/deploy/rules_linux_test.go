@@ -94,10 +94,10 @@ func TestStaleVulnDBAlertFiresOnlyForOldDataOrIfAllRefreshesFail(t *testing.T) {
 	const fires = "[{labels: '{}', value: 1}]"
 	for _, tt := range []struct{ age, checked, failures, want string }{
 		{"86400", "0+60", "0+0", "[]"},    // healthy
-		{"86400", "0+0", "0+0", "[]"},     // offline, recently imported
+		{"86400", "0+0", "0+0", "[]"},     // offline node whose database was imported recently
 		{"86400", "0+60", "0+1", "[]"},    // some refreshes succeed
 		{"86400", "0+0", "0+1", fires},    // all refreshes fail
-		{"3000000", "0+60", "0+0", fires}, // the source is outdated
+		{"3000000", "0+60", "0+0", fires}, // refreshes succeed, but the source's data is outdated
 	} {
 		testRules(t, `
 rule_files: [alerts.yml]

@@ -69,7 +69,7 @@ func terminateTLS(t *testing.T, site *wan.Site) {
 	t.Cleanup(server.Close)
 }
 
-// fenced returns the first code block under the heading title.
+// fenced returns the first code block under the heading with the given title.
 func fenced(page, title string) string {
 	_, rest, _ := strings.Cut(page, "# "+title+"\n")
 	_, rest, _ = strings.Cut(rest, "\n```")

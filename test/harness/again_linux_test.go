@@ -10,9 +10,9 @@ import (
 	"testing"
 )
 
-// againFixture is the source of two tests for .ci/again to run. Each appends its flags to the file
-// "runs", and fails as selected by the environment variable that has the test's name. The build tag
-// checks that a retry uses the original build flags.
+// againFixture is the source of two tests for .ci/again to run. Each test appends its flags to the
+// file "runs". An environment variable named after the test selects whether and how it fails. The
+// source has a build tag, so a retry finds the tests only if it uses the original build flags.
 const againFixture = `//go:build fixture
 
 package fixture

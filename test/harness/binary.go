@@ -26,7 +26,7 @@ var (
 func Binary(t testing.TB) string {
 	t.Helper()
 	buildOnce.Do(func() {
-		dir, err := os.MkdirTemp("", "ringmod-bin-") //nolint:usetesting // outlives the first test
+		dir, err := os.MkdirTemp("", "ringmod-bin-") //nolint:usetesting // the directory must outlive the test that first calls Binary
 		if err != nil {
 			errBuild = err
 			return
@@ -47,10 +47,10 @@ func RemoveBinary() {
 	}
 }
 
-// buildShared updates the binary in the user's cache directory and copies it to dest. Without a
-// cache directory, it builds dest directly. go build links only if the file is out of date, so the
-// first package of a run links it and the others reuse it. The lock and the copy isolate concurrent
-// runs from different source trees.
+// buildShared builds the binary in the user's cache directory and copies it to dest. Without a
+// cache directory, it builds dest directly. go build links only if the cached binary is out of
+// date, so the first test package links it and the others reuse it. Locking the directory and
+// running a private copy keep concurrent test runs in different source trees from interfering.
 func buildShared(dest string) error {
 	cache, err := os.UserCacheDir()
 	dir := filepath.Join(cache, "ringmod-test")

@@ -40,7 +40,7 @@ type Cluster struct {
 	mu        sync.Mutex
 	members   map[string]*clusterMember
 	order     []string    // member names, in order of first start
-	placement *ring.Table // cache for the table method; nil if it must be recomputed
+	placement *ring.Table // cached result of Cluster.table; nil if it must be recomputed
 }
 
 type clusterMember struct {
@@ -53,8 +53,8 @@ type clusterMember struct {
 func (m *clusterMember) isNode() bool { return m.command != "gateway" }
 
 // NewCluster returns an empty cluster with a unique name and two replicas per region. Members are
-// started with the given flags, plus "--sumdb off" unless they include --sumdb. Nodes do not get
-// --rules, and gateways do not get --vulndb.
+// started with the given flags, plus "--sumdb off" unless the flags include --sumdb. Of these
+// flags, --rules is not passed to nodes, and --vulndb is not passed to gateways.
 func NewCluster(t testing.TB, flags ...string) *Cluster {
 	t.Helper()
 	if !slices.Contains(flags, "--sumdb") {
@@ -134,8 +134,8 @@ func (c *Cluster) start(m *clusterMember) *Process {
 	return p
 }
 
-// Remove excludes a node that has left permanently from the placement that [Cluster.Ranks]
-// computes. It does not stop the process.
+// Remove excludes a node from the placement that [Cluster.Ranks] computes. Call it when the node
+// has left the cluster permanently. It does not stop the process.
 func (c *Cluster) Remove(name string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -191,7 +191,8 @@ func (c *Cluster) seeds(m *clusterMember) []string {
 	return flags
 }
 
-// DataDir returns the data directory of a node or the cache directory of a gateway, started or not.
+// DataDir returns the data directory of a node or the cache directory of a gateway. The member need
+// not have been started yet.
 func (c *Cluster) DataDir(name string) string { return filepath.Join(c.dir, name) }
 
 // Member returns the most recently started process of the named member.

@@ -14,8 +14,9 @@ import (
 	"github.com/ringmod/ringmod/node/member"
 )
 
-// Fronts returns n in-process cluster clients, the part of a gateway that selects nodes. Each has
-// its own connections and no memory cache or spool, so every request reaches a node.
+// Fronts returns n cluster clients that run in the test process. A cluster client is the part of a
+// gateway that routes requests to nodes. Each has its own connections and no memory cache or spool,
+// so every request reaches a node.
 func (c *Cluster) Fronts(n int) []*cluster.Cluster {
 	c.t.Helper()
 	var from []string

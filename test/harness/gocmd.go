@@ -23,8 +23,9 @@ func NewGo(t testing.TB, env ...string) *Go {
 	t.Helper()
 	root := t.TempDir()
 	g := &Go{Dir: filepath.Join(root, "work"), ModCache: filepath.Join(root, "mod"), t: t}
-	// The go command leaves a telemetry child process behind, which could write to root while it is
-	// being removed. Telemetry can be disabled only through its mode file (see x/telemetry).
+	// The go command leaves a telemetry child process behind, which could write to the temporary
+	// directory while it is being removed. Telemetry can be disabled only through its mode file
+	// (see x/telemetry).
 	telemetry := filepath.Join(root, ".config", "go", "telemetry")
 	for _, dir := range []string{g.Dir, telemetry} {
 		if err := os.MkdirAll(dir, 0o755); err != nil {

@@ -15,8 +15,8 @@ import (
 	"time"
 )
 
-// startTimeout limits how long a process may take to print its ready line or to exit. It is
-// generous, because it only serves to detect hangs.
+// startTimeout limits how long a process may take to exit, or to print its ready line ("ready"
+// followed by its listen addresses). It is generous, because it only serves to detect hangs.
 const startTimeout = 60 * time.Second
 
 // Serve starts "ringmod serve" on free ports and waits for its ready line. The process is killed
@@ -44,7 +44,7 @@ func serveArgs(flags []string) []string {
 	}, flags...)
 }
 
-// ServeFiles is like [Serve], but sets the process's open file limit (ulimit -n) to files.
+// ServeFiles is like [Serve], but limits the process to the given number of open files (ulimit -n).
 func ServeFiles(t testing.TB, files int, flags ...string) *Process {
 	t.Helper()
 	limited := []string{"sh", "-c", `ulimit -n "$0" && exec "$@"`, strconv.Itoa(files), Binary(t)}

@@ -7,9 +7,10 @@ import (
 	"syscall"
 )
 
-// launchQueue returns the queue of the one OS thread that starts all child processes. The kernel
-// sends Pdeathsig when the parent thread exits. This thread lives exactly as long as the test
-// binary, so no child survives it, even after a panic.
+// launchQueue returns the queue of a dedicated OS thread that starts all child processes. The
+// kernel sends a child its Pdeathsig when the thread that started it exits. This thread lives
+// exactly as long as the test binary, so children are killed when the binary exits, even after a
+// panic.
 var launchQueue = sync.OnceValue(func() chan<- launchRequest { //nolint:gochecknoglobals // all tests in a package share the thread
 	queue := make(chan launchRequest)
 	go func() {

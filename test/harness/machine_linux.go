@@ -48,8 +48,8 @@ file=$(value EnvironmentFile)
 exec setpriv --pdeathsig KILL --reuid "$user" --regid "$user" --init-groups $(value ExecStart)
 `
 
-// NewMachine returns a machine on host. Its /etc is a copy of the real one, plus files. env is
-// added to the environment of everything that runs on it.
+// NewMachine returns a machine on host. Its /etc is a copy of the real one, with the given files
+// added. env is added to the environment of everything that runs on it.
 func NewMachine(t testing.TB, name string, host Host, files map[string]string, env ...string) *Machine {
 	t.Helper()
 	m := &Machine{Host: host, Dir: t.TempDir(), Units: map[string]*Process{}, t: t, name: name, root: t.TempDir()}

@@ -28,8 +28,8 @@ import (
 // logTail is how much of each process's log a failed test prints, in bytes.
 const logTail = 16 << 10
 
-// processMarker starts a log line in every failed test that started a process. The script .ci/again
-// retries only tests that log it.
+// processMarker is logged by every failed test that started a process. The script .ci/again retries
+// only tests whose output contains it.
 const processMarker = "[real process]"
 
 // Host is a separate network environment in which processes can run, such as a network namespace
@@ -44,7 +44,8 @@ type Host interface {
 	Dial(ctx context.Context, network, addr string) (net.Conn, error)
 }
 
-// Process is a ringmod child process. The addresses of listeners that it does not have are empty.
+// Process is a ringmod child process. An address field is empty if the process has no such
+// listener.
 type Process struct {
 	Name   string // node ID in a Cluster, otherwise a descriptive name
 	HTTP   string // host:port of the GOPROXY listener
@@ -63,8 +64,8 @@ type Process struct {
 	err error // result of cmd.Wait
 }
 
-// launch starts command, which must be or exec ringmod, and waits for its ready line. The process
-// inherits files as descriptors 3 and up.
+// launch starts command and waits until it prints that it is ready. The command must be ringmod or
+// a wrapper that execs it. The process inherits the given files as descriptors 3 and up.
 func launch(t testing.TB, name string, host Host, env, command []string, files ...*os.File) *Process {
 	t.Helper()
 	p := &Process{Name: name, t: t, host: host, cmd: exec.Command(command[0], command[1:]...), done: make(chan struct{})}
@@ -93,8 +94,8 @@ func launch(t testing.TB, name string, host Host, env, command []string, files .
 	return p
 }
 
-// watch reads stdout and sends the line with the listen addresses to ready. When the process exits,
-// it records the result and closes p.done.
+// watch reads the process's stdout and sends the line that lists its listen addresses on the ready
+// channel. When the process exits, it records the result and closes p.done.
 func (p *Process) watch(stdout io.Reader, ready chan<- string) {
 	lines := bufio.NewScanner(stdout)
 	var addrs Process
@@ -159,7 +160,7 @@ func (p *Process) Conn() *grpc.ClientConn {
 	return conn
 }
 
-// Write collects the process's log.
+// Write appends b to the process's log. It receives the process's standard error.
 func (p *Process) Write(b []byte) (int, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -17,7 +17,7 @@ import (
 	"time"
 )
 
-// Prometheus is a real Prometheus server. One started by [Cluster.StartPrometheus] scrapes every
+// Prometheus is a real Prometheus server. If started by [Cluster.StartPrometheus], it scrapes every
 // member twice a second and sets the instance label to the member's name.
 type Prometheus struct {
 	URL string // base URL, reachable from its host

@@ -18,7 +18,7 @@ import (
 )
 
 // Service imitates systemd's file descriptor store (FileDescriptorStoreMax=). It runs one process
-// at a time, and passes the descriptors that a process stores to the next one.
+// at a time. The descriptors that one process stores are passed to the next.
 type Service struct {
 	t      testing.TB
 	socket *net.UnixConn
@@ -49,8 +49,8 @@ func NewService(t testing.TB) *Service {
 	return s
 }
 
-// Start starts command, which must be or exec ringmod, and waits for its ready line. The previous
-// process must have exited.
+// Start starts command and waits until it prints that it is ready. The command must be ringmod or a
+// wrapper that execs it. The previous process must have exited.
 func (s *Service) Start(env []string, command ...string) *Process {
 	s.t.Helper()
 	names, files := s.storedFiles()
@@ -63,8 +63,9 @@ func (s *Service) Start(env []string, command ...string) *Process {
 	return launch(s.t, "service", nil, env, append([]string{"sh", "-c", `LISTEN_PID=$$ exec "$0" "$@"`}, command...), files...)
 }
 
-// storedFiles returns the stored descriptors and their colon-separated names. The descriptors are
-// duplicates, because the new process may remove one from the store while it is being started.
+// storedFiles returns duplicates of the stored descriptors, and their colon-separated names. It
+// duplicates them because the new process may remove one from the store, which closes it, while the
+// process is still being started.
 func (s *Service) storedFiles() (names string, files []*os.File) {
 	s.t.Helper()
 	s.mu.Lock()

@@ -18,7 +18,7 @@ const (
 // view is the cluster as one member sees it.
 type view struct {
 	digest    string
-	total, up int // total counts the nodes that have not left, up the reachable ones; a node counts itself
+	total, up int // number of nodes in the cluster, and how many of them are reachable; a node counts itself
 	moving    int // nodes that are joining or leaving in the current placement
 }
 
@@ -46,8 +46,8 @@ func (p *Process) view() (view, error) {
 	return v, nil
 }
 
-// Knows returns nil if the process sees exactly total nodes, of which exactly up are reachable. A
-// node counts itself.
+// Knows returns nil if the process sees the given total number of nodes, and the given number of
+// them as up. A node counts itself.
 func (p *Process) Knows(up, total int) error {
 	v, err := p.view()
 	if err == nil && (v.up != up || v.total != total) {

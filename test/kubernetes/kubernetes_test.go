@@ -70,8 +70,8 @@ gateway: {resources: {requests: {cpu: 10m}}}
 	return o
 }
 
-// follow runs the shell block of kubernetes.md whose marker comment ends in "at <place>". It first
-// defines the shell function "secret" from the same page.
+// follow runs the shell block of kubernetes.md that follows the comment "<!-- run by TestOperator
+// at PLACE -->". It first defines the shell function "secret" from the same page.
 func (o *operator) follow(place string) {
 	o.t.Helper()
 	block := regexp.MustCompile("(?s)<!-- run by TestOperator at " + place + " -->\n```sh\n(.*?)```").FindStringSubmatch(o.page)
@@ -125,8 +125,8 @@ func (o *operator) during(what string, action func()) {
 	}
 }
 
-// forward forwards a pod's port to this machine until the test ends, and waits until ringmod status
-// succeeds.
+// forward forwards a pod's port to this machine until the test ends, and waits until "ringmod
+// status" succeeds.
 func (o *operator) forward(pod, port string) {
 	o.t.Helper()
 	cmd := exec.CommandContext(o.t.Context(), "kubectl", "port-forward", pod, port)

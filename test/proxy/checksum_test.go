@@ -244,7 +244,8 @@ func TestOnlyConfiguredChecksumDatabasesAreProxied(t *testing.T) {
 	}
 }
 
-// Like the go command, a node bypasses the proxy if the database setting includes a URL.
+// Like the go command, a node contacts the checksum database directly, not through the upstream
+// proxy, if --sumdb includes a URL.
 func TestChecksumDatabaseWithAURLIsContactedDirectly(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0"})

@@ -79,8 +79,8 @@ func cloneSize(t *testing.T, s *gitserver.Server) int64 {
 	return s.Sent() - before
 }
 
-// The go command must get the same versions and hashes through ringmod as with GOPROXY=direct, and
-// ringmod must fetch far less than one clone per version.
+// The go command must get the same versions and hashes through ringmod as with GOPROXY=direct. Per
+// version, ringmod must download far less from the git host than a full clone.
 func TestDirectUpstreamMatchesTheGoCommand(t *testing.T) {
 	t.Parallel()
 	tags := 60
@@ -95,7 +95,7 @@ func TestDirectUpstreamMatchesTheGoCommand(t *testing.T) {
 	proxied := harness.NewGo(t, "GOPROXY="+p.URL(), "GOSUMDB=off", "GOVCS=*:off", "HTTPS_PROXY=http://127.0.0.1:1")
 	direct := harness.NewGo(t, append(s.Env(), "GOPROXY=direct", "GOSUMDB=off")...)
 
-	// Compare version lists and queries. This also makes the initial clone.
+	// Compare version lists and queries. The first query also makes ringmod clone the repository.
 	for _, args := range [][]string{
 		{directLib + "@latest"},
 		{"-versions", directLib},

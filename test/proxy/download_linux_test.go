@@ -16,7 +16,7 @@ import (
 
 func TestDownloadOntoAFullDiskLeavesAConsistentCache(t *testing.T) {
 	t.Parallel()
-	const modules = 6 // each takes about 730 KiB
+	const modules = 6 // each module takes about 730 KiB in the module cache
 	p := newDownloadProject(t, modules)
 	for _, size := range []int64{16 << 10, 500 << 10, 1500 << 10, 3 << 20} {
 		g := p.newGo(t, p.fake.URL)
@@ -42,8 +42,8 @@ func TestCIStepsInTheDownloadGuideFillTheModuleCache(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Build a fake release archive: one directory in which a script replaces the binary, to keep
-	// the archive small.
+	// Build a fake release archive with one top-level directory. To keep the archive small, it
+	// contains a wrapper script instead of the ringmod binary.
 	release := t.TempDir()
 	pack := exec.Command("bash", "-c", `install -D /dev/stdin top/ringmod <<<"#!/bin/sh
 exec '$0' \"\$@\"" && tar -czf release.tar.gz top`, harness.Binary(t))

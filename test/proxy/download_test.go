@@ -19,7 +19,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// downloadProject is a tidy project, and the module cache that the go command creates for it.
+// downloadProject is a project on which "go mod tidy" has been run, with a snapshot of the module
+// cache that the go command creates for it.
 type downloadProject struct {
 	fake  *upstreamtest.Server
 	dir   string
@@ -62,7 +63,7 @@ func inCopyOf(t *testing.T, dir string, g *harness.Go) *harness.Go {
 		t.Fatal(err)
 	}
 	g.Env = append(g.Env, "GOFLAGS=")
-	t.Cleanup(func() { // go clean can remove the module cache's read-only directories
+	t.Cleanup(func() { // use go clean, because the module cache's directories are read-only
 		clean := exec.Command("go", "clean", "-modcache")
 		clean.Env = g.Env
 		_ = clean.Run()
@@ -223,8 +224,8 @@ func TestKilledDownloadLeavesAConsistentCache(t *testing.T) {
 		if err := cmd.Start(); err != nil {
 			t.Fatal(err)
 		}
-		// Kill the process once this many versions have been started, regardless of the machine's
-		// speed.
+		// Kill the process once it has begun to extract this many modules. Unlike a delay, this
+		// does not depend on the machine's speed.
 		started := 1 + random.IntN(modules)
 		for deadline := time.Now().Add(systest.Timeout); time.Now().Before(deadline); time.Sleep(100 * time.Microsecond) {
 			if dirs, _ := filepath.Glob(filepath.Join(g.ModCache, "example.com", "*")); len(dirs) >= started {
@@ -237,7 +238,7 @@ func TestKilledDownloadLeavesAConsistentCache(t *testing.T) {
 		_ = cmd.Wait()
 		close(release)
 		p.fake.Heal()
-		if round%2 == 1 { // in odd rounds, ringmod download must cope with the partial files before the go command sees them
+		if round%2 == 1 { // in odd rounds, rerun "ringmod download" on the partial files before the go command sees them
 			mustDownload(t, g)
 		}
 		if p.wantConsistent(t, g) < modules {

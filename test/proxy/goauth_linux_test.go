@@ -28,7 +28,7 @@ func TestRingmodCommandsSignInThroughGOAUTH(t *testing.T) {
 	actions := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		claims := oidctest.Claims{"aud": r.FormValue("audience")}
 		if issued.Add(1) == 1 {
-			claims["nbf"] = time.Now().Unix() + 200 // the first token is not valid yet, so publish must renew it and resend its body
+			claims["nbf"] = time.Now().Unix() + 200 // the first token is not valid yet, so 'ringmod publish' must renew it and resend the upload
 		}
 		_ = json.NewEncoder(w).Encode(map[string]string{"value": issuer.Token(claims)})
 	}))

@@ -49,8 +49,8 @@ func runGoCommands(t *testing.T, fake *upstreamtest.Server, p *harness.Process, 
 	}
 }
 
-// The commands run with a checksum database three times: with upstream up, with upstream down, and
-// after a restart with upstream still down.
+// The test runs goCommands three times, with checksum verification: with upstream up, with upstream
+// down, and after a restart with upstream still down.
 func TestGoCommandsKeepWorkingWhileUpstreamIsDown(t *testing.T) {
 	t.Parallel()
 	fake := systest.NewSampleUpstream(t)
@@ -121,7 +121,7 @@ func TestGoCommandShowsUpstreamErrorsAndFallsBackOnlyIfNotFound(t *testing.T) {
 			fake, other := systest.NewSampleUpstream(t), systest.NewSampleUpstream(t)
 			fake.Fault("example.com/m", test.fault)
 			timeouts := systest.ShortTimeouts
-			if test.fault.Block != nil { // in the other cases, a late response must not become a 504
+			if test.fault.Block != nil { // only the 504 case gets a short timeout, so that a slow response cannot fail the others
 				timeouts.Header = 2 * time.Second
 			}
 			stack := harness.NewStack(t, t.TempDir(), upstream.Config{List: fake.URL, Timeouts: timeouts})

@@ -119,7 +119,7 @@ func TestFillContinuesAfterItsFirstClientDisconnects(t *testing.T) {
 }
 
 // Cache hits must succeed while 200 requests wait for an unresponsive upstream.
-// TestHangingFetchesDoNotSlowDownHits checks their latency.
+// TestHangingFetchesDoNotSlowDownHits checks the latency of such hits.
 func TestCacheHitsAreServedWhileFetchesHang(t *testing.T) {
 	t.Parallel()
 	p, fake := serveWithHangingUpstream(t)
@@ -160,8 +160,8 @@ func TestHangingFetchesDoNotSlowDownHits(t *testing.T) { //nolint:paralleltest /
 	t.Errorf("p99 while fetches hang is %.2f times that of idle, want at most %v", ratio, limit)
 }
 
-// measureWhileHanging runs measureHits while 200 requests for uncached modules hang, and then
-// releases those requests.
+// measureWhileHanging returns the result of measureHits while 200 requests for uncached modules
+// hang. It releases those requests before it returns.
 func measureWhileHanging(t *testing.T, p *harness.Process, fake *upstreamtest.Server, name string) time.Duration {
 	t.Helper()
 	const clients = 200

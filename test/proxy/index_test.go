@@ -62,9 +62,9 @@ type indexReader struct {
 	seen     map[string]int
 }
 
-// read reads the next page and reports whether it had new entries. Each page repeats the entries
-// that have the last timestamp of the previous page. read skips them by name, because different
-// versions can share a timestamp.
+// read reads the next page and reports whether it had new entries. A page starts by repeating the
+// entries with the previous page's last timestamp. These are recognized by path and version,
+// because a new entry can have that timestamp too.
 func (r *indexReader) read() (more bool) {
 	r.pages++
 	for _, v := range readIndex(r.t, r.gateways[r.pages%len(r.gateways)], "", "limit=10&since="+url.QueryEscape(r.since)) {
@@ -81,7 +81,8 @@ func (r *indexReader) read() (more bool) {
 	return more
 }
 
-// The test fetches versions through two gateways while it reads the index from both in pages of 10.
+// The test fetches versions through two gateways. Meanwhile it reads the index in pages of 10
+// entries, alternating between the gateways.
 func TestIndexHasEachVersionOnceWhileNodesJoinAndDie(t *testing.T) {
 	t.Parallel()
 	versions := 400

@@ -84,7 +84,8 @@ func requestAs(t *testing.T, p *harness.Process, token, method, path string) (in
 // clockFields matches the fields of a response that change with time alone.
 var clockFields = regexp.MustCompile(`"(age|checked)":"[^"]*"`)
 
-// allPages returns the status and body of every page of every query, keyed by route and query.
+// allPages runs each query in isolationQueries with several page sizes. It returns the status and
+// body of all pages, keyed by route and query.
 func allPages(t *testing.T, p *harness.Process, token string) map[string]string {
 	t.Helper()
 	all := make(map[string]string)
@@ -97,7 +98,7 @@ func allPages(t *testing.T, p *harness.Process, token string) map[string]string 
 			for _, size := range []string{"1", "2", "100"} {
 				for next := ""; ; {
 					params := "page_size=" + size + "&" + query + next
-					if strings.HasPrefix(route.Path, api.Prefix+"rules/") { // not paged
+					if strings.HasPrefix(route.Path, api.Prefix+"rules/") { // these routes have no pagination
 						params = query
 					}
 					status, body := requestAs(t, p, token, route.Method, route.Path+"?"+params)
@@ -142,7 +143,7 @@ func TestRestrictedClientsLearnNothingAboutHiddenModules(t *testing.T) {
 	}
 	modified := time.Now().Add(-time.Hour).Truncate(time.Second)
 	fake, feed := upstreamtest.New(t), vulndbtest.NewServer(t, modified)
-	feed.Fail() // the test imports its snapshots
+	feed.Fail() // the feed is unavailable, so the nodes have only the snapshots that the test imports
 	c := harness.NewCluster(t, "--upstream", fake.URL, "--private", "corp.example")
 	nodeFlags := []string{"--private-upstream", fake.URL, "--vulndb", feed.URL}
 	gatewayFlags := []string{"--auth-file", tokens, "--rules", rules, "--public-url", "http://localhost/go", "--readahead=false"}
@@ -220,7 +221,8 @@ func TestRestrictedClientsLearnNothingAboutHiddenModules(t *testing.T) {
 				t.Errorf("token %q, %s: the response changed from\n%s\nto\n%s", token, query, want[query], got)
 			}
 			for _, secret := range []string{"reader-", "member-", "127.0.0.1", "hidden"} {
-				// An error message may repeat the query.
+				// A secret that is part of the query is allowed, because an error message may quote
+				// the query.
 				if !strings.Contains(query, secret) && strings.Contains(strings.ReplaceAll(got, "readers_hidden", ""), secret) {
 					t.Errorf("token %q, %s: the response contains %q:\n%s", token, query, secret, got)
 				}

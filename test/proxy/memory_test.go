@@ -11,8 +11,8 @@ import (
 	"github.com/ringmod/ringmod/test/harness"
 )
 
-// The test measures the peak resident set while 64 clients read one 100 MiB zip, first uncached and
-// then cached.
+// The test measures ringmod's peak resident set size while 64 clients read one 100 MiB zip, first
+// uncached and then cached.
 func TestMemoryStaysBoundedDuringConcurrentDownloads(t *testing.T) { //nolint:paralleltest // needs exclusive use of the machine
 	if testing.Short() {
 		t.Skip("moves 13 GB; run by make test-long")

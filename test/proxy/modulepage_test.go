@@ -28,13 +28,13 @@ func TestModulePagesFetchNothingAndDoNotCountAsUse(t *testing.T) {
 	nodes := []*harness.Process{c.StartNode(harness.Spec{Name: "n1", Flags: vulnFlags}), c.StartServe(harness.Spec{Name: "n2", Flags: vulnFlags})}
 	gateways := []*harness.Process{c.StartGateway(harness.Spec{Name: "g1"}), nodes[1]}
 	c.WaitConverged()
-	// Cache the version list. The pages then also read the latest go.mod file to look for audit
-	// findings, and that must not count as a use either.
+	// Cache the version list, so that the module pages also read the latest go.mod file to look for
+	// audit findings. That read must not count as a use of the module either.
 	if status, _, err := systest.Get(gateways[0], path+"/@v/list"); status != 200 {
 		t.Fatalf("list: %d, %v", status, err)
 	}
-	// Place the files directly, because a download would count as a use. A node indexes a placed
-	// file when it first reads it.
+	// Write the files directly to the data directories, because a download would count as a use. A
+	// node indexes such a file when it first reads it.
 	for _, file := range c.Place(fake, m) {
 		for _, node := range nodes {
 			obj, err := wire.Get(t.Context(), node.Conn(), cache.Request{Target: target.MustParse(file), Mode: cache.Peek}, wire.Options{})

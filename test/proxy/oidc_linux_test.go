@@ -170,7 +170,7 @@ func TestGoCommandSignsInWithOIDCOverTLS(t *testing.T) {
 		}
 		return stdout
 	}
-	before := issued.Load() // concurrent requests may each have renewed the token
+	before := issued.Load() // the count varies, because concurrent requests may each have renewed the token
 	ringmod(systest.NewGo(t, fake, gateway, github...).Env, "download", project.Dir)
 	token := ringmod(github, "auth", "--gateway", gateway, "--audience", oidctest.Audience, "--print-token")
 	if n := issued.Load(); n != before {

@@ -26,7 +26,7 @@ const (
 	extraModule = "git.example.com/private/more"
 )
 
-// privateHost starts a Git server with three repositories that require token.
+// privateHost starts a Git server with three repositories that require the given token.
 func privateHost(t *testing.T, token string) *gitserver.Server {
 	t.Helper()
 	s := gitserver.New(t)
@@ -38,8 +38,8 @@ func privateHost(t *testing.T, token string) *gitserver.Server {
 	return s
 }
 
-// privateCluster starts a node and a gateway whose HTTP proxy leads only to s. Both log at debug
-// level.
+// privateCluster starts a node and a gateway whose HTTP proxy can reach only the Git server s. Both
+// log at debug level.
 func privateCluster(t *testing.T, s *gitserver.Server, flags ...string) (c *harness.Cluster, gateway *harness.Process) {
 	t.Helper()
 	c = harness.NewCluster(t, "--upstream", "direct", "--private", "git.example.com", "--log-level", "debug")
@@ -111,7 +111,7 @@ func filesContaining(t *testing.T, dir string, secrets ...string) (found []strin
 	t.Helper()
 	for _, name := range systest.FilesBelow(t, dir) {
 		data, err := os.ReadFile(name)
-		if err != nil && !errors.Is(err, fs.ErrNotExist) { // a dangling link to a netrc file
+		if err != nil && !errors.Is(err, fs.ErrNotExist) { // a symlink to a netrc file may be dangling
 			t.Fatal(err)
 		}
 		if slices.ContainsFunc(secrets, func(secret string) bool { return strings.Contains(string(data), secret) }) {
@@ -213,7 +213,8 @@ func checkPrivateCacheControl(t *testing.T, gateway *harness.Process) {
 	}
 }
 
-// The token must not follow a redirect to another host, or be sent for a path outside its pattern.
+// The token must not be sent to another host after a redirect, or for a path that its pattern in
+// the credentials file does not match.
 func TestCredentialsAreSentOnlyToMatchingHostsAndPaths(t *testing.T) {
 	t.Parallel()
 	token := "glpat-" + rand.Text()

@@ -22,8 +22,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// zipOf returns a zip of example.com/lib with a package that contains text, and a file that
-// contains pad.
+// zipOf returns a module zip of example.com/lib. Its package declares text as a constant, and a
+// separate file contains the padding.
 func zipOf(t *testing.T, version, text string, pad []byte) []byte {
 	t.Helper()
 	const path = "example.com/lib"
@@ -47,8 +47,8 @@ func zipOf(t *testing.T, version, text string, pad []byte) []byte {
 	return b.Bytes()
 }
 
-// wantPublish publishes a version of example.com/lib that contains text, and fails the test unless
-// the status is want.
+// wantPublish publishes a version of example.com/lib that contains the given text, and checks that
+// the response status equals want.
 func wantPublish(t *testing.T, gateway *harness.Process, token, version, text string, want int) {
 	t.Helper()
 	content := zipOf(t, version, text, nil)

@@ -97,8 +97,8 @@ func TestExactlyOneConcurrentPublisherWinsDespiteANodeFailure(t *testing.T) {
 	t.Logf("%d versions, each at all gateways within %v", rounds, c.slowest)
 }
 
-// round uploads version from all publishers concurrently and checks that exactly one succeeds. It
-// kills or stops the node victim after stopAt steps of a countdown.
+// round makes all publishers upload the version concurrently, and checks that exactly one succeeds.
+// It kills or stops the node named victim after stopAt steps of a countdown.
 func (c *publishCluster) round(version, victim string, stopAt int) {
 	c.t.Helper()
 	contents, r := make([][]byte, publishers), newCountdown(stopAt)

@@ -80,9 +80,9 @@ func countRequests(fake *upstreamtest.Server, suffix string) (n int) {
 	return n
 }
 
-// All gateways have just cached that a tag does not exist. A signed webhook to one gateway must
-// make the tag visible on all of them, with one upstream request for the list. Badly signed and
-// replayed webhooks must have no effect.
+// Each gateway first caches a "not found" response for a tag. A signed webhook to one gateway must
+// then make the tag visible on all of them, with one upstream request for the version list. Badly
+// signed and replayed webhooks must have no effect.
 func TestPushWebhookMakesANewTagVisibleOnAllGateways(t *testing.T) {
 	t.Parallel()
 	secrets := filepath.Join(t.TempDir(), "secrets")
@@ -166,7 +166,9 @@ func TestTagWithoutAWebhookIsListedWithinAMinute(t *testing.T) {
 	gateways = append(gateways, c.StartGateway(harness.Spec{Name: "g3", ViewFrom: []string{c.Member("n1").GRPC}}))
 	c.WaitConverged()
 	const path = "example.com/quiet"
-	for i, g := range gateways { // staggered: a gateway that caches a node's already old list must not extend its lifetime
+	// Query the gateways five seconds apart, so that the later ones get a list that the node has
+	// already cached for a while. Caching it again at a gateway must not extend its lifetime.
+	for i, g := range gateways {
 		if i == 0 {
 			fake.Add(upstreamtest.Module{Path: path, Version: "v1.0.0"})
 		}

@@ -72,8 +72,8 @@ func (u *throttlingUpstream) backoffSpread(c *harness.Cluster, nodes int) bool {
 	return informed == nodes || informed > 1 && time.Since(u.rejectedAt) >= u.retryAfter
 }
 
-// arrivalsSinceRejection returns the arrival times of the requests after the 429, relative to it
-// and in ascending order.
+// arrivalsSinceRejection returns, in ascending order, how long after the 429 each later request
+// arrived.
 func (u *throttlingUpstream) arrivalsSinceRejection() []time.Duration {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -167,7 +167,8 @@ func throttleCluster(t *testing.T, retryAfter time.Duration, whileThrottled func
 	})
 	close(host.reject)
 	// The other nodes cannot send new requests yet, because their blocked requests use up
-	// --host-requests. They must learn of the backoff before whileThrottled releases those.
+	// --host-requests. These nodes must learn of the backoff before whileThrottled releases the
+	// blocked requests.
 	whileThrottled(c, host)
 	clients.Wait()
 	close(refusals)
@@ -184,8 +185,8 @@ func throttleCluster(t *testing.T, retryAfter time.Duration, whileThrottled func
 	return n
 }
 
-// check verifies that no request arrived during Retry-After, and that later requests stayed within
-// rate per second.
+// check verifies that no request arrived during Retry-After, and that later requests did not exceed
+// the given rate, in requests per second.
 func (u *throttlingUpstream) check(t *testing.T, rate int) {
 	t.Helper()
 	arrivals := u.arrivalsSinceRejection()
@@ -196,8 +197,8 @@ func (u *throttlingUpstream) check(t *testing.T, rate int) {
 	const slack = time.Second // a busy machine may delay requests, which then arrive in a burst
 	for i, from := range arrivals {
 		for j, to := range arrivals[i:] {
-			// The margin of 10 allows for bursts: each node's rate limiter may have saved up a
-			// request.
+			// The margin of 10 allows for bursts: each node's rate limiter may have accumulated an
+			// unused token.
 			if n, limit := j+1, int(float64(rate)*(to-from+slack).Seconds())+10; n > limit {
 				t.Fatalf("%d requests within %v, want at most %d", n, to-from, limit)
 			}

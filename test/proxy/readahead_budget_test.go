@@ -15,8 +15,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// deployments returns functions that start ringmod with default limits in front of fake and return
-// the gateways.
+// deployments returns a start function for each kind of deployment. Each function starts ringmod
+// with default limits in front of the fake upstream, and returns its gateways.
 func deployments() map[string]func(*testing.T, *upstreamtest.Server) []*harness.Process {
 	return map[string]func(*testing.T, *upstreamtest.Server) []*harness.Process{
 		"serve": func(t *testing.T, fake *upstreamtest.Server) []*harness.Process {

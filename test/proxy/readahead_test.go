@@ -35,9 +35,9 @@ type project struct {
 	goMod, source string // files of the main module
 }
 
-// newProject adds a deterministic module graph to fake. The main module requires the newest version
-// of each module, and modules require older versions of the ones that follow them. Every fifth
-// module predates Go 1.17, so its requirements are not pruned.
+// newProject adds a deterministic module graph to the fake upstream. The main module requires the
+// newest version of each dependency, and dependencies require older versions of higher-numbered
+// ones. Every fifth dependency predates Go 1.17, so its requirements are not pruned.
 func newProject(fake *upstreamtest.Server, name string, size int, pad int64) *project {
 	p := &project{name: name, size: size}
 	random := rand.New(rand.NewPCG(uint64(size), 17))

@@ -75,7 +75,8 @@ func retractingUpstream(t *testing.T) *upstreamtest.Server {
 	return fake
 }
 
-// With one replica, a module's versions can be on different nodes from its list.
+// The cluster uses --replicas 1, so the node that has a module's version list may not store its
+// versions.
 func TestCachedVersionsResolveWithoutUpstream(t *testing.T) {
 	t.Parallel()
 	fake := retractingUpstream(t)

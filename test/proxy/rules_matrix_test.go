@@ -58,7 +58,8 @@ exceptions:
 // modules that the rule applies to.
 var matrixKinds = []string{"deny", "allowlist", "minage", "vulnerable", "malware", "expired"}
 
-// The last element of a module path indicates where its zips are cached when the rules take effect.
+// These names end the test module paths. Each indicates where the module's zips are cached when the
+// rules take effect.
 const (
 	inMemory  = "Memory"
 	inSpool   = "Spool"
@@ -89,7 +90,7 @@ type zipRoute struct {
 	name, method, prefix, host string
 	header                     []string            // name and value; ETAG stands for the zip's entity tag
 	rewrite                    func(string) string // rewrites the object's name
-	status                     int                 // for an allowed zip; 0 means 200
+	status                     int                 // expected status for an allowed zip; 0 means 200
 }
 
 func zipRoutes() []zipRoute {
@@ -137,7 +138,8 @@ type rulesMatrix struct {
 	cluster    *harness.Cluster
 	flags      []string // gateway flags
 	identities []identity
-	// serve is a "ringmod serve" process and the only node. gateway is a separate gateway.
+	// The serve field is a "ringmod serve" process, which is the only node. The gateway field is a
+	// separate gateway process.
 	serve, gateway *harness.Process
 }
 
@@ -209,7 +211,7 @@ func newRulesMatrix(t *testing.T) *rulesMatrix {
 	return x
 }
 
-// addIdentities sets x.identities and returns the content of their token file.
+// addIdentities sets x.identities and returns the content of a token file that grants them access.
 func (x *rulesMatrix) addIdentities() string {
 	issuer := oidctest.Start(x.t)
 	file := "anyone - *\n" + issuer.Line("ci", "*")
@@ -222,7 +224,8 @@ func (x *rulesMatrix) addIdentities() string {
 	return file
 }
 
-// wantSignedIn checks that p accepts each token. Downloads cannot show that, because they are open to anyone.
+// wantSignedIn checks that p accepts each identity's token. It calls the API, because downloads are
+// open to anyone and so would not test the tokens.
 func (x *rulesMatrix) wantSignedIn(p *harness.Process) {
 	for _, who := range x.identities {
 		if status, body := requestAs(x.t, p, who.token, http.MethodGet, "/-/api/v1/modules"); status != http.StatusOK {
@@ -341,7 +344,7 @@ func TestAlternativeURLsAndHeadersDoNotBypassADenial(t *testing.T) {
 		}
 	}
 
-	// Without nodes, a gateway serves the allowed zips in its memory.
+	// After losing its only node, a gateway still serves the allowed zips from memory.
 	x.serve.Kill()
 	x.check(x.gateway, matrixModules(inMemory))
 
@@ -388,8 +391,8 @@ func TestGOPROXYFallbackDoesNotBypassADenial(t *testing.T) {
 		},
 	}
 	for name, download := range clients {
-		// "direct" cannot succeed in a test, so the second list falls back to the fake upstream,
-		// which would.
+		// Falling back to "direct" would fail in a test anyway. The second GOPROXY list therefore
+		// ends with the fake upstream, which would serve the denied version.
 		for _, goproxy := range []string{x.gateway.URL() + ",direct", x.gateway.URL() + "/-/age/0," + x.fake.URL} {
 			out, ok := download(project(goproxy, deniedVersion))
 			if ok {

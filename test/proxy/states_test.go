@@ -26,7 +26,7 @@ var updateStates = flag.Bool("update-states", false, "write what developers see 
 type upstreamState struct {
 	name   string
 	fault  upstreamtest.Fault
-	broken string // name of an upstreamtest.Broken server to use instead of fault
+	broken string // name of a server from upstreamtest.Broken; if set, it replaces the fake upstream
 	works  bool
 	absent bool // upstream reports "not found", so the next GOPROXY entry may be tried
 }
@@ -101,12 +101,12 @@ type stateCase struct {
 	state upstreamState
 	kind  string
 	args  []string
-	list  string // GOPROXY, with US in place of ringmod's URL
+	list  string // value of GOPROXY; "US" is a placeholder for ringmod's URL
 }
 
 // The test combines upstream states, go commands and GOPROXY lists, and compares the output with
-// testdata/states. The go command may contact the module's origin only after "not found" with
-// ",direct", or after any error with "|direct".
+// testdata/states. If the list ends in ",direct", the go command may contact the module's origin
+// only after a "not found". If it ends in "|direct", it may do so after any error.
 func TestUpstreamStatesProduceTheExpectedOutputAndFallback(t *testing.T) {
 	t.Parallel()
 	for _, s := range states {
@@ -129,7 +129,8 @@ func TestUpstreamStatesProduceTheExpectedOutputAndFallback(t *testing.T) {
 	}
 }
 
-// compare checks seen against the golden file, or rewrites the file with -update-states.
+// compare checks the output in seen against the state's golden file. With -update-states, it
+// rewrites the file instead.
 func (s upstreamState) compare(t *testing.T, seen string) {
 	t.Helper()
 	name := filepath.Join("testdata", "states", strings.ReplaceAll(s.name, " ", "-")+".txt")
@@ -143,8 +144,8 @@ func (s upstreamState) compare(t *testing.T, seen string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// With -short, only the last command runs. Compare seen with the part of the file that starts
-	// at the same command.
+	// With -short, only the last command runs, so skip the part of the golden file before the first
+	// command that ran.
 	command, _, _ := strings.Cut(seen, "\n")
 	if _, rest, _ := strings.Cut(string(want), command+"\n"); seen != command+"\n"+rest {
 		t.Errorf("developers see:\n%s\nwant (go test -run UpstreamStates -update-states ./test/proxy writes it):\n%s", seen, want)

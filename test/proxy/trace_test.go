@@ -169,7 +169,7 @@ type collector struct {
 type span struct {
 	*tracepb.Span
 
-	process string // service.instance.id
+	process string // the service.instance.id attribute of the process that sent the span
 }
 
 func newCollector(t *testing.T) *collector {

@@ -101,8 +101,8 @@ func contentOf(t *testing.T, file string) string {
 	return string(data)
 }
 
-// setVanityIP makes go.example.com resolve to ip on both machines. If ip is empty, the entry is
-// removed.
+// setVanityIP makes go.example.com resolve to ip on the developer's and ringmod's machines. If ip
+// is empty, the name is removed from their /etc/hosts.
 func (v *vanity) setVanityIP(ip string) {
 	v.t.Helper()
 	hosts := "127.0.0.1 localhost\n" + vanityHostsIP + " code.example.com\n" + vanityCacheIP + " cache.example.com\n"

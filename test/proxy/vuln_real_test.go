@@ -28,8 +28,8 @@ func TestRealProjectVulnerabilitiesMatchGovulncheck(t *testing.T) { //nolint:par
 	records := "file://" + filepath.ToSlash(filepath.Join(database, "data", "osv"))
 	gateway := harness.Serve(t, "--upstream", upstream, "--data-dir", t.TempDir(), "--vulndb", records)
 	for _, tt := range []struct{ project, dir string }{
-		{"github.com/labstack/echo/v4@v4.11.1", "middleware"}, // go 1.17
-		{"github.com/rakyll/hey@v0.1.4", "."},                 // go 1.13; only go.sum names golang.org/x/text
+		{"github.com/labstack/echo/v4@v4.11.1", "middleware"}, // declares go 1.17
+		{"github.com/rakyll/hey@v0.1.4", "."},                 // declares go 1.13; golang.org/x/text appears only in its go.sum
 		{"github.com/wagoodman/dive@v0.10.0", "."},            // replaces modules with forks and other versions
 	} {
 		t.Run(tt.project, func(t *testing.T) {

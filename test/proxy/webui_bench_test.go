@@ -27,8 +27,9 @@ const (
 	benchWindows = 3
 )
 
-// BenchmarkWebUI measures the pages of a large real module, and their effect on the latency of
-// cache hits. It needs the proxy in 'go env GOPROXY' and an idle machine. Run it with -benchtime 1x.
+// BenchmarkWebUI measures how long the pages of a large real module take to load, and how browsing
+// them affects the latency of cache hits. It needs the proxy in 'go env GOPROXY' and an idle
+// machine. Run it with -benchtime 1x.
 func BenchmarkWebUI(b *testing.B) {
 	goproxy, err := exec.CommandContext(b.Context(), "go", "env", "GOPROXY").Output()
 	if err != nil {
@@ -137,7 +138,7 @@ func measureWebUI(b *testing.B, gateway string) map[string]float64 {
 }
 
 // modulePages returns distinct web UI paths for the files in benchModule's zip: first packages and
-// Go source, then other files. It omits /core/v1, which the benchmark has already rendered.
+// Go source, then other files. It omits /core/v1, which the benchmark loads separately.
 func modulePages(b *testing.B, archive []byte) []string {
 	b.Helper()
 	z, err := zip.NewReader(bytes.NewReader(archive), int64(len(archive)))

@@ -118,7 +118,7 @@ func referencesOf(t *testing.T, path, body string) (refs []string) {
 }
 
 // crawl returns every response that is reachable from the home page, by path. An error status fails
-// the test, except 401 for the sign-in link and 410.
+// the test, unless it is a 410 or the sign-in link's 401.
 func (c uiClient) crawl(t *testing.T) map[string]systest.Response {
 	t.Helper()
 	const maxPages = 500

@@ -28,7 +28,7 @@ const contentMark = "Zipcontent"
 // unusedLib is stored in each uiCluster, although no client has requested it.
 const unusedLib = "public.example/unused"
 
-// uiModule returns a module with a README, packages, and files that a browser would run.
+// uiModule returns a module with a README, packages, and HTML and SVG files that contain scripts.
 func uiModule(path, version string, requires ...string) upstreamtest.Module {
 	const script = "<script>alert(1)</script>"
 	var mod strings.Builder
@@ -89,7 +89,8 @@ func writeUIConfig(t *testing.T, name, content string) {
 	}
 }
 
-// download requests modules through each gateway, and waits until the inventory has recorded that.
+// download adds the modules to upstream and requests them through each gateway. It waits until the
+// inventory has recorded the downloads.
 func (c *uiCluster) download(t *testing.T, token string, modules ...upstreamtest.Module) {
 	t.Helper()
 	c.upstream.Add(modules...)
@@ -172,8 +173,8 @@ func TestWebUIRevealsNothingAboutHiddenModules(t *testing.T) {
 	c.download(t, teamToken, uiModule(publicLib, "v1.0.0"), uiModule(teamLib, "v1.0.0", publicLib))
 	c.loadDatabase(t)
 
-	// These pages name a module that is absent at first. Later it is cached but hidden from the
-	// clients, and the pages must not change.
+	// These pages refer to hiddenLib, which is not cached yet. They must not change once it is
+	// cached, because it is hidden from these clients.
 	probes := append(contentPages(hiddenLib+"@v1.0.0"), "/-/m/"+hiddenLib, "/-/m/"+hiddenLib+"/sub", "/-/m/"+hiddenLib+"@v1.1.0",
 		"/-/m/"+hiddenLib+"?tab=versions", "/-/m/"+hiddenLib+"?tab=users", "/-/m/"+hiddenLib+"?tab=vulnerabilities",
 		"/-/search?q=hidden", "/-/search?q="+hiddenLib, "/-/security?pattern="+hiddenLib, "/-/security?id=CORP-2026-0003")

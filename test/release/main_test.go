@@ -52,8 +52,8 @@ func TestMain(m *testing.M) {
 // sharedDir contains the releases that all tests share.
 var sharedDir string //nolint:gochecknoglobals // set once by firstRelease
 
-// firstRelease builds all artifacts of firstVersion once, and returns the directory that contains
-// dist.
+// firstRelease builds all artifacts of firstVersion once, and returns the parent of their dist
+// directory.
 var firstRelease = sync.OnceValues(func() (string, error) { //nolint:gochecknoglobals // one build for all tests
 	var err error
 	if sharedDir, err = os.MkdirTemp("", "ringmod-release-"); err != nil {
@@ -82,7 +82,7 @@ func secondArtifact(t *testing.T, suffix string) string {
 	return findOne(t, dir, suffix)
 }
 
-// needTool skips the test unless it is run by make release-test, which provides the release tool
+// needTool skips the test unless it is run by 'make release-test', which provides the release tool
 // and root privileges.
 func needTool(t *testing.T) {
 	t.Helper()
@@ -111,9 +111,9 @@ func findOne(t *testing.T, dir, suffix string) string {
 	return found[0]
 }
 
-// makeRelease clones the repository into dir, from the first release's clone if there is one. It
-// tags a new empty commit as version unless the tag exists, and builds the given parts for this
-// platform into dir/dist.
+// makeRelease builds the given parts of a release for this platform into dir/dist. It works in a
+// new clone under dir, copied from the first release's clone if there is one. If the version has no
+// tag yet, it tags a new empty commit.
 func makeRelease(dir, version, parts string) error {
 	script := `set -eu
 from=$PLACE/clone # the checkout may move on meanwhile

@@ -144,9 +144,9 @@ setpriv --reuid ringmod --regid ringmod --clear-groups cat /etc/ringmod/node-key
 	m.checkRemoveAndReinstall(old)
 }
 
-// checkRemoveAndReinstall removes the package and checks the result. It then reinstalls deb over an
-// empty configuration directory, and again over an unmodified old configuration, which must be
-// replaced.
+// checkRemoveAndReinstall removes the package and checks the result. It then installs the package
+// file deb twice: over an empty configuration directory, and over an old default configuration,
+// which must be replaced.
 func (m *machine) checkRemoveAndReinstall(deb string) {
 	m.t.Helper()
 	files := m.run("dpkg -L ringmod")
@@ -165,7 +165,7 @@ func (m *machine) checkRemoveAndReinstall(deb string) {
 			m.t.Errorf("%s still exists after the removal", file)
 		}
 	}
-	m.run("rm -r /etc/ringmod; mkdir /etc/ringmod") // as after a manual installation
+	m.run("rm -r /etc/ringmod; mkdir /etc/ringmod") // leaves an empty directory, like a manual installation
 	m.install(deb)
 	m.run(readConfig)
 	m.run("echo '# old' | tee /usr/share/ringmod/config.yaml >/etc/ringmod/config.yaml")
@@ -193,7 +193,7 @@ func TestRPMInstallsUpgradesAndUninstalls(t *testing.T) {
 	}
 }
 
-// download runs go mod download through p.
+// download runs 'go mod download' for example.com/m, with p as the proxy.
 func download(t *testing.T, p *harness.Process) {
 	t.Helper()
 	harness.NewGo(t, "GOPROXY="+p.URL(), "GOSUMDB=off").Must("mod", "download", "example.com/m@v1.0.0")

@@ -35,9 +35,9 @@ type ageWorld struct {
 	violations []string
 }
 
-// newAgeWorld starts four nodes and two gateways in two regions. If database is false, there is no
-// checksum database, and a version's age counts from when the cluster first saw it. If exporter is
-// not nil, the new cluster uses exporter's published versions and checksum database.
+// newAgeWorld starts four nodes and two gateways in two regions. If the database argument is false,
+// there is no checksum database, and a version's age counts from when the cluster first saw it. If
+// exporter is not nil, the new cluster shares its published versions and checksum database.
 func newAgeWorld(t *testing.T, seed uint64, database bool, exporter *ageWorld) *ageWorld {
 	t.Helper()
 	w := &ageWorld{World: newWorld(t, seed, ring.DefaultSpec()), settled: map[module.Version]time.Time{}}
@@ -85,8 +85,8 @@ func (w *ageWorld) release(gateway *machine) {
 }
 
 // ages returns the time from which a gateway counts each version's age, omitting modules whose
-// request fails. It checks that no time precedes the publication (G1) or follows the last agreed
-// time (G2).
+// request fails. It checks that each time is neither before the version's publication (G1) nor
+// after the time in w.settled (G2).
 func (w *ageWorld) ages(gateway *machine) map[module.Version]time.Time {
 	all := map[module.Version]time.Time{}
 	for mod := range zipSizes {
@@ -170,8 +170,8 @@ func (w *ageWorld) splitRegions() {
 	w.addCut(cut{from: in("r1", "g1"), to: in("r2", "g2"), both: true, kind: membertest.All})
 }
 
-// disturb applies each of five faults once, in random order, and publishes versions after starting
-// each.
+// disturb applies each of five faults once, in random order. After starting a fault, it publishes
+// new versions, and then heals the cluster and checks their ages.
 func (w *ageWorld) disturb(r *rand.Rand) {
 	for _, fault := range r.Perm(5) {
 		nodes, gateway := w.nodes(""), w.gateways()[r.IntN(2)]
@@ -252,8 +252,8 @@ func (w *ageWorld) checkInherited(exporter *ageWorld) {
 	}
 }
 
-// finish shuts the cluster down and checks the violations found. If want is empty, there must be
-// none. Otherwise, at least one must be of the invariant that want names.
+// finish shuts the cluster down and checks the violations that were found. If want is empty, there
+// must be none. Otherwise, want names an invariant that must have been violated.
 func (w *ageWorld) finish(want string) {
 	w.t.Helper()
 	violations := slices.Concat(w.violations, w.shutdown())

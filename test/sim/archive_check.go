@@ -72,8 +72,8 @@ func (c *checker) describeUpload(u *upload) string {
 	return fmt.Sprintf("the %s of variant %d from %s to %s", u.command, u.variant, c.journal.at(u.from), c.journal.at(u.to))
 }
 
-// stable reports whether all expected members could reach each other and upstream during p, and for
-// long enough before it to have received every purge.
+// stable reports whether all expected members could reach each other and upstream during period p.
+// This must also hold for purgePropagation before p, so that they have received every purge.
 func (c *checker) stable(p period) bool {
 	return c.journal.always(p.from.Add(-purgePropagation), p.to, func(e epoch) bool {
 		for a := range c.journal.w.machines {
@@ -112,9 +112,9 @@ func (c *checker) inEffect(u *upload, at time.Time) bool {
 	})
 }
 
-// acknowledged returns the earliest acknowledged upload that ended before download d and is still
-// in effect, or nil. For a list, it considers only versions whose three files were all
-// acknowledged.
+// acknowledged returns the earliest acknowledged upload of d's target that ended before download d
+// and is still in effect, or nil. If d requested a list, it considers every version of the module
+// whose three files were all acknowledged.
 func (c *checker) acknowledged(d download) *upload {
 	for _, u := range c.uploads {
 		listed := d.target.Kind == target.List && u.target.Path == d.target.Path && c.allFilesAcknowledged(u.target.Module(), d)
@@ -180,8 +180,9 @@ func (c *checker) allFilesAcknowledged(m module.Version, d download) bool {
 	return true
 }
 
-// checkUpload checks that the archive has an acknowledged, unpurged file when the run ends (A1),
-// and that purged content did not cause a conflict (A4).
+// checkUpload checks that u's file, if it was acknowledged and not purged, is in the archive when
+// the run ends (A1). If u was refused as a conflict, it checks that the cause was not purged
+// content (A4).
 func (c *checker) checkUpload(u *upload, end time.Time) {
 	if s, ok := c.archive.throughout(u.target, end, end); c.inEffect(u, end) && (!ok || u.exact && s.variant != u.variant) {
 		c.report(invariantLoss, "the archive lacks %s, but %s was acknowledged", u.target, c.describeUpload(u))
@@ -264,8 +265,8 @@ func (c *checker) checkBytes(d download) {
 	}
 }
 
-// checkRemoval checks that a completed purge deleted the files from the archive, and that they did
-// not return unless the purge was lifted or lost and a source supplied them again (A4).
+// checkRemoval checks that a completed purge deleted the files from the archive (A4). They may
+// reappear only if the purge was lifted or forgotten, and a source then supplied them again.
 func (c *checker) checkRemoval(r *removal, end time.Time) {
 	if !r.complete {
 		return
@@ -279,7 +280,8 @@ func (c *checker) checkRemoval(r *removal, end time.Time) {
 	}
 }
 
-// checkAbsence checks A3. It returns the reason why a 404 or 410 is false, or "".
+// checkAbsence checks A3. It returns the reason why d's 404 or 410 response is wrong, or "" if the
+// response is justified.
 func (c *checker) checkAbsence(d download) string {
 	if u := c.acknowledged(d); u != nil && u.command == "publish" && u.endedBefore(d.from.Add(-propagationDelay)) && c.stable(period{u.from, d.to}) {
 		return c.describeUpload(u) + " was acknowledged"

@@ -28,8 +28,8 @@ func (s script) span(from, to float64) period {
 	return period{s.at(from), s.at(to)}
 }
 
-// has records that source (upstream or the archive) had content v for the file during an interval.
-// If to is 0, the interval has not ended.
+// has records that a source (upstream or the archive) had variant v of the file during an interval.
+// An end time of 0 means that the interval has not ended.
 func (s script) has(source contents, v variant, from, to float64) {
 	source[s.file.String()] = append(source[s.file.String()], contentPeriod{s.span(from, to), v})
 }
@@ -56,7 +56,8 @@ func (s script) conflict(at float64, v variant) {
 	u.acked, u.exact, u.conflict = false, false, true
 }
 
-// removed records a successful purge at 20 s. Unless lift is 0, the purge is lifted at that time.
+// removed records a successful purge at 20 s. The argument is the time at which the purge is
+// lifted, or 0 if it never is.
 func (s script) removed(lift float64) *removal {
 	r := &removal{version: s.file.Module(), purge: s.span(20, 21), complete: true}
 	if lift > 0 {
@@ -66,8 +67,8 @@ func (s script) removed(lift float64) *removal {
 	return r
 }
 
-// published records a publish at 10 s. The file stays in the archive until the given time, or
-// permanently if that is 0.
+// published records that the file was published at 10 s. It stays in the archive until the given
+// time, or permanently if that is 0.
 func (s script) published(until float64) {
 	s.acked("publish", 10, 1)
 	s.has(s.archive, 1, 10, until)

@@ -10,7 +10,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// period is a span of time; to is zero until it ends.
+// period is a span of time. Its end is the zero time while it is ongoing.
 type period struct{ from, to time.Time }
 
 func (p period) overlaps(from, to time.Time) bool {
@@ -84,7 +84,7 @@ type download struct {
 	detail   string   // Cache-Status and error text
 }
 
-// upload is the publish or import of one file.
+// upload records an attempt to publish or import one file.
 type upload struct {
 	period
 
@@ -96,17 +96,17 @@ type upload struct {
 	conflict bool // refused because the version has other content
 }
 
-// removal is the purge of one version, and the lift that may follow.
+// removal records the purge of one version and, if the purge was later lifted, that call too.
 type removal struct {
 	version     module.Version
-	purge, lift period // when the calls ran; lift.from is zero if there was no lift
+	purge, lift period // start and end of each call; lift.from is zero if no lift was attempted
 	complete    bool   // all nodes and the archive confirmed the purge
 	lifted      bool   // the lift succeeded
 	forgotten   bool   // all nodes that recorded the purge may have lost their disks
 }
 
-// ledger records the contents of upstream and the archive, and the responses that clients and
-// operators received, in a plan with an archive.
+// ledger is the history of a run with an archive. It records the contents of upstream and the
+// archive, and the responses that clients and operators received.
 type ledger struct {
 	mu sync.Mutex // guards all fields
 

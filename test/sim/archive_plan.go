@@ -65,7 +65,7 @@ func generateArchivePlan(seed uint64) *archivePlan {
 			g.archiveFault(max(0, at+time.Duration(r.IntN(20)-15)*100*time.Millisecond), m)
 		}
 	}
-	for range max(0, r.IntN(5)-2) { // none in most plans: A4 and A5 need a stable cluster
+	for range max(0, r.IntN(5)-2) { // most plans get none of these faults, because invariants A4 and A5 need a stable cluster
 		pick(g.generator, []func(){g.fault, g.fault, g.diskLoss, g.upstreamOutage})()
 	}
 	slices.SortStableFunc(p.actions, func(a, b action) int { return cmp.Compare(a.at, b.at) })
@@ -85,7 +85,7 @@ func (g *archiveGenerator) do(at time.Duration, text string, run func(w *archive
 	})
 }
 
-// user schedules an action that runs in the background against a random node and gateway.
+// user schedules a user's action, which runs in the background against a random node and gateway.
 func (g *archiveGenerator) user(at time.Duration, text string, run func(w *archiveWorld, node, gw *machine)) {
 	nodeID, gatewayID := pick(g.generator, g.plan.memberIDs(ring.Node, "")), pick(g.generator, g.plan.memberIDs(ring.Gateway, ""))
 	g.do(at, text, func(w *archiveWorld) {
@@ -109,8 +109,8 @@ func (g *archiveGenerator) read(at time.Duration, m module.Version) {
 	})
 }
 
-// publishRace schedules up to three competing publishes of one version, each with a new variant,
-// and a download.
+// publishRace schedules up to three competing attempts to publish one version, each with a new
+// variant. It also schedules a download of that version.
 func (g *archiveGenerator) publishRace(at time.Duration) module.Version {
 	m := g.version(publishedFamily)
 	for range 1 + g.IntN(3) {
@@ -118,7 +118,7 @@ func (g *archiveGenerator) publishRace(at time.Duration) module.Version {
 		g.user(at+pick(g.generator, []time.Duration{0, 0, 10 * time.Millisecond, 5 * time.Second}), fmt.Sprintf("publish %s variant %d", m, v),
 			func(w *archiveWorld, _, gw *machine) {
 				if w.publish(gw, m, v) >= http.StatusInternalServerError {
-					w.publish(gw, m, v) // as the error message advises
+					w.publish(gw, m, v) // retry, as the error message advises
 				}
 			})
 	}
@@ -126,8 +126,8 @@ func (g *archiveGenerator) publishRace(at time.Duration) module.Version {
 	return m
 }
 
-// republish schedules a publish, a purge, a lift and usually a second publish, often without
-// pauses. It does nothing if the plan already purges the chosen version.
+// republish schedules steps that publish a version, purge it, lift the purge and usually publish it
+// again, often without pauses. It does nothing if the plan already purges the chosen version.
 func (g *archiveGenerator) republish(at time.Duration) module.Version {
 	m := g.version(publishedFamily)
 	if g.purged[m] {
@@ -156,8 +156,8 @@ func (g *archiveGenerator) republish(at time.Duration) module.Version {
 	return m
 }
 
-// purgeAny schedules a download of a random version, followed by its purge and sometimes a lift. It
-// does nothing if the plan already purges the chosen version.
+// purgeAny schedules steps that download a random version, purge it and sometimes lift the purge.
+// It does nothing if the plan already purges the chosen version.
 func (g *archiveGenerator) purgeAny(at time.Duration) module.Version {
 	m := g.version(pick(g.generator, families))
 	if g.purged[m] {
@@ -230,8 +230,8 @@ func (g *archiveGenerator) build(at time.Duration) module.Version {
 	return upstreamFamily.version(0, n)
 }
 
-// archiveFault schedules a random archive fault and its end. Faults that are limited to certain
-// objects affect the files of m.
+// archiveFault schedules a random archive fault and its end. If the fault is limited to certain
+// objects, these are files of version m.
 func (g *archiveGenerator) archiveFault(at time.Duration, m module.Version) {
 	until, object := at+g.randomDuration(2, 45), pick(g.generator, filesOf(m)).String()
 	if g.IntN(9) == 0 {
@@ -266,8 +266,8 @@ func (g *archiveGenerator) archiveFault(at time.Duration, m module.Version) {
 	g.do(until, "archive: end of "+text, func(w *archiveWorld) { w.archive.clear(&f) })
 }
 
-// diskLoss schedules a node restart with an empty disk, unless an unmounted archive could coincide
-// with it.
+// diskLoss schedules a node restart with an empty disk. It does nothing if the archive might be
+// unmounted at that time.
 func (g *archiveGenerator) diskLoss() {
 	id, at := pick(g.generator, g.plan.memberIDs(ring.Node, "")), g.randomTime()
 	if at < g.remountedAt {

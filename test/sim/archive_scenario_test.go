@@ -10,8 +10,8 @@ import (
 )
 
 // A slow read from the archive is still in progress when its version is purged and the purge is
-// lifted. Before that, publishing another version refreshes the module, so the second download
-// starts its own fill instead of joining the first.
+// lifted. Before the purge, the test publishes another version. That refreshes the module, so the
+// second download starts its own fill instead of joining the first.
 func TestSlowArchiveReadDoesNotRestorePurgedContentAfterALift(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -23,10 +23,10 @@ func TestSlowArchiveReadDoesNotRestorePurgedContentAfterALift(t *testing.T) {
 		p.addMember(0, true, false)
 		p.actions = []action{{do: func(*World) {
 			w, node, gw := p.world, p.world.machines["n1"], p.world.machines["g1"]
-			time.Sleep(10 * time.Second) // a node without peers waits before it serves
+			time.Sleep(10 * time.Second) // a node without peers waits a while at startup before it serves
 			w.archive.inject(&archiveFault{kind: faultSlow, prefix: gomod.String(), delay: 8 * time.Second, calls: 2})
 			w.users.Go(func() { w.download(gw, gomod) })
-			time.Sleep(5500 * time.Millisecond) // the archive has read the file, and the response is on its way
+			time.Sleep(5500 * time.Millisecond) // by then the archive has read the file, but its response has not arrived
 			w.publish(gw, publishedFamily.version(0, 1), 1)
 			w.download(w.machines["g2"], gomod)
 			w.liftPurge(node, w.purgeVersion(node, m))

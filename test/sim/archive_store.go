@@ -92,7 +92,7 @@ type memoryArchive struct {
 
 	mu         sync.Mutex // guards the following fields
 	objects    map[string]*object
-	mountPoint map[string]*object // replaces objects while the store is unmounted
+	mountPoint map[string]*object // used instead of a.objects while the store is unmounted
 	faults     []*archiveFault
 }
 
@@ -120,7 +120,8 @@ func (a *memoryArchive) clearLocked(f *archiveFault) {
 	a.recordHealth()
 }
 
-// truncate damages the objects that match, or restores them as an operator would from a backup.
+// truncate makes the matching objects appear truncated. If truncated is false, it restores them
+// instead, as an operator would from a backup.
 func (a *memoryArchive) truncate(match func(name string) bool, truncated bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -184,7 +185,7 @@ func (a *memoryArchive) effectsOn(node string, op operation, name string) (e eff
 	return e
 }
 
-// view returns the objects that a call with effects e sees. a.mu must be held.
+// view returns the objects that are visible to a call with the given effects. a.mu must be held.
 func (a *memoryArchive) view(e effects) map[string]*object {
 	if e.unmounted {
 		return a.mountPoint
@@ -218,11 +219,11 @@ type archiveClient struct {
 	*memoryArchive
 
 	node  string
-	pause func(context.Context, time.Duration) error // also waits while the process is frozen
+	pause func(context.Context, time.Duration) error // sleeps for the duration, and for as long as the process is frozen
 }
 
 // begin simulates sending a request to the store. A slow call spends half of its delay here and
-// half in respond, so that a response can be out of date when it arrives.
+// half in c.respond, so that a response can be out of date when it arrives.
 func (c archiveClient) begin(ctx context.Context, op operation, name string) (effects, error) {
 	e := c.effectsOn(c.node, op, name)
 	if err := c.pause(ctx, archiveLatency+e.delay/2); err != nil {
@@ -262,7 +263,7 @@ func (a *memoryArchive) open(e effects, name string) (*archive.Object, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	o := a.view(e)[name]
-	if !e.unmounted && (o == nil || len(o.data) == 0) { // an empty list means that no version exists, so it counts as a miss
+	if !e.unmounted && (o == nil || len(o.data) == 0) { // an empty version list also counts as a miss, because it means that no version exists
 		a.ledger.recordMiss(a.ledger.archiveMisses, name)
 	}
 	if o == nil {
@@ -305,7 +306,8 @@ func (c archiveClient) Create(ctx context.Context, name string, content *io.Sect
 	return existing, nil
 }
 
-// Update implements archive.Store. It does not hold the lock during change, which may call the store.
+// Update implements archive.Store. It calls the change function without holding the lock, because
+// that function may call the store.
 func (c archiveClient) Update(ctx context.Context, name string, change func(old []byte) []byte) error {
 	for {
 		e, err := c.begin(ctx, opWrite, name)
@@ -329,8 +331,8 @@ func (c archiveClient) Update(ctx context.Context, name string, change func(old 
 	}
 }
 
-// swap stores data under name and returns true, unless the stored object is no longer the one that
-// the caller read (before).
+// swap is a compare-and-swap: it stores the data only if the current object is still the one that
+// the caller read, and reports whether it did.
 func (a *memoryArchive) swap(e effects, name string, before *object, data []byte) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()

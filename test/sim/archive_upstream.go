@@ -39,7 +39,7 @@ var (
 	retiredFamily   = family{publicHost + "/old", 5, 3, 100 << 10} // only archived or imported, not upstream; larger than smallDisk in total
 	taggedFamily    = family{privateHost + "/tag", 3, 3, 70 << 10} // private modules that upstream has, with tags that move
 	publishedFamily = family{privateHost + "/lib", 3, 3, 2 << 10}
-	importedFamily  = family{privateHost + "/bulk", 4, 6, 100 << 10} // totals more than twice smallDisk
+	importedFamily  = family{privateHost + "/bulk", 4, 6, 100 << 10} // more than twice smallDisk in total
 
 	families = []family{upstreamFamily, retiredFamily, taggedFamily, publishedFamily, importedFamily}
 )
@@ -110,9 +110,9 @@ func (v variant) content(t target.Target) []byte {
 	return f.(func() []byte)()
 }
 
-// variantOf returns the variant of t that data matches, or corrupt.
+// variantOf returns the variant of t that data matches, or the constant corrupt if there is none.
 func variantOf(t target.Target, data []byte) variant {
-	if t.Kind == target.Info { // the gateway generates the .info of a published version
+	if t.Kind == target.Info { // only the version is compared, because the gateway generates the .info of a published version
 		var info struct{ Version string }
 		if json.Unmarshal(data, &info) != nil || info.Version != t.Version {
 			return corrupt

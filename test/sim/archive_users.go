@@ -27,13 +27,13 @@ const (
 
 	// commandTimeout is how long a user waits for a publish, import or purge.
 	commandTimeout = 3 * time.Minute
-	// importWindow is the maximum number of files that an import has in flight. Five versions stay
-	// within the limit of ImportRequest.answers in admin.proto.
+	// importWindow is the maximum number of files that an import has in flight. The 15 files of
+	// five versions stay within the limit that admin.proto documents for ImportRequest.answers.
 	importWindow = 15
 )
 
-// request sends a GET request to a gateway, or a PUT if put is not nil. The status is 0 if no
-// complete response arrives.
+// request sends a GET request to a gateway, or a PUT request with put as its body if put is not
+// nil. The status is 0 if no complete response arrives.
 func (w *World) request(gateway netip.Addr, client *http.Client, path string, put []byte) (status int, body []byte, detail string) {
 	method, timeout := http.MethodGet, requestTimeout
 	if put != nil {
@@ -156,7 +156,7 @@ func sendFiles(stream ringmodv1.AdminService_ImportClient, files []*upload, resu
 	for sent := 0; ; {
 		for ; sent < len(files) && sent-len(results) < importWindow; sent++ {
 			u := files[sent]
-			// Recv returns the cause of a failed Send.
+			// If Send fails, the Recv call below returns the cause.
 			_ = stream.Send(&ringmodv1.ImportRequest{Target: u.target.String(), Data: u.variant.content(u.target), Last: true, Answers: sent == 0})
 		}
 		if len(results) == len(files) {

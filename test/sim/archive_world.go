@@ -64,7 +64,7 @@ func newArchiveWorld(t *testing.T, p *archivePlan) *archiveWorld {
 	return w
 }
 
-// event records a line of the timeline that a failing seed prints.
+// event adds a line to the timeline, which is printed if the run fails.
 func (w *archiveWorld) event(format string, args ...any) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -65,7 +65,8 @@ func (c *catalog) count(i int) int {
 	return len(c.published[i])
 }
 
-// publishedAt returns when version n of module i was published, and whether it has been.
+// publishedAt returns when version n of module i was published. It returns false if that version is
+// not published yet.
 func (c *catalog) publishedAt(i, n int) (time.Time, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -124,8 +125,9 @@ func mutableContent(t target.Target, mod, n int) []byte {
 	return []byte(list.String())
 }
 
-// versionCountOf returns how many versions upstream had published when its response for the mutable
-// target t was body, or -1 if it cannot have returned body.
+// versionCountOf is the inverse of mutableContent. Given a response body for the mutable target t,
+// it returns how many versions upstream had published at the time, or -1 if upstream cannot have
+// sent that body.
 func versionCountOf(t target.Target, body []byte) int {
 	if t.Kind == target.List {
 		n := strings.Count(string(body), "\n")

@@ -129,9 +129,9 @@ func (j *journal) checkFreshness(r response) string {
 	return ""
 }
 
-// extendedVersionCount is like versionCountOf, but accepts a list that also has later versions
-// whose zips some node has stored. It returns the number of versions in upstream's part, or -1 for
-// any other list.
+// extendedVersionCount is like versionCountOf, for a list that ringmod may have extended with later
+// versions whose zips some node has stored. It returns the number of versions that came from
+// upstream's list, or -1 if the list cannot be explained this way.
 func (j *journal) extendedVersionCount(t target.Target, versions []string) int {
 	mod, _ := indexOf(t)
 	j.mu.Lock()
@@ -253,8 +253,8 @@ func (j *journal) mustSucceed(r response) string {
 }
 
 // copyFor returns a node from which the gateway should have obtained r's immutable target, or "".
-// The node had a copy when r began, and was a reachable candidate throughout r and the preceding
-// grace period.
+// Such a node had a copy when r began. It was also reachable and listed by j.candidates throughout
+// r and the preceding grace period.
 func (j *journal) copyFor(r response) string {
 	if !r.target.Kind.Immutable() {
 		return ""
@@ -279,8 +279,9 @@ func (j *journal) candidates(e epoch, region string, r response) []string {
 	return e.ranks(region, r.target)
 }
 
-// upstreamFor describes how r's target could have been fetched from upstream throughout r and the
-// preceding grace period, or returns "".
+// upstreamFor returns the reason why r's target could have been fetched from upstream: throughout r
+// and the preceding grace period, upstream was healthy and a node was reachable. Otherwise it
+// returns "".
 func (j *journal) upstreamFor(r response) string {
 	mod, _ := indexOf(r.target)
 	healthy := func(e epoch) bool {
@@ -302,7 +303,8 @@ func (j *journal) upstreamFor(r response) string {
 	return ""
 }
 
-// includes reports whether other has versions and r has all of them, in any order.
+// includes reports whether r lists all of the other response's versions, in any order. It returns
+// false if the other response has none.
 func (r *response) includes(other response) bool {
 	return len(other.versions) > 0 && !slices.ContainsFunc(other.versions, func(v string) bool { return !slices.Contains(r.versions, v) })
 }

@@ -89,7 +89,8 @@ func (h *history) notFound(from, to float64) {
 	h.changeAt(to, func() { h.origin.setState(1, upstreamOK) })
 }
 
-// changeAt applies change and records the resulting cluster state in the journal, as of time begin.
+// changeAt calls the change function, and records the resulting cluster state in the journal as an
+// epoch that begins at the given time.
 func (h *history) changeAt(begin float64, change func()) {
 	change()
 	h.journal.beginEpoch(1)
@@ -398,7 +399,7 @@ func TestDiskChecksDetectViolations(t *testing.T) {
 		"a scrub cannot repair": {func(w *World) error {
 			w.storeVersion(owner(w), 1, 0)
 			w.origin.setState(-1, upstreamFails)
-			time.Sleep(time.Minute) // let the other replicas copy it
+			time.Sleep(time.Minute) // let the other replicas copy the version
 			return errors.Join(w.machines["n1"].disk.corruptAll(), w.machines["n2"].disk.corruptAll(), w.machines["n3"].disk.corruptAll())
 		}, (*World).scrub, "did not repair"},
 		"a node lacks a tombstone": {func(w *World) error {

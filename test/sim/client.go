@@ -105,7 +105,7 @@ func (c *clients) get(gw *machine, t target.Target, opts requestOptions) respons
 	return r
 }
 
-// intersect removes the nodes that are not also in other. It modifies h.since.
+// intersect returns the nodes that are in both sets. It modifies h.since in place.
 func (h holders) intersect(other holders) holders {
 	maps.DeleteFunc(h.since, func(id string, _ time.Time) bool {
 		_, ok := other.since[id]
@@ -191,8 +191,8 @@ func identify(body []byte, t target.Target) string {
 	return fmt.Sprintf("%d bytes that upstream never had", len(body))
 }
 
-// load sends random requests to a gateway in the background, at an average of rate per second,
-// until shutdown is called.
+// load sends random requests to a gateway in the background until c.shutdown is called. The rate is
+// the average number of requests per second.
 func (c *clients) load(gw *machine, rate float64, r *rand.Rand) {
 	zipf := rand.NewZipf(r, 1.3, 2, uint64(len(zipSizes)-1))
 	c.running.Go(func() {

@@ -120,8 +120,8 @@ func (d *disk) wipe() error {
 	return os.RemoveAll(d.dir)
 }
 
-// corruptObjects flips one bit in each object, except lists, for which selected returns true. It
-// returns the number of corrupted objects.
+// corruptObjects calls selected once for each object other than a version list, and flips one bit
+// in the object if the result is true. It returns the number of corrupted objects.
 func (d *disk) corruptObjects(selected func() bool) (n int, err error) {
 	root := filepath.Join(d.dir, "objects")
 	err = filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error {
@@ -316,7 +316,7 @@ func (h *handle) open(f store.File) store.File {
 	return file
 }
 
-// openers returns the call stack that opened each file that is still open.
+// openers returns, for each file that is still open, the call stack that opened it.
 func (h *handle) openers() (stacks []string) {
 	for _, callers := range h.files.Range {
 		var stack []string

@@ -10,7 +10,7 @@
 //
 // A seed determines the plan (see generatePlan): members, regions, zones, initial cache contents,
 // requests, faults, joins, upstream behavior and publication times. It does not determine goroutine
-// scheduling, so a failing seed may pass on the next run. To repeat one:
+// scheduling, so a failing seed may pass on the next run. To run one seed repeatedly:
 //
 //	go test ./test/sim -run TestSeeds -first 17 -seeds 1 -count 20 -logs
 //
@@ -59,10 +59,10 @@
 //     about the coordinator, from one minute before the first fetch until the k-th. A network
 //     partition counts 2, because both sides may fetch. The end of a partition counts 1, as does a
 //     process that dies, stops, starts, freezes, thaws or changes state, or whose disk starts or
-//     stops failing. After a failed fetch, one more is allowed for each additional region: when a
-//     remote coordinator reports an upstream failure, the regions fetch independently and possibly
-//     concurrently. Without such events, a mutable response is fetched at most about once every 45
-//     s.
+//     stops failing. After a failed fetch, one more fetch is allowed for each additional region:
+//     when a remote coordinator reports an upstream failure, the regions fetch independently and
+//     possibly concurrently. Without such events, a mutable response is fetched at most about once
+//     every 45 s.
 //   - I4: No member fetches an immutable object if a rank in the requesting region has it and, for
 //     one minute, has been up and reachable by streams and packets from every member that may have
 //     looked for it. A thawed member is exempt for one minute, because it completes requests that
@@ -80,19 +80,19 @@
 //     The 15 min cover two anti-entropy rounds of at most 6 min each, plus the backoff after pulls
 //     that failed during the faults. If no operator forgets the lost nodes, 11 more minutes are
 //     allowed.
-//   - I8: A node's pulls stay below its rate limit in every window, measured as a token bucket
-//     whose burst covers the bytes read before the limiter counts them: 50 ms at the limit, plus 5
-//     reads of 64 KiB. Some plans set the limit to 512 KiB/s so that it is reached. Scrub repairs
-//     and hot copies are not counted.
+//   - I8: A node's pulls always stay below its rate limit, as measured by a token bucket. The
+//     bucket's burst is 50 ms at the limit plus 5 reads of 64 KiB, which covers the bytes that are
+//     read before the limiter counts them. Some plans set the limit to 512 KiB/s so that it is
+//     reached. Scrub repairs and hot copies are not counted.
 //   - I9: A mutable response that is not marked stale is at most one minute old, judged by both its
 //     Age header and upstream's later publications. After a fresh response, a gateway process does
 //     not return an older one. While upstream reports that the module does not exist, the response
 //     may be built from cached versions. A list may also include cached versions that were
 //     published after upstream's response.
-//   - I10: From 90 s after a purge, a gateway that has reached all members for 90 s neither serves
-//     nor lists the version. After healing, all members have the tombstone and no disk has its
-//     files, so no node restores them. A purge that is lifted need not reach every member. From 90
-//     s after the lift, the purge no longer justifies a refusal.
+//   - I10: From 90 s after a purge, a gateway that has been connected to all members for 90 s
+//     neither serves nor lists the version. After healing, all members have the tombstone and no
+//     disk has the version's files, so no node restores them. A purge that is lifted need not reach
+//     every member. From 90 s after the lift, the purge no longer justifies a refusal.
 //   - I11: No goroutine leaks (the bubble detects them), and no store file, pending object or spool
 //     is left open.
 //   - I12: At each commit, a data directory exceeds its limit by at most 1 MiB, which is more than
@@ -113,11 +113,11 @@
 // # Plans with unequal regions
 //
 // TestSeedsWithRegions runs two to four regions of one to three nodes (generateRegionPlan), while
-// upstream publishes a version every few seconds. The route of a region or node to the modules, the
-// checksum database or both is slow, rate limited, refused or dropped, also in the middle of a zip
-// (routeFault). Gateways restart while their seeds or all nodes are unreachable. Regions are added,
-// retired and lost, versions are imported in one region, upstream deletes a tag, and a third of the
-// plans set fetch modes:
+// upstream publishes a version every few seconds. A routeFault affects a region's or node's route
+// to the modules, the checksum database or both. Requests on that route are slow, rate limited,
+// refused or dropped, sometimes in the middle of a zip. Gateways restart while their seeds or all
+// nodes are unreachable. Regions are added, retired and lost, versions are imported in one region,
+// upstream deletes a tag, and a third of the plans set fetch modes:
 //
 //	go test ./test/sim -run TestSeedsWithRegions -first 1 -seeds 300
 //
@@ -130,7 +130,7 @@
 //     unless upstream rate limited the file. Nodes with --fetch local or remote count only for
 //     their own region. The node must have been reachable for a minute, but there is no grace
 //     period for routes. A restarted gateway may fail requests for 5 s.
-//   - R2: A gateway that reaches no node serves public modules from upstream, also after a restart.
+//   - R2: A gateway that reaches no node serves public modules from upstream, even after a restart.
 //   - R3: From 15 s after the nodes have encountered a fault, requests take at most 3 s if another
 //     node can fetch. A node whose route has been slow for ten requests does not fetch for a faster
 //     region.
@@ -138,13 +138,13 @@
 //     or retired between two requests.
 //   - R5: A request that gets a 429 is not retried from another region.
 //   - R6: Every drain finishes. At that moment, the node's region has the full number of copies of
-//     its files, or another region does if the node was the last.
+//     its files, or another region does if the node was the last in its region.
 //   - R7: When the members have been connected and a module unchanged for 130 s, all gateways
 //     return the same list and @latest. They list and serve imported versions, unless the importing
 //     region is lost.
-//   - R8: A region with --fetch local fetches for another only if that one's gateway can use no
-//     other node. A region with --fetch remote does not use upstream if, for a minute, it has been
-//     able to reach a node with --fetch shared and a working route.
+//   - R8: A region with --fetch local fetches for another region only if that region's gateway can
+//     use no other node. A region with --fetch remote does not use upstream if, for a minute, it
+//     has been able to reach a node with --fetch shared and a working route.
 //
 // R3, R4 and R5 apply only while all members are connected and none has just joined or left.
 //
@@ -161,20 +161,21 @@
 //	go test ./test/sim -run TestSeedsWithArchive -first 1 -seeds 300
 //
 // A ledger records the contents of upstream and the archive and every response. It must satisfy
-// these invariants, in which "stable" means that all members have reached each other for 90 s:
+// these invariants, in which "stable" means that all members have been able to reach each other and
+// upstream for 90 s:
 //
-//   - A1: An acknowledged publish or import is served, listed and in the archive until it is
-//     purged. Requests may fail only while the cluster is not stable or within 90 s of an archive
-//     fault.
-//   - A2: A file has one content until it is purged. The exception is a tag that moves before the
-//     archive has the file, because downloads do not wait for archive writes.
+//   - A1: A version that was acknowledged as published or imported is served, listed and kept in
+//     the archive until it is purged. Requests may fail only while the cluster is not stable or
+//     within 90 s of an archive fault.
+//   - A2: A file's content does not change unless the file is purged. The exception is a tag that
+//     moves before the archive has the file, because downloads do not wait for archive writes.
 //   - A3: A 404 or 410 requires a purge, or a report of absence from both upstream and the archive
 //     within the lifetime of negative cache entries. While the archive fails, nodes may rely on
 //     their own catalogs of it, as long as the result is correct. A stable cluster serves a
 //     published version within 3 s.
 //   - A4: When a purge reports success, the archive no longer has the files. From 3 s later, a
-//     stable cluster does not serve them. After a lift, the old content does not return, or block a
-//     publish, unless upstream or a user supplies it again.
+//     stable cluster does not serve them. After the purge is lifted, the old content does not
+//     return, or block a publish, unless upstream or a user supplies it again.
 //   - A5: Whatever the state of the archive, a stable cluster serves the public modules that
 //     upstream has, and returns 404 for the paths that go get probes.
 //
@@ -183,10 +184,11 @@
 //
 // # Plans with a vulnerability database
 //
-// TestSeedsWithVulnDB kills, freezes and partitions members and corrupts their snapshots, while the
-// source fails or serves an old version and an operator imports old and new ones:
+// TestSeedsWithVulnDB kills, freezes and partitions members and corrupts their database snapshots.
+// Meanwhile, the database's source fails or serves an old version, and an operator imports old and
+// new snapshots:
 //
-//   - V1: The source receives no request before the first use.
+//   - V1: The source receives no request before the database is first used.
 //   - V2: No member loses its snapshot or goes back to an older one, unless its file was corrupted.
 //   - V3: One refresh interval and 5 min after healing, every member has the source's newest
 //     version.

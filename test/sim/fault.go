@@ -14,7 +14,7 @@ type cut struct {
 	from, to []*machine
 	both     bool
 	kind     membertest.Kind
-	upstream bool // the destination is upstream, and to is ignored
+	upstream bool // the destination is upstream; the "to" field is ignored
 }
 
 func (c cut) String() string {
@@ -118,7 +118,7 @@ func (w *World) restart(m *machine) {
 // move assigns a new address to a stopped machine.
 func (w *World) move(m *machine) {
 	b := m.host.As4()
-	b[2] += 2 // the third byte is 0 for machines that have not moved, and 1 for clients
+	b[2] += 2 // skip 1, which is reserved for clients; the third byte is 0 for machines that have not moved
 	m.host = netip.AddrFrom4(b)
 	w.byHost.Store(m.host, m.id)
 	w.applyCuts()

@@ -32,8 +32,8 @@ func (j *journal) checkUnneededFetches(fetches []fetch) []string {
 	return violations
 }
 
-// reachableRank returns a node in the preference order of f's target that the gateway could have
-// used instead of fetching from upstream, or "".
+// reachableRank returns a node that the gateway could have used instead of making upstream fetch f,
+// or "" if there is none. It considers only nodes in the preference order of f's target.
 func (j *journal) reachableRank(f fetch) string {
 	for _, m := range j.w.nodes("") {
 		if j.always(f.start.Add(-gracePeriod), f.start, func(e epoch) bool {
@@ -45,9 +45,9 @@ func (j *journal) reachableRank(f fetch) string {
 	return ""
 }
 
-// mayBeReportedDead reports whether any member regained contact with member id in the minute before
-// the given time. Such a member may gossip that id is dead, and others believe that until id
-// refutes it.
+// mayBeReportedDead reports whether any member regained contact with the given member in the minute
+// before the given time. The former may still gossip that the latter is dead, and others accept
+// that until it is refuted.
 func (j *journal) mayBeReportedDead(id string, at time.Time) bool {
 	lostContact := make(map[string]bool)
 	for i, e := range j.during(at.Add(-gracePeriod), at) {
@@ -56,17 +56,17 @@ func (j *journal) mayBeReportedDead(id string, at time.Time) bool {
 			if sees && lostContact[other] {
 				return true
 			}
-			// A member that is not up in the first epoch may have been frozen. When it resumes, it
-			// considers all members dead that did not respond in the meantime.
+			// A member that is not up at the start of the minute may have been frozen. When it
+			// resumes, it treats as dead every member that did not respond in the meantime.
 			lostContact[other] = !sees && (e.up(other) || e.frozen[other] || i == 0 || lostContact[other])
 		}
 	}
 	return false
 }
 
-// holderFor returns a node that made fetch f unnecessary, or "". The node had the target, was in
-// its preference order in the requesting region, and was reachable from every member that may have
-// looked for it.
+// holderFor returns a node that made fetch f unnecessary, or "". Such a node had the target, was in
+// the target's preference order in the requesting region, and was reachable from every member that
+// may have looked for the target.
 func (j *journal) holderFor(f fetch) string {
 	region := j.w.machines[f.by].region
 	if !f.target.Kind.Sumdb() { // a node fetches checksum records for itself, not for the requesting region
@@ -155,7 +155,8 @@ func (j *journal) checkImmutableFetches(all []fetch) []string {
 }
 
 // checkMutableFetches checks I3 for the fetches of one mutable target, sorted by start time.
-// Without faults, they are at least the nodes' refresh interval (45 s) apart, less a 2 s margin.
+// Without faults, they must be at least 43 s apart: the nodes' 45 s refresh interval minus a 2 s
+// margin.
 func (j *journal) checkMutableFetches(all []fetch) []string {
 	for k, f := range all[1:] {
 		last := all[k]
@@ -193,8 +194,8 @@ func (j *journal) formatFetches(all []fetch) string {
 	return strings.Join(text, ", ")
 }
 
-// disturbances returns the total weight of the changes in an interval that may have made members
-// disagree about coordinators.
+// disturbances returns the number of disturbances in an interval, weighted as described for I3. A
+// disturbance is an event that may make members disagree about coordinators.
 func (j *journal) disturbances(from, to time.Time) int {
 	sum := 0
 	for _, e := range j.epochs[1:] {
@@ -217,7 +218,7 @@ func (j *journal) checkHops() []string {
 }
 
 // checkPullRate checks I8 with a token bucket for each process. The burst allows for the bytes that
-// pullers read before the rate limiter charges them.
+// pulls read before the rate limiter counts them.
 func (j *journal) checkPullRate() []string {
 	const reads = 5 * 64 << 10
 	rate := float64(cmp.Or(j.w.pullRate, copies.DefaultRate))

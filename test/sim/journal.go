@@ -33,7 +33,7 @@ type response struct {
 	complete     bool     // the body was read to its end
 	mismatch     string   // how a complete body differs from the true content, or ""
 	badPrefix    bool     // an interrupted body was not a prefix of the true content
-	versionCount int      // for a mutable target; see versionCountOf
+	versionCount int      // number of published versions that a mutable response reflects; see versionCountOf
 	errorText    string   // body of an error response
 	holders      holders  // nodes with a copy at the start and, if the request failed, also at the end
 	versions     []string // set for a list
@@ -63,7 +63,7 @@ type epoch struct {
 	view            *ring.View      // the placement on which the members should converge
 	upstreamStates  [len(zipSizes)]upstreamState
 	faults          []*routeFault
-	// weight is how many disturbances (see I3) the change at the start of this epoch counts as.
+	// weight is the number of disturbances (see I3) attributed to the change that began this epoch.
 	weight int
 }
 
@@ -284,7 +284,7 @@ func (e epoch) inBothTables(region string, t target.Target, lookup func(*ring.Ta
 	return all
 }
 
-// regionKey is the context key for the recordingStream from which regionOf reads the caller's
+// regionKey is the context key for a call's recordingStream. regionOf uses it to find the caller's
 // region.
 type regionKey struct{}
 

@@ -38,7 +38,7 @@ type plannedMember struct {
 // action is a scheduled event. Its time counts from the cluster's initial convergence.
 type action struct {
 	at   time.Duration
-	text string // description; empty for load, which is not printed
+	text string // description; empty for routine client requests, which are not printed
 	do   func(w *World)
 }
 
@@ -101,8 +101,8 @@ func generatePlan(seed uint64) *plan {
 	for range r.IntN(4) {
 		g.externalEvent()
 	}
-	// Add new random choices only at the end of this function, so that the seeds listed in
-	// regressions (sim_test.go) keep their plans.
+	// Add new random choices only at the end of this function, so that the regression seeds in
+	// sim_test.go keep their plans.
 	for range r.IntN(3) {
 		g.burst()
 	}
@@ -211,15 +211,16 @@ func (g *generator) externalEvent() {
 	}
 }
 
-// outage schedules two actions: one calls end to terminate a random member, and a later one
-// restarts that member.
+// outage schedules the termination of a random member, using the function end, and its later
+// restart.
 func (g *generator) outage(text string, end func(*World, *machine)) {
 	id, at := pick(g, g.plan.allIDs()), g.randomTime()
 	g.terminate(at, text, id, end)
 	g.start(at+g.randomDuration(0.5, 60), id)
 }
 
-// terminate schedules a call of end on a member. The call is skipped if the member is not running.
+// terminate schedules the termination of a member, using the function end. The action is skipped if
+// the member is not running by then.
 func (g *generator) terminate(at time.Duration, text, id string, end func(*World, *machine)) {
 	g.add(at, text+" "+id, func(w *World) {
 		if m := w.machines[id]; m.running != nil {

@@ -31,7 +31,7 @@ type process struct {
 	boot int
 	log  *slog.Logger
 
-	gossip, data, admin, frontend *membertest.Transport // data carries gRPC; frontend carries HTTP and is nil for nodes
+	gossip, data, admin, frontend *membertest.Transport // p.data carries gRPC; p.frontend carries HTTP and is nil for nodes
 	handle                        *handle               // nil for gateways
 	source                        *source
 	dead                          chan struct{} // closed when the process can no longer affect others

@@ -18,12 +18,12 @@ import (
 // has returned. It covers their next periodic exchange of tombstones.
 const purgePropagation = 90 * time.Second
 
-// purgeRecord records the purge of a version, and the lift that may follow.
+// purgeRecord records the purge of a version and, if the purge was later lifted, that command too.
 type purgeRecord struct {
 	mod, version         int
-	began, ended         time.Time // times of the purge command; ended is zero until it succeeds
+	began, ended         time.Time // start and end of the purge command; rec.ended is zero until it succeeds
 	unconfirmed          []string
-	liftBegan, liftEnded time.Time // times of the lift command, if any
+	liftBegan, liftEnded time.Time // start and end of the command that lifted the purge, if any
 }
 
 // covers reports whether t is a file of the purged version.
@@ -32,8 +32,8 @@ func (rec *purgeRecord) covers(t target.Target) bool {
 	return !t.Kind.Sumdb() && mod == rec.mod && version == rec.version
 }
 
-// purge schedules the purge of a random version and, in a third of the cases, its lift. It does
-// nothing if the plan already purges that version.
+// purge schedules the purge of a random version, and lifts it later in a third of the cases. It
+// does nothing if the plan already purges that version.
 func (g *generator) purge() {
 	mod, version := g.IntN(len(zipSizes)), g.IntN(3)
 	at, lifted := g.randomTime(), g.IntN(3) == 0
@@ -86,8 +86,8 @@ func (w *World) purge(rec *purgeRecord) {
 	})
 }
 
-// lift lifts a completed purge in the background. It does nothing unless the selected node has the
-// tombstone.
+// lift lifts a completed purge in the background, at the node that w.activeNode returns. It does
+// nothing if there is no such node or it lacks the tombstone.
 func (w *World) lift(rec *purgeRecord) {
 	w.journal.mu.Lock()
 	ended := !rec.ended.IsZero()
@@ -109,8 +109,8 @@ func (w *World) lift(rec *purgeRecord) {
 	})
 }
 
-// losePurges marks a purge as lifted if no remaining node may have its tombstone after the given
-// machine's disk is lost. Losing such a purge is not a violation, because the purge command
+// losePurges is called when a machine's disk is lost. It marks a purge as lifted if no other node
+// can have its tombstone. Losing such a purge is not a violation, because the purge command
 // reported that no other node had confirmed it.
 func (w *World) losePurges(lost *machine) {
 	others := slices.DeleteFunc(slices.Clone(w.nodes("")), func(m *machine) bool { return m == lost || m.gone })
@@ -161,7 +161,8 @@ func (j *journal) maybePurged(t target.Target, from, to time.Time) bool {
 }
 
 // checkNotPurged checks I10: a purged version is neither served nor listed once the purge has had
-// time to propagate. It applies only if the gateway has reached all members for purgePropagation.
+// time to propagate. It applies only if the gateway has been connected to all members for at least
+// purgePropagation.
 func (j *journal) checkNotPurged(r response) string {
 	for _, rec := range j.purges {
 		from := rec.ended.Add(purgePropagation)

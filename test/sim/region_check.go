@@ -27,8 +27,8 @@ const (
 	maxHealthyLatency = 3 * time.Second
 )
 
-// classify converts the messages of the checks that all plans share into violations. It derives
-// each invariant's name from the message text.
+// classify converts messages from the checks that are common to all plans into violations. It
+// derives each invariant's name from the message text.
 func classify(findings []string) (all []violation) {
 	label := regexp.MustCompile(`\bI\d+\b|after healing|no object|false no|took`)
 	names := map[string]string{"after healing": "Healing", "no object": "Availability", "false no": "Absence", "took": "Latency"}
@@ -120,8 +120,8 @@ func throttled(r response, fetches []fetch) bool {
 
 func isLimited(f fetch) bool { return f.err != nil && cache.ReasonOf(f.err) == cache.Busy }
 
-// fetcherFor returns a node that could have fetched r's target, or "". From the given time until
-// the end of r, the state of the node's route must have been no worse than the parameter worst.
+// fetcherFor returns a node that could have fetched r's target, or "". The node's route must have
+// been in the given worst state or a better one, from the given time until the end of r.
 func (w *regionWorld) fetcherFor(r response, worst routeState, from time.Time) string {
 	gw := w.machines[r.gateway]
 	for _, m := range w.nodes("") {
@@ -142,7 +142,8 @@ func (w *regionWorld) fetcherFor(r response, worst routeState, from time.Time) s
 // gateway itself (R2) could have fetched the target.
 func (w *regionWorld) checkFailure(r response) {
 	j := w.journal
-	// A newly added gateway gets longer, because it may start while its seeds are down.
+	// A newly added gateway gets a longer grace period, because it may start while its seeds are
+	// down.
 	grace := startupGrace
 	if r.boot == 1 {
 		grace = gracePeriod
@@ -212,8 +213,8 @@ func (w *regionWorld) checkSlowRoute(f fetch) {
 	}
 }
 
-// checkRepeat checks that f does not repeat the previous fetch of its target if that one succeeded
-// (R4) or got a 429 in another region (R5). It applies only while membership is stable.
+// checkRepeat checks that a target is not fetched again after a successful fetch (R4), or retried
+// from another region after a 429 (R5). It applies only while membership is stable.
 func (w *regionWorld) checkRepeat(f fetch, earlier []fetch) {
 	j := w.journal
 	earlier = slices.DeleteFunc(slices.Clone(earlier), func(other fetch) bool { return other.target != f.target || j.fetchScope(other) != j.fetchScope(f) })
@@ -244,8 +245,8 @@ func (w *regionWorld) requestsDuring(t target.Target, from, to time.Time) (n int
 }
 
 // hasAlternative reports whether r's gateway could reach a node in the target's preference order,
-// either in its own region or in one whose fetch mode is not local. If it could not, a region with
-// fetch mode local may fetch for it, to avoid a failed build.
+// either in its own region or in a region without --fetch local. If it could not, a region with
+// --fetch local may fetch for it, to avoid a failed build.
 func (w *regionWorld) hasAlternative(r response) bool {
 	j, region := w.journal, w.machines[r.gateway].region
 	return slices.ContainsFunc(w.nodes(""), func(m *machine) bool {
@@ -284,8 +285,8 @@ func (w *regionWorld) checkMode(f fetch) {
 	}
 }
 
-// checkDrain checks R6: the drain finished, and enough other nodes have copies of the node's
-// objects.
+// checkDrain checks R6: the drain finished, and enough other nodes have copies of the drained
+// node's objects.
 func (w *regionWorld) checkDrain(d *drain) {
 	if d.to.IsZero() {
 		w.violate("R6", "the drain of %s did not finish: %v", d.node.id, d.err)

@@ -79,7 +79,8 @@ func (w *regionWorld) importVersion(node *machine, m module.Version) {
 	})
 }
 
-// useTag lists and downloads deletedTag.
+// useTag requests the version list of deletedTag's module and the version's files, in the
+// background.
 func (w *regionWorld) useTag(gw *machine) {
 	w.users.Go(func() {
 		defer w.beginChange(deletedTag.Path)()
@@ -115,8 +116,8 @@ func (w *regionWorld) watchLists() {
 }
 
 // compareLists checks R7: all gateways return the same versions for t, including imported ones. It
-// skips the comparison soon after the list or the cluster has changed. Failures and stale responses
-// are ignored unless last is set.
+// skips the comparison if the list or the cluster has changed recently. Failures and stale
+// responses are ignored, except in the run's last comparison.
 func (w *regionWorld) compareLists(gateways []*machine, t target.Target, last bool) {
 	began := time.Now()
 	all := w.listings(gateways, t, last)
@@ -178,8 +179,8 @@ func (w *regionWorld) listings(gateways []*machine, t target.Target, last bool) 
 	return slices.DeleteFunc(all, func(l listing) bool { return l.gateway == nil })
 }
 
-// checkImports checks that every running gateway serves the imports, except those whose region was
-// lost.
+// checkImports checks that every running gateway serves the imported versions, unless they were
+// imported in a region that was lost.
 func (w *regionWorld) checkImports() {
 	for _, i := range w.imports {
 		for _, gw := range w.gatewaysUp() {

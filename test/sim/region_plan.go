@@ -64,8 +64,8 @@ func generateRegionPlan(seed uint64) *regionPlan {
 	for range faults {
 		g.routeFault()
 	}
-	// Plans without faults get a new region whenever there is room, because route faults suspend
-	// the check of R4.
+	// A plan without route faults always adds a region unless it already has four, because R4 is
+	// not checked during such faults.
 	if len(shape) < 4 && (r.IntN(4) == 0 || faults == 0) {
 		g.newRegion()
 	}

@@ -131,8 +131,8 @@ func (w *regionWorld) release(mod int) int {
 	return w.origin.count(mod) - 1
 }
 
-// build requests the files of a version in the background, through running gateway number n (modulo
-// their count).
+// build requests the files of a version in the background. It uses the nth running gateway,
+// wrapping around if there are fewer.
 func (w *regionWorld) build(n, mod, version int) {
 	gateways := w.gatewaysUp()
 	if len(gateways) == 0 {
@@ -165,7 +165,8 @@ func (w *regionWorld) interruptZip(gateway int, f *routeFault) {
 	}
 }
 
-// addRegion starts the nodes and the gateway of a new region, with all remaining nodes as seeds.
+// addRegion starts the nodes and the gateway of a new region. Their seeds are all existing nodes
+// that are not permanently gone.
 func (w *regionWorld) addRegion(region string, nodes int) {
 	for _, m := range w.nodes("") {
 		if !m.gone {
@@ -219,8 +220,9 @@ func (w *regionWorld) drain(ids ...string) {
 	})
 }
 
-// watchHandover starts polling m's state. The returned function reports the last time at which m
-// had not yet left. The drain command can return much later, because it waits for open streams.
+// watchHandover starts polling m's state. The returned function reports when m was last seen before
+// it left the cluster. The drain command cannot supply that time: it waits for open streams, and so
+// can return much later.
 func watchHandover(m *machine) func() time.Time {
 	var last atomic.Int64
 	last.Store(time.Now().UnixNano())

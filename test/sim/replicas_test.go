@@ -58,8 +58,8 @@ func callAdmin[R any](s *scenario, id string, call func(ringmodv1.AdminServiceCl
 	return resp
 }
 
-// setReplicas sets the replication factor through node id. It returns the factor in effect, and the
-// nodes that are down and have not adopted it.
+// setReplicas sets the replication factor through the given node. It returns the factor in effect,
+// and the nodes that are down and have not adopted the new factor.
 func (s *scenario) setReplicas(id string, n uint32) (inEffect uint32, down []string) {
 	s.t.Helper()
 	resp := callAdmin(s, id, func(c ringmodv1.AdminServiceClient) (*ringmodv1.ReplicasResponse, error) {

@@ -83,8 +83,8 @@ func (w retainedWorld) isolate(region string) {
 	w.addCut(c)
 }
 
-// resolve requests name from a gateway. It returns the sorted versions in the response, or the
-// status code if that is not 200, and the latency.
+// resolve requests a version list or query from a gateway, and returns the result and the latency.
+// The result is the sorted versions in the response, or the status code if that is not 200.
 func (w retainedWorld) resolve(gw *machine, name string) (string, time.Duration) {
 	start := time.Now()
 	status, body, _ := w.request(gw.host, w.clients.client(gw), name, nil)
@@ -97,8 +97,8 @@ func (w retainedWorld) resolve(gw *machine, name string) (string, time.Duration)
 	return target.VersionOf(body), time.Since(start)
 }
 
-// wantEverywhere requests file (such as "/@v/list") for every module from every gateway, and checks
-// that the response names exactly the given versions.
+// wantEverywhere requests a path suffix such as "/@v/list" for every module from every gateway. It
+// checks that each response names exactly the given versions.
 func (w retainedWorld) wantEverywhere(when, file string, versions ...int) {
 	var want []string
 	for _, n := range versions {
@@ -191,7 +191,7 @@ func TestCachedVersionsStayListedInEveryRegionAfterUpstreamDeletesThem(t *testin
 }
 
 // After all copies of a version's files are lost, the index of the module's versions may still name
-// it. That alone must not put the version in a list.
+// that version. The index entry alone must not get it listed.
 func TestImportedVersionIsNotListedAfterAllItsCopiesAreLost(t *testing.T) {
 	t.Parallel()
 	runRetained(t, false, func(w retainedWorld) {

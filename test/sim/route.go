@@ -138,8 +138,8 @@ func (w *World) restoreRoute(f *routeFault) {
 	w.journal.beginEpoch(0)
 }
 
-// connect simulates the wait for a host's response headers. It returns the errors that
-// node/upstream would.
+// connect simulates the wait for a host's response headers. It returns the same kinds of errors as
+// node/upstream.
 func (s *source) connect(ctx context.Context, host upstreamHosts) error {
 	latency := 20 * time.Millisecond
 	if host == sumdbHost {

@@ -60,7 +60,7 @@ func (w *World) launch(p *plan) []string {
 }
 
 // perform runs the plan's actions at their scheduled times, and returns when p.length has elapsed.
-// It skips actions that are due later.
+// It skips actions that are scheduled after that.
 func (w *World) perform(p *plan) {
 	begin := time.Now()
 	for _, a := range p.actions {

@@ -143,8 +143,9 @@ func (s *scenario) newFetches() string {
 	return text.String()
 }
 
-// startLoad keeps requesting the first version of modules 0 to mods-1 from all gateways until stop
-// is called. stop reports failed requests as test errors, and adds their number to the transcript.
+// startLoad keeps requesting the first version of modules 0 to mods-1 from all gateways. The
+// returned function stops the load, reports failed requests as test errors, and adds their number
+// to the transcript.
 func (s *scenario) startLoad(mods int) (stop func()) {
 	begin := len(s.journal.responses)
 	stopped := make(chan struct{})

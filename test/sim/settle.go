@@ -81,7 +81,8 @@ func (w *World) scrub() (violations []string) {
 			var text []string
 			err := p.NodeRole.Scrubber.ScrubNow(w.t.Context(), 0, true, func(at scrub.Progress) error {
 				for _, f := range at.Findings {
-					// Checksum database responses are fetched again on demand.
+					// Checksum database files need no repair, because they are fetched again on
+					// demand.
 					if !f.Repaired && !strings.HasPrefix(f.Name, "sumdb/") {
 						text = append(text, f.Name+": "+f.Text)
 					}
@@ -113,8 +114,8 @@ func (w *World) nodesUp(region string) []*process {
 	return all
 }
 
-// misplaced returns the reasons why replication has not finished: nodes that are not yet active or
-// forgotten, incomplete purges, or missing copies.
+// misplaced returns the reasons why replication has not finished: running nodes that are not active
+// yet, lost nodes that are not forgotten yet, incomplete purges, or missing copies.
 func (w *World) misplaced() (problems []string) {
 	for _, m := range w.nodes("") {
 		switch {
@@ -148,8 +149,8 @@ func (w *World) misplaced() (problems []string) {
 	return problems
 }
 
-// replicaWithout returns a replica that lacks an immutable object, or "". It ignores running
-// replicas that are full or have evicted the object.
+// replicaWithout returns a replica that lacks the named object, or "" if there is none or the
+// object is mutable. It ignores running replicas that are full or have evicted the object.
 func (w *World) replicaWithout(view *ring.View, region, name string, stored map[string]map[string]bool) string {
 	t, err := target.Parse(name)
 	if err != nil || !t.Kind.Immutable() {

@@ -15,8 +15,8 @@ var (
 	logs  = flag.Bool("logs", false, "print the members' logs if a seed fails")
 )
 
-// TestMain collects garbage less often, which saves about 20% of the run time because simulated
-// clusters are short-lived.
+// TestMain makes garbage collection less frequent, which saves about 20% of the run time because
+// simulated clusters are short-lived.
 func TestMain(m *testing.M) {
 	debug.SetGCPercent(400)
 	_ = os.Unsetenv("SSL_CERT_FILE") // otherwise every node with an archive would parse the CA bundle that it names
@@ -79,8 +79,8 @@ func TestSeeds(t *testing.T) {
 	eachSeed(t, 22, runSeed)
 }
 
-// eachSeed runs a parallel subtest for each seed that the flags select. short is the default number
-// of seeds with -short.
+// eachSeed runs a parallel subtest for each seed that the flags select. The integer argument is the
+// default number of seeds with -short.
 func eachSeed(t *testing.T, short int, run func(*testing.T, uint64)) {
 	t.Helper()
 	n := *seeds

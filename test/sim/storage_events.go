@@ -183,7 +183,7 @@ func (w *World) forget(m *machine) {
 			if err := p.Membership.Forget(w.t.Context(), m.id, true); err != nil {
 				w.logEvent("%s is not forgotten: %v", m.id, err)
 			}
-			w.journal.beginEpoch(1) // World.watch begins further epochs as the other members learn of it
+			w.journal.beginEpoch(1) // World.watch begins further epochs as the other members learn of the removal
 			return
 		}
 	}

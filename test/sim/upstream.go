@@ -34,7 +34,7 @@ var upstreamStateNames = [...]string{"ok", "slow", "hang", "stall", "500", "cut"
 
 func (state upstreamState) String() string { return upstreamStateNames[state] }
 
-// Timeouts after which a source fails when upstream is unresponsive or unreachable.
+// Timeouts after which a fetch fails when upstream is unresponsive or unreachable.
 const (
 	upstreamHeaderTimeout = 20 * time.Second
 	upstreamStallTimeout  = 15 * time.Second
@@ -290,14 +290,15 @@ func canceledError(ctx context.Context) error {
 	return &cache.Error{Reason: cache.Slow, Source: "upstream.test", Text: "gave up waiting", Err: context.Cause(ctx)}
 }
 
-// pacedBody is a response body that returns at most step bytes per read, each after a pause.
+// pacedBody is a response body that pauses before each read, and returns a limited number of bytes
+// (step) per read.
 type pacedBody struct {
 	source    *source
 	ctx       context.Context //nolint:containedctx // the fetch's context also bounds reads of its body
 	remaining []byte
 	step      int
 	pause     time.Duration
-	ending    upstreamState // upstreamStalls or upstreamTruncates to fail at the end; upstreamOK for io.EOF
+	ending    upstreamState // upstreamStalls or upstreamTruncates makes the body fail at its end; upstreamOK ends it with io.EOF
 }
 
 func (b *pacedBody) Read(p []byte) (int, error) {
@@ -329,7 +330,8 @@ func (b *pacedBody) finalError() error {
 	}
 }
 
-// endReader calls end when a body finishes, with nil if it was read completely.
+// endReader calls its end function when a body finishes. The argument is nil if the body was read
+// completely.
 type endReader struct {
 	io.Reader
 

@@ -43,7 +43,7 @@ type machine struct {
 	frozen      bool
 	off         bool       // powered off
 	gone        bool       // permanently lost or drained
-	state       ring.State // the node's last observed state; 0 until then
+	state       ring.State // the node's last observed state; 0 before the first observation
 	forgotten   bool       // all running members have removed it from the cluster
 	forgottenBy int        // number of running members that have removed it from the cluster
 	ended       []*process
@@ -79,8 +79,8 @@ type World struct {
 	byHost    sync.Map // from netip.Addr to machine ID
 }
 
-// newWorld returns an empty world. To run processes, create it in a synctest bubble and finish with
-// shutdown.
+// newWorld returns an empty world. To run processes, create the world in a synctest bubble and call
+// its shutdown method at the end.
 func newWorld(t *testing.T, seed uint64, spec ring.Spec) *World {
 	t.Helper()
 	net := membertest.New(seed)
@@ -181,10 +181,12 @@ func (w *World) regions() []string {
 	return slices.Compact(all)
 }
 
-// seeds returns the gossip addresses through which joiner joins the cluster: normally those of the
-// first two nodes. If joiner is a restarted node with no member addresses on disk, the result omits
-// joiner itself and nodes that are permanently gone. Such a node has no other way to find the
-// cluster, and peers cannot find it if its address has changed.
+// seeds returns the gossip addresses through which a machine joins the cluster: normally those of
+// the first two nodes.
+//
+// A restarted node with no member addresses on disk depends entirely on its seeds, because its
+// peers cannot find it if its address has changed. For such a node, seeds skips the node itself and
+// nodes that are permanently gone.
 func (w *World) seeds(joiner *machine) []string {
 	nodes := w.nodes("")
 	if joiner.isNode() && joiner.boots.Load() > 1 && !joiner.disk.hasSavedSeeds() {
@@ -220,7 +222,7 @@ func (m *machine) currentState() ring.State {
 	return cmp.Or(m.state, ring.Active)
 }
 
-// watchInterval is how often sleep calls watch.
+// watchInterval is how often World.sleep calls World.watch.
 const watchInterval = time.Second
 
 // sleep advances time by d. Meanwhile, it records node state changes and stops nodes that have
@@ -246,7 +248,7 @@ func (w *World) watch() {
 			}
 		} else if m.gone && !m.forgotten {
 			n := w.countForgotten(m)
-			changed = n != m.forgottenBy || changed // a member that removes m computes a new placement
+			changed = n != m.forgottenBy || changed // each member that removes m computes a new placement, which counts as a change
 			m.forgottenBy, m.forgotten = n, n == len(w.live())
 		}
 	}
@@ -304,8 +306,9 @@ func (w *World) disagreement() string {
 	return ""
 }
 
-// outdatedNode returns the ID of a node in live that is missing from p's view or has an outdated
-// state there, or "". A view lags briefly behind membership changes.
+// outdatedNode returns the ID of one of the given nodes that is missing from p's view or has an
+// outdated state there, or "". This can happen because a view lags briefly behind membership
+// changes.
 func (p *process) outdatedNode(live []*process) string {
 	view := p.Membership.View()
 	for _, other := range live {

@@ -118,9 +118,9 @@ func waitArchived(t *testing.T, c *harness.Cluster, objects int) {
 	})
 }
 
-// A new cluster starts with empty disks while upstream and the checksum database are down. It must
-// serve the same content as before. The go command must also be able to use the archive without
-// ringmod.
+// After one cluster has filled the archive, a new one starts with empty disks while upstream and
+// the checksum database are down. It must serve the same content as the first. The go command must
+// also be able to use the archive without ringmod.
 func TestNewClusterServesArchivedModulesWhileUpstreamIsDown(t *testing.T) {
 	t.Parallel()
 	count := 300
@@ -190,9 +190,9 @@ func TestFailuresOfARealS3ServerDoNotFailDownloads(t *testing.T) {
 	downloadWithArchiveFaults(t, archivetest.NewReal(t), 300, 20*time.Second)
 }
 
-// downloadWithArchiveFaults downloads count module versions while the bucket suffers a series of
-// faults. The parameter phase is the minimum duration of each fault. If process is nil, the bucket
-// is a fake.
+// downloadWithArchiveFaults downloads the given number of module versions while the bucket suffers
+// a series of faults, each of which lasts at least the given duration. It uses the given real S3
+// server, or a fake bucket if that is nil.
 func downloadWithArchiveFaults(t *testing.T, process *archivetest.Real, count int, phase time.Duration) {
 	t.Helper()
 	s := archivetest.NewServer(t)
@@ -254,7 +254,8 @@ func downloadWithArchiveFaults(t *testing.T, process *archivetest.Real, count in
 			names = append(names, "modules/"+strings.Replace(m.Path, "Lib", "!lib", 1)+"/@v/"+m.Version+kind)
 		}
 	}
-	// Keep waiting, because an object is queued for the archive only after it is on a node's disk.
+	// waitArchived is not enough, because an object is queued for the archive only after it is on a
+	// node's disk.
 	systest.Within(t, systest.Timeout, "all files to be in the archive", func() error {
 		files := s.Files()
 		for _, name := range names {

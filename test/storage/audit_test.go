@@ -133,7 +133,7 @@ func TestAuditReportsTagsMovedOrDeletedAtAProxy(t *testing.T) {
 	checkFiles(t, "after the audit", filesOf(t, gateways[0], path, versions...), before)
 	for _, node := range []string{"n1", "n2", "n3"} {
 		p := c.Member(node)
-		systest.Within(t, systest.Timeout, "audit through "+node, func() error { // retry, because audit omits nodes that take more than 2 s to respond
+		systest.Within(t, systest.Timeout, "audit through "+node, func() error { // retry, because "ringmod audit" omits nodes that take more than 2 s to respond
 			status, out, stderr := harness.Run(t, nil, "audit", "--addr", p.GRPC)
 			if status != 0 || !strings.Contains(out, "moved") || !strings.Contains(out, "deleted") || !strings.Contains(out, "2 versions have changed") {
 				return fmt.Errorf("status %d\n%s%s", status, out, stderr)
@@ -165,7 +165,7 @@ func TestAuditReportsTagsMovedOrDeletedAtAProxy(t *testing.T) {
 }
 
 // waitExplain repeats "ringmod explain" until its output contains every string in want. One run is
-// not enough, because explain omits nodes that take more than 2 s to respond.
+// not enough, because the command omits nodes that take more than 2 s to respond.
 func waitExplain(t *testing.T, p *harness.Process, subject string, want ...string) {
 	t.Helper()
 	systest.Within(t, systest.Timeout, "explain "+subject, func() error {

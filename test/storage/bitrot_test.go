@@ -118,7 +118,7 @@ func (r *bitrotTest) flipWhere(t *testing.T, path string, match func(byte) bool)
 	return string(data)
 }
 
-// wantCorrect checks that p serves the original content of name.
+// wantCorrect checks that p serves the original content of the named object.
 func (r *bitrotTest) wantCorrect(t *testing.T, p *harness.Process, name string) {
 	t.Helper()
 	got, err := systest.Fetch(t, p.URL()+"/"+name)
@@ -127,8 +127,8 @@ func (r *bitrotTest) wantCorrect(t *testing.T, p *harness.Process, name string) 
 	}
 }
 
-// wantCorrectOrMissing checks that an offline process either serves the original content of name or
-// responds with 404 or 503.
+// wantCorrectOrMissing checks that an offline process either serves the original content of the
+// named object or responds with 404 or 503.
 func (r *bitrotTest) wantCorrectOrMissing(t *testing.T, p *harness.Process, name string) (status int) {
 	t.Helper()
 	got, err := systest.Fetch(t, p.URL()+"/"+name)
@@ -139,7 +139,7 @@ func (r *bitrotTest) wantCorrectOrMissing(t *testing.T, p *harness.Process, name
 	return got.Status
 }
 
-// wantQuarantined checks that the corrupt copy of name is in the quarantine directory.
+// wantQuarantined checks that the corrupt copy of the named object is in the quarantine directory.
 func (r *bitrotTest) wantQuarantined(t *testing.T, name, bad string) {
 	t.Helper()
 	suffix := strings.ReplaceAll(name, "/", "%2f")
@@ -151,8 +151,8 @@ func (r *bitrotTest) wantQuarantined(t *testing.T, name, bad string) {
 	t.Errorf("the corrupt copy of %s is not quarantined: %v", name, systest.FilesBelow(t, filepath.Join(r.dir, "quarantine")))
 }
 
-// wantRepaired checks that name was fetched from upstream once, and waits until the file on disk is
-// correct.
+// wantRepaired checks that the named object was fetched from upstream once, and waits until its
+// file on disk is correct.
 func (r *bitrotTest) wantRepaired(t *testing.T, name string) {
 	t.Helper()
 	if got := r.fake.Count(name); got != 1 {

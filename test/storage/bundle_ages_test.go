@@ -18,8 +18,8 @@ import (
 	"github.com/ringmod/ringmod/test/harness"
 )
 
-// backdate returns two copies of a bundle without its version ages: a tar file and an unpacked
-// directory. It sets the modification time of all files in both to the given time.
+// backdate removes the version ages from a bundle and sets the modification time of all its files
+// to the given time. It returns the result both as a new tar file and as an unpacked directory.
 func backdate(t *testing.T, bundle string, to time.Time) (file, dir string) {
 	t.Helper()
 	check := func(errs ...error) {

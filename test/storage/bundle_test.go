@@ -15,8 +15,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// rewriteBundle copies a bundle and returns the copy's file name. change returns the new content of
-// each file, or nil to omit it.
+// rewriteBundle copies a bundle and returns the copy's file name. The change function returns the
+// new content of each file, or nil to omit it.
 func rewriteBundle(t *testing.T, from string, change func(name string, content []byte) []byte) string {
 	t.Helper()
 	data, err := os.ReadFile(from)
@@ -139,8 +139,8 @@ func TestBundleIsVerifiedAndImportedIntoAnOfflineCluster(t *testing.T) {
 }
 
 // Within one import command, an incremental bundle may precede the bundle that it is based on.
-// Imported alone, it fails and names that bundle. Bundles without checksum proofs, or with proofs
-// from another database, fail with an error that suggests a fix.
+// Importing the incremental bundle alone fails with an error that names its base. Bundles without
+// checksum proofs, or with proofs from another database, fail with an error that suggests a fix.
 func TestBundlesInOneImportCommandCanBeInAnyOrder(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t,
@@ -174,8 +174,8 @@ func TestBundlesInOneImportCommandCanBeInAnyOrder(t *testing.T) {
 	wantCommand(t, other, 1, " 0 already present, 5 failed", "import", first)
 }
 
-// The bundle must include the modules that tests of dependencies import, which go.sum lists.
-// Entries of go.sum that upstream no longer has are skipped.
+// The bundle must include modules that are imported only by the tests of dependencies, because
+// go.sum lists them. Entries of go.sum that upstream no longer has are skipped.
 func TestGoModTidyWorksOfflineFromABundle(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t,

@@ -13,8 +13,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// exampleModule returns the module example.com/<name>, with goMod appended to its go.mod. files
-// alternates between file names and their contents.
+// exampleModule returns the module example.com/<name>, with goMod appended to its go.mod. The
+// remaining arguments are pairs of a file name and its content.
 func exampleModule(name, version, goMod string, files ...string) upstreamtest.Module {
 	path := "example.com/" + name
 	m := upstreamtest.Module{Path: path, Version: version, Files: map[string]string{
@@ -41,7 +41,8 @@ func exportFiles(t *testing.T, from *harness.Process, args ...string) (bundle st
 	return bundle, names
 }
 
-// airGapped returns a go command with an empty module cache whose proxy has only the bundle.
+// airGapped imports the bundle into a new offline process, and returns a go command that has an
+// empty module cache and uses that process as its proxy.
 func airGapped(t *testing.T, key, bundle string) *harness.Go {
 	t.Helper()
 	inside := harness.Serve(t, "--data-dir", t.TempDir(), "--offline", "--sumdb", key, "--log-level", "error")
@@ -68,9 +69,10 @@ func TestGoInstallWorksOfflineFromABundle(t *testing.T) {
 	}
 }
 
-// The workspace needs modules that the go.mod files of its modules "a" and "b" do not name. Module
-// "b" upgrades lib to v1.1.0, in which lib/sub, imported only by "a", needs example.com/added. Only
-// the replacement directory ./local requires example.com/behind.
+// The workspace needs two modules that the go.mod files of its modules "a" and "b" do not name:
+//   - example.com/added: "b" upgrades lib to v1.1.0, whose package lib/sub imports it. Only "a"
+//     imports lib/sub.
+//   - example.com/behind: only the replacement directory ./local requires it.
 func TestWorkspaceBuildsOfflineFromABundle(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t,

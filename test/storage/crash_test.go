@@ -60,8 +60,8 @@ func TestObjectsAreCompleteOrAbsentAfterAKill(t *testing.T) { //nolint:parallelt
 	}
 }
 
-// killWhileReading requests all objects concurrently, waits for the given number of responses and
-// then for delay, and kills p.
+// killWhileReading requests all objects concurrently. Once the given number of responses have
+// arrived, it sleeps for the given delay and then kills p.
 func killWhileReading(t *testing.T, p *harness.Process, want map[string][32]byte, responses int, delay time.Duration) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())

@@ -94,7 +94,8 @@ func TestGatewayResumesDownloadWhenStoredCopiesAreCorruptedMidway(t *testing.T) 
 	c, gateways := systest.StartCluster(t, fake, 2, 2)
 	c.Place(fake, largeZip)
 	// The second gateway has no spool, so it reads only as fast as its client. Either replica may
-	// serve the zip, so both copies are corrupted, and the download has to resume from a new fetch.
+	// serve the zip, so the test corrupts both copies. The download then has to resume from a new
+	// fetch.
 	for _, offset := range []int{0, 12345} {
 		if got, err := downloadWhileDamaged(t, gateways[1], zip, offset, c.DataDir("n1"), c.DataDir("n2")); err != nil || !bytes.Equal(got, zip[offset:]) {
 			t.Fatalf("offset %d: got %d bytes that differ from the zip, %v", offset, len(got), err)

@@ -122,7 +122,7 @@ func wantReadOnly(t *testing.T, p *harness.Process, want bool) {
 	}
 }
 
-// The test downloads twice as much as the limit, and repeatedly reads a tenth of the modules. At
+// The test downloads twice as much as --disk-limit, and repeatedly reads a tenth of the modules. At
 // most 5% of those reads may miss the cache.
 func TestEvictionEnforcesTheDiskLimitAndKeepsPopularModules(t *testing.T) {
 	t.Parallel()

@@ -20,8 +20,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// wantImport runs "ringmod import" for dir, checks its exit status and that its output contains
-// each of wants, and returns its standard output.
+// wantImport runs "ringmod import" for dir and returns its standard output. It checks the exit
+// status, and that the output contains each of the given strings.
 func wantImport(t *testing.T, node *harness.Process, dir string, status int, wants ...string) string {
 	t.Helper()
 	got, out, stderr := harness.Run(t, nil, "import", "--addr", node.GRPC, dir)
@@ -196,8 +196,8 @@ func checkMigration(t *testing.T, fake *upstreamtest.Server, store string) {
 	wantAllDownloadable(t, fake, node)
 }
 
-// writeStore writes the files of importModules to a new directory and returns it. name returns the
-// relative path of each file, or "" to omit it.
+// writeStore writes the files of importModules to a new directory and returns it. The name function
+// returns the relative path of each file, or "" to omit it.
 func writeStore(t *testing.T, fake *upstreamtest.Server, name func(m upstreamtest.Module, kind string) string) string {
 	t.Helper()
 	top := t.TempDir()

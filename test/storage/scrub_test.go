@@ -77,8 +77,8 @@ func TestScrubRepairsAllCorruptCopiesFromPeers(t *testing.T) {
 	}
 }
 
-// readAllOf downloads all objects and returns the number that were correct. Each of the others
-// fails the test.
+// readAllOf downloads all objects and returns the number that were correct. It reports a test error
+// for each of the others.
 func readAllOf(t *testing.T, gateway *harness.Process, all systest.Objects) (correct int) {
 	t.Helper()
 	for name, want := range all {

@@ -147,8 +147,8 @@ func (l *link) run(ctx context.Context) {
 	}
 }
 
-// take dequeues the packets that are due, and returns those that are not cut. If more are queued,
-// next is the due time of the first.
+// take dequeues the packets that are due, and returns those that no cut blocks. If packets remain
+// in the queue, it also returns the due time of the first one.
 func (l *link) take() (arrived []queuedPacket, next time.Time, more bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

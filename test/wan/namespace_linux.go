@@ -94,8 +94,8 @@ func openTUN() (*os.File, error) {
 	return os.NewFile(uintptr(fd), "/dev/net/tun"), nil // fd is non-blocking, so the runtime polls it
 }
 
-// configure brings up the loopback interface and the TUN device. It routes the whole /5 network of
-// addr through the device, which is wide enough to contain both documentation networks 192.0.2.0/24
+// configure brings up the loopback interface and the TUN device, and routes the whole /5 network of
+// addr through the device. A /5 is wide enough to contain both documentation networks, 192.0.2.0/24
 // and 198.51.100.0/24.
 func configure(addr netip.Addr) error {
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)

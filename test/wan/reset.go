@@ -41,7 +41,7 @@ func resetFor(packet []byte) []byte {
 	return reset
 }
 
-// checksum returns the Internet checksum of data, starting from the partial sum in sum. The length
+// checksum returns the Internet checksum of data, starting from the given partial sum. The length
 // of data must be even.
 func checksum(sum uint32, data []byte) uint16 {
 	for i := 0; i < len(data); i += 2 {

@@ -80,8 +80,8 @@ func open(addrs []netip.Addr, path Path, seed uint64) (*WAN, error) {
 	return w, nil
 }
 
-// skipOrFail skips the test if err indicates that namespaces are unavailable. It fails the test in
-// CI, and on other errors.
+// skipOrFail skips the test if err indicates that namespaces are unavailable. In CI, and for any
+// other error, it fails the test instead.
 func skipOrFail(t testing.TB, err error) {
 	t.Helper()
 	if os.Getenv("CI") != "true" && (errors.Is(err, fs.ErrPermission) || errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.EINVAL)) {
@@ -139,7 +139,8 @@ func (w *WAN) Close() {
 // drops those in flight.
 func (w *WAN) Set(from, to *Site, p Path) { w.link(from, to).set(p) }
 
-// SetBoth changes the path in both directions between every site in a and every other site in b.
+// SetBoth changes the path in both directions between each site of the first group and each site of
+// the second. A site that is in both groups is not paired with itself.
 func (w *WAN) SetBoth(a, b []*Site, p Path) {
 	for _, from := range a {
 		for _, to := range b {

@@ -70,8 +70,8 @@ func (r *release) debian(p platform) ([]entry, error) {
 	return r.unpack(&out)
 }
 
-// recordDebs records package versions for the SBOM from a list of file names such as
-// git_1%3a2.39.5-0+deb12u2_amd64.deb.
+// recordDebs records package versions for the SBOM. It parses them from a file that lists names
+// such as git_1%3a2.39.5-0+deb12u2_amd64.deb.
 func (r *release) recordDebs(file string) error {
 	names, err := os.ReadFile(file)
 	for name := range strings.Lines(string(names)) {

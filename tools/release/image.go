@@ -58,8 +58,8 @@ func common() []entry {
 	}
 }
 
-// writeImage writes a tar of an OCI layout with one image per Linux platform, built from the
-// entries that layers returns.
+// writeImage writes a tar of an OCI layout with one image per Linux platform. The layers function
+// supplies each image's files, grouped by layer.
 func (r *release) writeImage(suffix string, layers func(platform) ([][]entry, error)) error {
 	index := mutate.IndexMediaType(empty.Index, types.OCIImageIndex)
 	for _, p := range r.platforms {

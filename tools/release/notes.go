@@ -32,16 +32,16 @@ func (r *release) notes() error {
 	})
 }
 
-// formatNotes lists the upgrade steps in page under the releases that need them. It includes the
-// steps of all releases, because operators may skip releases. The parameter previous is the last
-// release's commit, or "".
+// formatNotes returns release notes that list the upgrade steps from the given page, grouped by the
+// release being upgraded from. It includes the steps of all releases, because operators may skip
+// releases. The parameter previous is the last release's commit, or "".
 func formatNotes(page, version, previous string) (string, error) {
 	_, table, ok := strings.Cut(page, stepsHeader)
 	if !ok {
 		return "", errors.New("no table of upgrade steps")
 	}
 	table, _, _ = strings.Cut(table, "\n\n")
-	// Relative links do not resolve outside the manual.
+	// Reduce relative links to their text, because they do not resolve outside the manual.
 	table = regexp.MustCompile(`\[([^\]]+)\]\([^):]+\)`).ReplaceAllString(table, "$1")
 
 	var text strings.Builder

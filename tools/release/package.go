@@ -55,7 +55,7 @@ func (r *release) pack(p platform, format string) error {
 		},
 	})
 	info.Depends = []string{"passwd"}
-	if format == "rpm" { // depend on the scripts' tools, so that rpm installs them first when it installs a whole system at once
+	if format == "rpm" { // depend on the tools that the install scripts run, so that rpm installs them first even when it installs a whole system in one transaction
 		info.Depends, info.Description = []string{"/bin/sh", "coreutils", "/usr/sbin/useradd"}, description
 	}
 	packager, err := nfpm.Get(format)

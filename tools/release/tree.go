@@ -20,8 +20,8 @@ type entry struct {
 	link string // if set, the target of a symbolic link
 }
 
-// load reads files and directory trees, and returns their files sorted by name. sources maps paths
-// in the archive to paths on disk.
+// load reads files and directory trees, and returns their files sorted by name. Its argument maps
+// paths in the archive to paths on disk.
 func load(sources map[string]string) (all []entry, err error) {
 	for name, from := range sources {
 		err = errors.Join(err, filepath.WalkDir(from, func(file string, d fs.DirEntry, err error) error {

@@ -21,7 +21,8 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// types returns new empty objects, keyed by apiVersion and kind.
+// types returns a new, empty object of each supported Kubernetes type, keyed by apiVersion and
+// kind.
 func types() map[string]any {
 	return map[string]any{
 		"v1 ConfigMap":                            &core.ConfigMap{},
@@ -131,7 +132,7 @@ func TestChartRendersAmbiguousYAMLValuesCorrectly(t *testing.T) {
 	}
 }
 
-// render runs helm template, and returns the manifest or the error output.
+// render runs "helm template", and returns the manifest or the error output.
 func render(t *testing.T, args ...string) (manifest []byte, errText string) {
 	t.Helper()
 	var stderr bytes.Buffer

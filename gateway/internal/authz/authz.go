@@ -42,7 +42,7 @@ type Request struct {
 	Object string
 	// Module is the module path if Object is empty. Purges apply only to objects.
 	Module string
-	// CachedOnly forbids upstream requests while rules are evaluated, such as for a version's age.
+	// CachedOnly keeps the rules from causing upstream requests, such as for a version's age.
 	CachedOnly bool
 }
 
@@ -55,8 +55,7 @@ type Decision struct {
 	// Err is nil if the request is allowed. Otherwise it is one of this package's errors, a
 	// *target.Error, or an error from Authorizer.Tokens, Purged or Policy.
 	Err error
-	// Verdict is set if a rule objects to reading the zip, even if the read is allowed, as in a dry
-	// run.
+	// Verdict is set if the zip violates a rule. The read may still be allowed, as in a dry run.
 	Verdict *engine.Verdict
 }
 

@@ -18,7 +18,7 @@ var (
 	ErrNoTokenFile  = errors.New("no token file is configured")
 )
 
-// InvalidTokenError wraps ErrUnknownToken with a cause, such as expiry, that explains the fix.
+// InvalidTokenError wraps ErrUnknownToken with the reason for the rejection, such as expiry.
 type InvalidTokenError struct{ Cause error }
 
 func (e *InvalidTokenError) Error() string { return e.Cause.Error() }

@@ -13,7 +13,7 @@ func Write(w http.ResponseWriter, r *http.Request, status int, line string) {
 	h.Set("X-Content-Type-Options", "nosniff")
 	h.Set("Cache-Control", "no-store")
 	if status >= http.StatusBadRequest && r.ProtoMajor == 1 {
-		h.Set("Connection", "close") // the body may be unread; HTTP/2 can end just the stream
+		h.Set("Connection", "close") // the request body may be unread; HTTP/2 can reset just the stream instead
 	}
 	if status == http.StatusServiceUnavailable {
 		h.Set("Retry-After", "5")

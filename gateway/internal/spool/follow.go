@@ -22,7 +22,7 @@ type spool struct {
 	cancel    context.CancelFunc
 	changed   chan struct{} // closed and replaced at each change of state
 	clients   int
-	shared    bool // set if a second client joined or mayPass refused; prevents direct streaming
+	shared    bool // prevents direct streaming; set if a second client joined or Spools.mayPass returned false
 	reserved  int64
 	idleSince time.Time // when the last client left
 }
@@ -30,8 +30,8 @@ type spool struct {
 // state is a snapshot of a spool. obj is nil until the response header has arrived.
 type state struct {
 	obj     *cache.Object // metadata only; Body is nil
-	data    []byte        // the content of a small zip, instead of file
-	stream  io.ReadCloser // the body of a zip that is streamed directly to its only client, instead of file
+	data    []byte        // content of a small zip, which needs no file
+	stream  io.ReadCloser // body of a zip that is streamed directly to its only client, without a file
 	file    *os.File
 	written int64
 	done    bool  // the download has completed or failed, or the client now owns the stream
@@ -57,7 +57,7 @@ func (s *spool) update(apply func()) {
 	s.changed = make(chan struct{})
 }
 
-// await blocks until ready returns true or s is done. It returns the error of s or of ctx.
+// await blocks until ready returns true, s is done or ctx ends. It returns s.err or ctx.Err().
 func (ss *Spools) await(ctx context.Context, s *spool, ready func(state) bool) (state, error) {
 	for {
 		ss.mu.Lock()
@@ -90,8 +90,8 @@ type file interface {
 
 const maxSize = math.MaxInt64
 
-// reopen returns a reader of f, which has at most size bytes, with its own offset. If possible it
-// is a new *os.File, which allows sendfile.
+// reopen returns a reader of f with its own offset. If possible it is a new *os.File, which allows
+// sendfile; otherwise it reads at most size bytes.
 func reopen(f *os.File, size int64) file {
 	if reopened, err := os.Open(fmt.Sprintf("/proc/self/fd/%d", f.Fd())); err == nil {
 		return reopened
@@ -152,7 +152,7 @@ func (f *follower) wait() (int64, error) {
 	}
 }
 
-// detach continues without a failed spool file, by requesting the rest of the zip from f.offset.
+// detach requests the rest of the zip, starting at f.offset, after the spool file has failed.
 func (f *follower) detach(obj *cache.Object) (err error) {
 	at := Position{Offset: f.offset}
 	if obj.SHA256 != [32]byte{} {

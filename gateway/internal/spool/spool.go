@@ -31,7 +31,7 @@ const (
 	failurePause = 30 * time.Second // how long spooling is disabled after failing to create a file
 
 	maxPassing = 64   // maximum zips streamed directly to a client at a time
-	maxPassed  = 4096 // size limit of Spools.passed
+	maxPassed  = 4096 // maximum entries in the map Spools.passed
 )
 
 // errSpool means that the spool file failed, so each client continues without it.
@@ -85,8 +85,8 @@ func (ss *Spools) Used() (size int64, files int) {
 	return ss.used, ss.files
 }
 
-// Get serves req from an existing spool and sets joined, or starts one from src. If no spool can be
-// started, obj and err are both nil, and the caller must request the zip directly.
+// Get serves req from a spool, starting one from src unless it can join an existing one. If no
+// spool can be used, obj and err are both nil, and the caller must request the zip directly.
 func (ss *Spools) Get(ctx context.Context, req cache.Request, src Source) (obj *cache.Object, joined bool, err error) {
 	s, joined := ss.join(ctx, req, &src)
 	if s == nil {
@@ -192,8 +192,8 @@ func (ss *Spools) mayPass(name string) bool {
 	return ss.passing < maxPassing && len(ss.passed) < maxPassed && !(known && recent(ended))
 }
 
-// pass hands stream directly to the only client of s, if that is allowed, and reports whether it
-// did. No other client can join s afterward.
+// pass hands the stream directly to the only client of s, if that is allowed, and reports whether
+// it did. If so, no other client can join s.
 func (ss *Spools) pass(s *spool, meta *cache.Object, stream io.ReadCloser) bool {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
@@ -239,7 +239,7 @@ func (ss *Spools) invalidate(match func(string) bool) {
 	}
 }
 
-// releaseIfUnused frees s if it has no clients, or schedules its expiry. ss.mu must be held.
+// releaseIfUnused frees s, or schedules its expiry, once it has no clients. ss.mu must be held.
 func (ss *Spools) releaseIfUnused(s *spool) {
 	switch {
 	case s.clients > 0:

@@ -40,7 +40,7 @@ func invalidPatternError(text string) error {
 	return fmt.Errorf("%q cannot match any module path: %w", text, reason)
 }
 
-// abbreviate shortens text for an error, and drops everything after "=", which may be a token.
+// abbreviate shortens text for an error. It drops everything after "=", as a token may follow.
 func abbreviate(text string) string {
 	if key, _, ok := strings.Cut(text, "="); ok {
 		text = key + "=…"

@@ -1,9 +1,9 @@
 // Package patterns parses and validates lists of GOPRIVATE patterns.
 //
 // module.MatchPrefixPatterns silently ignores a pattern that cannot match, such as one with a port,
-// and so exposes the modules that the pattern was meant to protect. This package normalizes
-// unambiguous input and rejects other such patterns, suggesting a spelling if it can. A valid
-// pattern still matches every module that it matched before.
+// and so exposes the modules that the pattern was meant to protect. This package corrects such a
+// pattern if its meaning is clear, and otherwise rejects it, suggesting a spelling if it can. A
+// valid pattern still matches every module that it matched before parsing.
 package patterns
 
 import (
@@ -171,8 +171,8 @@ func join(list []string) string {
 
 func matchable(pattern string) bool { return check(pattern) == nil }
 
-// check returns an error only if pattern cannot match any module path. It misses a few such
-// patterns, for example com[1-9], which matches only names that are reserved on Windows.
+// check returns an error if it finds that pattern cannot match any module path. It misses a few
+// such patterns, for example com[1-9], which matches only names that are reserved on Windows.
 func check(pattern string) error { return module.CheckPath(samplePath(pattern)) }
 
 const wildcards = `*?[\`
@@ -187,8 +187,8 @@ const anyChar = "?"
 var anyCharAtEdge = regexp.MustCompile(`(^|/)\?|\?(/|$)`)
 
 // samplePath replaces the wildcards in pattern to make a path that is valid if pattern can match a
-// module. A wildcard becomes "q.q", as q is valid anywhere and a host needs a dot. A single
-// character at the start or end of an element cannot be a dot, so there it becomes "q".
+// module. A wildcard becomes "q.q", because the letter q is valid anywhere and a host needs a dot.
+// A one-character wildcard at either end of an element cannot be a dot, so it becomes "q".
 func samplePath(pattern string) string {
 	path := special.ReplaceAllStringFunc(pattern, func(s string) string {
 		switch s[0] {

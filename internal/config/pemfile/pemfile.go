@@ -48,7 +48,7 @@ func Certificates(name string, data []byte) ([]*x509.Certificate, error) {
 	return all, nil
 }
 
-// Pair returns a TLS certificate whose leaf matches the key, followed by the rest of its chain.
+// Pair returns the certificate in cert that matches key, followed by the rest of its chain.
 // certName and keyName are the file names for error messages.
 func Pair(certName string, cert []byte, keyName string, key []byte) (tls.Certificate, error) {
 	certs, err := parseFile(certName, cert)
@@ -174,7 +174,8 @@ func notPEMError(name string, data []byte) error {
 	return errors.New("contains no PEM certificate or key, which starts with a line such as -----BEGIN CERTIFICATE-----")
 }
 
-// detectFormat returns the binary format of data, or "", and a command that converts FILE to PEM.
+// detectFormat returns the name of data's binary format and a command that converts it to PEM, with
+// FILE in place of the file name. Both are empty if the format is not recognized.
 func detectFormat(data []byte) (format, command string) {
 	if bytes.HasPrefix(data, []byte("\xfe\xed\xfe\xed")) {
 		return "a Java keystore", "keytool -importkeystore -srckeystore FILE -destkeystore NEW.p12 -deststoretype PKCS12, then openssl pkcs12 -in NEW.p12 -nodes -out NEW.pem"

@@ -11,7 +11,8 @@ import (
 	"github.com/ringmod/ringmod/internal/sysfile"
 )
 
-// Write replaces a file atomically, and creates its directory if necessary.
+// Write replaces a file atomically, and creates its directory if necessary. Except on Windows, it
+// fails if other users have permissions on the directory.
 func Write(name string, data []byte) error {
 	if err := os.MkdirAll(filepath.Dir(name), 0o700); err != nil {
 		return err

@@ -28,11 +28,11 @@ type Config[T any] struct {
 	// Parse parses the content, which has been converted to UTF-8 with \n line endings. Its errors
 	// are shown to the file's author and must not contain secrets.
 	Parse    func([]byte) (T, error)
-	Interval time.Duration // time after which a check is due; if 0, the file is checked on every use
+	Interval time.Duration // minimum time between checks for changes; if 0, the file is checked on every use
 	Logger   *slog.Logger  // optional
 	// Optional allows the file to be missing at first. The value is the zero T until it appears.
 	Optional bool
-	// Always makes each check parse the file even if it is unchanged, as it may refer to others.
+	// Always makes each check parse even an unchanged file, because it may refer to other files.
 	Always bool
 	// Settle is how long new content must stay unchanged before it is used, so that a partly
 	// written file is not loaded. It does not apply to Open, and must not exceed Interval.
@@ -46,7 +46,7 @@ type File[T any] struct {
 	cfg       Config[T]
 	opened    time.Time
 	value     atomic.Pointer[T]
-	lastCheck atomic.Int64      // in nanoseconds since opened
+	lastCheck atomic.Int64      // time of the last check, in nanoseconds since File.opened
 	mu        sync.Mutex        // guards the fields below and writes to value
 	loaded    os.FileInfo       // the file from which value was parsed
 	failure   string            // the last logged error; empty after a successful reload
@@ -124,7 +124,7 @@ func (f *File[T]) read() error {
 	return nil
 }
 
-// settled reports whether data, which was just read, equals the previous read, or the file is at
+// settled reports whether data is safe to load: it equals the previous read, or the file is at
 // least Settle old. Without the age test, the first use after a long pause would get old content.
 func (f *File[T]) settled(data []byte) bool {
 	previous := f.pending
@@ -133,7 +133,7 @@ func (f *File[T]) settled(data []byte) bool {
 	return err == nil && (f.pending == previous || time.Since(info.ModTime()) >= f.cfg.Settle)
 }
 
-// Read reads a file of at most limit bytes and decodes it as for Config.Parse.
+// Read reads a file of at most limit bytes and converts it to UTF-8 with \n line endings.
 func Read(name string, limit int64) ([]byte, error) {
 	data, err := textfile.Limit{Bytes: limit, Kind: "this kind of file"}.ReadFile(name)
 	return textfile.Decode(data), err

@@ -20,8 +20,8 @@ func Names(flags *pflag.FlagSet) (names []string) {
 	return names
 }
 
-// Near returns the element of names that name misspells, abbreviates or extends, or "" if there is
-// no clear match. It ignores case and leading dashes, and treats _ as -.
+// Near returns the entry in names that its first argument misspells, abbreviates or extends, or ""
+// if there is no clear match. It ignores case and leading dashes, and treats _ as -.
 func Near(name string, names []string) string {
 	if found := Typo(name, names); found != "" {
 		return found
@@ -61,7 +61,7 @@ func Typo(name string, names []string) (found string) {
 	return found
 }
 
-// distance returns the optimal string alignment distance: a transposition counts as one edit.
+// distance returns the edit distance (optimal string alignment). A transposition is one edit.
 func distance(a, b string) int {
 	prevPrev, prev := make([]int, len(b)+1), make([]int, len(b)+1)
 	for j := range prev {

@@ -66,8 +66,8 @@ func (o *Origins) set(f *pflag.Flag, text, source string) error {
 
 var flagNames = regexp.MustCompile(`--[a-z][a-z0-9-]*`)
 
-// Explain adds to err which variable or configuration file line set each flag that err mentions.
-// Flags that were set on the command line get no such note.
+// Explain appends a note to err for each flag that it mentions, naming the variable or
+// configuration file line that set the flag. Flags that were set on the command line get no note.
 func (o *Origins) Explain(err error) error {
 	if err == nil || o == nil {
 		return err

@@ -317,8 +317,8 @@ func TestExistingPathIsUsedVerbatim(t *testing.T) {
 	}
 }
 
-// FuzzComplete checks that Complete never panics or returns an empty error message, and that Clean
-// is idempotent except for nested quotes.
+// FuzzComplete checks that Complete neither panics nor returns an empty error message, and that
+// Clean is idempotent except for nested quotes.
 func FuzzComplete(f *testing.F) {
 	for _, seed := range []string{"region: eu\n", "join: [a:1, b:2]\n", "a: &a [*a]\n", "---\n---\n", "<<: {region: eu}\n", "\xff\xfer\x00", "? [a]\n: b\n", "region: !!binary eA==\n", "%YAML 1.1\n---\nregion: eu"} {
 		f.Add(seed, " eu ")
@@ -345,7 +345,7 @@ func FuzzComplete(f *testing.F) {
 	})
 }
 
-// cmd and PowerShell pass ~ and globs to the program unexpanded.
+// The Windows shells, cmd and PowerShell, pass ~ and globs to the program unexpanded.
 func TestTildeAndGlobsAreExpandedInFileArguments(t *testing.T) {
 	home := t.TempDir()
 	t.Setenv("HOME", home)

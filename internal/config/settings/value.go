@@ -56,7 +56,7 @@ var normalizers = map[string]func(string) (string, error){ //nolint:gochecknoglo
 // Clean removes the surrounding white space and pair of quotes that env files often leave.
 func Clean(text string) string { return trim(textfile.Unquote(trim(text))) }
 
-// trim removes white space and invisible characters, such as a byte-order mark.
+// trim removes leading and trailing white space and invisible characters, such as byte-order marks.
 func trim(text string) string {
 	return strings.TrimFunc(text, func(r rune) bool { return unicode.IsSpace(r) || unicode.Is(unicode.Cf, r) })
 }
@@ -101,7 +101,7 @@ func normalizeFloat(text string) (string, error) {
 // longUnits matches spelled-out time units, which time.ParseDuration rejects.
 var longUnits = regexp.MustCompile(`(?i)(\d)(?:(s)(?:econds?|ecs?)|(m)(?:inutes?|ins?)|(h)(?:ours?|rs?))`)
 
-// normalizeDuration also accepts spelled-out units and a bare number of seconds.
+// normalizeDuration accepts Go's duration syntax, spelled-out units and a bare number of seconds.
 func normalizeDuration(text string) (string, error) {
 	if _, err := time.ParseDuration(text); err == nil {
 		return text, nil
@@ -145,7 +145,7 @@ func Text(to *string) pflag.Value {
 	return &stringValue{to, "text", func(raw string) (string, error) { return raw, nil }}
 }
 
-// Lines returns a flag value for a comma-separated string that may also have one item per line.
+// Lines returns a flag value for a comma-separated string. Newlines in the input become commas.
 func Lines(to *string) pflag.Value {
 	return &stringValue{to, "lines", func(raw string) (string, error) { return strings.Join(split(raw, isLineEnd), ","), nil }}
 }
@@ -179,7 +179,7 @@ func (t *toggle) Set(raw string) error {
 // shellExpansion matches $VAR, %VAR% and ~USER, which only a shell expands.
 var shellExpansion = regexp.MustCompile(`\$\{?[A-Za-z_]|%[A-Za-z_]+%|^~[^/\\]`)
 
-// parsePath cleans a path and expands a leading ~. A path that exists exactly as written is left
+// parsePath applies Clean and expands a leading ~. A path that exists exactly as written is left
 // unchanged, because data may already be stored there.
 func parsePath(raw string) (string, error) {
 	if _, err := os.Lstat(raw); err == nil && raw != "" {

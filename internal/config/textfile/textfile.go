@@ -64,9 +64,9 @@ var (
 	valueComment = regexp.MustCompile(`\s+#.*$`)
 )
 
-// Value extracts the value from a line that should contain only a value. It removes a leading "- "
-// or name ("KEY=", "export KEY=", "key: "), enclosing quotes, and a trailing comment that starts
-// with white space and #.
+// Value strips the syntax that is often copied along with a value: a leading "- " or name ("KEY=",
+// "export KEY=", "key: "), enclosing quotes, and a trailing comment that starts with white space
+// and #.
 func Value(line string) string {
 	line = strings.TrimSpace(line)
 	value := line[len(valueName.FindString(line)):]

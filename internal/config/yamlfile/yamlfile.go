@@ -1,6 +1,6 @@
 // Package yamlfile parses a user-written YAML file that contains one mapping.
 //
-// Most errors give the line and the fix. None quotes the file, which may contain secrets.
+// Most errors give the line and the fix. They never quote the file, which may contain secrets.
 package yamlfile
 
 import (
@@ -120,7 +120,7 @@ func syntaxError(data []byte, err error) error {
 // "key: value" line or less than the first key, or 0 if there is none. Such a line typically
 // results from removing a # but not the space after it.
 func misindentedLine(data []byte) int {
-	n, first, above := 0, -1, -1 // first and above are the columns of the first key and of the previous key, if that has a value
+	n, first, above := 0, -1, -1 // first is the column of the first key; above is that of the previous key, or -1 if it has no value
 	for line := range bytes.Lines(data) {
 		n++
 		m := key.FindSubmatch(line)

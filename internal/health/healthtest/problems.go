@@ -10,7 +10,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// problems holds, for each health code, a change to a healthy status that produces it.
+// problems holds, for each health code, a function that adds that problem to a healthy status.
 var problems = []struct { //nolint:gochecknoglobals // constant
 	code  string
 	apply func(*ringmodv1.StatusResponse)

@@ -10,8 +10,9 @@ import (
 	"github.com/ringmod/ringmod/internal/modules/modname"
 )
 
-// FuzzParse checks that accepted names round-trip through String, that every suggestion parses, and
-// that input ending in @ does not select a whole module, unless it contains # or ?.
+// FuzzParse checks that accepted names round-trip through String and that every suggestion parses.
+// It also checks that input ending in @ is never taken to mean all versions of a module, except for
+// input that contains # or ?.
 func FuzzParse(f *testing.F) {
 	for _, seed := range []string{
 		"github.com/acme/lib@v1.2.3", "https://github.com/acme/lib/releases/tag/sub%2Fv2.0.0", "git@github.com:acme/lib.git", "github.com/acme/...",

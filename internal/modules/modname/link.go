@@ -71,7 +71,8 @@ func parseLink(text string) (l link, err *Error) {
 	return l, err
 }
 
-// cutScheme sets l.scheme, which scp syntax or a port may imply, and returns the rest of text.
+// cutScheme sets l.scheme and returns the rest of text. The scheme may be implied: ssh by scp
+// syntax, or http by a port.
 func (l *link) cutScheme(text string) string {
 	if scheme, rest, ok := strings.Cut(text, "://"); ok {
 		l.scheme = strings.ToLower(scheme)
@@ -98,8 +99,8 @@ func suggestParsed(text string) []string {
 	return []string{n.String()}
 }
 
-// cleanHost lowercases the host and removes its user and port. proxy reports whether the host had a
-// port, or is an IP address or localhost.
+// cleanHost lowercases the host and removes its user and port. The second result reports whether
+// the host looks like a proxy: it had a port, or is an IP address or localhost.
 func cleanHost(rest string) (cleaned string, proxy bool) {
 	host, path, _ := strings.Cut(rest, "/")
 	if i := strings.LastIndexByte(host, '@'); i >= 0 && !versionLike.MatchString(host[i+1:]) {
@@ -173,7 +174,7 @@ func (l *link) moduleStart() int {
 	}
 }
 
-// errOtherKind means that the link is not of the kind being parsed, so the next should be tried.
+// errOtherKind means that the link is not of the kind being parsed, so the next parser should run.
 var errOtherKind = &Error{}
 
 // request parses l as the path or URL of a GOPROXY request.
@@ -236,8 +237,8 @@ func (l *link) module(text string) (Name, *Error) {
 	return n, err
 }
 
-// adjustError improves err for a path left without a host because the link's host was taken for a
-// proxy or documentation site. A host with a port may in fact be a code host.
+// adjustError improves err when path has no host because the link's host was taken for a proxy or
+// documentation site. A host with a port may in fact be a code host, so it is suggested as such.
 func (l *link) adjustError(err *Error, path, version string) {
 	host := l.elements[0]
 	switch {
@@ -257,7 +258,7 @@ var views = map[string]bool{
 	"src": false, "releases": false, "tags": false, "refs": false, "archive": false, "log": false, "zipball": false, "tarball": false,
 }
 
-// refQualifiers may appear between a key of views and the version.
+// refQualifiers are path elements that may come between an element like "tree" and the version.
 var refQualifiers = []string{"tag", "tags", "refs", "heads", "branch", "commit", "download"}
 
 // overviews are the path elements of repository pages that do not refer to a version.
@@ -299,8 +300,8 @@ func (l *link) page() (Name, *Error) {
 	}
 }
 
-// repository splits l into the repository path and the remaining elements. The result certain is
-// false if the split had to be guessed from an element such as "tree".
+// repository splits l into the repository path and the remaining elements. The last result is false
+// if the split had to be guessed from an element such as "tree".
 func (l *link) repository() (root string, rest []string, certain bool) {
 	from := slices.IndexFunc(l.elements, func(e string) bool { return e == "-" || e == "+" })
 	if from > 1 { // GitLab, Gitiles
@@ -330,8 +331,8 @@ func trimArchiveExt(file string) string {
 	return file
 }
 
-// fromTag returns the module version for the git tag dir/version in the repository root. dir is the
-// module's subdirectory, or "" (see go.dev/ref/mod#vcs-version).
+// fromTag returns the module version for the git tag dir/version in the repository at path root.
+// dir is the module's subdirectory, or "" (see go.dev/ref/mod#vcs-version).
 func fromTag(root, dir, version string) (Name, *Error) {
 	if dir == "" {
 		return newName(root, version)

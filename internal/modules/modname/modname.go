@@ -39,7 +39,7 @@ func (n Name) String() string {
 	}
 }
 
-// Escaped returns Path as in requests, with each uppercase letter as ! and its lowercase form.
+// Escaped returns n.Path in GOPROXY encoding, in which "A" becomes "!a".
 func (n Name) Escaped() string {
 	var b strings.Builder
 	for _, r := range n.Path {
@@ -57,7 +57,7 @@ func (n Name) IsCanonical() bool {
 	return n.Version == "" || module.CanonicalVersion(n.Version) == n.Version && module.Check(n.Path, n.Version) == nil
 }
 
-// Canonical returns an error unless n is canonical. Use it for operations that must apply to a
+// Canonical returns an error if n's version is a query. Use it for operations that must apply to a
 // fixed version, since a query can resolve differently later.
 func (n Name) Canonical() error {
 	if n.IsCanonical() {
@@ -205,7 +205,7 @@ func rootCause(err error) string {
 	return err.Error()
 }
 
-// newRequest returns the Name of a request for a module's file. Both parts may be escaped.
+// newRequest returns the Name of the GOPROXY request path+file. Either part may already be escaped.
 func newRequest(path, file string) (Name, *Error) {
 	if file == "/@v" {
 		return Name{}, &Error{Reason: "no version after @v"}

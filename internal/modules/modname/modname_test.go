@@ -122,7 +122,7 @@ func TestParseNormalizesUnambiguousInput(t *testing.T) {
 		{"http://goproxy.example.com:8080/example.com/lib", "example.com/lib"},
 		{"https://gitlab.example.com/mirrors/github.com/acme/lib", "gitlab.example.com/mirrors/github.com/acme/lib"},
 
-		// requests
+		// GOPROXY requests and module cache paths
 		{"github.com/acme/lib/@v/list", "github.com/acme/lib/@v/list"},
 		{"/github.com/acme/lib/@v/v1.2.3.zip", "github.com/acme/lib/@v/v1.2.3.zip"},
 		{"github.com/BurntSushi/toml/@v/list", "github.com/!burnt!sushi/toml/@v/list"},
@@ -227,7 +227,7 @@ func TestParseRejectsAmbiguousOrInvalidInput(t *testing.T) {
 
 func TestParseAllExtractsNamesFromCommandsAndGoModLines(t *testing.T) {
 	t.Parallel()
-	for _, row := range []struct{ args, want string }{ // args is split at |
+	for _, row := range []struct{ args, want string }{ // in args, "|" separates the arguments
 		{"example.com/a|example.com/b@v1.0.0", "example.com/a example.com/b@v1.0.0"},
 		{"example.com/a v1.0.0", "example.com/a@v1.0.0"},
 		{"example.com/a|v1.0.0", "example.com/a@v1.0.0"},

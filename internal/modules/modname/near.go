@@ -23,8 +23,8 @@ const (
 	unrelated
 )
 
-// Nearest returns up to limit names from known that are similar to n, most likely first. If n is a
-// DIR/... prefix, the results are prefixes too, except for a module whose tree contains DIR.
+// Nearest returns up to limit of the known names that are similar to n, most likely first. If n is
+// a prefix such as DIR/..., so are the results, except for modules that may contain DIR.
 func Nearest(n Name, known iter.Seq[Name], limit int) []Name {
 	folded := strings.ToLower(n.Path)
 	q := nameQuery{n, folded, repositoryOf(folded), 1 + strings.Count(n.Path, "/")}
@@ -96,7 +96,7 @@ func (q *nameQuery) classify(path string) similarity {
 	switch {
 	case folded == q.folded:
 		return otherCase
-	case repository == q.repository, strings.HasSuffix(q.folded, "/"+folded): // the suffix matches if the query starts with a proxy's host
+	case repository == q.repository, strings.HasSuffix(q.folded, "/"+folded): // the suffix test catches a module path that was pasted after a proxy's host name
 		return sameRepository
 	case strings.HasPrefix(q.folded, repository+"/"):
 		return ancestor

@@ -20,7 +20,7 @@ var (
 // relativeQueries are version queries that depend on a go.mod and are never sent to a proxy.
 var relativeQueries = map[string]bool{"upgrade": true, "patch": true}
 
-// checkVersion returns an error unless version is a valid version of path or a query.
+// checkVersion returns an error unless version is a valid query or a valid version for path.
 func checkVersion(path, version string) *Error {
 	withV := "v" + strings.TrimLeft(version, "vV")
 	trimmed := strings.Trim(version, punctuation+"=~^")
@@ -75,7 +75,7 @@ func majorMismatch(path, version string) string {
 	return fmt.Sprintf("%s should be v0 or v1: from v2 on, the module path must end in the major version", version)
 }
 
-// suggestMajors returns the valid module@version forms for a version that does not match path.
+// suggestMajors returns valid module@version alternatives when path has the wrong major version.
 func suggestMajors(path, version string) []string {
 	prefix, _, _ := module.SplitPathVersion(path)
 	major, release := semver.Major(version), strings.TrimSuffix(version, "+incompatible")

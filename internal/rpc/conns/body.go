@@ -40,7 +40,6 @@ func (b *Body) Close() error {
 	return b.Body.Close()
 }
 
-// call tracks one Get in flight.
 type call struct {
 	peer  *peer
 	epoch uint64 // the breaker's epoch when the call began
@@ -53,7 +52,7 @@ func (p *peer) begin() *call {
 	return &call{peer: p, epoch: p.breaker.currentEpoch()}
 }
 
-// end records the outcome of the call. Later calls to end have no effect.
+// end records the outcome of the Get. Only its first invocation has an effect.
 func (c *call) end(result string, err error) {
 	if c.ended.Swap(true) {
 		return

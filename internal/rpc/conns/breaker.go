@@ -8,11 +8,10 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 )
 
-// Thresholds for opening a breaker, and the backoff between health checks while it is open.
 const (
 	maxConsecutive = 5  // consecutive failures that open the breaker
 	window         = 20 // number of recent outcomes considered
-	windowLimit    = 10 // failures and flaws (corrupt or invalid responses) in a full window that open the breaker
+	windowLimit    = 10 // the breaker opens if a full window has this many failed calls or corrupt or invalid responses
 
 	minProbeDelay = time.Second
 	maxProbeDelay = 10 * time.Second
@@ -37,7 +36,7 @@ type breaker struct {
 	attempts    int    // calls to nextDelay since the last success
 }
 
-// currentEpoch returns the epoch that a new call passes to success or failure.
+// currentEpoch returns the epoch that a new call must later pass to b.success or b.failure.
 func (b *breaker) currentEpoch() uint64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -69,8 +68,8 @@ func (b *breaker) success(epoch uint64) bool {
 	return was == open
 }
 
-// failure records a failed call and reports whether it opened the breaker. flaw marks a corrupt or
-// invalid response, which counts only toward windowLimit.
+// failure records a failed call and reports whether that opened the breaker. If flaw is set, the
+// response was corrupt or invalid, which counts only toward windowLimit.
 func (b *breaker) failure(epoch uint64, flaw bool) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()

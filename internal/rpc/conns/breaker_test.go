@@ -85,7 +85,7 @@ func TestBreakerOpensWhenHalfOfTheCallsFail(t *testing.T) {
 	})
 }
 
-// openBreaker fails calls to n1 until its breaker opens.
+// openBreaker makes failing calls to n1 until its breaker opens.
 func openBreaker(t *testing.T, s *conns.Set, n *node) {
 	t.Helper()
 	n.setHandler(play(status.Error(codes.Unavailable, "")))

@@ -26,7 +26,8 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// The calls are made through Set.Conn, which must count them as load.
+// The calls go through Set.Conn, so this also checks that such calls count toward a connection's
+// load.
 func TestConcurrentCallsAreSpreadEvenlyOverTwoConnections(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

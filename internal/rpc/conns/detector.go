@@ -21,9 +21,9 @@ const (
 	tickInterval  = 50 * time.Millisecond
 	probeTicks    = 2  // ticks without data before a health check is sent
 	reprobeTicks  = 4  // replaces probeTicks if the last data arrived only after a health check
-	graceTicks    = 6  // ticks allowed for a response, in addition to four round trips
-	farGraceTicks = 20 // replaces the whole allowance for a peer in another region whose RTT is unknown
-	failFastTicks = 2  // ticks after a peer is found frozen during which new calls fail immediately
+	graceTicks    = 6  // ticks allowed for the response to a health check, in addition to four round trips
+	farGraceTicks = 20 // total ticks allowed for that response if the peer is in another region and its RTT is unknown
+	failFastTicks = 2  // new calls fail immediately for this many ticks after a peer is found frozen
 )
 
 var errFrozen = errors.New("the peer is unresponsive, even to health checks")
@@ -36,13 +36,13 @@ type failureDetector struct {
 	checks  atomic.Int64               // health checks in flight
 	alive   atomic.Pointer[generation] // canceled when the peer is found frozen
 
-	// The remaining fields are used only by tick, which never runs concurrently.
+	// The remaining fields are used only by peer.tick, which never runs concurrently with itself.
 	lastTick  time.Time
-	lastReads uint64 // value of reads at the last tick
+	lastReads uint64 // d.reads as of the last tick
 	quiet     int    // ticks since data last arrived
-	probeAt   int    // value of quiet that triggers a health check
-	probedAt  int    // value of quiet when the health check was triggered; 0 if it has not been
-	renewIn   int    // ticks until alive is replaced; 0 if not scheduled
+	probeAt   int    // a health check is sent when d.quiet reaches this
+	probedAt  int    // d.quiet when the health check was triggered, or 0 if none has been
+	renewIn   int    // ticks until d.alive is replaced; 0 if not scheduled
 }
 
 // generation is a context shared by calls to a peer, so that they can be failed together.
@@ -146,8 +146,8 @@ func (p *peer) markFrozen() {
 	p.detector.renewIn = failFastTicks
 }
 
-// monitoredCreds reports incoming data to a failure detector. It wraps the connection above TLS
-// rather than in the dialer, because gRPC sets socket options on the dialed connection.
+// monitoredCreds reports incoming data to a failure detector. It wraps the connection after the TLS
+// handshake, because gRPC needs the dialed connection unwrapped to set socket options on it.
 type monitoredCreds struct {
 	credentials.TransportCredentials
 

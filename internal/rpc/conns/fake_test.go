@@ -174,10 +174,10 @@ func play(err error, messages ...*ringmodv1.GetResponse) getFunc {
 	}
 }
 
-// serveData returns a handler that streams data successfully.
+// serveData returns a handler that streams the test object without error.
 func serveData() getFunc { return play(nil, headerOf(nil), chunk(0, len(data)), trailer()) }
 
-// inline returns a handler that sends data in the header.
+// inline returns a handler that sends the whole test object in the response header.
 func inline() getFunc {
 	return play(nil, headerOf(func(h *ringmodv1.Header) { h.Inline = data }))
 }

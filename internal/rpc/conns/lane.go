@@ -22,7 +22,8 @@ type laneState struct {
 	unsupported bool      // the peer does not implement GetSmall
 }
 
-// lane returns l's open wire.Lane, opening one if l is connected, or nil if none is available.
+// lane returns the open wire.Lane of l, opening one if necessary. It returns nil if l is not
+// connected, the peer does not support lanes, or the previous lane ended too recently.
 func (s *Set) lane(l *link, id string) *wire.Lane {
 	l.lanes.mu.RLock()
 	open := l.lanes.open
@@ -60,7 +61,7 @@ func (l *laneState) ended(err error) {
 	l.unsupported = l.unsupported || status.Code(err) == codes.Unimplemented
 }
 
-// spawn runs work in a goroutine that Run waits for. If the Set is closed, it only returns false.
+// spawn runs work in a goroutine that s.Run waits for. If s is closed, it returns false instead.
 func (s *Set) spawn(work func()) bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

@@ -17,8 +17,8 @@ import (
 
 type smallStream = grpc.BidiStreamingServer[ringmodv1.GetSmallRequest, ringmodv1.GetSmallResponse]
 
-// laneServer serves GetSmall streams (lanes). It responds to each request with data, or with a miss
-// if misses is set, and counts lanes and responses.
+// laneServer serves GetSmall streams (lanes), and counts lanes and responses. It responds to each
+// request with the test object, or with a cache miss if l.misses is set.
 type laneServer struct {
 	opened, responses atomic.Int64
 	endAfter          int64 // the lane ends after this many responses; 0 means never
@@ -70,8 +70,8 @@ func TestSmallObjectsShareAStreamOrFallBackToSeparateCalls(t *testing.T) {
 	for name, test := range map[string]struct {
 		region        string
 		lanes         *laneServer
-		calls, opened int64 // Get calls and lanes during the first five requests
-		later         int64 // Get calls for one more request 2 s later
+		calls, opened int64 // expected numbers of Get calls and of lanes opened during the first five requests
+		later         int64 // expected number of Get calls for a sixth request, made 2 s later
 	}{
 		"lane":           {"eu", &laneServer{}, 1, 1, 0},
 		"far":            {"us", &laneServer{}, 5, 0, 1},

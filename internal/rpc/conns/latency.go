@@ -17,7 +17,7 @@ type latency struct {
 	mu     sync.Mutex
 	mean   time.Duration
 	last   time.Time
-	recent [samples]time.Duration // ring buffer; the oldest sample is at next
+	recent [samples]time.Duration // ring buffer; once it is full, recent[next] is the oldest sample
 	next   int
 	sorted []time.Duration
 }

@@ -22,7 +22,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// links is the number of regular connections to a peer. A second adds throughput; more add little.
+// links is the number of connections per link array. A second adds throughput; more add little.
 const links = 2
 
 // instance identifies one run of a member. When it changes, connections and statistics are reset.
@@ -39,13 +39,13 @@ type peer struct {
 	instance  instance
 	set       *Set
 	links     [links]*link
-	narrow    [links]*link // connections with small flow-control windows, for bodies that may be read slowly; the same as links for a peer in another region
+	narrow    [links]*link // connections with small flow-control windows, for slow readers; equal to p.links if the peer is in another region
 	breaker   breaker
 	latency   latency
 	inFlight  atomic.Int64 // Get calls whose bodies have not ended
 	detector  failureDetector
 	address   addressState
-	suspected atomic.Bool // a health check is due, as after an abandoned call; cleared by the check or a successful call
+	suspected atomic.Bool // set when a health check is due, such as after a canceled call; cleared by the check or a successful call
 
 	stopWatch context.CancelFunc // stops the watch goroutine; nil if none is running; guarded by set.mu
 }
@@ -114,7 +114,7 @@ func (p *peer) idle() bool {
 // all returns all links, possibly with duplicates.
 func (p *peer) all() []*link { return append(p.links[:links:links], p.narrow[:]...) }
 
-// leastBusy returns the link with the fewest calls, preferring connected (ready) ones.
+// leastBusy returns the link with the fewest calls. It prefers links that are already connected.
 func leastBusy(from *[links]*link) (best *link, ready bool) {
 	best, ready = from[0], from[0].ready()
 	for _, l := range from[1:] {
@@ -187,7 +187,8 @@ func (p *peer) request(ctx context.Context, l *link, req cache.Request, o wire.O
 	return wire.Get(ctx, l, req, o)
 }
 
-// isShortTimeout reports whether err is a first-message timeout too short to blame on the peer.
+// isShortTimeout reports whether err is a timeout, before the first message of the response, that
+// was too short to count as a failure of the peer.
 func isShortTimeout(err error, connected bool, took time.Duration) bool {
 	limit := time.Second // gateways always wait at least this long
 	if !connected {
@@ -229,7 +230,7 @@ func (l *link) NewStream(ctx context.Context, desc *grpc.StreamDesc, method stri
 	return l.ClientConn.NewStream(ctx, desc, method, l.count(opts)...)
 }
 
-// count increments l.calls and adds an option that decrements it when the call finishes.
+// count increments l.calls and returns opts plus an option that decrements it when the call ends.
 func (l *link) count(opts []grpc.CallOption) []grpc.CallOption {
 	l.calls.Add(1)
 	return append(slices.Clip(opts), grpc.OnFinish(func(error) { l.calls.Add(-1) }))

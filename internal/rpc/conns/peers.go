@@ -1,28 +1,30 @@
 // Package conns manages a process's gRPC connections to nodes and tracks their health. It never
-// fails over to another node, and an open breaker rejects no calls; see Usable.
+// fails over to another node, and an open circuit breaker rejects no calls: callers choose nodes
+// with Set.Usable.
 //
-// A member is dialed on first use, and again when that connection is busy, so that packet loss on
-// one stream does not stall all others. Small objects in the same region are requested over a
-// wire.Lane. When a member's address, boot ID, role or region changes, it is dialed again and its
-// state is reset. The old connections close after their last call.
+// A member is dialed on first use. A second connection is opened when the first is busy, so that
+// packet loss on one stream does not stall all others. Small objects in the same region are
+// requested over a wire.Lane. When a member's address, boot ID, role or region changes, it is
+// dialed again and its state is reset. The old connections close after their last call.
 //
 // # Circuit breakers
 //
-// Each Get has one outcome, at the end of its body:
+// Each Get has one outcome, which is recorded when its body ends:
 //
 //   - Success: the object, any *cache.Error, or a body that the caller closes early.
 //   - Flaw: a *wire.PeerError with DataLoss, for a corrupt copy or an invalid response.
-//   - None: overload (ResourceExhausted, wire.ErrStreamLimit) or a canceled context.
+//   - Neutral: overload (ResourceExhausted, wire.ErrStreamLimit) or a canceled context.
 //   - Failure: any other *wire.PeerError.
 //
 // A breaker opens after 5 consecutive failures, not counting flaws, or when 10 of the last 20
-// outcomes were failures or flaws. Run then sends health checks, the first within 1 s, backing off
-// to 10 s. A passed check makes the breaker half-open: the peer is usable, a success closes the
+// outcomes were failures or flaws. Set.Run then sends health checks, the first within 1 s, backing
+// off to 10 s. A passed check makes the breaker half-open: the peer is usable, a success closes the
 // breaker and a failure opens it again. Calls that began before it opened are ignored.
 //
 // A call that is canceled before the peer responds, as in hedging, is not a failure. Neither is a
-// first-message timeout below 1 s, or below wire.Silence without an established connection. Unless
-// a call succeeds first, Run then checks the peer within 1 s; a timeout opens the breaker.
+// call that times out waiting for its first message in less than 1 s (less than wire.Silence if it
+// had to connect). In both cases Set.Run sends a health check within 1 s, unless another call
+// succeeds first. If that check times out, the breaker opens.
 //
 // A frozen peer (see "Failure detection" in docs/design/reads.md) also opens the breaker, until it
 // responds. Pending Get calls fail with wire.ErrSilent; later ones use their own timeouts.
@@ -50,7 +52,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// ErrUnknown is wrapped in a *wire.PeerError if an ID is unknown, has no address, or is our own.
+// ErrUnknown is wrapped in a *wire.PeerError if a member is unknown, has no address or is Self.
 var ErrUnknown = errors.New("unknown member, or member without a gRPC address")
 
 // ErrClosed is returned, wrapped in a *wire.PeerError, after Run has returned.
@@ -103,13 +105,13 @@ type Set struct {
 	requests *prometheus.CounterVec // by result
 	probes   *prometheus.CounterVec // by result
 	wake     work.Signal            // makes Run start health checks without waiting for the next sweep
-	scale    int                    // see graceScale
+	scale    int                    // multiplier for graceTicks; see graceScale
 
 	mu      sync.RWMutex
 	closed  bool
 	peers   map[string]*peer
 	retired []*peer        // closed once they are idle
-	running sync.WaitGroup // lane goroutines; added under mu, and only while closed is false
+	running sync.WaitGroup // tracks the lane goroutines, which are started only with mu held and s.closed false
 }
 
 // New returns a Set with no connections. It panics if the metrics are already registered.
@@ -219,7 +221,6 @@ func (s *Set) current(id string) *peer {
 	return nil
 }
 
-// peer returns the peer for the member's current instance, creating it if necessary.
 func (s *Set) peer(id string) (*peer, error) {
 	if p := s.current(id); p != nil {
 		return p, nil
@@ -234,7 +235,7 @@ func (s *Set) peer(id string) (*peer, error) {
 	}
 	kept, err := s.register(p)
 	if kept != p {
-		p.close() // never used
+		p.close() // p was not stored, so nothing uses it
 	}
 	return kept, err
 }

@@ -21,8 +21,8 @@ const (
 	// checkTimeout limits the health check in Set.Answers. The failure detector may end it sooner.
 	checkTimeout = wire.Silence / 2
 
-	// probeTimeout is long so that a probe is almost always pending at a frozen peer, and completes
-	// as soon as the peer resumes.
+	// probeTimeout limits the health checks sent while a breaker is open. It is long, so that a
+	// check is almost always pending at a frozen peer and completes as soon as the peer resumes.
 	probeTimeout = maxProbeDelay
 )
 
@@ -61,7 +61,8 @@ func (s *Set) shutdown() {
 	s.running.Wait()
 }
 
-// sweep retires departed or changed peers, redials unreachable ones, and closes idle retired ones.
+// sweep retires the peers whose member has left or has a new instance, and redials unreachable
+// peers. It also closes retired peers that have no calls left.
 func (s *Set) sweep() {
 	s.mu.Lock()
 	for id, p := range s.peers {
@@ -85,7 +86,7 @@ func (s *Set) sweep() {
 	}
 }
 
-// watchAll starts a watch goroutine, if none is running, for each suspected or failing peer.
+// watchAll ensures that s.watch is running for each peer that is suspected or has an open breaker.
 func (s *Set) watchAll(ctx context.Context, watchers *sync.WaitGroup) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -105,7 +106,8 @@ func (s *Set) watchAll(ctx context.Context, watchers *sync.WaitGroup) {
 	}
 }
 
-// watch checks the health of a suspected peer once, or repeatedly while its breaker is open.
+// watch sends one health check to a suspected peer. If the peer's breaker is or becomes open, it
+// keeps checking, with backoff, until the peer recovers.
 func (s *Set) watch(ctx context.Context, p *peer) {
 	if !p.breaker.isOpen() && !p.checkSuspect(ctx) {
 		return
@@ -174,7 +176,6 @@ func (p *peer) onOpen(err error) {
 
 func (p *peer) onRecover() { p.set.log.Info("peer recovered", "peer", p.id) }
 
-// suspect marks the peer as suspected and wakes Run to check its health.
 func (p *peer) suspect() {
 	p.suspected.Store(true)
 	p.set.wake.Notify()

@@ -130,7 +130,7 @@ func TestShortFirstMessageTimeoutIsNotAPeerFailure(t *testing.T) {
 	for _, test := range []struct {
 		limit   time.Duration
 		connect bool // reconnect for each call
-		want    bool // usable afterwards
+		want    bool // whether the peer is usable afterwards
 	}{
 		{500 * time.Millisecond, false, true},
 		{time.Second, false, false},

@@ -60,7 +60,7 @@ var callers = map[string][]Role{
 	ringmodv1.AdminService_Refresh_FullMethodName:  {Gateway, Node, Operator}, // a gateway sends it when it receives a push webhook
 	ringmodv1.AdminService_Publish_FullMethodName:  {Gateway, Node, Operator}, // a gateway relays an upload after checking the client's token
 
-	// Where gateways may call these, they limit the results to what their client may read.
+	// Gateways filter the results of these methods to the modules that their client may read.
 	ringmodv1.InventoryService_ListVersions_FullMethodName:  all,
 	ringmodv1.InventoryService_ListModules_FullMethodName:   all,
 	ringmodv1.InventoryService_ScanInventory_FullMethodName: nodes,
@@ -97,8 +97,8 @@ func authorize(ctx context.Context, method string) error {
 	return nil
 }
 
-// ServerOptions returns the credentials and interceptors for a member's server, or nothing if c is
-// nil. Calls that the caller's role may not make fail with PermissionDenied.
+// ServerOptions returns the credentials and interceptors for a member's server, or nil if c is nil.
+// A call fails with PermissionDenied if the caller's role is not allowed to make it.
 func (c *Credentials) ServerOptions() []grpc.ServerOption {
 	if c == nil {
 		return nil

@@ -15,7 +15,7 @@ import (
 
 type empty = emptypb.Empty
 
-// Every registered method must be in the callers table, and is called with each role.
+// Every registered method must be in the callers table. The test calls each method with each role.
 func TestEveryMethodHasAnEnforcedAuthorizationRule(t *testing.T) {
 	t.Parallel()
 	ca := newCA(t, "ringmod")

@@ -19,7 +19,8 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// warnBefore is how long before expiry to warn, unless a tenth of the lifetime is shorter.
+// warnBefore is how long before its expiry a certificate causes a warning. The period is capped at
+// a tenth of the certificate's lifetime.
 const warnBefore = 30 * 24 * time.Hour
 
 // Config names a process's certificate files.
@@ -46,7 +47,7 @@ type Credentials struct {
 
 // material is the parsed content of the last valid set of files.
 type material struct {
-	cert      tls.Certificate // Leaf is set
+	cert      tls.Certificate // cert.Leaf is never nil
 	roots     *x509.CertPool
 	self      Identity
 	expires   time.Time // earliest expiry among the leaf and its intermediates
@@ -148,7 +149,8 @@ func (c *Credentials) use(files [][]byte) error {
 	return err
 }
 
-// parse validates the files with the same checks that peers will apply.
+// parse parses the contents of the certificate, key and CA files, in that order, and validates the
+// certificate with the same checks that peers will apply.
 func (c *Credentials) parse(files [][]byte) (*material, error) {
 	m := &material{}
 	var err error
@@ -179,7 +181,8 @@ func (c *Credentials) parse(files [][]byte) (*material, error) {
 	return m, nil
 }
 
-// setExpiry sets m.expires and m.caExpires from the chain's longest-lived path to a trusted CA.
+// setExpiry sets m.expires and m.caExpires. If the certificate has several paths to a trusted CA,
+// it uses the one that stays valid longest.
 func (m *material) setExpiry(chain []*x509.Certificate) {
 	paths, _ := m.verify(chain, x509.ExtKeyUsageClientAuth)
 	last := time.Time{}

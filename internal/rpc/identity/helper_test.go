@@ -144,8 +144,8 @@ func (l *logBuffer) String() string {
 
 func (l *logBuffer) count(text string) int { return strings.Count(l.String(), text) }
 
-// waitFor reports whether text is logged within 10 s. A client may see its rejection before the
-// server logs it.
+// waitFor reports whether text is logged within 10 s. It must wait because a client may see that it
+// was rejected before the server logs the rejection.
 func (l *logBuffer) waitFor(text string) bool {
 	for end := time.Now().Add(10 * time.Second); l.count(text) == 0; time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {

@@ -81,7 +81,7 @@ func (i Identity) Check() error {
 	return ring.CheckName("id of "+string(i.Role), i.ID, 1, ring.MaxIDLen)
 }
 
-// checkCluster returns an error unless name is valid as the host of a certificate URI.
+// checkCluster returns an error unless the cluster name can be the host part of a SPIFFE URI.
 func checkCluster(name string) error {
 	if err := ring.CheckName("cluster", name, 1, maxClusterLen); err != nil {
 		return err

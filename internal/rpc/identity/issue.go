@@ -82,7 +82,7 @@ func (ca *CA) Cluster() string {
 	return ca.cert.URIs[0].Host
 }
 
-// Expires returns when the CA expires, which also invalidates all certificates that it issued.
+// Expires returns when the CA expires. All certificates that it issued become invalid then too.
 func (ca *CA) Expires() time.Time { return ca.cert.NotAfter }
 
 // PEM returns the CA's certificate and key in the form that ReadCA accepts.

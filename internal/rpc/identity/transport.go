@@ -40,14 +40,15 @@ func (c *Credentials) Client(id string, role ring.Role) credentials.TransportCre
 	return c.transport(x509.ExtKeyUsageServerAuth, want)
 }
 
-// transport returns credentials whose peer must match want and have a certificate valid for usage.
+// transport returns TLS credentials that accept a peer only if its identity matches want and its
+// certificate permits the given key usage. If c is nil, the credentials are insecure.
 func (c *Credentials) transport(usage x509.ExtKeyUsage, want Identity) credentials.TransportCredentials {
 	if c == nil {
 		return insecure.NewCredentials()
 	}
 	return &transport{c: c, TransportCredentials: credentials.NewTLS(&tls.Config{
 		MinVersion:             tls.VersionTLS13,
-		ClientAuth:             tls.RequireAnyClientCert, // VerifyConnection checks it against the current CAs
+		ClientAuth:             tls.RequireAnyClientCert, // VerifyConnection checks the certificate against the current CAs
 		InsecureSkipVerify:     true,                     // VerifyConnection checks the identity instead of a host name
 		SessionTicketsDisabled: true,
 		// Use full-size records from the start: zips need throughput, not a fast first byte.
@@ -102,8 +103,8 @@ func Caller(ctx context.Context) (Identity, bool) {
 	return info.id, ok
 }
 
-// ServerHandshake runs the TLS handshake. It logs rejections, whose cause TLS hides from the
-// client.
+// ServerHandshake runs the TLS handshake. It logs why a handshake fails, because TLS does not give
+// the client the reason.
 func (t *transport) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	conn, info, err := t.TransportCredentials.ServerHandshake(raw)
 	if err != nil {
@@ -140,7 +141,8 @@ func withIdentity(conn net.Conn, info credentials.AuthInfo) (net.Conn, credentia
 	return conn, authInfo{tlsInfo, id}, nil
 }
 
-// logRejected logs a failed handshake, with a rate limit. It ignores port probes that just close.
+// logRejected logs a failed handshake, subject to a rate limit. It ignores connections that were
+// simply closed, as by a port scan or TCP health check.
 func (c *Credentials) logRejected(conn net.Conn, err error) {
 	if errors.Is(err, io.EOF) || errors.Is(err, net.ErrClosed) {
 		return

@@ -32,7 +32,7 @@ func TestHandshakeRequiresAValidCertificateAndExpectedIdentity(t *testing.T) {
 	expired := func() pair { // simulates a certificate that expired after the process started
 		return ours.forge(t, func(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Second) }, "spiffe://ringmod/node/n1")
 	}
-	// unchecked installs a certificate that Open would reject.
+	// unchecked returns credentials that use p without validating it, since Open would reject it.
 	unchecked := func(p pair) *Credentials {
 		c := node(ours)
 		cert, err := pemfile.Pair("cert.pem", p.cert, "key.pem", p.key)

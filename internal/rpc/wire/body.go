@@ -28,7 +28,7 @@ type Body struct {
 	size   int64       // object size; -1 if unknown
 	sum    [32]byte    // object digest; zero if unknown
 	offset int64       // offset of the next byte to return
-	hash   hash.Cloner // covers the bytes before offset; nil if only CRCs are checked
+	hash   hash.Cloner // hash of the bytes before b.offset; nil if only CRCs are checked
 
 	ready    mem.BufferSlice // received but not yet returned
 	skip     int             // bytes of ready[0] already returned
@@ -209,7 +209,8 @@ func (b *Body) check(c *inChunk) error {
 	return nil
 }
 
-// verify checks the trailer and that the stream ends after it. It returns io.EOF on success.
+// verify checks the received data against the trailer in m, and checks that the stream then ends.
+// It returns io.EOF on success.
 func (b *Body) verify(m *message) error {
 	t := m.trailer
 	if t.GetSize() != uint64(b.received) || (b.size >= 0 && b.received != b.size) {
@@ -250,7 +251,8 @@ type inlineBody struct{ *bytes.Reader }
 
 func (inlineBody) Close() error { return nil }
 
-// inline returns a body for data sent in the header, after verifying it and the stream's end.
+// inline returns a body for data that was sent in the header. It first verifies the data and checks
+// that no other message follows.
 func (s *stream) inline(obj *cache.Object, data []byte, from Resume) (io.ReadCloser, error) {
 	h := cloneOf(from.hash)
 	if h == nil && from.Offset == 0 { // inline data has no CRC, but is cheap to hash

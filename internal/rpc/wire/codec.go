@@ -47,7 +47,7 @@ const (
 	fieldCRC    protowire.Number = 3 // Chunk.crc32c
 )
 
-// outChunk is an outgoing GetResponse that contains a chunk. It owns data.
+// outChunk is an outgoing GetResponse that contains a chunk. It owns its data buffer.
 type outChunk struct {
 	offset uint64
 	crc    uint32
@@ -69,10 +69,10 @@ func (c outChunk) head() []byte {
 	return protowire.AppendVarint(b, uint64(n))
 }
 
-// maxHead is head's maximum length: 4 tags, 2 lengths below 2^28, the offset and the CRC.
+// maxHead bounds the size of outChunk.head: 4 tags, 2 lengths below 2^28, the offset and the CRC.
 const maxHead = 4 + 2*4 + binary.MaxVarintLen64 + 4
 
-// inChunk is an incoming chunk. The receiver must free data.
+// inChunk is an incoming chunk. The receiver must free its data buffers.
 type inChunk struct {
 	offset uint64
 	crc    *uint32 // nil if not sent
@@ -86,7 +86,7 @@ type message struct {
 	chunk   *inChunk
 }
 
-// unmarshal decodes a message. It does not copy the data of a chunk encoded by outChunk.head.
+// unmarshal decodes a message. It avoids copying the data of a chunk that was sent as an outChunk.
 func (m *message) unmarshal(data mem.BufferSlice) error {
 	*m = message{}
 	var head [maxHead]byte
@@ -180,7 +180,8 @@ func SendChunk(stream grpc.ServerStream, pool *Pool, offset uint64, buf *[]byte)
 	return stream.SendMsg(outChunk{offset: offset, crc: crcOf(0, *buf), data: chunkBuffer(pool, buf)})
 }
 
-// chunkBuffer wraps buf for sending. It copies a mostly empty buf to save memory in the send queue.
+// chunkBuffer wraps buf for sending. If buf is at most a quarter full, its data is copied to a
+// smaller buffer, to save memory in the send queue.
 func chunkBuffer(pool *Pool, buf *[]byte) mem.Buffer {
 	if len(*buf) > cap(*buf)/4 {
 		return mem.NewBuffer(buf, pool)

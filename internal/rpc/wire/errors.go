@@ -145,7 +145,7 @@ func FromStatus(err error, node string) error {
 	return &PeerError{Node: node, Code: st.Code(), Err: err}
 }
 
-// fromDetail converts d to a *cache.Error, or returns nil if d's reason contradicts code.
+// fromDetail converts d to a *cache.Error, or returns nil if its reason contradicts the gRPC code.
 func fromDetail(d *ringmodv1.ErrorDetail, code codes.Code, node string) error {
 	e := &cache.Error{Reason: cache.Internal, Source: Line(d.GetSource()), Text: Line(d.GetText()), RetryAfter: duration(d.GetRetryAfter())}
 	e.Source, e.MissingProof, e.Unreachable = cmp.Or(e.Source, node), MissingProof(d), d.GetUnreachable()
@@ -168,5 +168,5 @@ func MissingProof(d *ringmodv1.ErrorDetail) cache.MissingProof {
 // Line reduces text to one printable line that fits into an ErrorDetail.
 func Line(text string) string { return textfmt.Line(text, maxText) }
 
-// duration converts d, returning 0 if it is nil or negative. It saturates on overflow.
+// duration converts d to a time.Duration, saturating on overflow. A nil or negative d yields 0.
 func duration(d *durationpb.Duration) time.Duration { return max(0, d.AsDuration()) }

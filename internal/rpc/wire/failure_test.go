@@ -23,8 +23,8 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// invalidStreams returns streams that violate the protocol. None may end in io.EOF or, if the size
-// is known, yield the last byte.
+// invalidStreams returns streams that violate the protocol. Reading one must never end in io.EOF,
+// nor return the object's last byte if the size is known.
 func invalidStreams() map[string][]*ringmodv1.GetResponse {
 	data := pattern(1000)
 	other := bytes.Clone(data)
@@ -414,7 +414,7 @@ func TestStreamIsAbortedByCancellationDeadlineOrClose(t *testing.T) {
 		<-handlerDone
 	})
 	t.Run("deadline", func(t *testing.T) {
-		// In real time the deadline could expire before the handler starts.
+		// Use a fake clock: in real time, the deadline could expire before the handler starts.
 		synctest.Test(t, func(t *testing.T) {
 			handlerDone := make(chan struct{}) // unbuffered: the handler sends no status until the client has returned
 			cc, _ := serve(t, hang(handlerDone))

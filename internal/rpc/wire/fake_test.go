@@ -31,7 +31,7 @@ type fakeNode struct {
 
 func (s *fakeNode) Get(req *ringmodv1.GetRequest, stream getStream) error { return s.get(req, stream) }
 
-// serve starts a node that handles Get with get and returns a connection to it. The connection is
+// serve starts a node with the given Get handler and returns a connection to it. The connection is
 // in memory, so it works in a synctest bubble.
 func serve(t *testing.T, get func(*ringmodv1.GetRequest, getStream) error, options ...grpc.ServerOption) (*grpc.ClientConn, *grpc.Server) {
 	t.Helper()

@@ -38,8 +38,8 @@ type Options struct {
 	Narrow bool
 	// Silence is how long to wait for a message before failing with ErrSilent. Zero means 3 s.
 	Silence time.Duration
-	// Fanout is the number of nodes over which the caller spreads requests for a hot object. It is
-	// set only if the receiver is not a replica, and allows it to pull a hot copy.
+	// Fanout is the number of nodes over which the caller spreads requests for a hot object. Set it
+	// only for a node that is not a replica of the object; it lets that node pull a hot copy.
 	Fanout int
 	// First, unless zero, replaces Silence for the first message. It includes the time to connect.
 	First time.Duration
@@ -54,7 +54,7 @@ type Resume struct {
 	Offset int64    // first byte not yet read
 	SHA256 [32]byte // digest of the whole object
 
-	hash hash.Cloner // covers the bytes before Offset; read-only; nil if they were not hashed
+	hash hash.Cloner // hash of the bytes before Offset, or nil if they were not hashed; read-only
 }
 
 // Get requests an object from the node at cc and returns once the header arrives. The caller must
@@ -99,7 +99,7 @@ func request(req cache.Request, o Options) *ringmodv1.GetRequest {
 	}
 	if o.Resume != nil {
 		r.Offset, r.WantSha256 = uint64(o.Resume.Offset), o.Resume.SHA256[:]
-		if o.Resume.hash == nil { // inline data has no CRC, so it could not be verified
+		if o.Resume.hash == nil { // forbid inline data: it has no CRC, so only the missing hash could verify it
 			r.MaxInline = 0
 		}
 	}
@@ -122,7 +122,7 @@ func modeOf(m cache.Mode) ringmodv1.Mode {
 // errClosed is the cancellation cause of a stream whose body was closed.
 var errClosed = errors.New("the body is closed")
 
-// stream is the client side of a Get call. Only close is safe for concurrent use.
+// stream is the client side of a Get call. Only its close method is safe for concurrent use.
 type stream struct {
 	grpc.ClientStream
 
@@ -179,8 +179,8 @@ func atStreamLimit(cc grpc.ClientConnInterface) bool {
 	return ok && c.GetState() == connectivity.Ready
 }
 
-// next receives one message. It returns io.EOF at a normal end; other errors pass through
-// translate.
+// next receives one message. It returns io.EOF if the stream has ended normally, and converts other
+// errors with s.translate.
 func (s *stream) next() (*message, error) {
 	if s.started { // the timer for the first message was started by open
 		s.timer.Reset(s.silence)
@@ -194,7 +194,8 @@ func (s *stream) next() (*message, error) {
 	return &s.msg, err
 }
 
-// translate converts a gRPC error to one that Get returns. A local timeout or cancellation wins.
+// translate converts a gRPC error to one of the errors that Get documents. If the call timed out or
+// was canceled locally, it returns that cause instead.
 func (s *stream) translate(err error) error {
 	switch cause := s.ctxErr(); {
 	case cause == ErrSilent: //nolint:errorlint // the cause is never wrapped
@@ -257,7 +258,6 @@ func (s *stream) object(o Options) (*cache.Object, error) {
 	return obj, nil
 }
 
-// header waits for the header, skipping heartbeats.
 func (s *stream) header() (*ringmodv1.Header, error) {
 	for {
 		m, err := s.next()

@@ -52,7 +52,8 @@ func CanUseLane(req cache.Request, o Options) bool {
 		o.Resume == nil
 }
 
-// Run serves the lane on cc until the stream or ctx ends, and returns the reason. Call it once.
+// Run opens the lane's stream on cc and exchanges requests and responses until the stream fails or
+// ends, or ctx is done. It returns the error that ended the stream. Call it only once.
 func (l *Lane) Run(ctx context.Context, cc grpc.ClientConnInterface) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var sending sync.WaitGroup
@@ -149,7 +150,8 @@ func (l *Lane) abandon(id uint64, timedOut bool) {
 	}
 }
 
-// Get returns the object, or nil if the caller must fall back to [Get]. CanUseLane must be true.
+// Get returns the object, or nil if the caller must fall back to the package-level function Get.
+// The request must satisfy CanUseLane.
 func (l *Lane) Get(ctx context.Context, req cache.Request, o Options) *cache.Object {
 	id, reply := l.enqueue(request(req, o))
 	if reply == nil {
@@ -169,7 +171,7 @@ func (l *Lane) Get(ctx context.Context, req cache.Request, o Options) *cache.Obj
 	return nil
 }
 
-// object returns the object inlined in h, or nil if it is absent or invalid, to fall back to Get.
+// object returns the object that is inlined in h, or nil if it is absent or invalid.
 func (l *Lane) object(h *ringmodv1.Header, o Options) *cache.Object {
 	if h == nil || h.Inline == nil || len(h.GetInline()) > MaxInline {
 		return nil

@@ -34,7 +34,8 @@ type laneNode struct {
 
 func (n *laneNode) GetSmall(stream smallStream) error { return n.small(stream) }
 
-// openLane runs a lane to a laneNode. The channel receives the result of Run.
+// openLane opens a lane to a laneNode with the given handler. The returned channel receives the
+// result of Lane.Run.
 func openLane(t *testing.T, small func(smallStream) error) (*wire.Lane, <-chan error) {
 	t.Helper()
 	cc, _ := serveCacheService(t, &laneNode{small: small})
@@ -147,8 +148,8 @@ func TestLaneRejectsInvalidResponses(t *testing.T) {
 	}
 }
 
-// A request gives up after 100 ms, and the lane is then not used for a second. The late response is
-// harmless.
+// A request times out after 100 ms, and the lane then rejects requests for one second. The late
+// response to the first request is ignored.
 func TestLaneCoolsDownAfterATimeout(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

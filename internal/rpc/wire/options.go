@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 )
 
-// Connection settings. Buffer and window sizes are based on measurements.
+// The buffer and window sizes are based on measurements.
 const (
 	writeBuffer = 256 << 10
 	readBuffer  = 128 << 10
@@ -48,8 +48,8 @@ const (
 	Narrow                 // same region: small windows for slow readers
 )
 
-// ServerOptions returns the options for a member's gRPC server: the codec, which applies to all of
-// its services, buffer sizes, limits and keepalive. The caller adds credentials.
+// ServerOptions returns the codec, buffer, limit and keepalive options for a member's gRPC server.
+// The codec applies to all of the server's services. The caller adds credentials.
 func ServerOptions(pool *Pool) []grpc.ServerOption {
 	return []grpc.ServerOption{
 		grpc.ForceServerCodecV2(Codec{}),

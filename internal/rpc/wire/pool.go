@@ -14,8 +14,8 @@ type Pool struct {
 }
 
 const (
-	minTier = 12 // 4 KiB
-	maxTier = 18 // ChunkSize
+	minTier = 12 // log2 of 4 KiB
+	maxTier = 18 // log2 of ChunkSize
 )
 
 var _ mem.BufferPool = (*Pool)(nil)

@@ -24,7 +24,7 @@ func (m Metrics) Counter(name, help string) prometheus.Counter {
 	return m.NewCounter(prometheus.CounterOpts{Name: name, Help: help})
 }
 
-// Counters creates a counter vector with one label, and initializes the known label values to 0.
+// Counters creates a counter vector with one label, and starts a series at 0 for each known value.
 func (m Metrics) Counters(name, help, label string, known ...string) *prometheus.CounterVec {
 	return Init(m.CountersBy(name, help, label), known...)
 }

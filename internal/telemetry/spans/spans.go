@@ -23,7 +23,6 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// scope is the instrumentation scope of ringmod's own spans.
 const scope = "github.com/ringmod/ringmod"
 
 // Span attribute keys.
@@ -55,8 +54,8 @@ func Untraced(ctx context.Context) context.Context {
 	return trace.ContextWithSpanContext(ctx, trace.NewSpanContext(trace.SpanContextConfig{TraceID: trace.TraceID{1}, SpanID: trace.SpanID{1}}))
 }
 
-// Link links the span in ctx to other. A request that waits for shared work, such as a fill, passes
-// the span of the request that started that work.
+// Link links the span in ctx to another span. A request that waits for shared work, such as a fill,
+// links to the span of the request that started that work.
 func Link(ctx context.Context, other trace.SpanContext) {
 	if other.IsValid() {
 		trace.SpanFromContext(ctx).AddLink(trace.Link{SpanContext: other})

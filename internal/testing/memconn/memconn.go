@@ -154,7 +154,6 @@ func (p *pipe) write(b []byte) (n int, err error) {
 	}
 }
 
-// closeEnd sets p.readerClosed or p.writerClosed, and wakes blocked calls.
 func (p *pipe) closeEnd(closed *bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -52,7 +52,6 @@ func NewReal(tb testing.TB) *Real {
 	return r
 }
 
-// findTool looks for a binary in the repository's .tmp/bin, then in PATH.
 func findTool(name string) (string, error) {
 	for dir, err := os.Getwd(); err == nil && filepath.Dir(dir) != dir; dir = filepath.Dir(dir) {
 		tool := filepath.Join(dir, ".tmp", "bin", name)
@@ -121,7 +120,7 @@ func (r *Real) Environ(url string) []string {
 // secret is the secret access key. versitygw requires a long one.
 const secret = "secretsecret"
 
-// NewFront starts a reverse proxy for the server at backendURL. Its Fault can intercept requests.
+// NewFront starts a reverse proxy for backendURL. The proxy's Fault can intercept requests.
 func NewFront(tb testing.TB, backendURL string) *Server {
 	tb.Helper()
 	backend, err := url.Parse(backendURL)

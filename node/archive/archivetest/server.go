@@ -49,8 +49,8 @@ type object struct {
 	modified time.Time
 }
 
-// NewServer starts a server on loopback. Its fields may be set until the first request; Trouble
-// changes Fault later.
+// NewServer starts a server on loopback. Its fields may be set until the first request; after that,
+// use Server.Trouble to change Fault.
 func NewServer(tb testing.TB) *Server {
 	tb.Helper()
 	s := Start()
@@ -72,7 +72,7 @@ func (s *Server) Environ() []string { return environ(s.URL, "secret") }
 func environ(url, secret string) []string {
 	return []string{
 		"AWS_ENDPOINT_URL=" + url, "AWS_ACCESS_KEY_ID=key", "AWS_SECRET_ACCESS_KEY=" + secret, "AWS_REGION=us-east-1",
-		"AWS_ENDPOINT_URL_S3=", // it would take precedence
+		"AWS_ENDPOINT_URL_S3=", // cleared, because it would take precedence over AWS_ENDPOINT_URL
 		"AWS_EC2_METADATA_DISABLED=true", "AWS_CONFIG_FILE=/dev/null", "AWS_SHARED_CREDENTIALS_FILE=/dev/null",
 	}
 }
@@ -258,7 +258,6 @@ type listEntry struct {
 	Size         int
 }
 
-// maxKeys limits the keys in one page of a listing.
 const maxKeys = 1000
 
 func (s *Server) list(w http.ResponseWriter, bucket string, query url.Values) {

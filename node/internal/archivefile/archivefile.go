@@ -2,8 +2,8 @@
 //
 // The first writer of a name wins. A go.mod or zip that no checksum database covers also gets a
 // hash record, written after the file. The record distinguishes a damaged or deleted file from one
-// that never existed, and determines which content may repair it. A file without a record gets
-// one when a node next compares it.
+// that never existed, and determines which content may repair it. A file without a record gets one
+// the next time that a node calls Put for it.
 package archivefile
 
 import (
@@ -51,7 +51,7 @@ type File struct {
 type Result struct {
 	Written  bool      // this call stored the content
 	Created  bool      // the file is new, rather than repaired or already present
-	H1       string    // hash that the archive requires; differs from File.H1 if it already has other content
+	H1       string    // hash that the archive requires; differs from File.H1 if the archive already has other content
 	Modified time.Time // modification time of a file that already existed
 }
 
@@ -116,7 +116,7 @@ func (f Files) Hash(ctx context.Context, t target.Target) (string, error) {
 	return h1, err
 }
 
-// inspect reads the archived file, checks its form and returns its hash.
+// inspect reads the archived file, checks its format and returns its hash.
 func (f Files) inspect(ctx context.Context, t target.Target) (h1 string, err error) {
 	file, err := f.Store.Open(ctx, t.String())
 	if err != nil {
@@ -132,7 +132,7 @@ func (f Files) inspect(ctx context.Context, t target.Target) (h1 string, err err
 		h1, err = hashText(t, file)
 	}
 	if cache.ReasonOf(err) == cache.Broken {
-		err = fmt.Errorf("%w: %v", ErrDamaged, err) //nolint:errorlint // wrapping err would keep its reason, which attributes the damage to upstream
+		err = fmt.Errorf("%w: %v", ErrDamaged, err) //nolint:errorlint // a wrapped err would keep its cache.Reason, which attributes the damage to upstream
 	}
 	return h1, err
 }
@@ -207,7 +207,7 @@ func (f Files) Remove(ctx context.Context, name string) error {
 	return f.Store.Remove(ctx, name)
 }
 
-// IsPublished reports whether a .info file belongs to a published version.
+// IsPublished reports whether a .info file belongs to a version added by 'ringmod publish'.
 func IsPublished(info []byte) bool {
 	var parsed struct{ Origin struct{ VCS string } }
 	return json.Unmarshal(info, &parsed) == nil && parsed.Origin.VCS == verify.Published

@@ -63,7 +63,7 @@ func (c *Cluster) Split(side int, ids ...string) {
 	})
 }
 
-// Start runs a node's run function and its gRPC server until stop is called or the test ends.
+// Start starts node id by calling run and serving gRPC, until stop is called or the test ends.
 func (c *Cluster) Start(id string, server *grpc.Server, run func(context.Context) error) (stop func()) {
 	listener := memconn.Listen(1 << 16)
 	ctx, cancel := context.WithCancel(c.t.Context())
@@ -87,7 +87,7 @@ type Dialer struct {
 	from    string
 }
 
-// From returns the Dialer of the node id.
+// From returns the Dialer that the given node uses to reach the others.
 func (c *Cluster) From(id string) Dialer { return Dialer{c, id} }
 
 func (d Dialer) listener(id string) *memconn.Listener {
@@ -126,7 +126,7 @@ func (d Dialer) Conn(id string) (grpc.ClientConnInterface, error) {
 	return conn, nil
 }
 
-// closeWhenUnreachable closes conn as soon as the node id becomes unreachable.
+// closeWhenUnreachable closes conn as soon as the given node becomes unreachable.
 func (d Dialer) closeWhenUnreachable(id string, conn net.Conn) {
 	for changed := d.cluster.Changed(); d.Usable(id); changed = d.cluster.Changed() {
 		select {

@@ -1,8 +1,8 @@
 // Package document serves mutable module data: version lists, @latest and queries.
 //
 // Each response is cached as a document, which is fresh for a minute and may be served stale for a
-// week. If upstream is disabled, lacks the module, or fails when no document is cached, package
-// resolve computes the response from the available versions. See docs/design/lists.md.
+// week. If upstream is disabled, lacks the module, or fails when no document is cached, the
+// response is resolved locally by package resolve. See docs/design/lists.md.
 package document
 
 import (
@@ -27,14 +27,14 @@ import (
 // Age limits of documents.
 const (
 	FreshFor             = time.Minute
-	refreshAfter         = 45 * time.Second // triggers a background refresh, so that a document rarely exceeds FreshFor
+	refreshAfter         = 45 * time.Second // age that triggers a background refresh, so that a document rarely gets older than FreshFor
 	shortTTL             = time.Second      // TTL of a response that is being refreshed or was resolved locally
 	staleWhileRevalidate = 10 * time.Minute // time past FreshFor during which clients wait at most recentWait for a refresh
 	staleOnError         = 7 * 24 * time.Hour
 )
 
 // Purges reports the modules and versions that operators have purged. *purge.Keeper implements it.
-// The store must reject the same objects.
+// The node's store must also reject the purged objects.
 type Purges interface {
 	resolve.Rules
 	// Wait blocks until the purges are sufficiently up to date to serve requests.
@@ -65,7 +65,7 @@ type Documents struct {
 	mu           sync.Mutex
 	refreshes    map[key]*flight
 	backoffUntil map[string]time.Time // earliest retry for documents whose last refresh failed
-	renewed      map[string]uint64    // by document: number of the module's latest refresh order at the last fetch
+	renewed      map[string]uint64    // by document: sequence number of the newest refresh order that preceded its last fetch
 }
 
 // New returns a Documents for cfg.
@@ -103,13 +103,14 @@ func (d *Documents) Get(ctx context.Context, req cache.Request) (*cache.Object, 
 	} else if !a.Fetched.IsZero() {
 		obj.Age = max(0, time.Since(a.Fetched))
 		obj.Stale = a.stale || obj.Age > FreshFor // it may have expired while d.supersede was waiting
-		// Expire the caller's copy when the background refresh is due, and quickly after that.
+		// Expire the caller's copy when the background refresh is due. After that, use shortTTL.
 		obj.TTL = max(refreshAfter-obj.Age, min(shortTTL, FreshFor-obj.Age), 0)
 	}
 	return obj, nil
 }
 
-// getFiltered omits purged versions. It fails if the module or the selected version is purged.
+// getFiltered returns the document for req without purged versions. It fails if the module or the
+// selected version is purged.
 func (d *Documents) getFiltered(ctx context.Context, req cache.Request) (response, error) {
 	t := req.Target
 	a, err := d.getUnfiltered(ctx, req)
@@ -123,7 +124,8 @@ func (d *Documents) getFiltered(ctx context.Context, req cache.Request) (respons
 	return a, err
 }
 
-// getUnfiltered includes purged versions. A stale list gains newly cached or archived versions.
+// getUnfiltered returns the document for req, including purged versions. If it is a stale list,
+// newly cached or archived versions are added to it, except in Peek mode.
 func (d *Documents) getUnfiltered(ctx context.Context, req cache.Request) (response, error) {
 	a, err := d.getOrRefresh(ctx, req)
 	if err == nil && req.Target.Kind == target.List && a.stale && !a.Fetched.IsZero() && req.Mode != cache.Peek {
@@ -182,7 +184,8 @@ func (d *Documents) getOrRefresh(ctx context.Context, req cache.Request) (respon
 }
 
 // await waits up to limit for r and reports whether it finished. Except in Coordinate mode, it
-// stops early for a published module, checking repeatedly because the archive may be busy.
+// stops early if the module was added by 'ringmod publish'. It checks that repeatedly, because a
+// busy archive may not respond the first time.
 func (d *Documents) await(ctx context.Context, t target.Target, r *flight, limit time.Duration, mode cache.Mode) bool {
 	for pause := publishedWait; mode != cache.Coordinate && pause < limit; pause *= 3 {
 		if r.wait(ctx, pause) {
@@ -209,8 +212,8 @@ func (d *Documents) stored(ctx context.Context, t target.Target) store.Document 
 }
 
 // refreshWait returns how long a request waits for a refresh. Requests without a usable document
-// wait for the result, as do other nodes, which have their own stale copy if there is one. After a
-// failed refresh clients do not wait, so an outage delays only the first of them.
+// wait for the result. So do requests from other nodes, which can serve their own stale copy. After
+// a failed refresh, clients do not wait, so an outage delays only the first of them.
 func refreshWait(usable, failed bool, age time.Duration, mode cache.Mode) time.Duration {
 	switch {
 	case !usable || mode == cache.Coordinate:

@@ -31,7 +31,7 @@ type facts struct {
 	cached, archived resolve.Inventory
 }
 
-// factsOf returns the facts that this node has on its disk. list is the body of the module's list.
+// factsOf returns a module's facts: the versions in the given list, and the files cached locally.
 func (d *Documents) factsOf(ctx context.Context, path string, list []byte) *facts {
 	f := &facts{Documents: d, path: path, listed: versionsOf(list), cached: resolve.Inventory{}, archived: resolve.Inventory{}}
 	escaped, err := module.EscapePath(path)
@@ -51,7 +51,7 @@ func (d *Documents) factsOf(ctx context.Context, path string, list []byte) *fact
 	return f
 }
 
-// addPeerFiles adds the files on other nodes and reports whether all of them responded.
+// addPeerFiles adds other nodes' files to f.cached and reports whether every node responded.
 func (f *facts) addPeerFiles(ctx context.Context, allRegions bool) bool {
 	if f.Inventories == nil {
 		return true
@@ -68,8 +68,8 @@ func (f *facts) available() resolve.Inventory {
 	return all
 }
 
-// module returns the resolver's view of the facts. It reads files with the given mode, and reads
-// only cached or archived ones unless fetch is set.
+// module converts f to the resolver's input. The result reads files with the given mode. Unless
+// fetch is set, it reads only files that are already cached or archived.
 func (f *facts) module(ctx context.Context, mode cache.Mode, fetch bool) *resolve.Module {
 	deadline := time.Now().Add(readTimeout)
 	return &resolve.Module{

@@ -13,8 +13,8 @@ import (
 
 // withoutUpstream returns the response when upstream has supplied no new document. cause is the
 // reason, or nil if upstream was not contacted. If upstream is off or no longer has the module, the
-// response is normally resolved among the available versions. During an outage, a usable stored
-// document is served instead, so that no client silently gets an older version.
+// response is normally computed from the cached and archived versions. During an outage, a usable
+// stored document is served instead, so that no client silently gets an older version.
 func (d *Documents) withoutUpstream(ctx context.Context, req cache.Request, doc store.Document, cause error) (response, error) {
 	t, reason, usable := req.Target, cache.ReasonOf(cause), d.isUsable(doc)
 	offline, final := reason == cache.NotCached, reason.Absent()
@@ -98,7 +98,8 @@ func (d *Documents) withoutUpstream(ctx context.Context, req cache.Request, doc 
 func bodyOf(m *resolve.Module, t target.Target) (body []byte, selected string) {
 	switch t.Kind {
 	case target.List:
-		// The go command requests @latest, and so finds a pseudo-version, only after an empty list.
+		// Return an empty list if there is only a pseudo-version. After a 404 the go command would
+		// not request @latest, and so would never find it.
 		if versions := m.List(); len(versions) > 0 || m.Latest() != "" {
 			return resolve.FormatList(versions), ""
 		}

@@ -9,8 +9,9 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// isPurgedLatest reports whether err means that upstream's @latest is a purged version. The node
-// that called the coordinator then picks the next version, which its own region may have cached.
+// isPurgedLatest reports whether err means that upstream's @latest is a purged version. A
+// coordinator passes this error on, so that the calling node can pick the next version, which may
+// be cached only in the caller's region.
 func isPurgedLatest(t target.Target, err error) bool {
 	return t.Kind == target.Latest && cache.ReasonOf(err) == cache.Purged
 }
@@ -22,7 +23,8 @@ func (d *Documents) list(ctx context.Context, req cache.Request) (_ response, er
 	return d.getFiltered(ctx, req)
 }
 
-// nextLatest replaces a purged @latest with the best listed version, or else returns cause.
+// nextLatest replaces a purged @latest with the best listed version. If there is none, it returns
+// the error given as cause.
 func (d *Documents) nextLatest(ctx context.Context, req cache.Request, cause error) (response, error) {
 	a, err := d.list(ctx, req)
 	if err != nil {
@@ -42,8 +44,8 @@ func (d *Documents) nextLatest(ctx context.Context, req cache.Request, cause err
 	return a, err
 }
 
-// supersede returns the @latest response a, replacing its version if the go command would select a
-// later one that only the cluster has. It contacts upstream only if there is such a version.
+// supersede replaces the version in an @latest response if the go command would select a later one
+// that only the cluster has. It requests the module's list only if there is such a version.
 func (d *Documents) supersede(ctx context.Context, req cache.Request, a response) response {
 	upstream := target.VersionOf(a.Body)
 	f := d.factsOf(ctx, req.Target.Path, d.storedList(ctx, req.Target.Path).Body)

@@ -17,13 +17,13 @@ import (
 )
 
 const (
-	maxVanished         = 256 // maximum number of versions dropped by upstream whose zips are looked up; the rest stay listed
+	maxVanished         = 256 // limits the zip lookups for versions that upstream has dropped; any further versions stay listed unchecked
 	vanishedConcurrency = 8
 )
 
 func versionsOf(list []byte) []string { return slices.Collect(target.Versions(list)) }
 
-// additions returns the versions in available that belong in a version list but are not in list.
+// additions returns the available versions that are eligible for listing but missing from list.
 func additions(list []byte, available resolve.Inventory) []string {
 	listed := resolve.CompleteInventory(versionsOf(list)...)
 	return slices.DeleteFunc((&resolve.Module{Available: available}).List(), func(v string) bool { return listed[v] != 0 })
@@ -37,8 +37,8 @@ func withLines(list []byte, versions []string) []byte {
 	return append(slices.Clip(list), resolve.FormatList(versions)...)
 }
 
-// withArchived adds archived versions to upstream's list. If the archive does not respond, the
-// previous list, which included them, stands in for it.
+// withArchived adds archived versions to upstream's list. If the archive does not respond, it adds
+// the versions of the previous list instead, which included the archived ones.
 func (d *Documents) withArchived(ctx context.Context, t target.Target, list, previous []byte) []byte {
 	archived := resolve.Inventory{}
 	if d.Routes.ReadArchiveVersions(ctx, t, false, archived).Err != nil {
@@ -84,14 +84,14 @@ func (d *Documents) Name(ctx context.Context, m module.Version) {
 		return
 	}
 	doc := store.Document{Fetched: bumpTime(old.Fetched), Body: withLines(old.Body, added)}
-	if old.Fetched.IsZero() { // backdate the list so that it is never served; the next list from upstream inherits the version
+	if old.Fetched.IsZero() { // backdate the list so that it counts as expired; the next list from upstream inherits the version
 		doc.Fetched = time.Now().Add(-2 * staleOnError)
 	}
 	d.save(ctx, t, doc)
 }
 
-// retained returns the versions that the current list lacks although a node may have their zips, so
-// that builds can still use them. Candidates come from the module index and the old list.
+// retained returns the versions to keep listing although the current list lacks them, because a
+// node may have their zips. Candidates come from the module index (see Regions) and the old list.
 func (d *Documents) retained(ctx context.Context, path string, old, current []byte) []string {
 	previous := resolve.CompleteInventory(versionsOf(old)...)
 	unlisted := additions(current, resolve.CompleteInventory(d.indexed(ctx, path)...))
@@ -109,8 +109,8 @@ func (d *Documents) retained(ctx context.Context, path string, old, current []by
 	return kept
 }
 
-// stillCached returns those of the versions whose zips the region has. It checks at most
-// maxVanished and keeps the rest. It modifies versions.
+// stillCached filters versions, in place, to those whose zips a node of this region has. Versions
+// after the first maxVanished are kept without a check.
 func (d *Documents) stillCached(ctx context.Context, path string, versions []string) []string {
 	if len(versions) == 0 {
 		return nil

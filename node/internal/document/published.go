@@ -39,16 +39,17 @@ func (d *Documents) isPublished(ctx context.Context, t target.Target) bool {
 	return t.Kind != target.Query && d.publishedVersion(ctx, t.Path) != ""
 }
 
-// UnlessPackage calls get. If upstream fails or is slow and the path is a package of a module added
-// by 'ringmod publish', it returns NotFound instead. The go command requests every prefix of an
-// import path and gives up if a longer one fails, but such a module may have no working code host.
+// UnlessPackage serves req with get. If upstream fails or is slow and the path is a package inside
+// a module added by 'ringmod publish', it returns NotFound instead. Such a module may have no
+// working code host, and the go command, which requests every prefix of an import path, gives up if
+// a longer prefix fails with any other error.
 func (d *Documents) UnlessPackage(ctx context.Context, req cache.Request, get getter) (*cache.Object, error) {
 	t := req.Target
 	if d.Routes.Archive == nil || req.Mode != cache.AllowFill || req.Hops > 0 || req.Ahead || t.Kind == target.Mod || t.Kind == target.Zip {
 		return get(ctx, req)
 	}
 	getting, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil) // safe, because the bodies of these kinds of object remain readable after cancellation
+	defer cancel(nil) // safe, because the body of a document or .info stays readable after cancellation
 	checkParent := func() {
 		if parent := d.publishedParent(getting, t); parent != "" {
 			cancel(&cache.Error{Reason: cache.NotFound, Text: t.Path + " is not a module, but a directory of the published module " + parent})
@@ -69,8 +70,8 @@ func (d *Documents) UnlessPackage(ctx context.Context, req cache.Request, get ge
 	return nil, cmp.Or(context.Cause(getting), err)
 }
 
-// publishedParent returns the published module whose zip has t's path as a directory, or "". A zip never
-// contains another module, so this does not hide nested ones.
+// publishedParent returns the published module whose zip contains t's path as a directory, or "". A
+// zip never contains another module, so a nested module is not mistaken for a directory.
 func (d *Documents) publishedParent(ctx context.Context, t target.Target) string {
 	parent := t.Path
 	for range maxParents {

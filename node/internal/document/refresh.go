@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	refreshTimeout = 150 * time.Second // the slowest upstreams take a minute to respond, and a first clone takes two
+	refreshTimeout = 150 * time.Second // the slowest upstreams take a minute to respond, and a first git clone takes two minutes
 	failureBackoff = 5 * time.Second   // minimum time between failing refreshes while a stale document exists
 )
 
@@ -38,7 +38,7 @@ type key struct {
 type flight struct {
 	key
 
-	forwards bool // a request that may be forwarded to another node has joined; guarded by Documents.mu, as is key
+	forwards bool // set if any request in this flight may be forwarded to another node; Documents.mu guards it and the key field
 
 	first     route.Coordinator // the coordinator to try first
 	order     uint64            // number of the module's latest refresh order when the flight began
@@ -53,8 +53,8 @@ type flight struct {
 	err    error
 }
 
-// refresh joins the running refresh for req, unless it predates the latest refresh order, or starts
-// one. A request from another node joins only one in which this node contacts upstream.
+// refresh joins the running refresh for req, or starts one if there is none or it predates the
+// latest refresh order. A request from another node joins only a refresh that contacts upstream.
 func (d *Documents) refresh(ctx context.Context, req cache.Request, old store.Document) (r *flight, started bool, err error) {
 	t, first := req.Target, d.Routes.First(req)
 	d.mu.Lock()
@@ -89,7 +89,7 @@ func (d *Documents) refresh(ctx context.Context, req cache.Request, old store.Do
 }
 
 // finish records the result of r and wakes its waiters. A failure starts a backoff only if there is
-// an old document to serve; otherwise a flood of made-up names would fill the map.
+// an old document to serve; otherwise a flood of made-up names would fill d.backoffUntil.
 func (d *Documents) finish(r *flight, err error, haveOld bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -140,11 +140,11 @@ func (d *Documents) backoffState(t target.Target) (failed, backingOff bool) {
 	return failed, failed && time.Now().Before(until)
 }
 
-// fetch gets a newer document than old and puts it in r.
+// fetch refreshes t from upstream or another node, and puts the result in r.
 func (d *Documents) fetch(ctx context.Context, t target.Target, old store.Document, r *flight, slot *jobs.Slot) error {
 	current, err := d.Store.Document(t.String())
 	if err == nil && current.Fetched.After(old.Fetched) && d.isFresh(t, current) {
-		r.doc = current // another refresh has finished since the caller read old
+		r.doc = current // another refresh has finished since the caller read the old document
 		return nil
 	}
 	err = d.Routes.Failover().Run(ctx, t, r.first, func(c route.Coordinator) error {
@@ -180,7 +180,7 @@ func (d *Documents) fetchUpstream(ctx context.Context, t target.Target, old stor
 	// Count the age from the request, because a slow response may be outdated on arrival.
 	requested := time.Now()
 	validators := upstream.Validators{ETag: old.ETag, LastModified: old.LastModified}
-	if t.Kind == target.Latest && d.Routes.Archive != nil { // fetch unconditionally, because older releases stored an archived version with upstream's ETag
+	if t.Kind == target.Latest && d.Routes.Archive != nil { // fetch unconditionally: older releases stored an @latest from the archive under upstream's ETag, so a 304 could keep it
 		validators = upstream.Validators{}
 	}
 	resp, err := d.Routes.Upstream.Fetch(ctx, t, validators)
@@ -206,7 +206,7 @@ func (d *Documents) fetchUpstream(ctx context.Context, t target.Target, old stor
 }
 
 // demote prepares r for forwarding, after which requests from other nodes cannot join it. It
-// reports false if only such requests have joined: those nodes try the next coordinator themselves.
+// reports false if all of r's requests are from other nodes, which fail over on their own.
 func (d *Documents) demote(r *flight) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -251,7 +251,6 @@ func (d *Documents) receive(ctx context.Context, t target.Target, s *route.Suppl
 	return nil
 }
 
-// read reads and validates another node's document.
 func read(t target.Target, s *route.Supply) (store.Document, error) {
 	doc := store.Document{Fetched: time.Now().Add(-s.Object.Age)}
 	var err error
@@ -270,7 +269,7 @@ func (d *Documents) Take(ctx context.Context, t target.Target, obj *cache.Object
 	return err
 }
 
-// mentions reports whether a list contains version, or whether any other document resolves to it.
+// mentions reports whether body lists version or, if t is not a list, resolves to it.
 func mentions(t target.Target, body []byte, version string) bool {
 	if t.Kind != target.List {
 		return target.VersionOf(body) == version

@@ -14,15 +14,15 @@ import (
 	"github.com/ringmod/ringmod/node/verify"
 )
 
-// Regions finds the versions of a module in the whole cluster. Every node has the module index, so
-// a request normally contacts other regions only for an indexed version that it would otherwise
-// lack.
+// Regions finds the versions of a module in the whole cluster. Every node has the module index,
+// which names the versions that the cluster has stored. A request therefore normally contacts other
+// regions only for a version that is in the index but not available locally.
 type Regions interface {
 	// Indexed returns the versions whose zips the cluster has stored at some time, without contacting
 	// other nodes. ok is false if the index is unreadable or incomplete.
 	Indexed(path string) (versions []string, ok bool)
-	// Locate returns the files of a module on other nodes, as soon as enough returns true for them.
-	// complete is false if enough was never satisfied and a node that is up did not respond.
+	// Locate returns the files of a module on other nodes, as soon as they satisfy the enough
+	// callback. The result is incomplete if they never do and a node that is up did not respond.
 	Locate(ctx context.Context, path string, enough func(resolve.Inventory) bool) (_ resolve.Inventory, complete bool)
 	// Read returns a .info file, a .mod file or a document, with its age, from the disk of any other node.
 	Read(ctx context.Context, t target.Target) (data []byte, age time.Duration, err error)
@@ -46,7 +46,7 @@ func (d *Documents) indexed(ctx context.Context, path string) []string {
 	})
 }
 
-// fromOtherNode returns doc if it is usable, and otherwise tries to get and store another node's.
+// fromOtherNode returns doc if it is usable, or else tries to get and store another node's copy.
 func (d *Documents) fromOtherNode(ctx context.Context, t target.Target, doc store.Document) store.Document {
 	if d.isUsable(doc) {
 		return doc
@@ -58,8 +58,8 @@ func (d *Documents) fromOtherNode(ctx context.Context, t target.Target, doc stor
 	return d.save(ctx, t, store.Document{Body: body, Fetched: time.Now().Add(-age)})
 }
 
-// locate adds other nodes' files to f until each of versions has the given files. It reports false
-// if some are still missing and a node that is up did not respond.
+// locate adds other nodes' files to f until it has the given files for all the given versions. It
+// reports false if some are still missing and a node that is up did not respond.
 func (f *facts) locate(ctx context.Context, versions []string, files resolve.Files) bool {
 	available := f.available()
 	enough := func(theirs resolve.Inventory) bool {

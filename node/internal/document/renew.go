@@ -11,10 +11,10 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// maxRenewed bounds Documents.renewed. Clearing the full map costs one refresh per document.
+// maxRenewed bounds Documents.renewed. A full map is cleared, costing one refresh per document.
 const maxRenewed = 64 << 10
 
-// isFresh reports whether doc is younger than FreshFor and postdates the latest refresh command.
+// isFresh reports whether doc is younger than FreshFor and postdates the latest refresh order.
 func (d *Documents) isFresh(t target.Target, doc store.Document) bool {
 	if age := time.Since(doc.Fetched); age < 0 || age >= FreshFor {
 		return false
@@ -28,7 +28,7 @@ func (d *Documents) isFresh(t target.Target, doc store.Document) bool {
 	return d.renewed[t.String()] >= number
 }
 
-// markRenewed records the latest refresh order that a document postdates. It requires d.mu.
+// markRenewed records that a document postdates the given refresh order. d.mu must be held.
 func (d *Documents) markRenewed(name string, number uint64) {
 	if number <= d.renewed[name] {
 		return
@@ -41,7 +41,8 @@ func (d *Documents) markRenewed(name string, number uint64) {
 
 type getter func(context.Context, cache.Request) (*cache.Object, error)
 
-// Renew implements node.Node.Renew, which documents it. It calls self if this node coordinates t.
+// Renew makes t's coordinator refresh it; see node.Node.Renew for the results. If this node is the
+// coordinator, the requests go to the self function.
 func (d *Documents) Renew(ctx context.Context, t target.Target, number uint64, self getter) (body []byte, changed bool, err error) {
 	failover := d.Routes.Failover()
 	err = failover.Run(ctx, t, failover.First(t), func(c route.Coordinator) (err error) {

@@ -18,7 +18,7 @@ func (d *Documents) save(ctx context.Context, t target.Target, doc store.Documen
 	for {
 		old, err := d.Store.Document(t.String())
 		if errors.Is(err, store.ErrDead) {
-			return doc // do not take the lock, which may be held for as long as the disk hangs
+			return doc // skip d.replaceLock, which may be held for as long as the disk hangs
 		}
 		merged := d.merge(ctx, t, old, doc)
 		if isSame(old, merged) {
@@ -34,7 +34,8 @@ func (d *Documents) save(ctx context.Context, t target.Target, doc store.Documen
 	}
 }
 
-// merge returns the newer of old, which may be zero, and doc. A list keeps its cached versions.
+// merge returns whichever of the two documents is newer; the old one may be zero. If it is a list,
+// the versions that it lacks but the cluster has cached are added.
 func (d *Documents) merge(ctx context.Context, t target.Target, old, doc store.Document) store.Document {
 	if old.Fetched.After(doc.Fetched) && !old.Fetched.After(time.Now()) { // a future time means that the clock was set back
 		old, doc = doc, old
@@ -66,7 +67,7 @@ func isSame(a, b store.Document) bool {
 
 var errReplaced = errors.New("the document was replaced concurrently")
 
-// replace stores doc, or returns errReplaced if the stored document is no longer old.
+// replace stores doc, or returns errReplaced if the stored document has changed since old was read.
 func (d *Documents) replace(ctx context.Context, t target.Target, old, doc store.Document) (store.Document, error) {
 	release, _ := d.replaceLock.Lock(context.WithoutCancel(ctx), t.String())
 	defer release()
@@ -76,8 +77,8 @@ func (d *Documents) replace(ctx context.Context, t target.Target, old, doc store
 	// A listed version must not get a cached 404.
 	d.Jobs.ClearNotFound(t, func(version string) bool { return mentions(t, doc.Body, version) })
 	if filtered := d.Purges.List(t.Path, doc.Body); t.Kind == target.List && len(filtered) < len(doc.Body) {
-		// The body no longer matches upstream's validators. A 304 would keep hiding the versions
-		// after the purge is lifted.
+		// Drop the validators, because the filtered body no longer matches them. Otherwise a 304
+		// would keep hiding the versions after the purge is lifted.
 		doc.Body, doc.ETag, doc.LastModified = filtered, "", ""
 	}
 	if err := d.Store.PutDocument(t.String(), doc); err != nil {

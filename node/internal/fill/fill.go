@@ -2,7 +2,7 @@
 //
 // A fill tries replicas in the region, then the object's coordinators, then the archive and
 // upstream. Waiting requests read the data as it arrives, through a flight. If a source fails
-// partway, the next one resumes at the same offset.
+// partway, they continue with the next one, provided that its content is the same.
 package fill
 
 import (
@@ -87,7 +87,7 @@ func (f *Fills) Get(ctx context.Context, req cache.Request) (obj *cache.Object, 
 			spans.Link(ctx, running.span)
 		}
 		obj, err = f.follow(ctx, running, req, started)
-		// An import has its own source, so it retries if a fill that it merely joined fails.
+		// An import brings its own copy of the file, so it retries if a fill that it joined fails.
 		retryImport := err != nil && !started && upstream.HasBundle(ctx) && cache.ReasonOf(err) != cache.Purged && ctx.Err() == nil
 		if retryImport || errors.Is(err, errUnstored) || errors.Is(err, store.ErrDead) && !f.Routes.HasWritablePeer(req.Target) {
 			n++
@@ -137,7 +137,7 @@ func (f *Fills) join(ctx context.Context, req cache.Request) (running *flight, s
 }
 
 // findRunning returns the running fill for req's target, or nil. A fill that began before the
-// latest refresh command and has no source yet is ignored, but continues for its current requests.
+// latest refresh order and has no source yet is ignored, but continues for its current requests.
 func (f *Fills) findRunning(req cache.Request) *flight {
 	if order := f.Jobs.Orders.Latest(req.Target.Path); order.Number > 0 {
 		f.flights.outdate(req.Target.String(), order.Given)
@@ -156,8 +156,8 @@ func (f *Fills) run(t target.Target, fl *flight) {
 		fl.dequeue()
 		f.Jobs.Metrics.Ahead(ctx, t.Kind, err)
 	}
-	// Remove the flight before waking its requests, so that they cannot join it again. A 404 from
-	// f.fill is already cached, so a version list that they request next can clear it.
+	// Remove the flight before waking its requests, so that they cannot join it again. By now any
+	// 404 is cached, so if a client next requests a list that has the version, that list clears it.
 	f.flights.remove(fl)
 	fl.finish(o, err)
 	spans.End(span, err)
@@ -186,7 +186,7 @@ func (f *Fills) fill(ctx context.Context, t target.Target, fl *flight, o *local.
 }
 
 // trySources passes one source after another to the use callback, until it succeeds or a failure is
-// final. use may have consumed part of a source that then failed. If this node becomes the
+// final. The callback may have consumed part of a source that then failed. If this node becomes the
 // coordinator while another of its fills fetches t from upstream, trySources returns that fill.
 func (f *Fills) trySources(ctx context.Context, t target.Target, fl *flight, use func(*route.Supply) error) (other *flight, err error) {
 	if done, err := f.Routes.Region(ctx, t, use); done {
@@ -213,7 +213,8 @@ func (f *Fills) trySources(ctx context.Context, t target.Target, fl *flight, use
 	return other, err
 }
 
-// coordinate is the step of trySources in which this node is the coordinator.
+// coordinate gets t as its coordinator, from a former home region, the archive or upstream. If
+// another fill on this node is already doing so, it returns that fill instead.
 func (f *Fills) coordinate(ctx context.Context, t target.Target, fl *flight, use func(*route.Supply) error) (other *flight, err error) {
 	if other := f.flights.promote(fl); other != nil {
 		return other, nil
@@ -234,7 +235,7 @@ func (f *Fills) coordinate(ctx context.Context, t target.Target, fl *flight, use
 }
 
 // fetchExternal gets t from the archive or upstream, and reports it as missing only if both lack
-// it. If no checksum database covers t, the archive determines the correct content.
+// it. If no checksum database covers t, upstream's content must match any hash in the archive.
 func (f *Fills) fetchExternal(ctx context.Context, t target.Target, use func(*route.Supply) error) error {
 	if !f.Routes.HasSource() {
 		return fault.Offline(t)
@@ -273,7 +274,8 @@ func (f *Fills) fetchExternal(ctx context.Context, t target.Target, use func(*ro
 	}
 }
 
-// fetchFromBundle gets t from the bundle. If no database covers t, the archive's hash applies.
+// fetchFromBundle gets t from the bundle being imported. If no checksum database covers t, the
+// content must match any hash in the archive.
 func (f *Fills) fetchFromBundle(ctx context.Context, t target.Target, use func(*route.Supply) error) (err error) {
 	f.startLookup(ctx, t)
 	h1 := ""
@@ -289,12 +291,13 @@ func (f *Fills) fetchFromBundle(ctx context.Context, t target.Target, use func(*
 func (f *Fills) startLookup(ctx context.Context, t target.Target) {
 	if db := f.database(t); db != nil && t.Kind != target.Info {
 		f.Jobs.GoSubtask(ctx, t, func() error { _, err := db.Lookup(ctx, t.Module()); return err })
-		// Also fetch the latest tree head, because clients may request its tiles first.
+		// Also fetch the latest tree head, because clients may request that tree's tiles before it.
 		f.Jobs.GoSubtask(ctx, t, func() error { _, err := db.Latest(ctx); return err })
 	}
 }
 
-// fetchUpstream fetches t from upstream and calls use. A non-empty h1 is the required hash.
+// fetchUpstream fetches t from upstream and passes it to the use callback. If h1 is not empty, the
+// content must have that hash.
 func (f *Fills) fetchUpstream(ctx context.Context, t target.Target, h1 string, use func(*route.Supply) error) error {
 	resp, err := f.Routes.Upstream.Fetch(ctx, t, upstream.Validators{})
 	if err != nil {
@@ -317,9 +320,9 @@ func (f *Fills) database(t target.Target) *sumdb.DB {
 }
 
 // check compares h1 with the archive's hash and with the checksum database. If no database covers
-// t, it uses the imported bundle's hash, if any, and the proof is unverified. A .info file has no
-// hash, but an imported one must belong to a version that the database has; otherwise lists could
-// contain versions that cannot be downloaded.
+// t, it compares h1 with the imported bundle's hash, if any, and the result is unverified. A .info
+// file has no hash, but an imported one must belong to a version that the database has; otherwise
+// lists could contain versions that cannot be downloaded.
 func (f *Fills) check(ctx context.Context, t target.Target, s *route.Supply, h1 string) (store.Proof, error) {
 	if err := s.Check(t, h1); err != nil {
 		return store.Proof{}, err
@@ -334,7 +337,7 @@ func (f *Fills) check(ctx context.Context, t target.Target, s *route.Supply, h1 
 	return store.Proof{H1: h1, Verified: t.Kind != target.Info}, nil
 }
 
-// Vet implements node.Node.Vet, which documents the results.
+// Vet checks h1 against the checksum database. See node.Node.Vet for the results.
 func (f *Fills) Vet(ctx context.Context, t target.Target, h1 string) (confirmed bool, err error) {
 	db := f.database(t)
 	if db == nil || h1 == "" || t.Kind != target.Zip && t.Kind != target.Mod {
@@ -344,8 +347,8 @@ func (f *Fills) Vet(ctx context.Context, t target.Target, h1 string) (confirmed 
 	return err == nil, err
 }
 
-// isDuplicate reports whether t was stored during this fill, and is always false without a cluster.
-// The first copy is kept, because other nodes may already have its digest.
+// isDuplicate reports whether another copy of t was stored while this fill ran. That copy must be
+// kept, because other nodes may already have its digest. Without a cluster it reports false.
 func (f *Fills) isDuplicate(ctx context.Context, t target.Target) bool {
 	if f.Routes.Peers == nil || !f.Files.Has(ctx, t) {
 		return false
@@ -365,10 +368,10 @@ func (f *Fills) replicate(ctx context.Context, t target.Target, fl *flight) {
 	}
 }
 
-// JoinUnreplicated serves req from a running fill if there is a Copier, because a stored object may
-// not be replicated yet. It returns nil, nil if the caller should read the disk instead.
+// JoinUnreplicated serves req from a running fill if there is a Copier, so that no client gets an
+// object before it is replicated. It returns nil, nil if the caller should read the disk instead.
 func (f *Fills) JoinUnreplicated(ctx context.Context, req cache.Request) (*cache.Object, error) {
-	if f.Copier == nil || req.Mode == cache.Peek && req.Hops > 0 { // the fill is waiting for the replica, so the replica's pull must read from the disk
+	if f.Copier == nil || req.Mode == cache.Peek && req.Hops > 0 { // a replica's pull must read from the disk, because the fill is waiting for that pull
 		return nil, nil //nolint:nilnil // documented result
 	}
 	running := f.findRunning(req)

@@ -28,10 +28,10 @@ const withheldBytes = 64 << 10
 // fetches from upstream, and one that is forwarded to other nodes.
 type flights struct {
 	queued      atomic.Int32     // prefetches that have not started
-	queuedGauge prometheus.Gauge // exports queued
+	queuedGauge prometheus.Gauge // exports that count as a metric
 	mu          sync.Mutex
 	running     map[flightKey]*flight
-	// outdated fills still run, but new requests cannot join them. A purge must end them too.
+	// outdated holds fills that still run but that new requests cannot join. A purge ends them too.
 	outdated []*flight
 }
 
@@ -47,8 +47,8 @@ func (fs *flights) join(req cache.Request) *flight {
 	return fs.findFor(req)
 }
 
-// findFor is join with fs.mu held. A request from another node joins only a fill that fetches from
-// upstream. Otherwise two nodes that each consider the other the coordinator would deadlock.
+// findFor is like fs.join, but fs.mu must be held. A request from another node joins only a direct
+// fill. Otherwise two nodes that each consider the other the coordinator would deadlock.
 func (fs *flights) findFor(req cache.Request) *flight {
 	f := fs.find(req.Target.String(), req.Mode == cache.Coordinate)
 	if f != nil && route.MayForward(req) {
@@ -65,7 +65,7 @@ func (fs *flights) find(name string, directOnly bool) *flight {
 	return f
 }
 
-// outdate stops requests from joining the fills of name that predate cutoff and have no source.
+// outdate stops requests from joining an object's fills that predate cutoff and have no source yet.
 func (fs *flights) outdate(name string, cutoff time.Time) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
@@ -78,8 +78,8 @@ func (fs *flights) outdate(name string, cutoff time.Time) {
 	}
 }
 
-// start returns a running fill as join does, or creates one that begins with the given coordinator.
-// If started is true, the caller must run the fill in f.ctx and then call remove.
+// start returns a running fill that req may join, or creates one that tries the given coordinator
+// first. If started is true, the caller must run the fill in f.ctx and then call fs.remove.
 func (fs *flights) start(ctx context.Context, req cache.Request, first route.Coordinator) (f *flight, started bool, err error) {
 	name := req.Target.String()
 	fs.mu.Lock()
@@ -100,7 +100,8 @@ func (fs *flights) start(ctx context.Context, req cache.Request, first route.Coo
 	return f, true, nil
 }
 
-// promote marks f as the fill that fetches its object from upstream, or returns the one that does.
+// promote marks f as the fill that fetches its object from upstream, and returns nil. If another
+// fill already has that role, it returns that fill instead.
 func (fs *flights) promote(f *flight) (other *flight) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
@@ -120,7 +121,7 @@ func (fs *flights) promote(f *flight) (other *flight) {
 }
 
 // demote prepares f for forwarding, after which requests from other nodes cannot join it. It
-// reports false if only such requests have joined: those nodes try the next coordinator themselves.
+// reports false if all of f's requests are from other nodes, which fail over on their own.
 func (fs *flights) demote(f *flight) bool {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
@@ -157,7 +158,7 @@ func (fs *flights) remove(f *flight) {
 type flight struct {
 	flightKey // flightKey.direct is guarded by flights.mu
 
-	forwards bool // a request that may be forwarded to another node has joined; guarded by flights.mu
+	forwards bool // set if any request in this flight may be forwarded to another node; guarded by flights.mu
 
 	began  time.Time
 	first  route.Coordinator // the coordinator to try first
@@ -184,11 +185,11 @@ func newFlight(name string) *flight {
 type state struct {
 	source         cache.Source  // zero until a source has responded
 	size           int64         // -1 while unknown
-	written        int64         // bytes in pending; at most size, if that is known
+	written        int64         // bytes written to the pending file; at most size, if that is known
 	generation     int           // 1 for the first content; incremented when it is replaced
 	pending        store.Pending // the zip being written; nil until a source has responded
 	data           []byte        // a complete, verified .info or .mod file
-	verified       bool          // all of pending may be read
+	verified       bool          // the zip is verified, so the whole pending file may be read
 	proof          store.Proof   // valid once verified or done is set
 	single         bool          // replication to a second node failed
 	next           *flight       // if set, followers continue with this flight
@@ -198,7 +199,7 @@ type state struct {
 	changed        chan struct{} // closed when this snapshot becomes outdated
 }
 
-// readable returns how many bytes of pending may be read.
+// readable returns how many bytes of s.pending may be read.
 func (s *state) readable() int64 {
 	if s.verified {
 		return s.written
@@ -222,7 +223,7 @@ func (f *flight) update(apply func()) {
 	f.changed = make(chan struct{})
 }
 
-// finish sets the result once: err, or else o, which is empty for a zip. Later calls do nothing.
+// finish ends f with err or with the object o, which is empty for a zip. Later calls do nothing.
 func (f *flight) finish(o local.Small, err error) {
 	f.update(func() {
 		if f.done {
@@ -235,7 +236,7 @@ func (f *flight) finish(o local.Small, err error) {
 	})
 }
 
-// enter registers a follower, which must call leave when it is done.
+// enter registers a follower (a request that waits for or reads from f), which must call f.leave.
 func (f *flight) enter() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -291,7 +292,7 @@ func (f *Fills) Running() int {
 	return len(f.flights.running)
 }
 
-// Followers returns how many requests are using the fill of name, and whether there is one.
+// Followers returns how many requests are using the named object's fill, and whether there is one.
 func (f *Fills) Followers(name string) (int, bool) {
 	f.flights.mu.Lock()
 	running := f.flights.find(name, false)

@@ -43,7 +43,7 @@ func (f *Fills) follow(ctx context.Context, fl *flight, req cache.Request, start
 				obj.Source, obj.Single = source, s.single
 			}
 			return obj, err
-		case s.readable() > 0 && !req.Whole: // wait for readable bytes, so that until then a change of source does not affect the caller
+		case s.readable() > 0 && !req.Whole: // return only once bytes are readable, so that an earlier change of source does not affect the caller
 			if obj := f.openStreaming(ctx, fl, &s, req.Target, source); obj != nil {
 				return obj, nil
 			}
@@ -82,14 +82,14 @@ func (f *Fills) openCompleted(ctx context.Context, fl *flight, t target.Target) 
 	}, nil
 }
 
-// sharedFile reads a flight's completed zip, which its followers share.
+// sharedFile reads a flight's completed zip through the file that all its requests share.
 type sharedFile struct {
 	*io.SectionReader
 
 	leave func()
 }
 
-// Close releases this follower's reference to the file.
+// Close releases this request's reference to the file.
 func (s *sharedFile) Close() error {
 	s.leave()
 	return nil
@@ -117,7 +117,7 @@ type fillReader struct {
 	ctx        context.Context //nolint:containedctx // the caller's context, which cancels Read
 	flight     *flight
 	generation int           // the flight's generation that is being read
-	pending    store.Pending // the pending object that file reads
+	pending    store.Pending // the pending object from which the file field was opened
 	file       store.File
 	offset     int64
 	closed     sync.Once

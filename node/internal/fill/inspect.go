@@ -40,7 +40,7 @@ func NewInspector(v *verify.Verifier) *Inspector {
 	return &Inspector{verifier: v, lookupTimeout: inspectTimeout}
 }
 
-// Use makes i also verify files against the first of dbs, except those of private modules.
+// Use makes the Inspector also verify the files of public modules against the first of dbs.
 func (i *Inspector) Use(dbs []*sumdb.DB, private string) {
 	if len(dbs) > 0 {
 		i.public.Store(&coverage{dbs[0], private})
@@ -48,8 +48,8 @@ func (i *Inspector) Use(dbs []*sumdb.DB, private string) {
 }
 
 // Inspect validates f as the object with the given name and returns its hash and verification
-// status, or an error if it must not be served. An unavailable checksum database does not reject
-// the file: it may be the last copy, and zips contain their own checksums.
+// status, or an error if it must not be served. The file is accepted if the checksum database is
+// unavailable, because it may be the last copy, and zips contain their own checksums.
 func (i *Inspector) Inspect(name string, f *os.File) (store.Proof, error) {
 	t, err := target.Parse(name)
 	if err != nil {

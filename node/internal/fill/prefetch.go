@@ -17,7 +17,7 @@ const maxQueuedPrefetches = 1024
 // prefetchState is zero for a flight that was not created as a prefetch.
 type prefetchState struct {
 	demand       context.Context    //nolint:containedctx // canceled when a client starts waiting
-	signalDemand context.CancelFunc // cancels demand
+	signalDemand context.CancelFunc // cancels the demand context
 	dequeue      func()             // stops counting the prefetch as queued; idempotent
 	dequeued     atomic.Bool
 }
@@ -42,7 +42,7 @@ func (fs *flights) addQueued(n int32) {
 func (f *flight) wasPrefetch() bool { return f.demand != nil }
 
 // isQueued reports whether f is a prefetch that has not started and has no waiting client. Such a
-// flight is canceled when its last follower leaves.
+// flight is canceled when its last prefetch request stops waiting.
 func (f *flight) isQueued() bool {
 	return f.wasPrefetch() && f.demand.Err() == nil && !f.dequeued.Load()
 }

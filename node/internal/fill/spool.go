@@ -64,7 +64,7 @@ type spool struct {
 	refs int // readers plus the fill; the memory is freed at 0
 }
 
-// newSpool reserves size bytes, or none if size is -1. It may wait for other spools' memory.
+// newSpool returns a spool with size bytes reserved (none for -1). It may wait for free memory.
 func newSpool(ctx context.Context, m *spoolMemory, size int64) (*spool, error) {
 	file, remove, err := memoryFile()
 	if err != nil {

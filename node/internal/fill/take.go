@@ -43,7 +43,7 @@ func (f *Fills) TakeHot(ctx context.Context, t target.Target, obj *cache.Object)
 	}
 }
 
-// takeZip verifies and stores a zip, using a fill that has no followers.
+// takeZip verifies and stores another node's zip, using a flight that no request can join.
 func (f *Fills) takeZip(ctx context.Context, t target.Target, obj *cache.Object, to local.Area, replace bool) error {
 	z := &zipFill{fills: f, target: t, flight: newFlight(t.String()), area: to, size: -1, replica: true, replace: replace}
 	defer z.cleanup()

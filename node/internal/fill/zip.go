@@ -22,9 +22,9 @@ import (
 // copyBuffer is the largest chunk in which a zip is written to disk.
 const copyBuffer = 256 << 10
 
-// zipFill writes a zip to disk while followers read it. If a source fails partway, the next one is
-// compared with the written bytes, so that followers continue and two different zips are never
-// mixed. If the disk fails, writing continues in a spool, except for replicas and prefetches.
+// zipFill writes a zip to disk while its followers (see flight) read it. If a source fails partway,
+// the next one is compared with the written bytes, so that readers continue and two zips are never
+// mixed. If the disk fails, writing continues in memory, except for replicas and prefetches.
 type zipFill struct {
 	fills   *Fills
 	target  target.Target
@@ -34,8 +34,8 @@ type zipFill struct {
 	replace bool       // overwrite an existing copy
 
 	pending  store.Pending    // nil until a source has responded
-	file     store.File       // reads pending
-	written  int64            // bytes in pending
+	file     store.File       // read handle of the pending file
+	written  int64            // bytes written to the pending file
 	size     int64            // size reported to followers; -1 while unknown
 	download *verify.Download // hashes the zip as it arrives; nil while relying on another node's hash
 }
@@ -64,10 +64,10 @@ func (z *zipFill) cleanup() {
 	}
 }
 
-// handOver moves the waiting requests to direct, this node's fill of the same zip from upstream. If
-// its content differs from the bytes written so far, requests that are already reading fail.
+// handOver moves the waiting requests to another flight, which fetches the same zip from upstream.
+// If its content differs from the bytes written so far, requests that are already reading fail.
 func (z *zipFill) handOver(ctx context.Context, direct *flight) error {
-	generation := max(1, direct.snapshot().generation) // generation 0 means that direct has no content yet
+	generation := max(1, direct.snapshot().generation) // generation 0 means that the other flight has no content yet
 	if z.written > 0 {
 		obj, err := z.fills.follow(ctx, direct, cache.Request{Target: z.target}, false)
 		if err != nil {
@@ -126,10 +126,10 @@ func (z *zipFill) fillFrom(ctx context.Context, s *route.Supply) error {
 	return nil
 }
 
-// switchFile continues in a new file that starts with the first keep bytes of the current one. The
-// new file is on disk, or in memory if the disk fails. A non-nil writeErr means that a disk write
-// caused the switch: the content is unchanged, so readers continue. Otherwise a new generation
-// starts and current readers fail.
+// switchFile continues in a new file, into which it copies the current file up to offset keep. The
+// new file is on disk, or in memory if the disk fails. A non-nil writeErr means that a failed disk
+// write caused the switch: the content is unchanged, so readers continue. Otherwise a new
+// generation starts and current readers fail.
 func (z *zipFill) switchFile(ctx context.Context, keep, size int64, writeErr error) error {
 	if z.pending == nil && gate.IsPrefetch(ctx) {
 		if err := z.fills.CheckPrefetchSpace(max(0, size)); err != nil {
@@ -189,7 +189,7 @@ func (z *zipFill) create() (store.Pending, error) {
 	})
 }
 
-// prepare copies the first keep bytes of the current file to p and opens p, or else aborts it.
+// prepare copies the current file up to offset keep into p, and opens p. On error it aborts p.
 func (z *zipFill) prepare(p store.Pending, keep, size int64) (file store.File, err error) {
 	err = p.Reserve(max(0, size))
 	if err == nil && keep > 0 {
@@ -210,7 +210,6 @@ func (z *zipFill) maySpool(ctx context.Context, err error) bool {
 	return !z.replica && !errors.Is(err, fs.ErrClosed) && !errors.Is(err, store.ErrPurged)
 }
 
-// startHashing starts hashing from the beginning of the file, unless it has already started.
 func (z *zipFill) startHashing(ctx context.Context) {
 	if z.download == nil {
 		z.download = z.fills.Verifier.Follow(ctx, z.file)
@@ -244,8 +243,8 @@ func lengthMismatch(s *route.Supply, got int64) error {
 	return &cache.Error{Reason: cache.Broken, Source: s.Name, Text: fmt.Sprintf("received %d bytes, expected %d", got, s.Size)}
 }
 
-// writeAt handles the bytes b that s has at offset. It compares the part that is already written
-// and appends the rest. If the content differs, it starts a new generation.
+// writeAt handles a chunk b that was read from s at offset. It compares the part that is already
+// written and appends the rest. If the content differs, it starts a new generation.
 func (z *zipFill) writeAt(ctx context.Context, s *route.Supply, offset int64, b []byte) error {
 	end := offset + int64(len(b))
 	if s.Size >= 0 && end > s.Size {

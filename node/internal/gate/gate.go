@@ -11,12 +11,12 @@ import (
 // ErrNoPrefetchSlots is returned for a prefetch if the limit is too low to ever admit it.
 var ErrNoPrefetchSlots = errors.New("too few slots to allow prefetching")
 
-// Gate limits the number of concurrent jobs. Large jobs of clients take at most three quarters of
-// the slots, so that they cannot starve small ones.
+// Gate limits the number of concurrent jobs. Large jobs that clients wait for take at most three
+// quarters of the slots, so that they cannot starve small ones.
 //
 // A prefetch (see WithPrefetch) is admitted only when no client's job is queued. Unless ShortJobs
-// is set, it leaves a quarter of the slots free. A queued prefetch gets normal priority when a
-// client starts waiting for it.
+// is set, prefetches leave a quarter of the slots free. A queued prefetch gets normal priority when
+// a client starts waiting for it.
 type Gate struct {
 	Limit     func() int // returns the number of slots, which may change at any time
 	FIFO      bool       // admit large and small jobs in order of arrival, instead of small ones first
@@ -25,8 +25,8 @@ type Gate struct {
 	mu              sync.Mutex
 	limit           int // the last result of Limit
 	active          int
-	large           int // active large jobs of clients
-	largePrefetches int // active large prefetches
+	large           int // number of active large jobs, excluding prefetches
+	largePrefetches int // number of active large prefetches
 	waiting         []*job
 }
 

@@ -9,13 +9,13 @@ import (
 
 type demandKey struct{}
 
-// WithPrefetch returns a context that marks work as a prefetch, for which no client is waiting. The
-// caller cancels demand when a client starts waiting, and the work then has normal priority.
+// WithPrefetch returns a context that marks work as a prefetch, for which no client is waiting.
+// When a client starts waiting, the caller cancels the demand context to restore normal priority.
 func WithPrefetch(ctx, demand context.Context) context.Context {
 	return context.WithValue(ctx, demandKey{}, demand)
 }
 
-// demandOf returns the demand passed to WithPrefetch, or nil if ctx is not currently a prefetch.
+// demandOf returns WithPrefetch's demand context, or nil if ctx is not currently a prefetch.
 func demandOf(ctx context.Context) context.Context {
 	w, _ := ctx.Value(demandKey{}).(context.Context)
 	if w != nil && w.Err() != nil {
@@ -37,7 +37,7 @@ func ClientWaiting(ctx context.Context) <-chan struct{} {
 }
 
 // UntilClientWaits returns a child of ctx that is canceled when a client starts waiting for the
-// prefetch. If a client is already waiting, it is equivalent to context.WithCancel.
+// prefetch. If ctx is not currently a prefetch, it is equivalent to context.WithCancel.
 func UntilClientWaits(ctx context.Context) (context.Context, context.CancelFunc) {
 	return cancelAfterDemand(ctx, func(context.Context) {})
 }
@@ -51,7 +51,8 @@ func WithClientTimeout(ctx context.Context, d time.Duration) (context.Context, c
 	return cancelAfterDemand(ctx, func(ctx context.Context) { _ = work.Sleep(ctx, d) })
 }
 
-// cancelAfterDemand returns a child of ctx, canceled after a client waits and delay returns.
+// cancelAfterDemand returns a child of ctx. When a client starts waiting for the prefetch of ctx,
+// delay is called, and then the child is canceled.
 func cancelAfterDemand(ctx context.Context, delay func(context.Context)) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	w := demandOf(ctx)

@@ -18,8 +18,8 @@ type operation struct {
 	callers      int
 }
 
-// Join registers a caller of the operation name until leave is called. The operation should run in
-// the returned context, which has the highest priority of any of its callers.
+// Join registers a caller of the named operation until leave is called. The operation should run in
+// the returned context, which has the highest priority of any of the operation's callers.
 func (s *SharedWork) Join(ctx context.Context, name string) (_ context.Context, leave func()) {
 	s.mu.Lock()
 	w := s.work[name]

@@ -23,8 +23,8 @@ const (
 	maxAbsent   = 64 << 10 // entries; the oldest are evicted first
 )
 
-// maxFailures limits each of the two histories of failures, which are kept to explain failed
-// builds. That is about an hour at one error per second, in less than 2 MiB.
+// maxFailures limits the entries in lastErrors and in lastAbsences, which are kept to explain
+// failed builds. It covers about an hour at one error per second, in less than 2 MiB.
 const maxFailures = 4096
 
 // failureCache holds recent failures. The negative cache is not persisted: its entries are
@@ -78,7 +78,7 @@ func (j *Jobs) RecordFailure(t target.Target, err error, requested time.Time) {
 	failures.Add(t.String(), failure{wire.Detail(e), now})
 	if e.Reason.Missing() {
 		ttl := ttlOf(e)
-		if e.RetryAfter > 0 { // from another node's negative cache, whose expiry must not be extended
+		if e.RetryAfter > 0 { // the error came from another node's negative cache; do not extend its lifetime
 			ttl = min(ttl, e.RetryAfter)
 		}
 		j.failures.negatives.Add(t.String(), negative{e, requested, now.Add(ttl)})
@@ -99,7 +99,7 @@ func (j *Jobs) CachedNotFound(t target.Target) error {
 }
 
 // ClearNotFound removes cached 404s and 410s for t and for the versions of its module for which
-// exists returns true. It iterates over the cache, because a list can have thousands of versions.
+// exists(version) is true. It scans the cache, because a module can have thousands of versions.
 func (j *Jobs) ClearNotFound(t target.Target, exists func(version string) bool) {
 	escaped, err := module.EscapePath(t.Path)
 	if err != nil {

@@ -23,7 +23,7 @@ import (
 
 // Queue limits.
 const (
-	MaxQueued = 8192             // maximum number of unfinished fills, and separately of refreshes
+	MaxQueued = 8192             // maximum number of unfinished fills; refreshes have a separate limit of the same size
 	QueueWait = 30 * time.Second // how long a client's job may wait for a slot
 )
 
@@ -63,7 +63,7 @@ func New(limit int, orders *refresh.Orders, metrics *Metrics, log *slog.Logger) 
 func (j *Jobs) Run(ctx context.Context, grace time.Duration) {
 	<-ctx.Done()
 	j.mu.Lock()
-	j.closed = true // adding to running during Wait could panic
+	j.closed = true // starting a job during j.running.Wait could panic
 	j.mu.Unlock()
 	j.beginShutdown()
 	done := make(chan struct{})
@@ -105,9 +105,9 @@ func (j *Jobs) GoSubtask(ctx context.Context, t target.Target, subtask func() er
 	})
 }
 
-// Do waits for a slot and calls do, which is canceled after timeout or when the node stops. direct
-// is true if the job fetches from upstream rather than from another node. Failures are logged and
-// recorded, except that a prefetch records only a 404 or 410.
+// Do waits for a slot and calls do with a context that ends after timeout or when the node stops.
+// direct is true if the job fetches from upstream rather than from another node. Failures are
+// logged and recorded, but those of a prefetch only if they are a 404 or 410.
 func (j *Jobs) Do(ctx context.Context, t target.Target, direct bool, timeout time.Duration, do func(context.Context, *Slot) error) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -182,9 +182,9 @@ func (s *Slot) release() {
 	}
 }
 
-// acquireSlot waits for a slot. Upstream fetches have their own pool; otherwise nodes could
-// deadlock with all their slots taken by fills that wait for each other. A prefetch waits until
-// shutdown begins, and QueueWait applies only once a client is waiting for it.
+// acquireSlot waits up to QueueWait for a slot. A prefetch waits without limit until a client needs
+// it or shutdown begins. Upstream fetches have their own pool; otherwise nodes could deadlock with
+// all their slots taken by fills that wait for each other.
 func (j *Jobs) acquireSlot(ctx context.Context, kind target.Kind, direct bool) (leave func(), err error) {
 	slots := &j.forwards
 	if direct {

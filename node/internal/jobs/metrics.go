@@ -56,7 +56,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	return m
 }
 
-// initSeries creates counters at 0, because increase() would otherwise miss their first event.
+// initSeries creates counters at 0; otherwise PromQL's increase() would miss their first event.
 func (m *Metrics) initSeries() {
 	results := append(cache.Reasons(), "ok")
 	for kind := target.List; kind <= target.SumdbTile; kind++ {
@@ -83,7 +83,7 @@ func (m *Metrics) UpstreamRequest(host string, status int, _ time.Duration) {
 	}
 }
 
-// SumdbServed creates a rejection counter at 0 for checksum database db and each reason.
+// SumdbServed initializes the rejection counters of the checksum database db to 0, one per reason.
 func (m *Metrics) SumdbServed(db string, reasons ...string) {
 	for _, reason := range reasons {
 		m.refused.WithLabelValues(db, reason)

@@ -23,7 +23,7 @@ import (
 const (
 	writeBehindBytes   = 64 << 20
 	writeBehindWorkers = 16 // concurrent commits, which share index transactions
-	// A batch is committed once no object or zip has arrived for writeBehindQuiet, and after
+	// A batch is committed once Put and Stir have not been called for writeBehindQuiet, or after
 	// writeBehindDelay at the latest. The writes of a burst, such as a module graph and its zips,
 	// then share transactions and do not delay the burst's responses.
 	writeBehindQuiet = 500 * time.Millisecond
@@ -37,30 +37,30 @@ const (
 // that takes over the fill can copy it.
 const KeepUnstored = time.Minute
 
-// WriteBehind stores small verified objects without making their readers wait for fsync. Pending
-// returns an object until it is committed, so that it is not fetched twice. If the commit fails,
-// Refused returns it for another minute, memory permitting. Objects lost in a crash are fetched
-// again; with UseJournal, they survive the process being killed.
+// WriteBehind stores small verified objects without making their readers wait for fsync. Until an
+// object is committed, the Pending method returns it, so that it is not fetched twice. If the
+// commit fails, the Refused method returns it for another minute, memory permitting. Objects lost
+// in a crash are fetched again; with UseJournal, they survive the process being killed.
 type WriteBehind struct {
 	store store.Store
 	disk  Journaling // nil without a journal
 	log   *slog.Logger
 
 	pendingBudget *semaphore.Weighted // limits the bytes of pending objects
-	refusedBudget *semaphore.Weighted // limits the bytes in refused
+	refusedBudget *semaphore.Weighted // limits the bytes in the refused map
 	running       sync.WaitGroup
 
-	stopBatching func()          // cancels batching
+	stopBatching func()          // cancels the batching context
 	batching     context.Context //nolint:containedctx // canceled by Wait to flush immediately
 	stirs        atomic.Int64    // number of calls to Stir
-	arrived      work.Signal     // an object was queued
-	dropped      work.Signal     // signaled when Drop discards an object, which ends the batch and so removes its journal
+	arrived      work.Signal     // signaled when an object is queued
+	dropped      work.Signal     // signaled by Drop to end the batch early, so that the journal with the purged object is removed
 
 	mu      sync.Mutex
 	pending map[string]write
 	refused map[string]write // objects whose commit failed
 	queue   []write          // the batch being collected
-	closed  bool             // set by Wait; running must not grow afterwards
+	closed  bool             // set by Wait; no new flush may start afterwards
 }
 
 // Journaling is a disk that can journal pending writes. *store.Disk implements it.
@@ -76,7 +76,7 @@ type write struct {
 	dropped *atomic.Bool    // set by Drop
 }
 
-// weight returns o's share of the byte budget, capped so that an oversized object can acquire it.
+// weight returns o's size, capped at the whole budget so that an oversized object still fits.
 func (o write) weight() int64 { return min(int64(len(o.Data)), writeBehindBytes) }
 
 // NewWriteBehind returns a WriteBehind that commits to s. log may be nil.
@@ -179,8 +179,8 @@ func (w *WriteBehind) events() int64 {
 	return int64(len(w.queue)) + w.stirs.Load()
 }
 
-// queued returns the queued objects and whether they form a complete batch, which is the case if
-// complete is set or the queue is full. A complete batch is removed from the queue.
+// queued returns the queued objects and reports whether the batch is complete: either the complete
+// argument is true or the queue is full. A complete batch is removed from the queue.
 func (w *WriteBehind) queued(complete bool) ([]write, bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -191,7 +191,7 @@ func (w *WriteBehind) queued(complete bool) ([]write, bool) {
 	return queue, complete
 }
 
-// Stir postpones the commit of the current batch as a Put would, for activity such as a zip fill.
+// Stir postpones the commit of the current batch, as Put does. Zip fills call it.
 func (w *WriteBehind) Stir() { w.stirs.Add(1) }
 
 // Pending returns an object that has been queued but not yet committed.

@@ -13,7 +13,7 @@ import (
 )
 
 // Archive is the permanent store of the cluster, read just before upstream. *archiver.Keeper
-// implements it, and Authority as well.
+// implements both Archive and Authority.
 type Archive interface {
 	// Open returns an unverified immutable object, with its recorded hash in H1 if it has one.
 	// fs.ErrNotExist confirms that the object is absent; any other error leaves that unknown. If
@@ -21,8 +21,8 @@ type Archive interface {
 	Open(ctx context.Context, t target.Target, patient bool) (*cache.Object, error)
 	// Refuse reports that the bytes from Open failed verification.
 	Refuse(ctx context.Context, t target.Target, cause error)
-	// Text returns a list or @latest no older than since, or nil if there is none or the archive
-	// does not respond quickly.
+	// Text returns a version list or @latest document no older than since, or nil if there is none
+	// or the archive does not respond quickly.
 	Text(ctx context.Context, t target.Target, since time.Time) []byte
 }
 
@@ -44,10 +44,10 @@ type Authority interface {
 // ErrArchiveDown is the cause of a read that was skipped because the archive is known to be down.
 var ErrArchiveDown = errors.New("the archive is unavailable")
 
-// DamagedError is the error for an archived file that is invalid, or missing despite its hash record.
+// DamagedError means that an archived file is invalid, or is missing although its hash is recorded.
 type DamagedError struct {
 	Target target.Target
-	H1     string // the recorded hash, or ""
+	H1     string // the recorded hash; empty if there is none
 }
 
 func (d *DamagedError) Error() string {
@@ -85,8 +85,8 @@ func (r *Routes) ReadArchive(ctx context.Context, t target.Target, use func(*Sup
 	return r.startRead(ctx, t, func(ctx context.Context, patient bool) (bool, error) { return r.useArchived(ctx, t, patient, use) })
 }
 
-// Retry repeats a read whose outcome is unknown, once and with longer timeouts, and returns Done.
-// It skips a damaged file, and an archive that is down if Absent(ctx, useCatalogs) is true.
+// Retry repeats a read whose outcome is unknown, once and with longer timeouts, and returns a.Done.
+// It does not retry if the file is damaged, or if the archive is down and a.Absent returns true.
 func (a *ArchiveRead) Retry(ctx context.Context, useCatalogs bool) bool {
 	if a.Done || a.Err == nil || a.retried || a.damage() != nil || errors.Is(a.Err, ErrArchiveDown) && a.Absent(ctx, useCatalogs) {
 		return a.Done
@@ -96,14 +96,15 @@ func (a *ArchiveRead) Retry(ctx context.Context, useCatalogs bool) bool {
 	return a.Done
 }
 
-// Absent reports whether the archive (or with useCatalogs, Authority.Presence) confirms absence.
+// Absent reports whether the file is known to be absent from the archive. If useCatalogs is set, it
+// also accepts the result of Authority.Presence as proof.
 func (a *ArchiveRead) Absent(ctx context.Context, useCatalogs bool) bool {
 	return !a.Done && (a.Err == nil || useCatalogs && a.damage() == nil && a.catalogs(ctx) == ringmodv1.ArchivePresence_ARCHIVE_PRESENCE_ABSENT)
 }
 
 // AllowsUpstream reports whether upstream may supply a file that no checksum database covers, and
-// which hash it must then have. A private file needs proof that the archive has no other content. A
-// public one rarely changes, so it is refused only if a catalog shows that it may be archived.
+// returns any required hash. A private file needs proof that the archive has no different content.
+// A public file rarely changes, so it is refused only if a catalog shows that it may be archived.
 func (a *ArchiveRead) AllowsUpstream(ctx context.Context, private bool) (h1 string, ok bool) {
 	if damage := a.damage(); damage != nil {
 		return damage.H1, damage.H1 != "" || !private || a.target.Kind == target.Info
@@ -143,7 +144,8 @@ func (r *Routes) ArchivedHash(ctx context.Context, t target.Target) (string, err
 	return "", nil
 }
 
-// useArchived calls use with the archive's copy of t, which use verifies like an upstream file.
+// useArchived passes the archive's copy of t to the use callback, which verifies it like an
+// upstream file. done is false if another source should be tried.
 func (r *Routes) useArchived(ctx context.Context, t target.Target, patient bool, use func(*Supply) error) (done bool, err error) {
 	obj, err := r.Archive.Open(ctx, t, patient)
 	if errors.Is(err, fs.ErrNotExist) {

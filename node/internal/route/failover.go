@@ -16,18 +16,19 @@ import (
 	"github.com/ringmod/ringmod/node/internal/fault"
 )
 
-// Bounds of the random delay after a node has failed, which spreads out the requests that were
-// waiting for it.
+// After a node fails, the requests that were waiting for it are retried after a random delay in
+// this range, so that they do not all arrive together.
 const (
 	minRetryDelay = 50 * time.Millisecond
 	maxRetryDelay = 250 * time.Millisecond
 )
 
-// maxFileTimeouts limits the regions that are tried for a file that times out although upstream is
+// maxFileTimeouts limits how many regions are tried for a file that times out although upstream is
 // reachable.
 const maxFileTimeouts = 2
 
-// ErrStop from the callback of Failover.Run ends it with an error based on the previous attempts.
+// ErrStop is returned by the callback of Failover.Run to stop the failover. Run then returns an
+// error based on the previous attempts.
 var ErrStop = errors.New("the request may not be forwarded")
 
 // failure classifies a coordinator's error by whether another coordinator could succeed.
@@ -37,9 +38,9 @@ const (
 	// final: every coordinator would return the same result, or retrying is not allowed. This
 	// includes "not found" and rate limiting.
 	final failure = iota
-	// nodeFailure: the node is down, overloaded or has no source. Any other may succeed.
+	// nodeFailure: the node is down, overloaded or has no source. Another node may succeed.
 	nodeFailure
-	// routeFailure: the node cannot reach upstream. Any other may succeed.
+	// routeFailure: the node cannot reach upstream. Another node may succeed.
 	routeFailure
 	// fileFailure: upstream failed or refused this file, or the node runs an older release that
 	// does not report route failures. Another region may have a different mirror, address or
@@ -103,8 +104,9 @@ func isSelf(c Coordinator) bool { return c.Self }
 // Run calls try for the given coordinator, and then for others until a result is final. If none is,
 // it returns the most informative error: an upstream failure, or else the error of this node.
 //
-// The coordinators are listed again only after a route has failed, which changes their order. Nodes
-// notice a dead coordinator at different times, and would otherwise choose different replacements.
+// The list of coordinators is rebuilt only after a route failure, which changes their order.
+// Otherwise it is kept, because nodes notice a dead coordinator at different times and would choose
+// different replacements.
 func (f Failover) Run(ctx context.Context, t target.Target, first Coordinator, try func(Coordinator) error) error {
 	a := attempts{Failover: f, target: t, list: f.candidates(t), regions: map[region]failure{}}
 	for c, ok := first, true; ok; c, ok = a.next() {
@@ -166,7 +168,8 @@ func (a *attempts) next() (Coordinator, bool) {
 			return Coordinator{}, false
 		case a.wasTried(c), failed == fileFailure:
 		case c.Failing && (hasFailed || a.timedOut):
-			// Skip it: a Failing node is tried only until its region fails or a request times out.
+			// Skip c: it reports that it cannot reach upstream, and either a fetch in its region
+			// has already failed or an upstream request has timed out.
 		case a.checks[c.ID] != nil && !<-a.checks[c.ID], a.isDown(c):
 			a.tried, a.unresponsive = append(a.tried, c), append(a.unresponsive, c)
 			a.count()
@@ -263,8 +266,8 @@ func (a *attempts) checkHealth(ctx context.Context, nodes []Coordinator) {
 	}
 }
 
-// result returns the error after all attempts have failed. It keeps Unreachable only if upstream
-// failed in this region alone, so that a gateway can try another region.
+// result returns the error after all attempts have failed. The error's Unreachable flag, which lets
+// a gateway try another region, is kept only if upstream failed in this region alone.
 func (a *attempts) result() error {
 	if a.upstreamErr == nil {
 		return cmp.Or(a.ownErr, fault.NotCached(a.target))

@@ -42,15 +42,15 @@ type Peers interface {
 	Answers(ctx context.Context, id string) bool
 }
 
-// formerHomes is an optional interface of Peers.
+// formerHomes is an interface that a Peers may also implement.
 type formerHomes interface {
 	// PeekFormerHomes is like Peek, but searches the other regions that may have fetched t earlier.
 	PeekFormerHomes(ctx context.Context, t target.Target) (*cache.Object, error)
 }
 
-// mirrors is an optional interface of Peers.
+// mirrors is an interface that a Peers may also implement.
 type mirrors interface {
-	// HasOtherMirror reports whether source is a proxy and this region uses only different ones.
+	// HasOtherMirror reports whether source is a proxy and this region uses only other proxies.
 	HasOtherMirror(source string) bool
 }
 

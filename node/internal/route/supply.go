@@ -47,7 +47,8 @@ func NodeSupply(obj *cache.Object) *Supply {
 	return &Supply{Source: obj.Source, Size: obj.Size, Body: obj.Body, Object: obj}
 }
 
-// Region calls use with other nodes' copies of t in this region. done is false if none was usable.
+// Region passes copies of t from other nodes in this region to the use callback, until one works.
+// done is false if another source should be tried.
 func (r *Routes) Region(ctx context.Context, t target.Target, use func(*Supply) error) (done bool, err error) {
 	if r.Peers == nil {
 		return false, nil
@@ -85,11 +86,11 @@ func (r *Routes) copies(ctx context.Context, t target.Target, peek peekFunc, sou
 	return false, nil
 }
 
-// Forward requests t from c, which is another node, and calls use with the response. After an
-// error, use may have consumed part of it.
+// Forward requests t from c, which is another node, and passes the response to the use callback.
+// After an error, the callback may have consumed part of the response.
 func (r *Routes) Forward(ctx context.Context, t target.Target, c Coordinator, use func(*Supply) error) error {
 	mode := cache.Coordinate
-	if gate.IsPrefetch(ctx) { // c has already prefetched it
+	if gate.IsPrefetch(ctx) { // c has already prefetched t
 		mode = cache.Peek
 	}
 	obj, err := r.Peers.Coordinate(ctx, c.ID, cache.Request{
@@ -129,7 +130,7 @@ func (r *Routes) use(t target.Target, origin string, obj *cache.Object, use func
 	}
 }
 
-// errorRecorder records a read error, to tell a failure of the source from one of the consumer.
+// errorRecorder records a read error, so that the caller can tell whether the source failed.
 type errorRecorder struct {
 	io.Reader
 

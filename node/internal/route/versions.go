@@ -11,9 +11,9 @@ import (
 	"github.com/ringmod/ringmod/node/verify"
 )
 
-// ReadArchiveVersions makes a quick attempt to add the archived versions of t's module to found.
-// The archive's list has only tagged versions. With all set, the module's files may be listed too,
-// to find pseudo-versions and versions that have only a go.mod.
+// ReadArchiveVersions makes one quick attempt to add the archived versions of t's module to the
+// given inventory. The archive's list has only tagged versions. If all is true, the module's files
+// may be listed too, to find pseudo-versions and versions that have only a go.mod.
 func (r *Routes) ReadArchiveVersions(ctx context.Context, t target.Target, all bool, found resolve.Inventory) *ArchiveRead {
 	return r.startRead(ctx, t, func(ctx context.Context, patient bool) (bool, error) {
 		list, err := r.archivedText(ctx, t.Path, target.List, patient)
@@ -30,7 +30,7 @@ func (r *Routes) ReadArchiveVersions(ctx context.Context, t target.Target, all b
 		}
 		if authority, ok := r.Archive.(Authority); ok && all && (list != nil || r.Upstream.Offline()) {
 			names, err := authority.Files(ctx, t.Path, r.Jobs.Orders.Latest(t.Path).Given, patient)
-			if err != nil && (len(found) == 0 || t.Kind == target.Query) { // otherwise the list suffices
+			if err != nil && (len(found) == 0 || t.Kind == target.Query) { // otherwise the versions already found suffice
 				return false, err
 			}
 			for _, name := range names {
@@ -41,7 +41,7 @@ func (r *Routes) ReadArchiveVersions(ctx context.Context, t target.Target, all b
 	})
 }
 
-// archivedText returns the archive's list or @latest of a module, or nil if it has none.
+// archivedText returns a module's archived version list or @latest, or nil if there is none.
 func (r *Routes) archivedText(ctx context.Context, path string, kind target.Kind, patient bool) (data []byte, err error) {
 	t, err := target.ForModule(path, kind)
 	if err != nil {

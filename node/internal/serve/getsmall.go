@@ -70,7 +70,8 @@ func (l *smallStream) serve(ctx context.Context) {
 	}
 }
 
-// notifyShutdown sends a response with ID 0 if shutdown begins before done is closed.
+// notifyShutdown tells the caller to close the stream, by sending a response with ID 0, if shutdown
+// begins before done is closed.
 func (l *smallStream) notifyShutdown(done <-chan struct{}) {
 	select {
 	case <-done:

@@ -35,7 +35,7 @@ type HostExchanger interface {
 	Exchange(ctx context.Context, req *ringmodv1.HostsRequest) (*ringmodv1.HostsResponse, error)
 }
 
-// Follower streams the module index to the nodes that follow it. *modindex.Keeper implements it.
+// Follower streams the module index to other nodes. *modindex.Keeper implements it.
 type Follower interface {
 	FollowModuleIndex(req *ringmodv1.FollowModuleIndexRequest, stream grpc.ServerStreamingServer[ringmodv1.FollowModuleIndexResponse]) error
 }

@@ -58,7 +58,6 @@ func (s *sender) sendHeartbeat() {
 	})
 }
 
-// withLock calls send with the lock held, and then restarts the heartbeat timer.
 func (s *sender) withLock(send func() error) error {
 	select {
 	case s.lock <- struct{}{}:
@@ -73,7 +72,7 @@ func (s *sender) withLock(send func() error) error {
 	return err
 }
 
-// stop ends the heartbeats and waits for one that is being sent.
+// stop ends the heartbeats. If one is being sent, stop waits for it.
 func (s *sender) stop() {
 	s.lock <- struct{}{}
 	defer func() { <-s.lock }()
@@ -135,7 +134,7 @@ func sendObject(out *sender, req *ringmodv1.GetRequest, kind target.Kind, obj *c
 	if !complete {
 		return sendFill(out, header, obj)
 	}
-	// A complete object depends only on the disk, and heartbeats must not hide a disk that hangs.
+	// Only the disk can delay a complete object, and heartbeats must not hide a hung disk.
 	out.stop()
 	if obj.Size-offset <= int64(min(req.GetMaxInline(), wire.MaxInline)) {
 		return sendInline(out, header, obj, offset)
@@ -228,7 +227,7 @@ func sendFill(out *sender, header *ringmodv1.Header, obj *cache.Object) error {
 	}
 }
 
-// readError returns a *cache.Error as is, and otherwise DataLoss so that the caller fails over.
+// readError returns err if it is a *cache.Error, or else DataLoss, so that the caller fails over.
 func readError(err error) error {
 	if e, ok := errors.AsType[*cache.Error](err); ok {
 		return e

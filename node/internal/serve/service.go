@@ -40,7 +40,7 @@ type HotTracker interface {
 	// Sent records that size bytes of t are being sent. It returns the number of ranks over which
 	// callers may spread requests for t during the next minute, or 0 to use only the replicas.
 	Sent(t target.Target, size int64) int
-	// Lacks records a miss for t, whose requests are spread over that many ranks. It never blocks.
+	// Lacks records a miss for t, a hot object with the given fanout. It never blocks.
 	Lacks(t target.Target, ranks int)
 }
 
@@ -135,7 +135,7 @@ func (s *service) Get(req *ringmodv1.GetRequest, stream grpc.ServerStreamingServ
 	return err
 }
 
-// reportHotMiss notifies Heat of a miss for an object that the caller spreads over extra nodes.
+// reportHotMiss notifies Config.Heat if err is a miss for an object that the caller treats as hot.
 func (s *service) reportHotMiss(parsed cache.Request, req *ringmodv1.GetRequest, err error) {
 	if s.cfg.Heat != nil && req.GetFanout() > 0 && parsed.Mode == cache.OnlyIfCached && cache.ReasonOf(err) == cache.NotCached {
 		s.cfg.Heat.Lacks(parsed.Target, int(req.GetFanout()))

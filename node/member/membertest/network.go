@@ -163,8 +163,8 @@ func (n *Network) SetDelay(d time.Duration) {
 	n.SetDelays(func(netip.Addr, netip.Addr) time.Duration { return d })
 }
 
-// SetDelays sets a function that returns the one-way delay between two hosts. It must not call
-// methods of n.
+// SetDelays sets a function that returns the one-way delay between two hosts. The function must not
+// call methods of n.
 func (n *Network) SetDelays(delay func(from, to netip.Addr) time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -212,7 +212,7 @@ func (n *Network) routePacket(from, to netip.AddrPort) (*Transport, time.Duratio
 	return n.transports[to], n.delay(from.Addr(), to.Addr())
 }
 
-// deferIfFrozen queues deliver until Thaw if the host is frozen, and reports whether it did.
+// deferIfFrozen reports whether the host is frozen and, if so, postpones deliver() until Thaw.
 func (n *Network) deferIfFrozen(ip netip.Addr, deliver func()) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -125,8 +125,6 @@ func (c *conn) frozen() <-chan struct{} {
 	return c.owner.network.Frozen(c.peer.Addr())
 }
 
-// await blocks until the reader is woken, thawed is closed, the connection is closed, or a nonzero
-// wait has elapsed.
 func (c *conn) await(wait time.Duration, thawed <-chan struct{}) {
 	var timeout <-chan time.Time
 	if wait > 0 {

@@ -122,7 +122,6 @@ func (t *Transport) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return nil, fmt.Errorf("dial %s: %w", to, err)
 }
 
-// waitForThaw blocks while this host is frozen.
 func (t *Transport) waitForThaw(ctx context.Context) error {
 	for {
 		thawed := t.network.Frozen(t.addr.Addr())

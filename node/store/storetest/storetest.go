@@ -75,8 +75,8 @@ func Put(t testing.TB, s store.Store, name, data, h1 string) store.Entry {
 	return e
 }
 
-// Get returns an object's entry and content. It fails the test if the entry's name, size or SHA-256
-// does not match.
+// Get returns an object's entry and content. It fails the test if the entry has the wrong name, or
+// if its size or SHA-256 does not match the content.
 func Get(t testing.TB, s store.Store, name string) (store.Entry, string, error) {
 	t.Helper()
 	o, err := s.Open(t.Context(), name)

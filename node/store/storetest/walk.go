@@ -61,7 +61,7 @@ func testWalkStops(t *testing.T, s store.Store) {
 	visits := 0
 	err := s.Walk(t.Context(), "", func(e store.Entry) bool {
 		visits++
-		if err := s.Remove(e.Name); err != nil { // visit may use the store
+		if err := s.Remove(e.Name); err != nil { // the Walk callback may use the store
 			t.Error(err)
 		}
 		return visits < 2

@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// Fault describes how the server misbehaves for matching requests. Fields with zero values have no
-// effect, so they can be combined.
+// Fault describes how the server misbehaves for matching requests. Its fields can be combined, and
+// those with zero values have no effect.
 type Fault struct {
 	// Before the response header.
 	DelayHeader time.Duration   // wait this long, or until Release
@@ -20,9 +20,9 @@ type Fault struct {
 	Drop        bool            // after any wait, reset the connection without responding
 
 	// Changes to the response.
-	Status      int         // if zero, the normal status, or 200 if Body is set
-	Body        string      // replaces the body; if empty and Status is set, the status text
-	ContentType string      // if empty and Status or Body is set, "text/plain; charset=utf-8"
+	Status      int         // replaces the status; if zero, the normal status is kept, or 200 is used if Body is set
+	Body        string      // replaces the body; defaults to the status text if Status is set
+	ContentType string      // replaces the Content-Type; defaults to "text/plain; charset=utf-8" if Status or Body is set
 	Header      http.Header // overrides response headers; a key with no values deletes that header
 	NoRange     bool        // ignore Range and If-Range, and always send the whole file
 	NoETag      bool        // omit ETag and Last-Modified, and ignore conditional headers
@@ -82,7 +82,7 @@ func (s *Server) takeFault(path string) *fault {
 	return nil
 }
 
-// serve responds to r with the fault applied. regular produces the normal response.
+// serve responds to r with the fault applied. The regular handler produces the normal response.
 func (f *fault) serve(w http.ResponseWriter, r *http.Request, released <-chan struct{}, regular http.HandlerFunc) {
 	if f.DelayHeader > 0 || f.Block != nil {
 		f.wait(r, released)
@@ -119,7 +119,6 @@ func (f *fault) wait(r *http.Request, released <-chan struct{}) {
 	}
 }
 
-// response builds the complete response in memory.
 func (f *fault) response(r *http.Request, regular http.HandlerFunc) (status int, header http.Header, body []byte) {
 	if f.Status != 0 || f.Body != "" {
 		status, header, body = f.Status, http.Header{}, []byte(f.Body)
@@ -189,7 +188,7 @@ func (f *fault) writeBody(w http.ResponseWriter, r *http.Request, body []byte, r
 // reset closes the connection so that the client sees a reset.
 func reset(w http.ResponseWriter) {
 	conn, _, err := http.NewResponseController(w).Hijack()
-	if err != nil { // HTTP/2
+	if err != nil { // HTTP/2 connections cannot be hijacked
 		panic(http.ErrAbortHandler)
 	}
 	if tcp, ok := conn.(*net.TCPConn); ok {

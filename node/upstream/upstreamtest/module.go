@@ -30,7 +30,7 @@ import (
 type Module struct {
 	Path, Version string
 	Time          time.Time         // if zero, 2024-01-02 03:04:05 UTC
-	Files         map[string]string // content by file name; Add supplies a missing go.mod, except for +incompatible versions
+	Files         map[string]string // content by file name; Server.Add supplies a missing go.mod, except for +incompatible versions
 	Commit        string            // commit hash in the .info file's Origin; if empty, there is no Origin
 	Pad           int64             // if positive, the size of an extra incompressible file, pad.bin
 }
@@ -174,7 +174,6 @@ func (s *Server) Latest(modPath string) []byte {
 	return s.Info(modPath, latest)
 }
 
-// versions returns the sorted versions of a module.
 func (s *Server) versions(modPath string) []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -241,7 +240,7 @@ func (m Module) info() ([]byte, error) {
 	return json.Marshal(info)
 }
 
-// makeZip builds the zip as the go command does. The padding is appended uncompressed, for speed.
+// makeZip builds the zip as the go command does. Any pad.bin is appended uncompressed, for speed.
 func (m Module) makeZip() ([]byte, error) {
 	var files []modzip.File
 	for _, name := range slices.Sorted(maps.Keys(m.Files)) {
@@ -308,7 +307,7 @@ func (s *Server) serveModule(w http.ResponseWriter, r *http.Request) {
 	http.ServeContent(w, r, "", time.Date(2024, 1, 2, 3, 4, 5, 0, time.UTC), bytes.NewReader(data))
 }
 
-// lookup returns the content and type of a target. The data is nil if the target does not exist.
+// lookup returns a target's content and Content-Type. data is nil if the target does not exist.
 func (s *Server) lookup(target string) (data []byte, contentType string) {
 	const text, jsonType, zipType = "text/plain; charset=utf-8", "application/json", "application/zip"
 	if escaped, ok := strings.CutSuffix(target, "/@latest"); ok {

@@ -36,7 +36,7 @@ type Server struct {
 
 	mu        sync.Mutex
 	modules   map[module.Version]*entry
-	queries   map[string]string // <path>@<query> to version
+	queries   map[string]string // maps <path>@<query> to a version
 	requests  []string
 	faults    []*fault
 	released  chan struct{} // closed by Release
@@ -105,8 +105,7 @@ func (s *Server) Requests() []string {
 	return append([]string(nil), s.requests...)
 }
 
-// Count returns how many requests since the last Reset had a path that ends
-// with pathSuffix.
+// Count returns how many requests since the last Reset had a path that ends with pathSuffix.
 func (s *Server) Count(pathSuffix string) int {
 	n := 0
 	for _, request := range s.Requests() {

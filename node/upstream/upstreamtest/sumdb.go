@@ -42,7 +42,7 @@ func (s *Server) SumdbOff(off bool) {
 }
 
 // Lie makes the checksum database report wrong hashes for a version's zip and go.mod. It fails the
-// test if the version has already been recorded.
+// test if the database has already recorded the version.
 func (s *Server) Lie(modPath, version string) { s.falsify(modPath, version, falseZipHash|falseModHash) }
 
 // LieZip is like Lie, but only for the zip: the go.mod still verifies.

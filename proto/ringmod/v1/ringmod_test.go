@@ -52,7 +52,7 @@ func largest(t *testing.T, field protoreflect.FieldDescriptor, limits map[protor
 			inner := field.Message().Fields().Get(i)
 			message.Set(inner, largest(t, inner, limits))
 		}
-		setting := &ringmodv1.ReplicaSetting{} // the only message in a Member
+		setting := &ringmodv1.ReplicaSetting{} // the only message type among the fields of Member
 		proto.Merge(setting, message)
 		return protoreflect.ValueOfMessage(setting.ProtoReflect())
 	default:

@@ -53,7 +53,7 @@ type Manner int
 const (
 	Plain  Manner = iota // 401 for every request
 	GitHub               // 401 for git requests, 404 for others
-	GitLab               // 401, except that ?go-get=1 reports host/a/b as the repository root
+	GitLab               // 401, except that ?go-get=1 succeeds and reports the host and first two path elements as the repository root
 )
 
 // Request records an HTTPS request.
@@ -93,7 +93,8 @@ func New(t testing.TB) *Server {
 	return s
 }
 
-// Missing skips the test because program is not installed. In CI, it fails the test instead.
+// Missing skips the test, reporting that the named program is not installed. In CI, it fails the
+// test instead.
 func Missing(t testing.TB, program string) {
 	t.Helper()
 	if os.Getenv("CI") == "true" {
@@ -102,8 +103,8 @@ func Missing(t testing.TB, program string) {
 	t.Skip(program + " is missing")
 }
 
-// Env returns the environment variables with which the go command and git reach and trust the
-// server, without any git configuration.
+// Env returns environment variables that let the go command and git reach the server and trust its
+// certificate, without any git configuration.
 func (s *Server) Env() []string {
 	return []string{
 		"HTTPS_PROXY=" + s.proxy.URL, "https_proxy=" + s.proxy.URL, "HTTP_PROXY=" + s.proxy.URL, "http_proxy=" + s.proxy.URL,
@@ -272,7 +273,7 @@ func longestPrefix[V any](all map[string]V, name string) (prefix string, value V
 	return prefix, value
 }
 
-// goGet serves the go-import meta tag for the import path name.
+// goGet serves the go-import meta tag for the given import path, or 404 if no repository matches.
 func (s *Server) goGet(w http.ResponseWriter, name string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -18,7 +18,7 @@ import (
 	"github.com/ringmod/ringmod/test/harness/reserve"
 )
 
-// startTimeout is how long sshd may take to listen.
+// startTimeout is how long sshd may take to start listening.
 const startTimeout = 30 * time.Second
 
 // SSH is an sshd that serves the repositories of git.example.com.

@@ -15,9 +15,9 @@ import (
 	"github.com/ringmod/ringmod/test/harness"
 )
 
-// LogVersions adds versions, given as escaped MODULE@VERSION, to fake's checksum database. It
-// returns an observation that all of the database's records existed at the given time. There must
-// be at least one record.
+// LogVersions adds versions, given as escaped MODULE@VERSION, to the fake upstream's checksum
+// database. It returns a TreeObservation, for [ImportTrees], stating that all of the database's
+// current records existed at the given time. The database must have at least one record.
 func LogVersions(t *testing.T, fake *upstreamtest.Server, at time.Time, versions ...string) *ringmodv1.TreeObservation {
 	t.Helper()
 	get := func(name string) string {
@@ -38,8 +38,8 @@ func LogVersions(t *testing.T, fake *upstreamtest.Server, at time.Time, versions
 	return &ringmodv1.TreeObservation{Key: fake.SumdbKey(), Size: uint64(tree.N), Time: timestamppb.New(at)}
 }
 
-// ImportTrees sends a node dated checksum database trees, from which it derives the ages of
-// versions.
+// ImportTrees sends timestamped observations of the checksum database to a node, which derives the
+// ages of versions from them.
 func ImportTrees(t *testing.T, node *harness.Process, trees ...*ringmodv1.TreeObservation) {
 	t.Helper()
 	req := &ringmodv1.ImportAgesRequest{Evidence: &ringmodv1.AgeEvidence{Trees: trees}}

@@ -70,16 +70,18 @@ type Builds struct {
 type builder struct {
 	started, finished atomic.Int64
 
-	mu      sync.Mutex // held during a run
+	mu      sync.Mutex // held while "go get" runs
 	gateway *harness.Process
 }
 
-// StartBuilds starts the builds. The caller must defer [Builds.Stop].
+// StartBuilds starts running "go get" in every region (see [Builds]). The caller must defer
+// [Builds.Stop].
 func (w *DistantRegions) StartBuilds(t *testing.T) *Builds {
 	t.Helper()
 	b := &Builds{}
 	var added sync.Map
-	// add publishes a module unless it exists, and returns a query for a package in it.
+	// add adds a module to the upstream unless it is already there, and returns a "go get" argument
+	// for a package in it.
 	add := func(path string) string {
 		once, _ := added.LoadOrStore(path, sync.OnceFunc(func() {
 			w.Fake.Add(upstreamtest.Module{Path: path, Version: "v1.0.0", Pad: 100 << 10, Files: map[string]string{"pkg/pkg.go": "package pkg\n"}})
@@ -103,7 +105,7 @@ func (w *DistantRegions) StartBuilds(t *testing.T) *Builds {
 	return b
 }
 
-// get runs go get in a new main module.
+// get runs "go get" with the given arguments in a new main module.
 func (b *builder) get(site *wan.Site, g harness.Go, queries ...string) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -121,8 +123,8 @@ func (b *builder) get(site *wan.Site, g harness.Go, queries ...string) error {
 	})
 }
 
-// More waits until every region has started and finished n more runs. If the test has failed by
-// then, More calls t.FailNow.
+// More waits until every region has started and finished n more runs of "go get". If the test has
+// failed by then, More calls t.FailNow.
 func (b *Builds) More(t *testing.T, n int64) {
 	t.Helper()
 	var want []int64
@@ -137,7 +139,8 @@ func (b *Builds) More(t *testing.T, n int64) {
 	}
 }
 
-// Use switches a region to another gateway. When it returns, no run uses the previous one.
+// Use switches a region's builds to another gateway. When it returns, no "go get" is using the
+// previous gateway.
 func (b *Builds) Use(region int, gateway *harness.Process) {
 	r := b.builders[region]
 	r.mu.Lock()
@@ -145,7 +148,7 @@ func (b *Builds) Use(region int, gateway *harness.Process) {
 	r.gateway = gateway
 }
 
-// Stop waits for the current runs and starts no more.
+// Stop waits for the "go get" commands in progress and starts no more.
 func (b *Builds) Stop() {
 	b.stopping.Store(true)
 	b.running.Wait()

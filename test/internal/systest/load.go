@@ -35,7 +35,8 @@ func AddModules(t *testing.T, fake *upstreamtest.Server, name string, n int, siz
 	return all
 }
 
-// Place stores modules on all their replicas.
+// Place writes the modules' files directly to the disks of their replicas, and returns their
+// hashes.
 func Place(t *testing.T, c *harness.Cluster, fake *upstreamtest.Server, all []upstreamtest.Module) Objects {
 	t.Helper()
 	for _, m := range all {
@@ -191,8 +192,8 @@ func ReadConcurrently(t *testing.T, gateway *harness.Process, objects Objects) {
 	readers.Wait()
 }
 
-// WantFetchedOnce checks that upstream received one request for each object. It tolerates one extra
-// request in total for each failover that [Stalls] counts.
+// WantFetchedOnce checks that upstream received one request for each object. Each failover that
+// [Stalls] counts permits one extra request, for any one of the objects.
 func WantFetchedOnce(t *testing.T, c *harness.Cluster, fake *upstreamtest.Server, objects Objects) {
 	t.Helper()
 	allowance := Stalls(c)

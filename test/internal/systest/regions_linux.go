@@ -48,7 +48,7 @@ func (w *Regions) startRegion(site int, spec harness.Spec) {
 	w.Gateways = append(w.Gateways, w.Cluster.StartGateway(spec))
 }
 
-// ServeAt serves h at a site and returns its URL there.
+// ServeAt starts an HTTP server for h at a site and returns the server's URL.
 func ServeAt(t *testing.T, site *wan.Site, h http.Handler) string {
 	t.Helper()
 	l, err := site.Listen(t.Context())

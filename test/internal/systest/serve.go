@@ -11,8 +11,8 @@ import (
 	"github.com/ringmod/ringmod/test/harness"
 )
 
-// ShortTimeouts are upstream timeouts that are short but do not expire spuriously on a loaded
-// machine. Only tests of an unresponsive upstream wait for them.
+// ShortTimeouts are upstream timeouts that are short, yet long enough not to expire spuriously on a
+// loaded machine. They expire only in tests of an unresponsive upstream.
 var ShortTimeouts = upstream.Timeouts{ //nolint:gochecknoglobals // never modified
 	Connect: 10 * time.Second, TLS: 10 * time.Second, Header: 10 * time.Second, Stall: 3 * time.Second, Retry: 500 * time.Millisecond,
 }
@@ -20,7 +20,8 @@ var ShortTimeouts = upstream.Timeouts{ //nolint:gochecknoglobals // never modifi
 // SumdbName is the name of the fake upstream's checksum database.
 const SumdbName = "sum.upstream.test"
 
-// ServeVerifying starts ringmod in front of fake and its checksum database.
+// ServeVerifying starts "ringmod serve" with the given fake upstream, and verifies modules against
+// that upstream's checksum database.
 func ServeVerifying(t *testing.T, fake *upstreamtest.Server, dir string, flags ...string) *harness.Process {
 	t.Helper()
 	return harness.Serve(t, append([]string{
@@ -51,7 +52,7 @@ func StartCluster(t *testing.T, fake *upstreamtest.Server, nodes, gateways int, 
 	return c, front
 }
 
-// WantNoRefetch fails the test unless requests, a list of upstream requests, is empty.
+// WantNoRefetch fails the test unless the given list of upstream requests is empty.
 func WantNoRefetch(t *testing.T, requests []string) {
 	t.Helper()
 	if len(requests) > 0 {
@@ -75,15 +76,15 @@ func WaitForCopies(t *testing.T, c *harness.Cluster, objects Objects) {
 	})
 }
 
-// ServeUnverified starts ringmod in front of fake without a checksum database.
+// ServeUnverified starts "ringmod serve" with the given fake upstream and no checksum database.
 func ServeUnverified(t *testing.T, fake *upstreamtest.Server) *harness.Process {
 	t.Helper()
 	return harness.Serve(t, "--data-dir", t.TempDir(), "--upstream", fake.URL, "--sumdb", "off", "--log-level", "error")
 }
 
-// Stalls returns the number of failovers from a coordinator, or from a node that stopped responding
-// with its connections open. Each may cause a duplicate upstream request, since the first node may
-// have sent one.
+// Stalls returns how often the running members have failed over, either from a coordinator or from
+// a node that stopped responding while its connections stayed open. Each failover may cause a
+// duplicate upstream request, because the abandoned node may already have sent one.
 func Stalls(c *harness.Cluster) (n int) {
 	for _, p := range c.Running() {
 		n += int(p.Metric("ringmod_fill_takeovers_total") + p.Metric(`ringmod_cluster_failovers_total{reason="silent"}`))

@@ -16,10 +16,10 @@ import (
 // other processes. go test runs one package per CPU, so this is also the number of tests per CPU.
 const shortParallel = "4"
 
-// graceScaleVariable is the environment variable that multiplies a peer's 0.3 s health check
-// timeout (see package conns). Tests run dozens of processes on a few CPUs, so the real timeout
-// causes failovers from healthy nodes. The scaled timeout must stay below wire.Silence, so that
-// health checks detect a frozen node first.
+// graceScaleVariable is the environment variable that scales the 0.3 s timeout for health checks of
+// peers (see package conns). Tests run dozens of processes on a few CPUs, so the real timeout
+// causes failovers from healthy nodes. The scaled timeout must stay below wire.Silence, so that a
+// health check detects a frozen node before wire.Silence expires.
 const graceScaleVariable, graceScale = "RINGMODTEST_GRACE_SCALE", "8"
 
 // UseRealFailureDetector restores the production health check timeout, which [Main] extends, for
@@ -53,8 +53,8 @@ func Main(m *testing.M) {
 	m.Run()
 }
 
-// machineLock is the test directory, which serves as a lock between the test processes of one
-// source tree. Each running package holds a shared lock.
+// machineLock is the open test/ directory, on which the test processes of one source tree take a
+// flock. Each running test package holds a shared lock, and [Alone] takes an exclusive one.
 var machineLock *os.File //nolint:gochecknoglobals // one lock per process
 
 func lockMachine(mode int) error {

@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// Timeout is the default deadline for a condition to become true. It detects hangs and is not a measurement.
+// Timeout is the default deadline for a condition to become true. It serves to detect hangs, not to
+// check performance.
 const Timeout = 30 * time.Second
 
 // Eventually polls cond until it is true, and fails the test after [Timeout].

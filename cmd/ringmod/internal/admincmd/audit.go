@@ -18,8 +18,8 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Audit prints the cached versions of modules (see [Modules]) that were retagged or deleted
-// upstream. An empty list selects all modules. With now set, the nodes check upstream first.
+// Audit prints the cached versions that were retagged or deleted upstream, for the given modules
+// (see [Modules]) or, if none are given, for all. If now is true, the nodes check upstream first.
 func (c *Client) Audit(ctx context.Context, modules []string, now bool) error {
 	v := &auditView{json: c.JSON, now: now, out: c.Out, nodes: map[string]*ringmodv1.AuditResponse{}}
 	if now {
@@ -117,7 +117,7 @@ func (v *auditView) totals() (checked, total int) {
 	return checked, total
 }
 
-// finish prints the text report. It returns an error unless every node completed its checks.
+// finish prints the report, except in JSON mode. It fails unless every node completed its checks.
 func (v *auditView) finish() error {
 	v.progress.Clear()
 	if !v.json {

@@ -11,10 +11,11 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// maxShown limits the versions that a message lists by name.
+// maxShown limits the number of versions that a message lists by name.
 const maxShown = 5
 
-// describeMatches describes the cached versions matching n. A nil h means an older release.
+// describeMatches describes the cached versions that match n. h is nil if the queried member runs
+// an older release that cannot list them.
 func describeMatches(n modname.Name, h *ringmodv1.HeldResponse) string {
 	versions := sanitizeAll(h.GetVersions())
 	switch {
@@ -49,7 +50,7 @@ func describeNotCached(n modname.Name, h *ringmodv1.HeldResponse) string {
 	return fmt.Sprintf("No version of %s is cached.", n) + describeSimilar(h.GetNear())
 }
 
-// describeSimilar returns a space and a sentence that lists the given names, or "" if none.
+// describeSimilar returns a sentence listing similar names, with a leading space, or "" if none.
 func describeSimilar(near []string) string {
 	if len(near) == 0 {
 		return ""
@@ -61,7 +62,8 @@ func describeSimilar(near []string) string {
 	return text
 }
 
-// cachedVersions queries the cached versions of n. An older release yields nil, nil.
+// cachedVersions queries the cached versions of n. It returns nil, nil if the member's release is
+// too old to support the query.
 func (c *Client) cachedVersions(ctx context.Context, n modname.Name) (*ringmodv1.HeldResponse, error) {
 	h, err := invoke(ctx, c, ringmodv1.AdminServiceClient.Held, &ringmodv1.HeldRequest{Name: n.String(), Near: true})
 	if errors.Is(err, errUnsupported) {

@@ -70,7 +70,7 @@ type Conn struct {
 	*grpc.ClientConn
 
 	client  *Client
-	dialErr atomic.Pointer[error] // result of the latest dial, which gRPC reports only as text
+	dialErr atomic.Pointer[error] // error of the latest dial, saved because gRPC reports it only as text
 }
 
 // Dial returns a connection to a member. It does not connect until the first RPC.
@@ -139,7 +139,7 @@ var (
 	errUnsupported = errors.New("request not supported")
 )
 
-// watch passes each message of a stream to show. It fails if none arrives for c.Timeout.
+// watch passes each streamed message to the show function. It fails if none arrives for c.Timeout.
 func watch[Req, R any](ctx context.Context, c *Client, call method[Req, grpc.ServerStreamingClient[R]], req Req, show func(*R) error) error {
 	conn, err := c.Dial()
 	if err != nil {

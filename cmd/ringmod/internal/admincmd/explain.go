@@ -15,7 +15,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Explain prints which nodes should store the files of n, which nodes do, and any fetch errors.
+// Explain prints which nodes should store n's files, which nodes have them, and any fetch errors.
 func (c *Client) Explain(ctx context.Context, n modname.Name) error {
 	req, err := explainRequest(n)
 	if err != nil {
@@ -176,14 +176,14 @@ func latestFailure(x *ringmodv1.Explanation) *ringmodv1.Rank {
 	return latest(x, hasUnresolvedError, (*ringmodv1.Rank).GetLastErrorAge)
 }
 
-// hasUnresolvedError is like hasDistinctError, but false if the object was stored afterward.
+// hasUnresolvedError is like hasDistinctError, but ignores an error that predates the node's copy.
 func hasUnresolvedError(r *ringmodv1.Rank) bool {
 	cached := r.GetHolding().GetCopy()
 	stored := cached != nil && cached.GetStoredAge().AsDuration() < r.GetLastErrorAge().AsDuration()
 	return hasDistinctError(r) && !stored
 }
 
-// hasDistinctError reports whether a node has a last error other than its cached "not found".
+// hasDistinctError reports whether the node has a last error that is not its cached "not found".
 func hasDistinctError(r *ringmodv1.Rank) bool {
 	negative := r.GetHolding().GetNegative()
 	return r.GetLastError() != nil && (negative == nil || negative.GetError().GetReason() != r.GetLastError().GetReason())

@@ -154,7 +154,7 @@ func (p *Progress) Clear() {
 	}
 }
 
-// Printf replaces the line.
+// Printf redraws the progress line with the formatted text.
 func (p *Progress) Printf(format string, args ...any) {
 	if p.out != nil {
 		p.Clear()

@@ -57,8 +57,8 @@ func TestStatusAndExplainOutputMatchesGoldenFiles(t *testing.T) {
 	}
 }
 
-// renderArchive returns the output for the response in a txtar archive: status.json, or
-// explain.json with its subject.
+// renderArchive returns the command output for the response stored in a txtar archive. The response
+// is in status.json, or in explain.json with the module name in a file named subject.
 func renderArchive(t *testing.T, archive *txtar.Archive) string {
 	t.Helper()
 	var out bytes.Buffer

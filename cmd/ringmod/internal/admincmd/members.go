@@ -125,7 +125,7 @@ func versionCell(m *ringmodv1.MemberStatus) string {
 	return shortVersion(cmp.Or(m.GetReport().GetVersion(), m.GetVersion()))
 }
 
-// shortVersion cuts a long version to its last part: for an untagged build, the commit hash.
+// shortVersion keeps only the last part of a long version (the commit hash of an untagged build).
 func shortVersion(version string) string {
 	const maxLen = 16
 	if i := strings.LastIndexByte(version, '-'); len(version) > maxLen && i >= 0 {
@@ -170,7 +170,7 @@ func hostsTable(r *ringmodv1.StatusResponse) *Table {
 	return t.Compact()
 }
 
-// aggregateHosts merges the members' reports for each host, and sorts the worst state first.
+// aggregateHosts merges the members' reports for each host. Hosts in the worst state come first.
 func aggregateHosts(r *ringmodv1.StatusResponse) []*ringmodv1.HostReport {
 	sums := make(map[string]*ringmodv1.HostReport)
 	for _, m := range r.GetMembers() {

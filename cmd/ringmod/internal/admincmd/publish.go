@@ -32,7 +32,7 @@ type PublishOptions struct {
 	DryRun bool
 }
 
-// Publish packs the files in dir and publishes them as version, which is MODULE@VERSION.
+// Publish packs the files in dir and publishes them. version has the form MODULE@VERSION.
 func (c *Client) Publish(ctx context.Context, dir, version string, opts PublishOptions) error {
 	m, err := publishArguments(dir, version)
 	if err != nil {
@@ -166,7 +166,6 @@ func (c *Client) printReport(resp *ringmodv1.PublishResponse) {
 	}
 }
 
-// printOutcome prints the result, and returns an error if it is a conflict.
 func (c *Client) printOutcome(m module.Version, result *ringmodv1.PublishResponse) error {
 	h1 := Sanitize(result.GetH1())
 	err := c.Print(result, func() {

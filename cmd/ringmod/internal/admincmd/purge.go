@@ -22,7 +22,8 @@ type PurgeOptions struct {
 	Lift   bool
 	Force  bool // lift even if the archive may still contain the purged files
 	DryRun bool
-	// Confirm supplies the reply to the prompt for deleting a published version. Nil skips it.
+	// Confirm supplies the user's reply to the prompt before a published version is deleted. If
+	// nil, there is no prompt.
 	Confirm io.Reader
 }
 
@@ -49,7 +50,8 @@ func (c *Client) Purge(ctx context.Context, n modname.Name, o PurgeOptions) erro
 	return fmt.Errorf("%w %s", errUnconfirmed, joinNames(sanitizeAll(r.GetUnconfirmed())))
 }
 
-// preview prints a dry run, or prompts for confirmation if published versions would be deleted.
+// preview prints the result of a dry run. Outside a dry run, it prompts for confirmation if
+// published versions would be deleted.
 func (c *Client) preview(ctx context.Context, n modname.Name, o PurgeOptions) error {
 	n.Target = ""
 	cached, err := invoke(ctx, c, ringmodv1.AdminServiceClient.Held, &ringmodv1.HeldRequest{Name: n.String(), Near: o.DryRun, Archive: true})

@@ -166,7 +166,7 @@ func TestPurgeOutputStartsWithMatchingVersions(t *testing.T) {
 	}
 }
 
-// clientOf returns a client of a loopback server that runs admin.
+// clientOf serves the given admin service on a loopback address, and returns a client for it.
 func clientOf(t *testing.T, admin ringmodv1.AdminServiceServer) *Client {
 	t.Helper()
 	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")

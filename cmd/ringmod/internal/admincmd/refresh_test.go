@@ -9,8 +9,8 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// missedRefresh is a fake admin service that reports that n2 was not notified of the refresh of
-// example.com/missed.
+// missedRefresh is a fake admin service. For a refresh of example.com/missed, it reports that n2
+// was not notified.
 type missedRefresh struct {
 	ringmodv1.UnimplementedAdminServiceServer
 }

@@ -11,8 +11,8 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Replicas shows the replication factor, after setting it if req has one. It fails if that factor
-// is not in effect.
+// Replicas sets the replication factor if req specifies one, and prints the current factor. It
+// fails if the requested factor is not in effect.
 func (c *Client) Replicas(ctx context.Context, req *ringmodv1.ReplicasRequest) error {
 	r, err := invoke(ctx, c, ringmodv1.AdminServiceClient.Replicas, req)
 	if err != nil {

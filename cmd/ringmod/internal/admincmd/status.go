@@ -16,7 +16,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// ErrFailing means that the cluster's clients receive errors. Status has printed the details.
+// ErrFailing is returned by Status if clients receive errors. The details are already printed.
 var ErrFailing = errors.New("the cluster is failing")
 
 const watchInterval = 2 * time.Second
@@ -48,7 +48,7 @@ func (c *Client) Watch(ctx context.Context) error {
 		case err != nil:
 			fmt.Fprintf(&page, "%s\n", err)
 		case c.JSON:
-			_ = buffered.Print(r, nil) // cannot fail to write to a buffer
+			_ = buffered.Print(r, nil) // writing to a buffer cannot fail
 		default:
 			printStatus(&page, r, terminalWidth(c.Out))
 		}
@@ -63,7 +63,7 @@ func (c *Client) Watch(ctx context.Context) error {
 	return nil
 }
 
-// status requests the cluster status. It computes the health if an older member omits it.
+// status requests the cluster status, and computes its Health if an older release omits that field.
 func (c *Client) status(ctx context.Context) (*ringmodv1.StatusResponse, error) {
 	r, err := invoke(ctx, c, ringmodv1.AdminServiceClient.Status, &ringmodv1.StatusRequest{})
 	if err == nil && r.GetHealth() == nil {

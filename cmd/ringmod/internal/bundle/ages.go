@@ -26,16 +26,17 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Evidence of version ages is stored in PAX comments, which tar and older releases ignore, as
-// agesPrefix + base64(gzip(AgeEvidence)). A zip's header has only that version's first-seen times,
-// so no other versions leak. The first header after the proofs has the dated sumdb tree sizes.
+// Evidence of version ages is stored in PAX comments, which tar and older releases ignore. Each
+// comment is agesPrefix + base64(gzip(AgeEvidence)). A zip's header has the first-seen times of
+// that version only, so that no other versions leak. The first header after the proofs also has the
+// sizes of the checksum database's tree, with the times at which they were observed.
 const (
 	agesRecord = "comment"
 	agesPrefix = "ringmod-ages-v1 "
 )
 
 const (
-	maxSightings = 1000    // maximum per request (see age.proto)
+	maxSightings = 1000    // maximum versions or sightings (first-seen times) per request; see age.proto
 	maxEvidence  = 3 << 20 // maximum decoded bytes per header, so that they fit in one request
 	agesTimeout  = time.Minute
 )
@@ -134,7 +135,7 @@ func (a *exportedAges) add(e *ringmodv1.AgeEvidence, key string) {
 	}
 }
 
-// take returns the evidence for t's tar header, or nil. Only the first call includes the trees.
+// take returns the evidence for t's tar header, or nil. Only the first call includes a.trees.
 func (a *exportedAges) take(t target.Target) *ringmodv1.AgeEvidence {
 	e := &ringmodv1.AgeEvidence{Trees: a.trees}
 	a.trees = nil
@@ -148,7 +149,7 @@ func (a *exportedAges) take(t target.Target) *ringmodv1.AgeEvidence {
 }
 
 type importedAges struct {
-	trees     [][]*ringmodv1.TreeObservation // by bundle
+	trees     [][]*ringmodv1.TreeObservation // one slice per bundle
 	sightings []*ringmodv1.Sighting
 	err       error
 }
@@ -169,8 +170,8 @@ func (a *importedAges) read(t target.Target, h *tar.Header) {
 	}
 }
 
-// upload sends the evidence to a node. An older node, or one that rejects the evidence because its
-// clock is behind, only causes a warning: the modules are usable without ages.
+// upload sends the evidence to a node. If the node runs an older release, or rejects the evidence
+// because its clock is behind, upload only warns: the modules are usable without ages.
 func (a *importedAges) upload(ctx context.Context, conn *admincmd.Conn, warnings io.Writer) error {
 	var parts []*ringmodv1.AgeEvidence
 	for _, trees := range a.trees {

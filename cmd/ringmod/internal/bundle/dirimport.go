@@ -22,8 +22,8 @@ const (
 	zipWeight   = 4  // a zip counts as this many files toward maxInFlight
 )
 
-// ImportDir uploads the module versions in a directory that the node lacks. The node requests
-// checksum database files as it needs them, and stores the versions that it can verify.
+// ImportDir uploads a directory's module versions, except those that the node already has. The node
+// requests checksum database files as it needs them, and stores the versions that it can verify.
 func ImportDir(ctx context.Context, c *admincmd.Client, name string) error {
 	dir, err := modfolder.Open(ctx, name)
 	if err != nil {
@@ -85,7 +85,7 @@ type dirImporter struct {
 	fileMu    sync.Mutex // keeps the chunks of different files from interleaving
 	sendMu    sync.Mutex // serializes stream.Send
 	stream    grpc.BidiStreamingClient[ringmodv1.ImportRequest, ringmodv1.ImportResponse]
-	sentFirst bool // the first message, which enables the node's requests for proofs, was sent; guarded by fileMu
+	sentFirst bool // whether the first message was sent; that message lets the node request proofs (guarded by fileMu)
 
 	mu      sync.Mutex
 	waiting map[string]chan *ringmodv1.ImportResponse // unacknowledged files by target; guarded by mu
@@ -137,7 +137,7 @@ func (i *dirImporter) importVersions(ctx context.Context) error {
 	return i.enqueue(ctx, batch, queue)
 }
 
-// enqueue checks which files of batch the node needs, and queues the versions with such files.
+// enqueue queues each version in batch that has files that the node needs.
 func (i *dirImporter) enqueue(ctx context.Context, batch []*dirVersion, queue chan<- *dirVersion) error {
 	var names []string
 	for _, v := range batch {
@@ -158,7 +158,7 @@ func (i *dirImporter) enqueue(ctx context.Context, batch []*dirVersion, queue ch
 			if h.GetCopy() == nil {
 				remaining = append(remaining, t)
 			} else if conflict := v.compare(t.Kind, h.GetCopy()); conflict == nil && h.GetUnarchived() {
-				remaining = append(remaining, t) // sending it makes the node archive it
+				remaining = append(remaining, t) // sending the file makes the node archive it
 			} else {
 				i.report.done(t, true, 0, v.withPath(t, conflict))
 			}
@@ -208,8 +208,9 @@ func (i *dirImporter) importVersion(ctx context.Context, v *dirVersion) {
 	}
 }
 
-// fetchFromUpstream reports whether the node could fetch a file that is corrupt in the directory.
-// It uploads an empty file marked as generated, for which the node prefers upstream's copy.
+// fetchFromUpstream makes the node fetch a file that is corrupt in the directory, and reports
+// whether it succeeded. To do so, it uploads an empty file marked as generated: the node prefers
+// upstream's copy to a generated one.
 func (i *dirImporter) fetchFromUpstream(ctx context.Context, t target.Target) bool {
 	_, resp, err := i.upload(ctx, t, func(target.Kind) (*content, error) {
 		empty := contentOf(nil)
@@ -310,5 +311,5 @@ func (i *dirImporter) sendProof(name string) {
 		req.Data = i.dir.Proof(t)
 	}
 	req.Absent = req.Data == nil
-	_ = i.send(req) // if the stream is broken, receive fails
+	_ = i.send(req) // if the stream is broken, i.receive reports the error
 }

@@ -55,8 +55,8 @@ func filesOf(v modfolder.Version) (files []target.Target, err error) {
 	return files, nil
 }
 
-// restoreCase adopts the module path and version in v's zip if they differ only in case or
-// escaping, which some file systems and tools lose. It reports whether v changed.
+// restoreCase replaces v's module path and version with those in its zip if they differ only in
+// case or escaping, which some file systems and tools lose. It reports whether v changed.
 func (v *dirVersion) restoreCase() bool {
 	actual := v.Version
 	actual.Module = v.dir.ZipModule(v.Version)
@@ -72,7 +72,7 @@ func fold(m module.Version) string {
 	return strings.ToLower(strings.NewReplacer("!", "", "_", "").Replace(m.String()))
 }
 
-// withPath adds the file's path in the directory to err, if it has one that differs from t.
+// withPath adds the path of t's file in the directory to err, unless the path is empty or equals t.
 func (v *dirVersion) withPath(t target.Target, err error) error {
 	name := map[target.Kind]string{target.Mod: v.Mod, target.Zip: v.Zip, target.Info: v.Info}[t.Kind]
 	if err == nil || name == "" || name == t.String() {
@@ -125,8 +125,8 @@ func (v *dirVersion) read(name string, kind target.Kind) (*content, error) {
 	return &content{ReadCloser: file, size: size}, nil
 }
 
-// info returns the .info file if it is valid, or else generates one. Only a pseudo-version then
-// gets a time, because file and zip timestamps do not show when a version was created.
+// info returns the .info file if it is valid, or else generates one. A generated file has a time
+// only for a pseudo-version, because file and zip timestamps do not show a version's age.
 func (v *dirVersion) info() (*content, error) {
 	type info struct {
 		Version string

@@ -145,7 +145,7 @@ func (b *bundler) has(t target.Target) bool {
 	return b.skip[t.String()]
 }
 
-// addProof writes an immutable proof that is not in b.skip. It is safe for concurrent use.
+// addProof writes a proof unless it is mutable or in b.skip. It is safe for concurrent use.
 func (b *bundler) addProof(t target.Target, data []byte) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -225,7 +225,8 @@ type file struct {
 	since   []string // names of the --since bundles; set only on the first file
 }
 
-// walkBundle calls do for each file of a bundle, and vulns, if set, for the vulnerability database.
+// walkBundle calls the function do for each file in a bundle. It passes the vulnerability database
+// to vulns instead, or skips it if vulns is nil.
 func walkBundle(r io.Reader, vulns func(*tar.Header, io.Reader) error, do func(file) error) error {
 	archive := tar.NewReader(r)
 	for n := 0; ; n++ {

@@ -21,10 +21,10 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Import uploads the files of bundles that a node lacks. The name "-" means stdin.
+// Import uploads the named bundles, except for files that the node already has. "-" means stdin.
 //
-// The proofs of all regular files are sent first, so their order does not matter. A pipe cannot be
-// read twice, so it is sent in full, after those proofs.
+// The proofs of all seekable bundles are sent first, so the order of the bundles does not matter. A
+// pipe cannot be read twice, so it is sent in full, after those proofs.
 func Import(ctx context.Context, c *admincmd.Client, names []string, stdin io.Reader) error {
 	i := &importer{report: newReporter(c, "stored"), unverified: newUnverifiedSet(names, "")}
 	defer i.close()
@@ -210,7 +210,7 @@ func sendFile(stream grpc.BidiStreamingClient[ringmodv1.ImportRequest, ringmodv1
 
 var errFileTruncated = errors.New("the file was truncated while being read")
 
-// sendChunks sends size bytes from r, starting with req. An empty file takes one message.
+// sendChunks sends size bytes from r, using req as the first message, even if the file is empty.
 func sendChunks(req *ringmodv1.ImportRequest, size int64, r io.Reader, send func(*ringmodv1.ImportRequest) error) error {
 	name, buf := req.GetTarget(), make([]byte, min(wire.ChunkSize, size))
 	for left := size; ; {

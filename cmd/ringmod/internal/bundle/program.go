@@ -41,8 +41,9 @@ type argument struct {
 	err    error
 }
 
-// locate finds the module with the longest path that has packages in or below the named path, as
-// "go install" does. It stops at a temporary error. If no module fits, it keeps the first result.
+// locate finds the module that provides a.name. Like "go install", it picks the longest module path
+// that has packages in or below a.name.Path. It stops at a temporary error. If no module has such
+// packages, it keeps the result for the longest path tried.
 func (a *argument) locate(ctx context.Context, nodes objectGetter) {
 	first := true
 	for prefix := a.name.Path; prefix != path.Dir(prefix); prefix = path.Dir(prefix) {
@@ -98,7 +99,7 @@ func (a *argument) inspect(ctx context.Context, nodes objectGetter, modulePath s
 	return err
 }
 
-// addTo adds the module and, for a program, its requirements.
+// addTo adds a's module to the todo list and, if it is a program, its requirements too.
 func (a *argument) addTo(todo *modlist.List, report *reporter) error {
 	switch {
 	case a.err != nil && a.module.Version == "":

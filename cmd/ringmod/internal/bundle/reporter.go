@@ -16,23 +16,23 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// reporter prints the progress, results and summary of a warm, export or import.
+// reporter prints the progress, results and summary of 'ringmod warm', 'export' or 'import'.
 type reporter struct {
 	json     bool
 	out      io.Writer
 	progress admincmd.Progress
 	verb     string // "fetched", "packed" or "stored"
 	total    int
-	estimate int // expected final value of total; negative while files are being counted
+	estimate int // expected final value of r.total; negative while files are being counted
 	versions int
 	modsOnly int // versions without a zip
 
 	mu                 sync.Mutex
-	required           map[string]bool         // targets and path@version names whose failure fails the command; if nil, all do
-	proofs             int                     // checksum database files passed to expect
+	required           map[string]bool         // targets and path@version names that must be fetched; if nil, all must be
+	proofs             int                     // number of checksum database files passed to r.expect
 	skipped            int                     // optional files that could not be fetched
-	known              map[module.Version]bool // versions passed to expect
-	sizes              map[string]int64        // file sizes passed to expect, by target
+	known              map[module.Version]bool // versions passed to r.expect
+	sizes              map[string]int64        // file sizes passed to r.expect, by target
 	processed, fetched int
 	bytes              int64
 	failed             int
@@ -47,7 +47,7 @@ func (r *reporter) done(t target.Target, cached bool, size int64, err error) {
 	defer r.mu.Unlock()
 	r.processed++
 	size += r.sizes[t.String()]
-	_, deferred := errors.AsType[*deferredError](err) // the end of the import prints a summary of these errors
+	_, deferred := errors.AsType[*deferredError](err) // these errors are summarized at the end of the import
 	switch {
 	case r.sizes != nil && t.Kind.Sumdb() && (err == nil || deferred):
 		r.printJSONResult(t, cached, size, err)
@@ -58,7 +58,7 @@ func (r *reporter) done(t target.Target, cached bool, size int64, err error) {
 	case err != nil:
 		r.failed++
 		if r.sizes != nil && t.Kind.Sumdb() {
-			r.total++ // expect does not count proofs as files
+			r.total++ // r.expect did not count this proof as a file
 		}
 		if !deferred || r.json {
 			r.printResult(t.String(), "failed", size, err)
@@ -107,8 +107,8 @@ func (r *reporter) setRequired(targets []target.Target, modules []module.Version
 	}
 }
 
-// isRequired reports whether err, a failure to fetch t, makes the command fail. For the .info of a
-// required version, a temporary error does so even if the file itself is optional.
+// isRequired reports whether err, a failure to fetch t, makes the command fail. A temporary error
+// for the .info of a required version is fatal even if that file is optional.
 func (r *reporter) isRequired(t target.Target, err error) bool {
 	return r.required == nil || r.required[t.String()] ||
 		(t.Kind.Sumdb() || t.Kind == target.Info && isTemporary(err)) && r.required[t.Module().String()]
@@ -181,7 +181,8 @@ func (r *reporter) fail(name string, err error) {
 	r.printResult(name, "failed", 0, err)
 }
 
-// isIgnorable reports whether t is a sumdb lookup that was refused (private) or is not served.
+// isIgnorable reports whether t is a checksum database lookup that failed because the module is
+// private (Denied) or the cluster does not serve the lookup (NotCached).
 func isIgnorable(t target.Target, err error) bool {
 	reason := cache.ReasonOf(err)
 	return t.Kind == target.SumdbLookup && (reason == cache.Denied || reason == cache.NotCached)

@@ -17,8 +17,8 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 )
 
-// addRetractions adds the .info and .mod of each module's latest version if its go.mod retracts
-// versions, or if the module is a program, because "go install" reads its deprecation notice.
+// addRetractions adds the .info and .mod of a module's latest version if that go.mod retracts
+// versions. It also adds them for a program, because "go install" reads its deprecation notice.
 func addRetractions(ctx context.Context, nodes objectGetter, todo *modlist.List, parallel int) {
 	var paths []string
 	for _, m := range todo.Modules() {
@@ -26,7 +26,7 @@ func addRetractions(ctx context.Context, nodes objectGetter, todo *modlist.List,
 			paths = append(paths, m.Path)
 		}
 	}
-	var mu sync.Mutex // guards todo and unknown
+	var mu sync.Mutex // guards the variables todo and unknown
 	var unknown []string
 	work.Each(ctx, parallel, slices.Compact(paths), func(path string) {
 		latest, goMod, err := latestGoMod(ctx, nodes, path)
@@ -45,7 +45,7 @@ func addRetractions(ctx context.Context, nodes objectGetter, todo *modlist.List,
 	}
 }
 
-// latestGoMod returns the version that declares a module's retractions (the latest) and its go.mod.
+// latestGoMod returns a module's latest version and its go.mod, which declares the retractions.
 func latestGoMod(ctx context.Context, nodes objectGetter, path string) (module.Version, []byte, error) {
 	t, err := target.ForModule(path, target.List)
 	if err != nil {

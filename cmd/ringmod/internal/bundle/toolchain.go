@@ -29,8 +29,8 @@ func checkPlatforms(platforms []string) error {
 	return nil
 }
 
-// addToolchains adds the required toolchains for each platform, and warns about missing ones. If
-// platforms is empty, it uses this machine's, and even a temporary failure is only a warning.
+// addToolchains adds the required toolchains for each platform (by default, this machine's), and
+// warns about missing ones. A temporary error is fatal only if platforms were given explicitly.
 func addToolchains(ctx context.Context, nodes objectGetter, todo *modlist.List, platforms []string) error {
 	if slices.Contains(platforms, noPlatform) {
 		return nil

@@ -31,7 +31,7 @@ type unverifiedSet struct {
 
 	mu        sync.Mutex                      // guards the fields below
 	overflow  int                             // number of rejected files that were not recorded because maxUnverified was reached
-	since     map[string]bool                 // names of the bundles that export was given as --since
+	since     map[string]bool                 // names of the earlier bundles that were passed to 'ringmod export --since'
 	databases map[string]bool                 // checksum databases that the bundles have proofs from
 	modules   map[module.Version]missingProof // unverified versions
 }
@@ -80,7 +80,8 @@ func legacyMissingProof(text string) cache.MissingProof {
 	return cache.MissingProof{}
 }
 
-// add reports whether e rejects t for a missing proof. If so, it records or counts t's version.
+// add reports whether the error e rejects t because a proof is missing. If so, it records t's
+// version, or only counts the file once maxUnverified is reached.
 func (u *unverifiedSet) add(t target.Target, e *ringmodv1.ErrorDetail) bool {
 	missing, ok := missingProofOf(e)
 	if !ok {

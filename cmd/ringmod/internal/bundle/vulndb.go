@@ -18,8 +18,8 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// vulnDBEntry names the vulnerability database in a bundle. It is the last entry, so an older
-// release imports that bundle's modules before it fails, with an error that shows this name.
+// vulnDBEntry names the tar entry of the vulnerability database. It comes last, so an older release
+// imports the bundle's modules first, and then fails with an error that shows this name.
 const vulnDBEntry = "vulndb/requires-ringmod-with-vulndb-support"
 
 // vulnDBTimeout is long because the cluster may first have to download the database itself.
@@ -62,7 +62,7 @@ func (b *bundler) vulnDB(s *vulndb.Snapshot) error {
 	return err
 }
 
-// readVulnDB keeps the newest database among the bundles.
+// readVulnDB reads a bundle's vulnerability database into i.vulns if it is the newest so far.
 func (i *importer) readVulnDB(h *tar.Header, content io.Reader) error {
 	if h.Size > vulndb.MaxSize {
 		return vulndb.ErrTooLarge

@@ -42,12 +42,13 @@ type Warmer struct {
 
 	Database string // checksum database to fetch proofs from, in GOSUMDB syntax; if empty, the cluster's
 	Parallel int    // number of files to fetch concurrently
-	// Platforms lists the GOOS/GOARCH pairs of toolchains, or "none". If empty, this machine's.
+	// Platforms lists the GOOS/GOARCH pairs to fetch toolchains for, or "none". If it is empty,
+	// this machine's platform is used.
 	Platforms []string
 
 	spec    sumdb.Spec       // parsed Database, or the cluster's database
-	members *member.Follower // set by join
-	peers   *conns.Set       // set by join
+	members *member.Follower // set by w.join
+	peers   *conns.Set       // set by w.join
 }
 
 // Warm fetches the modules that args select, with their checksum proofs. Each argument is a go.mod,
@@ -120,7 +121,7 @@ func interleave(targets []target.Target) []target.Target {
 	return all
 }
 
-// expand adds to todo the named modules, module graphs, toolchains and retractions.
+// expand adds the named modules, module graphs, toolchains and retractions to the todo list.
 func (w *Warmer) expand(ctx context.Context, nodes objectGetter, todo *modlist.List, names []modname.Name, report *reporter) error {
 	for _, n := range todo.Queries {
 		m, err := query(ctx, nodes, n)
@@ -225,7 +226,7 @@ func (w *Warmer) join(ctx context.Context) (nodes *cluster.Cluster, stop func(),
 	if err != nil {
 		return nil, nil, err
 	}
-	follower, err := member.NewFollower( //nolint:contextcheck // it connects later, using the context passed to Run
+	follower, err := member.NewFollower( //nolint:contextcheck // the Follower connects later, using the context passed to Run
 		member.FollowerConfig{Cluster: name, From: w.Addrs(), Credentials: creds.Client})
 	if err != nil {
 		return nil, nil, err
@@ -256,7 +257,8 @@ func (w *Warmer) join(ctx context.Context) (nodes *cluster.Cluster, stop func(),
 	return nil, nil, err
 }
 
-// discover returns the cluster and region of the member at --addr. Without --sumdb, it sets w.spec.
+// discover returns the cluster name and region of the member at --addr. Unless --sumdb is given, it
+// also sets w.spec to that member's checksum database.
 func (w *Warmer) discover(ctx context.Context) (name, region string, err error) {
 	conn, err := w.Dial()
 	if err != nil {
@@ -350,7 +352,7 @@ func parseNames(words []string) ([]modname.Name, error) {
 	return names, nil
 }
 
-// isTemporary distinguishes transient failures from definitive responses such as "not found".
+// isTemporary reports whether err is transient, not a definitive response such as "not found".
 func isTemporary(err error) bool {
 	return err != nil && slices.Contains([]cache.Reason{cache.Internal, cache.Busy, cache.Broken, cache.Slow}, cache.ReasonOf(err))
 }

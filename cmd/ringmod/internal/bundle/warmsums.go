@@ -19,8 +19,8 @@ import (
 	ownsumdb "github.com/ringmod/ringmod/node/sumdb"
 )
 
-// The go command verifies a record with tiles that depend on the tree sizes of that record and of
-// earlier ones. This file replays the verification to fetch those tiles too.
+// The go command verifies a checksum database record with tiles that depend on the tree sizes in
+// that lookup and in earlier ones. This file replays the verification to fetch those tiles too.
 
 // record describes a cached checksum database lookup.
 type record struct {
@@ -41,8 +41,8 @@ func treeSize(lookup []byte) int64 {
 	return tree.N
 }
 
-// fetchTiles verifies records as the go command does, which fetches the tiles that they need. It
-// uses a new client for each tree size, and one more that verifies all records, newest first.
+// fetchTiles fetches the tiles that the records need, by verifying them as the go command does. It
+// uses a new client for each tree size, and a shared client for all records, newest first.
 func (s *sumdbReader) fetchTiles(ctx context.Context, records []record) error {
 	slices.SortStableFunc(records, func(a, b record) int { return cmp.Compare(b.treeSize, a.treeSize) })
 	shared := s.client(ctx)

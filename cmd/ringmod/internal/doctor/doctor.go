@@ -77,7 +77,7 @@ func (c *checker) report(v Verdict, subject, fix, format string, args ...any) {
 	c.findings = append(c.findings, Finding{v, subject, fmt.Sprintf(format, args...), fix})
 }
 
-// Examine runs all checks, including a download of module (PATH or PATH@VERSION) if it is set.
+// Examine runs all checks. If module (PATH or PATH@VERSION) is set, it also tests downloading it.
 func Examine(ctx context.Context, m *Machine, module string) []Finding {
 	c := &checker{Machine: m}
 	c.http = c.newClient()

@@ -24,7 +24,7 @@ const (
 	maxClockSkew      = 5 * time.Minute
 )
 
-// gateway is a GOPROXY entry that doctor may contact. It need not be a ringmod gateway.
+// gateway is a GOPROXY entry that 'ringmod doctor' may contact. It need not be a ringmod gateway.
 type gateway struct {
 	entry
 
@@ -42,7 +42,7 @@ func (g *gateway) String() string { return g.url.Redacted() }
 // base returns g without the /-/age/AGE and /cached-only parts of its URL.
 func (g *gateway) base() *gateway { return &gateway{url: gatewayclient.BaseURL(g.url)} }
 
-// failureVerdict returns Note if the go command falls back after any failure of g, else Fail.
+// failureVerdict returns Note if the go command skips g after any failure, and Fail otherwise.
 func (g *gateway) failureVerdict() Verdict {
 	if g.hasFallback && g.Sep == "|" {
 		return Note
@@ -59,7 +59,8 @@ type response struct {
 
 func (r *response) text() string { return textfmt.Line(string(r.body), 640) }
 
-// get requests name as the go command would: via any HTTP proxy, with credentials only on HTTPS.
+// get requests the named path from g. Like the go command, it uses the environment's HTTP proxy and
+// sends credentials only over HTTPS.
 func (c *checker) get(ctx context.Context, g *gateway, name string) (*response, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, g.url.Scheme+"://"+g.url.Host+g.url.Path+"/"+name, nil)
 	if err != nil {

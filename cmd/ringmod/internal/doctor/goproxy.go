@@ -27,7 +27,7 @@ func entries(list string) (all []entry) {
 	return all
 }
 
-// publicProxies lists hosts that doctor does not check, in addition to the default GOPROXY.
+// publicProxies lists hosts that are never checked. Those in the default GOPROXY are also skipped.
 var publicProxies = []string{ //nolint:gochecknoglobals // read-only table
 	"goproxy.io", "goproxy.cn", "goproxy.dev", "mirrors.aliyun.com", "mirrors.cloud.tencent.com", "athens.azurefd.net", "gocenter.io",
 }

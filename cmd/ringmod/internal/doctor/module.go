@@ -81,7 +81,7 @@ func (c *checker) download(ctx context.Context, g *gateway, n modname.Name) (ver
 // checkLookup checks that g serves a version's checksum, if the go command would request it there.
 func (c *checker) checkLookup(ctx context.Context, g *gateway, n modname.Name, version string) {
 	database, _, _ := strings.Cut(c.database(), "+")
-	lookup, _ := target.ForLookup(database, module.Version{Path: n.Path, Version: version}) // download has validated the path and version
+	lookup, _ := target.ForLookup(database, module.Version{Path: n.Path, Version: version}) // c.download has validated the path and version
 	if g.servesSumdb && c.GoEnv["GOSUMDB"] != "off" && !module.MatchPrefixPatterns(c.GoEnv["GONOSUMDB"], n.Path) {
 		resp, err := c.get(ctx, g, lookup.String())
 		if err == nil && resp.status != http.StatusOK {

@@ -20,7 +20,7 @@ import (
 // Dir is an open directory that contains module versions.
 type Dir struct {
 	// Name is the absolute path of the directory that is searched. It may differ from the path
-	// passed to Open, for example by selecting the download cache in a GOPATH.
+	// passed to Open: for a GOPATH, for example, it is the download cache.
 	Name string
 
 	root  *os.Root
@@ -97,7 +97,7 @@ func (d *Dir) Close() error {
 	return d.root.Close()
 }
 
-// Open opens a file that a Version names, and returns its size.
+// Open opens a file named in a [Version], and returns its size.
 func (d *Dir) Open(name string) (*os.File, int64, error) {
 	info, err := d.root.Stat(filepath.FromSlash(name))
 	if err != nil {
@@ -113,7 +113,7 @@ func (d *Dir) Open(name string) (*os.File, int64, error) {
 	return file, info.Size(), nil
 }
 
-// ReadFile reads a file that a Version names. It fails if the file is larger than limit bytes.
+// ReadFile reads a file named in a [Version]. It fails if the file is larger than limit bytes.
 func (d *Dir) ReadFile(name string, limit int64) ([]byte, error) {
 	file, size, err := d.Open(name)
 	if err != nil {

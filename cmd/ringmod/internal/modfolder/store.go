@@ -15,14 +15,16 @@ import (
 	modzip "golang.org/x/mod/zip"
 )
 
-// store is a directory tree laid out by module path. It is the Dir, is inside it, or contains it.
+// store is a directory tree laid out by module path. A store may coincide with the Dir, lie inside
+// it, or contain it.
 type store struct {
 	dir    string   // the store's root relative to the Dir; empty unless the store is inside it
-	prefix string   // if the Dir is inside the store, its path there, with a trailing slash
+	prefix string   // the Dir's path within the store, with a trailing slash; empty unless the store contains the Dir
 	sums   *os.Root // root from which the store's sumdb directory is read
 }
 
-// pathOf derives v's module path from its directory. It fails for an invalid path or outside s.
+// pathOf derives v's module path from its directory. It fails if the result is invalid or v is
+// outside the store.
 func (s store) pathOf(v Version) (path string, ok bool) {
 	rest, ok := strings.CutPrefix(v.dir+"/", strings.TrimPrefix(s.dir+"/", "/"))
 	if v.dir == "." {
@@ -34,7 +36,8 @@ func (s store) pathOf(v Version) (path string, ok bool) {
 
 var errFound = errors.New("found")
 
-// findFirstStore adds the store of the first zip whose module path fits its location, or else d.
+// findFirstStore records the store of the first zip whose module path matches its directory. If
+// there is no such zip, it treats d itself as the store.
 func (d *Dir) findFirstStore(ctx context.Context) error {
 	w := &walk{Dir: d, ctx: ctx, locating: true, onError: func(string, error) {}}
 	w.do = func(v Version) error {
@@ -53,7 +56,7 @@ func (d *Dir) findFirstStore(ctx context.Context) error {
 	return err
 }
 
-// pathOf returns v's module path, or "" if unknown. It tries to add a store if none fits.
+// pathOf returns v's module path, or "" if unknown. If v is in no known store, it tries d.addStore.
 func (d *Dir) pathOf(v Version) string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -133,7 +136,8 @@ func (d *Dir) sumsAbove(prefix string) *os.Root {
 	return d.root
 }
 
-// declaredPath returns the module path in v's zip or, without a zip, its go.mod; "" on an error.
+// declaredPath returns the module path declared by v's zip, or by its go.mod if it has no zip. It
+// returns "" on an error.
 func (d *Dir) declaredPath(v Version) string {
 	if v.Zip == "" {
 		data, _ := d.ReadFile(v.Mod, modzip.MaxGoMod)

@@ -53,7 +53,7 @@ func (s store) readSum(name string) ([]byte, error) {
 	return s.sums.ReadFile(name)
 }
 
-// widerTiles lists the wider tiles at tile's position. The last, a full tile, may not exist.
+// widerTiles lists the wider tiles at the same position. The last one, a full tile, may not exist.
 func (s store) widerTiles(t target.Target, tile tlog.Tile) (names []string) {
 	full := tile
 	full.W = 1 << tile.H

@@ -32,8 +32,9 @@ var (
 	errPath = errors.New("the directory name is not a valid module path")
 )
 
-// Each calls do for each version in the directory, and onError for unreadable directories, invalid
-// module paths and some symbolic links. It stops when do returns an error or ctx is canceled.
+// Each calls the function do for each version in the directory. It calls onError for unreadable
+// directories, invalid module paths and symbolic links to directories that it will not visit. It
+// stops when do returns an error or ctx is canceled.
 func (d *Dir) Each(ctx context.Context, do func(Version) error, onError func(name string, err error)) error {
 	w := &walk{Dir: d, ctx: ctx, do: do, onError: onError}
 	return w.walkDir(".")
@@ -46,7 +47,7 @@ type walk struct {
 	do      func(Version) error
 	onError func(name string, err error)
 
-	locating bool // the walk is locating a store, so do receives versions without a module path
+	locating bool // the walk is looking for a store, so w.do receives versions without a module path
 }
 
 func (w *walk) walkDir(dir string) error {
@@ -95,7 +96,7 @@ func (w *walk) isModuleCache(dir string, entries []fs.DirEntry) bool {
 	return err == nil && info.Mode().IsRegular() && w.mayBeDir(path.Join(dir, "cache/download"))
 }
 
-// mayBeDir reports whether name is a directory or is inaccessible, like a link out of the Dir.
+// mayBeDir reports whether name is a directory or is inaccessible (such as a link out of the Dir).
 func (w *walk) mayBeDir(name string) bool {
 	info, err := w.root.Stat(name)
 	return err != nil && !errors.Is(err, fs.ErrNotExist) || err == nil && info.IsDir()
@@ -175,7 +176,7 @@ func (w *walk) visitAthensDir(dir string, entries []fs.DirEntry) error {
 	return w.visitVersion(v, path.Base(dir))
 }
 
-// visitVersion sets v.Module and calls w.do, unless v is invalid or has no .mod or .zip.
+// visitVersion sets v.Module and calls w.do, unless v is invalid or has neither .mod nor .zip.
 func (w *walk) visitVersion(v *Version, name string) error {
 	v.Module.Version = unescapeVersion(name)
 	if module.CanonicalVersion(v.Module.Version) != v.Module.Version {
@@ -197,7 +198,7 @@ func (w *walk) visitVersion(v *Version, name string) error {
 	return w.do(*v)
 }
 
-// unescapePath accepts capital letters that are escaped with "!" or "%21", or not at all.
+// unescapePath decodes a module path whose capitals are escaped with "!" or "%21", or not at all.
 func unescapePath(name string) string {
 	name = strings.ReplaceAll(name, "%21", "!")
 	if unescaped, err := module.UnescapePath(name); err == nil {

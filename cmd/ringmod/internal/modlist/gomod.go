@@ -21,7 +21,7 @@ import (
 
 var (
 	directive = regexp.MustCompile(`^(module|require|replace|exclude|retract|godebug|tool|ignore|toolchain)(\s+\S+|\s*\()|^go\s+[0-9]`)
-	// use matches a use directive, which occurs only in a go.work.
+	// use matches a "use" directive, which occurs only in a go.work.
 	use = regexp.MustCompile(`^use(\s+\S+|\s*\()`)
 )
 
@@ -152,7 +152,7 @@ func readWorkspace(name string, data []byte) (*build, *modfile.WorkFile, []membe
 	return workspace, work, members, nil
 }
 
-// addWork adds a workspace, and each member on its own, which is how "go mod tidy" loads it.
+// addWork adds a workspace. It also adds each member separately, as "go mod tidy" loads them.
 func (l *List) addWork(name string, data []byte) error {
 	workspace, work, members, err := readWorkspace(name, data)
 	if err != nil {
@@ -174,7 +174,8 @@ func (l *List) addWork(name string, data []byte) error {
 	return nil
 }
 
-// AddProgram adds what "go install" needs to build the main packages of m, or a note if it cannot.
+// AddProgram adds the modules that "go install" needs to build the main packages of m. If it
+// cannot, it adds a note instead.
 func (l *List) AddProgram(m module.Version, goMod []byte) {
 	f, err := parseGoMod("go.mod", goMod)
 	switch {

@@ -87,9 +87,9 @@ func (b *build) actual(m module.Version) module.Version {
 
 // Graph adds the files that the go command needs for each main module, workspace and program: the
 // go.mod of every version in the graph (go.dev/ref/mod#graph-pruning), the .info of those in the
-// build list, and the zip of those that can provide a package. It reads up to parallel go.mod files
-// concurrently and skips any that fail; the caller sees those errors when it fetches the list. It
-// calls progress often, from the caller's goroutine.
+// build list, and the zip of those that can provide a package. The parallel argument limits
+// concurrent reads of go.mod files. Failed reads are skipped; the caller sees those errors when it
+// fetches the listed files. Graph calls progress often, from the caller's goroutine.
 func (l *List) Graph(ctx context.Context, parallel int, fetch FetchMod, progress func()) error {
 	read := map[module.Version]modgraph.Mod{}
 	for _, b := range l.builds {
@@ -139,7 +139,8 @@ type step struct {
 	unpruned bool
 }
 
-// want adds m to the graph and its files (or its replacement's) to the list, unless excluded.
+// want adds m to the graph, and the given files of m (or of its replacement) to w.list. It does
+// nothing if m is excluded.
 func (w *walk) want(m module.Version, files resolve.Files, required bool) {
 	if w.excluded[m] {
 		return
@@ -168,8 +169,8 @@ func (w *walk) enqueue(s step) {
 }
 
 // providers returns the paths of the modules that can provide packages, and queues their unread
-// go.mod files. If a higher version than the required one is selected, as is usual in a workspace,
-// its requirements are providers too, because the main go.mod does not name them.
+// go.mod files. If a module is selected at a higher version than required, as is usual in a
+// workspace, its requirements are providers too, because the main go.mod does not name them.
 func (w *walk) providers() map[string]bool {
 	providers, expanded := map[string]bool{}, map[string]bool{}
 	var visit func(m module.Version, incomplete bool)

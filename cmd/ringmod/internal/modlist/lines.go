@@ -19,7 +19,7 @@ import (
 type line struct {
 	n    int    // line number, starting at 1
 	raw  string // the line without surrounding white space
-	text string // raw without its comment
+	text string // the same line without its comment
 }
 
 func split(text string) []line {
@@ -132,7 +132,7 @@ func (l *List) addFields(fields []string) error {
 		version, goMod := strings.CutSuffix(fields[1], "/go.mod")
 		if m := (module.Version{Path: fields[0], Version: version}); isCanonical(m) && !slices.ContainsFunc(fields[2:], func(f string) bool { return module.CanonicalVersion(f) != f }) {
 			l.Want(m, !goMod)
-			for _, more := range fields[2:] { // "go list -m -versions"
+			for _, more := range fields[2:] { // "go list -m -versions" prints several versions per line
 				l.Want(module.Version{Path: m.Path, Version: more}, true)
 			}
 			return nil
@@ -268,7 +268,7 @@ func (l *List) addText(text string) error {
 	return l.AddName(n)
 }
 
-// addObject adds a module object, or the modules of a package, binary or go.mod object.
+// addObject adds the modules in a JSON object that describes a module, package, binary or go.mod.
 func (l *List) addObject(o map[string]any) error {
 	if replacement, ok := o["Replace"].(map[string]any); ok {
 		o = replacement

@@ -1,9 +1,9 @@
 // Package modlist parses files that list module versions.
 //
-// Add detects the format from the name and content: go.mod, go.work, go.sum, vendor/modules.txt,
-// the output of "go list -m all", "go mod graph" or "go version -m", the JSON output of go
-// commands, or a plain list with one module version per line. For a go.mod or go.work, Graph then
-// adds the versions that the go command needs.
+// [List.Add] detects the format from the name and content: go.mod, go.work, go.sum,
+// vendor/modules.txt, the output of "go list -m all", "go mod graph" or "go version -m", the JSON
+// output of go commands, or a plain list with one module version per line. For a go.mod or go.work,
+// [List.Graph] then adds the versions that the go command needs.
 //
 // Most errors include the file, the line and the fix.
 package modlist
@@ -62,7 +62,7 @@ func (l *List) Len() int {
 	return n
 }
 
-// Notef adds a note.
+// Notef appends a formatted message to l.Notes.
 func (l *List) Notef(format string, args ...any) {
 	l.Notes = append(l.Notes, fmt.Sprintf(format, args...))
 }

@@ -45,7 +45,6 @@ func listed(t *testing.T, l *modlist.List) string {
 	return strings.Join(all, " ")
 }
 
-// failingFetch is a FetchMod that always fails.
 func failingFetch(context.Context, module.Version) ([]byte, error) { return nil, errors.New("a test") }
 
 func encodeUTF16(text string) string {

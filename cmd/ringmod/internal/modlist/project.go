@@ -21,7 +21,7 @@ type Project struct {
 	build *build
 }
 
-// LoadModule reads the main module in dir from file: its go.mod, or the value of -modfile.
+// LoadModule reads the main module in dir. The file argument is its go.mod or the -modfile value.
 func LoadModule(dir, file string) (*Project, error) {
 	data, err := textfile.List.ReadFile(file)
 	if err != nil {
@@ -52,8 +52,8 @@ func LoadWorkspace(file string) (*Project, error) {
 }
 
 // Downloads calls download once for each version whose source "go mod download" fetches, after
-// applying replacements and exclusions. It reads the module graph with up to parallel concurrent
-// calls of fetch, and skips go.mod files that fail.
+// applying replacements and exclusions. It reads the module graph by calling fetch, with parallel
+// as the concurrency limit, and skips go.mod files that it cannot read.
 //
 // Outside a workspace, a go.mod for Go 1.17 or later lists these versions itself, so they are
 // reported before the graph is read. Otherwise they are the build list.

@@ -78,7 +78,8 @@ func withZip(files map[module.Version]resolve.Files) []module.Version {
 }
 
 // addBuild adds the highest required version of each module. A go.mod for Go 1.16 or earlier omits
-// most indirect dependencies, so those come from summed, the versions with a zip hash in go.sum.
+// most indirect dependencies, so those are taken from the summed argument, which lists the versions
+// that have a zip hash in go.sum.
 func (s *Sources) addBuild(name string, b *build, summed []module.Version) {
 	selected := map[string]string{}
 	raise := func(m module.Version) {

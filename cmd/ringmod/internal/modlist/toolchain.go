@@ -29,8 +29,8 @@ func (t Toolchain) Module(platform string) module.Version {
 	return module.Version{Path: ToolchainPath, Version: "v0.0.1-" + t.Name + "." + strings.ReplaceAll(platform, "/", "-")}
 }
 
-// Toolchains returns the toolchains that main modules, workspaces and programs require. All programs
-// share the newest one, because "go install" accepts any toolchain that is new enough.
+// Toolchains returns the toolchains that main modules, workspaces and programs require. For
+// programs, it returns only the newest, because "go install" accepts any that is new enough.
 func (l *List) Toolchains() []Toolchain {
 	var all []Toolchain
 	for _, t := range append(slices.Clone(l.toolchains), l.programToolchain) {
@@ -41,7 +41,7 @@ func (l *List) Toolchains() []Toolchain {
 	return all
 }
 
-// toolchainName returns the toolchain that the go and toolchain lines require, or "" if none.
+// toolchainName returns the toolchain that a file's go and toolchain directives require, or "".
 func toolchainName(goLine *modfile.Go, toolchainLine *modfile.Toolchain) string {
 	name := ""
 	if goLine != nil {

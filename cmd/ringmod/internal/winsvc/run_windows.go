@@ -11,8 +11,7 @@ import (
 	"golang.org/x/sys/windows/svc/eventlog"
 )
 
-// stopHint is the expected maximum duration of a stop, in milliseconds, as reported to the service
-// manager.
+// stopHint tells the service manager how long a stop may take, in milliseconds.
 const stopHint = 60_000
 
 // Run runs p and returns its exit status. When running as a service, a stop request cancels p's
@@ -22,7 +21,7 @@ func Run(name string, p Program) int {
 		return p(context.Background(), os.Stdout, os.Stderr)
 	}
 	s := service{p, io.Discard}
-	_ = eventlog.InstallAsEventCreate(name, eventlog.Error|eventlog.Warning|eventlog.Info) // the source may already exist, and events are readable without it
+	_ = eventlog.InstallAsEventCreate(name, eventlog.Error|eventlog.Warning|eventlog.Info) // the event source may already exist, and events are readable without it
 	if log, err := eventlog.Open(name); err == nil {
 		defer log.Close() //nolint:errcheck // the process is about to exit
 		s.out = eventWriter{log}

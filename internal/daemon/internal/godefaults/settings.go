@@ -38,7 +38,7 @@ func Sumdb(ctx context.Context) string {
 	return s["GOSUMDB"]
 }
 
-// Private returns the patterns of GOPRIVATE and, unless it matches all modules, GONOSUMDB.
+// Private returns the patterns of GOPRIVATE, plus those of GONOSUMDB unless it matches everything.
 func Private(ctx context.Context) (list string, err error) {
 	s := current(ctx)
 	if verifiesNothing(s) {
@@ -61,17 +61,18 @@ func withHost(list string) string {
 	}), ",")
 }
 
-// Matcher returns a function that reports whether a pattern list matches a module, either as the
-// go command reads the list or as --private does.
+// Matcher returns a function that reports whether list matches a module. It tries both the go
+// command's reading of the list and the more lenient one of --private.
 func Matcher(list string) func(path string) bool {
 	parsed, _ := patterns.Parse(withHost(list))
 	return func(path string) bool { return module.MatchPrefixPatterns(list+","+parsed, path) }
 }
 
 // unproxied returns a function that reports whether a module must not be requested from the
-// upstream proxies. env holds the go command's current settings, and origin those from when its
-// GOPROXY named these proxies. GONOPROXY=none lets GOPRIVATE modules through only if origin has it
-// too: if it was set later, it means "use this gateway", not "use the upstream proxies".
+// upstream proxies. env holds the go command's current settings, and origin holds those from when
+// GOPROXY named these proxies. GONOPROXY=none lets GOPRIVATE modules reach the proxies only if
+// origin has that value too. If it was set later, it means "use this gateway", not "use the
+// upstream proxies".
 func unproxied(env goenv.Settings, origin mirror) func(path string) bool {
 	direct, private, wasPrivate := Matcher(env["GONOPROXY"]+","+origin.GONOPROXY), Matcher(env["GOPRIVATE"]), Matcher(origin.GOPRIVATE)
 	return func(path string) bool { return direct(path) || private(path) && !wasPrivate(path) }

@@ -22,8 +22,8 @@ import (
 	"github.com/ringmod/ringmod/node/upstream"
 )
 
-// mirror is where the go command downloaded modules before GOPROXY was set to this gateway.
-// 'go env -w' overwrites that setting, so it is saved for the next start.
+// mirror holds the go command's settings from before GOPROXY was set to this gateway. 'go env -w'
+// overwrites them, so they are saved for the next start.
 type mirror struct{ GOPROXY, GOPRIVATE, GONOPROXY string }
 
 // Upstream holds the settings from which a process chooses its upstream list.
@@ -37,7 +37,8 @@ type Upstream struct {
 	Logger                    *slog.Logger
 }
 
-// Choose sets cfg.List without this gateway's entries and, if PrivateFromGo, cfg.Unproxied.
+// Choose sets cfg.List to the upstream list, without entries that point back to this gateway. If
+// u.PrivateFromGo is true, it also sets cfg.Unproxied.
 func (u Upstream) Choose(ctx context.Context, cfg *upstream.Config) (err error) {
 	list, dropped := u.DropSelf(u.List)
 	var env goenv.Settings
@@ -68,7 +69,8 @@ func (u Upstream) Choose(ctx context.Context, cfg *upstream.Config) (err error) 
 	return nil
 }
 
-// restoreMirror picks the upstream list if GOPROXY names this gateway. rest is the remainder.
+// restoreMirror picks the upstream list when GOPROXY names this gateway, preferring the saved
+// previous GOPROXY. rest holds the other entries of the current GOPROXY.
 func (u Upstream) restoreMirror(ctx context.Context, env goenv.Settings, rest string) (list string, origin mirror, err error) {
 	for _, file := range u.mirrorFiles(env) {
 		var saved mirror
@@ -120,8 +122,9 @@ func (u Upstream) saveMirror(ctx context.Context, env goenv.Settings, m mirror) 
 	}
 }
 
-// mirrorFiles returns up to two files for saving the mirror: one in the data directory, and one
-// named after the port, next to the go command's settings so that serve, dev and gateway share it.
+// mirrorFiles returns up to two files for saving the mirror. One is in the data directory. The
+// other is named after the port and lies next to the go command's settings, so that 'ringmod
+// serve', 'ringmod dev' and 'ringmod gateway' share it.
 func (u Upstream) mirrorFiles(env goenv.Settings) (files []string) {
 	if u.DataDir != "" {
 		files = append(files, filepath.Join(u.DataDir, "upstream.json"))
@@ -140,7 +143,8 @@ func (u Upstream) mirrorFiles(env goenv.Settings) (files []string) {
 	return files
 }
 
-// prepend returns the proxies of saved followed by rest, or saved alone if rest names no proxy.
+// prepend puts the proxies of the saved list in front of the list rest. If the latter names no
+// proxy, it returns the saved list unchanged.
 func prepend(saved, rest string) string {
 	later := goenv.Split(rest)
 	if !slices.ContainsFunc(later, goenv.Entry.IsProxy) {

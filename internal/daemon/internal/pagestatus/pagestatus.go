@@ -48,7 +48,7 @@ func (s *Source) Status(ctx context.Context) cluster.Status {
 	return s.local()
 }
 
-// Health returns the cluster's health without details that only operators may see.
+// Health returns the cluster's health, omitting the details that only operators may see.
 func (s *Source) Health(ctx context.Context) *ringmodv1.Health {
 	ctx, cancel := context.WithTimeout(ctx, homeWait)
 	defer cancel()
@@ -83,7 +83,6 @@ func (s *Source) fetch(ctx context.Context) cluster.Status {
 	return status
 }
 
-// markNodesDown marks all nodes in r as down.
 func markNodesDown(r *ringmodv1.StatusResponse, view *ring.View) {
 	r.Regions = admin.Regions(view, func(string) bool { return false })
 	for _, m := range r.GetMembers() {
@@ -95,8 +94,8 @@ func markNodesDown(r *ringmodv1.StatusResponse, view *ring.View) {
 
 type recentStatus struct{ work.Memo[cluster.Status] }
 
-// get returns a recent status, and calls fetch if it has expired. It reports false if fetch is slow
-// and there is no recent status. fetch then keeps running for the benefit of later callers.
+// get returns a recent status, calling fetch if the cached one has expired. It returns false if
+// fetch is slow and there is no recent status. The fetch then keeps running for later callers.
 func (r *recentStatus) get(ctx context.Context, fetch func(context.Context) cluster.Status) (cluster.Status, bool) {
 	wait := firstWait
 	if _, at := r.Last(); time.Since(at) < statusMaxAge-refreshWait {
