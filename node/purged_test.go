@@ -271,8 +271,9 @@ func TestPurgedPendingWriteIsNeitherServedNorStored(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		stopNode(n)
+		mem.Refuse(func(string) bool { return false }) // otherwise Stat hides a purged object
 		if _, err := mem.Stat(dir + "v1.0.0.info"); err == nil {
-			t.Error("it was stored")
+			t.Error("the purged object was stored")
 		}
 	})
 }
