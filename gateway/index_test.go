@@ -34,7 +34,7 @@ func TestIndexAcceptsCommonTimeFormatsAndRejectsBadQueries(t *testing.T) {
 	}
 }
 
-func TestIndexRoutesPassLimitAndIncludePrivateToTheBackend(t *testing.T) {
+func TestIndexRoutesForwardTheLimitAndThePrivateFlag(t *testing.T) {
 	t.Parallel()
 	var got *ringmodv1.ModuleIndexRequest
 	g := newGateway(t, gateway.Config{

@@ -85,7 +85,7 @@ func listVisible(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func TestMountedHandlerSeesStrippedPathAndAdminRightsWithoutTokenFile(t *testing.T) {
+func TestMountedHandlerSeesThePathWithoutThePublicURLPrefix(t *testing.T) {
 	t.Parallel()
 	public, err := gateway.ParsePublicURL("https://example.com/go")
 	if err != nil {

@@ -99,7 +99,7 @@ func TestDocLinksPointToExistingFilesAndHeadings(t *testing.T) {
 	}
 }
 
-func TestFlagsMetricsTestsAndPathsMentionedInDocsExist(t *testing.T) {
+func TestDocsMentionOnlyExistingFlagsMetricsTestsAndPaths(t *testing.T) {
 	t.Parallel()
 	flags := map[string]bool{"--help": true, "--network": true} // --network is a docker flag
 	for _, cmd := range rootCommand().Commands() {

@@ -111,7 +111,7 @@ func TestReplicaThatLacksAnObjectIsNotifiedAtMostOncePerMinute(t *testing.T) {
 	}
 }
 
-func TestFillsListsHitsAndFailedNodesCauseNoReadRepair(t *testing.T) {
+func TestReadRepairIsSkippedForFillsListsHitsAndFailedNodes(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		what, name string

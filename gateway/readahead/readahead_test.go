@@ -315,7 +315,7 @@ func TestUnusedPrefetchesExpireFromTheLedger(t *testing.T) {
 	})
 }
 
-func TestNewClientIsTrackedWithoutExceedingTheLimitOnRuns(t *testing.T) {
+func TestNewClientIsTrackedWithoutExceedingTheClientLimit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newFixture(t, nil)

@@ -21,7 +21,7 @@ func give(t *testing.T, o *refresh.Orders, path string, below bool) uint64 {
 	return orders[0].Number
 }
 
-func TestNewestRefreshThatCoversAPathApplies(t *testing.T) {
+func TestLatestReturnsTheNewestOrderThatCoversAPath(t *testing.T) {
 	t.Parallel()
 	o := refresh.New()
 	if got := o.Latest("example.com/m"); got.Number != 0 {
@@ -85,7 +85,7 @@ func TestNewestRefreshWinsRegardlessOfArrivalOrderAndThenExpires(t *testing.T) {
 	})
 }
 
-func TestInvalidPathsAndFarFutureNumbersAreRejected(t *testing.T) {
+func TestOrdersWithInvalidPathsOrFarFutureNumbersAreRejected(t *testing.T) {
 	t.Parallel()
 	o := refresh.New()
 	for _, path := range []string{"", "/", "a//b", "a/../b", "a/", "a b", "a\\b", "a\x00b", "a\xff", strings.Repeat("a", 3000)} {

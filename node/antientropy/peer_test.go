@@ -68,7 +68,7 @@ func TestFailedPullCountsAsMissingAndIsRetried(t *testing.T) {
 	})
 }
 
-func TestDigestsRequestWithUnannouncedFlagTriggersARound(t *testing.T) {
+func TestDigestsRequestWithUnannouncedFlagTriggersAntiEntropy(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newCluster(t, "a1", "a2")

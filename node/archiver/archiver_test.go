@@ -124,7 +124,7 @@ func (w *fixture) wantNoBacklog() {
 	}
 }
 
-func TestVersionIsCompletedAndListedOnlyIfItsZipIsStored(t *testing.T) {
+func TestOnlyVersionsWithAZipGetTheirMissingFilesAndAListEntry(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newFixture(t)

@@ -42,7 +42,7 @@ func TestTransientErrorsAreRetried(t *testing.T) {
 	}
 }
 
-func TestOutageErrorIsNeitherReportedAsAbsenceNorCached(t *testing.T) {
+func TestArchiveOutageIsNotReportedAsNotFoundAndIsNotCached(t *testing.T) {
 	t.Parallel()
 	for _, offline := range []bool{false, true} {
 		withTestNode(t, func(s *testNode) {
@@ -81,7 +81,7 @@ func TestOneFailingFileDoesNotMarkTheArchiveDown(t *testing.T) {
 	})
 }
 
-func TestCatalogsConfirmAbsenceDuringAnOutage(t *testing.T) {
+func TestArchiveCatalogsConfirmAbsenceWhileTheArchiveIsDown(t *testing.T) {
 	t.Parallel()
 	withTestNode(t, func(s *testNode) {
 		s.archiveOnly()
@@ -174,7 +174,7 @@ func TestDamagedFileIsRepairedOnlyWithItsOriginalContent(t *testing.T) {
 	}
 }
 
-func TestUnmountedDirectoryIsUnavailableAcrossRestarts(t *testing.T) {
+func TestUnmountedArchiveStaysUnavailableAfterARestart(t *testing.T) {
 	t.Parallel()
 	withTestNode(t, func(s *testNode) {
 		s.archiveOnly()

@@ -56,7 +56,7 @@ func TestAnnouncementsAreBatchedWithinTheCallLimits(t *testing.T) {
 	})
 }
 
-func TestNothingIsAnnouncedToOtherRegionsOrForMutableSumdbFiles(t *testing.T) {
+func TestAnnouncementsSkipOtherRegionsAndMutableSumdbFiles(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, viewOf(t, "a1", "b1", "b2"), copies.Config{}) // alone in its region
@@ -274,7 +274,7 @@ func TestHintsSurviveRestartsAndMalformedLines(t *testing.T) {
 	})
 }
 
-func TestOverflowingBacklogIsDroppedAndMarkedUnsynced(t *testing.T) {
+func TestHintOverflowDropsTheHintsAndMarksThePeerUnsynced(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	const limit = 100_000

@@ -23,7 +23,7 @@ func leavingNode(id string) ring.Member {
 	return m
 }
 
-func TestOtherRegionsArePulledFromOnlyWhenAllTheirNodesLeave(t *testing.T) {
+func TestAnnouncementFromAnotherRegionIsAcceptedOnlyIfAllItsNodesAreLeaving(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		view := ringtest.View(t, ringtest.Node("a1", "a"), leavingNode("b1"), leavingNode("c1"), ringtest.Node("c2", "c"))

@@ -130,7 +130,7 @@ func TestAnnounceReturnsAnOutcomePerCopyAndRejectsInvalidRequests(t *testing.T) 
 	})
 }
 
-func TestDeclineHookAffectsOnlyMissingObjectsAndConflictsAreReported(t *testing.T) {
+func TestAnnounceDeclinesOnlyMissingObjectsAndReportsConflicts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		unwanted, other := modName(1), modName(2)

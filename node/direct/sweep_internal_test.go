@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 )
 
-func TestOverlappingSweepsReleaseAllCommandSlots(t *testing.T) {
+func TestOverlappingCloneCleanupsReleaseAllCommandSlots(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d := New(Config{Dir: t.TempDir(), Keep: 1, AtOnce: 2})

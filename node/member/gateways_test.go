@@ -12,7 +12,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-func TestGatewayReportsAreValidatedCappedInNumberAndKeptForAMinute(t *testing.T) {
+func TestMemberKeepsALimitedNumberOfValidGatewayReportsForAMinute(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		t := w.t

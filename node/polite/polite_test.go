@@ -398,7 +398,7 @@ func TestReportsListFailingHostsFirstThenTheBusiest(t *testing.T) {
 	})
 }
 
-func TestFetchRemoteRegionsTogetherGetATenthOfTheLimits(t *testing.T) {
+func TestRegionsInRemoteFetchModeShareATenthOfTheLimits(t *testing.T) {
 	t.Parallel()
 	remote := func(id string) ring.Member { return ringtest.Node(id, id).WithFetch(ring.FetchRemote) }
 	view := ringtest.View(t, ringtest.Node("a", "a"), ringtest.Node("b", "b").WithFetch(ring.FetchLocal), remote("c"), remote("d"))

@@ -173,7 +173,7 @@ func counterValue(t *testing.T, reg *prometheus.Registry, name, label string) fl
 
 var errReportFailed = errors.New("the caller has left")
 
-func TestScrubNowFailsIfReportFailsContextExpiresOrAnotherScrubRuns(t *testing.T) {
+func TestScrubNowFailsOnAReportErrorATimeoutOrAConcurrentScrub(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)

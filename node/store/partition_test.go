@@ -144,7 +144,7 @@ func TestPartitionKeysOfRemovedObjectsAreNotListed(t *testing.T) {
 	}
 }
 
-func TestWritesWhilePartitionSumsAreFirstComputedAreCountedOnce(t *testing.T) {
+func TestInitialPartitionSumsCountEachConcurrentWriteOnce(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	d := openPartitioned(t, dir)

@@ -37,7 +37,7 @@ func (w regionTest) crossRegionBytes() int64 {
 
 // The test reads cached and uncached modules in three regions, and then again during and after a
 // network partition.
-func TestRegionsServeLocallyShareFetchesAndSurviveAPartition(t *testing.T) {
+func TestRegionsShareFetchesAndKeepServingDuringANetworkPartition(t *testing.T) {
 	t.Parallel()
 	w := regionTest{systest.StartRegions(t, 3, wan.Path{Delay: regionDelay})}
 	warm := systest.Place(t, w.Cluster, w.Fake, systest.AddModules(t, w.Fake, "warm", 20, 300<<10))

@@ -116,7 +116,7 @@ func moduleIndexIsUnchanged(t *testing.T, program string) {
 // The current code must be able to read an older release's records of which objects are archived. A
 // new node that has only the archive written by that release must serve both fetched and published
 // versions from it.
-func TestArchiveAndArchivedFlagsOfAnOlderReleaseAreReadable(t *testing.T) {
+func TestArchiveAndArchiveMarksOfAnOlderReleaseAreReadable(t *testing.T) {
 	t.Parallel()
 	eachReleaseFrom(t, 1, archiveAndItsMarksAreRead)
 }

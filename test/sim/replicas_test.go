@@ -143,7 +143,7 @@ func TestReplicationFactorReachesEveryNodeAndSurvivesRestarts(t *testing.T) {
 	})
 }
 
-func TestReplicationFactorsSetDuringAPartitionConverge(t *testing.T) {
+func TestReplicationFactorsConvergeAfterANetworkPartition(t *testing.T) {
 	t.Parallel()
 	withFourNodes(t, func(s *scenario) {
 		nodes := s.nodes("")

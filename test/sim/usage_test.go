@@ -101,7 +101,7 @@ func TestDownloadRecordsSurviveTheReplacementOfAllNodes(t *testing.T) {
 	})
 }
 
-func TestStoppingGatewaySendsItsDownloadRecordsToTheNodes(t *testing.T) {
+func TestGatewaySendsItsDownloadRecordsToTheNodesOnShutdown(t *testing.T) {
 	t.Parallel()
 	withDownloads(t, 2, func(s *scenario) {
 		s.stop(s.machines["g1"])

@@ -75,7 +75,7 @@ func TestImportWithoutArchiveFailsInsteadOfEvicting(t *testing.T) {
 	}
 }
 
-func TestPurgeOutputNamesPublishedVersionsAndFailedArchiveDeletions(t *testing.T) {
+func TestPurgeReportsPublishedVersionsAndFailedArchiveDeletions(t *testing.T) {
 	t.Parallel()
 	bucket := archivetest.NewServer(t)
 	p := harness.NewCluster(t).StartServe(harness.Spec{Name: "n", Flags: append([]string{"--archive", "s3://modules"}, smallOffline...), Env: bucket.Environ()})

@@ -142,7 +142,7 @@ func TestLossIsTheSameForTheSameSeed(t *testing.T) {
 	}
 }
 
-func TestCutDropsOnlyItsProtocolsIncludingPacketsInFlight(t *testing.T) {
+func TestCutDropsNewAndInFlightPacketsOfTheSelectedProtocolsOnly(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name string

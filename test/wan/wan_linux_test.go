@@ -142,7 +142,7 @@ func portOf(t *testing.T, addr string) int {
 	return tcp.Port
 }
 
-func TestTCPConnectionResumesAfterACutEnds(t *testing.T) {
+func TestTCPConnectionResumesAfterANetworkPartition(t *testing.T) {
 	t.Parallel()
 	w := New(t, 2, Path{}, 1)
 	addr := serve(t, w.Sites[1], echo)
