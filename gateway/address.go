@@ -70,7 +70,8 @@ func (x *exchange) rejectUnknownPrefix(prefix string) {
 const maxPrefixElements = 8
 
 // unknownPrefix guesses which prefix a reverse proxy failed to strip from name, an invalid target.
-// The result may be all of name, or "". Unlike module hosts, prefixes have no dots.
+// The result may be all of name, or "". It assumes that a prefix, unlike a module host, has no
+// dots.
 func (g *Gateway) unknownPrefix(name string) string {
 	rest := name
 	for range maxPrefixElements {

@@ -81,8 +81,8 @@ func TestRoutesWorkWithAndWithoutThePublicURLPrefix(t *testing.T) {
 	}
 }
 
-// After a 404, the go command would bypass the proxy. A cacheable error would persist after the
-// configuration is fixed.
+// The status must not be 404, which would make the go command bypass the proxy. The response must
+// not be cacheable, or the error would persist after the configuration is fixed.
 func TestUnknownPrefixReturns400AndSuggestsPublicURL(t *testing.T) {
 	t.Parallel()
 	c := newFakeCache(t)

@@ -32,7 +32,7 @@ type entry struct {
 	freshUntil time.Time
 	stale      bool
 	undated    bool
-	refreshSeq uint64 // sequence number of the module's latest refresh at the time of the request
+	refreshSeq uint64 // number of the module's latest refresh order at the time of the request
 
 	private    bool
 	unverified bool // if set, the entry is served to the requests of its flight but never cached
@@ -210,7 +210,8 @@ func (g *Gateway) readSmall(t target.Target, obj *cache.Object) (e *entry, err e
 }
 
 // keepNewest caches and returns the newer of e and the memory cache's entry for a mutable target.
-// If allowsStale(err), it returns the cached entry as stale, unless older than cache.MaxStale.
+// If loading e failed and allowsStale(err) is true, it returns the cached entry marked as stale,
+// unless that entry is older than cache.MaxStale.
 func (g *Gateway) keepNewest(req cache.Request, e *entry, o origin, err error) (*entry, origin, error) {
 	g.newestMu.Lock()
 	defer g.newestMu.Unlock()

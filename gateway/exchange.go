@@ -175,7 +175,7 @@ func (x *exchange) extendDeadline(now time.Time) {
 		return
 	}
 	x.deadline = now.Add(writeTimeout)
-	// Only the writers in tests lack deadline support.
+	// The error is ignored, because only the writers in tests lack deadline support.
 	_ = http.NewResponseController(x.ResponseWriter).SetWriteDeadline(x.deadline)
 }
 

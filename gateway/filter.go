@@ -121,7 +121,8 @@ func (g *Gateway) filter(x *exchange, res resource, s *selection.Selection, sour
 	return g.readFile(ctx, module.Version{Path: t.Path, Version: version}, target.Info, res.mode)
 }
 
-// checkBranch fails if m, a branch's current version, is too new. Other rules apply only to zips.
+// checkBranch fails if a min-age rule denies m, the version to which a branch resolves. Denials by
+// other rules are ignored here and enforced when the zip is requested.
 func (g *Gateway) checkBranch(x *exchange, s *selection.Selection, m module.Version) error {
 	decisions, err := s.Decide([]string{m.Version})
 	if err != nil {
@@ -250,7 +251,7 @@ func (l *lastFiltered) put(f filtered) {
 	l.results = append(l.results, f)
 }
 
-// extraCost returns the bytes that the results use beyond the source entry, or 0 if l is nil.
+// extraCost returns the memory that l's results use in addition to source, or 0 if l is nil.
 func (l *lastFiltered) extraCost(source *entry) (bytes int64) {
 	if l == nil {
 		return 0

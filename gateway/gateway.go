@@ -62,7 +62,7 @@ type Config struct {
 	// KnownVersions returns the versions of a module that the cluster stores, in any order. It lets
 	// @latest of an untagged module fall back to an earlier commit that Policy allows. It may be nil.
 	KnownVersions func(ctx context.Context, path string) ([]string, error)
-	// Refreshes records 'ringmod refresh' commands, which invalidate mutable responses in memory.
+	// Refreshes holds the refresh orders, which invalidate mutable responses in memory.
 	Refreshes *refresh.Orders
 	// Handlers serve the routes that other packages implement, keyed by their path in routes.go. A
 	// route without a handler is disabled, except for "/", which then serves a setup page.
@@ -73,8 +73,8 @@ type Config struct {
 	Publish http.Handler
 	// Index provides the module index. If nil, its routes are disabled.
 	Index Index
-	// Memory is the size of the memory cache in bytes. Zero means 64 MiB. A negative value
-	// disables the cache, and with it the guarantee that lists never revert.
+	// Memory is the size of the memory cache in bytes. Zero means 64 MiB. A negative value disables
+	// the cache, so an older version list may then be served after a newer one.
 	Memory int64
 	// PublicURL is the result of ParsePublicURL. If nil, the URL is derived from each request.
 	PublicURL *url.URL

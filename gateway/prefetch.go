@@ -22,8 +22,8 @@ const downloadAgent = "ringmod-download/"
 // trackRequest reports a request to package readahead. It returns nil if readahead ignores the
 // request, as for a private module. hit is the memory entry that serves the request, or nil.
 func (g *Gateway) trackRequest(x *exchange, mode cache.Mode, hit *entry) *readahead.Question {
-	// g.prefetcher.Follows skips memory hits while readahead is idle, but the first hit on a
-	// prefetched entry must count.
+	// Follows ignores repeated memory hits while readahead is idle. The first hit on a prefetched
+	// entry must always be reported, so it is not treated as a repeat.
 	repeat := hit != nil && !hit.claim()
 	if !g.prefetcher.Follows(x.target.Kind, repeat) {
 		return nil
@@ -73,7 +73,7 @@ func clientOf(x *exchange) readahead.Client {
 		}
 	}
 	c := readahead.Client{ID: h.Sum64()}
-	if x.r.ProtoMajor == 1 { // HTTP/2 multiplexes concurrent requests on one connection
+	if x.r.ProtoMajor == 1 { // Conn must identify a connection that carries one request at a time
 		c.Conn = xxhash.Sum64String(x.r.RemoteAddr)
 	}
 	return c

@@ -10,8 +10,8 @@ import (
 	"github.com/ringmod/ringmod/internal/refresh"
 )
 
-// Each refresh causes one request to the Cache, with the refresh's sequence number. If the response
-// is older or an error, the list in memory is still served.
+// Each refresh order causes one request to the Cache, with the order's number. If the response is
+// an error or is older than the list in memory, that list is still served.
 func TestRefreshReloadsAListOnceAndNeverRevertsIt(t *testing.T) {
 	t.Parallel()
 	f, orders := newFakeCache(t), refresh.New()

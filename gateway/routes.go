@@ -95,7 +95,7 @@ type route struct {
 	enabled func(*Config) bool
 	// match, if set, decides which requests the route serves, and path is not compared.
 	match func(*Gateway, *http.Request) bool
-	// fallback selects every request that reaches the row.
+	// fallback makes the route match every request that no earlier route has matched.
 	fallback bool
 	// parse, if set, validates the request before authorization, and responds if it is invalid.
 	parse func(g *Gateway, x *exchange, path string) (resource, bool)
@@ -119,7 +119,7 @@ type resource struct {
 
 func (rt *route) isPrefix() bool { return rt.path != "/" && strings.HasSuffix(rt.path, "/") }
 
-// matchesPath reports whether rt.path matches path. It is false for match and fallback routes.
+// matchesPath reports whether rt.path matches path. It is false if rt.match or rt.fallback is set.
 func (rt *route) matchesPath(path string) bool {
 	return rt.match == nil && !rt.fallback && (path == rt.path || rt.isPrefix() && strings.HasPrefix(path, rt.path))
 }

@@ -65,7 +65,8 @@ func hasRangeOrCondition(h http.Header) bool {
 	return false
 }
 
-// serveDirect serves an object without coalescing. It caches only small, complete, verified zips.
+// serveDirect serves an object without coalescing. It adds the object to the memory cache only if
+// it is a small, complete, verified zip.
 func (g *Gateway) serveDirect(x *exchange, req cache.Request, q *readahead.Question) {
 	obj, err := g.get(x.r.Context(), req)
 	if err != nil {
@@ -102,7 +103,7 @@ func (x *exchange) serveObject(obj *cache.Object) {
 	content, seekable := obj.Body.(io.ReadSeeker)
 	h.ranges = seekable
 	if seekable && hasRangeOrCondition(x.r.Header) {
-		// The file may have been truncated externally.
+		// Check the size first, because another process may have truncated the file.
 		if size, err := content.Seek(0, io.SeekEnd); err != nil || size != obj.Size {
 			x.fail(cmp.Or(err, cache.ErrLength))
 			return
@@ -154,7 +155,7 @@ func (x *exchange) copyBody(obj *cache.Object) {
 	}
 }
 
-// copyAll is like io.Copy, but never calls dst.ReadFrom directly.
+// copyAll is like io.Copy, but does not call dst.ReadFrom. src.WriteTo may still call it.
 func copyAll(dst io.Writer, src io.Reader) error {
 	if from, ok := src.(io.WriterTo); ok {
 		_, err := from.WriteTo(dst)

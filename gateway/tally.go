@@ -17,7 +17,7 @@ import (
 // vulnerability database, the web UI, and requests that the client abandoned.
 type Tally struct {
 	Requests  uint64    // finished requests
-	Failures  uint64    // 5xx or aborted responses, except for requests about a bare host name
+	Failures  uint64    // 5xx or aborted responses, except to requests for version information about a bare host name
 	LastError string    // one-line description of the last failure
 	Failed    time.Time // time of the last failure
 }

@@ -143,7 +143,8 @@ func (g *Gateway) findModule(ctx context.Context, client http.Header, list targe
 	return err
 }
 
-// cachedPrefix returns the longest prefix of path that is a cached, readable module, or "".
+// cachedPrefix returns the longest prefix of path that is a cached module and that the client may
+// read, or "".
 func (g *Gateway) cachedPrefix(ctx context.Context, client http.Header, path string) string {
 	for range maxPrefixes {
 		if list, err := target.ForModule(path, target.List); err == nil && g.lookup(ctx, client, list, cache.OnlyIfCached) == nil {
@@ -157,7 +158,7 @@ func (g *Gateway) cachedPrefix(ctx context.Context, client http.Header, path str
 	return ""
 }
 
-// lookup returns nil if the client may read the version list and it loads in the given mode.
+// lookup loads a version list in the given mode, and fails if the client may not read it.
 func (g *Gateway) lookup(ctx context.Context, client http.Header, list target.Target, mode cache.Mode) error {
 	if err := g.authz.Authorize(ctx, &authz.Request{Action: authz.Read, Header: client, Object: list.String()}).Err; err != nil {
 		return err

@@ -65,8 +65,9 @@ func (g *Gateway) acquirePage(x *exchange, wait bool) bool {
 	return false
 }
 
-// isUnknownRoute matches paths under "/-/" that do not look like GOPROXY requests. Those that do
-// must get 400: after a 404, a typo such as "/-/ages/7d" would silently select the next proxy.
+// isUnknownRoute matches paths under "/-/" that do not look like GOPROXY requests. A malformed
+// GOPROXY request, such as one under the mistyped "/-/ages/7d", must get 400 instead, because a 404
+// would make the go command silently try the next proxy.
 func (g *Gateway) isUnknownRoute(r *http.Request) bool {
 	path := g.pathOf(r)
 	if path+"/" == agePrefix { // parseObject explains the missing duration

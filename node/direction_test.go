@@ -15,7 +15,7 @@ var levels = []string{
 	"node/internal/route", "node/internal/jobs", "node/internal/local", "node/internal/fault",
 }
 
-// A package that is not listed in levels may import only those listed after node/internal/fill.
+// Of the packages in levels, an unlisted package may import only those after node/internal/fill.
 func TestNodePackagesImportOnlyLowerLevels(t *testing.T) {
 	t.Parallel()
 	packages := 0

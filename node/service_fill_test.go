@@ -196,7 +196,7 @@ func TestServiceSendsNoHeartbeatsWhileADiskReadHangs(t *testing.T) {
 	})
 }
 
-// slowDisk makes Open sleep d.steps times for d.step, and report progress after each sleep.
+// slowDisk is a store whose Open is slow: it repeatedly sleeps and then reports progress.
 type slowDisk struct {
 	*store.Mem
 

@@ -61,7 +61,7 @@ func (s State) IsTombstone() bool { return s == Left || s == Forgotten }
 // Role is a member's function in the cluster. The numeric values are part of the protocol.
 type Role uint8
 
-// The roles.
+// The roles of a member.
 const (
 	Node    Role = iota + 1 // stores partitions
 	Gateway                 // serves clients and stores no partitions

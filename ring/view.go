@@ -113,8 +113,8 @@ func (v *View) Current() *Table {
 	return v.current
 }
 
-// Next returns the placement after all joins and drains finish: on the Active and Joining nodes. It
-// equals Current if no node is joining or leaving.
+// Next returns the placement on the Active and Joining nodes, which applies once all joins and
+// drains finish. It equals Current if no node is joining or leaving.
 func (v *View) Next() *Table {
 	if v == nil {
 		return &Table{}

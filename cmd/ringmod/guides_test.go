@@ -61,7 +61,7 @@ answers() {
 }
 `
 
-// guideModules returns the modules that the pages download.
+// guideModules returns the modules that the commands in the documentation download.
 func guideModules() []upstreamtest.Module {
 	text := map[string]string{"text.go": "package text\n"}
 	return []upstreamtest.Module{

@@ -17,7 +17,7 @@ import (
 
 const (
 	maxVerified = 10_000 // maximum number of cached OIDC tokens
-	// reverifyAfter limits how long a cached token outlives the withdrawal of its signing key.
+	// reverifyAfter limits how long a cached token stays valid after its signing key is withdrawn.
 	reverifyAfter = time.Hour
 	maxClaimText  = 120 // maximum length of a claim in client names and errors
 )

@@ -57,7 +57,7 @@ func TestBodyResumesOnAnotherNodeAtTheSameOffset(t *testing.T) {
 	}
 }
 
-// Covers all nodes failing in turn, and retrying the only node after it fails.
+// The body must be complete even if all nodes fail in turn, or if the only node fails and recovers.
 func TestBodySurvivesRepeatedNodeFailures(t *testing.T) {
 	t.Parallel()
 	data := pattern(300 << 10)

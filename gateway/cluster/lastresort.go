@@ -17,8 +17,8 @@ const (
 	permitWait     = 30 * time.Second // maximum wait for one of those fetch slots; matches how long a node queues a fill
 )
 
-// findOrFetch is like c.find, but if Config.Restored is set and no node has been discovered, it
-// fetches from upstream. The time since the gateway started then counts as an outage.
+// findOrFetch is like c.find, but fetches from upstream if Config.Restored is set and no node has
+// been discovered. If that fails, it waits for a node until outageLimit after c.started.
 func (c *Cluster) findOrFetch(ctx context.Context, q query) (reply, error) {
 	if !c.cfg.Restored || q.copiesOnly || c.awaitNode(ctx, discoveryTimeout) {
 		return c.find(ctx, q)
@@ -40,7 +40,8 @@ func (c *Cluster) findOrFetch(ctx context.Context, q query) (reply, error) {
 	return r, err
 }
 
-// awaitNode waits until a node is known or limit has passed since New, and reports whether one is.
+// awaitNode waits until a node is known. It returns false if limit passes first, counted from the
+// call to New, or if ctx ends.
 func (c *Cluster) awaitNode(ctx context.Context, limit time.Duration) bool {
 	for len(c.cfg.View.View().Members()) == 0 {
 		if time.Since(c.started) >= limit || work.Sleep(ctx, discoveryPollInterval) != nil {

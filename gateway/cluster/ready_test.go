@@ -35,7 +35,8 @@ func (l lateNodes) View() *ring.View {
 	return l.fakeNodes.View()
 }
 
-// A gateway knows no node right after it starts, and the go command never retries.
+// A gateway that has just started has not discovered any node yet. Requests must wait instead of
+// failing, because the go command never retries.
 func TestRequestsWaitUpTo5SecondsForTheFirstNodeToBeDiscovered(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {

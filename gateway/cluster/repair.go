@@ -29,8 +29,8 @@ const (
 	maxRecentRepairs = 8192                   // maximum repairs remembered to enforce repairInterval
 )
 
-// repairs notifies replicas of objects that they lack and another node in their region has. It is
-// best effort: if a repair is dropped, a later read finds the missing copy again.
+// repairs notifies a replica when it lacks an object that another node in its region has. It is
+// best effort: if a repair is dropped, a later read detects the missing copy again.
 type repairs struct {
 	c     *Cluster
 	queue chan repair

@@ -19,8 +19,8 @@ const (
 	lastResortDelay = 2 * time.Second
 	outageTTL       = 10 * time.Second
 	// copyTimeout is how long other replicas have to return a copy after a failed fill. Replicas
-	// believed to be down are tried next, and get only unusableCopyTimeout if none of them is in
-	// another region.
+	// believed to be down are tried next. If all of those are in this region, the shorter
+	// unusableCopyTimeout applies to them.
 	copyTimeout         = 2 * time.Second
 	unusableCopyTimeout = 500 * time.Millisecond
 	maxCopyRequests     = 16 // maximum concurrent requests for a copy
@@ -255,7 +255,7 @@ func (s *search) tryGroup(ctx context.Context, g group) (reply, step, error) {
 				s.timedOut = true
 				s.check(ctx, g)
 			}
-			filling = filling || mayFill && len(s.missed) > missedBefore // a hedge has already reported a miss
+			filling = filling || mayFill && len(s.missed) > missedBefore // also fill if a hedged request has already reported a miss
 		default:
 			s.missed = append(s.missed, first.id)
 			return reply{}, action, err
@@ -306,7 +306,8 @@ func (s *search) recordFailure(ctx context.Context, n candidate, err error, acti
 	}
 }
 
-// allowRetry reports whether the budget allows a call after a node was busy, and charges for it.
+// allowRetry reports whether the retry budget allows another call after a busy node, and if so,
+// charges the call to the budget.
 func (s *search) allowRetry() bool {
 	s.needsBudget = false
 	if s.budget.retry() {

@@ -233,7 +233,7 @@ func TestShutdownAbortsSpoolsAndDisablesSpooling(t *testing.T) {
 	})
 }
 
-// Mainly for the race detector. Some clients abandon their bodies early.
+// This test is mainly for the race detector. Some clients close their bodies early.
 func TestConcurrentClientsGetCorrectDataWhileNodesFail(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -87,7 +87,7 @@ func (n *wireNode) Get(req *ringmodv1.GetRequest, stream grpc.ServerStreamingSer
 	return stream.Send(&ringmodv1.GetResponse{Part: &ringmodv1.GetResponse_Trailer{Trailer: trailer}})
 }
 
-// wireNodes is a cluster of wireNodes, reached through real gRPC over in-memory connections.
+// wireNodes is a cluster of fake nodes, reached through real gRPC over in-memory connections.
 type wireNodes struct {
 	v         *ring.View
 	nodes     map[string]*wireNode

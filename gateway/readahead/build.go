@@ -10,12 +10,14 @@ const (
 	// minVotes is the number of modules that must require a version before its zip is predicted.
 	minVotes = 2
 	smallZip = 1 << 20 // assumed size in bytes of a zip that run.vote predicts
-	// minPairs is how many zips must be followed by their go.mod before "go build" is assumed.
+	// minPairs is how many times a client must request a version's zip and then its go.mod before
+	// it is assumed to be "go build".
 	minPairs = 2
 )
 
 // build tracks the request pattern of "go build": a zip as soon as an import needs it, then its
-// go.mod, and finally all .info files. The gateway cannot see the main module's requirements.
+// go.mod, and finally all .info files. The gateway cannot see the main module's requirements, so it
+// guesses them from those of the dependencies (see run.vote).
 type build struct {
 	pairs  int
 	zips   []module.Version // zips requested before their go.mod, kept until pairs reaches minPairs
@@ -25,7 +27,8 @@ type build struct {
 }
 
 // observeZip records a request for the zip of m and predicts the zips in c.infos.zipCandidates.
-// Once the client looks like "go build", it also predicts the .mod and .info of build.zips.
+// Once the client looks like "go build", it also predicts the .mod and .info files of the versions
+// whose zips were requested before their go.mod.
 func (c *run) observeZip(m module.Version) {
 	c.predictZips()
 	b := &c.build

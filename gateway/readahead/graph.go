@@ -21,7 +21,7 @@ const (
 // files of the main module's requirements (the roots) in path order, and then those required by
 // modules that declare a Go version before 1.17.
 type graph struct {
-	mods        int // distinct go.mod requests, except those that follow their zip
+	mods        int // distinct go.mod requests, except those made after the request for the same version's zip
 	pending     int // go.mod requests in progress
 	concurrency int // peak number of concurrent go.mod requests
 	roots       []module.Version
@@ -60,7 +60,8 @@ func (c *run) observeMod(m module.Version) {
 	}
 }
 
-// predictRootFiles predicts each root's .info and zip, once minRoots roots are known.
+// predictRootFiles predicts the .info and zip of each of the main module's requirements (the
+// roots), once minRoots of them are known.
 func (c *run) predictRootFiles() {
 	roots := c.graph.roots
 	switch n := len(roots); {
@@ -75,10 +76,10 @@ func (c *run) predictRootFiles() {
 	}
 }
 
-// predictFromMod predicts requests from the go.mod of m; in a build, it only calls c.vote. If
-// certain is true, the go command loads that file and will request the versions returned by
-// modgraph.Mod.Next. Other requirements are only tentative: they are requested if the main module
-// has them too, often at a newer version.
+// predictFromMod predicts requests from the go.mod of m. If the client is not loading the module
+// graph, as in go build, it only calls c.vote. If certain is true, the go command loads that go.mod
+// and will request the versions returned by modgraph.Mod.Next. Other requirements are only
+// tentative: they are requested if the main module has them too, often at a newer version.
 func (c *run) predictFromMod(m module.Version, text []byte, depth int, certain bool) {
 	mod, err := modgraph.Parse(text)
 	switch {
@@ -122,13 +123,14 @@ func (c *run) predictUnpruned(next []module.Version) {
 }
 
 // isObsolete reports whether prefetching t, a go.mod, is no longer useful: a newer version is
-// known, or the go command, which requests the roots in path order, is already past t.
+// known, or the go command is already past t. It requests the main module's requirements in path
+// order.
 func (g *graph) isObsolete(t target.Target) bool {
 	return g.pastRoots || g.newest[t.Path] != t.Version || !g.mixed && t.Path < g.passed()
 }
 
-// passed returns a module path that the go command's sorted requests have already gone past, or "".
-// It skips the most recent requests, because concurrent ones arrive out of order.
+// passed returns a module path that the go command, which requests modules in path order, has
+// already passed, or "". It ignores the latest requests, as concurrent ones arrive out of order.
 func (g *graph) passed() string {
 	if len(g.recent) <= g.concurrency {
 		return ""

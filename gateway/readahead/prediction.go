@@ -23,7 +23,7 @@ type prediction struct {
 	target   target.Target
 	class    class
 	depth    int   // levels of requirements below a requested go.mod
-	estimate int64 // assumed bytes of a speculative zip, otherwise 0
+	estimate int64 // estimated size in bytes of a speculative zip; 0 for other classes
 }
 
 // window limits the prefetches of one class that no client has requested yet. The size field is how

@@ -23,7 +23,7 @@ import (
 
 const (
 	idleTimeout      = 10 * time.Second // a run ends after this long without a request
-	backoff          = time.Second      // a run's pause after a failed prefetch; also the minimum time between sweeps
+	backoff          = time.Second      // a run's pause after a failed prefetch; also the minimum time between cleanups by Reader.sweep
 	maxRuns          = 512
 	maxTotalNames    = 1 << 19 // limit on the map entries of all runs (about 60 MB); no run starts once it is reached
 	maxFetchesPerRun = 40      // maximum concurrent prefetches per run
@@ -60,7 +60,7 @@ type Reader struct {
 	closed  bool
 	runs    map[uint64]*run
 	swept   time.Time
-	names   int // sum of run.names over all runs at the last sweep
+	names   int // sum of run.names over all runs, as of the last call to Reader.sweep
 	running int // prefetches in progress
 	ledger  ledger
 }
@@ -166,11 +166,11 @@ func (q *Question) Answer(text []byte, size int64, missed bool) {
 	r.startFetches(c)
 }
 
-// Failed records an error response, in place of Answer.
+// Failed records that the request got an error response. Call it instead of Answer.
 func (q *Question) Failed() { q.Answer(nil, 0, false) }
 
-// Follows reports whether a request of kind k should be passed to Ask. Memory hits (inMemory)
-// matter only while a run is active.
+// Follows reports whether a request of kind k should be passed to Ask. Requests that are served
+// from memory (inMemory) matter only while r tracks at least one client.
 func (r *Reader) Follows(k target.Kind, inMemory bool) bool {
 	if r == nil || inMemory && r.active.Load() == 0 {
 		return false
@@ -178,7 +178,8 @@ func (r *Reader) Follows(k target.Kind, inMemory bool) bool {
 	return k == target.Info || k == target.Mod || k == target.Zip || k == target.List
 }
 
-// runFor returns the client's run or creates one. At a limit, it returns nil. r.mu must be held.
+// runFor returns the client's run (see type run), creating it if needed. It returns nil if maxRuns
+// or maxTotalNames prevents that. r.mu must be held.
 func (r *Reader) runFor(client uint64) *run {
 	r.sweep(time.Now())
 	c := r.runs[client]
@@ -190,7 +191,8 @@ func (r *Reader) runFor(client uint64) *run {
 	return c
 }
 
-// sweep removes idle runs and expires unused prefetches, at most once a second. r.mu must be held.
+// sweep forgets idle clients and expires unused prefetches, at most once a second. r.mu must be
+// held.
 func (r *Reader) sweep(now time.Time) {
 	if now.Sub(r.swept) < backoff {
 		return

@@ -10,7 +10,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// maxNames is the maximum number of entries in each map and queue of a run.
+// maxNames limits the entries in each map and queue that is kept for one client (see run).
 const maxNames = 1 << 13
 
 // run holds one client's recent requests and the predictions made from them.
@@ -30,7 +30,7 @@ func newRun() *run { return &run{predictions: newPredictions()} }
 
 func (c *run) observeRequest(t target.Target, conn uint64) {
 	c.lastRequest = time.Now()
-	repeated := c.requested[t.String()] // repeats, as from another client at the same address, are not part of a pattern
+	repeated := c.requested[t.String()] // a repeated request, such as from another client at the same address, triggers no predictions
 	if len(c.requested) < maxNames {
 		c.requested[t.String()] = true
 	}
@@ -90,7 +90,8 @@ func (c *run) names() int {
 // versions maps each module path to its newest known version.
 type versions map[string]string
 
-// update records m if it is its module's newest version and fits. It reports whether v changed.
+// update records m if it is its module's newest version, and reports whether v changed. It ignores
+// new modules once v has maxNames entries.
 func (v *versions) update(m module.Version) bool {
 	known, ok := (*v)[m.Path]
 	if ok && semver.Compare(m.Version, known) <= 0 || !ok && len(*v) >= maxNames {

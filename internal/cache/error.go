@@ -80,7 +80,7 @@ type MissingProof struct {
 // ProofPart is a part of a checksum proof. Its values are those of ringmodv1.ProofPart.
 type ProofPart int
 
-// The parts that can be missing. The zero ProofPart means that nothing is missing.
+// The parts of a proof that can be missing. The zero ProofPart means that nothing is missing.
 const (
 	ProofTree           ProofPart = iota + 1 // a tile or the tree head was not supplied
 	ProofRecord                              // the version's record was not supplied

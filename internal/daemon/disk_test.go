@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// fakeDisk is a diskHealth that dies when an error is sent on changes, and recovers when nil is
-// sent.
+// fakeDisk is a diskHealth that dies when its changes channel receives an error, and recovers when
+// it receives nil.
 type fakeDisk struct {
 	changes chan error
 	dead    error

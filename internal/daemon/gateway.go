@@ -157,7 +157,7 @@ func (g *gatewayRole) drain(ctx context.Context) {
 		g.log.WarnContext(ctx, "closing unfinished streams", "err", err)
 		_ = g.server.Close()
 	}
-	g.usage.Flush(ctx) // after the last request, while the connections to nodes are still open
+	g.usage.Flush(ctx) // flush after the last request, while the connections to nodes are still open
 }
 
 // ready returns the reason why clients should use another gateway, or nil.

@@ -30,7 +30,7 @@ import (
 // Machine holds the dependencies that a simulation or test can replace. A zero field selects the
 // real implementation or the default.
 type Machine struct {
-	Listeners *Listeners // already open
+	Listeners *Listeners // open listeners to use instead of opening new ones
 	Dial      func(ctx context.Context, addr string) (net.Conn, error)
 	OpenDisk  func(store.DiskConfig) (Disk, error)
 	Upstream  Upstream

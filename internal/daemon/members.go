@@ -30,7 +30,7 @@ type members interface {
 	member.Observed
 
 	Changed() <-chan struct{}
-	// Run keeps the view current. With gossip, it notifies the other members before it returns.
+	// Run keeps the view current. With gossip, it announces the shutdown before it returns.
 	Run(ctx context.Context) error
 }
 

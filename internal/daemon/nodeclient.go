@@ -146,8 +146,8 @@ func (c *nodeClient) ranked(t target.Target) []string {
 	return append(first, rest...)
 }
 
-// throttledCache notes from nodes' errors which upstream hosts are rate limiting, so that the
-// gateway also backs off from them when it falls back to upstream.
+// throttledCache inspects the nodes' errors to detect upstream hosts that are rate limiting, so
+// that the gateway also backs off from those hosts when it falls back to upstream.
 type throttledCache struct {
 	nodes gateway.Cache
 	hosts *polite.Hosts

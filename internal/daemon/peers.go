@@ -42,8 +42,8 @@ func (b *base) inventories(ctx context.Context, path string, allRegions bool) (r
 	return b.collectFiles(ctx, path, allRegions, func(resolve.Inventory) bool { return false })
 }
 
-// collectFiles is like b.inventories, but it stops early and reports success once the function
-// enough accepts the files found so far.
+// collectFiles is like b.inventories, but it stops early and reports success once enough(files)
+// returns true for the files found so far.
 func (b *base) collectFiles(ctx context.Context, path string, allRegions bool, enough func(resolve.Inventory) bool) (resolve.Inventory, bool) {
 	if b.members.View() == nil {
 		return nil, false
@@ -81,8 +81,8 @@ type regions struct {
 // Indexed returns the versions of a module in this node's module index.
 func (r regions) Indexed(path string) ([]string, bool) { return r.modules.Versions(path) }
 
-// Locate collects a module's files from the usable nodes of all regions. It stops early once the
-// function enough accepts the files found so far.
+// Locate lists a module's files on the usable nodes of all regions. It stops early once
+// enough(files) returns true for the files found so far.
 func (r regions) Locate(ctx context.Context, path string, enough func(resolve.Inventory) bool) (resolve.Inventory, bool) {
 	return r.b.collectFiles(ctx, path, true, enough)
 }

@@ -223,7 +223,8 @@ func netrcFile() string {
 	return file
 }
 
-// warnIfNetrcMissing only warns if the file in $NETRC is missing, because it may appear later.
+// warnIfNetrcMissing warns if $NETRC names a missing file. That is not an error, because the file
+// may appear later.
 func warnIfNetrcMissing(log *slog.Logger) {
 	file := os.Getenv("NETRC")
 	if file == "" {

@@ -68,7 +68,8 @@ func replicasIgnored(c *cluster) []finding {
 	return c.findingFor(all, placeholders{"flag": fmt.Sprint(report.GetIgnoredReplicas()), "setting": fmt.Sprint(report.GetReplicas())})
 }
 
-// portClosed returns a check for unreachable ports of one kind, grouped by their members.
+// portClosed returns a check for unreachable ports of one kind. Members that cannot reach the same
+// set of peers share one finding.
 func portClosed(kind string) func(*cluster) []finding {
 	return func(c *cluster) (found []finding) {
 		byPeers := make(map[string]*finding) // keyed by the IDs of the unreachable members

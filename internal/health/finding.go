@@ -14,10 +14,10 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// finding is one occurrence of a reason.
+// finding is one occurrence of a health problem, which a reason describes.
 type finding struct {
 	who     group                   // the affected members, hosts or other things
-	region  string                  // if set, becomes the reason's subject in place of the field who
+	region  string                  // if set, used as the reason's subject instead of f.who
 	values  placeholders            // values for the reason's placeholders
 	effect  string                  // if set, overrides the reason's effect
 	cure    string                  // if it expands to a non-empty text, overrides the reason's cure (the suggested fix)
@@ -38,8 +38,8 @@ func (f finding) withoutModules() finding {
 	return f
 }
 
-// placeholders maps the {name} placeholders of a sentence to strings or groups. A string is shown
-// even in public text, unless it is in an [optional] part.
+// placeholders maps the {name} placeholders of a sentence to strings or groups. Even
+// unauthenticated readers see a string (see JudgePublic), unless it is in an [optional] part.
 type placeholders map[string]any
 
 // group lists things of one kind. Public text shows only a count, unless publicNames is set.
@@ -122,7 +122,7 @@ func (f finding) lookup(placeholder string, public bool) string {
 	return text
 }
 
-// builtin returns the value of a predefined placeholder: {who}, {first} or a key of the map forms.
+// builtin returns the value of a predefined placeholder: {who}, {first} or a key in the forms map.
 func (f finding) builtin(name string, public bool) string {
 	switch {
 	case name == "who":

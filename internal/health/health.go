@@ -26,8 +26,8 @@ func JudgeRestricted(r *ringmodv1.StatusResponse, now time.Time) *ringmodv1.Heal
 	return judge(r, now, restricted)
 }
 
-// JudgePublic is Judge for unauthenticated readers. It omits member names, addresses, file names,
-// error messages and reasons with the verdict ok.
+// JudgePublic is like Judge, but for unauthenticated readers. It omits member names, addresses,
+// file names and error messages, and drops each reason whose verdict is ok.
 func JudgePublic(r *ringmodv1.StatusResponse, now time.Time) *ringmodv1.Health {
 	return judge(r, now, everyone)
 }

@@ -17,7 +17,7 @@ const (
 	expiryWarning  = 30 * 24 * time.Hour // "certificate-ending" starts this long before expiry, or a tenth of the lifetime if that is less
 	expiryCritical = 3 * 24 * time.Hour  // "certificate-ended" starts this long before expiry, or a thirtieth of the lifetime if that is less
 	minEvictedIdle = 24 * time.Hour      // evicting a module that was used within this time is reported
-	maxClockSkew   = 30 * time.Second    // well above both the 2 s timeout of a status request and the error of NTP
+	maxClockSkew   = 30 * time.Second    // well above both the 2 s timeout of a status request and typical NTP inaccuracy
 
 	minCacheSize = 2 << 30 // in bytes; a smaller cache is of little use
 )
@@ -26,7 +26,7 @@ func diskReadOnly(c *cluster) (found []finding) {
 	var unexplained []*ringmodv1.MemberStatus
 	for _, m := range c.members(isNode, isReadOnly) {
 		problem, fix := m.GetReport().GetDiskProblem(), m.GetReport().GetDiskFix()
-		if problem == "" { // older nodes send both in one field
+		if problem == "" { // older nodes send the problem and its fix in one field
 			problem, fix, _ = strings.Cut(m.GetReport().GetDiskTrouble(), ": ")
 		}
 		if problem == "" {

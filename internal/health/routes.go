@@ -38,7 +38,7 @@ func (c *cluster) isCovered(m *ringmodv1.MemberStatus) bool {
 func (c *cluster) hasSubstitute(m *ringmodv1.MemberStatus, source string) bool {
 	return slices.ContainsFunc(c.members(isNode, isUp), func(other *ringmodv1.MemberStatus) bool {
 		eligible := FetchMode(other) != ring.FetchLocal || other.GetMember().GetRegion() == m.GetMember().GetRegion()
-		if len(other.GetReport().GetRoutes()) == 0 { // an older release reports only hosts
+		if len(other.GetReport().GetRoutes()) == 0 { // an older release reports no routes, so use its host reports
 			return eligible && slices.ContainsFunc(other.GetReport().GetHosts(), func(h *ringmodv1.HostReport) bool {
 				return h.GetUpstream() && h.GetState() == ringmodv1.HostState_HOST_STATE_OK && h.GetLastError() == ""
 			})
@@ -107,7 +107,8 @@ func noRoute(c *cluster) []finding {
 	return []finding{{who: c.group(nodes...), values: found[0].values}} // merge the regions into one finding, because they probably share a cause
 }
 
-// routeIsSlow finds slow routes. They are ok for the first minute, as load can delay a probe.
+// routeIsSlow finds slow routes. A route does not degrade the cluster's health until it has been
+// slow for a minute, because load can delay a probe.
 func routeIsSlow(c *cluster) []finding {
 	const slowFor = time.Minute
 	found := c.routeFindings(routeSlow, func(*ringmodv1.MemberStatus, *ringmodv1.UpstreamRoute) bool { return true })

@@ -31,8 +31,8 @@ import (
 )
 
 const (
-	// Retention is how long an order is kept. It is longer than the time for which version lists
-	// and 404 responses are cached, but shorter than that for 410 responses.
+	// Retention is how long a refresh order is kept. It is longer than the cache lifetime of
+	// version lists and 404 responses, but shorter than that of 410 responses.
 	Retention = 2 * time.Minute
 
 	maxOrders    = 16384
@@ -75,7 +75,7 @@ func (s Subject) Check() error {
 	return nil
 }
 
-// Orders is the set of orders known to a process. It is safe for concurrent use.
+// Orders is the set of refresh orders known to a process. It is safe for concurrent use.
 type Orders struct {
 	nonEmpty atomic.Bool // lets Latest skip the lock in the common case of no orders
 	changed  work.Broadcast
@@ -171,8 +171,8 @@ func (o *Orders) prune(now time.Time) {
 	o.nonEmpty.Store(len(o.all) > 0)
 }
 
-// Learn records the order number that an incoming request for the module path carried, by adding an
-// order. It ignores a number that is invalid or not higher than that of o.Latest(path).
+// Learn adds a refresh order for the module path, given the order number from an incoming request.
+// It ignores a number that is invalid or not higher than o.Latest(path).Number.
 func (o *Orders) Learn(path string, number uint64) {
 	if number > o.Latest(path).Number {
 		_, _ = o.Take(Order{Subject{Path: path}, number, time.Now()}) // the request is served even if the order is rejected

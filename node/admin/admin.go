@@ -45,7 +45,7 @@ type Membership interface {
 	View() *ring.View
 	// Members returns each member's entry and liveness.
 	Members() []member.Status
-	// Forget permanently removes a member from the cluster.
+	// Forget removes a member from the cluster. It rejoins if it is running or is restarted.
 	Forget(ctx context.Context, id string, force bool) error
 }
 
@@ -104,7 +104,7 @@ type Config struct {
 
 // Archive holds the methods of *archiver.Keeper that the service uses.
 type Archive struct {
-	Secure    func(ctx context.Context, t target.Target, obj *cache.Object) error // returns once obj is in the archive; nil if the archive is read-only
+	Secure    func(ctx context.Context, t target.Target, obj *cache.Object) error // waits until obj is in the archive; the field is nil if the archive is read-only
 	Published func(ctx context.Context, name string, prefix bool) []string
 }
 

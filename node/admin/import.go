@@ -330,8 +330,8 @@ func (i *importer) recv() (*ringmodv1.ImportRequest, error) {
 	}
 }
 
-// fetchOriginal is for a file b that the client generated. It tries to get the original from the
-// cache or upstream instead, and reports whether it succeeded.
+// fetchOriginal tries to get the original of b, a file that the client generated, from the cache or
+// upstream. It reports whether it succeeded.
 func (i *importer) fetchOriginal(ctx context.Context, b *importedFile) bool {
 	_, err := i.retain(ctx, b, func() (bool, error) {
 		return i.fetch(ctx, cache.Request{Target: b.target, Mode: cache.AllowFill, Whole: true}, nil)

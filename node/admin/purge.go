@@ -108,7 +108,7 @@ func (s *service) Purges(_ *ringmodv1.PurgesRequest, stream grpc.ServerStreaming
 	return nil
 }
 
-// suggest sets held.Near to cached names similar to the one in req, a purge that matched nothing.
+// suggest handles a purge that matched nothing: it sets held.Near to similar cached names.
 func (s *service) suggest(ctx context.Context, req *ringmodv1.PurgeRequest, held *ringmodv1.HeldResponse) {
 	text := req.GetTarget()
 	if m := req.GetModule(); m != nil {

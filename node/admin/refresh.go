@@ -159,7 +159,8 @@ func (s *service) fetch(ctx context.Context, t target.Target, number uint64) ([]
 	return io.ReadAll(io.LimitReader(obj.Body, maxRead))
 }
 
-// invalidate sends orders (at most maxInvalidations) to all nodes, which notify their gateways.
+// invalidate sends refresh orders to all nodes, which notify their gateways. The caller must pass
+// at most maxInvalidations.
 func (s *service) invalidate(ctx context.Context, orders ...refresh.Order) (confirmed, unconfirmed []string) {
 	notified := map[string]bool{}
 	req := &ringmodv1.OutdateRequest{}

@@ -301,7 +301,7 @@ type Streams struct{ running atomic.Int64 }
 // Running returns the current number of streams.
 func (s *Streams) Running() int { return int(s.running.Load()) }
 
-// Intercept is the grpc.StreamServerInterceptor that maintains the count.
+// Intercept is a grpc.StreamServerInterceptor that counts the running CacheService.Get streams.
 func (s *Streams) Intercept(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 	if info.FullMethod == ringmodv1.CacheService_Get_FullMethodName {
 		s.running.Add(1)

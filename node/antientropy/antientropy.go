@@ -41,7 +41,7 @@ const (
 	DefaultPeriod = 5 * time.Minute
 	debounceDelay = time.Second      // delay from a placement change or a call to Wake until the next round
 	minRetryDelay = 5 * time.Second  // delay after an incomplete round; doubles with each further one, up to Config.Period
-	drainInterval = time.Second      // between the rounds of a Leaving node
+	drainInterval = time.Second      // delay between rounds while this node is draining
 	startupGrace  = 15 * time.Second // for this long after startup, an unreachable partner makes Progress report known = false
 )
 
@@ -70,7 +70,7 @@ type Puller interface {
 // Hints tracks members whose announcement backlog overflowed. It is implemented by *copies.Keeper.
 type Hints interface {
 	Unsynced(id string) bool
-	// Synced records that the member has been asked to run a round.
+	// Synced records that the member has been asked to run an anti-entropy round.
 	Synced(id string)
 }
 
@@ -99,8 +99,8 @@ type Config struct {
 	Logger  *slog.Logger          // optional
 }
 
-// Place returns the partition of an immutable object, or -1 for any other name. The result fixed is
-// true if all copies must be identical; checksum database lookups differ in their tree head.
+// Place returns the partition of an immutable object, or -1 for any other name. fixed is true if
+// all copies must be identical, and false for checksum database lookups, whose tree heads differ.
 func Place(name string) (partition int, fixed bool) {
 	t, err := target.Parse(name)
 	if err != nil || !t.Kind.Immutable() {
@@ -112,7 +112,7 @@ func Place(name string) (partition int, fixed bool) {
 // Progress describes how much of its partitions' data this node has. In partitions that were
 // compared key by key, it counts only objects used in the last 7 days; in others, it counts all.
 type Progress struct {
-	Missing    int64 // bytes that a partner has and this node lacks
+	Missing    int64 // bytes that another replica has and this node lacks
 	Total      int64 // bytes, including Missing
 	Partitions int   // owned partitions with missing objects
 }

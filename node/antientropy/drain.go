@@ -70,8 +70,8 @@ func (a *remainder) add(b remainder) {
 	*a = remainder{a.objects + b.objects, a.bytes + b.bytes, a.recent + b.recent, a.declined + b.declined}
 }
 
-// unconfirmed maps the name of each object that heirs have not confirmed to its contribution to the
-// total remainder. An object counts once, however many heirs lack it.
+// unconfirmed holds, by name, the objects that heirs have not confirmed, each with the counts that
+// it adds to the total. An object counts once, however many heirs lack it.
 type unconfirmed map[string]remainder
 
 func (u unconfirmed) record(c *ringmodv1.Copy, v verdict) {
@@ -104,7 +104,7 @@ type drainState struct {
 	sums     []store.Sum // the store's sums at the start of the round
 	lost     int64       // see Comparer.Lost
 	waiting  string
-	caughtUp time.Time // since when only new or declined objects have remained; zero if others remain or an heir blocks the drain
+	caughtUp time.Time // start of the period in which only new or declined objects remain; zero if other objects remain or an heir blocks the drain
 	changed  time.Time // when the number of pending objects last changed
 }
 
@@ -158,7 +158,7 @@ func (r *round) waitFor(id, reason string) {
 	r.obstacles[id] = cmp.Or(r.obstacles[id], reason)
 }
 
-// checkReachable reports whether an heir is usable, and records an obstacle if it is not.
+// checkReachable reports whether an heir is usable. If not, it notes that this delays the drain.
 func (r *round) checkReachable(id string) bool {
 	usable := r.cfg.Nodes.Usable(id)
 	if !usable {

@@ -161,8 +161,8 @@ func (r *round) verify(ctx context.Context, id string, p ring.Partition, outstan
 	return nil
 }
 
-// missingFromAll returns the local keys of partition p that none of the given heirs has. If an heir
-// has every key, it is recorded in r.mem.settled, to skip the comparison until a sum changes.
+// missingFromAll returns the local keys of partition p that none of the given heirs has. An heir
+// that has every key is recorded in r.mem.settled, and is not compared again until a sum changes.
 func (r *round) missingFromAll(ctx context.Context, p ring.Partition, ids []string, sums heirSums) ([]store.Key, error) {
 	var lacking map[string]store.Key
 	for i, id := range ids {

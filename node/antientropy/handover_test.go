@@ -57,7 +57,7 @@ func TestHeirThatDeclinesObjectsBlocksADrainOnlyWhileReadOnly(t *testing.T) {
 		w.nodes["a2"].refuses = true
 		w.set(func() { w.readOnly = map[string]bool{"a2": true} })
 		w.place(map[string]ring.State{"a1": ring.Leaving})
-		w.nodes["a2"].room = -1 // keeps the heir's own rounds from pulling
+		w.nodes["a2"].room = -1 // keeps the heir from pulling the object through its own anti-entropy
 		w.run()
 		time.Sleep(time.Minute)
 		if objects, _, known := w.nodes["a1"].Left(); !known || objects != 1 {

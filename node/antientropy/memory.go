@@ -31,10 +31,10 @@ type memory struct {
 type pairKey struct {
 	peer      string
 	partition ring.Partition
-	heir      bool // peer is an heir rather than a partner
+	heir      bool // the entry is for a handover to an heir, not a comparison with another replica
 }
 
-// pair records this node's and a peer's sums of a partition when there was nothing left to copy.
+// pair holds a partition's local and peer sums from a comparison that found nothing to copy.
 type pair struct {
 	ours, theirs store.Sum
 	at           time.Time

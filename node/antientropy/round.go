@@ -40,7 +40,7 @@ type round struct {
 	openWants      map[ring.Partition]int // missing objects by partition, excluding declined ones
 	excluded       map[string]bool        // peers that failed and get no more requests in this round
 	obstacles      map[string]string      // why each heir delays the drain, by heir ID; see waitFor
-	partnerSkipped bool                   // a partner could not be compared, so Progress stays unknown
+	partnerSkipped bool                   // the comparison with another replica was skipped, so Progress stays unknown
 	incomplete     bool                   // the next round should start early
 }
 

@@ -78,7 +78,7 @@ func (p *profile) load(ctx context.Context, name string) (aws.Credentials, error
 	case shared.Credentials.HasKeys():
 		return shared.Credentials, nil
 	case strings.TrimSpace(shared.CredentialProcess) == "":
-		return aws.Credentials{}, errNoSource // the SDK would fall back to the machine's role
+		return aws.Credentials{}, errNoSource // stop here, or the SDK would fall back to the machine's role
 	case !hasShell():
 		return processcreds.NewProviderCommand(processcreds.NewCommandBuilderFunc(func(ctx context.Context) (*exec.Cmd, error) {
 			args := strings.Fields(shared.CredentialProcess)

@@ -68,7 +68,7 @@ func (b *bucket) put(ctx context.Context, key string, content *io.SectionReader,
 		return err
 	}
 	size := content.Size()
-	opts.DisableContentSha256 = size == 0 // with chunk signing, the server would leave an empty body's final chunk unread and parse it as the next request
+	opts.DisableContentSha256 = size == 0 // disable chunk signing for an empty body: the server would leave the final chunk unread and parse it as the next request
 	opts.ContentType = contentType(key)
 	opts.ServerSideEncryption = b.encryption
 	return b.inRegion(func(c minio.Core) error {

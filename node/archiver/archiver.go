@@ -216,7 +216,7 @@ type State struct {
 	Since          time.Duration // how long the archive has been failing
 	BadFiles       int           // number of files that are damaged, unreadable or in conflict with a cached copy
 	BadFile        string        // name and error of one bad file
-	ForeignFile    string        // a file in another proxy's layout
+	ForeignFile    string        // name of an archived file that follows another proxy's directory layout
 	ID             string        // random ID in the marker file of a directory archive
 }
 
@@ -236,8 +236,9 @@ func (k *Keeper) State() State {
 // Store wraps s so that the Keeper is notified of each committed object.
 func (k *Keeper) Store(s store.Store) store.Store { return store.Watch(s, k.onCommit) }
 
-// onCommit queues e if this node is responsible for it or the archived copy is damaged; sweep finds
-// the rest. Checksum database files are not queued, because they are written with their versions.
+// onCommit queues e if this node is responsible for it or the archived copy is damaged. Other files
+// are left to the periodic index scan (k.sweep). Checksum database files are not queued, because
+// they are written with their versions.
 func (k *Keeper) onCommit(e store.Entry) {
 	if t, err := target.Parse(e.Name); err == nil && !t.Kind.Sumdb() && !k.cfg.ReadOnly && (k.cfg.Mine(t) || k.problems.isDamaged(e.Name)) {
 		k.queue.add(e, time.Now().Add(batchDelay), false)

@@ -183,8 +183,8 @@ func (c *Contents) created(name string, content *io.SectionReader, existing *arc
 	c.add(file, from)
 }
 
-// found queues a row for a file seen while listing the whole archive, and returns seen with the
-// hash of the row's key added.
+// found queues a row for a file from a full listing of the archive. It appends the hash of the
+// row's key to seen and returns the result.
 func (c *Contents) found(file archive.Info, seen []uint64) []uint64 {
 	key, unsaved := c.add(file, provenanceUnread)
 	if unsaved >= contentsPage && unsaved < maxUnsaved && unsaved%contentsPage == 0 {
@@ -302,8 +302,8 @@ func (c *Contents) reconcile(ctx context.Context, store archive.Store, seen []ui
 	return nil
 }
 
-// prune deletes the obsolete rows of one page and counts the others in *kept. It returns the keys
-// of the private versions with an unread .info file, and the start of the next page.
+// prune deletes the obsolete rows (see reconcile) of one page and counts the others in *kept. It
+// returns the keys of private versions whose .info has not been read, and the next page's start.
 func (c *Contents) prune(from string, seen []uint64, start time.Time, kept *int) (unread []string, next string, err error) {
 	c.saving.Lock()
 	defer c.saving.Unlock()

@@ -36,7 +36,7 @@ type guard struct {
 	contents  *Contents
 	readOnly  bool
 	mountable bool
-	id        atomic.Pointer[string] // content of the marker
+	id        atomic.Pointer[string] // content of the marker file, which shows that a directory archive is mounted
 }
 
 // check returns an error if the archive is unmounted, or if write is set in read-only mode. It
@@ -73,7 +73,7 @@ func (g *guard) check(ctx context.Context, write bool) error {
 	return g.check(ctx, false)
 }
 
-// checked calls do, with g.check before and after, because the mount may come and go at any time.
+// checked calls g.check before and after the do function, because the mount may change at any time.
 func (g *guard) checked(ctx context.Context, write bool, do func() error) error {
 	if err := g.check(ctx, write); err != nil {
 		return err

@@ -241,7 +241,8 @@ func (k *Keeper) fence(ctx context.Context, n purge.Name) (epoch uint64, err err
 	return epoch, err
 }
 
-// forget drops the cached state of the files that n covers, and all cached listings and lists.
+// forget drops the cached state of the files that n covers, and all cached directory listings,
+// version lists and @latest files.
 func (k *Keeper) forget(n purge.Name) {
 	for _, name := range k.fetched.Keys() {
 		if covers(n, name) {

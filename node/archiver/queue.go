@@ -11,7 +11,7 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// maxJobs limits the queued jobs. The next sweep finds the files that did not fit.
+// maxJobs limits the queued jobs. Keeper.sweep later queues the files that did not fit.
 const maxJobs = 50_000
 
 // job holds the pending files of one version.

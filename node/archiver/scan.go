@@ -70,7 +70,8 @@ type layoutCheck struct {
 	lists   map[string]bool   // modules that have a version list
 }
 
-// listDelay is the age above which a zip without a version list suggests another proxy's layout.
+// listDelay is how old an archived zip must be before a missing version list counts as a sign that
+// the archive has another proxy's layout.
 const listDelay = time.Hour
 
 func (l *layoutCheck) add(file archive.Info) {

@@ -159,8 +159,8 @@ func (k *Keeper) putCached(ctx context.Context, t target.Target) (store.Entry, e
 }
 
 // put archives the content of e. If the archive keeps different content, put replaces the node's
-// copy and returns errConflict. The caller reads lastPurge, the time of the version's last purge or
-// lift, before opening content. If that time has changed, put removes the file again.
+// copy and returns errConflict. lastPurge is the time of the version's last purge or lift, read
+// before content was opened. If another has happened since, put removes the file that it wrote.
 func (k *Keeper) put(ctx context.Context, t target.Target, e store.Entry, content io.ReaderAt, lastPurge time.Time) error {
 	ctx, cancel := withTransferTimeout(ctx, 2*e.Size)
 	defer cancel()
@@ -186,7 +186,7 @@ func (k *Keeper) put(ctx context.Context, t target.Target, e store.Entry, conten
 	return nil
 }
 
-// replacer is implemented by *node.Node.
+// replacer overwrites a node's cached copy of an object. It is implemented by *node.Node.
 type replacer interface {
 	Replace(ctx context.Context, t target.Target, obj *cache.Object) error
 }
@@ -275,7 +275,7 @@ func (k *Keeper) addToList(ctx context.Context, t target.Target, done []store.En
 	defer cancel()
 	data, err := archive.Read(ctx, k.store, info.String(), maxText)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil // deleted from the archive; a sweep writes it again once its archived mark in the index expires
+		return nil // the .info was deleted from the archive; an index scan queues it again once its archive mark expires
 	}
 	if err != nil {
 		return err

@@ -1,4 +1,4 @@
 package audit
 
-// AuditDue runs one background round.
+// AuditDue runs one round of the background audit.
 var AuditDue = (*Auditor).auditDue

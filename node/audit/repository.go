@@ -54,5 +54,6 @@ func (a *Auditor) Leads(ctx context.Context, root, before, now string) {
 	a.recount(ctx)
 }
 
-// isRepositoryChange reports whether Auditor.Leads created f. Checking a version cannot close it.
+// isRepositoryChange reports whether f records that a module path's repository has changed (see
+// Auditor.Leads). Checking a version cannot close such a finding.
 func isRepositoryChange(f store.Finding) bool { return strings.HasSuffix(f.Name, "/@v/list") }

@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	secureTimeout       = 5 * time.Second // plus the transfer time at secureRate
+	secureTimeout       = 5 * time.Second // base timeout, to which the transfer time at secureRate is added
 	secureRate          = 20 << 20        // lowest expected transfer rate, in bytes per second
 	skipUnresponsiveFor = 10 * time.Second
 	healthCheckInterval = 250 * time.Millisecond

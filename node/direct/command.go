@@ -25,7 +25,7 @@ import (
 )
 
 const (
-	maxOutput = 16 << 20 // maximum bytes of stdout; the longest known version list has 400 KiB
+	maxOutput = 16 << 20 // maximum bytes of stdout; the longest known version list is 400 KiB
 	maxStderr = 64 << 10 // maximum bytes of stderr that are kept
 
 	// killWaitDelay is how long the pipes of a killed command may stay open.
@@ -57,7 +57,8 @@ func (d *Direct) prepare() error {
 	if d.prepared {
 		return nil
 	}
-	// With telemetry on (golang.org/x/telemetry), the go command leaves a child process running.
+	// Turn telemetry (golang.org/x/telemetry) off, or the go command leaves a child process
+	// running.
 	telemetry := filepath.Join(d.home(), ".config", "go", "telemetry")
 	err := os.RemoveAll(d.visitsDir())                                                // remove temporary files left by a killed process
 	if _, statErr := os.Stat(d.privateCaches()); errors.Is(statErr, fs.ErrNotExist) { // older releases kept private clones in the public cache, so discard its clones
@@ -273,7 +274,7 @@ func (d *Direct) privateCaches() string { return filepath.Join(d.cfg.Dir, "priva
 
 const cloneKey = "git3:"
 
-// cloneDir returns the directory in path's module cache to which the go command clones url.
+// cloneDir returns the directory to which the go command clones url for the given module path.
 func (d *Direct) cloneDir(ctx context.Context, path, url string) string {
 	return filepath.Join(d.modCache(ctx, path), "cache", "vcs", fmt.Sprintf("%x", sha256.Sum256([]byte(cloneKey+url))))
 }

@@ -230,7 +230,7 @@ func (d *Direct) list(ctx context.Context, t target.Target) (*upstream.Response,
 	if err != nil {
 		return nil, err
 	}
-	if len(f.Versions) == 0 { // the go command also returns an empty list for a directory that is not a module, so check for one
+	if len(f.Versions) == 0 { // check that the module exists, because the go command also returns an empty list for a directory that is not a module
 		if _, err := d.goList(ctx, t, t.Path+"@latest"); err != nil {
 			return nil, err
 		}

@@ -102,7 +102,7 @@ func (d *Direct) loadImport(path string) (r importRecord, ok bool) {
 }
 
 // storeImport saves the go-import tag that the go command accepted for path, unless it came from a
-// replayProxy (see also maxImports). The tag is saved for tag.Prefix too, because the go command
+// replayProxy or maxImports applies. The tag is saved for tag.Prefix too, because the go command
 // checks that page as well. If the repository has changed, storeImport calls Config.Moved.
 func (d *Direct) storeImport(ctx context.Context, path string, tag goImport, isModule bool) {
 	if tag.Prefix == "" || replayFrom(ctx) != nil {

@@ -70,8 +70,8 @@ func (d *Direct) checkDeclared(ctx context.Context, t target.Target) error {
 	return nil
 }
 
-// fetchedFrom reports whether the module cache has a version of modPath that came from url. For a
-// module without a go.mod file, nothing else can show that the repository contains it.
+// fetchedFrom reports whether the module cache has a version of modPath that came from url. If the
+// module has no go.mod file, this is the only evidence that it belongs to that repository.
 func (d *Direct) fetchedFrom(ctx context.Context, modPath, url string) bool {
 	escaped, err := module.EscapePath(modPath)
 	if err != nil {

@@ -194,7 +194,7 @@ func (o *origins) record(module, remote string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.urls == nil || len(o.urls) >= maxOrigins {
-		o.urls = make(map[string]*url.URL) // later commands repopulate it
+		o.urls = make(map[string]*url.URL) // clearing a full map is safe, because later commands repopulate it
 	}
 	o.urls[module] = u
 }

@@ -34,8 +34,8 @@ func (d *Direct) moved(ctx context.Context, root, before, now string) {
 }
 
 // detectLostTag calls Config.Moved if err, the result of fetching t, shows that the vanity host no
-// longer serves a recorded go-import tag. Only list requests are checked, because they always
-// contact the host (a version may be cached) and all go to one node for a given module.
+// longer serves a recorded go-import tag. Only list requests are checked: unlike requests for a
+// version, they always contact the host, and one node handles all of them for a given module.
 func (d *Direct) detectLostTag(ctx context.Context, t target.Target, err error) {
 	if t.Kind != target.List || !errors.Is(err, errDiscovery) || !cache.ReasonOf(err).Absent() {
 		return

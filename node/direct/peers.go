@@ -67,7 +67,7 @@ func (d *Direct) syncRecords(ctx context.Context, path string) {
 	}
 }
 
-// peerConns adapts Config.Others, which has no node IDs, to fanout.Conns. The IDs are indexes.
+// peerConns adapts Config.Others to fanout.Conns. It uses slice indexes in place of node IDs.
 type peerConns map[string]grpc.ClientConnInterface
 
 func newPeerConns(conns []grpc.ClientConnInterface) (peers peerConns, ids []string) {

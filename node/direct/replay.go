@@ -92,7 +92,8 @@ func (w *replayProxy) environ() []string {
 	return env
 }
 
-// gitConfig returns the configuration that makes git bypass w for the operator's proxy, if any.
+// gitConfig returns the configuration that makes git use the operator's proxy, if any, instead of
+// w.
 func (w *replayProxy) gitConfig() string {
 	if w.operatorProxy == nil {
 		return ""

@@ -27,7 +27,7 @@ func (d *Direct) maybeSweep(ctx context.Context) {
 	}
 }
 
-// cacheDir is a directory that a sweep can remove: a clone, or the downloaded files of one host.
+// cacheDir is a directory that Direct.sweep can remove: a clone, or one host's downloaded files.
 type cacheDir struct {
 	path     string
 	size     int64

@@ -107,7 +107,7 @@ func matchVerdict(output string) verdict {
 	local := remoteLines.ReplaceAllString(output, "")
 	for _, v := range verdicts {
 		text := output
-		if v.hint != "" { // the host's own problems, such as a full disk, must not be attributed to this node
+		if v.hint != "" { // a hint blames this node, so ignore lines relayed from the host, which may have a full disk of its own
 			text = local
 		}
 		if match := v.pattern.FindStringSubmatchIndex(text); match != nil {

@@ -19,7 +19,8 @@ import (
 )
 
 // visit is the environment of one command: a temporary directory with one module's configuration
-// and credentials. These are files because other users can read environments and command lines.
+// and credentials. Credentials are passed in files, because other users can read a process's
+// environment and command line.
 type visit struct {
 	dir      string
 	env      []string

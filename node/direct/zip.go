@@ -59,7 +59,7 @@ func (d *Direct) zip(ctx context.Context, t target.Target) (*upstream.Response, 
 type origin struct{ VCS, URL, Subdir, Hash string }
 
 func (f *moduleInfo) origin() (o origin) {
-	_ = json.Unmarshal(f.Origin, &o) // older go commands omit it
+	_ = json.Unmarshal(f.Origin, &o) // the error is ignored, because older go commands omit Origin
 	return o
 }
 

@@ -109,7 +109,7 @@ func New(cfg Config) *Keys {
 // Use sets the local node. It must be called before Run.
 func (k *Keys) Use(n Node) { k.node = n }
 
-// Spreads reports whether objects of the given kind can become hot.
+// Spreads reports whether objects of the given kind can have hot copies.
 func Spreads(kind target.Kind) bool {
 	return kind == target.Info || kind == target.Mod || kind == target.Zip
 }

@@ -96,7 +96,7 @@ func TestFanoutDependsOnRequestRateAndShareOfTraffic(t *testing.T) {
 	}
 }
 
-// Spreading lowers this node's load, and that alone must not end the spreading.
+// Spreading reads over more ranks lowers this node's load. That alone must not reset the fanout.
 func TestFanoutPersistsUntilTheTotalLoadDrops(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

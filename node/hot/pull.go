@@ -50,8 +50,8 @@ func (p *pulls) end(t target.Target, err error) {
 	}
 }
 
-// Lacks records a cache miss for t from a caller that spreads requests over the given number of
-// ranks. If this node has one of them but is not a replica, it queues a pull. It does not block.
+// Lacks records a cache miss for t from a caller that uses the given fanout. It queues a pull if
+// this node's rank is within the fanout but the node is not a replica. It does not block.
 func (k *Keys) Lacks(t target.Target, ranks int) {
 	view := k.cfg.View()
 	self, in := view.Find(k.cfg.Self)

@@ -81,7 +81,7 @@ func (s *sketch) add(key module.Version, size int64, at time.Time) usage {
 	return u
 }
 
-// roll advances to the given window, unless it has already started.
+// roll makes the given time window current, unless it or a later one already is.
 func (s *sketch) roll(number int64) {
 	for prev := s.current.Load(); prev < number; prev = s.current.Load() {
 		if !s.current.CompareAndSwap(prev, number) {

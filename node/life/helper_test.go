@@ -230,8 +230,8 @@ func (w *world) awaitState(id string, want ring.State, limit time.Duration) time
 	}
 }
 
-// gossipRepair is how much longer a state may take to reach all members. Gossip picks its targets at
-// random and can miss one, which then learns the state from a later full exchange.
+// gossipRepair is the extra time allowed for a state change to reach all members. Gossip picks its
+// targets at random and can miss one, which then learns the state from a later full exchange.
 const gossipRepair = 2 * time.Minute
 
 // awaitReady polls until p is ready, which depends on gossip having reached the others.

@@ -65,7 +65,7 @@ type Conns interface {
 
 // Copies reports the progress of replication. *antientropy.Comparer implements it.
 type Copies interface {
-	// Progress reports how much this node has of the recently used objects that it should store.
+	// Progress reports how far this node is in copying the recently used objects it should store.
 	Progress() (p antientropy.Progress, known bool)
 	// Left returns the number and size of local objects that some heir has not confirmed.
 	Left() (objects, bytes int64, known bool)
@@ -176,7 +176,8 @@ func (l *Life) register() {
 	})
 }
 
-// Gone returns a channel that is closed when the node has left and its streams ended or timed out.
+// Gone returns a channel that is closed once the node has left the cluster and its streams have
+// ended or timed out.
 func (l *Life) Gone() <-chan struct{} { return l.gone }
 
 // Run advances the node's state until ctx is done or the node has left. Call it only once.

@@ -25,7 +25,7 @@ const (
 const (
 	portProbeTick       = 5 * time.Second        // how often to check for ports that need a probe; a failing port is probed every time
 	portProbeInterval   = 15 * time.Second       // minimum time between probes of a working port
-	portProbeSpacing    = 500 * time.Millisecond // multiplied by the number of other members, gives the probe interval in large clusters
+	portProbeSpacing    = 500 * time.Millisecond // in a large cluster, the probe interval is this times the number of other members
 	maxConcurrentProbes = 16
 	closedMinFailures   = 4                // consecutive failures before a port counts as closed
 	closedAfter         = 20 * time.Second // how long a port must fail to count as closed; a dead member is detected sooner

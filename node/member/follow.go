@@ -64,7 +64,7 @@ type followAttempt struct {
 	err  string // kept so that a repeated error is logged only once
 }
 
-// candidate is a member that could be followed.
+// candidate is a member from which a Follower could receive the member table.
 type candidate struct {
 	addr string
 	id   string    // empty if unknown
@@ -97,8 +97,9 @@ func explainFollowError(text string) string {
 	}
 }
 
-// round follows the first member that responds, until the connection is lost. It reports whether
-// any member responded. Attempts overlap, so that unresponsive addresses do not delay the others.
+// round streams the member table from the first member that responds, until the connection is lost.
+// It reports whether any responded. Attempts overlap, so that unresponsive addresses do not delay
+// the others.
 func (f *Follower) round(ctx context.Context) bool {
 	r := &race{won: work.NewLatch()}
 	var attempts sync.WaitGroup
@@ -123,7 +124,7 @@ func (f *Follower) round(ctx context.Context) bool {
 	return r.isOver()
 }
 
-// race selects one of several concurrent attempts.
+// race picks the winner among concurrent attempts to stream the view from a member.
 type race struct {
 	mu  sync.Mutex // held by the attempt that is applying its first message
 	won *work.Latch
@@ -198,7 +199,8 @@ func (f *Follower) candidates(ctx context.Context) []candidate {
 	return all
 }
 
-// follow applies c's messages until the watch fails. followed reports whether c won the race.
+// follow applies c's messages until the watch fails. followed reports whether c won the race r
+// among the concurrent connection attempts.
 func (f *Follower) follow(ctx context.Context, r *race, c candidate) (followed bool, err error) {
 	conn, err := f.dial(c)
 	if err != nil {

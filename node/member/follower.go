@@ -21,7 +21,8 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// authoritativeAfter is how long a member is followed before its table replaces the local one.
+// authoritativeAfter is how long a Follower watches a member before that member's table replaces
+// the local one.
 const authoritativeAfter = 5 * time.Minute
 
 // FollowerConfig configures a Follower.
@@ -43,7 +44,7 @@ type FollowerConfig struct {
 	Self string
 	// OnTombstones, if set, receives the purge tombstones that the followed member sends.
 	OnTombstones func(ctx context.Context, tombstones []*ringmodv1.Tombstone)
-	// Refreshes, if set, receives the refresh commands that the followed member sends.
+	// Refreshes, if set, receives the refresh orders that the followed member sends.
 	Refreshes *refresh.Orders
 	// OnPrivate, if set, is called repeatedly with the followed member's GOPRIVATE patterns.
 	OnPrivate func(patterns string)

@@ -26,7 +26,7 @@ const (
 // duplicate tracks the conflict with another process that uses this process's node ID.
 type duplicate struct {
 	lastClaim time.Time // when the last claim was sent to the other process
-	lost      bool      // the other process's claim showed that it must stop, not this one
+	lost      bool      // the other process lost the conflict and must stop
 }
 
 // claim is the message by which two processes with the same node ID decide which one keeps running.
@@ -58,8 +58,9 @@ func decodeClaim(b []byte) (claim, bool) {
 	}, true
 }
 
-// handleClaim compares a received claim with age, the uptime of this process. It returns an error
-// matching ErrDuplicate if this process must stop, and ignores claims that are not meant for it.
+// handleClaim decides which of two processes with the same node ID keeps running, by comparing the
+// sender's uptime in c with age, the local uptime. It returns an error matching ErrDuplicate if
+// this process must stop, and ignores messages meant for another process.
 func (t *table) handleClaim(c claim, age time.Duration) error {
 	own := bootNumber(t.boot)
 	if c.id != t.id || c.to != own || c.from == own {
@@ -138,8 +139,9 @@ func (t *table) mustRewrite() bool {
 	return !alive || in.dup.lost || time.Since(in.since) >= duplicateGrace
 }
 
-// maintainLocalEntry runs until ctx is done. It broadcasts metadata changes, sends claims to
-// duplicates, rewrites the local entry when necessary, and closes Joined after the first merge.
+// maintainLocalEntry runs until ctx is done. It broadcasts metadata changes, sends claims (see type
+// claim) to other processes that use this node ID, rewrites the local entry when necessary, and
+// closes Joined after the first merge.
 func (m *Membership) maintainLocalEntry(ctx context.Context, list *memberlist.Memberlist) {
 	var claims sync.WaitGroup
 	defer claims.Wait()

@@ -19,7 +19,7 @@ import (
 )
 
 // convergeTimeout is how long a change may take to reach all members. It usually takes half a
-// second, but gossip can miss a member, which then needs a later push/pull.
+// second, but a member that gossip misses must wait for memberlist's next full state exchange.
 const convergeTimeout = time.Minute
 
 // world is a simulated cluster in a synctest bubble.

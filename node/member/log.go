@@ -67,7 +67,7 @@ func joinFailure(err error, addr string) (outcome, string) {
 	}
 }
 
-// logWriter forwards memberlist's log to slog. It is rate-limited, because peers can trigger lines.
+// logWriter forwards memberlist's log to slog, with a rate limit so that peers cannot flood it.
 type logWriter struct {
 	log   *slog.Logger
 	limit logLimiter

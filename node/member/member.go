@@ -108,7 +108,7 @@ type Config struct {
 	OutAfter time.Duration
 	// Tombstones, if set, are sent to all WatchView clients.
 	Tombstones Tombstones
-	// Refreshes, if set, holds the refresh commands that are sent to all WatchView clients.
+	// Refreshes, if set, holds the refresh orders that are sent to all WatchView clients.
 	Refreshes *refresh.Orders
 	// Private holds the private module patterns (GOPRIVATE) that are sent to all WatchView clients.
 	Private string

@@ -15,7 +15,7 @@ import (
 const (
 	rejoinInterval      = 15 * time.Second // average time between rounds of join attempts, with 50% jitter
 	initialJoinMinDelay = time.Second      // first retry delay, before jitter, while no member has been reached yet
-	initialJoinMaxDelay = 5 * time.Second  // longest retry delay in that phase; short, because the other members may start at any moment
+	initialJoinMaxDelay = 5 * time.Second  // longest retry delay before any member is reached; short, because others may start at any moment
 	rejoinMaxBackoff    = 2 * time.Minute
 	seedWarnFailures    = 3 // consecutive failures before a seed causes a warning
 )

@@ -19,9 +19,9 @@ func (m *Membership) SetReplicas(ctx context.Context, count int) error {
 	})
 }
 
-// IgnoredReplicas returns the value of --replicas if an edit of that flag has no effect, and 0
-// otherwise. An edit has no effect if it was made after the node adopted the cluster-wide
-// replication factor and differs from that factor.
+// IgnoredReplicas returns the value of --replicas if that value is being ignored, or else 0. It is
+// ignored if it differs from the cluster-wide replication factor and was changed after the node
+// adopted that factor.
 func (m *Membership) IgnoredReplicas() int {
 	saved, flag := m.persister.saved.Load(), m.cfg.Spec.Replicas
 	if saved == nil || saved.Replicas.Generation == 0 || flag == saved.Replicas.Count || flag == saved.ReplicasFlag {

@@ -152,7 +152,7 @@ func (m *Membership) gossipConfig() *memberlist.Config {
 	c.BindAddr, c.BindPort = c.AdvertiseAddr, c.AdvertisePort
 	c.ProbeInterval, c.ProbeTimeout = 1500*time.Millisecond, 800*time.Millisecond
 	c.SuspicionMult = 4
-	c.RetransmitMult = 8 // with 4, an 8-member cluster needed a push/pull to converge in 7 of 40 starts; with 6, in none
+	c.RetransmitMult = 8 // with 4, an 8-member cluster needed a push/pull to converge in 7 of 40 starts; with 6 it never did, so 8 leaves a margin
 	c.PushPullInterval = 15 * time.Second
 	c.GossipToTheDeadTime = time.Minute
 	c.TCPTimeout = 5 * time.Second

@@ -20,7 +20,7 @@ import (
 const (
 	maxWatchers       = 1024
 	heartbeatInterval = 10 * time.Second // maximum time between two WatchView messages
-	maxBatch          = 256              // limits the tombstones in one message, and separately the refresh commands
+	maxBatch          = 256              // a message carries at most this many tombstones and this many refresh orders
 )
 
 // Register registers ClusterService, backed by m, on server. WatchView streams end when m stops.
@@ -88,7 +88,7 @@ func (m *Membership) delta(sent *ring.Members) (v *ringmodv1.View, down []string
 	current = m.clone()
 	v = &ringmodv1.View{Cluster: m.cfg.Cluster, ViewDigest: m.View().Digest(), ViewSeq: current.Seq()}
 	spec := m.cfg.Spec.Agree(current)
-	if sent == nil || m.cfg.Spec.Agree(sent).Replicas != spec.Replicas { // gateways that run an older release do not compute the replica count themselves
+	if sent == nil || m.cfg.Spec.Agree(sent).Replicas != spec.Replicas { // resend the spec if the replica count changed, because older gateways do not compute it themselves
 		v.Spec = encodeSpec(spec)
 	}
 	sent = cmp.Or(sent, &ring.Members{})

@@ -56,7 +56,8 @@ func NewSyncer(table Table, conn func(id string) (grpc.ClientConnInterface, erro
 	return &Syncer{table: table, conn: conn, log: log, wake: work.NewSignal(), peers: make(map[string]*syncPeer)}
 }
 
-// Observe schedules a fetch if a member's view is different and not older. It does not block.
+// Observe schedules a fetch of a member's table if its view differs from the local one and is not
+// older. It does not block.
 func (s *Syncer) Observe(id string, digest, seq uint64) {
 	if own := s.table.View(); seq == 0 || digest == own.Digest() || seq < own.Seq() {
 		return
@@ -105,7 +106,8 @@ func (s *Syncer) Run(ctx context.Context) error {
 	return nil
 }
 
-// next returns the members due for a fetch, marking them busy, and the time until another is due.
+// next marks as busy and returns the members whose tables are due to be fetched. It also returns
+// the time until another is due.
 func (s *Syncer) next() (ids []string, wait time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -36,7 +36,7 @@ type table struct {
 
 	// The remaining fields are guarded by mu.
 
-	own         ring.Member // the local entry as last written; a merge may have replaced it in members
+	own         ring.Member // the local entry as last written; a merge may have replaced the copy in t.members
 	provisional bool        // the local entry still has the initial epoch set by New
 	mayInherit  bool        // the local entry may still take the state that other members report for a previous run
 	// previous is the newest entry received for an earlier run of this member, even if outdated.

@@ -41,8 +41,8 @@ func (g *fakeTombstones) News(seq uint64) ([]*ringmodv1.Tombstone, uint64) {
 	return g.all[seq:], uint64(len(g.all))
 }
 
-// A follower receives the existing tombstones in batches, and each new one immediately, even if its
-// epoch is lower than those already received.
+// A Follower, which streams updates from a member, receives the existing tombstones in batches. It
+// receives each new one immediately, even if its epoch is lower than those already received.
 func TestFollowerReceivesEachTombstoneOnce(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {

@@ -305,7 +305,7 @@ func (x *index) commit(added, old []store.First) {
 }
 
 // since returns the entries added after sequence number n, and a channel that is closed when more
-// are added. ok is false if the feed no longer reaches back to n.
+// are added. ok is false if x.feed no longer has all of those entries.
 func (x *index) since(n int) (added []store.First, more <-chan struct{}, ok bool) {
 	x.mu.Lock()
 	defer x.mu.Unlock()

@@ -173,8 +173,8 @@ func (p *Peers) holders(ctx context.Context, t target.Target) []string {
 	return ids
 }
 
-// remoteHolders returns the coordinators of t in other regions that may have objects that this one
-// lacks. These are all regions if this node is read-only, or else the recently unreachable ones.
+// remoteHolders returns t's coordinators in the other regions that were recently unreachable, or in
+// all other regions if this node is read-only. They may have objects that this region lacks.
 func (p *Peers) remoteHolders(t target.Target) []string {
 	view := p.cfg.View()
 	if view == nil {

@@ -33,7 +33,7 @@ const (
 	suspendThreshold   = time.Second            // exceeding a peek timeout by this much means the process was suspended
 	watchInterval      = time.Second            // between checks for unreachable regions and view changes
 	historyWindow      = 30 * time.Minute       // how long former replicas and recovered regions are still searched
-	maxPeeksAfterStart = 16                     // a process younger than historyWindow pads its searches to this many nodes
+	maxPeeksAfterStart = 16                     // a process younger than historyWindow may not know the former replicas, so it pads its searches to this many nodes
 	maxPastViews       = 16
 )
 

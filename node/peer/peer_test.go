@@ -37,7 +37,7 @@ func member(id string, state ring.State) ring.Member {
 }
 
 // fakeNodes implements peer.Nodes with a response function set by the test. It checks that every
-// request is a valid peek and that all bodies are closed.
+// request is a valid cache.Peek request and that all bodies are closed.
 type fakeNodes struct {
 	t       *testing.T
 	respond func(ctx context.Context, id string) (*cache.Object, error)

@@ -213,8 +213,8 @@ func (r *Rules) Allow(path string) bool {
 	return allow
 }
 
-// matches reports whether pattern matches a prefix of path, or all of path if it ends with "$". A
-// "*" matches any sequence of characters.
+// matches reports whether pattern matches a prefix of path. A pattern that ends with "$" must match
+// all of path. A "*" matches any sequence of characters.
 func matches(pattern, path string) bool {
 	pattern, whole := strings.CutSuffix(pattern, "$")
 	if !whole {

@@ -19,7 +19,7 @@ import (
 // State is the availability of a host.
 type State uint8
 
-// The states.
+// The states of an upstream host.
 const (
 	OK   State = iota // requests may be sent
 	Held              // throttled: the host is rate limiting requests
@@ -335,7 +335,7 @@ func addFailure(failed []string, request string) []string {
 	return append(failed, request)
 }
 
-// Unreachable is like Failed for a connection failure. It uses began to tell requests apart.
+// Unreachable is like Failed for a connection failure. The start time identifies the request.
 func (h *Host) Unreachable(began time.Time, err *cache.Error) {
 	h.Failed(began.String(), began, false, err)
 }

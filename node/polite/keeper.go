@@ -128,7 +128,7 @@ func (k *Keeper) exchange(ctx context.Context, m ring.Member, holds []*ringmodv1
 	if err != nil {
 		return err
 	}
-	start := time.Now() // measuring from before the call ensures that relaying never extends a backoff
+	start := time.Now() // count the peer's backoffs from before the call, so that its latency never extends them
 	resp, err := ringmodv1.NewPeerServiceClient(conn).Hosts(ctx, &ringmodv1.HostsRequest{Holds: holds})
 	if err != nil {
 		k.log.DebugContext(ctx, "failed to exchange upstream host states with peer", "peer", m.ID, "err", err)
@@ -201,8 +201,8 @@ func holdError(hold Hold, detail *ringmodv1.ErrorDetail) *cache.Error {
 	return e
 }
 
-// remoteShare is the combined fraction of the limits for all regions with --fetch remote. It is
-// small because they fetch only as a last resort.
+// remoteShare is the fraction of the cluster's upstream limits that is divided among the regions
+// with --fetch remote. It is small because they fetch only as a last resort.
 const remoteShare = 0.1
 
 // Share returns a node's fraction of the cluster's limits, or 1 if it is not in the view. Regions
@@ -229,7 +229,7 @@ func Share(view *ring.View, self string) float64 {
 }
 
 // ShareOfGateway returns the fraction of the cluster's limits for a gateway that reaches no node
-// and fetches from upstream itself. The gateway counts as one more node, all with equal weight.
+// and fetches from upstream itself. It counts as one more node, and weights are ignored.
 func ShareOfGateway(view *ring.View) float64 {
 	if view == nil {
 		return 1

@@ -67,7 +67,7 @@ const (
 // Kind is the type of an upstream host, which determines its limits.
 type Kind uint8
 
-// The kinds.
+// The kinds of upstream hosts.
 const (
 	Proxy      Kind = iota // a module proxy or checksum database
 	Repository             // any other host, typically a version control host
@@ -86,7 +86,7 @@ type Config struct {
 type Hosts struct {
 	cfg    Config
 	log    *slog.Logger
-	wake   work.Signal // signaled when a host is added to s.changed
+	wake   work.Signal // signaled when a host is added to the changed map
 	robots GetRobots
 	ready  <-chan struct{} // closed when upstream requests may start
 

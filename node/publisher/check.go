@@ -90,7 +90,7 @@ func (p *Publisher) checkSumDB(ctx context.Context, v *version) error {
 		"the module is not private, and the checksum database %s: add %s to --private on all nodes and gateways (%v)", problem, v.Path, err), maxLine)}
 }
 
-// goMod returns the go.mod of a module zip, which must declare m.
+// goMod returns the go.mod file in a module zip. That file must declare m's path.
 func goMod(m module.Version, file io.ReaderAt, size int64) ([]byte, error) {
 	z, err := zip.NewReader(file, size)
 	if err != nil {

@@ -171,7 +171,7 @@ func (f File) Save(s State) error {
 // Restore returns a Set with the tombstones and epoch of s.
 func Restore(s State) *Set {
 	set := NewSet()
-	_, _ = set.Merge(s.Tombstones...) // a State has at most MaxTombstones
+	_, _ = set.Merge(s.Tombstones...) // cannot overflow the set, because a State has at most MaxTombstones
 	set.epoch = max(set.epoch, s.Epoch)
 	return set
 }

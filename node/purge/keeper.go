@@ -63,8 +63,8 @@ type Config struct {
 	// DeleteArchived deletes the archived files that new purges cover. LiftArchived prepares the
 	// archive for a lift. See archiver.Keeper. Both are nil if there is no archive.
 	DeleteArchived, LiftArchived func(ctx context.Context, purges []Tombstone) error
-	// Stat describes a stored object. If Stat is set, a node that receives the lift of a purge that
-	// it missed deletes the unverified objects that it stored before the lift.
+	// Stat describes a stored object. If it is set and a lift arrives for a purge that this node
+	// missed, the node deletes the matching unverified objects stored before the lift.
 	Stat    func(name string) (store.Entry, error)
 	Metrics prometheus.Registerer // optional
 	Logger  *slog.Logger          // optional
@@ -196,7 +196,7 @@ func (k *Keeper) queue(added []Tombstone) {
 	}
 }
 
-// flush saves the file if necessary and performs the pending deletions.
+// flush saves the tombstone file if necessary and performs the pending deletions.
 func (k *Keeper) flush(ctx context.Context) error {
 	select {
 	case k.diskLock <- struct{}{}:
@@ -242,8 +242,9 @@ func (k *Keeper) save(ctx context.Context) error {
 	return nil
 }
 
-// removeAll deletes the objects covered by the pending tombstones, either the expired or the
-// unexpired ones, and removes their versions from cached lists. The caller must hold diskLock.
+// removeAll deletes the objects covered by pending tombstones, and removes their versions from
+// cached lists. It handles only expired tombstones if expired is true, and otherwise only unexpired
+// ones. The caller must hold diskLock.
 func (k *Keeper) removeAll(ctx context.Context, expired bool) (err error) {
 	lists := map[string]bool{}
 	for _, t := range k.pendingTombstones(expired) {
@@ -289,7 +290,7 @@ func (k *Keeper) remove(ctx context.Context, t Tombstone) (err error) {
 	return err
 }
 
-// predates reports whether the named object is unverified and was stored before t, a lift. If so,
+// predates reports whether the named object is unverified and was stored before the lift t. If so,
 // this node missed the purge. Verified objects are kept, because their content cannot change.
 func (k *Keeper) predates(name string, t Tombstone) bool {
 	if k.cfg.Stat == nil {

@@ -196,7 +196,8 @@ func (k *Keeper) liftArchived(ctx context.Context, names []Name) error {
 	return nil
 }
 
-// withArchive adds the archived versions to h or, if they are nil, lists the archive in h.Unknown.
+// withArchive adds the archived versions to h. If archived is nil, it adds the archive to
+// h.Unknown.
 func withArchive(h *ringmodv1.HeldResponse, archived *ringmodv1.HeldVersions) *ringmodv1.HeldResponse {
 	if archived == nil {
 		h.Unknown = append(h.GetUnknown(), archiveName)
@@ -259,8 +260,8 @@ func (k *Keeper) check(names []Name, lift bool) error {
 	return &cache.Error{Reason: cache.Malformed, Text: "not purged, so nothing was lifted; run 'ringmod purge --list' to see the purges"}
 }
 
-// broadcast applies tombstones on all nodes and returns the outcomes by node ID. On a retry, the
-// map before holds the previous outcomes, whose deleted versions are added to the new ones.
+// broadcast applies tombstones on all nodes and returns the outcomes by node ID. On a retry, pass
+// the previous outcomes as before, so that the result includes the versions that they deleted.
 func (k *Keeper) broadcast(ctx context.Context, all []Tombstone, before map[string]outcome) map[string]outcome {
 	ids := []string{k.cfg.Self}
 	for _, m := range k.peers.Others() {

@@ -174,7 +174,7 @@ func (b *budget) wrote(n int64) {
 	b.written += n
 }
 
-// release ends a reservation. written is the sum of the reservation's calls to b.wrote.
+// release ends a reservation. The written argument is the total that was passed to b.wrote.
 func (b *budget) release(reserved, written int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

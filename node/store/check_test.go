@@ -87,7 +87,7 @@ func TestCheckDoesNotBlockReadsCommitsOrRemovals(t *testing.T) {
 	if err := d.Check(t.Context(), name, noPace); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("Check of an absent object: %v", err)
 	}
-	if got := d.Usage().Quarantined; got != 1 { // the replaced copy
+	if got := d.Usage().Quarantined; got != 1 { // only the replaced copy is quarantined
 		t.Errorf("%d copies in quarantine, want 1", got)
 	}
 }

@@ -231,8 +231,8 @@ func (d *Disk) awaitsArchive() bool {
 	return time.Since(d.awaitingSince) < archiveWait
 }
 
-// filterUnarchived removes unarchived versions from the eviction candidates. Unless await is set,
-// it leaves in enough of them to cover the budget's shortfall.
+// filterUnarchived removes unarchived versions from the eviction candidates. If await is false, it
+// keeps enough of them as candidates to cover the budget's shortfall.
 func (d *Disk) filterUnarchived(ctx context.Context, candidates []*version, await bool) []*version {
 	shortfall, objects := d.budget.shortfall(), 0
 	if await {

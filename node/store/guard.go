@@ -71,9 +71,9 @@ func (t *tree) checkPath(key []byte) {
 	}
 }
 
-// check panics if a cursor that moves between the keys from and to could reach a page twice or
-// exceed maxDepth. A nil key leaves that end unbounded. check reads only the branch pages (about 1%
-// of the pages in the range) and one leaf.
+// check panics if a cursor that moves within the given key range could reach a page twice or exceed
+// maxDepth. A nil key leaves that end unbounded. check reads only the branch pages (about 1% of the
+// pages in the range) and one leaf.
 func (t *tree) check(from, to []byte) {
 	if t.root == 0 {
 		return

@@ -47,7 +47,7 @@ func newHotArea(d *Disk) *HotArea {
 	return h
 }
 
-// Hot returns the hot area of the disk.
+// Hot returns the part of the disk that stores hot copies.
 func (d *Disk) Hot() *HotArea { return d.hot }
 
 // Usage returns the number of hot copies and their size, including overhead.
@@ -120,7 +120,8 @@ func (h *HotArea) purge(match func(name string) bool) {
 	}
 }
 
-// shed removes the least recently used copies until need bytes are freed or none are left.
+// shed removes the least recently used copies until it has freed the requested number of bytes or
+// no copies are left.
 func (h *HotArea) shed(need int64) (freed int64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -103,7 +103,7 @@ func (f *indexFile) view(fn func(*snapshot) error) error {
 	return f.bolt.View(func(tx *bolt.Tx) error { return fn(&snapshot{file: f, tx: tx}) })
 }
 
-// bucket returns a bucket after checking that it is safe to look up name in it.
+// bucket returns the given bucket. It panics if a corrupt tree would make a lookup of name hang.
 func (f *indexFile) bucket(tx *bolt.Tx, bucket, name string) *bolt.Bucket {
 	b, tree := f.tree(tx, bucket)
 	tree.checkPath([]byte(name))

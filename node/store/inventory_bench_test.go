@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/ringmod/ringmod/internal/catalog"         //nolint:depguard // only this package can fill an index quickly
+	"github.com/ringmod/ringmod/internal/catalog"         //nolint:depguard // the benchmark must be here, because only this package can fill an index quickly
 	"github.com/ringmod/ringmod/internal/catalog/listing" //nolint:depguard // as above
 	"github.com/ringmod/ringmod/internal/catalog/usage"   //nolint:depguard // as above
 	"github.com/ringmod/ringmod/internal/testing/ringtest"

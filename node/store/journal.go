@@ -24,9 +24,9 @@ const (
 	journalVersion = 1
 )
 
-// Journal keeps drafts on disk until they are committed, so that they can be recovered after the
-// process is killed. It is not synced, so a power failure may lose them. It never waits for space:
-// on a full or failing disk, drafts are not journaled.
+// Journal keeps small uncommitted objects (see Draft) on disk, so that they can be recovered after
+// the process is killed. It is not synced, so a power failure may lose them. It never waits for
+// space: on a full or failing disk, drafts are not journaled.
 type Journal struct {
 	disk     *Disk
 	files    []string

@@ -16,7 +16,7 @@ type Limit struct {
 	Percent float64 // in (0, 100]; set only if Bytes is 0
 }
 
-// minLimit is enough for the index and a few objects.
+// minLimit is the smallest disk limit, in bytes. It is enough for the index and a few objects.
 const minLimit = 1 << 20
 
 // units maps size suffixes, including those of Kubernetes, to bytes. Single letters are omitted

@@ -50,7 +50,8 @@ func (d *Disk) Lost(name string) (Loss, error) {
 	return readOne(d.index, bucketLost, name, decodeLoss)
 }
 
-// Losses returns up to limit losses in name order. next is where to continue, or "" at the end.
+// Losses returns up to limit records of lost objects in name order. next is where to continue, or
+// "" at the end.
 func (d *Disk) Losses(from string, limit int) (losses []Loss, next string, err error) {
 	losses, next, err = readPage(d.index, bucketLost, "", from, limit, valueOnly(decodeLoss))
 	return slices.DeleteFunc(losses, func(l Loss) bool { return d.purged(l.Name) }), next, err

@@ -83,7 +83,8 @@ func (d *Disk) Versions(paths ...string) (all [][]Version, err error) {
 
 func (d *Disk) versionsIn(s *snapshot, c *bolt.Cursor, dir string) (all []Version) {
 	prefix := []byte(dir)
-	// The files of a version are not always adjacent: v1.0.0-a.j.mod sorts between v1.0.0-a.info and v1.0.0-a.mod.
+	// Remember each version's position, because its files are not always adjacent: v1.0.0-a.j.mod
+	// sorts between v1.0.0-a.info and v1.0.0-a.mod.
 	positions := map[string]int{}
 	for k, value := c.Seek(prefix); bytes.HasPrefix(k, prefix); k, value = c.Next() {
 		name := string(k)
@@ -110,8 +111,9 @@ func (d *Disk) versionsIn(s *snapshot, c *bolt.Cursor, dir string) (all []Versio
 	return all
 }
 
-// moduleOf returns the escaped path of an object's module, or "" if it has none. Seeking to next
-// skips the module's remaining objects or, if there is no module, the top-level directory's.
+// moduleOf returns the escaped path of an object's module, or "" if it has none. The second result
+// is a key to seek to in order to skip the rest of that module or, if there is no module, the rest
+// of the object's top-level directory.
 func moduleOf(name string) (path, next string) {
 	if path, _, ok := strings.Cut(name, "/@v/"); ok {
 		return path, path + "/@v0" // '0' is the byte after '/'

@@ -294,7 +294,7 @@ func (d *Disk) adopt(ctx context.Context, name string, f *os.File, id identity) 
 		return nil, errChanging // verifyOrAdopt also sees the change and retries
 	}
 	r := sum.record(name, proof)
-	// Another program may have written the file without syncing it.
+	// Sync the file first, because another program may have written it without syncing.
 	err = errors.Join(sysfile.Sync(f), sysfile.SyncDir(filepath.Dir(f.Name())))
 	if err == nil {
 		err = d.index.put(bucketObjects, name, r.encode())

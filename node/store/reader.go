@@ -146,7 +146,7 @@ func (f *verifiedFile) readChunk(p []byte, off int64) (int, error) {
 	if f.start != start {
 		f.start, f.valid, f.sum = start, 0, 0
 	}
-	if f.valid < length { // the last chunk of a pending file grows
+	if f.valid < length { // load any bytes not yet buffered; the last chunk of a pending file can grow
 		if err := f.load(f.buf[f.valid:length], start+int64(f.valid), f.sum, sum); err != nil {
 			return 0, err
 		}
@@ -155,7 +155,7 @@ func (f *verifiedFile) readChunk(p []byte, off int64) (int, error) {
 	return copy(p, f.buf[skip:f.valid]), nil
 }
 
-// load fills p from offset off. It fails unless updating the CRC-32C prefix with p yields want.
+// load fills p from offset off, and checks that p extends the running CRC-32C from prefix to want.
 func (f *verifiedFile) load(p []byte, off int64, prefix, want uint32) error {
 	_, err := f.file.ReadAt(p, off)
 	switch {

@@ -113,7 +113,7 @@ func (d *Disk) usedBytes() int64 {
 //	total = objects(uvarint) bytes(uvarint)
 type total struct{ objects, bytes int64 }
 
-const keyTotal = "tally" // in bucketState
+const keyTotal = "tally" // key of the usage totals in bucketState
 
 // loadTotal sets f.total. If no valid total is saved, it counts the entries and returns false.
 func (f *indexFile) loadTotal(tx *bolt.Tx) (found bool) {
@@ -136,7 +136,7 @@ func (f *indexFile) saveTotal(tx *bolt.Tx, t total) error {
 	return f.bucket(tx, bucketState, keyTotal).Put([]byte(keyTotal), seal(bucketState, keyTotal, payload))
 }
 
-// replace returns the total after the index value old is replaced by value. Either may be nil.
+// replace returns the total after one index value is replaced with another. Either may be nil.
 func (t total) replace(old, value []byte) total {
 	if old != nil {
 		t.objects, t.bytes = t.objects-1, t.bytes-sizeIn(old)

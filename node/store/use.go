@@ -187,7 +187,7 @@ func (d *Disk) flushUses() error {
 	return err
 }
 
-// mergeUses returns the writes that add the unsaved uses to the index. It skips deleted versions.
+// mergeUses returns the index writes that add unsaved usage statistics. It skips deleted versions.
 func (d *Disk) mergeUses(unsaved map[string]useStats) (writes []*indexWrite, err error) {
 	err = d.index.view(func(s *snapshot) error {
 		writes = nil

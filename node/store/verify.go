@@ -162,7 +162,7 @@ func (f checkedFiles) lookup(name string) (c checkedFile, ok bool) {
 
 const (
 	maxSmall      = 16 << 10 // size limit of a small file; covers nearly every .info and .mod
-	maxSmallBytes = 32 << 20 // limits the cached content; each file adds about 300 bytes of overhead
+	maxSmallBytes = 32 << 20 // limit on the total content in smallFiles, excluding about 300 bytes of overhead per file
 )
 
 // smallFiles is an LRU cache of the content of small files, so that rereading one costs only a

@@ -1,6 +1,6 @@
 package store
 
-// Watch wraps s and calls committed for each object that is committed through the wrapper.
+// Watch wraps s and runs the callback for each object that is committed through the wrapper.
 func Watch(s Store, committed func(Entry)) Store { return &watched{s, committed} }
 
 type watched struct {
@@ -24,7 +24,7 @@ type watchedPending struct {
 	committed func(Entry)
 }
 
-// Unwrap returns the wrapped Pending, for Survive.
+// Unwrap returns the wrapped Pending, so that Survive can reach it.
 func (p *watchedPending) Unwrap() Pending { return p.Pending }
 
 // Commit implements Pending.

@@ -121,8 +121,8 @@ func TestStoredLookupsCanBeVerifiedOfflineAfterRecoveringFromALostHead(t *testin
 	}
 }
 
-// A go command that reads the stored files directly needs the partial tiles at their width in the
-// record's tree, even if the head advanced during verification.
+// A go command that reads the stored files directly verifies a record against the tree head that
+// came with it. It needs that tree's partial tiles, even if the head advanced during the lookup.
 func TestPartialTilesAreStoredEvenIfTheHeadAdvancesDuringALookup(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)

@@ -26,8 +26,8 @@ const mismatchTTL = 24 * time.Hour
 
 var errForked = errors.New("signed tree heads are inconsistent")
 
-// State returns the size of the newest known tree and the current problem, if any. A response that
-// failed verification in the last day takes precedence over outdated heads.
+// State returns the size of the newest known tree and the current problem, if any. A verification
+// failure in the last day is reported in preference to an outdated tree head.
 func (d *DB) State(ctx context.Context) (records int64, t Trouble) {
 	newest, err := d.current(ctx)
 	if err != nil {

@@ -84,8 +84,8 @@ func (d *DB) proven(ctx context.Context, tile tlog.Tile) ([]byte, error) {
 	return r.proven[posOf(tile)][:size:size], nil
 }
 
-// covering returns the newest tree once that contains the whole tile. It refreshes the head up to
-// twice, and fails if the tree is still too small.
+// covering returns the newest tree, which must contain the whole tile. If the tree is too small, it
+// refreshes the head up to twice before it fails.
 func (d *DB) covering(ctx context.Context, tile tlog.Tile) (_ tlog.Tree, err error) {
 	for try := range 3 {
 		if try == 2 {
@@ -115,7 +115,7 @@ func (d *DB) tooFar(tile tlog.Tile) error {
 	return &cache.Error{Reason: cache.NotFound, Source: d.name, Text: tile.Path() + " is outside the tree"}
 }
 
-// stored returns a hash tile from memory or storage, or nil. It may cut the tile from a wider one.
+// stored returns a hash tile from memory or storage, or nil. It may use a wider tile's prefix.
 func (d *DB) stored(ctx context.Context, tile tlog.Tile) []byte {
 	size := tile.W * tlog.HashSize
 	if data, ok := d.tiles.Get(posOf(tile)); ok && len(data) >= size {

@@ -317,7 +317,7 @@ func (c *Client) explainDenial(ctx context.Context, f *failure, s *source, statu
 		f.err.Text += " (using the credentials in the upstream URL)"
 	case sent != "":
 		f.err.Text += " (using the credentials in the netrc file)"
-	case status != http.StatusUnauthorized: // other statuses, such as 403, usually come from a policy rather than missing credentials
+	case status != http.StatusUnauthorized: // add nothing: other statuses, such as 403, usually come from a policy rather than missing credentials
 	case !maySendCredentials(s.base):
 		f.err.Text += " (credentials are sent only over https)"
 	default:

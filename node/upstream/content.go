@@ -192,7 +192,7 @@ func (c *Client) latestFromList(ctx context.Context, e entry, path string, fetch
 	}
 	resp, fetchErr := c.fetchEntry(ctx, e, t, Validators{})
 	if fetchErr == nil {
-		resp.Validators = Validators{} // they describe the .info file, not @latest
+		resp.Validators = Validators{} // drop the validators, which describe the .info file, not @latest
 	}
 	return resp, fetchErr
 }

@@ -129,7 +129,8 @@ func (e *dialError) where() string {
 	return e.addr
 }
 
-// tryAddresses calls open with each address of a host, failed ones last, until one succeeds.
+// tryAddresses calls open with each address of a host until one succeeds. Addresses that have
+// failed before are tried last.
 func (d *dialer) tryAddresses(ctx context.Context, addr string, open func(addr string, hasFallback bool) (net.Conn, error)) (net.Conn, error) {
 	all, err := d.resolve(ctx, addr)
 	if err != nil {

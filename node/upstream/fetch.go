@@ -120,7 +120,7 @@ func (c *Client) isUnproxied(path string) bool {
 func (c *Client) walk(ctx context.Context, t target.Target, v Validators) (resp *Response, vcs bool, best *cache.Error) {
 	entries := c.listFor(t.Path)
 	if v.ETag != "" || len(entries) > 1 && entries[1].kind != directEntry {
-		v.LastModified = "" // the time may have come from a different entry and match by accident, and an ETag makes it redundant
+		v.LastModified = "" // omit the time if an ETag makes it redundant, or if it may be from another entry and could match by accident
 	}
 	for _, e := range entries {
 		if e.kind == offEntry {

@@ -41,8 +41,8 @@ func (c *Client) FetchSumdb(ctx context.Context, t target.Target, direct *url.UR
 	return c.fetchSumdb(ctx, t, func() (entry, *cache.Error) { return c.routeTo(ctx, t.DB, direct) })
 }
 
-// FetchSumdbFrom fetches t directly from the checksum database at base, bypassing the list, as the
-// go command does with GOSUMDB="KEY URL" (go/modfetch/sumdb.go, initBase).
+// FetchSumdbFrom fetches t directly from the checksum database at base, bypassing the upstream
+// proxies, as the go command does with GOSUMDB="KEY URL" (go/modfetch/sumdb.go, initBase).
 func (c *Client) FetchSumdbFrom(ctx context.Context, t target.Target, base *url.URL) (*Response, error) {
 	return c.fetchSumdb(ctx, t, func() (entry, *cache.Error) { return c.databaseEntry(base), nil })
 }

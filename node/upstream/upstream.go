@@ -120,7 +120,7 @@ func (t Timeouts) withDefaults() Timeouts {
 	}
 }
 
-// Client fetches from the entries of one list. It is safe for concurrent use.
+// Client fetches from the entries of a GOPROXY list. It is safe for concurrent use.
 type Client struct {
 	cfg       Config // with defaults applied
 	entries   []entry

@@ -27,7 +27,7 @@ import (
 
 const (
 	// maxDirectory limits the size of a zip's central directory in bytes, and thus the memory
-	// needed to parse it. The largest public modules have 3 MiB for 18,000 files.
+	// needed to parse it. In the largest public modules (18,000 files), it takes 3 MiB.
 	maxDirectory = 32 << 20
 	bufferSize   = 32 << 10
 	rawSize      = 64 << 10
@@ -146,7 +146,7 @@ func (v *Verifier) putScratch(s *scratch) {
 }
 
 // source reads a zip, with an optional limit on the bytes read. It records I/O errors, so that they
-// are not blamed on the zip. An offset outside the file does count as an invalid zip.
+// are not mistaken for an invalid zip. An offset outside the file does mean an invalid zip.
 type source struct {
 	r      io.ReaderAt
 	size   int64

@@ -17,7 +17,7 @@ const (
 	barHeight   = 18
 )
 
-// bar is one row of a panel.
+// bar describes one horizontal bar in a panel of the benchmark chart.
 type bar struct {
 	label, color string
 	server       side

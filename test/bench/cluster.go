@@ -136,7 +136,7 @@ func (cb *clusterBench) newGateway(ctx context.Context) (*process, error) {
 }
 
 // prime requests paths through the gateway, so that the node's first read of each file is not
-// measured. It also checks that all sides serve the same bytes for the first path.
+// measured. It also checks that all compared servers return the same bytes for the first path.
 func (cb *clusterBench) prime(ctx context.Context, paths []string, clients int) error {
 	if err := requestAll(ctx, cb.ours.proc.addr, paths, clients); err != nil {
 		return fmt.Errorf("%w\n%s\n%s", err, cb.ours.proc.logTail(), cb.ours.node.logTail())
@@ -304,7 +304,7 @@ const (
 	fromGateway
 )
 
-// sideUsage is the resource usage and duration of one run of a side.
+// sideUsage is the resource usage and duration of one run, for one side of a comparison.
 type sideUsage struct {
 	gateway, node usage
 	seconds       float64

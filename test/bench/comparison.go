@@ -46,7 +46,8 @@ type pair struct {
 	otherWork float64
 }
 
-// maxOtherWork is the largest otherWork at which a pair of runs is quiet enough to be trusted.
+// maxOtherWork is the largest CPU share that unrelated processes may use during a pair of runs for
+// the pair to count as quiet.
 const maxOtherWork = 0.12
 
 // usage is a server's resource usage during a run. The fields are NaN if there was no server.
@@ -65,8 +66,8 @@ type runPolicy struct {
 // repeatBudget is how long after the start of the benchmark noisy runs may still be repeated.
 const repeatBudget = 4 * time.Minute
 
-// policy returns a runPolicy that aims for the given number of quiet pairs, in at most twice as
-// many attempts.
+// policy returns a runPolicy that aims for the given number of pairs of runs with little unrelated
+// load (see maxOtherWork), in at most twice as many attempts.
 func (b *bench) policy(runs int) runPolicy {
 	return runPolicy{runs: runs, attempts: 2 * runs, until: b.start.Add(repeatBudget)}
 }
@@ -95,7 +96,7 @@ func (c *comparison) run(r runPolicy, base, ours side, measure func(s side, run 
 	return nil
 }
 
-// allow reports whether another pair may start, given the number of completed pairs.
+// allow reports whether another pair of runs may start, given the number of completed pairs.
 func (r runPolicy) allow(completed int, now time.Time) bool {
 	return completed < r.runs || completed < r.attempts && now.Before(r.until)
 }

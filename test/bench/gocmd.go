@@ -62,7 +62,7 @@ func (p proxy) urls() []*url.URL {
 	return urls
 }
 
-// redact replaces the list's host names and credentials in text.
+// redact replaces the host names and credentials of p's URLs in text with "UPSTREAM".
 func (p proxy) redact(text string) string {
 	for _, u := range p.urls() {
 		for _, secret := range []string{u.User.String(), u.Host, u.Hostname()} {

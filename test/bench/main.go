@@ -93,7 +93,7 @@ type options struct {
 	render   bool
 }
 
-// bench holds the state that all rows share.
+// bench holds the state that all rows (groups of measurements) share.
 type bench struct {
 	options
 

@@ -19,8 +19,8 @@ const (
 
 // neighbourRow measures how readahead for one client affects another client, the neighbour, that
 // uses the same upstream host. The neighbour downloads zips sequentially, and readahead cannot
-// predict them. The first client requests the same files on both sides, so readahead changes only
-// when those files are fetched.
+// predict them. The first client requests the same files with and without readahead, so only the
+// timing of its fetches differs.
 func neighbourRow(ctx context.Context, b *bench) ([]comparison, error) {
 	return b.withProject(ctx, prom, nearDelay, func(ctx context.Context, pb *projectBench) ([]comparison, error) {
 		zips, err := pb.generateNeighbourModules()
@@ -51,8 +51,8 @@ var (
 	readaheadOn  = side{name: "readahead on", flags: []string{"--readahead", "on"}}
 )
 
-// generateNeighbourModules creates the neighbour's zips, and the .mod and .info files that
-// readahead may request for them.
+// generateNeighbourModules creates the zips that the second client downloads (see neighbourRow),
+// and the .mod and .info files that readahead may request for them.
 func (pb *projectBench) generateNeighbourModules() (zips []string, err error) {
 	pb.upstream.generatedDir, err = os.MkdirTemp(pb.dir, "neighbour-")
 	if err != nil {
@@ -73,8 +73,8 @@ func (pb *projectBench) generateNeighbourModules() (zips []string, err error) {
 	return zips, err
 }
 
-// runNeighbours starts side s, runs both clients against it, and returns the values of
-// neighbourRow's metrics.
+// runNeighbours starts the servers of configuration s, runs the two clients described at
+// neighbourRow concurrently, and returns the values of that row's metrics.
 func (pb *projectBench) runNeighbours(ctx context.Context, s side, other downloadPlan, zips []string) ([]float64, error) {
 	servers, err := pb.launch(ctx, s, "off")
 	if err != nil {

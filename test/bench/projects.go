@@ -134,8 +134,8 @@ func (pb *projectBench) run(ctx context.Context, s scenario) (result, error) {
 	return pb.repeatWhileLate(func() (result, error) { return pb.runOnce(ctx, s) })
 }
 
-// repeatWhileLate calls run again if downloads into the mirror delayed its responses by maxLate or
-// more. It returns an error after four such attempts.
+// repeatWhileLate calls run, and repeats the call if the mirror delayed responses by maxLate or
+// more to download missing files. It returns an error after four such attempts.
 func (pb *projectBench) repeatWhileLate(run func() (result, error)) (result, error) {
 	const attempts = 4
 	for range attempts {

@@ -52,7 +52,8 @@ func (pb *projectBench) runLayout(ctx context.Context, l layout) (result, error)
 	})
 }
 
-// downloadIn starts an empty cluster and downloads through its first region. far is the second region's upstream.
+// downloadIn starts an empty cluster and downloads through its first region. The far argument is
+// the second region's upstream.
 func (pb *projectBench) downloadIn(ctx context.Context, l layout, network *wan.WAN, far *remote) (result, error) {
 	data, err := os.MkdirTemp(pb.dir, "regions-")
 	if err != nil {

@@ -69,7 +69,7 @@ func storeResult(file, name string, r result) error {
 type ratioSpec struct {
 	label      string
 	ours, base scenario
-	atMost     float64 // goal: maximum for the duration of ours divided by that of base; zero means no goal
+	atMost     float64 // goal: maximum ratio of our duration to the baseline's; zero means no goal
 }
 
 var ratioSpecs = []ratioSpec{

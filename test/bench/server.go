@@ -60,9 +60,8 @@ func (p *process) stop() {
 // logTail returns the end of the server's output.
 func (p *process) logTail() string { return p.log.String() }
 
-// await polls until ready returns true. If the process exits first, or if ctx is done or
-// startTimeout passes, await stops the process and returns an error that includes its latest
-// output.
+// await polls until ready returns true. If ctx is done or startTimeout passes first, it stops the
+// process. In that case, or if the process exits, it returns an error with the latest output.
 func (p *process) await(ctx context.Context, ready func() bool) error {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()

@@ -83,8 +83,9 @@ func (m metric) verdict(ours, ratio spread) string {
 	return "MISS"
 }
 
-// printComparisons prints the results as a table, with a new header whenever the sides change, and
-// reports whether a goal was missed. It omits comparisons without a completed pair.
+// printComparisons prints the results as a table, with a new header whenever the compared setups
+// change, and reports whether a goal was missed. It omits comparisons without a completed pair of
+// runs.
 func printComparisons(w io.Writer, row string, comparisons []comparison) (missed bool) {
 	comparisons = slices.DeleteFunc(comparisons, func(c comparison) bool { return len(c.pairs) == 0 })
 	if len(comparisons) == 0 {

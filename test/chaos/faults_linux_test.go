@@ -186,7 +186,7 @@ func (c *chaos) breakDisk(what string, inject func(*baddisk.Disk)) {
 	name := c.choose(faultyDisk)
 	c.logf("%s: %s", what, name)
 	d, end := c.nodeHosts[name].disk, c.purges.beginOutage()
-	c.t.Cleanup(d.Heal) // a process that is blocked on the disk cannot be killed
+	c.t.Cleanup(d.Heal) // heal before other cleanups, because a process blocked on the disk cannot be killed
 	inject(d)
 	c.broken[name] = activeFault{heal: func() {
 		d.Heal()

@@ -238,8 +238,8 @@ func (h *purgeHistory) allowed(obs observation) (present, gone bool) {
 
 // propagated reports whether every member must have received cmd before obs began. Propagation
 // takes gatewayDelay if all nodes confirmed cmd and neither an outage nor the start of an isolated
-// node interfered. Otherwise it takes propagationDelay, and requires that there was no outage from
-// propagationDelay before the start of obs until its end.
+// node interfered. Otherwise it takes propagationDelay, and there must be no outage during obs or
+// within propagationDelay before it.
 func (h *purgeHistory) propagated(cmd purgeCommand, obs observation) bool {
 	switch {
 	case cmd.ended.IsZero() || obs.start.Before(cmd.ended.Add(gatewayDelay)):

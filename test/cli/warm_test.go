@@ -14,8 +14,8 @@ import (
 )
 
 // After "ringmod warm", the go command must be able to download and verify the modules from an
-// offline server. A second run must fetch nothing, and the command must list any files that it
-// cannot fetch.
+// offline server. A second warm run must fetch nothing, and warm must list any files that it cannot
+// fetch.
 func TestWarmedModulesAreAvailableOffline(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t,

@@ -141,7 +141,8 @@ func (w regionTest) checkPartition(t *testing.T, warm systest.Objects) {
 	w.wantFetches(t, "after the partition", both, warm)
 }
 
-// wantFetches checks that upstream received one request for each fresh object, and none for the warm ones.
+// wantFetches checks that upstream received one request for each object in the first set (fresh),
+// and none for those in the second (warm), which every region has cached.
 func (w regionTest) wantFetches(t *testing.T, when string, fresh, warm systest.Objects) {
 	t.Helper()
 	for name := range fresh {

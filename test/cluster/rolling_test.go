@@ -11,7 +11,7 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// Under load, each node is restarted on new ports as soon as the previous one is ready.
+// The nodes are restarted one at a time under load, each on new ports.
 func TestRollingRestartFailsNoRequestsAndMovesNoObjects(t *testing.T) { //nolint:paralleltest // without -short, it measures latencies
 	if testing.Short() {
 		t.Parallel()

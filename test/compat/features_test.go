@@ -144,8 +144,8 @@ func archiveAndItsMarksAreRead(t *testing.T, program string) {
 	})
 	old.Stop()
 
-	// A running node would rebuild lost "archived" flags from the archive, so open the store
-	// directly to check them.
+	// A running node would rebuild lost archive marks from the archive, so open the store directly
+	// to check them.
 	disk, err := store.OpenDisk(store.DiskConfig{Dir: dir, Archive: "file://" + archive, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)

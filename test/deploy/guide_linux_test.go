@@ -33,7 +33,7 @@ type guide struct {
 	page     string
 }
 
-// member is a row in a page's table of machines.
+// member is a row in the table of machines on a documentation page.
 type member struct{ role, name, region, addr string }
 
 // guideUpstream is the address of the fake upstream. No machine in the manual uses it.

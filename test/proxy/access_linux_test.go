@@ -10,7 +10,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// The go command trusts the gateway through SSL_CERT_FILE, so this test runs only on Linux.
+// The test makes the go command trust the gateway through SSL_CERT_FILE, which macOS and Windows
+// ignore, so it runs only on Linux.
 func TestTokensLimitWhichModulesTheGoCommandCanRead(t *testing.T) {
 	t.Parallel()
 	const team, ci = "payments-8vR3nLk0", "ci-JX2wq5bTdcqHmS"

@@ -29,7 +29,7 @@ func TestModulePagesFetchNothingAndDoNotCountAsUse(t *testing.T) {
 	gateways := []*harness.Process{c.StartGateway(harness.Spec{Name: "g1"}), nodes[1]}
 	c.WaitConverged()
 	// Cache the version list, so that the module pages also read the latest go.mod file to look for
-	// audit findings. That read must not count as a use of the module either.
+	// a deprecation and retractions. That read must not count as a use of the module either.
 	if status, _, err := systest.Get(gateways[0], path+"/@v/list"); status != 200 {
 		t.Fatalf("list: %d, %v", status, err)
 	}

@@ -38,8 +38,8 @@ func privateHost(t *testing.T, token string) *gitserver.Server {
 	return s
 }
 
-// privateCluster starts a node and a gateway whose HTTP proxy can reach only the Git server s. Both
-// log at debug level.
+// privateCluster starts a node and a gateway that log at debug level. They use an HTTP proxy that
+// can reach only the Git server s.
 func privateCluster(t *testing.T, s *gitserver.Server, flags ...string) (c *harness.Cluster, gateway *harness.Process) {
 	t.Helper()
 	c = harness.NewCluster(t, "--upstream", "direct", "--private", "git.example.com", "--log-level", "debug")

@@ -180,8 +180,7 @@ func TestReadaheadFetchesNoZipsForModuleGraphs(t *testing.T) {
 	}
 }
 
-// dataDirWithGoMods returns a data directory that contains only the go.mod file of each module of
-// p.
+// dataDirWithGoMods returns a data directory that contains only the go.mod files of p's modules.
 func dataDirWithGoMods(t *testing.T, fake *upstreamtest.Server, p *project) (dir string) {
 	t.Helper()
 	dir = t.TempDir()

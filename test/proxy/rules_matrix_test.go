@@ -58,7 +58,7 @@ exceptions:
 // modules that the rule applies to.
 var matrixKinds = []string{"deny", "allowlist", "minage", "vulnerable", "malware", "expired"}
 
-// These names end the test module paths. Each indicates where the module's zips are cached when the
+// Suffixes of the test module paths. Each indicates where the module's zips are cached when the
 // rules take effect.
 const (
 	inMemory  = "Memory"

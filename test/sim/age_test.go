@@ -198,7 +198,7 @@ func (w *ageWorld) disturb(r *rand.Rand) {
 	}
 }
 
-// evicted reports whether any version with an agreed age has no zip on any node.
+// evicted reports whether, for some version in w.settled, no node has the zip.
 func (w *ageWorld) evicted() bool {
 	for m := range w.settled {
 		if !slices.ContainsFunc(w.nodes(""), func(n *machine) bool { return n.disk.has(m.Path + "/@v/" + m.Version + ".zip") }) {

@@ -181,8 +181,8 @@ func (c *checker) allFilesAcknowledged(m module.Version, d download) bool {
 }
 
 // checkUpload checks that u's file, if it was acknowledged and not purged, is in the archive when
-// the run ends (A1). If u was refused as a conflict, it checks that the cause was not purged
-// content (A4).
+// the run ends (invariant A1). If u was refused as a conflict, it checks that the conflict was with
+// content that had not been purged (invariant A4).
 func (c *checker) checkUpload(u *upload, end time.Time) {
 	if s, ok := c.archive.throughout(u.target, end, end); c.inEffect(u, end) && (!ok || u.exact && s.variant != u.variant) {
 		c.report(invariantLoss, "the archive lacks %s, but %s was acknowledged", u.target, c.describeUpload(u))
@@ -244,8 +244,8 @@ func (c *checker) purgeOf(t target.Target, v variant, p period) *removal {
 	return nil
 }
 
-// checkBytes checks that a served file is not corrupt (A2) and, if the cluster was stable, was not
-// purged (A4).
+// checkBytes checks that a served file is not corrupt (invariant A2) and, if the cluster was
+// stable, was not purged (invariant A4).
 func (c *checker) checkBytes(d download) {
 	if d.variant == corrupt {
 		c.report(invariantContents, "%s: no author produced these bytes", c.describe(d))
@@ -265,8 +265,9 @@ func (c *checker) checkBytes(d download) {
 	}
 }
 
-// checkRemoval checks that a completed purge deleted the files from the archive (A4). They may
-// reappear only if the purge was lifted or forgotten, and a source then supplied them again.
+// checkRemoval checks that a completed purge deleted the files from the archive (invariant A4).
+// They may reappear only if a source supplied them again after the purge was lifted, or was lost
+// with the disks of all nodes that recorded it.
 func (c *checker) checkRemoval(r *removal, end time.Time) {
 	if !r.complete {
 		return
@@ -280,7 +281,7 @@ func (c *checker) checkRemoval(r *removal, end time.Time) {
 	}
 }
 
-// checkAbsence checks A3. It returns the reason why d's 404 or 410 response is wrong, or "" if the
+// checkAbsence returns the reason why d's 404 or 410 response is wrong (invariant A3), or "" if the
 // response is justified.
 func (c *checker) checkAbsence(d download) string {
 	if u := c.acknowledged(d); u != nil && u.command == "publish" && u.endedBefore(d.from.Add(-propagationDelay)) && c.stable(period{u.from, d.to}) {
@@ -338,7 +339,7 @@ type sighting struct {
 	text    string
 }
 
-// checkContents checks A2: the content of a file does not change, except as mayDiffer allows.
+// checkContents checks invariant A2: a file's content does not change, except as mayDiffer allows.
 func (c *checker) checkContents() {
 	sightings := map[target.Target][]sighting{}
 	var files []target.Target

@@ -105,8 +105,8 @@ func (j *journal) overlapsCorruptFetch(r response) bool {
 	})
 }
 
-// checkFreshness checks the first half of I9: a mutable response that is not marked stale is at
-// most maxFreshAge old.
+// checkFreshness checks the first half of invariant I9: a mutable response that is not marked stale
+// is at most maxFreshAge old.
 func (j *journal) checkFreshness(r response) string {
 	if r.target.Kind.Immutable() || r.stale {
 		return ""
@@ -154,8 +154,8 @@ func (j *journal) extendedVersionCount(t target.Target, versions []string) int {
 	return n
 }
 
-// checkDownloadable checks I13: a client that disables fetching is offered only versions whose zip
-// has been fetched or stored.
+// checkDownloadable checks invariant I13: a client that disables fetching is offered only versions
+// whose zip has been fetched or stored.
 func (j *journal) checkDownloadable(r response) string {
 	for _, version := range r.versions {
 		zip, err := target.ForVersion(module.Version{Path: r.target.Path, Version: version}, target.Zip)
@@ -309,9 +309,9 @@ func (r *response) includes(other response) bool {
 	return len(other.versions) > 0 && !slices.ContainsFunc(other.versions, func(v string) bool { return !slices.Contains(r.versions, v) })
 }
 
-// checkMonotonic checks the second half of I9: after a fresh response, a gateway process does not
-// return an older one. Stale responses set no lower bound, because they may be built from cached
-// versions of unknown age.
+// checkMonotonic checks the second half of invariant I9: after a fresh response, a gateway process
+// does not return an older one. Stale responses set no lower bound, because they may be built from
+// cached versions of unknown age.
 func (j *journal) checkMonotonic() []string {
 	type key struct {
 		gateway, target string

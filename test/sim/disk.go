@@ -32,7 +32,7 @@ type disk struct {
 	opened     *store.Disk
 	storedAt   map[string]time.Time // when each present object was stored
 	lost       map[string]int       // how many times each object was lost
-	violations []string             // violations of I12
+	violations []string             // violations of the disk limit (invariant I12)
 }
 
 func newDisk(dir string) *disk {

@@ -41,7 +41,7 @@ func ids(all []*machine) string {
 func (w *World) addCut(c cut) {
 	w.cuts = append(w.cuts, c)
 	w.applyCuts()
-	w.journal.beginEpoch(2) // counts as two disturbances (see I3), because both sides may fetch
+	w.journal.beginEpoch(2) // counts as two disturbances (invariant I3 in doc.go), because both sides may fetch
 }
 
 // removeCut ends a network partition.
@@ -118,7 +118,7 @@ func (w *World) restart(m *machine) {
 // move assigns a new address to a stopped machine.
 func (w *World) move(m *machine) {
 	b := m.host.As4()
-	b[2] += 2 // skip 1, which is reserved for clients; the third byte is 0 for machines that have not moved
+	b[2] += 2 // the third byte starts at 0; adding 2 skips the value 1, which is reserved for clients
 	m.host = netip.AddrFrom4(b)
 	w.byHost.Store(m.host, m.id)
 	w.applyCuts()

@@ -11,9 +11,9 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// checkUnneededFetches checks I4: a node does not fetch an immutable object that the requesting
-// region already has, and a gateway does not fetch while it can reach a node in the object's
-// preference order.
+// checkUnneededFetches checks invariant I4: a node does not fetch an immutable object that the
+// requesting region already has, and a gateway does not fetch while it can reach a node in the
+// object's preference order.
 func (j *journal) checkUnneededFetches(fetches []fetch) []string {
 	var violations []string
 	for _, f := range fetches {
@@ -45,9 +45,9 @@ func (j *journal) reachableRank(f fetch) string {
 	return ""
 }
 
-// mayBeReportedDead reports whether any member regained contact with the given member in the minute
-// before the given time. The former may still gossip that the latter is dead, and others accept
-// that until it is refuted.
+// mayBeReportedDead reports whether another member regained contact with member id in the minute
+// before the given time. That other member may still gossip that id is dead, and the cluster
+// accepts this until it is refuted.
 func (j *journal) mayBeReportedDead(id string, at time.Time) bool {
 	lostContact := make(map[string]bool)
 	for i, e := range j.during(at.Add(-gracePeriod), at) {
@@ -102,7 +102,7 @@ func (j *journal) possibleRequesters(f fetch, region string) []string {
 	return all
 }
 
-// checkRepeatedFetches checks I3, which limits how often nodes fetch the same target.
+// checkRepeatedFetches checks invariant I3, which limits how often nodes fetch the same target.
 func (j *journal) checkRepeatedFetches(fetches []fetch) []string {
 	groups := make(map[string][]fetch)
 	for _, f := range fetches {
@@ -133,7 +133,8 @@ func (j *journal) fetchScope(f fetch) string {
 	return ""
 }
 
-// checkImmutableFetches checks I3 for the fetches of one immutable object, sorted by start time.
+// checkImmutableFetches checks that one immutable object was not fetched too often (invariant I3).
+// The fetches must be sorted by start time.
 func (j *journal) checkImmutableFetches(all []fetch) []string {
 	for k, f := range all {
 		allowed := 1 + j.disturbances(all[0].start.Add(-gracePeriod), f.start) + f.lost - all[0].lost
@@ -154,9 +155,9 @@ func (j *journal) checkImmutableFetches(all []fetch) []string {
 	return nil
 }
 
-// checkMutableFetches checks I3 for the fetches of one mutable target, sorted by start time.
-// Without faults, they must be at least 43 s apart: the nodes' 45 s refresh interval minus a 2 s
-// margin.
+// checkMutableFetches checks invariant I3 for the fetches of one mutable target, sorted by start
+// time. Without faults, they must be at least 43 s apart: the nodes' 45 s refresh interval minus a
+// 2 s margin.
 func (j *journal) checkMutableFetches(all []fetch) []string {
 	for k, f := range all[1:] {
 		last := all[k]
@@ -194,8 +195,8 @@ func (j *journal) formatFetches(all []fetch) string {
 	return strings.Join(text, ", ")
 }
 
-// disturbances returns the number of disturbances in an interval, weighted as described for I3. A
-// disturbance is an event that may make members disagree about coordinators.
+// disturbances returns the number of disturbances in an interval, weighted as described for
+// invariant I3. A disturbance is an event that may make members disagree about coordinators.
 func (j *journal) disturbances(from, to time.Time) int {
 	sum := 0
 	for _, e := range j.epochs[1:] {

@@ -63,7 +63,8 @@ type epoch struct {
 	view            *ring.View      // the placement on which the members should converge
 	upstreamStates  [len(zipSizes)]upstreamState
 	faults          []*routeFault
-	// weight is the number of disturbances (see I3) attributed to the change that began this epoch.
+	// weight is how many duplicate fetches the change that began this epoch may cause (see
+	// journal.disturbances).
 	weight int
 }
 
@@ -132,7 +133,7 @@ func (j *journal) holders(t target.Target) holders {
 	return h
 }
 
-// beginEpoch records the current state as a new epoch with the given weight.
+// beginEpoch records the current state as a new epoch. See epoch.weight for the argument.
 func (j *journal) beginEpoch(weight int) {
 	e := j.w.snapshot()
 	e.weight = weight

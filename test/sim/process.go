@@ -210,7 +210,7 @@ func (p *process) metric(name string) float64 {
 	return -1
 }
 
-// meteredNodes wraps copies.Nodes to record the bytes that a process pulls, for I8.
+// meteredNodes wraps copies.Nodes to record the bytes that a process pulls, for invariant I8.
 type meteredNodes struct {
 	copies.Nodes
 

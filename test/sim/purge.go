@@ -21,7 +21,7 @@ const purgePropagation = 90 * time.Second
 // purgeRecord records the purge of a version and, if the purge was later lifted, that command too.
 type purgeRecord struct {
 	mod, version         int
-	began, ended         time.Time // start and end of the purge command; rec.ended is zero until it succeeds
+	began, ended         time.Time // start and end of the purge command; the end is zero until it succeeds
 	unconfirmed          []string
 	liftBegan, liftEnded time.Time // start and end of the command that lifted the purge, if any
 }

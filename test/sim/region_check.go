@@ -120,8 +120,8 @@ func throttled(r response, fetches []fetch) bool {
 
 func isLimited(f fetch) bool { return f.err != nil && cache.ReasonOf(f.err) == cache.Busy }
 
-// fetcherFor returns a node that could have fetched r's target, or "". The node's route must have
-// been in the given worst state or a better one, from the given time until the end of r.
+// fetcherFor returns a node that could have fetched r's target, or "". From the given time until r
+// ended, the node's route must have been no worse than the given state.
 func (w *regionWorld) fetcherFor(r response, worst routeState, from time.Time) string {
 	gw := w.machines[r.gateway]
 	for _, m := range w.nodes("") {
@@ -257,7 +257,7 @@ func (w *regionWorld) hasAlternative(r response) bool {
 	})
 }
 
-// checkMode checks R8: fetch f must be permitted by the fetch mode of its region.
+// checkMode checks invariant R8: fetch f must be permitted by the fetch mode of its region.
 func (w *regionWorld) checkMode(f fetch) {
 	j, by := w.journal, w.machines[f.by]
 	if !by.isNode() {

@@ -79,8 +79,7 @@ func (w *regionWorld) importVersion(node *machine, m module.Version) {
 	})
 }
 
-// useTag requests the version list of deletedTag's module and the version's files, in the
-// background.
+// useTag requests the files of the version deletedTag and its module's list, in the background.
 func (w *regionWorld) useTag(gw *machine) {
 	w.users.Go(func() {
 		defer w.beginChange(deletedTag.Path)()
@@ -115,8 +114,8 @@ func (w *regionWorld) watchLists() {
 	}
 }
 
-// compareLists checks R7: all gateways return the same versions for t, including imported ones. It
-// skips the comparison if the list or the cluster has changed recently. Failures and stale
+// compareLists checks invariant R7: all gateways return the same versions for t, including imported
+// ones. It skips the comparison if the list or the cluster has changed recently. Failures and stale
 // responses are ignored, except in the run's last comparison.
 func (w *regionWorld) compareLists(gateways []*machine, t target.Target, last bool) {
 	began := time.Now()

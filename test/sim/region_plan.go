@@ -64,8 +64,9 @@ func generateRegionPlan(seed uint64) *regionPlan {
 	for range faults {
 		g.routeFault()
 	}
-	// A plan without route faults always adds a region unless it already has four, because R4 is
-	// not checked during such faults.
+	// Invariant R4 (a file is fetched once, even if a region is added) is not checked during route
+	// faults. To exercise it, a plan without such faults always adds a region, unless it already
+	// has four.
 	if len(shape) < 4 && (r.IntN(4) == 0 || faults == 0) {
 		g.newRegion()
 	}

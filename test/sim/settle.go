@@ -26,9 +26,9 @@ const (
 	forgetTimeout = 11 * time.Minute
 )
 
-// awaitReplication checks I7: it scrubs all running nodes and waits until every replica has its
-// objects. It first makes the cluster forget lost nodes, unless autoForget is set and their region
-// has the quorum to do that automatically.
+// awaitReplication checks invariant I7: it scrubs all running nodes and waits until every replica
+// has its objects. It first makes the cluster forget lost nodes, unless autoForget is set and their
+// region has the quorum to do that automatically.
 func (w *World) awaitReplication(autoForget bool) []string {
 	limit := replicationTimeout
 	for _, m := range w.nodes("") {
@@ -56,8 +56,9 @@ func (w *World) awaitReplication(autoForget bool) []string {
 	}
 }
 
-// hasQuorum reports whether at least half of a region's current nodes are running. With fewer, they
-// could be the minority side of a partition, so they do not forget unreachable nodes automatically.
+// hasQuorum reports whether at least half of a region's current nodes are running. Fewer could be
+// the minority side of a network partition, so they would not forget unreachable nodes
+// automatically.
 func (w *World) hasQuorum(region string) bool {
 	total, up := 0, 0
 	for _, m := range w.nodes(region) {

@@ -37,7 +37,7 @@ func resetFor(packet []byte) []byte {
 	if in[13]&flagACK != 0 {
 		copy(out[4:8], in[8:12])
 	}
-	binary.BigEndian.PutUint16(out[16:], checksum(protocolTCP+tcpHeader, reset[12:])) // with the pseudo-header
+	binary.BigEndian.PutUint16(out[16:], checksum(protocolTCP+tcpHeader, reset[12:])) // the TCP checksum also covers the IP pseudo-header
 	return reset
 }
 

@@ -191,7 +191,7 @@ func (s *Site) Do(f func() error) error {
 
 // Dial connects from s to addr, which must be an IP address and port at this or another site.
 func (s *Site) Dial(ctx context.Context, network, addr string) (conn net.Conn, err error) {
-	if _, err := netip.ParseAddrPort(addr); err != nil { // a host name would be resolved outside the namespace
+	if _, err := netip.ParseAddrPort(addr); err != nil { // reject host names, which would be resolved outside the namespace
 		return nil, fmt.Errorf("dialling inside a namespace: %w", err)
 	}
 	err = s.Do(func() error {

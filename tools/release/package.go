@@ -8,9 +8,9 @@ import (
 	"strings"
 
 	"github.com/goreleaser/nfpm/v2"
-	_ "github.com/goreleaser/nfpm/v2/deb" // registers itself
+	_ "github.com/goreleaser/nfpm/v2/deb" // registers the deb format
 	"github.com/goreleaser/nfpm/v2/files"
-	_ "github.com/goreleaser/nfpm/v2/rpm" // the same
+	_ "github.com/goreleaser/nfpm/v2/rpm" // registers the rpm format
 )
 
 // packages builds a deb and an rpm for each Linux platform.

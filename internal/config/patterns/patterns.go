@@ -126,8 +126,8 @@ func stripURL(text string) (path string, isURL bool) {
 	return parts[2] + parts[3], parts[1] != ""
 }
 
-// normalizeURL is like normalize but also accepts URLs. It rejects a clone URL or the URL of a
-// repository's web page if the module path differs from it.
+// normalizeURL is like normalize but also accepts URLs. It rejects a URL whose host and path are
+// not the module path, as with some clone URLs and repository web pages.
 func normalizeURL(text string) (pattern string, ok bool) {
 	path, isURL := stripURL(text)
 	pattern, ok = normalize(path)

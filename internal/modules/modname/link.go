@@ -238,7 +238,8 @@ func (l *link) module(text string) (Name, *Error) {
 }
 
 // adjustError improves err when path has no host because the link's host was taken for a proxy or
-// documentation site. A host with a port may in fact be a code host, so it is suggested as such.
+// documentation site. A presumed proxy with a domain name may really be a code host, so host/path
+// is suggested.
 func (l *link) adjustError(err *Error, path, version string) {
 	host := l.elements[0]
 	switch {

@@ -205,7 +205,8 @@ func rootCause(err error) string {
 	return err.Error()
 }
 
-// newRequest returns the Name of the GOPROXY request path+file. Either part may already be escaped.
+// newRequest returns the Name for a GOPROXY request, given as a module path and a suffix such as
+// "/@v/list". Either part may already be escaped.
 func newRequest(path, file string) (Name, *Error) {
 	if file == "/@v" {
 		return Name{}, &Error{Reason: "no version after @v"}

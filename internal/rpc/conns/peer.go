@@ -22,7 +22,8 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// links is the number of connections per link array. A second adds throughput; more add little.
+// links is the size of each connection pool to a peer. Using two connections raises throughput, but
+// more add little.
 const links = 2
 
 // instance identifies one run of a member. When it changes, connections and statistics are reset.
@@ -187,8 +188,8 @@ func (p *peer) request(ctx context.Context, l *link, req cache.Request, o wire.O
 	return wire.Get(ctx, l, req, o)
 }
 
-// isShortTimeout reports whether err is a timeout, before the first message of the response, that
-// was too short to count as a failure of the peer.
+// isShortTimeout reports whether err is a timeout that was too short to count as a failure of the
+// peer. It applies only to the wait for the first message of a response.
 func isShortTimeout(err error, connected bool, took time.Duration) bool {
 	limit := time.Second // gateways always wait at least this long
 	if !connected {

@@ -104,7 +104,7 @@ type Set struct {
 	log      *slog.Logger
 	requests *prometheus.CounterVec // by result
 	probes   *prometheus.CounterVec // by result
-	wake     work.Signal            // makes Run start health checks without waiting for the next sweep
+	wake     work.Signal            // makes Run start health checks without waiting for its next tick
 	scale    int                    // multiplier for graceTicks; see graceScale
 
 	mu      sync.RWMutex

@@ -99,7 +99,7 @@ func request(req cache.Request, o Options) *ringmodv1.GetRequest {
 	}
 	if o.Resume != nil {
 		r.Offset, r.WantSha256 = uint64(o.Resume.Offset), o.Resume.SHA256[:]
-		if o.Resume.hash == nil { // forbid inline data: it has no CRC, so only the missing hash could verify it
+		if o.Resume.hash == nil { // forbid inline data: it has no CRC, so it cannot be verified without the hash
 			r.MaxInline = 0
 		}
 	}

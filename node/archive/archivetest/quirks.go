@@ -56,7 +56,7 @@ func OneWritePerSecond() func(*Server, http.ResponseWriter, *http.Request) bool 
 		if r.Method != http.MethodPut {
 			return false
 		}
-		data, _ := io.ReadAll(r.Body) // Apply detects a short body
+		data, _ := io.ReadAll(r.Body) // a read error is ignored, because Apply detects a short body
 		r.Body = io.NopCloser(strings.NewReader(string(data)))
 		mu.Lock()
 		defer mu.Unlock()

@@ -77,14 +77,14 @@ func environ(url, secret string) []string {
 	}
 }
 
-// Trouble replaces Fault while the server runs.
+// Trouble sets s.Fault. It is safe to call while the server is running.
 func (s *Server) Trouble(fault func(s *Server, w http.ResponseWriter, r *http.Request) bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.Fault = fault
 }
 
-// Refuse returns a Fault that fails every request with the given status.
+// Refuse returns a function for Server.Fault that fails every request with the given status.
 func Refuse(status int) func(*Server, http.ResponseWriter, *http.Request) bool {
 	return RefuseWith(status, http.StatusText(status))
 }

@@ -144,7 +144,8 @@ func (d *Documents) getOrRefresh(ctx context.Context, req cache.Request) (respon
 	failed, backingOff := d.backoffState(t)
 	var offline error
 	if req.Mode != cache.Peek && d.Routes.Upstream.Offline() {
-		// Only a coordinator that has an upstream can confirm that the listed versions can be downloaded.
+		// An offline node never treats its stored document as fresh: only a coordinator with an
+		// upstream can confirm that the listed versions can be downloaded.
 		fresh, offline = false, fault.Offline(t)
 	}
 	switch {

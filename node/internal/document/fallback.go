@@ -27,7 +27,7 @@ func (d *Documents) withoutUpstream(ctx context.Context, req cache.Request, doc 
 		return response{}, cause
 	case usable && (!final || offline && t.Kind == target.Query):
 		return response{doc, cache.Disk, true}, nil
-	case usable && offline && d.Routes.Peers != nil && d.Inventories == nil: // the peers' files are unknown
+	case usable && offline && d.Routes.Peers != nil && d.Inventories == nil: // the peers' files are unknown, so a computed response could omit versions
 		return response{doc, cache.Disk, true}, nil
 	case t.Kind == target.Query && !resolve.CanQuery(t.Version):
 		return response{}, failure
@@ -99,7 +99,7 @@ func bodyOf(m *resolve.Module, t target.Target) (body []byte, selected string) {
 	switch t.Kind {
 	case target.List:
 		// Return an empty list if there is only a pseudo-version. After a 404 the go command would
-		// not request @latest, and so would never find it.
+		// not request @latest, and so would never find that version.
 		if versions := m.List(); len(versions) > 0 || m.Latest() != "" {
 			return resolve.FormatList(versions), ""
 		}

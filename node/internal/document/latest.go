@@ -59,7 +59,7 @@ func (d *Documents) supersede(ctx context.Context, req cache.Request, a response
 		return a
 	}
 	list, err := d.list(ctx, req)
-	if err != nil || list.Fetched.IsZero() && list.stale { // the retractions are unknown
+	if err != nil || list.Fetched.IsZero() && list.stale { // keep the response, because the later version may be retracted
 		return a
 	}
 	f.listed = versionsOf(list.Body)

@@ -282,7 +282,8 @@ func mentions(t target.Target, body []byte, version string) bool {
 	return false
 }
 
-// Abandon releases waiting requests, because an unreadable disk may block their refreshes.
+// Abandon releases the requests that wait for refreshes. Call it when the disk is unreadable,
+// because the refreshes may then hang.
 func (d *Documents) Abandon() {
 	d.mu.Lock()
 	defer d.mu.Unlock()

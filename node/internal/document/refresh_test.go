@@ -133,7 +133,8 @@ func (emptyUpstream) Fetch(context.Context, target.Target, upstream.Validators) 
 	return nil, &cache.Error{Reason: cache.NotFound, Text: "404"}
 }
 
-// The go command does not request @latest if the list is not found.
+// The list must be served even though it is empty, because the go command does not request @latest
+// if the list is not found.
 func TestListIsFoundIfTheArchiveHasOnlyPseudoVersions(t *testing.T) {
 	t.Parallel()
 	list, err := target.ForModule("example.com/m", target.List)

@@ -70,7 +70,7 @@ func renewAt(ctx context.Context, t target.Target, number uint64, get getter) (b
 		return nil, false, nil // an @latest that the coordinator has not cached needs no refresh
 	}
 	obj, err := get(ctx, cache.Request{Target: t, Mode: cache.Coordinate, Hops: 1, Refresh: number})
-	if isPurgedLatest(t, err) { // the next version is resolved when a client requests it
+	if isPurgedLatest(t, err) { // not an error: a replacement for the purged version is chosen when a client requests @latest
 		return nil, false, nil
 	}
 	if err == nil {

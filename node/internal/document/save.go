@@ -34,8 +34,8 @@ func (d *Documents) save(ctx context.Context, t target.Target, doc store.Documen
 	}
 }
 
-// merge returns whichever of the two documents is newer; the old one may be zero. If it is a list,
-// the versions that it lacks but the cluster has cached are added.
+// merge returns the newer of the two documents; old may be zero. For a version list, it adds the
+// cached versions that the newer list lacks.
 func (d *Documents) merge(ctx context.Context, t target.Target, old, doc store.Document) store.Document {
 	if old.Fetched.After(doc.Fetched) && !old.Fetched.After(time.Now()) { // a future time means that the clock was set back
 		old, doc = doc, old

@@ -156,8 +156,8 @@ func (f *Fills) run(t target.Target, fl *flight) {
 		fl.dequeue()
 		f.Jobs.Metrics.Ahead(ctx, t.Kind, err)
 	}
-	// Remove the flight before waking its requests, so that they cannot join it again. By now any
-	// 404 is cached, so if a client next requests a list that has the version, that list clears it.
+	// Remove the flight before waking its requests, so that they cannot join it again. Any 404 is
+	// already cached, so a later version list can clear it (see Jobs.ClearNotFound).
 	f.flights.remove(fl)
 	fl.finish(o, err)
 	spans.End(span, err)
@@ -275,7 +275,7 @@ func (f *Fills) fetchExternal(ctx context.Context, t target.Target, use func(*ro
 }
 
 // fetchFromBundle gets t from the bundle being imported. If no checksum database covers t, the
-// content must match any hash in the archive.
+// content must match the hash recorded in the archive, if there is one.
 func (f *Fills) fetchFromBundle(ctx context.Context, t target.Target, use func(*route.Supply) error) (err error) {
 	f.startLookup(ctx, t)
 	h1 := ""
@@ -291,7 +291,7 @@ func (f *Fills) fetchFromBundle(ctx context.Context, t target.Target, use func(*
 func (f *Fills) startLookup(ctx context.Context, t target.Target) {
 	if db := f.database(t); db != nil && t.Kind != target.Info {
 		f.Jobs.GoSubtask(ctx, t, func() error { _, err := db.Lookup(ctx, t.Module()); return err })
-		// Also fetch the latest tree head, because clients may request that tree's tiles before it.
+		// Also fetch the latest tree head: a client may request its tiles before the head itself.
 		f.Jobs.GoSubtask(ctx, t, func() error { _, err := db.Latest(ctx); return err })
 	}
 }

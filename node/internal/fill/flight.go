@@ -192,7 +192,7 @@ type state struct {
 	verified       bool          // the zip is verified, so the whole pending file may be read
 	proof          store.Proof   // valid once verified or done is set
 	single         bool          // replication to a second node failed
-	next           *flight       // if set, followers continue with this flight
+	next           *flight       // if set, the flight to which waiting requests switch
 	nextGeneration int           // the generation at which readers continue in the next flight
 	done           bool          // the fill has succeeded or failed
 	err            error
@@ -213,7 +213,7 @@ func (f *flight) snapshot() state {
 	return f.state
 }
 
-// update calls apply with the lock held and wakes the followers.
+// update calls apply with f.mu held and wakes the requests that are waiting for f to change.
 func (f *flight) update(apply func()) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -274,7 +274,7 @@ func (f *Fills) Drop(purged func(name string) bool) {
 	}
 }
 
-// Abandon is called when the disk is unreadable. It fails all fills that are not outdated.
+// Abandon fails every fill that requests can still join. It is called if the disk is unreadable.
 func (f *Fills) Abandon() {
 	f.flights.mu.Lock()
 	defer f.flights.mu.Unlock()
@@ -285,7 +285,7 @@ func (f *Fills) Abandon() {
 	}
 }
 
-// Running returns the number of running and queued fills, excluding outdated ones.
+// Running returns the number of running and queued fills that new requests can still join.
 func (f *Fills) Running() int {
 	f.flights.mu.Lock()
 	defer f.flights.mu.Unlock()

@@ -14,7 +14,7 @@ import (
 
 const maxQueuedPrefetches = 1024
 
-// prefetchState is zero for a flight that was not created as a prefetch.
+// prefetchState tracks a flight that was created as a prefetch. It is zero for other flights.
 type prefetchState struct {
 	demand       context.Context    //nolint:containedctx // canceled when a client starts waiting
 	signalDemand context.CancelFunc // cancels the demand context

@@ -53,7 +53,8 @@ func (f *Fills) fillSmall(ctx context.Context, t target.Target, fl *flight) (o l
 	return o, nil
 }
 
-// readSmall reads and verifies a .info or .mod, trusting a hash that the sending node confirmed.
+// readSmall reads and verifies a .info or .mod file. It skips the checksum database if the sending
+// node has already verified the same hash.
 func (f *Fills) readSmall(ctx context.Context, t target.Target, s *route.Supply) (local.Small, error) {
 	data, err := s.ReadAll(t)
 	if err != nil {

@@ -22,8 +22,8 @@ import (
 // copyBuffer is the largest chunk in which a zip is written to disk.
 const copyBuffer = 256 << 10
 
-// zipFill writes a zip to disk while its followers (see flight) read it. If a source fails partway,
-// the next one is compared with the written bytes, so that readers continue and two zips are never
+// zipFill writes a zip to disk while requests read it. If a source fails partway, the next source's
+// content is compared with the written bytes, so that readers continue and two zips are never
 // mixed. If the disk fails, writing continues in memory, except for replicas and prefetches.
 type zipFill struct {
 	fills   *Fills
@@ -36,11 +36,11 @@ type zipFill struct {
 	pending  store.Pending    // nil until a source has responded
 	file     store.File       // read handle of the pending file
 	written  int64            // bytes written to the pending file
-	size     int64            // size reported to followers; -1 while unknown
+	size     int64            // size reported to readers; -1 while unknown
 	download *verify.Download // hashes the zip as it arrives; nil while relying on another node's hash
 }
 
-// fillZip streams a zip to disk, and releases its last bytes to followers only after verifying it.
+// fillZip streams a zip to disk. Waiting requests get its last bytes only after it is verified.
 func (f *Fills) fillZip(ctx context.Context, t target.Target, fl *flight) error {
 	f.Files.Writes.Stir()
 	z := &zipFill{fills: f, target: t, flight: fl, area: f.Files.Store, size: -1}
@@ -128,8 +128,8 @@ func (z *zipFill) fillFrom(ctx context.Context, s *route.Supply) error {
 
 // switchFile continues in a new file, into which it copies the current file up to offset keep. The
 // new file is on disk, or in memory if the disk fails. A non-nil writeErr means that a failed disk
-// write caused the switch: the content is unchanged, so readers continue. Otherwise a new
-// generation starts and current readers fail.
+// write caused the switch: the content is unchanged, so readers continue. Otherwise the content is
+// new, so flight.generation is incremented and current readers fail.
 func (z *zipFill) switchFile(ctx context.Context, keep, size int64, writeErr error) error {
 	if z.pending == nil && gate.IsPrefetch(ctx) {
 		if err := z.fills.CheckPrefetchSpace(max(0, size)); err != nil {
@@ -217,7 +217,7 @@ func (z *zipFill) startHashing(ctx context.Context) {
 	}
 }
 
-// receive copies s to the pending file, regardless of how fast followers read.
+// receive copies s to the pending file, regardless of how fast the waiting requests read it.
 func (z *zipFill) receive(ctx context.Context, s *route.Supply) error {
 	buf := make([]byte, bufferSize(s.Size))
 	for offset := int64(0); ; {
@@ -244,14 +244,14 @@ func lengthMismatch(s *route.Supply, got int64) error {
 }
 
 // writeAt handles a chunk b that was read from s at offset. It compares the part that is already
-// written and appends the rest. If the content differs, it starts a new generation.
+// written and appends the rest. If the content differs, it starts a new file (see switchFile).
 func (z *zipFill) writeAt(ctx context.Context, s *route.Supply, offset int64, b []byte) error {
 	end := offset + int64(len(b))
 	if s.Size >= 0 && end > s.Size {
 		return lengthMismatch(s, end)
 	}
 	overlap := max(0, min(z.written, end)-offset)
-	tooLong := z.size >= 0 && end > z.size // a reader that relies on the size would mistake a prefix for the whole zip
+	tooLong := z.size >= 0 && end > z.size // treated as different content; otherwise a reader that relies on the size would mistake a prefix for the whole zip
 	if tooLong || !z.matches(offset, b[:overlap]) {
 		if err := z.switchFile(ctx, min(offset, z.written), s.Size, nil); err != nil {
 			return err
@@ -332,8 +332,8 @@ func (z *zipFill) markForRecovery(ctx context.Context, p store.Proof) {
 }
 
 // commit stores the zip, unless it is in memory or a duplicate, and hands the open file to the
-// followers that need the complete zip. If the commit fails, the zip moves to memory. If that also
-// fails, those followers fetch it again.
+// requests that wait for the complete zip. If the commit fails, the zip moves to memory. If that
+// also fails, those requests fetch it again.
 func (z *zipFill) commit(ctx context.Context, p store.Proof) {
 	_, inMemory := z.pending.(*spool)
 	if !inMemory && !z.replace && z.fills.isDuplicate(ctx, z.target) {

@@ -86,7 +86,7 @@ func (j *Jobs) RecordFailure(t target.Target, err error, requested time.Time) {
 }
 
 // CachedNotFound returns the cached 404 or 410 for t, with its remaining lifetime in RetryAfter. It
-// returns nil if there is none, or if it predates the module's latest 'ringmod refresh' command.
+// returns nil if there is none, or if it predates the module's latest refresh order.
 func (j *Jobs) CachedNotFound(t target.Target) error {
 	entry, _ := j.failures.negatives.Peek(t.String())
 	left := time.Until(entry.expires)
@@ -99,7 +99,8 @@ func (j *Jobs) CachedNotFound(t target.Target) error {
 }
 
 // ClearNotFound removes cached 404s and 410s for t and for the versions of its module for which
-// exists(version) is true. It scans the cache, because a module can have thousands of versions.
+// exists(version) is true. It scans the cached errors instead of looking up each version, because a
+// module can have thousands of versions.
 func (j *Jobs) ClearNotFound(t target.Target, exists func(version string) bool) {
 	escaped, err := module.EscapePath(t.Path)
 	if err != nil {

@@ -30,7 +30,7 @@ const (
 // Jobs runs the fills and refreshes of one node.
 type Jobs struct {
 	Metrics *Metrics
-	Orders  *refresh.Orders // 'ringmod refresh' commands, which invalidate cached responses
+	Orders  *refresh.Orders // refresh orders, which invalidate cached responses
 	log     *slog.Logger
 
 	direct, forwards gate.Gate

@@ -86,7 +86,7 @@ func (r *Routes) ReadArchive(ctx context.Context, t target.Target, use func(*Sup
 }
 
 // Retry repeats a read whose outcome is unknown, once and with longer timeouts, and returns a.Done.
-// It does not retry if the file is damaged, or if the archive is down and a.Absent returns true.
+// It skips a damaged file and, while the archive is down, a file that is known to be absent.
 func (a *ArchiveRead) Retry(ctx context.Context, useCatalogs bool) bool {
 	if a.Done || a.Err == nil || a.retried || a.damage() != nil || errors.Is(a.Err, ErrArchiveDown) && a.Absent(ctx, useCatalogs) {
 		return a.Done
@@ -103,8 +103,9 @@ func (a *ArchiveRead) Absent(ctx context.Context, useCatalogs bool) bool {
 }
 
 // AllowsUpstream reports whether upstream may supply a file that no checksum database covers, and
-// returns any required hash. A private file needs proof that the archive has no different content.
-// A public file rarely changes, so it is refused only if a catalog shows that it may be archived.
+// returns any required hash. A private file is allowed only if it cannot conflict with the archive.
+// A public file rarely changes, so it is refused only if a node's catalog of the archive may list
+// it.
 func (a *ArchiveRead) AllowsUpstream(ctx context.Context, private bool) (h1 string, ok bool) {
 	if damage := a.damage(); damage != nil {
 		return damage.H1, damage.H1 != "" || !private || a.target.Kind == target.Info

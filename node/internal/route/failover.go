@@ -124,7 +124,7 @@ func (f Failover) Run(ctx context.Context, t target.Target, first Coordinator, t
 		a.record(ctx, c, kind, err)
 	}
 	if f.Offline && a.upstreamErr == nil {
-		for _, c := range a.unresponsive { // they may only have been slow
+		for _, c := range a.unresponsive { // retry them, because they may only have been slow
 			if err := try(c); classify(ctx, c, err) != nodeFailure {
 				return err
 			}

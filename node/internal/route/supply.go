@@ -90,7 +90,7 @@ func (r *Routes) copies(ctx context.Context, t target.Target, peek peekFunc, sou
 // After an error, the callback may have consumed part of the response.
 func (r *Routes) Forward(ctx context.Context, t target.Target, c Coordinator, use func(*Supply) error) error {
 	mode := cache.Coordinate
-	if gate.IsPrefetch(ctx) { // c has already prefetched t
+	if gate.IsPrefetch(ctx) { // Routes.Prefetch has already made c fetch t, so only read its copy
 		mode = cache.Peek
 	}
 	obj, err := r.Peers.Coordinate(ctx, c.ID, cache.Request{

@@ -16,7 +16,7 @@ import (
 )
 
 // maxSmallWorkers limits the concurrent requests of one GetSmall stream. Further requests are not
-// read until a worker is free; their callers wait only briefly.
+// read until a worker is free; if that takes too long, their callers fall back to Get.
 const maxSmallWorkers = 64
 
 type smallStream struct {

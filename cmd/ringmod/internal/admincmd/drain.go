@@ -14,7 +14,7 @@ import (
 )
 
 // Drain decommissions a node and shows its progress until it has left. streamTimeout is how long
-// active downloads may continue after the handoff.
+// active downloads may continue after the handover.
 func (c *Client) Drain(ctx context.Context, node string, streamTimeout time.Duration) error {
 	v := &drainView{json: c.JSON, out: c.Out, progress: c.Progress(), node: node}
 	defer v.progress.Clear()

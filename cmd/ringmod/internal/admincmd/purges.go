@@ -12,7 +12,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Purges lists the cluster's purges, or only those that overlap the module named in args, if any.
+// Purges lists the cluster's purges. If args names a module, it lists only those that overlap it.
 func (c *Client) Purges(ctx context.Context, args []string) error {
 	var filter modname.Name
 	if len(args) > 0 {

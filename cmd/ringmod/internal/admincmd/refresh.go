@@ -26,7 +26,7 @@ var (
 // upstream again. It fails if a member was not notified or an upstream request failed.
 func (c *Client) Refresh(ctx context.Context, names []modname.Name) error {
 	for _, n := range names {
-		if semver.IsValid(n.Version) && !n.IsCanonical() { // a prefix such as v1.2 is a query that the go command resolves itself
+		if semver.IsValid(n.Version) && !n.IsCanonical() { // reject a prefix such as v1.2, because the go command resolves that query itself
 			return settings.Usagef("%w", n.Canonical())
 		}
 	}

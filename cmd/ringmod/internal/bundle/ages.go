@@ -37,7 +37,7 @@ const (
 
 const (
 	maxSightings = 1000    // maximum versions or sightings (first-seen times) per request; see age.proto
-	maxEvidence  = 3 << 20 // maximum decoded bytes per header, so that they fit in one request
+	maxEvidence  = 3 << 20 // maximum decoded size of the age evidence in a tar header, which must fit in one request
 	agesTimeout  = time.Minute
 )
 
@@ -59,7 +59,7 @@ func encodeAges(e *ringmodv1.AgeEvidence) (string, error) {
 func decodeAges(comment string) (*ringmodv1.AgeEvidence, error) {
 	text, ok := strings.CutPrefix(comment, agesPrefix)
 	if !ok {
-		return nil, nil //nolint:nilnil // most headers have no evidence
+		return nil, nil //nolint:nilnil // most tar headers carry no version ages
 	}
 	r, err := gzip.NewReader(base64.NewDecoder(base64.StdEncoding, strings.NewReader(text)))
 	if err != nil {
@@ -135,7 +135,7 @@ func (a *exportedAges) add(e *ringmodv1.AgeEvidence, key string) {
 	}
 }
 
-// take returns the evidence for t's tar header, or nil. Only the first call includes a.trees.
+// take returns the version ages for t's tar header, or nil. Only the first call includes a.trees.
 func (a *exportedAges) take(t target.Target) *ringmodv1.AgeEvidence {
 	e := &ringmodv1.AgeEvidence{Trees: a.trees}
 	a.trees = nil
@@ -154,7 +154,7 @@ type importedAges struct {
 	err       error
 }
 
-// read collects the age evidence in h. An error is saved in a.err, so that the import continues.
+// read collects the version ages in h. It saves any error in a.err, so that the import continues.
 func (a *importedAges) read(t target.Target, h *tar.Header) {
 	e, err := decodeAges(h.PAXRecords[agesRecord])
 	if err != nil {
@@ -170,7 +170,7 @@ func (a *importedAges) read(t target.Target, h *tar.Header) {
 	}
 }
 
-// upload sends the evidence to a node. If the node runs an older release, or rejects the evidence
+// upload sends the version ages to a node. If the node runs an older release, or rejects them
 // because its clock is behind, upload only warns: the modules are usable without ages.
 func (a *importedAges) upload(ctx context.Context, conn *admincmd.Conn, warnings io.Writer) error {
 	var parts []*ringmodv1.AgeEvidence

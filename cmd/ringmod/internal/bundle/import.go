@@ -177,7 +177,8 @@ func statTargets(ctx context.Context, node ringmodv1.CacheServiceClient, targets
 	return holdings
 }
 
-// sendModules sends the module files that the node needs and, for a pipe, the proofs.
+// sendModules sends the module files that the node needs. If the bundle is not seekable, it also
+// sends the proofs.
 func (i *importer) sendModules(s *source) error {
 	from := s.file
 	var vulns func(*tar.Header, io.Reader) error

@@ -114,8 +114,8 @@ func (r *reporter) isRequired(t target.Target, err error) bool {
 		(t.Kind.Sumdb() || t.Kind == target.Info && isTemporary(err)) && r.required[t.Module().String()]
 }
 
-// expect adds a bundle file to the totals. Proofs are counted separately: the node may store one
-// while it verifies another, and would then report it as already present.
+// expect adds a bundle file to the totals. Proofs are counted separately, because the node may
+// store one proof while verifying another, and would then report the first as already present.
 func (r *reporter) expect(t target.Target, size int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

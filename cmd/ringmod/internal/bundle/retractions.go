@@ -18,7 +18,7 @@ import (
 )
 
 // addRetractions adds the .info and .mod of a module's latest version if that go.mod retracts
-// versions. It also adds them for a program, because "go install" reads its deprecation notice.
+// versions, or if the module is a program, whose deprecation notice "go install" reads.
 func addRetractions(ctx context.Context, nodes objectGetter, todo *modlist.List, parallel int) {
 	var paths []string
 	for _, m := range todo.Modules() {

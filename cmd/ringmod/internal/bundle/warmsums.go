@@ -41,8 +41,9 @@ func treeSize(lookup []byte) int64 {
 	return tree.N
 }
 
-// fetchTiles fetches the tiles that the records need, by verifying them as the go command does. It
-// uses a new client for each tree size, and a shared client for all records, newest first.
+// fetchTiles fetches the tiles that the records need, by verifying them as the go command does. The
+// tiles depend on a client's earlier lookups, so it uses both a new client for each tree size and
+// one shared client that looks up all records, newest first.
 func (s *sumdbReader) fetchTiles(ctx context.Context, records []record) error {
 	slices.SortStableFunc(records, func(a, b record) int { return cmp.Compare(b.treeSize, a.treeSize) })
 	shared := s.client(ctx)

@@ -56,7 +56,7 @@ func (d *Dir) findFirstStore(ctx context.Context) error {
 	return err
 }
 
-// pathOf returns v's module path, or "" if unknown. If v is in no known store, it tries d.addStore.
+// pathOf returns v's module path, or "" if unknown. If no known store contains v, it infers one.
 func (d *Dir) pathOf(v Version) string {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -96,7 +96,7 @@ func (w *walk) isModuleCache(dir string, entries []fs.DirEntry) bool {
 	return err == nil && info.Mode().IsRegular() && w.mayBeDir(path.Join(dir, "cache/download"))
 }
 
-// mayBeDir reports whether name is a directory or is inaccessible (such as a link out of the Dir).
+// mayBeDir reports whether name is a directory or is inaccessible, like a link that leaves w.root.
 func (w *walk) mayBeDir(name string) bool {
 	info, err := w.root.Stat(name)
 	return err != nil && !errors.Is(err, fs.ErrNotExist) || err == nil && info.IsDir()

@@ -61,8 +61,8 @@ func withHost(list string) string {
 	}), ",")
 }
 
-// Matcher returns a function that reports whether list matches a module. It tries both the go
-// command's reading of the list and the more lenient one of --private.
+// Matcher returns a function that reports whether list matches a module, when parsed either as the
+// go command does or more leniently, as for --private.
 func Matcher(list string) func(path string) bool {
 	parsed, _ := patterns.Parse(withHost(list))
 	return func(path string) bool { return module.MatchPrefixPatterns(list+","+parsed, path) }

@@ -122,9 +122,9 @@ func (u Upstream) saveMirror(ctx context.Context, env goenv.Settings, m mirror) 
 	}
 }
 
-// mirrorFiles returns up to two files for saving the mirror. One is in the data directory. The
-// other is named after the port and lies next to the go command's settings, so that 'ringmod
-// serve', 'ringmod dev' and 'ringmod gateway' share it.
+// mirrorFiles returns up to two paths at which to save the go command's earlier proxy settings (see
+// type mirror). One is in the data directory. The other is named after the port and is next to the
+// go env file, so that 'ringmod serve', 'ringmod dev' and 'ringmod gateway' share it.
 func (u Upstream) mirrorFiles(env goenv.Settings) (files []string) {
 	if u.DataDir != "" {
 		files = append(files, filepath.Join(u.DataDir, "upstream.json"))
@@ -143,8 +143,8 @@ func (u Upstream) mirrorFiles(env goenv.Settings) (files []string) {
 	return files
 }
 
-// prepend puts the proxies of the saved list in front of the list rest. If the latter names no
-// proxy, it returns the saved list unchanged.
+// prepend puts the leading proxies of the first GOPROXY list in front of the second, omitting
+// duplicates. If the second list names no proxy, it returns the first unchanged.
 func prepend(saved, rest string) string {
 	later := goenv.Split(rest)
 	if !slices.ContainsFunc(later, goenv.Entry.IsProxy) {
