@@ -18,6 +18,7 @@ import (
 	"github.com/ringmod/ringmod/internal/vulndb/vulndbtest"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/test/harness"
+	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
 // Scripts and dashboards rely on --json fields, metrics and labels. The current binary must produce
@@ -56,6 +57,12 @@ func runScenario(t *testing.T, program string) (fields, metrics names) {
 			_, _ = get(t, gateway, "example.com/"+name)
 		}
 	}
+	// The gateway sends download records in the background. Without them, uses and vuln print no rows.
+	systest.EventuallyWithin(t, waitLimit, "the download to be recorded", func() bool {
+		_, out, _ := harness.RunProgram(t, program, nil, "uses", "--json", "--addr", n1.GRPC, "example.com/a")
+		found, _ := fieldsOf("uses", out)
+		return found["uses --json: .readers[].reader"]
+	})
 	fields = names{}
 	bundle := filepath.Join(t.TempDir(), "bundle.tar")
 	for _, command := range slices.SortedFunc(maps.Keys(help), byRunOrder) {
