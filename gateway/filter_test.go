@@ -118,7 +118,7 @@ func versionsAt(t *testing.T, g http.Handler, path string) string {
 	}
 }
 
-func TestRulesAndTheAgePrefixFilterListsAndLatest(t *testing.T) {
+func TestListAndLatestAreFilteredByRulesAndByTheMinimumAgeInTheURL(t *testing.T) {
 	t.Parallel()
 	const (
 		three   = "v1.0.0 v1.1.0 v1.2.0"

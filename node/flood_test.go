@@ -44,7 +44,7 @@ func listOfModule(t *testing.T, i int) cache.Request {
 	return cache.Request{Target: name}
 }
 
-func TestRefreshIsRejectedImmediatelyWhenTheQueueIsFull(t *testing.T) {
+func TestListRequestFailsImmediatelyWhenTheDocumentFetchQueueIsFull(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := nodeWithUpstream(func(ctx context.Context) error {

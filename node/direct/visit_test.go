@@ -66,7 +66,7 @@ func runScript(t *testing.T, script, module string) string {
 }
 
 // The test uses 'git credential fill', which looks up credentials as git does for a fetch.
-func TestGitGetsCredentialsOnlyForTheirPatternAndHosts(t *testing.T) {
+func TestConfiguredLoginReachesGitOnlyForMatchingModulesAndHosts(t *testing.T) {
 	t.Parallel()
 	const own, operators, nothing = "username=me\npassword=" + secret + "\n", "password=operators\n", "terminal prompts disabled"
 	for _, test := range []struct{ module, input, want string }{

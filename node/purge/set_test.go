@@ -133,7 +133,7 @@ func write(t *testing.T, s *purge.Set, path, version string, lifted bool) {
 	}
 }
 
-func TestLastPurgeTimeComesFromTheNewestTombstoneCoveringTheVersion(t *testing.T) {
+func TestOrderedReturnsTheTimeOfTheNewestLiftCoveringTheVersion(t *testing.T) {
 	t.Parallel()
 	at := time.Now().Add(-time.Hour)
 	s := purge.NewSet()

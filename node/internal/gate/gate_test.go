@@ -147,7 +147,7 @@ func TestClientTimeoutStartsWhenAClientWaits(t *testing.T) {
 	})
 }
 
-func TestSharedOperationIsAPrefetchOnlyWhileAllItsCallersAre(t *testing.T) {
+func TestSharedOperationStopsBeingAPrefetchOnceAClientWaitsForIt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var shared SharedWork
