@@ -158,7 +158,7 @@ func TestFailedSpoolFailsItsClientsButNotLaterRequests(t *testing.T) {
 				})
 			}
 			wait.Wait()
-			if at == 0 { // nothing was sent yet, so the clients that joined share one search for a copy
+			if at == 0 { // no bytes were sent yet, so the waiting clients share one lookup of a cached copy
 				checkCalls(t, f, "n1 fill", "n1 cached")
 			} else {
 				checkCalls(t, f, "n1 fill")

@@ -21,7 +21,7 @@ import (
 
 const (
 	pullWorkers   = 4
-	urgentWorkers = 8       // additional workers for pulls that a holder is waiting for
+	urgentWorkers = 8       // additional workers for pulls that the announcing node is waiting for
 	maxPulls      = 1 << 14 // maximum queued or running pulls
 	pullTimeout   = 10 * time.Minute
 	pullChunkSize = 64 << 10 // bytes per read, small enough to keep the rate smooth

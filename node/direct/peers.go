@@ -33,8 +33,9 @@ func (d *Direct) Place(_ context.Context, req *ringmodv1.PlaceRequest) (*ringmod
 	return resp, nil
 }
 
-// syncRecords asks the other nodes about path and its parents. It stores their go-import records if
-// they are newer, and their guesses (see guessesDir) if they have a longer root.
+// syncRecords fetches the other nodes' records for path and its parents. It stores each go-import
+// record that is newer than the local one, and each guessed location (see guessesDir) whose root is
+// longer than that of the local guess.
 func (d *Direct) syncRecords(ctx context.Context, path string) {
 	if d.cfg.Others == nil {
 		return

@@ -126,7 +126,7 @@ type Status struct {
 	Since  time.Time      // when Up last changed, or when the member was first seen
 	Gossip netip.AddrPort // last known gossip address; invalid if never seen
 	Disk   int            // disk usage, in eighths of the limit
-	Load   int            // load, in eighths of the limit on concurrent fills
+	Load   int            // from 0 to 8, as advertised with SetLoad, which ringmod itself does not call
 	// Version is the version of the member's binary, or "" if unknown.
 	Version string
 	RTT     time.Duration // smoothed round-trip time of gossip probes; 0 if never probed

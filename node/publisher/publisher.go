@@ -35,7 +35,7 @@ const (
 	lookupTimeout   = 5 * time.Second  // for checking whether a version already exists
 	probeTimeout    = 10 * time.Second // for probing the archive's conditional writes
 	retryWindow     = 15 * time.Second // how long to retry after the archive's first failure
-	maxText         = 16 << 20         // size limit of any file except a zip
+	maxText         = 16 << 20         // size limit of a .info file read from the archive
 	maxPrefetches   = 1024             // maximum published versions waiting to be cached
 	prefetchTimeout = 5 * time.Minute  // for caching one version
 )
