@@ -204,21 +204,15 @@ func (r remoteDatabase) fetch(ctx context.Context, t target.Target) (*upstream.R
 	return r.upstream.FetchSumdb(ctx, t, r.spec.URL)
 }
 
-// netrcFile returns the netrc file that the go command would read, which may not exist.
+// netrcFile returns [netrc.Path] as an absolute path, or "" if the file is in an inaccessible home
+// directory, such as another user's.
 func netrcFile() string {
-	if file := os.Getenv("NETRC"); file != "" {
-		if abs, err := filepath.Abs(file); err == nil {
-			return abs
-		}
-		return file
-	}
-	home, err := os.UserHomeDir()
-	if err != nil {
+	file := netrc.Path()
+	if _, err := os.Stat(file); os.Getenv("NETRC") == "" && err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return ""
 	}
-	file := netrc.InHome(home)
-	if _, err := os.Stat(file); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return "" // the home directory is inaccessible, for example another user's
+	if abs, err := filepath.Abs(file); err == nil && file != "" {
+		return abs
 	}
 	return file
 }

@@ -27,22 +27,23 @@ type Machine struct {
 // Machines holds the entries of a netrc file, in file order.
 type Machines []Machine
 
-// InHome returns the path of .netrc, or of _netrc on Windows, in a home directory.
-func InHome(home string) string {
-	if runtime.GOOS == "windows" {
-		return filepath.Join(home, "_netrc")
-	}
-	return filepath.Join(home, ".netrc")
-}
-
-// Path returns the netrc file named by NETRC, or else the one in the home directory. It returns ""
-// if NETRC is unset and there is no home directory.
+// Path returns the netrc file that the go command would read, which may not exist: the one named by
+// NETRC, or else .netrc in the home directory. On Windows, an existing _netrc takes precedence over
+// .netrc. Path returns "" if NETRC is unset and there is no home directory.
 func Path() string {
 	name := os.Getenv("NETRC")
 	if home, err := os.UserHomeDir(); err == nil && name == "" {
-		return InHome(home)
+		return inHome(home, runtime.GOOS)
 	}
 	return name
+}
+
+func inHome(home, goos string) string {
+	legacy := filepath.Join(home, "_netrc")
+	if _, err := os.Stat(legacy); err == nil && goos == "windows" {
+		return legacy
+	}
+	return filepath.Join(home, ".netrc")
 }
 
 // Open loads the file at path and reloads it when it changes, because tools that renew tokens
