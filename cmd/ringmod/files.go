@@ -15,6 +15,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/daemon"
+	"github.com/ringmod/ringmod/internal/textfmt"
 )
 
 func filesCommand() *cobra.Command {
@@ -76,7 +77,7 @@ func configFile(root *cobra.Command) string {
 			}
 			seen = append(seen, f.Name)
 			_, usage := pflag.UnquoteUsage(f)
-			fmt.Fprintf(&b, "\n# %s\n%s\n", strings.ReplaceAll(wrapText(usage, 100), "\n", "\n# "),
+			fmt.Fprintf(&b, "\n# %s\n%s\n", strings.Join(textfmt.Wrap(usage, 100), "\n# "),
 				strings.TrimSpace("#"+f.Name+": "+strings.Trim(f.DefValue, "[]")))
 		})
 	}
@@ -84,24 +85,6 @@ func configFile(root *cobra.Command) string {
 }
 
 // wrapText breaks text into lines of at most width bytes. Longer words are not split.
-func wrapText(text string, width int) string {
-	var b strings.Builder
-	length := 0
-	for word := range strings.FieldsSeq(text) {
-		switch {
-		case length > 0 && length+1+len(word) > width:
-			b.WriteByte('\n')
-			length = 0
-		case length > 0:
-			b.WriteByte(' ')
-			length++
-		}
-		b.WriteString(word)
-		length += len(word)
-	}
-	return b.String()
-}
-
 func manPage(cmd *cobra.Command) string {
 	name := strings.ReplaceAll(cmd.CommandPath(), " ", "-")
 	var b strings.Builder

@@ -14,6 +14,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/modules/modname"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/node/admin"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -106,7 +107,7 @@ func (v *auditView) show(r *ringmodv1.AuditResponse) error {
 		return printJSONLine(v.out, r)
 	}
 	checked, total := v.totals()
-	v.progress.Printf("%d of %s checked", checked, Number(total, "version", "versions"))
+	v.progress.Printf("%d of %s checked", checked, textfmt.Number(total, "version", "versions"))
 	return nil
 }
 
@@ -135,7 +136,7 @@ func (v *auditView) finish() error {
 			problems = append(problems, Sanitize(id)+" did not finish")
 		case r.GetTroubled() > 0:
 			problems = append(problems, fmt.Sprintf("%s failed to check %s upstream; last error: %s", Sanitize(id),
-				Number(int(r.GetTroubled()), "version", "versions"), Sanitize(r.GetTrouble())))
+				textfmt.Number(int(r.GetTroubled()), "version", "versions"), Sanitize(r.GetTrouble())))
 		}
 	}
 	if len(v.nodes) == 0 {
@@ -181,13 +182,13 @@ func (v *auditView) print() {
 	}
 	if v.now {
 		checked, _ := v.totals()
-		fmt.Fprintf(v.out, "Checked %s upstream. ", Number(checked, "version", "versions"))
+		fmt.Fprintf(v.out, "Checked %s upstream. ", textfmt.Number(checked, "version", "versions"))
 	}
 	if len(*t) == 1 {
 		fmt.Fprintln(v.out, "No upstream changes found for cached versions.")
 		return
 	}
-	fmt.Fprintf(v.out, "%s upstream. The cached versions are still served.\n", Number(len(*t)-1, "version has changed", "versions have changed"))
+	fmt.Fprintf(v.out, "%s upstream. The cached versions are still served.\n", textfmt.Number(len(*t)-1, "version has changed", "versions have changed"))
 }
 
 func changeOf(f *ringmodv1.AuditFinding) string {

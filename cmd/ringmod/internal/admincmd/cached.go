@@ -8,6 +8,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/modules/modname"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -24,25 +25,25 @@ func describeMatches(n modname.Name, h *ringmodv1.HeldResponse) string {
 	case len(versions) == 0:
 		return describeNotCached(n, h)
 	}
-	count := Number(len(versions), "cached version", "cached versions")
+	count := textfmt.Number(len(versions), "cached version", "cached versions")
 	if h.GetMore() {
 		count = "more than " + count
 	}
 	if more := len(versions) - maxShown; more > 0 {
-		versions = append(versions[:maxShown], Number(more, "other", "others"))
+		versions = append(versions[:maxShown], textfmt.Number(more, "other", "others"))
 	}
 	if len(versions) > 1 || versions[0] != n.String() {
-		count += ": " + joinNames(versions)
+		count += ": " + textfmt.List(versions)
 	}
 	if len(h.GetUnknown()) > 0 {
-		count += "; no information from " + joinNames(sanitizeAll(h.GetUnknown()))
+		count += "; no information from " + textfmt.List(sanitizeAll(h.GetUnknown()))
 	}
 	return fmt.Sprintf("%s matches %s.", n, count)
 }
 
 func describeNotCached(n modname.Name, h *ringmodv1.HeldResponse) string {
 	if len(h.GetUnknown()) > 0 {
-		return fmt.Sprintf("No information about %s from %s; no other node has it cached.", n, joinNames(sanitizeAll(h.GetUnknown()))) + describeSimilar(h.GetNear())
+		return fmt.Sprintf("No information about %s from %s; no other node has it cached.", n, textfmt.List(sanitizeAll(h.GetUnknown()))) + describeSimilar(h.GetNear())
 	}
 	if n.Version != "" {
 		return fmt.Sprintf("%s is not cached.", n) + describeSimilar(h.GetNear())

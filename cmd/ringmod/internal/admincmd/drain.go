@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -25,7 +26,7 @@ func (c *Client) Drain(ctx context.Context, node string, streamTimeout time.Dura
 	}
 	if err == nil && v.declined > 0 {
 		err = fmt.Errorf("other nodes declined %s of %s, probably for lack of space: keep its data directory, and add disk space and import its objects directory if you need them",
-			Number(int(v.declined), "object", "objects"), node)
+			textfmt.Number(int(v.declined), "object", "objects"), node)
 	}
 	return err
 }
@@ -105,12 +106,12 @@ func (v *drainView) show(r *ringmodv1.DrainResponse) error {
 func (v *drainView) text(r *ringmodv1.DrainResponse) string {
 	node, streams := Sanitize(v.node), ""
 	if n := r.GetStreamsLeft(); n > 0 {
-		streams = ", " + Number(int(n), "active download", "active downloads")
+		streams = ", " + textfmt.Number(int(n), "active download", "active downloads")
 	}
 	switch {
 	case v.left && r.GetObjectsLost() > 0:
 		return fmt.Sprintf("%s has left without handing off %s that it could not repair. Its log names the corrupt files; restore them from a backup if you need them.\n%s",
-			node, Number(int(r.GetObjectsLost()), "object", "objects"), seedAdvice(v.node))
+			node, textfmt.Number(int(r.GetObjectsLost()), "object", "objects"), seedAdvice(v.node))
 	case v.left && v.declined > 0:
 		return node + " has left, but some of its data is not fully replicated.\n" + seedAdvice(v.node)
 	case v.left && !r.GetReplicated():
@@ -121,11 +122,11 @@ func (v *drainView) text(r *ringmodv1.DrainResponse) string {
 	case r.GetWaiting() != "":
 		return node + " is waiting: " + Sanitize(r.GetWaiting())
 	case v.declined > 0:
-		return fmt.Sprintf("%s is leaving: other nodes declined %s%s", node, Number(int(v.declined), "object", "objects"), streams)
+		return fmt.Sprintf("%s is leaving: other nodes declined %s%s", node, textfmt.Number(int(v.declined), "object", "objects"), streams)
 	case !r.GetCounted():
 		return node + " is leaving: counting objects to hand off" + streams
 	case r.GetObjectsLeft() > 0:
-		return fmt.Sprintf("%s is leaving: %s (%s) to hand off%s", node, Number(int(r.GetObjectsLeft()), "object", "objects"), Size(r.GetBytesLeft()), streams)
+		return fmt.Sprintf("%s is leaving: %s (%s) to hand off%s", node, textfmt.Number(int(r.GetObjectsLeft()), "object", "objects"), textfmt.Size(r.GetBytesLeft()), streams)
 	default:
 		return node + " is leaving: handoff complete" + streams
 	}

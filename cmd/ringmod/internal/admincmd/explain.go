@@ -12,6 +12,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -53,7 +54,7 @@ func printExplain(out io.Writer, n modname.Name, r *ringmodv1.ExplainResponse) {
 		kinds[text] = append(kinds[text], kind(x).String())
 	}
 	for _, text := range summaries {
-		label := joinNames(kinds[text])
+		label := textfmt.List(kinds[text])
 		if len(summaries) == 1 && !wholeModule {
 			label = Sanitize(subject)
 		}
@@ -64,9 +65,9 @@ func printExplain(out io.Writer, n modname.Name, r *ringmodv1.ExplainResponse) {
 	}
 	if archived := sanitizeAll(r.GetArchived()); len(archived) > 0 {
 		if more := len(archived) - maxShown; more > 0 {
-			archived = append(archived[:maxShown], Number(more, "other", "others"))
+			archived = append(archived[:maxShown], textfmt.Number(more, "other", "others"))
 		}
-		fmt.Fprintf(out, "In the archive, and restored on the next request: %s.\n", joinNames(archived))
+		fmt.Fprintf(out, "In the archive, and restored on the next request: %s.\n", textfmt.List(archived))
 	}
 	for _, line := range advisories(subject, r) {
 		fmt.Fprintf(out, "%s.\n", line)
@@ -135,9 +136,9 @@ func describeCopies(x *ringmodv1.Explanation) []string {
 	case len(regions) == 0:
 		return []string{"not cached on any node"}
 	case len(sums) > 1 && kind(x).Immutable():
-		return []string{"cached on " + joinNames(regions), "REPLICAS DIFFER"}
+		return []string{"cached on " + textfmt.List(regions), "REPLICAS DIFFER"}
 	default:
-		return []string{"cached on " + joinNames(regions)}
+		return []string{"cached on " + textfmt.List(regions)}
 	}
 }
 
@@ -155,7 +156,7 @@ func describeFills(x *ringmodv1.Explanation) []string {
 	if len(ids) == 0 {
 		return nil
 	}
-	return []string{"being fetched by " + joinNames(ids)}
+	return []string{"being fetched by " + textfmt.List(ids)}
 }
 
 func latest(x *ringmodv1.Explanation, match func(*ringmodv1.Rank) bool, age func(*ringmodv1.Rank) *durationpb.Duration) (last *ringmodv1.Rank) {
@@ -194,7 +195,7 @@ func describeUnreachable(x *ringmodv1.Explanation) []string {
 	down := nodeIDs(x, func(r *ringmodv1.Rank) bool { return r.GetHolding() == nil && !r.GetUp() })
 	var parts []string
 	if len(unresponsive) > 0 {
-		parts = append(parts, joinNames(unresponsive)+" did not respond")
+		parts = append(parts, textfmt.List(unresponsive)+" did not respond")
 	}
 	switch {
 	case len(x.GetRanks()) == 0:
@@ -202,7 +203,7 @@ func describeUnreachable(x *ringmodv1.Explanation) []string {
 	case len(down) == 1:
 		parts = append(parts, down[0]+" is down")
 	case len(down) > 1:
-		parts = append(parts, joinNames(down)+" are down")
+		parts = append(parts, textfmt.List(down)+" are down")
 	}
 	return parts
 }
@@ -272,7 +273,7 @@ func cachedCell(r *ringmodv1.Rank) string {
 	case h == nil:
 		return emptyCell
 	case h.GetCopy() != nil:
-		return Size(h.GetCopy().GetSize())
+		return textfmt.Size(h.GetCopy().GetSize())
 	case h.GetFilling():
 		return "fetching"
 	default:
@@ -298,7 +299,7 @@ func notes(x *ringmodv1.Explanation) []string {
 	}
 	if len(lines) > 1 {
 		for i, text := range lines {
-			lines[i] = joinNames(origins[text]) + ": " + text
+			lines[i] = textfmt.List(origins[text]) + ": " + text
 		}
 	}
 	for _, r := range x.GetRanks() {

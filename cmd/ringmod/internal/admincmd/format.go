@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"golang.org/x/term"
-
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/ringmod/ringmod/internal/textfmt"
@@ -110,22 +109,14 @@ func formatRTT(d *durationpb.Duration) string {
 	}
 }
 
-// Size formats a byte count in binary units, such as 3.0M.
-func Size(n uint64) string { return textfmt.Size(n) }
-
 func stateName(s ringmodv1.MemberState) string { return enumName(s.String(), "MEMBER_STATE_") }
 
 func enumName(name, prefix string) string {
 	return strings.ToLower(strings.ReplaceAll(strings.TrimPrefix(name, prefix), "_", " "))
 }
 
-func joinNames(names []string) string { return textfmt.List(names) }
-
 // JoinSanitized formats untrusted names as "a, b and c", abbreviating a long list.
-func JoinSanitized(names []string) string { return joinNames(sanitizeAll(names)) }
-
-// Number formats n with the singular or plural noun, as in "2 files".
-func Number(n int, one, many string) string { return textfmt.Number(n, one, many) }
+func JoinSanitized(names []string) string { return textfmt.List(sanitizeAll(names)) }
 
 // Progress is a terminal line that is redrawn in place. The zero value prints nothing.
 type Progress struct {

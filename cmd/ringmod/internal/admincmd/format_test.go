@@ -17,6 +17,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/health"
 	"github.com/ringmod/ringmod/internal/modules/modname"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -97,8 +98,8 @@ func TestSizesDurationsAndListsAreFormattedCompactly(t *testing.T) {
 	for n, want := range map[uint64]string{
 		0: "0B", 1023: "1023B", 1024: "1.0K", 99 << 10: "99.0K", 999 << 10: "999K", 1023 << 10: "1.0M", 1 << 40: "1.0T", 1<<64 - 1: "16.0E",
 	} {
-		if got := Size(n); got != want {
-			t.Errorf("Size(%d) = %s, want %s", n, got, want)
+		if got := textfmt.Size(n); got != want {
+			t.Errorf("textfmt.Size(%d) = %s, want %s", n, got, want)
 		}
 	}
 	for d, want := range map[time.Duration]string{
@@ -118,7 +119,7 @@ func TestSizesDurationsAndListsAreFormattedCompactly(t *testing.T) {
 		t.Errorf("got %q for nil durations", got)
 	}
 	for n, want := range map[int]string{0: "", 1: "a", 2: "a and a", 6: "a, a, a, a, a and a", 7: "a, a, a, a, a and 2 more"} {
-		if got := joinNames(strings.Fields(strings.Repeat("a ", n))); got != want {
+		if got := textfmt.List(strings.Fields(strings.Repeat("a ", n))); got != want {
 			t.Errorf("%d names: got %q, want %q", n, got, want)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/ringmod/ringmod/internal/health"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -56,7 +57,7 @@ func backlogTable(r *ringmodv1.StatusResponse) *Table {
 	for _, m := range r.GetMembers() {
 		report, missing := m.GetReport(), ""
 		if report.GetPartitionsLacking() > 0 {
-			missing = Size(report.GetBytesLacking())
+			missing = textfmt.Size(report.GetBytesLacking())
 		}
 		row := []string{viewCell(r, m), formatNonZero(report.GetQuarantined()), formatNonZero(report.GetHints()), Age(report.GetReplicationLag()), missing, formatNonZero(uint64(report.GetPartitionsLacking()))}
 		row = append(row, archiveCells(report.GetArchive())...)
@@ -71,7 +72,7 @@ func archiveCells(a *ringmodv1.ArchiveReport) []string {
 	if a.GetObjects() == 0 {
 		return make([]string, 2)
 	}
-	return []string{Size(a.GetBytes()), Age(a.GetLag())}
+	return []string{textfmt.Size(a.GetBytes()), Age(a.GetLag())}
 }
 
 func gatewaysOf(r *ringmodv1.StatusResponse) map[string]*ringmodv1.GatewayReport {
@@ -87,9 +88,9 @@ func storageCells(m *ringmodv1.MemberStatus) []string {
 	if m.GetMember().GetRole() != ringmodv1.Role_ROLE_NODE || r == nil {
 		return make([]string, 2)
 	}
-	disk := Size(r.GetDiskUsed())
+	disk := textfmt.Size(r.GetDiskUsed())
 	if r.GetDiskLimit() > 0 {
-		disk += " of " + Size(r.GetDiskLimit())
+		disk += " of " + textfmt.Size(r.GetDiskLimit())
 	}
 	return []string{disk, strconv.FormatUint(r.GetObjects(), 10)}
 }

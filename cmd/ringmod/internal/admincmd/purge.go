@@ -10,6 +10,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/modules/modname"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/node/purge"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -47,7 +48,7 @@ func (c *Client) Purge(ctx context.Context, n modname.Name, o PurgeOptions) erro
 	if err := c.Print(r, func() { printPurge(c.Out, n, o.Lift, r) }); err != nil || len(r.GetUnconfirmed()) == 0 {
 		return err
 	}
-	return fmt.Errorf("%w %s", errUnconfirmed, joinNames(sanitizeAll(r.GetUnconfirmed())))
+	return fmt.Errorf("%w %s", errUnconfirmed, textfmt.List(sanitizeAll(r.GetUnconfirmed())))
 }
 
 // preview prints the result of a dry run. Outside a dry run, it prompts for confirmation if
@@ -82,9 +83,9 @@ func (c *Client) preview(ctx context.Context, n modname.Name, o PurgeOptions) er
 
 func publishedVersions(cached *ringmodv1.HeldResponse) string {
 	versions := sanitizeAll(cached.GetPublished())
-	count := Number(len(versions), "published version", "published versions")
+	count := textfmt.Number(len(versions), "published version", "published versions")
 	if more := len(versions) - maxShown; more > 0 {
-		versions = append(versions[:maxShown], Number(more, "other", "others"))
+		versions = append(versions[:maxShown], textfmt.Number(more, "other", "others"))
 	}
 	return count + " (" + strings.Join(versions, ", ") + ")"
 }
@@ -144,7 +145,7 @@ func printPurge(out io.Writer, n modname.Name, lift bool, r *ringmodv1.PurgeResp
 	}
 	confirmed := "no node"
 	if ids := sanitizeAll(r.GetConfirmed()); len(ids) > 0 {
-		confirmed = joinNames(ids)
+		confirmed = textfmt.List(ids)
 	}
 	fmt.Fprintf(out, "Confirmed by %s.\n", confirmed)
 	unconfirmed := r.GetUnconfirmed()
@@ -157,7 +158,7 @@ func printPurge(out io.Writer, n modname.Name, lift bool, r *ringmodv1.PurgeResp
 		if lift {
 			consequence = "These nodes keep blocking it until they reconnect to another node."
 		}
-		fmt.Fprintf(out, "NOT CONFIRMED by %s. %s\n", joinNames(ids), consequence)
+		fmt.Fprintf(out, "NOT CONFIRMED by %s. %s\n", textfmt.List(ids), consequence)
 	}
 	if len(r.GetHeld().GetPublished()) > 0 {
 		fmt.Fprintf(out, "Warning: this purge deletes the only copy of %s.\nTo restore it, lift the purge and publish again.\n", publishedVersions(r.GetHeld()))

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/ringmod/ringmod/internal/modules/modname"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -73,7 +74,7 @@ func printPurges(out io.Writer, filter modname.Name, all []*ringmodv1.PurgeRecor
 	if filter.Path != "" {
 		scope = " for " + filter.String()
 	}
-	line := Number(active, "active purge", "active purges") + scope
+	line := textfmt.Number(active, "active purge", "active purges") + scope
 	if lifted > 0 {
 		line += fmt.Sprintf(", %d lifted in the last 30 days", lifted)
 	}

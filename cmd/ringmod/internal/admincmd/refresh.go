@@ -14,6 +14,7 @@ import (
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -45,7 +46,7 @@ func (c *Client) Refresh(ctx context.Context, names []modname.Name) error {
 	}
 	switch {
 	case len(notNotified) > 0:
-		return fmt.Errorf("%w: %s", errNotNotified, joinNames(slices.Compact(slices.Sorted(slices.Values(notNotified)))))
+		return fmt.Errorf("%w: %s", errNotNotified, textfmt.List(slices.Compact(slices.Sorted(slices.Values(notNotified)))))
 	case upstreamFailed:
 		return errUpstreamFailed
 	default:
@@ -73,9 +74,9 @@ func printRefresh(out io.Writer, subject string, resp *ringmodv1.RefreshResponse
 		t.Row(o.GetTarget(), describeRefreshed(o))
 	}
 	t.Print(out, "")
-	fmt.Fprintf(out, "Notified: %s.\n", joinNames(sanitizeAll(resp.GetConfirmed())))
+	fmt.Fprintf(out, "Notified: %s.\n", textfmt.List(sanitizeAll(resp.GetConfirmed())))
 	if ids := sanitizeAll(resp.GetUnconfirmed()); len(ids) > 0 {
-		fmt.Fprintf(out, "NOT NOTIFIED: %s. Their cached responses expire within 60s.\n", joinNames(ids))
+		fmt.Fprintf(out, "NOT NOTIFIED: %s. Their cached responses expire within 60s.\n", textfmt.List(ids))
 	}
 }
 
@@ -99,7 +100,7 @@ func describeRefreshed(o *ringmodv1.Refreshed) string {
 		text += ", " + Sanitize(o.GetVersion())
 	}
 	if o.Versions != nil {
-		text += ", " + Number(int(o.GetVersions()), "version", "versions")
+		text += ", " + textfmt.Number(int(o.GetVersions()), "version", "versions")
 	}
 	return text
 }

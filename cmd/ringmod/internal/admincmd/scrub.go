@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -68,20 +69,20 @@ func (v *scrubView) drawProgress() {
 	if total > 0 {
 		fraction = min(1, float64(checked)/float64(total))
 	}
-	v.progress.Printf("%s %3.0f%%  %s of %s  %d of %s  %s corrupt  %d of %s done", Bar(fraction), 100*fraction, Size(checked), Size(total),
-		objects, Number(int(totalObjects), "object", "objects"), Number(v.found, "copy", "copies"), nodesDone, Number(len(v.nodes), "node", "nodes"))
+	v.progress.Printf("%s %3.0f%%  %s of %s  %d of %s  %s corrupt  %d of %s done", Bar(fraction), 100*fraction, textfmt.Size(checked), textfmt.Size(total),
+		objects, textfmt.Number(int(totalObjects), "object", "objects"), textfmt.Number(v.found, "copy", "copies"), nodesDone, textfmt.Number(len(v.nodes), "node", "nodes"))
 }
 
 func (v *scrubView) finish() error {
 	v.progress.Clear()
 	var problems []string
 	if unrepaired := v.found - v.repaired; unrepaired > 0 {
-		problems = append(problems, Number(unrepaired, "corrupt copy was not repaired", "corrupt copies were not repaired"))
+		problems = append(problems, textfmt.Number(unrepaired, "corrupt copy was not repaired", "corrupt copies were not repaired"))
 	}
 	t := newTable("NODE", "CHECKED", "TOTAL", "BYTES")
 	for _, id := range slices.Sorted(maps.Keys(v.nodes)) {
 		r := v.nodes[id]
-		t.Row(id, fmt.Sprint(r.GetObjectsChecked()), Number(int(r.GetObjectsTotal()), "object", "objects"), Size(r.GetBytesChecked()))
+		t.Row(id, fmt.Sprint(r.GetObjectsChecked()), textfmt.Number(int(r.GetObjectsTotal()), "object", "objects"), textfmt.Size(r.GetBytesChecked()))
 		switch {
 		case r.GetError() != nil:
 			problems = append(problems, Sanitize(id)+" did not finish: "+Sanitize(FormatError(r.GetError())))
@@ -94,7 +95,7 @@ func (v *scrubView) finish() error {
 	}
 	if !v.json {
 		t.Print(v.out, "")
-		fmt.Fprintf(v.out, "%s found, %d repaired.\n", Number(v.found, "corrupt copy", "corrupt copies"), v.repaired)
+		fmt.Fprintf(v.out, "%s found, %d repaired.\n", textfmt.Number(v.found, "corrupt copy", "corrupt copies"), v.repaired)
 	}
 	if len(problems) > 0 {
 		return errors.New(strings.Join(problems, "; "))

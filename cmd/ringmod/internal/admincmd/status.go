@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/health"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -103,7 +104,7 @@ func printVerdict(out io.Writer, v ringmodv1.HealthVerdict, width int, sentences
 	}
 	fmt.Fprintln(out)
 	for _, sentence := range sentences {
-		for _, line := range wrap(Sanitize(sentence), width-column) {
+		for _, line := range textfmt.Wrap(Sanitize(sentence), width-column) {
 			fmt.Fprintf(out, "%s%s\n", prefix, line)
 			prefix = strings.Repeat(" ", column)
 		}
@@ -117,12 +118,12 @@ func healthySummary(r *ringmodv1.StatusResponse) []string {
 			up--
 		}
 	}
-	sentences := []string{fmt.Sprintf("%s up, and all modules are fully replicated.", Number(up, "member is", "members are"))}
+	sentences := []string{fmt.Sprintf("%s up, and all modules are fully replicated.", textfmt.Number(up, "member is", "members are"))}
 	want := r.GetView().GetSpec().GetReplicas()
 	for _, g := range r.GetRegions() {
 		if n := g.GetNodes(); n < want && !fetchesRemotely(r, g.GetRegion()) {
 			sentences = append(sentences, fmt.Sprintf("Add a node to region %s to keep %s of each module there and tolerate a node failure.",
-				g.GetRegion(), Number(int(n)+1, "copy", "copies")))
+				g.GetRegion(), textfmt.Number(int(n)+1, "copy", "copies")))
 		}
 	}
 	return sentences

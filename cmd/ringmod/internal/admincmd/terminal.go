@@ -3,7 +3,6 @@ package admincmd
 import (
 	"io"
 	"os"
-	"regexp"
 
 	"golang.org/x/term"
 
@@ -27,23 +26,4 @@ func terminalWidth(w io.Writer) int {
 		return 0
 	}
 	return max(width, 40)
-}
-
-// unbreakable matches a word or a `quoted command`, which stays on one line for copying.
-var unbreakable = regexp.MustCompile("`[^`]*`[^ ]*|[^ ]+")
-
-// wrap breaks text at width columns, without splitting a word. If width <= 0, it returns one line.
-func wrap(text string, width int) (lines []string) {
-	if width <= 0 {
-		return []string{text}
-	}
-	for _, w := range unbreakable.FindAllString(text, -1) {
-		last := len(lines) - 1
-		if last < 0 || len([]rune(lines[last]))+1+len([]rune(w)) > width {
-			lines = append(lines, w)
-		} else {
-			lines[last] += " " + w
-		}
-	}
-	return lines
 }

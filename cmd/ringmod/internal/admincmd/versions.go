@@ -5,6 +5,7 @@ import (
 	"io"
 
 	"github.com/ringmod/ringmod/internal/modules/modname"
+	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -29,25 +30,25 @@ func printVersions(out io.Writer, path string, r *ringmodv1.ExplainResponse) {
 			files = "no zip"
 		}
 		if v.GetSize() > 0 {
-			size = Size(v.GetSize())
+			size = textfmt.Size(v.GetSize())
 		} else {
 			files = emptyCell
 		}
 		if v.GetUsedAge() != nil {
 			used = Age(v.GetUsedAge()) + " ago"
 		}
-		t.Row(v.GetVersion(), files, size, used, joinNames(sanitizeAll(v.GetNodeIds())))
+		t.Row(v.GetVersion(), files, size, used, textfmt.List(sanitizeAll(v.GetNodeIds())))
 	}
 	fmt.Fprintln(out)
 	t.Print(out, "")
 	if n := len(all) - maxVersions; n > 0 {
-		fmt.Fprintf(out, "%s not shown; use --json to list all.\n", Number(n, "older version is", "older versions are"))
+		fmt.Fprintf(out, "%s not shown; use --json to list all.\n", textfmt.Number(n, "older version is", "older versions are"))
 	}
 	if h.GetMore() {
 		fmt.Fprintln(out, "The list is incomplete: a node runs an older ringmod version.")
 	}
 	if ids := sanitizeAll(h.GetUnknown()); len(ids) > 0 {
-		fmt.Fprintf(out, "Versions cached on %s are unknown (no response, or an older ringmod version).\n", joinNames(ids))
+		fmt.Fprintf(out, "Versions cached on %s are unknown (no response, or an older ringmod version).\n", textfmt.List(ids))
 	}
 	fmt.Fprintf(out, "For details of a version, run 'ringmod explain %s@%s'.\n", path, Sanitize(all[0].GetVersion()))
 }

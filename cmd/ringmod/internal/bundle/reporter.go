@@ -14,6 +14,7 @@ import (
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/textfmt"
 )
 
 // reporter prints the progress, results and summary of 'ringmod warm', 'export' or 'import'.
@@ -71,7 +72,7 @@ func (r *reporter) done(t target.Target, cached bool, size int64, err error) {
 		r.printJSONResult(t, cached, size, nil)
 	}
 	if r.progress.IsDue() {
-		r.progress.Printf("%s  %d %s, %s  %d failed", r.progressText(), r.fetched, r.verb, admincmd.Size(uint64(r.bytes)), r.failed)
+		r.progress.Printf("%s  %d %s, %s  %d failed", r.progressText(), r.fetched, r.verb, textfmt.Size(uint64(r.bytes)), r.failed)
 	}
 }
 
@@ -205,7 +206,7 @@ func (r *reporter) printResult(name, result string, size int64, err error) {
 
 func (r *reporter) drawGraph(found func() int) {
 	if r.progress.IsDue() {
-		r.progress.Printf("reading the module graph: %s", admincmd.Number(found(), "version", "versions"))
+		r.progress.Printf("reading the module graph: %s", textfmt.Number(found(), "version", "versions"))
 	}
 }
 
@@ -218,17 +219,17 @@ func (r *reporter) finish() error {
 			suffix = fmt.Sprintf(", %d skipped", r.skipped)
 		}
 		if r.proofs > 0 {
-			suffix += fmt.Sprintf("; with %s", admincmd.Number(r.proofs, "proof", "proofs"))
+			suffix += fmt.Sprintf("; with %s", textfmt.Number(r.proofs, "proof", "proofs"))
 		}
-		versions := admincmd.Number(r.versions, "module version", "module versions")
+		versions := textfmt.Number(r.versions, "module version", "module versions")
 		if r.modsOnly > 0 {
 			versions += fmt.Sprintf(" (%d without a zip)", r.modsOnly)
 		}
-		fmt.Fprintf(r.out, "%s of %s: %d %s (%s), %d already present, %d failed%s.\n", admincmd.Number(r.total, "file", "files"),
-			versions, r.fetched, r.verb, admincmd.Size(uint64(r.bytes)), r.total-r.fetched-r.failed-r.skipped, r.failed, suffix)
+		fmt.Fprintf(r.out, "%s of %s: %d %s (%s), %d already present, %d failed%s.\n", textfmt.Number(r.total, "file", "files"),
+			versions, r.fetched, r.verb, textfmt.Size(uint64(r.bytes)), r.total-r.fetched-r.failed-r.skipped, r.failed, suffix)
 	}
 	if r.failed > 0 {
-		return fmt.Errorf("%s could not be %s", admincmd.Number(r.failed, "file", "files"), r.verb)
+		return fmt.Errorf("%s could not be %s", textfmt.Number(r.failed, "file", "files"), r.verb)
 	}
 	return nil
 }
