@@ -25,7 +25,7 @@ func anyCopy(*cache.Object) bool { return true }
 // PeekFormerHomes is like Peek, but searches the other regions that may have fetched t before this
 // node became the coordinator for t.
 func (p *Peers) PeekFormerHomes(ctx context.Context, t target.Target) (*cache.Object, error) {
-	return p.peekAt(ctx, t, nil, p.formerHomes(t, route.Searched(ctx)), anyCopy)
+	return p.peekAt(ctx, t, anyCopy, func() (near, far []string) { return nil, p.formerHomes(t, route.Searched(ctx)) })
 }
 
 // formerHomes returns the nodes for PeekFormerHomes to query, omitting the region already searched.
@@ -59,12 +59,13 @@ func (p *Peers) PeekSame(ctx context.Context, t target.Target, sum [32]byte) (*c
 }
 
 func (p *Peers) peek(ctx context.Context, t target.Target, accept func(*cache.Object) bool) (*cache.Object, error) {
-	return p.peekAt(ctx, t, p.holders(ctx, t), p.remoteHolders(t), accept)
+	return p.peekAt(ctx, t, accept, func() (near, far []string) { return p.holders(ctx, t), p.remoteHolders(t) })
 }
 
-// peekAt concurrently queries the nodes in near (this region) and far (other regions). It returns
-// the first acceptable copy of an immutable object, or the most recent copy of a document.
-func (p *Peers) peekAt(ctx context.Context, t target.Target, near, far []string, accept func(*cache.Object) bool) (*cache.Object, error) {
+// peekAt concurrently queries the selected nodes of this region (near) and of others (far). It
+// returns the first acceptable copy of an immutable object, or the most recent copy of a document.
+func (p *Peers) peekAt(ctx context.Context, t target.Target, accept func(*cache.Object) bool, selectNodes func() (near, far []string)) (*cache.Object, error) {
+	near, far := selectNodes()
 	start, ids := time.Now(), slices.Concat(near, far)
 	maxTimeout := peekTimeout
 	if len(ids) > len(near) {
@@ -100,8 +101,7 @@ func (p *Peers) peekAt(ctx context.Context, t target.Target, near, far []string,
 		}
 	}
 	if best == nil && time.Since(start) > maxTimeout+suspendThreshold && ctx.Err() == nil {
-		far = slices.Compact(slices.Sorted(slices.Values(slices.Concat(far, p.remoteHolders(t)))))
-		return p.peekAt(ctx, t, p.holders(ctx, t), far, accept) // this process was suspended, and other nodes may have fetched t in the meantime
+		return p.peekAt(ctx, t, accept, selectNodes) // this process was suspended, and other nodes may have fetched t in the meantime
 	}
 	if best == nil {
 		return nil, &cache.Error{Reason: cache.NotCached, Text: "no other node in the region has " + t.Describe()}
