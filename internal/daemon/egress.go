@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"golang.org/x/mod/module"
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/cache"
@@ -75,16 +74,10 @@ func (b *base) upstreamHosts() []string {
 }
 
 func (b *base) sourceOf(t target.Target) egress.Source {
-	client, isClient := b.upstream.(*upstream.Client)
-	switch {
-	case t.Kind.Sumdb():
+	if t.Kind.Sumdb() {
 		return egress.Database(t.DB)
-	case isClient:
-		return client.SourceOf(t.Path)
-	case module.MatchPrefixPatterns(b.Private, t.Path):
-		return egress.Private
 	}
-	return egress.Public
+	return b.upstream.SourceOf(t.Path)
 }
 
 func (b *base) probe(ctx context.Context, source egress.Source, path string) error {

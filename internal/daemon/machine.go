@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/catalog/listing"
+	"github.com/ringmod/ringmod/internal/egress"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
@@ -83,6 +84,8 @@ type Upstream interface {
 	// FetchSumdb tries the upstream proxies first. FetchSumdbFrom goes directly to url.
 	FetchSumdb(ctx context.Context, t target.Target, url *url.URL) (*upstream.Response, error)
 	FetchSumdbFrom(ctx context.Context, t target.Target, url *url.URL) (*upstream.Response, error)
+	// SourceOf returns the first network source that a fetch of the module would use.
+	SourceOf(path string) egress.Source
 	upstreamNames
 }
 

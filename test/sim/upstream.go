@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/egress"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/member/membertest"
 	"github.com/ringmod/ringmod/node/upstream"
@@ -150,6 +151,14 @@ func (s *source) Offline() bool { return false }
 
 // Entries implements daemon.Upstream.
 func (s *source) Entries() []string { return []string{"upstream.test"} }
+
+// SourceOf implements daemon.Upstream.
+func (s *source) SourceOf(path string) egress.Source {
+	if isPrivate(path) {
+		return egress.Private
+	}
+	return egress.Public
+}
 
 // Hosts implements daemon.Upstream.
 func (s *source) Hosts() []string { return nil }
