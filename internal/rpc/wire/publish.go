@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"bytes"
 	"context"
 	"io"
 	"strings"
@@ -50,12 +51,12 @@ func Publish(ctx context.Context, cc grpc.ClientConnInterface, m module.Version,
 func SendZip(m module.Version, zip io.Reader, send func(*ringmodv1.PublishRequest) error) error {
 	req := &ringmodv1.PublishRequest{Module: &ringmodv1.ModuleVersion{Path: m.Path, Version: m.Version}}
 	for {
-		data, err := io.ReadAll(io.LimitReader(zip, publishChunkSize))
-		if err != nil {
+		chunk := bytes.NewBuffer(make([]byte, 0, publishChunkSize+bytes.MinRead))
+		if _, err := chunk.ReadFrom(io.LimitReader(zip, publishChunkSize)); err != nil {
 			return err
 		}
-		req.Data = data
-		if err := send(req); err != nil || len(data) < publishChunkSize {
+		req.Data = chunk.Bytes()
+		if err := send(req); err != nil || chunk.Len() < publishChunkSize {
 			return err
 		}
 		req = &ringmodv1.PublishRequest{}
