@@ -203,7 +203,7 @@ func (g *Gateway) readLarge(ctx context.Context, req cache.Request) (*entry, ori
 	defer obj.Body.Close()
 	e, err := readEntry(req.Target, obj, g.isPrivate(req.Target), maxFiltered)
 	if errors.Is(err, cache.ErrLong) {
-		err = &cache.Error{Reason: cache.Broken, Text: "cannot apply the rules to a response larger than 16 MiB"}
+		err = &cache.Error{Reason: cache.Broken, Text: "cannot filter a response larger than 16 MiB"}
 	}
 	if err != nil {
 		return nil, origin{}, err
