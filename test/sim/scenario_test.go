@@ -136,7 +136,7 @@ func (s *scenario) newFetches() string {
 		}
 		suffix := ""
 		if f.err != nil {
-			suffix = ", in vain"
+			suffix = ", which failed"
 		}
 		fmt.Fprintf(&text, "; %s fetched %s%s", f.by, short(f.target.String()), suffix)
 	}
