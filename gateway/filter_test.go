@@ -202,7 +202,7 @@ func TestListTooLargeForMemoryIsFiltered(t *testing.T) {
 	}
 }
 
-func TestFailedAgeFilterServesThePreviousListOr503(t *testing.T) {
+func TestGatewayServesThePreviousListOr503IfAgeFilteringFails(t *testing.T) {
 	t.Parallel()
 	for name, fail := range map[string]func(*agedModule){
 		"age":        func(m *agedModule) { m.agesErr = &cache.Error{Reason: cache.Broken} },

@@ -120,7 +120,7 @@ func getWithContext(ctx context.Context, h http.Handler, path string) (got strin
 	return fmt.Sprint(w.Code, " ", w.Body)
 }
 
-func TestCachedOnlyRequestJoinsAFillButNotTheReverse(t *testing.T) {
+func TestRequestThatAllowsAFillDoesNotJoinACachedOnlyFlight(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		first, second string
@@ -293,7 +293,7 @@ func TestOversizedObjectsAreServedButNotCachedInMemory(t *testing.T) {
 	}
 }
 
-func TestWrongDigestOrSizeReturns500AndIsNotCached(t *testing.T) {
+func TestObjectWithAWrongDigestOrSizeCauses500AndIsNotCached(t *testing.T) {
 	t.Parallel()
 	for name, corrupt := range map[string]func(*cache.Object){
 		"digest": func(o *cache.Object) { o.SHA256[0]++ },

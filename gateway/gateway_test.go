@@ -323,7 +323,7 @@ func TestCacheStatusReportsTheObjectSource(t *testing.T) {
 
 // If the 412 kept the object's Cache-Control header, a shared cache would serve it to other clients
 // in place of the object for a week.
-func TestPreconditionFailedIsNotCacheable(t *testing.T) {
+func TestStatus412ResponseIsNotCacheable(t *testing.T) {
 	t.Parallel()
 	c := newFakeCache(t)
 	c.serve(modName, []byte("module golang.org/x/mod\n"), cache.Object{ModTime: modTime})

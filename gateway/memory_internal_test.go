@@ -60,7 +60,7 @@ func TestMemoryStaysWithinItsLimit(t *testing.T) {
 	}
 }
 
-func TestMemoryKeepsAHotEntryDuringAScan(t *testing.T) {
+func TestFrequentlyReadEntryIsNotEvictedFromMemoryByNewEntries(t *testing.T) {
 	t.Parallel()
 	m := newMemory(64 * (1<<10 + overhead))
 	hot := testEntry(t, 0, 1<<10)
@@ -144,7 +144,7 @@ func TestMemoryDropRemovesOnlyMatchingEntries(t *testing.T) {
 	}
 }
 
-func TestFilteredCopiesCountTowardTheMemoryLimit(t *testing.T) {
+func TestFilteredCopiesOfEntriesCountTowardTheMemoryLimit(t *testing.T) {
 	t.Parallel()
 	const size, limit = 10_000, 100_000
 	m := newMemory(limit)

@@ -164,7 +164,7 @@ func TestFetchAddsToTheReadaheadBudgetUnlessUpstreamFails(t *testing.T) {
 	}
 }
 
-func TestDependencyZipIsPrefetchedOnlyIfDistinctModulesRequireIt(t *testing.T) {
+func TestDependencyZipIsPrefetchedOnlyIfTwoDifferentModulesRequireIt(t *testing.T) {
 	t.Parallel()
 	for name, row := range map[string]struct {
 		modules []string
@@ -225,7 +225,7 @@ func TestRingmodDownloadUserAgentTriggersNoPrefetches(t *testing.T) {
 	}
 }
 
-func TestFirstHitOnAPrefetchedObjectReportsReadaheadForAnyClient(t *testing.T) {
+func TestCacheStatusReportsReadaheadOnTheFirstHitOfAPrefetchedObject(t *testing.T) {
 	t.Parallel()
 	for name, header := range map[string][]string{
 		"go command":       nil,

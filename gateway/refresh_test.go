@@ -12,7 +12,7 @@ import (
 
 // Each refresh order causes one request to the Cache, with the order's number. If the response is
 // an error or is older than the list in memory, that list is still served.
-func TestRefreshReloadsAListOnceAndNeverRevertsIt(t *testing.T) {
+func TestRefreshOrderReloadsAListOnceWithoutRevertingToAnOlderOne(t *testing.T) {
 	t.Parallel()
 	f, orders := newFakeCache(t), refresh.New()
 	g := newGateway(t, gateway.Config{Cache: f, Refreshes: orders})

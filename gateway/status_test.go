@@ -85,7 +85,7 @@ var errorCases = []errorCase{
 
 // Each error is returned from Get and from the first read of the body. Both cases are tested with a
 // go.mod, which the gateway reads into memory, and with a zip, which it streams.
-func TestCacheErrorsMapToStatusHeadersAndText(t *testing.T) {
+func TestEachCacheErrorProducesTheExpectedHTTPResponse(t *testing.T) {
 	t.Parallel()
 	for _, test := range errorCases {
 		for _, name := range []string{modName, zipName} {

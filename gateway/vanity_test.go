@@ -48,7 +48,7 @@ func vanityCache(t *testing.T) *fakeCache {
 	return c
 }
 
-func TestVanityHostServesGoImportTagsOnlyForModules(t *testing.T) {
+func TestVanityHostServesGoImportTagsOnlyForModulesThatExist(t *testing.T) {
 	t.Parallel()
 	ours := func(pseudonym string) bool { return pseudonym == "ringmod-n1-x" }
 	g := newGateway(t, gateway.Config{Cache: vanityCache(t), VanityHosts: []string{"go.example.com"}, Ours: ours})

@@ -16,7 +16,7 @@ func withUI(h http.HandlerFunc) map[string]http.Handler {
 	return map[string]http.Handler{"/": h, "/-/": h, "/-/m/": h, "/-/cluster": h, "/-/static/": h}
 }
 
-func TestDisabledWebUIServesOnlyTheSetupPage(t *testing.T) {
+func TestOnlyTheSetupPageIsServedWhenTheWebUIIsDisabled(t *testing.T) {
 	t.Parallel()
 	g := newGateway(t, gateway.Config{Private: "git.example.com,*.corp.example.com"})
 	if got := body(t, do(g, http.MethodGet, "/")); !strings.Contains(got, "GONOSUMDB=git.example.com,*.corp.example.com") {

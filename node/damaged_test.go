@@ -59,7 +59,7 @@ func TestServiceReturnsUnavailableForADeadDisk(t *testing.T) {
 }
 
 // Each object passed to Take and Replace claims to be verified. Replace must ignore that claim.
-func TestReplaceOverwritesOnlyWithValidContent(t *testing.T) {
+func TestReplaceOverwritesAStoredObjectOnlyWithValidContent(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, oneModule(1<<20))
 	n, mem := newNode(t, node.Config{Upstream: loopbackClient(t, fake.URL), Peers: newPeers(t, "self")})

@@ -10,7 +10,7 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-func TestClassOfMarksFilesOfPrivateModulesAsPrivate(t *testing.T) {
+func TestFilesOfPrivateModulesGetThePrivateEvictionClass(t *testing.T) {
 	t.Parallel()
 	class := node.ClassOf("corp.example/*,*.secret.example")
 	for name, want := range map[string]store.Class{
@@ -27,7 +27,7 @@ func TestClassOfMarksFilesOfPrivateModulesAsPrivate(t *testing.T) {
 	}
 }
 
-func TestDiskMetricsReflectUsage(t *testing.T) {
+func TestDiskUsageIsExportedAsMetrics(t *testing.T) {
 	t.Parallel()
 	reg := prometheus.NewRegistry()
 	u := store.Usage{Objects: 1, Taken: 2, Reserved: 3, Limit: 4, ReadOnly: true, LastEvicted: time.Now(), Unused: time.Minute}

@@ -22,7 +22,7 @@ func holdingWithoutCopy(t *testing.T, n *node.Node, tgt target.Target) *ringmodv
 	return h
 }
 
-func TestNodeStateIncludesTheCached404AndTheLastError(t *testing.T) {
+func TestNodeReportsTheCached404AndLastErrorOfATarget(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		up := newScripted(nil)
@@ -67,7 +67,7 @@ func TestNodeStateIncludesTheCached404AndTheLastError(t *testing.T) {
 	})
 }
 
-func TestFloodOf404sEvictsOlder404sButNotOtherRecordedErrors(t *testing.T) {
+func TestFloodOf404sDisplacesOlder404sButNotARecorded500(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		up := newScripted(nil)

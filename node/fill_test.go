@@ -190,7 +190,7 @@ func TestInvalidContentFailsTheReadAndIsNotStored(t *testing.T) {
 	}
 }
 
-func TestHitsDoNotWaitForFills(t *testing.T) {
+func TestCacheHitsDoNotWaitForHungFills(t *testing.T) {
 	t.Parallel()
 	var mods []upstreamtest.Module
 	for i := range 200 {

@@ -65,7 +65,7 @@ func TestListRequestFailsImmediatelyWhenTheDocumentFetchQueueIsFull(t *testing.T
 	})
 }
 
-func TestPanicInARefreshBecomesAnInternalError(t *testing.T) {
+func TestPanicInAListFetchBecomesAnInternalError(t *testing.T) {
 	t.Parallel()
 	n := nodeWithUpstream(func(context.Context) error { panic("a parser's") })
 	defer shutDown(n)
@@ -76,7 +76,7 @@ func TestPanicInARefreshBecomesAnInternalError(t *testing.T) {
 
 // Requests keep starting fills and refreshes while Run waits for the running ones to end. This must
 // not cause a panic or a hang.
-func TestShutdownDuringRequestsCompletesAndRejectsLaterMisses(t *testing.T) {
+func TestNodeStopsUnderLoadAndThenRejectsMissesAsBusy(t *testing.T) {
 	t.Parallel()
 	for range 200 {
 		n := nodeWithUpstream(func(context.Context) error { return &cache.Error{Reason: cache.NotFound} })
@@ -105,7 +105,7 @@ func TestShutdownDuringRequestsCompletesAndRejectsLaterMisses(t *testing.T) {
 	}
 }
 
-func TestWriteBehindRejectsPutAfterWait(t *testing.T) {
+func TestWriteBehindRejectsWritesOnceItsWaitMethodHasBeenCalled(t *testing.T) {
 	t.Parallel()
 	mem := store.NewMem()
 	w := NewWriteBehind(mem, nil)

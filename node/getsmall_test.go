@@ -111,7 +111,7 @@ func TestGetSmallServesOnlySmallImmutableCachedObjects(t *testing.T) {
 	}
 }
 
-func TestGetSmallAnnouncesShutdownButStillServesALateRequest(t *testing.T) {
+func TestGetSmallStillServesARequestAfterSendingItsShutdownNotice(t *testing.T) {
 	t.Parallel()
 	ending := make(chan struct{})
 	mod := []byte("module example.com/m\n")

@@ -13,7 +13,7 @@ import (
 	"github.com/ringmod/ringmod/node/sumdb"
 )
 
-func TestHotCopyIsVerifiedAndServedButNotAddedToTheMainStore(t *testing.T) {
+func TestValidHotCopyIsServedButNotAddedToTheMainStore(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 0)
 	records := store.NewMem()

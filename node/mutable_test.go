@@ -26,7 +26,7 @@ type step struct {
 	took    time.Duration // expected latency; checked only if stale is set
 }
 
-func TestListIsRefreshedOrServedStaleDependingOnItsAge(t *testing.T) {
+func TestListIsRefetchedOrServedStaleDependingOnItsAge(t *testing.T) {
 	t.Parallel()
 	down := func(s *scriptedUpstream) { s.fail = &cache.Error{Reason: cache.Broken, Text: "connection refused"} }
 	up := func(s *scriptedUpstream) { s.fail, s.delay = nil, 0 }
@@ -266,7 +266,7 @@ func TestListAndLatestFallBackToCachedVersionsInAnOutage(t *testing.T) {
 	}
 }
 
-func TestStaleListAndLatestIncludeUnlistedCachedVersions(t *testing.T) {
+func TestStaleListAndLatestIncludeCachedVersionsThatUpstreamDidNotList(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const latest, versions = "example.com/m/@latest", "example.com/m/@v/"

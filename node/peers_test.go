@@ -77,7 +77,7 @@ func TestFillFromTheCoordinatorIsStoredWithoutUsingUpstream(t *testing.T) {
 	}
 }
 
-func TestFailoverDependsOnTheCoordinatorsError(t *testing.T) {
+func TestErrorFromTheCoordinatorDeterminesWhetherTheNodeFailsOver(t *testing.T) {
 	t.Parallel()
 	cacheErr := func(reason cache.Reason, source string) error {
 		return &cache.Error{Reason: reason, Source: source, Text: "x"}
@@ -293,7 +293,7 @@ func TestFailoverToDifferentContentAbortsStreamingReaders(t *testing.T) {
 	}
 }
 
-func TestCoordinateRequestDoesNotJoinAFillThatWaitsForAPeer(t *testing.T) {
+func TestRequestInCoordinateModeDoesNotJoinAFillThatWaitsForAPeer(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 1<<20)
 	for _, test := range []struct {
@@ -336,7 +336,7 @@ func TestCoordinateRequestDoesNotJoinAFillThatWaitsForAPeer(t *testing.T) {
 	}
 }
 
-func TestFailoverToThisNodeJoinsItsRunningUpstreamFetch(t *testing.T) {
+func TestNodeThatFailsOverToItselfJoinsItsRunningUpstreamFetch(t *testing.T) {
 	t.Parallel()
 	zip, _ := zipOf(t, 1<<20)
 	for _, test := range []struct {
@@ -472,7 +472,7 @@ func TestOfflineNodeTriesItsPeersBeforeReturningNotCached(t *testing.T) {
 	}
 }
 
-func TestFailoverToThisNodeFetchesTheZipFromUpstreamOnce(t *testing.T) {
+func TestNodeThatFailsOverToItselfFetchesTheZipFromUpstreamOnce(t *testing.T) {
 	t.Parallel()
 	zip, _ := zipOf(t, 1<<20)
 	other := bytes.Repeat([]byte{'x'}, 400<<10)
@@ -501,7 +501,7 @@ func TestFailoverToThisNodeFetchesTheZipFromUpstreamOnce(t *testing.T) {
 
 // After the first timeout, the node checks the health of the other coordinators concurrently. It
 // still never requests the object from two of them at the same time.
-func TestTimeoutsOfUnresponsiveCoordinatorsDoNotAddUp(t *testing.T) {
+func TestFailoverSkipsUnresponsiveCoordinatorsAfterTheFirstTimeout(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{modName, zipName} {
 		synctest.Test(t, func(t *testing.T) {

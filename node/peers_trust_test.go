@@ -163,7 +163,7 @@ func mustHash(t *testing.T, mod string) string {
 	return h1
 }
 
-func TestDuplicateFillsBothSucceedAndTheFirstCopyIsKept(t *testing.T) {
+func TestFirstCopyIsKeptWhenTwoFillsFetchTheSameObject(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 1<<20)
 	other, err := upstreamtest.Module{Path: modPath, Version: modVers, Files: map[string]string{"go.mod": modBody, "x.go": "package x\n"}}.File(".zip")

@@ -69,7 +69,7 @@ const (
 
 func infoOf(version string) string { return strings.Replace(info, "v1.0.0", version, 1) }
 
-func TestPurgedVersionIsRejectedInEveryModeUntilLifted(t *testing.T) {
+func TestPurgedVersionIsRejectedInEveryRequestModeUntilThePurgeIsLifted(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		up := newScripted(map[string]string{dir + "v1.0.0.info": info, dir + "v1.1.0.info": infoOf("v1.1.0")})
@@ -187,7 +187,7 @@ func TestLatestSkipsPurgedVersions(t *testing.T) {
 // The version that upstream returns for @latest is purged. The requesting node must pick the
 // next-best version, because that may be cached in its region, which a coordinator in another
 // region does not search.
-func TestRequestingNodeReplacesAPurgedLatestVersionItself(t *testing.T) {
+func TestRequestingNodePicksTheNextBestVersionIfTheLatestIsPurged(t *testing.T) {
 	t.Parallel()
 	const latest = "example.com/m/@latest"
 	files := map[string]string{latest: infoOf("v1.1.0"), listName: "v1.0.0\nv1.1.0\n", dir + "v1.0.0.info": info}
@@ -255,7 +255,7 @@ func TestPurgeDuringAFillFailsAllItsRequestsAndNothingIsStored(t *testing.T) {
 	})
 }
 
-func TestPurgedPendingWriteIsNeitherServedNorStored(t *testing.T) {
+func TestObjectPurgedBeforeItsDelayedWriteIsNeitherServedNorStored(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		up := newScripted(map[string]string{dir + "v1.0.0.info": info})
@@ -298,7 +298,7 @@ func TestRequestsWaitUntilPurgesAreLoaded(t *testing.T) {
 }
 
 // The node must fall back neither to upstream nor to its stale list.
-func TestPurgeErrorFromACoordinatorIsFinal(t *testing.T) {
+func TestPurgeErrorFromACoordinatorIsReturnedWithoutFallback(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		peers := newPeers(t, "n1", "n2")

@@ -98,7 +98,7 @@ func TestServiceStreamsAZipOfUnknownSize(t *testing.T) {
 
 // The fill stalls for a minute before the header and before each read. A failed fill must still end
 // with an error.
-func TestServiceKeepsASlowFillAliveAndReportsItsResult(t *testing.T) {
+func TestServiceStreamDoesNotTimeOutDuringASlowFill(t *testing.T) {
 	t.Parallel()
 	broken := &cache.Error{Reason: cache.Broken, Source: "up", Text: "reset"}
 	for _, test := range []struct {

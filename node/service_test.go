@@ -125,7 +125,7 @@ func TestServiceFillsAMissAndThenServesItFromDisk(t *testing.T) {
 	}
 }
 
-func TestServiceConvertsRequestModesAndNeverFillsForUnknownOnes(t *testing.T) {
+func TestServiceKeepsKnownRequestModesAndTreatsOthersAsOnlyIfCached(t *testing.T) {
 	t.Parallel()
 	zip := fileOf(t, modPath, modVers, target.Zip)
 	seen := make(chan cache.Request, 1)

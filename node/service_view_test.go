@@ -18,7 +18,7 @@ import (
 )
 
 // A caller with a different view is still served.
-func TestServiceSendsItsViewDigestAndReportsCallersWithADifferentOne(t *testing.T) {
+func TestServiceReportsCallersWhoseViewDiffersFromItsOwn(t *testing.T) {
 	t.Parallel()
 	var seen []string
 	n, mem := newNode(t, node.Config{Upstream: newScripted(nil)})

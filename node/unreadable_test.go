@@ -28,7 +28,7 @@ func (unreadableStore) Open(ctx context.Context, _ string) (*store.Object, error
 	return nil, errors.New("permission denied")
 }
 
-func TestUnreadableCopyIsRefetchedOrYieldsAnInternalError(t *testing.T) {
+func TestUnreadableCopyCausesAnInternalErrorUnlessItCanBeRefetched(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/m/@v/v1.0.0.info"
 	const info = `{"Version":"v1.0.0"}`

@@ -85,7 +85,7 @@ func TestReplicaCountDependsOnlyOnTheMemberTable(t *testing.T) {
 	}
 }
 
-func TestRollingRestartChangesTheReplicaCountOnce(t *testing.T) {
+func TestRollingOutANewReplicaCountChangesTheAgreedCountOnlyOnce(t *testing.T) {
 	t.Parallel()
 	for from := 1; from <= ring.MaxReplicas; from++ {
 		for to := 1; to <= ring.MaxReplicas; to++ {

@@ -10,7 +10,7 @@ import (
 
 // The limits are those for which the default spec was chosen. A failure means that nodes fill
 // unevenly, that a join or drain copies too much, or that a node failure overloads another node.
-func TestPlacementMeetsBalanceAndMovementLimits(t *testing.T) {
+func TestPlacementStaysWithinTheLimitsOnImbalanceAndDataMovement(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		replicas, zones, nodes int

@@ -68,7 +68,7 @@ func TestMergeIsCommutativeAssociativeAndIdempotent(t *testing.T) {
 
 // Each table receives every entry twice, in random order. The tables must end up equal, and no
 // sequence number may decrease.
-func TestTablesConvergeRegardlessOfDeliveryOrder(t *testing.T) {
+func TestMemberTablesConvergeRegardlessOfDeliveryOrder(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(500) {
 		random := rand.New(rand.NewPCG(seed, 1))
@@ -123,7 +123,7 @@ func TestDropRemovesOnlyDepartedMembersWithTheGivenEpoch(t *testing.T) {
 	}
 }
 
-func TestObservingALowerOrInvalidEpochLeavesSeqUnchanged(t *testing.T) {
+func TestObservingALowerOrInvalidEpochLeavesTheSequenceNumberUnchanged(t *testing.T) {
 	t.Parallel()
 	var members ring.Members
 	for _, test := range []struct{ epoch, want uint64 }{
@@ -135,7 +135,7 @@ func TestObservingALowerOrInvalidEpochLeavesSeqUnchanged(t *testing.T) {
 	}
 }
 
-func TestPutOnACloneDoesNotChangeTheOriginal(t *testing.T) {
+func TestChangingAClonedMemberTableDoesNotChangeTheOriginal(t *testing.T) {
 	t.Parallel()
 	original := table(t, nodes(ring.DefaultSpec(), 2, 1)...)
 	clone := original.Clone()

@@ -8,7 +8,7 @@ import (
 )
 
 // Applying a plan to the replicas of the first table must yield the replicas of the second.
-func TestPlanTurnsOneTableIntoTheOther(t *testing.T) {
+func TestApplyingAPlanToTheOldPlacementYieldsTheNewPlacement(t *testing.T) {
 	t.Parallel()
 	spec := replicas(3)
 	two := view(t, spec, nodes(spec, 2, 1)...).Current()
@@ -96,7 +96,7 @@ func checkSources(t *testing.T, prev *ring.Table, gain ring.Gain) {
 	}
 }
 
-func TestPlanIsDeterministicAndSortsItsGains(t *testing.T) {
+func TestPlanIsDeterministicAndListsNewCopiesByRegionAndPartition(t *testing.T) {
 	t.Parallel()
 	spec := ring.DefaultSpec()
 	members := nodes(spec, 8, 1)

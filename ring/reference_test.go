@@ -158,7 +158,7 @@ func TestPlacementMatchesTheReferenceImplementation(t *testing.T) {
 	}
 }
 
-func TestPartitionsHashTheDocumentedKeys(t *testing.T) {
+func TestPartitionIsComputedFromTheHashOfTheDocumentedKey(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name string

@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-func TestCostMatchesTheFloatingPointLogarithm(t *testing.T) {
+func TestRendezvousCostMatchesTheFloatingPointLogarithm(t *testing.T) {
 	t.Parallel()
 	random := rand.New(rand.NewPCG(1, 1))
 	for range 100_000 {
@@ -32,7 +32,7 @@ func TestCostMatchesTheFloatingPointLogarithm(t *testing.T) {
 
 // When all weights are equal, rendezvous sorts by hash and skips computing costs. That is correct
 // only if a higher hash never has a higher cost.
-func TestHigherHashNeverCostsMore(t *testing.T) {
+func TestHigherHashNeverHasAHigherRendezvousCost(t *testing.T) {
 	t.Parallel()
 	random := rand.New(rand.NewPCG(2, 2))
 	for range 100_000 {
@@ -69,7 +69,7 @@ func TestEqualWeightShortcutGivesTheSameOrderAsWeightedRendezvous(t *testing.T) 
 	}
 }
 
-func TestRendezvousWinsAreProportionalToWeight(t *testing.T) {
+func TestRendezvousRanksMembersFirstInProportionToTheirWeight(t *testing.T) {
 	t.Parallel()
 	weights := []int{1, 2, 5, 16}
 	random := rand.New(rand.NewPCG(4, 4))

@@ -6,7 +6,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-func TestStateTextRoundTripsAndRejectsUnknownNames(t *testing.T) {
+func TestUnmarshalTextAcceptsOnlyKnownStateNames(t *testing.T) {
 	t.Parallel()
 	for s := ring.Joining; s <= ring.Forgotten; s++ {
 		text, _ := s.MarshalText()

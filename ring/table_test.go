@@ -73,7 +73,7 @@ func checkSameTable(t *testing.T, got, want *ring.Table) {
 
 // For every partition, the ranked members must be distinct, belong to the region, and be as many as
 // the spec and the region's size allow. No zone may repeat until all zones are used.
-func TestRanksAreDistinctAndSpreadAcrossZones(t *testing.T) {
+func TestRankedMembersAreDistinctAndSpreadAcrossZones(t *testing.T) {
 	t.Parallel()
 	for n := 1; n <= ring.MaxReplicas; n += 2 {
 		spec := replicas(n)
@@ -149,7 +149,7 @@ func TestNoNodeRanksFirstMoreOftenThanTheLoadBoundAllows(t *testing.T) {
 	}
 }
 
-func TestFirstRanksAndCopiesAreRoughlyProportionalToWeight(t *testing.T) {
+func TestNodesReceivePartitionsRoughlyInProportionToTheirWeight(t *testing.T) {
 	t.Parallel()
 	spec := ring.DefaultSpec()
 	weights := map[string]int{"a": 1, "b": 1, "c": 2, "d": 4, "e": 4, "f": 4}
@@ -223,7 +223,7 @@ func TestJoinMovesDataOnlyWithinItsRegion(t *testing.T) {
 	}
 }
 
-func TestRegionWithOnlyAJoiningNodeIsInTheNextTableButNotTheCurrent(t *testing.T) {
+func TestRegionWithOnlyAJoiningNodeIsNotYetInTheCurrentPlacement(t *testing.T) {
 	t.Parallel()
 	spec := ring.DefaultSpec()
 	first := node(spec, "first", "", 1)
@@ -267,7 +267,7 @@ func TestPlacementIgnoresGatewaysAndDepartedOrIncompatibleNodes(t *testing.T) {
 	}
 }
 
-func TestDigestChangesOnlyWithPlacementFields(t *testing.T) {
+func TestViewDigestDependsOnlyOnFieldsThatAffectPlacement(t *testing.T) {
 	t.Parallel()
 	spec := ring.DefaultSpec()
 	members := nodes(spec, 3, 3)
@@ -335,7 +335,7 @@ func TestFindReturnsTheIndexOfEachMember(t *testing.T) {
 	}
 }
 
-func TestLookupDoesNotAllocate(t *testing.T) { //nolint:paralleltest // AllocsPerRun also counts allocations of parallel tests
+func TestPlacementLookupsDoNotAllocate(t *testing.T) { //nolint:paralleltest // AllocsPerRun also counts allocations of parallel tests
 	spec := ring.DefaultSpec()
 	v := view(t, spec, nodes(spec, 12, 3)...)
 	zip, err := target.Parse("github.com/!azure/azure-sdk-for-go/@v/v68.0.0+incompatible.zip")

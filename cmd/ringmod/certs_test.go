@@ -188,7 +188,7 @@ func TestCertsErrorsPrintOneLineAndWriteNothing(t *testing.T) {
 	}
 }
 
-func TestCertsMemberDirectoriesHaveTheFilesThatSystemdUnitsUse(t *testing.T) {
+func TestCertsWritesMemberDirectoriesThatMatchTheSystemdUnits(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	if exit, _, stderr := runCerts(t, dir, "--node", "n1", "--gateway", "g1", "--operator", "me", "--folders"); exit != 0 {

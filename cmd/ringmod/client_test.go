@@ -139,7 +139,7 @@ func TestExplainParsesItsArgumentAsModuleOrRequestPath(t *testing.T) {
 	}
 }
 
-func TestAdminCommandFailuresPrintOneLineError(t *testing.T) {
+func TestFailedAdminCommandPrintsAOneLineError(t *testing.T) {
 	t.Parallel()
 	closed := reserve.Address(t)
 	silent := listen(t, func(l net.Listener) {

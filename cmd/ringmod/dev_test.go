@@ -83,7 +83,7 @@ func startDev(t *testing.T, args ...string) (*devConsole, func() string) {
 
 // The cluster must still serve after each console command that acts on a node, and must log no
 // errors.
-func TestDevConsoleKillsStopsStartsAndAddsMembers(t *testing.T) {
+func TestDevConsoleCommandsControlClusterMembers(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0"})
 	d, stop := startDev(t, "--upstream", fake.URL, "--sumdb", "off", "--log-level", "info")

@@ -121,7 +121,7 @@ func metricTable(t *testing.T) string {
 	return "| Metric | Description |\n|---|---|\n" + strings.Join(slices.Compact(rows), "")
 }
 
-func TestMetricTableListsRingmodMetricsOfARunningServer(t *testing.T) {
+func TestMetricTableIncludesEveryRingmodMetricThatAServerExports(t *testing.T) {
 	t.Parallel()
 	ctx, stop := context.WithCancel(t.Context())
 	ready, stdout := io.Pipe()

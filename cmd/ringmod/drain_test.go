@@ -123,7 +123,7 @@ func fakeMemberWithNodes(ids ...string) *fakeMember {
 	return &fakeMember{status: r}
 }
 
-func TestForgetRemovesNothingIfANameIsUnknown(t *testing.T) {
+func TestForgetRemovesNoMemberIfOneIDIsUnknown(t *testing.T) {
 	t.Parallel()
 	exit, stdout, stderr := runCLI(t, "forget", "n3", "typo", "--force", "--addr", serveMember(t, fakeMemberWithNodes("n3")))
 	if exit != 1 || stdout != "" || !strings.Contains(stderr, "typo") {

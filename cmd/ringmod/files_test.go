@@ -27,7 +27,7 @@ func generatedFile(t *testing.T, name string) string {
 
 // Each setting must be commented out, and 'ringmod serve' must accept its own settings once they
 // are uncommented.
-func TestSampleConfigListsServeNodeAndGatewaySettings(t *testing.T) {
+func TestSampleConfigContainsEachServerSettingOnce(t *testing.T) {
 	t.Parallel()
 	text := generatedFile(t, "config.yaml")
 	if active := regexp.MustCompile(`(?m)^[^#\n].*`).FindString(text); active != "" {

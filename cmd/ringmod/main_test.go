@@ -11,7 +11,7 @@ import (
 
 // The error must not contain secrets. Standard output must stay empty, because scripts read the
 // "ready" line from it.
-func TestInvalidServeSettingsPrintOneLineError(t *testing.T) {
+func TestServeRejectsInvalidSettingsWithAOneLineError(t *testing.T) {
 	invalidFile := filepath.Join(t.TempDir(), "text.yaml")
 	if err := os.WriteFile(invalidFile, []byte("no mapping\n"), 0o600); err != nil {
 		t.Fatal(err)

@@ -17,7 +17,7 @@ func (m *fakeMember) Replicas(_ context.Context, req *ringmodv1.ReplicasRequest)
 	return resp, nil
 }
 
-func TestReplicasCommandFailsIfFactorIsInvalidOrNotInEffect(t *testing.T) {
+func TestReplicasCommandFailsIfTheReplicaCountIsInvalidOrNotApplied(t *testing.T) {
 	t.Parallel()
 	addr := serveMember(t, &fakeMember{})
 	for _, test := range []struct {

@@ -93,7 +93,7 @@ func randomHostList(r *rand.Rand, hosts []string) string {
 
 // For any formatting of the --private list, in a flag, an environment variable or the configuration
 // file, either startup must fail or no request for a private module may reach the public upstream.
-func TestPrivateModulesStayPrivateWithAnyListFormat(t *testing.T) { //nolint:paralleltest // sets environment variables
+func TestPrivateModulesStayPrivateHoweverThePatternsAreFormatted(t *testing.T) { //nolint:paralleltest // sets environment variables
 	public := newRecordingUpstream(t)
 	all := []string{"git.example.com", "corp.example.org", "go.example.net", "src.team.example"}
 	r := rand.New(rand.NewPCG(1, 2)) //nolint:gosec // seeded for reproducibility
@@ -146,7 +146,7 @@ func optionsWithPrivate(t *testing.T, source int, text string) (*options, error)
 	}
 }
 
-func TestSumdbIsDisabledOnlyByExplicitOff(t *testing.T) { //nolint:paralleltest // sets environment variables
+func TestSumdbIsDisabledByTheValueOffButNotByAnEmptyValue(t *testing.T) { //nolint:paralleltest // sets environment variables
 	for _, test := range []struct {
 		env, file string
 		off       bool

@@ -12,7 +12,7 @@ import (
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/shell"
 )
 
-func TestAuthFileWithoutHTTPSLogsStartupWarning(t *testing.T) {
+func TestStartupWarnsIfAnAuthFileIsUsedWithoutHTTPS(t *testing.T) {
 	t.Parallel()
 	tokens := filepath.Join(t.TempDir(), "tokens")
 	if err := os.WriteFile(tokens, []byte("ci 0123456789abcdef *\n"), 0o600); err != nil {

@@ -95,7 +95,7 @@ func TestOIDCTokenMustMeetEveryClaimCondition(t *testing.T) {
 	}
 }
 
-func TestOIDCGrantsAreCombinedAndClaimValuesAreNeverWildcards(t *testing.T) {
+func TestClaimValuesAreSubstitutedLiterallyIntoOIDCGrants(t *testing.T) {
 	t.Parallel()
 	l, issuer, _ := startList(t, strings.Replace(trustLine, "*", "git.test/{repository_owner}", 1)+" claim.repository_owner_id=42\n"+
 		strings.Replace(trustLine, "*", "other.test", 1)+" claim.repository_owner_id=42 claim.ref=refs/tags/* publish=git.test/{repository}\n")

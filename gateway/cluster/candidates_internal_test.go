@@ -186,7 +186,7 @@ func TestCandidatesExcludeJoiningNodesAndKeepLeavingReplicas(t *testing.T) {
 	}
 }
 
-func TestDownNodesAreGroupedSeparatelyAndCoordinatorAvoidsFullDisks(t *testing.T) {
+func TestSelectorSetsAsideDownNodesAndAvoidsCoordinatorsWithFullDisks(t *testing.T) {
 	t.Parallel()
 	v := viewOf(t, "eu//n1", "eu//n2", "eu//n3", "eu//n4/full")
 	const p = 7
@@ -322,7 +322,7 @@ func TestRegionsAreOrderedByDistanceWithDownNodesLast(t *testing.T) {
 	}
 }
 
-func TestFirstMessageTimeoutAndHedgeDelayDependOnLatencyAndDistance(t *testing.T) {
+func TestTimeoutAndHedgeDelayDependOnTheNodesLatencyAndDistance(t *testing.T) {
 	t.Parallel()
 	const ms = time.Millisecond
 	p95 := func(d time.Duration) conns.Stats { return conns.Stats{P95: d} }
@@ -350,7 +350,7 @@ func TestFirstMessageTimeoutAndHedgeDelayDependOnLatencyAndDistance(t *testing.T
 	}
 }
 
-func TestBudgetLimitsHedgesAndRetries(t *testing.T) {
+func TestHedgesAndRetriesAreLimitedToAFractionOfRequests(t *testing.T) {
 	t.Parallel()
 	b := newBudget()
 	count := func(take func() bool, limit int) int {

@@ -66,7 +66,7 @@ func byRank(ranks []string, calls []string) []string {
 
 // This test exercises the table named steps through Cluster.Get. The errors come from the
 // coordinator or from a "reader", which is a replica other than the coordinator.
-func TestEachNodeErrorLeadsToTheExpectedFailover(t *testing.T) {
+func TestKindOfNodeErrorDeterminesWhetherARequestFailsOver(t *testing.T) {
 	t.Parallel()
 	data := []byte("module example.com/m\n")
 	tests := []struct {

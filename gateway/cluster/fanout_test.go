@@ -76,7 +76,7 @@ func TestReadsOfAHotVersionAreSpreadBeyondItsReplicasForAMinute(t *testing.T) {
 	})
 }
 
-func TestMissingHotCopyFallsBackToAReplica(t *testing.T) {
+func TestReadFallsBackToAReplicaIfTheHotCopyIsMissing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newNodes(t, sixNodes...)

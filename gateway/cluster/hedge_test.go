@@ -159,7 +159,7 @@ func TestSlowReadsOfImmutableObjectsAreHedged(t *testing.T) {
 	})
 }
 
-func TestRetryBudgetLimitsCallsToBusyNodes(t *testing.T) {
+func TestRetriesOnBusyNodesStayWithinTheBudget(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f, _ := threeNodes(t, modName, 0)
@@ -190,7 +190,7 @@ func TestRetryBudgetLimitsCallsToBusyNodes(t *testing.T) {
 	})
 }
 
-func TestFailoversAreNeverDeniedButLeaveNoBudgetForHedges(t *testing.T) {
+func TestFailoversMayExceedTheRetryBudgetAndThenPreventHedging(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f, ranks := threeNodes(t, modName, 0)

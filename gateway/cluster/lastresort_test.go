@@ -44,7 +44,7 @@ func (u *slowUpstream) count(n int) int {
 }
 
 // Requests beyond the limit of 32 wait for a slot, and fail with Busy only if that wait times out.
-func TestDirectUpstreamFetchesQueueBeyondTheLimit(t *testing.T) {
+func TestGatewayRunsAtMost32UpstreamFetchesConcurrently(t *testing.T) {
 	t.Parallel()
 	for _, serves := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {

@@ -166,7 +166,7 @@ func TestFillThatFailsMidBodyFallsBackToAMatchingCopy(t *testing.T) {
 }
 
 // Upstream's content is truncated and the filling node fails, but another region has a good copy.
-func TestNodeFailureWhileFillingASmallZipFallsBackToACopy(t *testing.T) {
+func TestSmallZipIsServedFromAnotherRegionIfItsNodeFailsMidFill(t *testing.T) {
 	t.Parallel()
 	withAndWithoutSpool(t, func(t spoolTest) {
 		data := pattern(1000)
@@ -361,7 +361,7 @@ func TestRequestSurvivesABriefNodeOutage(t *testing.T) {
 	})
 }
 
-func TestRequestSucceedsAfterANodeMissesAndThenFailsToFill(t *testing.T) {
+func TestRequestSurvivesABriefFillFailureOnTheOnlyReachableNode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f, ranks := threeNodes(t, modName, 1)
@@ -376,7 +376,7 @@ func TestRequestSucceedsAfterANodeMissesAndThenFailsToFill(t *testing.T) {
 	})
 }
 
-func TestRequestsFailImmediatelyOnceAnOutageIsEstablished(t *testing.T) {
+func TestRequestsFailImmediatelyAfterAWaitForNodesHasTimedOut(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newNodes(t, "eu/a/n1")
@@ -460,7 +460,7 @@ func TestOverallTimeoutAppliesToSmallObjectsButNotZips(t *testing.T) {
 	})
 }
 
-func TestPanicInPeersOrUpstreamBecomesAnError(t *testing.T) {
+func TestPanicInANodeOrUpstreamCallBecomesAnError(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newNodes(t, "eu/a/n1")

@@ -111,7 +111,7 @@ func TestReplicaThatLacksAnObjectIsNotifiedAtMostOncePerMinute(t *testing.T) {
 	}
 }
 
-func TestReadRepairIsSkippedForFillsListsHitsAndFailedNodes(t *testing.T) {
+func TestReadRepairIsSkippedUnlessAReplicaReportsAMissingCopy(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		what, name string
@@ -139,7 +139,7 @@ func TestReadRepairIsSkippedForFillsListsHitsAndFailedNodes(t *testing.T) {
 	}
 }
 
-func TestReadRepairQueueDropsExcessRepairs(t *testing.T) {
+func TestReadRepairsAreDroppedWhenTheQueueIsFull(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newNodes(t, "eu/a/n1", "eu/a/n2")

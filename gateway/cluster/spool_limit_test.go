@@ -19,7 +19,7 @@ import (
 )
 
 // Spools with readers are never evicted. A zip that does not fit is streamed directly.
-func TestSpoolLimitEvictsOnlyIdleSpools(t *testing.T) {
+func TestOnlyIdleSpoolsAreEvictedAtTheSpoolLimit(t *testing.T) {
 	t.Parallel()
 	data := pattern(5 << 20)
 	synctest.Test(t, func(t *testing.T) {
@@ -134,7 +134,7 @@ func TestZipsAreStreamedWhileTheSpoolDirIsMissing(t *testing.T) {
 	})
 }
 
-func TestFailedSpoolFailsItsClientsButNotLaterRequests(t *testing.T) {
+func TestSpoolErrorReachesCurrentClientsButNotLaterRequests(t *testing.T) {
 	t.Parallel()
 	data := pattern(1 << 20)
 	for _, at := range []int64{0, 500_000, int64(len(data))} {
@@ -170,7 +170,7 @@ func TestFailedSpoolFailsItsClientsButNotLaterRequests(t *testing.T) {
 	}
 }
 
-func TestSeekableZipRequestWaitsForTheSpoolAndRetriesIfItFails(t *testing.T) {
+func TestRequestForASeekableZipSharesTheSpoolUnlessTheSpoolFails(t *testing.T) {
 	t.Parallel()
 	data := pattern(1 << 20)
 	for _, fails := range []bool{false, true} {

@@ -114,7 +114,7 @@ func withHeaders(header map[string]string, more ...string) map[string]string {
 	return header
 }
 
-func TestOnlyValidSignedPushesRefreshTheirModulePaths(t *testing.T) {
+func TestOnlyValidAuthenticatedPushWebhooksTriggerARefresh(t *testing.T) {
 	t.Parallel()
 	key, _ := base64.StdEncoding.DecodeString(strings.TrimPrefix(other, "whsec_"))
 	all := []string{"example.com/Owner/repo", "example.com/owner/repo", "example.com/Owner/repo.git"}
@@ -338,7 +338,7 @@ func TestSecretLineMayHaveAVariableNameQuotesOrAComment(t *testing.T) {
 	}
 }
 
-func TestAmbiguousSecretLogsAWarningWithoutTheSecret(t *testing.T) {
+func TestWarningAboutAnAmbiguousSecretLineOmitsTheSecret(t *testing.T) {
 	t.Parallel()
 	for line, want := range map[string]string{
 		"0123456789abcdef":               "",

@@ -276,7 +276,7 @@ func TestPrefetchingBacksOffWhileNodesAreBusy(t *testing.T) {
 	})
 }
 
-func TestHourlyWasteBudgetIsFivePercentPlusAllowance(t *testing.T) {
+func TestHourlyPrefetchWasteIsLimitedTo5PercentPlusAnAllowance(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newFixture(t, nil)
@@ -297,7 +297,7 @@ func TestHourlyWasteBudgetIsFivePercentPlusAllowance(t *testing.T) {
 	})
 }
 
-func TestUnusedPrefetchesExpireFromTheLedger(t *testing.T) {
+func TestRecordsOfUnusedPrefetchesExpire(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		roots, old, mods := project(40)
@@ -332,7 +332,7 @@ func TestNewClientIsTrackedWithoutExceedingTheClientLimit(t *testing.T) {
 
 // A run is the readahead state of one client. A repeated memory hit is not recorded in it, but
 // keeps it from expiring. A memory hit by any client removes idle runs.
-func TestMemoryHitsKeepAnActiveRunAliveAndRemoveIdleRuns(t *testing.T) {
+func TestClientStateExpiresUnlessMemoryHitsKeepItAlive(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m := module.Version{Path: "example.com/m", Version: "v1.0.0"}

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestGossipAddressInUseFailsUnlessFallbackIsAllowed(t *testing.T) {
+func TestListeningOnABusyGossipPortFailsUnlessFallbackIsAllowed(t *testing.T) {
 	t.Parallel()
 	log := slog.New(slog.DiscardHandler)
 	o := &Options{Roles: Roles{Node: true}, GRPCAddr: "127.0.0.1:0", AdminAddr: "127.0.0.1:0", GossipAddr: "127.0.0.1:0"}

@@ -10,7 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-func TestNewProcessExportsClusterGaugesAndZeroCounters(t *testing.T) {
+func TestGaugesAndCountersAreExportedBeforeTheFirstRequest(t *testing.T) {
 	t.Parallel()
 	o := &Options{
 		Roles: Roles{Node: true, Gateway: true}, Bootstrap: true, Cluster: "test", NodeID: "n1", Region: "berlin", Weight: 1, Replicas: 2, Durability: 1,

@@ -13,7 +13,7 @@ import (
 	"testing"
 )
 
-func TestMissingNetrcFileLogsAWarning(t *testing.T) { //nolint:paralleltest // sets environment variables
+func TestWarningIsLoggedIfTheNetrcFileIsMissing(t *testing.T) { //nolint:paralleltest // sets environment variables
 	existing := filepath.Join(t.TempDir(), "netrc")
 	if err := os.WriteFile(existing, nil, 0o600); err != nil {
 		t.Fatal(err)

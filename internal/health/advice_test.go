@@ -26,7 +26,7 @@ func reasonOf(r *ringmodv1.StatusResponse, code string) *ringmodv1.HealthReason 
 	return nil
 }
 
-func TestLostRegionAdviceNamesTheNodesToForget(t *testing.T) {
+func TestAdviceForALostRegionListsTheNodesToForget(t *testing.T) {
 	t.Parallel()
 	r := healthtest.Healthy()
 	for _, m := range r.GetMembers()[2:] {

@@ -138,7 +138,7 @@ func TestOnlyOperatorsSeeWhichNodeBlocksADrain(t *testing.T) {
 	}
 }
 
-func TestMetricIsOneOnlyForTheActiveReason(t *testing.T) {
+func TestHealthGaugeIsSetOnlyForTheCurrentProblem(t *testing.T) {
 	t.Parallel()
 	state := healthtest.States()[3]
 	for _, m := range state.Status.GetMembers() { // Metric uses the real clock, so drop the time-dependent fields

@@ -21,7 +21,7 @@ func give(t *testing.T, o *refresh.Orders, path string, below bool) uint64 {
 	return orders[0].Number
 }
 
-func TestLatestReturnsTheNewestOrderThatCoversAPath(t *testing.T) {
+func TestNewestRefreshOrderCoveringAPathIsReturned(t *testing.T) {
 	t.Parallel()
 	o := refresh.New()
 	if got := o.Latest("example.com/m"); got.Number != 0 {
@@ -44,7 +44,7 @@ func TestLatestReturnsTheNewestOrderThatCoversAPath(t *testing.T) {
 	}
 }
 
-func TestNewestRefreshWinsRegardlessOfArrivalOrderAndThenExpires(t *testing.T) {
+func TestNewestRefreshOrderWinsUntilItExpires(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a, b := refresh.New(), refresh.New()
@@ -85,7 +85,7 @@ func TestNewestRefreshWinsRegardlessOfArrivalOrderAndThenExpires(t *testing.T) {
 	})
 }
 
-func TestOrdersWithInvalidPathsOrFarFutureNumbersAreRejected(t *testing.T) {
+func TestRefreshOrdersWithInvalidPathsOrFarFutureNumbersAreRejected(t *testing.T) {
 	t.Parallel()
 	o := refresh.New()
 	for _, path := range []string{"", "/", "a//b", "a/../b", "a/", "a b", "a\\b", "a\x00b", "a\xff", strings.Repeat("a", 3000)} {
@@ -100,7 +100,7 @@ func TestOrdersWithInvalidPathsOrFarFutureNumbersAreRejected(t *testing.T) {
 	give(t, o, "example.com/m", false)
 }
 
-func TestRefreshLimitRejectsNewPathsUntilOldRefreshesExpire(t *testing.T) {
+func TestFullTableRejectsNewPathsUntilOldRefreshOrdersExpire(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := refresh.New()

@@ -81,7 +81,7 @@ func TestTempFileStaysUsableAfterRemoval(t *testing.T) {
 	}
 }
 
-func TestTryLockFailsUntilTheHolderUnlocks(t *testing.T) {
+func TestTryLockFailsUntilTheExistingLockIsReleased(t *testing.T) {
 	t.Parallel()
 	name := filepath.Join(t.TempDir(), "lock")
 	first := write(t, name, "")

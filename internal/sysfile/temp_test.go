@@ -19,7 +19,7 @@ func countEntries(t *testing.T, dir string) int {
 	return len(entries)
 }
 
-func TestTempCanBeReopenedByNameAndIsRemovedOnClose(t *testing.T) {
+func TestTempFileCanBeReopenedByNameAndIsRemovedOnClose(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("TMPDIR", dir)
 	t.Setenv("TMP", dir)

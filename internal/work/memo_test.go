@@ -10,7 +10,7 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 )
 
-func TestMemoRunsOncePerTTLAndSetOverridesARunInProgress(t *testing.T) {
+func TestMemoRunsItsFunctionOncePerTTL(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var m work.Memo[int32]

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 )
 
-func TestPendingNotificationsMergeIntoOne(t *testing.T) {
+func TestSignalMergesPendingNotificationsIntoOne(t *testing.T) {
 	t.Parallel()
 	s := NewSignal()
 	s.Notify()

@@ -55,7 +55,7 @@ func TestRecoverLogsAPanicAndReturnsAnInternalError(t *testing.T) {
 	}
 }
 
-func TestWithinTimesOutAndPassesTheLateResultToItsHandler(t *testing.T) {
+func TestResultThatArrivesAfterTheTimeLimitIsPassedToTheCallback(t *testing.T) {
 	t.Parallel()
 	for _, took := range []time.Duration{time.Second, time.Minute} {
 		synctest.Test(t, func(t *testing.T) {

@@ -151,7 +151,7 @@ func (f fakeFiller) Get(_ context.Context, req cache.Request) (*cache.Object, er
 	return &cache.Object{Size: int64(len(text)), Body: io.NopCloser(strings.NewReader(text))}, nil
 }
 
-func TestExplainReportsDeprecationRetractionsAndFindings(t *testing.T) {
+func TestExplainIncludesTheDeprecationRetractionsAndAuditFindingsOfAModule(t *testing.T) {
 	t.Parallel()
 	const (
 		list = "example.com/m/@v/list"

@@ -118,7 +118,7 @@ func TestDrainContinuesAfterClientDisconnects(t *testing.T) {
 	})
 }
 
-func TestDrainExplainsWhyAMemberCannotBeDrained(t *testing.T) {
+func TestDrainFailsWithAReasonIfTheMemberCannotBeDrained(t *testing.T) {
 	t.Parallel()
 	state := func(id string, s ring.State) func(*scrubCluster) {
 		return func(c *scrubCluster) {
@@ -171,7 +171,7 @@ func TestDrainExplainsWhyAMemberCannotBeDrained(t *testing.T) {
 	})
 }
 
-func TestSetStateForgetsAMemberOnlyIfItIsDownOrForceIsSet(t *testing.T) {
+func TestForgettingAMemberThatIsUpRequiresForce(t *testing.T) {
 	t.Parallel()
 	const forgotten = ringmodv1.MemberState_MEMBER_STATE_FORGOTTEN
 	for _, test := range []struct {

@@ -104,7 +104,7 @@ func fiveNodes(t *testing.T) *cluster {
 	return newCluster(t, gateway, entry("a", "eu", ""), entry("b", "eu", ""), entry("c", "eu", ""), entry("d", "eu", ""), entry("e", "us", ""))
 }
 
-func TestExplainShowsTheRankAndCacheStateOfRelevantNodes(t *testing.T) {
+func TestExplainListsAllReplicasAndAnyOtherNodeThatHasACopy(t *testing.T) {
 	t.Parallel()
 	for _, via := range []string{"a", "e", "g1"} {
 		synctest.Test(t, func(t *testing.T) {
@@ -246,7 +246,7 @@ func TestModuleVersionOrQueryExpandsToItsTargets(t *testing.T) {
 	}
 }
 
-func TestExplainRejectsMalformedSubjects(t *testing.T) {
+func TestExplainRejectsMalformedTargetsAndModuleNames(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, entry("a", "eu", ""))
 	for _, req := range []*ringmodv1.ExplainRequest{

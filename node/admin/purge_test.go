@@ -43,7 +43,7 @@ func moduleRequest(path, version string) *ringmodv1.PurgeRequest {
 	return &ringmodv1.PurgeRequest{Subject: &ringmodv1.PurgeRequest_Module{Module: &ringmodv1.ModuleVersion{Path: path, Version: version}}}
 }
 
-func TestPurgeExpandsValidRequestsToNamesAndRejectsInvalidOnes(t *testing.T) {
+func TestValidPurgeRequestIsExpandedToTargetsAndPrefixes(t *testing.T) {
 	t.Parallel()
 	p := &fakePurger{}
 	c := newCluster(t)
@@ -123,7 +123,7 @@ func TestPurgeIsUnimplementedWithoutAPurger(t *testing.T) {
 	}
 }
 
-func TestExplainShowsTombstone(t *testing.T) {
+func TestExplainShowsTheTombstoneOfAPurgedTarget(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, entry("n1", "eu", ""))
 	c.purger = &fakePurger{}

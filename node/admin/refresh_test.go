@@ -46,7 +46,7 @@ func (c *cluster) refreshes(id string) *admin.Refreshes {
 	}
 }
 
-func TestRefreshNotifiesReachableMembersAndRefetchesObjects(t *testing.T) {
+func TestRefreshRPCNotifiesReachableMembersAndRefetchesObjects(t *testing.T) {
 	t.Parallel()
 	gateways := []ring.Member{entry("g1", "r", ""), entry("g2", "r", ""), entry("g3", "r", "")}
 	for i := range gateways {
@@ -79,7 +79,7 @@ func TestRefreshNotifiesReachableMembersAndRefetchesObjects(t *testing.T) {
 	}
 }
 
-func TestRefreshFetchesUncachedLatestOnlyIfExplicitlyRequested(t *testing.T) {
+func TestRefreshRPCFetchesAnUncachedLatestOnlyIfExplicitlyRequested(t *testing.T) {
 	t.Parallel()
 	const latest = "example.com/m/@latest"
 	c := newCluster(t)

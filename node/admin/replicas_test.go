@@ -8,7 +8,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-func TestReplicasReportsUnresponsiveNodesAsDown(t *testing.T) {
+func TestReplicasRPCReportsUnresponsiveNodesAsDown(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := &scrubCluster{cluster: newCluster(t, entry("n1", "eu", ""), entry("n2", "eu", ""), entry("n3", "eu", ""))}

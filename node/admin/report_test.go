@@ -17,7 +17,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-func TestLocalReportIncludesProvidedStatisticsAndCountsOnlyGetStreams(t *testing.T) {
+func TestMemberReportIncludesDiskStreamAndReplicationStatistics(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, entry("a", "eu", ""))
 	mem := store.NewMem()
@@ -79,7 +79,7 @@ func (fakeComparer) Progress() (antientropy.Progress, bool) {
 	return antientropy.Progress{Missing: 100, Total: 1000, Partitions: 4}, true
 }
 
-func TestLocalReportOmitsStatisticsWithoutAProvider(t *testing.T) {
+func TestMemberReportOmitsStatisticsWhoseSourceIsNil(t *testing.T) {
 	t.Parallel()
 	got := (&admin.Local{Version: "v1", Started: time.Now(), View: func() *ring.View { return nil }}).Report()
 	got.Uptime, got.Clock = nil, nil

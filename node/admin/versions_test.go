@@ -9,7 +9,7 @@ import (
 )
 
 // A node of an older release returns only version names, and may truncate the list.
-func TestMergeVersionsIncludesNamesSentByOlderReleases(t *testing.T) {
+func TestMergedListIncludesVersionsFromNodesRunningAnOlderRelease(t *testing.T) {
 	t.Parallel()
 	got := mergeVersions([]string{"new", "old"}, map[string]*ringmodv1.HeldResponse{
 		"new": {Described: []*ringmodv1.HeldVersion{{Version: "v1.0.0", Size: 5, Zip: true}}},

@@ -189,7 +189,7 @@ func TestEvictedObjectsAreNotPulledBack(t *testing.T) {
 	})
 }
 
-func TestDownPartnerIsIgnoredAfterStartupAndComparedWhenItReturns(t *testing.T) {
+func TestNodePullsMissingObjectsFromAReplicaThatComesBackUp(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newCluster(t, "a1", "a2")

@@ -72,7 +72,7 @@ func TestDrainEndsOnlyWhenEveryNewReplicaHasEachObject(t *testing.T) {
 	}
 }
 
-func TestDrainWaitsForAnHeirThatCannotStoreObjectsAndReportsIt(t *testing.T) {
+func TestDrainWaitsForAnHeirThatCannotStoreObjects(t *testing.T) {
 	t.Parallel()
 	for name, fault := range map[string]func(w *cluster, n *node, on bool){
 		"down":  func(w *cluster, n *node, on bool) { w.set(func() { w.down[n.id] = on }) },
@@ -125,7 +125,7 @@ func TestDrainCountsObjectsThatAnHeirDeclines(t *testing.T) {
 	})
 }
 
-func TestDrainIncludesObjectsThatArriveLate(t *testing.T) {
+func TestDrainWaitsForAnIncomingObjectAndHandsItOver(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newCluster(t, "a1", "a2")
@@ -144,7 +144,7 @@ func TestDrainIncludesObjectsThatArriveLate(t *testing.T) {
 	})
 }
 
-func TestDrainWaitsForUnflushedObjects(t *testing.T) {
+func TestDrainWaitsUntilFetchedObjectsAreWrittenToDisk(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newCluster(t, "a1", "a2")
@@ -210,7 +210,7 @@ func TestDrainedRegionHandsObjectsAndListsToTheirNewHomeRegion(t *testing.T) {
 	})
 }
 
-func TestDrainedRegionAvoidsHeirsWithFetchModeRemote(t *testing.T) {
+func TestDrainedRegionHandsNoObjectsToARegionWhoseFetchModeIsRemote(t *testing.T) {
 	t.Parallel()
 	for _, mode := range []ring.FetchMode{ring.FetchShared, ring.FetchLocal} {
 		synctest.Test(t, func(t *testing.T) {

@@ -72,7 +72,7 @@ func TestHeirThatDeclinesObjectsBlocksADrainOnlyWhileReadOnly(t *testing.T) {
 	})
 }
 
-func TestUnownedObjectIsOrphanedOnlyOnceAnHeirHasIt(t *testing.T) {
+func TestUnownedObjectGetsTheOrphanEvictionClassOnlyAfterAnHeirHasIt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newCluster(t, "a1", "a2", "a3")

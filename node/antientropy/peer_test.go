@@ -48,7 +48,7 @@ func TestConflictingCopiesAreKeptAndReportedOnce(t *testing.T) {
 	})
 }
 
-func TestFailedPullCountsAsMissingAndIsRetried(t *testing.T) {
+func TestObjectWhosePullFailedIsReportedAsMissingAndPulledLater(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newCluster(t, "a1", "a2")
@@ -166,7 +166,7 @@ func (l faultyPeer) pages(req *ringmodv1.KeysRequest) (pages []*ringmodv1.KeysRe
 	return pages
 }
 
-func TestFaultyPeerDoesNotAffectStoredObjectsOrOtherPulls(t *testing.T) {
+func TestFaultyPeerDoesNotAffectStoredObjectsOrPullsFromHealthyPeers(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(8) {
 		synctest.Test(t, func(t *testing.T) { runWithFaultyPeer(t, seed) })

@@ -153,7 +153,7 @@ func TestOpenRejectsInvalidURLsWithAdvice(t *testing.T) {
 	}
 }
 
-func TestS3ErrorsIncludeEndpointCodeAndFix(t *testing.T) { //nolint:paralleltest // it sets the shared server's fault
+func TestS3ErrorIncludesTheEndpointTheErrorCodeAndAdvice(t *testing.T) { //nolint:paralleltest // it sets the shared server's fault
 	defer server.Trouble(nil)
 	for code, fix := range map[string]string{
 		"InvalidAccessKeyId": "check AWS_ACCESS_KEY_ID", "SignatureDoesNotMatch": "AWS_SECRET_ACCESS_KEY", "AccessDenied": "s3:ListBucket",

@@ -63,7 +63,7 @@ func listError(ctx context.Context, s archive.Store) (err error) {
 	return err
 }
 
-func TestBucketWorksWithQuirksOfRealStores(t *testing.T) { //nolint:paralleltest // it sets the environment
+func TestBucketWorksWithServersThatImitateQuirksOfRealStores(t *testing.T) { //nolint:paralleltest // it sets the environment
 	for name, f := range map[string]fault{
 		"unquoted If-Match": archivetest.RejectQuotedETags,
 		"Object Lock":       archivetest.RequireChecksum,
@@ -101,7 +101,7 @@ func TestUpdateWithUnquotedETagIsStillConditional(t *testing.T) { //nolint:paral
 	wantFile(t, s, "3+")
 }
 
-func TestProbeDoesNotMistakeServerErrorsForEnforcedConditions(t *testing.T) { //nolint:paralleltest // it sets the environment
+func TestProbeDoesNotMistakeServerErrorsForWorkingConditionalWrites(t *testing.T) { //nolint:paralleltest // it sets the environment
 	for _, status := range []int{http.StatusForbidden, http.StatusInternalServerError, http.StatusServiceUnavailable} {
 		var puts atomic.Int32
 		serverWith(t, onPut(func(s *archivetest.Server, w http.ResponseWriter, r *http.Request) bool {
@@ -117,7 +117,7 @@ func TestProbeDoesNotMistakeServerErrorsForEnforcedConditions(t *testing.T) { //
 	}
 }
 
-func TestCreateDoesNotOverwriteEvenIfTheStoreIgnoresConditions(t *testing.T) { //nolint:paralleltest // it sets the environment
+func TestCreateDoesNotOverwriteEvenIfTheStoreIgnoresIfNoneMatch(t *testing.T) { //nolint:paralleltest // it sets the environment
 	server := serverWith(t, nil)
 	server.Overwrites = true
 	unprobed, probed := open(t, "s3://modules"), open(t, "s3://modules")
@@ -196,7 +196,7 @@ func TestErrorsOtherThanNoSuchKeyAreNotTreatedAsAbsence(t *testing.T) { //nolint
 	}
 }
 
-func TestCanceledListingIsAnError(t *testing.T) { //nolint:paralleltest // it sets the environment
+func TestListFailsIfItsContextIsCanceled(t *testing.T) { //nolint:paralleltest // it sets the environment
 	serverWith(t, nil)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -223,7 +223,7 @@ func TestWritesSendTheConfiguredEncryptionHeaders(t *testing.T) { //nolint:paral
 	}
 }
 
-func TestProbeDoesNotMistakeUnsupportedEncryptionForIgnoredConditions(t *testing.T) { //nolint:paralleltest // it sets the environment
+func TestProbeDoesNotReportOverwritesIfEncryptionIsUnsupported(t *testing.T) { //nolint:paralleltest // it sets the environment
 	serverWith(t, onPut(archivetest.Refuse(http.StatusNotImplemented)))
 	s, err := archive.Open(archive.Config{URL: "s3://modules", Encryption: "sse-s3"})
 	if err != nil {

@@ -35,7 +35,7 @@ func writeFile(t *testing.T, file, text string) {
 }
 
 // A self-hosted store exchanges service account tokens itself, unless AWS_ENDPOINT_URL_STS is set.
-func TestServiceAccountGetsCredentialsFromTheStore(t *testing.T) {
+func TestServiceAccountTokenIsExchangedAtTheStoreOrTheSTSEndpoint(t *testing.T) {
 	token := filepath.Join(t.TempDir(), "token")
 	writeFile(t, token, "who I am")
 	t.Setenv("AWS_ACCESS_KEY_ID", "")
@@ -102,7 +102,7 @@ func useConfig(t *testing.T, text string) string {
 	return file
 }
 
-func TestProfileAssumesItsRoleOnce(t *testing.T) {
+func TestRoleOfAnAWSProfileIsAssumedOnceForSeveralRequests(t *testing.T) {
 	var calls atomic.Int32
 	sts := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		calls.Add(1)
@@ -164,7 +164,7 @@ func TestRotatedProfileKeysNeedNoRestart(t *testing.T) { //nolint:paralleltest /
 	}
 }
 
-func TestNamedProfileNeverFallsBackToARole(t *testing.T) {
+func TestNamedProfileWithoutCredentialsDoesNotFallBackToTheContainerRole(t *testing.T) {
 	role := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		fmt.Fprint(w, `{"AccessKeyId":"container","SecretAccessKey":"s","Expiration":"2199-01-01T00:00:00Z"}`)
 	}))

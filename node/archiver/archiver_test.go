@@ -175,7 +175,7 @@ func TestFilesAreWrittenOnceDespiteFailuresAndRestarts(t *testing.T) {
 	})
 }
 
-func TestOtherReplicasArchiveAFileAfterTheTakeoverDelay(t *testing.T) {
+func TestNodeThatIsNotResponsibleForAFileArchivesItAfterTheTakeoverDelay(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newFixture(t)
@@ -239,7 +239,7 @@ func TestOptionalReadsFailFastWhileTheArchiveHangs(t *testing.T) {
 	})
 }
 
-func TestListingVersionsFiltersByNameAndTimesOutIfTheArchiveHangs(t *testing.T) {
+func TestVersionsReturnsMatchingVersionsOrTimesOutIfTheArchiveHangs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newFixture(t)

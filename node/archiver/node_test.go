@@ -22,7 +22,7 @@ import (
 
 var libTargets = []string{libZip, libFiles + ".mod", libFiles + ".info", "corp.test/lib/@v/list", "corp.test/lib/@latest"}
 
-func TestTransientErrorsAreRetried(t *testing.T) {
+func TestArchiveReadsAreRetriedAfterTransientErrors(t *testing.T) {
 	t.Parallel()
 	for _, failure := range []time.Duration{time.Millisecond, 5 * time.Second} {
 		withTestNode(t, func(s *testNode) {
@@ -42,7 +42,7 @@ func TestTransientErrorsAreRetried(t *testing.T) {
 	}
 }
 
-func TestArchiveOutageIsNotReportedAsNotFoundAndIsNotCached(t *testing.T) {
+func TestReadFailureDuringAnArchiveOutageIsNeitherCachedNorReportedAsNotFound(t *testing.T) {
 	t.Parallel()
 	for _, offline := range []bool{false, true} {
 		withTestNode(t, func(s *testNode) {
@@ -81,7 +81,7 @@ func TestOneFailingFileDoesNotMarkTheArchiveDown(t *testing.T) {
 	})
 }
 
-func TestArchiveCatalogsConfirmAbsenceWhileTheArchiveIsDown(t *testing.T) {
+func TestNodeCatalogsConfirmThatAFileIsNotArchivedWhileTheArchiveIsDown(t *testing.T) {
 	t.Parallel()
 	withTestNode(t, func(s *testNode) {
 		s.archiveOnly()

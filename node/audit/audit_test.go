@@ -266,7 +266,7 @@ func TestMovedAndVanishedVersionsAreReportedUntilRestored(t *testing.T) {
 	}
 }
 
-func TestOneRequestChecksAllVersionsInARepository(t *testing.T) {
+func TestAuditOfAllVersionsInARepositoryTakesOneRequest(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newFakeEnv(t)

@@ -26,7 +26,7 @@ const (
 	conflict = ringmodv1.Outcome_OUTCOME_CONFLICT
 )
 
-func TestAnnouncementsAreBatchedWithinTheCallLimits(t *testing.T) {
+func TestAnnouncementsAreSentInBatchesThatFitTheMessageLimits(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, viewOf(t, "a1", "a2", "b1"), copies.Config{})
@@ -94,7 +94,7 @@ func TestObjectIsAnnouncedOncePerOtherReplicaInTheRegion(t *testing.T) {
 	})
 }
 
-func TestAnnouncementIsRetriedOnlyIfPeerWantsItOrHasAnotherView(t *testing.T) {
+func TestAnnouncementIsRetriedOnlyIfThePeerWantsTheObjectOrHasADifferentView(t *testing.T) {
 	t.Parallel()
 	name := modName(1)
 	for _, test := range []struct {
@@ -135,7 +135,7 @@ func TestAnnouncementIsRetriedOnlyIfPeerWantsItOrHasAnotherView(t *testing.T) {
 	}
 }
 
-func TestObjectsOfOneBatchAreRetriedInOneCall(t *testing.T) {
+func TestAnnouncementsFromOneBatchAreRetriedTogether(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, viewOf(t, "a1", "a2"), copies.Config{})
@@ -327,7 +327,7 @@ func TestHintOverflowDropsTheHintsAndMarksThePeerUnsynced(t *testing.T) {
 	})
 }
 
-func TestHintsOfARemovedMemberAreDroppedAfterStartup(t *testing.T) {
+func TestHintFileOfAMemberThatIsNotInTheViewIsDeletedAfterStartup(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		members []string

@@ -23,7 +23,7 @@ func leavingNode(id string) ring.Member {
 	return m
 }
 
-func TestAnnouncementFromAnotherRegionIsAcceptedOnlyIfAllItsNodesAreLeaving(t *testing.T) {
+func TestAnnouncementFromAnotherRegionIsAcceptedOnlyIfThatWholeRegionIsLeaving(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		view := ringtest.View(t, ringtest.Node("a1", "a"), leavingNode("b1"), leavingNode("c1"), ringtest.Node("c2", "c"))
@@ -37,7 +37,7 @@ func TestAnnouncementFromAnotherRegionIsAcceptedOnlyIfAllItsNodesAreLeaving(t *t
 	})
 }
 
-func TestAttachedDocumentIsStoredOnlyIfCallerIsItsHolderOrUnknown(t *testing.T) {
+func TestDocumentInAnAnnouncementIsNotStoredIfAMemberOtherThanTheHolderSentIt(t *testing.T) {
 	t.Parallel()
 	const list, body = "example.com/m/@v/list", "v1.0.0\n"
 	for caller, want := range map[string]ringmodv1.Outcome{"a2": held, "": held, "g1": wanted} {

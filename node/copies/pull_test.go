@@ -130,7 +130,7 @@ func TestAnnounceReturnsAnOutcomePerCopyAndRejectsInvalidRequests(t *testing.T) 
 	})
 }
 
-func TestAnnounceDeclinesOnlyMissingObjectsAndReportsConflicts(t *testing.T) {
+func TestDeclinesCallbackDoesNotApplyToStoredObjectsAndConflictsAreReported(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		unwanted, other := modName(1), modName(2)
@@ -162,7 +162,7 @@ func TestAnnounceDeclinesOnlyMissingObjectsAndReportsConflicts(t *testing.T) {
 	})
 }
 
-func TestPullLimitsConcurrencyAndSkipsStoredObjects(t *testing.T) {
+func TestPullRunsAtMostFourTransfersAndSkipsStoredObjects(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, viewOf(t, "a1", "a2"), copies.Config{})
@@ -195,7 +195,7 @@ func TestPullLimitsConcurrencyAndSkipsStoredObjects(t *testing.T) {
 	})
 }
 
-func TestAnnouncedDocumentIsWantedIfItIsNewerOrIsAListThatDiffers(t *testing.T) {
+func TestAnnouncedDocumentIsWantedIfItIsNewerOrIsADifferentVersionList(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const list, latest, ours, other = "example.com/m/@v/list", "example.com/m/@latest", "v1.0.0\n", "v1.1.0\n"
@@ -283,7 +283,7 @@ func TestAnnounceWithWaitFlagRespondsAfterThePullsEnd(t *testing.T) {
 
 // A pull waits for a limited time while many fills are running. If it fails, or its content differs
 // from the announced hash, nothing is stored until the next announcement.
-func TestPullsYieldToFillsAndRetryOnlyWhenAnnouncedAgain(t *testing.T) {
+func TestPullIsDelayedByFillsAndIsRetriedAfterTheNextAnnouncement(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, viewOf(t, "a1", "a2"), copies.Config{})

@@ -16,7 +16,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-func TestSecureSucceedsOnlyIfAnotherNodeConfirms(t *testing.T) {
+func TestSecureSucceedsOnlyIfAnotherNodeConfirmsThatItHasACopy(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name     string
@@ -107,7 +107,7 @@ func TestCancelingSecureDoesNotMarkTheReplicaUnresponsive(t *testing.T) {
 	})
 }
 
-func TestUrgentPullsBypassTheQueueAndTheRateLimit(t *testing.T) {
+func TestPullsForAnnouncementsWithWaitFlagBypassTheQueueAndTheRateLimit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, viewOf(t, "a1", "a2", "b1"), copies.Config{Rate: 1 << 10})

@@ -30,7 +30,7 @@ func open(t *testing.T, text string) (*credentials.Credentials, error) {
 	return credentials.Open(credentials.Config{File: write(t, filepath.Join(t.TempDir(), "c.yaml"), text), Private: private})
 }
 
-func TestMostSpecificPatternAppliesToPrivateModules(t *testing.T) {
+func TestPrivateModuleGetsTheCredentialsOfTheMostSpecificPattern(t *testing.T) {
 	t.Parallel()
 	c, err := open(t, `
 # a comment
@@ -77,7 +77,7 @@ github.com/acme: {login: acme, password: p}
 	}
 }
 
-func TestEntriesGetDefaultsAndSecretsFromFiles(t *testing.T) {
+func TestEntriesGetDefaultValuesAndReadTheirSecretsFromFiles(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	write(t, filepath.Join(dir, "key"), key)
@@ -179,7 +179,7 @@ func TestEquivalentPatternSpellingsMatchTheSameModule(t *testing.T) {
 	}
 }
 
-func TestDotGitPatternMatchesBarePathUnlessThatPathHasAnEntry(t *testing.T) {
+func TestPatternEndingInDotGitMatchesThePathWithoutItUnlessThatHasAnEntry(t *testing.T) {
 	t.Parallel()
 	c, err := open(t, "git.example.com/a.git: {token: a}\ngit.example.com/b.git: {token: b.git}\ngit.example.com/b: {token: b}\n---\n")
 	if err != nil {

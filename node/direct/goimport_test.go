@@ -144,7 +144,7 @@ func TestGuessedRepositoryRootIsUsedOnlyForModulesWithAMatchingGoMod(t *testing.
 	}
 }
 
-func TestOlderReleasesAreGivenNoRepositoryRoot(t *testing.T) {
+func TestNodesOfOlderReleasesGetNoRepositoryRootFromPlaceOrFromDisk(t *testing.T) {
 	t.Parallel()
 	s, _ := vanityHost(t)
 	d, dir := newDirect(t, nil, withServer(s, func(*direct.Config) {}))

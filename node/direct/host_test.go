@@ -20,7 +20,7 @@ func discoveryScript(match, message string) string {
 		`*) echo 'go: unrecognized import path "x": %s' >&2; exit 1;; esac`, match, message)
 }
 
-func TestBackoffFromGoImportDiscoveryDoesNotBlockDotGitPaths(t *testing.T) {
+func TestBackoffAfterFailedGoImportDiscoveryDoesNotBlockPathsEndingInDotGit(t *testing.T) {
 	t.Parallel()
 	d, _ := newDirect(t, nil, script(t, discoveryScript(".git",
 		`https fetch: Get "https://git.example.com/x?go-get=1": dial tcp 192.0.2.1:443: connect: connection refused`)))

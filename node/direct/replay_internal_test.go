@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestOnlyPrivateModulesMayResolveToInternalAddresses(t *testing.T) {
+func TestReplayProxyAllowsInternalAddressesOnlyForPrivateModules(t *testing.T) {
 	t.Parallel()
 	for addr, public := range map[string]bool{
 		"198.51.100.7": true, "2001:db8::7": true, "10.0.0.7": false, "192.168.1.7": false, "127.0.0.1": false, "::1": false, "::ffff:10.0.0.7": false,

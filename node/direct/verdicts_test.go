@@ -138,7 +138,7 @@ func TestErrorOutputIsClassifiedForPublicAndPrivateModules(t *testing.T) {
 // If a host demands credentials, the repository may exist, so the result is Denied, unless the
 // module is public and its web page returns 404. If the host reports a missing repository, the
 // result is NotFound.
-func TestDenialAndAbsenceAreDistinguishedWithoutCredentials(t *testing.T) {
+func TestNodeWithoutCredentialsDistinguishesDeniedAccessFromAMissingRepository(t *testing.T) {
 	t.Parallel()
 	const login, absent = "fatal: could not read Username for 'https://git.example.com'", "fatal: repository 'https://git.example.com/team/x/' not found"
 	for _, test := range []struct {

@@ -88,7 +88,7 @@ func TestConfiguredLoginReachesGitOnlyForMatchingModulesAndHosts(t *testing.T) {
 	}
 }
 
-func TestSecretsArePassedInPrivateFilesAndNotInTheEnvironment(t *testing.T) {
+func TestSecretsArePassedInOwnerOnlyFilesAndNotInTheEnvironment(t *testing.T) {
 	t.Parallel()
 	environment := runScript(t, "env; ls -ld \"$HOME\"; ls -l \"$HOME\"; git config http.sslCAInfo; cat /proc/$$/cmdline", team)
 	for _, want := range []string{"GOAUTH=netrc; git /", "drwx------", "/operator\n", "/netrc\n"} {

@@ -102,7 +102,7 @@ func (r *repository) withGitConfig(text string) func(*direct.Config) {
 	return func(cfg *direct.Config) { cfg.Credentials = c }
 }
 
-func TestZipMatchesGoModDownloadDespiteGitConfigOrAnOlderGo(t *testing.T) {
+func TestZipHashMatchesGoModDownloadRegardlessOfGitConfigAndGoVersion(t *testing.T) {
 	t.Parallel()
 	r := newRepository(t)
 	modules := commitVariedModules(r)

@@ -112,7 +112,7 @@ func TestFanoutPersistsUntilTheTotalLoadDrops(t *testing.T) {
 	})
 }
 
-func TestFilesOfAVersionBecomeHotTogetherWithoutAffectingOthers(t *testing.T) {
+func TestFilesOfAVersionBecomeHotTogetherWithoutAffectingOtherVersions(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		k := newKeys(viewOf(t, 6))

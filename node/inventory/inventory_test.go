@@ -82,7 +82,7 @@ func TestInventoryListsCachedVersionsAndSuggestsSimilarNames(t *testing.T) {
 	}
 }
 
-func TestVersionsIncludesPendingWrites(t *testing.T) {
+func TestVersionsWithPendingWritesAreListed(t *testing.T) {
 	t.Parallel()
 	i := newInventory(t, "example.com/m/@v/v1.0.0.mod")
 	i.Use(func(prefix string) []string {
@@ -97,7 +97,7 @@ func TestVersionsIncludesPendingWrites(t *testing.T) {
 	}
 }
 
-func TestMergeDeduplicatesAndTruncates(t *testing.T) {
+func TestMergeRemovesDuplicateVersionsAndTruncatesTheResult(t *testing.T) {
 	t.Parallel()
 	var one, two []string
 	for i := range inventory.Most {

@@ -51,7 +51,7 @@ func TestMemberThatRestartsAloneBecomesReady(t *testing.T) {
 	})
 }
 
-func TestJoinEndsAt95PercentOfTheDataOrAfter15Minutes(t *testing.T) {
+func TestJoiningNodeBecomesActiveWith95PercentOfItsDataOrAfter15Minutes(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		missing int64
@@ -88,7 +88,7 @@ func TestJoinEndsAt95PercentOfTheDataOrAfter15Minutes(t *testing.T) {
 	}
 }
 
-func TestJoinEndsWhenTheOnlyNodeWithDataGoesDown(t *testing.T) {
+func TestJoiningNodeBecomesActiveWhenTheOnlyNodeWithDataGoesDown(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		first := w.start(1, fullyReplicated())
@@ -106,7 +106,7 @@ func TestJoinEndsWhenTheOnlyNodeWithDataGoesDown(t *testing.T) {
 
 // A ready node stays ready even if it later lacks data. After a restart, it waits for replication,
 // but at most 15 min.
-func TestRestartedNodeIsReadyOnceReplicatedOrAfter15Minutes(t *testing.T) {
+func TestRestartedNodeIsReadyOnceItHasItsDataOrAfter15Minutes(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		w.start(1, fullyReplicated())

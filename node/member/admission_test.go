@@ -23,7 +23,7 @@ func (w *world) startNew(n int, seeds ...int) *proc {
 	return w.start(cfg, gossipAddr(n))
 }
 
-func TestNewNodeStartsAClusterOnlyIfNoneSeemsToExist(t *testing.T) {
+func TestNewNodeStartsAClusterOnlyIfItsSeedsSuggestNoExistingCluster(t *testing.T) {
 	t.Parallel()
 	// test.state is the outcome of joining seeds 1 and 2. Nodes 3 and 4 are new.
 	for _, test := range []struct {
@@ -101,7 +101,7 @@ func TestNewNodeWhoseOnlySeedIsAGatewayMayStartACluster(t *testing.T) {
 	})
 }
 
-func TestNewNodeWhoseSeedIsDownKeepsWaitingAfterMeetingAGateway(t *testing.T) {
+func TestNewNodeWhoseSeedIsDownDoesNotStartAClusterWhenAGatewayContactsIt(t *testing.T) {
 	t.Parallel()
 	// Node 1 is down, 2 is the gateway, and the nodes from 3 on are new.
 	for name, test := range map[string]struct{ newNodes, seed int }{
@@ -192,7 +192,7 @@ func TestRemovedSeedCausesOneWarning(t *testing.T) {
 	}
 }
 
-func TestUnresolvableSeedWarnsOnceEvenIfTheErrorChanges(t *testing.T) {
+func TestUnresolvableSeedCausesOneWarningEvenIfTheErrorChanges(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		dns, cfg := &fakeResolver{}, w.config(1)

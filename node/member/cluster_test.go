@@ -228,7 +228,7 @@ func TestLeaveRemovesANodeFromPlacementUntilItRejoins(t *testing.T) {
 	})
 }
 
-func TestEntryAndLoadChangesReachAllMembers(t *testing.T) {
+func TestChangesToTheEntryAndLoadOfAMemberReachAllMembers(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		t := w.t

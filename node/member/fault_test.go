@@ -246,7 +246,7 @@ func TestClusterStaysConnectedDuringKeyRotation(t *testing.T) {
 	})
 }
 
-func TestYoungerProcessWithADuplicateIDStops(t *testing.T) {
+func TestNewerOfTwoProcessesWithTheSameNodeIDStops(t *testing.T) {
 	t.Parallel()
 	for _, saved := range []uint64{0, 1 << 20} {
 		t.Run(fmt.Sprint("epoch ", saved), func(t *testing.T) {
@@ -277,7 +277,7 @@ func TestYoungerProcessWithADuplicateIDStops(t *testing.T) {
 	}
 }
 
-func TestRestartedNodeRejoinsWithSavedOrCorruptState(t *testing.T) {
+func TestRestartedNodeRejoinsWhetherItsStateFileIsValidOrCorrupt(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "members.json")
 	inBubble(t, func(w *world) {

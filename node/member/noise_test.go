@@ -217,7 +217,7 @@ func TestSingleDeadMemberIsRetriedWithoutBackoff(t *testing.T) {
 	})
 }
 
-func TestRestartWithoutSavedEpochOverridesTheOldEntry(t *testing.T) {
+func TestNodeRestartedWithoutASavedEpochOverridesItsOldEntry(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		t := w.t
@@ -294,7 +294,7 @@ func TestNodeWithDifferentPlacementSettingsOwnsNoPartitions(t *testing.T) {
 	})
 }
 
-func TestMemberlistLogLinesAreConvertedToSlogAndFloodsAreLimited(t *testing.T) {
+func TestMemberlistLogLinesAreConvertedToSlogAndRateLimited(t *testing.T) {
 	t.Parallel()
 	var b bytes.Buffer
 	w := newLogWriter(slog.New(slog.NewTextHandler(&b, &slog.HandlerOptions{

@@ -110,7 +110,7 @@ func (failingResolver) LookupNetIP(_ context.Context, _, host string) ([]netip.A
 	return nil, errors.New("lookup " + host + ": no such host")
 }
 
-func TestListenReportsItsAddressAndRejectsUnusableOnes(t *testing.T) {
+func TestListenReportsTheBoundAddressAndRejectsUnusableAddresses(t *testing.T) {
 	t.Parallel()
 	tr := listen(t)
 	if a := tr.Addr(); a.Port() == 0 || !a.Addr().IsLoopback() {
@@ -132,7 +132,7 @@ func TestListenReportsItsAddressAndRejectsUnusableOnes(t *testing.T) {
 	}
 }
 
-func TestShutdownClosesDialedConnectionsAndFailsNewDials(t *testing.T) {
+func TestShutdownClosesDialedConnectionsAndPreventsNewOnes(t *testing.T) {
 	t.Parallel()
 	tr := listen(t)
 	peer := listen(t)

@@ -92,7 +92,7 @@ func startSyncer(t *testing.T, table Table, conn func(string) (grpc.ClientConnIn
 	return s
 }
 
-func TestSyncerFetchesOnlyDifferentViewsThatAreNotOlder(t *testing.T) {
+func TestSyncerFetchesAViewOnlyIfItDiffersFromTheLocalOneAndIsNotOlder(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		name        string
@@ -127,7 +127,7 @@ func TestSyncerFetchesOnlyDifferentViewsThatAreNotOlder(t *testing.T) {
 
 // No matter how often Observe is called, there is at most one fetch per member at a time, and the
 // interval between fetches grows while the digest stays the same.
-func TestSyncerBacksOffWhileTheDigestIsUnchanged(t *testing.T) {
+func TestSyncerBacksOffWhileAMemberKeepsReportingTheSameViewDigest(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		table := newStaticTable(t)

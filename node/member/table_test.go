@@ -128,7 +128,7 @@ func TestMergeRejectsInvalidEntriesAndOtherClusters(t *testing.T) {
 	}
 }
 
-func TestMemberTableLimitsEntryCountAndEncodedSize(t *testing.T) {
+func TestMemberTableIsBoundedInEntryCountAndEncodedSize(t *testing.T) {
 	t.Parallel()
 	a := newTestTable("a")
 	v := &ringmodv1.View{Cluster: "test"}

@@ -61,7 +61,7 @@ func TestReaderSeesEachVersionOnceWhileNodesRestart(t *testing.T) {
 	}
 }
 
-func TestReadersMissNothingAfterANetworkPartitionHeals(t *testing.T) {
+func TestIndexReadersSeeAllVersionsAfterANetworkPartitionHeals(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newCluster(t, "a", "b", "c")
@@ -119,7 +119,7 @@ func TestInitialIndexUsesTheTimesAtWhichZipsWereStored(t *testing.T) {
 	})
 }
 
-func TestVersionStoredAgainAfterAPurgeGetsANewTime(t *testing.T) {
+func TestVersionStoredAgainAfterAPurgeGetsANewIndexTimestamp(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var purged time.Time

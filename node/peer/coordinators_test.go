@@ -32,7 +32,7 @@ func TestCoordinatorOrderDependsOnFetchMode(t *testing.T) {
 	}
 }
 
-func TestNotFoundFromADifferentMirrorIsRetriedLocally(t *testing.T) {
+func TestNodeTriesItsOwnUpstreamAfterANotFoundFromADifferentUpstream(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
 		own   string

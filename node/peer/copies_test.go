@@ -67,7 +67,7 @@ func (w *world) await(limit time.Duration, what string, ok func() bool) {
 
 // Whichever node fetches an object, both replicas have it within 6 s (small files are written up to
 // 5 s late). After one replica dies, the other serves the object without an upstream request.
-func TestFetchedObjectsReachBothReplicasAndSurviveAFailure(t *testing.T) {
+func TestFetchedObjectsAreCopiedToBothReplicas(t *testing.T) {
 	t.Parallel()
 	for from := range 4 { // rank of the node that gets the request: the coordinator, the other replica, then two non-replicas
 		synctest.Test(t, func(t *testing.T) {
@@ -238,7 +238,7 @@ func (l *logBuffer) String() string {
 	return l.b.String()
 }
 
-func TestPullsShareTheRateLimitAndAllComplete(t *testing.T) {
+func TestReplicationOfSeveralZipsStaysWithinTheRateLimit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const rate, zips = 1 << 20, 8

@@ -249,7 +249,7 @@ func TestCopyOnANonReplicaAvoidsAnUpstreamRequest(t *testing.T) {
 
 // An offline region fetches through an online one. When the online region is down, another node of
 // the offline region can still serve the objects that were fetched earlier.
-func TestOfflineRegionFetchesThroughAnOnlineOneAndSurvivesItsOutage(t *testing.T) {
+func TestOfflineRegionFetchesThroughAnOnlineRegion(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, filesOf(t, 2, 100<<10))

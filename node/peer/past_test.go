@@ -97,7 +97,7 @@ func TestPeekQueriesFormerReplicasFor30Minutes(t *testing.T) {
 
 // If all nodes ranked for an object in view.Next are still joining, the active nodes of
 // view.Current coordinate it.
-func TestOnlyActiveNodesCoordinateWhileManyJoin(t *testing.T) {
+func TestOnlyActiveNodesAreCoordinatorsWhileManyNodesAreJoining(t *testing.T) {
 	t.Parallel()
 	members := nodesOf(2)
 	for i := range 30 {

@@ -159,7 +159,7 @@ func TestReadOnlyNodesComeLastAmongCoordinators(t *testing.T) {
 	}
 }
 
-func TestCoordinatorsListsTwoUsableNodesPerRegionStartingWithTheHomeRegion(t *testing.T) {
+func TestCoordinatorsAreUpToTwoUsableNodesPerRegionWithTheHomeRegionFirst(t *testing.T) {
 	t.Parallel()
 	view := ringtest.View(t, member("a-1", ring.Active), member("a-2", ring.Active), member("a-3", ring.Active), member("a-4", ring.Active),
 		member("b-1", ring.Active), member("b-2", ring.Active), member("c-1", ring.Active), member("c-2", ring.Leaving), member("c-3", ring.Joining))
@@ -218,7 +218,7 @@ func TestCoordinatorsListsTwoUsableNodesPerRegionStartingWithTheHomeRegion(t *te
 	}
 }
 
-func TestPeekReturnsTheFirstCopyOrTheNewestList(t *testing.T) {
+func TestPeekReturnsTheFirstZipToArriveOrTheNewestVersionList(t *testing.T) {
 	t.Parallel()
 	absent := &cache.Error{Reason: cache.NotCached}
 	unresponsive := &wire.PeerError{Code: codes.Unavailable, Err: wire.ErrSilent}

@@ -77,7 +77,7 @@ func TestForwardedLookupTakesTwoRoundTripsToTheDatabase(t *testing.T) {
 	}
 }
 
-func TestForwardedPrefetchLookupHasLowPriorityUntilAClientWaits(t *testing.T) {
+func TestForwardedLookupForAPrefetchHasLowPriorityUntilAClientNeedsIt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d := newDatabase(t)
@@ -110,7 +110,7 @@ func TestForwardedPrefetchLookupHasLowPriorityUntilAClientWaits(t *testing.T) {
 }
 
 // A coordinator from an older release rejects low-priority lookups.
-func TestPrefetchLookupRetriesAtNormalPriorityOnOlderNodes(t *testing.T) {
+func TestLowPriorityLookupRejectedByAnOlderNodeIsRetriedAtNormalPriority(t *testing.T) {
 	t.Parallel()
 	view := ringtest.View(t, members(3, "a")...)
 	f := newForwardedLookup(view, "example.com/m")

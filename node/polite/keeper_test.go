@@ -145,7 +145,7 @@ func TestThrottlingSpreadsToAllNodes(t *testing.T) {
 	})
 }
 
-func TestDownStateSpreadsOnlyWithinTheRegion(t *testing.T) {
+func TestReportThatAHostIsDownSpreadsOnlyWithinTheRegion(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		v := newTestCluster(t)

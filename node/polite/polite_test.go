@@ -225,7 +225,7 @@ func TestFailuresDoNotMarkAHostDownIfItRespondedMeanwhile(t *testing.T) {
 	})
 }
 
-func TestRateLimitDependsOnHostKindAndNodeShare(t *testing.T) {
+func TestRequestRateDependsOnTheHostKindAndTheNodesShareOfTheLimit(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		kind  Kind
@@ -255,7 +255,7 @@ func TestRateLimitDependsOnHostKindAndNodeShare(t *testing.T) {
 	}
 }
 
-func TestConcurrencyLimitFollowsTheShareAndReservesSlotsForSmallRequests(t *testing.T) {
+func TestConcurrencyLimitReservesSlotsForSmallRequests(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var shareDivisor atomic.Int32 // the share is 1/shareDivisor
@@ -307,7 +307,7 @@ func TestConcurrencyLimitFollowsTheShareAndReservesSlotsForSmallRequests(t *test
 	})
 }
 
-func TestWaitingForASlotEndsWithTheContext(t *testing.T) {
+func TestEnterStopsWaitingForASlotWhenItsContextExpires(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := New(Config{AtOnce: 1}).Host("a", Proxy)
@@ -328,7 +328,7 @@ func TestWaitingForASlotEndsWithTheContext(t *testing.T) {
 	})
 }
 
-func TestPeerReportsAreMergedWithTheLocalState(t *testing.T) {
+func TestHostStatesReportedByPeersAreMergedWithTheLocalState(t *testing.T) {
 	t.Parallel()
 	throttled := Hold{Host: "a", State: Held, Left: time.Minute, Error: &cache.Error{Reason: cache.Busy, Source: "a", Text: "429"}}
 	down := Hold{Host: "a", State: Down, Left: time.Minute, Error: &cache.Error{Reason: cache.Broken, Source: "a", Text: "refused"}}
@@ -361,7 +361,7 @@ func TestPeerReportsAreMergedWithTheLocalState(t *testing.T) {
 	}
 }
 
-func TestEvictionLimitsHostCountButKeepsProxiesAndThrottledHosts(t *testing.T) {
+func TestFullHostTableKeepsProxiesAndThrottledHosts(t *testing.T) {
 	t.Parallel()
 	s := New(Config{})
 	proxy, throttled := s.Host("proxy", Proxy), s.Host("held", Repository)
@@ -377,7 +377,7 @@ func TestEvictionLimitsHostCountButKeepsProxiesAndThrottledHosts(t *testing.T) {
 	}
 }
 
-func TestReportsListFailingHostsFirstThenTheBusiest(t *testing.T) {
+func TestFailingHostsAreReportedBeforeTheBusiestHosts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := New(Config{})
@@ -398,7 +398,7 @@ func TestReportsListFailingHostsFirstThenTheBusiest(t *testing.T) {
 	})
 }
 
-func TestRegionsInRemoteFetchModeShareATenthOfTheLimits(t *testing.T) {
+func TestRegionsInRemoteFetchModeShareATenthOfTheUpstreamLimits(t *testing.T) {
 	t.Parallel()
 	remote := func(id string) ring.Member { return ringtest.Node(id, id).WithFetch(ring.FetchRemote) }
 	view := ringtest.View(t, ringtest.Node("a", "a"), ringtest.Node("b", "b").WithFetch(ring.FetchLocal), remote("c"), remote("d"))
@@ -412,7 +412,7 @@ func TestRegionsInRemoteFetchModeShareATenthOfTheLimits(t *testing.T) {
 	}
 }
 
-func TestLimitsAreSplitByRegionAndThenByNodeWeight(t *testing.T) {
+func TestUpstreamLimitsAreSplitByRegionAndThenByNodeWeight(t *testing.T) {
 	t.Parallel()
 	a1, a2, b1 := ringtest.Node("a1", "a"), ringtest.Node("a2", "a"), ringtest.Node("b1", "b")
 	a2.Weight, b1.Weight = 3, 2
@@ -430,7 +430,7 @@ func TestLimitsAreSplitByRegionAndThenByNodeWeight(t *testing.T) {
 	}
 }
 
-func TestHostsBeyondTheMetricLabelLimitDoNotOverflowTheCounter(t *testing.T) {
+func TestHostGetsTheFallbackMetricLabelWhenTheLabelCountIsAtMaxInt32(t *testing.T) {
 	t.Parallel()
 	s := New(Config{})
 	s.labels.Store(math.MaxInt32)

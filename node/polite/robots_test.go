@@ -11,7 +11,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 )
 
-func TestParseRobotsAppliesRulesAndCrawlDelay(t *testing.T) {
+func TestParseRobotsExtractsThePathRulesAndCrawlDelayForRingmod(t *testing.T) {
 	t.Parallel()
 	const allowed, denied = true, false
 	for name, test := range map[string]struct {
@@ -130,7 +130,7 @@ func TestOnlyBackgroundRequestsAreSubjectToRobotsTxt(t *testing.T) {
 	}
 }
 
-func TestNodeWithHalfOfTheLimitsWaitsTwiceTheCrawlDelay(t *testing.T) {
+func TestNodeWithHalfOfTheUpstreamLimitsWaitsTwiceTheCrawlDelay(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := New(Config{Share: func() float64 { return 0.5 }})

@@ -157,7 +157,7 @@ func TestPublishingRequiresAnArchiveWithConditionalWrites(t *testing.T) {
 	}
 }
 
-func TestPublicModuleIsRejectedWithoutChecksumConfirmation(t *testing.T) {
+func TestPublicModuleIsRejectedIfTheChecksumDatabaseDoesNotConfirmIt(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		vetErr error

@@ -227,7 +227,7 @@ func (w *fixture) purge(m module.Version) {
 	}
 }
 
-func TestVersionIsCreatedOnceAndNeverChanges(t *testing.T) {
+func TestPublishingAVersionAgainDoesNotChangeIt(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
 	p, _ := w.publisher()
@@ -336,7 +336,7 @@ func secondOutcome(first, second []byte) ringmodv1.PublishOutcome {
 	return conflict
 }
 
-func TestNextPublisherCompletesAnInterruptedVersion(t *testing.T) {
+func TestNextPublisherCompletesAPartlyPublishedVersion(t *testing.T) {
 	t.Parallel()
 	forEachFaultPoint(t, func(t *testing.T, w *fixture, point [2]string, first, second []byte) {
 		t.Helper()

@@ -73,7 +73,7 @@ func TestPurgeReportsTheVersionsThatWereCached(t *testing.T) {
 	}
 }
 
-func TestNodeThatHangsCountingVersionsDoesNotDelayThePurgeElsewhere(t *testing.T) {
+func TestNodeThatHangsWhileCountingVersionsDoesNotDelayAPurgeOnOtherNodes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newCluster(t, "a", "b", "c")

@@ -69,7 +69,7 @@ func TestDecodeStateSkipsCorruptAndTruncatedLines(t *testing.T) {
 	}
 }
 
-func TestLoadHandlesMissingCorruptAndNewerFiles(t *testing.T) {
+func TestLoadToleratesAMissingOrCorruptFileButRejectsANewerFormat(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "tombstones")
 	file := purge.File(path)

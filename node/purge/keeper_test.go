@@ -110,7 +110,7 @@ func TestPurgesFromBothSidesMergeAfterANetworkPartition(t *testing.T) {
 
 // A node that was down during a purge receives it before serving. After another restart, it must
 // enforce the purge from its own file, even without peers.
-func TestRestartedNodeSyncsPurgesBeforeItServes(t *testing.T) {
+func TestRestartedNodeReceivesMissedPurgesBeforeItServesRequests(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newCluster(t, "a", "b")

@@ -81,7 +81,7 @@ func merge(t *testing.T, s *purge.Set, all ...purge.Tombstone) []purge.Tombstone
 	return news
 }
 
-func TestLookupsAgreeWithALinearScan(t *testing.T) {
+func TestSetBlocksTheSameNamesAsALinearScanOfItsTombstones(t *testing.T) {
 	t.Parallel()
 	alphabet := []string{"a", "b", "/", "/@v/", ".x"}
 	word := func(r *rand.Rand) string {
@@ -133,7 +133,7 @@ func write(t *testing.T, s *purge.Set, path, version string, lifted bool) {
 	}
 }
 
-func TestOrderedReturnsTheTimeOfTheNewestLiftCoveringTheVersion(t *testing.T) {
+func TestOrderedMethodReturnsTheTimeOfTheNewestLiftCoveringAVersion(t *testing.T) {
 	t.Parallel()
 	at := time.Now().Add(-time.Hour)
 	s := purge.NewSet()
@@ -186,7 +186,7 @@ func TestVersionListOmitsExactlyThePurgedVersions(t *testing.T) {
 	}
 }
 
-func TestFullSetRejectsNewPurgesButAllowsLifts(t *testing.T) {
+func TestFullTombstoneSetRejectsNewPurgesButAllowsLifts(t *testing.T) {
 	t.Parallel()
 	s := purge.NewSet()
 	var all []purge.Tombstone
@@ -275,7 +275,7 @@ func decode(t *testing.T, encoded ...*ringmodv1.Tombstone) []purge.Tombstone {
 	return all
 }
 
-func TestInvalidModulesAndNamesAreRejected(t *testing.T) {
+func TestInvalidModuleVersionsAndPurgeNamesAreRejected(t *testing.T) {
 	t.Parallel()
 	for _, m := range []module.Version{
 		{Path: ""},

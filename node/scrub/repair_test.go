@@ -115,7 +115,7 @@ func TestFailedRepairIsRetriedWithBackoffFor30Days(t *testing.T) {
 	})
 }
 
-func TestConflictPrefersTheConfirmedCopyThenTheOlderOne(t *testing.T) {
+func TestConflictIsDecidedByTheChecksumDatabaseOrElseForTheOlderCopy(t *testing.T) {
 	t.Parallel()
 	const object = "example.com/m001/@v/v1.0.0.zip"
 	ours, theirs := []byte("ours"), []byte("theirs")
@@ -172,7 +172,7 @@ func TestConflictPrefersTheConfirmedCopyThenTheOlderOne(t *testing.T) {
 	}
 }
 
-func TestFloodOfCheckRequestsNeverBlocksAndRunsAtMostTwoChecksAtATime(t *testing.T) {
+func TestScrubberRunsAtMostTwoChecksAtATimeDuringAFloodOfReports(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
@@ -187,7 +187,7 @@ func TestFloodOfCheckRequestsNeverBlocksAndRunsAtMostTwoChecksAtATime(t *testing
 	})
 }
 
-func TestConflictThatTimesOutCountsAsUndecided(t *testing.T) {
+func TestConflictWithAHungPeerIsCountedAsUndecided(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w, reg := newTestEnv(t), prometheus.NewRegistry()

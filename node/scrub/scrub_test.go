@@ -60,7 +60,7 @@ func TestBackgroundScrubChecksEveryObjectEvery18To30Days(t *testing.T) {
 	})
 }
 
-func TestScrubNowSleepsAsLongAsItReadsAndObeysTheRate(t *testing.T) {
+func TestScrubNowReadsOnlyHalfOfTheTimeAndStaysWithinTheRateLimit(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		name     string
@@ -173,7 +173,7 @@ func counterValue(t *testing.T, reg *prometheus.Registry, name, label string) fl
 
 var errReportFailed = errors.New("the caller has left")
 
-func TestScrubNowFailsOnAReportErrorATimeoutOrAConcurrentScrub(t *testing.T) {
+func TestScrubNowFailsOnACallbackErrorATimeoutOrAConcurrentScrub(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)

@@ -131,7 +131,7 @@ func TestArchiveMarksExpire(t *testing.T) {
 	}
 }
 
-func TestEvictionWaitsForTheArchiverAndCountsUnarchivedEvictions(t *testing.T) {
+func TestUnarchivedObjectsAreEvictedOnlyIfTheArchiverIsStuck(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const size = 1 << 20
@@ -177,7 +177,7 @@ func TestEvictionWaitsForTheArchiverAndCountsUnarchivedEvictions(t *testing.T) {
 	})
 }
 
-func TestRoomCountsAnIdleVersionAsReclaimableButNotANewOne(t *testing.T) {
+func TestVersionCountsAsReclaimableSpaceOnlyOnceItIsIdle(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const size = 1 << 20

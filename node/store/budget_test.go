@@ -70,7 +70,7 @@ func TestPartialWritesDoNotShrinkAPercentageLimit(t *testing.T) {
 	}
 }
 
-func TestReserveWaitsForRoom(t *testing.T) {
+func TestReserveWaitsForEvictionToFreeSpace(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeDisk{used: 900}

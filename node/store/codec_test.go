@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-func TestRecordRoundTripsAndRejectsTruncation(t *testing.T) {
+func TestDecodeRecordRestoresAnEncodedRecordButRejectsATruncatedOne(t *testing.T) {
 	t.Parallel()
 	r := &record{Entry: Entry{Name: "a", Size: chunkSize + 1, Proof: Proof{"h1:x", true}, Stored: time.Now().UTC().Round(0), SHA256: [32]byte{1, 2}}, sums: []uint32{1, 2}}
 	got, err := decodeRecord("a", r.encode())
@@ -22,7 +22,7 @@ func TestRecordRoundTripsAndRejectsTruncation(t *testing.T) {
 	}
 }
 
-func TestDecodeRecordAcceptsVersion1ButNotFutureVersions(t *testing.T) {
+func TestDecodeRecordAcceptsFormatVersion1ButNotFutureFormats(t *testing.T) {
 	t.Parallel()
 	r := &record{Entry: Entry{Name: "a", Size: 3, Proof: Proof{H1: "h1:x"}, Stored: time.Unix(5, 6).UTC(), SHA256: [32]byte{1}}, sums: []uint32{7}}
 	b := r.encode()

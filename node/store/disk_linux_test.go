@@ -43,7 +43,7 @@ func TestOpenDiskReportsAnUnwritableDirectory(t *testing.T) {
 	}
 }
 
-func TestFullFileSystemServesReadsAndRecoversWhenSpaceIsFreed(t *testing.T) {
+func TestStoreOnAFullFileSystemIsReadOnlyUntilSpaceIsFreed(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, "size=1m"); err != nil {

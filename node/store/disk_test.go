@@ -12,7 +12,7 @@ import (
 	"testing"
 )
 
-func TestOpenDiskExplainsAnUnusableDirectory(t *testing.T) {
+func TestOpenDiskExplainsWhyADirectoryIsUnusable(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		name    string

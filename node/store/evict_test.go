@@ -83,7 +83,7 @@ func diskUsage(t testing.TB, dir string) (sum int64) {
 
 // Writers run concurrently, with and without Reserve, while the test measures the directory. It
 // tolerates an overshoot of one object.
-func TestConcurrentWritesStayWithinTheLimit(t *testing.T) {
+func TestConcurrentWritesExceedTheDiskLimitByAtMostOneObject(t *testing.T) {
 	t.Parallel()
 	const limit, largest = 6 << 20, 700_000
 	dir := t.TempDir()
@@ -366,7 +366,7 @@ func TestVersionOfStripsOnlyModuleFileExtensions(t *testing.T) {
 	}
 }
 
-func TestUseScoresMergeInAnyOrderAndHalveEveryHalfLife(t *testing.T) {
+func TestUseScoreGivesHalfTheWeightToAUseOneHalfLifeEarlier(t *testing.T) {
 	t.Parallel()
 	at := time.Unix(1_800_000_000, 0)
 	one, later := usedAt(at), usedAt(at.Add(halfLife))

@@ -49,7 +49,7 @@ func TestParseLimitAcceptsOnlyValidSizesAndPercentages(t *testing.T) {
 	}
 }
 
-func TestParseLimitSuggestsBothUnitsForAnAmbiguousSuffix(t *testing.T) {
+func TestParseLimitSuggestsGBOrGiBForTheAmbiguousSuffixG(t *testing.T) {
 	t.Parallel()
 	for _, text := range []string{"20G", "20g"} {
 		if _, err := ParseLimit(text); err == nil || !strings.Contains(err.Error(), "20GB or 20GiB") {

@@ -209,7 +209,7 @@ func BenchmarkCount(b *testing.B) {
 	}
 }
 
-func TestEvictedNamesAreRememberedUpToALimit(t *testing.T) {
+func TestDiskRemembersABoundedNumberOfEvictedObjects(t *testing.T) {
 	t.Parallel()
 	d := &Disk{recentlyEvicted: newEvictedNames()}
 	d.recentlyEvicted.add("a")

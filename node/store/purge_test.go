@@ -35,7 +35,7 @@ func openWithPurgeList(t testing.TB, dir string, b *purgeList) *Disk {
 
 func matchAll(string) bool { return true }
 
-func TestPurgeRemovesEverythingWithThePrefix(t *testing.T) {
+func TestPurgeRemovesAllObjectsAndDocumentsUnderAPrefix(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
 	eventually(t, "the initial index rebuild is complete", d.complete) // otherwise the rebuild could index the file that must stay unindexed
@@ -81,7 +81,7 @@ func TestPurgeRemovesEverythingWithThePrefix(t *testing.T) {
 	}
 }
 
-func TestPurgeObjectLeavesSimilarNamesAlone(t *testing.T) {
+func TestPurgeObjectKeepsObjectsWithSimilarNames(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
 	names := []string{"a.b/c/@v/v1.0.0-rc.1.zip", "a.b/c/@v/v1.0.0-rc.info", "a.b/c/@v/v1.0.0-rc.zip"}
@@ -100,7 +100,7 @@ func TestPurgeObjectLeavesSimilarNamesAlone(t *testing.T) {
 	}
 }
 
-func TestPurgeRejectsInvalidOrEscapingPrefixes(t *testing.T) {
+func TestPurgeRejectsMalformedPrefixesAndPathTraversal(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
 	for _, prefix := range []string{"../x/", "/", "a/../../x/", "a//b"} {
@@ -239,7 +239,7 @@ func TestIndexRebuildDeletesPurgedFiles(t *testing.T) {
 	}
 }
 
-func TestPurgeRemovesMoreThanOneBatch(t *testing.T) {
+func TestPurgeRemovesAllMatchingEntriesEvenIfTheyExceedOneBatch(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
 	for i := range purgeBatch + 10 {

@@ -14,7 +14,7 @@ type transparent struct{ Pending }
 
 func (p transparent) Unwrap() Pending { return p.Pending }
 
-func TestSurviveUnwrapsNestedPendingWrappers(t *testing.T) {
+func TestSurviveFunctionWorksThroughNestedWrappersOfAPendingWrite(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/a/@v/v1.0.0.zip"
 	dir, data := t.TempDir(), content(name, 1000)

@@ -40,7 +40,7 @@ func wantRows(t *testing.T, d *Disk, name string, want ...string) {
 	}
 }
 
-func TestNewTableIsOrderedAndDurable(t *testing.T) {
+func TestTableRowsAreListedInKeyOrderAfterARestart(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
 	wantRows(t, d, "new")
@@ -63,7 +63,7 @@ func TestNewTableIsOrderedAndDurable(t *testing.T) {
 	}
 }
 
-func TestInvalidChangeRejectsTheWholeUpdate(t *testing.T) {
+func TestApplyRejectsAllTableChangesIfOneIsInvalid(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
 	for _, bad := range []table.Change{

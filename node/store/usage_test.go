@@ -54,7 +54,7 @@ func TestUsageTotalsSurviveARestart(t *testing.T) {
 	wantUsage(t, d, "without a saved total", want)
 }
 
-func TestUsageCountsReindexedAndQuarantinedFiles(t *testing.T) {
+func TestReportedUsageIncludesReindexedAndQuarantinedFiles(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	d := openTest(t, dir)

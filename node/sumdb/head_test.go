@@ -9,7 +9,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 )
 
-func TestLatestHeadIsRefreshedOnceAMinuteAndNeverRolledBack(t *testing.T) {
+func TestLatestTreeHeadIsFetchedOnceAMinuteAndNeverRolledBack(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
@@ -58,7 +58,7 @@ func TestLatestHeadIsRefreshedOnceAMinuteAndNeverRolledBack(t *testing.T) {
 }
 
 // A lookup advances the head while the response for the latest head is in transit.
-func TestHeadOvertakenByALookupIsNotReportedAsOutdated(t *testing.T) {
+func TestTreeHeadSupersededByAConcurrentLookupIsNotReportedAsAProblem(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.db.grow(t, 0, 10)

@@ -101,7 +101,7 @@ func (r *rig) replay(rnd *rand.Rand, known []int) {
 	group.Wait()
 }
 
-func TestStoredLookupsCanBeVerifiedOfflineAfterRecoveringFromALostHead(t *testing.T) {
+func TestStoredLookupsCanBeVerifiedOfflineAfterALostTreeHeadIsReplaced(t *testing.T) {
 	t.Parallel()
 	rnd := rand.New(rand.NewPCG(7, 7))
 	r := newRig(t)

@@ -27,7 +27,7 @@ func checkReason(t *testing.T, what string, err error, want cache.Reason) {
 	}
 }
 
-func TestLookupIsFetchedOnceAndServedFromStorageAfterARestart(t *testing.T) {
+func TestRecordIsFetchedOnceAndServedFromStorageAfterARestart(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.db.grow(t, 0, 700)
@@ -54,7 +54,7 @@ func TestLookupIsFetchedOnceAndServedFromStorageAfterARestart(t *testing.T) {
 	}
 }
 
-func TestLookupEscapesUppercaseAndRejectsVersionQueries(t *testing.T) {
+func TestLookupEscapesUppercaseLettersAndRejectsVersionQueries(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	m := module.Version{Path: "example.com/Azure", Version: "v2.0.0-RC1+incompatible"}
@@ -184,7 +184,7 @@ func TestTamperedResponsesAreRejectedAndNotStored(t *testing.T) {
 	}
 }
 
-func TestForkIsDetectedAndLeavesStorageUnchanged(t *testing.T) {
+func TestForkedDatabaseIsRejectedWithoutChangingStorage(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int{300, 500, 2000} { // smaller than, equal to and larger than the known tree
 		r := newRig(t)
@@ -211,7 +211,7 @@ func TestForkIsDetectedAndLeavesStorageUnchanged(t *testing.T) {
 	}
 }
 
-func TestRecordWithAnOlderHeadIsAcceptedWithoutRollback(t *testing.T) {
+func TestRecordWithAnOlderTreeHeadIsAcceptedWithoutReplacingTheStoredHead(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.db.grow(t, 0, 300)
@@ -236,7 +236,7 @@ func TestRecordWithAnOlderHeadIsAcceptedWithoutRollback(t *testing.T) {
 	}
 }
 
-func TestLookupErrorsArePreservedAndNotCached(t *testing.T) {
+func TestLookupReturnsRemoteErrorsUnchangedAndDoesNotCacheThem(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	_, err := r.Lookup(t.Context(), module.Version{Path: "private.org/x", Version: "v1.0.0"})
@@ -294,7 +294,7 @@ func TestLookupRecoversFromCorruptRecordsAndTiles(t *testing.T) {
 	}
 }
 
-func TestCorruptStoredHeadIsIgnored(t *testing.T) {
+func TestLookupSucceedsDespiteACorruptStoredTreeHead(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.lookup(1)

@@ -93,7 +93,7 @@ func TestMissingPartialTileIsDerivedFromTheFullTile(t *testing.T) {
 	r.checkStored()
 }
 
-func TestRequestsForTilesBeyondTheTreeRefreshTheHeadAtMostOncePerSecond(t *testing.T) {
+func TestRequestsForTilesBeyondTheTreeFetchTheTreeHeadAtMostOncePerSecond(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)

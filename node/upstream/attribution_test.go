@@ -26,7 +26,7 @@ import (
 // ephemeral port could be reused by another test.
 const closedAddr = "127.0.0.1:1"
 
-func TestFailuresOfOneModuleDoNotBlockOthersOnTheHost(t *testing.T) {
+func TestFailuresOfOneModuleDoNotBlockOtherModulesOnTheSameHost(t *testing.T) {
 	t.Parallel()
 	timeouts := testTimeouts
 	timeouts.Retry = 500 * time.Millisecond
@@ -63,7 +63,7 @@ func slowDown(w http.ResponseWriter, _ *http.Request) {
 
 // While one request hangs and another has its connection reset repeatedly, other requests to the
 // host succeed on their first attempt.
-func TestSlowAndResetRequestsDoNotAffectOthers(t *testing.T) {
+func TestHungRequestsAndConnectionResetsDoNotFailOtherRequests(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)
 	block := make(chan struct{})
@@ -99,7 +99,7 @@ func TestSlowAndResetRequestsDoNotAffectOthers(t *testing.T) {
 	slow.Wait()
 }
 
-func TestErrorNamesTheRedirectTarget(t *testing.T) {
+func TestFailureAfterARedirectIsAttributedToTheDestinationHost(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct{ to, text string }{
 		"no listener": {"http://" + closedAddr, "connection refused"},
@@ -192,7 +192,7 @@ func TestUnresponsiveAddressIsSkippedOnLaterConnections(t *testing.T) {
 	}
 }
 
-func TestDialErrorNamesTheLastAddressTried(t *testing.T) {
+func TestDialErrorIncludesTheLastAddressTried(t *testing.T) {
 	t.Parallel()
 	c := client(t, upstream.Config{
 		List: "https://mirror.test", Timeouts: upstream.Timeouts{Retry: 50 * time.Millisecond},
@@ -261,7 +261,7 @@ func TestForwardProxyFailuresAreAttributedToTheProxy(t *testing.T) {
 	}
 }
 
-func TestWorkingForwardProxyIsTransparent(t *testing.T) {
+func TestFilesAndNotFoundResponsesPassThroughAForwardProxy(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)
 	target, err := url.Parse(s.URL)

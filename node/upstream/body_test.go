@@ -136,7 +136,7 @@ func TestResumptionIsRetriedAfterAConnectionResetAndA503(t *testing.T) {
 	})
 }
 
-func TestCompressedListResumesWithoutARangeRequest(t *testing.T) {
+func TestDownloadOfAGzippedVersionListResumesWithoutARangeRequest(t *testing.T) {
 	t.Parallel()
 	const text = "v1.0.0\nv1.1.0\n"
 	gz := gzipped(t, text)
@@ -160,7 +160,7 @@ func TestCompressedListResumesWithoutARangeRequest(t *testing.T) {
 }
 
 // Some CDNs compress zips even if the request does not allow it. Such a download must also resume.
-func TestCompressedZipIsDecoded(t *testing.T) {
+func TestZipWithGzipContentEncodingIsDecoded(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)
 	want := string(s.Zip("example.com/a", "v1.0.0"))
@@ -208,7 +208,7 @@ func TestCancellationFailsTheReadAndReleasesTheHostConcurrencySlot(t *testing.T)
 	}
 }
 
-func TestReadAfterCloseFails(t *testing.T) {
+func TestReadingAClosedResponseBodyFails(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)
 	c := client(t, upstream.Config{List: s.URL})

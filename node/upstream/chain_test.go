@@ -121,7 +121,7 @@ func TestInvalidGOPROXYListIsRejectedWithoutLeakingSecrets(t *testing.T) {
 	}
 }
 
-func TestDisplayedGOPROXYEntriesOmitCredentialsAndURLPaths(t *testing.T) {
+func TestDisplayedProxyURLsOmitCredentialsAndPaths(t *testing.T) {
 	t.Parallel()
 	c := client(t, upstream.Config{List: "https://me:secret@a.test/secret/go | b.test:8443/?token=secret,http://me:secret@localhost/,file:///srv/go,direct,ignored"})
 	got := strings.Join(c.Entries(), " ")
@@ -167,7 +167,7 @@ func TestPrivateModulePathsAreNotSentToProxiesByDefault(t *testing.T) {
 	}
 }
 
-func TestOnlyPrivateModulesUseThePrivateList(t *testing.T) {
+func TestOnlyPrivateModulesAreFetchedFromThePrivateUpstream(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		private string
@@ -248,7 +248,7 @@ func TestFileURLUpstreamServesFilesAndClassifiesErrors(t *testing.T) {
 	}
 }
 
-func TestFileTruncatedDuringAReadIsAnError(t *testing.T) {
+func TestReadFailsIfALocalUpstreamFileIsTruncated(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	path := filepath.Join(dir, zip)
@@ -276,7 +276,7 @@ func TestFileTruncatedDuringAReadIsAnError(t *testing.T) {
 	_ = n
 }
 
-func TestMatchingValidatorsReturnNotModified(t *testing.T) {
+func TestFetchReportsNotModifiedIfTheValidatorsMatch(t *testing.T) {
 	t.Parallel()
 	a, b := upstreamtest.New(t, mods...), upstreamtest.New(t, mods...)
 	only := client(t, upstream.Config{List: a.URL})

@@ -14,7 +14,7 @@ import (
 
 // A 200 response with implausible content, such as a login page, is a failure, so the next GOPROXY
 // entry is tried only if the separator is "|".
-func TestImplausibleContentCountsAsAnUpstreamFailure(t *testing.T) {
+func TestInvalidBodyInA200ResponseCountsAsAnUpstreamFailure(t *testing.T) {
 	t.Parallel()
 	const login = "<!doctype html><title>Sign in</title>"
 	good := upstreamtest.New(t, mods...)
@@ -92,7 +92,7 @@ func serveFiles(t *testing.T, files map[string]string) (base string) {
 	})
 }
 
-func TestLatestFallsBackToTheVersionList(t *testing.T) {
+func TestMissingOrInvalidLatestResponseIsDerivedFromTheVersionList(t *testing.T) {
 	t.Parallel()
 	const (
 		old         = "v0.0.0-20210102030405-0123456789ab"
@@ -133,7 +133,7 @@ func TestLatestFallsBackToTheVersionList(t *testing.T) {
 	}
 }
 
-func TestLatestFromAFileURLIsDerivedFromTheVersionList(t *testing.T) {
+func TestLatestVersionAtAFileUpstreamIsDerivedFromTheVersionList(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	for name, text := range map[string]string{"list": "v1.0.0\n", "v1.0.0.info": `{"Version":"v1.0.0"}`} {
@@ -150,7 +150,7 @@ func TestLatestFromAFileURLIsDerivedFromTheVersionList(t *testing.T) {
 	}
 }
 
-func TestNotFoundWithAFailureMessageIsReportedAsAnUpstreamFailure(t *testing.T) {
+func TestNotFoundResponseWithAFailureMessageCountsAsAnUpstreamFailure(t *testing.T) {
 	t.Parallel()
 	const unable = "\tfatal: unable to access 'https://github.com/a/b/': "
 	good := upstreamtest.New(t, mods...)

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestEntriesSeparatedBySpacesOrSemicolonsAreRejected(t *testing.T) {
+func TestGOPROXYEntriesSeparatedBySpacesOrSemicolonsAreRejected(t *testing.T) {
 	t.Parallel()
 	for _, list := range []string{
 		"https://a.test https://b.test",
@@ -23,7 +23,7 @@ func TestEntriesSeparatedBySpacesOrSemicolonsAreRejected(t *testing.T) {
 	}
 }
 
-func TestGOPROXYListAcceptsCaseWhitespaceAndURLVariants(t *testing.T) {
+func TestGOPROXYListMayContainUppercaseExtraSpacesAndURLParameters(t *testing.T) {
 	t.Parallel()
 	for list, want := range map[string]string{
 		"https://a.test,Direct":              "https://a.test direct",

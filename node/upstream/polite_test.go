@@ -18,7 +18,7 @@ import (
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
 
-func TestRetryAfterAppliesToLaterRequests(t *testing.T) {
+func TestRetryAfterHeaderAlsoBlocksLaterRequestsToTheHost(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)
 	s.Fault(mod, upstreamtest.Fault{Status: 503, Body: "maintenance", Header: http.Header{"Retry-After": {"30"}}, Times: 1})
@@ -156,7 +156,7 @@ func TestConcurrentRequestsPerHostAreLimited(t *testing.T) {
 	}
 }
 
-func TestWaitForAHostConcurrencySlotEndsAtTheContextDeadline(t *testing.T) {
+func TestContextDeadlineEndsTheWaitForAHostConcurrencySlot(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)
 	s.Fault(zip, upstreamtest.Fault{StallAfter: 100})
@@ -206,7 +206,7 @@ func TestContextDeadlineEndsTheWaitForAHeaderARetryOrABody(t *testing.T) {
 	}
 }
 
-func TestSlowConnectTimesOut(t *testing.T) {
+func TestHungConnectionAttemptTimesOut(t *testing.T) {
 	t.Parallel()
 	hang := func(ctx context.Context, _, _ string) (net.Conn, error) {
 		<-ctx.Done()
@@ -227,7 +227,7 @@ func TestSlowTLSHandshakeTimesOut(t *testing.T) {
 	checkError(t, err, cache.Slow, "TLS handshake did not complete within 50ms")
 }
 
-func TestObserverIsCalledForEachAttempt(t *testing.T) {
+func TestObserverReceivesTheStatusOfEachRequestAttempt(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)
 	s.Fault("", upstreamtest.Fault{Drop: true, Times: 1})

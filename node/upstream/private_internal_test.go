@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestPrivateModulesThatMayUseProxiesStillSkipThePublicProxy(t *testing.T) {
+func TestPrivateModulesAreNotRoutedToGolangOrgProxies(t *testing.T) {
 	t.Parallel()
 	c, err := New(Config{
 		List: "https://mirror.test,https://any.golang.org", Private: "corp.test",

@@ -7,7 +7,7 @@ import (
 	"github.com/ringmod/ringmod/node/upstream"
 )
 
-func TestSourceOfReturnsTheFirstNetworkSource(t *testing.T) {
+func TestSourceOfClassifiesAModulesUpstreamAsPublicPrivateOrVCS(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		list, privateList, path string

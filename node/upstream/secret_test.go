@@ -184,7 +184,7 @@ func tlsConfig(t *testing.T, c *http.Client) *tls.Config {
 	return &tls.Config{RootCAs: tr.TLSClientConfig.RootCAs, MinVersion: tls.VersionTLS12}
 }
 
-func TestHTTPSClientResumesDownloadsAndRejectsHTTPRedirectsAndUnknownCAs(t *testing.T) {
+func TestHTTPSClientRejectsRedirectsToHTTPAndUnknownCAs(t *testing.T) {
 	t.Parallel()
 	s, httpClient := upstreamtest.NewTLS(t, mods...)
 	c := client(t, upstream.Config{List: s.URL, TLS: tlsConfig(t, httpClient)})
@@ -208,7 +208,7 @@ func TestHTTPSClientResumesDownloadsAndRejectsHTTPRedirectsAndUnknownCAs(t *test
 	checkError(t, err, cache.Broken, "certificate is signed by")
 }
 
-func TestConnectionsAreReused(t *testing.T) {
+func TestSequentialRequestsReuseOneConnection(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)
 	ports := make(map[string]bool)
@@ -236,7 +236,7 @@ func TestGOPROXYParseErrorDoesNotLeakPartOfALongPassword(t *testing.T) {
 	}
 }
 
-func TestClientUsesHTTP2(t *testing.T) {
+func TestClientUsesHTTP2IfTheServerSupportsIt(t *testing.T) {
 	t.Parallel()
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.ProtoMajor != 2 {

@@ -119,7 +119,7 @@ func TestFetchSumdbSupportsEveryEndpoint(t *testing.T) {
 }
 
 // There is no server; the dial error shows which port was used.
-func TestSumdbIsHTTPSByDefault(t *testing.T) {
+func TestSumdbIsContactedOverHTTPSByDefault(t *testing.T) {
 	t.Parallel()
 	c := client(t, upstream.Config{List: "direct", Timeouts: upstream.Timeouts{Retry: time.Millisecond}})
 	_, err := read(t, c, "sumdb/sum.upstream.test/latest")

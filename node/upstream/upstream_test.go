@@ -159,7 +159,7 @@ func record(t *testing.T, s http.Handler) (base string, seen <-chan *http.Reques
 	return base, requests
 }
 
-func TestUpstreamFaultsDetermineTheErrorAndRetryCount(t *testing.T) {
+func TestEachUpstreamFaultCausesTheExpectedErrorAndNumberOfRequests(t *testing.T) {
 	t.Parallel()
 	const long = 400
 	tests := []struct {

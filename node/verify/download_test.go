@@ -92,7 +92,7 @@ func checkSameResult(t *testing.T, what string, data []byte, seed uint64) (strea
 
 func text(n int) string { return strings.Repeat("package verify // ", n) }
 
-func TestStreamingDoesNotChangeTheResultForVariousZipLayouts(t *testing.T) {
+func TestStreamingDoesNotChangeTheVerificationResultForVariousZipLayouts(t *testing.T) {
 	t.Parallel()
 	keep := func([][]byte) {}
 	deflated := func(descriptor string) []part {
@@ -154,7 +154,7 @@ func TestStreamingDoesNotChangeTheResultForVariousZipLayouts(t *testing.T) {
 	}
 }
 
-func TestStreamingDoesNotChangeTheResultForRandomZips(t *testing.T) {
+func TestStreamingDoesNotChangeTheVerificationResultForRandomZips(t *testing.T) {
 	t.Parallel()
 	descriptors := []string{"", "", "signed", "bare", "signed64", "bare64"}
 	for seed := range uint64(80) {
@@ -319,7 +319,7 @@ func TestConcurrentDownloadsComputeTheCorrectHash(t *testing.T) {
 	group.Wait()
 }
 
-func TestStreamingLimitsEntryCountAndUncompressedSize(t *testing.T) {
+func TestStreamingStopsAtTheEntryCountAndUncompressedSizeLimits(t *testing.T) {
 	t.Parallel()
 	many := assemble(make([]part, maxStreamedEntries+10), func([][]byte) {}, "", "")
 	d := streamAll(t.Context(), New(1), bytes.NewReader(many), int64(len(many)))

@@ -146,7 +146,7 @@ func TestInvalidModuleZipsAreRejected(t *testing.T) {
 }
 
 // The limit must apply even if the end-of-directory record understates the number of entries.
-func TestZipRejectsAnOversizedCentralDirectory(t *testing.T) {
+func TestZipWithAnOversizedCentralDirectoryIsRejected(t *testing.T) {
 	t.Parallel()
 	var b bytes.Buffer
 	w := zip.NewWriter(&b)
@@ -170,7 +170,7 @@ type failingReader struct{ io.ReaderAt }
 
 func (failingReader) ReadAt([]byte, int64) (int, error) { return 0, errors.New("input/output error") }
 
-func TestZipReportsReadErrorsAsInternal(t *testing.T) {
+func TestZipVerificationReportsReadFailuresAsInternalErrors(t *testing.T) {
 	t.Parallel()
 	_, err := verify.New(1).Zip(t.Context(), testModule, failingReader{}, 1000)
 	if got := cache.ReasonOf(err); err == nil || got != cache.Internal {

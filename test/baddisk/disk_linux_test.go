@@ -12,7 +12,7 @@ import (
 	"github.com/ringmod/ringmod/test/baddisk"
 )
 
-func TestDiskFailsHangsAndRecoversOnDemand(t *testing.T) {
+func TestFakeDiskInjectsErrorsAndHangsUntilItIsHealed(t *testing.T) {
 	t.Parallel()
 	d := baddisk.New(t)
 	dir := filepath.Join(d.Dir, "a", "b")

@@ -64,7 +64,7 @@ func TestGetConsumesExactlyOneResponsePerCall(t *testing.T) {
 	}
 }
 
-func TestStampedeSucceedsOnlyForCompleteResponses(t *testing.T) {
+func TestStampedeBenchmarkFailsOnTruncatedOrErrorResponses(t *testing.T) {
 	t.Parallel()
 	const size = 1 << 20
 	s := serveBodies(t, size)
@@ -98,7 +98,7 @@ func TestStreamingClientReportsThroughputAndRequiresContentLength(t *testing.T) 
 	}
 }
 
-func TestBuiltinLoadClientReportsARateOnlyForSuccessfulRequests(t *testing.T) {
+func TestBuiltinLoadClientReturnsAnErrorIfNoRequestSucceeds(t *testing.T) {
 	t.Parallel()
 	s := serveBodies(t, 100)
 	got, err := builtinLoad(t.Context(), s.Listener.Addr().String(), newSinglePass(slices.Repeat([]string{"/plain"}, 2*loadConns)...), time.Minute)
@@ -162,7 +162,7 @@ func TestFakeUpstreamServesValidDeterministicModules(t *testing.T) {
 	}
 }
 
-func TestNginxServesFilesStaticallyAndAsACache(t *testing.T) {
+func TestNginxServesAFileAsAStaticServerAndAsACachingProxy(t *testing.T) {
 	t.Parallel()
 	nginx, _ := toolPaths()
 	if nginx == "" {

@@ -78,7 +78,7 @@ func TestNaiveGatewayAndNodeServeFilesAndRejectBadPaths(t *testing.T) {
 	}
 }
 
-func TestNaiveServersNeedTheirSubcommandAndAnExistingDirectory(t *testing.T) {
+func TestNaiveServersDoNotStartWithInvalidArguments(t *testing.T) {
 	t.Parallel()
 	for _, args := range [][]string{nil, {naiveNodeName}, {"-rows", "warm"}, {naiveGatewayName, "a", "b"}} {
 		if ok, err := naive(t.Context(), args, t.Output()); ok || err != nil {
@@ -238,7 +238,7 @@ bad{a="b"} x
 	}
 }
 
-func TestOriginCheckAllowsOnlyAFewResponsesFromTheWrongSource(t *testing.T) {
+func TestBenchmarkFailsIfTooManyResponsesComeFromAnUnexpectedOrigin(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		name                                string
@@ -287,7 +287,7 @@ func TestMeasuringNodeTrafficFailsIfNoRequestReachesTheNode(t *testing.T) {
 
 // A node validates files that are placed in its objects directory, so an invalid one would make the
 // cluster benchmark fail.
-func TestGeneratedZipsAndInfosAreValid(t *testing.T) {
+func TestGeneratedZipAndInfoFilesAreValid(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	zips, err := generateZips(dir, 3, 2<<20)

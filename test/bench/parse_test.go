@@ -54,7 +54,7 @@ func TestParseWrkReadsResultsAndRejectsFailedRuns(t *testing.T) {
 	}
 }
 
-func TestParseStatReadsParentAndCPUTime(t *testing.T) {
+func TestParseStatReadsTheParentPIDAndCPUTime(t *testing.T) {
 	t.Parallel()
 	const rest = " 10 11 5 0 -1 4194560 1 2 3 4 150 50 20 30 20 0 4 0 100 1000 200 18446744073709551615"
 	tests := []struct {
@@ -134,7 +134,7 @@ func TestResourceUsageCanBeReadOnlyForExistingProcesses(t *testing.T) {
 	}
 }
 
-func TestParseReadyAcceptsOnlyReadyLines(t *testing.T) {
+func TestParseReadyReturnsAddressesOnlyFromLinesThatStartWithReady(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		line string
@@ -154,7 +154,7 @@ func TestParseReadyAcceptsOnlyReadyLines(t *testing.T) {
 	}
 }
 
-func TestLogTailFindsAReadyLineAcrossWritesAndKeepsTheLatestOutput(t *testing.T) {
+func TestLogTailParsesAReadyLineThatIsSplitAcrossWrites(t *testing.T) {
 	t.Parallel()
 	log := newTail()
 	for _, piece := range []string{"level=INFO msg=starting\nrea", "dy http=127.0.0.1:1 adm", "in=x\nready http=127.0.0.1:2\n"} {

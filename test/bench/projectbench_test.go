@@ -30,7 +30,7 @@ func newMirror(t *testing.T, files map[string]string) *mirror {
 	return m
 }
 
-func TestMirrorReplaysResponsesWithoutTheProxy(t *testing.T) {
+func TestMirrorReplaysSavedResponsesAfterItsUpstreamStops(t *testing.T) {
 	t.Parallel()
 	upstream := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasSuffix(r.URL.Path, "/none.mod") {
@@ -62,7 +62,7 @@ func TestMirrorReplaysResponsesWithoutTheProxy(t *testing.T) {
 	}
 }
 
-func TestRemoteCountsRequestsAndRecordsErrors(t *testing.T) {
+func TestSimulatedUpstreamCountsRequestsAndRecordsErrors(t *testing.T) {
 	t.Parallel()
 	u := newRemote(newMirror(t, map[string]string{"/a.example/@v/v1.0.0.mod": "12345", "/sumdb/db/latest": "tree"}), 0)
 	defer u.Close()
@@ -108,7 +108,7 @@ func TestPacedWriterSendsAtTheDefaultRate(t *testing.T) {
 }
 
 // The expected order is the one that go 1.26 uses for this graph.
-func TestDownloadPlanFollowsThePrunedGraph(t *testing.T) {
+func TestDownloadPlanFollowsThePrunedModuleGraph(t *testing.T) {
 	t.Parallel()
 	const old, pruning = "module m.example\ngo 1.16\n", "module m.example\ngo 1.17\n"
 	m := newMirror(t, map[string]string{
@@ -147,7 +147,7 @@ func modFiles(suffix string, names ...string) (paths []string) {
 	return paths
 }
 
-func TestFleetUsageIncludesAllProcesses(t *testing.T) {
+func TestResourceUsageIsSummedOverAllServerProcesses(t *testing.T) {
 	t.Parallel()
 	var f fleet
 	defer func() { f.stop() }()

@@ -27,7 +27,7 @@ func TestBenchmarkPageAndChartMatchTheCommittedResults(t *testing.T) {
 	}
 }
 
-func TestEveryRatioRefersToListedScenarios(t *testing.T) {
+func TestEveryReportedRatioComparesTwoDefinedScenarios(t *testing.T) {
 	t.Parallel()
 	for _, c := range ratioSpecs {
 		for _, s := range []scenario{c.ours, c.base} {
@@ -52,7 +52,7 @@ func TestStoreResultReplacesOnlyTheNamedEntry(t *testing.T) {
 	}
 }
 
-func TestSlowDownloadOrHighMemoryUseMissesAProjectGoal(t *testing.T) {
+func TestSlowDownloadOrHighMemoryUseIsReportedAsAMissedGoal(t *testing.T) {
 	t.Parallel()
 	const ours = "prom/cold/cluster/ringmod-download"
 	for _, tt := range []struct {
@@ -70,7 +70,7 @@ func TestSlowDownloadOrHighMemoryUseMissesAProjectGoal(t *testing.T) {
 	}
 }
 
-func TestBarsAreProportionalToDurations(t *testing.T) {
+func TestChartBarWidthsAreProportionalToDurations(t *testing.T) {
 	t.Parallel()
 	svg := results{"prom/cold/direct/go-download": {Seconds: 90}, "prom/cold/ringmod/go-download": {Seconds: 30}}.panel(prom, coldFar, bars)
 	for _, want := range []string{`width="210"`, `width="70"`, ">90.0 s<", ">30.0 s<"} {

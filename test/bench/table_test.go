@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-func TestSpreadFormatsMinMedianAndMax(t *testing.T) {
+func TestMeasurementsAreFormattedAsMinMedianAndMax(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		name   string
@@ -133,7 +133,7 @@ func TestComparisonAlternatesRunOrderAndKeepsResultsAfterAnError(t *testing.T) {
 	}
 }
 
-func TestDeadlineAndAttemptLimitApplyOnlyToExtraRuns(t *testing.T) {
+func TestOptionalBenchmarkRunsStopAtTheDeadlineOrAttemptLimit(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	r := runPolicy{runs: 2, attempts: 4, until: now}

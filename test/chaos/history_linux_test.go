@@ -143,7 +143,7 @@ func (h *history) check() (violations []string) {
 	return violations
 }
 
-func TestListHistoryCheckDetectsViolations(t *testing.T) {
+func TestHistoryCheckerDetectsInvalidOrOutdatedVersionLists(t *testing.T) {
 	t.Parallel()
 	start := time.Now()
 	at := func(seconds int) time.Time { return start.Add(time.Duration(seconds) * time.Second) }

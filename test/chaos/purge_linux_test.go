@@ -283,7 +283,7 @@ func (h *purgeHistory) settle(t *testing.T, gateways []*harness.Process) (gone [
 	return gone
 }
 
-func TestPurgeHistoryCheckDetectsViolations(t *testing.T) {
+func TestPurgeCheckerDetectsResponsesThatContradictAPurgeOrLift(t *testing.T) {
 	t.Parallel()
 	start := time.Now()
 	at := func(seconds int) time.Time { return start.Add(time.Duration(seconds) * time.Second) }

@@ -16,7 +16,7 @@ import (
 
 // Each failure must print one line and no stack trace, and exit with status 2 for a usage error or
 // 1 for a system error.
-func TestBadCommandLinesAreExplained(t *testing.T) {
+func TestStartupFailurePrintsAOneLineExplanation(t *testing.T) {
 	t.Parallel()
 	busy, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -134,7 +134,7 @@ func TestFlagOverridesTheConfigFile(t *testing.T) {
 
 // The node ID may change so that a standalone cache can later join a cluster whose certificates
 // require specific node IDs.
-func TestNodeIDCanChangeUntilTheNodeHasMetAPeer(t *testing.T) {
+func TestNodeIDCanChangeOnlyUntilTheNodeHasHadAPeer(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	harness.Serve(t, "--upstream", "off", "--data-dir", dir).Stop()
@@ -167,7 +167,7 @@ func TestNodeAndGatewayCanShareAConfigFile(t *testing.T) {
 	systest.Eventually(t, "the gateway knows the node", func() bool { return gateway.Metric(`ringmod_members_up{role="node"`) == 1 })
 }
 
-func TestStartupLogsTheMainSettings(t *testing.T) {
+func TestServerLogsItsMainSettingsAtStartup(t *testing.T) {
 	t.Parallel()
 	data, fake := t.TempDir(), upstreamtest.New(t)
 	p := harness.Serve(t, "--data-dir", data, "--upstream", fake.URL, "--sumdb", fake.SumdbKey(), "--private", "*.corp.example.com")

@@ -89,7 +89,7 @@ func TestDurabilityTwoStillServesRequestsWhenOnlyOneNodeIsUp(t *testing.T) {
 	}
 }
 
-func TestReplicationLagIsReportedAndReturnsToZero(t *testing.T) {
+func TestReplicationLagReturnsToZeroAfterABurstOfFetches(t *testing.T) {
 	t.Parallel()
 	replicateBurst(t)
 }

@@ -154,7 +154,7 @@ func killAndForget(t *testing.T, c *harness.Cluster, name string, objects systes
 
 // Two nodes join while another is drained. One joining node and the draining node are killed
 // midway. Both must resume after a restart, without failed reads or upstream requests.
-func TestConcurrentJoinsAndDrainResumeAfterKills(t *testing.T) {
+func TestKilledNodesResumeJoiningOrDrainingAfterARestart(t *testing.T) {
 	t.Parallel()
 	versions := 300
 	if testing.Short() {

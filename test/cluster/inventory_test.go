@@ -65,7 +65,7 @@ func TestInventoryPagingListsEachVersionOnceDespiteMembershipChanges(t *testing.
 	}
 }
 
-func TestInventoryOfANewClusterIncludesAnExistingArchive(t *testing.T) {
+func TestNewClusterListsTheVersionsInAnExistingArchive(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	for name, content := range map[string]string{

@@ -17,7 +17,7 @@ import (
 // Versions are purged on one side of a network partition while the other side keeps serving them.
 // After the partition heals, all copies must be deleted, and neither client reads, announcements
 // nor anti-entropy may restore them.
-func TestPurgeDuringAPartitionSpreadsAfterItHeals(t *testing.T) {
+func TestPurgeReachesAllNodesAfterANetworkPartitionHeals(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes a minute; other tests cover purges during partitions in virtual time")
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-func TestGatewayKeepsAnOldClustersPurgeUntilItsStateFileIsDeleted(t *testing.T) {
+func TestPurgeOutlivesAClusterRebuildUntilGatewayStateIsDeleted(t *testing.T) {
 	t.Parallel()
 	const zip = "example.com/leaked0/@v/v1.0.0.zip"
 	fake := upstreamtest.New(t)

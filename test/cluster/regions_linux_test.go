@@ -37,7 +37,7 @@ func (w regionTest) crossRegionBytes() int64 {
 
 // The test reads cached and uncached modules in three regions, and then again during and after a
 // network partition.
-func TestRegionsShareFetchesAndKeepServingDuringANetworkPartition(t *testing.T) {
+func TestRegionsKeepServingDuringANetworkPartition(t *testing.T) {
 	t.Parallel()
 	w := regionTest{systest.StartRegions(t, 3, wan.Path{Delay: regionDelay})}
 	warm := systest.Place(t, w.Cluster, w.Fake, systest.AddModules(t, w.Fake, "warm", 20, 300<<10))
@@ -63,7 +63,7 @@ func (w regionTest) checkWarmReads(t *testing.T, objects systest.Objects) {
 	}
 }
 
-func TestDistantRegionsDoNotSlowDownWarmReads(t *testing.T) { //nolint:paralleltest // compares latencies
+func TestLatencyBetweenRegionsDoesNotSlowDownCacheHits(t *testing.T) { //nolint:paralleltest // compares latencies
 	if testing.Short() {
 		t.Skip("needs an idle machine; run by make test-long")
 	}

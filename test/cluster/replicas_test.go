@@ -17,7 +17,7 @@ import (
 // The test restarts the nodes one by one with --replicas 3, and then with 2, while upstream fails
 // and clients read through every kind of gateway. No request may fail, and each round must end
 // fully replicated.
-func TestReplicationFactorChangesWithoutFailedReads(t *testing.T) { //nolint:paralleltest // without -short, it measures latencies
+func TestReadsSucceedWhileTheReplicationFactorIsChanged(t *testing.T) { //nolint:paralleltest // without -short, it measures latencies
 	versions, reads, nodes := 300, 500, []string{"n1", "n2", "n3", "n4", "n5", "serve"}
 	if testing.Short() {
 		t.Parallel()

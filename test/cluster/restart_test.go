@@ -60,7 +60,7 @@ func wantProbes(t *testing.T, g *harness.Process, available int) {
 	}
 }
 
-func TestGatewayRestartedWhileAllNodesAreDownServesPublicModules(t *testing.T) {
+func TestRestartedGatewayServesPublicModulesWhileAllNodesAreDown(t *testing.T) {
 	t.Parallel()
 	for _, flag := range []string{"--view-from", "--join"} {
 		t.Run(flag[2:], func(t *testing.T) {

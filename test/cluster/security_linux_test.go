@@ -50,7 +50,7 @@ func makeCerts(t *testing.T) string {
 	return dir
 }
 
-func TestMemberExitsIfItsCertificateHasAnotherIDOrRole(t *testing.T) {
+func TestMemberExitsIfItsCertificateDoesNotMatchItsIDOrRole(t *testing.T) {
 	t.Parallel()
 	certs := makeCerts(t)
 	for _, test := range []struct{ name, command, id, pair string }{

@@ -38,7 +38,7 @@ func run(t *testing.T, program string, args ...string) {
 
 // Every object and document in a release's data directory must be served without an upstream, and
 // purged versions must stay purged.
-func TestReleasedDataDirectoryIsFullyReadable(t *testing.T) {
+func TestDataDirectoryOfAnOlderReleaseIsFullyReadable(t *testing.T) {
 	t.Parallel()
 	eachRelease(t, dataDirectoryIsFullyReadable)
 }
@@ -121,7 +121,7 @@ log-format: json
 `,
 }
 
-func TestReleasedConfigFilesAndCertificatesStillWork(t *testing.T) {
+func TestConfigFilesAndCertificatesOfAnOlderReleaseStillWork(t *testing.T) {
 	t.Parallel()
 	eachRelease(t, configFilesAndCertificatesStillWork)
 }

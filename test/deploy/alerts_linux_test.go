@@ -150,7 +150,7 @@ func TestAlertFiresWhenModulesCannotBeRepaired(t *testing.T) {
 }
 
 // Prometheus runs in the first of the two regions.
-func TestRegionAlertFiresDuringAPartitionAndClearsAfterward(t *testing.T) {
+func TestRegionDownAlertFiresUntilANetworkPartitionHeals(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("takes a minute")

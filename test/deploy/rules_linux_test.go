@@ -66,7 +66,7 @@ tests:
 `)
 }
 
-func TestNewVulnerabilitiesAlertSurvivesRestart(t *testing.T) {
+func TestNewVulnerabilitiesAlertKeepsFiringWhileANodeRestarts(t *testing.T) {
 	t.Parallel()
 	harness.NeedPrometheus(t)
 	testRules(t, `
@@ -88,7 +88,7 @@ tests:
 `)
 }
 
-func TestStaleVulnDBAlertFiresOnlyForOldDataOrIfAllRefreshesFail(t *testing.T) {
+func TestStaleVulnDBAlertFiresOnlyIfDataIsOldOrAllUpdatesFail(t *testing.T) {
 	t.Parallel()
 	harness.NeedPrometheus(t)
 	const fires = "[{labels: '{}', value: 1}]"
@@ -114,7 +114,7 @@ tests:
 	}
 }
 
-func TestRulesDifferAlertIgnoresABriefMismatchDuringARollout(t *testing.T) {
+func TestBriefRuleMismatchBetweenGatewaysFiresNoAlert(t *testing.T) {
 	t.Parallel()
 	harness.NeedPrometheus(t)
 	testRules(t, `

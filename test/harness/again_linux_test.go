@@ -39,7 +39,7 @@ func TestA(t *testing.T) { run(t) }
 func TestB(t *testing.T) { run(t) }
 `
 
-func TestCIRetriesOnlyTestsThatStartProcessesAndKeepsTheirFlags(t *testing.T) {
+func TestCIRetriesAFailedTestOnlyIfItStartedAProcess(t *testing.T) {
 	t.Parallel()
 	again, err := filepath.Abs("../../.ci/again")
 	if err != nil {

@@ -28,7 +28,7 @@ type verifyCase struct {
 }
 
 // The error status must not be 404 or 410, and the message must name the module version.
-func TestUnverifiedContentIsRejectedAndNotStored(t *testing.T) {
+func TestContentThatFailsVerificationIsRejectedAndNotStored(t *testing.T) {
 	t.Parallel()
 	fault := func(match string, f upstreamtest.Fault) func(*upstreamtest.Server) {
 		return func(s *upstreamtest.Server) { s.Fault(match, f) }

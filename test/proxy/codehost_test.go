@@ -75,7 +75,7 @@ func TestPrivateRepositoryWithoutCredentialsReturns403Not404(t *testing.T) {
 
 // After a private module has been cloned, other module paths claim to be in the same repository.
 // The node has no valid credentials for those paths, so it must not serve them from the clone.
-func TestPrivateCloneIsNotServedToModulesWithoutCredentials(t *testing.T) {
+func TestPrivateCloneIsNotUsedForModulePathsWithoutValidCredentials(t *testing.T) {
 	t.Parallel()
 	s, _ := codeHost(t, gitserver.Plain)
 	file := filepath.Join(t.TempDir(), "credentials.yaml")

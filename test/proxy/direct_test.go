@@ -81,7 +81,7 @@ func cloneSize(t *testing.T, s *gitserver.Server) int64 {
 
 // The go command must get the same versions and hashes through ringmod as with GOPROXY=direct. Per
 // version, ringmod must download far less from the git host than a full clone.
-func TestDirectUpstreamMatchesTheGoCommand(t *testing.T) {
+func TestDirectFetchesYieldTheSameModulesAsTheGoCommand(t *testing.T) {
 	t.Parallel()
 	tags := 60
 	if testing.Short() {

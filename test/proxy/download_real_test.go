@@ -14,7 +14,7 @@ import (
 
 var moreProjects = flag.String("projects", "", "additional MODULE@VERSION projects for TestRealProjectsDownloadAsWithTheGoCommand, separated by spaces; + joins a workspace")
 
-func TestRealProjectsDownloadAsWithTheGoCommand(t *testing.T) { //nolint:paralleltest // needs exclusive use of the machine
+func TestRealProjectsGetTheSameModuleCacheAsWithGoModDownload(t *testing.T) { //nolint:paralleltest // needs exclusive use of the machine
 	upstream := strings.FieldsFunc(realUpstream(t), func(r rune) bool { return r == ',' || r == '|' })[0]
 	gateway := harness.Serve(t, "--upstream", upstream, "--data-dir", t.TempDir())
 	for _, project := range append([]string{

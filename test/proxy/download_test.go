@@ -129,7 +129,7 @@ func TestDownloadFillsTheCacheLikeTheGoCommand(t *testing.T) {
 	}
 }
 
-func TestDownloadRetriesAfterTransientUpstreamFailures(t *testing.T) {
+func TestDownloadSucceedsDespiteTransientUpstreamFailures(t *testing.T) {
 	t.Parallel()
 	p := newDownloadProject(t, 3)
 	p.fake.Fault("lib0/@v/v1.0.0.zip", upstreamtest.Fault{CutAfter: 50 << 10, Times: 3})
@@ -166,7 +166,7 @@ func TestDownloadSendsTokensFromNetrc(t *testing.T) {
 	}
 }
 
-func TestDownloadLeavesModulesMissingFromGoSumToTheGoCommand(t *testing.T) {
+func TestDownloadUsesTheGoCommandForModulesNotInGoSum(t *testing.T) {
 	t.Parallel()
 	p := newDownloadProject(t, 2)
 	goSum, err := os.ReadFile(filepath.Join(p.dir, "go.sum"))

@@ -18,7 +18,7 @@ import (
 )
 
 // The test calls a process as another cluster member would.
-func TestGRPCReportsHealthServesAZipAndReturnsNotFound(t *testing.T) {
+func TestProcessServesModulesOverGRPC(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0", Pad: 1 << 20})
 	p := harness.Serve(t, "--data-dir", t.TempDir(), "--upstream", fake.URL, "--sumdb", "off")

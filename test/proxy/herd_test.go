@@ -48,7 +48,7 @@ func TestConcurrentRequestsForAZipShareOneFetch(t *testing.T) {
 	}
 }
 
-func TestConcurrentRequestsForGoModFilesFetchEachOnce(t *testing.T) {
+func TestEachGoModIsFetchedOnceDespiteConcurrentRequests(t *testing.T) {
 	t.Parallel()
 	const modules, clients = 10, 300
 	fake := upstreamtest.New(t)

@@ -147,7 +147,7 @@ func TestIndexHasEachVersionOnceWhileNodesJoinAndDie(t *testing.T) {
 	}
 }
 
-func TestIndexListsPrivateModulesOnlyWithIncludePrivateAndAToken(t *testing.T) {
+func TestIndexListsPrivateModulesOnlyIfAnAuthorizedClientRequestsThem(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "tokens")
 	text := "anyone - *,!example.com/lib\nci " + systest.PublishToken + " * publish=example.com\n"

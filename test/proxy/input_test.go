@@ -267,7 +267,7 @@ func TestSlowClientsAreDisconnectedAndDoNotBlockOthers(t *testing.T) {
 	}
 }
 
-func TestIdleConnectionIsClosed(t *testing.T) {
+func TestIdleConnectionIsClosedWithinThreeMinutes(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("waits for two minutes")

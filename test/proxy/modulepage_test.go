@@ -13,7 +13,7 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-func TestModulePagesFetchNothingAndDoNotCountAsUse(t *testing.T) {
+func TestViewingAModulePageNeitherFetchesNorMarksTheModuleAsUsed(t *testing.T) {
 	t.Parallel()
 	const path, name = "example.com/lib", "example.com/lib@v1.0.0"
 	m := upstreamtest.Module{Path: path, Version: "v1.0.0", Commit: strings.Repeat("a", 40), Pad: 1 << 20, Files: map[string]string{

@@ -111,7 +111,7 @@ func TestOIDCTokensWorkAfterARestartWhileTheIssuerIsDown(t *testing.T) {
 	}
 }
 
-func TestSeparateGatewaySavesOIDCKeysInItsCacheDirectory(t *testing.T) {
+func TestGatewaySavesOIDCKeysInItsCacheDirectory(t *testing.T) {
 	t.Parallel()
 	issuer, cache := oidctest.Start(t), t.TempDir()
 	c := harness.NewCluster(t, "--upstream", systest.NewSampleUpstream(t).URL, "--sumdb", "off")

@@ -253,7 +253,7 @@ func TestCredentialsAreSentOnlyToMatchingHostsAndPaths(t *testing.T) {
 
 // The test also checks the errors that clients see for missing credentials and for SSH and TLS
 // failures.
-func TestNetrcAndCredentialHelpersGrantAccess(t *testing.T) {
+func TestNodeFetchesPrivateModulesUsingNetrcOrACredentialHelper(t *testing.T) {
 	t.Parallel()
 	const token = "hunter2"
 	s := privateHost(t, token)

@@ -99,7 +99,7 @@ func TestPublishedVersionIsFoundByGoCommand(t *testing.T) {
 	}
 }
 
-func TestPublishReportsIgnoredFilesAndLogsTheTokenName(t *testing.T) {
+func TestPublishingReportsFilesThatMatchGitignore(t *testing.T) {
 	t.Parallel()
 	c := harness.NewCluster(t, "--upstream", "off", "--sumdb", "off")
 	node := c.StartNode(harness.Spec{Name: "n", Flags: []string{"--archive", "file://" + t.TempDir()}})

@@ -99,7 +99,7 @@ func TestClusterRespectsRetryAfterAndTheHostRateLimit(t *testing.T) {
 	})
 }
 
-func TestLongRetryAfterReachesAllNodesInASecondAndSurvivesARestart(t *testing.T) { //nolint:paralleltest // depends on a one-second deadline
+func TestAllNodesRespectALongRetryAfterEvenIfOneRestarts(t *testing.T) { //nolint:paralleltest // depends on a one-second deadline
 	if testing.Short() {
 		t.Skip("needs an idle machine; run by make test-long")
 	}

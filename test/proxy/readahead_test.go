@@ -415,7 +415,7 @@ func TestReadaheadRespectsRetryAfter(t *testing.T) {
 
 // Upstream goes down in the middle of a download. Once it is back, the download must succeed
 // without duplicate fetches.
-func TestReadaheadRecoversAfterAnUpstreamOutage(t *testing.T) {
+func TestReadaheadFetchesNothingTwiceAfterAnUpstreamOutage(t *testing.T) {
 	t.Parallel()
 	fake := slowUpstream(t)
 	p := newProject(fake, "down", 40, 4<<10)

@@ -162,7 +162,7 @@ func TestRealServeWorksWithDefaultSettings(t *testing.T) {
 	g.Must("mod", "download", "golang.org/x/mod@v0.20.0")
 }
 
-func TestRealDevClusterServesBuildsAndReportsHealthyMembers(t *testing.T) { //nolint:paralleltest // needs exclusive use of the machine
+func TestRealDevClusterIsHealthyAfterServingTwoBuilds(t *testing.T) { //nolint:paralleltest // needs exclusive use of the machine
 	p := harness.Dev(t, t.TempDir(), "--nodes", "3", "--gateways", "2", "--upstream", realUpstream(t))
 	for range 2 {
 		downloadAndBuild(t, "GOPROXY="+p.URL())

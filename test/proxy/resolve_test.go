@@ -124,7 +124,7 @@ func TestCachedVersionsResolveWithoutUpstream(t *testing.T) {
 	wantResolved(t, g.URL()+"/example.com/m", map[string]string{"@v/list": "v0.1.0 v1.0.0 v1.0.1", "@latest": "v0.1.0", "@v/v0.2.0.info": "410"})
 }
 
-func TestArchivedListsAndLatestOmitRetractedVersions(t *testing.T) {
+func TestRetractedVersionsAreOmittedFromArchivedListsAndLatest(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	flags := []string{"--archive", "file://" + dir, "--sumdb", "off", "--readahead=false"}

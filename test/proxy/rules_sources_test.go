@@ -29,7 +29,7 @@ func wantZipStatuses(t *testing.T, p *harness.Process, module string, want map[s
 }
 
 // The go command tries the next GOPROXY entry after 404 and 410, so a denial must take precedence.
-func TestDenialTakesPrecedenceOverPurgedOrMissingVersions(t *testing.T) {
+func TestDeniedVersionReturns403EvenIfPurgedOrMissing(t *testing.T) {
 	t.Parallel()
 	p := systest.ServeVerifying(t, upstreamtest.New(t, systest.FourVersions()...), t.TempDir(), "--rules", denyOldVersions(t))
 	for _, version := range []string{"v1.0.0", "v1.3.0"} {

@@ -119,7 +119,7 @@ func TestInconsistentChecksumDatabaseIsRejectedAndReported(t *testing.T) {
 
 // The database, or a cache in front of it, returns an outdated tree head. Clients must get the
 // newest known head, and the node must report the problem.
-func TestOlderTreeHeadIsRefused(t *testing.T) {
+func TestOutdatedChecksumTreeHeadIsRejectedAndReported(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, systest.FourVersions()...)
 	dir := t.TempDir()
@@ -171,7 +171,7 @@ func secondDatabase(t *testing.T) string {
 
 // One of two databases is unreachable. Its cached records must still be served, and the other
 // database must be unaffected.
-func TestChecksumDatabaseOutageAffectsOnlyItsUncachedRecords(t *testing.T) {
+func TestOnlyUncachedLookupsInAnUnreachableChecksumDatabaseFail(t *testing.T) {
 	t.Parallel()
 	fake, second := upstreamtest.New(t, systest.FourVersions()...), secondDatabase(t)
 	dir := t.TempDir()

@@ -31,7 +31,7 @@ const (
 	faultList   = faultModule + "/@v/list"
 )
 
-func TestUpstreamFaultsReturnErrorsAndStoreNothing(t *testing.T) {
+func TestNodeReturnsAnErrorAndStoresNothingWhenUpstreamFails(t *testing.T) {
 	t.Parallel()
 	const html = "<!doctype html><title>sign in</title>"
 	garbage := func([]byte) []byte { return []byte("this is no zip") }
@@ -72,7 +72,7 @@ func TestUpstreamFaultsReturnErrorsAndStoreNothing(t *testing.T) {
 }
 
 // The cases cover connection, DNS and TLS errors.
-func TestUnreachableUpstreamReturns502(t *testing.T) {
+func TestGatewayReturns502WhenUpstreamIsUnreachable(t *testing.T) {
 	t.Parallel()
 	for _, broken := range upstreamtest.Broken(t) {
 		t.Run(broken.Name, func(t *testing.T) {

@@ -167,7 +167,7 @@ func wantAllPages(t *testing.T, pages map[string]systest.Response, name string) 
 	}
 }
 
-func TestWebUIRevealsNothingAboutHiddenModules(t *testing.T) {
+func TestWebUIRevealsNothingAboutModulesThatAClientMayNotRead(t *testing.T) {
 	t.Parallel()
 	c := newUICluster(t)
 	c.download(t, teamToken, uiModule(publicLib, "v1.0.0"), uiModule(teamLib, "v1.0.0", publicLib))
@@ -249,7 +249,7 @@ func (c *uiCluster) waitRefused(t *testing.T, path, version string) {
 	}
 }
 
-func TestWebUIFetchesNothingAndDoesNotCountAsUse(t *testing.T) {
+func TestBrowsingTheWebUIFetchesNothingAndRecordsNoDownloads(t *testing.T) {
 	t.Parallel()
 	c := newUICluster(t)
 	uncached := uiModule("public.example/uncached", "v1.0.0")

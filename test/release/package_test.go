@@ -95,7 +95,7 @@ install -d -o ringmod -g ringmod "/var/lib/$(value StateDirectory)"
 while read -r line; do export "$line"; done < <(value Environment)
 exec setpriv --reuid ringmod --regid ringmod --init-groups --no-new-privs --bounding-set -all $(value ExecStart)`
 
-func TestPackageInstallsUpgradesAndUninstalls(t *testing.T) {
+func TestPackageCanBeInstalledUpgradedAndRemovedWithDpkg(t *testing.T) {
 	t.Parallel()
 	old, next := firstArtifact(t, ".deb"), secondArtifact(t, ".deb")
 	m := newMachine(t)
@@ -176,7 +176,7 @@ func (m *machine) checkRemoveAndReinstall(deb string) {
 // readConfig is a command that fails if the service's user cannot read the configuration.
 const readConfig = "setpriv --reuid ringmod --regid ringmod --clear-groups grep http-addr /etc/ringmod/config.yaml"
 
-func TestRPMInstallsUpgradesAndUninstalls(t *testing.T) {
+func TestPackageCanBeInstalledUpgradedAndRemovedWithRPM(t *testing.T) {
 	t.Parallel()
 	m := newMachine(t)
 	for i, rpm := range []string{firstArtifact(t, ".rpm"), secondArtifact(t, ".rpm")} {

@@ -38,7 +38,7 @@ ExecStart=/bin/bash /root/trial.sh
 ExecStopPost=/bin/systemctl --no-block poweroff
 `
 
-func TestUpgradeUnderSystemdFailsNoRequest(t *testing.T) {
+func TestNoRequestFailsDuringAnUpgradeUnderSystemd(t *testing.T) {
 	t.Parallel()
 	old, next := firstArtifact(t, ".deb"), secondArtifact(t, ".deb")
 	m := newMachine(t)

@@ -264,7 +264,7 @@ func (w *ageWorld) finish(want string) {
 }
 
 // TestSeedsWithAges checks the invariants G1 to G4 of the package documentation.
-func TestSeedsWithAges(t *testing.T) {
+func TestSeedsWithAgesSatisfyInvariants(t *testing.T) {
 	t.Parallel()
 	n := *seeds
 	switch {

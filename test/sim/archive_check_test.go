@@ -76,7 +76,7 @@ func (s script) published(until float64) {
 
 func (s script) outage() { s.archiveFaults = periods{s.span(400, 600)} }
 
-func TestArchiveInvariantsDetectViolations(t *testing.T) {
+func TestArchiveChecksDetectViolations(t *testing.T) {
 	t.Parallel()
 	private, public := filesOf(publishedFamily.version(0, 0))[2], filesOf(upstreamFamily.version(0, 0))[2]
 	for _, tt := range []struct {

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 )
 
-func TestSeedsWithArchive(t *testing.T) {
+func TestSeedsWithArchiveSatisfyInvariants(t *testing.T) {
 	t.Parallel()
 	eachSeed(t, 12, runArchiveSeed)
 }
@@ -27,7 +27,7 @@ func runArchiveSeed(t *testing.T, seed uint64) {
 }
 
 // With this seed, a gateway caches a version list from a node that then loses its disk.
-func TestGatewayListsVersionPublishedAfterItCachedTheList(t *testing.T) {
+func TestVersionPublishedAfterAGatewayCachedTheListIsListed(t *testing.T) {
 	t.Parallel()
 	if testing.Short() && raced {
 		t.Skip("seeds run without the race detector in make test")

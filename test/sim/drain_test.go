@@ -10,7 +10,7 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-func TestDrainingARegionTransfersZipsExpiredListsAndDownloadRecords(t *testing.T) {
+func TestDrainedRegionHandsOverItsDataToTheRemainingRegion(t *testing.T) {
 	t.Parallel()
 	withDownloads(t, 2, func(s *scenario) {
 		const list, versions = "example.com/imported/@v/list", "v1.0.0\n"

@@ -11,7 +11,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-func TestNewNodeStaysJoiningUntilItCanReachPeersAndCopyItsObjects(t *testing.T) {
+func TestNewNodeBecomesActiveOnlyAfterCopyingItsObjects(t *testing.T) {
 	t.Parallel()
 	for name, port := range map[string]uint16{"all ports": 0, "gRPC only": grpcPort} {
 		t.Run(name, func(t *testing.T) {

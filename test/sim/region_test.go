@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 )
 
-func TestSeedsWithRegions(t *testing.T) {
+func TestSeedsWithRegionsSatisfyInvariants(t *testing.T) {
 	t.Parallel()
 	eachSeed(t, 6, runRegionSeed)
 }

@@ -161,7 +161,7 @@ func TestReplicationFactorsConvergeAfterANetworkPartition(t *testing.T) {
 	})
 }
 
-func TestStatusReportsEditedReplicasFlagThatTheClusterSettingOverrides(t *testing.T) {
+func TestStatusWarnsWhenAnEditedReplicasFlagIsIgnored(t *testing.T) {
 	t.Parallel()
 	withFourNodes(t, func(s *scenario) {
 		s.setReplicas("n1", 3)

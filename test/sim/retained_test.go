@@ -213,7 +213,7 @@ func TestImportedVersionIsNotListedAfterAllItsCopiesAreLost(t *testing.T) {
 
 // The nodes of region r3 freeze, and the requests are sent before any member has detected that. The
 // requested modules have r1 as their home region, so the responses must not wait for r3.
-func TestListsDoNotWaitForUninvolvedRegions(t *testing.T) {
+func TestListRequestsDoNotWaitForAFrozenRegionThatIsNotTheirHome(t *testing.T) {
 	t.Parallel()
 	runRetained(t, false, func(w retainedWorld) {
 		gw := w.machines["r1-g"]

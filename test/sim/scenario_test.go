@@ -332,7 +332,7 @@ func TestIsolatedRegionKeepsServingAndFetching(t *testing.T) {
 	})
 }
 
-func TestRollingRestartFailsNoRequestsAndKeepsPlacement(t *testing.T) {
+func TestRollingRestartCausesNoFailedRequestsOrPlacementChanges(t *testing.T) {
 	t.Parallel()
 	runScenario(t, "rolling_restart", func(s *scenario) {
 		s.addMembers("r1", 4, 2)

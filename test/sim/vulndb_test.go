@@ -196,7 +196,7 @@ func (w *vulnWorld) disturb(r *rand.Rand) {
 }
 
 // TestSeedsWithVulnDB checks the invariants V1 to V4 of the package documentation.
-func TestSeedsWithVulnDB(t *testing.T) {
+func TestSeedsWithVulnDBSatisfyInvariants(t *testing.T) {
 	t.Parallel()
 	n := *seeds
 	switch {

@@ -39,7 +39,7 @@ func oldStore(t *testing.T, n int) (dir string, zips map[string][32]byte) {
 
 var smallOffline = []string{"--disk-limit", "4MiB", "--upstream", "off", "--private", "corp.test", "--private-upstream", "off"}
 
-func TestImportOfTenTimesTheDiskLimitLosesNothingWithAnArchive(t *testing.T) {
+func TestImportLargerThanTheDiskLosesNothingIfThereIsAnArchive(t *testing.T) {
 	t.Parallel()
 	for _, nodes := range []int{1, 3} {
 		t.Run(fmt.Sprint(nodes, " nodes"), func(t *testing.T) {
@@ -63,7 +63,7 @@ func TestImportOfTenTimesTheDiskLimitLosesNothingWithAnArchive(t *testing.T) {
 	}
 }
 
-func TestImportWithoutArchiveFailsInsteadOfEvicting(t *testing.T) {
+func TestImportLargerThanTheDiskFailsIfThereIsNoArchive(t *testing.T) {
 	t.Parallel()
 	dir, _ := oldStore(t, 48)
 	p := harness.Serve(t, append(slices.Clone(smallOffline), "--data-dir", t.TempDir(), "--sumdb", "off", "--disk-limit", "8MiB")...)
@@ -75,7 +75,7 @@ func TestImportWithoutArchiveFailsInsteadOfEvicting(t *testing.T) {
 	}
 }
 
-func TestPurgeReportsPublishedVersionsAndFailedArchiveDeletions(t *testing.T) {
+func TestPurgeOfAPublishedVersionReportsAFailedArchiveDeletion(t *testing.T) {
 	t.Parallel()
 	bucket := archivetest.NewServer(t)
 	p := harness.NewCluster(t).StartServe(harness.Spec{Name: "n", Flags: append([]string{"--archive", "s3://modules"}, smallOffline...), Env: bucket.Environ()})

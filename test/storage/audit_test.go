@@ -96,7 +96,7 @@ func checkFiles(t *testing.T, when string, got, want map[string]string) {
 
 // One tag moves and another is deleted at the upstream proxy. "ringmod audit" must report both with
 // their commits, and the served content must not change.
-func TestAuditReportsTagsMovedOrDeletedAtAProxy(t *testing.T) {
+func TestAuditDetectsMovedAndDeletedTagsAtAnUpstreamProxy(t *testing.T) {
 	t.Parallel()
 	const path = "example.com/m"
 	module := func(version, commit, goMod string) upstreamtest.Module {
@@ -181,7 +181,7 @@ func waitExplain(t *testing.T, p *harness.Process, subject string, want ...strin
 
 // The audit must not add files to the node's git clones. Its findings must survive a restart, and
 // be marked as closed when a tag is restored.
-func TestAuditReportsTagsMovedOrDeletedInARepository(t *testing.T) {
+func TestAuditDetectsMovedAndDeletedTagsInAGitRepository(t *testing.T) {
 	t.Parallel()
 	const path = "git.example.com/repo"
 	s := gitserver.New(t)

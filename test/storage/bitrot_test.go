@@ -225,7 +225,7 @@ func TestZipCorruptedAfterServingIsQuarantinedAndRepaired(t *testing.T) {
 }
 
 // The test flips a bit in index.db, before startup or while the process runs.
-func TestCorruptIndexNeverCausesWrongContent(t *testing.T) {
+func TestNodeWithACorruptIndexServesCorrectContent(t *testing.T) {
 	t.Parallel()
 	rounds := 120
 	if testing.Short() {

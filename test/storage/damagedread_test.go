@@ -62,7 +62,7 @@ func waitForCopy(t *testing.T, dataDir string, zip []byte) {
 	})
 }
 
-func TestSingleProcessRefetchesZipCorruptedDuringDownload(t *testing.T) {
+func TestStandaloneServerRefetchesAZipCorruptedDuringADownload(t *testing.T) {
 	t.Parallel()
 	fake, dir := upstreamtest.New(t), t.TempDir()
 	fake.Add(largeZip)

@@ -90,7 +90,7 @@ require (
 // A module cache is imported into three nodes. Valid files must reach their replicas, and corrupt
 // ones must be reported. Lists and @latest must include the versions that upstream has since lost.
 // Afterwards, the go command must be able to download and verify the modules offline.
-func TestImportedModuleCacheIsVerifiedReplicatedAndServedOffline(t *testing.T) {
+func TestClusterServesAnImportedModuleCacheOffline(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, importModules()...)
 	outside := harness.NewGo(t, "GOPROXY="+fake.URL, "GOSUMDB="+fake.SumdbKey(), "GONOSUMDB=example.com/secret")
@@ -220,7 +220,7 @@ func writeStore(t *testing.T, fake *upstreamtest.Server, name func(m upstreamtes
 
 // The cases cover the documented storage layout of Athens and several variations of the GOPROXY
 // layout.
-func TestStoresOfOtherProxiesAreImported(t *testing.T) {
+func TestImportAcceptsTheStorageLayoutsOfOtherProxies(t *testing.T) {
 	t.Parallel()
 	for store, name := range map[string]func(m upstreamtest.Module, kind string) string{
 		"Athens": func(m upstreamtest.Module, kind string) string {

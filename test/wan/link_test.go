@@ -64,7 +64,7 @@ func (l *testLink) want(t *testing.T, want ...arrival) {
 	}
 }
 
-func TestDelayAppliesToEachPacket(t *testing.T) {
+func TestLinkDelaysEveryPacketByTheSameTime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		l := newTestLink(t, Path{Delay: 80 * time.Millisecond})
@@ -113,7 +113,7 @@ func TestPacketsBeyondMaxBacklogAreDropped(t *testing.T) {
 	})
 }
 
-func TestLossIsTheSameForTheSameSeed(t *testing.T) {
+func TestLinkDropsTheSamePacketsForTheSameRandomSeed(t *testing.T) {
 	t.Parallel()
 	const packets = 10_000
 	run := func() (arrived []byte) {
@@ -142,7 +142,7 @@ func TestLossIsTheSameForTheSameSeed(t *testing.T) {
 	}
 }
 
-func TestCutDropsNewAndInFlightPacketsOfTheSelectedProtocolsOnly(t *testing.T) {
+func TestCutLinkDropsOnlyPacketsOfTheBlockedProtocols(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name string
@@ -181,7 +181,7 @@ func TestCutDropsNewAndInFlightPacketsOfTheSelectedProtocolsOnly(t *testing.T) {
 	}
 }
 
-func TestStatsCountOnlyTCPBytesByPort(t *testing.T) {
+func TestPerPortCountersIncludeOnlyTCPPackets(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		l := newTestLink(t, Path{})

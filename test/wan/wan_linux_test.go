@@ -180,7 +180,7 @@ func TestSiteCannotReachHostLoopbackOrExternalAddresses(t *testing.T) {
 	}
 }
 
-func TestProcessStartedAtASiteSeesOnlyItsInterfaces(t *testing.T) {
+func TestProcessAtASiteSeesOnlyTheInterfacesOfThatSite(t *testing.T) {
 	t.Parallel()
 	w := New(t, 1, Path{}, 1)
 	var devices []byte

@@ -115,7 +115,7 @@ func TestParseRejectsUnmatchablePatternsWithAHint(t *testing.T) {
 	}
 }
 
-func TestParseRuleSplitsExclusionsAndRejectsInvalidLists(t *testing.T) {
+func TestParseRuleSplitsValidListsIntoInclusionsAndExclusions(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct{ text, include, exclude, err string }{
 		{"*", "*", "", ""},
@@ -154,7 +154,7 @@ var paths = []string{
 	"gopkg.in/acme/x-y.v1", "10.0.0.1/aB", "git.sr.ht/~acme/con-x/lib.git",
 }
 
-func TestParsePreservesMatchesOfValidPatterns(t *testing.T) {
+func TestValidPatternsStillMatchTheirModulesAfterParsing(t *testing.T) {
 	t.Parallel()
 	rng := rand.New(rand.NewPCG(1, 2))
 	for range 2_000 {

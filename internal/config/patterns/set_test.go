@@ -6,7 +6,7 @@ import (
 	"github.com/ringmod/ringmod/internal/config/patterns"
 )
 
-func TestExcludeIgnoresCaseAndGitSuffixButIncludeIsCaseSensitive(t *testing.T) {
+func TestExclusionsIgnoreCaseAndGitSuffixButInclusionsAreCaseSensitive(t *testing.T) {
 	t.Parallel()
 	s := patterns.Set{Include: "a.example,b.example/Team", Exclude: "a.example/Secret"}
 	for path, want := range map[string]bool{

@@ -15,7 +15,7 @@ func indented(text string) string {
 	return "    " + strings.ReplaceAll(strings.TrimSpace(text), "\n", "\n    ") + "\n"
 }
 
-func TestPairToleratesEncodingsLayoutsAndCertificateOrder(t *testing.T) {
+func TestKeyPairIsLoadedDespiteUnusualFormattingOrChainOrder(t *testing.T) {
 	t.Parallel()
 	root := issued{}.issue(t, "root", true)
 	intermediate := root.issue(t, "between", true)

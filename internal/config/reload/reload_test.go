@@ -35,7 +35,7 @@ func write(t *testing.T, file, text string, seconds int) {
 	}
 }
 
-func TestFileReloadsChangesAndKeepsLastValidContent(t *testing.T) {
+func TestChangedFileIsReloadedOnlyIfItIsValid(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "settings")
 	write(t, file, "one", 0)

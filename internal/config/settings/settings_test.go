@@ -72,7 +72,7 @@ var sources = map[string]func(t *testing.T, f *testFlags, flag, text string) err
 	},
 }
 
-func TestAllSourcesAcceptTheSameValueSpellings(t *testing.T) {
+func TestFlagsVariablesAndConfigFilesAcceptTheSameValueSpellings(t *testing.T) {
 	t.Parallel()
 	home, err := os.UserHomeDir()
 	if err != nil {

@@ -7,7 +7,7 @@ import (
 	"github.com/ringmod/ringmod/internal/config/textfile"
 )
 
-func TestValueStripsNameQuotesAndComment(t *testing.T) {
+func TestValueIsExtractedWithoutVariableNameQuotesOrComment(t *testing.T) {
 	t.Parallel()
 	for line, want := range map[string]string{
 		"":                           "",

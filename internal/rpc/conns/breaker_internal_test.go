@@ -89,7 +89,7 @@ func TestProbeDelayGrowsUntilACallSucceeds(t *testing.T) {
 	}
 }
 
-func TestLatencyTracksDecayingMeanP95AndMinimum(t *testing.T) {
+func TestMeanLatencyDecaysWhileIdleButP95AndMinimumDoNot(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var l latency

@@ -215,7 +215,7 @@ func TestMidBodyErrorCountsAsAFailureInReadAndWriteTo(t *testing.T) {
 	}
 }
 
-func TestCopyAbortedByTheDestinationDoesNotCloseTheBreaker(t *testing.T) {
+func TestPartlyReadResponseDoesNotCloseTheBreaker(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, n, _ := startPeer(t, serveData())

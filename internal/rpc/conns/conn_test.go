@@ -155,7 +155,7 @@ func TestCredentialsAreRequestedWithEachMembersIDAndRole(t *testing.T) {
 	})
 }
 
-func TestLatencyCountsOnlyLocalLookupsOnOpenConnections(t *testing.T) {
+func TestLatencyIsSampledOnlyForLocalLookupsOnOpenConnections(t *testing.T) {
 	t.Parallel()
 	from := func(source ringmodv1.Source) getFunc {
 		return play(nil, headerOf(func(h *ringmodv1.Header) { h.Source = source }), chunk(0, len(data)), trailer())
@@ -204,7 +204,7 @@ func TestStatsReportsTheRTTFromGossip(t *testing.T) {
 	}
 }
 
-func TestMetricsReportResultsAndBreakerState(t *testing.T) {
+func TestCallResultsAndBreakerStateAreExportedAsMetrics(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var w network

@@ -13,7 +13,7 @@ import (
 )
 
 // One of the pending calls has already received part of its body.
-func TestFrozenPeerFailsAllPendingCalls(t *testing.T) {
+func TestAllPendingCallsFailWhenThePeerFreezes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, n, _ := startPeer(t, serveData())

@@ -52,7 +52,7 @@ func TestRestartedMemberIsRedialedWithItsStateReset(t *testing.T) {
 	})
 }
 
-func TestAddressChangeRedialsAndLetsOldCallsFinish(t *testing.T) {
+func TestNewCallsUseAMembersNewAddressWhileOldCallsFinish(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		release := make(chan struct{})

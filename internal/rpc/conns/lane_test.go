@@ -65,7 +65,7 @@ func getMod(t *testing.T, s *conns.Set) {
 // A lane is one GetSmall stream shared by many requests. Small objects use it once the connection
 // is established. They fall back to Get if the peer is in another region or does not implement
 // GetSmall, or if the lane reports a miss or has ended.
-func TestSmallObjectsShareAStreamOrFallBackToSeparateCalls(t *testing.T) {
+func TestSmallObjectsShareALaneOrFallBackToSeparateCalls(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
 		region        string
@@ -108,7 +108,7 @@ func TestSmallObjectsShareAStreamOrFallBackToSeparateCalls(t *testing.T) {
 	}
 }
 
-func TestSmallObjectStreamDoesNotKeepARemovedMemberConnected(t *testing.T) {
+func TestLaneDoesNotKeepARemovedMemberConnected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var w network

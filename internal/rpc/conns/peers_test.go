@@ -76,7 +76,7 @@ func TestCallsToSelfOrUndialableIDsFailWithErrUnknown(t *testing.T) {
 	})
 }
 
-func TestGetAddsViewAndRegionWithoutChangingTheTemplate(t *testing.T) {
+func TestGetAddsViewAndRegionToACopyOfTheRequestTemplate(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		got := make(chan *ringmodv1.GetRequest, 1)

@@ -62,7 +62,7 @@ func invoke(t *testing.T, conn *grpc.ClientConn, name string, m grpc.MethodInfo)
 	return stream.RecvMsg(&empty{})
 }
 
-func TestMethodsAllowTheExpectedRoles(t *testing.T) {
+func TestAuthorizationTableRestrictsMethodsToTheirIntendedRoles(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct{ method, roles string }{
 		{"/ringmod.v1.CacheService/Get", "node gateway operator"},

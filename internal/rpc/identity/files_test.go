@@ -230,7 +230,7 @@ func TestStatusReportsTheCertificateAndCAInUse(t *testing.T) {
 	})
 }
 
-func TestCASurvivesAPEMRoundTripAndRejectsInvalidInput(t *testing.T) {
+func TestCASurvivesAPEMRoundTrip(t *testing.T) {
 	t.Parallel()
 	ca := newCA(t, "ringmod")
 	cert, key, err := ca.PEM()

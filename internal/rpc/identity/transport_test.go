@@ -284,7 +284,7 @@ func TestNoConnectionFailsDuringCARotationUnderLoad(t *testing.T) {
 	t.Logf("%d connections", calls.Load())
 }
 
-func TestRejectionLogIsRateLimited(t *testing.T) {
+func TestLogLinesAboutRejectedConnectionsAreRateLimited(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var l limiter

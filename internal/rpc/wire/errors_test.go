@@ -38,7 +38,7 @@ func TestEveryErrorReasonSurvivesConversionToAStatusAndBack(t *testing.T) {
 	}
 }
 
-func TestStatusMapsErrorsToGRPCCodes(t *testing.T) {
+func TestErrorsAreMappedToGRPCStatusCodes(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		err  error
@@ -69,7 +69,7 @@ func TestStatusMapsErrorsToGRPCCodes(t *testing.T) {
 	}
 }
 
-func TestStatusWithoutValidDetailIsAPeerError(t *testing.T) {
+func TestGRPCStatusWithoutAValidErrorDetailBecomesAPeerError(t *testing.T) {
 	t.Parallel()
 	detailed := func(code codes.Code, reason ringmodv1.Reason) error {
 		st, err := status.New(code, "x").WithDetails(&ringmodv1.ErrorDetail{Reason: reason})

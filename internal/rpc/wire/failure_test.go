@@ -154,7 +154,7 @@ func TestChunkWithoutCRCIsAcceptedOnlyIfSHA256IsChecked(t *testing.T) {
 	testInvalidStream(t, []*ringmodv1.GetResponse{header(&ringmodv1.Header{}), chunk(0, data), trailerOf(data[1:])}, wire.Options{Node: "n1", CRCOnly: true})
 }
 
-func TestErrorStatusAtAnyPointFailsTheRead(t *testing.T) {
+func TestErrorStatusAtAnyPointInTheStreamFailsTheRead(t *testing.T) {
 	t.Parallel()
 	data := pattern(1000)
 	tests := []struct {
@@ -193,7 +193,7 @@ func isPeer(code codes.Code) func(error) bool {
 	}
 }
 
-func TestServerStopMidStreamIsAPeerError(t *testing.T) {
+func TestReadFailsWithAPeerErrorIfTheServerStopsMidStream(t *testing.T) {
 	t.Parallel()
 	data := pattern(1000)
 	sent := make(chan struct{})
@@ -295,7 +295,7 @@ func TestFirstMessageTimeoutCoversConnectingButNotLaterMessages(t *testing.T) {
 	})
 }
 
-func TestStreamLimitIsReportedAsOverload(t *testing.T) {
+func TestGetFailsWithErrStreamLimitWhenAllStreamsAreInUse(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		data := pattern(1000)

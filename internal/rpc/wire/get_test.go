@@ -213,7 +213,7 @@ func TestRequestAndOptionsAreEncodedInGetRequest(t *testing.T) {
 	}
 }
 
-func TestResumeContinuesAtTheFirstUnreadByte(t *testing.T) {
+func TestResumedStreamContinuesAtTheFirstUnreadByte(t *testing.T) {
 	t.Parallel()
 	for _, o := range []wire.Options{{}, {CRCOnly: true}} {
 		testResume(t, o)
@@ -251,7 +251,7 @@ func testResume(t *testing.T, o wire.Options) {
 	}
 }
 
-func TestResumeRejectsDifferentContent(t *testing.T) {
+func TestResumingAStreamFailsIfTheContentHasChanged(t *testing.T) {
 	t.Parallel()
 	data, other := pattern(1000), pattern(1001)[1:]
 	first := true

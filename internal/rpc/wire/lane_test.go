@@ -150,7 +150,7 @@ func TestLaneRejectsInvalidResponses(t *testing.T) {
 
 // A request times out after 100 ms, and the lane then rejects requests for one second. The late
 // response to the first request is ignored.
-func TestLaneCoolsDownAfterATimeout(t *testing.T) {
+func TestLaneTemporarilyRejectsRequestsAfterATimeout(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		lane, _ := openLane(t, func(stream smallStream) error {

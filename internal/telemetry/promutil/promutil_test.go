@@ -8,7 +8,7 @@ import (
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 )
 
-func TestKnownLabelValuesStartAtZero(t *testing.T) {
+func TestInitCreatesAZeroCounterForEachKnownLabelValue(t *testing.T) {
 	t.Parallel()
 	reg := prometheus.NewRegistry()
 	reg.MustRegister(promutil.Init(prometheus.NewCounterVec(prometheus.CounterOpts{Name: "x"}, []string{"result"}), "ok", "failed"))

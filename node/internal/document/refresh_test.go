@@ -47,7 +47,7 @@ func newDocuments(up route.Upstream, archive route.Archive) *Documents {
 	})
 }
 
-func TestFailedRefreshesOfUncachedListsLeaveNoBackoffEntries(t *testing.T) {
+func TestFailedFetchesOfUncachedListsLeaveNoBackoffEntries(t *testing.T) {
 	t.Parallel()
 	d := newDocuments(unreachableUpstream{}, nil)
 	for i := range 100 {
@@ -167,7 +167,7 @@ func (r *recoveringUpstream) Fetch(ctx context.Context, t target.Target, v upstr
 	return &upstream.Response{Body: io.NopCloser(strings.NewReader(r.list)), Size: int64(len(r.list))}, nil
 }
 
-func TestVersionsImportedDuringAnOutageAreListedAfterIt(t *testing.T) {
+func TestVersionsImportedDuringAnOutageAreListedAfterUpstreamRecovers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		up := &recoveringUpstream{}

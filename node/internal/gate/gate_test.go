@@ -128,7 +128,7 @@ func TestPrefetchIsRejectedWithOnlyOneSlot(t *testing.T) {
 	}
 }
 
-func TestClientTimeoutStartsWhenAClientWaits(t *testing.T) {
+func TestTimeoutOfAPrefetchStartsWhenAClientBeginsToWait(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		demand, signalDemand := context.WithCancel(t.Context())

@@ -115,7 +115,7 @@ func TestFrozenHostDropsOutgoingPacketsAndDelaysIncomingOnes(t *testing.T) {
 	})
 }
 
-func TestBlockingAppliesOnlyToTheGivenAddressesDirectionAndKind(t *testing.T) {
+func TestNetworkBlocksOnlyTheTrafficThatMatchesACutOrIsolateCall(t *testing.T) {
 	t.Parallel()
 	n := membertest.New(1)
 	addr := func(host byte, port uint16) netip.AddrPort { return netip.AddrPortFrom(ip(host), port) }

@@ -133,7 +133,7 @@ func TestServerSupportsRangeAndConditionalRequests(t *testing.T) {
 	}
 }
 
-func TestFaultChangesOnlyTheGivenNumberOfResponses(t *testing.T) {
+func TestOneTimeFaultAffectsOnlyTheFirstResponse(t *testing.T) {
 	t.Parallel()
 	const list = "v1.0.0\nv1.1.0\nv1.2.0-rc.1\n"
 	tests := []struct {
@@ -175,7 +175,7 @@ func matches(got, want error) bool {
 	return errors.Is(got, want) || errors.Is(want, errAny) && got != nil
 }
 
-func TestRemovingFaultsCompletesAStalledBody(t *testing.T) {
+func TestStalledResponseCompletesWhenItsFaultIsRemoved(t *testing.T) {
 	t.Parallel()
 	s := start(t)
 	s.Fault(".mod", upstreamtest.Fault{StallAfter: 3})
@@ -253,7 +253,7 @@ func (o *clientOps) WriteCache(string, []byte)        {}
 func (o *clientOps) Log(string)                       {}
 func (o *clientOps) SecurityError(msg string)         { o.t.Errorf("security error: %s", msg) }
 
-func TestFakeSumdbPassesVerificationAndCanFalsifyOnlyTheZipHash(t *testing.T) {
+func TestFakeSumdbCanFalsifyAZipHashWithoutChangingTheGoModHash(t *testing.T) {
 	t.Parallel()
 	s := start(t)
 	s.LieZip("example.com/a", "v1.1.0")
@@ -282,7 +282,7 @@ func TestFakeSumdbPassesVerificationAndCanFalsifyOnlyTheZipHash(t *testing.T) {
 	}
 }
 
-func TestZipsAreReproducible(t *testing.T) {
+func TestTwoServersGenerateIdenticalZipsForTheSameModule(t *testing.T) {
 	t.Parallel()
 	m := upstreamtest.Module{Path: "example.com/p", Version: "v1.0.0", Pad: 300_000}
 	a, b := upstreamtest.New(t, m), upstreamtest.New(t, m)

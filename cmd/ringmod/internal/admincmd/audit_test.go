@@ -11,7 +11,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-func TestAuditOutputReportsFindingsAndNodeFailures(t *testing.T) {
+func TestAuditPrintsFindingsAndNodeFailures(t *testing.T) {
 	t.Parallel()
 	finding := func(version, newCommit string) *ringmodv1.AuditFinding {
 		return &ringmodv1.AuditFinding{

@@ -44,7 +44,7 @@ func dryRun(t *testing.T, dir, version string) (result *ringmodv1.PublishRespons
 	return result, errOut.Bytes()
 }
 
-func TestPublishDryRunListsIncludedAndOmittedFiles(t *testing.T) {
+func TestDryRunOfPublishReportsWhichFilesAreIncludedOrOmitted(t *testing.T) {
 	t.Parallel()
 	result, stderr := dryRun(t, writeFiles(t, map[string]string{
 		"go.mod": "module example.com/lib\n\ngo 1.21\n\nreplace example.com/x => ../x\n", "lib.go": "package lib\n",
@@ -61,7 +61,7 @@ func TestPublishDryRunListsIncludedAndOmittedFiles(t *testing.T) {
 	}
 }
 
-func TestPublishSucceedsOnlyIfTheGatewayConfirmsTheHash(t *testing.T) {
+func TestPublishFailsUnlessTheGatewayConfirmsTheUpload(t *testing.T) {
 	t.Parallel()
 	const version = "example.com/Lib@v1.0.0"
 	dir := writeFiles(t, map[string]string{"go.mod": "module example.com/Lib\n"})

@@ -94,7 +94,7 @@ func TestPurgeRejectsAmbiguousOrInvalidArguments(t *testing.T) {
 	}
 }
 
-func TestPurgeOutputListsTombstonesAndConfirmations(t *testing.T) {
+func TestPurgePrintsTombstonesAndWhichNodesConfirmedThem(t *testing.T) {
 	t.Parallel()
 	resp := &ringmodv1.PurgeResponse{
 		Tombstones: []*ringmodv1.Tombstone{{Name: "a.b/c/@v/", Prefix: true}, {Name: "a.b/c/@latest"}}, Confirmed: []string{"n1", "n2"},
@@ -132,7 +132,7 @@ func TestExplainShowsPurgeDetails(t *testing.T) {
 }
 
 // If some nodes gave no information, the output must not claim that nothing is cached.
-func TestPurgeOutputStartsWithMatchingVersions(t *testing.T) {
+func TestPurgeOutputStartsWithTheAffectedCachedVersions(t *testing.T) {
 	t.Parallel()
 	many := make([]string, 8)
 	for i := range many {

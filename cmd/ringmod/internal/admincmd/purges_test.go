@@ -11,7 +11,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-func TestPurgeListShowsActiveAndLiftedAndCountsExpired(t *testing.T) {
+func TestExpiredPurgesAreCountedButNotListed(t *testing.T) {
 	t.Parallel()
 	hours := func(n int) *durationpb.Duration { return durationpb.New(time.Duration(n) * time.Hour) }
 	var out strings.Builder
@@ -35,7 +35,7 @@ a.b/d         LIFTED             3h ago  -         -
 	}
 }
 
-func TestPurgeListFilterMatchesOverlappingNames(t *testing.T) {
+func TestPurgeListIncludesOnlyPurgesThatOverlapTheFilter(t *testing.T) {
 	t.Parallel()
 	for filter, want := range map[string]string{
 		"":                    "a.b/c a.b/c@v1.0.0 a.b/... a.b/c/@v/v1.0.0.zip a.b/cd a.b/x*",

@@ -22,7 +22,7 @@ func (missedRefresh) Refresh(_ context.Context, req *ringmodv1.RefreshRequest) (
 	return &ringmodv1.RefreshResponse{Confirmed: []string{"n1", "n2"}}, nil
 }
 
-func TestRefreshFailsIfAMemberIsNotNotifiedOfOneOfSeveralModules(t *testing.T) {
+func TestRefreshOfSeveralModulesFailsIfAMemberMissesOneOrder(t *testing.T) {
 	t.Parallel()
 	err := clientOf(t, missedRefresh{}).Refresh(t.Context(), []modname.Name{{Path: "example.com/missed"}, {Path: "example.com/m"}})
 	if !errors.Is(err, errNotNotified) {

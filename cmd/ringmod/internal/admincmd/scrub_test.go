@@ -7,7 +7,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-func TestScrubOutputReportsRepairsAndUnfinishedNodes(t *testing.T) {
+func TestScrubReportsRepairedCopiesAndNodesThatDidNotFinish(t *testing.T) {
 	t.Parallel()
 	bad := func(repaired bool) []*ringmodv1.ScrubFinding {
 		return []*ringmodv1.ScrubFinding{{Target: "example.com/m/@v/v1.0.0.zip", Text: "chunk 3: wrong\x1b checksum", Repaired: repaired}}

@@ -16,7 +16,7 @@ import (
 
 var verdicts = regexp.MustCompile(`(?m)^(ok|degraded|failing) `)
 
-func TestStatusOfEachHealthProblemMatchesGoldenFile(t *testing.T) {
+func TestStatusOutputForEachHealthProblemMatchesGoldenFile(t *testing.T) {
 	t.Parallel()
 	const file = "testdata/troubles/status.txtar"
 	archive := &txtar.Archive{Comment: []byte("What status prints of a well cluster, and of the same in each kind of trouble.\n\n")}
@@ -50,7 +50,7 @@ func TestStatusOfEachHealthProblemMatchesGoldenFile(t *testing.T) {
 	}
 }
 
-func TestStatusDoesNotCountNodeThatLeftAsUp(t *testing.T) {
+func TestStatusExcludesADepartedNodeFromTheMemberCount(t *testing.T) {
 	t.Parallel()
 	var out bytes.Buffer
 	r := healthtest.Healthy()

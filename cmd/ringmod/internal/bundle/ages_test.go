@@ -23,7 +23,7 @@ func sightingOf(path string) *ringmodv1.Sighting {
 	return &ringmodv1.Sighting{Module: path, Version: "v1.0.0", H1: "h1:x", Time: timestamppb.New(time.Unix(1e9, 0))}
 }
 
-func TestBundleHasAgeEvidenceOnlyForExportedZipsAndItsChecksumDatabase(t *testing.T) {
+func TestBundleOmitsAgeEvidenceUnrelatedToItsContents(t *testing.T) {
 	t.Parallel()
 	e := &ringmodv1.AgeEvidence{Sightings: []*ringmodv1.Sighting{sightingOf("example.com/Packed"), sightingOf("example.com/secret")}}
 	r, size := rand.New(rand.NewPCG(1, 1)), uint64(0)
@@ -57,7 +57,7 @@ func TestBundleHasAgeEvidenceOnlyForExportedZipsAndItsChecksumDatabase(t *testin
 	}
 }
 
-func TestImportDiscardsAgeEvidenceThatIsCorruptOrForAnotherModule(t *testing.T) {
+func TestImportDiscardsAgeEvidenceThatIsCorruptOrDoesNotMatchItsZip(t *testing.T) {
 	t.Parallel()
 	encode := func(path string) string {
 		text, err := encodeAges(&ringmodv1.AgeEvidence{Sightings: []*ringmodv1.Sighting{sightingOf(path)}})

@@ -71,7 +71,7 @@ func TestMissingOrEmptyModFileIsTakenFromTheZip(t *testing.T) {
 	}
 }
 
-func TestZipConflictsWithCachedCopyOnlyIfContentDiffers(t *testing.T) {
+func TestImportedZipIsComparedWithTheCachedCopyByContentHash(t *testing.T) {
 	t.Parallel()
 	for _, extra := range []map[string]string{nil, {"v1.0.0.ziphash": "h1:wrong="}} {
 		v := newTestVersion(t, extra)

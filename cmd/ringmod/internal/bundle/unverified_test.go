@@ -7,7 +7,7 @@ import (
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 )
 
-func TestMissingProofErrorsOfCurrentAndOlderNodesAreRecognized(t *testing.T) {
+func TestMissingProofErrorsAreRecognizedInCurrentAndOldFormats(t *testing.T) {
 	t.Parallel()
 	const db = "sum.golang.org"
 	reworded := func(part cache.ProofPart) cache.Error {

@@ -11,7 +11,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-func TestWarmArgumentsAreParsedAsFilesOrModulesOrRejected(t *testing.T) {
+func TestWarmAcceptsOnlyValidFilesAndModuleVersionsAsArguments(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	for name, text := range map[string]string{"list": "example.com/a v1.0.0\n", "app/go.mod": "module app\n", "bad": "example.com/a v1\n", "empty": ""} {
@@ -94,7 +94,7 @@ func TestZipsAreInterleavedWithSmallFiles(t *testing.T) {
 	}
 }
 
-func TestTreeSizeIsParsedFromLookupResponseAndZeroIfMalformed(t *testing.T) {
+func TestTreeSizeIsParsedOnlyFromAWellFormedLookupResponse(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]int64{
 		"7\nexample.com/a v1.0.0 h1:x=\n\ngo.sum database tree\n4711\n47DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU=\n\n— name sig\n": 4711,

@@ -6,7 +6,7 @@ import (
 	"github.com/ringmod/ringmod/internal/goenv"
 )
 
-func TestPrivateModulesUseUpstreamProxiesOnlyIfTheGoCommandDid(t *testing.T) {
+func TestGoEnvDeterminesWhetherPrivateModulesBypassUpstreamProxies(t *testing.T) {
 	t.Parallel()
 	const corp = "corp.test"
 	for name, test := range map[string]struct {

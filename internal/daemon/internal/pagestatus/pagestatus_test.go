@@ -65,7 +65,7 @@ func TestPageViewsWaitOnlyBrieflyForAHungStatusRequest(t *testing.T) {
 	})
 }
 
-func TestMarkingAllNodesDownYieldsOnlyTheNoNodesReason(t *testing.T) {
+func TestOutageOfAllNodesIsReportedAsASingleProblem(t *testing.T) {
 	t.Parallel()
 	r := healthtest.Healthy()
 	markNodesDown(r, ringtest.View(t, ringtest.Node("eu-1", "eu"), ringtest.Node("us-1", "us")))
