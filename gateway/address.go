@@ -69,9 +69,9 @@ func (x *exchange) rejectUnknownPrefix(prefix string) {
 
 const maxPrefixElements = 8
 
-// unknownPrefix guesses which prefix a reverse proxy failed to strip from name, an invalid target.
-// The result may be all of name, or "". It assumes that a prefix, unlike a module host, has no
-// dots.
+// unknownPrefix guesses which prefix a reverse proxy failed to strip from name, a path that is not
+// a valid target. The result may be all of name, or "" if there is no likely prefix. It assumes
+// that a prefix, unlike a module host, has no dots.
 func (g *Gateway) unknownPrefix(name string) string {
 	rest := name
 	for range maxPrefixElements {

@@ -40,8 +40,8 @@ func getWithToken(g http.Handler, token, path string) *response {
 	return do(g, http.MethodGet, url+path, "Authorization", "Bearer "+token)
 }
 
-// Access is enforced for memory hits too. A rejected request never reaches the cache, so it cannot
-// reveal whether the module exists.
+// Access is also enforced for objects in the gateway's memory. A rejected request never reaches the
+// cache, so the response cannot reveal whether the module exists.
 func TestTokenPatternsApplyToEveryKindOfModuleRequest(t *testing.T) {
 	t.Parallel()
 	files := []string{"/@v/list", "/@latest", "/@v/main.info", "/@v/v1.0.0.info", "/@v/v1.0.0.mod", "/@v/v1.0.0.zip"}

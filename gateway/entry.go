@@ -39,12 +39,12 @@ type entry struct {
 
 	filtered *lastFiltered // recent results of applying the rules to this entry; nil for immutable objects
 
-	// unclaimed is non-nil only for a prefetched entry. If the prefetch caused a fetch, the value
-	// is true until the entry's first hit.
+	// unclaimed is non-nil only for a prefetched entry. It holds true until the entry's first hit,
+	// but only if the prefetch had to fetch the object from upstream or the archive.
 	unclaimed *atomic.Bool
 }
 
-// claim reports whether this is the first hit on an entry whose prefetch caused a fetch.
+// claim reports whether this is the first hit on an entry that readahead had to fetch.
 func (e *entry) claim() bool {
 	return e.unclaimed != nil && e.unclaimed.Load() && e.unclaimed.Swap(false)
 }
@@ -88,7 +88,6 @@ func freshFor(obj *cache.Object) time.Duration {
 	return max(0, obj.TTL)
 }
 
-// origin returns the origin of a memory hit on e.
 func (e *entry) origin() origin {
 	if e.stale {
 		return originOf(&cache.Object{Source: cache.Memory, Stale: true})
@@ -243,7 +242,7 @@ func (g *Gateway) keepNewest(req cache.Request, e *entry, o origin, err error) (
 	return e, o, nil
 }
 
-// allowsStale reports whether err is a transient failure or a miss that permits a stale response.
+// allowsStale reports whether a stale response may replace err: a transient failure or NotCached.
 func allowsStale(err error) bool {
 	switch cache.ReasonOf(err) {
 	case cache.Busy, cache.Broken, cache.Slow, cache.NotCached:

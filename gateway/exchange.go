@@ -19,7 +19,7 @@ import (
 // writeTimeout is how long a client may stall before it is disconnected.
 const writeTimeout = 60 * time.Second
 
-// writeChunk is how many bytes a client must accept per writeTimeout. Even slow links achieve this.
+// writeChunk is the number of bytes that a client must read per writeTimeout to stay connected.
 const writeChunk = 64 << 10
 
 // sendfileChunk is the number of bytes per sendfile call. It is large to amortize the overhead.

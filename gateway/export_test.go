@@ -17,5 +17,5 @@ func Routes() (all []Route) {
 	return all
 }
 
-// MaxPages is the limit on concurrent web UI pages.
+// MaxPages is the limit on concurrent requests for web UI pages.
 const MaxPages = maxPages

@@ -40,9 +40,9 @@ type flight struct {
 
 type loadFunc func(context.Context, cache.Request) (*entry, origin, error)
 
-// do calls load and shares its result with concurrent requests for the same object. A cached-only
-// request can join a flight that may fill, but not the reverse. origin.fetchedBytes is reported
-// only to the request that starts the flight, even if that request is canceled.
+// do calls load and shares its result with concurrent requests for the same object. A request that
+// allows a fill never joins a cached-only flight. origin.fetchedBytes is reported only to the
+// request that starts the flight, even if that request is canceled.
 func (fs *flights) do(ctx context.Context, req cache.Request, load loadFunc) (*entry, origin, error) {
 	key, f, flightCtx := fs.join(ctx, req)
 	if flightCtx != nil {

@@ -96,7 +96,7 @@ type Config struct {
 	NodesPrivate func() string
 	// Ready, if set, returns an error while the gateway is stopping or cannot reach any node.
 	Ready func() error
-	// Available returns an error while nothing can be served, even from upstream. Default: Ready.
+	// Available fails if nothing can be served, not even from upstream. If nil, Ready is used.
 	Available func() error
 	// Readahead enables prefetching of the objects that go commands are about to request.
 	Readahead bool

@@ -22,8 +22,8 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// fakeCache returns configured responses. It fails the test on a request for any other name, or for
-// one that target.Parse rejects.
+// fakeCache returns configured responses. It fails the test if a requested target has no configured
+// response or is rejected by target.Parse.
 type fakeCache struct {
 	t *testing.T
 

@@ -137,7 +137,7 @@ type origin struct {
 	status  []string
 	outcome outcome
 
-	fetchedBytes int64 // size of a small immutable file whose fetch this request caused, or 0
+	fetchedBytes int64 // number of bytes that this request caused to be fetched; set only for small immutable files
 }
 
 // fetched reports whether the request waited for a fetch.

@@ -39,7 +39,7 @@ type limitListener struct {
 	once    sync.Once
 
 	conns       sync.Map     // maps each net.Conn to an *atomic.Int64 that holds its idle sequence number, connActive or connClosing
-	lastIdleSeq atomic.Int64 // last idle sequence number assigned
+	lastIdleSeq atomic.Int64 // incremented whenever a connection becomes idle, to order idle connections
 	closeMu     sync.Mutex   // ensures that l.closeIdle sets a read deadline before l.observe clears it
 }
 

@@ -11,7 +11,8 @@ import (
 )
 
 func TestClosingAnIdleConnectionThatJustClosedDoesNotPanic(t *testing.T) { //nolint:paralleltest // inspects all goroutines
-	// A pending handshake blocks closeIdle in isHTTP2, after it has seen the connection.
+	// The pending TLS handshake makes closeIdle block in isHTTP2, after closeIdle has found the
+	// idle connection.
 	near, far := net.Pipe()
 	conn := tls.Client(near, &tls.Config{ServerName: "example.com"})
 	go func() { _ = conn.HandshakeContext(t.Context()) }()

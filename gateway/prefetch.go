@@ -22,8 +22,8 @@ const downloadAgent = "ringmod-download/"
 // trackRequest reports a request to package readahead. It returns nil if readahead ignores the
 // request, as for a private module. hit is the memory entry that serves the request, or nil.
 func (g *Gateway) trackRequest(x *exchange, mode cache.Mode, hit *entry) *readahead.Question {
-	// Follows ignores repeated memory hits while readahead is idle. The first hit on a prefetched
-	// entry must always be reported, so it is not treated as a repeat.
+	// Readahead ignores repeated memory hits while it tracks no clients. The first hit on a
+	// prefetched entry must always be reported, so it is not treated as a repeat.
 	repeat := hit != nil && !hit.claim()
 	if !g.prefetcher.Follows(x.target.Kind, repeat) {
 		return nil

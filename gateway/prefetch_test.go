@@ -69,15 +69,15 @@ func newPrefetchingGateway(t *testing.T, c *coldCache) *gateway.Gateway {
 	return g
 }
 
-// readGraph requests enough go.mod files to make readahead prefetch their .info files and, if its
-// budget allows, their zips.
+// readGraph requests enough go.mod files to make readahead prefetch the .info files of the same
+// versions and, if the readahead budget allows, their zips.
 func readGraph(g http.Handler, header ...string) {
 	for i := range 40 {
 		do(g, http.MethodGet, fmt.Sprintf("/example.com/m%02d/@v/v1.0.0.mod", i), header...)
 	}
 }
 
-// getAborted sends a request whose response may be aborted.
+// getAborted sends a GET request, and recovers from the panic if the response is aborted.
 func getAborted(ctx context.Context, g http.Handler, name string) {
 	defer func() { _ = recover() }()
 	w := httptest.NewRecorder()

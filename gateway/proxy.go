@@ -99,7 +99,7 @@ func noFetch(values []string) bool {
 	return len(values) > 0 && strings.EqualFold(strings.TrimSpace(values[0]), "true")
 }
 
-// viaName returns the pseudonym in an element of a Via header.
+// viaName returns the proxy's name (its "pseudonym" in RFC 9110) in an element of a Via header.
 func viaName(element string) string {
 	fields := strings.Fields(element)
 	if len(fields) < 2 {

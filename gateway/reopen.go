@@ -9,14 +9,14 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 )
 
-// get calls Cache.Get. It wraps a body from the store in a reopeningBody, to survive corruption.
+// get calls Cache.Get. It wraps a body from the store so that reads can recover from corruption.
 func (g *Gateway) get(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	obj, err := g.cfg.Cache.Get(ctx, req)
 	if err != nil {
 		return nil, err
 	}
 	body, seekable := obj.Body.(io.ReadSeekCloser)
-	_, buffered := obj.Body.(io.WriterTo) // in memory or in the spool, not in the store
+	_, buffered := obj.Body.(io.WriterTo) // a body with WriteTo is in memory or in a spool, not in the store
 	if !seekable || buffered || !req.Target.Kind.Immutable() || obj.SHA256 == [32]byte{} {
 		return obj, nil
 	}

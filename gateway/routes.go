@@ -104,7 +104,7 @@ type route struct {
 	serve func(*Gateway, *exchange, resource)
 	// withoutUI serves a kindUI route if the web UI is disabled. Metrics then use kindPage.
 	withoutUI func(*Gateway, *exchange, resource)
-	// live is set for a page that polls itself.
+	// live is set for a page that refreshes itself by polling.
 	live bool
 }
 
@@ -124,7 +124,7 @@ func (rt *route) matchesPath(path string) bool {
 	return rt.match == nil && !rt.fallback && (path == rt.path || rt.isPrefix() && strings.HasPrefix(path, rt.path))
 }
 
-// validate rejects a route whose check is missing or would check nothing.
+// validate rejects a route that has no check, or has checkRead but no parse function.
 func (rt *route) validate() error {
 	switch {
 	case rt.check == 0:

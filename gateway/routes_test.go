@@ -72,7 +72,8 @@ func fullGateway(t *testing.T) http.Handler {
 	})
 }
 
-// listVisible responds with the request path and the viewer's permissions.
+// listVisible writes the request path, followed by secretModule if the client may read it and by
+// "admin" if the client is an admin.
 func listVisible(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
 	fmt.Fprint(w, r.URL.Path)

@@ -13,8 +13,8 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// serveMiss serves an unfiltered request that the memory cache cannot serve. Zips are not
-// coalesced.
+// serveMiss serves a request that needs no filtering and missed the memory cache. Requests for zips
+// are not coalesced.
 func (g *Gateway) serveMiss(x *exchange, mode cache.Mode) {
 	if x.target.Kind.Sumdb() && !slices.Contains(g.cfg.Sumdbs, x.target.DB) {
 		x.fail(&cache.Error{Reason: cache.NotFound, Text: "this proxy does not serve that checksum database (see --sumdb)"})

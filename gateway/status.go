@@ -138,7 +138,7 @@ func inSeconds(d time.Duration) string {
 	return strconv.FormatInt(int64((d+time.Second-1)/time.Second), 10)
 }
 
-// maxErrorText keeps error bodies below the go command's 648-byte display limit (web/api.go).
+// maxErrorText keeps error bodies below the 648 bytes that cmd/go/internal/web displays.
 const maxErrorText = 640
 
 // oneLine converts text to one printable, newline-terminated line that the go command will display.

@@ -13,7 +13,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 )
 
-// Errors still get their own lines, and Close flushes the pending totals.
+// Failed requests are still logged individually, and Close logs the pending totals.
 func TestSumdbTileRequestsAreLoggedAsOneLinePerClientPerMinute(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

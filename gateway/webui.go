@@ -70,7 +70,7 @@ func (g *Gateway) acquirePage(x *exchange, wait bool) bool {
 // would make the go command silently try the next proxy.
 func (g *Gateway) isUnknownRoute(r *http.Request) bool {
 	path := g.pathOf(r)
-	if path+"/" == agePrefix { // parseObject explains the missing duration
+	if path+"/" == agePrefix { // parseObject responds with an error about the missing duration
 		return false
 	}
 	return path == "/-" || strings.HasPrefix(path, "/-/") && !strings.Contains(path, "/@") && !strings.Contains(path, "/sumdb/")

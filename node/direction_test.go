@@ -15,7 +15,7 @@ var levels = []string{
 	"node/internal/route", "node/internal/jobs", "node/internal/local", "node/internal/fault",
 }
 
-// Of the packages in levels, an unlisted package may import only those after node/internal/fill.
+// A package that is not listed in levels is treated as having the level of node/internal/fill.
 func TestNodePackagesImportOnlyLowerLevels(t *testing.T) {
 	t.Parallel()
 	packages := 0

@@ -74,8 +74,8 @@ func TestPanicInAListFetchBecomesAnInternalError(t *testing.T) {
 	}
 }
 
-// Requests keep starting fills and refreshes while Run waits for the running ones to end. This must
-// not cause a panic or a hang.
+// Requests keep starting fills and list fetches while Run waits for the running ones to end. This
+// must not cause a panic or a hang.
 func TestNodeStopsUnderLoadAndThenRejectsMissesAsBusy(t *testing.T) {
 	t.Parallel()
 	for range 200 {

@@ -53,8 +53,8 @@ func openGetSmall(t *testing.T, cc grpc.ClientConnInterface) grpc.BidiStreamingC
 	return stream
 }
 
-// A request that cannot be served gets a response without a header, or none if it hangs. No request
-// breaks the stream.
+// A request that cannot be served gets a response without a header, and a request that hangs gets
+// no response. Neither breaks the stream.
 func TestGetSmallServesOnlySmallImmutableCachedObjects(t *testing.T) {
 	t.Parallel()
 	mod := []byte("module example.com/m\n")

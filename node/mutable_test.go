@@ -22,7 +22,7 @@ type step struct {
 	body    string // empty if an error is expected
 	reason  cache.Reason
 	stale   bool
-	fetched int           // expected total of upstream requests, including a background refresh that this step starts
+	fetched int           // expected total of upstream requests, including a background fetch that this step starts
 	took    time.Duration // expected latency; checked only if stale is set
 }
 

@@ -1,5 +1,4 @@
-// Package node implements a cache node, which serves stored module versions and fetches missing
-// ones.
+// Package node implements a cache node, which serves stored modules and fetches missing ones.
 //
 // It is built from these packages. None imports one that is listed above it:
 //   - internal/serve exposes a node over gRPC.
@@ -7,7 +6,7 @@
 //   - internal/fill fetches, verifies and stores immutable objects, once for all concurrent
 //     requests.
 //   - internal/route selects the nodes to try before upstream.
-//   - internal/jobs runs fills and refreshes and caches their failures.
+//   - internal/jobs runs fills and document fetches and caches their failures.
 //   - internal/local reads and writes local objects, including pending writes.
 //   - internal/fault defines a node's errors.
 //
@@ -26,8 +25,9 @@
 //   - If the disk cannot be written, fetched objects are still served. Zips are kept in memory up
 //     to a total of Config.Spool; a zip that does not fit fails with Busy. A zip that is evicted
 //     right after it is stored is read from the fill's open file.
-//   - New objects do not wait for a hung disk. A call that does wait for it sends no heartbeats, so
-//     the caller fails over to another node. Abandon ends fills and refreshes that are stuck on it.
+//   - Newly fetched objects are served even if disk writes hang. A call that is blocked on the disk
+//     sends no heartbeats, so the caller fails over to another node. Node.Abandon releases the
+//     requests that wait for blocked fills and document fetches.
 //   - Private module paths are never sent to a checksum database.
 package node
 
@@ -169,9 +169,9 @@ func (n *Node) Run(ctx context.Context, grace time.Duration) error {
 // fills fail with the purge error.
 func (n *Node) Drop(purged func(name string) bool) { n.fills.Drop(purged) }
 
-// Abandon releases the requests that wait for running fills and refreshes. Call it when the disk is
-// unreadable, because those jobs may be blocked for as long as it hangs. The requests fail over to
-// another node, or start a new fill if no other node can store the object.
+// Abandon releases the requests that wait for running fills and document fetches. Call it when the
+// disk is unreadable, because those jobs may be blocked for as long as it hangs. The requests fail
+// over to another node, or start a new fill if no other node can store the object.
 func (n *Node) Abandon() {
 	n.documents.Abandon()
 	n.fills.Abandon()
@@ -239,7 +239,7 @@ func (n *Node) getImmutable(ctx context.Context, req cache.Request) (*cache.Obje
 
 // Renew makes t's coordinator fetch t from upstream immediately, for the refresh order with the
 // given number. It returns the document and whether it changed. The body is nil for an @latest that
-// is purged or not cached (most modules are used without one). Errors are as for Get.
+// is purged or not cached (clients rarely request @latest). Errors are as for Get.
 func (n *Node) Renew(ctx context.Context, t target.Target, number uint64) (body []byte, changed bool, err error) {
 	return n.documents.Renew(ctx, t, number, n.Get)
 }

@@ -109,7 +109,7 @@ func TestNodeWaitsBeforeRefetchingAListThatTheCoordinatorSentStale(t *testing.T)
 			if _, obj, err := read(t.Context(), n, cache.Request{Target: target.MustParse(listName)}); err != nil || !obj.Stale {
 				t.Errorf("after %v: %+v, %v", step.after, obj, err)
 			}
-			synctest.Wait() // a stale response counts as a failure, so later refreshes run in the background
+			synctest.Wait() // a stale response counts as a failure, so later fetches of the list run in the background
 			if got := len(peers.requests()); got != step.requests {
 				t.Errorf("after %v: %d coordinator requests, want %d", step.after, got, step.requests)
 			}

@@ -184,9 +184,9 @@ func TestLatestSkipsPurgedVersions(t *testing.T) {
 	}
 }
 
-// The version that upstream returns for @latest is purged. The requesting node must pick the
-// next-best version, because that may be cached in its region, which a coordinator in another
-// region does not search.
+// The version that upstream returns for @latest is purged. The requesting node, not the
+// coordinator, must pick the next-best version: that version may be cached in the requesting node's
+// region, where a coordinator in another region would not find it.
 func TestRequestingNodePicksTheNextBestVersionIfTheLatestIsPurged(t *testing.T) {
 	t.Parallel()
 	const latest = "example.com/m/@latest"

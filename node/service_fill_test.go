@@ -42,7 +42,7 @@ func (s *pacedBody) Read(p []byte) (int, error) {
 
 func (*pacedBody) Close() error { return nil }
 
-// pacedUpstream yields pieces of 100 KiB, one every 10 seconds, and then err.
+// pacedUpstream is an upstream whose bodies yield 100 KiB every 10 seconds and end with d.err.
 type pacedUpstream struct {
 	size   int64
 	pieces int

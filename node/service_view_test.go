@@ -54,7 +54,8 @@ func TestServiceReportsCallersWhoseViewDiffersFromItsOwn(t *testing.T) {
 	}
 }
 
-// Unavailable makes the caller try the next node, instead of waiting as it would for a busy one.
+// The Unavailable status makes the caller try the next node, instead of waiting as it would for a
+// busy node.
 func TestStoppedNodeServesHitsAndReturnsUnavailableForMisses(t *testing.T) {
 	t.Parallel()
 	n, mem := newNode(t, node.Config{Upstream: newScripted(nil)})

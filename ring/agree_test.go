@@ -74,7 +74,7 @@ func TestReplicaCountDependsOnlyOnTheMemberTable(t *testing.T) {
 				t.Fatalf("%v: a process configured with %d replicas agrees on %d, want %d", numbers, own, got, want)
 			}
 		}
-		if seed > 5 { // building views is slow
+		if seed > 5 { // the checks below build views, which is slow
 			continue
 		}
 		one, other := view(t, replicas(1), members...), view(t, replicas(5), members...)

@@ -27,8 +27,8 @@ func FuzzPartition(f *testing.F) {
 	})
 }
 
-// decodeFuzzMembers derives up to 30 entries from data, using 11 bytes for each. Many of them are
-// invalid.
+// decodeFuzzMembers derives up to 30 members from data, using 11 bytes for each. Many of the
+// members are invalid.
 func decodeFuzzMembers(data []byte) []ring.Member {
 	var members []ring.Member
 	spec := ring.DefaultSpec().Hash()

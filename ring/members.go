@@ -49,8 +49,8 @@ func (t *Members) Merge(o *Members) bool {
 	return changed
 }
 
-// Observe raises the sequence number to an epoch seen elsewhere, such as one saved before a
-// restart. Epochs above MaxEpoch are ignored.
+// Observe raises the table's sequence number (see Seq) to at least epoch, which may for example
+// have been saved before a restart. Epochs above MaxEpoch are ignored.
 func (t *Members) Observe(epoch uint64) {
 	if epoch <= MaxEpoch {
 		t.seq = max(t.seq, epoch)

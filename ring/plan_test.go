@@ -7,7 +7,6 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Applying a plan to the replicas of the first table must yield the replicas of the second.
 func TestApplyingAPlanToTheOldPlacementYieldsTheNewPlacement(t *testing.T) {
 	t.Parallel()
 	spec := replicas(3)

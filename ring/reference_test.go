@@ -15,7 +15,8 @@ import (
 )
 
 // This file is a slow, simple second implementation of the algorithm in the package comment. It
-// does not use the consistent library, and so shows that the comment is a complete specification.
+// does not use github.com/buraksezer/consistent, and so shows that the package comment is a
+// complete specification.
 
 func refHash(parts ...string) uint64 {
 	d := xxhash.NewWithSeed(0x72696e676d6f6401)

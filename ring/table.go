@@ -131,7 +131,7 @@ type unit struct {
 func (u unit) String() string { return u.name }
 
 // owners returns the first-ranked member of each partition. It returns an error if the total weight
-// exceeds maxUnits or the consistent library panics.
+// exceeds maxUnits or the consistent hashing library panics.
 func owners(spec Spec, members []Member, nodes []Index) (owners []Index, err error) {
 	units := units(members, nodes)
 	if len(units) > maxUnits {
@@ -169,7 +169,7 @@ func units(members []Member, nodes []Index) []consistent.Member {
 // picker orders a partition's members so that the first ones are in different zones.
 type picker struct {
 	zone  []int   // zone number, by member Index
-	used  []bool  // by zone number: whether the zone already has a rank for the current partition
+	used  []bool  // by zone number: whether a member of that zone is already ranked for the current partition
 	spare []Index // members skipped because their zone was already used
 }
 

@@ -71,8 +71,8 @@ func checkSameTable(t *testing.T, got, want *ring.Table) {
 	}
 }
 
-// For every partition, the ranked members must be distinct, belong to the region, and be as many as
-// the spec and the region's size allow. No zone may repeat until all zones are used.
+// For every partition, the ranked members must be distinct and belong to the region. There must be
+// as many as the spec and the region's size allow. No zone may repeat until all zones are used.
 func TestRankedMembersAreDistinctAndSpreadAcrossZones(t *testing.T) {
 	t.Parallel()
 	for n := 1; n <= ring.MaxReplicas; n += 2 {

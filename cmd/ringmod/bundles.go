@@ -50,8 +50,8 @@ Exit status: 1 if a required file could not be fetched, 0 otherwise.`,
 	return cmd
 }
 
-// interruptible adapts the function do to cobra's RunE. The first SIGINT or SIGTERM cancels its
-// context, and a second kills the process. On Windows, ~ and wildcards in arguments are expanded.
+// interruptible adapts a function to cobra's RunE. The first SIGINT or SIGTERM cancels its context,
+// and a second kills the process. On Windows, ~ and wildcards in arguments are expanded.
 func interruptible(c *admincmd.Client, do func(ctx context.Context, args []string, stdin io.Reader) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)

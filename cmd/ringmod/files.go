@@ -69,7 +69,7 @@ func configFile(root *cobra.Command) string {
 # Environment variables override this file: for example, RINGMOD_HTTP_ADDR overrides http-addr.
 `)
 	var seen []string
-	for _, name := range []string{"serve", "gateway"} { // together, these have all server flags
+	for _, name := range []string{"serve", "gateway"} { // these two commands together have all the server flags
 		cmd, _, _ := root.Find([]string{name})
 		cmd.Flags().VisitAll(func(f *pflag.Flag) {
 			if f.Name == "help" || f.Name == "config" || slices.Contains(seen, f.Name) {
@@ -133,7 +133,7 @@ func escapeRoff(text string) string {
 	return strings.Join(lines, "\n")
 }
 
-// unquoteFlagUsage removes the backquotes in flag descriptions, which completions would show.
+// unquoteFlagUsage removes backquotes from flag descriptions, so shell completion omits them.
 func unquoteFlagUsage(root *cobra.Command) {
 	for _, cmd := range root.Commands() {
 		cmd.Flags().VisitAll(func(f *pflag.Flag) { _, f.Usage = pflag.UnquoteUsage(f) })

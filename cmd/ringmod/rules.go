@@ -11,7 +11,7 @@ import (
 
 func rulesCommand() *cobra.Command {
 	c := &rules.Checker{}
-	rulesFlagSet := false // --rules was on the command line; RINGMOD_RULES alone does not select c.Validate
+	rulesFlagSet := false // --rules was on the command line; with only RINGMOD_RULES, the current directory is still checked
 	cmd := &cobra.Command{
 		Use:   "rules check [PROJECT]",
 		Short: "Check a project against rules, or validate a rules file",

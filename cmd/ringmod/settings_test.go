@@ -53,8 +53,8 @@ func newRecordingUpstream(t *testing.T) *recordingUpstream {
 	return s
 }
 
-// list fetches a module's version list through an upstream client that has s as its public upstream
-// and the given private patterns.
+// list fetches a module's version list through an upstream client. The client uses s as its public
+// upstream, and the private argument as its private module patterns.
 func (s *recordingUpstream) list(t *testing.T, private, path string) {
 	t.Helper()
 	client, err := upstream.New(upstream.Config{List: s.URL, Private: private})

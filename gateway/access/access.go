@@ -133,7 +133,7 @@ func tokenOf(h http.Header) (token string, present bool) {
 
 // table is a parsed token file.
 type table struct {
-	readers   map[[sha256.Size]byte]identity // keyed by token hash, so lookup time reveals nothing about a guess
+	readers   map[[sha256.Size]byte]identity // keyed by token hash, so that lookup timing does not help to guess a token
 	anonymous rule
 	trusts    []*trust
 	issuers   []string // the distinct issuers in trusts

@@ -177,7 +177,8 @@ func TestEquivalentTokenFileSyntaxAndEncodingsGrantTheSameAccess(t *testing.T) {
 	}
 }
 
-// Code hosts serve a repository regardless of case and of a .git suffix.
+// Code hosts serve the same repository whatever the case of its path, and with or without a .git
+// suffix.
 func TestExclusionsIgnoreCaseAndTheGitSuffix(t *testing.T) {
 	t.Parallel()
 	l, err := access.Open(write(t, "ci "+ciToken+" *,!github.com/Acme/lib,!git.example.com/[a-z]*/secret,!git.example.com/open/*\n", 0o600), nil)

@@ -180,7 +180,7 @@ func tokenHash(token string) (sum [sha256.Size]byte, plaintext bool, err error) 
 	return sha256.Sum256([]byte(token)), true, nil
 }
 
-// parseRule parses the patterns in text. Its errors omit text if it could be a misplaced token.
+// parseRule parses module patterns. Errors do not quote the input if it may be a misplaced token.
 func parseRule(name, token, text string) (rule, error) {
 	include, exclude, err := patterns.ParseRule(text)
 	if err == nil && include == "" {

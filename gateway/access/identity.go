@@ -107,7 +107,7 @@ func (t *table) match(token *oidc.Token) (id identity, err error) {
 	}
 }
 
-// subject returns a token's repository, project or else "sub" claim, in printable ASCII.
+// subject returns the "repository", "project_path" or else "sub" claim, in printable ASCII.
 func subject(token *oidc.Token) string {
 	for _, claim := range []string{"repository", "project_path", "sub"} {
 		if values := token.Values(claim); len(values) > 0 {

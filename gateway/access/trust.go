@@ -42,9 +42,9 @@ func isTrust(fields []string) bool {
 		})
 }
 
-// ownerClaims are the claims that identify a customer of an issuer. A value that ends in * counts
-// only if it matches the claim's regexp, which requires a full owner name and a separator. A nil
-// regexp means that only exact values count.
+// ownerClaims are the claims that identify a customer of an issuer. A value that ends in *
+// identifies one only if it matches the claim's regexp, which requires a full owner name and a
+// separator. If the regexp is nil, the value must be exact.
 var ownerClaims = map[string]*regexp.Regexp{
 	"repository_owner_id": nil,
 	"repository_owner":    nil,

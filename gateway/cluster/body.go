@@ -100,8 +100,8 @@ func (b *body) Read(p []byte) (int, error) {
 	}
 }
 
-// copySize is the buffer size of WriteTo. Half a chunk is as fast as a whole one and uses less
-// memory when many zips are streamed concurrently.
+// copySize is the buffer size of WriteTo. Half of wire.ChunkSize is as fast as the full size, and
+// uses less memory when many zips are streamed concurrently.
 const copySize = wire.ChunkSize / 2
 
 // WriteTo implements io.WriterTo.
@@ -175,8 +175,8 @@ func (b *body) resume(src reply, cause error) error {
 	return asError(cause)
 }
 
-// retryTakeover tries to resume on other nodes first, and then on the node that failed (from). The
-// object existed a moment ago, so "not found" is retried with a refresh to bypass cached 404s.
+// retryTakeover tries to resume on other nodes first, then on the failed node (from). The object
+// just existed, so after "not found" it retries with Refresh set, which bypasses cached 404s.
 func (b *body) retryTakeover(at spool.Position, from string, cause error) (to string, err error) {
 	if b.retryOffset != b.offset {
 		b.retryOffset, b.attempts = b.offset, 0

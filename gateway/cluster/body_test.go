@@ -103,8 +103,8 @@ func TestBodyFailsAfterRepeatedResumesAtTheSameOffset(t *testing.T) {
 	})
 }
 
-// During a fill the digest is unknown, so the next coordinator starts from the beginning and must
-// produce the same prefix.
+// The digest is unknown during a fill, so the next coordinator starts from the beginning. Its bytes
+// must match those already delivered.
 func TestInterruptedFillResumesOnTheNextCoordinator(t *testing.T) {
 	t.Parallel()
 	data := pattern(300<<10 + 7)

@@ -17,7 +17,7 @@ type candidate struct {
 	rank       int  // zero-based, within its region
 	far        bool // in another region
 	local      bool // in this gateway's zone
-	replica    bool // should have a copy; false for a spare, which is ranked just after the replicas
+	replica    bool // should have a copy; false for the nodes ranked just after the replicas
 	coordOrder int  // order of preference as coordinator; lowest first
 	usable     bool
 	stats      conns.Stats
@@ -88,10 +88,9 @@ func (g group) without(ids []string) group {
 	return g
 }
 
-// readers returns the candidates in the order to try for a read: replicas before other nodes, and
-// within each set, the local zone first. All nodes with rank < spread tie for first. Ties are
-// shuffled, and the faster of the first two is favored. draw(n) must return a random number in [0,
-// n).
+// readers returns the candidates in read order: replicas before other nodes, and within each set,
+// the local zone first. All nodes with rank < spread tie for first. Ties are shuffled, and the
+// faster of the first two is favored. draw(n) must return a random number from 0 to n-1.
 func (g group) readers(spread int, draw func(n int) int) []candidate {
 	order := slices.Clone(g.ranks)
 	for i := len(order) - 1; i > 0; i-- {
@@ -177,9 +176,9 @@ func (a selector) candidate(m ring.Member, rank, replicas, order int) candidate 
 	}
 }
 
-// groups yields candidates in failover order: the local region, then the others, sorted by the
-// function nearer. Nodes believed to be down follow in the same order, because that belief may be
-// wrong. Other regions are looked up only if the iteration reaches them.
+// groups yields candidates in failover order: the local region, then the others, nearest first.
+// Nodes believed to be down follow in the same order, because they may in fact be up. Other regions
+// are looked up only if the iteration reaches them.
 func (a selector) groups(v *ring.View, p ring.Partition) iter.Seq[group] {
 	return func(yield func(group) bool) {
 		own, rest := a.group(v, a.region, p)

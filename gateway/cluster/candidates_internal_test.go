@@ -141,8 +141,7 @@ func TestCoordinatorIsTheBestRankedActiveNodeInTheFuturePlacement(t *testing.T) 
 	}
 }
 
-// A leaving replica comes after its heirs but before non-replicas, because it may have the only
-// copy.
+// A leaving replica may have the only copy of an object, so it comes before non-replicas.
 func TestCandidatesExcludeJoiningNodesAndKeepLeavingReplicas(t *testing.T) {
 	t.Parallel()
 	v := viewOf(t, "eu//n1", "eu//n2", "eu//n3", "eu//n4", "eu//n5/leaving", "eu//n6/joining")

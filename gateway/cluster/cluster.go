@@ -4,10 +4,10 @@
 //   - If a fill fails, even in mid-transfer, the replicas of all regions are searched for a copy.
 //     Exceptions include a purged object and a missing list, which fail immediately.
 //   - Requests wait up to 5 s for the first node to be discovered; see also Config.Restored.
-//   - Config.Upstream is used only after all candidate nodes have failed, normally for 2 s. Busy
+//   - Config.Upstream is used only if all candidate nodes fail, normally after 2 s of retries. Busy
 //     nodes yield cache.Busy instead, so that overload does not shift to upstream.
-//   - A download survives the loss of its node. It resumes on any node with the same SHA-256 or,
-//     during a fetch, on the next coordinator if its content starts with the bytes already sent. If
+//   - A download survives the loss of its node. It resumes from any copy with the same SHA-256 or,
+//     during a fill, on the next coordinator if its content starts with the bytes already sent. If
 //     the content differs or no node is left, Read returns an error other than io.EOF.
 //   - With Request.Whole, a body of known size and digest is seekable.
 package cluster
@@ -48,7 +48,7 @@ type Peers interface {
 	Answers(ctx context.Context, id string) bool
 }
 
-// View provides the placement of objects on nodes. Its method returns nil until that is known.
+// View provides the placement of objects on nodes, which is nil until it is known.
 type View interface {
 	View() *ring.View
 }
@@ -76,7 +76,7 @@ type Config struct {
 	Private string
 	// SpoolDir holds the spool files. If empty, the system's temporary directory is used.
 	SpoolDir string
-	// SpoolLimit limits spool files, in total bytes. Zero means 1 GiB; negative disables them.
+	// SpoolLimit is the maximum total bytes spooled. Zero means 1 GiB; negative disables spooling.
 	SpoolLimit int64
 	Pool       *wire.Pool            // if nil, the Cluster creates its own
 	Metrics    prometheus.Registerer // optional
@@ -91,7 +91,7 @@ type Cluster struct {
 	metrics     *metrics
 	selector    selector
 	budget      *budget
-	lastOutage  atomic.Pointer[time.Time] // when all nodes last failed a request; reset to nil when they serve again
+	lastOutage  atomic.Pointer[time.Time] // when a request last failed on all nodes; nil once a node responds again
 	noNodeSince atomic.Pointer[time.Time] // when requests began waiting for the first node; nil once one is known
 	outages     outages
 	waiting     chan struct{} // semaphore for requests that wait for nodes
@@ -235,7 +235,7 @@ func (c *Cluster) getZip(ctx context.Context, req cache.Request) (*cache.Object,
 	case obj == nil && err == nil:
 		return c.getUnspooled(ctx, own)
 	case joined && req.Mode == cache.AllowFill && isFillFailure(err):
-		// This request joined a failed spool. A copy may have appeared since that spool's search.
+		// The shared download failed, but a replica may have received a copy in the meantime.
 		req.Mode = cache.OnlyIfCached
 		if obj, copyErr := c.getZip(ctx, req); copyErr == nil {
 			return obj, nil

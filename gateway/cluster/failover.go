@@ -92,8 +92,8 @@ func failoverReason(err error) string {
 	}
 }
 
-// canResume reports whether a body that failed with err is worth resuming on another node: if the
-// node was at fault, or if it could not obtain the data but a complete copy exists.
+// canResume reports whether a body that failed with err can be resumed on another node. It can if
+// the node itself failed, or if the node could not obtain the data but copyExists is true.
 func canResume(err error, copyExists bool) bool {
 	if _, ok := errors.AsType[*wire.PeerError](err); ok {
 		return true

@@ -64,8 +64,8 @@ func byRank(ranks []string, calls []string) []string {
 	return calls
 }
 
-// This test exercises the table named steps through Cluster.Get. The errors come from the
-// coordinator or from a "reader", which is a replica other than the coordinator.
+// This test checks the steps table in failover.go through Cluster.Get. In the case names, a
+// "reader" is a replica other than the coordinator.
 func TestKindOfNodeErrorDeterminesWhetherARequestFailsOver(t *testing.T) {
 	t.Parallel()
 	data := []byte("module example.com/m\n")
@@ -133,7 +133,7 @@ func TestKindOfNodeErrorDeterminesWhetherARequestFailsOver(t *testing.T) {
 				n.err = cacheError(cache.Busy)
 			}
 		}, []string{"r0 fill", "r1 fill", "r2 fill"}, cache.Busy, false},
-		// Mutable objects.
+		// The remaining cases request a version list, which is mutable.
 		{"list: not found", listName, 1, func(r []*fakeNode) {
 			r[0].fillErr, r[1].objects[listName] = cacheError(cache.NotFound), []byte("old")
 		}, []string{"r0 fill"}, cache.NotFound, false},

@@ -79,7 +79,7 @@ type fakeNode struct {
 
 	err            error         // returned by every call
 	fillErr        error         // returned by AllowFill calls on a miss
-	negativeCached bool          // fillErr is a cached result, which a refresh bypasses
+	negativeCached bool          // fillErr is a cached error, so requests with Refresh set bypass it
 	missErr        error         // returned by OnlyIfCached calls on a miss
 	silent         bool          // never responds
 	delay          time.Duration // time to respond

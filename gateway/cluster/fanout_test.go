@@ -26,8 +26,8 @@ func countCalls(t *testing.T, f *fakeNodes, read func(), times int) map[string]i
 	return counts
 }
 
-// A node reports the version as hot in its response for the .mod file. Reads of the version's .zip
-// are then spread too.
+// A node sets a fanout in its response for the .mod file. The fanout then also applies to reads of
+// the same version's .zip.
 func TestReadsOfAHotVersionAreSpreadBeyondItsReplicasForAMinute(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -65,7 +65,7 @@ func TestHedgeDeniedByTheBudgetIsRetriedLater(t *testing.T) {
 		list := request(t, listName)
 		list.Mode = cache.OnlyIfCached
 		time.AfterFunc(100*time.Millisecond, func() {
-			for range 20 { // these requests earn budget but never hedge
+			for range 20 { // these requests add to the hedge budget without using it
 				go func() { _, _ = c.Get(t.Context(), list) }()
 			}
 		})

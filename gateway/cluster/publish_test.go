@@ -74,7 +74,7 @@ func (s *publishStream) RecvMsg(m any) error {
 		s.results[s.id] = results[1:]
 	}
 	if results[0] == nil {
-		m.(*ringmodv1.PublishResponse).H1 = string(s.data) //nolint:forcetypeassert // Publish always receives this type
+		m.(*ringmodv1.PublishResponse).H1 = string(s.data) //nolint:forcetypeassert // the response is always a PublishResponse
 	}
 	return wire.Status(results[0])
 }

@@ -122,8 +122,8 @@ func TestFallbackToOtherRegionsDependsOnTheKindOfFailure(t *testing.T) {
 	}
 }
 
-// The cached copy must match the bytes already sent to the client. Nothing of a small zip has been
-// sent when its fill fails, because it is buffered, so the copy may even have a different size.
+// The cached copy must match the bytes already sent to the client. A small zip is buffered, so no
+// bytes have been sent when its fill fails, and the copy may even differ in size.
 func TestFillThatFailsMidBodyFallsBackToAMatchingCopy(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
@@ -366,7 +366,7 @@ func TestRequestSurvivesABriefFillFailureOnTheOnlyReachableNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, ranks := threeNodes(t, modName, 1)
 		f.upstream[modName] = []byte("m")
-		for _, id := range ranks[:2] { // the coordinator is down; rank 1 is changed below to miss and then fail its fill
+		for _, id := range ranks[:2] { // the coordinator is unreachable; the error of rank 1 is replaced below
 			f.nodes[id].err = unavailable
 		}
 		f.nodes[ranks[2]].down = true

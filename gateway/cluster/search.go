@@ -18,9 +18,9 @@ const (
 	// Once all nodes have failed, requests skip that delay for outageTTL or until a node recovers.
 	lastResortDelay = 2 * time.Second
 	outageTTL       = 10 * time.Second
-	// copyTimeout is how long other replicas have to return a copy after a failed fill. Replicas
-	// believed to be down are tried next. If all of those are in this region, the shorter
-	// unusableCopyTimeout applies to them.
+	// copyTimeout limits the wait for a replica's copy after a failed fill. Replicas believed to be
+	// down are tried in a second pass, which is limited to unusableCopyTimeout if they are all in
+	// this region.
 	copyTimeout         = 2 * time.Second
 	unusableCopyTimeout = 500 * time.Millisecond
 	maxCopyRequests     = 16 // maximum concurrent requests for a copy

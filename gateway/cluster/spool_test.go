@@ -319,8 +319,8 @@ func TestSmallZipIsFetchedOnceWithoutASpoolFile(t *testing.T) {
 	}
 }
 
-// A replica gets a copy after the first request has searched it, but before the second request
-// joins the first one's spool.
+// The first request finds no copy on a replica. That replica then gets a copy, before the second
+// request joins the first request's spool.
 func TestClientThatJoinsAFailingSpoolSearchesAgainForACopy(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

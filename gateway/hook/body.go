@@ -72,15 +72,15 @@ func isForm(h http.Header) bool {
 func payloadOf(h http.Header, body []byte) []byte {
 	if isForm(h) {
 		form, _ := url.ParseQuery(string(body))            // a partial result is good enough
-		if payload := form.Get("payload"); payload != "" { // may be empty, because curl labels raw JSON as a form by default
+		if payload := form.Get("payload"); payload != "" { // the field may be missing, because curl labels raw JSON as a form by default
 			return []byte(payload)
 		}
 	}
 	return body
 }
 
-// pathsOf returns the possible module path prefixes of the repository in a push payload. It adds
-// variants in lower case, as some hosts ignore case, and with the optional ".git" suffix.
+// pathsOf returns the possible module path prefixes of the repository in a push payload. Each also
+// appears with the optional ".git" suffix, and in lower case because some hosts ignore case.
 func pathsOf(payload []byte) ([]string, error) {
 	var push struct{ Repository, Project repository }
 	if err := json.Unmarshal(payload, &push); err != nil {

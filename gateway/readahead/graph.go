@@ -8,8 +8,8 @@ import (
 )
 
 const (
-	// minRoots is how many roots (see type graph) must be known before their .info files and zips
-	// are predicted.
+	// minRoots is how many of the main module's requirements must be known before their .info files
+	// and zips are predicted.
 	minRoots = 32
 	// maxDepth limits how many levels of requirements are followed for tentativeMod predictions.
 	maxDepth  = 2
@@ -76,10 +76,10 @@ func (c *run) predictRootFiles() {
 	}
 }
 
-// predictFromMod predicts requests from the go.mod of m. If the client is not loading the module
-// graph, as in go build, it only calls c.vote. If certain is true, the go command loads that go.mod
-// and will request the versions returned by modgraph.Mod.Next. Other requirements are only
-// tentative: they are requested if the main module has them too, often at a newer version.
+// predictFromMod predicts requests from the go.mod of m, or only calls c.vote if the client is not
+// loading the module graph, as in go build. certain means that the go command will read this
+// go.mod, and so will request the versions from modgraph.Mod.Next. Other requirements are
+// tentative: they are requested only if the main module has them too, often at a newer version.
 func (c *run) predictFromMod(m module.Version, text []byte, depth int, certain bool) {
 	mod, err := modgraph.Parse(text)
 	switch {
@@ -122,9 +122,8 @@ func (c *run) predictUnpruned(next []module.Version) {
 	}
 }
 
-// isObsolete reports whether prefetching t, a go.mod, is no longer useful: a newer version is
-// known, or the go command is already past t. It requests the main module's requirements in path
-// order.
+// isObsolete reports whether prefetching the go.mod t is no longer useful, because a newer version
+// is known or because the go command, which requests modules in path order, has passed t.
 func (g *graph) isObsolete(t target.Target) bool {
 	return g.pastRoots || g.newest[t.Path] != t.Version || !g.mixed && t.Path < g.passed()
 }

@@ -26,8 +26,8 @@ type prediction struct {
 	estimate int64 // estimated size in bytes of a speculative zip; 0 for other classes
 }
 
-// window limits the prefetches of one class that no client has requested yet. The size field is how
-// many more may be started, and the limit field caps it.
+// window limits the prefetches of one class of prediction. The size field is how many more may be
+// started. Correct predictions raise it, up to the limit field.
 type window struct{ size, limit int }
 
 var initialWindows = [numClasses]window{likelyFile: {256, 1024}, tentativeMod: {256, 1024}, likelyZip: {48, 512}, deferredInfo: {512, 1024}, speculativeZip: {64, 256}} //nolint:gochecknoglobals // constant

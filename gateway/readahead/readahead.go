@@ -135,10 +135,10 @@ func (r *Reader) touch(c *run) {
 	r.sweep(now)
 }
 
-// Answer records the response. text is its body, or nil for a zip. missed means that the request
-// waited for a fetch. The size then adds to the prefetch budget, so pass it only once per fetch.
+// Answer records a response of size bytes; text is its body, or nil for a zip. Set missed, at most
+// once per fetch, if the request waited for a fetch. That adds size to the prefetch budget.
 //
-// Each Question needs a call to Answer or Failed. Repeated calls only add size to the budget.
+// Each Question needs a call to Answer or Failed. Repeated calls affect only the budget.
 func (q *Question) Answer(text []byte, size int64, missed bool) {
 	if q == nil {
 		return

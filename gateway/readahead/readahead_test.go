@@ -330,8 +330,8 @@ func TestNewClientIsTrackedWithoutExceedingTheClientLimit(t *testing.T) {
 	})
 }
 
-// A run is the readahead state of one client. A repeated memory hit is not recorded in it, but
-// keeps it from expiring. A memory hit by any client removes idle runs.
+// A run is the readahead state of one client. A repeated request that hits memory is not recorded,
+// but keeps the client's run from expiring. Any client's memory hit removes idle runs.
 func TestClientStateExpiresUnlessMemoryHitsKeepItAlive(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

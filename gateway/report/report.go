@@ -47,7 +47,7 @@ type Config struct {
 	Rules func() *ringmodv1.RulesStatus
 
 	View func() *ring.View
-	// Nodes connects to the recipients. It is nil if a node in this process calls Reporter.Now.
+	// Nodes is used to send reports. It is nil if the local node calls Reporter.Now instead.
 	Nodes Nodes
 }
 

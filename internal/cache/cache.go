@@ -14,8 +14,7 @@ const (
 	// MaxText is the usual size limit in bytes for buffering a non-zip object in memory. The
 	// longest version list, that of golang.org/toolchain, is about 400 KiB.
 	MaxText = 2 << 20
-	// MaxSmallZip is the size limit in bytes for buffering a zip in memory. The median zip is 62
-	// KB.
+	// MaxSmallZip is the largest zip, in bytes, that is buffered in memory. The median is 62 KB.
 	MaxSmallZip = 256 << 10
 	// MaxStale is the maximum age of a document that a gateway serves from memory after a failure.
 	MaxStale = 7 * 24 * time.Hour
@@ -28,7 +27,7 @@ type Mode uint8
 const (
 	AllowFill    Mode = iota // on a miss, fill through the coordinator or from upstream
 	Coordinate               // on a miss, fill as the coordinator, without forwarding to another one
-	OnlyIfCached             // join a fill that is already running, never start one
+	OnlyIfCached             // on a miss, join a running fill but never start one
 	Peek                     // only read from disk
 )
 
@@ -123,7 +122,7 @@ type Object struct {
 	Body io.ReadCloser
 }
 
-// ErrCorrupt is returned by a read from a local copy that is damaged. The bytes read before it are
+// ErrCorrupt is returned when reading a damaged local copy. The bytes read before the error are
 // correct, and a new request does not return the same copy.
 var ErrCorrupt = errors.New("stored copy is corrupt")
 

@@ -62,8 +62,8 @@ type Error struct {
 	Text string
 	// RetryAfter is how long to wait before retrying, or 0 if unknown.
 	RetryAfter time.Duration
-	// Unreachable is set with Broken or Slow if the node's route to Source is at fault, rather than
-	// the object, so that a node with another route may succeed.
+	// Unreachable marks a Broken or Slow error that was caused by the node's route to Source, not
+	// by the object. A node with another route may succeed.
 	Unreachable bool
 	// MissingProof is set if a file was refused because its checksum could not be verified.
 	MissingProof MissingProof

@@ -2,7 +2,7 @@ package daemon
 
 import "golang.org/x/sys/windows"
 
-// The constants in package syscall do not match the codes that Windows returns.
+// On Windows, syscall.EADDRINUSE and the like do not match the errors that sockets return.
 const (
 	errSysAddrInUse    = windows.WSAEADDRINUSE
 	errSysAddrNotAvail = windows.WSAEADDRNOTAVAIL

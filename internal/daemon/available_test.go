@@ -34,8 +34,8 @@ func TestUpstreamProbePassesOnlyOnSuccessOrNotFound(t *testing.T) {
 	}
 }
 
-// probeOnly fails the test if a request is not marked as a probe. Such a request could fall back to
-// version control, where the probe module does not exist.
+// probeOnly fails the test if a request is not marked as a probe. An unmarked request could fall
+// back to version control, where the probe module does not exist.
 type probeOnly struct {
 	Upstream
 

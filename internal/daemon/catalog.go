@@ -21,7 +21,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// agesFile, in the data directory, stores the observations used to compute the age of a version.
+// agesFile is the file in the data directory that stores age evidence.
 const agesFile = "ages"
 
 func (b *base) serveUsage(services grpc.ServiceRegistrar, disk Disk) *usage.Replicator {
@@ -38,7 +38,7 @@ func (b *base) serveUsage(services grpc.ServiceRegistrar, disk Disk) *usage.Repl
 	return replicator
 }
 
-// usageHandover makes a drain wait until other nodes have both the objects and download records.
+// usageHandover makes a drain wait until download records, as well as objects, are handed over.
 type usageHandover struct {
 	life.Copies
 

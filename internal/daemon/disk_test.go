@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// fakeDisk is a diskHealth that dies when its changes channel receives an error, and recovers when
-// it receives nil.
+// fakeDisk is a diskHealth for a disk that fails when the changes channel receives an error, and
+// recovers when the channel receives nil.
 type fakeDisk struct {
 	changes chan error
 	dead    error

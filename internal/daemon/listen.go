@@ -16,8 +16,8 @@ import (
 	"github.com/ringmod/ringmod/node/member"
 )
 
-// Listeners holds the sockets of a process. They are opened first, so that an address in use fails
-// the start before any other work is done. Fields that the process does not need are nil.
+// Listeners holds the sockets of a process. They are opened first, so that startup fails early if
+// an address is in use. Fields that the process does not need are nil.
 type Listeners struct {
 	HTTP, GRPC, Admin net.Listener
 	Gossip            member.Transport

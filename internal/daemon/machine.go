@@ -47,7 +47,7 @@ type Machine struct {
 	Memory   int64 // size of the gateway's memory cache in bytes; 0 means 64 MiB
 
 	VulnDBTransport http.RoundTripper
-	VulnDBInterval  time.Duration // between refreshes; 0 means one hour
+	VulnDBInterval  time.Duration // time between updates of the vulnerability database; 0 means one hour
 }
 
 // Disk is a node's storage. *store.Disk implements it.

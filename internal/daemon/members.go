@@ -55,10 +55,10 @@ func (b *base) openMembership(ctx context.Context) (err error) {
 		b.openState(ctx)
 	}
 	if b.Gossips() {
-		b.Membership, err = b.newMembership() //nolint:contextcheck // it runs with the context of Run
+		b.Membership, err = b.newMembership() //nolint:contextcheck // the membership uses the context that is later passed to Run
 		b.members = b.Membership
 	} else {
-		b.members, err = member.NewFollower(member.FollowerConfig{ //nolint:contextcheck // it runs with the context of Run
+		b.members, err = member.NewFollower(member.FollowerConfig{ //nolint:contextcheck // the follower uses the context that is later passed to Run
 			Cluster:     b.Cluster,
 			From:        b.ViewFrom,
 			Saved:       b.state.SavedNodes(),

@@ -67,7 +67,7 @@ func (b *base) openCache(
 	return nodeCache{n, dbs}, nil
 }
 
-// purges adds a Wait method to purge.Set. It waits for the node's first exchange of purges.
+// purges extends purge.Set with a Wait method, which awaits the first purge exchange with peers.
 type purges struct {
 	*purge.Set
 

@@ -25,8 +25,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// nodeClient is a gateway's access to nodes. It has the same fields whether or not the process has
-// a node of its own.
+// nodeClient lets a gateway call nodes in the same way whether or not its process also runs a node.
 type nodeClient struct {
 	cluster  *cluster.Cluster // routes module requests
 	cache    gateway.Cache

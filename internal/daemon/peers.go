@@ -20,7 +20,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Timeouts for asking other nodes, in this region or in all regions, for the files of a module.
+// Timeouts for listing or reading a module's files on other nodes, in this region or in all.
 const (
 	regionInventoryTimeout  = 500 * time.Millisecond
 	clusterInventoryTimeout = 2 * time.Second
@@ -88,7 +88,7 @@ func (r regions) Locate(ctx context.Context, path string, enough func(resolve.In
 }
 
 // Read returns a small object and its age from the first node that has it. It queries all usable
-// nodes, because only the importing node has an imported file until its replicas have pulled it.
+// nodes, because an imported file exists only on the importing node until the replicas pull it.
 func (r regions) Read(ctx context.Context, t target.Target) ([]byte, time.Duration, error) {
 	type content struct {
 		data []byte

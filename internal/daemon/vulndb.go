@@ -93,7 +93,7 @@ func (b *base) vulnDBHandler(source vulnDBSource) http.Handler {
 	})
 }
 
-// uncachedModules downloads modules directly from upstream, so they are not archived or listed.
+// uncachedModules downloads modules directly from upstream, bypassing the cache and the archive.
 type uncachedModules struct {
 	upstream Upstream
 	dbs      []*sumdb.DB

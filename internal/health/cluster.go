@@ -39,8 +39,8 @@ func newCluster(r *ringmodv1.StatusResponse, now time.Time) *cluster {
 	return c
 }
 
-// Gateways returns the newest report of each gateway, sorted by ID. Gateways that use --view-from
-// with the same certificate share an ID, so their host and address are appended to it.
+// Gateways returns the newest report of each gateway, sorted by ID. Gateways with --view-from and
+// the same certificate share an ID, so each one's host and address are appended to its ID.
 func Gateways(r *ringmodv1.StatusResponse) []*ringmodv1.GatewayReport {
 	newest, idCount := make(map[string]*ringmodv1.GatewayReport), make(map[string]int)
 	for _, m := range r.GetMembers() {

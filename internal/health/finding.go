@@ -14,7 +14,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// finding is one occurrence of a health problem, which a reason describes.
+// finding is one occurrence of a health problem. The reason type holds the problem's description.
 type finding struct {
 	who     group                   // the affected members, hosts or other things
 	region  string                  // if set, used as the reason's subject instead of f.who
@@ -38,8 +38,8 @@ func (f finding) withoutModules() finding {
 	return f
 }
 
-// placeholders maps the {name} placeholders of a sentence to strings or groups. Even
-// unauthenticated readers see a string (see JudgePublic), unless it is in an [optional] part.
+// placeholders maps the {name} placeholders of a sentence to strings or groups. A string is shown
+// even to unauthenticated readers (see JudgePublic), unless it is in an [optional] part.
 type placeholders map[string]any
 
 // group lists things of one kind. Public text shows only a count, unless publicNames is set.

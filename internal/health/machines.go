@@ -38,8 +38,8 @@ func diskReadOnly(c *cluster) (found []finding) {
 	return append(found, c.findingFor(unexplained, placeholders{})...)
 }
 
-// isSqueezed reports whether m has a disk problem, or other files have cut its cache to under half
-// the configured size and left it very small or nearly full. Merely sharing a disk is fine.
+// isSqueezed reports whether m has a disk problem, or whether other files have shrunk its cache to
+// under half the configured size and the cache is now very small or nearly full.
 func isSqueezed(m *ringmodv1.MemberStatus) bool {
 	r := m.GetReport()
 	limit, configured := r.GetDiskLimit(), r.GetDiskConfigured()

@@ -10,8 +10,8 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// rolloutTime is how long after a change the rules of gateways may differ without degrading health.
-// It allows for the delay of their reports.
+// rolloutTime is how long gateways may have different rules after a change before the cluster
+// counts as degraded. It allows for the delay with which gateways report their rules.
 const rolloutTime = 30 * time.Second
 
 // AnyRules reports whether any of the gateways has a rules file.

@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	recentErrorAge      = 10 * time.Minute // after this, hostDown ignores an error and sumdbRefused reports it only as degraded
+	recentErrorAge      = 10 * time.Minute // hostDown ignores errors older than this, and sumdbRefused reports them only as degraded
 	requestsPerFailure  = 50               // a gateway is reported only if at least 1 in this many requests fails
-	minFailures         = 3                // a gateway with fewer failures is reported only if they are at least half of its requests
+	minFailures         = 3                // a gateway with fewer failures than this is reported only if at least half of its requests fail
 	gatewayRecoveryTime = time.Minute      // a gateway is ok again this long after its last error
 	olderHead           = "older"          // value of ChecksumDatabase.Trouble while the database returns outdated tree heads
 )
@@ -91,7 +91,7 @@ func (c *cluster) unreachable(kind string, publicNames bool, all []*observation)
 	return []finding{{who: group{kind, names, publicNames}, values: placeholders{"seers": c.reportedBy(unique(reporters)), "error": all[0].lastError}}}
 }
 
-// reportedBy returns the placeholder value for the members that reported a problem.
+// reportedBy returns the value of the {seers} placeholder: the members that reported a problem.
 func (c *cluster) reportedBy(reporters []string) any {
 	if len(reporters) > 2 && len(reporters) == len(c.members(isNode, isUp)) {
 		return "any node"

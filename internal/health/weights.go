@@ -14,7 +14,7 @@ import (
 
 const (
 	maxRegionWeight = ring.Partitions / 16 // the largest total weight of a region's nodes that package ring supports
-	minRelief       = 0.75                 // weights are suggested only if they cut an evicting node's share to at most this fraction
+	minRelief       = 0.75                 // new weights are suggested only if they cut an evicting node's share to at most this fraction of its current share
 )
 
 // weightAdvice returns the --weight values that move data away from the evicting nodes, such as

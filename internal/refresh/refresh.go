@@ -203,7 +203,7 @@ func (o *Orders) Latest(path string) (latest Order) {
 func (o *Orders) Changed() <-chan struct{} { return o.changed.Wait() }
 
 // News returns, in wire form, the unexpired orders added after sequence number seq. Pass 0 to get
-// all orders, and the returned value of next to get only later ones.
+// all orders. To get only later ones, pass the next value that the previous call returned.
 func (o *Orders) News(seq uint64) (all []*ringmodv1.RefreshOrder, next uint64) {
 	o.mu.RLock()
 	defer o.mu.RUnlock()

@@ -112,7 +112,7 @@ func TestFullTableRejectsNewPathsUntilOldRefreshOrdersExpire(t *testing.T) {
 		if !errors.Is(err, refresh.ErrFull) {
 			t.Fatalf("after %d: %v", n, err)
 		}
-		give(t, o, "example.com/m1", false) // an existing subject needs no extra room
+		give(t, o, "example.com/m1", false) // a path that already has an order needs no extra room
 		time.Sleep(refresh.Retention)
 		give(t, o, "example.com/other", false)
 	})

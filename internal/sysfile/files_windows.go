@@ -41,7 +41,7 @@ func Rename(from, to string) error {
 	dir, source := filepath.Split(from)
 	for {
 		target, err := filepath.Rel(dir, to)
-		if err != nil { // another volume
+		if err != nil { // the destination is on another volume
 			return os.Rename(from, to)
 		}
 		if filepath.IsLocal(target) {
@@ -65,7 +65,7 @@ func rename(dir, from, to string) error {
 	return err
 }
 
-// inDir calls do with the directory and base name of the file name, and retries after a sharing
+// inDir calls do() with the named file's directory and base name, and retries after a sharing
 // violation. A path error is rewritten to report op and the full name.
 func inDir(op, name string, do func(dir *os.Root, base string) error) error {
 	dir, err := os.OpenRoot(filepath.Dir(name))

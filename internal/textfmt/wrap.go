@@ -2,7 +2,7 @@ package textfmt
 
 import "regexp"
 
-// unbreakable matches a word or a `quoted command`, which stays on one line for copying.
+// unbreakable matches a word or a `quoted command`, which must not wrap, so users can copy it.
 var unbreakable = regexp.MustCompile("`[^`]*`[^ ]*|[^ ]+")
 
 // Wrap breaks text at width columns, without splitting a word. If width <= 0, it returns one line.

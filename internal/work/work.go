@@ -34,7 +34,7 @@ func Sleep(ctx context.Context, d time.Duration) error {
 var ErrTimeout = errors.New("timed out waiting for a response")
 
 // Within returns the result of do(), or ErrTimeout if the call takes longer than limit. After a
-// timeout, the call keeps running and its result is passed to the function late.
+// timeout, the call keeps running and its result is passed to late().
 func Within[T any](limit time.Duration, do func() (T, error), late func(T, error)) (T, error) {
 	type result struct {
 		value T

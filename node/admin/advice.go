@@ -21,8 +21,8 @@ import (
 )
 
 const (
-	maxAdvice = 100      // maximum number of audit findings, and of retractions, in a response
-	maxRead   = 16 << 20 // maximum bytes to read from a list or go.mod; equals the go command's limit for go.mod
+	maxAdvice = 100      // maximum number of audit findings, and of retractions, in an Explain response
+	maxRead   = 16 << 20 // maximum bytes to read from a document or go.mod; equals the go command's limit for go.mod
 )
 
 // startAdvice starts collecting m's open audit findings, deprecation and retractions, without

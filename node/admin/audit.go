@@ -29,7 +29,7 @@ type Auditor interface {
 }
 
 const (
-	findingsPerMessage = 200 // must not exceed the 256 targets that Stat accepts
+	findingsPerMessage = 200 // must not exceed wire.MaxStatTargets, because addUses looks up all findings of a message in one Stat call
 	maxAuditNames      = 1000
 )
 

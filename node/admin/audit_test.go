@@ -139,8 +139,8 @@ func TestAuditRejectsInvalidRequests(t *testing.T) {
 	}
 }
 
-// fakeFiller maps targets to their content. It serves a request only if its mode is Peek or its
-// Refresh field is set.
+// fakeFiller maps targets to their content. It serves only requests that use cache.Peek or have a
+// nonzero Refresh field.
 type fakeFiller map[string]string
 
 func (f fakeFiller) Get(_ context.Context, req cache.Request) (*cache.Object, error) {

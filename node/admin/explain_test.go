@@ -84,7 +84,7 @@ func checkRanks(t *testing.T, x *ringmodv1.Explanation, want ...string) {
 	}
 }
 
-// explainOne sends an Explain request for one target to a member; via is that member's ID.
+// explainOne sends an Explain request for the named target to the member whose ID is via.
 func explainOne(t *testing.T, c *cluster, via, name string) *ringmodv1.Explanation {
 	t.Helper()
 	resp, err := c.operator(via).Explain(t.Context(), explainTargetRequest(name))

@@ -128,7 +128,8 @@ func TestHeldRPCMergesTheCachedVersionsOfAllNodes(t *testing.T) {
 	}
 }
 
-// A node that is unreachable or does not support the request must not be treated as empty.
+// A node that is unreachable or does not support the request must not be treated as having no
+// cached versions.
 func TestHeldRPCReportsFailingNodesAsUnknown(t *testing.T) {
 	t.Parallel()
 	for name, m := range map[string]behavior{"hangs": hanging, "is dead": dead, "cannot be reached": noConn, "is older": healthy} {

@@ -112,7 +112,7 @@ type proofs struct {
 }
 
 // NotInBundle starts the error text for a checksum database file that an import needs but was not
-// given. A client looks for this text if it or the node is too old for ErrorDetail.missing_proof.
+// given. Clients match this text if they or the node predate ErrorDetail.missing_proof.
 const NotInBundle = "the bundle has no "
 
 func (p *proofs) Fetch(_ context.Context, t target.Target) (*upstream.Response, error) {

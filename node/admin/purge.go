@@ -61,8 +61,8 @@ func (s *service) Purge(ctx context.Context, req *ringmodv1.PurgeRequest) (_ *ri
 	return resp, err
 }
 
-// published returns the archived versions that a purge of names would delete and that were uploaded
-// with Publish rather than fetched from upstream.
+// published returns the archived versions that purging the given names would delete, counting only
+// those that were uploaded with Publish rather than fetched from upstream.
 func (s *service) published(ctx context.Context, names []purge.Name) []string {
 	if s.cfg.Archive == nil || s.cfg.Archive.Secure == nil {
 		return nil

@@ -160,7 +160,7 @@ func (s *service) fetch(ctx context.Context, t target.Target, number uint64) ([]
 }
 
 // invalidate sends refresh orders to all nodes, which notify their gateways. The caller must pass
-// at most maxInvalidations.
+// at most maxInvalidations orders.
 func (s *service) invalidate(ctx context.Context, orders ...refresh.Order) (confirmed, unconfirmed []string) {
 	notified := map[string]bool{}
 	req := &ringmodv1.OutdateRequest{}

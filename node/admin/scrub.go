@@ -110,7 +110,7 @@ func scrubResult(id string, last *ringmodv1.ScrubResponse, err error) *ringmodv1
 		NodeId: id, ObjectsChecked: last.GetObjectsChecked(), ObjectsTotal: last.GetObjectsTotal(),
 		BytesChecked: last.GetBytesChecked(), BytesTotal: last.GetBytesTotal(), Done: true, Error: last.GetError(),
 	}
-	if last.GetDone() { // otherwise it was a progress message, whose findings were already relayed
+	if last.GetDone() { // the findings in a progress message have already been relayed
 		result.Findings = last.GetFindings()
 	}
 	if err != nil {

@@ -182,7 +182,7 @@ func TestEvictedObjectsAreNotPulledBack(t *testing.T) {
 				delete(b.evicted, modName(50+i))
 			}
 		})
-		time.Sleep(25 * time.Hour) // skipped partitions are compared again after settledTTL, one day
+		time.Sleep(25 * time.Hour) // partitions that have not changed are compared again only after settledTTL, one day
 		if got := b.takePulled(); len(got) != 30 {
 			t.Errorf("%d objects came back, want 30", len(got))
 		}

@@ -40,8 +40,8 @@ func (r *round) compare(ctx context.Context, ch check) error {
 	return nil
 }
 
-// reportConflicts compares the SHA-256 of objects whose short digests differ, and reports
-// mismatches.
+// reportConflicts checks the objects whose key digests differ from the peer's, and reports those
+// whose full SHA-256 differs too.
 func (r *round) reportConflicts(ctx context.Context, ch check, hashes []uint64) error {
 	return r.copiesOf(ctx, ch.key.peer, ch.key.partition, hashes, func(_ uint64, theirs *ringmodv1.Copy) {
 		t, err := target.Parse(theirs.GetTarget())

@@ -28,7 +28,7 @@ const (
 	// drainGrace limits how long new and declined objects delay a drain that is otherwise complete.
 	// Without it, a node that keeps serving misses, or whose heirs keep evicting, would never leave.
 	drainGrace   = 30 * time.Second
-	recentAge    = 10 * time.Second // objects stored more recently than this count as new
+	recentAge    = 10 * time.Second // for a drain, objects stored more recently than this count as new; see drainGrace
 	stallTimeout = 30 * time.Second // after this long without progress, a drain reports the heirs that it is waiting for
 
 	lossPageSize  = 1024
@@ -70,8 +70,8 @@ func (a *remainder) add(b remainder) {
 	*a = remainder{a.objects + b.objects, a.bytes + b.bytes, a.recent + b.recent, a.declined + b.declined}
 }
 
-// unconfirmed holds, by name, the objects that heirs have not confirmed, each with the counts that
-// it adds to the total. An object counts once, however many heirs lack it.
+// unconfirmed maps the name of each object that an heir has not confirmed to its contribution to
+// the total remainder. An object counts once, however many heirs lack it.
 type unconfirmed map[string]remainder
 
 func (u unconfirmed) record(c *ringmodv1.Copy, v verdict) {
@@ -101,7 +101,7 @@ func (u unconfirmed) total() (sum remainder) {
 type drainState struct {
 	remainder
 
-	sums     []store.Sum // the store's sums at the start of the round
+	sums     []store.Sum // the store's per-partition summaries at the start of the round
 	lost     int64       // see Comparer.Lost
 	waiting  string
 	caughtUp time.Time // start of the period in which only new or declined objects remain; zero if other objects remain or an heir blocks the drain

@@ -40,11 +40,11 @@ func (o *Orphans) ClassOf(fallback func(name string) store.Class) func(name stri
 	}
 }
 
-// heirSums holds, for each heir that responded, the partition sums that differ from this node's.
+// heirSums maps each heir that responded to its partition summaries that differ from this node's.
 type heirSums map[string]map[ring.Partition]store.Sum
 
 // handOver announces the partitions that this node does not own to their heirs, and returns what
-// remains unconfirmed. Those with nothing pending become orphans after orphanGrace.
+// remains unconfirmed. A partition with nothing pending is orphaned after orphanGrace.
 func (r *round) handOver(ctx context.Context) (left remainder) {
 	sums := heirSums{}
 	for _, id := range sortedIDs(r.plan.heirs) {
@@ -162,7 +162,7 @@ func (r *round) verify(ctx context.Context, id string, p ring.Partition, outstan
 }
 
 // missingFromAll returns the local keys of partition p that none of the given heirs has. An heir
-// that has every key is recorded in r.mem.settled, and is not compared again until a sum changes.
+// that has them all is not compared again until p changes on either node or settledTTL passes.
 func (r *round) missingFromAll(ctx context.Context, p ring.Partition, ids []string, sums heirSums) ([]store.Key, error) {
 	var lacking map[string]store.Key
 	for i, id := range ids {

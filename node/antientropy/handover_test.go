@@ -10,8 +10,8 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Long-unused objects are handed over too. The backlog is unknown until the node is Leaving and has
-// run a round.
+// Objects that have been unused for a long time are handed over too. The backlog is unknown until
+// the node is Leaving and has run an anti-entropy round.
 func TestDrainBacklogReachesZeroOnlyAfterHeirsHaveTheObjects(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

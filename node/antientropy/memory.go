@@ -25,7 +25,7 @@ type memory struct {
 	verified     map[pairKey]pair             // partitions whose files an heir has verified; pair.theirs is not set
 	failed       map[uint64]failure           // failed pulls, by hash of the target
 	unownedSince map[ring.Partition]time.Time // when each non-empty partition was first seen to be unowned
-	handed       map[documentKey]uint64       // hash of the content that the heir confirmed
+	handed       map[documentKey]uint64       // by heir and document: hash of the content that the heir confirmed
 }
 
 type pairKey struct {

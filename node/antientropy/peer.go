@@ -16,8 +16,8 @@ import (
 // Limits on the work that a peer can cause.
 const (
 	callTimeout   = 30 * time.Second // per Digests or Announce call
-	listTimeout   = 2 * time.Minute  // for all keys of a partition
-	peerTimeout   = 5 * time.Minute  // for all partitions of a peer
+	listTimeout   = 2 * time.Minute  // per Keys call, which may list a whole partition
+	peerTimeout   = 5 * time.Minute  // for comparing all partitions with one peer
 	minVerifyRate = 4 << 20          // bytes per second; extends callTimeout when an heir checks its files
 	maxPage       = 1024             // keys per message, see peer.proto
 	maxKeys       = 1 << 20          // keys per partition

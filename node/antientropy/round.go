@@ -40,7 +40,7 @@ type round struct {
 	openWants      map[ring.Partition]int // missing objects by partition, excluding declined ones
 	excluded       map[string]bool        // peers that failed and get no more requests in this round
 	obstacles      map[string]string      // why each heir delays the drain, by heir ID; see waitFor
-	partnerSkipped bool                   // the comparison with another replica was skipped, so Progress stays unknown
+	partnerSkipped bool                   // a replica was unreachable soon after startup, so Progress stays unknown
 	incomplete     bool                   // the next round should start early
 }
 
@@ -49,7 +49,7 @@ type wantKey struct {
 	hash      uint64
 }
 
-// want is an object that a partner has and this node lacks.
+// want is an object that another replica has and this node lacks.
 type want struct {
 	wantKey
 	digest     uint64
@@ -58,7 +58,7 @@ type want struct {
 	holder     string
 }
 
-// check is a comparison of one partition with one partner.
+// check is a comparison of one partition with one other replica.
 type check struct {
 	key          pairKey
 	ours, theirs store.Sum
@@ -91,7 +91,7 @@ func (c *Comparer) round(ctx context.Context, view *ring.View) (complete, leavin
 		case ctx.Err() != nil:
 		case c.cfg.Nodes.Usable(id):
 			r.compareWith(ctx, id)
-		default: // the partner is down, or is in the view but not connected yet
+		default: // the other replica is down, or is in the view but not connected yet
 			r.incomplete = true
 			r.partnerSkipped = r.partnerSkipped || r.now.Sub(c.mem.started) < startupGrace
 		}

@@ -156,7 +156,7 @@ func (c *Comparer) find(ctx context.Context, p ring.Partition, hash uint64) (*ri
 	}
 	stored, err := c.copyOf(page[0].Name)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil // removed meanwhile
+		return nil, nil // the object was removed in the meantime
 	}
 	key := describe(page[0], time.Now())
 	key.Copy = stored

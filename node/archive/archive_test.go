@@ -41,7 +41,7 @@ func open(t *testing.T, url string) archive.Store {
 
 var buckets atomic.Int32
 
-// bucketURL returns the URL of a new, empty prefix.
+// bucketURL returns the URL of a new, empty prefix in the test server's bucket.
 func bucketURL() string {
 	return "s3://modules/prefix-" + strings.Repeat("x", int(buckets.Add(1)))
 }

@@ -216,7 +216,7 @@ func (b *bucket) Update(ctx context.Context, name string, change func([]byte) []
 		case err == nil:
 		case isNotImplemented(err) && conditional:
 			conditional = false
-		case isAbsent(err) && retry.pause(ctx): // removed since it was read
+		case isAbsent(err) && retry.pause(ctx): // the object was removed after it was read
 		case !retry.after(ctx, err):
 			return b.failure(err)
 		}

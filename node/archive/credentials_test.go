@@ -34,7 +34,8 @@ func writeFile(t *testing.T, file, text string) {
 	}
 }
 
-// A self-hosted store exchanges service account tokens itself, unless AWS_ENDPOINT_URL_STS is set.
+// Service account tokens are exchanged for credentials at a self-hosted store's own endpoint,
+// unless AWS_ENDPOINT_URL_STS is set.
 func TestServiceAccountTokenIsExchangedAtTheStoreOrTheSTSEndpoint(t *testing.T) {
 	token := filepath.Join(t.TempDir(), "token")
 	writeFile(t, token, "who I am")

@@ -321,7 +321,7 @@ func (w *walk) visit(name string) bool {
 	}
 	info, err := os.Stat(filepath.Join(w.root, filepath.FromSlash(name)))
 	if errors.Is(err, fs.ErrNotExist) || err == nil && !info.Mode().IsRegular() {
-		return true // removed meanwhile, or not a regular file
+		return true // the file was removed in the meantime, or is not a regular file
 	}
 	if err != nil {
 		return w.fail(err)

@@ -14,7 +14,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// maxText is the size limit of any file except a zip.
+// maxText limits the size of each .info or .mod file that is read to rebuild a list or @latest.
 const maxText = 16 << 20
 
 // AddVersion adds m to its module's list and @latest by rebuilding both from the archived files.

@@ -18,7 +18,7 @@ func info(version string) []byte {
 	return fmt.Appendf(nil, `{"Version":%q,"Time":"2026-01-02T03:04:05Z"}`, version)
 }
 
-// addVersions stores the files of versions and adds them to the list.
+// addVersions stores the files of the given versions and adds the versions to the module's list.
 func addVersions(t *testing.T, s archive.Store, versions ...string) {
 	t.Helper()
 	for _, v := range versions {

@@ -48,7 +48,7 @@ func TryCreate(ctx context.Context, s Store) error {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 		defer cancel()
 		if s.Remove(ctx, name) != nil {
-			_, _ = s.Create(ctx, deleteCheck, Bytes(nil)) // some stores deny only deletes of existing objects
+			_, _ = s.Create(ctx, deleteCheck, Bytes(nil)) // create the object so that the next probe's delete check fails too; some stores deny only deletes of existing objects
 		}
 	} else {
 		err = raceInPlace(ctx, s)
@@ -99,7 +99,7 @@ func race(ctx context.Context, s Store, name string) error {
 	}()
 	<-first.stalled
 	if _, remote := s.(*bucket); remote {
-		_ = work.Sleep(ctx, headStart) // if ctx ends, the write below fails
+		_ = work.Sleep(ctx, headStart) // the error is ignored: if ctx ends, the write below fails
 	}
 	second := create(Bytes([]byte("second")))
 	close(first.resumed)

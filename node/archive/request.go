@@ -132,7 +132,7 @@ func isThrottled(err error) bool { return statusOf(err) == http.StatusTooManyReq
 const (
 	// throttlePause is the minimum wait after a 429: some stores allow one write per second to each key.
 	throttlePause = time.Second
-	// maxRetries limits the retries of one write after 429 and 5xx responses.
+	// maxRetries limits the retries of one Create, Update or Remove after 429 and 5xx responses.
 	maxRetries = 3
 )
 
@@ -159,7 +159,7 @@ func (r *retrier) after(ctx context.Context, err error) bool {
 	}
 }
 
-// pause waits, longer each time, and reports whether ctx is still active.
+// pause waits for a delay that grows with each call, and reports whether ctx is still active.
 func (r *retrier) pause(ctx context.Context) bool {
 	r.pauses++
 	return work.Sleep(ctx, writeBackoff.Delay(r.pauses-1)) == nil

@@ -35,10 +35,10 @@ import (
 )
 
 const (
-	writers             = 8                      // concurrent write jobs
+	writers             = 8                      // concurrent write jobs; also limits concurrent deletes and .info reads
 	batchDelay          = 6 * time.Second        // how long to wait for a version's other files; small ones reach the disk up to 5 s late
 	takeoverDelay       = 15 * time.Minute       // age at which a node archives a file that another node should have written
-	sweepInterval       = 10 * time.Minute       // between scans of the disk index
+	sweepInterval       = 10 * time.Minute       // interval between scans of the disk index for unarchived files
 	knownCacheSize      = 1 << 14                // maximum entries in each of Keeper.fetched and Keeper.proofs
 	urgentSweepInterval = 250 * time.Millisecond // between index scans while eviction is waiting for files to be archived
 )
@@ -217,7 +217,7 @@ type State struct {
 	BadFiles       int           // number of files that are damaged, unreadable or in conflict with a cached copy
 	BadFile        string        // name and error of one bad file
 	ForeignFile    string        // name of an archived file that follows another proxy's directory layout
-	ID             string        // random ID in the marker file of a directory archive
+	ID             string        // random ID of a directory archive, from its .ringmod-archive file
 }
 
 // State returns the current backlog and failures.

@@ -74,7 +74,7 @@ func (r contentsRow) merge(o contentsRow) contentsRow {
 }
 
 // Contents is a node's table of the versions in the archive. The periodic listing and the node's
-// own writes fill it, so that the inventory never has to list the archive.
+// own writes fill it, so that queries for archived versions need not list the archive.
 type Contents struct {
 	cfg    Config
 	id     int64 // identifies the archive, so that rows of another one are ignored
@@ -98,7 +98,7 @@ func (k *Keeper) Contents() *Contents { return k.contents }
 
 // Version is an archived module version.
 type Version struct {
-	ZipSize   int64 // 0 without a zip
+	ZipSize   int64 // 0 if the zip is not archived
 	Modified  time.Time
 	Published bool
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/ringmod/ringmod/node/archive"
 )
 
-// A small, short-lived cache suffices, because Keeper.sweep queues files in name order, so the
-// files of one directory are checked together.
+// The cache of directory listings can be small and short-lived, because Keeper.sweep queues files
+// in name order, so the files of one directory are checked together.
 const (
 	listingTTL       = 30 * time.Second
 	listingCacheSize = 16

@@ -89,7 +89,7 @@ func TestNodeCatalogsConfirmThatAFileIsNotArchivedWhileTheArchiveIsDown(t *testi
 		s.upstream.texts.Store("corp.test/new", "private")
 		s.outage()
 		s.stop()
-		s.start() // the catalog survives the restart
+		s.start() // the node's catalog of archived names survives the restart
 		time.Sleep(probeInterval)
 		start := time.Now()
 		s.wantText("example.com/m/@v/v1.0.0.zip", "public")
@@ -106,7 +106,7 @@ func TestNodeCatalogsConfirmThatAFileIsNotArchivedWhileTheArchiveIsDown(t *testi
 			s.wantUnknown(fmt.Sprintf("example.com/other%d/@v/list", i))
 		}
 		s.peers = nil
-		s.replaceDisk() // the new catalog has no complete listing
+		s.replaceDisk() // the new catalog lacks a complete listing of the archive, so it cannot confirm absence
 		s.wantUnknown("example.com/m/pkg/@v/list")
 		s.wantUnknown("corp.test/new/@v/v1.0.0.zip")
 		s.wantText("example.com/m/@v/v1.0.0.zip", "public")
@@ -246,7 +246,7 @@ func TestLiftDoesNotRestorePurgedFilesAndAllowsRepublishing(t *testing.T) {
 	t.Parallel()
 	withTestNode(t, func(s *testNode) {
 		s.archiveOnly()
-		s.wantText(libFiles+".mod", "archived") // the node buffers it in memory and has not written it to disk yet
+		s.wantText(libFiles+".mod", "archived") // the node buffers the .mod in memory and has not written it to disk yet
 		tombstones := s.writeTombstones(false)
 		s.must(errors.Join(s.keeper.Purge(s.t.Context(), tombstones), s.keeper.Lift(s.t.Context(), tombstones)))
 		s.writeTombstones(true)
@@ -304,7 +304,8 @@ func TestAthensStorageLayoutIsRecognized(t *testing.T) {
 	}
 }
 
-// FuzzCatalog checks that any file content loads, and that names added afterwards are saved.
+// FuzzCatalog checks that a catalog can be loaded from any file content, and that names added
+// afterwards are saved.
 func FuzzCatalog(f *testing.F) {
 	f.Add([]byte(catalogHeader + "url\n12345678123"))
 	f.Add([]byte(catalogHeader + "other\n12345678"))

@@ -11,7 +11,7 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// maxJobs limits the queued jobs. Keeper.sweep later queues the files that did not fit.
+// maxJobs limits the queued jobs. A later scan of the disk index queues files that did not fit.
 const maxJobs = 50_000
 
 // job holds the pending files of one version.
@@ -70,7 +70,7 @@ func (q *queue) add(e store.Entry, due time.Time, maybeArchived bool) (ok bool) 
 	return true
 }
 
-// remove drops a waiting file that was archived by other means.
+// remove drops a queued file that Keeper.Secure has archived in the meantime.
 func (q *queue) remove(name string) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

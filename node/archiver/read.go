@@ -24,7 +24,7 @@ const (
 	stallTimeout = 10 * time.Second // between later bytes
 
 	quickAttempts = 3
-	maxBuffered   = 64 << 10 // files up to this size are buffered, so that retries cover their body
+	maxBuffered   = 64 << 10 // files up to this size are read into memory, so that a failed read of the body can be retried
 )
 
 var (
@@ -208,7 +208,7 @@ func (k *Keeper) probe(ctx context.Context) {
 	}
 }
 
-// createMarker creates the marker file of a new directory archive, so that an unmount is detected.
+// createMarker creates a new directory archive's marker file, whose absence reveals an unmount.
 func (k *Keeper) createMarker(ctx context.Context) {
 	if k.cfg.ReadOnly || !k.store.mountable || k.catalog.contains(factMarked) {
 		return

@@ -10,8 +10,8 @@ import (
 	"github.com/ringmod/ringmod/node/archive"
 )
 
-// The interval between complete listings grows with the number of archived files, within limits.
-// With 1000 files per list request, each node then averages one request per 100 seconds.
+// The interval between complete listings of the archive grows with its number of files, within
+// limits. With 1000 files per list request, each node averages one request per 100 seconds.
 const (
 	minScanInterval     = 10 * time.Minute
 	maxScanInterval     = 24 * time.Hour

@@ -54,7 +54,7 @@ func (t *textCache) forget(path string) {
 	for _, kind := range []target.Kind{target.List, target.Latest} {
 		if name, err := target.ForModule(path, kind); err == nil {
 			t.Remove(name.String())
-			t.Remove(strings.TrimSuffix(name.String(), "list")) // the listing of its files
+			t.Remove(strings.TrimSuffix(name.String(), "list")) // the cached listing of the module's @v directory
 		}
 	}
 }

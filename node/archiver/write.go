@@ -22,7 +22,7 @@ import (
 const (
 	// fetchTimeout limits a step that may fetch or hash files.
 	fetchTimeout = 5 * time.Minute
-	maxText      = 16 << 20 // size limit of any file except a zip
+	maxText      = 16 << 20 // size limit for reading a .info, .mod, list, @latest or checksum database file
 )
 
 var (
@@ -160,7 +160,7 @@ func (k *Keeper) putCached(ctx context.Context, t target.Target) (store.Entry, e
 
 // put archives the content of e. If the archive keeps different content, put replaces the node's
 // copy and returns errConflict. lastPurge is the time of the version's last purge or lift, read
-// before content was opened. If another has happened since, put removes the file that it wrote.
+// before content was opened. If a purge or lift has happened since, put removes what it wrote.
 func (k *Keeper) put(ctx context.Context, t target.Target, e store.Entry, content io.ReaderAt, lastPurge time.Time) error {
 	ctx, cancel := withTransferTimeout(ctx, 2*e.Size)
 	defer cancel()

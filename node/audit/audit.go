@@ -33,7 +33,7 @@ const (
 	DefaultRest = 5 * time.Second
 
 	recheckPeriod    = 24 * time.Hour      // replaces Period for open findings and after a failed check
-	findingRetention = 30 * 24 * time.Hour // for findings that are closed or whose version is no longer cached
+	findingRetention = 30 * 24 * time.Hour // how long a finding is kept after its last check, unless it is open and its version is still cached
 	manualDelay      = 100 * time.Millisecond
 	startupDelay     = 10 * time.Minute // minimum delay before the first round
 	idleInterval     = time.Hour        // between rounds when few versions are due; long, because finding them scans the whole index

@@ -58,7 +58,7 @@ func (w *fakeEnv) change(f func()) {
 	f()
 }
 
-// Write collects the log.
+// Write appends p to the captured log.
 func (w *fakeEnv) Write(p []byte) (int, error) { return w.log.Write(p) }
 
 func name(version string) string { return "example.com/m/@v/" + version + ".info" }

@@ -74,7 +74,7 @@ func (a *Auditor) record(ctx context.Context, t target.Target, v verdict, cached
 		a.log.InfoContext(ctx, "upstream version matches the cached copy again", "module", t.Path, "version", t.Version,
 			"commit", old.Old, "first_seen", old.First, "upstream", reply.source)
 	}
-	if err := a.cfg.Disk.PutFinding(f); err != nil { // the next check detects the change again
+	if err := a.cfg.Disk.PutFinding(f); err != nil { // only log the error, because the next check detects the change again
 		a.log.WarnContext(ctx, "failed to save audit finding", "key", f.Name, "err", err)
 	}
 	if event != "" {

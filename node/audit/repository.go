@@ -10,7 +10,7 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// Leads records a finding that the module path root now resolves to a different repository. The
+// Leads records a finding that a module path prefix (root) resolves to a different repository. The
 // parameters before and now are the old and new repository URLs; the new one is empty if there is
 // none. The finding is stored under the module's list target. It is closed when the path resolves
 // to the original repository again, and expires 30 days after its last update.

@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	announceTimeout  = 5 * time.Second // per Announce call
+	announceTimeout  = 5 * time.Second // per background Announce call; Secure has its own timeout
 	downPollInterval = time.Second     // between checks of whether a member is up again
 	maxCallBytes     = 1 << 20         // approximate request size limit; gRPC allows four times as much
 

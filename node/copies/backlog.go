@@ -25,7 +25,7 @@ const (
 	maxBatch   = 1024                   // maximum objects per call; see peer.proto
 
 	maxRetryDelay = time.Minute
-	quickRetries  = 10 // retries up to 1 s apart before backing off, so that a pull of up to 6 s is confirmed promptly
+	quickRetries  = 10 // number of retries at most 1 s apart before the backoff starts, so that a pull of up to 6 s is confirmed promptly
 	maxRetries    = 28 // per object, counted only while the member is reachable; about 10 minutes in total
 )
 
@@ -43,7 +43,7 @@ type backlog struct {
 	path string // hint file; if empty, hints are not saved
 	wake work.Signal
 
-	wasMember bool // id has been in the view; used only by the delivering goroutine
+	wasMember bool // the member has been in the view; used only by the delivery goroutine
 
 	mu         sync.Mutex // guards the fields below
 	delivering bool       // a delivery goroutine is running

@@ -54,7 +54,7 @@ type pullResult struct {
 type pulls struct {
 	rate        *rate.Limiter
 	queue       chan *pull // announced objects
-	urgentQueue chan *pull // urgent pulls; one that became urgent later is also in the normal queue
+	urgentQueue chan *pull // urgent pulls; a pull that became urgent after it was queued is also in the normal queue
 	lowPriority chan *pull // requests from Pull
 
 	mu     sync.Mutex
@@ -131,7 +131,7 @@ func (p *pulls) end(item *pull) {
 	select {
 	case p.queue <- next:
 		p.active[next.target.String()] = next
-	default: // the queue is full; the document is announced again after its next refresh
+	default: // the queue is full; the document is announced again after its next fetch
 	}
 }
 

@@ -105,7 +105,7 @@ func (k *Keeper) candidates(t target.Target, exclude ...string) []string {
 func (k *Keeper) secureAt(ctx context.Context, conn grpc.ClientConnInterface, id string, c *ringmodv1.Copy) (err error) {
 	defer work.Recover(ctx, k.log, "replicating synchronously", &err, "peer", id)
 	if !k.cfg.Nodes.Answers(ctx, id) { // fail fast rather than wait for the whole transfer timeout
-		if errors.Is(ctx.Err(), context.Canceled) { // not the node's fault
+		if errors.Is(ctx.Err(), context.Canceled) { // the caller canceled, so do not mark the node unresponsive
 			return ctx.Err()
 		}
 		return k.markUnresponsive(id)

@@ -103,7 +103,7 @@ func (k *Keeper) takeDocument(ctx context.Context, t target.Target, c *ringmodv1
 func (k *Keeper) outcome(t target.Target, c *ringmodv1.Copy, digest [32]byte) ringmodv1.Outcome {
 	if !t.Kind.Immutable() {
 		doc, err := k.cfg.Documents.Document(t.String())
-		// A list must also be identical, because even an older one may have additional versions.
+		// A list counts as stored only if identical, because even an older one may add versions.
 		if err == nil && time.Since(doc.Fetched) <= c.GetAge().AsDuration() && (t.Kind != target.List || sha256.Sum256(doc.Body) == digest) {
 			return ringmodv1.Outcome_OUTCOME_HELD
 		}

@@ -228,8 +228,8 @@ func TestSecretFilesAreNormalizedOrRejected(t *testing.T) {
 	}
 }
 
-// A world-readable pattern file with an inline secret is rejected. A world-readable file that it
-// references with file:PATH causes one warning.
+// A world-readable credentials file with an inline secret is rejected. A world-readable file that
+// is referenced with file:PATH causes one warning.
 func TestWorldReadableSecretsCauseAnErrorOrAWarning(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

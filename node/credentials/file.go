@@ -22,7 +22,7 @@ import (
 
 const (
 	maxFileSize = 1 << 20 // size limit for each file, in bytes
-	// tokenLogin is the default login for a token. Hosts either accept or ignore it.
+	// tokenLogin is the default login for a token. Hosts either accept this login or ignore it.
 	tokenLogin = "x-access-token"
 )
 

@@ -26,7 +26,7 @@ import (
 
 const (
 	maxOutput = 16 << 20 // maximum bytes of stdout; the longest known version list is 400 KiB
-	maxStderr = 64 << 10 // maximum bytes of stderr that are kept
+	maxStderr = 64 << 10 // size limit for the kept part of stderr, and for a credential helper's output
 
 	// killWaitDelay is how long the pipes of a killed command may stay open.
 	killWaitDelay = 2 * time.Second

@@ -129,7 +129,7 @@ const (
 	mod1 = "module example.com/repo.git\n\ngo 1.20\n\nretract v1.0.1\n"
 )
 
-// zips returns the zips and extracted modules in the sandbox dir.
+// zips returns the zips and extracted modules in the sandbox directory.
 func zips(t *testing.T, dir string) (found []string) {
 	t.Helper()
 	err := filepath.WalkDir(filepath.Join(dir, "mod"), func(path string, e fs.DirEntry, err error) error {

@@ -118,8 +118,8 @@ type assessment struct {
 	visit   *visit
 }
 
-// authenticated reports whether the command had credentials for the host. A host that reports a
-// missing repository without first demanding credentials is not hiding it: it does not exist.
+// authenticated reports whether the command had credentials for the host. If a host reports a
+// missing repository without first demanding credentials, the repository really does not exist.
 func (a assessment) authenticated() bool {
 	return a.visit.entry != nil || a.visit.hasLogin || strings.Contains(a.output, "Could not read from remote repository") // git's message for SSH, which always authenticates
 }

@@ -129,6 +129,6 @@ func (d *Direct) storeImport(ctx context.Context, path string, tag goImport, isM
 }
 
 func (d *Direct) hasRoom() bool {
-	files, _ := os.ReadDir(filepath.Join(d.cfg.Dir, importsDir)) // it may not exist yet
+	files, _ := os.ReadDir(filepath.Join(d.cfg.Dir, importsDir)) // the directory may not exist yet
 	return len(files) < maxImports
 }

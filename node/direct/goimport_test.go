@@ -32,8 +32,8 @@ func wantUnavailable(t *testing.T, d *direct.Direct, names ...string) {
 	}
 }
 
-// polyglotHost serves the module go.example.com/bind from a subdirectory of a repository. The
-// repository's other directories are not modules under go.example.com.
+// polyglotHost returns a server that serves the module go.example.com/bind from a subdirectory of a
+// repository. The repository's other directories are not modules under go.example.com.
 func polyglotHost(t *testing.T) *gitserver.Server {
 	t.Helper()
 	s := gitserver.New(t)

@@ -18,7 +18,7 @@ import (
 )
 
 // guessesDir holds repository locations that older releases guessed from module paths. A guess does
-// not name the module it was made for, and its Root may be shorter than the real go-import prefix.
+// not record its module, and its Root may be shorter than the real go-import prefix.
 const guessesDir = "places"
 
 func (d *Direct) loadGuess(root string) (p location, ok bool) {
@@ -78,7 +78,7 @@ func (d *Direct) fetchedFrom(ctx context.Context, modPath, url string) bool {
 		return false
 	}
 	dir := filepath.Join(d.modCache(ctx, modPath), "cache", "download", escaped, "@v")
-	files, _ := os.ReadDir(dir) // it may not exist
+	files, _ := os.ReadDir(dir) // the directory may not exist
 	for _, file := range files {
 		if filepath.Ext(file.Name()) != ".info" {
 			continue

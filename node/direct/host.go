@@ -154,8 +154,8 @@ func (d *Direct) waitError(ctx context.Context, err error) error {
 }
 
 // report records a command's outcome for host. A failure counts against host only if the
-// responsible parameter is true. A host is not marked down for not existing, or because a large
-// repository could not be fetched in time.
+// responsible parameter is true. A nonexistent host name, or a timeout while fetching a large
+// repository, does not mark the host down.
 func report(ctx context.Context, t target.Target, host *polite.Host, began time.Time, err error, responsible bool) {
 	e, ok := errors.AsType[*cache.Error](err)
 	switch {

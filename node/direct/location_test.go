@@ -22,8 +22,8 @@ import (
 
 const vanityLib = "go.example.com/lib"
 
-// vanityHost serves the module go.example.com/lib from the repository code.example.com/lib, which
-// also contains a nested module and a second major version.
+// vanityHost returns a server that serves the module go.example.com/lib from the repository
+// code.example.com/lib, which also contains a nested module and a second major version.
 func vanityHost(t *testing.T) (*gitserver.Server, *gitserver.Repo) {
 	t.Helper()
 	s := gitserver.New(t)
@@ -36,7 +36,7 @@ func vanityHost(t *testing.T) (*gitserver.Server, *gitserver.Repo) {
 }
 
 // withServer returns an option that makes the go and git commands use s instead of the network, and
-// then applies the option passed as more.
+// then calls more to adjust the configuration further.
 func withServer(s *gitserver.Server, more func(*direct.Config)) func(*direct.Config) {
 	return func(cfg *direct.Config) {
 		cfg.Env, cfg.CAFile, cfg.Credentials = append(s.Env(), "PATH="+os.Getenv("PATH")), s.CAFile, nil

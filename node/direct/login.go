@@ -25,7 +25,7 @@ const helperTimeout = 10 * time.Second
 // go command would call helpers only after a denial, but GitLab responds to an anonymous request
 // for a subgroup by naming the wrong repository instead of denying it.
 func (d *Direct) writeLogins(ctx context.Context, t target.Target, v *visit, useHelpers bool) error {
-	data, _ := textfile.Netrc.ReadFile(d.cfg.Netrc) // it may be missing
+	data, _ := textfile.Netrc.ReadFile(d.cfg.Netrc) // the file may be missing
 	machines := netrc.Parse(data)
 	host, _, _ := strings.Cut(t.Path, "/")
 	_, v.hasLogin = machines.For(&url.URL{Scheme: "https", Host: host})

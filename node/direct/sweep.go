@@ -13,8 +13,8 @@ import (
 
 const sweepInterval = 10 * time.Minute
 
-// maybeSweep calls d.sweep to trim the clones if that is due. The call runs in the background,
-// because it needs every command slot, including the caller's.
+// maybeSweep runs d.sweep, which deletes old clones, at most once per sweepInterval. It does so in
+// the background, because d.sweep needs every command slot, including the caller's.
 func (d *Direct) maybeSweep(ctx context.Context) {
 	d.mu.Lock()
 	due := time.Since(d.lastSweep) > sweepInterval
@@ -70,7 +70,7 @@ func (d *Direct) sweep(ctx context.Context) {
 func (d *Direct) cacheDirs() (all []cacheDir, total int64) {
 	dirs, _ := filepath.Glob(filepath.Join(d.privateCaches(), "*", "cache", "*"))
 	for _, dir := range append(dirs, filepath.Join(d.publicCache(), "cache", "vcs"), filepath.Join(d.publicCache(), "cache", "download")) {
-		entries, _ := os.ReadDir(dir) // it may not exist
+		entries, _ := os.ReadDir(dir) // the directory may not exist
 		for _, e := range entries {
 			if e.IsDir() {
 				k := measure(filepath.Join(dir, e.Name()))

@@ -7,7 +7,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 )
 
-// verdict classifies the error output that matches pattern.
+// verdict is a rule that classifies the error output matching its pattern.
 type verdict struct {
 	reason  cache.Reason
 	pattern *regexp.Regexp

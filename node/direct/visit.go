@@ -85,7 +85,7 @@ const unsafeInGOAUTH = " \t\n;'\""
 func (v *visit) writeVia(t target.Target, via string) error {
 	site, _, _ := strings.Cut(t.Path, "/")
 	text := "https://" + site + "\n\nVia: " + via + "\n"
-	data, _ := os.ReadFile(v.file("netrc")) // it may be missing
+	data, _ := os.ReadFile(v.file("netrc")) // the file may be missing
 	if m, ok := netrc.Parse(data).For(&url.URL{Scheme: "https", Host: site}); ok {
 		text += "Authorization: Basic " + base64.StdEncoding.EncodeToString([]byte(m.Login+":"+m.Password)) + "\n"
 	}

@@ -40,7 +40,7 @@ const (
 	minBytes = 8 << 20 // bytes per second
 	minRate  = 2.0     // requests per second
 
-	coolBelow = 0.5 // a version stops being hot when its total load (see usage.load) per replica falls below this
+	coolBelow = 0.5 // a version stops being hot when its total load (see usage.load), divided by the number of replicas, falls below this
 	maxHot    = 256 // maximum number of hot versions at a time
 
 	// widenDelay is the time needed to measure the effect of a fanout before increasing it.

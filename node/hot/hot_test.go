@@ -36,9 +36,9 @@ func newKeys(v *ring.View) *hot.Keys {
 	return hot.New(hot.Config{Self: "n0", Region: "eu", View: func() *ring.View { return v }})
 }
 
-// send simulates requests for name for the given duration and returns the last result of Sent. rate
-// is the requests per second on this node without spreading; the actual rate drops as callers use
-// more ranks.
+// send simulates requests for name for the given duration and returns the last result of Sent. The
+// rate parameter is the requests per second that this node gets while only the replicas serve name;
+// the simulated rate drops as the fanout grows.
 func send(k *hot.Keys, name target.Target, rate float64, size int64, duration time.Duration) (fanout int) {
 	for end := time.Now().Add(duration); time.Now().Before(end); {
 		localRate := rate * 2 / float64(max(2, fanout))

@@ -31,7 +31,7 @@ type pulls struct {
 	known map[string]time.Time // earliest retry time by target; zero while queued or running
 }
 
-// add queues t, unless it is already queued, has just failed, or the queue is full.
+// add queues t, unless t is already queued, its last pull has just failed, or the queue is full.
 func (p *pulls) add(t target.Target) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	// Most is the maximum number of versions in a list.
+	// Most is the maximum number of versions that Matching, Versions and Merge return.
 	Most = 1000
 	// MostNear is the maximum number of names that Near returns.
 	MostNear = 5

@@ -8,9 +8,9 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Anti-entropy ignores unreachable nodes once the process has run for 15 s, so a node that could
-// not reach the cluster for longer than lateAdmission may wrongly appear to have all its data. Once
-// connected, it waits recompareDelay for a new round.
+// Once a process has run for 15 s, anti-entropy ignores unreachable nodes. A node that was cut off
+// from the cluster for longer than lateAdmission may therefore wrongly appear to have all its data,
+// so after it connects, it waits recompareDelay for a new anti-entropy round.
 const (
 	lateAdmission  = 10 * time.Second
 	recompareDelay = 2 * compareInterval
@@ -20,7 +20,7 @@ const (
 type admission struct {
 	blockedFor time.Duration // time from startup until the cluster was last found unreachable; used only by Run
 	reached    bool          // a node with data has responded over gRPC; used only by Run
-	err        error         // why no such node has responded yet; guarded by Life.mu
+	err        error         // why no node with data has responded yet; guarded by Life.mu
 }
 
 // JoinError returns the reason why the node cannot reach its cluster, or nil.

@@ -30,7 +30,7 @@ type world struct {
 	net *membertest.Network
 	all map[string]*proc // by ID; used only by the test's goroutine
 
-	byID sync.Map // ID to *proc; for concurrent calls between nodes
+	byID sync.Map // maps IDs to *proc; used for concurrent calls between nodes
 }
 
 // proc is a simulated node. It stores no data; its copies field fakes the replication progress.
@@ -181,7 +181,7 @@ func (s *memState) Save(saved member.Saved) error {
 	return nil
 }
 
-// conns implements life.Conns by serving GetView directly from the target node's table.
+// conns implements life.Conns by serving GetView directly from the called node's member table.
 type conns struct{ w *world }
 
 func (c conns) Conn(id string) (grpc.ClientConnInterface, error) {

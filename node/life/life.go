@@ -51,10 +51,10 @@ const (
 	readyTimeout         = 15 * time.Minute // maximum wait before a node reports ready despite failing checks
 	joinMissingPerMille  = 50               // share of its bytes, in thousandths, that a node may still lack when it becomes Active
 	readyMissingPerMille = 10               // share of its partitions, in thousandths, that may be incomplete on a ready node
-	defaultStreamTimeout = 30 * time.Second // for streams still running after the handover
+	defaultStreamTimeout = 30 * time.Second // time allowed for streams to finish after the handover
 
 	pollInterval     = time.Second            // between progress checks
-	fastPollInterval = 100 * time.Millisecond // for joins and running streams, where the wait is usually short
+	fastPollInterval = 100 * time.Millisecond // between checks during a join or while streams finish, where the wait is usually short
 	compareInterval  = 5 * time.Second        // between requests for an anti-entropy round
 )
 
@@ -101,7 +101,7 @@ type Life struct {
 	ended   chan struct{} // closed when Run has returned
 
 	digest      uint64    // view digest at the last anti-entropy request; used only by Run
-	lastCompare time.Time // time of that request; used only by Run
+	lastCompare time.Time // time of the last anti-entropy request; used only by Run
 	confirmedAt time.Time // when enough other nodes began to list this one as active, or zero; used only by Run
 
 	admission admission

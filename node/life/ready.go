@@ -18,11 +18,11 @@ import (
 
 const (
 	minConfirmations = 2 // number of other nodes that must list this one as active before it is ready
-	maxQueried       = 8 // maximum number of nodes whose member tables are requested
+	maxQueried       = 8 // maximum number of nodes whose member tables are requested in one check
 	queryTimeout     = time.Second
 
-	// gossipDelay is how long a node waits after these confirmations, so that gossip also reaches
-	// the other members, including gateways, which cannot be queried.
+	// gossipDelay is how long a node waits after other nodes list it as active, so that gossip also
+	// reaches the remaining members, including gateways, which cannot be queried.
 	gossipDelay = 2 * time.Second
 )
 

@@ -27,9 +27,9 @@ const (
 type seedReport struct {
 	resolved bool                       // the seeds have been looked up
 	self     bool                       // the seeds include this process
-	first    bool                       // the first seed resolves only to this process, ignoring the other IP family
+	first    bool                       // the first seed resolves to this process and to no other address of the same IP family
 	addrs    []netip.AddrPort           // the resolved addresses of the seeds
-	outcomes map[netip.AddrPort]outcome // for the seeds that are not known to be up
+	outcomes map[netip.AddrPort]outcome // join results for the seeds that are not known to be up
 	failures []string                   // every failed address and lookup, with its cause
 	blocked  bool                       // some address is unreachable or has rejected this process
 }

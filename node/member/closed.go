@@ -25,7 +25,7 @@ const (
 const (
 	portProbeTick       = 5 * time.Second        // how often to check for ports that need a probe; a failing port is probed every time
 	portProbeInterval   = 15 * time.Second       // minimum time between probes of a working port
-	portProbeSpacing    = 500 * time.Millisecond // in a large cluster, the probe interval is this times the number of other members
+	portProbeSpacing    = 500 * time.Millisecond // in a large cluster, the probe interval is this duration multiplied by the number of other members
 	maxConcurrentProbes = 16
 	closedMinFailures   = 4                // consecutive failures before a port counts as closed
 	closedAfter         = 20 * time.Second // how long a port must fail to count as closed; a dead member is detected sooner
@@ -83,7 +83,8 @@ func (m *Membership) probePorts(ctx context.Context, list *memberlist.Memberlist
 					_, err := list.Ping(to, net.UDPAddrFromAddrPort(in.gossip))
 					return err
 				},
-				// The TCP probe is a claim message for this node's ID, which other members ignore.
+				// The TCP probe sends a harmless message: a claim (see type claim) for this node's
+				// ID.
 				GossipTCP: func() error {
 					return list.SendReliable(&memberlist.Node{Name: to, Addr: in.gossip.Addr().AsSlice(), Port: in.gossip.Port()},
 						claim{m.id, bootNumber(m.boot), bootNumber(in.boot), time.Since(m.started)}.encode())

@@ -57,7 +57,7 @@ func (c *Config) advertise() (netip.AddrPort, error) {
 	return netip.AddrPortFrom(addr, listen.Port()), nil
 }
 
-// maxVersionLen limits the length in bytes of the version in the gossip metadata.
+// maxVersionLen limits the length in bytes of the binary's version in the gossip metadata.
 const maxVersionLen = 48
 
 // checkMetaSize rejects an entry that could outgrow the metadata limit and make memberlist panic.

@@ -22,7 +22,7 @@ import (
 
 const (
 	firstMessageTimeout = 10 * time.Second
-	messageTimeout      = 25 * time.Second       // for later WatchView messages; long enough to tolerate one missed heartbeat
+	messageTimeout      = 25 * time.Second       // maximum wait for each WatchView message after the first; long enough to tolerate one missed heartbeat
 	attemptDelay        = 500 * time.Millisecond // delay before the next address is tried concurrently
 )
 
@@ -69,10 +69,10 @@ type candidate struct {
 	addr string
 	id   string    // empty if unknown
 	role ring.Role // 0 if unknown
-	down bool      // according to the member that was last followed
+	down bool      // reported as down by the member that last supplied the table
 }
 
-// Run follows a member, switching to another whenever the connection fails, until ctx is done.
+// Run streams the member table from one member until ctx is done, switching members on failure.
 func (f *Follower) Run(ctx context.Context) error {
 	var loops sync.WaitGroup
 	defer loops.Wait()

@@ -48,7 +48,7 @@ type FollowerConfig struct {
 	Refreshes *refresh.Orders
 	// OnPrivate, if set, is called repeatedly with the followed member's GOPRIVATE patterns.
 	OnPrivate func(patterns string)
-	// OnArchive, if set, is called repeatedly with whether the followed member has an archive.
+	// OnArchive, if set, is called repeatedly to report if the followed member has an archive.
 	OnArchive func(exists bool)
 	// OnMessage, if set, receives each message, and the four fields above are then ignored.
 	OnMessage func(ctx context.Context, msg *ringmodv1.WatchViewResponse)
@@ -213,8 +213,8 @@ func (ws *watchState) updateSpec(p *ringmodv1.RingSpec, known *ring.Members) err
 	return nil
 }
 
-// commit applies ws to the member table. up[id] is the reported liveness. Unreported members keep
-// their status; new ones count as up unless Left or Forgotten. The caller must hold mu.
+// commit applies ws to the member table. up maps IDs to reported liveness. Other members keep their
+// status or, if new, count as up unless Left or Forgotten. The caller must hold mu.
 func (f *Follower) commit(ws *watchState, up map[string]bool) {
 	before := f.members.All()
 	specChanged := f.spec.Hash() != ws.spec.Hash()

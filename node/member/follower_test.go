@@ -211,8 +211,8 @@ func TestFollowerRejectsAnInvalidViewAndTriesAnotherMember(t *testing.T) {
 	}
 }
 
-// A member that has just started may have an incomplete table, so that table must not replace the
-// follower's immediately. It must replace it eventually, in case the cluster was recreated.
+// A member that has just started may have an incomplete table, so a Follower must not replace its
+// own table with it immediately. It must do so eventually, in case the cluster was recreated.
 func TestFollowerReplacesItsTableOnlyAfterFiveMinutes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -223,7 +223,7 @@ func TestFollowerReplacesItsTableOnlyAfterFiveMinutes(t *testing.T) {
 		stop()
 		recreated := entry("n1", 2)
 		recreated.Addr = "10.0.0.77:8082"
-		// Heartbeats keep the follower connected.
+		// Heartbeats keep the Follower connected.
 		stop = servers.serve(firstAddr, func(r grpc.ServiceRegistrar) {
 			ringmodv1.RegisterClusterServiceServer(r, &heartbeatMember{first: fullView(recreated)})
 		})

@@ -17,10 +17,10 @@ import (
 const (
 	guardTick          = time.Second
 	duplicateGrace     = 3 * time.Second  // time allowed for another process with this node ID to send its claim message
-	claimRetryInterval = 15 * time.Second // between claims once duplicateGrace has passed
-	ageMargin          = 5 * time.Second  // uptimes that differ by at most this are a tie, which the smaller boot ID wins
+	claimRetryInterval = 15 * time.Second // time between claim messages once duplicateGrace has passed
+	ageMargin          = 5 * time.Second  // two processes whose uptimes differ by at most this count as equally old; the one with the smaller boot ID then keeps running
 	claimKind          = 1
-	claimHeaderLen     = 25 // bytes before the node ID
+	claimHeaderLen     = 25 // bytes before the node ID in an encoded claim
 )
 
 // duplicate tracks the conflict with another process that uses this process's node ID.
@@ -59,7 +59,7 @@ func decodeClaim(b []byte) (claim, bool) {
 }
 
 // handleClaim decides which of two processes with the same node ID keeps running, by comparing the
-// sender's uptime in c with age, the local uptime. It returns an error matching ErrDuplicate if
+// sender's uptime (c.age) with this process's (age). It returns an error matching ErrDuplicate if
 // this process must stop, and ignores messages meant for another process.
 func (t *table) handleClaim(c claim, age time.Duration) error {
 	own := bootNumber(t.boot)
@@ -119,8 +119,8 @@ func (t *table) dueDuplicates(ctx context.Context) map[uint64]memberlist.Node {
 
 // mustRewrite reports whether the local entry needs a new epoch: the table has lost or replaced it,
 // or it must adopt a replica setting or its previous run's state. If a live process with the same
-// node ID replaced it, the conflict first gets duplicateGrace to resolve, so that the two processes
-// do not keep overwriting each other's entry.
+// node ID replaced the entry, the rewrite is delayed by up to duplicateGrace, so that the two
+// processes do not keep overwriting each other's entry.
 func (t *table) mustRewrite() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -88,7 +88,7 @@ func (k *keyring) apply(want [][]byte) error {
 	for keys := k.ring.GetKeys(); err == nil && slices.ContainsFunc(keys, unwanted); keys = k.ring.GetKeys() {
 		err = k.ring.RemoveKey(keys[len(keys)-1])
 	}
-	return errors.Join(err, k.addAll(want)) // restore wanted keys that were removed to reach unwanted ones
+	return errors.Join(err, k.addAll(want)) // restore any wanted keys that the loop removed because they followed an unwanted one
 }
 
 func (k *keyring) addAll(keys [][]byte) error {

@@ -43,7 +43,8 @@ func TestGossipKeyFileAcceptsCommonFormats(t *testing.T) {
 	}
 }
 
-// The error must not suggest generating a key, which would not match that of the other members.
+// The error must not suggest generating a key, because a new key would not match the other members'
+// key.
 func TestInvalidKeyErrorAdvisesCopyingFromAnotherMember(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{

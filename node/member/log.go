@@ -101,8 +101,8 @@ func (w *logWriter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// isBenign reports whether a message is expected in normal operation: errors from a stopping
-// process, pings for a previous run, and connections without a cluster name (never from members).
+// isBenign reports whether a log message is harmless: an error from a stopping process, a ping for
+// a previous run, or a connection without a cluster name, which cannot come from a member.
 func isBenign(text string) bool {
 	return strings.Contains(text, net.ErrClosed.Error()) || strings.Contains(text, "Got ping for unexpected node") ||
 		strings.HasSuffix(text, "Failed fallback TCP ping: EOF") || strings.Contains(text, `unacceptable label ""`)

@@ -51,7 +51,7 @@ const (
 // ErrDuplicate is returned by Run if this process must yield its node ID to another process.
 var ErrDuplicate = errors.New("node id is in use by another process")
 
-// Errors of Forget.
+// Errors returned by Forget.
 var (
 	ErrUp      = errors.New("member is up")
 	ErrUnknown = errors.New("no such member")
@@ -137,7 +137,7 @@ type Stats struct {
 	ViewChanges  uint64 // changes of the view's digest
 	ViewErrors   uint64 // failures to build a view; the previous view stayed in use
 	Refused      uint64 // entries, tables and messages from other members that were rejected
-	Joins        uint64 // attempts to join seeds and members that are down
+	Joins        uint64 // attempts to join a seed or a member that is down
 	JoinFailures uint64 // failed join attempts
 	Health       int    // memberlist's health score; 0 is healthy, higher means missed probe deadlines
 }
@@ -151,8 +151,8 @@ type Membership struct {
 	advertise netip.AddrPort
 	keys      *keyring // nil without KeyFile
 	rejoin    *rejoiner
-	fatal     chan error  // capacity 1; an error makes Run return
-	announce  work.Signal // the metadata has changed and must be broadcast
+	fatal     chan error  // capacity 1; an error sent on it makes Run return
+	announce  work.Signal // notified when the metadata has changed and must be broadcast
 	joined    *work.Latch // see Joined
 	stopped   *work.Latch // opened when Run begins to shut down
 	list      atomic.Pointer[memberlist.Memberlist]

@@ -12,7 +12,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// fakeObserved is an Observed with fixed members and counters.
+// fakeObserved implements the Observed interface with fixed members and counters.
 type fakeObserved struct{ view *ring.View }
 
 func (fakeObserved) Members() []Status {

@@ -138,7 +138,7 @@ func TestMemberWithInvalidMetadataIsRejected(t *testing.T) {
 				if !converged(all...) || len(all[0].Members()) != 2 || all[0].Stats().Refused == 0 {
 					t.Errorf("n1 sees %v, counted %+v", all[0].upIDs(), all[0].Stats())
 				}
-				if got := all[0].logs.count(tt.want); got < 1 || got > 2 { // once for the entry and possibly once for the table
+				if got := all[0].logs.count(tt.want); got < 1 || got > 2 { // once for the metadata and possibly once for the member table
 					t.Errorf("logged the cause %d times, want once or twice", got)
 				}
 				if err := bad.Shutdown(); err != nil {
@@ -209,8 +209,8 @@ func TestSingleDeadMemberIsRetriedWithoutBackoff(t *testing.T) {
 		all[2].kill()
 		before := all[0].Stats().Joins
 		time.Sleep(9 * time.Minute)
-		// Every round tries at least one address, so the backoff does not apply to a single dead
-		// member.
+		// Each round of rejoin attempts tries at least one address, so the backoff has no effect if
+		// only one member is dead.
 		if got := all[0].Stats().Joins - before; got < 20 || got > 75 {
 			t.Errorf("%d attempts in 9 minutes", got)
 		}

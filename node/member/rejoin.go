@@ -31,16 +31,16 @@ type rejoiner struct {
 
 	// The remaining fields are used only by the run method.
 	seedAddrs  []netip.AddrPort // the latest resolved addresses of the seeds
-	savedAddrs []netip.AddrPort // from the previous run; cleared once a member has been reached
+	savedAddrs []netip.AddrPort // member addresses saved by the previous run; cleared once a member has been reached
 	attempts   map[netip.AddrPort]attempt
 }
 
 type attempt struct {
 	last          time.Time
-	failures      int // since the last success
+	failures      int // number of failures since the last success
 	outcome       outcome
 	cause         string // reason for the failure; empty after a success
-	warnedRemoved bool   // the warning about a removed seed has been logged
+	warnedRemoved bool   // the warning that this seed was removed from the cluster has been logged
 }
 
 func newRejoiner(m *Membership) (*rejoiner, error) {
@@ -101,7 +101,7 @@ func (r *rejoiner) fail(ctx context.Context, addr netip.AddrPort, a *attempt, er
 	r.failures.Add(1)
 	a.failures++
 	result, cause := joinFailure(err, addr.String())
-	if a.outcome != rejected || result == rejected { // a rejection stands even if the seed is later down or unreachable
+	if a.outcome != rejected || result == rejected { // keep reporting a rejection even if the seed is later down or unreachable
 		a.outcome, a.cause = result, cause
 	}
 	level := slog.LevelDebug

@@ -86,7 +86,7 @@ func watchReplicas(t *testing.T, servers *grpcNetwork, addr string) <-chan int {
 }
 
 // Members that run an older release strip the replica setting from the entries that they relay, and
-// never adopt one.
+// never adopt that setting themselves.
 func TestReplicaSettingSurvivesBeingRelayedByOlderReleases(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {

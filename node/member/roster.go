@@ -22,7 +22,7 @@ type roster struct {
 	limit   logLimiter
 
 	entriesChanged  work.Signal
-	firstMerge      work.Signal // the first remote table was merged and the local entry is up to date
+	firstMerge      work.Signal // notified once another member's table has been merged and the local entry is up to date
 	livenessChanged work.Signal
 	building        sync.Mutex // serializes view builds
 	view            atomic.Pointer[ring.View]

@@ -17,7 +17,7 @@ const (
 	sweepInterval         = 5 * time.Second
 	saveInterval          = 10 * time.Second // between saves of member addresses; short, because a node may be killed and moved soon after it starts
 	shutdownNoticeTimeout = time.Second      // for announcing that this process is stopping
-	leaveTimeout          = 5 * time.Second  // for announcing that it is leaving permanently
+	leaveTimeout          = 5 * time.Second  // for announcing that this process is leaving the cluster permanently
 	leaveLinger           = 2 * time.Second  // wait after leaving, to respond to probes in flight
 )
 
@@ -152,7 +152,7 @@ func (m *Membership) gossipConfig() *memberlist.Config {
 	c.BindAddr, c.BindPort = c.AdvertiseAddr, c.AdvertisePort
 	c.ProbeInterval, c.ProbeTimeout = 1500*time.Millisecond, 800*time.Millisecond
 	c.SuspicionMult = 4
-	c.RetransmitMult = 8 // with 4, an 8-member cluster needed a push/pull to converge in 7 of 40 starts; with 6 it never did, so 8 leaves a margin
+	c.RetransmitMult = 8 // with 4, gossip alone failed to converge in 7 of 40 starts of an 8-member cluster; with 6 it always converged, so 8 leaves a margin
 	c.PushPullInterval = 15 * time.Second
 	c.GossipToTheDeadTime = time.Minute
 	c.TCPTimeout = 5 * time.Second

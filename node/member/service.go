@@ -81,9 +81,9 @@ func (s *service) WatchView(req *ringmodv1.WatchViewRequest, stream grpc.ServerS
 	}
 }
 
-// delta returns the changes since sent, the table that the client last received, or the whole table
-// if sent is nil. It also returns the IDs of the members that are down, and the current table,
-// which the caller passes to the next call.
+// delta returns the changes relative to the table that the client last received (sent), or the
+// whole table if sent is nil. It also returns the IDs of the members that are down, and the current
+// table, which the caller passes to the next call.
 func (m *Membership) delta(sent *ring.Members) (v *ringmodv1.View, down []string, current *ring.Members) {
 	current = m.clone()
 	v = &ringmodv1.View{Cluster: m.cfg.Cluster, ViewDigest: m.View().Digest(), ViewSeq: current.Seq()}

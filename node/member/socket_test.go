@@ -13,7 +13,6 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Three members use real sockets to join, change an entry, stop and restart.
 func TestMembersJoinStopAndRestartOverLoopback(t *testing.T) {
 	t.Parallel()
 	runOverLoopback(t, convergeTimeout, time.Minute) // these limits only detect hangs

@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	epochReserve = 1024 // how far ahead of the current epoch the saved one is set, so that most updates need no write
+	epochReserve = 1024 // the saved epoch is set this far ahead of the current one, so that most updates need no disk write
 	maxSaved     = 64   // limit on saved member addresses
 )
 

@@ -106,8 +106,8 @@ func (s *Syncer) Run(ctx context.Context) error {
 	return nil
 }
 
-// next marks as busy and returns the members whose tables are due to be fetched. It also returns
-// the time until another is due.
+// next returns the members whose tables are due to be fetched, and marks them as busy. It also
+// returns the time until the next fetch is due.
 func (s *Syncer) next() (ids []string, wait time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

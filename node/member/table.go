@@ -312,9 +312,9 @@ func (t *table) RTT(id string) time.Duration {
 	return 0
 }
 
-// sweep adds dt to the downtime of members that are down, forgets those that reach outAfter, and
-// drops expired Left and Forgotten entries. While most nodes of a region are down, the downtime of
-// its members is reset, because the cause is probably a network partition.
+// sweep adds dt to the downtime of members that are down, marks them Forgotten once it reaches
+// outAfter, and drops expired Left and Forgotten entries. While most nodes of a region are down,
+// its members' downtime is reset, because the cause is probably a network partition.
 func (t *table) sweep(ctx context.Context, dt, outAfter time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -327,7 +327,7 @@ func (t *table) sweep(ctx context.Context, dt, outAfter time.Duration) {
 			r.downFor = 0
 		default:
 			if r.downFor += dt; r.downFor >= outAfter {
-				_ = t.forget(ctx, e, "member forgotten after being down too long") // on failure, the next sweep retries
+				_ = t.forget(ctx, e, "member forgotten after being down too long") // on failure, the next call of t.sweep tries again
 			}
 		}
 	}

@@ -104,7 +104,7 @@ func (d *disk) PutFirsts(all ...store.First) error {
 	return nil
 }
 
-// fetch indexes a version and stores its zip, like a fill.
+// fetch simulates a fill: it adds a version to the index and stores its zip.
 func (k *keeper) fetch(t *testing.T, version string) {
 	t.Helper()
 	path, v, _ := strings.Cut(version, "@")

@@ -20,7 +20,7 @@ import (
 
 const (
 	reconnectDelay = time.Second
-	streamLifetime = time.Hour // ±25%; reconnecting makes the two nodes compare their indexes again
+	streamLifetime = time.Hour // a stream is reopened after this time (±25%), which makes the two nodes compare their indexes again
 )
 
 // followAll streams the index from every reachable node until ctx is done.

@@ -65,7 +65,7 @@ type index struct {
 	hours   map[uint32]hourSum
 	unsaved map[string]int64 // times not yet written to disk, by version
 	feed    []store.First    // the most recently added entries
-	seq     int              // total number of entries ever added to feed
+	seq     int              // total number of entries ever added to x.feed
 }
 
 func newIndex(disk Disk, lastPurge func(m module.Version) time.Time) *index {
@@ -155,7 +155,7 @@ func (x *index) localTime(f store.First, known int64) int64 {
 	}
 }
 
-// tryAdd is like add, but waits at most addTimeout for other writers. It reports success.
+// tryAdd is like add, but gives up and returns false on an error or after waiting addTimeout.
 func (x *index) tryAdd(f store.First) bool {
 	timer := time.NewTimer(addTimeout)
 	defer timer.Stop()
@@ -168,8 +168,8 @@ func (x *index) tryAdd(f store.First) bool {
 	}
 }
 
-// merge adds entries from another node. If a version is already indexed, the later time wins.
-// Otherwise, the version gets a new time if readers may already have read past its position.
+// merge adds entries from another node. If a version is already indexed, the later time wins. A new
+// version gets a new time if readers may already have read past its original one.
 func (x *index) merge(all []store.First) error {
 	return x.put(all, func(f store.First, known int64) int64 {
 		switch {
@@ -352,7 +352,7 @@ func (x *index) count() (n int) {
 	return n
 }
 
-// read returns a page of saved entries in [from, end), and where to continue, or 0 at the end.
+// read returns a page of saved entries with times in [from, end). next is 0 on the last page.
 func (x *index) read(from, end int64) (batch []store.First, next int64, err error) {
 	batch, next, err = x.disk.Firsts(from, pageSize)
 	if i := slices.IndexFunc(batch, func(f store.First) bool { return f.Time >= end }); i >= 0 {

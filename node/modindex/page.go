@@ -18,7 +18,7 @@ const MaxPage = 2000
 
 const (
 	maxTime      = math.MaxInt64 / 2
-	maxDiskPages = 64 // maximum disk pages read for one response
+	maxDiskPages = 64 // maximum number of batches of pageSize entries read from disk for one response
 )
 
 // ModuleIndex implements CacheService.ModuleIndex. Disk errors are returned as *cache.Error.

@@ -79,8 +79,8 @@ func (w *world) dial(ctx context.Context, addr string) (net.Conn, error) {
 	return m.listener.DialContext(ctx)
 }
 
-// start runs a node with the given view, reusing its disk if it ran before. change, if not nil,
-// edits its configuration.
+// start runs a node with the given view, reusing its disk if it ran before. If the change function
+// is not nil, start applies it to the node's configuration.
 func (w *world) start(id string, view *ring.View, change func(*node.Config)) {
 	w.t.Helper()
 	region, _, _ := strings.Cut(id, "-")
@@ -132,7 +132,8 @@ func (w *world) disk(id string) *store.Mem {
 	return w.disks[id]
 }
 
-// background runs a task in a goroutine. stop cancels the task and waits for it.
+// background runs a task in a goroutine, and returns a function that cancels the task and waits for
+// it to finish.
 func (w *world) background(run func(context.Context) error) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
@@ -232,7 +233,7 @@ func (d *slowReader) Read(p []byte) (int, error) {
 	return d.data.Read(p[:min(len(p), 64<<10)])
 }
 
-// offline is an upstream in offline mode.
+// offline is a fake upstream that behaves as if the node were in offline mode.
 type offline struct{ *origin }
 
 func (offline) Offline() bool { return true }

@@ -83,9 +83,9 @@ func (p *Peers) Coordinators(t target.Target) []route.Coordinator {
 	return coordinators
 }
 
-// HasOtherMirror reports whether source, the host that returned an error, is not among the proxies
-// from which this node fetches. It is false if the node uses no proxies or has --fetch remote, and
-// for "direct", which is the same in all regions.
+// HasOtherMirror reports whether this node fetches from proxies that do not include source, the
+// host that returned an error. It is always false if the node has --fetch remote, or if source is
+// "direct", which is the same in all regions.
 func (p *Peers) HasOtherMirror(source string) bool {
 	self, _ := p.self(p.cfg.View())
 	return self.Fetch() != ring.FetchRemote && len(p.cfg.Upstreams) > 0 && source != "direct" && !slices.Contains(p.cfg.Upstreams, source)

@@ -65,8 +65,9 @@ func (w *world) await(limit time.Duration, what string, ok func() bool) {
 	}
 }
 
-// Whichever node fetches an object, both replicas have it within 6 s (small files are written up to
-// 5 s late). After one replica dies, the other serves the object without an upstream request.
+// Whichever node fetches an object, both replicas have it within 6 s (the write of a small file may
+// be delayed by 5 s). After one replica dies, the other serves the object without an upstream
+// request.
 func TestFetchedObjectsAreCopiedToBothReplicas(t *testing.T) {
 	t.Parallel()
 	for from := range 4 { // rank of the node that gets the request: the coordinator, the other replica, then two non-replicas

@@ -340,15 +340,15 @@ func TestVersionListKeepsItsAgeAcrossNodes(t *testing.T) {
 			up    int
 		}{
 			{0, ids[1], 0, false, 1},                                     // fetched through the home region's node (the home node)
-			{50 * time.Second, ids[2], 0, false, 2},                      // the home node refreshes its nearly expired copy first
+			{50 * time.Second, ids[2], 0, false, 2},                      // the home node first refetches the list, because its copy is about to expire
 			{20 * time.Second, ids[2], 20 * time.Second, false, 2},       // local copy
 			{2 * time.Second, ids[1], 22 * time.Second, false, 2},        // the local copy has expired, but the home node's has not
 			{20 * time.Minute, ids[1], 0, false, 3},                      // both copies have expired
 			{30 * time.Second, ids[0], 30 * time.Second, false, 3},       // the home node's own copy
-			{30*time.Second + 500*time.Millisecond, ids[2], 0, false, 4}, // forwarded to the home node, which refreshes
-			{time.Second, ids[1], time.Second, false, 4},                 // the home node has just refreshed
-			{49 * time.Second, ids[0], 50 * time.Second, false, 5},       // the home node's copy, refreshed in the background
-			{time.Second, ids[0], time.Second, false, 5},                 // the background refresh has finished
+			{30*time.Second + 500*time.Millisecond, ids[2], 0, false, 4}, // forwarded to the home node, which refetches the list
+			{time.Second, ids[1], time.Second, false, 4},                 // the home node has just refetched the list
+			{49 * time.Second, ids[0], 50 * time.Second, false, 5},       // the home node serves its copy and refetches the list in the background
+			{time.Second, ids[0], time.Second, false, 5},                 // the background fetch has finished
 		} {
 			time.Sleep(step.after)
 			body, age, stale := get(step.id)

@@ -1,13 +1,13 @@
 // Package peer selects the nodes that a node contacts on a cache miss, skipping those that are
 // down. It implements route.Peers and fetches checksum database files through other nodes.
 //
-// A search for a copy queries nodes concurrently and does not start a fill. For 30 minutes after a
-// region becomes reachable again, the search includes that region's coordinators, which may have
-// fetched the object in the meantime.
+// A peek queries nodes concurrently for a cached copy of an object, without starting a fill. For 30
+// minutes after a region becomes reachable again, peeks include that region's coordinators, which
+// may have fetched the object in the meantime.
 //
 // An object's coordinators are normally the two best-ranked active, usable nodes of each region.
 // Nodes may briefly disagree on the first one, which at worst causes an extra fill. See
-// docs/design/fills.md for their order and for the nodes that a search covers.
+// docs/design/fills.md for the order of coordinators and the nodes that a peek queries.
 package peer
 
 import (
@@ -29,11 +29,11 @@ import (
 
 const (
 	peekTimeout        = 500 * time.Millisecond // for the first response message from a node in this region
-	farPeekTimeout     = 2 * time.Second        // likewise for a node in another region
+	farPeekTimeout     = 2 * time.Second        // like peekTimeout, but for a node in another region
 	suspendThreshold   = time.Second            // exceeding a peek timeout by this much means the process was suspended
 	watchInterval      = time.Second            // between checks for unreachable regions and view changes
 	historyWindow      = 30 * time.Minute       // how long former replicas and recovered regions are still searched
-	maxPeeksAfterStart = 16                     // a process younger than historyWindow may not know the former replicas, so it pads its searches to this many nodes
+	maxPeeksAfterStart = 16                     // a process younger than historyWindow may not know an object's former replicas, so it queries extra nodes, up to this total
 	maxPastViews       = 16
 )
 

@@ -26,8 +26,8 @@ import (
 // roundTrip is how long the fake checksum database takes to respond.
 const roundTrip = time.Second
 
-// forwardedLookup is a module version, the coordinator of its lookup, and another node that
-// forwards the lookup there.
+// forwardedLookup holds a module version, the ID of the coordinator of its checksum lookup, and the
+// ID of another node, which forwards the lookup to that coordinator.
 type forwardedLookup struct {
 	module      module.Version
 	coordinator string
@@ -62,7 +62,7 @@ func TestForwardedLookupTakesTwoRoundTripsToTheDatabase(t *testing.T) {
 			d := newDatabase(t)
 			view := ringtest.View(t, members(nodes, "a")...)
 			clients := newWorld(t, nil).startWithDatabase(t, view, d)
-			time.Sleep(time.Hour) // wait out the period after startup in which searches cover extra nodes
+			time.Sleep(time.Hour) // Peek queries extra nodes for a while after startup, so wait until that ends
 			for _, name := range []string{"a", "b", "c", "d"} {
 				f := newForwardedLookup(view, "example.com/"+name)
 				start, tiles := time.Now(), d.count("tile/")

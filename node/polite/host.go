@@ -44,7 +44,7 @@ type Hold struct {
 	Host  string
 	State State
 	Left  time.Duration // remaining backoff; if zero, the host may be tried
-	Error *cache.Error  // error for requests to the host; its reason is Busy if throttled; nil if State is OK
+	Error *cache.Error  // returned for requests to the host; has reason Busy if the host is throttled, and is nil if State is OK
 }
 
 // Host holds the limits and state shared by all of a process's requests to one host.
@@ -70,7 +70,7 @@ type Host struct {
 	fails        int  // number of consecutive throttling periods or failed probes; determines the backoff
 	probing      bool // a request is probing a host that is down
 	lastResponse time.Time
-	failed       []string // distinct requests that failed since markHealthy, up to failureThreshold
+	failed       []string // distinct requests that failed since the last markHealthy call; at most failureThreshold entries
 	unconnected  []string // distinct requests that could not connect since the last successful connection
 	labelled     bool     // the host has its own metric label
 
@@ -95,8 +95,8 @@ func (h *Host) limit() int {
 	return max(int(float64(concurrency)*h.share()), 1)
 }
 
-// Enter waits for a concurrency slot. Like Turn, it fails immediately if the host's backoff rules
-// out the request; any backoff rules out a prefetch (gate.WithPrefetch). The caller must call leave
+// Enter waits for a concurrency slot. Like Turn, it fails immediately if the host's backoff forbids
+// the request; a prefetch (gate.WithPrefetch) fails during any backoff. The caller must call leave
 // when it has finished with the response body. Calling leave again has no effect.
 func (h *Host) Enter(ctx context.Context, large bool, deadline time.Time) (leave func(), err error) {
 	select {
@@ -121,8 +121,8 @@ func (h *Host) Enter(ctx context.Context, large bool, deadline time.Time) (leave
 }
 
 // Turn waits until throttling and the rate limit allow a request, or until ctx is done. It returns
-// a Busy error if the wait would pass deadline or a prefetch is not admitted. If the host is down
-// and not due for a probe, it returns the last connection error. Both are *cache.Error values.
+// a Busy error if the wait would outlast deadline or a prefetch is refused. If the host is down and
+// no probe is due, it returns the last connection error. Both are *cache.Error values.
 func (h *Host) Turn(ctx context.Context, deadline time.Time) error {
 	return h.wait(ctx, deadline, true)
 }
@@ -209,7 +209,7 @@ func (h *Host) pace(now, deadline time.Time, prefetch bool) (time.Duration, erro
 	return wait, nil
 }
 
-// prefetchLimitError returns the error for a prefetch that this process's limits can never admit.
+// prefetchLimitError reports that this process's limits are too low to allow any prefetch.
 func (h *Host) prefetchLimitError() error {
 	return &cache.Error{Reason: cache.Busy, Source: h.name, Text: "this node's share of the host's limits is too small for prefetching (--host-rate, --host-requests)"}
 }

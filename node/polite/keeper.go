@@ -92,8 +92,8 @@ func (k *Keeper) Run(ctx context.Context) error {
 	}
 }
 
-// broadcast sends changed host states to the other nodes. Nodes in other regions are told only
-// about throttled hosts.
+// broadcast sends changed host states to the other nodes. Nodes in other regions receive only the
+// states of throttled hosts.
 func (k *Keeper) broadcast(ctx context.Context, group *errgroup.Group) {
 	changes := k.cfg.Hosts.takeChanges()
 	if len(changes) == 0 {
@@ -228,8 +228,8 @@ func Share(view *ring.View, self string) float64 {
 	return regionShare * float64(own.Weight) / float64(weights[own.Region])
 }
 
-// ShareOfGateway returns the fraction of the cluster's limits for a gateway that reaches no node
-// and fetches from upstream itself. It counts as one more node, and weights are ignored.
+// ShareOfGateway returns the fraction of the cluster's limits for a gateway that fetches from
+// upstream because no node is reachable. The gateway counts as one more node; weights are ignored.
 func ShareOfGateway(view *ring.View) float64 {
 	if view == nil {
 		return 1

@@ -165,8 +165,8 @@ func TestReportThatAHostIsDownSpreadsOnlyWithinTheRegion(t *testing.T) {
 	})
 }
 
-// decode must not let a peer's report of a host make requests fail with NotFound. It must also drop
-// invalid host names, and Down states from other regions.
+// A peer's report about an upstream host must never make requests fail with NotFound. The decode
+// function must also drop reports with invalid host names, and Down reports from other regions.
 func TestPeerReportNeverBecomesANotFoundError(t *testing.T) {
 	t.Parallel()
 	for _, state := range []ringmodv1.HostState{ringmodv1.HostState_HOST_STATE_DOWN, ringmodv1.HostState_HOST_STATE_HELD} {

@@ -61,7 +61,7 @@ const (
 	peerDownTTL        = 5 * time.Second
 	recentResponse     = 10 * time.Second // a response this recent overrides a peer's Down report
 	maxHosts           = 4096
-	rateWindow         = 10 * time.Second // time constant of Report.Rate
+	rateWindow         = 10 * time.Second // time constant of the exponential moving average in Report.Rate
 )
 
 // Kind is the type of an upstream host, which determines its limits.
@@ -90,7 +90,7 @@ type Hosts struct {
 	robots GetRobots
 	ready  <-chan struct{} // closed when upstream requests may start
 
-	labels atomic.Int32 // counts attempts to give a repository host its own metric label
+	labels atomic.Int32 // number of repository hosts with their own metric label; may slightly exceed maxLabels
 
 	mu    sync.Mutex // acquired before Host.mu
 	hosts map[string]*Host
@@ -206,8 +206,8 @@ func (s *Hosts) Learn(at time.Time, holds []Hold) {
 	}
 }
 
-// Heed marks the host e.Source as throttled if e, an error from a node, is Busy with a retry delay
-// and s already tracks that host. This is the only way that nodes tell gateways about throttling.
+// Heed marks the host e.Source as throttled if s already tracks it and e, a node's error, is Busy
+// with a retry delay. Such errors are the only way that gateways learn of throttling from nodes.
 func (s *Hosts) Heed(e *cache.Error) {
 	if e.Reason != cache.Busy || e.RetryAfter <= 0 {
 		return

@@ -151,8 +151,8 @@ func TestHostIsDownAfterThreeDifferentRequestsFailToConnect(t *testing.T) {
 func pause(*Host)     { time.Sleep(time.Minute) }
 func unnamed(h *Host) { h.Unreachable(time.Now(), &cache.Error{Reason: cache.Broken}) }
 
-// Host.Pass is for redirects to an object store, which have already been counted against the
-// proxy's rate limit.
+// Host.Pass is used to follow a proxy's redirect to an object store. The original request has
+// already been counted against the proxy's rate limit.
 func TestHostPassSkipsTheRateLimitButNotTheBackoff(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -200,7 +200,7 @@ func TestDownHostIsProbedByOneRequestAtATime(t *testing.T) {
 		}
 		time.Sleep(maxDownBackoff)
 		wantTurn(t, h)
-		h.Dropped() // the probe was canceled, so the next request probes
+		h.Dropped() // the probe was canceled, so the next request becomes the probe
 		wantTurn(t, h)
 		h.Answered()
 		wantTurn(t, h)
@@ -258,7 +258,7 @@ func TestRequestRateDependsOnTheHostKindAndTheNodesShareOfTheLimit(t *testing.T)
 func TestConcurrencyLimitReservesSlotsForSmallRequests(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var shareDivisor atomic.Int32 // the share is 1/shareDivisor
+		var shareDivisor atomic.Int32 // the node's share of the concurrency limit is 1/shareDivisor
 		shareDivisor.Store(2)
 		h := New(Config{AtOnce: 16, Share: func() float64 { return 1 / float64(shareDivisor.Load()) }}).Host("a", Proxy)
 		var mu sync.Mutex

@@ -18,7 +18,7 @@ type Report struct {
 	Requests uint64        // total requests sent
 	Rate     float64       // requests per second, over roughly the last 10 seconds
 	Trouble  string        // the most recent error as one line, or ""
-	Troubled time.Time     // time of that error
+	Troubled time.Time     // time of the most recent error
 }
 
 // Reports returns up to limit hosts: first those that are throttled or down, then the busiest.

@@ -15,8 +15,8 @@ import (
 // maxReport limits the total size in bytes of the file names and reasons in a PublishResponse.
 const maxReport = 512 << 10
 
-// normalize sets v.content to the zip that the go command would build from the files in an upload,
-// and v.report to the differences. If it succeeds, the caller must call v.release.
+// normalize sets v.content to the zip that the go command would build from the uploaded files, and
+// v.report to how that zip differs from the upload. On success, the caller must call v.release.
 func (v *version) normalize(ctx context.Context, upload io.ReaderAt, size int64) error {
 	z, err := verify.Directory(upload, size)
 	if errors.Is(err, zip.ErrFormat) {

@@ -1,4 +1,4 @@
-// Package publisher writes module versions that have no repository to the cluster's archive.
+// Package publisher writes uploaded module versions, which need no repository, to the archive.
 //
 // The zip is written first, with a conditional create. That write picks the winner among concurrent
 // publishers, even across processes. The go.mod, the .info and the list entry are derived from the
@@ -60,7 +60,7 @@ type Config struct {
 	Verifier *verify.Verifier
 	Logger   *slog.Logger
 
-	// Guarded is Archive wrapped by archiver.Keeper.Archive. If nil, Archive is used directly.
+	// Guarded is the result of archiver.Keeper.Archive, which wraps Archive. It is optional.
 	Guarded archive.Store
 	// Secure archives a cached file immediately; see archiver.Keeper.Secure. If Secure is nil, the
 	// file is archived later.

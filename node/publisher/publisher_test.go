@@ -43,7 +43,7 @@ func moduleZip(t *testing.T, m module.Version, files map[string]string) []byte {
 	return makeZip(t, names...)
 }
 
-// sampleZip returns a valid zip of m whose files contain text.
+// sampleZip returns a valid zip of m. Each file contains the text argument in a comment.
 func sampleZip(t *testing.T, m module.Version, text string) []byte {
 	t.Helper()
 	return moduleZip(t, m, map[string]string{"go.mod": "module " + m.Path + " // " + text + "\n", "lib.go": "package lib // " + text + "\n"})
@@ -167,7 +167,8 @@ func (w *fixture) wantPublish(p *Publisher, m module.Version, content []byte, ou
 	}
 }
 
-// wantArchived checks that the archive has exactly these versions of lib, complete and listed.
+// wantArchived checks that the archive has exactly the given versions of lib, each with all three
+// files, and that its version list and @latest match them.
 func (w *fixture) wantArchived(contents map[string][]byte) {
 	w.t.Helper()
 	var want []string
@@ -328,7 +329,8 @@ func onceAt(point [2]string, do func() error) archivetest.Mood {
 	}
 }
 
-// secondOutcome returns the expected outcome for the publisher that loses.
+// secondOutcome returns the expected outcome of publishing a version that another publisher has
+// already created.
 func secondOutcome(first, second []byte) ringmodv1.PublishOutcome {
 	if bytes.Equal(first, second) {
 		return unchanged

@@ -14,7 +14,8 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// withCounter sets Config.Held to list the versions on d, like an inventory.
+// withCounter returns an option that sets Config.Held to a function that lists the matching
+// versions on d.
 func withCounter(d *disk) func(*purge.Config) {
 	return func(cfg *purge.Config) {
 		cfg.Held = func(_ context.Context, name string, prefix bool) (versions []string, more bool, err error) {

@@ -78,7 +78,7 @@ func (k *Keeper) exchange(ctx context.Context, peer ring.Member) error {
 // peerReply is the result of a Tombstones call.
 type peerReply struct {
 	known []Tombstone             // the peer's tombstones, if its set differs from the local one
-	held  *ringmodv1.HeldVersions // versions cached on the peer that are covered by the tombstones sent to it; nil if unknown
+	held  *ringmodv1.HeldVersions // the peer's cached versions that match the tombstones in the request; nil if unknown
 }
 
 func (k *Keeper) callPeer(ctx context.Context, conn grpc.ClientConnInterface, id string, send []Tombstone) (reply peerReply, err error) {

@@ -32,7 +32,7 @@ type Follower struct {
 	Refreshes *refresh.Orders
 	// OnPrivate, if set, gets the node's GOPRIVATE patterns before the Heard method reports true.
 	OnPrivate func(patterns string)
-	// OnArchive, if set, is called with whether the node has an archive.
+	// OnArchive, if set, is called with true if the node has an archive, and otherwise with false.
 	OnArchive func(exists bool)
 	// OnMessage, if set, receives each message in place of Refreshes, OnPrivate and OnArchive.
 	// It must pass the tombstones to Take.
@@ -53,7 +53,7 @@ func (f *Follower) Run(ctx context.Context) error {
 		if id := f.choose(); id != "" {
 			err := f.follow(ctx, id)
 			f.Logger.DebugContext(ctx, "stopped following node", "peer", id, "err", err)
-			changed = nil // always wait for the delay, because changes can come in bursts
+			changed = nil // wait the full delay before reconnecting, because view changes can come in bursts
 		}
 		select {
 		case <-ctx.Done():

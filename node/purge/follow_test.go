@@ -74,7 +74,8 @@ func (w *fakeNode) Conn(id string) (grpc.ClientConnInterface, error) {
 	return conn, err
 }
 
-// The Follower must reconnect both when the stream fails and when it stalls.
+// A Follower streams tombstones from a node to a gateway. It must reconnect both when the stream
+// fails and when it stalls.
 func TestFollowerAppliesTombstonesAndReconnects(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

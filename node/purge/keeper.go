@@ -58,7 +58,7 @@ type Config struct {
 	// Held lists the versions cached on this node, as inventory.Inventory.Matching does. If nil,
 	// the versions that a purge deletes here are reported as unknown.
 	Held Counter
-	// Archived is like Held, but for the archive that all nodes share. It is nil without one.
+	// Archived is like Held, but lists the archive's versions. It is nil if there is no archive.
 	Archived Counter
 	// DeleteArchived deletes the archived files that new purges cover. LiftArchived prepares the
 	// archive for a lift. See archiver.Keeper. Both are nil if there is no archive.
@@ -144,8 +144,8 @@ func (k *Keeper) recordAdded(ctx context.Context, added []Tombstone) {
 	notifyPurged(k.cfg.Told, added)
 }
 
-// learn is like Merge, but also calls notify when it receives the lift of a purge that s was not
-// enforcing. The purge may have been missed, so copies in memory may predate it.
+// learn is like Merge, but also calls notify for each lift whose purge s was not enforcing. This
+// process may have missed that purge, so it must drop the matching copies from memory.
 func (s *Set) learn(notify func(purged func(name string) bool), all []Tombstone) (added []Tombstone, err error) {
 	before := s.rules.Load()
 	added, err = s.Merge(all...)

@@ -11,7 +11,8 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Records use the same names as the command line. A partly lifted version is listed file by file.
+// The list names modules and versions in the syntax of the command line. If the purge of a version
+// is lifted for only some of its files, each file is listed separately.
 func TestPurgeListCombinesTheTombstonesOfOneCommand(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -33,7 +33,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Limits of tombstones.
+// Limits on the number and size of tombstones.
 const (
 	MaxTombstones = 16384
 	MaxText       = 512 // maximum bytes of the reason for a purge

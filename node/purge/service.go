@@ -81,7 +81,7 @@ type outcome struct {
 func (k *Keeper) applyReceived(ctx context.Context, received []Tombstone) outcome {
 	added, err := k.learn(ctx, received)
 	var held *ringmodv1.HeldVersions
-	if len(added) == len(received) { // otherwise some objects may already be deleted, and the count would be too low
+	if len(added) == len(received) { // if some tombstones were already known, their objects may be gone and the count would be too low
 		held = k.count(ctx, k.cfg.Held, purgedNames(added))
 	}
 	return outcome{held, errors.Join(err, k.apply(ctx, added))}
@@ -260,8 +260,8 @@ func (k *Keeper) check(names []Name, lift bool) error {
 	return &cache.Error{Reason: cache.Malformed, Text: "not purged, so nothing was lifted; run 'ringmod purge --list' to see the purges"}
 }
 
-// broadcast applies tombstones on all nodes and returns the outcomes by node ID. On a retry, pass
-// the previous outcomes as before, so that the result includes the versions that they deleted.
+// broadcast applies tombstones on all nodes and returns the outcomes by node ID. On a retry, the
+// before argument holds the previous outcomes, whose deleted versions are added to the result.
 func (k *Keeper) broadcast(ctx context.Context, all []Tombstone, before map[string]outcome) map[string]outcome {
 	ids := []string{k.cfg.Self}
 	for _, m := range k.peers.Others() {

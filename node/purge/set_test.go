@@ -226,7 +226,7 @@ func TestPurgeExpiresAfter30DaysButItsTombstonesAreKept(t *testing.T) {
 		if news := merge(t, fresh, decode(t, old...)...); len(news) != 0 {
 			t.Errorf("known tombstones were added again: %v", news)
 		}
-		write(t, s, "example.com/other", "v1.0.0", false) // rebuilds the lookup rules
+		write(t, s, "example.com/other", "v1.0.0", false) // a write makes the set recompute which names are blocked
 		if s.Purged(dir + "v1.0.0.zip") {
 			t.Error("the version is still blocked after 31 days")
 		}

@@ -31,7 +31,7 @@ const (
 	// Seconds of sleep per second of work, for background and on-demand scrubs.
 	backgroundSleepRatio, onDemandSleepRatio = 4, 1
 	minSleep                                 = 20 * time.Millisecond // shorter sleeps are accumulated
-	maxChunk                                 = 1 << 20               // the rate limiter's burst; at least the number of bytes in any one call to pass.pace
+	maxChunk                                 = 1 << 20               // burst size of the rate limiter, in bytes; no call to pass.pace may exceed it
 )
 
 func (s *Scrubber) scrubLoop(ctx context.Context) {

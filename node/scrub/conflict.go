@@ -73,7 +73,7 @@ func (s *Scrubber) resolve(ctx context.Context, c conflict) {
 	s.log.ErrorContext(ctx, "conflicting replicas compared", "key", c.target.String(), "peer", c.holder, "theirs", fmt.Sprintf("%x", c.sum), "outcome", end, "err", err)
 }
 
-// decide picks the winning copy and acts on it. An empty outcome means that the conflict is gone.
+// decide resolves a conflict and returns its outcome, or "" if the conflict no longer exists.
 func (s *Scrubber) decide(ctx context.Context, c conflict) (end string, err error) {
 	t, name := c.target, c.target.String()
 	err = s.cfg.Disk.Check(ctx, name, func(int, time.Duration) error { return nil })

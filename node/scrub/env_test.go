@@ -60,7 +60,8 @@ func object(data []byte) *cache.Object {
 	}
 }
 
-// peek returns a peer's copy of t that satisfies match, trying n2 before n3.
+// peek returns a peer's copy of t for which the match function returns true. It tries node n2
+// before n3.
 func (w *testEnv) peek(t target.Target, match func([]byte) bool) (*cache.Object, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -135,7 +136,8 @@ func (n nodes) Get(ctx context.Context, id string, req cache.Request, _ wire.Opt
 	return nil, &cache.Error{Reason: cache.NotCached}
 }
 
-// Get simulates a fill from upstream. It fails the test if a peer has the recorded content.
+// Get simulates a fill from upstream. It fails the test if a peer could have supplied the lost
+// content instead.
 func (w *testEnv) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	name := req.Target.String()
 	if obj, err := w.Peek(ctx, req.Target); err == nil {

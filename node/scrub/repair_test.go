@@ -176,7 +176,7 @@ func TestScrubberRunsAtMostTwoChecksAtATimeDuringAFloodOfReports(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)
-		w.disk.maxChecks = 2 // one check each for the conflict and suspect workers
+		w.disk.maxChecks = 2 // one goroutine checks conflicting copies, and another checks suspect objects
 		s := w.run(nil)
 		for i := range 5000 {
 			s.Conflict(target.MustParse(name(i)), "n2", &ringmodv1.Copy{Target: name(i), Sha256: make([]byte, 32)})

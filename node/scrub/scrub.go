@@ -168,7 +168,7 @@ type metrics struct {
 	repairs   *prometheus.CounterVec
 	conflicts *prometheus.CounterVec
 	losses    prometheus.Gauge
-	oldest    atomic.Int64 // Unix time of the oldest check; 0 if no object has gone unchecked for minAge
+	oldest    atomic.Int64 // Unix time at which the most overdue object was last checked; 0 if all were checked within minAge
 }
 
 func newMetrics(reg prometheus.Registerer) *metrics {

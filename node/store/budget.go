@@ -147,7 +147,7 @@ func (b *budget) reserveSpare(n int64) bool {
 	return spare
 }
 
-// waitLocked requests eviction for n bytes, unlocks b.mu to wait, and returns false on timeout.
+// waitLocked requests eviction and waits for space with b.mu unlocked. It returns false on timeout.
 func (b *budget) waitLocked(n int64, deadline <-chan time.Time) bool {
 	b.requested += n
 	changed := b.changed.Wait()

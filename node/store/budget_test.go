@@ -50,8 +50,8 @@ func TestPercentageLimitExcludesSpaceUsedByOtherFiles(t *testing.T) {
 	}
 }
 
-// The file system reports a partly written reservation as used space, which must not be attributed
-// to other files.
+// The file system reports the bytes of an unfinished write as used space. The budget must not
+// attribute them to other files.
 func TestPartialWritesDoNotShrinkAPercentageLimit(t *testing.T) {
 	t.Parallel()
 	f := &fakeDisk{used: 100, space: space{used: 100, free: 900}}

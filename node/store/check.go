@@ -17,7 +17,7 @@ import (
 )
 
 // Stale is an object that is due for a scrub (Check) or an audit (comparison with upstream).
-// Checked is the time of the last one, or else the time at which the object was stored.
+// Checked is when it was last scrubbed or audited or, if it never was, when it was stored.
 type Stale struct {
 	Entry
 	Checked time.Time

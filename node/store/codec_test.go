@@ -26,7 +26,7 @@ func TestDecodeRecordAcceptsFormatVersion1ButNotFutureFormats(t *testing.T) {
 	t.Parallel()
 	r := &record{Entry: Entry{Name: "a", Size: 3, Proof: Proof{H1: "h1:x"}, Stored: time.Unix(5, 6).UTC(), SHA256: [32]byte{1}}, sums: []uint32{7}}
 	b := r.encode()
-	at := bytes.Index(b, []byte("h1:x")) + len("h1:x") // offset of the verified byte, which version 1 lacks
+	at := bytes.Index(b, []byte("h1:x")) + len("h1:x") // offset of the byte that encodes Proof.Verified, which format version 1 lacks
 	old := append(append([]byte{1}, b[1:at]...), b[at+1:]...)
 	if got, err := decodeRecord("a", old); err != nil || !reflect.DeepEqual(got, r) {
 		t.Errorf("got %+v, %v, want %+v", got, err, r)

@@ -117,7 +117,7 @@ type Disk struct {
 	lastEviction    atomic.Pointer[evictionRecord] // nil before the first eviction
 	recentlyEvicted evictedNames
 
-	unarchived     atomic.Int64              // objects evicted before they were archived, except Orphaned ones
+	unarchived     atomic.Int64              // number of objects evicted before they were archived, excluding the Orphaned class
 	lastUnarchived atomic.Pointer[time.Time] // when an object was last evicted before it was archived
 	awaitingSince  time.Time                 // when writers started waiting for the archive; used only by evictLoop
 
@@ -127,9 +127,9 @@ type Disk struct {
 	rebuild   work.Signal // requests an index rebuild
 	evictNow  work.Signal // requests an eviction pass
 	flush     work.Signal // requests that use counts be saved to the index
-	recovered work.Signal // the disk has become writable again
+	recovered work.Signal // signaled when the disk becomes writable again
 
-	lossFound work.Signal // a Loss was recorded
+	lossFound work.Signal // signaled when a Loss is recorded
 
 	cancel  context.CancelFunc
 	running sync.WaitGroup
@@ -305,8 +305,7 @@ func (d *Disk) step(name string) error {
 	return nil
 }
 
-// createTemp creates a temporary file in subdir. Unlike with os.CreateTemp, other users can read
-// it.
+// createTemp creates a file in subdir. Unlike os.CreateTemp, it lets other users read the file.
 func (d *Disk) createTemp(subdir string) (*os.File, error) {
 	if err := d.step("create"); err != nil {
 		return nil, err

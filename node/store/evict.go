@@ -110,7 +110,7 @@ func (d *Disk) evict(ctx context.Context) {
 		if ctx.Err() != nil || errors.Is(err, errAwaitingArchive) {
 			return
 		}
-		for _, v := range stuck { // exclude them from eviction, so that the next round picks other versions
+		for _, v := range stuck { // pin the versions that could not be removed, so that the next round picks others
 			pinned = append(pinned, v.name)
 			d.uses.pin(v.name)
 		}
@@ -231,8 +231,8 @@ func (d *Disk) awaitsArchive() bool {
 	return time.Since(d.awaitingSince) < archiveWait
 }
 
-// filterUnarchived removes unarchived versions from the eviction candidates. If await is false, it
-// keeps enough of them as candidates to cover the budget's shortfall.
+// filterUnarchived removes unarchived versions from the eviction candidates. Unless await is set,
+// it retains as many of them as are needed to free d.budget.shortfall() bytes.
 func (d *Disk) filterUnarchived(ctx context.Context, candidates []*version, await bool) []*version {
 	shortfall, objects := d.budget.shortfall(), 0
 	if await {
@@ -311,8 +311,8 @@ func (d *Disk) eachVersion(ctx context.Context, visit func(*version)) error {
 	return nil
 }
 
-// Room returns how many bytes the disk can store if it evicts only Orphaned versions and Public
-// ones that have been idle for about a day. Each object also needs perObject bytes.
+// Room returns how many more bytes the disk can store by evicting only Orphaned versions and Public
+// ones unused for about a day. perObject is the overhead in bytes of each stored object.
 func (d *Disk) Room(ctx context.Context) (bytes, perObject int64, err error) {
 	capacity := d.budget.capacity()
 	if capacity == math.MaxInt64 {
@@ -379,7 +379,7 @@ type evictionRecord struct {
 	unused time.Duration
 }
 
-// recordEviction notes how long v was unused, unless v was evicted just for being Orphaned.
+// recordEviction records the eviction time and how long v had been unused, unless v is Orphaned.
 func (d *Disk) recordEviction(v *version) {
 	if v.class != Orphaned {
 		d.lastEviction.Store(&evictionRecord{time.Now(), max(0, time.Since(v.used))})

@@ -30,7 +30,7 @@ func openLimited(t testing.TB, dir string, limit int64) *Disk {
 	return d
 }
 
-// commitVersion commits .info, .mod and a .zip of about size bytes.
+// commitVersion commits a version's .info, .mod and .zip files. The zip has the given size.
 func commitVersion(t testing.TB, d *Disk, version string, size int) {
 	t.Helper()
 	for kind, n := range map[string]int{".info": 60, ".mod": 200, ".zip": size} {

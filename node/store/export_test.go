@@ -2,7 +2,8 @@ package store
 
 import "time"
 
-// AddEntries writes index entries and use records without files, for benchmarks of large indexes.
+// AddEntries adds the named objects and their usage statistics to the index without creating files.
+// It is for benchmarks of large indexes.
 func (d *Disk) AddEntries(names []string) error {
 	var writes []*indexWrite
 	for _, name := range names {

@@ -131,7 +131,7 @@ func newFaultyDisk(t *testing.T) *faultyDisk {
 	return d
 }
 
-// inject installs the fault function do at the given I/O step. A nil function removes the fault.
+// inject makes the given I/O step call a fault function. A nil function removes the fault.
 func (d *faultyDisk) inject(step string, do func() error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -315,8 +315,9 @@ func TestDiskIsReadOnlyWhileOtherFilesFillTheFileSystem(t *testing.T) {
 	mustCommit(t, d, "a/3", "x")
 }
 
-// On a hung disk, the first Open of a name that is not in the index times out after a second
-// (Patience), and later ones fail immediately. Open of an indexed object waits for the disk.
+// On a hung disk, the first Open of a name that is not in the index times out after one second (the
+// Patience constant), and later ones fail immediately. Open of an indexed object waits for the
+// disk.
 func TestOpenOfAnUnindexedNameFailsFastOnAHungDisk(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

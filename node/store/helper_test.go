@@ -15,8 +15,8 @@ import (
 	"time"
 )
 
-// content returns size bytes of filler followed by a line with their SHA-256, which inspectContent
-// verifies.
+// content returns filler of the given size, followed by a line with the filler's SHA-256, which
+// inspectContent verifies.
 func content(name string, size int) string {
 	filler := strings.Repeat(name+"\n", size/(len(name)+1)+1)[:size]
 	return fmt.Sprintf("%s\n%x", filler, sha256.Sum256([]byte(filler)))

@@ -181,7 +181,7 @@ func (f *indexFile) apply(batch []*indexWrite) error {
 	})
 }
 
-// isNewTable reports whether bucket is a table not yet created. It is false for all ownBuckets.
+// isNewTable reports whether bucket is a table (not one of ownBuckets) that does not exist yet.
 func isNewTable(tx *bolt.Tx, bucket string) bool {
 	return !slices.Contains(ownBuckets, bucket) && tx.Bucket([]byte(bucket)) == nil
 }
@@ -204,7 +204,7 @@ func putOrDelete(b *bolt.Bucket, key, value []byte) error {
 	return b.Put(key, value)
 }
 
-// fullCheckThreshold is the key count at which checking a whole bucket beats checking each key.
+// fullCheckThreshold is the batch size at which checkSearches validates whole buckets, for speed.
 const fullCheckThreshold = 64
 
 // checkSearches panics unless it is safe to look up every name in batch.

@@ -38,7 +38,7 @@ type Journal struct {
 func (d *Disk) Journal() *Journal { return &Journal{disk: d} }
 
 // Drafts returns the drafts that the previous process did not commit, and a journal that owns their
-// files. The caller should End the journal after committing them.
+// files. The caller should call Journal.End after committing them.
 func (d *Disk) Drafts() ([]Draft, *Journal) {
 	j := d.Journal()
 	var drafts []Draft

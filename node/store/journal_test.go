@@ -18,8 +18,8 @@ func journalFiles(t *testing.T, d *Disk) []string {
 	return files
 }
 
-// restartWithDrafts writes drafts to the journal, closes the disk without committing them and
-// reopens it.
+// restartWithDrafts writes drafts (small objects that are not yet committed) to the journal, and
+// then closes and reopens the disk without committing them.
 func restartWithDrafts(t *testing.T, dir string, drafts ...Draft) *Disk {
 	t.Helper()
 	d := openPartitioned(t, dir)

@@ -11,8 +11,8 @@ import (
 	bolt "go.etcd.io/bbolt"
 )
 
-// Modules visits the escaped paths of the modules that have objects, in the byte order of
-// path+"/@v/", until visit returns false. No lock is held while visit runs.
+// Modules calls visit with the escaped path of each module that has objects, until visit returns
+// false. Paths are sorted bytewise by path+"/@v/". No lock is held while visit runs.
 func (d *Disk) Modules(ctx context.Context, visit func(path string) bool) error {
 	for from := ""; ctx.Err() == nil; {
 		paths, err := d.ModulesFrom(from, scanPage)

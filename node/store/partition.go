@@ -79,7 +79,7 @@ type partitionSums struct {
 	partition Place       // if nil, no object is in a partition
 	counted   atomic.Bool // the initial count is complete
 
-	// countMu keeps writes from overlapping a step of the initial count, until counted is set.
+	// countMu serializes index writes with each step of the initial count, until counted is set.
 	countMu sync.Mutex
 	next    []byte // first name that has not been counted yet
 

@@ -155,7 +155,7 @@ func (f *verifiedFile) readChunk(p []byte, off int64) (int, error) {
 	return copy(p, f.buf[skip:f.valid]), nil
 }
 
-// load fills p from offset off, and checks that p extends the running CRC-32C from prefix to want.
+// load fills p from offset off, and checks that updating the CRC-32C prefix with p yields want.
 func (f *verifiedFile) load(p []byte, off int64, prefix, want uint32) error {
 	_, err := f.file.ReadAt(p, off)
 	switch {

@@ -55,7 +55,8 @@ func mustOpen(t *testing.T) func(*Object, error) File {
 	}
 }
 
-// writeAndFollow commits data in pieces, reads each piece back, and returns the reader at offset 0.
+// writeAndFollow writes data in pieces and reads each piece back. It then commits the object and
+// returns the reader, rewound to offset 0.
 func writeAndFollow(t *testing.T, create func(string) (Pending, error), data string) File {
 	t.Helper()
 	p, err := create(readerName)

@@ -96,7 +96,7 @@ func (d *Disk) adoptOne(ctx context.Context, name string) bool {
 	return err == nil
 }
 
-// commitWindow bounds how far an interrupted commit's entry can predate the newest index entry.
+// commitWindow is how much older than the newest entry an interrupted commit's entry can be.
 const commitWindow = time.Minute
 
 // dropOrphans deletes recent index entries that have no file, at startup and whenever the disk

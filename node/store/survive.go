@@ -12,8 +12,8 @@ import (
 	"github.com/ringmod/ringmod/internal/sysfile"
 )
 
-// markerSuffix is appended to the name of a complete temporary file to name its marker, which
-// Survive writes. The marker contains the object's name, a newline and the object's index value.
+// markerSuffix is added to a complete temporary file's name to form the name of the marker file
+// that Survive writes. The marker holds the object's name, a newline and its index value.
 const markerSuffix = ".whole"
 
 // Survive lets the next process commit p, which must be complete and verified, if this process is

@@ -9,7 +9,7 @@ import (
 // opaque wraps a Pending and has no Unwrap method.
 type opaque struct{ Pending }
 
-// transparent is a third-party wrapper that has an Unwrap method.
+// transparent wraps a Pending and has an Unwrap method.
 type transparent struct{ Pending }
 
 func (p transparent) Unwrap() Pending { return p.Pending }

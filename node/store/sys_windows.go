@@ -12,7 +12,7 @@ import (
 	"github.com/ringmod/ringmod/internal/sysfile"
 )
 
-// full returns the errors that indicate a full disk, including ENOSPC, which this package returns.
+// full returns the errors that indicate a full disk. This package itself can return ENOSPC.
 func full() []error {
 	return []error{syscall.ENOSPC, syscall.EDQUOT, windows.ERROR_DISK_FULL, windows.ERROR_HANDLE_DISK_FULL, windows.ERROR_DISK_QUOTA_EXCEEDED}
 }

@@ -67,7 +67,7 @@ func (t tables) Apply(changes ...table.Change) error {
 	}
 	writes := make([]*indexWrite, len(changes))
 	for i, c := range changes {
-		// Validate first: writers share transactions, so an invalid change would fail theirs too.
+		// Validate first, because an invalid change would fail all writers in the transaction.
 		if err := cmp.Or(checkTable(c.Table), checkKey(c.Key)); err != nil {
 			return err
 		}

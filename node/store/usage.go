@@ -30,7 +30,7 @@ type Usage struct {
 	Fix         string        // what the operator should do
 
 	EvictedUnarchived     int64     // number of objects whose version was evicted before it was archived, not counting the Orphaned class
-	LastEvictedUnarchived time.Time // time of the last such eviction; zero if there was none
+	LastEvictedUnarchived time.Time // time of the last eviction counted in EvictedUnarchived; zero if there was none
 }
 
 // Eviction counts the objects and bytes evicted from one class.

@@ -179,7 +179,7 @@ func (s *storage) snapshot() map[string][]byte {
 	return maps.Clone(s.files)
 }
 
-// damage applies the change function to each file whose name contains the substring part, and
+// damage applies the change function to each file whose name contains the given substring, and
 // returns the number of such files.
 func (s *storage) damage(part string, change func([]byte) []byte) (n int) {
 	s.mu.Lock()

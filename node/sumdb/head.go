@@ -40,7 +40,7 @@ func (d *DB) Latest(ctx context.Context) ([]byte, error) {
 	return newest.msg, nil
 }
 
-// Size returns the size of the newest tree. Unlike Latest, it fails whenever the refresh fails.
+// Size returns the size of the newest tree. Unlike Latest, it fails if fetching the head fails.
 func (d *DB) Size(ctx context.Context) (int64, error) {
 	if err := d.refresh(ctx, latestMaxAge); err != nil {
 		return 0, err

@@ -57,7 +57,8 @@ func TestLatestTreeHeadIsFetchedOnceAMinuteAndNeverRolledBack(t *testing.T) {
 	})
 }
 
-// A lookup advances the head while the response for the latest head is in transit.
+// A lookup stores a newer tree head while the response to a request for the latest head is in
+// transit.
 func TestTreeHeadSupersededByAConcurrentLookupIsNotReportedAsAProblem(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)

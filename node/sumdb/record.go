@@ -187,8 +187,8 @@ func (d *DB) verify(ctx context.Context, rec record) error {
 	return nil
 }
 
-// recheckStored verifies a stored record and reports whether it may be served. Only a mismatch
-// makes it return false. After any other failure, it skips verification for recheckBackoff.
+// recheckStored verifies a stored record and returns false only on a mismatch. After any other
+// failure, stored records are served without verification for the next recheckBackoff.
 func (d *DB) recheckStored(ctx context.Context, rest string, rec record) bool {
 	if _, ok := d.verified.Get(rest); ok {
 		return true

@@ -9,8 +9,8 @@ import (
 	xsumdb "golang.org/x/mod/sumdb"
 )
 
-// The database grows between the original lookups. The go command's own client must still be able
-// to verify them later without any request to the remote.
+// The database grows between the original lookups. The go command's checksum client must still be
+// able to verify the stored records later, without any request to the database.
 func TestStoredLookupsCanBeVerifiedOfflineInAnyOrder(t *testing.T) {
 	t.Parallel()
 	for _, start := range []int{0, 1, 255, 65100} {

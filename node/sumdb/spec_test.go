@@ -83,7 +83,7 @@ func FuzzParseSpec(f *testing.F) {
 	})
 }
 
-// FuzzLookup checks that Lookup accepts only the genuine record.
+// FuzzLookup checks that Lookup never accepts a record that differs from the database's.
 func FuzzLookup(f *testing.F) {
 	r := newRig(f)
 	r.db.grow(f, 0, 300)
@@ -115,7 +115,7 @@ func FuzzLookup(f *testing.F) {
 	})
 }
 
-// FuzzDataTile checks that Tile accepts only the genuine records.
+// FuzzDataTile checks that Tile never accepts a data tile that differs from the database's.
 func FuzzDataTile(f *testing.F) {
 	r := newRig(f)
 	r.db.grow(f, 0, 3)

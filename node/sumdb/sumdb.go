@@ -47,7 +47,7 @@ const (
 	maxWork            = 4096             // maximum number of concurrent lookups and tile proofs
 	busyRetryAfter     = 5 * time.Second  // suggested to callers when maxWork is exceeded
 	recheckTimeout     = 2 * time.Second  // timeout for verifying a stored record again
-	recheckBackoff     = 30 * time.Second // how long stored records are served unverified after an attempt to verify one could not be completed
+	recheckBackoff     = 30 * time.Second // how long to skip verifying stored records after such a verification could not finish
 	latestMaxAge       = time.Minute      // age at which Latest and Size refresh the head
 	minRefreshInterval = time.Second      // minimum time between requests for the head
 	tileCacheSize      = 1024             // maximum entries in DB.tiles, of up to 8 KiB each
@@ -110,7 +110,7 @@ type DB struct {
 
 	flights     singleflight.Group
 	inFlight    atomic.Int64                   // number of operations running in sharedLimited, which rejects those beyond maxWork
-	tiles       *lru.Cache[tilePos, []byte]    // verified or stored hash tiles, one width per position
+	tiles       *lru.Cache[tilePos, []byte]    // verified or stored hash tiles; holds only one width of each tile
 	pending     *lru.Cache[tlog.Tile, []byte]  // fetched hash tiles whose proof is in progress
 	verified    *lru.Cache[string, struct{}]   // records verified against the head
 	edges       *lru.Cache[int64, struct{}]    // tree sizes whose partial tiles keepEdge has stored
@@ -130,7 +130,7 @@ type DB struct {
 	recheckAfter time.Time // stored records are not verified before this time
 	lastMismatch Trouble
 	olderSince   time.Time // when the database started returning outdated heads; zero if its last head was current
-	olderN       int64     // tree size of the last head that the database returned as its latest
+	olderN       int64     // tree size of the most recently received head; reported if that head is outdated
 }
 
 // New returns a client of the database in cfg.Spec. It does no I/O.

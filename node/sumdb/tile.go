@@ -240,7 +240,7 @@ func (r *tileReader) finish(keep bool) {
 func (r *tileReader) keep(tile tlog.Tile) {
 	data := r.proven[posOf(tile)]
 	if known, _ := r.db.tiles.Get(posOf(tile)); len(known) >= len(data) && !r.refetch {
-		return // another proof has stored it
+		return // a concurrent verification has already stored the tile
 	}
 	r.db.save(r.ctx, tile.Path(), data)
 	r.db.tiles.Add(posOf(tile), data)

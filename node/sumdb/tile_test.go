@@ -63,7 +63,8 @@ func TestPartialTilesAreDerivedOfflineFromWiderStoredTiles(t *testing.T) {
 	}
 }
 
-// Databases on static storage delete a partial tile once the full one exists.
+// A checksum database that is served from static files may delete a partial tile once the full tile
+// exists.
 func TestMissingPartialTileIsDerivedFromTheFullTile(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
@@ -106,7 +107,7 @@ func TestRequestsForTilesBeyondTheTreeFetchTheTreeHeadAtMostOncePerSecond(t *tes
 		if got := r.remote.requests("latest"); got != 1 {
 			t.Errorf("%d requests for the head, want 1", got)
 		}
-		r.db.grow(t, 600, 601) // grow again within the same second, as if a client had got a newer head from another node
+		r.db.grow(t, 600, 601) // within the same second; a client may get this newer tree head from another node
 		if _, err := r.tile("tile/8/0/002.p/89"); err != nil {
 			t.Errorf("the tree has grown again: %v", err)
 		}

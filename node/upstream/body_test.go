@@ -159,7 +159,8 @@ func TestDownloadOfAGzippedVersionListResumesWithoutARangeRequest(t *testing.T) 
 	}
 }
 
-// Some CDNs compress zips even if the request does not allow it. Such a download must also resume.
+// Some CDNs gzip a zip even if the request does not allow that encoding. Such a download must also
+// resume after an interruption.
 func TestZipWithGzipContentEncodingIsDecoded(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)

@@ -23,7 +23,7 @@ func TestGOPROXYListFallsThroughLikeTheGoCommand(t *testing.T) {
 	tests := []struct {
 		list, statuses string // statuses of A, B, C
 		requested      string
-		reason         cache.Reason // ignored if the text field is empty; an empty text means that the fetch succeeds
+		reason         cache.Reason // expected reason; ignored if the text field is empty, which means success
 		text           string
 	}{
 		{"A,B", "200 200", "A", 0, ""},
@@ -233,7 +233,7 @@ func TestFileURLUpstreamServesFilesAndClassifiesErrors(t *testing.T) {
 	} {
 		_, err := read(t, c, name)
 		e := checkError(t, err, want, "")
-		if strings.TrimPrefix(e.Source, "file://") != dir && e.Source != "file:///"+dir { // the second form occurs on Windows
+		if strings.TrimPrefix(e.Source, "file://") != dir && e.Source != "file:///"+dir { // Windows paths need the third slash
 			t.Errorf("source %q", e.Source)
 		}
 	}

@@ -21,9 +21,9 @@ import (
 	"github.com/ringmod/ringmod/node/verify"
 )
 
-// checkContent rejects a body that is implausible for t, such as a login page, and closes it. To
-// check a file other than a zip or tile, it reads the file into memory. It also filters version
-// lists with versionLines.
+// checkContent rejects and closes a body that cannot be the file t, such as a login page. To check
+// a file other than a zip or tile, it reads the file into memory. It also filters version lists
+// with versionLines.
 func checkContent(t target.Target, resp *Response) (*Response, *cache.Error) {
 	var err error
 	switch {

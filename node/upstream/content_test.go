@@ -36,7 +36,7 @@ func TestInvalidBodyInA200ResponseCountsAsAnUpstreamFailure(t *testing.T) {
 				t.Errorf("%s for %s: source %q, want %q", name, target, e.Source, hostOf(t, s.URL))
 			}
 			if target == "example.com/a/@v/main.info" {
-				continue // the fallback server, good, does not resolve this query
+				continue // the fallback server cannot resolve this query
 			}
 			if _, err := read(t, client(t, upstream.Config{List: s.URL + "|" + good.URL}), target); err != nil {
 				t.Errorf("%s for %s, with a fallback after |: %v", name, target, err)

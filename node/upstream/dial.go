@@ -31,7 +31,7 @@ type dialer struct {
 
 type addressState struct {
 	failed    time.Time // time of the last failure; zero if none since the last response
-	responded bool      // the last result was a response
+	responded bool      // the address has responded, and has not failed since
 	siblings  []string  // all addresses of the same host, including this one
 }
 

@@ -26,8 +26,8 @@ import (
 )
 
 const (
-	maxErrorBody = 4 << 10 // maximum bytes read from the body of an error response
-	maxText      = 400     // maximum bytes of that body quoted in an error message
+	maxErrorBody = 4 << 10 // maximum bytes of a response body that are searched for an error message
+	maxText      = 400     // maximum bytes of external text, such as a response body, quoted in an error
 
 	maxRetryAfter = time.Hour // caps the Retry-After header
 )
@@ -79,7 +79,7 @@ func requestFailure(host *polite.Host, err, cause error) *failure {
 	return f
 }
 
-// transportError is like requestFailure for an error below the HTTP layer.
+// transportError classifies an error below the HTTP layer. See requestFailure for cause.
 func transportError(source string, err, cause error) *failure {
 	if u, ok := errors.AsType[*url.Error](err); ok {
 		err = u.Err // drop the URL, which may contain a signature

@@ -114,13 +114,12 @@ func (c *Client) isUnproxied(path string) bool {
 	return module.MatchPrefixPatterns(c.cfg.Private, path)
 }
 
-// walk tries the GOPROXY entries in order until one returns the file or ends the search. vcs
-// reports that it reached "direct". If there is no response, best is the most relevant error so
-// far.
+// walk tries the GOPROXY entries in order until one returns the file or ends the search. The result
+// vcs is true if it reached "direct". On failure, best is the most relevant error.
 func (c *Client) walk(ctx context.Context, t target.Target, v Validators) (resp *Response, vcs bool, best *cache.Error) {
 	entries := c.listFor(t.Path)
 	if v.ETag != "" || len(entries) > 1 && entries[1].kind != directEntry {
-		v.LastModified = "" // omit the time if an ETag makes it redundant, or if it may be from another entry and could match by accident
+		v.LastModified = "" // omit Last-Modified if an ETag makes it redundant, or if it may come from another GOPROXY entry and match by accident
 	}
 	for _, e := range entries {
 		if e.kind == offEntry {

@@ -56,8 +56,8 @@ func TestDropSelfRemovesEntriesThatPointToThisProcess(t *testing.T) {
 	}
 }
 
-// FuzzList checks that parsing a list never panics or reveals a password, and that a valid list is
-// still valid after DropSelf.
+// FuzzList checks that parsing a GOPROXY list never panics or reveals a password, and that a valid
+// list is still valid after DropSelf.
 func FuzzList(f *testing.F) {
 	f.Add("https://me:PASSWORD@host.test/x|direct")
 	f.Add("me:PASSWORD@host.test,off,file:///x")

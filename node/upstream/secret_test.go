@@ -77,7 +77,7 @@ func TestCredentialsComeFromTheURLOrTheNetrcFile(t *testing.T) {
 	}
 }
 
-// Tools rotate tokens in the netrc file while the process runs, even during a request.
+// External tools may rotate tokens in the netrc file at any time, even during a request.
 func TestNetrcChangesApplyWithoutARestart(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "netrc")

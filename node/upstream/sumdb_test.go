@@ -20,13 +20,13 @@ const (
 	lookup    = "sumdb/sum.upstream.test/lookup/example.com/!big@v1.0.0-!r!c1"
 )
 
-// The cases follow initBase in cmd/go. A and B are proxies that respond to "supported" with the
-// given statuses, and F is a directory.
+// The cases follow initBase in cmd/go. A and B are proxies that respond to requests for /supported
+// with the given statuses, and F is a directory.
 func TestSumdbSourceIsChosenAsInTheGoCommand(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		list, statuses string
-		requests       string // one letter per request during two lookups: A or B for "supported" at that proxy, a or b for a lookup there, d for a lookup at the database itself
+		requests       string // requests made by two lookups, in order: A or B for /supported at that proxy, a or b for a lookup there, d for a lookup at the database itself
 		reason         cache.Reason
 		text           string
 	}{

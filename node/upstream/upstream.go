@@ -60,8 +60,8 @@ type Config struct {
 	// PrivateList is the GOPROXY list for unproxied modules. If empty, it is List without its HTTP
 	// and HTTPS entries, followed by "direct".
 	PrivateList string
-	// Netrc is the path of an optional netrc file, which need not exist. It is used for https and
-	// for http to loopback, and is reloaded when it changes.
+	// Netrc is the path of an optional netrc file, which need not exist and is reloaded when it
+	// changes. Its credentials are sent only over https or to a loopback address.
 	Netrc string
 	// Contact is an optional URL or email address in the User-Agent, for upstream operators.
 	Contact string
@@ -107,7 +107,7 @@ type Timeouts struct {
 	TLS     time.Duration // for the TLS handshake; default 10 s
 	Header  time.Duration // until the response header, including connecting and redirects; default 70 s
 	Stall   time.Duration // longest wait for more body data; default 60 s
-	Retry   time.Duration // how long after the first attempt retries may still start; default 10 s
+	Retry   time.Duration // how long to keep retrying, and to wait for a busy or throttled host; default 10 s
 }
 
 func (t Timeouts) withDefaults() Timeouts {

@@ -144,8 +144,8 @@ func TestRequestsHaveEscapedPathsAndExpectedHeaders(t *testing.T) {
 	}
 }
 
-// record starts a server for s that accepts paths with or without the prefix /base. It sends a copy
-// of each request on the returned channel.
+// record starts a server that passes requests to s, removing any /base prefix from the path. It
+// sends a copy of each original request on the returned channel.
 func record(t *testing.T, s http.Handler) (base string, seen <-chan *http.Request) {
 	t.Helper()
 	requests := make(chan *http.Request, 100)

@@ -28,8 +28,8 @@ func (v *fakeVCS) Fetch(_ context.Context, t target.Target) (*upstream.Response,
 	return &upstream.Response{Body: io.NopCloser(strings.NewReader("vcs")), Size: 3, Source: "direct"}, nil
 }
 
-// An error from version control is ranked like that of any other GOPROXY entry, except that
-// ErrNoHost does not override a proxy's 404.
+// When all GOPROXY entries fail, an error from version control has the same precedence as one from
+// a proxy, except that ErrNoHost does not override a proxy's 404.
 func TestVersionControlIsTriedOnlyWhenTheGoCommandWouldTryIt(t *testing.T) {
 	t.Parallel()
 	const tried = true

@@ -41,7 +41,7 @@ type Download struct {
 	available atomic.Int64 // number of bytes that can be read
 	complete  atomic.Bool  // set once d.available is the zip's final size
 
-	stopStreaming atomic.Bool     // stop after the current entry; Zip hashes the rest in parallel
+	stopStreaming atomic.Bool     // set to end streaming after the current entry; Zip hashes the rest in parallel
 	entries       []streamedEntry // sorted by offset; valid once done is closed
 }
 

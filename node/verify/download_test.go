@@ -244,7 +244,8 @@ func (w *trackedFile) ReadAt(p []byte, off int64) (int, error) {
 	return n, err
 }
 
-// Stalled downloads must not block other zips, and must stop when they are closed or canceled.
+// Stalled downloads must not block the verification of other zips, and must stop when they are
+// closed or canceled.
 func TestStalledDownloadsDoNotHoldWorkerSlots(t *testing.T) {
 	t.Parallel()
 	data := largeZip()

@@ -74,7 +74,7 @@ func TestGoModValidationRejectsInvalidFilesAndReturnsTheGoSumHash(t *testing.T) 
 		_, err := verify.Mod(target.MustParse("a.b/c/@v/v1.2.3.mod"), []byte(test.data))
 		checkBroken(t, test.name, err, test.want)
 	}
-	// The go.mod of rsc.io/sampler v1.3.0, whose go.sum hash is well known.
+	// The input is the go.mod file of rsc.io/sampler v1.3.0, whose go.sum hash is well known.
 	got, err := verify.Mod(target.MustParse("a.b/c/@v/v1.2.3.mod"), []byte("module \"rsc.io/sampler\"\n\nrequire \"golang.org/x/text\" v0.0.0-20170915032832-14c0d48ead0c\n"))
 	if want := "h1:T1hPZKmBbMNahiBKFy5HrXp6adAjACjK9JXDnKaTXpA="; got != want || err != nil {
 		t.Errorf("Mod = %q, %v, want %q", got, err, want)

@@ -53,7 +53,7 @@ type scratch struct {
 	window  window
 	cached  *bytes.Reader // reads an entry's data from window
 	raw     *bufio.Reader
-	inflate io.Reader // decompresses from the cached or raw field
+	inflate io.Reader // decompresses data from scratch.cached or scratch.raw
 }
 
 // New returns a Verifier with the given number of worker slots. If workers is not positive, it uses

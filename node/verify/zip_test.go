@@ -58,8 +58,8 @@ func writeFile(t testing.TB, data []byte) *os.File {
 	return f
 }
 
-// manyFiles returns a zip with n generated files of up to about 70 kB. It includes directory
-// entries, and its names are not sorted.
+// manyFiles returns a zip with n generated files of up to about 70 kB each. The zip includes
+// directory entries, and its entries are not sorted by name.
 func manyFiles(t testing.TB, n int) []byte {
 	t.Helper()
 	rnd := rand.New(rand.NewPCG(1, 2))

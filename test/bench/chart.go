@@ -60,8 +60,7 @@ func (all results) chart() string {
 `, 2*chartMargin+len(projects)*panelWidth, y+chartMargin, "Time to fill an empty module cache (shorter is better)", chartMargin, panels.String())
 }
 
-// panel returns the SVG elements of a labeled bar for each duration, scaled relative to the
-// longest.
+// panel returns SVG elements that draw the bars. Their lengths are proportional to the durations.
 func (all results) panel(w workload, s setup, bars []bar) string {
 	duration := func(b bar) float64 { return all[scenario{s, b.server, b.command}.name(w)].Seconds }
 	longest := 0.0

@@ -64,8 +64,8 @@ func randomGoMod(random *rand.Rand, all []module.Version) []byte {
 	return text
 }
 
-// runClients starts side s, runs all plans against it concurrently, and returns the values of
-// clientsRow's metrics.
+// runClients starts the servers of configuration s, runs all plans against them concurrently, and
+// returns the values of clientsRow's metrics.
 func (pb *projectBench) runClients(ctx context.Context, s side, plans []downloadPlan) ([]float64, error) {
 	servers, err := pb.launch(ctx, s, "off")
 	if err != nil {

@@ -157,9 +157,8 @@ func (cb *clusterBench) prime(ctx context.Context, paths []string, clients int) 
 	return nil
 }
 
-// withFreshGateway calls f(s). If s is the ringmod side, it first starts a gateway with an empty
-// cache, which replaces s.proc for that call. The other sides need none, because they cache
-// nothing.
+// withFreshGateway calls f(s). If s is ringmod's gateway and node, it first replaces s.proc with a
+// new gateway that has an empty cache. The other servers cache nothing, so they are reused.
 func (cb *clusterBench) withFreshGateway(ctx context.Context, s side, f func(side) error) error {
 	if s.name != clusterPair {
 		return f(s)
@@ -346,8 +345,8 @@ func (o origin) check(nodeRequests, requests, concurrency int) error {
 	return nil
 }
 
-// nodeRequests returns the number of requests that the ringmod gateway has sent to its node, or 0
-// for other sides.
+// nodeRequests returns the number of requests that the gateway has sent to its node, or 0 if s is
+// not ringmod's gateway and node.
 func (s side) nodeRequests(ctx context.Context) (float64, error) {
 	if s.name != clusterPair {
 		return 0, nil

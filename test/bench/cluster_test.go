@@ -22,7 +22,8 @@ import (
 	modzip "golang.org/x/mod/zip"
 )
 
-// startNaive runs the naive node or gateway in this process and returns its address.
+// startNaive runs a naive node or gateway, the benchmark's baseline, in this process and returns
+// its address.
 func startNaive(t *testing.T, args ...string) string {
 	t.Helper()
 	ctx, stop := context.WithCancel(context.Background()) //nolint:usetesting // each server stops in its own Cleanup, not when t.Context is canceled

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// metric describes one value that a run measures for each side.
+// metric describes one value that is measured for both ringmod and the baseline.
 type metric struct {
 	name string
 	unit string
@@ -46,8 +46,8 @@ type pair struct {
 	otherWork float64
 }
 
-// maxOtherWork is the largest CPU share that unrelated processes may use during a pair of runs for
-// the pair to count as quiet.
+// maxOtherWork is the largest CPU share that unrelated processes may use during a pair of runs.
+// Above it, the pair counts as noisy and may be repeated.
 const maxOtherWork = 0.12
 
 // usage is a server's resource usage during a run. The fields are NaN if there was no server.
@@ -58,12 +58,12 @@ type usage struct {
 
 // runPolicy determines how many pairs of runs a comparison measures.
 type runPolicy struct {
-	runs     int       // number of quiet pairs wanted (see maxOtherWork)
+	runs     int       // desired number of pairs with little unrelated load (see maxOtherWork)
 	attempts int       // maximum number of pairs, including noisy ones; the effective limit is max(attempts, runs)
 	until    time.Time // after this time, no extra pairs are started to replace noisy ones
 }
 
-// repeatBudget is how long after the start of the benchmark noisy runs may still be repeated.
+// repeatBudget is how long after the benchmark starts it may repeat runs that other load disturbed.
 const repeatBudget = 4 * time.Minute
 
 // policy returns a runPolicy that aims for the given number of pairs of runs with little unrelated

@@ -26,7 +26,6 @@ var (
 	restic = workload{"restic", "github.com/restic/restic", "v0.18.1"}
 )
 
-// title returns the last element of the module path.
 func (w workload) title() string { return path.Base(w.path) }
 
 func findWorkload(name string) (workload, bool) {

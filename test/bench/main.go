@@ -103,7 +103,7 @@ type bench struct {
 	cache   string // temporary directory for module caches, on tmpfs if available
 	nginx   string // path of the binary
 	wrk     string // path of the binary; if empty, builtinLoad is used
-	goproxy string // path of the binary; empty until a row builds it
+	goproxy string // path of the binary; empty until buildGoproxy is called
 	proxy   proxy  // value of go env GOPROXY
 	out     io.Writer
 }

@@ -13,11 +13,11 @@ import (
 )
 
 const (
-	neighbourZips = 400 // enough that the client with readahead finishes before the neighbour
+	neighbourZips = 400 // enough that downloading them outlasts the other client's download (see neighbourRow)
 	neighbourSize = 1e6 // bytes per zip
 )
 
-// neighbourRow measures how readahead for one client affects another client, the neighbour, that
+// neighbourRow measures how readahead for one client affects a second client, the neighbour, that
 // uses the same upstream host. The neighbour downloads zips sequentially, and readahead cannot
 // predict them. The first client requests the same files with and without readahead, so only the
 // timing of its fetches differs.

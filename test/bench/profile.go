@@ -13,7 +13,7 @@ import (
 )
 
 // profiled wraps f, which runs for about cb.time, to collect CPU profiles of the ringmod gateway
-// and node. It returns f unchanged for other sides or without -profile.
+// and node. It returns f unchanged if s is a baseline server or -profile is not set.
 func (cb *clusterBench) profiled(ctx context.Context, s side, f func() error) func() error {
 	if cb.profile == "" || s.name != clusterPair {
 		return f

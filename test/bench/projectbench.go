@@ -117,7 +117,7 @@ func mainModule(ctx context.Context, m *mirror, w workload) (project, error) {
 	return p, err
 }
 
-// The sides that projectBench.launch can start, in addition to goproxySide.
+// The server configurations that projectBench.launch can start, in addition to goproxySide.
 var (
 	directSide  = side{name: "direct"} // no server; clients use the upstream
 	nginxSide   = side{name: "nginx"}  // with proxy_cache
@@ -125,7 +125,7 @@ var (
 	clusterSide = side{name: "cluster"} // three nodes and a gateway
 )
 
-// launch starts the servers of a side with an empty cache. sumdb is a checksum database or "off".
+// launch starts the servers of s with an empty cache. sumdb names a checksum database or is "off".
 func (pb *projectBench) launch(ctx context.Context, s side, sumdb string) (fleet, error) {
 	data, err := os.MkdirTemp(pb.dir, "cold-")
 	if err != nil {

@@ -107,7 +107,7 @@ func TestPacedWriterSendsAtTheDefaultRate(t *testing.T) {
 	})
 }
 
-// The expected order is the one that go 1.26 uses for this graph.
+// The expected order is the order in which Go 1.26 downloads the files of this module graph.
 func TestDownloadPlanFollowsThePrunedModuleGraph(t *testing.T) {
 	t.Parallel()
 	const old, pruning = "module m.example\ngo 1.16\n", "module m.example\ngo 1.17\n"

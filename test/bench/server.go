@@ -15,7 +15,7 @@ import (
 	"time"
 )
 
-// startTimeout limits how long a server may take to become ready.
+// startTimeout limits the wait for a server to become ready or to store a file.
 const startTimeout = time.Minute
 
 // process is a server that runs as a child process.

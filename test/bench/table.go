@@ -83,7 +83,7 @@ func (m metric) verdict(ours, ratio spread) string {
 	return "MISS"
 }
 
-// printComparisons prints the results as a table, with a new header whenever the compared setups
+// printComparisons prints the results as a table, with a new header whenever the compared servers
 // change, and reports whether a goal was missed. It omits comparisons without a completed pair of
 // runs.
 func printComparisons(w io.Writer, row string, comparisons []comparison) (missed bool) {

@@ -130,7 +130,7 @@ func (c *chaos) corrupt() {
 	c.logf("corrupt %d objects of %s", flipped, name)
 	c.broken["rot of "+name] = activeFault{heal: func() {
 		if !slices.Contains(c.nodes, name) {
-			return // the node has since been drained or lost
+			return // the node has since been drained or permanently killed
 		}
 		c.healDisruptive()
 		ctx, cancel := context.WithTimeout(c.t.Context(), commandTimeout)
@@ -185,9 +185,9 @@ func (c *chaos) upgrade() {
 	}
 }
 
-// purge purges purgedVersion of the next module in c.purges.paths, if any is left. Two times out of
-// three, the purge is temporary: it is registered as a benign fault, and healing that fault lifts
-// it.
+// purge purges version purgedVersion of the next module in c.purges.paths, if any is left. With
+// probability 2/3, it registers the purge as a benign fault, so that healing the fault later lifts
+// the purge.
 func (c *chaos) purge() {
 	if len(c.purges.commands) == len(c.purges.paths) {
 		return

@@ -31,7 +31,7 @@ const (
 	cachedAbsence = 130 * time.Second
 )
 
-// chaosArchive is the bucket of a chaos test and the files that were published or imported into it.
+// chaosArchive is the archive bucket, with a record of the files published or imported into it.
 type chaosArchive struct {
 	*archivetest.Server
 

@@ -24,7 +24,7 @@ import (
 type chaos struct {
 	*wan.WAN
 
-	Sites       []*wan.Site // sites that run members, which excludes c.internet
+	Sites       []*wan.Site // sites that run cluster members: all except c.internet
 	internet    *wan.Site   // site of the public upstream
 	upstream    string      // URL of the public upstream
 	faultRegion int         // region of the last upstream fault
@@ -36,7 +36,7 @@ type chaos struct {
 	privateUpstreams []string // URL of the private upstream at each site
 	gateways         []*harness.Process
 	nodeCount        int                  // number of nodes ever added
-	nodes            []string             // current nodes, excluding lost and draining ones
+	nodes            []string             // names of the current nodes, excluding draining and permanently killed ones
 	nodeHosts        map[string]*nodeHost // by node name
 	pending          []event              // events not yet injected in this round; a round is one shuffled pass over all events
 	rounds           int                  // number of rounds started
@@ -90,8 +90,8 @@ func TestChaos(t *testing.T) { //nolint:paralleltest // needs the whole machine
 func newChaos(t *testing.T, seed uint64) *chaos {
 	t.Helper()
 	fake := upstreamtest.NewUnstarted(t)
-	// Enable the checksum database, because public modules that it can verify must be served even
-	// while the archive is down.
+	// Enable the checksum database, so that the test also checks that verifiable public modules are
+	// served while the archive is down.
 	cluster := harness.NewCluster(t, "--sumdb", fake.SumdbKey(), "--private", chaosPrivate)
 	c := &chaos{
 		WAN: wan.New(t, 4, healthyPath, seed), t: t, random: rand.New(rand.NewPCG(seed, 0)),

@@ -107,7 +107,6 @@ func (c *chaos) restartNode(name string) {
 	c.cluster.Restart(name)
 }
 
-// remove removes a node from c.nodes.
 func (c *chaos) remove(name string) {
 	c.nodes = slices.DeleteFunc(c.nodes, func(n string) bool { return n == name })
 }

@@ -24,12 +24,12 @@ type history struct {
 	fake *upstreamtest.Server
 
 	mu        sync.Mutex
-	published []time.Time // published[i] is when v1.<i>.0 was published
+	published []time.Time // published[i] is the publication time of version v1.i.0
 	responses []listResponse
 }
 
-// listResponse is a response for the list or @latest. An @latest response is represented as the
-// list that ends with its version.
+// listResponse is a response to a version list or @latest request. An @latest response is recorded
+// as the list of all versions up to the one that it names.
 type listResponse struct {
 	gateway    string
 	latest     bool

@@ -1,5 +1,6 @@
-// Package chaos injects random faults and admin commands into a cluster of real processes under load, and
-// checks every response. Run it with make chaos. With -short, only the checkers themselves are tested.
+// Package chaos injects random faults and admin commands into a cluster of real processes under
+// load, and checks every response. Run it with "make chaos". With -short, only the unit tests of
+// the response checks run.
 package chaos
 
 import (

@@ -22,7 +22,7 @@ import (
 // affected versions. It is checked at the end of the test.
 type purgeHistory struct {
 	sums  systest.Objects
-	paths []string // modules that each have purgedVersion and keptVersion
+	paths []string // paths of the test modules; each has the versions purgedVersion and keptVersion
 
 	mu             sync.Mutex
 	commands       map[string][]purgeCommand // by module path, in chronological order
@@ -121,7 +121,7 @@ func (h *purgeHistory) dropLastCommand(path string) {
 	h.commands[path] = h.commands[path][:len(h.commands[path])-1]
 }
 
-// watch sends random requests for the modules to random gateways until stop is closed.
+// watch requests random modules from h.paths at random gateways until stop is closed.
 func (h *purgeHistory) watch(stop <-chan struct{}, random *rand.Rand, gateways []*harness.Process) {
 	for {
 		select {

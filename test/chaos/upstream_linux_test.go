@@ -41,9 +41,9 @@ func (c *chaos) upstreamEvents() []event {
 }
 
 // breakUpstream heals all disruptive faults and then applies the network conditions in path to a
-// random region's route to upstream. Client requests must still succeed through the other region,
-// so later events end this fault before they partition the regions or disable the other region's
-// last healthy node.
+// random region's route to upstream. Client requests must still succeed through the other region.
+// Therefore, any later event that would partition the regions or disable the other region's last
+// healthy node ends this fault first.
 func (c *chaos) breakUpstream(name string, path wan.Path) {
 	c.healDisruptive()
 	c.cluster.WaitConverged()
@@ -62,8 +62,8 @@ func (c *chaos) restoreUpstream() {
 	}
 }
 
-// keepFetcher ensures that upstream stays reachable if the given node is disabled. It ends the
-// upstream fault unless another healthy node is outside the affected region.
+// keepFetcher ensures that some node can still reach upstream if the given node is disabled. It
+// ends the upstream fault unless there is another healthy node outside the affected region.
 func (c *chaos) keepFetcher(except string) {
 	if !slices.ContainsFunc(c.nodes, func(name string) bool {
 		_, broken := c.broken[name]

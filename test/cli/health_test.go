@@ -11,8 +11,8 @@ import (
 )
 
 // Upstream is unreachable, and then a node dies. "ringmod status" and the metrics must report both
-// failures, and the gateway's home page must report the dead node. After the "ringmod forget" that
-// it suggests, "ringmod status" must no longer report the node.
+// failures, and the gateway's home page must report the dead node. The status output suggests
+// "ringmod forget"; after that command, it must no longer mention the node.
 func TestStatusReportsUpstreamAndNodeFailures(t *testing.T) {
 	t.Parallel()
 	const upstream = "127.0.0.1:1" // always closed, unlike a freed port, which another test may reuse

@@ -13,8 +13,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// The node that fetched the modules is killed as soon as the client has them. Another node must
-// already have a copy, so that they are not fetched again.
+// The node that fetched the modules is killed as soon as the client has them. With --durability 2,
+// another node must already have a copy, so that they are not fetched again.
 func TestDurabilityTwoStoresTwoCopiesBeforeTheResponseEnds(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t)

@@ -8,7 +8,8 @@ import (
 	"github.com/ringmod/ringmod/test/wan"
 )
 
-// Each region in turn loses its route to upstream while the go command runs in all three.
+// Each of three regions in turn loses its route to upstream while the go command runs in all of
+// them.
 func TestBuildsSucceedWhileOneRegionCannotReachUpstream(t *testing.T) {
 	t.Parallel()
 	for name, cut := range map[string]wan.Cut{"dropped": wan.Everything, "refused": wan.Refused} {

@@ -12,7 +12,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// settleTimeout is how long a test cluster may take to move all copies to their replicas.
+// settleTimeout is how long to wait for a node to become ready, or for all members to learn of a
+// change to the cluster.
 const settleTimeout = 3 * time.Minute
 
 // While upstream fails and clients read at random, one node joins, one is drained and one is lost.

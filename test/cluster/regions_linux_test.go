@@ -35,8 +35,8 @@ func (w regionTest) crossRegionBytes() int64 {
 	return sum
 }
 
-// The test reads cached and uncached modules in three regions, and then again during and after a
-// network partition.
+// The test reads cached and uncached modules in three regions before, during and after a network
+// partition. Each uncached module must be fetched only once.
 func TestRegionsKeepServingDuringANetworkPartition(t *testing.T) {
 	t.Parallel()
 	w := regionTest{systest.StartRegions(t, 3, wan.Path{Delay: regionDelay})}

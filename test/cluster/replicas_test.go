@@ -76,7 +76,7 @@ func TestReadsSucceedWhileTheReplicationFactorIsChanged(t *testing.T) { //nolint
 }
 
 // mostlyZips returns a Chooser whose requests miss a gateway's memory cache. It usually selects a
-// zip from the first set, whose zips are too big for that cache. Occasionally it selects a file
+// zip from the first set; these zips are too big for that cache. Occasionally it selects a file
 // from the second set, but never the same one twice.
 func mostlyZips(large, fresh systest.Objects) systest.Chooser {
 	zips := maps.Clone(large)

@@ -105,7 +105,7 @@ func isInternal(path string) bool { return slices.Contains(strings.Split(path, "
 // api describes a public API, with one line for each declaration that users can rely on.
 type api struct {
 	lines   names
-	implied names                      // lines that api.listing omits, because they follow from other lines or from dependencies
+	implied names                      // lines that api.listing omits because they are redundant or depend on other modules
 	aliases map[*types.TypeName]string // public alias, if any, of a type declared under internal/
 }
 

@@ -17,8 +17,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// waitLimit is the timeout for waits in this package. It is generous because the tests run several
-// ringmod versions concurrently.
+// waitLimit is the timeout for a process to become ready or finish background work. It is generous
+// because the tests run several ringmod versions concurrently.
 const waitLimit = 2 * time.Minute
 
 // mustGet returns the body of a successful response.

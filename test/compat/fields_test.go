@@ -57,7 +57,8 @@ func runScenario(t *testing.T, program string) (fields, metrics names) {
 			_, _ = get(t, gateway, "example.com/"+name)
 		}
 	}
-	// The gateway sends download records in the background. Without them, uses and vuln print no rows.
+	// The gateway sends download records in the background. Until they arrive, "ringmod uses" and
+	// "ringmod vuln" print no rows.
 	systest.EventuallyWithin(t, waitLimit, "the download to be recorded", func() bool {
 		_, out, _ := harness.RunProgram(t, program, nil, "uses", "--json", "--addr", n1.GRPC, "example.com/a")
 		found, _ := fieldsOf("uses", out)

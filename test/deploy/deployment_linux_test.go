@@ -19,7 +19,7 @@ import (
 type container struct {
 	name    string // also its host name
 	addr    string
-	names   []string // additional host names that resolve to it
+	names   []string // additional host names that resolve to addr
 	args    []string
 	env     []string
 	envFrom []string       // Secrets whose keys become environment variables

@@ -42,7 +42,8 @@ func watch(t *testing.T, c *harness.Cluster, host harness.Host, fake *upstreamte
 	return &monitoredCluster{Prometheus: c.StartPrometheus(host, rules), t: t, fake: fake, gateways: gateways}
 }
 
-// sendTraffic publishes a new version and requests it and the previous one from each gateway.
+// sendTraffic adds a new version to the fake upstream, and requests that version and the previous
+// one from each gateway.
 func (w *monitoredCluster) sendTraffic() (failed error) {
 	w.versions++
 	w.fake.Add(upstreamtest.Module{Path: "example.com/used", Version: fmt.Sprintf("v1.0.%d", w.versions)})

@@ -95,9 +95,9 @@ func TestStaleVulnDBAlertFiresOnlyIfDataIsOldOrAllUpdatesFail(t *testing.T) {
 	for _, tt := range []struct{ age, checked, failures, want string }{
 		{"86400", "0+60", "0+0", "[]"},    // healthy
 		{"86400", "0+0", "0+0", "[]"},     // offline node whose database was imported recently
-		{"86400", "0+60", "0+1", "[]"},    // some refreshes succeed
-		{"86400", "0+0", "0+1", fires},    // all refreshes fail
-		{"3000000", "0+60", "0+0", fires}, // refreshes succeed, but the source's data is outdated
+		{"86400", "0+60", "0+1", "[]"},    // some updates succeed
+		{"86400", "0+0", "0+1", fires},    // all updates fail
+		{"3000000", "0+60", "0+0", fires}, // updates succeed, but the source's data is outdated
 	} {
 		testRules(t, `
 rule_files: [alerts.yml]

@@ -15,12 +15,12 @@ import (
 	"time"
 )
 
-// startTimeout limits how long a process may take to exit, or to print its ready line ("ready"
-// followed by its listen addresses). It is generous, because it only serves to detect hangs.
+// startTimeout limits waits for a process, for example to start, to exit or to report its metrics.
+// It is generous, because it only serves to detect hangs.
 const startTimeout = 60 * time.Second
 
-// Serve starts "ringmod serve" on free ports and waits for its ready line. The process is killed
-// when the test ends.
+// Serve starts "ringmod serve" on free ports and waits until it prints its ready line, which lists
+// its listen addresses. The process is killed when the test ends.
 func Serve(t testing.TB, flags ...string) *Process {
 	t.Helper()
 	return ServeEnv(t, nil, flags...)
@@ -51,15 +51,15 @@ func ServeFiles(t testing.TB, files int, flags ...string) *Process {
 	return launch(t, "serve", nil, nil, append(limited, serveArgs(flags)...))
 }
 
-// Start runs any ringmod server command, with env added to the test's environment, and waits for
-// its ready line. The process is killed when the test ends.
+// Start runs any ringmod server command, with env added to the test's environment, and waits until
+// it is listening. The process is killed when the test ends.
 func Start(t testing.TB, env []string, args ...string) *Process {
 	t.Helper()
 	return launch(t, args[0], nil, env, append([]string{Binary(t)}, args...))
 }
 
-// Dev starts "ringmod dev" on free ports, with tmp as its TMPDIR, and waits for its ready line. The
-// process is killed when the test ends.
+// Dev starts "ringmod dev" on free ports, with tmp as its TMPDIR, and waits until it is listening.
+// The process is killed when the test ends.
 func Dev(t testing.TB, tmp string, flags ...string) *Process {
 	t.Helper()
 	args := append([]string{"dev", "--http-addr", "127.0.0.1:0", "--grpc-addr", "127.0.0.1:0", "--admin-addr", "127.0.0.1:0"}, flags...)

@@ -50,7 +50,7 @@ func (l launchRequest) start() error {
 	}
 	err = l.cmd.Start()
 	if errLeave := leave(); errLeave != nil {
-		panic(errLeave) // later processes would start on the wrong host
+		panic(errLeave) // otherwise later processes would start on the wrong host
 	}
 	return err
 }

@@ -95,7 +95,7 @@ func (m *Machine) Run(text string) (string, error) {
 	return out.String(), err
 }
 
-// StartUnit starts or restarts an installed unit and waits for its ready line.
+// StartUnit starts or restarts an installed unit and waits until it prints that it is ready.
 func (m *Machine) StartUnit(unit string) {
 	m.t.Helper()
 	if p := m.Units[unit]; p != nil && p.Running() {
@@ -108,8 +108,8 @@ func (m *Machine) shell(text string) []string {
 	return []string{"unshare", "--mount", "--uts", "bash", "-c", machineShell + text, m.name}
 }
 
-// StartContainer runs the installed ringmod like a container image does, as the unprivileged user
-// 65534, and waits for its ready line. env is added to its environment.
+// StartContainer runs the installed ringmod as its container image does, as the unprivileged user
+// 65534, and waits until it prints that it is ready. env is added to its environment.
 func (m *Machine) StartContainer(env []string, args ...string) *Process {
 	m.t.Helper()
 	shell := m.shell(`exec setpriv --pdeathsig KILL --reuid 65534 --regid 65534 --clear-groups ringmod "$@"`)

@@ -94,8 +94,8 @@ func launch(t testing.TB, name string, host Host, env, command []string, files .
 	return p
 }
 
-// watch reads the process's stdout and sends the line that lists its listen addresses on the ready
-// channel. When the process exits, it records the result and closes p.done.
+// watch reads the process's stdout. It passes the line that lists the listen addresses to the ready
+// channel. When the process exits, watch records the result and closes p.done.
 func (p *Process) watch(stdout io.Reader, ready chan<- string) {
 	lines := bufio.NewScanner(stdout)
 	var addrs Process

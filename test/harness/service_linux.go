@@ -63,9 +63,9 @@ func (s *Service) Start(env []string, command ...string) *Process {
 	return launch(s.t, "service", nil, env, append([]string{"sh", "-c", `LISTEN_PID=$$ exec "$0" "$@"`}, command...), files...)
 }
 
-// storedFiles returns duplicates of the stored descriptors, and their colon-separated names. It
-// duplicates them because the new process may remove one from the store, which closes it, while the
-// process is still being started.
+// storedFiles returns duplicates of the stored descriptors, and their colon-separated names.
+// Duplicates are needed because a process that is still being started may already remove a
+// descriptor from the store, which closes the original.
 func (s *Service) storedFiles() (names string, files []*os.File) {
 	s.t.Helper()
 	s.mu.Lock()

@@ -8,10 +8,10 @@ import (
 )
 
 const (
-	// convergenceTimeout limits how long members may take to agree on a view.
+	// convergenceTimeout limits WaitConverged and Prometheus.Eventually.
 	convergenceTimeout = 60 * time.Second
 	pollInterval       = 20 * time.Millisecond
-	// pollTimeout limits one poll, because a frozen process never responds.
+	// pollTimeout limits one request while polling, because a frozen process never responds.
 	pollTimeout = 5 * time.Second
 )
 
@@ -46,8 +46,8 @@ func (p *Process) view() (view, error) {
 	return v, nil
 }
 
-// Knows returns nil if the process sees the given total number of nodes, and the given number of
-// them as up. A node counts itself.
+// Knows returns nil if the process sees the given total number of nodes, of which the given number
+// are up. A node counts itself.
 func (p *Process) Knows(up, total int) error {
 	v, err := p.view()
 	if err == nil && (v.up != up || v.total != total) {

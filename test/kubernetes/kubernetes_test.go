@@ -35,8 +35,8 @@ type operator struct {
 	placeholders *strings.Replacer // replaces the page's example values
 }
 
-// newOperator starts an upstream that the pods can reach, and writes the chart values for this
-// machine.
+// newOperator starts an upstream that the pods can reach, and writes Helm values that let the chart
+// run on a single small machine.
 func newOperator(t *testing.T) *operator {
 	t.Helper()
 	image := regexp.MustCompile(`ringmod_(.+)_image.tar$`).FindStringSubmatch(os.Getenv("IMAGES"))

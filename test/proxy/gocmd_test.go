@@ -99,6 +99,7 @@ func TestGoCommandsUseStaleListsWhileUpstreamIsDown(t *testing.T) {
 }
 
 // With a comma-separated GOPROXY list, only 404 and 410 may make the go command try the next entry.
+// The test also checks that the go command prints the upstream's error.
 func TestGoCommandTriesTheNextProxyOnlyAfterA404Or410(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {

@@ -12,8 +12,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// goSettings returns an environment with the given go command settings. It overrides the user's go
-// env file and the checksum and privacy variables.
+// goSettings returns an environment with the given go command settings. The user's own go env file,
+// GOSUMDB, GOPRIVATE, GONOPROXY and GONOSUMDB have no effect in it.
 func goSettings(dir string, settings ...string) []string {
 	return append([]string{"GOENV=" + filepath.Join(dir, "env"), "GOSUMDB=off", "GOPRIVATE=", "GONOPROXY=", "GONOSUMDB="}, settings...)
 }

@@ -28,7 +28,7 @@ import (
 // upstreamDelay is the latency of a slow upstream.
 const upstreamDelay = 10 * time.Millisecond
 
-// project is a main module and its dependencies, which are below example.com/<name>.
+// project is a main module and its dependencies, whose paths start with example.com/<name>.
 type project struct {
 	name          string
 	size          int    // number of dependencies, named m00, m01, ...
@@ -73,8 +73,8 @@ func (p *project) checkout(t *testing.T, gateway *harness.Process, env ...string
 	return g
 }
 
-// duplicateRequests returns the requests that upstream received more than once, except route
-// probes.
+// duplicateRequests returns the requests that upstream received more than once. It ignores the
+// probes with which nodes test their route to upstream.
 func duplicateRequests(fake *upstreamtest.Server) (names []string) {
 	// Nodes repeat route probes when upstream is slow.
 	requests := slices.DeleteFunc(slices.Clone(fake.Requests()), func(r string) bool { return strings.Contains(r, egress.PublicProbe) })
@@ -103,8 +103,8 @@ func commands() map[string][]string {
 	}
 }
 
-// Concurrent go commands share one client address. Neither they nor their prefetches may cause
-// duplicate upstream requests, even with several nodes or regions.
+// Concurrent go commands share one client address. Neither they nor readahead may cause duplicate
+// upstream requests, even with several nodes or regions. One duplicate is allowed per failover.
 func TestReadaheadFetchesEachFileOnce(t *testing.T) {
 	t.Parallel()
 	for name, start := range map[string]func(t *testing.T, fake *upstreamtest.Server) ([]*harness.Process, func() int){
@@ -288,8 +288,8 @@ func TestReadaheadNeverUsesVersionControl(t *testing.T) {
 	}
 }
 
-// An update bot requests a list, and then the .info file of each version, ten at a time. Readahead
-// must not fetch anything else.
+// A dependency update bot requests a list, and then the .info file of each version, ten at a time.
+// Readahead must fetch nothing but those .info files.
 func TestReadaheadPrefetchesInfoFilesForUpdateBots(t *testing.T) {
 	t.Parallel()
 	fake := slowUpstream(t)

@@ -130,8 +130,8 @@ func zipRoutes() []zipRoute {
 // identity is a client. An anonymous one has no token.
 type identity struct{ name, token string }
 
-// rulesMatrix is a cluster for testing each kind of rule with each route and client. Its gateways
-// load matrixRules only after their caches are warm.
+// rulesMatrix is a cluster for testing every combination of rule kind, zipRoute and identity. Its
+// gateways load matrixRules only after their caches are warm.
 type rulesMatrix struct {
 	t          *testing.T
 	fake       *upstreamtest.Server
@@ -283,7 +283,7 @@ func (x *rulesMatrix) request(p *harness.Process, route zipRoute, who identity, 
 	return systest.Response{Status: resp.StatusCode, Header: resp.Header, Body: string(body)}
 }
 
-// check requests both versions of each module by every route and as every identity.
+// check requests both versions of each module with every zipRoute and as every identity.
 func (x *rulesMatrix) check(p *harness.Process, modules []matrixModule) {
 	x.t.Helper()
 	for _, route := range zipRoutes() {

@@ -28,7 +28,8 @@ func wantZipStatuses(t *testing.T, p *harness.Process, module string, want map[s
 	}
 }
 
-// The go command tries the next GOPROXY entry after 404 and 410, so a denial must take precedence.
+// The go command tries the next GOPROXY entry after a 404 or 410, so a denied version must get a
+// 403 even if it is also missing or purged.
 func TestDeniedVersionReturns403EvenIfPurgedOrMissing(t *testing.T) {
 	t.Parallel()
 	p := systest.ServeVerifying(t, upstreamtest.New(t, systest.FourVersions()...), t.TempDir(), "--rules", denyOldVersions(t))

@@ -48,8 +48,8 @@ var states = []upstreamState{ //nolint:gochecknoglobals // a table
 	{name: "stalled", fault: upstreamtest.Fault{StallAfter: 1}},
 }
 
-// requestKinds lists one go command for each kind of request that a command can start with. Package
-// lookups are omitted, because they always request module paths that do not exist.
+// requestKinds lists one go command for each kind of first request that a command can send. Package
+// lookups are omitted, because they always request some module paths that do not exist.
 var requestKinds = []struct { //nolint:gochecknoglobals // a table
 	name string
 	args []string
@@ -129,8 +129,8 @@ func TestUpstreamStatesProduceTheExpectedOutputAndFallback(t *testing.T) {
 	}
 }
 
-// compare checks the output in seen against the state's golden file. With -update-states, it
-// rewrites the file instead.
+// compare checks the given output against the state's golden file. With -update-states, it rewrites
+// the file instead.
 func (s upstreamState) compare(t *testing.T, seen string) {
 	t.Helper()
 	name := filepath.Join("testdata", "states", strings.ReplaceAll(s.name, " ", "-")+".txt")

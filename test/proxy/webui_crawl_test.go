@@ -146,7 +146,7 @@ func (c uiClient) crawl(t *testing.T) map[string]systest.Response {
 
 var timeElement = regexp.MustCompile(`<time\b.*?</time>`)
 
-// withoutTimes returns the lines of a page without the parts that change with time alone.
+// withoutTimes returns the lines of a page with its timestamps removed.
 func withoutTimes(body string) []string {
 	return strings.Split(timeElement.ReplaceAllString(body, ""), "\n")
 }

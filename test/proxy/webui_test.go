@@ -22,7 +22,7 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// contentMark is in the README, the documentation and the source of each uiModule.
+// contentMark is a word that appears in the README, documentation and source of each uiModule.
 const contentMark = "Zipcontent"
 
 // unusedLib is stored in each uiCluster, although no client has requested it.
@@ -46,8 +46,8 @@ func uiModule(path, version string, requires ...string) upstreamtest.Module {
 	}}
 }
 
-// uiCluster is a "ringmod serve" process and a separate gateway. Both have tokens and rules, and
-// serve under uiPrefix.
+// uiCluster is a "ringmod serve" process and a separate gateway. Both load a token file and a rules
+// file, and serve under uiPrefix.
 type uiCluster struct {
 	*harness.Cluster
 
@@ -116,7 +116,7 @@ func (c *uiCluster) download(t *testing.T, token string, modules ...upstreamtest
 	})
 }
 
-// inventory returns all versions with their readers, by PATH@VERSION.
+// inventory returns all versions and the clients that downloaded them, by PATH@VERSION.
 func (c *uiCluster) inventory(t *testing.T) map[string]*ringmodv1.InventoryVersion {
 	t.Helper()
 	var list ringmodv1.ListVersionsResponse
@@ -269,8 +269,8 @@ func TestBrowsingTheWebUIFetchesNothingAndRecordsNoDownloads(t *testing.T) {
 		}
 	}
 	before, requests := c.inventory(t), len(c.upstream.Requests())
-	// Uses are recorded by day, so a new use is detectable only for a version that was not used
-	// today.
+	// The inventory records a version's last use only to the day, so a new use is detectable only
+	// for a version that was not used today.
 	if v := before[unusedLib+"@v1.0.0"]; v == nil || time.Since(v.GetLastUsed().AsTime()) < 24*time.Hour {
 		t.Fatalf("want a stored version without a recent use, got %v", v)
 	}

@@ -91,7 +91,7 @@ func (c *container) serve(env []string, flags ...string) *harness.Process {
 	return harness.NewService(c.t).Start(nil, command...)
 }
 
-// write creates a file in the container, owned by its user, and returns name.
+// write creates a file in the container, owned by the container's user, and returns name.
 func (c *container) write(name, text string) string {
 	c.t.Helper()
 	if err := os.WriteFile(filepath.Join(c.root, name), []byte(text), 0o600); err != nil {

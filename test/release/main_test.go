@@ -138,8 +138,8 @@ fi
 	return nil
 }
 
-// The test builds firstVersion again, without the direct image, in a different directory. It
-// compares all checksums except that of the SBOM.
+// The test builds firstVersion again in a different directory, omitting the "direct" container
+// image. It compares all checksums except that of the SBOM.
 func TestReleaseIsReproducible(t *testing.T) { //nolint:paralleltest // uses all CPUs
 	want, err := os.ReadFile(firstArtifact(t, "SHA256SUMS"))
 	if err != nil {

@@ -37,7 +37,8 @@ type ageWorld struct {
 
 // newAgeWorld starts four nodes and two gateways in two regions. If the database argument is false,
 // there is no checksum database, and a version's age counts from when the cluster first saw it. If
-// exporter is not nil, the new cluster shares its published versions and checksum database.
+// exporter is not nil, the new cluster uses the exporter's published versions and checksum
+// database.
 func newAgeWorld(t *testing.T, seed uint64, database bool, exporter *ageWorld) *ageWorld {
 	t.Helper()
 	w := &ageWorld{World: newWorld(t, seed, ring.DefaultSpec()), settled: map[module.Version]time.Time{}}
@@ -85,8 +86,8 @@ func (w *ageWorld) release(gateway *machine) {
 }
 
 // ages returns the time from which a gateway counts each version's age, omitting modules whose
-// request fails. It checks that each time is neither before the version's publication (G1) nor
-// after the time in w.settled (G2).
+// request fails. It checks that each time is neither before the version's publication (invariant
+// G1) nor after the time in w.settled (invariant G2).
 func (w *ageWorld) ages(gateway *machine) map[module.Version]time.Time {
 	all := map[module.Version]time.Time{}
 	for mod := range zipSizes {
@@ -263,7 +264,7 @@ func (w *ageWorld) finish(want string) {
 	}
 }
 
-// TestSeedsWithAges checks the invariants G1 to G4 of the package documentation.
+// The test checks the invariants G1 to G4 of the package documentation.
 func TestSeedsWithAgesSatisfyInvariants(t *testing.T) {
 	t.Parallel()
 	n := *seeds

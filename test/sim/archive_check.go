@@ -72,8 +72,8 @@ func (c *checker) describeUpload(u *upload) string {
 	return fmt.Sprintf("the %s of variant %d from %s to %s", u.command, u.variant, c.journal.at(u.from), c.journal.at(u.to))
 }
 
-// stable reports whether all expected members could reach each other and upstream during period p.
-// This must also hold for purgePropagation before p, so that they have received every purge.
+// stable reports whether all members, except lost, drained or unstarted ones, could reach each
+// other and upstream during p and for purgePropagation before it, so that they had every purge.
 func (c *checker) stable(p period) bool {
 	return c.journal.always(p.from.Add(-purgePropagation), p.to, func(e epoch) bool {
 		for a := range c.journal.w.machines {
@@ -149,16 +149,16 @@ func (c *checker) healthy(d download) bool {
 	return c.stable(d.period) && !c.archiveFaults.during(d.from.Add(-purgePropagation), d.to)
 }
 
-// checkRetrievable checks A1 for a failed request: a healthy cluster must serve uploads that were
-// acknowledged more than negativeTTL ago.
+// checkRetrievable checks invariant A1 for a failed request: a healthy cluster must serve uploads
+// that were acknowledged more than negativeTTL ago.
 func (c *checker) checkRetrievable(d download) {
 	if u := c.acknowledged(d); u != nil && u.endedBefore(d.from.Add(-negativeTTL)) && c.healthy(d) {
 		c.report(invariantLoss, "%s: %s was acknowledged", c.describe(d), c.describeUpload(u))
 	}
 }
 
-// checkList checks A1 for a list response: in a healthy cluster, it must include the unpurged
-// versions that were acknowledged more than negativeTTL ago.
+// checkList checks invariant A1 for a list response: in a healthy cluster, it must include the
+// unpurged versions that were acknowledged more than negativeTTL ago.
 func (c *checker) checkList(d download) {
 	if d.target.Kind != target.List || !c.healthy(d) {
 		return
@@ -266,8 +266,8 @@ func (c *checker) checkBytes(d download) {
 }
 
 // checkRemoval checks that a completed purge deleted the files from the archive (invariant A4).
-// They may reappear only if a source supplied them again after the purge was lifted, or was lost
-// with the disks of all nodes that recorded it.
+// They may reappear only if a source supplied them again and the purge is no longer in effect,
+// because it was lifted or because all nodes that recorded it lost their disks.
 func (c *checker) checkRemoval(r *removal, end time.Time) {
 	if !r.complete {
 		return
@@ -315,8 +315,8 @@ func (c *checker) absentInOutage(d download) bool {
 	})
 }
 
-// checkPublic checks A5 for a request that failed with a status other than 404 or 410: archive
-// faults must not affect public modules.
+// checkPublic checks invariant A5 for a request that failed with a status other than 404 or 410:
+// archive faults must not affect public modules.
 func (c *checker) checkPublic(d download) {
 	if isPrivate(d.target.Path) || !c.stable(d.period) || c.upstreamFaults.during(d.from.Add(-gracePeriod), d.to) {
 		return
@@ -332,7 +332,7 @@ func (c *checker) checkPublic(d download) {
 	}
 }
 
-// sighting is evidence that a file had a certain variant at a certain time.
+// sighting is an observation of a file's variant. It is unrelated to the sightings in age evidence.
 type sighting struct {
 	variant variant
 	at      time.Time

@@ -92,7 +92,7 @@ type upload struct {
 	target   target.Target
 	variant  variant
 	acked    bool // reported as successful
-	exact    bool // acked, and the response confirms that the stored file is this variant
+	exact    bool // the upload succeeded, and the response confirms that the stored file is this variant
 	conflict bool // refused because the version has other content
 }
 

@@ -235,8 +235,8 @@ func (g *archiveGenerator) build(at time.Duration) module.Version {
 func (g *archiveGenerator) archiveFault(at time.Duration, m module.Version) {
 	until, object := at+g.randomDuration(2, 45), pick(g.generator, filesOf(m)).String()
 	if g.IntN(9) == 0 {
-		// Skip private go.mod files: without a checksum record, a node cannot detect that they are
-		// truncated.
+		// Do not truncate private go.mod files: without a checksum record, a node cannot detect the
+		// truncation.
 		match := func(name string) bool {
 			return strings.HasPrefix(name, m.Path+"/@v/"+m.Version+".") && !(isPrivate(name) && strings.HasSuffix(name, ".mod"))
 		}
@@ -271,7 +271,7 @@ func (g *archiveGenerator) archiveFault(at time.Duration, m module.Version) {
 func (g *archiveGenerator) diskLoss() {
 	id, at := pick(g.generator, g.plan.memberIDs(ring.Node, "")), g.randomTime()
 	if at < g.remountedAt {
-		return // a node without a data directory cannot distinguish an unmounted archive from a new one
+		return // a node with an empty disk cannot distinguish an unmounted archive from a new one
 	}
 	g.do(at, "kill "+id+", its disk is lost", func(w *archiveWorld) { w.loseDisk(w.machines[id]) })
 	g.start(at+g.randomDuration(0.5, 20), id)

@@ -10,8 +10,8 @@ import (
 )
 
 // A slow read from the archive is still in progress when its version is purged and the purge is
-// lifted. Before the purge, the test publishes another version. That refreshes the module, so the
-// second download starts its own fill instead of joining the first.
+// lifted. Before the purge, the test publishes another version of the module, which makes the
+// second download start its own fill instead of joining the first.
 func TestSlowArchiveReadDoesNotRestorePurgedContentAfterALift(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -219,7 +219,7 @@ type archiveClient struct {
 	*memoryArchive
 
 	node  string
-	pause func(context.Context, time.Duration) error // sleeps for the duration, and for as long as the process is frozen
+	pause func(context.Context, time.Duration) error // sleeps for the duration, and then until the process is no longer frozen
 }
 
 // begin simulates sending a request to the store. A slow call spends half of its delay here and

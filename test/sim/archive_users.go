@@ -32,8 +32,8 @@ const (
 	importWindow = 15
 )
 
-// request sends a GET request to a gateway, or a PUT request with put as its body if put is not
-// nil. The status is 0 if no complete response arrives.
+// request sends a GET request to a gateway. If put is not nil, it sends a PUT request with that
+// body instead. The status is 0 if no complete response arrives.
 func (w *World) request(gateway netip.Addr, client *http.Client, path string, put []byte) (status int, body []byte, detail string) {
 	method, timeout := http.MethodGet, requestTimeout
 	if put != nil {

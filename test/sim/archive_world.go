@@ -112,7 +112,7 @@ func runArchivePlan(t *testing.T, p *archivePlan) (*archiveWorld, []violation) {
 	return w, append(checkLedger(w.ledger, w.journal, end), found...)
 }
 
-// populate fills upstream, and seeds the archive with p.archived.
+// populate adds the initial versions to upstream, and p.archived to the archive.
 func (w *archiveWorld) populate(p *archivePlan) {
 	for _, m := range slices.Concat(upstreamFamily.all(), taggedFamily.all()) {
 		w.ledger.tag(m, 0)

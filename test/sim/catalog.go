@@ -76,8 +76,8 @@ func (c *catalog) publishedAt(i, n int) (time.Time, bool) {
 	return c.published[i][n], true
 }
 
-// indexOf returns the numbers of t's module and version. Both are -1 for a module that is not in
-// the catalog. The version is -1 if t is mutable or its version is not of the form v1.N.0.
+// indexOf returns the indexes of t's module and version in the catalog. Both are -1 for an unknown
+// module. The version is -1 if t is mutable or its version is not of the form v1.N.0.
 func indexOf(t target.Target) (mod, version int) {
 	if _, err := fmt.Sscanf(t.Path, "example.com/m%d", &mod); err != nil || mod < 0 || mod >= len(zipSizes) {
 		return -1, -1

@@ -14,11 +14,11 @@ import (
 
 // Tolerances of the invariant checks.
 const (
-	// gracePeriod is how long members may act on outdated state after a fault starts or ends,
-	// because of circuit breakers, the rejoin loop and gossip suspicion.
+	// gracePeriod is how long members may act on outdated state after a fault starts or ends, while
+	// circuit breakers and gossip catch up.
 	gracePeriod = time.Minute
-	// negativeTTL is how long a "not found" may be cached: once by the node that received it from
-	// upstream and once by a second node, plus a margin for latency.
+	// negativeTTL is how long a "not found" may be cached: one minute at the node that received it
+	// from upstream, another minute at a second node, and a margin for latency.
 	negativeTTL = 2*time.Minute + 10*time.Second
 	// maxFreshAge is the maximum age of a mutable response that is not marked stale, including a
 	// margin for latency.
@@ -228,8 +228,8 @@ func (j *journal) wasNotFound(mod int, from, to time.Time) bool {
 	return !j.always(from, to, func(e epoch) bool { return e.upstreamStates[mod] != upstreamNotFound })
 }
 
-// mayBeBuiltFromCache reports whether r may have been built from cached versions because upstream
-// recently returned 404 for the module. Every version in r must have been published.
+// mayBeBuiltFromCache reports whether r may have been built from cached versions, because upstream
+// recently returned 404 for the module. It returns false if r names an unpublished version.
 func (j *journal) mayBeBuiltFromCache(r response) bool {
 	mod, _ := indexOf(r.target)
 	return j.wasNotFound(mod, r.start.Add(-maxFreshAge), r.end) && !slices.ContainsFunc(r.versions, func(version string) bool {

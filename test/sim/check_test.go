@@ -89,8 +89,8 @@ func (h *history) notFound(from, to float64) {
 	h.changeAt(to, func() { h.origin.setState(1, upstreamOK) })
 }
 
-// changeAt calls the change function, and records the resulting cluster state in the journal as an
-// epoch that begins at the given time.
+// changeAt calls the change function, and records the resulting cluster state in the journal as if
+// the change had happened at the given time.
 func (h *history) changeAt(begin float64, change func()) {
 	change()
 	h.journal.beginEpoch(1)

@@ -120,8 +120,8 @@ func (d *disk) wipe() error {
 	return os.RemoveAll(d.dir)
 }
 
-// corruptObjects calls selected once for each object other than a version list, and flips one bit
-// in the object if the result is true. It returns the number of corrupted objects.
+// corruptObjects flips one bit in each object for which the given function returns true. It skips
+// version lists, and returns the number of corrupted objects.
 func (d *disk) corruptObjects(selected func() bool) (n int, err error) {
 	root := filepath.Join(d.dir, "objects")
 	err = filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error {
@@ -216,7 +216,7 @@ func (d *disk) recordStored(name string) {
 	d.checkLimitLocked()
 }
 
-// checkLimitLocked checks I12: the disk never exceeds its limit by more than maxObjectSize.
+// checkLimitLocked checks invariant I12: the disk exceeds its limit by at most maxObjectSize.
 func (d *disk) checkLimitLocked() {
 	if d.limit == 0 || len(d.violations) > 0 || d.opened == nil {
 		return

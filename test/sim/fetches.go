@@ -45,9 +45,9 @@ func (j *journal) reachableRank(f fetch) string {
 	return ""
 }
 
-// mayBeReportedDead reports whether another member regained contact with member id in the minute
-// before the given time. That other member may still gossip that id is dead, and the cluster
-// accepts this until it is refuted.
+// mayBeReportedDead reports whether some member regained contact with the given member in the
+// minute before the given time. The former may still gossip that the latter is dead, and the
+// cluster accepts this until it is refuted.
 func (j *journal) mayBeReportedDead(id string, at time.Time) bool {
 	lostContact := make(map[string]bool)
 	for i, e := range j.during(at.Add(-gracePeriod), at) {
@@ -124,8 +124,7 @@ func (j *journal) checkRepeatedFetches(fetches []fetch) []string {
 	return violations
 }
 
-// fetchScope returns the region that made f if that region fetches only for itself, and otherwise
-// "".
+// fetchScope returns the fetching member's region if it has --fetch local, and otherwise "".
 func (j *journal) fetchScope(f fetch) string {
 	if region := j.w.machines[f.by].region; j.w.modes[region] == ring.FetchLocal {
 		return region
@@ -207,7 +206,7 @@ func (j *journal) disturbances(from, to time.Time) int {
 	return sum
 }
 
-// checkHops checks I6: no request takes more than two hops.
+// checkHops checks invariant I6: no request takes more than two hops.
 func (j *journal) checkHops() []string {
 	var violations []string
 	for _, c := range j.calls {
@@ -218,8 +217,8 @@ func (j *journal) checkHops() []string {
 	return violations
 }
 
-// checkPullRate checks I8 with a token bucket for each process. The burst allows for the bytes that
-// pulls read before the rate limiter counts them.
+// checkPullRate checks invariant I8, the pull rate limit, with a token bucket for each process. The
+// bucket's burst allows for the bytes that pulls read before the rate limiter counts them.
 func (j *journal) checkPullRate() []string {
 	const reads = 5 * 64 << 10
 	rate := float64(cmp.Or(j.w.pullRate, copies.DefaultRate))

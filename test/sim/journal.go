@@ -63,8 +63,7 @@ type epoch struct {
 	view            *ring.View      // the placement on which the members should converge
 	upstreamStates  [len(zipSizes)]upstreamState
 	faults          []*routeFault
-	// weight is how many duplicate fetches the change that began this epoch may cause (see
-	// journal.disturbances).
+	// weight is the number of duplicate fetches allowed for the change that began this epoch.
 	weight int
 }
 
@@ -249,7 +248,7 @@ func (j *journal) always(from, to time.Time, cond func(epoch) bool) bool {
 	return true
 }
 
-// connected reports whether two members are up and streams pass between them in both directions.
+// connected reports whether two members are up and TCP traffic passes between them both ways.
 func (e epoch) connected(a, b string) bool { return e.linked(a, b, membertest.Streams) }
 
 // fullyConnected is like connected, but also requires gossip packets to pass. Without them, members

@@ -211,16 +211,15 @@ func (g *generator) externalEvent() {
 	}
 }
 
-// outage schedules the termination of a random member, using the function end, and its later
-// restart.
+// outage schedules a random member to be terminated by the given function and later restarted.
 func (g *generator) outage(text string, end func(*World, *machine)) {
 	id, at := pick(g, g.plan.allIDs()), g.randomTime()
 	g.terminate(at, text, id, end)
 	g.start(at+g.randomDuration(0.5, 60), id)
 }
 
-// terminate schedules the termination of a member, using the function end. The action is skipped if
-// the member is not running by then.
+// terminate schedules a member to be terminated by the given function. The action is skipped if the
+// member is not running by then.
 func (g *generator) terminate(at time.Duration, text, id string, end func(*World, *machine)) {
 	g.add(at, text+" "+id, func(w *World) {
 		if m := w.machines[id]; m.running != nil {

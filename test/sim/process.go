@@ -21,8 +21,8 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// process is one boot of a member: the components of internal/daemon, on an in-memory network and a
-// disk that can fail.
+// process is one run of a member, from start to exit. It consists of the components of
+// internal/daemon, on an in-memory network and a disk that can fail.
 type process struct {
 	*daemon.Process
 
@@ -180,8 +180,8 @@ func (w *World) stop(m *machine) {
 	}()
 }
 
-// leaks checks I11: it reports the files, pending objects and spools that a terminated process left
-// open.
+// leaks checks invariant I11: it reports the files, pending objects and spools that a terminated
+// process left open.
 func (p *process) leaks() []string {
 	files, pending, spools := []string(nil), int64(0), 0.0
 	if p.handle != nil {

@@ -86,8 +86,8 @@ func (w *World) purge(rec *purgeRecord) {
 	})
 }
 
-// lift lifts a completed purge in the background, at the node that w.activeNode returns. It does
-// nothing if there is no such node or it lacks the tombstone.
+// lift undoes a completed purge in the background, at the node that w.activeNode returns. It does
+// nothing if there is no such node or that node lacks the tombstone.
 func (w *World) lift(rec *purgeRecord) {
 	w.journal.mu.Lock()
 	ended := !rec.ended.IsZero()
@@ -160,9 +160,9 @@ func (j *journal) maybePurged(t target.Target, from, to time.Time) bool {
 	})
 }
 
-// checkNotPurged checks I10: a purged version is neither served nor listed once the purge has had
-// time to propagate. It applies only if the gateway has been connected to all members for at least
-// purgePropagation.
+// checkNotPurged checks invariant I10: a purged version is neither served nor listed once the purge
+// has had time to propagate. It applies only if the gateway has been connected to all members for
+// at least purgePropagation.
 func (j *journal) checkNotPurged(r response) string {
 	for _, rec := range j.purges {
 		from := rec.ended.Add(purgePropagation)
@@ -193,8 +193,8 @@ func (j *journal) checkNotPurged(r response) string {
 // expected reports whether a member has been started and is not permanently gone.
 func (e epoch) expected(id string) bool { return !e.gone[id] }
 
-// incompletePurges checks I10 after healing: it reports members that lack a tombstone, and nodes
-// that still have purged files.
+// incompletePurges checks invariant I10 after all faults have ended: it reports members that lack a
+// tombstone, and nodes that still have purged files.
 func (w *World) incompletePurges() (problems []string) {
 	for _, rec := range w.journal.inForce() {
 		for _, p := range w.live() {

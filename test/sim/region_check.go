@@ -138,8 +138,8 @@ func (w *regionWorld) fetcherFor(r response, worst routeState, from time.Time) s
 	return ""
 }
 
-// checkFailure checks that a failed request was allowed to fail: neither a node (R1) nor the
-// gateway itself (R2) could have fetched the target.
+// checkFailure checks that a failed request was allowed to fail: neither a node (invariant R1) nor
+// the gateway itself (invariant R2) could have fetched the target.
 func (w *regionWorld) checkFailure(r response) {
 	j := w.journal
 	// A newly added gateway gets a longer grace period, because it may start while its seeds are
@@ -171,8 +171,8 @@ func (w *regionWorld) hasJoined(r response) bool {
 	})
 }
 
-// checkDelay checks R3 for routes that drop packets: once the nodes have had time to react,
-// requests must be fast again.
+// checkDelay checks invariant R3 for routes that drop packets: once the nodes have had time to
+// react, requests must be fast again.
 func (w *regionWorld) checkDelay(r response) {
 	j := w.journal
 	if r.end.Sub(r.start) <= maxHealthyLatency || !j.membershipStable(r.start, r.end) || !j.upstreamConnected(r.start, r.end) {
@@ -193,8 +193,8 @@ func (w *regionWorld) checkDelay(r response) {
 	}
 }
 
-// checkSlowRoute checks R3 for slow routes: a node that has measured its route as slow must not
-// fetch for a faster region.
+// checkSlowRoute checks invariant R3 for slow routes: a node that has measured its route as slow
+// must not fetch for a faster region.
 func (w *regionWorld) checkSlowRoute(f fetch) {
 	const samples = 10 // requests after which a node must have measured the route's latency
 	j, by := w.journal, w.machines[f.by]
@@ -285,8 +285,8 @@ func (w *regionWorld) checkMode(f fetch) {
 	}
 }
 
-// checkDrain checks R6: the drain finished, and enough other nodes have copies of the drained
-// node's objects.
+// checkDrain checks invariant R6: the drain finished, and enough other nodes have copies of the
+// drained node's objects.
 func (w *regionWorld) checkDrain(d *drain) {
 	if d.to.IsZero() {
 		w.violate("R6", "the drain of %s did not finish: %v", d.node.id, d.err)

@@ -79,7 +79,7 @@ func (w *regionWorld) importVersion(node *machine, m module.Version) {
 	})
 }
 
-// useTag requests the files of the version deletedTag and its module's list, in the background.
+// useTag requests the files of deletedTag and the version list of its module, in the background.
 func (w *regionWorld) useTag(gw *machine) {
 	w.users.Go(func() {
 		defer w.beginChange(deletedTag.Path)()

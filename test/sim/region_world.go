@@ -42,7 +42,7 @@ type drain struct {
 	node *machine
 	period
 	err    error               // result of the last attempt
-	copies map[string][]string // for each object of the node, the other nodes that had it at the end
+	copies map[string][]string // for each of the node's objects, the other nodes that had it when the drain ended
 }
 
 // regionSource is a member's upstream in a regionPlan. It serves the modules of publicHost from the
@@ -196,8 +196,8 @@ func (w *regionWorld) loseRegion(region string) {
 	w.journal.beginEpoch(0)
 }
 
-// drain drains nodes one after another in the background, retrying failed commands as an operator
-// would.
+// drain removes nodes one after another in the background, with the drain command. It retries
+// failed commands as an operator would.
 func (w *regionWorld) drain(ids ...string) {
 	nodes, handedOver := w.machinesByID(ids), map[*machine]func() time.Time{}
 	for _, m := range nodes {
@@ -221,8 +221,8 @@ func (w *regionWorld) drain(ids ...string) {
 }
 
 // watchHandover starts polling m's state. The returned function reports when m was last seen before
-// it left the cluster. The drain command cannot supply that time: it waits for open streams, and so
-// can return much later.
+// it left the cluster. The drain command cannot supply that time, because it waits for open streams
+// and so can return much later.
 func watchHandover(m *machine) func() time.Time {
 	var last atomic.Int64
 	last.Store(time.Now().UnixNano())

@@ -190,8 +190,8 @@ func TestCachedVersionsStayListedInEveryRegionAfterUpstreamDeletesThem(t *testin
 	})
 }
 
-// After all copies of a version's files are lost, the index of the module's versions may still name
-// that version. The index entry alone must not get it listed.
+// After all copies of a version's files are lost, the cluster's index of the module's versions may
+// still name that version. The version must not be listed just because of that entry.
 func TestImportedVersionIsNotListedAfterAllItsCopiesAreLost(t *testing.T) {
 	t.Parallel()
 	runRetained(t, false, func(w retainedWorld) {

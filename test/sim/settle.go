@@ -16,7 +16,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Limits on how long replication may take after healing (I7).
+// Limits on how long replication may take after all faults have ended (invariant I7).
 const (
 	// replicationTimeout covers two anti-entropy rounds, which are at most 6 min apart. A pull that
 	// failed during the faults is not retried for up to 4 min, and then waits for the next round.

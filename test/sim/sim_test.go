@@ -79,8 +79,8 @@ func TestSeeds(t *testing.T) {
 	eachSeed(t, 22, runSeed)
 }
 
-// eachSeed runs a parallel subtest for each seed that the flags select. The integer argument is the
-// default number of seeds with -short.
+// eachSeed runs a parallel subtest for each seed that the flags select. The parameter short is the
+// default number of seeds in -short mode.
 func eachSeed(t *testing.T, short int, run func(*testing.T, uint64)) {
 	t.Helper()
 	n := *seeds

@@ -48,8 +48,8 @@ func (g *generator) storageEvent() {
 	}
 }
 
-// expendableNode picks a node for permanent removal, or returns "" if the pick is unsuitable. It
-// never selects the first node, which is a seed, or the last remaining node of a region.
+// expendableNode picks a random node for permanent removal, but never the first, which is a seed.
+// It returns "" if the plan already removes that node or it is the last one left in its region.
 func (g *generator) expendableNode() string {
 	id := pick(g, g.plan.memberIDs(ring.Node, "")[1:])
 	for _, m := range g.plan.members {

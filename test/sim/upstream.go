@@ -240,8 +240,8 @@ func (s *source) respond(ctx context.Context, t target.Target, v upstream.Valida
 }
 
 // corruptContent returns what a faulty upstream sends in place of data. For the .zip and .mod files
-// of odd versions, it returns altered content that only verification can detect. Otherwise it
-// returns a captive portal page.
+// of v1.N.0 with an odd N, it returns altered content that only verification can detect. Otherwise
+// it returns a captive portal page.
 func corruptContent(t target.Target, data []byte) []byte {
 	mod, version := indexOf(t)
 	if t.Kind == target.Zip && version%2 == 1 {
@@ -299,8 +299,7 @@ func canceledError(ctx context.Context) error {
 	return &cache.Error{Reason: cache.Slow, Source: "upstream.test", Text: "gave up waiting", Err: context.Cause(ctx)}
 }
 
-// pacedBody is a response body that pauses before each read, and returns a limited number of bytes
-// (step) per read.
+// pacedBody is a response body that pauses before each read and limits the size of each read.
 type pacedBody struct {
 	source    *source
 	ctx       context.Context //nolint:containedctx // the fetch's context also bounds reads of its body
@@ -339,8 +338,8 @@ func (b *pacedBody) finalError() error {
 	}
 }
 
-// endReader calls its end function when a body finishes. The argument is nil if the body was read
-// completely.
+// endReader calls its end function when a body finishes. It passes nil if the body was read
+// completely, and otherwise the error.
 type endReader struct {
 	io.Reader
 

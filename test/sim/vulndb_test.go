@@ -28,8 +28,8 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// vulnInterval is the time between database refreshes. It replaces the default of an hour, because
-// simulating hours of gossip is slow.
+// vulnInterval is the time between checks for a newer vulnerability database. It replaces the
+// default of an hour, because simulating hours of gossip is slow.
 const vulnInterval = 5 * time.Minute
 
 // vulnWorld is a cluster with a source for the vulnerability database. Version n of the database
@@ -40,7 +40,7 @@ type vulnWorld struct {
 	source     vulndbtest.Server
 	epoch      time.Time
 	newest     int
-	highest    map[string]int // version that each member served when last observed
+	highest    map[string]int // database version that each member served when last observed
 	violations []string
 
 	mu      sync.Mutex
@@ -195,7 +195,7 @@ func (w *vulnWorld) disturb(r *rand.Rand) {
 	w.observe(time.Minute)
 }
 
-// TestSeedsWithVulnDB checks the invariants V1 to V4 of the package documentation.
+// The test checks the invariants V1 to V4 of the package documentation.
 func TestSeedsWithVulnDBSatisfyInvariants(t *testing.T) {
 	t.Parallel()
 	n := *seeds

@@ -185,8 +185,8 @@ func (w *World) regions() []string {
 // the first two nodes.
 //
 // A restarted node with no member addresses on disk depends entirely on its seeds, because its
-// peers cannot find it if its address has changed. For such a node, seeds skips the node itself and
-// nodes that are permanently gone.
+// peers cannot find it if its address has changed. For such a node, the result excludes the node
+// itself and nodes that are permanently gone.
 func (w *World) seeds(joiner *machine) []string {
 	nodes := w.nodes("")
 	if joiner.isNode() && joiner.boots.Load() > 1 && !joiner.disk.hasSavedSeeds() {
@@ -320,7 +320,7 @@ func (p *process) outdatedNode(live []*process) string {
 }
 
 // converge waits up to limit for the members to agree on membership and placement, and returns the
-// time that took.
+// elapsed time.
 func (w *World) converge(limit time.Duration) (time.Duration, error) {
 	begin := time.Now()
 	for {

@@ -16,8 +16,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// oldStore writes n versions of 256 KiB to a directory in the GOPROXY layout. It returns the
-// directory and the hashes of the zips.
+// oldStore writes n module zips of about 256 KiB each to a directory in the GOPROXY layout. It
+// returns the directory and the hashes of the zips.
 func oldStore(t *testing.T, n int) (dir string, zips map[string][32]byte) {
 	t.Helper()
 	dir, zips = t.TempDir(), map[string][32]byte{}

@@ -15,8 +15,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// largeZip is larger than the socket and gRPC buffers, so the server has not read its end from disk
-// by the time a client receives the response header.
+// largeZip is larger than the socket and gRPC buffers, so the server has not yet read the end of
+// the zip from disk when a client receives the response header.
 var largeZip = upstreamtest.Module{Path: "example.com/large", Version: "v1.0.0", Pad: 40 << 20}
 
 const largeZipName = "example.com/large/@v/v1.0.0.zip"

@@ -182,9 +182,9 @@ func wantAllDownloadable(t *testing.T, fake *upstreamtest.Server, gateway *harne
 	}
 }
 
-// checkMigration imports another proxy's store, kills the process and serves the modules offline.
-// Everything that the import reported as stored must survive the kill, including the checksum
-// records.
+// checkMigration imports another proxy's storage directory into a node, kills the node and restarts
+// it offline. Everything that the import reported as stored must survive the kill, including the
+// checksum records.
 func checkMigration(t *testing.T, fake *upstreamtest.Server, store string) {
 	t.Helper()
 	dir := t.TempDir()

@@ -32,8 +32,8 @@ type Site struct {
 }
 
 // New creates a WAN with the given number of sites, using path for every link and seed for random
-// packet loss. If the test lacks the permission or device to create namespaces, it is skipped,
-// except in CI, where it fails.
+// packet loss. Without /dev/net/tun or the permission to create namespaces, the test is skipped, or
+// fails in CI.
 func New(t testing.TB, sites int, path Path, seed uint64) *WAN {
 	t.Helper()
 	return NewAt(t, defaultAddrs(sites), path, seed)

@@ -16,8 +16,8 @@ import (
 
 var licence = regexp.MustCompile(`(?i)^(licen[sc]e|copying|notice|patents)`)
 
-// licences collects the license files of all modules in the binary into one file, because their
-// terms require distributing them.
+// licences collects the license files of all modules in the binary into one file, because the
+// licenses must be distributed with the binary.
 func (r *release) licences(binary string) error {
 	info, err := buildinfo.ReadFile(binary)
 	if err != nil {

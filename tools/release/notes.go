@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// upgradesPage has the table of upgrade steps, newest release first.
+	// upgradesPage is the manual page with the table of upgrade steps, newest release first.
 	upgradesPage = "docs/operate/upgrades.md"
 	stepsHeader  = "|From|Change|Action|\n|-|-|-|\n"
 )

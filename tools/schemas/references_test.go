@@ -87,7 +87,7 @@ func (p pods) checkReferences(services map[string]*core.Service) (problems []str
 // checkResilience reports settings that can take down more pods at a time than necessary.
 func (p pods) checkResilience() (problems []string) {
 	for _, spread := range p.template.Spec.TopologySpreadConstraints {
-		if spread.WhenUnsatisfiable == core.DoNotSchedule && spread.MinDomains == nil { // without minDomains, a maxSkew of 1 allows a second pod on a machine once every machine has one
+		if spread.WhenUnsatisfiable == core.DoNotSchedule && spread.MinDomains == nil { // without minDomains, a maxSkew of 1 allows a second pod on a machine as soon as every machine has one pod
 			problems = append(problems, p.owner+" may have two pods on one machine")
 		}
 	}

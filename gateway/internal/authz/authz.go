@@ -82,8 +82,8 @@ func (a *Authorizer) Authorize(ctx context.Context, req *Request) (d Decision) {
 		return d
 	}
 	if d.Err = a.Purged(req.Object); d.Err != nil {
-		// A rule's denial overrides the purge, whose 410 would make the go command try the next
-		// proxy. The exception is a denial for unknown age, which the purge may have caused.
+		// Report a rule's denial rather than the purge, as a 410 makes the go command try the next
+		// proxy. Skip a denial for unknown age, which the purge itself may have caused.
 		if req.Action == Read {
 			if v, _ := a.Policy.CheckZip(ctx, req.Object, true); v != nil && v.Denied && !v.Undated {
 				d.Verdict, d.Err = v, ErrDeniedByRule

@@ -181,8 +181,8 @@ func (ss *Spools) hasRoom() bool {
 	return !ss.closed && used < ss.limit && files < maxSpools && time.Now().After(ss.pausedUntil)
 }
 
-// mayPass reports whether a zip with one client may be streamed directly, without a file. That is
-// refused if it was streamed recently, or if too many others were. ss.mu must be held.
+// mayPass reports whether a zip with one client may be streamed directly, without a file. It may
+// not if the same zip was streamed recently, or if too many zips were. ss.mu must be held.
 func (ss *Spools) mayPass(name string) bool {
 	recent := func(ended time.Time) bool { return ended.IsZero() || time.Since(ended) < retention }
 	if len(ss.passed) >= maxPassed {

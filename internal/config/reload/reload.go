@@ -32,7 +32,7 @@ type Config[T any] struct {
 	Logger   *slog.Logger  // optional
 	// Optional allows the file to be missing at first. The value is the zero T until it appears.
 	Optional bool
-	// Always makes each check parse even an unchanged file, because it may refer to other files.
+	// Always forces parsing even if the file is unchanged, for files that refer to other files.
 	Always bool
 	// Settle is how long new content must stay unchanged before it is used, so that a partly
 	// written file is not loaded. It does not apply to Open, and must not exceed Interval.

@@ -27,7 +27,7 @@ func variableName(varPrefix, flag string) string {
 	return varPrefix + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
-// defaultFile returns the file named by RINGMOD_DEFAULT_CONFIG, or "" if it does not exist.
+// defaultFile returns the path in RINGMOD_DEFAULT_CONFIG, or "" if there is no such file.
 func defaultFile(environ []string) string {
 	for _, entry := range environ {
 		if file, ok := strings.CutPrefix(entry, variableName(defaultPrefix, "config")+"="); ok {

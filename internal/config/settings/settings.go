@@ -66,8 +66,8 @@ func (o *Origins) set(f *pflag.Flag, text, source string) error {
 
 var flagNames = regexp.MustCompile(`--[a-z][a-z0-9-]*`)
 
-// Explain appends a note to err for each flag that it mentions, naming the variable or
-// configuration file line that set the flag. Flags that were set on the command line get no note.
+// Explain adds a note to err for each flag that err mentions. The note names the variable or
+// configuration file line that set the flag. Flags set on the command line get no note.
 func (o *Origins) Explain(err error) error {
 	if err == nil || o == nil {
 		return err

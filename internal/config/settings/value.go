@@ -199,8 +199,8 @@ func parsePath(raw string) (string, error) {
 	return text, nil
 }
 
-// Files expands a leading ~ and glob patterns in file arguments, because cmd and PowerShell leave
-// that to the program. A pattern without matches is kept.
+// Files expands a leading ~ and glob patterns in file arguments, because the Windows shells do not.
+// A pattern without matches is kept.
 func Files(args []string) []string {
 	var names []string
 	for _, arg := range args {

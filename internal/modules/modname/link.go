@@ -237,9 +237,9 @@ func (l *link) module(text string) (Name, *Error) {
 	return n, err
 }
 
-// adjustError improves err when path has no host because the link's host was taken for a proxy or
-// documentation site. A presumed proxy with a domain name may really be a code host, so host/path
-// is suggested.
+// adjustError improves err for a path that lacks a host because the link's host was treated as a
+// proxy or documentation site and removed. If the supposed proxy has a domain name, it may really
+// be a code host, so host/path is suggested.
 func (l *link) adjustError(err *Error, path, version string) {
 	host := l.elements[0]
 	switch {

@@ -23,8 +23,8 @@ const (
 	unrelated
 )
 
-// Nearest returns up to limit of the known names that are similar to n, most likely first. If n is
-// a prefix such as DIR/..., so are the results, except for modules that may contain DIR.
+// Nearest returns up to limit known names that are similar to n, most likely first. If n is a
+// prefix such as DIR/..., the results are prefixes too, except for modules that may contain DIR.
 func Nearest(n Name, known iter.Seq[Name], limit int) []Name {
 	folded := strings.ToLower(n.Path)
 	q := nameQuery{n, folded, repositoryOf(folded), 1 + strings.Count(n.Path, "/")}

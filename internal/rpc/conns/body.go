@@ -74,7 +74,7 @@ func (c *call) end(result string, err error) {
 	}
 }
 
-// Values of the result label in metrics. The names of the cache.Reason values are also used.
+// Values of the result label in metrics. For a *cache.Error, the label is the name of its Reason.
 const (
 	resultOK       = "ok"
 	resultBusy     = "overloaded"

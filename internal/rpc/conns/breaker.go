@@ -11,7 +11,7 @@ import (
 const (
 	maxConsecutive = 5  // consecutive failures that open the breaker
 	window         = 20 // number of recent outcomes considered
-	windowLimit    = 10 // the breaker opens if a full window has this many failed calls or corrupt or invalid responses
+	windowLimit    = 10 // the breaker opens if this many calls in a full window failed or had a corrupt or invalid response
 
 	minProbeDelay = time.Second
 	maxProbeDelay = 10 * time.Second

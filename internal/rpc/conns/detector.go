@@ -22,7 +22,7 @@ const (
 	probeTicks    = 2  // ticks without data before a health check is sent
 	reprobeTicks  = 4  // replaces probeTicks if the last data arrived only after a health check
 	graceTicks    = 6  // ticks allowed for the response to a health check, in addition to four round trips
-	farGraceTicks = 20 // total ticks allowed for that response if the peer is in another region and its RTT is unknown
+	farGraceTicks = 20 // total ticks allowed for the response to a health check if the peer is in another region and its RTT is unknown
 	failFastTicks = 2  // new calls fail immediately for this many ticks after a peer is found frozen
 )
 

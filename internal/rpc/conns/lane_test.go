@@ -18,7 +18,7 @@ import (
 type smallStream = grpc.BidiStreamingServer[ringmodv1.GetSmallRequest, ringmodv1.GetSmallResponse]
 
 // laneServer serves GetSmall streams (lanes), and counts lanes and responses. It responds to each
-// request with the test object, or with a cache miss if l.misses is set.
+// request with the test object, or with a cache miss if the misses field is set.
 type laneServer struct {
 	opened, responses atomic.Int64
 	endAfter          int64 // the lane ends after this many responses; 0 means never

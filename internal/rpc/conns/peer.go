@@ -189,7 +189,7 @@ func (p *peer) request(ctx context.Context, l *link, req cache.Request, o wire.O
 }
 
 // isShortTimeout reports whether err is a timeout that was too short to count as a failure of the
-// peer. It applies only to the wait for the first message of a response.
+// peer. Use it only for errors that occur before the response header arrives.
 func isShortTimeout(err error, connected bool, took time.Duration) bool {
 	limit := time.Second // gateways always wait at least this long
 	if !connected {

@@ -52,7 +52,8 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// ErrUnknown is wrapped in a *wire.PeerError if a member is unknown, has no address or is Self.
+// ErrUnknown is returned, wrapped in a *wire.PeerError, if the member to call is unknown, has no
+// address or is this process.
 var ErrUnknown = errors.New("unknown member, or member without a gRPC address")
 
 // ErrClosed is returned, wrapped in a *wire.PeerError, after Run has returned.
@@ -110,7 +111,7 @@ type Set struct {
 	mu      sync.RWMutex
 	closed  bool
 	peers   map[string]*peer
-	retired []*peer        // closed once they are idle
+	retired []*peer        // replaced or removed peers, whose connections are closed once they are idle
 	running sync.WaitGroup // tracks the lane goroutines, which are started only with mu held and s.closed false
 }
 

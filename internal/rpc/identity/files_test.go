@@ -99,7 +99,7 @@ func TestOpenRejectsInvalidFilesWithAOneLineErrorNamingTheFile(t *testing.T) {
 	}
 }
 
-// startCredentials opens the credentials and runs them until the test ends.
+// startCredentials opens the credentials and keeps their reload loop running until the test ends.
 func startCredentials(t *testing.T, cfg Config) (*Credentials, *logBuffer) {
 	t.Helper()
 	logs := &logBuffer{}
@@ -158,7 +158,7 @@ func TestReloadAppliesValidFilesAndLogsInvalidOnesOnce(t *testing.T) {
 		if c.current.Load() == first || logs.count("certificates reloaded") != 1 {
 			t.Error("new files are not in use after 5s, or the reload was not logged")
 		}
-		// A poll between writing the certificate and writing the key must not log an error.
+		// No error may be logged if a reload finds the new certificate but still the old key.
 		third := ca.issue(t, "spiffe://ringmod/node/n1")
 		write(t, cfg, pair{third.cert, second.key}, ca.bundle(t))
 		time.Sleep(reload.WatchInterval)

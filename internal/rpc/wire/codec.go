@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/encoding"
-	protocodec "google.golang.org/grpc/encoding/proto" // Codec delegates to it, except for chunks
+	protocodec "google.golang.org/grpc/encoding/proto" // Codec uses this package for all messages except chunks
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/encoding/protowire"
 

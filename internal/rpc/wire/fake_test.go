@@ -86,8 +86,6 @@ func pattern(n int) []byte {
 	return b
 }
 
-// Constructors for stream messages, using the generated protobuf types.
-
 func header(h *ringmodv1.Header) *ringmodv1.GetResponse {
 	return &ringmodv1.GetResponse{Part: &ringmodv1.GetResponse_Header{Header: h}}
 }

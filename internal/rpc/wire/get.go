@@ -41,7 +41,7 @@ type Options struct {
 	// Fanout is the number of nodes over which the caller spreads requests for a hot object. Set it
 	// only for a node that is not a replica of the object; it lets that node pull a hot copy.
 	Fanout int
-	// First, unless zero, replaces Silence for the first message. It includes the time to connect.
+	// First, if nonzero, is the timeout for connecting and the first message, instead of Silence.
 	First time.Duration
 	// Alive is canceled if the node is found to be down. The call then fails with ErrSilent.
 	Alive context.Context //nolint:containedctx // shared by all calls to the node
@@ -99,7 +99,7 @@ func request(req cache.Request, o Options) *ringmodv1.GetRequest {
 	}
 	if o.Resume != nil {
 		r.Offset, r.WantSha256 = uint64(o.Resume.Offset), o.Resume.SHA256[:]
-		if o.Resume.hash == nil { // forbid inline data: it has no CRC, so it cannot be verified without the hash
+		if o.Resume.hash == nil { // forbid inline data: it has no CRC, and its SHA-256 cannot be checked without the hash of the earlier bytes
 			r.MaxInline = 0
 		}
 	}

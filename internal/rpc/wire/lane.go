@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// laneQueue limits the requests waiting to be sent. Further requests fall back to Get.
+	// laneQueue limits the requests waiting to be sent. Further requests use a Get call instead.
 	laneQueue = 256
 	// laneTimeout is how long a caller waits before falling back to Get, whose heartbeats
 	// distinguish a slow node from a dead one. The lane is then not used for laneCooldown.

@@ -18,14 +18,14 @@ const (
 	farStreamWindow = 16 << 20 // for Far connections; with Near, gRPC sizes windows dynamically
 	farConnWindow   = 32 << 20
 
-	// These limit how much data is buffered for a slow reader. gRPC's dynamic window would grow to
-	// 16 MiB per stream.
+	// These windows limit how much data is buffered for a slow reader. gRPC's dynamic window would
+	// grow to 16 MiB per stream.
 	narrowStreamWindow = 1 << 20
 	narrowConnWindow   = 16 << 20
 
 	maxStreams       = 512
-	maxMessage       = 4 << 20 // maximum message size, for views and pages of keys; Get uses maxGetMessage
-	maxGetMessage    = 1 << 20 // leaves room for larger chunks in a later version
+	maxMessage       = 4 << 20 // maximum message size; must hold a view or a page of anti-entropy keys; Get responses use maxGetMessage
+	maxGetMessage    = 1 << 20 // larger than ChunkSize, so that a later release can send larger chunks
 	maxHeaderList    = 64 << 10
 	handshakeTimeout = 10 * time.Second
 

@@ -66,7 +66,6 @@ type addr struct{}
 func (addr) Network() string { return "memory" }
 func (addr) String() string  { return "memory" }
 
-// conn is one end of a connection.
 type conn struct{ in, out *pipe }
 
 func (c conn) Read(b []byte) (int, error)  { return c.in.read(b) }

@@ -71,7 +71,7 @@ func OneWritePerSecond() func(*Server, http.ResponseWriter, *http.Request) bool 
 
 func refuseIf(refused bool, w http.ResponseWriter, r *http.Request, status int, code string) bool {
 	if refused {
-		_, _ = io.Copy(io.Discard, r.Body) // otherwise the client may see a reset instead of the response
+		_, _ = io.Copy(io.Discard, r.Body) // drain the body, or the client may see a connection reset instead of the response
 		refuse(w, status, code)
 	}
 	return refused

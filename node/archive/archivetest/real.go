@@ -129,7 +129,7 @@ func NewFront(tb testing.TB, backendURL string) *Server {
 	}
 	s := NewServer(tb)
 	s.backend = &httputil.ReverseProxy{
-		Rewrite:      func(r *httputil.ProxyRequest) { r.SetURL(backend); r.Out.Host = r.In.Host }, // the signature covers Host
+		Rewrite:      func(r *httputil.ProxyRequest) { r.SetURL(backend); r.Out.Host = r.In.Host }, // keep the Host header, because the signature covers it
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, _ error) { w.WriteHeader(http.StatusBadGateway) },
 		Transport:    &http.Transport{},
 		ModifyResponse: func(resp *http.Response) error {

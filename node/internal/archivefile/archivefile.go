@@ -38,7 +38,7 @@ type File struct {
 	Target  target.Target
 	Content *io.SectionReader
 	H1      string // empty for a .info
-	// Verified is set if a checksum database confirmed H1. Such content may replace any other.
+	// Verified is set if a checksum database confirmed H1, so Put may replace differing content.
 	Verified bool
 	// Cached is set if the cluster already serves the content. It may then repair a damaged file
 	// that has no hash record.

@@ -102,7 +102,7 @@ func (d *Documents) Get(ctx context.Context, req cache.Request) (*cache.Object, 
 		obj.TTL = shortTTL
 	} else if !a.Fetched.IsZero() {
 		obj.Age = max(0, time.Since(a.Fetched))
-		obj.Stale = a.stale || obj.Age > FreshFor // it may have expired while d.supersede was waiting
+		obj.Stale = a.stale || obj.Age > FreshFor // the document may have expired while d.supersede was waiting
 		// Expire the caller's copy when the background refresh is due. After that, use shortTTL.
 		obj.TTL = max(refreshAfter-obj.Age, min(shortTTL, FreshFor-obj.Age), 0)
 	}
@@ -115,7 +115,7 @@ func (d *Documents) getFiltered(ctx context.Context, req cache.Request) (respons
 	t := req.Target
 	a, err := d.getUnfiltered(ctx, req)
 	if err == nil {
-		err = d.Purges.Check(t.String()) // it may have been purged in the meantime
+		err = d.Purges.Check(t.String()) // the target may have been purged in the meantime
 	}
 	if err != nil {
 		return response{}, err
@@ -212,9 +212,9 @@ func (d *Documents) stored(ctx context.Context, t target.Target) store.Document 
 	return store.Document{}
 }
 
-// refreshWait returns how long a request waits for a refresh. Requests without a usable document
-// wait for the result. So do requests from other nodes, which can serve their own stale copy. After
-// a failed refresh, clients do not wait, so an outage delays only the first of them.
+// refreshWait returns how long a request waits for a document fetch. Requests without a usable
+// document wait for the result. So do other nodes, because they can serve their own stale copy.
+// After a failed fetch, clients do not wait, so an outage delays only the first client.
 func refreshWait(usable, failed bool, age time.Duration, mode cache.Mode) time.Duration {
 	switch {
 	case !usable || mode == cache.Coordinate:

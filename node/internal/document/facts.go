@@ -18,8 +18,8 @@ import (
 // readTimeout limits all reads of go.mod and .info files for one response.
 const readTimeout = 10 * time.Second
 
-// Inventories returns the files of a module on the other nodes of this region, or of all regions, and
-// whether every node that is up responded.
+// Inventories is a function that lists a module's files on the other nodes of this region, or of
+// all regions, and reports whether every node that is up responded.
 type Inventories func(ctx context.Context, path string, allRegions bool) (_ resolve.Inventory, complete bool)
 
 // facts holds one module's listed, cached and archived versions, as input for the resolver.

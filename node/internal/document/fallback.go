@@ -51,7 +51,7 @@ func (d *Documents) withoutUpstream(ctx context.Context, req cache.Request, doc 
 	if !offline {
 		indexed = d.indexed(ctx, t.Path)
 	}
-	if cause != nil && !final && !archive.Done && len(indexed) > 0 { // another region may have upstream's last response
+	if cause != nil && !final && !archive.Done && len(indexed) > 0 { // another region may have stored the last response from upstream
 		if doc = d.fromOtherNode(ctx, t, doc); d.isUsable(doc) {
 			return response{doc, cache.Region, true}, nil
 		}
@@ -61,7 +61,7 @@ func (d *Documents) withoutUpstream(ctx context.Context, req cache.Request, doc 
 		}
 	}
 	peersKnown := f.addPeerFiles(ctx, offline)
-	// When online, query all regions only for a known module that the archive did not supply.
+	// When online, query all regions only if the module is known but was not found in the archive.
 	if !offline && !archive.Done && len(f.cached)+len(f.listed)+len(indexed) > 0 {
 		peersKnown = f.addPeerFiles(ctx, true)
 	} else if !f.locate(ctx, indexed, resolve.Zip) {
@@ -94,7 +94,7 @@ func (d *Documents) withoutUpstream(ctx context.Context, req cache.Request, doc 
 	return response{}, failure
 }
 
-// bodyOf returns the resolver's response for t, or nil, and the version that it selected, if any.
+// bodyOf returns the response body for t according to m (or nil) and any version it selected.
 func bodyOf(m *resolve.Module, t target.Target) (body []byte, selected string) {
 	switch t.Kind {
 	case target.List:

@@ -24,7 +24,7 @@ func (d *Documents) list(ctx context.Context, req cache.Request) (_ response, er
 }
 
 // nextLatest replaces a purged @latest with the best listed version. If there is none, it returns
-// the error given as cause.
+// the original error, which is passed as cause.
 func (d *Documents) nextLatest(ctx context.Context, req cache.Request, cause error) (response, error) {
 	a, err := d.list(ctx, req)
 	if err != nil {
@@ -59,7 +59,7 @@ func (d *Documents) supersede(ctx context.Context, req cache.Request, a response
 		return a
 	}
 	list, err := d.list(ctx, req)
-	if err != nil || list.Fetched.IsZero() && list.stale { // keep the response, because the later version may be retracted
+	if err != nil || list.Fetched.IsZero() && list.stale { // without upstream's list, keep its @latest response, because the later version may be retracted
 		return a
 	}
 	f.listed = versionsOf(list.Body)

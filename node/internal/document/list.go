@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	maxVanished         = 256 // limits the zip lookups for versions that upstream has dropped; any further versions stay listed unchecked
+	maxVanished         = 256 // limits the zip lookups for versions that disappeared from upstream's list; further versions stay listed without a lookup
 	vanishedConcurrency = 8
 )
 
@@ -56,8 +56,8 @@ func (d *Documents) withAvailable(ctx context.Context, t target.Target, doc stor
 	if len(added) == 0 {
 		return doc
 	}
-	// Gateways ignore a list that is older than their last one, so the new time must not precede
-	// the module's latest refresh order.
+	// Gateways ignore a list that is older than the one they have cached, so the new time must not
+	// precede the module's latest refresh order.
 	doc = store.Document{Body: withLines(doc.Body, added), Source: doc.Source, Fetched: bumpTime(doc.Fetched)}
 	if ordered := d.Jobs.Orders.Latest(t.Path).Given; ordered.After(doc.Fetched) {
 		doc.Fetched = ordered
@@ -84,7 +84,7 @@ func (d *Documents) Name(ctx context.Context, m module.Version) {
 		return
 	}
 	doc := store.Document{Fetched: bumpTime(old.Fetched), Body: withLines(old.Body, added)}
-	if old.Fetched.IsZero() { // backdate the list so that it counts as expired; the next list from upstream inherits the version
+	if old.Fetched.IsZero() { // backdate the list so that it counts as expired; the version is carried over into the next list from upstream
 		doc.Fetched = time.Now().Add(-2 * staleOnError)
 	}
 	d.save(ctx, t, doc)

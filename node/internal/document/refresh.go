@@ -17,7 +17,7 @@ import (
 
 const (
 	refreshTimeout = 150 * time.Second // the slowest upstreams take a minute to respond, and a first git clone takes two minutes
-	failureBackoff = 5 * time.Second   // minimum time between failing refreshes while a stale document exists
+	failureBackoff = 5 * time.Second   // delay before a failed document fetch is retried, if a stale copy can be served
 )
 
 // How long a client waits for a refresh, counted from its start, before it gets a stale or locally
@@ -34,14 +34,14 @@ type key struct {
 	direct bool
 }
 
-// flight is one shared refresh of a document, from upstream or through its coordinators.
+// flight is one fetch of a document, from upstream or a coordinator, shared by many requests.
 type flight struct {
 	key
 
-	forwards bool // set if any request in this flight may be forwarded to another node; Documents.mu guards it and the key field
+	forwards bool // set if any request in this flight may be forwarded to another node; this field and the embedded key are guarded by Documents.mu
 
 	first     route.Coordinator // the coordinator to try first
-	order     uint64            // number of the module's latest refresh order when the flight began
+	order     uint64            // sequence number of the module's latest refresh order when the flight began
 	began     time.Time
 	done      chan struct{} // closed when the refresh has finished
 	abandoned chan struct{} // closed by Abandon, because the refresh may be blocked on a dead disk
@@ -236,7 +236,7 @@ func (d *Documents) joinDirect(ctx context.Context, t target.Target, old store.D
 }
 
 // receive makes another node's response the result of r. It stores the response unless that node
-// resolved it locally.
+// computed it from cached and archived versions.
 func (d *Documents) receive(ctx context.Context, t target.Target, s *route.Supply, r *flight) error {
 	doc, err := read(t, s)
 	if err != nil {

@@ -108,7 +108,7 @@ func TestPublishedModuleIsServedDespiteAHungUpstreamAndABusyArchive(t *testing.T
 		if waited := time.Since(began); waited > 10*time.Second {
 			t.Errorf("the response took %v", waited)
 		}
-		time.Sleep(refreshTimeout) // let the background refresh time out, in virtual time
+		time.Sleep(refreshTimeout) // let the background fetch of the document time out, in virtual time
 	})
 }
 

@@ -21,8 +21,8 @@ type Regions interface {
 	// Indexed returns the versions whose zips the cluster has stored at some time, without contacting
 	// other nodes. ok is false if the index is unreadable or incomplete.
 	Indexed(path string) (versions []string, ok bool)
-	// Locate returns the files of a module on other nodes, as soon as they satisfy the enough
-	// callback. The result is incomplete if they never do and a node that is up did not respond.
+	// Locate lists a module's files on other nodes, returning as soon as the enough callback
+	// accepts the list. complete is false if it never does and a live node did not respond.
 	Locate(ctx context.Context, path string, enough func(resolve.Inventory) bool) (_ resolve.Inventory, complete bool)
 	// Read returns a .info file, a .mod file or a document, with its age, from the disk of any other node.
 	Read(ctx context.Context, t target.Target) (data []byte, age time.Duration, err error)
@@ -58,7 +58,7 @@ func (d *Documents) fromOtherNode(ctx context.Context, t target.Target, doc stor
 	return d.save(ctx, t, store.Document{Body: body, Fetched: time.Now().Add(-age)})
 }
 
-// locate adds other nodes' files to f until it has the given files for all the given versions. It
+// locate adds other nodes' files to f until every given version has the required kinds of file. It
 // reports false if some are still missing and a node that is up did not respond.
 func (f *facts) locate(ctx context.Context, versions []string, files resolve.Files) bool {
 	available := f.available()

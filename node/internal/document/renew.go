@@ -11,7 +11,7 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// maxRenewed bounds Documents.renewed. A full map is cleared, costing one refresh per document.
+// maxRenewed bounds Documents.renewed. Clearing the full map costs an extra fetch per document.
 const maxRenewed = 64 << 10
 
 // isFresh reports whether doc is younger than FreshFor and postdates the latest refresh order.
@@ -41,8 +41,8 @@ func (d *Documents) markRenewed(name string, number uint64) {
 
 type getter func(context.Context, cache.Request) (*cache.Object, error)
 
-// Renew makes t's coordinator refresh it; see node.Node.Renew for the results. If this node is the
-// coordinator, the requests go to the self function.
+// Renew makes t's coordinator fetch t again; see node.Node.Renew for the results. If this node is
+// the coordinator, Renew calls the self function instead of another node.
 func (d *Documents) Renew(ctx context.Context, t target.Target, number uint64, self getter) (body []byte, changed bool, err error) {
 	failover := d.Routes.Failover()
 	err = failover.Run(ctx, t, failover.First(t), func(c route.Coordinator) (err error) {
@@ -58,7 +58,7 @@ func (d *Documents) Renew(ctx context.Context, t target.Target, number uint64, s
 	return body, changed, err
 }
 
-// renewAt reads one coordinator's copy of t, makes it refresh t, and compares the two.
+// renewAt makes a coordinator fetch t again, and compares its copies from before and after.
 func renewAt(ctx context.Context, t target.Target, number uint64, get getter) (body []byte, changed bool, err error) {
 	var before []byte
 	old, err := get(ctx, cache.Request{Target: t, Mode: cache.Peek, Hops: 1})

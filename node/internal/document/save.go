@@ -12,8 +12,8 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// save stores doc, unless there is a newer one, and returns the resulting document. A list also
-// gets the versions that upstream lacks but the cluster has, such as imports and deleted git tags.
+// save stores doc, unless a newer one is stored, and returns the result. To a version list, it adds
+// cached versions that upstream lacks, such as imported ones and deleted git tags.
 func (d *Documents) save(ctx context.Context, t target.Target, doc store.Document) store.Document {
 	for {
 		old, err := d.Store.Document(t.String())
@@ -74,7 +74,7 @@ func (d *Documents) replace(ctx context.Context, t target.Target, old, doc store
 	if current, err := d.Store.Document(t.String()); err == nil && !isSame(current, old) {
 		return doc, errReplaced
 	}
-	// A listed version must not get a cached 404.
+	// Clear the cached 404s of the versions that the document names.
 	d.Jobs.ClearNotFound(t, func(version string) bool { return mentions(t, doc.Body, version) })
 	if filtered := d.Purges.List(t.Path, doc.Body); t.Kind == target.List && len(filtered) < len(doc.Body) {
 		// Drop the validators, because the filtered body no longer matches them. Otherwise a 304

@@ -122,7 +122,7 @@ func (f *Fills) join(ctx context.Context, req cache.Request) (running *flight, s
 	if direct && f.ReadOnly() && f.Routes.HasWritablePeer(t) { // the caller has not yet learned that this node is read-only
 		return nil, false, fault.Disk(store.ErrReadOnly)
 	}
-	if err := ctx.Err(); err != nil { // the caller may have failed over while this process was frozen
+	if err := ctx.Err(); err != nil { // the caller may have failed over while this process was suspended
 		return nil, false, err
 	}
 	running, started, err = f.flights.start(ctx, req, f.Routes.First(req))
@@ -136,8 +136,8 @@ func (f *Fills) join(ctx context.Context, req cache.Request) (running *flight, s
 	return running, started, err
 }
 
-// findRunning returns the running fill for req's target, or nil. A fill that began before the
-// latest refresh order and has no source yet is ignored, but continues for its current requests.
+// findRunning returns the running fill for req's target, or nil. It ignores a fill that predates
+// the latest refresh order and has not yet received a response; that fill keeps running.
 func (f *Fills) findRunning(req cache.Request) *flight {
 	if order := f.Jobs.Orders.Latest(req.Target.Path); order.Number > 0 {
 		f.flights.outdate(req.Target.String(), order.Given)
@@ -163,7 +163,7 @@ func (f *Fills) run(t target.Target, fl *flight) {
 	spans.End(span, err)
 }
 
-// fill waits for a slot and fetches t for fl. A .info or .mod file is returned in o.
+// fill waits for a concurrency slot and fetches t for fl. It puts a .info or .mod file in *o.
 func (f *Fills) fill(ctx context.Context, t target.Target, fl *flight, o *local.Small) error {
 	return f.Jobs.Do(ctx, t, fl.first.Self, timeout, func(ctx context.Context, slot *jobs.Slot) (err error) {
 		fl.slot = slot
@@ -186,8 +186,8 @@ func (f *Fills) fill(ctx context.Context, t target.Target, fl *flight, o *local.
 }
 
 // trySources passes one source after another to the use callback, until it succeeds or a failure is
-// final. The callback may have consumed part of a source that then failed. If this node becomes the
-// coordinator while another of its fills fetches t from upstream, trySources returns that fill.
+// final. The callback may have consumed part of a source that then failed. If failover reaches this
+// node, but another local fill is already fetching t from upstream, it returns that fill.
 func (f *Fills) trySources(ctx context.Context, t target.Target, fl *flight, use func(*route.Supply) error) (other *flight, err error) {
 	if done, err := f.Routes.Region(ctx, t, use); done {
 		return nil, err
@@ -213,8 +213,8 @@ func (f *Fills) trySources(ctx context.Context, t target.Target, fl *flight, use
 	return other, err
 }
 
-// coordinate gets t as its coordinator, from a former home region, the archive or upstream. If
-// another fill on this node is already doing so, it returns that fill instead.
+// coordinate acts as t's coordinator: it gets t from a former home region, the archive or upstream.
+// If another fill on this node is already doing so, it returns that fill instead.
 func (f *Fills) coordinate(ctx context.Context, t target.Target, fl *flight, use func(*route.Supply) error) (other *flight, err error) {
 	if other := f.flights.promote(fl); other != nil {
 		return other, nil
@@ -223,7 +223,7 @@ func (f *Fills) coordinate(ctx context.Context, t target.Target, fl *flight, use
 		if err := fl.slot.Switch(ctx, true); err != nil {
 			return nil, err
 		}
-		if obj, err := f.Files.Open(ctx, t); err == nil { // fetched for another node in the meantime
+		if obj, err := f.Files.Open(ctx, t); err == nil { // another fill has stored it in the meantime, on behalf of another node
 			defer obj.Body.Close()
 			return nil, use(route.NodeSupply(obj))
 		}

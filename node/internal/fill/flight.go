@@ -24,14 +24,14 @@ import (
 // central directory is at the end, so no client can use a zip that later fails verification.
 const withheldBytes = 64 << 10
 
-// flights tracks the running fills. Per object, requests can join at most one direct fill, which
-// fetches from upstream, and one that is forwarded to other nodes.
+// flights tracks the running fills. Each object has at most two fills that requests can join: a
+// direct one, which fetches from upstream, and one that is forwarded to other nodes.
 type flights struct {
 	queued      atomic.Int32     // prefetches that have not started
-	queuedGauge prometheus.Gauge // exports that count as a metric
+	queuedGauge prometheus.Gauge // exports the number of queued prefetches
 	mu          sync.Mutex
 	running     map[flightKey]*flight
-	// outdated holds fills that still run but that new requests cannot join. A purge ends them too.
+	// outdated holds running fills that new requests cannot join, so that a purge can end them.
 	outdated []*flight
 }
 
@@ -65,7 +65,7 @@ func (fs *flights) find(name string, directOnly bool) *flight {
 	return f
 }
 
-// outdate stops requests from joining an object's fills that predate cutoff and have no source yet.
+// outdate closes an object's fills to new requests if they predate cutoff and have no response.
 func (fs *flights) outdate(name string, cutoff time.Time) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
@@ -162,7 +162,7 @@ type flight struct {
 
 	began  time.Time
 	first  route.Coordinator // the coordinator to try first
-	slot   *jobs.Slot        // only the fill's goroutine uses it
+	slot   *jobs.Slot        // the fill's concurrency slot; used only by the fill's goroutine
 	span   trace.SpanContext // span of the request that started the fill
 	ctx    context.Context   //nolint:containedctx // the fill's context; canceled if its object is purged
 	cancel context.CancelFunc
@@ -174,7 +174,7 @@ type flight struct {
 
 	followers int         // number of requests that are waiting or reading
 	entry     store.Entry // describes the completed zip
-	file      store.File  // the completed zip; nil before that, and after the last follower has left
+	file      store.File  // the completed zip; nil until it is complete, and again after the last request has finished with it
 }
 
 func newFlight(name string) *flight {
@@ -186,7 +186,7 @@ type state struct {
 	source         cache.Source  // zero until a source has responded
 	size           int64         // -1 while unknown
 	written        int64         // bytes written to the pending file; at most size, if that is known
-	generation     int           // 1 for the first content; incremented when it is replaced
+	generation     int           // starts at 1, and is incremented whenever a source supplies different content
 	pending        store.Pending // the zip being written; nil until a source has responded
 	data           []byte        // a complete, verified .info or .mod file
 	verified       bool          // the zip is verified, so the whole pending file may be read

@@ -116,7 +116,7 @@ func contentChanged() error {
 type fillReader struct {
 	ctx        context.Context //nolint:containedctx // the caller's context, which cancels Read
 	flight     *flight
-	generation int           // the flight's generation that is being read
+	generation int           // the value of state.generation for the content being read
 	pending    store.Pending // the pending object from which the file field was opened
 	file       store.File
 	offset     int64
@@ -197,13 +197,13 @@ func (r *fillReader) WriteTo(w io.Writer) (int64, error) {
 	return io.CopyBuffer(struct{ io.Writer }{w}, struct{ io.Reader }{r}, make([]byte, 64<<10))
 }
 
-// Proof implements the optional method of cache.Object.Body. It is valid only after io.EOF.
+// Proof returns the zip's hash and verification status. The result is valid only after io.EOF.
 func (r *fillReader) Proof() (h1 string, verified bool) {
 	p := r.flight.snapshot().proof
 	return p.H1, p.Verified
 }
 
-// Close closes the file and stops following the flight.
+// Close closes the file and releases this request's reference to the flight.
 func (r *fillReader) Close() error {
 	r.closed.Do(func() { r.flight.leave() })
 	return r.file.Close()

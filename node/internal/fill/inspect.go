@@ -29,7 +29,7 @@ type Inspector struct {
 	public        atomic.Pointer[coverage]
 }
 
-// coverage is a non-nil checksum database and the patterns of modules not to look up in it.
+// coverage holds a non-nil checksum database and the patterns of private modules exempt from it.
 type coverage struct {
 	db      *sumdb.DB
 	private string

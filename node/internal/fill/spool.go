@@ -38,7 +38,7 @@ func newSpoolMemory(limit int64) *spoolMemory {
 	return &spoolMemory{limit: limit, budget: semaphore.NewWeighted(limit), unstored: unstoredZips{zips: map[string]*flight{}}}
 }
 
-// acquire reserves size bytes. If they are not free, it drops the zips kept in memory and waits.
+// acquire reserves size bytes. If too few are free, it drops the unstored zips and then waits.
 func (m *spoolMemory) acquire(ctx context.Context, size int64) error {
 	if m.budget.TryAcquire(size) {
 		return nil
@@ -61,10 +61,10 @@ type spool struct {
 	aborted  sync.Once
 
 	mu   sync.Mutex
-	refs int // readers plus the fill; the memory is freed at 0
+	refs int // number of open readers, plus one for the fill; the memory is freed at 0
 }
 
-// newSpool returns a spool with size bytes reserved (none for -1). It may wait for free memory.
+// newSpool returns a spool with size bytes reserved (none if size is -1). It may wait for memory.
 func newSpool(ctx context.Context, m *spoolMemory, size int64) (*spool, error) {
 	file, remove, err := memoryFile()
 	if err != nil {

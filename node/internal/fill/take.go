@@ -25,7 +25,7 @@ func (f *Fills) Take(ctx context.Context, t target.Target, obj *cache.Object, re
 	return local.Put(f.Files.Store, t.String(), o)
 }
 
-// TakeHot is like Take, but stores obj as a hot copy and closes it.
+// TakeHot is like Take, but stores a hot copy. It closes obj.Body.
 func (f *Fills) TakeHot(ctx context.Context, t target.Target, obj *cache.Object) (err error) {
 	defer work.Recover(ctx, f.Log, "fetching "+t.Describe(), &err, "key", t.String())
 	defer obj.Body.Close()

@@ -76,7 +76,7 @@ func (u *unstoredZips) get(name string) *flight {
 
 // OpenUnstored returns an object that could not be written to disk and is still in memory, or nil.
 // It serves only other nodes and requests that would otherwise fetch the object again. Other
-// requests get nil, so that they fail over to a node that can store it.
+// requests get nil, so that they fail over to a node that can store the object.
 func (f *Fills) OpenUnstored(ctx context.Context, req cache.Request) *cache.Object {
 	if req.Hops == 0 && !route.MayFill(req.Mode) {
 		return nil

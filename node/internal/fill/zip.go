@@ -19,17 +19,17 @@ import (
 	"github.com/ringmod/ringmod/node/verify"
 )
 
-// copyBuffer is the largest chunk in which a zip is written to disk.
+// copyBuffer is the maximum size, in bytes, of the buffer used to copy or compare a zip.
 const copyBuffer = 256 << 10
 
 // zipFill writes a zip to disk while requests read it. If a source fails partway, the next source's
 // content is compared with the written bytes, so that readers continue and two zips are never
-// mixed. If the disk fails, writing continues in memory, except for replicas and prefetches.
+// mixed. If the disk fails, writing continues in memory, except for pulls and prefetches.
 type zipFill struct {
 	fills   *Fills
 	target  target.Target
 	flight  *flight
-	area    local.Area // destination
+	area    local.Area // where the zip is stored: the main store or the hot copies
 	replica bool       // the zip is being copied from another node for storage only, so no request reads it
 	replace bool       // overwrite an existing copy
 
@@ -121,15 +121,15 @@ func (z *zipFill) fillFrom(ctx context.Context, s *route.Supply) error {
 		z.markForRecovery(ctx, p)
 		f.update(release)
 	}
-	z.commit(ctx, p) // still holding the fill slot, which limits the number of open files
+	z.commit(ctx, p) // commit while holding the fill's concurrency slot, so that the slots limit the number of open files
 	f.update(release)
 	return nil
 }
 
-// switchFile continues in a new file, into which it copies the current file up to offset keep. The
-// new file is on disk, or in memory if the disk fails. A non-nil writeErr means that a failed disk
-// write caused the switch: the content is unchanged, so readers continue. Otherwise the content is
-// new, so flight.generation is incremented and current readers fail.
+// switchFile copies the first keep bytes of the current file to a new file and continues there. The
+// new file is on disk, or in memory if the disk fails. If writeErr is not nil, a failed write
+// caused the switch: the content is unchanged, so readers continue. Otherwise the content is new,
+// so flight.generation is incremented and current readers fail.
 func (z *zipFill) switchFile(ctx context.Context, keep, size int64, writeErr error) error {
 	if z.pending == nil && gate.IsPrefetch(ctx) {
 		if err := z.fills.CheckPrefetchSpace(max(0, size)); err != nil {
@@ -189,7 +189,7 @@ func (z *zipFill) create() (store.Pending, error) {
 	})
 }
 
-// prepare copies the current file up to offset keep into p, and opens p. On error it aborts p.
+// prepare copies the first keep bytes of the current file to p and opens p. On error it aborts p.
 func (z *zipFill) prepare(p store.Pending, keep, size int64) (file store.File, err error) {
 	err = p.Reserve(max(0, size))
 	if err == nil && keep > 0 {
@@ -316,8 +316,8 @@ func (z *zipFill) prove(ctx context.Context, s *route.Supply) (store.Proof, erro
 	return z.fills.check(ctx, z.target, s, h1)
 }
 
-// markForRecovery marks the verified zip, so that the next process commits it if this one is
-// killed. It times out, so that a slow disk does not block clients.
+// markForRecovery writes a recovery record for the verified zip, so that the next process commits
+// the zip if this one is killed. It times out, so that a slow disk does not block clients.
 func (z *zipFill) markForRecovery(ctx context.Context, p store.Proof) {
 	pending := z.pending
 	if _, inMemory := pending.(*spool); inMemory {

@@ -65,9 +65,9 @@ func storedTimes(db table.DB, entries []Entry) ([]int64, error) {
 	return Times(db, versions...)
 }
 
-// Scan returns up to limit entries in time order, starting at time from. next is where to continue,
-// or 0 at the end. Entries with equal times are returned together, so limit must exceed the size of
-// any such group. A version whose time changes during the call may be omitted.
+// Scan returns up to limit entries in time order, starting at the given time. next is the time at
+// which to continue, or 0 at the end. Entries with equal times are returned together, so limit must
+// exceed their number. A version whose time changes during the call may be omitted.
 func Scan(db table.DB, from int64, limit int) (entries []Entry, next int64, err error) {
 	rows, nextKey, err := db.Scan(orderTable, string(encodeTime(max(0, from))), limit)
 	if err != nil {

@@ -6,7 +6,7 @@ import (
 	"github.com/ringmod/ringmod/internal/table"
 )
 
-// versionsPage is the number of rows that Versions reads per scan. Most modules have fewer.
+// versionsPage is the number of rows that Versions reads per scan, enough for most modules.
 const versionsPage = 32
 
 // Versions returns the indexed versions of the module path, without the "path@" prefix.

@@ -20,7 +20,7 @@ import (
 const (
 	notFoundTTL = time.Minute
 	goneTTL     = 10 * time.Minute
-	maxAbsent   = 64 << 10 // entries; the oldest are evicted first
+	maxAbsent   = 64 << 10 // maximum number of entries; the oldest are evicted first
 )
 
 // maxFailures limits the entries in lastErrors and in lastAbsences, which are kept to explain

@@ -1,4 +1,4 @@
-// Package jobs runs a node's fills and refreshes and caches their failures.
+// Package jobs runs a node's fills and document fetches, and caches their failures.
 //
 // A job outlives the request that started it and is canceled when the node stops. Jobs are limited
 // in number and duration, and their panics are recovered.
@@ -23,11 +23,11 @@ import (
 
 // Queue limits.
 const (
-	MaxQueued = 8192             // maximum number of unfinished fills; refreshes have a separate limit of the same size
-	QueueWait = 30 * time.Second // how long a client's job may wait for a slot
+	MaxQueued = 8192             // maximum number of unfinished fills; document fetches have a separate limit of the same size
+	QueueWait = 30 * time.Second // how long a client's job may wait for a slot, or for memory to buffer a zip
 )
 
-// Jobs runs the fills and refreshes of one node.
+// Jobs runs the fills and document fetches of one node.
 type Jobs struct {
 	Metrics *Metrics
 	Orders  *refresh.Orders // refresh orders, which invalidate cached responses
@@ -58,8 +58,8 @@ func New(limit int, orders *refresh.Orders, metrics *Metrics, log *slog.Logger) 
 	}
 }
 
-// Run blocks until ctx is done, gives running jobs up to grace to finish, cancels the rest, and
-// returns when all have ended.
+// Run blocks until ctx is done. It then gives running jobs the grace period to finish, cancels the
+// rest, and returns when all have ended.
 func (j *Jobs) Run(ctx context.Context, grace time.Duration) {
 	<-ctx.Done()
 	j.mu.Lock()
@@ -105,9 +105,9 @@ func (j *Jobs) GoSubtask(ctx context.Context, t target.Target, subtask func() er
 	})
 }
 
-// Do waits for a slot and calls do with a context that ends after timeout or when the node stops.
-// direct is true if the job fetches from upstream rather than from another node. Failures are
-// logged and recorded, but those of a prefetch only if they are a 404 or 410.
+// Do waits for a slot and runs the callback with a context that ends after timeout or when the node
+// stops. direct is true if the job fetches from upstream rather than from another node. Failures
+// are logged and recorded, but those of a prefetch only if they are a 404 or 410.
 func (j *Jobs) Do(ctx context.Context, t target.Target, direct bool, timeout time.Duration, do func(context.Context, *Slot) error) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

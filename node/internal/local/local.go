@@ -18,7 +18,7 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// Area is a store.Store, or a *store.HotArea for copies of objects that other nodes own.
+// Area is a place to keep objects: a store.Store, or a *store.HotArea for hot copies.
 type Area interface {
 	Open(ctx context.Context, name string) (*store.Object, error)
 	Create(name string) (store.Pending, error)

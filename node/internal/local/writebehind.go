@@ -30,7 +30,7 @@ const (
 	writeBehindBatch = 4096 // number of objects at which a batch is committed immediately
 	writeBehindDelay = 5 * time.Second
 
-	unstoredBytes = 16 << 20 // memory for objects whose commit failed
+	unstoredBytes = 16 << 20 // maximum bytes of memory for objects whose commit failed
 )
 
 // KeepUnstored is how long an object that could not be written stays in memory, so that the node
@@ -139,7 +139,7 @@ func (w *WriteBehind) flushNew() {
 	w.flush(journal, 0)
 }
 
-// flush collects and commits a batch. journaled is how many queued objects are already in journal.
+// flush collects and commits a batch. journaled counts the queued objects already in the journal.
 func (w *WriteBehind) flush(journal *store.Journal, journaled int) {
 	defer journal.End()
 	work.Each(context.Background(), writeBehindWorkers, w.collectBatch(journal, journaled), w.commit)
@@ -191,7 +191,7 @@ func (w *WriteBehind) queued(complete bool) ([]write, bool) {
 	return queue, complete
 }
 
-// Stir postpones the commit of the current batch, as Put does. Zip fills call it.
+// Stir postpones the commit of the current batch, as Put does. It is called when a zip is filled.
 func (w *WriteBehind) Stir() { w.stirs.Add(1) }
 
 // Pending returns an object that has been queued but not yet committed.

@@ -12,7 +12,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Archive is the permanent store of the cluster, read just before upstream. *archiver.Keeper
+// Archive is the cluster's permanent store. A fill tries it just before upstream. *archiver.Keeper
 // implements both Archive and Authority.
 type Archive interface {
 	// Open returns an unverified immutable object, with its recorded hash in H1 if it has one.
@@ -21,8 +21,8 @@ type Archive interface {
 	Open(ctx context.Context, t target.Target, patient bool) (*cache.Object, error)
 	// Refuse reports that the bytes from Open failed verification.
 	Refuse(ctx context.Context, t target.Target, cause error)
-	// Text returns a version list or @latest document no older than since, or nil if there is none
-	// or the archive does not respond quickly.
+	// Text returns a version list or @latest that was read no earlier than the given time, or nil
+	// if there is none or the archive does not respond quickly.
 	Text(ctx context.Context, t target.Target, since time.Time) []byte
 }
 
@@ -30,14 +30,14 @@ type Archive interface {
 type Authority interface {
 	// ReadText is like Text, but reports errors as Open does.
 	ReadText(ctx context.Context, t target.Target, since time.Time, patient bool) ([]byte, error)
-	// Files returns the names of a module's archived files, from a listing no older than since.
+	// Files returns the names of a module's archived files, listed at or after the given time.
 	Files(ctx context.Context, path string, since time.Time, patient bool) ([]string, error)
 	// Hash returns the hash that the archive requires for a go.mod or zip, or "" if there is none.
 	Hash(ctx context.Context, t target.Target) (string, error)
 	// Presence reports whether t is archived, according to the records (catalogs) that the nodes
 	// keep. It does not contact the archive.
 	Presence(ctx context.Context, t target.Target) ringmodv1.ArchivePresence
-	// Annotate adds this node's knowledge of the archive to h.
+	// Annotate adds the archive status of t, as recorded on this node, to h.
 	Annotate(t target.Target, h *ringmodv1.Holding)
 }
 
@@ -80,13 +80,13 @@ func (r *Routes) startRead(ctx context.Context, t target.Target, read func(conte
 	return a
 }
 
-// ReadArchive makes one quick attempt to read t from the archive, and calls use with its content.
+// ReadArchive makes one quick attempt to read t from the archive and pass it to the callback.
 func (r *Routes) ReadArchive(ctx context.Context, t target.Target, use func(*Supply) error) *ArchiveRead {
 	return r.startRead(ctx, t, func(ctx context.Context, patient bool) (bool, error) { return r.useArchived(ctx, t, patient, use) })
 }
 
 // Retry repeats a read whose outcome is unknown, once and with longer timeouts, and returns a.Done.
-// It skips a damaged file and, while the archive is down, a file that is known to be absent.
+// It does nothing if the file is damaged, or is known to be absent from an archive that is down.
 func (a *ArchiveRead) Retry(ctx context.Context, useCatalogs bool) bool {
 	if a.Done || a.Err == nil || a.retried || a.damage() != nil || errors.Is(a.Err, ErrArchiveDown) && a.Absent(ctx, useCatalogs) {
 		return a.Done
@@ -104,8 +104,8 @@ func (a *ArchiveRead) Absent(ctx context.Context, useCatalogs bool) bool {
 
 // AllowsUpstream reports whether upstream may supply a file that no checksum database covers, and
 // returns any required hash. A private file is allowed only if it cannot conflict with the archive.
-// A public file rarely changes, so it is refused only if a node's catalog of the archive may list
-// it.
+// A public file rarely changes, so it is refused only if the nodes' records indicate that it may be
+// archived (see Authority.Presence).
 func (a *ArchiveRead) AllowsUpstream(ctx context.Context, private bool) (h1 string, ok bool) {
 	if damage := a.damage(); damage != nil {
 		return damage.H1, damage.H1 != "" || !private || a.target.Kind == target.Info

@@ -22,8 +22,8 @@ func LookupOf(ctx context.Context) (lookup target.Target, ok bool) {
 
 type searchedKey struct{}
 
-// WithSearched returns a context for a request from a node that has already looked for copies in
-// its own region.
+// WithSearched returns a context that records that the calling node has already looked for copies
+// in the given region, which is its own.
 func WithSearched(ctx context.Context, region string) context.Context {
 	return context.WithValue(ctx, searchedKey{}, region)
 }

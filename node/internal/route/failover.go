@@ -38,7 +38,7 @@ const (
 	// final: every coordinator would return the same result, or retrying is not allowed. This
 	// includes "not found" and rate limiting.
 	final failure = iota
-	// nodeFailure: the node is down, overloaded or has no source. Another node may succeed.
+	// nodeFailure: the node is down, is overloaded or has no upstream. Another node may succeed.
 	nodeFailure
 	// routeFailure: the node cannot reach upstream. Another node may succeed.
 	routeFailure
@@ -150,7 +150,7 @@ type attempts struct {
 	tried        []Coordinator
 	unresponsive []Coordinator
 	checks       map[string]<-chan bool // health checks by node ID; each yields one result
-	regions      map[region]failure     // the last upstream failure in each region
+	regions      map[region]failure     // kind of the last upstream failure in each region
 
 	fileFailed   bool
 	fileTimeouts int
@@ -266,8 +266,8 @@ func (a *attempts) checkHealth(ctx context.Context, nodes []Coordinator) {
 	}
 }
 
-// result returns the error after all attempts have failed. The error's Unreachable flag, which lets
-// a gateway try another region, is kept only if upstream failed in this region alone.
+// result returns the error after all attempts have failed. It keeps the error's Unreachable flag,
+// which lets a gateway try another region, only if no other region had an upstream failure.
 func (a *attempts) result() error {
 	if a.upstreamErr == nil {
 		return cmp.Or(a.ownErr, fault.NotCached(a.target))

@@ -1,9 +1,9 @@
 // Package route chooses where a node gets an object that it does not have.
 //
-// The sources, in order, are copies in the region, then the object's coordinators. This node may be
-// one of them. A coordinator uses its disk, its region, the object's former home regions, the
-// archive and upstream. Nodes that agree on the first coordinator therefore share one upstream
-// request per object.
+// A node first looks for copies in its region, and then tries the object's coordinators, which may
+// include the node itself. A coordinator tries its disk, its region, the object's former home
+// regions, the archive and upstream. Nodes that agree on the first coordinator therefore share one
+// upstream request per object.
 //
 // Package peer orders the coordinators, and Failover decides when to try the next one.
 package route
@@ -21,7 +21,7 @@ import (
 
 // Upstream fetches module files from outside the cluster. Errors are *cache.Error.
 type Upstream interface {
-	// Fetch opens a module file. The caller closes the body, which never ends early without an error.
+	// Fetch opens a module file. The caller must close the body. A truncated body yields an error.
 	Fetch(ctx context.Context, t target.Target, v upstream.Validators) (*upstream.Response, error)
 	// Offline reports whether there is no upstream.
 	Offline() bool
@@ -50,7 +50,7 @@ type formerHomes interface {
 
 // mirrors is an interface that a Peers may also implement.
 type mirrors interface {
-	// HasOtherMirror reports whether source is a proxy and this region uses only other proxies.
+	// HasOtherMirror reports whether source is a proxy and this region uses different proxies.
 	HasOtherMirror(source string) bool
 }
 

@@ -30,7 +30,7 @@ func (r *Routes) ReadArchiveVersions(ctx context.Context, t target.Target, all b
 		}
 		if authority, ok := r.Archive.(Authority); ok && all && (list != nil || r.Upstream.Offline()) {
 			names, err := authority.Files(ctx, t.Path, r.Jobs.Orders.Latest(t.Path).Given, patient)
-			if err != nil && (len(found) == 0 || t.Kind == target.Query) { // otherwise the versions already found suffice
+			if err != nil && (len(found) == 0 || t.Kind == target.Query) { // the error matters only for a version query or if no version has been found yet
 				return false, err
 			}
 			for _, name := range names {

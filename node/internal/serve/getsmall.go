@@ -61,7 +61,7 @@ func (s *service) GetSmall(stream grpc.BidiStreamingServer[ringmodv1.GetSmallReq
 	}
 }
 
-// serve handles requests until the stream ends. Reusing workers avoids growing new stacks.
+// serve handles requests until the stream ends. Reusing a goroutine avoids growing a new stack.
 func (l *smallStream) serve(ctx context.Context) {
 	for req := range l.work {
 		if req.GetId() != 0 {

@@ -32,7 +32,7 @@ type sender struct {
 	canceled <-chan struct{} // closed when the RPC is canceled
 	fanout   uint32          // number of ranks over which callers may spread requests for the object
 	disk     local.DiskWait
-	lock     chan struct{} // held while sending; also guards the fields below
+	lock     chan struct{} // mutex that is held while sending; it also guards the fields below
 
 	heartbeat *time.Timer // nil once stopped
 	phase     ringmodv1.FillPhase
@@ -134,7 +134,7 @@ func sendObject(out *sender, req *ringmodv1.GetRequest, kind target.Kind, obj *c
 	if !complete {
 		return sendFill(out, header, obj)
 	}
-	// Only the disk can delay a complete object, and heartbeats must not hide a hung disk.
+	// From here on, only the disk can cause a delay, and heartbeats must not hide a hung disk.
 	out.stop()
 	if obj.Size-offset <= int64(min(req.GetMaxInline(), wire.MaxInline)) {
 		return sendInline(out, header, obj, offset)

@@ -40,7 +40,7 @@ type HotTracker interface {
 	// Sent records that size bytes of t are being sent. It returns the number of ranks over which
 	// callers may spread requests for t during the next minute, or 0 to use only the replicas.
 	Sent(t target.Target, size int64) int
-	// Lacks records a miss for t, a hot object with the given fanout. It never blocks.
+	// Lacks records a cache miss for t in a request with the given fanout. It never blocks.
 	Lacks(t target.Target, ranks int)
 }
 
@@ -48,7 +48,7 @@ type HotTracker interface {
 type Config struct {
 	Cache   Cache
 	Holder  Holder        // if nil, Stat is unimplemented
-	Heat    HotTracker    // if nil, hot objects are not spread over more ranks
+	Heat    HotTracker    // if nil, reads of popular objects are not spread beyond their replicas
 	Index   Index         // if nil, ModuleIndex is unimplemented
 	Metrics *jobs.Metrics // optional
 	Pool    *wire.Pool    // the pool passed to wire.ServerOptions; if nil, a new one is used
@@ -110,7 +110,7 @@ func (s *service) Get(req *ringmodv1.GetRequest, stream grpc.ServerStreamingServ
 	out := newSender(ctx, stream, &s.cfg)
 	defer out.stop()
 	ctx = out.disk.With(ctx)
-	if parsed.Mode == cache.Peek { // a copy for another node does not count as a use for eviction
+	if parsed.Mode == cache.Peek { // copying an object to another node must not protect it from eviction
 		ctx = store.Unused(ctx)
 	}
 	if parsed.Mode == cache.Coordinate {
@@ -135,7 +135,7 @@ func (s *service) Get(req *ringmodv1.GetRequest, stream grpc.ServerStreamingServ
 	return err
 }
 
-// reportHotMiss notifies Config.Heat if err is a miss for an object that the caller treats as hot.
+// reportHotMiss notifies Config.Heat if err is a cache miss for a request that has a fanout.
 func (s *service) reportHotMiss(parsed cache.Request, req *ringmodv1.GetRequest, err error) {
 	if s.cfg.Heat != nil && req.GetFanout() > 0 && parsed.Mode == cache.OnlyIfCached && cache.ReasonOf(err) == cache.NotCached {
 		s.cfg.Heat.Lacks(parsed.Target, int(req.GetFanout()))

@@ -43,7 +43,6 @@ type Network struct {
 // matches any port of a host.
 type link struct{ from, to netip.AddrPort }
 
-// freeze is the state of a frozen host.
 type freeze struct {
 	thawed  chan struct{} // closed by Thaw
 	packets []func()      // deliveries deferred until Thaw

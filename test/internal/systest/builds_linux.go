@@ -44,8 +44,8 @@ func StartDistantRegions(t *testing.T, program string) *DistantRegions {
 	return w
 }
 
-// BlockUpstream cuts the route from a region to upstream, including established connections.
-// The returned function restores it, and fails the test if the region did not try to use it.
+// BlockUpstream cuts a region's route to upstream, even for established connections. The returned
+// function restores the route, and fails the test if the region never tried to use it.
 func (w *DistantRegions) BlockUpstream(t *testing.T, region int, cut wan.Cut) (restore func()) {
 	t.Helper()
 	site := w.Sites[region]
@@ -60,7 +60,8 @@ func (w *DistantRegions) BlockUpstream(t *testing.T, region int, cut wan.Cut) (r
 }
 
 // Builds runs "go get" continuously in every region. Each run resolves, downloads and verifies
-// three new modules, one of which the other regions request too. A failed run fails the test.
+// three new modules, one of which is also requested by the other regions. A failed run fails the
+// test.
 type Builds struct {
 	builders []*builder
 	stopping atomic.Bool

@@ -18,7 +18,7 @@ import (
 	"github.com/ringmod/ringmod/test/harness"
 )
 
-// MaxFailures is the maximum number of failed requests that a test's error message lists.
+// MaxFailures is the maximum number of failed or unexpected requests that a test error lists.
 const MaxFailures = 10
 
 // Objects maps each target to the SHA-256 hash of its content.

@@ -16,10 +16,10 @@ import (
 // other processes. go test runs one package per CPU, so this is also the number of tests per CPU.
 const shortParallel = "4"
 
-// graceScaleVariable is the environment variable that scales the 0.3 s timeout for health checks of
-// peers (see package conns). Tests run dozens of processes on a few CPUs, so the real timeout
-// causes failovers from healthy nodes. The scaled timeout must stay below wire.Silence, so that a
-// health check detects a frozen node before wire.Silence expires.
+// graceScaleVariable is the environment variable that multiplies the 0.3 s timeout for health
+// checks of peers (see package conns). Tests run dozens of processes on a few CPUs, so the unscaled
+// timeout would cause failovers from healthy nodes. The scaled timeout must stay below
+// wire.Silence, so that a health check is the first to detect a frozen node.
 const graceScaleVariable, graceScale = "RINGMODTEST_GRACE_SCALE", "8"
 
 // UseRealFailureDetector restores the production health check timeout, which [Main] extends, for

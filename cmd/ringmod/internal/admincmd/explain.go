@@ -184,7 +184,7 @@ func hasUnresolvedError(r *ringmodv1.Rank) bool {
 	return hasDistinctError(r) && !stored
 }
 
-// hasDistinctError reports whether the node has a last error that is not its cached "not found".
+// hasDistinctError reports whether a node's last fetch error differs from its cached "not found".
 func hasDistinctError(r *ringmodv1.Rank) bool {
 	negative := r.GetHolding().GetNegative()
 	return r.GetLastError() != nil && (negative == nil || negative.GetError().GetReason() != r.GetLastError().GetReason())

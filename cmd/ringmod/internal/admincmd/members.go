@@ -16,7 +16,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// membersTable has a row for each member and each gateway that uses --view-from.
+// membersTable returns a table of the members and of the gateways that use --view-from.
 func membersTable(r *ringmodv1.StatusResponse) *Table {
 	t := newTable("MEMBER", "ROLE", "REGION", "ZONE", "STATE", "UP", "RTT", "VERSION", "DISK", "OBJECTS", "REQUESTS", "ERRORS", "RULES")
 	gateways := gatewaysOf(r)

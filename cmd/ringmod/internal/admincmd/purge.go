@@ -19,7 +19,7 @@ var errUnconfirmed = errors.New("the purge was not confirmed by")
 
 // PurgeOptions are the settings of Purge.
 type PurgeOptions struct {
-	Reason string // shown to developers
+	Reason string // explanation shown to clients that request the purged files
 	Lift   bool
 	Force  bool // lift even if the archive may still contain the purged files
 	DryRun bool

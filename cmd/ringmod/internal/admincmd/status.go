@@ -17,7 +17,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// ErrFailing is returned by Status if clients receive errors. The details are already printed.
+// ErrFailing is returned by Status, after printing the details, if the cluster is failing.
 var ErrFailing = errors.New("the cluster is failing")
 
 const watchInterval = 2 * time.Second

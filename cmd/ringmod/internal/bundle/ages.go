@@ -26,10 +26,10 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Evidence of version ages is stored in PAX comments, which tar and older releases ignore. Each
-// comment is agesPrefix + base64(gzip(AgeEvidence)). A zip's header has the first-seen times of
-// that version only, so that no other versions leak. The first header after the proofs also has the
-// sizes of the checksum database's tree, with the times at which they were observed.
+// Age evidence is stored in PAX comments, which tar and older releases ignore. Each comment is
+// agesPrefix + base64(gzip(AgeEvidence)). A zip's header has the sightings of that version only, so
+// that the bundle reveals no other versions. The first header after the proofs also has the sizes
+// of the checksum database's tree, with the times at which they were observed.
 const (
 	agesRecord = "comment"
 	agesPrefix = "ringmod-ages-v1 "
@@ -73,13 +73,13 @@ func decodeAges(comment string) (*ringmodv1.AgeEvidence, error) {
 	return e, nil
 }
 
-// exportedAges is the evidence of version ages that an export stores in the tar headers.
+// exportedAges is the age evidence that an export stores in the tar headers.
 type exportedAges struct {
 	trees     []*ringmodv1.TreeObservation
 	sightings map[module.Version][]*ringmodv1.Sighting
 }
 
-// ages fetches the evidence of age for the zips among targets. A failure is only a warning, because
+// ages fetches the age evidence for the zips among targets. A failure is only a warning, because
 // missing evidence makes versions count as younger, never as older.
 func (x *Exporter) ages(ctx context.Context, targets []target.Target) exportedAges {
 	var nodes, versions []string
@@ -135,7 +135,7 @@ func (a *exportedAges) add(e *ringmodv1.AgeEvidence, key string) {
 	}
 }
 
-// take returns the version ages for t's tar header, or nil. Only the first call includes a.trees.
+// take returns the age evidence for t's tar header, or nil. Only the first call includes a.trees.
 func (a *exportedAges) take(t target.Target) *ringmodv1.AgeEvidence {
 	e := &ringmodv1.AgeEvidence{Trees: a.trees}
 	a.trees = nil
@@ -154,7 +154,7 @@ type importedAges struct {
 	err       error
 }
 
-// read collects the version ages in h. It saves any error in a.err, so that the import continues.
+// read collects the age evidence in h. It saves any error in a.err, so that the import continues.
 func (a *importedAges) read(t target.Target, h *tar.Header) {
 	e, err := decodeAges(h.PAXRecords[agesRecord])
 	if err != nil {
@@ -170,8 +170,8 @@ func (a *importedAges) read(t target.Target, h *tar.Header) {
 	}
 }
 
-// upload sends the version ages to a node. If the node runs an older release, or rejects them
-// because its clock is behind, upload only warns: the modules are usable without ages.
+// upload sends the age evidence to a node. If the node runs an older release, or rejects the
+// evidence because its clock is behind, upload only warns: the modules are usable without it.
 func (a *importedAges) upload(ctx context.Context, conn *admincmd.Conn, warnings io.Writer) error {
 	var parts []*ringmodv1.AgeEvidence
 	for _, trees := range a.trees {

@@ -137,7 +137,7 @@ func (i *dirImporter) importVersions(ctx context.Context) error {
 	return i.enqueue(ctx, batch, queue)
 }
 
-// enqueue queues each version in batch that has files that the node needs.
+// enqueue queues the versions in batch for which the node needs at least one file.
 func (i *dirImporter) enqueue(ctx context.Context, batch []*dirVersion, queue chan<- *dirVersion) error {
 	var names []string
 	for _, v := range batch {

@@ -55,8 +55,8 @@ func filesOf(v modfolder.Version) (files []target.Target, err error) {
 	return files, nil
 }
 
-// restoreCase replaces v's module path and version with those in its zip if they differ only in
-// case or escaping, which some file systems and tools lose. It reports whether v changed.
+// restoreCase replaces v's module path and version with those in its zip if only the case or
+// escaping differs. Some file systems and tools alter these. It reports whether v changed.
 func (v *dirVersion) restoreCase() bool {
 	actual := v.Version
 	actual.Module = v.dir.ZipModule(v.Version)
@@ -184,8 +184,8 @@ func (v *dirVersion) modInZip() (*content, error) {
 	return contentOf(data), err
 }
 
-// compare returns an error if v's zip differs from the node's copy. It ignores unreadable zips, and
-// trusts a matching .ziphash or, if there is none, a matching size.
+// compare returns an error if v's zip differs from the node's copy. It ignores unreadable zips. It
+// skips hashing if the .ziphash matches or, without a .ziphash, if the size matches.
 func (v *dirVersion) compare(kind target.Kind, cached *ringmodv1.Copy) error {
 	if kind != target.Zip || cached.GetH1() == "" {
 		return nil

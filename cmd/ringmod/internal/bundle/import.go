@@ -66,7 +66,7 @@ type importer struct {
 	report      *reporter
 	unverified  *unverifiedSet
 	bundles     []*source
-	vulns       *vulndb.Snapshot // nil if no bundle has one
+	vulns       *vulndb.Snapshot // newest vulnerability database in the bundles, or nil
 	ages        importedAges
 	cacheClient ringmodv1.CacheServiceClient
 	stream      grpc.BidiStreamingClient[ringmodv1.ImportRequest, ringmodv1.ImportResponse]
@@ -211,7 +211,7 @@ func sendFile(stream grpc.BidiStreamingClient[ringmodv1.ImportRequest, ringmodv1
 
 var errFileTruncated = errors.New("the file was truncated while being read")
 
-// sendChunks sends size bytes from r, using req as the first message, even if the file is empty.
+// sendChunks sends size bytes from r. The first message is req, which is sent even if size is 0.
 func sendChunks(req *ringmodv1.ImportRequest, size int64, r io.Reader, send func(*ringmodv1.ImportRequest) error) error {
 	name, buf := req.GetTarget(), make([]byte, min(wire.ChunkSize, size))
 	for left := size; ; {

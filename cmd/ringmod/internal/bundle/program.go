@@ -43,7 +43,7 @@ type argument struct {
 
 // locate finds the module that provides a.name. Like "go install", it picks the longest module path
 // that has packages in or below a.name.Path. It stops at a temporary error. If no module has such
-// packages, it keeps the result for the longest path tried.
+// packages, a describes the longest module path that was tried.
 func (a *argument) locate(ctx context.Context, nodes objectGetter) {
 	first := true
 	for prefix := a.name.Path; prefix != path.Dir(prefix); prefix = path.Dir(prefix) {
@@ -108,7 +108,7 @@ func (a *argument) addTo(todo *modlist.List, report *reporter) error {
 		report.fail(a.name.String(), a.err)
 		return nil
 	}
-	todo.Want(a.module, true) // if the version does not exist, fetching its files reports that later
+	todo.Want(a.module, true) // a nonexistent version is reported later, when its files are fetched
 	if a.kind == programs {
 		todo.AddProgram(a.module, a.goMod)
 	} else if mod, _ := modgraph.Parse(a.goMod); len(mod.Require) > 0 {

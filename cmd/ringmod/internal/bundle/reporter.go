@@ -26,12 +26,12 @@ type reporter struct {
 	total    int
 	estimate int // expected final value of r.total; negative while files are being counted
 	versions int
-	modsOnly int // versions without a zip
+	modsOnly int // number of versions without a zip
 
 	mu                 sync.Mutex
-	required           map[string]bool         // targets and path@version names that must be fetched; if nil, all must be
+	required           map[string]bool         // targets and path@version names that must be fetched; if nil, everything is required
 	proofs             int                     // number of checksum database files passed to r.expect
-	skipped            int                     // optional files that could not be fetched
+	skipped            int                     // number of optional files that could not be fetched
 	known              map[module.Version]bool // versions passed to r.expect
 	sizes              map[string]int64        // file sizes passed to r.expect, by target
 	processed, fetched int
@@ -116,7 +116,7 @@ func (r *reporter) isRequired(t target.Target, err error) bool {
 }
 
 // expect adds a bundle file to the totals. Proofs are counted separately, because the node may
-// store one proof while verifying another, and would then report the first as already present.
+// store a proof while verifying another one, and later report it as already present.
 func (r *reporter) expect(t target.Target, size int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -17,8 +17,8 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 )
 
-// addRetractions adds the .info and .mod of a module's latest version if that go.mod retracts
-// versions, or if the module is a program, whose deprecation notice "go install" reads.
+// addRetractions adds the .info and .mod of each module's latest version if that go.mod retracts
+// versions, or if the module is a program ("go install" reads its deprecation notice).
 func addRetractions(ctx context.Context, nodes objectGetter, todo *modlist.List, parallel int) {
 	var paths []string
 	for _, m := range todo.Modules() {

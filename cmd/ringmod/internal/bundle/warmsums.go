@@ -19,8 +19,8 @@ import (
 	ownsumdb "github.com/ringmod/ringmod/node/sumdb"
 )
 
-// The go command verifies a checksum database record with tiles that depend on the tree sizes in
-// that lookup and in earlier ones. This file replays the verification to fetch those tiles too.
+// The tiles with which the go command verifies a checksum database record depend on the tree sizes
+// in that lookup and earlier ones. This file replays the verification to fetch those tiles.
 
 // record describes a cached checksum database lookup.
 type record struct {

@@ -19,7 +19,8 @@ import (
 )
 
 // fakeGateway simulates a ringmod gateway that serves v1.0.0 of every module. If token is not
-// empty, it is required. If notReady is not empty, /readyz fails with that message.
+// empty, all requests except /readyz must send it. If notReady is not empty, /readyz fails with
+// that message.
 func fakeGateway(token, notReady string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Cache-Status", "ringmod; hit")

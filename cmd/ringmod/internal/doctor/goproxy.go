@@ -27,7 +27,7 @@ func entries(list string) (all []entry) {
 	return all
 }
 
-// publicProxies lists hosts that are never checked. Those in the default GOPROXY are also skipped.
+// publicProxies lists hosts that are never contacted, in addition to the default GOPROXY's.
 var publicProxies = []string{ //nolint:gochecknoglobals // read-only table
 	"goproxy.io", "goproxy.cn", "goproxy.dev", "mirrors.aliyun.com", "mirrors.cloud.tencent.com", "athens.azurefd.net", "gocenter.io",
 }
@@ -43,7 +43,7 @@ func (m *Machine) isPublic(host string) bool {
 // url returns the entry's URL, or nil if it is invalid or has no host.
 func (e entry) url() *url.URL {
 	text := e.Text
-	if !strings.Contains(text, ":/") && !path.IsAbs(text) { // as the go command does
+	if !strings.Contains(text, ":/") && !path.IsAbs(text) { // the go command also defaults to https
 		text = "https://" + text
 	}
 	u, err := url.Parse(text)

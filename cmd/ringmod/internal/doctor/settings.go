@@ -24,7 +24,7 @@ func (c *checker) checkPrivate() {
 	c.report(Note, setting, c.setCommand("GONOPROXY", "none"), "modules matching %s bypass the gateway; if the gateway serves them, run the command below", patterns)
 }
 
-// database returns GOSUMDB's name or key, or sum.golang.org if GOSUMDB is unset, off or an alias.
+// database returns the name or key in GOSUMDB. The default, also for "off", is sum.golang.org.
 func (c *checker) database() string {
 	name, _, _ := strings.Cut(strings.TrimSpace(c.GoEnv["GOSUMDB"]), " ")
 	if name == "off" || name == "sum.golang.google.cn" {

@@ -30,7 +30,7 @@ type Dir struct {
 	stores []store // stores found so far, innermost first; guarded by mu
 }
 
-// storeSubdirs locate the store in a GOPATH, GOMODCACHE, GOMODCACHE/cache or node data directory.
+// storeSubdirs are the store's paths in a GOPATH, GOMODCACHE, GOMODCACHE/cache or --data-dir.
 var storeSubdirs = []string{"pkg/mod/cache/download", "cache/download", "download", "objects"} //nolint:gochecknoglobals // constant
 
 // Open opens a directory that is a module store, contains stores, or is part of one.
@@ -78,7 +78,7 @@ func isStoreRoot(ctx context.Context, dir string) bool {
 		}
 		return nil
 	}}
-	// With an @v subdirectory, dir is a module, even if its go.mod names another (as in a fork).
+	// A directory that contains @v is a module, even if its go.mod has another path (a fork).
 	return !w.hasDir("@v") && (!errors.Is(w.walkDir("."), errFound) || d.stores[0].prefix == "")
 }
 

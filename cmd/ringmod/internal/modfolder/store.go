@@ -80,7 +80,7 @@ func (d *Dir) addStore(v Version) bool {
 	path := d.declaredPath(v)
 	escaped, err := module.EscapePath(path)
 	if err != nil {
-		return false // the node reports an invalid file on import
+		return false // the node reports the invalid file when it is imported
 	}
 	for _, modulePath := range []string{escaped, path} {
 		if start, ok := cutPathSuffix(dir, modulePath); ok {

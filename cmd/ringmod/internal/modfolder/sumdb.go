@@ -12,8 +12,8 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// Proof returns a checksum database file, or nil if the directory does not have it. A missing
-// partial tile is derived from a wider one, of which it is a prefix.
+// Proof returns a checksum database file, or nil if the directory does not have it. If a partial
+// tile is missing, Proof returns the matching prefix of a wider tile.
 func (d *Dir) Proof(t target.Target) []byte {
 	d.mu.Lock()
 	stores := slices.Clone(d.stores)

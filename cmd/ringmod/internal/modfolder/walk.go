@@ -33,8 +33,8 @@ var (
 )
 
 // Each calls the function do for each version in the directory. It calls onError for unreadable
-// directories, invalid module paths and symbolic links to directories that it will not visit. It
-// stops when do returns an error or ctx is canceled.
+// directories, invalid module paths, and symbolic links to directories that the walk does not
+// otherwise reach. It stops when do returns an error or ctx is canceled.
 func (d *Dir) Each(ctx context.Context, do func(Version) error, onError func(name string, err error)) error {
 	w := &walk{Dir: d, ctx: ctx, do: do, onError: onError}
 	return w.walkDir(".")

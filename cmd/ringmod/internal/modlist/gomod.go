@@ -152,7 +152,7 @@ func readWorkspace(name string, data []byte) (*build, *modfile.WorkFile, []membe
 	return workspace, work, members, nil
 }
 
-// addWork adds a workspace. It also adds each member separately, as "go mod tidy" loads them.
+// addWork adds a workspace, and also each member alone, because "go mod tidy" ignores go.work.
 func (l *List) addWork(name string, data []byte) error {
 	workspace, work, members, err := readWorkspace(name, data)
 	if err != nil {

@@ -168,7 +168,7 @@ func isGraph(lines []line) bool {
 	return ok && path != "" && version != ""
 }
 
-// addGraph adds the highest version of each module in full, and only the go.mod of the others.
+// addGraph adds all files of each module's highest version, and the go.mod of its other versions.
 func (l *List) addGraph(lines []line) error {
 	highest := map[string]string{}
 	var all []module.Version

@@ -92,7 +92,7 @@ func TestAddDetectsAndParsesInputFormats(t *testing.T) {
 		{"vendor/modules.txt", "x", "# example.com/hello v1.0.0\n## explicit; go 1.21\nexample.com/hello\n# github.com/Azure/thing v1.2.3\n## explicit; go 1.21\ngithub.com/Azure/thing\ngithub.com/Azure/thing/sub\n", "hello@v1.0.0 github.com/Azure/thing@v1.2.3"},
 		{"vendor/modules.txt with replacements", "x", "# example.com/a v1.0.0 => example.com/b v1.1.0\n## explicit\nexample.com/a\n# example.com/c v1.0.0 => ./c\n## explicit\nexample.com/c\n# example.com/c => ./c\n", "b@v1.1.0"},
 
-		// lists
+		// other list formats
 		{"module version", "x", "# all\n\nexample.com/a v1.0.0\nexample.com/b v1.2.0 # too\n", "a@v1.0.0 b@v1.2.0"},
 		{"module@version", "x", "example.com/a@v1.0.0", "a@v1.0.0"},
 		{"a commented-out module", "x", "# example.com/b v1.0.0\nexample.com/a v1.0.0\n", "a@v1.0.0"},

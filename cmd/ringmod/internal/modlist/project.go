@@ -56,7 +56,7 @@ func LoadWorkspace(file string) (*Project, error) {
 // as the concurrency limit, and skips go.mod files that it cannot read.
 //
 // Outside a workspace, a go.mod for Go 1.17 or later lists these versions itself, so they are
-// reported before the graph is read. Otherwise they are the build list.
+// reported before the graph is read. Otherwise, Downloads reports the build list afterward.
 func (p *Project) Downloads(ctx context.Context, parallel int, fetch FetchMod, download func(module.Version)) {
 	reported := map[module.Version]bool{}
 	report := func(m module.Version) {

@@ -12,7 +12,7 @@ import (
 // ToolchainPath is the module that distributes Go toolchains (go.dev/doc/toolchain#download).
 const ToolchainPath = "golang.org/toolchain"
 
-// firstToolchain is the oldest toolchain that the go command switches to.
+// firstToolchain is the oldest toolchain that the go command can download.
 const firstToolchain = "go1.21rc1"
 
 // Toolchain is a Go toolchain that a go.mod or go.work requires.

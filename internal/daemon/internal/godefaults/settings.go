@@ -68,11 +68,10 @@ func Matcher(list string) func(path string) bool {
 	return func(path string) bool { return module.MatchPrefixPatterns(list+","+parsed, path) }
 }
 
-// unproxied returns a function that reports whether a module must not be requested from the
-// upstream proxies. env holds the go command's current settings, and origin holds those from when
-// GOPROXY named these proxies. GONOPROXY=none lets GOPRIVATE modules reach the proxies only if
-// origin has that value too. If it was set later, it means "use this gateway", not "use the
-// upstream proxies".
+// unproxied returns a function that reports whether a module must bypass the upstream proxies. env
+// holds the go command's current settings, and origin holds the settings from when GOPROXY named
+// those proxies. A GOPRIVATE module may use the proxies only if it also did under origin. A
+// GONOPROXY=none that was set later means "use this gateway", not "use the upstream proxies".
 func unproxied(env goenv.Settings, origin mirror) func(path string) bool {
 	direct, private, wasPrivate := Matcher(env["GONOPROXY"]+","+origin.GONOPROXY), Matcher(env["GOPRIVATE"]), Matcher(origin.GOPRIVATE)
 	return func(path string) bool { return direct(path) || private(path) && !wasPrivate(path) }

@@ -21,7 +21,7 @@ const (
 	statusTTL      = 2 * time.Second         // how long a status is reused, which limits the load that page views put on nodes
 	statusMaxAge   = 10 * time.Second        // up to this age, an expired status is used if its refresh is slow
 	refreshWait    = 300 * time.Millisecond  // how long to wait for a refresh if the expired status is usable
-	firstWait      = 2500 * time.Millisecond // how long to wait for a refresh otherwise
+	firstWait      = 2500 * time.Millisecond // how long to wait for a refresh if there is no usable status
 	homeWait       = time.Second             // maximum wait for the status on the home page, which load balancers probe
 	statusTimeout  = 3 * time.Second         // per node tried; that node waits up to 2 seconds for the other members
 	statusDeadline = 7 * time.Second         // for all attempts
