@@ -149,7 +149,7 @@ e2e: $(BIN)/govulncheck ## test the go command against the real upstream; fails 
 # Every kind of fault occurs at least once, so a run takes at least two minutes.
 .PHONY: chaos
 chaos: ## inject random faults into a real cluster for CHAOSTIME (default 2m); needs root
-	CHAOSTIME=$(CHAOSTIME) CHAOSSEED=$(CHAOSSEED) go test -count=1 -v -timeout 0 -run '^TestChaos$$' ./test/chaos
+	CHAOSTIME=$(CHAOSTIME) CHAOSSEED=$(CHAOSSEED) go test -count=1 -v -timeout 0 -run '^TestGuaranteesHoldUnderRandomFaults$$' ./test/chaos
 
 .PHONY: fuzz
 fuzz: ## run each fuzz target for FUZZTIME (default 30s)

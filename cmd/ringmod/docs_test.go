@@ -142,7 +142,7 @@ func TestDocsMentionOnlyExistingFlagsMetricsTestsAndPaths(t *testing.T) {
 // block is a fenced block of shell commands.
 type block struct {
 	text       string
-	skipReason string // why TestGuides skips the block, or which other test runs it; empty if not skipped
+	skipReason string // why TestShellBlocksOfTheGuidesSucceed skips the block, or which other test runs it; empty if not skipped
 	output     string // expected output, as shown on the page
 }
 

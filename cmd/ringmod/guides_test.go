@@ -72,9 +72,10 @@ func guideModules() []upstreamtest.Module {
 	}
 }
 
-// TestGuides runs the shell blocks of each page in order, in one shell, against a local upstream,
-// and compares their output with the page. It omits blocks that have a skipReason.
-func TestGuides(t *testing.T) {
+// TestShellBlocksOfTheGuidesSucceed runs the shell blocks of each page in order, in one shell,
+// against a local upstream, and compares their output with the page. It omits blocks that have a
+// skipReason.
+func TestShellBlocksOfTheGuidesSucceed(t *testing.T) {
 	t.Parallel()
 	for name, page := range pages(t) {
 		var runnable []block

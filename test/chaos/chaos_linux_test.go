@@ -61,10 +61,10 @@ const (
 	clockLayout        = "15:04:05.000"
 )
 
-// TestChaos injects random faults into a cluster of real processes for CHAOSTIME, and checks every
-// response. CHAOSSEED seeds the choice of faults. The test runs past CHAOSTIME if necessary to
-// inject each kind of fault once.
-func TestChaos(t *testing.T) { //nolint:paralleltest // needs the whole machine
+// TestGuaranteesHoldUnderRandomFaults injects random faults into a cluster of real processes for
+// CHAOSTIME, and checks every response. CHAOSSEED seeds the choice of faults. The test runs past
+// CHAOSTIME if necessary to inject each kind of fault once.
+func TestGuaranteesHoldUnderRandomFaults(t *testing.T) { //nolint:paralleltest // needs the whole machine
 	if testing.Short() {
 		t.Skip("see make chaos")
 	}

@@ -9,9 +9,9 @@ import (
 	"github.com/ringmod/ringmod/test/wan"
 )
 
-// TestOffices runs the commands of docs/deploy/multi-region.md and then checks how the cluster
-// copes with a partition, stopped members and blocked ports.
-func TestOffices(t *testing.T) {
+// TestMultiRegionGuideWorks runs the commands of docs/deploy/multi-region.md and then checks how
+// the cluster copes with a partition, stopped members and blocked ports.
+func TestMultiRegionGuideWorks(t *testing.T) {
 	t.Parallel()
 	g := newGuide(t, "deploy/multi-region.md", nil)
 	g.installManually()
@@ -24,9 +24,9 @@ func TestOffices(t *testing.T) {
 	g.closePorts()
 }
 
-// TestOperations runs the commands of docs/deploy/systemd.md and builds through the resulting
-// cluster.
-func TestOperations(t *testing.T) {
+// TestSystemdGuideWorks runs the commands of docs/deploy/systemd.md and builds through the
+// resulting cluster.
+func TestSystemdGuideWorks(t *testing.T) {
 	t.Parallel()
 	g := newGuide(t, "deploy/systemd.md", []member{
 		{"node", "n1", "", "192.0.2.1"}, {"node", "n2", "", "192.0.2.2"}, {"node", "n3", "", "192.0.2.3"}, {"gateway", "ringmod", "", "192.0.2.10"},

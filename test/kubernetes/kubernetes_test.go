@@ -70,11 +70,12 @@ gateway: {resources: {requests: {cpu: 10m}}}
 	return o
 }
 
-// follow runs the shell block of kubernetes.md that follows the comment "<!-- run by TestOperator
-// at PLACE -->". It first defines the shell function "secret" from the same page.
+// follow runs the shell block of kubernetes.md that follows the comment "<!-- run by
+// TestKubernetesGuideWorks at PLACE -->". It first defines the shell function "secret" from the
+// same page.
 func (o *operator) follow(place string) {
 	o.t.Helper()
-	block := regexp.MustCompile("(?s)<!-- run by TestOperator at " + place + " -->\n```sh\n(.*?)```").FindStringSubmatch(o.page)
+	block := regexp.MustCompile("(?s)<!-- run by TestKubernetesGuideWorks at " + place + " -->\n```sh\n(.*?)```").FindStringSubmatch(o.page)
 	if block == nil {
 		o.t.Fatalf("the page has no block for %s", place)
 	}
@@ -161,9 +162,9 @@ func (o *operator) service() string {
 	return "http://" + strings.TrimSpace(o.run("kubectl get service ringmod -o jsonpath='{.spec.clusterIP}'")) + ":8080"
 }
 
-// TestOperator installs, upgrades, resizes and uninstalls the chart as docs/deploy/kubernetes.md
-// describes. Marker comments in that page refer to this test by name.
-func TestOperator(t *testing.T) {
+// TestKubernetesGuideWorks installs, upgrades, resizes and uninstalls the chart as
+// docs/deploy/kubernetes.md describes. Marker comments in that page refer to this test by name.
+func TestKubernetesGuideWorks(t *testing.T) {
 	t.Parallel()
 	o := newOperator(t)
 	o.follow("install")

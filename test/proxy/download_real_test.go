@@ -12,7 +12,7 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-var moreProjects = flag.String("projects", "", "additional MODULE@VERSION projects for TestRealProjectsDownloadAsWithTheGoCommand, separated by spaces; + joins a workspace")
+var moreProjects = flag.String("projects", "", "additional MODULE@VERSION projects for TestRealProjectsGetTheSameModuleCacheAsWithGoModDownload, separated by spaces; + joins a workspace")
 
 func TestRealProjectsGetTheSameModuleCacheAsWithGoModDownload(t *testing.T) { //nolint:paralleltest // needs exclusive use of the machine
 	upstream := strings.FieldsFunc(realUpstream(t), func(r rune) bool { return r == ',' || r == '|' })[0]

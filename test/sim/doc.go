@@ -12,7 +12,7 @@
 // requests, faults, joins, upstream behavior and publication times. It does not determine goroutine
 // scheduling, so a failing seed may pass on the next run. To run one seed repeatedly:
 //
-//	go test ./test/sim -run TestSeeds -first 17 -seeds 1 -count 20 -logs
+//	go test ./test/sim -run TestSeedsSatisfyInvariants -first 17 -seeds 1 -count 20 -logs
 //
 // A failing seed prints its plan. The initial cache contents are written directly to the nodes'
 // disks.
@@ -112,12 +112,12 @@
 //
 // # Plans with unequal regions
 //
-// TestSeedsWithRegions runs two to four regions of one to three nodes (generateRegionPlan), while
-// upstream publishes a version every few seconds. A routeFault affects a region's or node's route
-// to the modules, the checksum database or both. Requests on that route are slow, rate limited,
-// refused or dropped, sometimes in the middle of a zip. Gateways restart while their seeds or all
-// nodes are unreachable. Regions are added, retired and lost, versions are imported in one region,
-// upstream deletes a tag, and a third of the plans set fetch modes:
+// TestSeedsWithRegionsSatisfyInvariants runs two to four regions of one to three nodes
+// (generateRegionPlan), while upstream publishes a version every few seconds. A routeFault affects
+// a region's or node's route to the modules, the checksum database or both. Requests on that route
+// are slow, rate limited, refused or dropped, sometimes in the middle of a zip. Gateways restart
+// while their seeds or all nodes are unreachable. Regions are added, retired and lost, versions are
+// imported in one region, upstream deletes a tag, and a third of the plans set fetch modes:
 //
 //	go test ./test/sim -run TestSeedsWithRegions -first 1 -seeds 300
 //
@@ -150,13 +150,13 @@
 //
 // # Plans with an archive
 //
-// TestSeedsWithArchive runs another kind of plan (generateArchivePlan) on the same cluster. The
-// nodes share an in-memory archive with a file:// URL. CI publishes through the gateways, operators
-// import and purge through the admin service, and upstream deletes versions and moves private tags.
-// In most plans, the disks are smaller than the largest import, and half of the plans use
-// readahead. The archive returns errors for one call, one object, one node or everything, responds
-// slowly, loses write responses, refuses deletes, truncates objects, and looks empty like an
-// unmounted directory. A failing seed prints its plan and timeline:
+// TestSeedsWithArchiveSatisfyInvariants runs another kind of plan (generateArchivePlan) on the same
+// cluster. The nodes share an in-memory archive with a file:// URL. CI publishes through the
+// gateways, operators import and purge through the admin service, and upstream deletes versions and
+// moves private tags. In most plans, the disks are smaller than the largest import, and half of the
+// plans use readahead. The archive returns errors for one call, one object, one node or everything,
+// responds slowly, loses write responses, refuses deletes, truncates objects, and looks empty like
+// an unmounted directory. A failing seed prints its plan and timeline:
 //
 //	go test ./test/sim -run TestSeedsWithArchive -first 1 -seeds 300
 //
@@ -184,9 +184,9 @@
 //
 // # Plans with a vulnerability database
 //
-// TestSeedsWithVulnDB kills, freezes and partitions members and corrupts their database snapshots.
-// Meanwhile, the database's source fails or serves an old version, and an operator imports old and
-// new snapshots:
+// TestSeedsWithVulnDBSatisfyInvariants kills, freezes and partitions members and corrupts their
+// database snapshots. Meanwhile, the database's source fails or serves an old version, and an
+// operator imports old and new snapshots:
 //
 //   - V1: The source receives no request before the database is first used.
 //   - V2: No member loses its snapshot or goes back to an older one, unless its file was corrupted.
@@ -197,10 +197,10 @@
 //
 // # Plans with version ages
 //
-// TestSeedsWithAges publishes versions while members restart, crash, freeze, lose their disks and
-// are partitioned, on disks that are too small for all zips. It then exports the evidence of the
-// versions' ages and imports it into a second cluster. Odd seeds have a checksum database, and even
-// seeds count ages from when the cluster first saw a version:
+// TestSeedsWithAgesSatisfyInvariants publishes versions while members restart, crash, freeze, lose
+// their disks and are partitioned, on disks that are too small for all zips. It then exports the
+// evidence of the versions' ages and imports it into a second cluster. Odd seeds have a checksum
+// database, and even seeds count ages from when the cluster first saw a version:
 //
 //   - G1: No gateway dates a version earlier than its publication.
 //   - G2: Once the gateways agree on an age, none reports a younger one. A request may fail

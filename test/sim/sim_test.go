@@ -74,7 +74,7 @@ func TestPreviouslyFailingSeedsSatisfyInvariants(t *testing.T) {
 	}
 }
 
-func TestSeeds(t *testing.T) {
+func TestSeedsSatisfyInvariants(t *testing.T) {
 	t.Parallel()
 	eachSeed(t, 22, runSeed)
 }

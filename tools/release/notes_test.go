@@ -10,7 +10,7 @@ import (
 const examplePage = "# Upgrades\n\n" + stepsHeader +
 	"|bbbbbbb|A [change](../a.md#b).|Act.|\n|bbbbbbb|Another.|Wait.|\n|aaaaaaa|Old.|Restart.|\n\nMore text.\n"
 
-func TestNotesGroupStepsByRelease(t *testing.T) {
+func TestUpgradeStepsInTheNotesAreGroupedByRelease(t *testing.T) {
 	const steps = "\n## Upgrading from bbbbbbb or earlier\n\n- A change. Act.\n- Another. Wait.\n" +
 		"\n## Upgrading from aaaaaaa or earlier\n\n- Old. Restart.\n"
 	for previous, want := range map[string]string{
