@@ -111,7 +111,7 @@ func Patience(size int64) time.Duration {
 	return baseTimeout + time.Duration(size/minBytesPerSecond)*time.Second
 }
 
-// Bytes returns data as content for Create.
+// Bytes wraps data in the reader type that [Store.Create] accepts.
 func Bytes(data []byte) *io.SectionReader {
 	return io.NewSectionReader(bytes.NewReader(data), 0, int64(len(data)))
 }

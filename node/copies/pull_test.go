@@ -130,7 +130,7 @@ func TestAnnounceReturnsAnOutcomePerCopyAndRejectsInvalidRequests(t *testing.T) 
 	})
 }
 
-func TestDeclinesCallbackDoesNotApplyToStoredObjectsAndConflictsAreReported(t *testing.T) {
+func TestAnnouncementOfAStoredObjectIsConfirmedOrReportedAsAConflict(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		unwanted, other := modName(1), modName(2)

@@ -18,7 +18,7 @@ var errStopStreaming = errors.New("zip cannot be hashed sequentially")
 type streamReader struct {
 	d         *Download
 	scratch   *scratch
-	off       int64  // offset of the next byte that scratch.raw will read
+	off       int64  // offset in the zip of the first byte not yet in scratch.raw's buffer
 	remaining uint64 // uncompressed bytes still allowed for the whole zip
 	release   func() // releases the worker slot; nil if none is held
 }

@@ -265,7 +265,7 @@ func (w *ageWorld) finish(want string) {
 }
 
 // The test checks the invariants G1 to G4 of the package documentation.
-func TestSeedsWithAgesSatisfyInvariants(t *testing.T) {
+func TestSeedsSatisfyTheAgeInvariants(t *testing.T) {
 	t.Parallel()
 	n := *seeds
 	switch {

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 )
 
-func TestSeedsWithArchiveSatisfyInvariants(t *testing.T) {
+func TestSeedsSatisfyTheArchiveInvariants(t *testing.T) {
 	t.Parallel()
 	eachSeed(t, 12, runArchiveSeed)
 }

@@ -12,7 +12,7 @@
 // requests, faults, joins, upstream behavior and publication times. It does not determine goroutine
 // scheduling, so a failing seed may pass on the next run. To run one seed repeatedly:
 //
-//	go test ./test/sim -run TestSeedsSatisfyInvariants -first 17 -seeds 1 -count 20 -logs
+//	go test ./test/sim -run TestSeedsSatisfyTheCoreInvariants -first 17 -seeds 1 -count 20 -logs
 //
 // A failing seed prints its plan. The initial cache contents are written directly to the nodes'
 // disks.
@@ -112,14 +112,14 @@
 //
 // # Plans with unequal regions
 //
-// TestSeedsWithRegionsSatisfyInvariants runs two to four regions of one to three nodes
+// TestSeedsSatisfyTheRegionInvariants runs two to four regions of one to three nodes
 // (generateRegionPlan), while upstream publishes a version every few seconds. A routeFault affects
 // a region's or node's route to the modules, the checksum database or both. Requests on that route
 // are slow, rate limited, refused or dropped, sometimes in the middle of a zip. Gateways restart
 // while their seeds or all nodes are unreachable. Regions are added, retired and lost, versions are
 // imported in one region, upstream deletes a tag, and a third of the plans set fetch modes:
 //
-//	go test ./test/sim -run TestSeedsWithRegions -first 1 -seeds 300
+//	go test ./test/sim -run TestSeedsSatisfyTheRegion -first 1 -seeds 300
 //
 // The invariants above apply, with three changes to I3. The fetches of a region with --fetch local
 // are counted separately. While a route has a fault and for 3 min afterwards, each region may fetch
@@ -150,7 +150,7 @@
 //
 // # Plans with an archive
 //
-// TestSeedsWithArchiveSatisfyInvariants runs another kind of plan (generateArchivePlan) on the same
+// TestSeedsSatisfyTheArchiveInvariants runs another kind of plan (generateArchivePlan) on the same
 // cluster. The nodes share an in-memory archive with a file:// URL. CI publishes through the
 // gateways, operators import and purge through the admin service, and upstream deletes versions and
 // moves private tags. In most plans, the disks are smaller than the largest import, and half of the
@@ -158,7 +158,7 @@
 // responds slowly, loses write responses, refuses deletes, truncates objects, and looks empty like
 // an unmounted directory. A failing seed prints its plan and timeline:
 //
-//	go test ./test/sim -run TestSeedsWithArchive -first 1 -seeds 300
+//	go test ./test/sim -run TestSeedsSatisfyTheArchive -first 1 -seeds 300
 //
 // A ledger records the contents of upstream and the archive and every response. It must satisfy
 // these invariants, in which "stable" means that all members have been able to reach each other and
@@ -184,7 +184,7 @@
 //
 // # Plans with a vulnerability database
 //
-// TestSeedsWithVulnDBSatisfyInvariants kills, freezes and partitions members and corrupts their
+// TestSeedsSatisfyTheVulnDBInvariants kills, freezes and partitions members and corrupts their
 // database snapshots. Meanwhile, the database's source fails or serves an old version, and an
 // operator imports old and new snapshots:
 //
@@ -197,7 +197,7 @@
 //
 // # Plans with version ages
 //
-// TestSeedsWithAgesSatisfyInvariants publishes versions while members restart, crash, freeze, lose
+// TestSeedsSatisfyTheAgeInvariants publishes versions while members restart, crash, freeze, lose
 // their disks and are partitioned, on disks that are too small for all zips. It then exports the
 // evidence of the versions' ages and imports it into a second cluster. Odd seeds have a checksum
 // database, and even seeds count ages from when the cluster first saw a version:

@@ -151,7 +151,7 @@ func (j *journal) inForce() []purgeRecord {
 	return all
 }
 
-// maybePurged reports whether a purge may have affected a response for t in an interval.
+// maybePurged reports whether a purge may have affected responses for t between from and to.
 func (j *journal) maybePurged(t target.Target, from, to time.Time) bool {
 	mod, version := indexOf(t)
 	return slices.ContainsFunc(j.purges, func(rec *purgeRecord) bool {

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 )
 
-func TestSeedsWithRegionsSatisfyInvariants(t *testing.T) {
+func TestSeedsSatisfyTheRegionInvariants(t *testing.T) {
 	t.Parallel()
 	eachSeed(t, 6, runRegionSeed)
 }

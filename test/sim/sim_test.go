@@ -74,7 +74,7 @@ func TestPreviouslyFailingSeedsSatisfyInvariants(t *testing.T) {
 	}
 }
 
-func TestSeedsSatisfyInvariants(t *testing.T) {
+func TestSeedsSatisfyTheCoreInvariants(t *testing.T) {
 	t.Parallel()
 	eachSeed(t, 22, runSeed)
 }

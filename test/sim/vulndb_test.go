@@ -196,7 +196,7 @@ func (w *vulnWorld) disturb(r *rand.Rand) {
 }
 
 // The test checks the invariants V1 to V4 of the package documentation.
-func TestSeedsWithVulnDBSatisfyInvariants(t *testing.T) {
+func TestSeedsSatisfyTheVulnDBInvariants(t *testing.T) {
 	t.Parallel()
 	n := *seeds
 	switch {

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// The functions in this file are values for Server.Fault that imitate real stores.
+// The exported functions in this file imitate real stores. Each is, or returns, a Server.Fault.
 
 // RejectQuotedETags responds with 412 to a quoted If-Match, like Ceph and DigitalOcean Spaces.
 func RejectQuotedETags(_ *Server, w http.ResponseWriter, r *http.Request) bool {
