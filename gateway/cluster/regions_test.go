@@ -470,9 +470,10 @@ func TestPanicInANodeOrUpstreamCallBecomesAnError(t *testing.T) {
 				t.Errorf("%s: got %v, want Busy", name, err)
 			}
 		}
-		c = newCluster(t, f, func(cfg *cluster.Config) { cfg.Peers, cfg.Upstream = panicking{f}, &fakeUpstream{panics: true} })
-		if _, _, err := get(t, c, request(t, zipName)); err == nil {
-			t.Error("got no error from a panicking upstream")
+		upstream := &fakeUpstream{panics: true}
+		c = newCluster(t, f, func(cfg *cluster.Config) { cfg.Peers, cfg.Upstream = panicking{f}, upstream })
+		if _, _, err := get(t, c, request(t, zipName)); err == nil || upstream.calls == 0 {
+			t.Errorf("got %v after %d calls of the panicking upstream, want an error and a call", err, upstream.calls)
 		}
 	})
 }

@@ -190,6 +190,9 @@ func TestStreamedHashOfRealZipsMatchesTheGoCommand(t *testing.T) {
 	t.Parallel()
 	home, _ := os.UserHomeDir()
 	names, _ := filepath.Glob(filepath.Join(home, "go/pkg/mod/cache/download/golang.org/x/*/@v/*.zip"))
+	if len(names) == 0 {
+		t.Skip("the default module cache has no golang.org/x zips")
+	}
 	v := New(2)
 	for _, name := range names[:min(len(names), 8)] {
 		f, err := os.Open(name)
