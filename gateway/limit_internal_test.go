@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-func TestClosingAnIdleConnectionThatJustClosedDoesNotPanic(t *testing.T) { //nolint:paralleltest // inspects all goroutines
+func TestCloseIdleDoesNotPanicIfTheConnectionClosesConcurrently(t *testing.T) { //nolint:paralleltest // inspects all goroutines
 	// The pending TLS handshake makes closeIdle block in isHTTP2, after closeIdle has found the
 	// idle connection.
 	near, far := net.Pipe()

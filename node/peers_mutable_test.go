@@ -93,7 +93,7 @@ func TestNodePrefersTheNewestListAmongLocalAndPeerCopies(t *testing.T) {
 	}
 }
 
-func TestNodeWaitsBeforeRefetchingAListThatTheCoordinatorSentStale(t *testing.T) {
+func TestNodeWaitsBeforeRefetchingAStaleListFromTheCoordinator(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		peers := newPeers(t, "near1")

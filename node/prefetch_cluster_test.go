@@ -113,7 +113,7 @@ func TestClientSkipsThePrefetchQueueOfARemoteCoordinator(t *testing.T) {
 	})
 }
 
-func TestFailedPrefetchIsRetriedForAWaitingClientUnlessItGotA404(t *testing.T) {
+func TestPrefetchFailureOtherThan404IsRetriedForAWaitingClient(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
 		fail     error

@@ -222,7 +222,7 @@ func TestRequestingNodePicksTheNextBestVersionIfTheLatestIsPurged(t *testing.T) 
 	})
 }
 
-func TestPurgeDuringAFillFailsAllItsRequestsAndNothingIsStored(t *testing.T) {
+func TestPurgeDuringAFillFailsWaitingRequestsAndDiscardsTheObject(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		up := newScripted(map[string]string{dir + "v1.0.0.info": info})

@@ -69,7 +69,7 @@ func TestEqualWeightShortcutGivesTheSameOrderAsWeightedRendezvous(t *testing.T) 
 	}
 }
 
-func TestRendezvousRanksMembersFirstInProportionToTheirWeight(t *testing.T) {
+func TestChanceOfRankingFirstIsProportionalToAMembersWeight(t *testing.T) {
 	t.Parallel()
 	weights := []int{1, 2, 5, 16}
 	random := rand.New(rand.NewPCG(4, 4))

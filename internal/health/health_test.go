@@ -122,7 +122,7 @@ func TestPublicHealthOmitsNamesAddressesAndErrors(t *testing.T) {
 	}
 }
 
-func TestOnlyOperatorsSeeWhichNodeBlocksADrain(t *testing.T) {
+func TestPublicHealthOmitsTheNodeThatBlocksADrain(t *testing.T) {
 	t.Parallel()
 	status := healthtest.Healthy()
 	for _, m := range status.GetMembers() {

@@ -166,7 +166,7 @@ func (l faultyPeer) pages(req *ringmodv1.KeysRequest) (pages []*ringmodv1.KeysRe
 	return pages
 }
 
-func TestFaultyPeerDoesNotAffectStoredObjectsOrPullsFromHealthyPeers(t *testing.T) {
+func TestFaultyPeerAffectsNeitherStoredObjectsNorPullingFromHealthyPeers(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(8) {
 		synctest.Test(t, func(t *testing.T) { runWithFaultyPeer(t, seed) })

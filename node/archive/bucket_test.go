@@ -234,7 +234,7 @@ func TestProbeDoesNotReportOverwritesIfEncryptionIsUnsupported(t *testing.T) { /
 	}
 }
 
-func TestInvalidEncryptionIsRejected(t *testing.T) {
+func TestInvalidEncryptionSettingsAreRejected(t *testing.T) {
 	t.Parallel()
 	for _, cfg := range []archive.Config{
 		{URL: "s3://modules", Encryption: "yes"},

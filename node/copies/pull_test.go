@@ -162,7 +162,7 @@ func TestAnnouncementOfAStoredObjectIsConfirmedOrReportedAsAConflict(t *testing.
 	})
 }
 
-func TestPullRunsAtMostFourTransfersAndSkipsStoredObjects(t *testing.T) {
+func TestPullRunsAtMostFourConcurrentTransfersAndSkipsStoredObjects(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, viewOf(t, "a1", "a2"), copies.Config{})

@@ -179,7 +179,7 @@ func TestEquivalentPatternSpellingsMatchTheSameModule(t *testing.T) {
 	}
 }
 
-func TestPatternEndingInDotGitMatchesThePathWithoutItUnlessThatHasAnEntry(t *testing.T) {
+func TestDotGitPatternAlsoMatchesThePlainPathUnlessThatPathHasItsOwnEntry(t *testing.T) {
 	t.Parallel()
 	c, err := open(t, "git.example.com/a.git: {token: a}\ngit.example.com/b.git: {token: b.git}\ngit.example.com/b: {token: b}\n---\n")
 	if err != nil {
@@ -256,7 +256,7 @@ func TestWorldReadableSecretsCauseAnErrorOrAWarning(t *testing.T) {
 }
 
 // Each invalid change is logged once.
-func TestValidChangesApplyImmediatelyAndInvalidOnesAreIgnored(t *testing.T) {
+func TestValidFileChangesApplyImmediatelyAndInvalidOnesAreIgnored(t *testing.T) {
 	t.Parallel()
 	if _, err := exec.LookPath("git"); err != nil {
 		t.Skip("git is missing")

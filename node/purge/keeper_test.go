@@ -319,7 +319,7 @@ func TestPurgeRemovesTheVersionFromTheStoredListAndClearsItsETag(t *testing.T) {
 	})
 }
 
-func TestInvalidTombstonesAndPurgeRequestsAreRejected(t *testing.T) {
+func TestInvalidTombstonesAndInvalidPurgeRequestsAreRejected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newCluster(t, "a", "b")

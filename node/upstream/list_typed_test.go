@@ -23,7 +23,7 @@ func TestGOPROXYEntriesSeparatedBySpacesOrSemicolonsAreRejected(t *testing.T) {
 	}
 }
 
-func TestGOPROXYListMayContainUppercaseExtraSpacesAndURLParameters(t *testing.T) {
+func TestGOPROXYListMayContainCapitalLettersSpacesAndURLParameters(t *testing.T) {
 	t.Parallel()
 	for list, want := range map[string]string{
 		"https://a.test,Direct":              "https://a.test direct",

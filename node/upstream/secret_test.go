@@ -184,7 +184,7 @@ func tlsConfig(t *testing.T, c *http.Client) *tls.Config {
 	return &tls.Config{RootCAs: tr.TLSClientConfig.RootCAs, MinVersion: tls.VersionTLS12}
 }
 
-func TestHTTPSClientRejectsRedirectsToHTTPAndUnknownCAs(t *testing.T) {
+func TestUnknownCAOrRedirectFromHTTPSToHTTPIsRejected(t *testing.T) {
 	t.Parallel()
 	s, httpClient := upstreamtest.NewTLS(t, mods...)
 	c := client(t, upstream.Config{List: s.URL, TLS: tlsConfig(t, httpClient)})

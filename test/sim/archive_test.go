@@ -27,7 +27,7 @@ func runArchiveSeed(t *testing.T, seed uint64) {
 }
 
 // With this seed, a gateway caches a version list from a node that then loses its disk.
-func TestVersionPublishedAfterAGatewayCachedTheListIsListed(t *testing.T) {
+func TestListIncludesAVersionPublishedAfterAGatewayCachedTheList(t *testing.T) {
 	t.Parallel()
 	if testing.Short() && raced {
 		t.Skip("seeds run without the race detector in make test")

@@ -80,7 +80,7 @@ func TestDelayAppliesToTCPHandshakeAndData(t *testing.T) {
 	}
 }
 
-func TestLinkThatRefusesTCPResetsNewAndEstablishedConnections(t *testing.T) {
+func TestRefusingLinkResetsNewAndEstablishedTCPConnections(t *testing.T) {
 	t.Parallel()
 	w := New(t, 2, Path{}, 1)
 	addr := serve(t, w.Sites[1], echo)

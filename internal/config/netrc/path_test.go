@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestWindowsUsesTheUnderscoreFileOnlyIfItExists(t *testing.T) {
+func TestWindowsUsesUnderscoreNetrcOnlyIfThatFileExists(t *testing.T) {
 	t.Parallel()
 	home := t.TempDir()
 	want := func(goos, name string) {

@@ -152,7 +152,7 @@ func TestStreamedBodyIsResumableAndCountsAsInFlightUntilClosed(t *testing.T) {
 	})
 }
 
-func TestOnViewIsCalledOnlyIfThePeersViewDigestDiffers(t *testing.T) {
+func TestViewCallbackRunsOnlyIfThePeersViewDigestDiffers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		v := newView(entry("n1"))

@@ -120,7 +120,7 @@ func TestClientJobsAreAdmittedBeforePrefetches(t *testing.T) {
 	}
 }
 
-func TestPrefetchIsRejectedWithOnlyOneSlot(t *testing.T) {
+func TestPrefetchIsRejectedIfTheGateHasOnlyOneSlot(t *testing.T) {
 	t.Parallel()
 	g := Gate{Limit: fixedLimit(1)}
 	if _, err := g.Enter(WithPrefetch(t.Context(), t.Context()), false); !errors.Is(err, ErrNoPrefetchSlots) {

@@ -11,7 +11,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-func TestTableOfCachedVersionsSaysWhenItIsIncomplete(t *testing.T) {
+func TestIncompleteTableOfCachedVersionsIsFollowedByANote(t *testing.T) {
 	t.Parallel()
 	many := &ringmodv1.HeldModule{}
 	for i := range 25 {
