@@ -44,7 +44,7 @@ func TestParsePublicURLNormalizesOrRejectsInput(t *testing.T) {
 	}
 }
 
-// A reverse proxy may keep or strip the path prefix, and health probes never include it.
+// A reverse proxy may keep or strip the path prefix, and health probes may bypass that proxy.
 func TestRoutesWorkWithAndWithoutThePublicURLPrefix(t *testing.T) {
 	t.Parallel()
 	c := newFakeCache(t)

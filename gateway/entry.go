@@ -39,8 +39,8 @@ type entry struct {
 
 	filtered *lastFiltered // recent results of applying the rules to this entry; nil for immutable objects
 
-	// unclaimed is non-nil only for a prefetched entry. It holds true until the entry's first hit,
-	// but only if the prefetch had to fetch the object from upstream or the archive.
+	// unclaimed is non-nil only for a prefetched entry. Its value is true if the prefetch had to
+	// fetch the object from upstream or the archive and the entry has had no hit yet.
 	unclaimed *atomic.Bool
 }
 
@@ -197,7 +197,7 @@ func (g *Gateway) load(ctx context.Context, req cache.Request) (*entry, origin, 
 	return e, o, err
 }
 
-// readSmall reads an object other than a zip. It returns nil, nil if it is too large for memory.
+// readSmall reads obj, which must not be a zip. It returns nil, nil if obj exceeds cache.MaxText.
 func (g *Gateway) readSmall(t target.Target, obj *cache.Object) (e *entry, err error) {
 	if err = g.removePurged(t, obj); err == nil {
 		e, err = readEntry(t, obj, g.isPrivate(t), cache.MaxText)

@@ -81,8 +81,8 @@ func newMetrics(reg prometheus.Registerer, g *Gateway) (*metrics, error) {
 	return m, errors.Join(errs...)
 }
 
-// initErrorCounters creates the counters for 5xx responses to cache misses with the value 0, so
-// that Prometheus rates include the first error.
+// initErrorCounters creates zero-valued counters for 5xx responses to cache misses, so that
+// Prometheus rates include the first error.
 func (m *metrics) initErrorCounters() {
 	for kind := uint8(target.List); kind <= uint8(target.SumdbTile); kind++ {
 		for _, status := range statuses {

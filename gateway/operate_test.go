@@ -152,7 +152,7 @@ func TestReadyzFailsWhileNotReadyButHealthzDoesNot(t *testing.T) {
 	}
 }
 
-// The golden file pins the keys, their order and the log levels.
+// The golden file records each log line's keys, their order and the log level.
 func TestAccessLogMatchesGoldenFile(t *testing.T) {
 	t.Parallel()
 	const trace = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"

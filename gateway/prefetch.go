@@ -54,8 +54,8 @@ func startedFetch(obj *cache.Object) bool {
 	return obj.Source == cache.Upstream || obj.Source == cache.Archive
 }
 
-// countFetch adds obj's size to the readahead budget if this request caused a fetch that did not
-// fail, even if the client left. Call it after the response, when the result and size are known.
+// countFetch credits obj's size to the budget that limits prefetching if this request caused a
+// fetch that did not fail, even if the client left. Call it after the response has ended.
 func countFetch(x *exchange, q *readahead.Question, obj *cache.Object) {
 	_, failed := errors.AsType[*cache.Error](x.err)
 	if startedFetch(obj) && !failed {

@@ -22,7 +22,8 @@ const (
 	sharedZip     = "example.com/shared/@v/v1.0.0.zip"
 	sharedMod     = "example.com/shared/@v/v1.0.0.mod"
 	downloadAgent = "ringmod-download/v1.2.3"
-	// largeSize is the size of a fetch that adds enough readahead budget to prefetch a zip.
+	// largeSize is the size of a fetch that raises the readahead budget (the limit on prefetched
+	// bytes) enough to prefetch a zip.
 	largeSize = 300 << 20
 )
 

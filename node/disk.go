@@ -24,7 +24,7 @@ func ClassOf(private string) func(name string) store.Class {
 	}
 }
 
-// RegisterDisk registers disk metrics. Each scrape calls usage to get their values.
+// RegisterDisk registers disk metrics. Each scrape calls usage() to get their values.
 func RegisterDisk(reg prometheus.Registerer, usage func() store.Usage) {
 	reg.MustRegister(promutil.Live(func(report promutil.Emit) { reportDisk(usage(), report) }))
 }

@@ -25,7 +25,7 @@ func oneModule(pad int64) upstreamtest.Module {
 	return upstreamtest.Module{Path: modPath, Version: modVers, Pad: pad}
 }
 
-// eventually polls until ok returns true. It fails the test after 30 seconds.
+// eventually polls until ok() returns true, and fails the test if that takes over 30 seconds.
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	deadline := time.Now().Add(30 * time.Second)

@@ -244,8 +244,8 @@ func (n *Node) Renew(ctx context.Context, t target.Target, number uint64) (body 
 	return n.documents.Renew(ctx, t, number, n.Get)
 }
 
-// Name adds m to the version list of its module, unless it is a pseudo-version or +incompatible. It
-// is for cached versions that did not come from upstream, such as imports.
+// Name adds m to its module's version list, unless m is a pseudo-version or +incompatible. Call
+// Name for cached versions that did not come from upstream, such as imports.
 func (n *Node) Name(ctx context.Context, m module.Version) { n.documents.Name(ctx, m) }
 
 // Take stores obj, another node's copy of t, and closes its body. It never replaces an immutable

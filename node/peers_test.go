@@ -166,7 +166,8 @@ func TestNotFoundFromACoordinatorKeepsItsRemainingTTL(t *testing.T) {
 	})
 }
 
-// If the region has a copy, the coordinator is used only after three transfers have failed.
+// If the node's region has a copy, the coordinator is used only after three attempts to transfer
+// that copy have failed.
 func TestRegionalCopiesAreTriedBeforeTheCoordinator(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 1<<20)

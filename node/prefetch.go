@@ -10,7 +10,7 @@ import (
 )
 
 // prefetchZipSize is the free space required to prefetch a zip, whose size is not known in advance.
-// The margin avoids fetching a zip that cannot be stored and would have to be fetched again.
+// A zip that could not be stored would have to be fetched again.
 const prefetchZipSize = 64 << 20
 
 // prefetch serves a request for which no client is waiting. A hit does not count as a use for

@@ -119,7 +119,7 @@ func TestRefreshOrderClearsACached404(t *testing.T) {
 	})
 }
 
-// The version appears upstream while an earlier request for it is still hanging there.
+// The version appears upstream while an earlier upstream request for that version still hangs.
 func TestRequestAfterARefreshOrderDoesNotJoinAStalledFill(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

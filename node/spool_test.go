@@ -343,7 +343,7 @@ func TestSmallObjectsAreServedWhenTheDiskFails(t *testing.T) {
 }
 
 // A node that cannot write a fetched object to disk keeps it in memory, so that a node with a
-// working disk can copy it. A gateway's OnlyIfCached request gets a miss, so that it fails over to
+// working disk can copy it. An OnlyIfCached request gets a miss, so that the gateway fails over to
 // a node that can store the object.
 func TestObjectThatCannotBeStoredIsServedFromMemoryForAMinute(t *testing.T) {
 	t.Parallel()

@@ -70,8 +70,8 @@ type deadStore struct{ *store.Mem }
 
 func (deadStore) Open(context.Context, string) (*store.Object, error) { return nil, store.ErrDead }
 
-// A node with a dead disk cannot store what it fetches, so a peer that can store the object would
-// have to fetch it a second time.
+// A node with a dead disk cannot store what it fetches. If that node fetched the object, a peer
+// with a working disk would have to fetch it a second time.
 func TestNodeWithADeadDiskFetchesOnlyIfNoPeerIsWritable(t *testing.T) {
 	t.Parallel()
 	const name, info = "example.com/m/@v/v1.0.0.info", `{"Version":"v1.0.0"}`

@@ -17,7 +17,7 @@ func TestPlacementStaysWithinTheLimitsOnImbalanceAndDataMovement(t *testing.T) {
 		owners                 float64 // limit on the partitions for which one node is ranked first, as a multiple of the mean
 		copies                 float64 // limit on the partitions that one node stores, as a multiple of the mean
 		join, leave            float64 // limits on the copies made when a node joins or leaves, as multiples of the theoretical minimum
-		failure                float64 // the same limit as the owners field, but with one node down; averaged over several choices of that node
+		failure                float64 // like the owners field, but for the case that one node is down, averaged over several choices of that node
 	}{
 		{2, 1, 3, 1.16, 1.05, 1.10, 0, 1.75},
 		{2, 1, 6, 1.16, 1.08, 1.15, 1.15, 1.40},

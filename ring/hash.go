@@ -45,7 +45,7 @@ func hashStrings(parts ...string) uint64 {
 	return d.Sum64()
 }
 
-// hashScore returns the rendezvous hash (h in the package comment) of a member or region for p.
+// hashScore returns the rendezvous hash (h in the package comment) of p and a member or region.
 func hashScore(domain byte, p Partition, name string) uint64 {
 	d := newDigest()
 	_, _ = d.Write([]byte{domain, byte(p >> 8), byte(p)})

@@ -24,8 +24,8 @@ func (t *Table) Homes(p Partition) []string {
 	return all[:n:n]
 }
 
-// RegionOrder returns all regions in preference order for p: the result of Homes, then the regions
-// that are never home but may have a copy.
+// RegionOrder returns all regions in preference order for p: the result of Homes, then those with a
+// home weight of 0, which may still have a copy of p's objects.
 func (t *Table) RegionOrder(p Partition) []string {
 	if p >= Partitions {
 		return nil

@@ -26,7 +26,7 @@ type Spec struct {
 	Algorithm    int // placement algorithm; only 1 exists
 	Partitions   int // must equal the constant Partitions
 	VirtualNodes int // points on the hash ring for each unit of a member's weight, 1 to 1024
-	LoadPermille int // maximum share of partitions that a unit of weight may rank first for, in thousandths of the mean; 1001 to 4000
+	LoadPermille int // limit on the partitions with rank 0 on one unit of weight, in thousandths of the mean; 1001 to 4000
 	Replicas     int // copies in each region, 1 to 5; limited to the nodes present
 
 	// HomeWeights sets each region's relative chance of being a partition's home region, from 0

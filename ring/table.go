@@ -122,7 +122,7 @@ func newRegionTable(spec Spec, members []Member, nodes []Index) (*regionTable, e
 	return r, nil
 }
 
-// unit is one unit of a member's weight. Each is added to the hash ring as a separate member.
+// unit is one unit of a member's weight. Each unit is a separate consistent.Member on the ring.
 type unit struct {
 	name  string
 	index Index

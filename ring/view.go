@@ -23,7 +23,7 @@ type View struct {
 
 // NewView computes the placement for table, using the number of replicas that the nodes agree on
 // (see [Spec.Agree]). It takes 2 to 60 ms of CPU for regions with a total weight of up to 48, and
-// that time grows quadratically, so call it with a clone of the table and outside the request path.
+// is quadratic in that weight, so call it with a clone of the table, outside the request path.
 //
 // It returns an error if spec is invalid or the limits on members, regions or total weight are
 // exceeded. The caller should then keep its current view.

@@ -14,7 +14,7 @@ import (
 
 const consoleHelp = `Commands: kill n2 (crash), stop n2 (graceful), start n2, add (new node), status. Press Ctrl-C to exit.`
 
-// readLines sends input lines on a channel. It never closes it, so 'ringmod dev' outlives EOF.
+// readLines sends input lines on a channel that is never closed, so 'ringmod dev' outlives EOF.
 func readLines(ctx context.Context, in io.Reader) <-chan string {
 	ignoreSIGTTIN()
 	lines := make(chan string)

@@ -84,7 +84,6 @@ func configFile(root *cobra.Command) string {
 	return b.String()
 }
 
-// wrapText breaks text into lines of at most width bytes. Longer words are not split.
 func manPage(cmd *cobra.Command) string {
 	name := strings.ReplaceAll(cmd.CommandPath(), " ", "-")
 	var b strings.Builder

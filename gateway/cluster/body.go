@@ -20,8 +20,8 @@ const maxTakeovers = 4
 
 var errPrefix = errors.New("cannot resume: another node's content differs from the bytes already sent")
 
-// body streams an object. If the object is immutable, it resumes on another node when its source
-// fails. Only one goroutine may read it, but any may close it.
+// body streams an object. If the object is immutable and the source node fails, the stream resumes
+// on another node. Only one goroutine may read a body, but any may close it.
 type body struct {
 	c    *Cluster
 	ctx  context.Context //nolint:containedctx // the caller's context, which applies to the whole body
@@ -175,8 +175,8 @@ func (b *body) resume(src reply, cause error) error {
 	return asError(cause)
 }
 
-// retryTakeover tries to resume on other nodes first, then on the failed node (from). The object
-// just existed, so after "not found" it retries with Refresh set, which bypasses cached 404s.
+// retryTakeover tries to resume on other nodes first, then on the failed node (from). The object is
+// known to exist, so a "not found" is retried with Refresh set, which bypasses cached 404s.
 func (b *body) retryTakeover(at spool.Position, from string, cause error) (to string, err error) {
 	if b.retryOffset != b.offset {
 		b.retryOffset, b.attempts = b.offset, 0

@@ -189,8 +189,8 @@ func TestResumeFailsIfTheContentDiffers(t *testing.T) {
 	})
 }
 
-// The body resumes after a failure of the node itself (Internal, Busy). If the object was already
-// cached, it also resumes after errors such as Broken and NotCached.
+// The body resumes after a failure of the node itself (Internal, Busy). The body of a cached object
+// also resumes after errors such as Broken and NotCached.
 func TestBodyResumesOnlyAfterErrorsThatAnotherNodeCanAvoid(t *testing.T) {
 	t.Parallel()
 	data := pattern(300 << 10)

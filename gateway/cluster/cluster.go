@@ -48,7 +48,7 @@ type Peers interface {
 	Answers(ctx context.Context, id string) bool
 }
 
-// View provides the placement of objects on nodes, which is nil until it is known.
+// View provides the placement of objects on nodes. Its method returns nil until that is known.
 type View interface {
 	View() *ring.View
 }

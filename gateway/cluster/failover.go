@@ -109,7 +109,7 @@ func canResume(err error, copyExists bool) bool {
 	return false
 }
 
-// isFillFailure reports whether err is from a failed fill, so that only a cached copy can help.
+// isFillFailure reports whether err is from a failed fill, after which only a cached copy helps.
 func isFillFailure(err error) bool {
 	_, ok := errors.AsType[*cache.Error](err)
 	return ok && stepAfter(err, cache.AllowFill, true) == stepFindCopy

@@ -122,7 +122,7 @@ func TestKindOfNodeErrorDeterminesWhetherARequestFailsOver(t *testing.T) {
 		{"both dead", modName, 0, func(r []*fakeNode) { r[0].err, r[1].err = unavailable, unavailable }, []string{"r0 fill", "r1 fill", "r2 fill"}, 0, true},
 		{"reader misses, coordinator dead", modName, 1, func(r []*fakeNode) { r[0].err = unavailable }, []string{"r1 cached", "r0 fill", "r1 fill"}, 0, true},
 		{"coordinator known to be down", modName, 1, func(r []*fakeNode) { r[0].down = true }, []string{"r1 fill"}, 0, true},
-		{"coordinator full", modName, 1, func(r []*fakeNode) { r[0].member.ReadOnly = true }, []string{"r1 cached", "r0 fill"}, 0, true}, // the view does not reflect the change yet
+		{"coordinator full", modName, 1, func(r []*fakeNode) { r[0].member.ReadOnly = true }, []string{"r1 cached", "r0 fill"}, 0, true}, // the view was built before ReadOnly was set, so r0 is still the coordinator
 		{"reader misses, all fills fail", modName, 1, func(r []*fakeNode) {
 			for _, n := range r {
 				n.fillErr = cacheError(cache.Internal)

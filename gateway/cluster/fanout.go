@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	fanoutTTL  = time.Minute // how long a node's report that a version is hot stays valid (cache.proto)
+	fanoutTTL  = time.Minute // how long a node's report that a version is hot stays valid; see cache.proto
 	maxFanouts = 4096
 	maxFanout  = ring.MaxReplicas + 3
 )

@@ -16,7 +16,8 @@ import (
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 )
 
-// A zip is spooled if a second client overlaps with the first or arrives within 10 s of it.
+// A zip is spooled if a second client requests it during the first client's download, or within 10
+// s after that download ends.
 func TestZipIsStreamedForOneClientButSpooledForASecond(t *testing.T) {
 	t.Parallel()
 	data := pattern(1 << 20)
@@ -82,7 +83,7 @@ func TestUnspooledStreamEndsWhenItsClientCancels(t *testing.T) {
 }
 
 // At most 64 zips are streamed directly at a time, and at most 4096 are remembered as recently
-// streamed. Any others are spooled.
+// streamed. Once either limit is reached, further zips are spooled.
 func TestZipsAreSpooledWhenTooManyAreStreamedDirectly(t *testing.T) {
 	t.Parallel()
 	data := pattern(300 << 10)

@@ -78,7 +78,7 @@ func (c *Cluster) call(ctx context.Context, cancel context.CancelFunc, q query, 
 	req.Mode = mode
 	o := wire.Options{
 		Pool: c.cfg.Pool, Resume: q.resume, First: firstTimeout(n, mode),
-		// For zips, CRCs are enough, because the go command verifies them against go.sum anyway.
+		// CRCs are enough for a zip, because the go command verifies it against go.sum anyway.
 		CRCOnly:  q.req.Target.Kind == target.Zip,
 		Narrow:   q.slow,
 		OnHeader: func(h *ringmodv1.Header) { c.fanouts.record(req.Target, h.GetFanout()) },

@@ -25,7 +25,7 @@ const (
 	repairInterval   = time.Minute            // minimum time between repairs of the same object on the same node
 	repairBatchDelay = 100 * time.Millisecond // time to collect repairs into a batch
 	repairTimeout    = 2 * time.Second        // per call
-	maxRepairs       = 1024                   // maximum repairs in the queue, and in one call (peer.proto)
+	maxRepairs       = 1024                   // maximum repairs in the queue, and in one Announce call; see peer.proto
 	maxRecentRepairs = 8192                   // maximum repairs remembered to enforce repairInterval
 )
 

@@ -68,7 +68,7 @@ func (c *Cluster) newSearch(q query) *search {
 
 var errNoCopy = errors.New("no node has a copy")
 
-// findCopy looks for a copy on the replicas of all regions after a fill has failed in mid-transfer.
+// findCopy looks for a cached copy on the replicas of all regions after a transfer has failed.
 func (c *Cluster) findCopy(ctx context.Context, q query) (reply, error) {
 	if view := c.cfg.View.View(); view != nil {
 		if r, ok := c.newSearch(q).searchReplicas(ctx, view, ring.OfTarget(q.req.Target)); ok {
@@ -78,8 +78,8 @@ func (c *Cluster) findCopy(ctx context.Context, q query) (reply, error) {
 	return reply{}, errNoCopy
 }
 
-// find requests an object from the nodes, with failover and retries, and then from Config.Upstream.
-// The error is a *cache.Error or the context's error, or errNoCopy if q.copiesOnly is set.
+// find requests an object from the nodes or, if all fail despite retries, from Config.Upstream. The
+// error is a *cache.Error or the context's error, or errNoCopy if q.copiesOnly is set.
 func (c *Cluster) find(ctx context.Context, q query) (reply, error) {
 	if q.copiesOnly {
 		return c.findCopy(ctx, q)
@@ -136,8 +136,8 @@ func (c *Cluster) find(ctx context.Context, q query) (reply, error) {
 	}
 }
 
-// awaitReplicas waits for a replica to recover and return a copy after a failed fill. It waits only
-// if all replicas are unresponsive, and never for a mutable object or a prefetch.
+// awaitReplicas waits, after a failed fill, for a replica to recover and serve its copy. It waits
+// only if all replicas are unresponsive, and never for a mutable object or a prefetch.
 func (s *search) awaitReplicas(ctx context.Context, w *waiter, view *ring.View, p ring.Partition) (reply, bool) {
 	if !s.immutable || s.req.Mode != cache.AllowFill || s.req.Ahead {
 		return reply{}, false
@@ -277,7 +277,7 @@ func (s *search) choose(g group, filling bool) (first, second candidate, mode ca
 	if len(order) == 0 {
 		return candidate{}, candidate{}, 0
 	}
-	if s.immutable { // mutable objects keep rank order, because the coordinator's copy is the freshest
+	if s.immutable { // for a mutable object, keep the rank order, because the coordinator's copy is the freshest
 		order = group{ranks: order}.readers(s.spread, rand.IntN)
 	}
 	first, mode = order[0], cache.OnlyIfCached
@@ -306,8 +306,8 @@ func (s *search) recordFailure(ctx context.Context, n candidate, err error, acti
 	}
 }
 
-// allowRetry reports whether the retry budget allows another call after a busy node, and if so,
-// charges the call to the budget.
+// allowRetry reports whether the retry budget allows another call after a node was overloaded. If
+// so, it charges the call to the budget.
 func (s *search) allowRetry() bool {
 	s.needsBudget = false
 	if s.budget.retry() {
@@ -331,8 +331,8 @@ func (s *search) searchReplicas(ctx context.Context, view *ring.View, p ring.Par
 	return s.anyOf(ctx, rest, limit)
 }
 
-// anyOf requests a cached copy from all nodes concurrently and waits for at most limit. It returns
-// the first response for an immutable object, and the freshest for a mutable one.
+// anyOf requests a cached copy from the given nodes concurrently and waits for at most limit. It
+// returns the first copy of an immutable object, or the freshest copy of a mutable one.
 func (s *search) anyOf(ctx context.Context, nodes []candidate, limit time.Duration) (reply, bool) {
 	timer := time.NewTimer(limit)
 	defer timer.Stop()

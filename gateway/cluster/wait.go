@@ -24,13 +24,13 @@ var retryBackoff = work.Backoff{Min: 250 * time.Millisecond, Max: 750 * time.Mil
 
 // outages records how long requests have waited for each node. The zero value is ready to use.
 type outages struct {
-	nodes sync.Map // outage by node ID
+	nodes sync.Map // maps a node's ID to its current outage
 }
 
 type outage struct{ since, last time.Time }
 
 // record notes that a request is waiting for the given nodes, and returns when the most recent of
-// their outages began. An outage not observed for outageTTL may have ended, so it starts over.
+// their outages began. An outage that went unobserved for outageTTL is treated as a new one.
 func (o *outages) record(ids []string) (since time.Time) {
 	now := time.Now()
 	for _, id := range ids {

@@ -171,8 +171,8 @@ func TestOnlyValidAuthenticatedPushWebhooksTriggerARefresh(t *testing.T) {
 	}
 }
 
-// Code hosts do not retry a webhook, so the handler must retry the refresh. If it gives up, a
-// redelivery of the webhook is not treated as a duplicate.
+// Code hosts do not retry a webhook, so the handler must retry the refresh. If the handler gives
+// up, a redelivery of the webhook is not treated as a duplicate.
 func TestFailedRefreshIsRetriedForALimitedTime(t *testing.T) {
 	t.Parallel()
 	file := secretFile(t, secret)
@@ -323,7 +323,8 @@ func TestSecretLineMayHaveAVariableNameQuotesOrAComment(t *testing.T) {
 		{"in quotes", `"` + secret + `"`, secret},
 		{"with its name", "SECRET=" + secret, secret},
 		{"as a shell assignment", "export HOOK_SECRET='" + secret + "' # github", secret},
-		// The whole line is also accepted, because a code host may have it as its secret.
+		// The whole line is also accepted, because the code host may be configured with that exact
+		// text as the secret.
 		{"with a # in it", "0123456789#abcdef", "0123456789#abcdef"},
 		{"with a = in it", "abc=0123456789abcdef", "abc=0123456789abcdef"},
 		{"that ends in =", "MDEyMzQ1Njc4OWFiY2RlZg==", "MDEyMzQ1Njc4OWFiY2RlZg=="},

@@ -14,8 +14,8 @@ const (
 
 var retryBackoff = work.Backoff{Min: time.Second, Max: 30 * time.Second}
 
-// retry refreshes paths in the background until a node accepts them, and calls forget if it gives
-// up. It returns false if too many webhooks are being retried already.
+// retry repeats the refresh of paths in the background until it succeeds, and calls forget on
+// giving up. It returns false if too many webhooks are being retried already.
 func (h *Handler) retry(ctx context.Context, paths []string, forget func()) bool {
 	select {
 	case h.retrySlots <- struct{}{}:

@@ -77,7 +77,7 @@ func candidateSecrets(line []byte, log *slog.Logger) [][]byte {
 	return [][]byte{line, value}
 }
 
-// signatures lists the headers that carry a hex HMAC-SHA256 of the body, and the prefix before it.
+// signatures lists the headers that carry a hex HMAC-SHA256 of the body, and their value prefix.
 //
 //nolint:gochecknoglobals // a table that never changes
 var signatures = [...]struct{ header, prefix string }{

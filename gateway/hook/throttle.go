@@ -27,7 +27,7 @@ type throttle struct {
 }
 
 // do refreshes path, or joins a refresh that is still waiting for its limiter, and returns the
-// result. Either way, the refresh starts after the call, so it covers the caller's push.
+// result. Either way, the refresh starts after do is called, so it covers the caller's push.
 func (t *throttle) do(ctx context.Context, path string, send func(context.Context, refresh.Subject) error) error {
 	_, err, _ := t.pending.Do(path, func() (any, error) {
 		ctx := context.WithoutCancel(ctx) // other callers share this refresh

@@ -11,7 +11,7 @@ const (
 	minVotes = 2
 	smallZip = 1 << 20 // assumed size in bytes of a zip that run.vote predicts
 	// minPairs is how many times a client must request a version's zip and then its go.mod before
-	// it is assumed to be "go build".
+	// the client is assumed to be "go build".
 	minPairs = 2
 )
 
@@ -46,7 +46,7 @@ func (c *run) observeZip(m module.Version) {
 }
 
 // vote counts m's requirements, once per m. If several modules require the newest known version of
-// a dependency, the main module probably does too, so its zip may be prefetched speculatively.
+// a dependency, the main module probably does too, so vote predicts that version's zip.
 func (c *run) vote(m module.Version, requires []module.Version) {
 	b := &c.build
 	if len(requires) == 0 || b.voters[m] || len(b.voters) >= maxNames {

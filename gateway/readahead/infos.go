@@ -26,7 +26,7 @@ type infos struct {
 	lists         map[string]*listing // requested version lists, by module path
 }
 
-// listing is a version list and the number of .info requests for its module since it was served.
+// listing is a served version list and the number of later .info requests for its module.
 type listing struct {
 	text     []byte
 	requests int

@@ -28,7 +28,7 @@ type minute struct{ number, fetched, unused int64 }
 type item struct {
 	target target.Target
 	class  class
-	size   int64     // an estimate while a speculative prefetch is running
+	size   int64     // in bytes; only an estimate while a speculative prefetch is running
 	at     time.Time // completion time; zero while the prefetch is running
 	used   bool
 }
@@ -47,8 +47,8 @@ func (l *ledger) overBudget(now time.Time) bool {
 	return unused > fetched/wasteDivisor+wasteAllowance
 }
 
-// canAfford reports whether the waste limit would still hold if size more bytes and all speculative
-// zips went unused.
+// canAfford reports whether the waste limit would still hold if all speculative zips, and a further
+// prefetch of the given size in bytes, went unused.
 func (l *ledger) canAfford(now time.Time, size int64) bool {
 	fetched, unused := l.lastHour(now)
 	return unused+l.speculative+size <= fetched/wasteDivisor+wasteAllowance

@@ -14,7 +14,7 @@ const (
 	// MaxText is the usual size limit in bytes for buffering a non-zip object in memory. The
 	// longest version list, that of golang.org/toolchain, is about 400 KiB.
 	MaxText = 2 << 20
-	// MaxSmallZip is the largest zip, in bytes, that is buffered in memory. The median is 62 KB.
+	// MaxSmallZip is the size limit in bytes for buffering a zip. The median zip is 62 KB.
 	MaxSmallZip = 256 << 10
 	// MaxStale is the maximum age of a document that a gateway serves from memory after a failure.
 	MaxStale = 7 * 24 * time.Hour
@@ -31,7 +31,7 @@ const (
 	Peek                     // only read from disk
 )
 
-// Scope restricts a list, @latest or query to cached versions. Its values match ringmod.v1.Scope.
+// Scope can limit a list, @latest or query to cached versions. Its values match ringmod.v1.Scope.
 type Scope uint8
 
 // The scopes. All except AllVersions require the mode OnlyIfCached.
@@ -49,7 +49,7 @@ type Request struct {
 	// Whole makes a node delay its response until the object is complete and verified, so that its
 	// size and digest are known and Body can seek. HEAD, range and conditional requests need it.
 	Whole bool
-	// Hops counts the nodes that have forwarded the request. It may be forwarded only if Hops is 0.
+	// Hops counts the nodes that have forwarded the request. Nodes forward only if Hops is 0.
 	Hops int
 	// Refresh is the number of the module's latest refresh order that the caller knows of (see
 	// package refresh), or 0. A document that was cached before that order is outdated.

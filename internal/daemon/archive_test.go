@@ -13,8 +13,9 @@ type allNodesUsable struct{ peer.Nodes }
 
 func (allNodesUsable) Usable(string) bool { return true }
 
-// A node archives only the objects that it coordinates. The first node must do so even while it is
-// joining: no other node would, and its next scan for unarchived objects is minutes away.
+// A node archives only the objects that it coordinates. A cluster's first node must therefore
+// coordinate even while it is joining. Otherwise its new objects would stay unarchived until its
+// next scan, minutes later.
 func TestFirstNodeIsTheCoordinatorEvenWhileJoining(t *testing.T) {
 	t.Parallel()
 	joining := ringtest.Node("self", "eu")

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// availablePath is the health check for load balancers, on both ports of a gateway.
+	// availablePath is the load balancer health check on a gateway's HTTP and admin ports.
 	availablePath = "/-/available"
 
 	probeTimeout  = 3 * time.Second

@@ -41,8 +41,8 @@ type diskHealth interface {
 }
 
 // watchDisk publishes the disk's state to the other members, and stops the process if the disk
-// stays dead for deadDiskTimeout. It calls catchUp when the disk is or becomes writable, because
-// the node may have missed objects.
+// stays unreadable for deadDiskTimeout. It calls catchUp when the disk is or becomes writable,
+// because the node may have missed objects.
 func (n *NodeRole) watchDisk(ctx context.Context, catchUp func()) error {
 	err := watchDisk(ctx, n.disk, func(readOnly, dead bool) {
 		n.server.health.SetServingStatus("", servingStatus(!dead)) // do this first, because the calls below may block on the disk

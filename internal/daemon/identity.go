@@ -14,8 +14,8 @@ import (
 const nodeIDFile = "node-id"
 
 // identity returns the member ID. A node saves its ID in the data directory, so that the ID
-// survives a change of host name. --node-id can replace a saved ID only until the node has met
-// other members, because they identify the node by that ID.
+// survives a change of host name. --node-id can replace a saved ID only if the node has never been
+// in contact with other members, because they identify the node by that ID.
 func (o *Options) identity() (string, error) {
 	if !o.Node {
 		return o.newIdentity()
@@ -37,7 +37,7 @@ func (o *Options) identity() (string, error) {
 	return id, os.WriteFile(file, []byte(id+"\n"), 0o644)
 }
 
-// isStandalone reports whether a node has run in the data directory and never met another member.
+// isStandalone reports whether a node has run in the data directory but saved no other member.
 func (o *Options) isStandalone() bool {
 	saved, err := member.FileState(filepath.Join(o.DataDir, membershipFile)).Load()
 	return err == nil && saved.Epoch > 0 && len(saved.Seeds) == 0

@@ -31,7 +31,7 @@ type lastResort struct {
 	probe    upstreamProbe
 }
 
-// clusterState holds what a gateway has learned from nodes. *clusterstate.State implements it.
+// clusterState holds the settings received from nodes. *clusterstate.State implements it.
 type clusterState interface {
 	Known() error
 	Private() string

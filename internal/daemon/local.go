@@ -19,10 +19,10 @@ import (
 
 const discoveryPollInterval = 20 * time.Millisecond
 
-// localFirst serves an immutable object from the node in this process if that node has it, so that
-// it can go straight from file to socket. Other requests wait for member discovery, to avoid
-// fetching objects that other nodes have. They then go to the cluster, or to the local node if it
-// is alone.
+// localFirst serves an immutable object from the node in this process if that node has a copy, so
+// that the bytes go straight from file to socket. Other requests wait for member discovery, to
+// avoid fetching objects that other nodes have. Those requests then go to the cluster, or to the
+// local node if localFirst.alone returns true.
 type localFirst struct {
 	node    *node.Node
 	members *member.Membership

@@ -36,7 +36,7 @@ type Machine struct {
 	OpenDisk  func(store.DiskConfig) (Disk, error)
 	Upstream  Upstream
 	Archive   archive.Store                                      // used in place of the store that Options.Archive names
-	NewView   func(ring.Spec, *ring.Members) (*ring.View, error) // see member.Config
+	NewView   func(ring.Spec, *ring.Members) (*ring.View, error) // builds each view; see member.Config
 	// Caller returns the ID of the member that made a gRPC call, or "" if it is unknown.
 	Caller func(ctx context.Context) string
 	// Intercept intercepts a node's incoming streaming calls.

@@ -45,8 +45,8 @@ type NodeRole struct {
 	reporter *admin.Local
 }
 
-// lateComponents holds components that are built after the components that call them. They are all
-// set before any task runs.
+// lateComponents holds components that are built after the components that call them. Its fields
+// are set before any task runs.
 type lateComponents struct {
 	archiver atomic.Pointer[archiver.Keeper] // atomic, because the disk's goroutines start earlier
 	writes   *node.WriteBehind

@@ -151,8 +151,8 @@ func (b *base) newReplication(s storage, later *lateComponents) replication {
 	return replication{copier, comparer}
 }
 
-// declines reports whether this node should not pull an object. That is so if the disk is
-// read-only, the object is purged, or this node evicted it after the other node stored its copy.
+// declines reports whether this node should not pull another node's copy (theirs) of t: the disk is
+// read-only, t is purged, or this node evicted t after that copy was stored.
 func (b *base) declines(disk Disk, t target.Target, theirs *ringmodv1.Copy) bool {
 	if disk.ReadOnly() != nil || b.Purges.Purged(t.String()) {
 		return true

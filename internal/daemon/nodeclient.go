@@ -46,7 +46,7 @@ type nodeClient struct {
 	peek func(ctx context.Context, id string, req cache.Request) (*cache.Object, error)
 }
 
-// remoteNodeClient returns the client of a gateway without a node.
+// remoteNodeClient returns the nodeClient for a gateway whose process runs no node.
 func (b *base) remoteNodeClient() *nodeClient {
 	fallback := b.newLastResort()
 	routing := b.newRouting(b.conns, fallback)
@@ -68,7 +68,7 @@ func (b *base) remoteNodeClient() *nodeClient {
 	}
 }
 
-// localNodeClient returns the client of a gateway that shares its process with n.
+// localNodeClient returns the nodeClient for a gateway that shares its process with n.
 func (b *base) localNodeClient(n *NodeRole) *nodeClient {
 	nodes := localConns{b.conns, b.ID, n.node, n.hot, n.server.services}
 	routing := b.newRouting(nodes, nil)

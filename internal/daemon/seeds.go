@@ -67,7 +67,7 @@ func (b *base) memberAddresses() (all []string, up string) {
 	return all, up
 }
 
-// mayLeadTo reports whether seed may lead to one of the members at addrs.
+// mayLeadTo returns true unless seed matches none of addrs and is nonexistent or unreachable.
 func (b *base) mayLeadTo(ctx context.Context, seed string, addrs []string) bool {
 	ctx, cancel := context.WithTimeout(ctx, seedTimeout)
 	defer cancel()

@@ -182,7 +182,7 @@ func (o *Options) specs() []sumdb.Spec {
 	return specs
 }
 
-// remoteDatabase reaches a checksum database as the go command does.
+// remoteDatabase fetches a checksum database's files, directly or via the upstream proxies.
 type remoteDatabase struct {
 	upstream Upstream
 	spec     sumdb.Spec

@@ -14,8 +14,8 @@ import (
 
 func not(p predicate) predicate { return func(m *ringmodv1.MemberStatus) bool { return !p(m) } }
 
-// settingsDiffer finds nodes whose replication factor differs from the cluster's. For older nodes,
-// which do not report it, it compares the hashes of the placement settings.
+// settingsDiffer finds nodes whose replication factor differs from the cluster's. For nodes on
+// older releases, which do not report the factor, it compares hashes of the placement settings.
 func settingsDiffer(c *cluster) []finding {
 	var replicas, hashes []uint32
 	for _, m := range c.members(isNode, isUp) {

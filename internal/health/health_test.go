@@ -39,8 +39,8 @@ func TestEachProblemYieldsExactlyOneReason(t *testing.T) {
 	}
 }
 
-// The cases are two regions, a single node, older members with sparse reports, a shared disk and a
-// short-lived certificate.
+// The cases are two regions, a single node, members on an older release whose reports lack most
+// fields, a disk shared with other files, and a short-lived certificate.
 func TestHealthyClustersReportNoProblems(t *testing.T) {
 	t.Parallel()
 	alone, old, shared, shortLived := healthtest.Healthy(), healthtest.Healthy(), healthtest.Healthy(), healthtest.Healthy()

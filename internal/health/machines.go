@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// The certificate thresholds give people time to issue a new certificate. They are capped at a
+	// The certificate thresholds leave time to issue a new certificate. Each is capped at a
 	// fraction of the lifetime, because short-lived certificates are renewed automatically.
 	expiryWarning  = 30 * 24 * time.Hour // "certificate-ending" starts this long before expiry, or a tenth of the lifetime if that is less
 	expiryCritical = 3 * 24 * time.Hour  // "certificate-ended" starts this long before expiry, or a thirtieth of the lifetime if that is less
@@ -26,7 +26,7 @@ func diskReadOnly(c *cluster) (found []finding) {
 	var unexplained []*ringmodv1.MemberStatus
 	for _, m := range c.members(isNode, isReadOnly) {
 		problem, fix := m.GetReport().GetDiskProblem(), m.GetReport().GetDiskFix()
-		if problem == "" { // older nodes send the problem and its fix in one field
+		if problem == "" { // nodes on older releases send the problem and its fix in one field
 			problem, fix, _ = strings.Cut(m.GetReport().GetDiskTrouble(), ": ")
 		}
 		if problem == "" {

@@ -9,8 +9,8 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Metric returns a collector for ringmod_health, which is 1 for each reason that currently needs
-// attention and 0 for all others. It calls status on every scrape.
+// Metric returns a collector for ringmod_health, which is 1 for each health code that currently
+// needs attention and 0 for all others. It calls status() on every scrape.
 func Metric(status func() *ringmodv1.StatusResponse) prometheus.Collector {
 	return promutil.Live(func(emit promutil.Emit) {
 		values := make(map[string]float64)

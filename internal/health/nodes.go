@@ -153,8 +153,8 @@ func nodeLeaving(c *cluster) (found []finding) {
 	return append(found, c.findingFor(all, placeholders{"moved": progress(all, " and has transferred %d%%")})...)
 }
 
-// progress formats the percentage of its data that a joining or leaving member has moved. It
-// returns "" unless there is exactly one member and it reports its progress.
+// progress formats the percentage of data that a joining or leaving member has moved. The result is
+// "" unless members has exactly one element, whose report includes that figure.
 func progress(members []*ringmodv1.MemberStatus, format string) string {
 	if len(members) != 1 || members[0].GetReport() == nil || members[0].GetReport().MovedPerMille == nil {
 		return ""

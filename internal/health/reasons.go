@@ -15,7 +15,7 @@ type reason struct {
 	verdict            ringmodv1.HealthVerdict
 	text, effect, cure string
 	find               func(*cluster) []finding
-	causes             []string // codes of the reasons that can cause this one; it is omitted while any of them is degraded or failing
+	causes             []string // codes of the possible causes; this reason is omitted while any of them is degraded or failing
 }
 
 // reasons returns all kinds of problem, with causes before their consequences.

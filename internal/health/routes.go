@@ -49,8 +49,8 @@ func (c *cluster) hasSubstitute(m *ringmodv1.MemberStatus, source string) bool {
 	})
 }
 
-// routeFindings returns a finding for each region that has matching routes in the given state. It
-// skips nodes with --fetch remote, which are not expected to have a good route.
+// routeFindings returns a finding for each region with a route that is in the given state and
+// satisfies match. It skips nodes with --fetch remote, which are not expected to have good routes.
 func (c *cluster) routeFindings(state ringmodv1.RouteState, match func(*ringmodv1.MemberStatus, *ringmodv1.UpstreamRoute) bool) (found []finding) {
 	for _, region := range c.regions() {
 		var nodes, sources []string

@@ -143,8 +143,8 @@ func sumdbBehind(c *cluster) []finding {
 	return c.rejectedDatabases(func(cause string) bool { return cause == olderHead })
 }
 
-// rejectedDatabases finds checksum databases with rejected responses for which match(cause) is
-// true.
+// rejectedDatabases finds the checksum databases whose Trouble field, the reason why their
+// responses were rejected, satisfies match.
 func (c *cluster) rejectedDatabases(match func(cause string) bool) (found []finding) {
 	for _, s := range c.databases(
 		func(db *ringmodv1.ChecksumDatabase) bool { return match(db.GetTrouble()) },

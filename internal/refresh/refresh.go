@@ -46,7 +46,7 @@ type Subject struct {
 	Below bool   // also covers all modules below Path
 }
 
-// Order invalidates the mutable responses of its Subject that were cached before it.
+// Order invalidates the mutable responses for a Subject that were cached before the order.
 type Order struct {
 	Subject
 
@@ -114,7 +114,7 @@ func (o *Orders) Give(subjects ...Subject) ([]Order, error) {
 }
 
 // Take adds each unexpired order that is newer than the stored order for its subject, and returns
-// how many it added. It skips orders that are invalid or do not fit, and returns the first error.
+// the count. It skips orders that are invalid or exceed maxOrders, and returns the first error.
 func (o *Orders) Take(orders ...Order) (added int, err error) {
 	now := time.Now()
 	o.mu.Lock()
@@ -202,8 +202,8 @@ func (o *Orders) Latest(path string) (latest Order) {
 // orders, so that no change is missed.
 func (o *Orders) Changed() <-chan struct{} { return o.changed.Wait() }
 
-// News returns, in wire form, the unexpired orders added after sequence number seq. Pass 0 to get
-// all orders. To get only later ones, pass the next value that the previous call returned.
+// News returns, in wire form, the unexpired orders added after sequence number seq, and the value
+// to pass as seq in the following call. Pass 0 to get all orders.
 func (o *Orders) News(seq uint64) (all []*ringmodv1.RefreshOrder, next uint64) {
 	o.mu.RLock()
 	defer o.mu.RUnlock()

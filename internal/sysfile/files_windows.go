@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// These functions use os.Root, because it opens files with FILE_SHARE_DELETE, and renames and
-// removes them with POSIX semantics.
+// OpenFile, ReadFile, Remove and Rename use os.Root, because it opens files with FILE_SHARE_DELETE,
+// and renames and removes them with POSIX semantics.
 
 // OpenFile is like os.OpenFile, but the file can be renamed or removed while it is open.
 func OpenFile(name string, flag int, mode fs.FileMode) (f *os.File, err error) {

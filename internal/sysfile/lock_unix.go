@@ -18,7 +18,7 @@ func TryLock(f *os.File) (bool, error) {
 	return err == nil, err
 }
 
-// Unlock releases the lock taken by TryLock. Closing f may not release it, because a newly forked
+// Unlock releases the lock taken by TryLock. Closing f is not always enough, because a newly forked
 // child process can still have a copy of the descriptor.
 func Unlock(f *os.File) error { return syscall.Flock(int(f.Fd()), syscall.LOCK_UN) }
 

@@ -2,7 +2,7 @@ package textfmt
 
 import "regexp"
 
-// unbreakable matches a word or a `quoted command`, which must not wrap, so users can copy it.
+// unbreakable matches a word or a `quoted command`. Commands are kept whole for easy copying.
 var unbreakable = regexp.MustCompile("`[^`]*`[^ ]*|[^ ]+")
 
 // Wrap breaks text at width columns, without splitting a word. If width <= 0, it returns one line.

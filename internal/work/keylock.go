@@ -18,8 +18,8 @@ func (l *KeyLock) Lock(ctx context.Context, key string) (release func(), err err
 	return l.LockWhile(ctx, key, 0, nil)
 }
 
-// LockWhile is like Lock, but calls check after each interval of waiting, and gives up if check
-// returns an error. If interval is 0, check is never called.
+// LockWhile is like Lock, but calls check() after each interval of waiting, and gives up if that
+// returns an error. If interval is 0, check() is never called.
 func (l *KeyLock) LockWhile(ctx context.Context, key string, interval time.Duration, check func() error) (release func(), err error) {
 	for {
 		busy := l.try(key)

@@ -45,7 +45,7 @@ type Membership interface {
 	View() *ring.View
 	// Members returns each member's entry and liveness.
 	Members() []member.Status
-	// Forget removes a member from the cluster. It rejoins if it is running or is restarted.
+	// Forget removes a member from the cluster. The member rejoins if it is running or restarts.
 	Forget(ctx context.Context, id string, force bool) error
 }
 

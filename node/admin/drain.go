@@ -143,7 +143,7 @@ func errDrainGateway(id string) error {
 	return status.Errorf(codes.InvalidArgument, "%s is a gateway and stores no modules: stop it without draining", id)
 }
 
-// SetState marks a member as forgotten. It rejects any other state, which members set themselves.
+// SetState marks a member as forgotten. It rejects other states: only the member can set those.
 func (s *service) SetState(ctx context.Context, req *ringmodv1.SetStateRequest) (_ *ringmodv1.SetStateResponse, err error) {
 	defer s.finish(ctx, "SetState", &err)
 	id := req.GetMemberId()
@@ -173,7 +173,7 @@ func (s *service) SetState(ctx context.Context, req *ringmodv1.SetStateRequest) 
 }
 
 // isUnresponsive reports whether a member fails to respond to health checks for probeTimeout. This
-// detects a crash sooner than gossip does. Any response, even an error, means that it is running.
+// detects a crash sooner than gossip does. An error from the member counts as a response.
 func (s *service) isUnresponsive(ctx context.Context, id string) bool {
 	conn, err := s.cfg.Conns.Conn(id)
 	if err != nil {

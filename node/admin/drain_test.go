@@ -88,7 +88,7 @@ func (c *scrubCluster) drain(ctx context.Context, via string, req *ringmodv1.Dra
 	return left, last, err
 }
 
-// The request may go to the draining node or to another member.
+// The request is sent once to the draining node and once to another member.
 func TestDrainReportsProgressEverySecond(t *testing.T) {
 	t.Parallel()
 	for _, via := range []string{"n2", "n1"} {

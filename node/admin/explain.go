@@ -128,8 +128,8 @@ func explain(v *ring.View, up func(id string) bool, t target.Target, holding fun
 	return x
 }
 
-// ranks returns a region's replicas of partition p. They are followed, in ID order, by its other
-// nodes that coordinate p or report a copy, a cached miss, a fill or an error for the target.
+// ranks returns a region's replicas of partition p and then, in ID order, the region's other nodes
+// that coordinate p or report a copy, a cached miss, a fill or an error for the target.
 func ranks(v *ring.View, region string, p ring.Partition, up func(id string) bool, holding func(id string) *ringmodv1.Holding) []*ringmodv1.Rank {
 	coord, hasCoord := coordinator(v, region, p, up)
 	replicas := v.Next().Replicas(region, p)

@@ -111,8 +111,8 @@ type proofs struct {
 	files map[string][]byte
 }
 
-// NotInBundle starts the error text for a checksum database file that an import needs but was not
-// given. Clients match this text if they or the node predate ErrorDetail.missing_proof.
+// NotInBundle starts the error text for a checksum database file that an import needs but lacks. A
+// client matches this text if the client or the node predates ErrorDetail.missing_proof.
 const NotInBundle = "the bundle has no "
 
 func (p *proofs) Fetch(_ context.Context, t target.Target) (*upstream.Response, error) {
@@ -297,8 +297,8 @@ func (i *importer) storeAndReport(ctx context.Context, t target.Target, store fu
 	i.send(resp)
 }
 
-// invalidateLists invalidates the version lists of at most maxInvalidations imported modules on all
-// members. Any other lists are left to expire, which takes at most a minute.
+// invalidateLists makes all members discard their cached version lists of the imported modules, up
+// to maxInvalidations of them. Any other lists expire on their own within a minute.
 func (i *importer) invalidateLists(ctx context.Context) {
 	if i.cfg.Refreshes == nil || len(i.updated) == 0 {
 		return

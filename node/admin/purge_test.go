@@ -88,8 +88,8 @@ func TestValidPurgeRequestIsExpandedToTargetsAndPrefixes(t *testing.T) {
 	}
 }
 
-// An empty list still yields one message, so that a client can distinguish it from a member that
-// does not support the call.
+// An empty list still yields one message, so that a client can tell a member that has no purges
+// from one that does not support the call.
 func TestPurgesAreListedInPagesOf256(t *testing.T) {
 	t.Parallel()
 	p := &fakePurger{}

@@ -30,8 +30,8 @@ const renewTimeout = 8 * time.Second
 
 // Renewer fetches objects from upstream again. *node.Node implements it.
 type Renewer interface {
-	// Renew fetches t for the refresh order with the given number and reports whether it changed.
-	// It returns a nil body for a @latest that is uncached or purged. Errors are *cache.Error.
+	// Renew fetches t for the refresh order with the given number and reports whether t changed. It
+	// returns a nil body for an @latest that is uncached or purged. Errors are *cache.Error.
 	Renew(ctx context.Context, t target.Target, number uint64) (body []byte, changed bool, err error)
 }
 
@@ -63,7 +63,7 @@ func (r *Refreshes) followers() []string {
 const maxInvalidations = 256 // maximum refresh orders per Outdate request; see peer.proto
 
 // Refresh broadcasts a refresh order and, concurrently, fetches the named objects again. Each fetch
-// carries the order's number, so it works even if the coordinator has not seen the broadcast.
+// carries the order's number, in case the coordinator has not yet received the broadcast.
 func (s *service) Refresh(ctx context.Context, req *ringmodv1.RefreshRequest) (_ *ringmodv1.RefreshResponse, err error) {
 	defer s.finish(ctx, "Refresh", &err)
 	if s.cfg.Refreshes == nil {

@@ -171,9 +171,9 @@ type Local struct {
 	// Databases are the checksum databases that this node serves.
 	Databases []*sumdb.DB
 	Replicas  int // configured replicas per region
-	// ReplicaSetting returns the cluster-wide replication factor, which overrides Replicas unless
-	// it is 0. The second result is a locally configured factor that is being ignored; see
-	// member.Membership.IgnoredReplicas.
+	// ReplicaSetting returns the cluster-wide replication factor, or 0 if none is set. A nonzero
+	// factor overrides Replicas. The second result is a locally configured factor that is being
+	// ignored; see member.Membership.IgnoredReplicas.
 	ReplicaSetting func() (count, ignored int)
 	// Archive reports the archive's backlog and errors. It is nil without an archive.
 	Archive func() *ringmodv1.ArchiveReport

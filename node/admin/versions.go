@@ -35,7 +35,7 @@ func (s *service) describeLocal(ctx context.Context, path string) (*ringmodv1.He
 }
 
 // startVersions starts collecting a module's cached versions, and returns a function that waits for
-// them. The result is nil if m is nil or names a version.
+// them. That function returns nil if m is nil or names a version.
 func (s *service) startVersions(ctx context.Context, m *ringmodv1.ModuleVersion) func() *ringmodv1.HeldModule {
 	if m == nil || m.GetVersion() != "" {
 		return func() *ringmodv1.HeldModule { return nil }

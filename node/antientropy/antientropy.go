@@ -109,8 +109,8 @@ func Place(name string) (partition int, fixed bool) {
 	return int(ring.OfTarget(t)), t.Kind != target.SumdbLookup
 }
 
-// Progress describes how much of its partitions' data this node has. In partitions that were
-// compared key by key, it counts only objects used in the last 7 days; in others, it counts all.
+// Progress describes how complete the partitions that this node owns are. For partitions that were
+// compared key by key, only objects used in the last 7 days count; for others, all objects count.
 type Progress struct {
 	Missing    int64 // bytes that another replica has and this node lacks
 	Total      int64 // bytes, including Missing
@@ -154,10 +154,10 @@ func New(cfg Config) *Comparer {
 // Wake makes Run start a round soon.
 func (c *Comparer) Wake() { c.wake.Notify() }
 
-// Progress reports how much of its partitions' data this node has. The result is known once each
-// owned partition has been compared with all its reachable partners in the current placement. In
-// the first 15 seconds of Run, every partner must be reached, because the node may not have
-// connected to any yet. Objects that this node has no room for or declines do not count as missing.
+// Progress reports how complete the partitions that this node owns are. known is true once each of
+// them has been compared with all its reachable partners in the current placement. In the first 15
+// seconds of Run, every partner must be reached, because connections might not be established yet.
+// Objects that this node has no room for or declines do not count as missing.
 func (c *Comparer) Progress() (p Progress, known bool) {
 	digest := c.cfg.View().Digest()
 	c.mu.Lock()

@@ -136,7 +136,7 @@ func (c *Comparer) Left() (objects, bytes int64, known bool) {
 }
 
 // Obstacles describes the heirs that block a drain, if any, and returns the number of objects that
-// an heir declined because it has evicted or purged them.
+// heirs declined because they had evicted or purged those objects.
 func (c *Comparer) Obstacles() (waiting string, declined int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -158,7 +158,7 @@ func (r *round) waitFor(id, reason string) {
 	r.obstacles[id] = cmp.Or(r.obstacles[id], reason)
 }
 
-// checkReachable reports whether an heir is usable. If not, it notes that this delays the drain.
+// checkReachable reports whether an heir is usable. An unusable heir is recorded with r.waitFor.
 func (r *round) checkReachable(id string) bool {
 	usable := r.cfg.Nodes.Usable(id)
 	if !usable {
@@ -243,7 +243,7 @@ func (r *round) finishDrainRound(ctx context.Context, left remainder) {
 type documentKey struct{ heir, name string }
 
 // handOverDocuments sends each document to the heirs that have not confirmed its content. Heirs
-// cannot just fetch it from upstream, because it may list imported or since-deleted versions.
+// cannot rely on upstream, because a document can list imported or since-deleted versions.
 func (r *round) handOverDocuments(ctx context.Context) (remainder, error) {
 	documents, ok := r.cfg.Store.(documentStore)
 	if !ok {

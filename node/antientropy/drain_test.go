@@ -23,7 +23,7 @@ func (n *node) drained() bool {
 	return known && objects == 0
 }
 
-// drainsWithin polls until the node may leave, and reports whether that happened in time.
+// drainsWithin polls the node and reports whether its handover completes within limit.
 func (n *node) drainsWithin(limit time.Duration) bool {
 	for deadline := time.Now().Add(limit); !n.drained(); time.Sleep(100 * time.Millisecond) {
 		if time.Now().After(deadline) {

@@ -40,7 +40,7 @@ func (o *Orphans) ClassOf(fallback func(name string) store.Class) func(name stri
 	}
 }
 
-// heirSums maps each heir that responded to its partition summaries that differ from this node's.
+// heirSums holds each responding heir's partition summaries that differ from this node's.
 type heirSums map[string]map[ring.Partition]store.Sum
 
 // handOver announces the partitions that this node does not own to their heirs, and returns what
@@ -231,7 +231,7 @@ func (r *round) announce(ctx context.Context, keys []store.Key, ids []string, ou
 type verdict uint8
 
 const (
-	declined verdict = iota // waiting will not help: the heir has evicted or purged it
+	declined verdict = iota // waiting will not help: the heir has evicted or purged the object
 	pending
 	confirmed
 )

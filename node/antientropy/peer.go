@@ -13,7 +13,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Limits on the work that a peer can cause.
+// Limits on the duration and size of calls between nodes.
 const (
 	callTimeout   = 30 * time.Second // per Digests or Announce call
 	listTimeout   = 2 * time.Minute  // per Keys call, which may list a whole partition

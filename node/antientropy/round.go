@@ -40,7 +40,7 @@ type round struct {
 	openWants      map[ring.Partition]int // missing objects by partition, excluding declined ones
 	excluded       map[string]bool        // peers that failed and get no more requests in this round
 	obstacles      map[string]string      // why each heir delays the drain, by heir ID; see waitFor
-	partnerSkipped bool                   // a replica was unreachable soon after startup, so Progress stays unknown
+	partnerSkipped bool                   // another replica was unreachable soon after this node started, so Progress stays unknown
 	incomplete     bool                   // the next round should start early
 }
 

@@ -42,8 +42,8 @@ type rebuild struct {
 	err    error    // the first read error; once it is set, nothing is written
 }
 
-// run updates the list, then @latest. It lists the module's files inside each Update callback, so
-// that a writer that loses a race sees the winner's files when it retries.
+// run updates the version list, then @latest. It enumerates the module's files inside each Update
+// callback, so that a writer that loses a race sees the winner's files when it retries.
 func (r *rebuild) run(ctx context.Context) error {
 	escaped, err := module.EscapePath(r.path)
 	if err != nil {
@@ -58,7 +58,7 @@ func (r *rebuild) run(ctx context.Context) error {
 		if r.err != nil || old == nil && len(r.listed) == 0 && latest == "" {
 			return old
 		}
-		return resolve.FormatList(r.listed) // write even an empty list: the go command requests @latest only after reading it
+		return resolve.FormatList(r.listed) // write even an empty list, because the go command requests @latest only if the list exists
 	})
 	if err := cmp.Or(r.err, err); err != nil {
 		return err
@@ -90,7 +90,7 @@ func (r *rebuild) module(ctx context.Context) *resolve.Module {
 		files.Add(file.Name)
 	}
 	// Keep a version in the list until all its files are gone, so that a node can restore the
-	// missing ones.
+	// missing files.
 	present := slices.DeleteFunc(slices.Clone(r.listed), func(version string) bool { return files[version] == 0 })
 	files.Merge(resolve.CompleteInventory(append(present, r.added)...))
 	return &resolve.Module{

@@ -60,9 +60,9 @@ func TryCreate(ctx context.Context, s Store) error {
 	return err
 }
 
-// raceInPlace runs the concurrent-write probe on a store that denies deletes. The probe object
-// cannot be removed, so the probe works only once. An ErrOverwrites result is therefore saved in
-// the object for later calls.
+// raceInPlace calls race on a store that denies deletes. The probe object cannot be removed, so
+// only the first race is conclusive. An ErrOverwrites result is therefore saved in the object for
+// later calls.
 func raceInPlace(ctx context.Context, s Store) error {
 	const overwrites = "overwrites\n"
 	recorded, err := Read(ctx, s, probeName, probeSize)

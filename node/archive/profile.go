@@ -29,7 +29,7 @@ const (
 var errNoSource = errors.New("the profile has neither aws_access_key_id nor role_arn, credential_process or SSO settings, or does not exist: " +
 	"correct it, or unset AWS_PROFILE to use the role of the machine, container or service account")
 
-// profile gets credentials from an AWS profile. It rereads the files to pick up rotated keys.
+// profile gets an AWS profile's credentials. It rereads the AWS files to pick up rotated keys.
 type profile struct {
 	tls *tls.Config // for STS and SSO; if nil, the system's CAs are trusted
 

@@ -15,8 +15,8 @@ const maxErrorBody = 64 << 10
 // is needed because minio-go always adds them.
 type unquotedETag struct{}
 
-// s3Transport rejects responses that do not come from an S3 API, such as a proxy's error page.
-// minio-go would report them as a missing object or an empty listing.
+// s3Transport rejects 404 responses without an S3 error code, and HTML pages in response to a
+// DELETE or a listing. minio-go would mistake them for a missing object or a success.
 type s3Transport struct{ next http.RoundTripper }
 
 // RoundTrip implements http.RoundTripper.

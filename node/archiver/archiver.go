@@ -73,12 +73,12 @@ type Config struct {
 	// Tables stores the table of archived versions. If nil, the table is disabled.
 	Tables table.DB
 	// Private holds the path patterns of private modules. After listing the archive, the Keeper
-	// reads the .info files of these modules only, to find directly published versions.
+	// reads only these modules' .info files, to find versions added by 'ringmod publish'.
 	Private string
 	// Peers, if not nil, looks up name in the catalog of each other node. It returns
 	// ARCHIVE_PRESENCE_UNSPECIFIED for a node that does not respond.
 	Peers func(ctx context.Context, name string) []ringmodv1.ArchivePresence
-	// Ready, if not nil, blocks until the node has learned the current purges.
+	// Ready, if not nil, blocks until the node's set of purges is up to date.
 	Ready func(ctx context.Context) error
 }
 
@@ -237,7 +237,7 @@ func (k *Keeper) State() State {
 func (k *Keeper) Store(s store.Store) store.Store { return store.Watch(s, k.onCommit) }
 
 // onCommit queues e if this node is responsible for it or the archived copy is damaged. Other files
-// are left to the periodic index scan (k.sweep). Checksum database files are not queued, because
+// are left to the periodic index scan (k.sweep). It does not queue checksum database files, because
 // they are written with their versions.
 func (k *Keeper) onCommit(e store.Entry) {
 	if t, err := target.Parse(e.Name); err == nil && !t.Kind.Sumdb() && !k.cfg.ReadOnly && (k.cfg.Mine(t) || k.problems.isDamaged(e.Name)) {

@@ -25,7 +25,7 @@ const (
 	catalogHeader = "ringmod archive catalog 1 "
 	entrySize     = 8
 
-	factMarked = ".marked" // this node has seen the file that shows that a directory archive is mounted
+	factMarked = ".marked" // this node has seen the marker file of a directory archive (see marker)
 	factListed = ".listed" // the catalog includes a complete listing of the archive
 )
 

@@ -73,8 +73,8 @@ func (r contentsRow) merge(o contentsRow) contentsRow {
 	return contentsRow{cmp.Or(o.zipSize, r.zipSize), min(r.modified, o.modified), max(r.recorded, o.recorded), max(r.provenance, o.provenance)}
 }
 
-// Contents is a node's table of the versions in the archive. The periodic listing and the node's
-// own writes fill it, so that queries for archived versions need not list the archive.
+// Contents is a node's table of archived versions. It is updated by the periodic listing of the
+// archive and by the node's own writes, so that queries need not list the archive.
 type Contents struct {
 	cfg    Config
 	id     int64 // identifies the archive, so that rows of another one are ignored
@@ -110,7 +110,7 @@ func (c *Contents) Decode(m module.Version, value []byte) (Version, bool) {
 	return Version{ZipSize: r.zipSize, Modified: time.Unix(r.modified, 0), Published: r.provenance == provenancePublished}, r.recorded != 0
 }
 
-// Sync saves recent writes to ContentsTable and reports whether the table is complete.
+// Sync writes the queued rows to ContentsTable and reports whether the table is complete.
 func (c *Contents) Sync() bool { return c.save() == nil && c.listed.Load() }
 
 func (c *Contents) decode(m module.Version, value []byte) contentsRow {
@@ -261,7 +261,7 @@ func (c *Contents) save() error {
 
 // reconcile updates the table after a listing that began at start. It deletes the rows that predate
 // the listing and whose key hashes are not in seen. It also reads the .info files of new private
-// versions, to learn which were published directly.
+// versions, to find those added by 'ringmod publish'.
 func (c *Contents) reconcile(ctx context.Context, store archive.Store, seen []uint64, start time.Time) (err error) {
 	if c.cfg.Tables == nil {
 		return nil

@@ -22,7 +22,7 @@ const (
 type listings struct {
 	store archive.Store
 
-	locks work.KeyLock // by directory, held while it is listed
+	locks work.KeyLock // by directory; held while that directory is being listed
 	cache *lru.Cache[string, listing]
 }
 

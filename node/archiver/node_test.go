@@ -341,5 +341,6 @@ func TestImportSucceedsEvenIfItJoinsAFillThatFindsNothing(t *testing.T) {
 	})
 }
 
-// anyBundle marks a request as part of an import, whose files fakeUpstream supplies.
+// anyBundle is a placeholder bundle that makes a request count as an import. The files come from
+// fakeUpstream, not from the bundle.
 type anyBundle struct{ origin.Source }

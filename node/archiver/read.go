@@ -17,11 +17,11 @@ import (
 	"github.com/ringmod/ringmod/node/internal/route"
 )
 
-// Time limits of a read, including retries.
+// Time limits for archive reads. The first two include retries.
 const (
 	quickTimeout = time.Second      // until the first byte, if another source can supply the file
 	slowTimeout  = 10 * time.Second // until the first byte, if the client's request cannot be served without the archive
-	stallTimeout = 10 * time.Second // between later bytes
+	stallTimeout = 10 * time.Second // for each later read of the body
 
 	quickAttempts = 3
 	maxBuffered   = 64 << 10 // files up to this size are read into memory, so that a failed read of the body can be retried
@@ -188,8 +188,8 @@ const (
 	probeInterval = 15 * time.Second
 )
 
-// probe checks the archive's health until ctx is done: periodically, and early when a read
-// contradicts the current state. Nothing else marks the archive up or down for reads.
+// probe checks the archive's health until ctx is done: periodically, and early if a read fails
+// while the archive is marked up, or vice versa. Only probe marks it up or down for reads.
 func (k *Keeper) probe(ctx context.Context) {
 	for ctx.Err() == nil {
 		_, err := retry(ctx, k, slowTimeout, quickAttempts+2, func(ctx context.Context) ([]byte, error) {

@@ -21,7 +21,7 @@ const (
 	textCacheSize = 4096
 )
 
-// textCache holds recently read lists, @latest files and module listings.
+// textCache holds recently read version lists, @latest files and listings of @v directories.
 type textCache struct{ *lru.Cache[string, textEntry] }
 
 type textEntry struct {

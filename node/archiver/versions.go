@@ -33,7 +33,7 @@ func (k *Keeper) Matching(ctx context.Context, name string, prefix bool) (versio
 	return k.matching(ctx, name, func(t target.Target) bool { return prefix || t.String() == name })
 }
 
-// Published is like Matching, but returns only directly published versions and ignores errors.
+// Published is like Matching, but only for versions from 'ringmod publish'. It ignores errors.
 func (k *Keeper) Published(ctx context.Context, name string, prefix bool) (published []string) {
 	versions, _, _ := k.Matching(ctx, name, prefix)
 	ctx, cancel := context.WithTimeout(ctx, 3*quickTimeout)

@@ -78,7 +78,7 @@ func (k *Keeper) writePause() time.Duration {
 	return k.writing.pause()
 }
 
-// runJob archives j's files and their proofs, then adds the version to its list if it is complete.
+// runJob archives the files and proofs of j, then calls addToList for their version.
 func (k *Keeper) runJob(ctx context.Context, j *job) error {
 	var done []store.Entry
 	var version target.Target

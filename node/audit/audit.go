@@ -70,8 +70,8 @@ type Findings interface {
 // Upstream queries the configured sources. It is implemented by *upstream.Client. Errors are of
 // type *cache.Error.
 type Upstream interface {
-	// FetchListed fetches t from the sources in the upstream list, but stops at version control. If
-	// it gets that far, vcs is true and err is the error of the earlier sources, if any.
+	// FetchListed fetches t from the upstream sources in order. If it reaches "direct" (version
+	// control), it stops and returns vcs = true with the error of the earlier sources, if any.
 	FetchListed(ctx context.Context, t target.Target) (resp *upstream.Response, vcs bool, err error)
 	// Refs maps each Git tag ref of the repository at url to its commit hash. path is a module
 	// whose cached .info names that repository.
@@ -98,7 +98,7 @@ type Auditor struct {
 	busy    chan struct{} // semaphore held while AuditNow runs
 
 	mu          sync.Mutex // guards numFindings and serializes changes to findings
-	numFindings int        // including closed ones
+	numFindings int        // number of stored findings, open or closed
 }
 
 // New returns an Auditor without doing any I/O. It panics if the metrics are already registered.

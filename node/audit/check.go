@@ -102,7 +102,7 @@ func (r *round) compare(ctx context.Context, name string) (verdict, error) {
 	if err != nil {
 		return failed, err
 	}
-	if cached.VCS == verify.Published { // published directly to this cache, so there is no upstream to compare with
+	if cached.VCS == verify.Published { // added by 'ringmod publish', so there is no upstream to compare with
 		return same, nil
 	}
 	reply, err := r.queryUpstream(ctx, t, cached)
@@ -167,8 +167,8 @@ func (r *round) queryUpstream(ctx context.Context, t target.Target, cached origi
 	return upstreamReply{hash: current.Hash, source: resp.Source}, err
 }
 
-// queryRepository looks up a version's tag in its Git repository. proxyErr is the error of the
-// sources that precede version control in the list, if any.
+// queryRepository looks up a version's tag in its Git repository. proxyErr is the error, if any, of
+// the upstream sources that were tried before version control.
 func (r *round) queryRepository(ctx context.Context, t target.Target, cached origin, proxyErr error) (upstreamReply, error) {
 	if proxyErr != nil && !isAbsent(proxyErr) {
 		return upstreamReply{}, proxyErr

@@ -17,7 +17,7 @@ const (
 	downPollInterval = time.Second     // between checks of whether a member is up again
 	maxCallBytes     = 1 << 20         // approximate request size limit; gRPC allows four times as much
 
-	// membershipWait is how long hints for an unknown member are kept while the view has no other node.
+	// membershipWait is how long after startup hints are kept if the view has no other node.
 	membershipWait = time.Minute
 )
 
@@ -62,8 +62,8 @@ func (k *Keeper) deliver(ctx context.Context, b *backlog) {
 	})
 }
 
-// isRemoved reports whether b's member was forgotten or has left. A node that has just started may
-// have only itself in its view, so a member that is missing from such a view is not yet removed.
+// isRemoved reports whether b's member was forgotten or has left. Just after startup, the view may
+// contain only this node, so absence from such a view does not count as removal.
 func (k *Keeper) isRemoved(b *backlog) bool {
 	view := k.cfg.View()
 	_, in := view.Find(b.id)

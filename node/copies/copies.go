@@ -220,7 +220,7 @@ func (k *Keeper) Unsynced(id string) bool {
 	return b != nil && b.isUnsynced()
 }
 
-// Synced clears a member's Unsynced mark, once the member has been asked to run anti-entropy.
+// Synced clears a member's Unsynced mark. Call it after asking the member to run anti-entropy.
 func (k *Keeper) Synced(id string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

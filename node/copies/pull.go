@@ -43,7 +43,7 @@ type pull struct {
 	urgent    bool // the holder is waiting for the copy
 	started   bool
 	storing   bool    // the object is being stored
-	followUps []*pull // pulls of the same document announced in the meantime, at most one per holder
+	followUps []*pull // pulls of the same document to run after this one, at most one per holder
 }
 
 type pullResult struct {

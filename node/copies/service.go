@@ -143,8 +143,8 @@ func (k *Keeper) await(ctx context.Context, req *ringmodv1.AnnounceRequest, outc
 	return nil
 }
 
-// mayHold reports whether this node accepts t. Replicas always do. Other ranked nodes accept only
-// urgent announcements, which Secure sends them if no replica can store a second copy.
+// mayHold reports whether this node is allowed to store t: always if it is a replica, and if it has
+// a later rank, only for an urgent announcement (see Secure).
 func (k *Keeper) mayHold(t target.Target, urgent bool) bool {
 	view := k.cfg.View()
 	i, in := view.Find(k.cfg.Self)

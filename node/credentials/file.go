@@ -191,8 +191,8 @@ func literals(pattern string) (n int) {
 }
 
 // looksLikeReference maps a field name to a regexp for inline secrets that are probably file paths
-// or variables. A token is judged by its first characters, a password by its whole value. A real
-// secret that matches can be given with file:PATH.
+// or variables, and are therefore rejected. A token is judged by its first characters, a password
+// by its whole value. A real secret that matches must be given with file:PATH.
 var looksLikeReference = map[string]*regexp.Regexp{
 	"token":    regexp.MustCompile(`^(/|~/|\$)`),
 	"password": regexp.MustCompile(`^(~?/[\w.-]+/[\w./-]+|~/[\w.-]+|\$[A-Z_]+|\$\{\w+\})$`),

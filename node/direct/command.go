@@ -28,7 +28,7 @@ const (
 	maxOutput = 16 << 20 // maximum bytes of stdout; the longest known version list is 400 KiB
 	maxStderr = 64 << 10 // size limit for the kept part of stderr, and for a credential helper's output
 
-	// killWaitDelay is how long the pipes of a killed command may stay open.
+	// killWaitDelay limits the wait for a command's pipes to close after it exits or is killed.
 	killWaitDelay = 2 * time.Second
 )
 
@@ -255,8 +255,8 @@ func asError(err error) error {
 	return internalError("reading the downloaded file", err)
 }
 
-// modCache returns the module cache for path. Each credentials pattern has its own, because
-// otherwise any go-import tag could name a private repository and get its files from the clone.
+// modCache returns the module cache for path. Each credentials pattern has its own. Otherwise any
+// module's go-import tag could name a private repository and expose the existing clone.
 func (d *Direct) modCache(ctx context.Context, path string) string {
 	if e, ok := d.cfg.Credentials.For(ctx, path); ok {
 		return d.cacheOf(&e)

@@ -9,15 +9,15 @@
 //   - The go command inherits only what Config passes. It never switches toolchains, prompts for
 //     passwords or uses a checksum database.
 //   - Credentials are written to owner-only files that are removed when the command exits. A
-//     password is sent only over HTTPS to its hosts, and an SSH key only to its host, whose key
-//     must be known. Neither reaches redirect targets, clones, environments or command lines.
+//     password goes only to its hosts, over HTTPS. An SSH key is used only for its host, whose host
+//     key must be known. Neither reaches redirects, clones, environments or arguments.
 //   - Data fetched with a --credentials entry, including clones, serves only the modules that match
-//     its pattern.
+//     the entry's pattern.
 //   - Clones are kept for incremental fetches, and are periodically trimmed to Config.Keep.
 //   - A command and its children are killed on timeout, cancellation or excessive output.
 //   - Commands obey the per-host limits of package polite; see docs/design/upstream-hosts.md.
 //   - The go-import tag for each path is stored, shared with other nodes and reused while its host
-//     is down. It may then point to a private address only if the module is private.
+//     is down. A reused tag that names an internal address works only for private modules.
 //   - Every error is a *cache.Error with a one-line message and no credentials or local paths.
 //     Unrecognized command output counts as a failure, never as a missing module.
 //
@@ -80,8 +80,8 @@ type Config struct {
 	// Status returns the status code of an unauthenticated GET request for an https URL. If nil,
 	// net/http is used with the proxy settings of the process environment.
 	Status func(ctx context.Context, url string) (status int, err error)
-	// Silence is how long a command may run before the module's go-import page is probed. If the
-	// probe gets no response for as long again, the command is canceled. If zero, DefaultSilence.
+	// Silence is how long a command runs before the module's go-import page is probed, and also the
+	// probe's timeout. A probe that times out cancels the command. If zero, DefaultSilence.
 	Silence time.Duration
 	// Hosts enforces per-host limits and backoff. If nil, the Direct creates its own.
 	Hosts *polite.Hosts
@@ -238,7 +238,7 @@ func (d *Direct) list(ctx context.Context, t target.Target) (*upstream.Response,
 	return bytesResponse([]byte(strings.Join(append(f.Versions, ""), "\n"))), nil
 }
 
-// describe returns the files that need no zip: .info, .mod, @latest and queries.
+// describe fetches t, which is a .info, .mod, @latest or query, without building a zip.
 func (d *Direct) describe(ctx context.Context, t target.Target) (*upstream.Response, error) {
 	query := t.Version
 	if t.Kind == target.Latest {

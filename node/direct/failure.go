@@ -118,8 +118,8 @@ type assessment struct {
 	visit   *visit
 }
 
-// authenticated reports whether the command had credentials for the host. If a host reports a
-// missing repository without first demanding credentials, the repository really does not exist.
+// authenticated reports whether the command had credentials for the host. If it had none, a "not
+// found" is reliable, because a host that hides a repository demands credentials first.
 func (a assessment) authenticated() bool {
 	return a.visit.entry != nil || a.visit.hasLogin || strings.Contains(a.output, "Could not read from remote repository") // git's message for SSH, which always authenticates
 }
@@ -187,8 +187,8 @@ func (d *Direct) summarize(t target.Target, text string) string {
 const pageTimeout = 20 * time.Second
 
 // isMissing reports whether an unauthenticated request for a repository's web page returns 404 or
-// 410. The go command makes the same check when git is prompted for credentials (codehost,
-// loadRefs), because hosts that hide private repositories also prompt for nonexistent ones.
+// 410. Hosts that hide private repositories also demand credentials for nonexistent ones, so the go
+// command makes the same check (see loadRefs in cmd/go/internal/modfetch/codehost).
 func (d *Direct) isMissing(ctx context.Context, page *url.URL) bool {
 	if page == nil || page.Scheme != "https" {
 		return false

@@ -102,8 +102,8 @@ func (d *Direct) loadImport(path string) (r importRecord, ok bool) {
 }
 
 // storeImport saves the go-import tag that the go command accepted for path, unless it came from a
-// replayProxy or maxImports applies. The tag is saved for tag.Prefix too, because the go command
-// checks that page as well. If the repository has changed, storeImport calls Config.Moved.
+// replayProxy or maxImports applies. It saves the tag for tag.Prefix too, because the go command
+// also checks that prefix's page. If the repository has changed, it calls Config.Moved.
 func (d *Direct) storeImport(ctx context.Context, path string, tag goImport, isModule bool) {
 	if tag.Prefix == "" || replayFrom(ctx) != nil {
 		return

@@ -26,9 +26,9 @@ const (
 // errNotSent marks a request that failed before any command ran, usually due to a host's limits.
 var errNotSent = errors.New("no request was sent to the host")
 
-// withHostLimits calls fn once t's hosts may be contacted, and records the outcome for their
-// backoff. The HTTPS server that serves go-import tags is tracked separately from the repository
-// host, because many hosts offer git only over SSH.
+// withHostLimits waits until the limits of t's hosts allow a request, calls fn, and records the
+// outcome for their backoff. The HTTPS server that serves go-import tags is tracked separately from
+// the repository host, because many hosts offer git only over SSH.
 func (d *Direct) withHostLimits(ctx context.Context, t target.Target, needsDiscovery bool, fn func() (*upstream.Response, error)) (*upstream.Response, error) {
 	if err := d.checkRobots(ctx, t.Path, needsDiscovery); err != nil {
 		return nil, d.waitError(ctx, err)

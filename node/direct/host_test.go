@@ -37,7 +37,7 @@ func TestBackoffAfterFailedGoImportDiscoveryDoesNotBlockPathsEndingInDotGit(t *t
 }
 
 // For a module path that contains .git, the go command does not report why each protocol failed.
-// The node must still distinguish a host that rejects its SSH key from one that is down.
+// The node must still distinguish a host that rejects the SSH key from a host that is down.
 func TestHostThatRespondsOnlyOverSSHIsNotMarkedDown(t *testing.T) {
 	programs, path := t.TempDir(), os.Getenv("PATH")
 	t.Setenv("PATH", programs+":"+path)

@@ -35,8 +35,8 @@ func vanityHost(t *testing.T) (*gitserver.Server, *gitserver.Repo) {
 	return s, r
 }
 
-// withServer returns an option that makes the go and git commands use s instead of the network, and
-// then calls more to adjust the configuration further.
+// withServer returns an option that makes the go and git commands use s instead of the network. The
+// option then passes the configuration to the given function for further changes.
 func withServer(s *gitserver.Server, more func(*direct.Config)) func(*direct.Config) {
 	return func(cfg *direct.Config) {
 		cfg.Env, cfg.CAFile, cfg.Credentials = append(s.Env(), "PATH="+os.Getenv("PATH")), s.CAFile, nil

@@ -44,8 +44,8 @@ func (d *Direct) Refs(ctx context.Context, path, url string) (map[string]string,
 	return refs, err
 }
 
-// isDiscovered reports whether the go command has cloned url (cmd/go/internal/modfetch/codehost,
-// WorkDir). Any other URL is untrusted: a proxy could name a host that only this node can reach.
+// isDiscovered reports whether the go command has cloned url (see WorkDir in its codehost package).
+// Other URLs are untrusted: a module proxy could name a host on the internal network.
 func (d *Direct) isDiscovered(ctx context.Context, path, url string) bool {
 	data, err := os.ReadFile(d.cloneDir(ctx, path, url) + ".info")
 	return err == nil && strings.TrimSpace(string(data)) == cloneKey+url

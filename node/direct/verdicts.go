@@ -19,9 +19,9 @@ type verdict struct {
 }
 
 // verdicts lists the known error messages of the go command (1.26, cmd/go/internal/modfetch and
-// vcs), git (2.47), hg (7), OpenSSH and code hosts. The first match wins, so a message must come
-// before any that it may quote. A name chosen by a client or module author must not be mistaken for
-// a host failure, nor a host failure for a missing module.
+// vcs), git (2.47), hg (7), OpenSSH and code hosts. The first match wins, so a message that can
+// quote another must precede it. A name chosen by a client or module author must not be mistaken
+// for a host failure, nor a host failure for a missing module.
 var verdicts = []verdict{
 	// Invalid modules and nonexistent versions. Network failures never produce these messages.
 	{reason: cache.NotFound, pattern: anyOf(

@@ -252,7 +252,7 @@ type commit struct {
 	env  []string
 }
 
-// attributes disables the same git attributes as the go command (codehost, ensureGitAttributes).
+// attributes disables the same git attributes as ensureGitAttributes in the go command.
 const attributes = "* -export-subst -export-ignore\n"
 
 // commit opens the commit named by o, or returns errNoCommit. The caller must close it.

@@ -146,7 +146,7 @@ func TestZipHashMatchesGoModDownloadRegardlessOfGitConfigAndGoVersion(t *testing
 	}
 }
 
-// hashOf returns the hash of a module with these files.
+// hashOf returns the go.sum hash of a zip that has the given files under prefix.
 func hashOf(t *testing.T, prefix string, files map[string]string) string {
 	t.Helper()
 	var names []string
@@ -180,9 +180,9 @@ func TestZipIsBuiltForAModuleThatRequiresANewerGoVersion(t *testing.T) {
 	}
 }
 
-// For version control systems other than git, and for hosts that point to a module proxy, the go
-// command builds the zip. If the module requires a newer Go version, the command then fails to
-// extract it, but the zip is valid.
+// For version control systems other than git, and for go-import tags that name a module proxy, the
+// go command creates the zip. If the module requires a newer Go version, the command then fails to
+// extract the zip, although the zip is valid.
 func TestZipThatTheGoCommandCannotUnpackIsServed(t *testing.T) {
 	t.Parallel()
 	d, dir := newDirect(t, nil, script(t, `case $1 in

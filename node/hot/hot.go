@@ -1,16 +1,16 @@
 // Package hot spreads requests for popular module versions over additional nodes of a region. See
 // docs/design/reads.md.
 //
-// A node marks a version (its .info, .mod and .zip together) as hot based on the traffic that it
-// serves. Its responses then carry a fanout: the number of ranks over which callers may spread
-// requests for a minute. The fanout grows with the load. Spreading ends when the total load falls
-// below half of what the replicas alone could serve without the version becoming hot.
+// A node marks a version (its .info, .mod and .zip together) as hot if its traffic exceeds a
+// threshold. The node's responses then carry a fanout: the number of ranks over which callers may
+// spread requests for a minute. The fanout grows with the load. Spreading ends when the version's
+// total load, divided by the number of replicas, falls below half the threshold.
 //
 // A node within the fanout that is not a replica pulls a missing object from a replica's disk. It
-// runs up to two pulls at a time, one per object, and waits 5 s after a failure.
+// runs up to two pulls at a time, one per object, and retries a failed one after 5 s or more.
 //
-// Counting is lock-free. Each version uses one of 4096 counters in each of three rows, and versions
-// that share all three are counted together.
+// Counting uses a lock-free count-min sketch of three rows of 4096 counters. Versions that share a
+// counter in every row are counted together.
 package hot
 
 import (

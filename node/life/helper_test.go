@@ -230,8 +230,8 @@ func (w *world) awaitState(id string, want ring.State, limit time.Duration) time
 	}
 }
 
-// gossipRepair is the extra time allowed for a state change to reach all members. Gossip picks its
-// targets at random and can miss one, which then learns the state from a later full exchange.
+// gossipRepair is the extra time allowed for a state change to reach all members. Gossip picks
+// recipients at random and can miss a member, which then waits for the next full state exchange.
 const gossipRepair = 2 * time.Minute
 
 // awaitReady polls until p is ready, which depends on gossip having reached the others.

@@ -7,7 +7,7 @@
 // when it has 95% of the bytes used in the last 7 days, or after 15 min; the previous owners supply
 // the rest on demand. It becomes Active immediately if no node with data is up in its region, as in
 // a new cluster. A node that cannot reach the cluster stays Joining, and that time does not count
-// toward the 15 min. See member.Membership.JoinError for the nodes that may start a cluster.
+// toward the 15 min. Package member decides whether a node is allowed to start a new cluster.
 //
 // # Leaving
 //
@@ -45,8 +45,8 @@ import (
 )
 
 const (
-	bootstrapDelay       = 3 * time.Second  // how long a node that has met no member waits before it starts a new cluster, if permitted
-	seedTimeout          = 15 * time.Second // how long an Active node that has met no member waits before it reports ready
+	bootstrapDelay       = 3 * time.Second  // how long a node tries to reach another member before it starts a new cluster, if permitted
+	seedTimeout          = 15 * time.Second // how long an Active node tries to reach another member before it reports ready anyway
 	joinTimeout          = 15 * time.Minute // maximum wait before a Joining node becomes Active despite missing data
 	readyTimeout         = 15 * time.Minute // maximum wait before a node reports ready despite failing checks
 	joinMissingPerMille  = 50               // share of its bytes, in thousandths, that a node may still lack when it becomes Active
@@ -65,7 +65,7 @@ type Conns interface {
 
 // Copies reports the progress of replication. *antientropy.Comparer implements it.
 type Copies interface {
-	// Progress reports how far this node is in copying the recently used objects it should store.
+	// Progress returns this node's progress in copying the recently used objects it should store.
 	Progress() (p antientropy.Progress, known bool)
 	// Left returns the number and size of local objects that some heir has not confirmed.
 	Left() (objects, bytes int64, known bool)

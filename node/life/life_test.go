@@ -11,8 +11,8 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// The first node becomes active immediately. Nodes that start with it follow within seconds,
-// because there is no data to copy.
+// The first node becomes active immediately. Nodes that start at the same time become active within
+// seconds, because there is no data to copy.
 func TestNodesOfANewClusterBecomeActiveAndReady(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {

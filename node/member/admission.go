@@ -74,9 +74,9 @@ func (r *rejoiner) publish(wanted []netip.AddrPort) {
 
 // JoinError returns the reason why this process has not reached its cluster, or nil.
 //
-// A Joining node must not become Active until JoinError returns nil: it has then met the cluster,
-// or may start a new one. In other states, there is an error only if the process knows no other
-// member and a seed is unreachable or rejects it.
+// A Joining node must not become Active until the result is nil, which means that the node has
+// contacted an existing cluster or is allowed to start a new one. In other states, there is an
+// error only if the process knows no other member and a seed is unreachable or rejects it.
 func (m *Membership) JoinError() error {
 	// Load the report first, so that the member table reflects every join that the report shows.
 	seeds := m.rejoin.report.Load()
@@ -93,14 +93,14 @@ func (m *Membership) JoinError() error {
 	return seeds.err()
 }
 
-// admitted reports whether a Joining node has met an existing cluster or may start a new one.
+// admitted reports whether a Joining node has reached a cluster or is allowed to start one.
 //
 // A seed that is not running may belong to an existing cluster. A node with seeds therefore starts
-// a cluster only if it is a seed itself, if a seed is another new node, or if it has met another
-// member (such as a gateway) and every seed has responded. The new nodes must also outnumber the
-// seeds that are untried, unreachable or reject this node. Unreachable seeds count because a host
-// that is off looks like one behind a firewall; only the node listed as the first seed ignores
-// them.
+// a cluster only if it is a seed itself, if a seed is another new (Joining) node, or if it knows
+// another member (such as a gateway) and every seed has responded. The new nodes must also
+// outnumber the seeds that are untried, are unreachable or reject this node. Unreachable seeds
+// count because a host that is off looks like one behind a firewall; only the node listed as the
+// first seed ignores them.
 func (m *Membership) admitted(seeds *seedReport, members []Status) bool {
 	select {
 	case <-m.Joined():
@@ -143,7 +143,7 @@ func (s *seedReport) reachedNode(members []Status) bool {
 		if i := slices.IndexFunc(members, func(m Status) bool { return m.Up && m.Gossip == addr }); i >= 0 {
 			return members[i].Entry.Role == ring.Node
 		}
-		// If no member has this address, it may be a load balancer or a member's second address.
+		// An address that no member has may be a load balancer or a member's second address.
 		return s.outcomes[addr] == reached && !slices.ContainsFunc(members, func(m Status) bool { return m.Gossip == addr })
 	})
 }

@@ -137,8 +137,8 @@ func TestNewNodeWhoseSeedIsDownDoesNotStartAClusterWhenAGatewayContactsIt(t *tes
 	}
 }
 
-// The node listed as the first seed ignores unreachable seeds when it starts a cluster. A headless
-// Kubernetes service resolves to all pods, so no pod may count as that first seed.
+// A node that is first in its own seed list starts a cluster even if other seeds are unreachable. A
+// headless Kubernetes service resolves to all pods, so that rule must not apply to any of them.
 func TestNewPodThatCannotReachTheOtherPodsDoesNotStartACluster(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {

@@ -48,7 +48,7 @@ type FollowerConfig struct {
 	Refreshes *refresh.Orders
 	// OnPrivate, if set, is called repeatedly with the followed member's GOPRIVATE patterns.
 	OnPrivate func(patterns string)
-	// OnArchive, if set, is called repeatedly to report if the followed member has an archive.
+	// OnArchive, if set, repeatedly receives whether the followed member has an archive.
 	OnArchive func(exists bool)
 	// OnMessage, if set, receives each message, and the four fields above are then ignored.
 	OnMessage func(ctx context.Context, msg *ringmodv1.WatchViewResponse)
@@ -62,7 +62,7 @@ type FollowerConfig struct {
 // finds another member. It is safe for concurrent use.
 //
 // The followed member's table may be incomplete, so for 5 min it is only merged into the local
-// table. It then replaces that table, which removes stale entries if the cluster was recreated.
+// table. After that, it replaces the local table, removing any entries of an earlier cluster.
 type Follower struct {
 	*roster
 

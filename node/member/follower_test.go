@@ -211,8 +211,8 @@ func TestFollowerRejectsAnInvalidViewAndTriesAnotherMember(t *testing.T) {
 	}
 }
 
-// A member that has just started may have an incomplete table, so a Follower must not replace its
-// own table with it immediately. It must do so eventually, in case the cluster was recreated.
+// A member that has just started may have an incomplete table, so a Follower must not adopt that
+// table immediately. The Follower must adopt it eventually, in case the cluster was recreated.
 func TestFollowerReplacesItsTableOnlyAfterFiveMinutes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -240,8 +240,8 @@ func TestNodeRestartedWithoutASavedEpochOverridesItsOldEntry(t *testing.T) {
 	})
 }
 
-// A node must be able to announce that it is read-only while a save of member addresses is blocked
-// on its disk.
+// A node must be able to announce that it is read-only even while a write of its saved member
+// addresses hangs on the disk.
 func TestSetReadOnlyDoesNotBlockOnAHungDisk(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {

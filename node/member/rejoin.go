@@ -123,7 +123,7 @@ func (r *rejoiner) fail(ctx context.Context, addr netip.AddrPort, a *attempt, er
 }
 
 // removedAt returns the ID of the drained or forgotten member that gossiped at addr, or "" if there
-// is none or a current member may have that address. A member that this process has never met is
+// is none or a current member may have that address. A member whose gossip address is unknown is
 // recognized by the IP of its gRPC address.
 func removedAt(members []Status, addr netip.AddrPort) (id string) {
 	for _, s := range members {

@@ -14,8 +14,8 @@ func resumeFrom(state State) func(*Config) {
 	return func(c *Config) { c.Entry.State, c.State = ring.Joining, state }
 }
 
-// A node normally starts in the state saved in its data directory. It may change that state when
-// other members send it the entry of its previous run.
+// A node normally starts in the state saved in its data directory. That state can change when the
+// node receives its previous run's entry from other members.
 func TestRestartedNodeCombinesSavedAndGossipedState(t *testing.T) {
 	t.Parallel()
 	const none = ring.State(0)

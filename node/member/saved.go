@@ -9,7 +9,7 @@ import (
 )
 
 // seedHeadStart is how long JoinAny waits for the configured seeds before trying saved addresses.
-// The seeds may now belong to another cluster of the same name, and joining both would merge them.
+// The seeds may now be in another cluster of the same name; joining both would merge the clusters.
 const seedHeadStart = 2 * time.Second
 
 // JoinAny tries the gossip addresses of previously known nodes until any node is known or ctx is

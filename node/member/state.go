@@ -24,7 +24,7 @@ const (
 
 // Saved is the membership state that persists across restarts.
 type Saved struct {
-	Epoch uint64     `json:"epoch"`          // upper bound on the epochs that this process has used
+	Epoch uint64     `json:"epoch"`          // upper bound on the epochs that this member has used
 	State ring.State `json:"state,omitzero"` // state of the local entry; 0 if unknown
 	Seeds []string   `json:"seeds"`          // gossip addresses (ip:port) of the last known live members
 

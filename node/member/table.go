@@ -312,7 +312,7 @@ func (t *table) RTT(id string) time.Duration {
 	return 0
 }
 
-// sweep adds dt to the downtime of members that are down, marks them Forgotten once it reaches
+// sweep adds dt to each down member's downtime, marks the member Forgotten when the total reaches
 // outAfter, and drops expired Left and Forgotten entries. While most nodes of a region are down,
 // its members' downtime is reset, because the cause is probably a network partition.
 func (t *table) sweep(ctx context.Context, dt, outAfter time.Duration) {

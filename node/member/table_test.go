@@ -29,8 +29,8 @@ func newTestTable(id string) *table {
 
 func (t *table) view() *ringmodv1.View { return encodeView("test", ring.DefaultSpec(), t.clone()) }
 
-// The entry of a member that has left is dropped after a day. A table that drops it later than the
-// others must not bring it back to them.
+// Table b receives the entry an hour after table a, and so drops it an hour later. In that hour,
+// merging b's table must not restore the entry in a.
 func TestEntryOfADepartedMemberExpiresAfterADayAndStaysGone(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -95,7 +95,7 @@ func New(cfg Config) *Keeper {
 }
 
 // Add indexes a new version, even if no node has stored it yet. Unless the index is busy or not
-// ready, other nodes can read the entry before Add returns, so it can survive a crash of this node.
+// ready, the entry is available to other nodes before Add returns, and so can survive a crash.
 func (k *Keeper) Add(m module.Version) {
 	f := store.First{Version: m.String(), Time: time.Now().UnixMicro()}
 	if !k.ready.IsOpen() || !k.index.tryAdd(f) {

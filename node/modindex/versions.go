@@ -7,9 +7,9 @@ import (
 	"github.com/ringmod/ringmod/node/internal/indexorder"
 )
 
-// Versions returns each version of a module whose zip the cluster has ever stored, even if purged.
-// The list is unordered and may have duplicates. Versions contacts no other node. ok is false if
-// the index cannot be read or has not caught up with the cluster yet.
+// Versions returns the versions of a module for which the cluster has ever stored a zip, even
+// purged ones. The list is unordered and may have duplicates. Versions contacts no other node. ok
+// is false if the index cannot be read or has not caught up with the cluster yet.
 func (k *Keeper) Versions(path string) (versions []string, ok bool) {
 	disk, ok := k.cfg.Disk.(interface{ Tables() table.DB })
 	if !ok || !k.ready.IsOpen() {

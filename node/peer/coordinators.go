@@ -83,9 +83,9 @@ func (p *Peers) Coordinators(t target.Target) []route.Coordinator {
 	return coordinators
 }
 
-// HasOtherMirror reports whether this node fetches from proxies that do not include source, the
-// host that returned an error. It is always false if the node has --fetch remote, or if source is
-// "direct", which is the same in all regions.
+// HasOtherMirror reports whether Config.Upstreams is not empty and lacks source, the host that
+// returned an error. It is always false if this node has --fetch remote, or if source is "direct",
+// which is the same in all regions.
 func (p *Peers) HasOtherMirror(source string) bool {
 	self, _ := p.self(p.cfg.View())
 	return self.Fetch() != ring.FetchRemote && len(p.cfg.Upstreams) > 0 && source != "direct" && !slices.Contains(p.cfg.Upstreams, source)
@@ -108,7 +108,7 @@ func (p *Peers) ranked(view *ring.View, region string, partition ring.Partition)
 	return append(writable, readOnly...)
 }
 
-// regionCoordinators returns a region's coordinators of a partition, ignoring upstream failures.
+// regionCoordinators returns a partition's coordinators in a region, even if their routes fail.
 func (p *Peers) regionCoordinators(view *ring.View, region string, partition ring.Partition) []ring.Member {
 	nodes := p.ranked(view, region, partition)
 	return nodes[:min(len(nodes), coordinatorsPerRegion)]

@@ -121,7 +121,7 @@ func conflictingViews(t *testing.T) map[string]*ring.View {
 	return views
 }
 
-// Each node may fetch from upstream instead of waiting for the other.
+// Both nodes are allowed to fetch from upstream, so an object can be fetched twice.
 func TestNodesThatPickEachOtherAsCoordinatorDoNotDeadlock(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -281,8 +281,8 @@ func TestOfflineRegionFetchesThroughAnOnlineRegion(t *testing.T) {
 	})
 }
 
-// While the home region's coordinator waits for a slow upstream, callers must not conclude that it,
-// or a node that forwards to it, is dead.
+// The home region's coordinator waits for a slow upstream. Callers must not treat that coordinator,
+// or a node that forwards to it, as dead.
 func TestSlowUpstreamDoesNotTriggerFailover(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

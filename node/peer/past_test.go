@@ -51,7 +51,7 @@ func findMovedObject(t *testing.T, before, after *ring.View) (_ target.Target, f
 }
 
 // Peek queries an object's former replicas for 30 minutes after the view changes. A process that
-// has just started does not know them, so it queries 16 nodes instead.
+// has just started has no earlier view, so it queries 16 nodes instead.
 func TestPeekQueriesFormerReplicasFor30Minutes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

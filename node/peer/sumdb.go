@@ -47,7 +47,7 @@ func (l lookups) Fetch(ctx context.Context, t target.Target) (data []byte, err e
 }
 
 // forward sends a lookup to a coordinator with the priority of ctx. If a client starts to wait for
-// a prefetched lookup, forward resends it, which raises its priority at the coordinator.
+// a prefetched lookup, forward resends the lookup so that the coordinator raises its priority.
 func (l lookups) forward(ctx context.Context, id string, t target.Target) ([]byte, error) {
 	send := func(ctx context.Context, prefetch bool) ([]byte, error) {
 		obj, err := l.peers.Coordinate(ctx, id, cache.Request{Target: t, Mode: cache.Coordinate, Hops: 1, Ahead: prefetch})

@@ -36,7 +36,7 @@ func (s State) String() string {
 }
 
 // ErrLeftAlone is wrapped by the error for a request that was not sent because the host is
-// throttled or down. The state change itself has already been logged.
+// throttled or down. Callers need not log it, because the start of the backoff was logged.
 var ErrLeftAlone = errors.New("backing off from the host")
 
 // Hold is the state of a host, as exchanged between processes.
@@ -209,7 +209,7 @@ func (h *Host) pace(now, deadline time.Time, prefetch bool) (time.Duration, erro
 	return wait, nil
 }
 
-// prefetchLimitError reports that this process's limits are too low to allow any prefetch.
+// prefetchLimitError returns the error for a process whose limits are too low for any prefetch.
 func (h *Host) prefetchLimitError() error {
 	return &cache.Error{Reason: cache.Busy, Source: h.name, Text: "this node's share of the host's limits is too small for prefetching (--host-rate, --host-requests)"}
 }
@@ -335,7 +335,7 @@ func addFailure(failed []string, request string) []string {
 	return append(failed, request)
 }
 
-// Unreachable is like Failed for a connection failure. The start time identifies the request.
+// Unreachable is like Failed for a connection failure, with began as the request's identifier.
 func (h *Host) Unreachable(began time.Time, err *cache.Error) {
 	h.Failed(began.String(), began, false, err)
 }

@@ -206,7 +206,7 @@ func holdError(hold Hold, detail *ringmodv1.ErrorDetail) *cache.Error {
 const remoteShare = 0.1
 
 // Share returns a node's fraction of the cluster's limits, or 1 if it is not in the view. Regions
-// get equal parts (but see remoteShare), and each divides its part by node weight.
+// get equal parts (but see remoteShare), which their nodes split in proportion to weight.
 func Share(view *ring.View, self string) float64 {
 	i, ok := view.Find(self)
 	if !ok {

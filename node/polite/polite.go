@@ -4,9 +4,9 @@
 //
 // # Guarantees
 //
-//   - A host that returns 429, or 503 with Retry-After, is throttled (Held): once notified, no node
-//     sends it a request until the given time (at most an hour), and then without a burst. If no
-//     time is given, the delay is 10 seconds and doubles on each repeat, up to 10 minutes.
+//   - A host that returns 429, or 503 with Retry-After, is throttled (Held). Once notified, nodes
+//     wait for the requested delay (at most an hour) and then resume without a burst. The default
+//     delay is 10 seconds and doubles on each repeat, up to 10 minutes.
 //   - A host is Down after 3 different requests fail to connect with no response in between.
 //     Requests then fail immediately with the same error, except for one probe after each backoff.
 //     Any response clears the state. Failures after connecting do not mark the host down, but 3 of
@@ -15,7 +15,7 @@
 //     (Config.Share). Nodes that are down keep their parts, so the total holds during a network
 //     partition. Every node gets at least one concurrent request and a nonzero rate.
 //   - Background requests (WithBackground) follow robots.txt, including Crawl-delay. Client
-//     requests are not crawling (RFC 9309, section 1) and are subject only to the limits.
+//     requests do not count as crawling (RFC 9309, section 1), so only the limits apply to them.
 //   - One disconnected node cannot stop the others: its Down reports stay within its region, expire
 //     quickly, and are ignored by nodes to which the host has recently responded.
 //
@@ -206,8 +206,8 @@ func (s *Hosts) Learn(at time.Time, holds []Hold) {
 	}
 }
 
-// Heed marks the host e.Source as throttled if s already tracks it and e, a node's error, is Busy
-// with a retry delay. Such errors are the only way that gateways learn of throttling from nodes.
+// Heed handles an error from a node. If e is Busy with a retry delay and s tracks the host
+// e.Source, Heed marks that host as throttled. Nodes report throttling to gateways only this way.
 func (s *Hosts) Heed(e *cache.Error) {
 	if e.Reason != cache.Busy || e.RetryAfter <= 0 {
 		return

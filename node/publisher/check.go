@@ -22,7 +22,7 @@ func malformed(format string, args ...any) error {
 	return &cache.Error{Reason: cache.Malformed, Text: textfmt.Line(fmt.Sprintf(format, args...), maxLine)}
 }
 
-// Check returns an error if m cannot be published regardless of the upload's content. Errors are
+// Check returns an error if no upload, whatever its content, could be published as m. Errors are
 // *cache.Error or the context's error.
 func (p *Publisher) Check(ctx context.Context, m module.Version) error {
 	if err := p.checkEnabled(ctx); err != nil {

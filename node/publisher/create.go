@@ -225,7 +225,7 @@ func (p *Publisher) lastPurge(m module.Version) time.Time {
 	return time.Time{}
 }
 
-// checkPurged fails if the version is purged, or was purged and lifted since the attempt began.
+// checkPurged fails if the version is purged, or if its purge was lifted during the attempt.
 func (a *attempt) checkPurged() error {
 	err := a.cfg.Purges.CheckVersion(a.Version)
 	if err == nil && !a.lastPurge(a.Version).Equal(a.purgedAt) {

@@ -60,7 +60,7 @@ type Config struct {
 	Verifier *verify.Verifier
 	Logger   *slog.Logger
 
-	// Guarded is the result of archiver.Keeper.Archive, which wraps Archive. It is optional.
+	// Guarded, if set, wraps Archive for access to module files; see archiver.Keeper.Archive.
 	Guarded archive.Store
 	// Secure archives a cached file immediately; see archiver.Keeper.Secure. If Secure is nil, the
 	// file is archived later.

@@ -43,7 +43,7 @@ func moduleZip(t *testing.T, m module.Version, files map[string]string) []byte {
 	return makeZip(t, names...)
 }
 
-// sampleZip returns a valid zip of m. Each file contains the text argument in a comment.
+// sampleZip returns a valid zip of m. Each of its files has a comment with the given text.
 func sampleZip(t *testing.T, m module.Version, text string) []byte {
 	t.Helper()
 	return moduleZip(t, m, map[string]string{"go.mod": "module " + m.Path + " // " + text + "\n", "lib.go": "package lib // " + text + "\n"})

@@ -41,7 +41,7 @@ func newCluster(t *testing.T, ids ...string) *cluster {
 	return &cluster{Cluster: clustertest.New(t, ids...), t: t, dir: t.TempDir()}
 }
 
-// start starts a node on disk d, restoring its tombstones from its file.
+// start starts a node on disk d, restoring the tombstones that the node saved earlier.
 func (w *cluster) start(id string, d *disk, options ...func(*purge.Config)) *keeper {
 	w.t.Helper()
 	log := slog.New(slog.NewTextHandler(w.t.Output(), nil)).With("node", id)

@@ -31,7 +31,7 @@ func checksum(line []byte) string {
 type State struct {
 	Tombstones []Tombstone
 	Epoch      uint64    // highest epoch ever seen
-	Forgotten  time.Time // no longer used, because expired purges are retained
+	Forgotten  time.Time // unused; neither saved nor loaded
 	Heard      time.Time // time of the first sync with another node; zero if there has been none
 }
 

@@ -144,8 +144,8 @@ func (k *Keeper) recordAdded(ctx context.Context, added []Tombstone) {
 	notifyPurged(k.cfg.Told, added)
 }
 
-// learn is like Merge, but also calls notify for each lift whose purge s was not enforcing. This
-// process may have missed that purge, so it must drop the matching copies from memory.
+// learn is like Merge, but also calls notify if it adds lifts of purges that s was not enforcing.
+// This process may have missed those purges, so it must drop the matching copies from memory.
 func (s *Set) learn(notify func(purged func(name string) bool), all []Tombstone) (added []Tombstone, err error) {
 	before := s.rules.Load()
 	added, err = s.Merge(all...)

@@ -199,7 +199,8 @@ func TestNewPurgeWinsEvenIfAPeerHasALiftWithAHigherEpoch(t *testing.T) {
 	})
 }
 
-// A node that fails to save a purge or delete its objects must still block the version, and retry.
+// A node that fails to save a purge or to delete the purged objects must still block the version,
+// and must retry the failed step.
 func TestPurgeIsUnconfirmedIfSavingOrDeletingFails(t *testing.T) {
 	t.Parallel()
 	for _, failing := range []string{"the file", "the disk"} {

@@ -58,7 +58,7 @@ type Tombstone struct {
 	Text   string    // the reason that the operator gave
 	Made   time.Time // when the command ran, by the local clock; nodes exchange only its age
 
-	// Operator is who ran the command, or "" if unknown, as when relayed by an older release.
+	// Operator is who ran the command, or "" if unknown. Older releases do not pass it on.
 	Operator string
 }
 

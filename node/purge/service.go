@@ -31,8 +31,8 @@ const (
 	archiveTimeout = 30 * time.Second // how long Purge waits for the archive; deletion then continues in the background
 	archiveName    = "the archive"    // label for the archive in lists of node IDs
 
-	// maxWrites limits how often Keeper.Purge writes and sends its tombstones. It retries with a
-	// higher epoch if a peer has a tombstone that supersedes them.
+	// maxWrites limits how many times Keeper.Purge writes and sends its tombstones. Purge retries
+	// with a higher epoch if a peer has a tombstone that supersedes them.
 	maxWrites = 3
 )
 

@@ -240,7 +240,7 @@ func TestPurgeExpiresAfter30DaysButItsTombstonesAreKept(t *testing.T) {
 	})
 }
 
-// Evicted tombstones must not return from nodes that still have them.
+// Merging the evicted tombstones again, as a sync with another node would, must not restore them.
 func TestFullSetEvictsTheOldestExpiredTombstones(t *testing.T) {
 	t.Parallel()
 	s := purge.NewSet()

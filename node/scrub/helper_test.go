@@ -76,8 +76,7 @@ func (d *fakeDisk) corrupt(name string) {
 	d.bytes[name][len(d.bytes[name])/2] ^= 1
 }
 
-// setFaults sets the error that ReadOnly returns, which may be nil, and makes the named objects
-// fail to open.
+// setFaults makes ReadOnly return the given error or nil, and makes the named objects fail to open.
 func (d *fakeDisk) setFaults(readOnly error, names ...string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -70,7 +70,6 @@ func (s *Scrubber) ScrubNow(ctx context.Context, rate int64, all bool, report fu
 	return err
 }
 
-// onDemandScrub is the state of one call to ScrubNow.
 type onDemandScrub struct {
 	*pass
 
@@ -177,8 +176,8 @@ func (n *onDemandScrub) sendReport() {
 	n.report(p)
 }
 
-// finalize reports whether f is ready to be reported. If its repair has finished, it adds the
-// outcome to f, so it must not be called again after returning true.
+// finalize reports whether f is ready to be reported. It adds the outcome of a finished repair to
+// f, so do not call it again after it returns true.
 func (f *finding) finalize() bool {
 	if f.repair == nil {
 		return true

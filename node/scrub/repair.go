@@ -249,7 +249,7 @@ func (s *Scrubber) fetch(ctx context.Context, t target.Target, l store.Loss) err
 	return s.awaitStored(ctx, l.Name)
 }
 
-// awaitStored waits for an object's commit, which may happen after its fill has served it.
+// awaitStored waits until an object is committed, because a fill may serve it before the commit.
 func (s *Scrubber) awaitStored(ctx context.Context, name string) error {
 	for start := time.Now(); ; {
 		_, err := s.cfg.Disk.Stat(name)

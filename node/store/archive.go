@@ -10,7 +10,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// An archived object has a mark in the index:
+// archivedVersion is the format version, and the first byte, of an archive mark in the index:
 //
 //	mark = 2 urlHash(4 bytes) sha256(first 8 bytes) day(4 bytes, since 1970)
 //

@@ -135,7 +135,7 @@ func (b *budget) reserve(n int64) error {
 	}
 }
 
-// reserveSpare reserves n bytes unless that would trigger eviction, and reports whether it did.
+// reserveSpare reserves n bytes and returns true, unless reserving would trigger eviction.
 func (b *budget) reserveSpare(n int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()

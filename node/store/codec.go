@@ -11,15 +11,15 @@ import (
 
 // Index values are sealed: the payload is followed by the CRC-32C (4 bytes, little endian) of
 // bucket, 0, name, 0 and payload. A damaged value, key or page is therefore never mistaken for an
-// entry. The payloads are:
+// entry. These payloads each start with their format version:
 //
 //	object   = 2 size(uvarint) stored h1(string) verified(1 byte) sha256(32 bytes) crc32c(4 bytes each)
 //	key      = 1 digest(8 bytes, little endian) size(uvarint) stored
 //	document = 1 fetched etag(string) last_modified(string) source(string) body(rest)
 //
-// Package codec defines the encoding of times and strings. An object has one little-endian crc32c
-// per chunk of chunkSize bytes, including a final partial chunk. verified is 0 or 1, and is absent
-// in version 1.
+// Package codec defines the encoding of strings and of the times stored and fetched. An object has
+// one little-endian crc32c per chunk of chunkSize bytes, including a final partial chunk. verified
+// is 0 or 1, and is absent in version 1.
 const (
 	documentVersion = 1
 	keyVersion      = 1

@@ -209,8 +209,8 @@ func TestOpenAddsAnUnindexedFileToTheIndexOnlyIfItIsValid(t *testing.T) {
 	wantCorrupt(t, d, bad)
 }
 
-// The test flips bits throughout the index, with the store closed and open. Objects must stay
-// readable, and commits must still succeed.
+// The test flips bits throughout the index, both while the store is closed and while it is open.
+// Objects must stay readable, and commits must still succeed.
 func TestStoreSurvivesBitFlipsInTheIndex(t *testing.T) {
 	t.Parallel()
 	seed, err := OpenDisk(DiskConfig{Dir: t.TempDir(), Inspect: inspectContent, Place: placeAll})

@@ -81,8 +81,7 @@ func diskUsage(t testing.TB, dir string) (sum int64) {
 	return sum
 }
 
-// Writers run concurrently, with and without Reserve, while the test measures the directory. It
-// tolerates an overshoot of one object.
+// The test measures the directory's size while several writers run. Only some writes call Reserve.
 func TestConcurrentWritesExceedTheDiskLimitByAtMostOneObject(t *testing.T) {
 	t.Parallel()
 	const limit, largest = 6 << 20, 700_000
@@ -264,8 +263,8 @@ func TestUsageReportsIdleTimeOfTheLastEvictedVersion(t *testing.T) {
 	})
 }
 
-// The test reads half of the versions and restarts with a smaller limit. Only the other half may be
-// evicted.
+// The test reads half of the versions and restarts with a smaller limit. Eviction must remove only
+// versions that were not read.
 func TestUseCountsSurviveARestart(t *testing.T) {
 	t.Parallel()
 	const size, versions = 100_000, 20

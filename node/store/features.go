@@ -7,7 +7,7 @@ import (
 	"github.com/ringmod/ringmod/node/internal/indexorder"
 )
 
-// The following wrappers exist because they are public API. New features use Disk.Tables directly.
+// This file's declarations remain for API compatibility. New code should use Disk.Tables.
 
 // First is an entry of the module index: a version, as MODULE@VERSION, and the Time at which the
 // cluster first cached it, in Unix microseconds.

@@ -205,8 +205,8 @@ func (d *Disk) checkReadable(ctx context.Context) {
 	})
 }
 
-// runProbe reports the result of probe, or errProbeTimeout. After a timeout, it still waits until
-// probe returns or ctx is done.
+// runProbe calls report with the result of probe, or with errProbeTimeout. After a timeout, it
+// still waits until probe returns or ctx is done.
 func runProbe(ctx context.Context, probe func() error, report func(error)) {
 	done := make(chan error, 1)
 	go func() { done <- probe() }()

@@ -55,7 +55,7 @@ func openIndexFile(path string, partition Place) (*indexFile, error) {
 }
 
 // indexError classifies a failure to open the index. Lock timeouts and system errors other than EIO
-// are returned unchanged. Anything else, including an unreadable file, counts as corruption.
+// are returned unchanged. Any other error counts as corruption.
 func indexError(err error) error {
 	errno, ok := errors.AsType[syscall.Errno](err)
 	if isBroken(err) || errors.Is(err, bolterrors.ErrTimeout) || (ok && errno != syscall.EIO) {

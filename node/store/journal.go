@@ -18,7 +18,7 @@ type Draft struct {
 
 // journalDir is the subdirectory for journal files. Each file is a sequence of drafts:
 //
-//	draft = length(uvarint) 1 name(string) h1(string) verified(1 byte) data crc32c(4 bytes)
+//	draft = length(uvarint) journalVersion name(string) h1(string) verified(1 byte) data crc32c(4 bytes)
 const (
 	journalDir     = "journal"
 	journalVersion = 1

@@ -19,7 +19,7 @@ type Limit struct {
 // minLimit is the smallest disk limit, in bytes. It is enough for the index and a few objects.
 const minLimit = 1 << 20
 
-// units maps size suffixes, including those of Kubernetes, to bytes. Single letters are omitted
+// units maps size suffixes, including those of Kubernetes, to bytes. K, M, G and T are omitted
 // because they are ambiguous: G could mean GB or GiB.
 var units = map[string]float64{ //nolint:gochecknoglobals // constant
 	"": 1, "b": 1,

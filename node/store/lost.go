@@ -19,7 +19,7 @@ type Loss struct {
 	Found time.Time // when the object was quarantined
 }
 
-// A Loss is encoded as:
+// lossVersion is the format version, and the first byte, of an encoded Loss:
 //
 //	loss = 1 size(uvarint) stored h1(string) verified(1 byte) sha256(32 bytes) found
 const lossVersion = 1

@@ -34,7 +34,7 @@ func NewMem() *Mem {
 }
 
 // Refuse sets the equivalent of DiskConfig.Purged: matching names are treated as absent and cannot
-// be stored. A simulated process that takes over m after a restart calls it again.
+// be stored. A simulated process that reuses m after a restart calls Refuse again.
 func (m *Mem) Refuse(purged func(name string) bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -238,8 +238,8 @@ type memPending struct {
 	sum  *hasher // used only by the writer
 	data *memData
 
-	// closedErr is nil until Commit or Abort. After that, p.Open returns it, unless the committed
-	// object is still stored. It is guarded by mem.mu.
+	// closedErr is nil until Commit or Abort. After that, p.Open returns closedErr, unless the
+	// committed object is still stored. mem.mu guards this field.
 	closedErr error
 }
 

@@ -51,7 +51,7 @@ type Key struct {
 	Name   string
 	Digest uint64    // first 8 bytes of the SHA-256, big endian; 0 if the content is not fixed
 	Size   int64     // in bytes; 0 if the content is not fixed
-	Used   time.Time // when its version was last opened, or else when it was stored
+	Used   time.Time // when its module version was last opened or, if never, when the object was stored
 }
 
 func (k Key) compare(o Key) int {

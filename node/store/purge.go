@@ -158,8 +158,8 @@ func (d *Disk) removeLocked(names []string, buckets ...string) error {
 	return nil
 }
 
-// removePurged deletes the file and index records of a purged name that a purge missed or has not
-// reached yet, and returns an ErrPurged. The caller must have locked the name.
+// removePurged deletes the file and index records of a purged name that Purge missed or has not
+// reached yet. Its error always wraps ErrPurged. The caller must have locked the name.
 func (d *Disk) removePurged(name string) error {
 	return errors.Join(ErrPurged, d.removeLocked([]string{name}, bucketObjects, bucketDocuments))
 }

@@ -155,7 +155,8 @@ func (f *verifiedFile) readChunk(p []byte, off int64) (int, error) {
 	return copy(p, f.buf[skip:f.valid]), nil
 }
 
-// load fills p from offset off, and checks that updating the CRC-32C prefix with p yields want.
+// load fills p from offset off and verifies it. prefix is the CRC-32C of the chunk's bytes before
+// off, and want is the expected CRC-32C of those bytes followed by p.
 func (f *verifiedFile) load(p []byte, off int64, prefix, want uint32) error {
 	_, err := f.file.ReadAt(p, off)
 	switch {

@@ -96,7 +96,7 @@ func (d *Disk) adoptOne(ctx context.Context, name string) bool {
 	return err == nil
 }
 
-// commitWindow is how much older than the newest entry an interrupted commit's entry can be.
+// commitWindow is the assumed maximum time from an interrupted commit to the newest index entry.
 const commitWindow = time.Minute
 
 // dropOrphans deletes recent index entries that have no file, at startup and whenever the disk

@@ -16,7 +16,7 @@ import (
 //
 // A use at time t has the weight 2^(t/halfLife), so it counts half as much as a use one halfLife
 // later. score is the base-2 logarithm of the total weight. Time does not change the order of two
-// scores, so saved scores never need to be rewritten as they age. The encoding is:
+// scores, so saved scores never need rewriting. The encoding starts with its format version:
 //
 //	use = 1 last(varint, seconds) score(8 bytes, little endian)
 type useStats struct {

@@ -167,7 +167,7 @@ func (d *DB) merge(ctx context.Context, h *head) error {
 	}
 }
 
-// advance stores a new head, provided that d.head still equals from, and reports whether it did.
+// advance stores a new head and returns true, unless d.head no longer equals the from argument.
 func (d *DB) advance(ctx context.Context, from, to *head) bool {
 	d.headMu.Lock()
 	defer d.headMu.Unlock()

@@ -53,8 +53,8 @@ func (d *DB) triggerProbe(err error) {
 	}
 }
 
-// record updates r with the result of a request for the head. An inconsistent response counts as
-// reachable. Rate limiting, offline mode and local errors leave r unchanged. DB.mu must be held.
+// record updates r with the result of a request for the head. cache.Mismatch counts as a success.
+// Rate limiting, offline mode and local errors leave r unchanged. DB.mu must be held.
 func (r *reachability) record(err error) {
 	switch reason := cache.ReasonOf(err); {
 	case err == nil || reason == cache.Mismatch:

@@ -9,8 +9,8 @@ import (
 	xsumdb "golang.org/x/mod/sumdb"
 )
 
-// The database grows between the original lookups. The go command's checksum client must still be
-// able to verify the stored records later, without any request to the database.
+// The test first stores lookups while the database grows. The go command's checksum client must
+// then be able to verify the stored records without any request to the database.
 func TestStoredLookupsCanBeVerifiedOfflineInAnyOrder(t *testing.T) {
 	t.Parallel()
 	for _, start := range []int{0, 1, 255, 65100} {
@@ -121,8 +121,9 @@ func TestStoredLookupsCanBeVerifiedOfflineAfterALostTreeHeadIsReplaced(t *testin
 	}
 }
 
-// A go command that reads the stored files directly verifies a record against the tree head that
-// came with it. It needs that tree's partial tiles, even if the head advanced during the lookup.
+// A go command that reads the stored files directly verifies each record against the tree head in
+// that record's lookup response. That tree's partial tiles must therefore be stored, even if the
+// latest head advanced during the lookup.
 func TestPartialTilesAreStoredEvenIfTheHeadAdvancesDuringALookup(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)

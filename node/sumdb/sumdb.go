@@ -47,7 +47,7 @@ const (
 	maxWork            = 4096             // maximum number of concurrent lookups and tile proofs
 	busyRetryAfter     = 5 * time.Second  // suggested to callers when maxWork is exceeded
 	recheckTimeout     = 2 * time.Second  // timeout for verifying a stored record again
-	recheckBackoff     = 30 * time.Second // how long to skip verifying stored records after such a verification could not finish
+	recheckBackoff     = 30 * time.Second // how long to stop reverifying stored records after one attempt could not finish
 	latestMaxAge       = time.Minute      // age at which Latest and Size refresh the head
 	minRefreshInterval = time.Second      // minimum time between requests for the head
 	tileCacheSize      = 1024             // maximum entries in DB.tiles, of up to 8 KiB each
@@ -123,11 +123,11 @@ type DB struct {
 	joint  gate.SharedWork      // tracks whether a client is waiting for each shared operation
 
 	mu           sync.Mutex // guards the fields below
-	lastRefresh  time.Time  // last request for the head
-	refreshed    time.Time  // last successful request for the head
+	lastRefresh  time.Time  // time of the last request for the head
+	refreshed    time.Time  // time of the last successful request for the head
 	refreshErr   error      // result of the last request for the head
 	reach        reachability
-	recheckAfter time.Time // stored records are not verified before this time
+	recheckAfter time.Time // stored records are not reverified before this time; see recheckBackoff
 	lastMismatch Trouble
 	olderSince   time.Time // when the database started returning outdated heads; zero if its last head was current
 	olderN       int64     // tree size of the most recently received head; reported if that head is outdated

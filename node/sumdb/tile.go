@@ -37,12 +37,12 @@ func (p tilePos) width(size int64) int {
 	return int(min(max(size>>(tileHeight*max(p.level, 0))-p.n<<tileHeight, 0), fullWidth))
 }
 
-// Tile returns a hash or data tile. If a stored tile is at least as wide, the result is a prefix of
-// it. Otherwise the tile is fetched, verified and stored.
+// Tile returns a hash or data tile. If a tile of at least the requested width is stored, the result
+// is a prefix of that tile. Otherwise the tile is fetched, verified and stored.
 //
 // If the tile extends beyond the newest head, the caller may have a newer head from another node,
 // so Tile refreshes the head up to twice, a second apart. If the tile is still outside the tree,
-// the error reason is Broken if it is at the tree's edge and NotFound if it is far beyond.
+// the error reason is Broken for a tile at the tree's edge and NotFound for one far beyond.
 func (d *DB) Tile(ctx context.Context, t target.Target) ([]byte, error) {
 	tile, err := tlog.ParseTilePath(t.Rest)
 	if err != nil || t.Kind != target.SumdbTile || t.DB != d.name {
@@ -66,7 +66,7 @@ func (d *DB) Tile(ctx context.Context, t target.Target) ([]byte, error) {
 	})
 }
 
-// proven returns a hash tile after verifying it against the newest head, fetching it if necessary.
+// proven fetches a hash tile if necessary, verifies it against the newest head and returns it.
 func (d *DB) proven(ctx context.Context, tile tlog.Tile) ([]byte, error) {
 	tree, err := d.covering(ctx, tile)
 	if err != nil {
@@ -84,8 +84,8 @@ func (d *DB) proven(ctx context.Context, tile tlog.Tile) ([]byte, error) {
 	return r.proven[posOf(tile)][:size:size], nil
 }
 
-// covering returns the newest tree, which must contain the whole tile. If the tree is too small, it
-// refreshes the head up to twice before it fails.
+// covering returns the newest tree, which must contain the whole tile. If the tree is too small,
+// covering refreshes the head up to twice before returning an error.
 func (d *DB) covering(ctx context.Context, tile tlog.Tile) (_ tlog.Tree, err error) {
 	for try := range 3 {
 		if try == 2 {

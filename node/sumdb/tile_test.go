@@ -107,7 +107,7 @@ func TestRequestsForTilesBeyondTheTreeFetchTheTreeHeadAtMostOncePerSecond(t *tes
 		if got := r.remote.requests("latest"); got != 1 {
 			t.Errorf("%d requests for the head, want 1", got)
 		}
-		r.db.grow(t, 600, 601) // within the same second; a client may get this newer tree head from another node
+		r.db.grow(t, 600, 601) // the tree grows again within a second; a client may have this tree head from another node
 		if _, err := r.tile("tile/8/0/002.p/89"); err != nil {
 			t.Errorf("the tree has grown again: %v", err)
 		}

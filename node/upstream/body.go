@@ -65,7 +65,7 @@ type body struct {
 // requested, because parts of different revisions of the file could be joined.
 func rangeValidator(resp *http.Response) string {
 	if resp.Uncompressed {
-		return "" // offsets count decompressed bytes, but a range would refer to compressed ones
+		return "" // body.off counts decompressed bytes, but a range would refer to compressed ones
 	}
 	if etag := resp.Header.Get("ETag"); strings.HasPrefix(etag, `"`) {
 		return etag
@@ -78,7 +78,7 @@ func rangeValidator(resp *http.Response) string {
 	return resp.Header.Get("Last-Modified")
 }
 
-// Read implements io.Reader. Errors other than io.EOF are *cache.Error values and are permanent.
+// Read implements io.Reader. An error is io.EOF or a *cache.Error, and later reads repeat it.
 func (b *body) Read(p []byte) (int, error) {
 	for b.err == nil {
 		n, err := b.rc.Read(p)

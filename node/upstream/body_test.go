@@ -19,7 +19,8 @@ import (
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
 
-// interruptions are the ways in which the first response can break off after n bytes.
+// interruptions maps case names to functions that return a fault that interrupts a response after n
+// bytes.
 var interruptions = map[string]func(n int64) upstreamtest.Fault{
 	"cut":          func(n int64) upstreamtest.Fault { return upstreamtest.Fault{CutAfter: n} },
 	"cut, chunked": func(n int64) upstreamtest.Fault { return upstreamtest.Fault{CutAfter: n, Chunked: true} },

@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// fallbackDivisor shortens the timeouts for an address if its host has more addresses to try,
-	// because they are tried in sequence and some may never respond.
+	// fallbackDivisor shortens the timeouts for an address if its host has more addresses to try.
+	// Addresses are tried in sequence, so an unresponsive one delays the rest.
 	fallbackDivisor = 3
 	maxKnown        = 4096 // limits the size of dialer.known
 )
@@ -168,7 +168,7 @@ func (d *dialer) resolve(ctx context.Context, addr string) ([]string, error) {
 	return all, causeOf(ctx, err)
 }
 
-// order registers a host's addresses and sorts failed ones last, by the time of their failure.
+// order records a host's addresses in d.known and sorts failed ones last, by time of failure.
 func (d *dialer) order(all []string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -184,8 +184,8 @@ func (d *dialer) order(all []string) {
 	slices.SortStableFunc(all, func(a, b string) int { return d.known[a].failed.Compare(d.known[b].failed) })
 }
 
-// isUnproven reports whether addr is worth abandoning early: it is not known to respond, and its
-// host has another address that is not marked as failed.
+// isUnproven reports whether a slow request to addr should be abandoned early: addr is not known to
+// respond, and its host has another address that is not marked as failed.
 func (d *dialer) isUnproven(addr string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -66,7 +66,7 @@ func slow(source string, err error, text string) *cache.Error {
 }
 
 // requestFailure classifies an error that http.Client.Do returned for a request to host. cause is
-// the context.Cause of the attempt's context, or nil if that is not done.
+// the context.Cause of the attempt's context, or nil if that context is not done.
 func requestFailure(host *polite.Host, err, cause error) *failure {
 	if e, ok := errors.AsType[*hopError](err); ok {
 		return e.failure(cause)
@@ -82,7 +82,7 @@ func requestFailure(host *polite.Host, err, cause error) *failure {
 // transportError classifies an error below the HTTP layer. See requestFailure for cause.
 func transportError(source string, err, cause error) *failure {
 	if u, ok := errors.AsType[*url.Error](err); ok {
-		err = u.Err // drop the URL, which may contain a signature
+		err = u.Err // drop the URL, which may be a signed URL that grants access
 	}
 	if strings.HasPrefix(err.Error(), "failed to parse Location header") { // this net/http message also quotes the URL
 		err = redirectError("redirected to an invalid URL")

@@ -53,7 +53,7 @@ func (c *Client) Fetch(ctx context.Context, t target.Target, v Validators) (*Res
 }
 
 // FetchListed is like Fetch, but stops at the "direct" entry. If it gets that far, vcs is true and
-// err is the error from the preceding entries, or nil if there were none.
+// err is the error from the preceding entries, or nil if "direct" is the first entry.
 func (c *Client) FetchListed(ctx context.Context, t target.Target) (resp *Response, vcs bool, err error) {
 	if c.Offline() {
 		return nil, false, offError()
@@ -119,7 +119,7 @@ func (c *Client) isUnproxied(path string) bool {
 func (c *Client) walk(ctx context.Context, t target.Target, v Validators) (resp *Response, vcs bool, best *cache.Error) {
 	entries := c.listFor(t.Path)
 	if v.ETag != "" || len(entries) > 1 && entries[1].kind != directEntry {
-		v.LastModified = "" // omit Last-Modified if an ETag makes it redundant, or if it may come from another GOPROXY entry and match by accident
+		v.LastModified = "" // omit Last-Modified if an ETag makes it redundant, or if the value may come from another GOPROXY entry and match by accident
 	}
 	for _, e := range entries {
 		if e.kind == offEntry {

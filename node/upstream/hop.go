@@ -17,8 +17,8 @@ import (
 	"github.com/ringmod/ringmod/node/polite"
 )
 
-// hopTransport sends the requests of one attempt, including redirects. A redirect target or forward
-// proxy has its own backoff state, and errors name it instead of the original host.
+// hopTransport is an http.RoundTripper that tracks redirect targets and forward proxies. Each has
+// its own backoff state, and is named in its errors instead of the original host.
 type hopTransport struct {
 	*http.Transport
 
@@ -35,7 +35,7 @@ type hop struct {
 	proxyURL  *url.URL
 	proxyEnv  string       // environment variable that configured the proxy, if any
 	cleartext bool         // plain HTTP through a forward proxy, so a response may come from that proxy itself
-	addr      atomic.Value // string; the remote address, once connected
+	addr      atomic.Value // the remote address as a string, once connected
 }
 
 // hopError is the error of a request that got no response.
@@ -76,8 +76,8 @@ func (h *hopTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	return nil, &hopError{hp, err}
 }
 
-// startTimer starts a timer that cancels the request early if it has not connected through its
-// forward proxy in time, or if it has connected to an unproven address (see dialer.isUnproven) but
+// startTimer starts a timer that cancels the request if, by then, the request has not connected
+// through its forward proxy, or has connected to an unproven address (see dialer.isUnproven) but
 // got no response. Without TLS, an accepted connection does not show that the server works.
 func (h *hopTransport) startTimer(hp *hop, cancel context.CancelCauseFunc) *time.Timer {
 	limit := h.dialer.timeouts.Connect
@@ -130,7 +130,7 @@ func (h *hopTransport) waitForHosts(ctx context.Context, hp *hop) error {
 	return nil
 }
 
-// attribute blames the failure f on the destination host, and mentions any redirect in its message.
+// attribute sets f.host to the destination host, and mentions any redirect in f's message.
 func (hp *hop) attribute(f *failure) *failure {
 	f.host = hp.host
 	if hp.from != "" {
@@ -155,8 +155,8 @@ func (hp *hop) attributeResponse(f *failure, status int) *failure {
 	return hp.attribute(f)
 }
 
-// failure classifies e and blames it on the forward proxy or the destination. cause is the
-// context.Cause of the attempt's context, or nil if that is not done.
+// failure classifies e and attributes it to the forward proxy or the destination. cause is the
+// context.Cause of the attempt's context, or nil if that context is not done.
 func (e *hopError) failure(cause error) *failure {
 	f := transportError(e.host.Name(), e.err, cause)
 	addr, connected := e.connection()

@@ -90,7 +90,8 @@ func gzipped(t *testing.T, text string) []byte {
 	return buf.Bytes()
 }
 
-// listenAndHold accepts connections and never responds. It closes them when block is closed.
+// listenAndHold accepts connections and never responds. It closes the connections when the block
+// channel is closed.
 func listenAndHold(t *testing.T, block <-chan struct{}) (addr string) {
 	t.Helper()
 	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")

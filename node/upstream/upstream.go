@@ -55,7 +55,7 @@ type Config struct {
 	// never sent to a checksum database nor, by default, to an HTTP or HTTPS entry of List.
 	Private string
 	// Unproxied reports whether a module uses PrivateList (GONOPROXY). If nil, all private modules
-	// do. A private module for which it is false uses List, minus the Go project's public proxy.
+	// do. Other private modules use List, but replace a golang.org proxy with a final "direct".
 	Unproxied func(path string) bool
 	// PrivateList is the GOPROXY list for unproxied modules. If empty, it is List without its HTTP
 	// and HTTPS entries, followed by "direct".
@@ -80,7 +80,7 @@ type Config struct {
 	LookupHost func(ctx context.Context, host string) ([]string, error)
 	// Proxy returns the forward proxy for a request. If nil, http.ProxyFromEnvironment is used.
 	Proxy func(*http.Request) (*url.URL, error)
-	// TLS configures the client. If nil, it requires TLS 1.2 or later and trusts the system roots.
+	// TLS configures HTTPS. If nil, the client requires TLS 1.2+ and trusts the system roots.
 	TLS *tls.Config
 	// Observer, if not nil, is called after each attempt with the entry's host, the status code (0
 	// if there was no response) and the time until the response header.
@@ -182,10 +182,10 @@ func UserAgent(version, contact string) string {
 	return agent
 }
 
-// Offline reports whether the list is "off" or empty, so that no requests are sent.
+// Offline reports whether Config.List is "off" or empty, in which case no files are fetched.
 func (c *Client) Offline() bool { return len(c.entries) == 0 || c.entries[0].kind == offEntry }
 
-// Entries returns the list for display. Proxy URLs omit credentials and paths, which may be secret.
+// Entries returns Config.List for display. Proxy URLs omit credentials and possibly secret paths.
 func (c *Client) Entries() []string {
 	names := make([]string, len(c.entries))
 	for i, e := range c.entries {
@@ -213,8 +213,8 @@ type Validators struct{ ETag, LastModified string }
 
 // Response is a file returned by a source. The caller must close Body.
 type Response struct {
-	// Body is the content. Reading fails if it exceeds Limit for its kind. An interrupted download
-	// resumes automatically or fails with a *cache.Error, never with an early io.EOF.
+	// Body is the content. Reading fails if it exceeds Limit for the target's kind. An interrupted
+	// download resumes automatically or fails with a *cache.Error, never with an early io.EOF.
 	Body   io.ReadCloser
 	Size   int64  // in bytes; -1 if unknown
 	Source string // name of the source, such as a proxy's host or a directory's file:// URL

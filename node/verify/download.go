@@ -22,7 +22,7 @@ const (
 )
 
 // Download hashes a zip's entries while the zip arrives (streaming), so that little work remains
-// after its last byte. Its Zip method trusts only the central directory, and reuses a streamed hash
+// after the last byte. Download.Zip trusts only the central directory, and reuses a streamed hash
 // only if the entry's offset, method, sizes and CRC match the directory.
 //
 // Advance, Zip and Close must be called from a single goroutine.
@@ -62,7 +62,7 @@ func (v *Verifier) Follow(ctx context.Context, r io.ReaderAt) *Download {
 	return &Download{v: v, r: r, ctx: ctx, cancel: cancel, wake: work.NewSignal(), done: make(chan struct{})}
 }
 
-// Advance reports that the first n bytes can be read. It never blocks.
+// Advance records that the first n bytes of the zip can be read. It never blocks.
 func (d *Download) Advance(n int64) {
 	d.available.Store(n)
 	if n-d.lastWake < wakeThreshold {

@@ -124,7 +124,7 @@ type sink struct {
 	remaining uint64 // bytes allowed before Write fails
 }
 
-// sink returns a sink that accepts up to size bytes and writes to s.sum, which it resets.
+// sink resets s.sum and returns a sink that writes up to size bytes to it.
 func (s *scratch) sink(ctx context.Context, size uint64) *sink {
 	s.sum.Reset()
 	return &sink{ctx: ctx, sum: s.sum, remaining: size}

@@ -18,7 +18,7 @@ var errStopStreaming = errors.New("zip cannot be hashed sequentially")
 type streamReader struct {
 	d         *Download
 	scratch   *scratch
-	off       int64  // offset in the zip of the first byte not yet in scratch.raw's buffer
+	off       int64  // offset in the zip at which Read continues; scratch.raw has read everything before it
 	remaining uint64 // uncompressed bytes still allowed for the whole zip
 	release   func() // releases the worker slot; nil if none is held
 }
@@ -26,7 +26,7 @@ type streamReader struct {
 // Read returns bytes that have arrived. It releases the worker slot while it waits for more.
 func (s *streamReader) Read(p []byte) (int, error) {
 	for {
-		complete := s.d.complete.Load() // load this first: if it is true, s.d.available already has its final value
+		complete := s.d.complete.Load() // load complete before available: if complete is true, available already has its final value
 		n := s.d.available.Load() - s.off
 		if n > 0 {
 			got, err := s.d.r.ReadAt(p[:min(int64(len(p)), n)], s.off)

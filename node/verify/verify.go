@@ -5,8 +5,8 @@
 // hashes without using the network; package sumdb decides whether they are correct.
 //
 // All input is untrusted. No check panics, relies on a declared size, or uses memory in proportion
-// to the uncompressed size. An entry may not exceed its declared size, declared sizes may total at
-// most 500 MiB, and the central directory is limited to 32 MiB.
+// to the uncompressed size. A zip entry may not exceed its declared size, declared sizes may total
+// at most 500 MiB, and the central directory is limited to 32 MiB.
 //
 // Invalid content yields a *cache.Error with reason Broken. Local I/O errors have reason Internal.
 package verify

@@ -30,7 +30,7 @@ func (w *window) load(src *source, items []*item) error {
 	if w.data == nil {
 		w.data = make([]byte, 0, windowSize)
 	}
-	// If entries overlap, an earlier one may extend past the window. It is then read from src.
+	// If entries overlap, an earlier entry may extend past the window and is then read from src.
 	end := min(last.end(), src.size)
 	n, err := src.ReadAt(w.data[:max(0, end-w.at)], w.at)
 	w.data = w.data[:n]

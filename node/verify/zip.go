@@ -27,7 +27,7 @@ import (
 
 const (
 	// maxDirectory limits the size of a zip's central directory in bytes, and thus the memory
-	// needed to parse it. In the largest public modules (18,000 files), it takes 3 MiB.
+	// needed to parse it. The largest public modules (18,000 files) have a 3 MiB directory.
 	maxDirectory = 32 << 20
 	bufferSize   = 32 << 10
 	rawSize      = 64 << 10
@@ -146,7 +146,7 @@ func (v *Verifier) putScratch(s *scratch) {
 }
 
 // source reads a zip, with an optional limit on the bytes read. It records I/O errors, so that they
-// are not mistaken for an invalid zip. An offset outside the file does mean an invalid zip.
+// are not mistaken for an invalid zip. An out-of-range offset is not an I/O error.
 type source struct {
 	r      io.ReaderAt
 	size   int64

@@ -145,7 +145,8 @@ func TestInvalidModuleZipsAreRejected(t *testing.T) {
 	}
 }
 
-// The limit must apply even if the end-of-directory record understates the number of entries.
+// The size limit on the central directory must apply even if the end-of-directory record
+// understates the number of entries.
 func TestZipWithAnOversizedCentralDirectoryIsRejected(t *testing.T) {
 	t.Parallel()
 	var b bytes.Buffer

@@ -210,8 +210,8 @@ func (d *Disk) do(r *request) (out reply, err error) {
 
 func (d *Disk) backingPath(path string) string { return filepath.Join(d.backing, path) }
 
-// path joins name to the path of the given FUSE node. The result is relative to d.backing. If name
-// is empty, it is the path of the node itself.
+// path joins name to the path of the given FUSE node. The result is relative to d.backing. An empty
+// name yields the path of the node itself.
 func (d *Disk) path(node uint64, name string) string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -322,8 +322,8 @@ func (d *Disk) handleIO(r *request) (out reply, err error) {
 	}
 }
 
-// list returns the readdir reply for the directory f. It starts at the given entry index and has at
-// most size bytes.
+// list returns the readdir reply for the directory f. The reply starts at the entry with index from
+// and has at most size bytes.
 func (d *Disk) list(f *os.File, from, size int) (out reply, err error) {
 	all, err := os.ReadDir(f.Name())
 	if err != nil {

@@ -165,7 +165,7 @@ func streamLimited(ctx context.Context, addr string, seq *pathSeq, clients int, 
 	return float64(total.Load()) / time.Since(start).Seconds(), err
 }
 
-// requestAll requests each path once, with one connection per client.
+// requestAll requests each path once, spreading the paths over the given number of clients.
 func requestAll(ctx context.Context, addr string, paths []string, clients int) error {
 	_, err := newClient(addr).requestAll(ctx, newSinglePass(paths...), clients)
 	return err

@@ -46,9 +46,9 @@ func (cb *clusterBench) stop() {
 	}
 }
 
-// clusterRow measures a gateway and a node that run as separate processes. To measure gRPC traffic,
-// it avoids the gateway's cache by requesting zips that the gateway has never seen, and more .info
-// files than fit in its memory. The gateway's metrics confirm that these requests reached the node.
+// clusterRow measures a gateway and a node that run as separate processes. The measurements of gRPC
+// traffic bypass the gateway's cache by requesting new zips, or more .info files than fit in its
+// memory. The gateway's metrics confirm that these requests reached the node.
 func clusterRow(ctx context.Context, b *bench) (done []comparison, err error) {
 	cb, err := b.startClusterBench(ctx)
 	defer cb.stop()

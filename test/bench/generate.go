@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	generatedZips  = 32     // 69 MB each, or 2.2 GB: enough for a run of over a second
+	generatedZips  = 32     // 69 MB each, 2.2 GB in total: enough for a run of over a second
 	generatedInfos = 45_000 // more than fit in a gateway's memory cache
 )
 
@@ -24,8 +24,8 @@ func generateObjects(objects string) (zips, infos []string, err error) {
 	return zips, infos, err
 }
 
-// generatedVersion returns the ith version. All have the same length, so that generateZips can
-// replace one with another.
+// generatedVersion returns the ith generated version string. All such strings have the same length,
+// so that generateZips can replace one with another.
 func generatedVersion(i int) string { return fmt.Sprintf("v1.%d.0", 100_000+i) }
 
 // generateZips writes n zips of about size bytes. It builds one and derives the others by replacing

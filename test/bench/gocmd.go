@@ -112,8 +112,8 @@ type project struct {
 	source   fs.FS    // the whole module; nil if it has no packages
 }
 
-// project returns a main module that requires only w. It passes the argument "all" to the command,
-// because go mod download otherwise downloads only the modules listed in go.mod.
+// project returns a main module that requires only w. Its args field is set to "all", because go
+// mod download otherwise downloads only the modules listed in go.mod.
 func (w workload) project() project {
 	mod := fmt.Appendf(nil, "module bench.example/client\n\ngo 1.26\n\nrequire %s %s\n", w.path, w.version)
 	return project{mod: mod, args: []string{"all"}}

@@ -49,7 +49,7 @@ func goproxyBaseline(ctx context.Context, b *bench, dir, _ string, u *fakeUpstre
 	return side{name: goproxySide.name, proc: p}, err
 }
 
-// startGoproxy runs goproxy with dir as its cache, and builds it on first use.
+// startGoproxy runs goproxy with dir as its cache. The first call builds the binary.
 func (b *bench) startGoproxy(ctx context.Context, dir, upstream, sumdb string) (*process, error) {
 	if b.goproxy == "" {
 		if err := b.buildGoproxy(ctx); err != nil {

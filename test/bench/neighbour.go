@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	neighbourZips = 400 // enough that downloading them outlasts the other client's download (see neighbourRow)
+	neighbourZips = 400 // zips that neighbourRow's second client downloads; enough to outlast the first client's download
 	neighbourSize = 1e6 // bytes per zip
 )
 

@@ -61,15 +61,15 @@ func lastLine(text []byte) string {
 // site returns the part of an nginx configuration that defines a server on addr.
 type site func(addr string) string
 
-// staticSite serves the files below root.
+// staticSite returns a site that serves the files below root.
 func staticSite(root string) site {
 	return func(addr string) string {
 		return fmt.Sprintf("server { listen %s backlog=4096; root %q; }", addr, root)
 	}
 }
 
-// cachingSite configures nginx as a cache in front of upstream (host:port). It sends one upstream
-// request per object, and other requests wait until that response is complete.
+// cachingSite returns a site that caches the responses of upstream (host:port). nginx sends one
+// upstream request per object, and other requests wait until that response is complete.
 func cachingSite(upstream string) site {
 	return func(addr string) string {
 		return fmt.Sprintf(`proxy_cache_path cache levels=1:2 keys_zone=objects:1m inactive=1h use_temp_path=off;

@@ -35,7 +35,7 @@ var (
 	warmNear  = setup{name: "warm-25ms", warm: true, upstream: farDelay, client: nearDelay}
 )
 
-// scenario is a command that fills an empty module cache through a server.
+// scenario combines a download command with the server and conditions under which it is measured.
 type scenario struct {
 	setup   setup
 	server  side

@@ -86,7 +86,7 @@ var ratioSpecs = []ratioSpec{
 
 const (
 	maxDownloadMB = 150  // goal for the peak memory of 'ringmod download'
-	maxTraffic    = 1.05 // goal: maximum upstream bytes of a cold go mod download, relative to running it without a cache
+	maxTraffic    = 1.05 // goal: maximum upstream bytes of a cold go mod download, relative to the baseline scenario
 )
 
 // comparisons returns a comparison for each of ratioSpecs whose scenarios were both measured, plus

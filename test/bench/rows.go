@@ -31,9 +31,9 @@ func nginxBaseline(ctx context.Context, b *bench, dir, objects string, _ *fakeUp
 	return side{name: "nginx", proc: p}, err
 }
 
-// startServerPair starts ringmod and requests paths through it, so that it caches them from u. It
-// then starts the baseline and checks that both serve the same content. The caller must call stop,
-// even after an error.
+// startServerPair starts ringmod and fills its cache with the given paths from u. It then starts
+// the baseline and checks that both serve the same content. The caller must call stop, even after
+// an error.
 func (b *bench) startServerPair(ctx context.Context, start baselineFunc, u *fakeUpstream, paths []string) (s serverPair, err error) {
 	data, err := os.MkdirTemp(b.dir, "stage-")
 	if err != nil {

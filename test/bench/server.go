@@ -133,7 +133,7 @@ func parseReady(line string) map[string]string {
 	return addrs
 }
 
-// freeAddr returns a loopback address that is currently unused. It does not reserve it.
+// freeAddr returns a loopback address whose port is currently unused but not reserved.
 func freeAddr() (string, error) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -144,7 +144,7 @@ func freeAddr() (string, error) {
 }
 
 // tail is an io.Writer that keeps the end of a child process's output, and the addresses in the
-// first "ready ..." line that it printed.
+// first "ready ..." line of that output.
 type tail struct {
 	mu    sync.Mutex
 	text  []byte

@@ -121,8 +121,8 @@ func (c *chaos) breakArchive(name string, fault bucketFault) {
 	c.importModules()
 }
 
-// publish concurrently publishes one version through all gateways, each with different content. At
-// most one may succeed.
+// publish concurrently uploads one version through all gateways, with different content for each
+// gateway. At most one upload is allowed to succeed.
 func (c *chaos) publish() {
 	m, begun := c.archive.newModule(), time.Now()
 	name := m.Path + "/@v/" + m.Version + ".zip"

@@ -193,8 +193,8 @@ func (c *chaos) breakDisk(what string, inject func(*baddisk.Disk)) {
 	}}
 }
 
-// breakLinks partitions a random site from the others (completely, in one direction or for one
-// protocol), or makes its links lossy or slow.
+// breakLinks makes the links between a random site and the others lossy or slow, or blocks them. A
+// block affects all traffic, one direction or one protocol.
 func (c *chaos) breakLinks() {
 	c.restoreUpstream()
 	links := func(i int) string { return fmt.Sprintf("links of site %d", i+1) }

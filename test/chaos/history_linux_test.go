@@ -18,8 +18,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// history records the list and @latest responses for one module while new versions of it are
-// published. It is checked at the end of the test.
+// history records the list and @latest responses for one module while new versions of the module
+// are published. The responses are checked at the end of the test.
 type history struct {
 	fake *upstreamtest.Server
 

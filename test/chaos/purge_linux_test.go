@@ -39,7 +39,7 @@ type purgeCommand struct {
 	complete     bool      // all running nodes confirmed it
 }
 
-// period is an outage: an interval during which purges and lifts may not reach every member. Its
+// period is an outage: an interval during which purges and lifts might not reach every member. Its
 // end time is zero until the outage is over.
 type period struct{ from, to time.Time }
 
@@ -78,8 +78,7 @@ func newPurgeHistory(t *testing.T, fake *upstreamtest.Server, n int) *purgeHisto
 	return h
 }
 
-// beginOutage records the start of an outage, during which purges and lifts may not reach every
-// member. The returned function records its end.
+// beginOutage records the start of an outage (see period). The returned function records its end.
 func (h *purgeHistory) beginOutage() (end func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -92,7 +91,7 @@ func (h *purgeHistory) beginOutage() (end func()) {
 	}
 }
 
-// recordIsolatedStart records that a node is starting and may not reach its peers.
+// recordIsolatedStart records that a node is starting and might be unable to reach its peers.
 func (h *purgeHistory) recordIsolatedStart() {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -132,8 +132,8 @@ func TestFlagOverridesTheConfigFile(t *testing.T) {
 	}
 }
 
-// The node ID may change so that a standalone cache can later join a cluster whose certificates
-// require specific node IDs.
+// Changing the node ID is allowed so that a standalone cache can later join a cluster whose
+// certificates require specific node IDs.
 func TestNodeIDCanChangeOnlyUntilTheNodeHasHadAPeer(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

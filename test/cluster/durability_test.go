@@ -14,7 +14,7 @@ import (
 )
 
 // The node that fetched the modules is killed as soon as the client has them. With --durability 2,
-// another node must already have a copy, so that they are not fetched again.
+// another node must already have a copy, so that no module is fetched again.
 func TestDurabilityTwoStoresTwoCopiesBeforeTheResponseEnds(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t)
@@ -129,8 +129,9 @@ func replicateBurst(t *testing.T) float64 {
 			began := time.Now()
 			_, text, _ := harness.Run(t, nil, "status", "--addr", c.Member("n1").GRPC)
 			shown = strings.Contains(text, "REPLICATION LAG")
-			// "ringmod status" has to show a lag only if a copy was pending for the whole time that
-			// it ran, and it finished within reportTimeout, so that no node's report was omitted.
+			// The test requires a lag in the output only if a copy was pending for the whole run of
+			// "ringmod status", and that run took less than reportTimeout, so no report was
+			// omitted.
 			after := lag()
 			took := time.Since(began)
 			mustShow = mustShow || after >= took.Seconds() && took < reportTimeout

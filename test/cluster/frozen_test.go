@@ -68,7 +68,7 @@ type phase struct {
 }
 
 // startFreezeTest starts a cluster and its clients. versions is the number of uncached versions
-// that they can request.
+// that the clients can request.
 func startFreezeTest(t *testing.T, nodes, versions int) *freezeTest {
 	t.Helper()
 	f := &freezeTest{fake: upstreamtest.New(t)}
@@ -76,7 +76,7 @@ func startFreezeTest(t *testing.T, nodes, versions int) *freezeTest {
 	f.front = f.cluster.Fronts(1)[0]
 	cached := systest.Place(t, f.cluster, f.fake, systest.AddModules(t, f.fake, "held", 200, 20<<10))
 	large := onlyZips(systest.Place(t, f.cluster, f.fake, systest.AddModules(t, f.fake, "stream", 20, 2<<20)))
-	for _, objects := range []systest.Objects{cached, large} { // read everything once before measuring, because nodes inspect directly placed files on their first read
+	for _, objects := range []systest.Objects{cached, large} { // read everything once before measuring: the files were written straight to the data directories, and a node inspects such a file on its first read
 		for name, want := range objects {
 			if _, err := f.read(t.Context(), name, want, 0); err != nil {
 				t.Fatal(err)

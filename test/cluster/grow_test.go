@@ -109,8 +109,8 @@ func ownedBytes(c *harness.Cluster, objects systest.Objects) (sizes map[string]f
 func drainNode(t *testing.T, c *harness.Cluster, name string, objects systest.Objects) {
 	t.Helper()
 	p, start := c.Member(name), time.Now()
-	// Send the command to another node: if this one is already draining, it may exit before the
-	// command connects.
+	// Send the command to another node: if the named node is already draining, it may exit before
+	// the command connects.
 	others := slices.DeleteFunc(c.Running(), func(other *harness.Process) bool { return other == p || other.GRPC == "" })
 	code, out, errOut := harness.Run(t, nil, "drain", name, "--addr", others[0].GRPC)
 	t.Logf("drain ended after %v:\n%s", time.Since(start).Round(10*time.Millisecond), out)

@@ -60,9 +60,8 @@ func startHerd(t *testing.T) *herd {
 	return h
 }
 
-// finish lets upstream's stalled responses continue and checks the clients' results. Upstream may
-// receive at most limit requests per file. If failovers occurred, it may receive more, up to one
-// request per node.
+// finish lets upstream's stalled responses continue and checks the clients' results. It allows
+// limit upstream requests per file or, if failovers occurred, up to one per node.
 func (h *herd) finish(t *testing.T, limit int) {
 	t.Helper()
 	done := make(chan struct{})
@@ -109,7 +108,7 @@ func TestDownloadsCompleteWhenTheCoordinatorDiesMidFetch(t *testing.T) {
 	h.finish(t, 2)
 }
 
-// The new node may become the coordinator of the files that are being fetched.
+// The join can make the new node the coordinator of the files that are being fetched.
 func TestDownloadsCompleteWhenANodeJoinsMidFetch(t *testing.T) {
 	t.Parallel()
 	h := startHerd(t)

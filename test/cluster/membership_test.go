@@ -18,7 +18,7 @@ import (
 )
 
 // startSmallCluster starts two nodes and a gateway. The returned function checks that the cluster
-// serves modules and that each member sees the given number of nodes.
+// serves modules and that each of these three members sees the given number of nodes.
 func startSmallCluster(t *testing.T, flags ...string) (_ *harness.Cluster, wantWorking func(nodes int)) {
 	t.Helper()
 	fake := upstreamtest.New(t)

@@ -58,7 +58,7 @@ func TestPurgeReachesAllNodesAfterANetworkPartitionHeals(t *testing.T) {
 		}
 	}
 	systest.Within(t, systest.Timeout, "the gateway on that side to enforce the purge", func() error { return checkPurged(gateways[0], "split", names...) })
-	systest.ReadAll(t, gateways[1], purged) // this side has not received the purge
+	systest.ReadAll(t, gateways[1], purged) // g2's side of the network partition has not received the purge
 	requestsBefore := len(fake.Requests())
 
 	w.SetBoth(w.Sites[:1], w.Sites[1:], wan.Path{})

@@ -75,9 +75,9 @@ func TestReadsSucceedWhileTheReplicationFactorIsChanged(t *testing.T) { //nolint
 	}
 }
 
-// mostlyZips returns a Chooser whose requests miss a gateway's memory cache. It usually selects a
-// zip from the first set; these zips are too big for that cache. Occasionally it selects a file
-// from the second set, but never the same one twice.
+// mostlyZips returns a Chooser whose requests miss a gateway's memory cache. The Chooser usually
+// selects a zip from the set named large, whose zips are too big for that cache. Occasionally it
+// selects a file from the set named fresh, but never the same one twice.
 func mostlyZips(large, fresh systest.Objects) systest.Chooser {
 	zips := maps.Clone(large)
 	maps.DeleteFunc(zips, func(name string, _ [32]byte) bool { return !strings.HasSuffix(name, ".zip") })

@@ -12,8 +12,8 @@ import (
 )
 
 // restartableGateway returns a function that starts a gateway, and the cache directory that all
-// runs of that gateway share. The flag argument is --join or --view-from; its value will be the
-// matching address of seed.
+// runs of that gateway share. The flag argument is --join or --view-from, and is passed with seed's
+// gossip or gRPC address, respectively.
 func restartableGateway(t *testing.T, flag string, seed *harness.Process, upstream string) (start func(flags ...string) *harness.Process, dir string) {
 	t.Helper()
 	dir = t.TempDir()

@@ -113,9 +113,8 @@ func moduleIndexIsUnchanged(t *testing.T, program string) {
 	systest.EventuallyWithin(t, waitLimit, "the index\n"+index, func() bool { return mustGet(t, current, "-/index") == index })
 }
 
-// The current code must be able to read an older release's records of which objects are archived. A
-// new node that has only the archive written by that release must serve both fetched and published
-// versions from it.
+// The current code must be able to read an older release's archive marks. A new node that has only
+// the archive written by that release must serve both fetched and published versions.
 func TestArchiveAndArchiveMarksOfAnOlderReleaseAreReadable(t *testing.T) {
 	t.Parallel()
 	eachReleaseFrom(t, 1, archiveAndItsMarksAreRead)

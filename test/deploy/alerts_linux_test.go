@@ -95,7 +95,7 @@ func TestAlertsFireForAStaleVulnDBAndNewVulnerabilities(t *testing.T) {
 	c, gateways := systest.StartCluster(t, fake, 2, 1, "--vulndb", db.URL)
 	w := watch(t, c, nil, fake, gateways...)
 	w.awaitNoAlerts("before the database is used")
-	// Downloads must be recorded before the first vulnerability check, because the next one is 10
+	// Downloads must be recorded before the first vulnerability check, because the next check is 10
 	// minutes later.
 	w.Eventually("a download to be recorded", func() error {
 		return errors.Join(w.sendTraffic(), hasVersionInUse(gateways[0]))

@@ -30,7 +30,7 @@ type container struct {
 }
 
 // mount is a directory that contains the files of the Kubernetes Secret named source. If source is
-// "", it is an empty writable directory.
+// "", the directory is empty and writable.
 type mount struct {
 	path, source string
 	files        [][2]string // pairs of source and destination names; if nil, all files

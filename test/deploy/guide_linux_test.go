@@ -36,7 +36,7 @@ type guide struct {
 // member is a row in the table of machines on a documentation page.
 type member struct{ role, name, region, addr string }
 
-// guideUpstream is the address of the fake upstream. No machine in the manual uses it.
+// guideUpstream is the fake upstream's IP address. No machine in the manual has this address.
 const guideUpstream = "198.18.0.1"
 
 // newGuide creates the machines for a page of the manual. members may be nil if the page lists its

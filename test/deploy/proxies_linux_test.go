@@ -71,7 +71,7 @@ func lookForServer(name string) (string, error) {
 	return exec.LookPath("/usr/sbin/" + name)
 }
 
-// combinePEM writes a certificate and its key to one file and returns its path.
+// combinePEM concatenates a certificate file and a key file, and returns the new file's path.
 func combinePEM(t *testing.T, cert, key string) string {
 	t.Helper()
 	first, err := os.ReadFile(cert)

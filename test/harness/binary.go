@@ -85,8 +85,8 @@ func build(dest string) error {
 }
 
 // trackSources opens the binary's source directories, so that go test reruns the test when they
-// change. It would otherwise reuse a cached result after a change to a package that the test does
-// not import.
+// change. Otherwise, go test would reuse a cached result after a change to a package that the test
+// does not import.
 func trackSources() error {
 	const format = `{{if and .Module .Module.Main}}{{println .Module.GoMod}}{{println .Dir}}` +
 		`{{range .EmbedFiles}}{{$.Dir}}/{{println .}}{{end}}{{end}}`

@@ -18,12 +18,12 @@ type Spec struct {
 	Region string // empty means the default region
 	Zone   string
 	Host   Host     // if nil, the member runs on loopback
-	Flags  []string // added to the cluster's flags, which they override
+	Flags  []string // appended to the cluster's flags; these take precedence
 	Env    []string // added to the test's environment
 	// Program is the ringmod binary to run. If empty, the one built from this work tree is used.
 	Program string
 	// ViewFrom lists the gRPC addresses of nodes from which a gateway gets the member table. If
-	// nil, it uses gossip.
+	// nil, the member uses gossip.
 	ViewFrom []string
 }
 
@@ -67,7 +67,7 @@ func NewCluster(t testing.TB, flags ...string) *Cluster {
 	}
 }
 
-// StartNode starts a node that joins the running members. It stores its data in [Cluster.DataDir].
+// StartNode starts a node that joins the running members and stores data in [Cluster.DataDir].
 func (c *Cluster) StartNode(s Spec) *Process {
 	c.t.Helper()
 	return c.start(&clusterMember{spec: s, command: "node"})

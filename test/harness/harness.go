@@ -92,9 +92,9 @@ func RunProgram(t testing.TB, binary string, env []string, args ...string) (stat
 	return status, stdout, stderr
 }
 
-// Command runs a ringmod admin command against p, on p's host, and kills it when ctx is done. It
-// returns the exit status and stdout followed by stderr. The status is -1 if the command was killed
-// or could not start.
+// Command runs a ringmod admin command against p, on p's host. It returns the exit status and
+// stdout followed by stderr. The command is killed when ctx is done. The status is -1 if the
+// command was killed or could not start.
 func (p *Process) Command(ctx context.Context, args ...string) (status int, text string) {
 	p.t.Helper()
 	status, stdout, stderr, err := run(ctx, Binary(p.t), p.host, nil, append(args, "--addr", p.GRPC))

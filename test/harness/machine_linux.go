@@ -108,16 +108,16 @@ func (m *Machine) shell(text string) []string {
 	return []string{"unshare", "--mount", "--uts", "bash", "-c", machineShell + text, m.name}
 }
 
-// StartContainer runs the installed ringmod as its container image does, as the unprivileged user
-// 65534, and waits until it prints that it is ready. env is added to its environment.
+// StartContainer imitates the container image by running the installed ringmod as the unprivileged
+// user 65534, with env added to the environment. It waits until ringmod is ready.
 func (m *Machine) StartContainer(env []string, args ...string) *Process {
 	m.t.Helper()
 	shell := m.shell(`exec setpriv --pdeathsig KILL --reuid 65534 --regid 65534 --clear-groups ringmod "$@"`)
 	return launch(m.t, m.name, m.Host, slices.Concat(m.env, env), slices.Concat(shell, args))
 }
 
-// StartPrometheus runs a real Prometheus with the configuration in /etc/prometheus, like its
-// container image does.
+// StartPrometheus imitates the Prometheus container image: it runs a real Prometheus with the
+// configuration in /etc/prometheus.
 func (m *Machine) StartPrometheus() *Prometheus {
 	m.t.Helper()
 	shell := m.shell(`exec "$@"`)

@@ -62,8 +62,8 @@ func (c *Cluster) table() *ring.Table {
 	return c.placement
 }
 
-// Place writes a version's .info, .mod and .zip directly to the disks of their replicas in every
-// region, as if they had been fetched and replicated. It returns their targets, sorted.
+// Place writes a version's .info, .mod and .zip files directly to the replicas' disks in every
+// region, as if the files had been fetched and replicated. It returns the files' targets, sorted.
 func (c *Cluster) Place(fake *upstreamtest.Server, m upstreamtest.Module) []string {
 	c.t.Helper()
 	files := Files(fake, m)

@@ -160,7 +160,7 @@ func (p *Process) Conn() *grpc.ClientConn {
 	return conn
 }
 
-// Write appends b to the process's log. It receives the process's standard error.
+// Write appends b to the process's log. The process's standard error is written through it.
 func (p *Process) Write(b []byte) (int, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

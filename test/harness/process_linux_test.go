@@ -17,8 +17,8 @@ func TestMain(m *testing.M) {
 	os.Exit(status)
 }
 
-// pidFileEnv is an environment variable that holds a file name. If it is set, the test binary
-// starts a process, writes its PID to that file, and panics.
+// pidFileEnv names an environment variable that holds a file name. If the variable is set, the test
+// binary starts ringmod, writes ringmod's PID to that file, and panics.
 const pidFileEnv = "RINGMOD_TEST_ORPHANS"
 
 // The child test binary panics in a separate goroutine, so that no cleanup function runs.

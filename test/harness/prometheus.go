@@ -20,7 +20,7 @@ import (
 // Prometheus is a real Prometheus server. If started by [Cluster.StartPrometheus], it scrapes every
 // member twice a second and sets the instance label to the member's name.
 type Prometheus struct {
-	URL string // base URL, reachable from its host
+	URL string // base URL, reachable from the host on which Prometheus runs
 
 	t       testing.TB
 	cluster *Cluster // nil if started by Machine.StartPrometheus
@@ -59,8 +59,8 @@ func NeedPrometheus(t testing.TB) string {
 }
 
 // StartPrometheus starts a Prometheus that scrapes the cluster and evaluates the given alert rules.
-// It runs on host, or on loopback if host is nil. See [NeedPrometheus] for what happens if it is
-// not installed.
+// The server runs on host, or on loopback if host is nil. If Prometheus is not installed, the test
+// is skipped, or fails in CI.
 func (c *Cluster) StartPrometheus(host Host, rules string) *Prometheus {
 	c.t.Helper()
 	program := NeedPrometheus(c.t)

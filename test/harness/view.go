@@ -46,8 +46,8 @@ func (p *Process) view() (view, error) {
 	return v, nil
 }
 
-// Knows returns nil if the process sees the given total number of nodes, of which the given number
-// are up. A node counts itself.
+// Knows returns nil if the process's counts of reachable nodes and of all nodes equal up and total,
+// respectively. A node includes itself in both counts.
 func (p *Process) Knows(up, total int) error {
 	v, err := p.view()
 	if err == nil && (v.up != up || v.total != total) {

@@ -134,7 +134,7 @@ func (o *operator) forward(pod, port string) {
 	if err := cmd.Start(); err != nil {
 		o.t.Fatal(err)
 	}
-	o.t.Cleanup(func() { _ = cmd.Wait() }) // canceling the test's context kills it
+	o.t.Cleanup(func() { _ = cmd.Wait() }) // canceling the test's context kills kubectl
 	o.run("until ringmod status; do sleep 0.2; done")
 }
 

@@ -33,7 +33,8 @@ func TestContentThatFailsVerificationIsRejectedAndNotStored(t *testing.T) {
 	fault := func(match string, f upstreamtest.Fault) func(*upstreamtest.Server) {
 		return func(s *upstreamtest.Server) { s.Fault(match, f) }
 	}
-	// swap serves another module's file in place of the requested one.
+	// swap returns a function that makes upstream serve another module's file in place of the
+	// requested one.
 	swap := func(ext string) func(s *upstreamtest.Server) {
 		return func(s *upstreamtest.Server) {
 			other := map[string][]byte{".zip": s.Zip("example.com/other", "v1.0.0"), ".mod": s.Mod("example.com/other", "v1.0.0")}[ext]

@@ -17,8 +17,8 @@ import (
 	"github.com/ringmod/ringmod/test/harness"
 )
 
-// The test calls a process as another cluster member would. It also checks the health service and
-// the error for a missing version.
+// The test calls a ringmod process over gRPC, as another cluster member would. It also checks the
+// health service and the error for a missing version.
 func TestProcessServesModulesOverGRPC(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0", Pad: 1 << 20})

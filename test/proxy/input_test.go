@@ -33,11 +33,11 @@ var malformed = []string{ //nolint:gochecknoglobals // a table
 	"/..%5csecret/@v/list", "/example.com/m/@v/..%5c..%5csecret.zip", `/..\secret/@v/list`, "/%252e%252e/secret/@v/list", "/..%252fsecret/@v/list",
 	"/%c0%ae%c0%ae/secret/@v/list", "/..%c0%afsecret/@v/list", "/%e0%80%ae%e0%80%ae/secret/@v/list", "/..%e0%80%afsecret/@v/list", "/%f0%80%80%af/@v/list",
 	"/\xc0\xae\xc0\xae/secret/@v/list", "/example.com/\xff/@v/list", "/example.com/%ff/@v/list", "/cached-only/../../secret/@v/list", "/cached-only/cached-only/example.com/m/@v/list",
-	// Encoded or redundant separators.
+	// Encoded or redundant separators, backslashes and "." elements.
 	"/example.com%2fm/@v/list", "/example.com%2Fm/@v/v1.0.0.zip", "/example.com/m/@v%2fv1.0.0.zip", "/example.com%5cm/@v/list", `/example.com\m/@v/list`, "/example.com/m/@v/a%2fb.info",
 	"/example.com//m/@v/list", "/example.com/m//@v/list", "/example.com/m/@v//list", "/.", "/./example.com/m/@v/list",
 	"/example.com/./m/@v/list", "/example.com/%2e/m/@v/list", "/example.com/m/./@v/list",
-	// Characters that are invalid in a module path.
+	// Invalid characters and malformed percent-encoding.
 	"/example.com/m/@v/v1.0.0.zip%00", "/example.com/%00m/@v/list", "/example.com/m/@v/v1.0.0%00.zip", "/example.com/m%20x/@v/list", "/example.com/m%0d%0aX-Evil:%201/@v/list", "/example.com/m%1b[2J/@v/list",
 	"/example.com/m;x/@v/list", "/example.com/m:x/@v/list", "/example.com/m%3fx/@v/list", "/example.com/m*/@v/list", "/example.com/%", "/%zz/@v/list", "/example.com/m/@v/%e2%80%ae.info%00",
 	// Invalid case encoding.

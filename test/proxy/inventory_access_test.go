@@ -25,8 +25,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// Tokens and modules of the access control tests. The team's token excludes hiddenLib, although it
-// is under a prefix that the token may read.
+// Tokens and modules of the access control tests. The team's token may read the prefix
+// corp.example/team, except for hiddenLib.
 const (
 	teamToken     = "team-8vR3nLk0-7Hq"
 	operatorToken = "operator-JX2wq5bTd"

@@ -22,8 +22,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// zipOf returns a module zip of example.com/lib. Its package declares text as a constant, and a
-// separate file contains the padding.
+// zipOf returns a module zip of example.com/lib. The package declares a constant with the value of
+// text, and a separate file contains pad.
 func zipOf(t *testing.T, version, text string, pad []byte) []byte {
 	t.Helper()
 	const path = "example.com/lib"

@@ -75,8 +75,8 @@ func retractingUpstream(t *testing.T) *upstreamtest.Server {
 	return fake
 }
 
-// The cluster uses --replicas 1, so the node that has a module's version list may not store its
-// versions.
+// The cluster uses --replicas 1, so a module's version list and the files of its versions can be on
+// different nodes.
 func TestCachedVersionsResolveWithoutUpstream(t *testing.T) {
 	t.Parallel()
 	fake := retractingUpstream(t)

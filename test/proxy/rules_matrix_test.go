@@ -234,7 +234,8 @@ func (x *rulesMatrix) wantSignedIn(p *harness.Process) {
 	}
 }
 
-// warm requests each zip at least three times, to put it into p's memory or spool.
+// warm requests the zips of the inMemory and inSpool modules at least three times each, so that p
+// caches them in its memory or spool.
 func (x *rulesMatrix) warm(p *harness.Process) {
 	for _, m := range matrixModules(inMemory, inSpool) {
 		for _, version := range []string{deniedVersion, allowedVersion} {

@@ -104,9 +104,9 @@ type stateCase struct {
 	list  string // value of GOPROXY; "US" is a placeholder for ringmod's URL
 }
 
-// The test combines upstream states, go commands and GOPROXY lists, and compares the output with
-// testdata/states. If the list ends in ",direct", the go command may contact the module's origin
-// only after a "not found". If it ends in "|direct", it may do so after any error.
+// The test combines upstream states, go commands and GOPROXY lists. When ringmod is the only entry,
+// the output must match testdata/states. With ",direct", the go command must contact the module's
+// origin only after a "not found"; with "|direct", after any error.
 func TestUpstreamStatesProduceTheExpectedOutputAndFallback(t *testing.T) {
 	t.Parallel()
 	for _, s := range states {

@@ -13,8 +13,9 @@ import (
 	"github.com/ringmod/ringmod/test/harness"
 )
 
-// govulncheck -scan module checks only the modules that the package in its directory imports, so
-// ringmod may report more modules. For every module that govulncheck loads, the findings must be equal.
+// "govulncheck -scan module" checks only the modules imported by the package in the working
+// directory, so ringmod may report more modules. For every module that govulncheck loads, the two
+// tools must report the same findings.
 func TestRealProjectVulnerabilitiesMatchGovulncheck(t *testing.T) { //nolint:paralleltest // needs exclusive use of the machine
 	upstream := strings.FieldsFunc(realUpstream(t), func(r rune) bool { return r == ',' || r == '|' })[0]
 	govulncheck, err := filepath.Abs("../../.tmp/bin/govulncheck")

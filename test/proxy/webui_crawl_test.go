@@ -48,8 +48,9 @@ func (c uiClient) get(t *testing.T, path string) systest.Response {
 	return systest.Response{Status: resp.StatusCode, Header: resp.Header, Body: string(body)}
 }
 
-// page is like get, but also checks the response's security headers and, except for static files,
-// its caching headers and markup. It returns the response's links to the gateway, without uiPrefix.
+// page is like get, but also checks the security headers (except for redirects) and the caching
+// headers and markup (except for static files). It returns the response's links to the gateway,
+// without uiPrefix.
 func (c uiClient) page(t *testing.T, path string) (resp systest.Response, links []string) {
 	t.Helper()
 	resp = c.get(t, path)

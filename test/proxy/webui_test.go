@@ -173,8 +173,8 @@ func TestWebUIRevealsNothingAboutModulesThatAClientMayNotRead(t *testing.T) {
 	c.download(t, teamToken, uiModule(publicLib, "v1.0.0"), uiModule(teamLib, "v1.0.0", publicLib))
 	c.loadDatabase(t)
 
-	// These pages refer to hiddenLib, which is not cached yet. They must not change once it is
-	// cached, because it is hidden from these clients.
+	// These pages refer to hiddenLib, which is not cached yet. For clients that are not allowed to
+	// read hiddenLib, the pages must stay the same after the module is cached.
 	probes := append(contentPages(hiddenLib+"@v1.0.0"), "/-/m/"+hiddenLib, "/-/m/"+hiddenLib+"/sub", "/-/m/"+hiddenLib+"@v1.1.0",
 		"/-/m/"+hiddenLib+"?tab=versions", "/-/m/"+hiddenLib+"?tab=users", "/-/m/"+hiddenLib+"?tab=vulnerabilities",
 		"/-/search?q=hidden", "/-/search?q="+hiddenLib, "/-/security?pattern="+hiddenLib, "/-/security?id=CORP-2026-0003")

@@ -25,7 +25,7 @@ const (
 	// propagationDelay is how long a publish or purge may take to reach the gateways of a stable
 	// cluster.
 	propagationDelay = 3 * time.Second
-	// abandonedUploadTime is how long a node may continue an upload after its caller saw it fail.
+	// abandonedUploadTime is how long a node may continue an upload after the client gave up.
 	abandonedUploadTime = 2 * time.Minute
 )
 
@@ -73,7 +73,7 @@ func (c *checker) describeUpload(u *upload) string {
 }
 
 // stable reports whether all members, except lost, drained or unstarted ones, could reach each
-// other and upstream during p and for purgePropagation before it, so that they had every purge.
+// other and upstream during p and the preceding purgePropagation, which lets purges spread.
 func (c *checker) stable(p period) bool {
 	return c.journal.always(p.from.Add(-purgePropagation), p.to, func(e epoch) bool {
 		for a := range c.journal.w.machines {

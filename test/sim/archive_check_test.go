@@ -28,8 +28,8 @@ func (s script) span(from, to float64) period {
 	return period{s.at(from), s.at(to)}
 }
 
-// has records that a source (upstream or the archive) had variant v of the file during an interval.
-// An end time of 0 means that the interval has not ended.
+// has records that a source (upstream or the archive) had variant v of the file between from and
+// to. An end time of 0 means that the source still has that variant.
 func (s script) has(source contents, v variant, from, to float64) {
 	source[s.file.String()] = append(source[s.file.String()], contentPeriod{s.span(from, to), v})
 }

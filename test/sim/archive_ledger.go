@@ -21,7 +21,7 @@ func (p period) covers(from, to time.Time) bool {
 	return !p.from.After(from) && (p.to.IsZero() || p.to.After(to))
 }
 
-// endedBefore reports whether p had ended at t.
+// endedBefore reports whether p ended at or before t.
 func (p period) endedBefore(t time.Time) bool { return !p.to.IsZero() && !p.to.After(t) }
 
 // periods are the times during which a condition held.
@@ -62,7 +62,7 @@ func (c contents) remove(t target.Target) {
 	}
 }
 
-// throughout returns the contentPeriod of t that covers the whole interval, if there is one.
+// throughout returns the contentPeriod of t that covers all times between from and to, if any.
 func (c contents) throughout(t target.Target, from, to time.Time) (contentPeriod, bool) {
 	for _, s := range c[t.String()] {
 		if s.covers(from, to) {
@@ -96,7 +96,7 @@ type upload struct {
 	conflict bool // refused because the version has other content
 }
 
-// removal records the purge of one version and, if the purge was later lifted, that call too.
+// removal records the purge of one version and any attempt to lift that purge.
 type removal struct {
 	version     module.Version
 	purge, lift period // start and end of each call; lift.from is zero if no lift was attempted

@@ -126,8 +126,8 @@ func (g *archiveGenerator) publishRace(at time.Duration) module.Version {
 	return m
 }
 
-// republish schedules steps that publish a version, purge it, lift the purge and usually publish it
-// again, often without pauses. It does nothing if the plan already purges the chosen version.
+// republish schedules a publish, a purge, a lift and usually a second publish of one random
+// version, often without pauses. It does nothing if the plan already purges that version.
 func (g *archiveGenerator) republish(at time.Duration) module.Version {
 	m := g.version(publishedFamily)
 	if g.purged[m] {

@@ -177,7 +177,7 @@ func (s ledgerSource) FetchSumdbFrom(ctx context.Context, t target.Target, at *u
 	return s.FetchSumdb(ctx, t, at)
 }
 
-// fetch returns upstream's current response for t, and records a miss if it is absent.
+// fetch returns upstream's current response for t, and records a miss if upstream lacks t.
 func (l *ledger) fetch(t target.Target) ([]byte, error) {
 	var data []byte
 	var failing bool

@@ -146,7 +146,7 @@ func (w *archiveWorld) load(gw *machine, p *archivePlan, r *rand.Rand) {
 	}
 }
 
-// build requests a module graph in the order of 'go mod download', which triggers readahead.
+// build requests upstreamFamily's files as 'go mod download' would, which triggers readahead.
 func (w *archiveWorld) build(gw *machine, version int) {
 	for _, file := range []int{1, 0, 2} { // .mod, .info, .zip
 		for mod := range upstreamFamily.modules {

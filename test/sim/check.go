@@ -187,8 +187,8 @@ func (j *journal) checkLatency(r response) string {
 	}
 }
 
-// upstreamWasSlow reports whether upstream was slow, hanging or unreachable from any member during
-// or shortly before r. Members wait for upstream before they try other regions.
+// upstreamWasSlow reports whether, during or shortly before r, upstream was slow or hung, or some
+// member could not reach it. Members wait for upstream before they try other regions.
 func (j *journal) upstreamWasSlow(r response) bool {
 	mod, _ := indexOf(r.target)
 	return !j.always(r.start.Add(-sharedFillWindow), r.end, func(e epoch) bool {
@@ -202,7 +202,7 @@ func (j *journal) upstreamWasSlow(r response) bool {
 }
 
 // checkAbsence checks that a 404 or 410 agrees with upstream's recent responses. It skips
-// cached-only requests and targets that may be purged.
+// cached-only requests and targets that may have been purged.
 func (j *journal) checkAbsence(r response) string {
 	if r.cachedOnly || j.maybePurged(r.target, r.start, r.end) {
 		return ""
@@ -222,8 +222,8 @@ func (j *journal) checkAbsence(r response) string {
 	return ""
 }
 
-// wasNotFound reports whether upstream returned 404 for the whole module at any time in an
-// interval.
+// wasNotFound reports whether upstream was set to return 404 for the whole module at any time
+// between from and to.
 func (j *journal) wasNotFound(mod int, from, to time.Time) bool {
 	return !j.always(from, to, func(e epoch) bool { return e.upstreamStates[mod] != upstreamNotFound })
 }

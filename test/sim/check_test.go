@@ -83,7 +83,7 @@ func (h *history) purged(edit func(*purgeRecord)) {
 	edit(rec)
 }
 
-// notFound makes upstream return 404 for testZip's module during an interval.
+// notFound makes upstream return 404 for testZip's module between from and to.
 func (h *history) notFound(from, to float64) {
 	h.changeAt(from, func() { h.origin.setState(1, upstreamNotFound) })
 	h.changeAt(to, func() { h.origin.setState(1, upstreamOK) })

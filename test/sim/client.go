@@ -29,7 +29,7 @@ type clients struct {
 	stop    context.CancelFunc
 	running sync.WaitGroup
 
-	mu     sync.Mutex // guards byHost
+	mu     sync.Mutex // guards byHost and ports
 	byHost map[string]*http.Client
 	ports  []*membertest.Transport
 }

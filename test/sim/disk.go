@@ -75,8 +75,8 @@ func (d *disk) hasSavedSeeds() bool {
 	return err == nil && len(saved.Seeds) > 0
 }
 
-// hideHints moves the hints directory aside, so that a killed process cannot add to it while it
-// shuts down.
+// hideHints moves the hints directory aside, so that hints written by a killed process during its
+// shutdown are not kept.
 func (d *disk) hideHints() { _ = os.Rename(d.hintsDir(), d.hintsDir()+".sealed") }
 
 // restoreHints undoes hideHints, and discards any hints written in between.

@@ -104,8 +104,8 @@ func (w *World) thaw(m *machine) {
 	w.journal.beginEpoch(1)
 }
 
-// restart powers a stopped machine on and starts a new process, once the previous one has released
-// its addresses.
+// restart powers a stopped machine on and starts a new process on it. It first waits until the
+// previous process has released its addresses.
 func (w *World) restart(m *machine) {
 	if n := len(m.ended); n > 0 {
 		<-m.ended[n-1].down

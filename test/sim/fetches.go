@@ -45,9 +45,9 @@ func (j *journal) reachableRank(f fetch) string {
 	return ""
 }
 
-// mayBeReportedDead reports whether some member regained contact with the given member in the
-// minute before the given time. The former may still gossip that the latter is dead, and the
-// cluster accepts this until it is refuted.
+// mayBeReportedDead reports whether another member regained contact with member id in the minute
+// before the given time. That other member may still gossip that id is dead, and the cluster
+// accepts this until it is refuted.
 func (j *journal) mayBeReportedDead(id string, at time.Time) bool {
 	lostContact := make(map[string]bool)
 	for i, e := range j.during(at.Add(-gracePeriod), at) {
@@ -124,7 +124,7 @@ func (j *journal) checkRepeatedFetches(fetches []fetch) []string {
 	return violations
 }
 
-// fetchScope returns the fetching member's region if it has --fetch local, and otherwise "".
+// fetchScope returns the fetching member's region if that region has --fetch local, or else "".
 func (j *journal) fetchScope(f fetch) string {
 	if region := j.w.machines[f.by].region; j.w.modes[region] == ring.FetchLocal {
 		return region
@@ -194,7 +194,7 @@ func (j *journal) formatFetches(all []fetch) string {
 	return strings.Join(text, ", ")
 }
 
-// disturbances returns the number of disturbances in an interval, weighted as described for
+// disturbances returns the number of disturbances between from and to, weighted as described for
 // invariant I3. A disturbance is an event that may make members disagree about coordinators.
 func (j *journal) disturbances(from, to time.Time) int {
 	sum := 0

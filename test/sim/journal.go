@@ -132,7 +132,7 @@ func (j *journal) holders(t target.Target) holders {
 	return h
 }
 
-// beginEpoch records the current state as a new epoch. See epoch.weight for the argument.
+// beginEpoch records the current state as a new epoch with the given weight (see epoch.weight).
 func (j *journal) beginEpoch(weight int) {
 	e := j.w.snapshot()
 	e.weight = weight
@@ -219,7 +219,7 @@ func (w *World) placement() *ring.View {
 	return view
 }
 
-// during returns the epochs that overlap an interval.
+// during returns the epochs that were in effect at any time between from and to.
 func (j *journal) during(from, to time.Time) []epoch {
 	for i, e := range slices.Backward(j.epochs) {
 		if !e.at.After(from) {
@@ -238,7 +238,7 @@ func until(epochs []epoch, to time.Time) []epoch {
 	return epochs
 }
 
-// always reports whether cond held in every epoch that overlaps an interval.
+// always reports whether cond is true of every epoch that was in effect between from and to.
 func (j *journal) always(from, to time.Time, cond func(epoch) bool) bool {
 	for _, e := range j.during(from, to) {
 		if !cond(e) {

@@ -133,8 +133,8 @@ func (p *plan) addMember(region int, gateway, zones bool) {
 	p.members = append(p.members, m)
 }
 
-// memberIDs returns the IDs of the members with a role in a region, or in all regions if region is
-// "".
+// memberIDs returns the IDs of a region's members that have the given role. If region is "", it
+// includes all regions.
 func (p *plan) memberIDs(role ring.Role, region string) []string {
 	var all []string
 	for _, m := range p.members {

@@ -18,12 +18,12 @@ import (
 // has returned. It covers their next periodic exchange of tombstones.
 const purgePropagation = 90 * time.Second
 
-// purgeRecord records the purge of a version and, if the purge was later lifted, that command too.
+// purgeRecord records the purge of a version and any attempt to lift that purge.
 type purgeRecord struct {
 	mod, version         int
 	began, ended         time.Time // start and end of the purge command; the end is zero until it succeeds
 	unconfirmed          []string
-	liftBegan, liftEnded time.Time // start and end of the command that lifted the purge, if any
+	liftBegan, liftEnded time.Time // start and end of the command that lifts the purge, if any; World.losePurges also sets the start
 }
 
 // covers reports whether t is a file of the purged version.
@@ -32,8 +32,8 @@ func (rec *purgeRecord) covers(t target.Target) bool {
 	return !t.Kind.Sumdb() && mod == rec.mod && version == rec.version
 }
 
-// purge schedules the purge of a random version, and lifts it later in a third of the cases. It
-// does nothing if the plan already purges that version.
+// purge schedules the purge of a random version and, in a third of the cases, a later lift. It does
+// nothing if the plan already purges that version.
 func (g *generator) purge() {
 	mod, version := g.IntN(len(zipSizes)), g.IntN(3)
 	at, lifted := g.randomTime(), g.IntN(3) == 0

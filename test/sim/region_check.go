@@ -57,20 +57,20 @@ func (e epoch) healthy() bool {
 	return true
 }
 
-// noRouteFaults reports whether all routes were free of faults during an interval and the preceding
-// routeRecoveryTime.
+// noRouteFaults reports whether all routes were free of faults between from and to, and during the
+// preceding routeRecoveryTime.
 func (j *journal) noRouteFaults(from, to time.Time) bool {
 	return j.always(from.Add(-routeRecoveryTime), to, func(e epoch) bool { return len(e.faults) == 0 })
 }
 
 // membershipStable reports whether all members were connected, and none joined, left or changed
-// state, during an interval and shortly before it.
+// state, between from and to or shortly before.
 func (j *journal) membershipStable(from, to time.Time) bool {
 	return j.always(from.Add(-gracePeriod), to, epoch.healthy) && j.disturbances(from.Add(-faultReactionTime), to.Add(watchInterval)) == 0
 }
 
-// upstreamConnected reports whether no network partition separated a member from upstream during an
-// interval or the preceding routeRecoveryTime. Route faults do not count.
+// upstreamConnected reports whether no network partition separated a member from upstream between
+// from and to, or during the preceding routeRecoveryTime. Route faults do not count.
 func (j *journal) upstreamConnected(from, to time.Time) bool {
 	return j.always(from.Add(-routeRecoveryTime), to, func(e epoch) bool {
 		for id := range e.alive {
@@ -171,8 +171,8 @@ func (w *regionWorld) hasJoined(r response) bool {
 	})
 }
 
-// checkDelay checks invariant R3 for routes that drop packets: once the nodes have had time to
-// react, requests must be fast again.
+// checkDelay checks the first part of invariant R3: once the nodes have had time to react to a
+// route fault, requests must be fast again. It skips r if a member has used a slow route.
 func (w *regionWorld) checkDelay(r response) {
 	j := w.journal
 	if r.end.Sub(r.start) <= maxHealthyLatency || !j.membershipStable(r.start, r.end) || !j.upstreamConnected(r.start, r.end) {
@@ -245,8 +245,8 @@ func (w *regionWorld) requestsDuring(t target.Target, from, to time.Time) (n int
 }
 
 // hasAlternative reports whether r's gateway could reach a node in the target's preference order,
-// either in its own region or in a region without --fetch local. If it could not, a region with
-// --fetch local may fetch for it, to avoid a failed build.
+// either in the gateway's region or in a region without --fetch local. If not, a region with
+// --fetch local is allowed to fetch for that gateway, to avoid a failed build.
 func (w *regionWorld) hasAlternative(r response) bool {
 	j, region := w.journal, w.machines[r.gateway].region
 	return slices.ContainsFunc(w.nodes(""), func(m *machine) bool {

@@ -145,8 +145,8 @@ func (w *regionWorld) build(n, mod, version int) {
 	})
 }
 
-// interruptZip publishes and requests a large zip, and applies the fault to the region that is
-// fetching it. It gives up if no fetch is seen within 4 s.
+// interruptZip publishes and requests a large zip, and applies fault f to the region that is
+// fetching the zip. If no fetch is seen within 4 s, the fault is not applied.
 func (w *regionWorld) interruptZip(gateway int, f *routeFault) {
 	const large = 2
 	version := w.release(large)

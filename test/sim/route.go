@@ -45,7 +45,7 @@ func (h upstreamHosts) String() string {
 
 // These mirror the default timeouts of node/upstream, which apply when a route drops packets.
 const (
-	connectTimeout = 10 * time.Second // covers two attempts
+	connectTimeout = 10 * time.Second // total for two connection attempts
 	headerTimeout  = 70 * time.Second // wait for response headers on an established connection
 	stallTimeout   = 60 * time.Second
 )

@@ -240,8 +240,9 @@ func TestDownloadCompletesWhenCoordinatorFreezesMidFill(t *testing.T) {
 	})
 }
 
-// A frozen coordinator delays a cached file by at most 0.5 s, and an uncached one by at most 1.5 s.
-// After it resumes, it does not fetch files that other nodes have fetched in the meantime.
+// While the coordinator is frozen, a request must take at most 0.5 s for a cached file and 1.5 s
+// for an uncached one. After resuming, the coordinator must not fetch files that other nodes have
+// fetched in the meantime.
 func TestFrozenCoordinatorDelaysRequestsOnlyBriefly(t *testing.T) {
 	t.Parallel()
 	runScenario(t, "freeze_is_noticed", func(s *scenario) {

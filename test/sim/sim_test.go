@@ -19,7 +19,7 @@ var (
 // simulated clusters are short-lived.
 func TestMain(m *testing.M) {
 	debug.SetGCPercent(400)
-	_ = os.Unsetenv("SSL_CERT_FILE") // otherwise every node with an archive would parse the CA bundle that it names
+	_ = os.Unsetenv("SSL_CERT_FILE") // otherwise every node with an archive would parse the CA bundle named by this variable
 	m.Run()
 }
 

@@ -48,8 +48,8 @@ func (g *generator) storageEvent() {
 	}
 }
 
-// expendableNode picks a random node for permanent removal, but never the first, which is a seed.
-// It returns "" if the plan already removes that node or it is the last one left in its region.
+// expendableNode picks a random node for permanent removal, except the first, which is a seed. It
+// returns "" if the plan already removes the picked node or all others in that node's region.
 func (g *generator) expendableNode() string {
 	id := pick(g, g.plan.memberIDs(ring.Node, "")[1:])
 	for _, m := range g.plan.members {

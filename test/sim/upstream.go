@@ -57,7 +57,7 @@ type fetch struct {
 
 // holders is a snapshot of the nodes that have an object.
 type holders struct {
-	since map[string]time.Time // when each node stored it, by node ID
+	since map[string]time.Time // when each node stored the object, by node ID
 	lost  int                  // number of copies of this object that nodes have lost so far
 }
 

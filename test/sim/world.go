@@ -44,8 +44,8 @@ type machine struct {
 	off         bool       // powered off
 	gone        bool       // permanently lost or drained
 	state       ring.State // the node's last observed state; 0 before the first observation
-	forgotten   bool       // all running members have removed it from the cluster
-	forgottenBy int        // number of running members that have removed it from the cluster
+	forgotten   bool       // all running members have removed this node from the cluster
+	forgottenBy int        // number of running members that have removed this node from the cluster
 	ended       []*process
 }
 
@@ -163,7 +163,6 @@ func (w *World) nodes(region string) []*machine {
 	return slices.DeleteFunc(w.withRole(ring.Node), func(m *machine) bool { return region != "" && m.region != region })
 }
 
-// gateways returns all gateways.
 func (w *World) gateways() []*machine { return w.withRole(ring.Gateway) }
 
 // gatewaysUp returns the gateways that are running.
@@ -222,7 +221,7 @@ func (m *machine) currentState() ring.State {
 	return cmp.Or(m.state, ring.Active)
 }
 
-// watchInterval is how often World.sleep calls World.watch.
+// watchInterval is how often World.sleep checks whether a node's state has changed.
 const watchInterval = time.Second
 
 // sleep advances time by d. Meanwhile, it records node state changes and stops nodes that have

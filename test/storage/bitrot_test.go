@@ -15,8 +15,8 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// bitrotTest is a populated data directory for tests to corrupt, and the original content of its
-// objects.
+// bitrotTest holds a populated data directory for tests to corrupt, together with the original
+// content of the objects in that directory.
 type bitrotTest struct {
 	fake   *upstreamtest.Server
 	dir    string

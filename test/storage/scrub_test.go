@@ -91,8 +91,9 @@ func readAllOf(t *testing.T, gateway *harness.Process, all systest.Objects) (cor
 	return correct
 }
 
-// The only copy of a zip is corrupt. An offline scrub must report it as not repaired. Different
-// content from upstream must not replace it, but the original content must.
+// The only copy of a zip is corrupt, and an offline scrub must report it as not repaired. Once
+// online, the node must replace the copy if upstream returns the original content, but not if
+// upstream returns different content.
 func TestCorruptCopyIsReportedAndReplacedOnlyByTheOriginalContent(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/m/@v/v1.0.0.zip"

@@ -52,8 +52,8 @@ func (n *namespace) close() {
 	}
 }
 
-// onThread runs f on a dedicated OS thread that exits afterwards, so that no other goroutine
-// inherits its namespace. It avoids the main thread, which cannot exit.
+// onThread runs f on a dedicated OS thread that exits afterwards, so that no other goroutine runs
+// in a namespace that f entered. It never uses the main thread, which cannot exit.
 func onThread(f func() error) error {
 	done := make(chan error, 1)
 	go func() {

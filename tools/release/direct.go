@@ -36,8 +36,8 @@ var unneeded = regexp.MustCompile(`^(dev|proc|sys|run|boot|home|media|mnt|opt|sr
 	`^usr/(include|games|lib/[^/]*/(perl[^/]*|gconv))(/|$)|` +
 	`^usr/share/(doc|man|locale|info|lintian|bug|perl5?|bash-completion|gitweb|zoneinfo|i18n)(/|$)`)
 
-// directImage builds the image for nodes that fetch from version control. It adds git, ssh and the
-// go command.
+// directImage builds the image for nodes that fetch from version control. Besides ringmod, that
+// image contains git, ssh and the go command.
 func (r *release) directImage() error {
 	return r.writeImage("-direct", func(p platform) ([][]entry, error) {
 		system, err := r.debian(p)

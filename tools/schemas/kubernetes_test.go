@@ -38,8 +38,8 @@ func types() map[string]any {
 	}
 }
 
-// decodeStrict decodes a manifest like an API server that rejects unknown and duplicate fields, and
-// checks the references between its objects.
+// decodeStrict decodes a manifest, rejecting unknown and duplicate fields as a strict Kubernetes
+// API server would. It also checks the references between the manifest's objects.
 func decodeStrict(t *testing.T, name string, manifest []byte) (objects []any) {
 	t.Helper()
 	for text := range bytes.SplitSeq(manifest, []byte("\n---\n")) {

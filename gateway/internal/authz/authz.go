@@ -40,7 +40,7 @@ type Request struct {
 	// Object is a GOPROXY path without its leading slash. It is parsed only if
 	// necessary, which keeps memory hits cheap.
 	Object string
-	// Module is the module path if Object is empty. Purges apply only to objects.
+	// Module is the module path if Object is empty. Purges are not checked in that case.
 	Module string
 	// CachedOnly keeps the rules from causing upstream requests, such as for a version's age.
 	CachedOnly bool
@@ -83,7 +83,7 @@ func (a *Authorizer) Authorize(ctx context.Context, req *Request) (d Decision) {
 	}
 	if d.Err = a.Purged(req.Object); d.Err != nil {
 		// Report a rule's denial rather than the purge, as a 410 makes the go command try the next
-		// proxy. Skip a denial for unknown age, which the purge itself may have caused.
+		// proxy. Ignore a denial due to an unknown version age, which the purge may have caused.
 		if req.Action == Read {
 			if v, _ := a.Policy.CheckZip(ctx, req.Object, true); v != nil && v.Denied && !v.Undated {
 				d.Verdict, d.Err = v, ErrDeniedByRule

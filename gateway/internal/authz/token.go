@@ -10,7 +10,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// The reasons why a token is rejected.
+// The errors of a failed token check.
 var (
 	ErrNoToken      = errors.New("authentication required")
 	ErrUnknownToken = errors.New("unknown token")

@@ -168,8 +168,8 @@ func (ss *Spools) join(ctx context.Context, req cache.Request, src *Source) (s *
 	return s, false
 }
 
-// hasRoom reports whether a new spool may be started. Idle spools do not count, because they can be
-// evicted. ss.mu must be held.
+// hasRoom reports whether a new spool may be started. Idle spools do not count toward the limits,
+// because they can be evicted. ss.mu must be held.
 func (ss *Spools) hasRoom() bool {
 	used, files := ss.used, ss.files
 	for _, s := range ss.all {
@@ -181,8 +181,8 @@ func (ss *Spools) hasRoom() bool {
 	return !ss.closed && used < ss.limit && files < maxSpools && time.Now().After(ss.pausedUntil)
 }
 
-// mayPass reports whether a zip with one client may be streamed directly, without a file. It may
-// not if the same zip was streamed recently, or if too many zips were. ss.mu must be held.
+// mayPass reports whether a zip with one client may be streamed directly, without a file. It
+// returns false if this zip, or too many others, were streamed recently. ss.mu must be held.
 func (ss *Spools) mayPass(name string) bool {
 	recent := func(ended time.Time) bool { return ended.IsZero() || time.Since(ended) < retention }
 	if len(ss.passed) >= maxPassed {
@@ -339,7 +339,7 @@ func (ss *Spools) create(s *spool, meta *cache.Object) error {
 
 // run downloads src into s and finalizes s, or hands the stream directly to the only client.
 func (ss *Spools) run(ctx context.Context, s *spool, src Source, slow bool) {
-	err := errSpool // reported if fill panics
+	err := errSpool // reported if ss.fill panics
 	defer func() {
 		ss.mu.Lock()
 		defer ss.mu.Unlock()

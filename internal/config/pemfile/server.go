@@ -52,7 +52,7 @@ func (s *Server) Config() *tls.Config {
 }
 
 // Name returns host if the certificate is valid for it. Otherwise it returns the certificate's
-// first non-wildcard name or IP address, or host if it has none.
+// first non-wildcard name or IP address, or host if the certificate has neither.
 func (s *Server) Name(host string) string {
 	leaf := s.current.Load().Leaf
 	names := slices.Clone(leaf.DNSNames)

@@ -94,7 +94,7 @@ type UsageError struct{ err error }
 func (e *UsageError) Error() string { return e.err.Error() }
 func (e *UsageError) Unwrap() error { return e.err }
 
-// Usagef returns a *UsageError.
+// Usagef formats an error like fmt.Errorf and wraps it in a *UsageError.
 func Usagef(format string, args ...any) error { return &UsageError{fmt.Errorf(format, args...)} }
 
 func (o *Origins) fromFile(flags *pflag.FlagSet, others []string, file string) error {

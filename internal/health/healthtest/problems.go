@@ -194,7 +194,7 @@ var problems = []struct { //nolint:gochecknoglobals // constant
 	{"archive-late", func(r *ringmodv1.StatusResponse) { withArchive(r)[0].Archive = archive(81000, 9*gib, 26*time.Hour) }},
 }
 
-// withRules gives gw-eu valid rules, and gw-us the given ones.
+// withRules gives gateway gw-eu valid rules, and gateway gw-us the given rules status.
 func withRules(r *ringmodv1.StatusResponse, us *ringmodv1.RulesStatus) {
 	for _, report := range reports(r) {
 		report.Gateways[0].Rules, report.Gateways[1].Rules = &ringmodv1.RulesStatus{Digest: "5d41402abc4b", Count: 3}, us

@@ -18,7 +18,7 @@ func TestParseNormalizesUnambiguousInput(t *testing.T) {
 		{"gopkg.in/yaml.v3@v3.0.1", "gopkg.in/yaml.v3@v3.0.1"},
 		{"github.com/acme/lib@v0.0.0-20240102030405-0123456789ab", "github.com/acme/lib@v0.0.0-20240102030405-0123456789ab"},
 
-		// queries
+		// version queries
 		{"github.com/acme/lib@latest", "github.com/acme/lib@latest"},
 		{"github.com/acme/lib@master", "github.com/acme/lib@master"},
 		{"github.com/acme/lib@0123abc", "github.com/acme/lib@0123abc"},

@@ -21,7 +21,7 @@ type state uint8
 
 const (
 	closed   state = iota // the peer is healthy or has not been used
-	halfOpen              // a health check succeeded, but no call has yet
+	halfOpen              // a health check has succeeded since the breaker opened, but no Get call has succeeded yet
 	open                  // the peer is failing
 )
 

@@ -128,7 +128,7 @@ func graceScale() int {
 	return max(scale, 1)
 }
 
-// probe sends a health check to provoke a response. Success makes an open breaker half-open.
+// probe sends a health check so that a live peer sends data. Success half-opens an open breaker.
 func (p *peer) probe() {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()

@@ -127,7 +127,7 @@ func leastBusy(from *[links]*link) (best *link, ready bool) {
 	return best, ready
 }
 
-// pick returns the least busy link. If even that one is in use, it dials the unconnected ones.
+// pick returns the least busy link and, if that link has calls, dials the unconnected links.
 func pick(from *[links]*link) *link {
 	best, ready := leastBusy(from)
 	if ready && best.calls.Load() > 0 {

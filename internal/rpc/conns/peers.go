@@ -79,8 +79,8 @@ type Config struct {
 	// Dial connects to a member's address. If nil, TCP is used.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 	Pool *wire.Pool // if nil, the Set creates its own
-	// OnView, if set, is called with the digest and sequence number of a member's view when a
-	// response shows that it differs from ours. It must not block.
+	// OnView, if set, receives the digest and sequence number of a member's view when a response
+	// shows that this process has a different view. OnView must not block.
 	OnView func(id string, digest, seq uint64)
 	// RTT, if set, returns the round-trip time to a member as measured by gossip, or 0 if unknown.
 	RTT     func(id string) time.Duration
@@ -172,8 +172,8 @@ func (s *Set) Stats(id string) Stats {
 	return st
 }
 
-// Answers reports whether a member passes a health check within 1.5 s. A caller that has just timed
-// out on one node uses it to avoid a second full timeout on the next.
+// Answers reports whether a member passes a health check within 1.5 s. After a request to one node
+// times out, callers use Answers to avoid a second full timeout on the next node.
 func (s *Set) Answers(ctx context.Context, id string) bool {
 	p, err := s.peer(id)
 	if err != nil {

@@ -106,7 +106,7 @@ func (s *Set) watchAll(ctx context.Context, watchers *sync.WaitGroup) {
 	}
 }
 
-// watch sends one health check to a suspected peer. If the peer's breaker is or becomes open, it
+// watch sends one health check to a suspected peer. If the peer's breaker is or becomes open, watch
 // keeps checking, with backoff, until the peer recovers.
 func (s *Set) watch(ctx context.Context, p *peer) {
 	if !p.breaker.isOpen() && !p.checkSuspect(ctx) {

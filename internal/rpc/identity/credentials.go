@@ -181,8 +181,8 @@ func (c *Credentials) parse(files [][]byte) (*material, error) {
 	return m, nil
 }
 
-// setExpiry sets m.expires and m.caExpires. If the certificate has several paths to a trusted CA,
-// it uses the one that stays valid longest.
+// setExpiry sets m.expires and m.caExpires from the certificate's path to a trusted CA. Of several
+// such paths, the one that stays valid longest is used.
 func (m *material) setExpiry(chain []*x509.Certificate) {
 	paths, _ := m.verify(chain, x509.ExtKeyUsageClientAuth)
 	last := time.Time{}

@@ -196,7 +196,7 @@ func TestCertificateExpiryLogsOneWarningBeforeAndOneErrorAfter(t *testing.T) {
 	})
 }
 
-// The certificate is replaced by a longer-lived one from another CA.
+// Status must reflect a reload that replaces the certificate with one from another CA.
 func TestStatusReportsTheCertificateAndCAInUse(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -217,8 +217,8 @@ func TestClientCanReadTheServersIdentity(t *testing.T) {
 	}
 }
 
-// The CA and both certificates are replaced while new connections are made continuously. Existing
-// connections keep working too.
+// The CA and both certificates are replaced while new connections are made continuously. A
+// connection opened before the rotation must keep working too.
 func TestNoConnectionFailsDuringCARotationUnderLoad(t *testing.T) {
 	t.Parallel()
 	before, after := newCA(t, "ringmod"), newCA(t, "ringmod")

@@ -121,8 +121,8 @@ func (b *Body) take(p []byte) int {
 	return n
 }
 
-// fill blocks until bytes are ready or the stream has ended. If the size is known, it withholds the
-// last chunk until the trailer is verified, because a client that stops at the declared length
+// fill blocks until bytes are ready or the stream has ended. If the size is known, the last chunk
+// is withheld until the trailer is verified, because a client that stops at the declared length
 // would miss a later error.
 func (b *Body) fill() error {
 	if b.closed.Load() {

@@ -112,8 +112,8 @@ func (m *message) unmarshal(data mem.BufferSlice) error {
 	return nil
 }
 
-// readHead parses b, the start of a message that is total bytes long, and returns where the chunk
-// data starts in it. ok is false unless the message is a chunk whose data extends to the end.
+// readHead parses b, the start of a message that is total bytes long, and returns the position of
+// the chunk data in the message. ok is false unless the message is a chunk with its data last.
 func readHead(b []byte, total int) (c inChunk, start int, ok bool) {
 	num, typ, n := protowire.ConsumeTag(b)
 	if n < 0 || num != fieldChunk || typ != protowire.BytesType {

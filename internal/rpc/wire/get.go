@@ -39,7 +39,7 @@ type Options struct {
 	// Silence is how long to wait for a message before failing with ErrSilent. Zero means 3 s.
 	Silence time.Duration
 	// Fanout is the number of nodes over which the caller spreads requests for a hot object. Set it
-	// only for a node that is not a replica of the object; it lets that node pull a hot copy.
+	// only when calling a node that is not a replica, so that the node can pull a hot copy.
 	Fanout int
 	// First, if nonzero, is the timeout for connecting and the first message, instead of Silence.
 	First time.Duration

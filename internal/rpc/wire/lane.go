@@ -23,8 +23,8 @@ const (
 	laneCooldown = time.Second
 )
 
-// Lane multiplexes requests for small, immutable objects on a node's disk over one GetSmall stream,
-// which is several times cheaper than a Get call for each. It is safe for concurrent use.
+// Lane multiplexes requests for small, immutable objects over one GetSmall stream to a node that
+// has them on disk. This is several times cheaper than Get calls. It is safe for concurrent use.
 type Lane struct {
 	node string
 	out  chan *ringmodv1.GetSmallRequest

@@ -46,7 +46,7 @@ func openLane(t *testing.T, small func(smallStream) error) (*wire.Lane, <-chan e
 
 const modName = "example.com/m/@v/v1.0.0.mod"
 
-// laneGet requests a go.mod over lane. It returns nil if the lane does not serve it.
+// laneGet requests a go.mod over lane and returns its content, or nil if Lane.Get returns nil.
 func laneGet(t *testing.T, lane *wire.Lane) []byte {
 	t.Helper()
 	obj := lane.Get(t.Context(), cache.Request{Target: mustParse(t, modName), Mode: cache.OnlyIfCached}, wire.Options{})

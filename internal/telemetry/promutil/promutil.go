@@ -34,7 +34,7 @@ func (m Metrics) CountersBy(name, help string, labels ...string) *prometheus.Cou
 	return m.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, labels)
 }
 
-// Gauge creates a gauge that calls value on every scrape.
+// Gauge creates a gauge that calls value() on every scrape.
 func (m Metrics) Gauge(name, help string, value func() float64) {
 	m.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, value)
 }

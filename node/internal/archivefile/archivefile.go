@@ -2,8 +2,8 @@
 //
 // The first writer of a name wins. A go.mod or zip that no checksum database covers also gets a
 // hash record, written after the file. The record distinguishes a damaged or deleted file from one
-// that never existed, and determines which content may repair it. A file without a record gets one
-// the next time that a node calls Put for it.
+// that never existed, and determines which content can repair the file. If the record is missing,
+// the next Put of that file writes it.
 package archivefile
 
 import (
@@ -40,8 +40,8 @@ type File struct {
 	H1      string // empty for a .info
 	// Verified is set if a checksum database confirmed H1, so Put may replace differing content.
 	Verified bool
-	// Cached is set if the cluster already serves the content. It may then repair a damaged file
-	// that has no hash record.
+	// Cached is set if the cluster already serves the content. Put then uses the content to repair
+	// a damaged file even if that file has no hash record.
 	Cached bool
 	// Suspect is set if the archived file failed verification, so Put must not trust its size.
 	Suspect bool

@@ -103,7 +103,7 @@ func (d *Documents) Get(ctx context.Context, req cache.Request) (*cache.Object, 
 	} else if !a.Fetched.IsZero() {
 		obj.Age = max(0, time.Since(a.Fetched))
 		obj.Stale = a.stale || obj.Age > FreshFor // the document may have expired while d.supersede was waiting
-		// Expire the caller's copy when the background refresh is due. After that, use shortTTL.
+		// The TTL ends when the background refresh is due. Older documents get at most shortTTL.
 		obj.TTL = max(refreshAfter-obj.Age, min(shortTTL, FreshFor-obj.Age), 0)
 	}
 	return obj, nil
@@ -212,9 +212,9 @@ func (d *Documents) stored(ctx context.Context, t target.Target) store.Document 
 	return store.Document{}
 }
 
-// refreshWait returns how long a request waits for a document fetch. Requests without a usable
-// document wait for the result. So do other nodes, because they can serve their own stale copy.
-// After a failed fetch, clients do not wait, so an outage delays only the first client.
+// refreshWait returns how long a request waits for a document fetch. It waits for the result if
+// there is no usable document, or if the caller is a node, which can serve its own stale copy.
+// Other requests do not wait after a failed fetch, so an outage delays only the first client.
 func refreshWait(usable, failed bool, age time.Duration, mode cache.Mode) time.Duration {
 	switch {
 	case !usable || mode == cache.Coordinate:

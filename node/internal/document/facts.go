@@ -68,8 +68,8 @@ func (f *facts) available() resolve.Inventory {
 	return all
 }
 
-// module converts f to the resolver's input. The result reads files with the given mode. Unless
-// fetch is set, it reads only files that are already cached or archived.
+// module converts f to the resolver's input. Its Read function starts a fill only if mode allows
+// one, and only for a file that some node has cached, unless fetch is set.
 func (f *facts) module(ctx context.Context, mode cache.Mode, fetch bool) *resolve.Module {
 	deadline := time.Now().Add(readTimeout)
 	return &resolve.Module{
@@ -85,7 +85,7 @@ func (f *facts) module(ctx context.Context, mode cache.Mode, fetch bool) *resolv
 	}
 }
 
-// read returns a .info or .mod from the nearest source, or nil.
+// read returns a .info or .mod from the first source that has it, local disk first, or nil.
 func (f *facts) read(ctx context.Context, version string, file resolve.Files, mode cache.Mode, fetch bool) []byte {
 	t, err := file.Target(f.path, version)
 	cached := f.cached.Has(version, file)

@@ -23,7 +23,7 @@ func (d *Documents) withoutUpstream(ctx context.Context, req cache.Request, doc 
 		failure = fault.NotCached(t)
 	}
 	switch {
-	case reason == cache.Purged, offline && req.Mode == cache.Coordinate: // when offline, let the calling node handle the request, because it may have an upstream
+	case reason == cache.Purged, offline && req.Mode == cache.Coordinate: // if this node is offline, defer to the calling node, which may have an upstream
 		return response{}, cause
 	case usable && (!final || offline && t.Kind == target.Query):
 		return response{doc, cache.Disk, true}, nil
@@ -94,7 +94,7 @@ func (d *Documents) withoutUpstream(ctx context.Context, req cache.Request, doc 
 	return response{}, failure
 }
 
-// bodyOf returns the response body for t according to m (or nil) and any version it selected.
+// bodyOf returns m's response body for t (nil if there is none) and any version it selected.
 func bodyOf(m *resolve.Module, t target.Target) (body []byte, selected string) {
 	switch t.Kind {
 	case target.List:

@@ -59,7 +59,7 @@ func (d *Documents) supersede(ctx context.Context, req cache.Request, a response
 		return a
 	}
 	list, err := d.list(ctx, req)
-	if err != nil || list.Fetched.IsZero() && list.stale { // without upstream's list, keep its @latest response, because the later version may be retracted
+	if err != nil || list.Fetched.IsZero() && list.stale { // keep upstream's @latest if upstream's list is unavailable, because the later version may be retracted
 		return a
 	}
 	f.listed = versionsOf(list.Body)

@@ -37,8 +37,8 @@ func withLines(list []byte, versions []string) []byte {
 	return append(slices.Clip(list), resolve.FormatList(versions)...)
 }
 
-// withArchived adds archived versions to upstream's list. If the archive does not respond, it adds
-// the versions of the previous list instead, which included the archived ones.
+// withArchived adds archived versions to upstream's list. If the archive cannot be read, the
+// versions of the previous list, which included the archived ones, are added instead.
 func (d *Documents) withArchived(ctx context.Context, t target.Target, list, previous []byte) []byte {
 	archived := resolve.Inventory{}
 	if d.Routes.ReadArchiveVersions(ctx, t, false, archived).Err != nil {

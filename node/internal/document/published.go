@@ -39,10 +39,10 @@ func (d *Documents) isPublished(ctx context.Context, t target.Target) bool {
 	return t.Kind != target.Query && d.publishedVersion(ctx, t.Path) != ""
 }
 
-// UnlessPackage serves req by calling get. If upstream fails or is slow and the path is a package
-// in a module added by 'ringmod publish', it returns NotFound instead. Such a module may have no
-// working code host. The go command requests every prefix of an import path, and gives up if a
-// prefix longer than the module path fails with any other error.
+// UnlessPackage serves req by calling get. For a package path in a module added by 'ringmod
+// publish', a slow or failing upstream yields NotFound, because such a module may have no working
+// code host. The go command requests every prefix of an import path, and gives up if a prefix
+// longer than the module path fails with an error other than NotFound.
 func (d *Documents) UnlessPackage(ctx context.Context, req cache.Request, get getter) (*cache.Object, error) {
 	t := req.Target
 	if d.Routes.Archive == nil || req.Mode != cache.AllowFill || req.Hops > 0 || req.Ahead || t.Kind == target.Mod || t.Kind == target.Zip {

@@ -243,7 +243,7 @@ func (d *Documents) receive(ctx context.Context, t target.Target, s *route.Suppl
 		return err
 	}
 	r.source, r.stale = s.Source, s.Object.Stale
-	if s.Object.Age == 0 && (s.Object.Stale || s.Object.TTL == shortTTL) { // that node computed the response from cached and archived versions
+	if s.Object.Age == 0 && (s.Object.Stale || s.Object.TTL == shortTTL) { // these values mark a response that was computed from cached and archived versions
 		r.doc = store.Document{Body: doc.Body}
 		return nil
 	}

@@ -21,8 +21,8 @@ type Regions interface {
 	// Indexed returns the versions whose zips the cluster has stored at some time, without contacting
 	// other nodes. ok is false if the index is unreadable or incomplete.
 	Indexed(path string) (versions []string, ok bool)
-	// Locate lists a module's files on other nodes, returning as soon as the enough callback
-	// accepts the list. complete is false if it never does and a live node did not respond.
+	// Locate lists a module's files on other nodes until the enough callback accepts the list.
+	// complete is false if the list was never accepted and a live node did not respond.
 	Locate(ctx context.Context, path string, enough func(resolve.Inventory) bool) (_ resolve.Inventory, complete bool)
 	// Read returns a .info file, a .mod file or a document, with its age, from the disk of any other node.
 	Read(ctx context.Context, t target.Target) (data []byte, age time.Duration, err error)

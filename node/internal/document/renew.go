@@ -11,7 +11,7 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// maxRenewed bounds Documents.renewed. Clearing the full map costs an extra fetch per document.
+// maxRenewed bounds Documents.renewed. A full map is cleared, costing one fetch per document.
 const maxRenewed = 64 << 10
 
 // isFresh reports whether doc is younger than FreshFor and postdates the latest refresh order.
@@ -42,7 +42,7 @@ func (d *Documents) markRenewed(name string, number uint64) {
 type getter func(context.Context, cache.Request) (*cache.Object, error)
 
 // Renew makes t's coordinator fetch t again; see node.Node.Renew for the results. If this node is
-// the coordinator, Renew calls the self function instead of another node.
+// the coordinator, the requests are passed to the self callback.
 func (d *Documents) Renew(ctx context.Context, t target.Target, number uint64, self getter) (body []byte, changed bool, err error) {
 	failover := d.Routes.Failover()
 	err = failover.Run(ctx, t, failover.First(t), func(c route.Coordinator) (err error) {

@@ -30,8 +30,8 @@ import (
 )
 
 const (
-	timeout = 30 * time.Minute // for one fill: 500 MiB at 300 KiB/s
-	// maxAttempts limits retries, for example if the object is evicted before it is read.
+	timeout = 30 * time.Minute // limit for one fill; enough for 500 MiB at 300 KiB/s
+	// maxAttempts limits Get's attempts, as when the object is evicted before it is read.
 	maxAttempts         = 3
 	maxRemotePrefetches = 64
 )
@@ -185,9 +185,9 @@ func (f *Fills) fill(ctx context.Context, t target.Target, fl *flight, o *local.
 	})
 }
 
-// trySources passes one source after another to the use callback, until it succeeds or a failure is
+// trySources passes sources to the use callback in turn, until a call succeeds or a failure is
 // final. The callback may have consumed part of a source that then failed. If failover reaches this
-// node, but another local fill is already fetching t from upstream, it returns that fill.
+// node while another local fill is fetching t from upstream, that fill is returned.
 func (f *Fills) trySources(ctx context.Context, t target.Target, fl *flight, use func(*route.Supply) error) (other *flight, err error) {
 	if done, err := f.Routes.Region(ctx, t, use); done {
 		return nil, err
@@ -234,8 +234,8 @@ func (f *Fills) coordinate(ctx context.Context, t target.Target, fl *flight, use
 	return nil, f.fetchExternal(ctx, t, use)
 }
 
-// fetchExternal gets t from the archive or upstream, and reports it as missing only if both lack
-// it. If no checksum database covers t, upstream's content must match any hash in the archive.
+// fetchExternal gets t from the archive or upstream; t is missing only if both lack it. If no
+// checksum database covers t, upstream's content must match the archived hash, if there is one.
 func (f *Fills) fetchExternal(ctx context.Context, t target.Target, use func(*route.Supply) error) error {
 	if !f.Routes.HasSource() {
 		return fault.Offline(t)
@@ -348,7 +348,7 @@ func (f *Fills) Vet(ctx context.Context, t target.Target, h1 string) (confirmed 
 }
 
 // isDuplicate reports whether another copy of t was stored while this fill ran. That copy must be
-// kept, because other nodes may already have its digest. Without a cluster it reports false.
+// kept, as other nodes may already have its digest. Without a cluster, the result is false.
 func (f *Fills) isDuplicate(ctx context.Context, t target.Target) bool {
 	if f.Routes.Peers == nil || !f.Files.Has(ctx, t) {
 		return false

@@ -31,7 +31,7 @@ type flights struct {
 	queuedGauge prometheus.Gauge // exports the number of queued prefetches
 	mu          sync.Mutex
 	running     map[flightKey]*flight
-	// outdated holds running fills that new requests cannot join, so that a purge can end them.
+	// outdated holds running fills that new requests cannot join. A purge must still end them.
 	outdated []*flight
 }
 
@@ -65,7 +65,7 @@ func (fs *flights) find(name string, directOnly bool) *flight {
 	return f
 }
 
-// outdate closes an object's fills to new requests if they predate cutoff and have no response.
+// outdate keeps requests from joining an object's fills that predate cutoff and lack a response.
 func (fs *flights) outdate(name string, cutoff time.Time) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
@@ -112,7 +112,7 @@ func (fs *flights) promote(f *flight) (other *flight) {
 		other.forwards = true
 		return other
 	}
-	if fs.running[f.flightKey] == f { // otherwise it is outdated or has ended
+	if fs.running[f.flightKey] == f { // otherwise f is outdated or has ended
 		delete(fs.running, f.flightKey)
 		f.direct = true
 		fs.running[f.flightKey] = f
@@ -186,7 +186,7 @@ type state struct {
 	source         cache.Source  // zero until a source has responded
 	size           int64         // -1 while unknown
 	written        int64         // bytes written to the pending file; at most size, if that is known
-	generation     int           // starts at 1, and is incremented whenever a source supplies different content
+	generation     int           // 0 until there is a pending file; incremented whenever a source supplies different content
 	pending        store.Pending // the zip being written; nil until a source has responded
 	data           []byte        // a complete, verified .info or .mod file
 	verified       bool          // the zip is verified, so the whole pending file may be read
@@ -292,7 +292,7 @@ func (f *Fills) Running() int {
 	return len(f.flights.running)
 }
 
-// Followers returns how many requests are using the named object's fill, and whether there is one.
+// Followers counts the requests using the named object's fill. It reports false if no fill runs.
 func (f *Fills) Followers(name string) (int, bool) {
 	f.flights.mu.Lock()
 	running := f.flights.find(name, false)

@@ -12,8 +12,8 @@ import (
 	"github.com/ringmod/ringmod/node/internal/route"
 )
 
-// A fill keeps running for a while after its flight has ended. Its late result must neither replace
-// the original error nor remove a newer flight.
+// A fill can keep running after its flight has ended. The late result must neither replace the
+// original error nor remove a newer flight.
 func TestEndedFlightIgnoresItsLateResult(t *testing.T) {
 	t.Parallel()
 	fs := &flights{running: map[flightKey]*flight{}}

@@ -56,7 +56,7 @@ func (f *Fills) follow(ctx context.Context, fl *flight, req cache.Request, start
 	}
 }
 
-// errUnstored means that the write of a fetched object failed or that it was evicted immediately.
+// errUnstored means that a fetched object could not be written or was evicted immediately.
 var errUnstored = errors.New("not stored")
 
 // openCompleted opens the result of a finished fill. It prefers the flight's open zip file, which

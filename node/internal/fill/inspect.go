@@ -47,9 +47,9 @@ func (i *Inspector) Use(dbs []*sumdb.DB, private string) {
 	}
 }
 
-// Inspect validates f as the object with the given name and returns its hash and verification
-// status, or an error if it must not be served. The file is accepted if the checksum database is
-// unavailable, because it may be the last copy, and zips contain their own checksums.
+// Inspect validates f as the named object and returns its hash and verification status, or an error
+// if f must not be served. An unavailable checksum database is not an error, because f may be the
+// last copy, and zips contain their own checksums.
 func (i *Inspector) Inspect(name string, f *os.File) (store.Proof, error) {
 	t, err := target.Parse(name)
 	if err != nil {

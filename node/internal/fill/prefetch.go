@@ -53,8 +53,8 @@ func (f *flight) prioritize() {
 	}
 }
 
-// needsRetry reports whether req is a client's request that joined a prefetch which then failed
-// with err. The client gets a new fill, unless the object is missing upstream or purged.
+// needsRetry reports whether req needs a new fill after f failed with err. It does if req is a
+// client's request and f was a prefetch, unless the object is missing upstream or purged.
 func (f *flight) needsRetry(req cache.Request, err error) bool {
 	return err != nil && f.wasPrefetch() && !req.Ahead && !cache.ReasonOf(err).Missing() && cache.ReasonOf(err) != cache.Purged
 }
@@ -66,8 +66,8 @@ func prefetchError(err error) error {
 	return &cache.Error{Reason: cache.Busy, Text: "the prefetch was abandoned", Err: err}
 }
 
-// prefetchRemotely delegates a prefetch to its coordinator, if that is another node. It returns nil
-// when t is ready to be copied, or when a client starts waiting.
+// prefetchRemotely delegates a prefetch to coordinator c, and waits until t can be copied or a
+// client needs t. It does nothing if c is this node or ctx is not a prefetch.
 func (f *Fills) prefetchRemotely(ctx context.Context, t target.Target, c route.Coordinator) error {
 	if c.Self || !gate.IsPrefetch(ctx) {
 		return nil

@@ -38,7 +38,7 @@ func newSpoolMemory(limit int64) *spoolMemory {
 	return &spoolMemory{limit: limit, budget: semaphore.NewWeighted(limit), unstored: unstoredZips{zips: map[string]*flight{}}}
 }
 
-// acquire reserves size bytes. If too few are free, it drops the unstored zips and then waits.
+// acquire reserves size bytes. If too few are free, it drops the zips in m.unstored and waits.
 func (m *spoolMemory) acquire(ctx context.Context, size int64) error {
 	if m.budget.TryAcquire(size) {
 		return nil

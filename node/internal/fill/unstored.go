@@ -18,7 +18,7 @@ type unstoredZips struct {
 	zips map[string]*flight
 }
 
-// add keeps the zip of f in memory for local.KeepUnstored, then calls onExpiry and releases it.
+// add keeps f's zip in memory. After local.KeepUnstored, it calls onExpiry and releases the zip.
 func (u *unstoredZips) add(name string, f *flight, onExpiry func()) {
 	u.mu.Lock()
 	defer u.mu.Unlock()

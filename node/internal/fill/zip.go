@@ -65,7 +65,7 @@ func (z *zipFill) cleanup() {
 }
 
 // handOver moves the waiting requests to another flight, which fetches the same zip from upstream.
-// If its content differs from the bytes written so far, requests that are already reading fail.
+// If that flight's bytes differ from those written so far, current readers fail.
 func (z *zipFill) handOver(ctx context.Context, direct *flight) error {
 	generation := max(1, direct.snapshot().generation) // generation 0 means that the other flight has no content yet
 	if z.written > 0 {
@@ -317,7 +317,7 @@ func (z *zipFill) prove(ctx context.Context, s *route.Supply) (store.Proof, erro
 }
 
 // markForRecovery writes a recovery record for the verified zip, so that the next process commits
-// the zip if this one is killed. It times out, so that a slow disk does not block clients.
+// it if this process is killed. The write has a timeout, so a slow disk cannot block clients.
 func (z *zipFill) markForRecovery(ctx context.Context, p store.Proof) {
 	pending := z.pending
 	if _, inMemory := pending.(*spool); inMemory {

@@ -7,8 +7,8 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// DiskWait tracks whether an RPC is blocked on the disk. Heartbeats stop while the disk hangs, so
-// that the caller fails over, but continue while it makes progress, as when verifying a large file.
+// DiskWait tracks whether an RPC is blocked on the disk. Heartbeats continue during a long read
+// that makes progress, but stop while the disk hangs, so that the caller fails over.
 type DiskWait struct {
 	waits      atomic.Int32
 	progressed atomic.Bool // the disk has returned data since IsStuck last checked

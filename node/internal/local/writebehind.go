@@ -191,7 +191,7 @@ func (w *WriteBehind) queued(complete bool) ([]write, bool) {
 	return queue, complete
 }
 
-// Stir postpones the commit of the current batch, as Put does. It is called when a zip is filled.
+// Stir postpones the commit of the current batch, as Put does. Call it when a zip fill starts.
 func (w *WriteBehind) Stir() { w.stirs.Add(1) }
 
 // Pending returns an object that has been queued but not yet committed.

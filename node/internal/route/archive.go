@@ -21,8 +21,8 @@ type Archive interface {
 	Open(ctx context.Context, t target.Target, patient bool) (*cache.Object, error)
 	// Refuse reports that the bytes from Open failed verification.
 	Refuse(ctx context.Context, t target.Target, cause error)
-	// Text returns a version list or @latest that was read no earlier than the given time, or nil
-	// if there is none or the archive does not respond quickly.
+	// Text returns a version list or @latest that was read from the archive at or after the given
+	// time, or nil if there is none or the archive does not respond quickly.
 	Text(ctx context.Context, t target.Target, since time.Time) []byte
 }
 
@@ -62,7 +62,7 @@ func (d *DamagedError) Unwrap() error { return archivefile.ErrDamaged }
 type ArchiveRead struct {
 	// Done is set if no other source should be tried: the file was found, or Err ends the fill.
 	Done bool
-	// Err is why the outcome is unknown. It is nil if the archive confirmed absence.
+	// Err is the read's error. It is nil if the file was found or is confirmed to be absent.
 	Err error
 
 	routes   *Routes

@@ -23,7 +23,7 @@ func LookupOf(ctx context.Context) (lookup target.Target, ok bool) {
 type searchedKey struct{}
 
 // WithSearched returns a context that records that the calling node has already looked for copies
-// in the given region, which is its own.
+// in its own region, whose name is given.
 func WithSearched(ctx context.Context, region string) context.Context {
 	return context.WithValue(ctx, searchedKey{}, region)
 }

@@ -71,8 +71,8 @@ func RegisterPeer(server grpc.ServiceRegistrar, parts PeerParts) {
 	})
 }
 
-// unimplemented handles the RPCs that have no handler. It embeds the generated type one level
-// deeper than the handlers, so that their methods take precedence.
+// unimplemented handles the RPCs that have no handler. This extra level of embedding makes the
+// handlers' methods take precedence over those of the generated type.
 type unimplemented struct {
 	ringmodv1.UnimplementedPeerServiceServer
 }

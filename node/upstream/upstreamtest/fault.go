@@ -82,7 +82,7 @@ func (s *Server) takeFault(path string) *fault {
 	return nil
 }
 
-// serve responds to r with the fault applied. The regular handler produces the normal response.
+// serve responds to r with f applied. The argument regular produces the fault-free response.
 func (f *fault) serve(w http.ResponseWriter, r *http.Request, released <-chan struct{}, regular http.HandlerFunc) {
 	if f.DelayHeader > 0 || f.Block != nil {
 		f.wait(r, released)

@@ -61,8 +61,8 @@ func largest(t *testing.T, field protoreflect.FieldDescriptor, limits map[protor
 	}
 }
 
-// The protobuf Reason enum must match cache.Reason. Its values are one higher, because 0 means
-// unspecified.
+// The protobuf Reason enum must match cache.Reason, except that each protobuf value is one higher,
+// because 0 means unspecified.
 func TestWireReasonsMatchCacheReasons(t *testing.T) {
 	t.Parallel()
 	for number, name := range ringmodv1.Reason_name {

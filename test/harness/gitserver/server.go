@@ -112,8 +112,8 @@ func (s *Server) Env() []string {
 	}
 }
 
-// Pass forwards conn to the HTTPS server and closes it when done. It is for clients that connect to
-// port 443 directly instead of through the proxy.
+// Pass relays traffic between conn and the HTTPS server, and then closes conn. Use it for clients
+// that connect to port 443 directly instead of through the proxy.
 func (s *Server) Pass(conn net.Conn) {
 	defer conn.Close()
 	server, err := net.Dial("tcp", s.web.Listener.Addr().String())
@@ -325,15 +325,15 @@ func (s *Server) Repo(root string) *Repo {
 	return r
 }
 
-// Name makes ?go-get=1 requests for the given module path return repo as its repository, as a
-// vanity host does.
+// Name makes ?go-get=1 responses for the given module path name repo as the module's repository, as
+// a vanity import host does.
 func (s *Server) Name(module, repo string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.roots[module] = repo
 }
 
-// Git runs git on the repository.
+// Git runs git in the repository and returns the command's output, trimmed of white space.
 func (r *Repo) Git(args ...string) string {
 	r.s.t.Helper()
 	cmd := exec.CommandContext(r.s.t.Context(), "git", args...)

@@ -45,7 +45,7 @@ func StartDistantRegions(t *testing.T, program string) *DistantRegions {
 }
 
 // BlockUpstream cuts a region's route to upstream, even for established connections. The returned
-// function restores the route, and fails the test if the region never tried to use it.
+// function restores the route, and fails the test if the cut dropped no packets.
 func (w *DistantRegions) BlockUpstream(t *testing.T, region int, cut wan.Cut) (restore func()) {
 	t.Helper()
 	site := w.Sites[region]

@@ -16,7 +16,7 @@ import (
 	"github.com/ringmod/ringmod/test/harness"
 )
 
-// Certificate writes a self-signed certificate for loopback and its key, and returns their paths.
+// Certificate writes a self-signed loopback certificate and its key, and returns the file paths.
 func Certificate(t *testing.T) (cert, key string) {
 	t.Helper()
 	return CertificateUntil(t, time.Now().AddDate(1, 0, 0))
@@ -71,8 +71,8 @@ func FilesBelow(t *testing.T, dir string) []string {
 // PublishToken is the token in [TokenFile] that may publish under example.com.
 const PublishToken = "publisher-Zk3uVq8w"
 
-// TokenFile writes a file for --auth-file and returns its path. Anyone may read, and [PublishToken]
-// may publish.
+// TokenFile writes a file for --auth-file and returns its path. The file allows anyone to read
+// modules, and allows [PublishToken] to publish.
 func TokenFile(t *testing.T) string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "tokens")

@@ -35,8 +35,8 @@ func AddModules(t *testing.T, fake *upstreamtest.Server, name string, n int, siz
 	return all
 }
 
-// Place writes the modules' files directly to the disks of their replicas, and returns their
-// hashes.
+// Place writes each file of the modules directly to the disks of that file's replicas, and returns
+// the files' hashes.
 func Place(t *testing.T, c *harness.Cluster, fake *upstreamtest.Server, all []upstreamtest.Module) Objects {
 	t.Helper()
 	for _, m := range all {

@@ -62,9 +62,9 @@ func NewSampleUpstream(t *testing.T) *upstreamtest.Server {
 	return fake
 }
 
-// NewGo returns a go command with an empty module cache. It trusts only the fake upstream's
-// checksum database. HTTP_PROXY and HTTPS_PROXY point to a closed port, so it can reach only
-// loopback addresses and those in NO_PROXY.
+// NewGo returns a go command that has an empty module cache and trusts only the fake upstream's
+// checksum database. HTTP_PROXY and HTTPS_PROXY point to a closed port, so the command can reach
+// only loopback addresses and those in NO_PROXY.
 func NewGo(t *testing.T, fake *upstreamtest.Server, goproxy string, env ...string) *harness.Go {
 	t.Helper()
 	g := harness.NewGo(t, append([]string{

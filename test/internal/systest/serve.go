@@ -20,8 +20,8 @@ var ShortTimeouts = upstream.Timeouts{ //nolint:gochecknoglobals // never modifi
 // SumdbName is the name of the fake upstream's checksum database.
 const SumdbName = "sum.upstream.test"
 
-// ServeVerifying starts "ringmod serve" with the given fake upstream, and verifies modules against
-// that upstream's checksum database.
+// ServeVerifying starts a "ringmod serve" process that fetches from the given fake upstream and
+// verifies modules against that upstream's checksum database.
 func ServeVerifying(t *testing.T, fake *upstreamtest.Server, dir string, flags ...string) *harness.Process {
 	t.Helper()
 	return harness.Serve(t, append([]string{

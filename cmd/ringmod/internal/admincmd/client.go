@@ -171,7 +171,7 @@ func watch[Req, R any](ctx context.Context, c *Client, call method[Req, grpc.Ser
 	}
 }
 
-// marshal encodes m as JSON. Its white space is unstable, because protojson varies it on purpose.
+// marshal encodes m as JSON. The white space is unstable, because protojson varies it on purpose.
 func marshal(m proto.Message) ([]byte, error) {
 	data, err := protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true}.Marshal(m)
 	return escapeControls(data), err

@@ -155,7 +155,7 @@ func replaced(dir string) (paths []string) {
 	return paths
 }
 
-// Warn prints a warning on standard error.
+// Warn prints a warning to c.ErrOut.
 func (c *Client) Warn(format string, args ...any) {
 	fmt.Fprintf(c.ErrOut, "ringmod: %s\n", Sanitize(fmt.Sprintf(format, args...)))
 }

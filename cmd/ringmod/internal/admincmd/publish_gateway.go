@@ -51,7 +51,7 @@ func (g *publishGateway) put(ctx context.Context, m module.Version, content *io.
 	}
 	req.ContentLength = content.Size()
 	req.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(io.NewSectionReader(content.Outer())), nil }
-	req.Close = true // otherwise net/http uploads the body after a refusal, to reuse the connection
+	req.Close = true // otherwise net/http uploads even a refused body, so that it can reuse the connection
 	req.Header.Set("Content-Type", "application/zip")
 	req.Header.Set("Accept", "application/json")
 	req.Header.Set("Expect", "100-continue") // avoids the upload if the gateway refuses the request

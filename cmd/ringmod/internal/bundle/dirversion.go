@@ -55,8 +55,8 @@ func filesOf(v modfolder.Version) (files []target.Target, err error) {
 	return files, nil
 }
 
-// restoreCase replaces v's module path and version with those in its zip if only the case or
-// escaping differs. Some file systems and tools alter these. It reports whether v changed.
+// restoreCase takes v's module path and version from its zip if they differ only in case or
+// escaping, which some file systems and tools alter. It reports whether v changed.
 func (v *dirVersion) restoreCase() bool {
 	actual := v.Version
 	actual.Module = v.dir.ZipModule(v.Version)
@@ -72,7 +72,7 @@ func fold(m module.Version) string {
 	return strings.ToLower(strings.NewReplacer("!", "", "_", "").Replace(m.String()))
 }
 
-// withPath adds the path of t's file in the directory to err, unless the path is empty or equals t.
+// withPath adds the local path of t's file to err, unless that path is empty or equals t.
 func (v *dirVersion) withPath(t target.Target, err error) error {
 	name := map[target.Kind]string{target.Mod: v.Mod, target.Zip: v.Zip, target.Info: v.Info}[t.Kind]
 	if err == nil || name == "" || name == t.String() {

@@ -43,7 +43,7 @@ type argument struct {
 
 // locate finds the module that provides a.name. Like "go install", it picks the longest module path
 // that has packages in or below a.name.Path. It stops at a temporary error. If no module has such
-// packages, a describes the longest module path that was tried.
+// packages, it keeps the result for the longest module path that it tried.
 func (a *argument) locate(ctx context.Context, nodes objectGetter) {
 	first := true
 	for prefix := a.name.Path; prefix != path.Dir(prefix); prefix = path.Dir(prefix) {
@@ -99,7 +99,7 @@ func (a *argument) inspect(ctx context.Context, nodes objectGetter, modulePath s
 	return err
 }
 
-// addTo adds a's module to the todo list and, if it is a program, its requirements too.
+// addTo adds a.module to todo, along with the module's requirements if a.name is a program.
 func (a *argument) addTo(todo *modlist.List, report *reporter) error {
 	switch {
 	case a.err != nil && a.module.Version == "":

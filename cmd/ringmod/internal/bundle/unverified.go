@@ -81,7 +81,7 @@ func legacyMissingProof(text string) cache.MissingProof {
 }
 
 // add reports whether the error e rejects t because a proof is missing. If so, it records t's
-// version, or only counts the file once maxUnverified is reached.
+// version, or increments u.overflow if a directory import has reached maxUnverified.
 func (u *unverifiedSet) add(t target.Target, e *ringmodv1.ErrorDetail) bool {
 	missing, ok := missingProofOf(e)
 	if !ok {

@@ -19,8 +19,8 @@ import (
 	ownsumdb "github.com/ringmod/ringmod/node/sumdb"
 )
 
-// The tiles with which the go command verifies a checksum database record depend on the tree sizes
-// in that lookup and earlier ones. This file replays the verification to fetch those tiles.
+// The tiles that the go command needs to verify a checksum database lookup depend on the tree sizes
+// in that lookup and in earlier ones. This file replays the verification to fetch those tiles.
 
 // record describes a cached checksum database lookup.
 type record struct {
@@ -65,7 +65,7 @@ type sumdbReader struct {
 	nodes  objectGetter
 	spec   ownsumdb.Spec
 	onRead func(t target.Target, data []byte) // optional; called with each file that is read
-	has    func(t target.Target) bool         // reports whether a file was already present; if nil, all count as present
+	has    func(t target.Target) bool         // reports whether a file is in this bundle or an earlier one; if nil, all files count as present
 }
 
 type objectGetter interface {

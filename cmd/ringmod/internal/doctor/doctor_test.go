@@ -149,8 +149,8 @@ func testCases() []testCase {
 	}
 }
 
-// A custom dialer maps host names to local test servers: open.test uses HTTP, example.com uses
-// HTTPS, and secure.example.com also requires a token.
+// A custom dialer maps host names to local test servers. For example, open.test uses HTTP,
+// example.com uses HTTPS, and secure.example.com uses HTTPS and requires a token.
 func TestExamineDiagnosesSetupAndSuggestsFixes(t *testing.T) {
 	t.Parallel()
 	servers := map[string]*httptest.Server{

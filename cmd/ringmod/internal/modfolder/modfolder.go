@@ -1,8 +1,8 @@
 // Package modfolder finds module versions in module caches and in the storage of other proxies.
 //
-// It supports github.com/goproxy/goproxy, Athens and any directory in the GOPROXY layout. The
-// layout is detected from the content, and one directory may contain several stores. The package
-// never writes to the directory, and does not follow symbolic links out of [Dir.Name].
+// It supports github.com/goproxy/goproxy, Athens and the GOPROXY layout, and detects the layout
+// from the content. One directory may contain several stores (trees laid out by module path). The
+// package never writes to the directory, and does not follow symbolic links out of [Dir.Name].
 package modfolder
 
 import (

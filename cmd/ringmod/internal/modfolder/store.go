@@ -56,7 +56,7 @@ func (d *Dir) findFirstStore(ctx context.Context) error {
 	return err
 }
 
-// pathOf returns v's module path, or "" if unknown. If no known store contains v, it infers one.
+// pathOf returns v's module path, or "" if unknown. It adds v's store if no known store fits.
 func (d *Dir) pathOf(v Version) string {
 	d.mu.Lock()
 	defer d.mu.Unlock()

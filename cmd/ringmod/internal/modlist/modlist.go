@@ -190,7 +190,7 @@ func (l *List) Modules() []module.Version {
 	return versions
 }
 
-// Targets returns the files to fetch, with the zips last, as the go command requests them.
+// Targets returns the files to fetch. Zips come last, because the go command requests them last.
 func (l *List) Targets() ([]target.Target, error) {
 	var all, zips []target.Target
 	for _, m := range l.Modules() {

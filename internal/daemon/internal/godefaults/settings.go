@@ -69,9 +69,9 @@ func Matcher(list string) func(path string) bool {
 }
 
 // unproxied returns a function that reports whether a module must bypass the upstream proxies. env
-// holds the go command's current settings, and origin holds the settings from when GOPROXY named
-// those proxies. A GOPRIVATE module may use the proxies only if it also did under origin. A
-// GONOPROXY=none that was set later means "use this gateway", not "use the upstream proxies".
+// holds the go command's current settings, and origin those from when GOPROXY named the proxies. A
+// module bypasses them if it matches GONOPROXY in env or origin, or GOPRIVATE in env only. A later
+// GONOPROXY=none means "use this gateway", not "use the upstream proxies".
 func unproxied(env goenv.Settings, origin mirror) func(path string) bool {
 	direct, private, wasPrivate := Matcher(env["GONOPROXY"]+","+origin.GONOPROXY), Matcher(env["GOPRIVATE"]), Matcher(origin.GOPRIVATE)
 	return func(path string) bool { return direct(path) || private(path) && !wasPrivate(path) }

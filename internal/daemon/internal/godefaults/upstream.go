@@ -103,7 +103,7 @@ func (u Upstream) restoreMirror(ctx context.Context, env goenv.Settings, rest st
 	return list, mirror{GONOPROXY: u.Private}, nil
 }
 
-// saveMirror saves m for the next start. A failure is only logged, as this run does not need it.
+// saveMirror saves m for the next start. A failure is only logged, as this run is unaffected.
 func (u Upstream) saveMirror(ctx context.Context, env goenv.Settings, m mirror) {
 	data, _ := json.Marshal(m)
 	var failures []error
@@ -143,8 +143,8 @@ func (u Upstream) mirrorFiles(env goenv.Settings) (files []string) {
 	return files
 }
 
-// prepend puts the leading proxies of the first GOPROXY list in front of the second, omitting
-// duplicates. If the second list names no proxy, it returns the first unchanged.
+// prepend puts the leading proxies of the GOPROXY list saved in front of the list rest, omitting
+// duplicates. If rest names no proxy, prepend returns saved unchanged.
 func prepend(saved, rest string) string {
 	later := goenv.Split(rest)
 	if !slices.ContainsFunc(later, goenv.Entry.IsProxy) {
