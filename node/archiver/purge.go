@@ -20,9 +20,9 @@ import (
 )
 
 const (
-	// purgeCheckDelay is how long nodes wait before deleting the leftovers of another node's purge.
-	// If they deleted immediately, a slow delete could remove a version republished after the purge
-	// was lifted.
+	// purgeCheckDelay gives the node that received a purge time to delete its files, before other
+	// nodes look for leftovers. If all nodes deleted immediately, a slow one could remove a version
+	// that was republished after the purge was lifted.
 	purgeCheckDelay = 30 * time.Second
 	purgeTimeout    = 10 * time.Minute
 )

@@ -101,9 +101,10 @@ func (d *Direct) loadImport(path string) (r importRecord, ok bool) {
 	return r, ok
 }
 
-// storeImport saves the go-import tag that the go command accepted for path, unless it came from a
-// replayProxy or maxImports applies. It saves the tag for tag.Prefix too, because the go command
-// also checks that prefix's page. If the repository has changed, it calls Config.Moved.
+// storeImport saves the go-import tag that the go command accepted for path, and also for
+// tag.Prefix, whose page the go command checks too. It ignores tags from a replayProxy. Once
+// maxImports records exist, it adds one only if isModule is set. If the repository has changed, it
+// calls Config.Moved.
 func (d *Direct) storeImport(ctx context.Context, path string, tag goImport, isModule bool) {
 	if tag.Prefix == "" || replayFrom(ctx) != nil {
 		return

@@ -67,7 +67,7 @@ func (d *Direct) longestGuess(path string) location {
 // is true, the caller must verify the location with Direct.confirm.
 func (d *Direct) locate(path string) (p location, guessed bool) {
 	own, known := d.loadImport(path)
-	// Without a record for path, use that of the nearest parent. Skip records whose prefix is a
+	// Without a record for path, use that of the nearest ancestor. Skip records whose prefix is a
 	// whole host, because the paths on such a host commonly have their own go-import tags.
 	for parent := range prefixes(path) {
 		if r, ok := d.loadImport(parent); ok && !known && strings.Contains(r.Prefix, "/") {

@@ -43,7 +43,7 @@ var malformed = []string{ //nolint:gochecknoglobals // a table
 	// Invalid case encoding.
 	"/example.com/M/@v/list", "/example.com/!A/@v/list", "/example.com/!!a/@v/list", "/example.com/m!/@v/list", "/example.com/!/@v/list", "/example.com/!1/@v/list", "/example.com/%21A/@v/list", "/example.com/%21%21/@v/list",
 	"/Example.com/m/@v/list", "/example.com/m/@v/V1.0.0.zip", "/example.com/m/@v/v1.0.0-RC1.zip", "/example.com/m/@v/v1.0.0-!!rc.zip", "/example.com/m/@V/list", "/example.com/m/@v/LIST",
-	// Invalid paths.
+	// Invalid module paths.
 	"/nodot/m/@v/list", "/-example.com/m/@v/list", "/example.com/m./@v/list", "/example.com/con/@v/list", "/example.com/aux.txt/@v/list", "/example.com/m~1/@v/list", "/example.com/.git/@v/list",
 	"/gopkg.in/m/@v/list", "/example.com/m/v1/@v/list", "/example.com/m/v0/@v/list", "/example.com/m/v02/@v/list", "/@v/list", "/@latest", "/list", "/example.com/m", "/example.com/m/@v", "/example.com/m/@v/",
 	"/example.com/m?/@v/list", "/example.com/m/@v/list/@latest", "/example.com/@v/m/@v/list", "/" + strings.Repeat("a", 300) + ".com/m/@v/list", "/a.com/" + strings.Repeat("m/", 2000) + "@v/list",

@@ -212,9 +212,10 @@ func (d *Documents) stored(ctx context.Context, t target.Target) store.Document 
 	return store.Document{}
 }
 
-// refreshWait returns how long a request waits for a document fetch. It waits for the result if
-// there is no usable document, or if the caller is a node, which can serve its own stale copy.
-// Other requests do not wait after a failed fetch, so an outage delays only the first client.
+// refreshWait returns how long a request waits for a document fetch. A request waits for the result
+// if there is no usable document. So does a request from another node, which has no use for this
+// node's stale copy. Other requests do not wait after a failed fetch, so an outage delays only the
+// first client.
 func refreshWait(usable, failed bool, age time.Duration, mode cache.Mode) time.Duration {
 	switch {
 	case !usable || mode == cache.Coordinate:

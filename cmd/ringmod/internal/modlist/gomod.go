@@ -74,7 +74,7 @@ func (l *List) addGoMod(name string, data []byte) error {
 	return l.addGoSum(name, f)
 }
 
-// findWork returns the go.work in dir or its nearest parent, or "" if there is none.
+// findWork returns the first go.work in dir or its ancestors, or "" if there is none.
 func findWork(dir string) string {
 	for dir, _ = filepath.Abs(dir); ; dir = filepath.Dir(dir) {
 		name := filepath.Join(dir, "go.work")
