@@ -20,7 +20,8 @@ import (
 )
 
 // BenchmarkZip sends a 32 MiB zip from a node over gRPC and through a gateway to an HTTP client:
-// without a spool, through a new spool each time, and from an existing spool.
+// with spooling disabled, with spooling enabled but a new zip each time (which is streamed
+// directly), and with the same zip each time (which is served from a spool).
 func BenchmarkZip(b *testing.B) {
 	const size = 32 << 20
 	pool := new(wire.Pool)

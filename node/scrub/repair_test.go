@@ -90,7 +90,7 @@ func TestRepairIsDeferredWhileTheDiskIsFull(t *testing.T) {
 	})
 }
 
-func TestFailedRepairIsRetriedWithBackoffFor30Days(t *testing.T) {
+func TestFailedRepairIsRetriedWithBackoffAndEventuallyAbandoned(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestEnv(t)

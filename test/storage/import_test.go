@@ -347,7 +347,7 @@ func TestConcurrentImportsLoseNoVersion(t *testing.T) {
 	importing.Wait()
 	all := strings.Join(want, "\n") + "\n"
 	c.Eventually(systest.Timeout, "the list has all versions", func(*harness.Process) error {
-		if status, out := nodes[0].Command(t.Context(), "refresh", "example.com/lib"); status != 0 { // otherwise the gateway caches the list for a minute
+		if status, out := nodes[0].Command(t.Context(), "refresh", "example.com/lib"); status != 0 { // without a refresh, the gateway caches the list for a minute
 			return errors.New(out)
 		}
 		if got := getBody(t, gateway, "example.com/lib/@v/list"); sortVersions(got) != all {
