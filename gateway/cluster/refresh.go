@@ -23,7 +23,7 @@ func (c *Cluster) Refresh(ctx context.Context, s refresh.Subject) error {
 	nodes := c.nearest()
 	req := &ringmodv1.RefreshRequest{Subject: &ringmodv1.RefreshRequest_Prefix{Prefix: s.Path}}
 	_, err := fanout.Any(ctx, nodes[:min(refreshAttempts, len(nodes))], fanout.Call[*ringmodv1.RefreshResponse]{
-		Conns: c.cfg.Conns, Timeout: refreshTimeout, Logger: c.log,
+		Conns: c.cfg.Conns, Timeout: refreshTimeout, Hedge: true, Logger: c.log,
 		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, id string) (*ringmodv1.RefreshResponse, error) {
 			resp, err := ringmodv1.NewAdminServiceClient(conn).Refresh(ctx, req)
 			return resp, c.callError(ctx, "Refresh", id, err)

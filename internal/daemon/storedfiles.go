@@ -77,6 +77,7 @@ func (s storedFiles) Changes(ctx context.Context, path string) ([]*ringmodv1.Aud
 	req := &ringmodv1.ExplainRequest{Subject: &ringmodv1.ExplainRequest_Module{Module: &ringmodv1.ModuleVersion{Path: path}}}
 	resp, err := fanout.Any(ctx, s.nodes.preferred(), fanout.Call[*ringmodv1.ExplainResponse]{
 		Conns:  s.nodes.conns,
+		Hedge:  true,
 		Logger: s.log,
 		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.ExplainResponse, error) {
 			return ringmodv1.NewAdminServiceClient(conn).Explain(ctx, req)

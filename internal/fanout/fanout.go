@@ -4,7 +4,6 @@ package fanout
 import (
 	"cmp"
 	"context"
-	"errors"
 	"iter"
 	"log/slog"
 	"sync"
@@ -14,9 +13,6 @@ import (
 
 	"github.com/ringmod/ringmod/internal/work"
 )
-
-// ErrNoNode is the result of Any for an empty list of nodes.
-var ErrNoNode = errors.New("no node is reachable")
 
 // Conns provides connections by node ID.
 type Conns interface {
@@ -37,6 +33,9 @@ type Call[T any] struct {
 	Timeout time.Duration
 	// Final, if set, reports whether every node would return err, in which case Any stops.
 	Final func(err error) bool
+	// Hedge makes Any also call the next node while the current one does not answer health checks,
+	// such as a frozen process. It requires Conns, and a request that is safe to repeat.
+	Hedge bool
 	// Logger, if set, logs panics with their stack.
 	Logger *slog.Logger
 }
@@ -46,18 +45,6 @@ type Result[T any] struct {
 	ID    string
 	Value T
 	Err   error
-}
-
-// Any tries the nodes in order and returns the first successful response, or else the last error.
-func Any[T any](ctx context.Context, ids []string, call Call[T]) (T, error) {
-	last := Result[T]{Err: ErrNoNode}
-	for _, id := range ids {
-		last = call.send(ctx, id)
-		if last.Err == nil || ctx.Err() != nil || call.Final != nil && call.Final(last.Err) {
-			break
-		}
-	}
-	return last.Value, last.Err
 }
 
 // All calls the nodes concurrently and returns their results in the order of ids.

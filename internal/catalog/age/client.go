@@ -216,23 +216,26 @@ func (c *Client) call(ctx context.Context, req *ringmodv1.AgesRequest) ([]*ringm
 	ids := c.cfg.Nodes(t)
 	var failure error
 	var old, failed int
-	for _, id := range ids {
-		ages, err := c.poll(ctx, id, req)
-		if err == nil {
-			return ages, nil
-		}
-		if status.Code(err) == codes.Unimplemented {
-			old++
-		}
-		if e, ok := errors.AsType[*cache.Error](wire.FromStatus(err, id)); ok {
-			// Only a failure of the node itself is worth another attempt.
-			failure, failed = e, failed+1
-			if e.Reason != cache.Internal && e.Reason != cache.Busy || failed == maxFailedNodes {
-				break
+	ages, err := fanout.Any(ctx, ids, fanout.Call[[]*ringmodv1.VersionAge]{
+		Conns: c.cfg.Conns, Hedge: true, Logger: c.cfg.Logger,
+		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, id string) ([]*ringmodv1.VersionAge, error) {
+			return poll(ctx, conn, id, req)
+		},
+		Final: func(err error) bool {
+			if status.Code(err) == codes.Unimplemented {
+				old++
 			}
-		}
-	}
+			e, ok := errors.AsType[*cache.Error](err)
+			if ok {
+				failure, failed = e, failed+1
+			}
+			// Only a failure of the node itself is worth another attempt.
+			return ok && (e.Reason != cache.Internal && e.Reason != cache.Busy || failed == maxFailedNodes)
+		},
+	})
 	switch {
+	case err == nil:
+		return ages, nil
 	case failure != nil:
 		return nil, failure
 	case old > 0 && old == len(ids):
@@ -243,17 +246,16 @@ func (c *Client) call(ctx context.Context, req *ringmodv1.AgesRequest) ([]*ringm
 }
 
 // poll repeats req until the node has a result.
-func (c *Client) poll(ctx context.Context, id string, req *ringmodv1.AgesRequest) ([]*ringmodv1.VersionAge, error) {
-	call := fanout.Call[*ringmodv1.AgesResponse]{
-		Conns: c.cfg.Conns, Timeout: nodeTimeout, Logger: c.cfg.Logger,
-		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.AgesResponse, error) {
-			return ringmodv1.NewAgeServiceClient(conn).Ages(ctx, req)
-		},
-	}
+func poll(ctx context.Context, conn grpc.ClientConnInterface, id string, req *ringmodv1.AgesRequest) ([]*ringmodv1.VersionAge, error) {
 	for {
-		switch resp, err := fanout.Any(ctx, []string{id}, call); {
-		case err != nil:
+		call, cancel := context.WithTimeout(ctx, nodeTimeout)
+		resp, err := ringmodv1.NewAgeServiceClient(conn).Ages(call, req)
+		cancel()
+		switch {
+		case status.Code(err) == codes.Unimplemented:
 			return nil, err
+		case err != nil:
+			return nil, wire.FromStatus(err, id)
 		case resp.GetPending():
 		case len(resp.GetAges()) != len(req.GetVersions()):
 			return nil, errors.New("the node returned the wrong number of ages")

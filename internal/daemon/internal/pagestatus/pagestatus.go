@@ -67,6 +67,7 @@ func (s *Source) fetch(ctx context.Context) cluster.Status {
 	response, err := fanout.Any(ctx, s.Nodes(), fanout.Call[*ringmodv1.StatusResponse]{
 		Conns:   s.Conns,
 		Timeout: statusTimeout,
+		Hedge:   true,
 		Logger:  s.Logger,
 		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.StatusResponse, error) {
 			return ringmodv1.NewAdminServiceClient(conn).Status(ctx, &ringmodv1.StatusRequest{})
