@@ -131,10 +131,11 @@ linters:
               desc: placement must be the same on every member
         foundation:
           list-mode: lax
-          files: ["${config-path}/internal/{cache,target,modules,config,goenv,sysfile,textfmt,setup,table,viewer,vulndb,work}/**.go"]
+          files: ["${config-path}/internal/{cache,coverage,target,modules,config,goenv,sysfile,textfmt,setup,table,viewer,vulndb,work}/**.go"]
           allow:
             - github.com/ringmod/ringmod/internal/cache
             - github.com/ringmod/ringmod/internal/config
+            - github.com/ringmod/ringmod/internal/coverage
             - github.com/ringmod/ringmod/internal/goenv
             - github.com/ringmod/ringmod/internal/modules
             - github.com/ringmod/ringmod/internal/textfmt

@@ -51,7 +51,7 @@ of replicas. PATTERN is a comma-separated list of GOPRIVATE patterns, or MODULE@
 
 ` + inventoryConnection + `
 
-Exit status: 1 if the query fails or a partial result is empty, 0 otherwise.`,
+Exit status: 1 if the query fails or the result is partial, 0 otherwise.`,
 		Example: "  ringmod list\n" +
 			"  ringmod list 'golang.org/x/*' --in-use\n" +
 			"  ringmod list --search yaml --csv",
@@ -115,7 +115,7 @@ proxy, and the requirements of modules that no node has cached.
 
 ` + inventoryConnection + `
 
-Exit status: 1 if the query fails or a partial result is empty, 0 otherwise.`,
+Exit status: 1 if the query fails or the result is partial, 0 otherwise.`,
 		Example: "  ringmod uses golang.org/x/net\n" +
 			"  ringmod uses golang.org/x/net@v0.22.0 --all-versions",
 		Args: requireModule,

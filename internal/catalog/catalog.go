@@ -1,9 +1,7 @@
-// Package catalog provides what the cluster-wide queries share: calling all nodes, reporting
-// coverage and paging.
+// Package catalog provides what the cluster-wide queries share: calling all nodes, and paging.
 package catalog
 
 import (
-	"cmp"
 	"context"
 	"log/slog"
 	"slices"
@@ -77,23 +75,4 @@ func All[T any](ctx context.Context, c *Cluster, local func(context.Context) (T,
 	}
 	slices.SortFunc(results, func(a, b fanout.Result[T]) int { return strings.Compare(a.ID, b.ID) })
 	return results, gaps
-}
-
-// Coverage returns the coverage of a result with the given gaps, sorted and without duplicates.
-// Unless admin is set, it reveals neither the IDs nor the number of members.
-func Coverage(admin bool, gaps ...*ringmodv1.Gap) *ringmodv1.Coverage {
-	var all []*ringmodv1.Gap
-	for _, g := range gaps {
-		gap := &ringmodv1.Gap{Reason: g.GetReason()}
-		if admin {
-			gap.Member = g.GetMember()
-		}
-		all = append(all, gap)
-	}
-	compare := func(a, b *ringmodv1.Gap) int {
-		return cmp.Or(cmp.Compare(a.GetReason(), b.GetReason()), strings.Compare(a.GetMember(), b.GetMember()))
-	}
-	slices.SortFunc(all, compare)
-	all = slices.CompactFunc(all, func(a, b *ringmodv1.Gap) bool { return compare(a, b) == 0 })
-	return &ringmodv1.Coverage{Partial: len(all) > 0, Gaps: all}
 }

@@ -139,7 +139,11 @@ func knownVersions(ctx context.Context, client *api.Client, path string) (versio
 	ctx = viewer.NewContext(ctx, viewer.Unrestricted()) // the request for path is already authorized
 	req := &ringmodv1.ListVersionsRequest{Modules: []string{path}, PageSize: 1000}
 	for {
-		page, err := client.ListVersions(ctx, req)
+		result, err := client.ListVersions(ctx, req)
+		var page *ringmodv1.ListVersionsResponse
+		if err == nil {
+			page, err = result.Complete()
+		}
 		if err != nil {
 			return nil, &cache.Error{Reason: cache.Busy, RetryAfter: 5 * time.Second, Text: "cannot list the cached versions", Err: err}
 		}

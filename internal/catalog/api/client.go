@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/viewer"
@@ -50,7 +51,7 @@ type Client struct {
 }
 
 // ListVersions returns a page of versions.
-func (c *Client) ListVersions(ctx context.Context, req *ringmodv1.ListVersionsRequest) (*ringmodv1.ListVersionsResponse, error) {
+func (c *Client) ListVersions(ctx context.Context, req *ringmodv1.ListVersionsRequest) (coverage.Result[*ringmodv1.ListVersionsResponse], error) {
 	req = proto.CloneOf(req)
 	req.Viewer = viewer.FromContext(ctx).Proto()
 	return query(ctx, c, noNodes, func(ctx context.Context, conn grpc.ClientConnInterface) (*ringmodv1.ListVersionsResponse, error) {
@@ -59,7 +60,7 @@ func (c *Client) ListVersions(ctx context.Context, req *ringmodv1.ListVersionsRe
 }
 
 // ListModules returns a page of modules.
-func (c *Client) ListModules(ctx context.Context, req *ringmodv1.ListModulesRequest) (*ringmodv1.ListModulesResponse, error) {
+func (c *Client) ListModules(ctx context.Context, req *ringmodv1.ListModulesRequest) (coverage.Result[*ringmodv1.ListModulesResponse], error) {
 	req = proto.CloneOf(req)
 	req.Viewer = viewer.FromContext(ctx).Proto()
 	return query(ctx, c, noNodes, func(ctx context.Context, conn grpc.ClientConnInterface) (*ringmodv1.ListModulesResponse, error) {
@@ -68,7 +69,7 @@ func (c *Client) ListModules(ctx context.Context, req *ringmodv1.ListModulesRequ
 }
 
 // Vulns returns a page of findings.
-func (c *Client) Vulns(ctx context.Context, req *ringmodv1.VulnsRequest) (*ringmodv1.VulnsResponse, error) {
+func (c *Client) Vulns(ctx context.Context, req *ringmodv1.VulnsRequest) (coverage.Result[*ringmodv1.VulnsResponse], error) {
 	req = proto.CloneOf(req)
 	req.Viewer = viewer.FromContext(ctx).Proto()
 	return query(ctx, c, noDatabase, func(ctx context.Context, conn grpc.ClientConnInterface) (*ringmodv1.VulnsResponse, error) {
@@ -77,7 +78,7 @@ func (c *Client) Vulns(ctx context.Context, req *ringmodv1.VulnsRequest) (*ringm
 }
 
 // Uses returns a page of the users of a module.
-func (c *Client) Uses(ctx context.Context, req *ringmodv1.UsesRequest) (*ringmodv1.UsesResponse, error) {
+func (c *Client) Uses(ctx context.Context, req *ringmodv1.UsesRequest) (coverage.Result[*ringmodv1.UsesResponse], error) {
 	req = proto.CloneOf(req)
 	req.Viewer = viewer.FromContext(ctx).Proto()
 	return query(ctx, c, noNodes, func(ctx context.Context, conn grpc.ClientConnInterface) (*ringmodv1.UsesResponse, error) {
@@ -85,12 +86,13 @@ func (c *Client) Uses(ctx context.Context, req *ringmodv1.UsesRequest) (*ringmod
 	})
 }
 
-// query calls send for one node after another until one answers. unavailable
-// is the message if none answers.
-func query[T any](ctx context.Context, c *Client, unavailable string, send func(context.Context, grpc.ClientConnInterface) (T, error)) (T, error) {
+// query returns the first response to send from any node. unavailable is the message if there is none.
+func query[T coverage.Response](ctx context.Context, c *Client, unavailable string,
+	send func(context.Context, grpc.ClientConnInterface) (T, error),
+) (coverage.Result[T], error) {
 	var failures []error
 	call := fanout.Call[T]{
-		Conns: c.Conns, Timeout: nodeTimeout, Logger: c.Logger,
+		Conns: c.Conns, Timeout: nodeTimeout, Hedge: true, Logger: c.Logger,
 		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (T, error) { return send(ctx, conn) },
 		Final: func(err error) bool {
 			if status.Code(err) != codes.Unimplemented {
@@ -101,21 +103,22 @@ func query[T any](ctx context.Context, c *Client, unavailable string, send func(
 	}
 	nodes := c.Nodes()
 	resp, err := fanout.Any(ctx, nodes, call)
+	result := coverage.Of(resp)
 	switch {
 	case err == nil || isRejection(err):
-		return resp, err
+		return result, err
 	case ctx.Err() != nil:
-		return resp, status.FromContextError(ctx.Err()).Err()
+		return result, status.FromContextError(ctx.Err()).Err()
 	case len(failures) > 0:
 		err = failures[0]
 	case len(nodes) > 0:
-		return resp, status.Error(codes.Unimplemented, "all reachable nodes run a release without the inventory: upgrade them")
+		return result, status.Error(codes.Unimplemented, "all reachable nodes run a release without the inventory: upgrade them")
 	}
 	cmp.Or(c.Logger, slog.New(slog.DiscardHandler)).WarnContext(ctx, "inventory query failed", "err", err)
 	if viewer.FromContext(ctx).Admin {
 		unavailable += ": " + status.Convert(err).Message()
 	}
-	return resp, status.Error(codes.Unavailable, unavailable)
+	return result, status.Error(codes.Unavailable, unavailable)
 }
 
 // isRejection reports whether err describes the request or the configuration rather than the state

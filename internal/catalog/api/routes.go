@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/ringmod/ringmod/internal/config/patterns"
+	"github.com/ringmod/ringmod/internal/coverage"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -22,6 +23,12 @@ type Route struct {
 
 // operation runs a parsed request.
 type operation func(context.Context) (proto.Message, error)
+
+// withCoverage returns the response of a result. Its coverage is one of its JSON fields.
+func withCoverage[T coverage.Response](result coverage.Result[T], err error) (T, error) {
+	resp, _ := result.Partial()
+	return resp, err
+}
 
 // Routes returns every route. Each needs a row in docs/reference/inventory-api.md and requests in
 // the isolation test in test/proxy.
@@ -45,7 +52,7 @@ func parseVersions(c *Client, r *http.Request) (operation, error) {
 		"in_use": single(&req.InUse, parseBool), "readers": single(&req.Readers, parseBool),
 		"page_size": single(&req.PageSize, parsePageSize), "page_token": single(&req.PageToken, parseText),
 	})
-	return func(ctx context.Context) (proto.Message, error) { return c.ListVersions(ctx, req) }, err
+	return func(ctx context.Context) (proto.Message, error) { return withCoverage(c.ListVersions(ctx, req)) }, err
 }
 
 func parseModules(c *Client, r *http.Request) (operation, error) {
@@ -54,7 +61,7 @@ func parseModules(c *Client, r *http.Request) (operation, error) {
 		"pattern": single(&req.Pattern, patterns.Parse), "search": single(&req.Search, parseText), "private": single(&req.Private, parseBool),
 		"page_size": single(&req.PageSize, parsePageSize), "page_token": single(&req.PageToken, parseText),
 	})
-	return func(ctx context.Context) (proto.Message, error) { return c.ListModules(ctx, req) }, err
+	return func(ctx context.Context) (proto.Message, error) { return withCoverage(c.ListModules(ctx, req)) }, err
 }
 
 func parseVulns(c *Client, r *http.Request) (operation, error) {
@@ -72,7 +79,7 @@ func parseVulns(c *Client, r *http.Request) (operation, error) {
 			req.Versions, err = doc.parse()
 		}
 	}
-	return func(ctx context.Context) (proto.Message, error) { return c.Vulns(ctx, req) }, err
+	return func(ctx context.Context) (proto.Message, error) { return withCoverage(c.Vulns(ctx, req)) }, err
 }
 
 func parseUses(c *Client, r *http.Request) (operation, error) {
@@ -84,7 +91,7 @@ func parseUses(c *Client, r *http.Request) (operation, error) {
 	if err == nil && req.GetModule() == "" {
 		err = invalid("parameter module is required: add module=PATH")
 	}
-	return func(ctx context.Context) (proto.Message, error) { return c.Uses(ctx, req) }, err
+	return func(ctx context.Context) (proto.Message, error) { return withCoverage(c.Uses(ctx, req)) }, err
 }
 
 func parseCheckRules(c *Client, r *http.Request) (operation, error) {

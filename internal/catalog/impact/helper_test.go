@@ -20,7 +20,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/test/bufconn"
 
-	"github.com/ringmod/ringmod/internal/catalog"
+	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
@@ -113,7 +113,7 @@ func (c *cluster) Snapshot(context.Context) (*vulndb.Snapshot, error) {
 // ListVersions returns one version per page.
 func (c *cluster) ListVersions(_ context.Context, req *ringmodv1.ListVersionsRequest) (*ringmodv1.ListVersionsResponse, error) {
 	v := viewer.FromProto(req.GetViewer())
-	resp := &ringmodv1.ListVersionsResponse{Coverage: catalog.Coverage(v.Admin, c.gaps...)}
+	resp := &ringmodv1.ListVersionsResponse{Coverage: coverage.ForViewer(v.Admin, c.gaps...)}
 	for i, _ := strconv.Atoi(req.GetPageToken()); i < len(c.inUse); i++ {
 		path, version, _ := strings.Cut(c.inUse[i], "@")
 		if !v.CanRead(path) || !slices.Contains(req.GetModules(), path) || req.GetVersion() != "" && req.GetVersion() != version {

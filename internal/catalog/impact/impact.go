@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/ringmod/ringmod/internal/catalog"
+	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/vulndb"
@@ -82,8 +83,8 @@ func New(cfg Config) *Service {
 	return s
 }
 
-// eachVersion visits all pages of an inventory query and adds their gaps to coverage.
-func (s *Service) eachVersion(ctx context.Context, query *ringmodv1.ListVersionsRequest, coverage *ringmodv1.Coverage, visit func(*ringmodv1.InventoryVersion)) error {
+// eachVersion visits all pages of an inventory query and adds their gaps to covered.
+func (s *Service) eachVersion(ctx context.Context, query *ringmodv1.ListVersionsRequest, covered *ringmodv1.Coverage, visit func(*ringmodv1.InventoryVersion)) error {
 	const maxModules = 5000 // per request
 	for modules := range slices.Chunk(query.GetModules(), maxModules) {
 		req := proto.CloneOf(query)
@@ -96,17 +97,11 @@ func (s *Service) eachVersion(ctx context.Context, query *ringmodv1.ListVersions
 			for _, v := range resp.GetVersions() {
 				visit(v)
 			}
-			mergeCoverage(coverage, resp.GetCoverage())
+			coverage.Merge(covered, resp.GetCoverage())
 			req.PageToken = resp.GetNextPageToken()
 		}
 	}
 	return nil
-}
-
-func mergeCoverage(into, part *ringmodv1.Coverage) {
-	// The gaps of part are already redacted for the viewer.
-	into.Gaps = catalog.Coverage(true, append(into.GetGaps(), part.GetGaps()...)...).GetGaps()
-	into.Partial = into.GetPartial() || part.GetPartial()
 }
 
 // position is the sort key of a result. A page token encodes the position of the page's last result.

@@ -87,15 +87,15 @@ func (s *Service) check(ctx context.Context, db *vulndb.Snapshot) error {
 
 	q := vulnQuery{db: db, pattern: "*", viewer: viewer.Unrestricted()}
 	var inUse []module.Version
-	coverage := &ringmodv1.Coverage{}
-	if err := s.eachInUse(ctx, q, coverage, func(m module.Version) { inUse = append(inUse, m) }); err != nil {
+	covered := &ringmodv1.Coverage{}
+	if err := s.eachInUse(ctx, q, covered, func(m module.Version) { inUse = append(inUse, m) }); err != nil {
 		return err
 	}
 	total := 0
 	for _, m := range inUse {
 		total += len(q.matches(m))
 	}
-	if previous := s.monitor.findings.Load(); previous == nil || total > *previous || !coverage.GetPartial() {
+	if previous := s.monitor.findings.Load(); previous == nil || total > *previous || !covered.GetPartial() {
 		s.monitor.findings.Store(&total)
 	}
 

@@ -14,6 +14,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/catalog/usage"
+	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/viewer"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -101,14 +102,14 @@ func readerPosition(r *ringmodv1.VersionReader) position {
 
 // requirements scans all nodes and returns the distinct requirements in order. It adds the nodes
 // that failed to coverage.
-func (s *Service) requirements(ctx context.Context, req *ringmodv1.ScanRequirementsRequest, coverage *ringmodv1.Coverage) ([]*ringmodv1.Requirement, error) {
+func (s *Service) requirements(ctx context.Context, req *ringmodv1.ScanRequirementsRequest, covered *ringmodv1.Coverage) ([]*ringmodv1.Requirement, error) {
 	type part = *ringmodv1.ScanRequirementsResponse
 	results, gaps := catalog.All(ctx, s.cluster,
 		func(ctx context.Context) (part, error) { return s.scan(ctx, req) },
 		func(ctx context.Context, conn grpc.ClientConnInterface) (part, error) {
 			return scanRemote(ctx, conn, req)
 		})
-	mergeCoverage(coverage, catalog.Coverage(viewer.FromProto(req.GetViewer()).Admin, gaps...))
+	coverage.Merge(covered, coverage.ForViewer(viewer.FromProto(req.GetViewer()).Admin, gaps...))
 	if err := ctx.Err(); err != nil {
 		return nil, status.FromContextError(err).Err()
 	}

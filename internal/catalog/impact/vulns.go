@@ -164,9 +164,9 @@ func (q vulnQuery) eachGiven(versions []*ringmodv1.ModuleVersion, visit func(mod
 }
 
 // eachInUse visits the versions in use of the modules that can have findings.
-func (s *Service) eachInUse(ctx context.Context, q vulnQuery, coverage *ringmodv1.Coverage, visit func(module.Version)) error {
+func (s *Service) eachInUse(ctx context.Context, q vulnQuery, covered *ringmodv1.Coverage, visit func(module.Version)) error {
 	query := &ringmodv1.ListVersionsRequest{Viewer: q.viewer.Proto(), Modules: q.modules(), InUse: true}
-	return s.eachVersion(ctx, query, coverage, func(v *ringmodv1.InventoryVersion) {
+	return s.eachVersion(ctx, query, covered, func(v *ringmodv1.InventoryVersion) {
 		visit(module.Version{Path: v.GetModule(), Version: v.GetVersion()})
 	})
 }
@@ -196,7 +196,7 @@ func (q vulnQuery) page(affected []module.Version, after position, size int) (fi
 }
 
 // addUsers sets the last use, the readers and the dependents of sorted findings.
-func (s *Service) addUsers(ctx context.Context, v viewer.Viewer, findings []*ringmodv1.VulnFinding, coverage *ringmodv1.Coverage) error {
+func (s *Service) addUsers(ctx context.Context, v viewer.Viewer, findings []*ringmodv1.VulnFinding, covered *ringmodv1.Coverage) error {
 	if len(findings) == 0 {
 		return nil
 	}
@@ -212,7 +212,7 @@ func (s *Service) addUsers(ctx context.Context, v viewer.Viewer, findings []*rin
 		byVersion[m] = append(byVersion[m], f)
 	}
 	list.Modules = slices.Compact(list.GetModules())
-	err := s.eachVersion(ctx, list, coverage, func(used *ringmodv1.InventoryVersion) {
+	err := s.eachVersion(ctx, list, covered, func(used *ringmodv1.InventoryVersion) {
 		for _, f := range byVersion[module.Version{Path: used.GetModule(), Version: used.GetVersion()}] {
 			f.LastUsed, f.Readers = used.GetLastUsed(), used.GetReaders()
 		}
@@ -220,7 +220,7 @@ func (s *Service) addUsers(ctx context.Context, v viewer.Viewer, findings []*rin
 	if err != nil {
 		return err
 	}
-	requirements, err := s.requirements(ctx, scan, coverage)
+	requirements, err := s.requirements(ctx, scan, covered)
 	for _, r := range requirements {
 		for _, f := range byVersion[fromProto(r.GetRequires())] {
 			f.RequiredBy = append(f.RequiredBy, r.GetBy())

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/ringmod/ringmod/internal/catalog"
+	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/viewer"
 	"github.com/ringmod/ringmod/node/archiver"
@@ -120,7 +121,7 @@ func (s *Service) ListVersions(ctx context.Context, req *ringmodv1.ListVersionsR
 	if err != nil {
 		return nil, err
 	}
-	resp.Coverage = catalog.Coverage(viewer.FromProto(req.GetViewer()).Admin, gaps...)
+	resp.Coverage = coverage.ForViewer(viewer.FromProto(req.GetViewer()).Admin, gaps...)
 	return resp, nil
 }
 
@@ -175,7 +176,7 @@ func (s *Service) ListModules(ctx context.Context, req *ringmodv1.ListModulesReq
 	if err != nil {
 		return nil, err
 	}
-	resp.Coverage = catalog.Coverage(viewer.FromProto(req.GetViewer()).Admin, gaps...)
+	resp.Coverage = coverage.ForViewer(viewer.FromProto(req.GetViewer()).Admin, gaps...)
 	return resp, nil
 }
 

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/setup"
 	"github.com/ringmod/ringmod/internal/viewer"
 	"github.com/ringmod/ringmod/internal/webui/page"
@@ -27,7 +28,7 @@ const (
 // Inventory lists the modules that the context's viewer may see. Its errors are gRPC status errors
 // that the viewer may see.
 type Inventory interface {
-	ListModules(context.Context, *ringmodv1.ListModulesRequest) (*ringmodv1.ListModulesResponse, error)
+	ListModules(context.Context, *ringmodv1.ListModulesRequest) (coverage.Result[*ringmodv1.ListModulesResponse], error)
 }
 
 // Config configures the handlers.
@@ -93,7 +94,8 @@ func (h *handler) preview(ctx context.Context, data *homeData) {
 			data.Result, data.Failed = nil, true
 			return
 		}
-		if data.Result = result; len(result.GetModules()) > 0 {
+		data.Result, _ = result.Partial() // the template shows its coverage
+		if len(data.Result.GetModules()) > 0 {
 			data.OnlyPrivate = private
 			return
 		}

@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/ringmod/ringmod/internal/config/patterns"
+	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/setup"
 	"github.com/ringmod/ringmod/internal/viewer"
 	"github.com/ringmod/ringmod/internal/webui/page"
@@ -32,8 +33,9 @@ type (
 
 type inventoryFunc func(context.Context, *request) (*response, error)
 
-func (f inventoryFunc) ListModules(ctx context.Context, req *request) (*response, error) {
-	return f(ctx, req)
+func (f inventoryFunc) ListModules(ctx context.Context, req *request) (coverage.Result[*response], error) {
+	resp, err := f(ctx, req)
+	return coverage.Of(resp), err
 }
 
 // storing returns an inventory of sorted paths. Those on git.example.com are private.

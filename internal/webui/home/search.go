@@ -57,9 +57,10 @@ func (s *search) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), searchTimeout)
 	defer cancel()
-	result, err := s.cfg.Inventory.ListModules(ctx, &ringmodv1.ListModulesRequest{
+	listed, err := s.cfg.Inventory.ListModules(ctx, &ringmodv1.ListModulesRequest{
 		Search: q.text, Private: private, PageSize: pageSize, PageToken: strings.ToValidUTF8(token, "?"),
 	})
+	result, _ := listed.Partial() // the template shows its coverage
 	var module string
 	if err == nil && q.isPath && !private && token == "" {
 		module, err = s.resolve(ctx, q, result.GetModules())
@@ -108,7 +109,8 @@ func (s *search) resolve(ctx context.Context, q query, matches []*ringmodv1.Inve
 		if err != nil && status.Code(err) != codes.InvalidArgument { // not every prefix is a valid pattern
 			return "", err
 		}
-		if found := result.GetModules(); len(found) > 0 && found[0].GetModule() == prefix {
+		resp, _ := result.Partial() // without a match, the search results are shown with their own coverage
+		if found := resp.GetModules(); len(found) > 0 && found[0].GetModule() == prefix {
 			return prefix, nil
 		}
 	}

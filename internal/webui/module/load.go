@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/vulndb"
@@ -157,8 +158,11 @@ func (h *Handler) loadZip(ctx context.Context, v *view) error {
 }
 
 func (h *Handler) loadUses(ctx context.Context, v *view) {
-	var err error
-	if v.Uses, err = h.cfg.Inventory.Uses(ctx, &ringmodv1.UsesRequest{Module: v.Path, PageToken: v.location.token}); err != nil {
+	result, err := h.cfg.Inventory.Uses(ctx, &ringmodv1.UsesRequest{Module: v.Path, PageToken: v.location.token})
+	var covered *ringmodv1.Coverage
+	v.Uses, covered = result.Partial()
+	coverage.Merge(v.Coverage, covered)
+	if err != nil {
 		v.Notice = &notice{status: http.StatusServiceUnavailable, Title: "The users cannot be listed", Text: page.Sentence(status.Convert(err).Message())}
 		if status.Code(err) == codes.InvalidArgument {
 			v.Notice.status = http.StatusBadRequest

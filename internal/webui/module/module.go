@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/target"
@@ -38,8 +39,8 @@ const (
 
 // Inventory queries the cluster for the viewer in the context. *api.Client implements it.
 type Inventory interface {
-	ListVersions(context.Context, *ringmodv1.ListVersionsRequest) (*ringmodv1.ListVersionsResponse, error)
-	Uses(context.Context, *ringmodv1.UsesRequest) (*ringmodv1.UsesResponse, error)
+	ListVersions(context.Context, *ringmodv1.ListVersionsRequest) (coverage.Result[*ringmodv1.ListVersionsResponse], error)
+	Uses(context.Context, *ringmodv1.UsesRequest) (coverage.Result[*ringmodv1.UsesResponse], error)
 }
 
 // Store reads what the nodes store. No method contacts upstream or the archive, or counts as a use.
@@ -117,13 +118,13 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		h.message(w, r, *problem)
 		return
 	}
-	v, partial, err := h.find(ctx, loc)
+	v, covered, err := h.find(ctx, loc)
 	if err != nil {
 		h.message(w, r, page.Message{Status: http.StatusServiceUnavailable, Title: "The inventory is unavailable", Text: page.Sentence(status.Convert(err).Message())})
 		return
 	}
 	if v == nil {
-		h.message(w, r, h.absent(ctx, loc, partial))
+		h.message(w, r, h.absent(ctx, loc, covered))
 		return
 	}
 	v.Base = h.cfg.Site.Base(r)
@@ -138,7 +139,7 @@ func (h *Handler) message(w http.ResponseWriter, r *http.Request, m page.Message
 }
 
 // absent explains that no visible module matches. A hidden module gets the same page as an unknown one.
-func (h *Handler) absent(ctx context.Context, loc location, partial bool) page.Message {
+func (h *Handler) absent(ctx context.Context, loc location, covered *ringmodv1.Coverage) page.Message {
 	if loc.version != "" && viewer.FromContext(ctx).CanRead(loc.path) {
 		if n := h.refusalNotice(ctx, module.Version{Path: loc.path, Version: loc.version}); n != nil {
 			return page.Message{Status: n.status, Title: n.Title, Text: n.Text}
@@ -149,8 +150,8 @@ func (h *Handler) absent(ctx context.Context, loc location, partial bool) page.M
 		Text:    "No module for " + loc.path + " is cached, or you do not have access to it. A module appears here after its first download through this proxy.",
 		Command: "go get " + loc.path + "@" + cmp.Or(loc.version, "latest"),
 	}
-	if partial {
-		m.Text += " This result may be incomplete: a node or the archive did not respond, or a member runs an older release."
+	if covered.GetPartial() {
+		m.Text += " This result may be incomplete: " + coverage.Describe(covered) + "."
 	}
 	return m
 }

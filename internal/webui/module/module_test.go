@@ -26,6 +26,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/config/patterns"
+	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/target"
@@ -100,22 +101,22 @@ func (w *world) add(path, version, goMod string) *ringmodv1.InventoryVersion {
 	return v
 }
 
-func (w *world) ListVersions(_ context.Context, req *ringmodv1.ListVersionsRequest) (*ringmodv1.ListVersionsResponse, error) {
+func (w *world) ListVersions(_ context.Context, req *ringmodv1.ListVersionsRequest) (coverage.Result[*ringmodv1.ListVersionsResponse], error) {
 	resp := &ringmodv1.ListVersionsResponse{Coverage: &ringmodv1.Coverage{Partial: w.partial}}
 	for _, v := range w.versions {
 		if slices.Contains(req.GetModules(), v.GetModule()) {
 			resp.Versions = append(resp.Versions, proto.CloneOf(v))
 		}
 	}
-	return resp, nil
+	return coverage.Of(resp), nil
 }
 
-func (*world) Uses(context.Context, *ringmodv1.UsesRequest) (*ringmodv1.UsesResponse, error) {
+func (*world) Uses(context.Context, *ringmodv1.UsesRequest) (coverage.Result[*ringmodv1.UsesResponse], error) {
 	by := &ringmodv1.ModuleVersion{Path: "corp.example/app", Version: "v1.0.0"}
-	return &ringmodv1.UsesResponse{
+	return coverage.Of(&ringmodv1.UsesResponse{
 		Requirements: []*ringmodv1.Requirement{{By: by, ReplacedBy: by}}, NextPageToken: "a&b",
 		Readers: []*ringmodv1.VersionReader{{Version: "v1.0.0", Reader: &ringmodv1.Reader{Name: "ci-runner"}}},
-	}, nil
+	}), nil
 }
 
 func (w *world) Stat(_ context.Context, t target.Target) (*cache.Object, error) {

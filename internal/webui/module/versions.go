@@ -9,6 +9,7 @@ import (
 	"golang.org/x/mod/semver"
 
 	"github.com/ringmod/ringmod/internal/catalog"
+	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/viewer"
 	"github.com/ringmod/ringmod/internal/vulndb"
@@ -56,42 +57,40 @@ func (v *version) Storage() string {
 }
 
 // find returns the view of the longest visible module that may contain loc, or nil if there is none.
-// It also reports whether the inventory was incomplete.
-func (h *Handler) find(ctx context.Context, loc location) (*view, bool, error) {
+// It also returns the coverage of the inventory.
+func (h *Handler) find(ctx context.Context, loc location) (*view, *ringmodv1.Coverage, error) {
 	paths := loc.candidates()
 	if len(paths) == 0 {
-		return nil, false, nil
+		return nil, nil, nil
 	}
 	// Hidden modules are queried like absent ones, so that a failure does not distinguish them.
 	req := &ringmodv1.ListVersionsRequest{Modules: paths, PageSize: catalog.MaxPageSize}
-	who, byPath, partial := viewer.FromContext(ctx), map[string][]*version{}, false
+	who, byPath, covered := viewer.FromContext(ctx), map[string][]*version{}, coverage.New()
 	for range maxListings {
-		resp, err := h.cfg.Inventory.ListVersions(ctx, req)
+		result, err := h.cfg.Inventory.ListVersions(ctx, req)
 		if err != nil {
-			return nil, false, err
+			return nil, nil, err
 		}
+		resp, pageCovered := result.Partial()
+		coverage.Merge(covered, pageCovered)
 		for _, each := range resp.GetVersions() {
 			// A node may not have received a purge yet.
 			if v := (&version{InventoryVersion: each}); who.CanRead(each.GetModule()) && h.cfg.Purged(v.module()) == nil {
 				byPath[each.GetModule()] = append(byPath[each.GetModule()], v)
 			}
 		}
-		partial = partial || resp.GetCoverage().GetPartial()
 		if req.PageToken = resp.GetNextPageToken(); req.GetPageToken() == "" {
 			break
 		}
 	}
-	partial = partial || req.GetPageToken() != ""
+	covered.Partial = covered.GetPartial() || req.GetPageToken() != ""
 	for _, path := range paths {
 		if all := byPath[path]; len(all) > 0 {
 			slices.Reverse(all)
-			return &view{
-				location: loc, Path: path, Name: loc.nameIn(path), Tab: loc.tab, All: all,
-				Coverage: &ringmodv1.Coverage{Partial: partial},
-			}, partial, nil
+			return &view{location: loc, Path: path, Name: loc.nameIn(path), Tab: loc.tab, All: all, Coverage: covered}, covered, nil
 		}
 	}
-	return nil, partial, nil
+	return nil, covered, nil
 }
 
 // preferred returns the highest release that is eligible, or else the highest pre-release or

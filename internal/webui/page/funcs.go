@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/textfmt"
 )
 
@@ -29,6 +30,7 @@ func funcs() template.FuncMap {
 	return template.FuncMap{
 		"moduleURL": ModuleURL,
 		"text":      func(s string) string { return textfmt.Line(s, maxText) }, // for untrusted text
+		"gaps":      coverage.Describe,
 		"size":      Size,
 		"count":     textfmt.Number,
 		"number":    Number,

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/ringmod/ringmod/internal/catalog"
+	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/viewer"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/internal/work"
@@ -93,15 +94,14 @@ func (r *reports) query(ctx context.Context, db *vulndb.Snapshot, f filter) (*re
 	found := &report{Coverage: &ringmodv1.Coverage{}}
 	var findings []*ringmodv1.VulnFinding
 	for token := ""; ; {
-		resp, err := r.catalog.Vulns(ctx, &ringmodv1.VulnsRequest{Pattern: f.Pattern, Id: f.ID, PageSize: catalog.MaxPageSize, PageToken: token})
+		result, err := r.catalog.Vulns(ctx, &ringmodv1.VulnsRequest{Pattern: f.Pattern, Id: f.ID, PageSize: catalog.MaxPageSize, PageToken: token})
 		if err != nil {
 			return nil, err
 		}
+		resp, covered := result.Partial()
+		coverage.Merge(found.Coverage, covered)
 		findings = append(findings, resp.GetFindings()...)
 		found.Withdrawn = resp.GetWithdrawn()
-		if resp.GetCoverage().GetPartial() {
-			found.Coverage = resp.GetCoverage()
-		}
 		if token = resp.GetNextPageToken(); token == "" {
 			break
 		}

@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/ringmod/ringmod/internal/catalog"
+	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/viewer"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/internal/webui/page"
@@ -40,7 +41,7 @@ const (
 
 // Catalog answers queries for the viewer in the context.
 type Catalog interface {
-	Vulns(ctx context.Context, req *ringmodv1.VulnsRequest) (*ringmodv1.VulnsResponse, error)
+	Vulns(ctx context.Context, req *ringmodv1.VulnsRequest) (coverage.Result[*ringmodv1.VulnsResponse], error)
 	Decisions(ctx context.Context, pattern string, limit int) *ringmodv1.ListDecisionsResponse
 }
 

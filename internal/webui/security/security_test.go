@@ -19,6 +19,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/ringmod/ringmod/internal/config/patterns"
+	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/viewer"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/internal/vulndb/vulndbtest"
@@ -36,7 +37,7 @@ type fakeCatalog struct {
 	queries            int
 }
 
-func (c *fakeCatalog) Vulns(_ context.Context, req *ringmodv1.VulnsRequest) (*ringmodv1.VulnsResponse, error) {
+func (c *fakeCatalog) Vulns(_ context.Context, req *ringmodv1.VulnsRequest) (coverage.Result[*ringmodv1.VulnsResponse], error) {
 	c.queries++
 	if c.panics {
 		panic("bug")
@@ -49,7 +50,7 @@ func (c *fakeCatalog) Vulns(_ context.Context, req *ringmodv1.VulnsRequest) (*ri
 	if end < len(c.findings) {
 		resp.NextPageToken = strconv.Itoa(end)
 	}
-	return resp, c.err
+	return coverage.Of(resp), c.err
 }
 
 func (c *fakeCatalog) Decisions(context.Context, string, int) *ringmodv1.ListDecisionsResponse {

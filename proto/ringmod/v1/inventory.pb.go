@@ -34,6 +34,18 @@ const (
 	GapReason_GAP_REASON_OLD_RELEASE GapReason = 2
 	// The archive has not been listed yet, or cannot be listed.
 	GapReason_GAP_REASON_ARCHIVE GapReason = 3
+	// A configured vulnerability source is missing from the database, or there is no database.
+	GapReason_GAP_REASON_FEED GapReason = 4
+	// A vulnerability record, or a part of one, could not be interpreted.
+	GapReason_GAP_REASON_UNREADABLE_RECORD GapReason = 5
+	// Download records may have been lost, or have not reached a node yet.
+	GapReason_GAP_REASON_LOST_DOWNLOADS GapReason = 6
+	// A command's input does not identify every version in the build, such as replacements.
+	GapReason_GAP_REASON_INPUT GapReason = 7
+	// The viewer cannot read some of the requested modules.
+	GapReason_GAP_REASON_NO_ACCESS GapReason = 8
+	// Checking a private module would have revealed its name to a public host.
+	GapReason_GAP_REASON_PRIVATE GapReason = 9
 )
 
 // Enum value maps for GapReason.
@@ -43,12 +55,24 @@ var (
 		1: "GAP_REASON_UNREACHABLE",
 		2: "GAP_REASON_OLD_RELEASE",
 		3: "GAP_REASON_ARCHIVE",
+		4: "GAP_REASON_FEED",
+		5: "GAP_REASON_UNREADABLE_RECORD",
+		6: "GAP_REASON_LOST_DOWNLOADS",
+		7: "GAP_REASON_INPUT",
+		8: "GAP_REASON_NO_ACCESS",
+		9: "GAP_REASON_PRIVATE",
 	}
 	GapReason_value = map[string]int32{
-		"GAP_REASON_UNSPECIFIED": 0,
-		"GAP_REASON_UNREACHABLE": 1,
-		"GAP_REASON_OLD_RELEASE": 2,
-		"GAP_REASON_ARCHIVE":     3,
+		"GAP_REASON_UNSPECIFIED":       0,
+		"GAP_REASON_UNREACHABLE":       1,
+		"GAP_REASON_OLD_RELEASE":       2,
+		"GAP_REASON_ARCHIVE":           3,
+		"GAP_REASON_FEED":              4,
+		"GAP_REASON_UNREADABLE_RECORD": 5,
+		"GAP_REASON_LOST_DOWNLOADS":    6,
+		"GAP_REASON_INPUT":             7,
+		"GAP_REASON_NO_ACCESS":         8,
+		"GAP_REASON_PRIVATE":           9,
 	}
 )
 
@@ -251,7 +275,9 @@ type Gap struct {
 	// Why it did not contribute.
 	Reason GapReason `protobuf:"varint,1,opt,name=reason,proto3,enum=ringmod.v1.GapReason" json:"reason,omitempty"`
 	// The ID of the node or gateway. Empty for the archive, and unless the viewer is an admin.
-	Member        string `protobuf:"bytes,2,opt,name=member,proto3" json:"member,omitempty"`
+	Member string `protobuf:"bytes,2,opt,name=member,proto3" json:"member,omitempty"`
+	// More about the cause, for people to read. A server sets it only if the viewer is an admin.
+	Detail        string `protobuf:"bytes,3,opt,name=detail,proto3" json:"detail,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -296,6 +322,13 @@ func (x *Gap) GetReason() GapReason {
 func (x *Gap) GetMember() string {
 	if x != nil {
 		return x.Member
+	}
+	return ""
+}
+
+func (x *Gap) GetDetail() string {
+	if x != nil {
+		return x.Detail
 	}
 	return ""
 }
@@ -1154,10 +1187,11 @@ const file_ringmod_v1_inventory_proto_rawDesc = "" +
 	"\aexclude\x18\x02 \x01(\tR\aexclude\"I\n" +
 	"\bCoverage\x12\x18\n" +
 	"\apartial\x18\x01 \x01(\bR\apartial\x12#\n" +
-	"\x04gaps\x18\x02 \x03(\v2\x0f.ringmod.v1.GapR\x04gaps\"L\n" +
+	"\x04gaps\x18\x02 \x03(\v2\x0f.ringmod.v1.GapR\x04gaps\"d\n" +
 	"\x03Gap\x12-\n" +
 	"\x06reason\x18\x01 \x01(\x0e2\x15.ringmod.v1.GapReasonR\x06reason\x12\x16\n" +
-	"\x06member\x18\x02 \x01(\tR\x06member\"\x94\x02\n" +
+	"\x06member\x18\x02 \x01(\tR\x06member\x12\x16\n" +
+	"\x06detail\x18\x03 \x01(\tR\x06detail\"\x94\x02\n" +
 	"\x13ListVersionsRequest\x12*\n" +
 	"\x06viewer\x18\x01 \x01(\v2\x12.ringmod.v1.ViewerR\x06viewer\x12\x18\n" +
 	"\apattern\x18\x02 \x01(\tR\apattern\x12\x16\n" +
@@ -1223,12 +1257,18 @@ const file_ringmod_v1_inventory_proto_rawDesc = "" +
 	"\athrough\x18\x02 \x01(\v2\x1d.ringmod.v1.InventoryPositionR\athrough\x12\x18\n" +
 	"\aarchive\x18\x03 \x01(\tR\aarchive\x12%\n" +
 	"\x0earchive_listed\x18\x04 \x01(\bR\rarchiveListed\x12!\n" +
-	"\fold_gateways\x18\x05 \x03(\tR\voldGateways*w\n" +
+	"\fold_gateways\x18\x05 \x03(\tR\voldGateways*\x95\x02\n" +
 	"\tGapReason\x12\x1a\n" +
 	"\x16GAP_REASON_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16GAP_REASON_UNREACHABLE\x10\x01\x12\x1a\n" +
 	"\x16GAP_REASON_OLD_RELEASE\x10\x02\x12\x16\n" +
-	"\x12GAP_REASON_ARCHIVE\x10\x032\x8b\x02\n" +
+	"\x12GAP_REASON_ARCHIVE\x10\x03\x12\x13\n" +
+	"\x0fGAP_REASON_FEED\x10\x04\x12 \n" +
+	"\x1cGAP_REASON_UNREADABLE_RECORD\x10\x05\x12\x1d\n" +
+	"\x19GAP_REASON_LOST_DOWNLOADS\x10\x06\x12\x14\n" +
+	"\x10GAP_REASON_INPUT\x10\a\x12\x18\n" +
+	"\x14GAP_REASON_NO_ACCESS\x10\b\x12\x16\n" +
+	"\x12GAP_REASON_PRIVATE\x10\t2\x8b\x02\n" +
 	"\x10InventoryService\x12Q\n" +
 	"\fListVersions\x12\x1f.ringmod.v1.ListVersionsRequest\x1a .ringmod.v1.ListVersionsResponse\x12N\n" +
 	"\vListModules\x12\x1e.ringmod.v1.ListModulesRequest\x1a\x1f.ringmod.v1.ListModulesResponse\x12T\n" +

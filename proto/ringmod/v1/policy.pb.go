@@ -94,8 +94,10 @@ type CheckRulesResponse struct {
 	BlockedFixes []*BlockedFix `protobuf:"bytes,6,rep,name=blocked_fixes,json=blockedFixes,proto3" json:"blocked_fixes,omitempty"`
 	// Whether the rules need the vulnerability database and were evaluated without it.
 	DatabaseMissing bool `protobuf:"varint,7,opt,name=database_missing,json=databaseMissing,proto3" json:"database_missing,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// How complete the check is.
+	Coverage      *Coverage `protobuf:"bytes,8,opt,name=coverage,proto3" json:"coverage,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CheckRulesResponse) Reset() {
@@ -175,6 +177,13 @@ func (x *CheckRulesResponse) GetDatabaseMissing() bool {
 		return x.DatabaseMissing
 	}
 	return false
+}
+
+func (x *CheckRulesResponse) GetCoverage() *Coverage {
+	if x != nil {
+		return x.Coverage
+	}
+	return nil
 }
 
 // HiddenRetraction is a retraction in the go.mod of a version that the rules omit from lists.
@@ -528,10 +537,10 @@ var File_ringmod_v1_policy_proto protoreflect.FileDescriptor
 const file_ringmod_v1_policy_proto_rawDesc = "" +
 	"\n" +
 	"\x17ringmod/v1/policy.proto\x12\n" +
-	"ringmod.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16ringmod/v1/admin.proto\x1a\x18ringmod/v1/cluster.proto\x1a\x17ringmod/v1/vulndb.proto\"`\n" +
+	"ringmod.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16ringmod/v1/admin.proto\x1a\x18ringmod/v1/cluster.proto\x1a\x1aringmod/v1/inventory.proto\x1a\x17ringmod/v1/vulndb.proto\"`\n" +
 	"\x11CheckRulesRequest\x125\n" +
 	"\bversions\x18\x01 \x03(\v2\x19.ringmod.v1.ModuleVersionR\bversions\x12\x14\n" +
-	"\x05rules\x18\x02 \x01(\tR\x05rules\"\xe5\x02\n" +
+	"\x05rules\x18\x02 \x01(\tR\x05rules\"\x97\x03\n" +
 	"\x12CheckRulesResponse\x128\n" +
 	"\tdecisions\x18\x01 \x03(\v2\x1a.ringmod.v1.PolicyDecisionR\tdecisions\x122\n" +
 	"\bdatabase\x18\x02 \x01(\v2\x16.ringmod.v1.VulnDBInfoR\bdatabase\x12\x1b\n" +
@@ -539,7 +548,8 @@ const file_ringmod_v1_policy_proto_rawDesc = "" +
 	"\tunchecked\x18\x04 \x01(\rR\tunchecked\x12>\n" +
 	"\vretractions\x18\x05 \x03(\v2\x1c.ringmod.v1.HiddenRetractionR\vretractions\x12;\n" +
 	"\rblocked_fixes\x18\x06 \x03(\v2\x16.ringmod.v1.BlockedFixR\fblockedFixes\x12)\n" +
-	"\x10database_missing\x18\a \x01(\bR\x0fdatabaseMissing\"e\n" +
+	"\x10database_missing\x18\a \x01(\bR\x0fdatabaseMissing\x120\n" +
+	"\bcoverage\x18\b \x01(\v2\x14.ringmod.v1.CoverageR\bcoverage\"e\n" +
 	"\x10HiddenRetraction\x12\x16\n" +
 	"\x06module\x18\x01 \x01(\tR\x06module\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x1f\n" +
@@ -592,8 +602,9 @@ var file_ringmod_v1_policy_proto_goTypes = []any{
 	(*PolicyDecision)(nil),        // 5: ringmod.v1.PolicyDecision
 	(*ModuleVersion)(nil),         // 6: ringmod.v1.ModuleVersion
 	(*VulnDBInfo)(nil),            // 7: ringmod.v1.VulnDBInfo
-	(*RulesStatus)(nil),           // 8: ringmod.v1.RulesStatus
-	(*timestamppb.Timestamp)(nil), // 9: google.protobuf.Timestamp
+	(*Coverage)(nil),              // 8: ringmod.v1.Coverage
+	(*RulesStatus)(nil),           // 9: ringmod.v1.RulesStatus
+	(*timestamppb.Timestamp)(nil), // 10: google.protobuf.Timestamp
 }
 var file_ringmod_v1_policy_proto_depIdxs = []int32{
 	6,  // 0: ringmod.v1.CheckRulesRequest.versions:type_name -> ringmod.v1.ModuleVersion
@@ -601,17 +612,18 @@ var file_ringmod_v1_policy_proto_depIdxs = []int32{
 	7,  // 2: ringmod.v1.CheckRulesResponse.database:type_name -> ringmod.v1.VulnDBInfo
 	2,  // 3: ringmod.v1.CheckRulesResponse.retractions:type_name -> ringmod.v1.HiddenRetraction
 	3,  // 4: ringmod.v1.CheckRulesResponse.blocked_fixes:type_name -> ringmod.v1.BlockedFix
-	6,  // 5: ringmod.v1.BlockedFix.fix:type_name -> ringmod.v1.ModuleVersion
-	5,  // 6: ringmod.v1.BlockedFix.requirement:type_name -> ringmod.v1.PolicyDecision
-	5,  // 7: ringmod.v1.ListDecisionsResponse.decisions:type_name -> ringmod.v1.PolicyDecision
-	8,  // 8: ringmod.v1.ListDecisionsResponse.rules:type_name -> ringmod.v1.RulesStatus
-	9,  // 9: ringmod.v1.PolicyDecision.until:type_name -> google.protobuf.Timestamp
-	9,  // 10: ringmod.v1.PolicyDecision.time:type_name -> google.protobuf.Timestamp
-	11, // [11:11] is the sub-list for method output_type
-	11, // [11:11] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	8,  // 5: ringmod.v1.CheckRulesResponse.coverage:type_name -> ringmod.v1.Coverage
+	6,  // 6: ringmod.v1.BlockedFix.fix:type_name -> ringmod.v1.ModuleVersion
+	5,  // 7: ringmod.v1.BlockedFix.requirement:type_name -> ringmod.v1.PolicyDecision
+	5,  // 8: ringmod.v1.ListDecisionsResponse.decisions:type_name -> ringmod.v1.PolicyDecision
+	9,  // 9: ringmod.v1.ListDecisionsResponse.rules:type_name -> ringmod.v1.RulesStatus
+	10, // 10: ringmod.v1.PolicyDecision.until:type_name -> google.protobuf.Timestamp
+	10, // 11: ringmod.v1.PolicyDecision.time:type_name -> google.protobuf.Timestamp
+	12, // [12:12] is the sub-list for method output_type
+	12, // [12:12] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_policy_proto_init() }
@@ -621,6 +633,7 @@ func file_ringmod_v1_policy_proto_init() {
 	}
 	file_ringmod_v1_admin_proto_init()
 	file_ringmod_v1_cluster_proto_init()
+	file_ringmod_v1_inventory_proto_init()
 	file_ringmod_v1_vulndb_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{

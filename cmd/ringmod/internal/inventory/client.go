@@ -16,6 +16,7 @@ import (
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/gatewayclient"
+	"github.com/ringmod/ringmod/internal/coverage"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -138,8 +139,8 @@ func (g *gatewayService) close() { g.gateway.Close() }
 
 type page interface {
 	proto.Message
+	coverage.Response
 	GetNextPageToken() string
-	GetCoverage() *ringmodv1.Coverage
 }
 
 // allPages merges every page into result, which is partial if any page is. The caller clears its page token.
@@ -154,19 +155,10 @@ func allPages[P page](result P, fetch func(token string) (P, error)) error {
 		proto.Merge(result, p)
 		if token = p.GetNextPageToken(); token == "" {
 			if c := result.GetCoverage(); c != nil {
-				c.Gaps = distinct(c.GetGaps())
+				c.Gaps = coverage.New(c.GetGaps()...).GetGaps()
 			}
 			return nil
 		}
 	}
 	return errors.New("the server returned the same page twice; run the command again")
-}
-
-func distinct(gaps []*ringmodv1.Gap) (unique []*ringmodv1.Gap) {
-	for _, gap := range gaps {
-		if !slices.ContainsFunc(unique, func(other *ringmodv1.Gap) bool { return proto.Equal(gap, other) }) {
-			unique = append(unique, gap)
-		}
-	}
-	return unique
 }

@@ -19,6 +19,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
+	"github.com/ringmod/ringmod/internal/coverage"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -77,13 +78,13 @@ func TestVulnSucceedsOnlyOnACompleteCleanResult(t *testing.T) {
 	}{
 		"clean":                 {node: fakeNode{inUse: inUse}, arg: "a.test", maxAge: 49 * time.Hour},
 		"findings":              {node: fakeNode{findings: one, partial: true}, arg: "a.test", want: ErrFindings},
-		"partial":               {node: fakeNode{partial: true}, arg: "a.test", want: ErrInconclusive},
-		"unreadable version":    {node: fakeNode{unchecked: 1}, arg: "a.test/a@v1.0.0", want: ErrInconclusive},
+		"partial":               {node: fakeNode{partial: true}, arg: "a.test", want: coverage.ErrPartial},
+		"unreadable version":    {node: fakeNode{unchecked: 1}, arg: "a.test/a@v1.0.0", want: coverage.ErrPartial},
 		"unused pattern":        {arg: "a.test", want: ErrNoMatch},
 		"old database":          {node: fakeNode{inUse: inUse}, arg: "a.test", maxAge: time.Hour, want: ErrStale},
 		"missing file":          {node: fakeNode{inUse: inUse}, arg: "app/go.mod", want: os.ErrNotExist},
 		"no requirements":       {node: fakeNode{findings: one}, arg: "-", stdin: "module m.test/m\n"},
-		"old go.mod, no go.sum": {arg: "-", stdin: "module m.test/m\nrequire a.test/a v1.0.0\n", want: ErrInconclusive},
+		"old go.mod, no go.sum": {arg: "-", stdin: "module m.test/m\nrequire a.test/a v1.0.0\n", want: coverage.ErrPartial},
 	} {
 		c, _ := tt.node.client(t)
 		if err := c.Vuln(t.Context(), []string{tt.arg}, strings.NewReader(tt.stdin), tt.maxAge); !errors.Is(err, tt.want) {

@@ -8,6 +8,7 @@ import (
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/internal/config/patterns"
 	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -51,7 +52,7 @@ func (c *Client) List(ctx context.Context, args []string, o ListOptions) error {
 	if len(versions) == 0 && req.GetPattern() != "" {
 		c.notef("A pattern matches whole path elements from the start. To match any part of a path, use --search.")
 	}
-	return c.checkCoverage(result.GetCoverage(), len(versions))
+	return coverage.Check(result.GetCoverage())
 }
 
 // parseSelector parses either module patterns or MODULE@VERSION.

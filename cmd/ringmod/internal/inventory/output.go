@@ -2,9 +2,7 @@ package inventory
 
 import (
 	"encoding/csv"
-	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -15,9 +13,6 @@ import (
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
-
-// ErrInconclusive means that a result is both empty and partial.
-var ErrInconclusive = errors.New("nothing was found, but the result is partial: fix the cause above and run the command again")
 
 // output prints a result in the selected format. rows returns the CSV header and records.
 func (c *Client) output(result proto.Message, rows func() [][]string, show func()) error {
@@ -60,36 +55,6 @@ func (c *Client) printTable(t *admincmd.Table) {
 		t.Print(c.Out, "")
 		fmt.Fprintln(c.Out)
 	}
-}
-
-// checkCoverage warns about a partial result, and returns ErrInconclusive if it has no rows.
-func (c *Client) checkCoverage(coverage *ringmodv1.Coverage, rows int) error {
-	if !coverage.GetPartial() {
-		return nil
-	}
-	var causes []string
-	for _, gap := range coverage.GetGaps() {
-		member := gap.GetMember()
-		if member == "" {
-			member = "a cluster member"
-		}
-		switch gap.GetReason() {
-		case ringmodv1.GapReason_GAP_REASON_OLD_RELEASE:
-			causes = append(causes, member+" runs an older release")
-		case ringmodv1.GapReason_GAP_REASON_ARCHIVE:
-			causes = append(causes, "the archive has not been listed")
-		default:
-			causes = append(causes, member+" did not respond")
-		}
-	}
-	if slices.Sort(causes); len(causes) == 0 {
-		causes = []string{"some versions were not checked"}
-	}
-	c.Warn("the result is partial: %s", admincmd.JoinSanitized(slices.Compact(causes)))
-	if rows == 0 {
-		return ErrInconclusive
-	}
-	return nil
 }
 
 // formatTime formats t in UTC, and returns "" if it is absent.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -35,8 +36,7 @@ func (c *Client) Uses(ctx context.Context, n modname.Name, allVersions bool) err
 	if err := c.output(result, func() [][]string { return useRows(n.Path, result) }, func() { c.showUses(result) }); err != nil {
 		return err
 	}
-	rows := len(result.GetRequirements()) + len(result.GetReaders())
-	if rows == 0 {
+	if len(result.GetRequirements())+len(result.GetReaders()) == 0 && !result.GetCoverage().GetPartial() {
 		c.notef("Found no use of %s within the limits below. To check the module path, use 'ringmod list --search'.", modname.Name{Path: n.Path, Version: n.Version})
 	}
 	c.notef("Not included:")
@@ -50,7 +50,7 @@ func (c *Client) Uses(ctx context.Context, n modname.Name, allVersions bool) err
 	} else {
 		c.notef("- Downloads more than %d days ago.", result.GetRetentionDays())
 	}
-	return c.checkCoverage(result.GetCoverage(), rows)
+	return coverage.Check(result.GetCoverage())
 }
 
 func useRows(path string, r *ringmodv1.UsesResponse) [][]string {

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
+	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -61,7 +62,9 @@ func (c *Client) Vuln(ctx context.Context, args []string, stdin io.Reader, maxAg
 		return err
 	}
 	c.explainFindings(result, sub)
-	err = c.checkCoverage(result.GetCoverage(), found)
+	if err = coverage.Check(result.GetCoverage()); err != nil && found > 0 {
+		c.Warn("%v", err)
+	}
 	switch age := result.GetDatabase().GetAge(); {
 	case maxAge > 0 && age.AsDuration() > maxAge:
 		return fmt.Errorf("%w: it last changed %s ago, and --max-db-age is %s; check the nodes' --vulndb sources", ErrStale, admincmd.Age(age), admincmd.Age(durationpb.New(maxAge)))
@@ -106,7 +109,7 @@ func findings(ctx context.Context, s service, sub *subject) (*ringmodv1.VulnsRes
 	}
 	result.NextPageToken, result.Database, result.Total = "", database, uint32(len(result.GetFindings()))
 	if result.Unchecked = unchecked; unchecked > 0 {
-		result.Coverage.Partial = true
+		coverage.Merge(result.GetCoverage(), coverage.New(&ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_NO_ACCESS}))
 	}
 	unfixed := func(f *ringmodv1.VulnFinding) int {
 		if f.GetFixed() == "" {
@@ -183,7 +186,7 @@ func (c *Client) explainFindings(r *ringmodv1.VulnsResponse, sub *subject) {
 		c.notef("%s in %s.", textfmt.Number(n, "finding", "findings"), scope)
 		c.notef("A finding means that a build requires an affected version, not that it calls the vulnerable code.")
 		c.notef("To check calls and the standard library, run govulncheck.")
-	} else {
+	} else if !r.GetCoverage().GetPartial() {
 		c.notef("No findings in %s. To check the standard library, run govulncheck.", scope)
 	}
 	if r.GetWithdrawn() {
