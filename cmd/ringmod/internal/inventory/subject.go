@@ -22,7 +22,7 @@ type subject struct {
 
 	name     string // of the file or MODULE@VERSION that versions come from
 	versions []*ringmodv1.ModuleVersion
-	partial  bool
+	gaps     []*ringmodv1.Gap
 	notes    []string
 }
 
@@ -71,7 +71,7 @@ func readSubject(name string, stdin io.Reader) (*subject, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &subject{name: name, partial: sources.Partial, notes: sources.Notes}
+	s := &subject{name: name, gaps: sources.Gaps, notes: sources.Notes}
 	if name == "-" {
 		s.name = "standard input"
 	}

@@ -76,7 +76,7 @@ func (c *Client) Vuln(ctx context.Context, args []string, stdin io.Reader, maxAg
 
 // findings returns all findings, those with a fix and the most recently used first.
 func findings(ctx context.Context, s service, sub *subject) (*ringmodv1.VulnsResponse, error) {
-	result := &ringmodv1.VulnsResponse{Coverage: &ringmodv1.Coverage{Partial: sub.partial}}
+	result := &ringmodv1.VulnsResponse{Coverage: coverage.New(sub.gaps...)}
 	batches := slices.Collect(slices.Chunk(sub.versions, versionsPerRequest))
 	var database *ringmodv1.VulnDBInfo
 	if sub.name == "" {

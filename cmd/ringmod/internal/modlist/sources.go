@@ -14,15 +14,22 @@ import (
 
 	"github.com/ringmod/ringmod/internal/config/textfile"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
 // Sources lists the module versions for which a project or list needs the zip, not just go.mod.
 type Sources struct {
 	// Versions is sorted. Replaced versions appear as their replacements.
 	Versions []module.Version
-	// Partial reports that indirect dependencies may be missing. Notes has the cause.
-	Partial bool
-	Notes   []string
+	// Gaps lists what the input hides. Callers must add them to the coverage of their result.
+	Gaps []*ringmodv1.Gap
+	// Notes holds messages for the user that do not make a result partial.
+	Notes []string
+}
+
+// addGap records what the input hides. The detail must name the fix.
+func (s *Sources) addGap(detail string) {
+	s.Gaps = append(s.Gaps, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_INPUT, Detail: detail})
 }
 
 // ErrNoProject means that a directory has neither a go.work nor a go.mod.
@@ -98,8 +105,7 @@ func (s *Sources) addBuild(name string, b *build, summed []module.Version) {
 			}
 		}
 		if len(summed) == 0 {
-			s.Partial = true
-			s.Notes = append(s.Notes, name+" is for Go 1.16 or earlier and has no go.sum, so its indirect dependencies are unknown")
+			s.addGap(name + " is for Go 1.16 or earlier and has no go.sum, so its indirect dependencies are unknown: run 'go mod tidy'")
 		}
 	}
 	for _, path := range slices.Sorted(maps.Keys(selected)) {

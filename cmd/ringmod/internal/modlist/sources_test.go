@@ -42,7 +42,7 @@ func TestReadSourcesReturnsOnlyVersionsWhoseSourceCodeIsNeeded(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := fmt.Sprint(s.Versions, s.Partial); got != want {
+		if got := fmt.Sprint(s.Versions, len(s.Gaps) > 0); got != want {
 			t.Errorf("%s: got %s, want %s", name, got, want)
 		}
 	}

@@ -167,8 +167,8 @@ func (c *Checker) call(ctx context.Context, gateway *gatewayclient.Client, req *
 
 // gapsOf returns the reasons why a result may lack denials.
 func gapsOf(result *ringmodv1.CheckRulesResponse, sources *modlist.Sources) (gaps []string) {
-	if sources.Partial {
-		gaps = append(gaps, "indirect dependencies are unknown, so run 'go mod tidy'")
+	for _, gap := range sources.Gaps {
+		gaps = append(gaps, gap.GetDetail())
 	}
 	if n := int(result.GetUnchecked()); n > 0 {
 		gaps = append(gaps, "your token cannot read "+textfmt.Number(n, "version", "versions")+", so use one with access to all dependencies")
