@@ -23,6 +23,8 @@ type Source struct {
 	Modified time.Time `json:"modified"`
 	// Skipped counts the malformed records.
 	Skipped int `json:"skipped,omitempty"`
+	// Unread is set if the source's records are missing or may be outdated.
+	Unread bool `json:"unread,omitempty"`
 }
 
 // Database is the immutable set of records from one source.

@@ -4,6 +4,7 @@ package vulndb
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -95,6 +96,21 @@ func (s *Snapshot) Info(now time.Time) *ringmodv1.VulnDBInfo {
 		Age:      durationpb.New(max(0, now.Sub(s.meta.Modified)).Truncate(time.Second)),
 		Checked:  timestamppb.New(s.meta.Checked),
 	}
+}
+
+// Gaps returns the reasons why the snapshot may lack records. The details name sources, so only
+// admins may see them. It returns nil for nil.
+func (s *Snapshot) Gaps() (gaps []*ringmodv1.Gap) {
+	for _, d := range s.Databases() {
+		if d.source.Unread {
+			gaps = append(gaps, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_FEED, Detail: d.source.Name})
+		}
+		if n := d.source.Skipped; n > 0 {
+			detail := fmt.Sprintf("%d malformed in %s; the node logs name the files", n, d.source.Name)
+			gaps = append(gaps, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_UNREADABLE_RECORD, Detail: detail})
+		}
+	}
+	return gaps
 }
 
 // Databases returns the snapshot's records by source, for reuse in [Merge]. It returns nil for nil.

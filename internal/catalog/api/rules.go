@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/viewer"
@@ -79,6 +80,10 @@ func (c *Client) CheckRules(ctx context.Context, req *ringmodv1.CheckRulesReques
 	if resp.Database = c.Policy.Database().Info(time.Now()); check.rules == nil {
 		resp.DatabaseMissing = c.Policy.Status().GetDatabaseMissing()
 	}
+	if resp.Coverage == nil {
+		resp.Coverage = coverage.New()
+	}
+	coverage.Merge(resp.GetCoverage(), coverage.ForViewer(check.viewer.Admin, c.Policy.DatabaseGaps(ctx, check.rules)...))
 	check.advise(ctx, paths, resp)
 	return resp, nil
 }

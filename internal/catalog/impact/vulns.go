@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/ringmod/ringmod/internal/catalog"
+	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/viewer"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -42,9 +43,12 @@ func (s *Service) Vulns(ctx context.Context, req *ringmodv1.VulnsRequest) (*ring
 	} else if err != nil {
 		return nil, status.Error(codes.Unavailable, err.Error())
 	}
-	resp := &ringmodv1.VulnsResponse{Coverage: &ringmodv1.Coverage{}, Database: q.db.Info(time.Now())}
+	resp := &ringmodv1.VulnsResponse{Coverage: coverage.ForViewer(q.viewer.Admin, q.db.Gaps()...), Database: q.db.Info(time.Now())}
 	if id := req.GetId(); id != "" {
 		if q.records = s.lookup(q, id); len(q.records) == 0 {
+			if err := coverage.Check(resp.GetCoverage()); err != nil {
+				return nil, status.Errorf(codes.Unavailable, "cannot tell whether there is a record %.100q: %v", id, err)
+			}
 			return nil, status.Errorf(codes.NotFound, "the vulnerability database (modified %s) has no record %.100q: check the identifier; a recent advisory may not be included yet",
 				q.db.Meta().Modified.UTC().Format(time.DateOnly), id)
 		}

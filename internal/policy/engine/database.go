@@ -6,8 +6,10 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/config/patterns"
+	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/internal/work"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
 const (
@@ -49,6 +51,22 @@ func (s *state) aliasesOf(path string) []string {
 		}
 	})
 	return s.aliases[patterns.Alias(path)]
+}
+
+// DatabaseGaps returns the reasons why rules, or the rules file if rules is nil, are evaluated
+// without some vulnerability records.
+func (e *Engine) DatabaseGaps(ctx context.Context, rules *policy.Rules) []*ringmodv1.Gap {
+	if rules == nil {
+		rules = e.current(ctx).rules
+	}
+	switch database := e.Database(); {
+	case !rules.UsesVulnDB():
+		return nil
+	case database == nil:
+		return []*ringmodv1.Gap{{Reason: ringmodv1.GapReason_GAP_REASON_FEED, Detail: "the gateway has no vulnerability database"}}
+	default:
+		return database.Gaps()
+	}
 }
 
 // withoutDatabase reports whether rules are evaluated without the database, because the cluster has

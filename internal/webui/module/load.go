@@ -15,6 +15,7 @@ import (
 	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/viewer"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/internal/webui/page"
 	"github.com/ringmod/ringmod/internal/work"
@@ -138,7 +139,9 @@ func (h *Handler) loadDecisions(ctx context.Context, v *view, shown []*version) 
 
 func (h *Handler) loadDatabase(ctx context.Context, v *view) {
 	var err error
-	if v.Database, err = h.cfg.VulnDB(ctx); err == nil || v.Tab != tabVulnerabilities {
+	v.Database, err = h.cfg.VulnDB(ctx)
+	coverage.Merge(v.Coverage, coverage.ForViewer(viewer.FromContext(ctx).Admin, v.Database.Gaps()...))
+	if err == nil || v.Tab != tabVulnerabilities {
 		return
 	}
 	v.Notice = &notice{Title: "This version has not been checked", Text: page.Sentence(err.Error())}
