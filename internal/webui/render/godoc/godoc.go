@@ -3,11 +3,9 @@ package godoc
 import (
 	"go/ast"
 	"go/doc"
-	"go/parser"
 	"go/printer"
 	"go/scanner"
 	"go/token"
-	"path"
 	"regexp"
 	"strconv"
 	"strings"
@@ -18,17 +16,13 @@ import (
 	"github.com/ringmod/ringmod/internal/webui/render/ziptree"
 )
 
-const (
-	maxFile      = 16 << 20
-	maxSignature = 300
-)
+const maxSignature = 300
 
 // Package is a directory whose files have been selected but not parsed.
 type Package struct {
-	tree    *ziptree.Tree
-	links   content.Links
-	summary content.Summary
-	files   []header
+	tree  *ziptree.Tree
+	links content.Links
+	selection
 
 	// Set by Render.
 	fset    *token.FileSet
@@ -39,8 +33,7 @@ type Package struct {
 
 // Find selects the files of the package in d, if there is one.
 func Find(t *ziptree.Tree, d *ziptree.Dir, links content.Links) *Package {
-	summary, files := find(t, d, links, true)
-	return &Package{tree: t, links: links, summary: summary, files: files}
+	return &Package{tree: t, links: links, selection: find(t, d, links, releaseTags(t), true)}
 }
 
 // Plain returns the list of files and the package comment as plain text.
@@ -61,9 +54,11 @@ func (p *Package) Plain() *content.Package {
 // Render returns the documentation. It omits files that cannot be parsed and names them in Limit.
 func (p *Package) Render() (*content.Package, error) {
 	out := p.Plain()
-	files, skipped := p.parse()
-	if len(skipped) > 0 {
-		out.Limit = "Files that have syntax errors or exceed 16 MiB are omitted: " + textfmt.List(skipped) + "."
+	files, omitted := p.parse()
+	if omitted = append(omitted, p.unparsed...); len(omitted) > 0 {
+		out.Limit = "Files that could not be parsed are omitted: " + textfmt.List(omitted) + "."
+	} else if len(p.excluded) > 0 {
+		out.Limit = "Build constraints exclude these files on the documented platforms: " + textfmt.List(p.excluded) + "."
 	}
 	if len(files) == 0 {
 		return out, nil
@@ -115,40 +110,6 @@ func exported(fset *token.FileSet, files []*ast.File, importPath string) (*doc.P
 		}
 	}
 	return pkg, nil
-}
-
-// parse returns the syntax trees and the names of the non-test files that have none.
-func (p *Package) parse() (files []*ast.File, skipped []string) {
-	p.fset, p.imports = token.NewFileSet(), map[string]map[string]string{}
-	for _, h := range p.files {
-		if file := p.parseFile(h); file != nil {
-			files = append(files, file)
-			p.imports[h.file.Name] = importNames(file)
-		} else if !h.isTest() {
-			skipped = append(skipped, source.VisibleName(path.Base(h.file.Name)))
-		}
-	}
-	return files, skipped
-}
-
-func (p *Package) parseFile(h header) *ast.File {
-	if h.file.Size > maxFile {
-		return nil
-	}
-	src, err := h.file.Read(maxFile)
-	if err != nil || h.isTest() && !strings.Contains(string(src), "func Example") {
-		return nil
-	}
-	file, err := parser.ParseFile(p.fset, h.file.Name, src, parser.ParseComments|parser.SkipObjectResolution)
-	if err != nil {
-		return nil
-	}
-	for _, decl := range file.Decls {
-		if fn, ok := decl.(*ast.FuncDecl); ok && !h.isTest() {
-			fn.Body = nil // most of the tree; release it before parsing the next file
-		}
-	}
-	return file
 }
 
 func (p *Package) decl(node ast.Decl, text string) content.Decl {

@@ -4,6 +4,8 @@ package godoc
 
 import (
 	"bytes"
+	"cmp"
+	"errors"
 	"go/ast"
 	"go/build"
 	"go/doc"
@@ -11,7 +13,9 @@ import (
 	"go/token"
 	"io"
 	"path"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"golang.org/x/mod/module"
@@ -25,10 +29,40 @@ import (
 const (
 	maxHeader   = 1 << 20 // the bytes before the end of the package clause
 	maxSynopsis = 500
+	// Build constraints are evaluated for at least Go 1.minRelease, the newest release whose syntax
+	// this package parses.
+	minRelease = 27
 )
 
 // platforms lists the build targets in order of preference.
 var platforms = []string{"linux/amd64", "windows/amd64", "darwin/amd64", "js/wasm", "linux/arm64", "darwin/arm64", "freebsd/amd64", "wasip1/wasm"}
+
+var goLine = regexp.MustCompile(`(?m)^\s*go\s+1\.(\d{1,3})(?:\D|$)`)
+
+// releaseTags returns the tags from go1.1 to the newest of minRelease, the release that built this
+// program, and the release that the module requires.
+func releaseTags(t *ziptree.Tree) (tags []string) {
+	newest := max(minRelease, len(build.Default.ReleaseTags))
+	if f := t.Files["go.mod"]; f != nil {
+		data, _ := f.Read(maxHeader) // an unreadable file requires no release
+		if m := goLine.FindSubmatch(data); m != nil {
+			required, _ := strconv.Atoi(string(m[1]))
+			newest = max(newest, required)
+		}
+	}
+	for i := range newest {
+		tags = append(tags, "go1."+strconv.Itoa(i+1))
+	}
+	return tags
+}
+
+// selection is the result of choosing the files of a directory's package.
+type selection struct {
+	summary  content.Summary
+	files    []header
+	unparsed []string // describes the non-test files without a valid package clause
+	excluded []string // if no platform has a package, the names of the other non-test files
+}
 
 // header is a Go file up to its package clause.
 type header struct {
@@ -42,17 +76,20 @@ func (h header) isTest() bool { return strings.HasSuffix(h.file.Name, "_test.go"
 
 // List returns the packages in d and below, sorted by directory.
 func List(t *ziptree.Tree, d *ziptree.Dir, links content.Links) []content.Summary {
+	return list(t, d, links, releaseTags(t))
+}
+
+func list(t *ziptree.Tree, d *ziptree.Dir, links content.Links, tags []string) (packages []content.Summary) {
 	if ignored(t, d.Name) {
 		return nil
 	}
-	var list []content.Summary
-	if summary, files := find(t, d, links, false); len(files) > 0 {
-		list = append(list, summary)
+	if s := find(t, d, links, tags, false); len(s.files) > 0 {
+		packages = append(packages, s.summary)
 	}
 	for _, sub := range d.Dirs {
-		list = append(list, List(t, sub, links)...)
+		packages = append(packages, list(t, sub, links, tags)...)
 	}
-	return list
+	return packages
 }
 
 // ignored reports whether the pattern ./... skips dir.
@@ -68,7 +105,7 @@ func ignored(t *ziptree.Tree, dir string) bool {
 }
 
 // find returns the package in d and its files for the first platform that has any.
-func find(t *ziptree.Tree, d *ziptree.Dir, links content.Links, tests bool) (content.Summary, []header) {
+func find(t *ziptree.Tree, d *ziptree.Dir, links content.Links, tags []string, tests bool) selection {
 	importPath := path.Join(t.Module.Path, d.Name)
 	s := content.Summary{
 		Dir:        source.VisibleName(d.Name),
@@ -77,19 +114,11 @@ func find(t *ziptree.Tree, d *ziptree.Dir, links content.Links, tests bool) (con
 		Internal:   slices.Contains(strings.Split(importPath, "/"), "internal"),
 	}
 	if ignored(t, d.Name) || module.CheckImportPath(importPath) != nil {
-		return s, nil
+		return selection{summary: s}
 	}
-	var headers []header
-	for _, f := range d.Files {
-		if strings.HasSuffix(f.Name, ".go") && (tests || !strings.HasSuffix(f.Name, "_test.go")) {
-			// The go command ignores files in package documentation.
-			if h, ok := readHeader(f); ok && h.name != "documentation" {
-				headers = append(headers, h)
-			}
-		}
-	}
+	headers, unparsed := readHeaders(d, tests)
 	for _, platform := range platforms {
-		files := slices.DeleteFunc(slices.Clone(headers), func(h header) bool { return !h.builds(platform) })
+		files := slices.DeleteFunc(slices.Clone(headers), func(h header) bool { return !h.builds(platform, tags) })
 		if s.Name = packageName(files); s.Name == "" {
 			continue
 		}
@@ -106,9 +135,34 @@ func find(t *ziptree.Tree, d *ziptree.Dir, links content.Links, tests bool) (con
 			}
 			s.Deprecated = s.Deprecated || deprecated(h.doc)
 		}
-		return s, files
+		return selection{summary: s, files: files, unparsed: unparsed}
 	}
-	return s, nil
+	none := selection{summary: s, unparsed: unparsed}
+	for _, h := range headers {
+		if !h.isTest() {
+			none.excluded = append(none.excluded, source.VisibleName(path.Base(h.file.Name)))
+		}
+	}
+	return none
+}
+
+// readHeaders returns the headers of the Go files in d that the go command would consider, and
+// describes the non-test files that have none.
+func readHeaders(d *ziptree.Dir, tests bool) (headers []header, unparsed []string) {
+	for _, f := range d.Files {
+		name := path.Base(f.Name)
+		isTest := strings.HasSuffix(name, "_test.go")
+		if !strings.HasSuffix(name, ".go") || name[0] == '_' || name[0] == '.' || isTest && !tests {
+			continue
+		}
+		switch h, err := readHeader(f); {
+		case err == nil && h.name != "documentation": // the go command ignores that package
+			headers = append(headers, h)
+		case err != nil && !isTest:
+			unparsed = append(unparsed, describeOmitted(f, err))
+		}
+	}
+	return headers, unparsed
 }
 
 // packageName returns the name of the package that files declare. If they disagree, it
@@ -123,31 +177,32 @@ func packageName(files []header) (name string) {
 }
 
 // readHeader decompresses no more of f than it needs to parse the package clause.
-func readHeader(f *ziptree.File) (header, bool) {
+func readHeader(f *ziptree.File) (header, error) {
+	var syntaxErr error
 	for _, limit := range []int64{4 << 10, maxHeader} {
 		src, err := f.Read(limit)
 		if err != nil {
-			break
+			return header{}, err
 		}
-		file, err := parser.ParseFile(token.NewFileSet(), "", src, parser.PackageClauseOnly|parser.ParseComments|parser.SkipObjectResolution)
-		if err != nil {
+		var file *ast.File
+		if file, syntaxErr = parser.ParseFile(token.NewFileSet(), "", src, parser.PackageClauseOnly|parseMode); syntaxErr != nil {
 			continue
 		}
 		if end := int64(file.Name.End() - file.FileStart); end < limit { // otherwise the name may be cut off
-			return header{f, append(src[:end:end], '\n'), file.Name.Name, commentText(file.Doc)}, true
+			return header{f, append(src[:end:end], '\n'), file.Name.Name, commentText(file.Doc)}, nil
 		}
 	}
-	return header{}, false
+	return header{}, cmp.Or(syntaxErr, errors.New("no package clause in the first 1 MiB"))
 }
 
 func commentText(c *ast.CommentGroup) string { return source.Visible(c.Text()) }
 
 // builds reports whether the file's name and build constraints match a platform, with cgo enabled.
-func (h header) builds(platform string) bool {
+func (h header) builds(platform string, tags []string) bool {
 	ctx := build.Context{
 		Compiler:    "gc",
 		CgoEnabled:  true,
-		ReleaseTags: build.Default.ReleaseTags,
+		ReleaseTags: tags,
 		OpenFile:    func(string) (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(h.src)), nil },
 	}
 	ctx.GOOS, ctx.GOARCH, _ = strings.Cut(platform, "/")
