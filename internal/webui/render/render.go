@@ -84,48 +84,48 @@ func (r *Renderer) Close() { r.pool.Close() }
 
 // Overview returns the README and the packages of a module version.
 func (r *Renderer) Overview(ctx context.Context, zipPath string, m module.Version, l Links) (*Overview, error) {
-	res, timedOut, err := r.run(ctx, zipPath, request{overviewView, m, "", l})
+	res, transient, err := r.run(ctx, zipPath, request{overviewView, m, "", l})
 	if err != nil {
 		return nil, err
 	}
 	out := cmp.Or(res.Overview, &Overview{Limit: limitNothing})
-	out.Transient = timedOut
+	out.Transient = transient
 	return out, nil
 }
 
 // Package returns the documentation and README of a directory, and the packages below it.
 func (r *Renderer) Package(ctx context.Context, zipPath string, m module.Version, dir string, l Links) (*Package, error) {
-	res, timedOut, err := r.run(ctx, zipPath, request{packageView, m, dir, l})
+	res, transient, err := r.run(ctx, zipPath, request{packageView, m, dir, l})
 	if err != nil {
 		return nil, err
 	}
 	name := source.VisibleName(dir)
 	out := cmp.Or(res.Package, &Package{Summary: Summary{Dir: name, ImportPath: path.Join(m.Path, name), URL: l.Package(dir)}, Limit: limitNothing})
-	out.Transient = timedOut
+	out.Transient = transient
 	return out, nil
 }
 
 // Source returns the listing of a directory or the lines of a file.
 func (r *Renderer) Source(ctx context.Context, zipPath string, m module.Version, name string, l Links) (*Source, error) {
-	res, timedOut, err := r.run(ctx, zipPath, request{sourceView, m, name, l})
+	res, transient, err := r.run(ctx, zipPath, request{sourceView, m, name, l})
 	if err != nil {
 		return nil, err
 	}
 	out := cmp.Or(res.Source, &Source{Name: source.VisibleName(name), Limit: limitNothing})
-	out.Transient = timedOut
+	out.Transient = transient
 	return out, nil
 }
 
 // run returns the last result of a job, which is empty if a limit ended the job before its first.
-func (r *Renderer) run(ctx context.Context, zipPath string, req request) (res *result, timedOut bool, err error) {
+func (r *Renderer) run(ctx context.Context, zipPath string, req request) (res *result, transient bool, err error) {
 	file, err := os.Open(zipPath)
 	if err != nil {
 		return nil, false, fmt.Errorf("open the zip of %s: %v", req.Module, err) //nolint:errorlint // fs.ErrNotExist refers to names in the zip
 	}
 	defer file.Close() //nolint:errcheck // read-only
 	res, err = worker.Run[result](ctx, r.pool, file, req)
-	timedOut = errors.Is(err, worker.ErrTimeout)
-	if timedOut || errors.Is(err, worker.ErrLimit) {
+	transient = errors.Is(err, worker.ErrTimeout) || errors.Is(err, worker.ErrLowMemory)
+	if transient || errors.Is(err, worker.ErrLimit) {
 		r.log.InfoContext(ctx, "rendering stopped at a limit", "module", req.Module.String(), "name", req.Name, "err", err)
 		res = cmp.Or(res, &result{})
 	} else if err != nil {
@@ -137,5 +137,5 @@ func (r *Renderer) run(ctx context.Context, zipPath string, req request) (res *r
 	case res.Error != "":
 		return nil, false, fmt.Errorf("read the zip of %s: %s", req.Module, res.Error)
 	}
-	return res, timedOut, nil
+	return res, transient, nil
 }

@@ -11,7 +11,7 @@ type Overview struct {
 	Packages []Summary // sorted by directory
 	Limit    string    // a sentence that says what was omitted and why, or ""
 
-	Transient bool // rendering timed out, so another attempt may return more
+	Transient bool // rendering timed out or memory was short, so another attempt may return more
 }
 
 // Summary is one row in a list of packages.
@@ -50,7 +50,7 @@ type Package struct {
 	Readme   *Readme
 	Limit    string // a sentence that says what was omitted and why, or ""
 
-	Transient bool // rendering timed out, so another attempt may return more
+	Transient bool // rendering timed out or memory was short, so another attempt may return more
 }
 
 // Decl is a function, method, type, or group of constants or variables.
@@ -93,7 +93,7 @@ type Source struct {
 	Binary  bool
 	Limit   string // a sentence that says what was omitted and why, or ""
 
-	Transient bool // rendering timed out, so another attempt may return more
+	Transient bool // rendering timed out or memory was short, so another attempt may return more
 }
 
 // Entry is a file or subdirectory.

@@ -7,6 +7,8 @@ import (
 	"io"
 	"os"
 	"runtime/debug"
+	"runtime/metrics"
+	"time"
 )
 
 // Main returns immediately unless Run started this process. In that case it calls handle,
@@ -29,12 +31,24 @@ func Main[Request, Result any](handle func(request Request, file *os.File, send 
 	debug.SetMemoryLimit(j.Limits.Memory / 2)
 	debug.SetMaxStack(int(j.Limits.Memory / 8))
 	exitOn(limitCPU(j.Limits.CPU))
-	exitOn(limitMemory(j.Limits.Memory))
+	go watchMemory(j.Limits.Memory)
+	exitOn(limitAddressSpace(j.Limits.Memory))
 
 	encoder := gob.NewEncoder(os.Stdout)
 	exitOn(encoder.Encode(true))
 	handle(j.Request, file, func(r Result) { exitOn(encoder.Encode(r)) })
 	os.Exit(0)
+}
+
+// watchMemory exits soon after the process uses more than limit bytes. An address space limit is not
+// enough, because the runtime has already reserved up to 64 MiB.
+func watchMemory(limit int64) {
+	sample := []metrics.Sample{{Name: "/memory/classes/total:bytes"}, {Name: "/memory/classes/heap/released:bytes"}}
+	for range time.Tick(10 * time.Millisecond) {
+		if metrics.Read(sample); sample[0].Value.Uint64()-sample[1].Value.Uint64() > uint64(limit) {
+			exitOn(errors.New("out of memory"))
+		}
+	}
 }
 
 func exitOn(err error) {

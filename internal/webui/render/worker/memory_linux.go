@@ -8,10 +8,10 @@ import (
 	"syscall"
 )
 
-// limitMemory lets the address space grow by at most limit bytes. RLIMIT_DATA would not
+// limitAddressSpace lets the address space grow by at most limit bytes. RLIMIT_DATA would not
 // stop a single large allocation: the runtime reserves the range first, and the kernel
 // does not count a mapping that replaces another as growth.
-func limitMemory(limit int64) error {
+func limitAddressSpace(limit int64) error {
 	// If the container runs out of memory first, the kernel should choose this process.
 	_ = os.WriteFile("/proc/self/oom_score_adj", []byte("1000"), 0)
 

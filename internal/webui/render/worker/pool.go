@@ -12,6 +12,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"os/exec"
 	"sync"
@@ -28,7 +29,12 @@ var (
 	ErrClosed  = errors.New("the renderer is closed")
 	ErrTimeout = errors.New("the worker process timed out")
 	ErrLimit   = errors.New("the worker process exceeded a limit")
+	// ErrLowMemory means that a job may have failed only because its container is short of memory.
+	ErrLowMemory = errors.New("the container has too little free memory for the worker process")
 )
+
+// minMemory is the lowest memory limit with which a process is started.
+const minMemory = 16 << 20
 
 // Limits bounds the resources of a pool. All fields must be positive.
 type Limits struct {
@@ -44,6 +50,7 @@ type Limits struct {
 // Pool starts one process per job.
 type Pool struct {
 	limits   Limits
+	root     fs.FS         // the root directory, for the memory limits of control groups
 	admitted chan struct{} // one element per running or waiting job
 	running  chan struct{}
 
@@ -63,6 +70,7 @@ type job[Request any] struct {
 func NewPool(limits Limits) *Pool {
 	return &Pool{
 		limits:   limits,
+		root:     os.DirFS("/"),
 		admitted: make(chan struct{}, limits.Workers+limits.Queue),
 		running:  make(chan struct{}, limits.Workers),
 		closed:   make(chan struct{}),
@@ -105,8 +113,8 @@ func (p *Pool) admit() error {
 }
 
 // Run passes a request and a file to the handler given to Main, in a new process, and
-// returns the last result. With ErrTimeout and ErrLimit, it returns the last result, if
-// any, that arrived before the process ended.
+// returns the last result. With ErrTimeout, ErrLimit and ErrLowMemory, it returns the last
+// result, if any, that arrived before the process ended.
 func Run[Result, Request any](ctx context.Context, p *Pool, file *os.File, request Request) (*Result, error) {
 	if err := p.admit(); err != nil {
 		return nil, err
@@ -131,7 +139,17 @@ func Run[Result, Request any](ctx context.Context, p *Pool, file *os.File, reque
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	}
-	return execute[Result](ctx, file, job[Request]{p.limits, file.Name(), request})
+	// Kubernetes kills the whole container when one of its processes exceeds the container's memory
+	// limit, so the workers together get at most half of what is free.
+	limits := p.limits
+	if limits.Memory = min(limits.Memory, freeMemory(p.root)/int64(2*limits.Workers)); limits.Memory < minMemory {
+		return nil, ErrLowMemory
+	}
+	result, err := execute[Result](ctx, file, job[Request]{limits, file.Name(), request})
+	if errors.Is(err, ErrLimit) && limits.Memory < p.limits.Memory {
+		err = fmt.Errorf("%w: %w", ErrLowMemory, err)
+	}
+	return result, err
 }
 
 func execute[Result, Request any](ctx context.Context, file *os.File, j job[Request]) (*Result, error) {
