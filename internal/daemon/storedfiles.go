@@ -2,7 +2,9 @@ package daemon
 
 import (
 	"context"
+	"errors"
 	"log/slog"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -16,6 +18,9 @@ import (
 // peekTimeout is how long the web UI waits for a node's first response before it tries the next.
 const peekTimeout = time.Second
 
+// maxDocumentPeeks is the number of nodes that are asked for a document, which is often on none.
+const maxDocumentPeeks = 3
+
 // storedFiles implements the web UI's module.Store. It calls nodes directly with cache.Peek,
 // because a normal download would mark the file as used and delay its eviction.
 type storedFiles struct {
@@ -25,28 +30,49 @@ type storedFiles struct {
 
 // Open implements module.Store.
 func (s storedFiles) Open(ctx context.Context, t target.Target) (*cache.Object, error) {
-	return s.first(ctx, t, func(id string) (*cache.Object, error) {
-		return s.nodes.peek(ctx, id, cache.Request{Target: t, Mode: cache.Peek, Whole: true})
+	var opened atomic.Bool
+	return s.first(ctx, t, func(call context.Context, id string) (*cache.Object, error) {
+		// The body must outlive the call, so the end of the call cancels only a pending request.
+		ctx, cancel := context.WithCancel(ctx)
+		defer context.AfterFunc(call, cancel)()
+		obj, err := s.nodes.peek(ctx, id, cache.Request{Target: t, Mode: cache.Peek, Whole: true})
+		if err == nil && opened.Swap(true) { // another node responded first
+			return nil, errors.Join(context.Canceled, obj.Body.Close())
+		}
+		return obj, err
 	})
 }
 
 // Stat implements module.Store.
 func (s storedFiles) Stat(ctx context.Context, t target.Target) (*cache.Object, error) {
-	return s.first(ctx, t, func(id string) (*cache.Object, error) { return s.stat(ctx, id, t) })
+	return s.first(ctx, t, func(ctx context.Context, id string) (*cache.Object, error) { return s.stat(ctx, id, t) })
 }
 
 // first calls the get function for each node in rank order until one succeeds or reports a purge.
 // If none does, it returns the last error other than "not found", or else NotCached.
-func (s storedFiles) first(ctx context.Context, t target.Target, get func(id string) (*cache.Object, error)) (*cache.Object, error) {
+func (s storedFiles) first(ctx context.Context, t target.Target, get func(ctx context.Context, id string) (*cache.Object, error)) (*cache.Object, error) {
+	ids := s.nodes.ranked(t)
+	if !t.Kind.Immutable() {
+		ids = ids[:min(len(ids), maxDocumentPeeks)]
+	}
 	var failure error = &cache.Error{Reason: cache.NotCached}
-	for _, id := range s.nodes.ranked(t) {
-		obj, err := get(id)
-		switch reason := cache.ReasonOf(err); {
-		case err == nil || reason == cache.Purged || ctx.Err() != nil:
-			return obj, err
-		case !reason.Absent():
-			failure = err
-		}
+	obj, err := fanout.Any(ctx, ids, fanout.Call[*cache.Object]{
+		Conns:  s.nodes.conns,
+		Hedge:  true,
+		Logger: s.log,
+		Remote: func(ctx context.Context, _ grpc.ClientConnInterface, id string) (*cache.Object, error) {
+			return get(ctx, id)
+		},
+		Final: func(err error) bool {
+			reason := cache.ReasonOf(err)
+			if reason == cache.Purged || !reason.Absent() {
+				failure = err
+			}
+			return reason == cache.Purged
+		},
+	})
+	if err == nil || ctx.Err() != nil {
+		return obj, err
 	}
 	return nil, failure
 }
