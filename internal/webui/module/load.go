@@ -47,6 +47,7 @@ func (h *Handler) load(ctx context.Context, v *view) {
 		func(ctx context.Context) { h.loadDecisions(ctx, v, shown) },
 		func(ctx context.Context) { h.loadChanges(ctx, v, shown) },
 		func(ctx context.Context) { h.loadDatabase(ctx, v) },
+		func(ctx context.Context) { h.loadLatest(ctx, v) },
 	}
 	if v.Current != nil && v.Current.GetCached() {
 		lookups = append(lookups, func(ctx context.Context) { v.GoMod, _ = h.goMod(ctx, v.Current.module()) }) // the page says if it is nil
@@ -98,19 +99,16 @@ func (h *Handler) loadRetractions(ctx context.Context, v *view) {
 	}
 }
 
-// selectVersion sets the latest and the current version. If the requested version is not in the
+// selectVersion sets the newest and the current version. If the requested version is not in the
 // inventory, the page lists those that are.
 func (h *Handler) selectVersion(ctx context.Context, v *view) {
-	v.Latest = preferred(v.All, func(each *version) bool { return each.Retraction == nil })
-	if v.Latest != nil {
-		v.Latest.Latest = true
-	}
+	v.Newest = preferred(v.All, func(each *version) bool { return each.Retraction == nil })
 	if v.Tab != tabDocs && v.Tab != tabSource {
 		v.Name = ""
 	}
 	if v.Version = v.location.version; v.Version == "" {
 		stored := preferred(v.All, func(each *version) bool { return each.Retraction == nil && each.GetReplicas() > 0 })
-		v.Current = cmp.Or(stored, v.Latest, v.All[0])
+		v.Current = cmp.Or(stored, v.Newest, v.All[0])
 		v.Version = v.Current.GetVersion()
 		return
 	}

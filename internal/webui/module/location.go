@@ -32,7 +32,7 @@ const (
 // location is a parsed URL: PATH[@VERSION[/NAME]].
 type location struct {
 	path    string // a module path, or the import path of a package
-	version string // empty for the latest
+	version string // empty for the newest cached version
 	name    string
 	tab     string
 	page    int    // of versions, from 1
@@ -68,7 +68,7 @@ func parseLocation(u *url.URL) (location, *page.Message) {
 			Command: "go doc -all " + loc.path,
 		}
 	case module.CanonicalVersion(loc.version) != loc.version:
-		return invalid("The version must be complete, such as v1.2.3. Omit it to see the latest cached version.")
+		return invalid("The version must be complete, such as v1.2.3. Omit it to see the newest cached version.")
 	case loc.name != "" && (!fs.ValidPath(loc.name) || loc.name == "."):
 		return invalid("The name after the version must be a package, directory or file in the module.")
 	case !slices.Contains([]string{tabDocs, tabSource, tabVersions, tabRequirements, tabUsers, tabVulnerabilities}, loc.tab):

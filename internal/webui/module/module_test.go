@@ -55,6 +55,7 @@ type world struct {
 	renderErr error
 	transient bool
 	partial   bool
+	age       time.Duration // of all files
 	handler   *Handler
 
 	mu              sync.Mutex
@@ -124,7 +125,9 @@ func (w *world) Stat(_ context.Context, t target.Target) (*cache.Object, error) 
 	if !ok {
 		return nil, &cache.Error{Reason: cache.NotCached}
 	}
-	return objectOf(data), nil
+	obj := objectOf(data)
+	obj.Age = w.age
+	return obj, nil
 }
 
 func objectOf(data string) *cache.Object {

@@ -31,8 +31,11 @@ type view struct {
 
 	All     []*version // in descending order
 	Current *version   // nil if the requested version is not in the inventory
-	Latest  *version
+	Newest  *version   // the preferred version in All; may be nil
 	Rows    []*version // the current page of All
+
+	Latest    string // the version for @latest, or "" if it is unknown
+	HasLatest bool   // Latest is in All
 
 	GoMod *goMod        // of Current; nil if it cannot be read
 	Zip   *cache.Object // of Current, without a body; nil if it cannot be read
