@@ -67,6 +67,7 @@ func (h *Handler) load(ctx context.Context, v *view) {
 		lookup(ctx)
 	})
 
+	coverage.Merge(v.Coverage, coverage.ForViewer(viewer.FromContext(ctx).Admin, v.Database.Gaps()...))
 	for _, each := range shown {
 		each.Vulns = v.Database.Affecting(v.Path, each.GetVersion())
 	}
@@ -137,9 +138,7 @@ func (h *Handler) loadDecisions(ctx context.Context, v *view, shown []*version) 
 
 func (h *Handler) loadDatabase(ctx context.Context, v *view) {
 	var err error
-	v.Database, err = h.cfg.VulnDB(ctx)
-	coverage.Merge(v.Coverage, coverage.ForViewer(viewer.FromContext(ctx).Admin, v.Database.Gaps()...))
-	if err == nil || v.Tab != tabVulnerabilities {
+	if v.Database, err = h.cfg.VulnDB(ctx); err == nil || v.Tab != tabVulnerabilities {
 		return
 	}
 	v.Notice = &notice{Title: "This version has not been checked", Text: page.Sentence(err.Error())}
