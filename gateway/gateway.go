@@ -92,7 +92,7 @@ type Config struct {
 	// Private lists GOPRIVATE patterns for modules that shared caches must not store, in addition
 	// to those that the Cache marks as private.
 	Private string
-	// NodesPrivate, if set, returns the nodes' private patterns for the setup instructions.
+	// NodesPrivate, if set, returns the nodes' current private patterns, which apply like Private.
 	NodesPrivate func() string
 	// Ready, if set, returns an error while the gateway is stopping or cannot reach any node.
 	Ready func() error
@@ -155,6 +155,9 @@ func New(cfg Config) (*Gateway, error) {
 	cfg.Memory = cmp.Or(cfg.Memory, defaultMemory)
 	if cfg.Purges == nil {
 		cfg.Purges = resolve.None{}
+	}
+	if cfg.NodesPrivate == nil {
+		cfg.NodesPrivate = func() string { return "" }
 	}
 	cfg.Refreshes = cmp.Or(cfg.Refreshes, refresh.New())
 	g := &Gateway{

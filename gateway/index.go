@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/gateway/internal/authz"
+	"github.com/ringmod/ringmod/internal/target"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -35,6 +36,9 @@ func (g *Gateway) parseIndex(x *exchange, path string) (resource, bool) {
 // serveIndex serves a page of the index, without the versions that the client may not read.
 func (g *Gateway) serveIndex(x *exchange, res resource) {
 	mayRead := func(path string) bool {
+		if !res.index.GetIncludePrivate() && g.isPrivate(target.Target{Path: path}) { // the node applies only its own patterns
+			return false
+		}
 		return g.authz.Authorize(x.r.Context(), &authz.Request{Action: authz.Read, Header: x.r.Header, Module: path}).Err == nil
 	}
 	lines, err := g.indexPage(x.r.Context(), res.index, mayRead)

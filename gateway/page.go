@@ -66,11 +66,7 @@ func redact(upstream string) string {
 func (p *page) info(r *http.Request) setup.Info {
 	info := p.data.Info
 	info.Address = displayAddress(p.cfg.PublicURL, r)
-	private := p.cfg.Private
-	if p.cfg.NodesPrivate != nil {
-		private += "," + p.cfg.NodesPrivate()
-	}
-	info.Private = setup.VisiblePatterns(private, viewer.FromContext(r.Context()))
+	info.Private = setup.VisiblePatterns(p.cfg.Private+","+p.cfg.NodesPrivate(), viewer.FromContext(r.Context()))
 	if p.cfg.Regions != nil {
 		for _, region := range p.cfg.Regions() {
 			info.Regions = append(info.Regions, setup.Region(region))

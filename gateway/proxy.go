@@ -5,9 +5,8 @@ import (
 	"net/http"
 	"strings"
 
-	"golang.org/x/mod/module"
-
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
@@ -75,7 +74,7 @@ func (g *Gateway) identify(x *exchange, name string) bool {
 }
 
 func (g *Gateway) isPrivate(t target.Target) bool {
-	return module.MatchPrefixPatterns(g.cfg.Private, t.Path)
+	return privacy.Patterns(g.cfg.Private).Match(t.Path) || privacy.Patterns(g.cfg.NodesPrivate()).Match(t.Path)
 }
 
 var errEncoded = errors.New("path contains a percent-encoded separator")

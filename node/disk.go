@@ -7,6 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/mod/module"
 
+	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
 	"github.com/ringmod/ringmod/node/store"
 )
@@ -17,7 +18,7 @@ func ClassOf(private string) func(name string) store.Class {
 	return func(name string) store.Class {
 		escaped, _, ok := strings.Cut(name, "/@v/")
 		path, err := module.UnescapePath(escaped)
-		if ok && err == nil && module.MatchPrefixPatterns(private, path) {
+		if ok && err == nil && privacy.Patterns(private).Match(path) {
 			return store.Private
 		}
 		return store.Public

@@ -6,9 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/mod/module"
-
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/work"
 )
 
@@ -54,7 +53,7 @@ func (c *Cluster) awaitNode(ctx context.Context, limit time.Duration) bool {
 // lastResort fetches directly from upstream if allowed, or else reports the nodes as unreachable.
 func (c *Cluster) lastResort(ctx context.Context, q query, cause error) (reply, error) {
 	if c.cfg.Upstream == nil || q.resume != nil || q.req.Mode != cache.AllowFill ||
-		module.MatchPrefixPatterns(c.cfg.Private, q.req.Target.Path) {
+		privacy.Patterns(c.cfg.Private).Match(q.req.Target.Path) {
 		return reply{}, c.unreachable(cause)
 	}
 	name, immutable := q.req.Target.String(), q.req.Target.Kind.Immutable()

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	lru "github.com/hashicorp/golang-lru/v2"
-	"golang.org/x/mod/module"
 	"golang.org/x/mod/sumdb/tlog"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -18,6 +17,7 @@ import (
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/peersync"
+	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/admin"
@@ -63,7 +63,7 @@ func (b *base) openArchive(s storage, others *peer.Peers, purger *purge.Keeper) 
 		Verifier: s.verifier,
 		Peers:    b.queryCatalogs,
 		Tables:   s.disk.Tables(),
-		Private:  b.Private,
+		Private:  b.private.Own(),
 		Ready:    purger.Wait,
 	})
 	b.run(keeper.Run)
@@ -125,7 +125,7 @@ func (b *base) newPublisher(a nodeArchive, n *node.Node, verifier *verify.Verifi
 
 // databaseOf returns the checksum database that verifies a module, or the zero value if none does.
 func (b *base) databaseOf(dbs []*sumdb.DB, path string) archiver.Database {
-	if len(dbs) == 0 || module.MatchPrefixPatterns(b.Private, path) {
+	if len(dbs) == 0 || privacy.Patterns(b.private.Own()).Match(path) {
 		return archiver.Database{}
 	}
 	return archiver.Database{Name: dbs[0].Name(), Key: dbs[0].Key()}

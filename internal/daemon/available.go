@@ -29,7 +29,7 @@ func (g *gatewayRole) available() error {
 		return fmt.Errorf("%w; there is no upstream to fall back to", nodeErr)
 	}
 	err := g.state.Known()
-	if err == nil && g.isPrivate(egress.PublicProbe) {
+	if err == nil && g.private.Contains(egress.PublicProbe) {
 		err = errors.New("even " + egress.PublicProbe + " matches --private")
 	}
 	if err == nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/ringmod/ringmod/gateway/report"
 	"github.com/ringmod/ringmod/internal/daemon/internal/clusterstate"
 	"github.com/ringmod/ringmod/internal/peersync"
+	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/refresh"
 	"github.com/ringmod/ringmod/internal/rpc/conns"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
@@ -50,6 +51,7 @@ type base struct {
 	peers     peersync.Cluster
 	pool      *wire.Pool
 	refreshes *refresh.Orders
+	private   *privacy.Modules
 
 	hosts    *polite.Hosts
 	upstream Upstream

@@ -56,7 +56,7 @@ func (b *base) serveInventory(services grpc.ServiceRegistrar, disk Disk, pending
 		Cluster: &catalog.Cluster{Self: b.ID, View: b.members.View, Conns: usableConns{b.conns}, Logger: b.log},
 		Disk:    disk,
 		Pending: pending,
-		Private: b.Private,
+		Private: b.private,
 		Purged:  b.Purges.CheckVersion,
 		OldGateways: func() (ids []string) {
 			for _, g := range b.gateways() {
@@ -84,7 +84,7 @@ func (b *base) serveImpact(services grpc.ServiceRegistrar, disk Disk, vulns impa
 		Inventory: versions,
 		Objects:   disk,
 		Tables:    disk.Tables(),
-		Private:   b.Private,
+		Private:   b.private,
 		Purged:    b.Purges.CheckVersion,
 		Metrics:   b.Metrics,
 		Logger:    b.log,
@@ -100,7 +100,7 @@ func (b *base) serveAges(services grpc.ServiceRegistrar, disk Disk, c nodeCache,
 		Disk:    disk,
 		Get:     c.node.Get,
 		Peek:    others.Peek,
-		Private: b.Private,
+		Private: b.private,
 		Offline: b.Offline || b.upstream.Offline(),
 		Logger:  b.log,
 	}
@@ -114,7 +114,7 @@ func (b *base) serveAges(services grpc.ServiceRegistrar, disk Disk, c nodeCache,
 }
 
 func (b *base) newAgeClient(nodes *nodeClient) *age.Client {
-	client := age.NewClient(age.ClientConfig{Nodes: nodes.ranked, Conns: nodes.conns, Private: b.Private, Logger: b.log})
+	client := age.NewClient(age.ClientConfig{Nodes: nodes.ranked, Conns: nodes.conns, Private: b.private, Logger: b.log})
 	b.run(client.Run)
 	b.drops = append(b.drops, func(func(string) bool) { client.DropUnrecorded() })
 	return client

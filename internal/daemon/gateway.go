@@ -107,8 +107,8 @@ func (g *gatewayRole) newFrontend(
 		KnownVersions: func(ctx context.Context, path string) ([]string, error) { return knownVersions(ctx, inventory, path) },
 		Region:        g.Region,
 		Node:          g.ID,
-		Private:       g.Private,
-		NodesPrivate:  g.nodesPrivate,
+		Private:       g.private.Own(),
+		NodesPrivate:  g.private.Learned,
 		Readahead:     g.Readahead && !g.Offline,
 		Ready:         g.ready,
 		Available:     g.available,
@@ -124,6 +124,8 @@ func (g *gatewayRole) newFrontend(
 		return nil, err
 	}
 	g.closers = append(g.closers, front.Close)
+	patterns := g.private.Patterns()
+	g.run(func(ctx context.Context) error { return dropReclassified(ctx, g.private, patterns, front.Drop) })
 	g.drops = append(g.drops, g.nodes.cluster.Drop, front.Drop)
 	return front, nil
 }

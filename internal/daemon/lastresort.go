@@ -6,9 +6,8 @@ import (
 	"io"
 	"time"
 
-	"golang.org/x/mod/module"
-
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/sumdb"
 	"github.com/ringmod/ringmod/node/upstream"
@@ -28,13 +27,13 @@ type lastResort struct {
 	upstream Upstream
 	specs    map[string]sumdb.Spec // the checksum databases that are served, by name
 	state    clusterState
+	private  *privacy.Modules
 	probe    upstreamProbe
 }
 
 // clusterState holds the settings received from nodes. *clusterstate.State implements it.
 type clusterState interface {
 	Known() error
-	Private() string
 	Archive() bool // whether a node has an archive, which may contain modules that upstream lacks
 }
 
@@ -46,7 +45,7 @@ func (b *base) newLastResort() *lastResort {
 	for _, spec := range b.specs() {
 		specs[spec.Name] = spec
 	}
-	return &lastResort{upstream: b.upstream, specs: specs, state: b.state}
+	return &lastResort{upstream: b.upstream, specs: specs, state: b.state, private: b.private}
 }
 
 // Get fetches an object from upstream. The caller must close the body.
@@ -84,7 +83,7 @@ func (l *lastResort) fetch(ctx context.Context, req cache.Request) (*upstream.Re
 	if err := l.state.Known(); err != nil && t.Path != "" {
 		return nil, &cache.Error{Reason: cache.Busy, RetryAfter: noNodeRetryAfter, Text: "no node is reachable, and " + err.Error()}
 	}
-	if module.MatchPrefixPatterns(l.state.Private(), t.Path) {
+	if t.Path != "" && l.private.Contains(t.Path) {
 		return nil, &cache.Error{Reason: cache.Busy, RetryAfter: noNodeRetryAfter, Text: "the module is private and no node is reachable"}
 	}
 	if !t.Kind.Sumdb() {

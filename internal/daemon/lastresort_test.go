@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
@@ -20,9 +21,10 @@ func TestUpstreamFallbackRejectsMalformedFilesAndPrivateModules(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	fallback := &lastResort{upstream: client}
+	fallback := &lastResort{upstream: client, private: privacy.New("")}
+	fallback.private.Learn("corp.example.com")
 	for archive, want := range map[bool]cache.Reason{false: cache.NotFound, true: cache.Busy} {
-		fallback.state = fixedState{"corp.example.com", archive}
+		fallback.state = fixedState{archive}
 		if _, err := readLastResort(t, fallback, "example.com/absent/@v/list"); cache.ReasonOf(err) != want {
 			t.Errorf("upstream lacks it, nodes have an archive = %v: got %v, want %v", archive, err, want)
 		}
@@ -46,14 +48,10 @@ func TestUpstreamFallbackRejectsMalformedFilesAndPrivateModules(t *testing.T) {
 	}
 }
 
-type fixedState struct {
-	private string
-	archive bool
-}
+type fixedState struct{ archive bool }
 
-func (fixedState) Known() error      { return nil }
-func (s fixedState) Private() string { return s.private }
-func (s fixedState) Archive() bool   { return s.archive }
+func (fixedState) Known() error    { return nil }
+func (s fixedState) Archive() bool { return s.archive }
 
 func readLastResort(t *testing.T, fallback *lastResort, name string) ([]byte, error) {
 	t.Helper()

@@ -95,7 +95,9 @@ func (b *base) openMembership(ctx context.Context) (err error) {
 		Seeded:  len(b.Join) > 0,
 	}
 	b.run(b.conns.Run, b.sync.Run, b.checkRegion)
-	if !b.Node {
+	if b.Node {
+		b.learnPrivate(ctx)
+	} else {
 		b.followNodes()
 	}
 	return nil
@@ -105,7 +107,8 @@ func (b *base) openMembership(ctx context.Context) (err error) {
 func (b *base) openState(ctx context.Context) {
 	seeds, _ := b.seeds()
 	b.state = clusterstate.Open(ctx, clusterstate.Config{
-		Dir: b.CacheDir, Cluster: b.Cluster, Seeds: seeds, Gossip: b.Gossips(), HTTPAddr: b.HTTPAddr, Purges: b.Purges, Logger: b.log,
+		Dir: b.CacheDir, Cluster: b.Cluster, Seeds: seeds, Gossip: b.Gossips(), HTTPAddr: b.HTTPAddr, Purges: b.Purges,
+		Private: b.private, Logger: b.log,
 	})
 	b.follower = &purge.Follower{Set: b.Purges, Region: b.Region, Told: b.drop, Self: b.ID, Logger: b.log}
 	handler := watch.Handler{OnTombstones: b.follower.Take, Refreshes: b.refreshes, Logger: b.log}
@@ -148,7 +151,7 @@ func (b *base) newMembership() (*member.Membership, error) {
 		Seeds:      b.Join,
 		Tombstones: b.Purges,
 		Refreshes:  b.refreshes,
-		Private:    b.Private,
+		Private:    b.private.Own(),
 		Archive:    b.Archive != "" && b.Node,
 		Version:    Version(),
 		NewView:    b.machine.NewView,

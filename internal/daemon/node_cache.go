@@ -34,7 +34,7 @@ func (b *base) openCache(
 		Used:        s.disk.Used,
 		Purges:      purges{b.Purges, purger},
 		Refreshes:   b.refreshes,
-		Private:     b.Private,
+		Private:     b.private.Own(),
 		Readahead:   b.Readahead,
 		Usage:       s.disk.Usage,
 		Inventories: b.inventories,
@@ -53,7 +53,7 @@ func (b *base) openCache(
 	if err != nil {
 		return nodeCache{}, err
 	}
-	s.inspector.Use(dbs, b.Private)
+	s.inspector.Use(dbs, b.private.Own())
 	cfg.Databases, cfg.Writes = dbs, later.writes
 
 	n := node.New(cfg)
@@ -84,7 +84,7 @@ func (b *base) newModuleIndex(disk Disk, ending <-chan struct{}) *modindex.Keepe
 		Changed: b.members.Changed,
 		Nodes:   b.conns,
 		Seeded:  b.peers.Seeded,
-		Private: b.Private,
+		Private: b.private.Own(),
 		Purged:  b.Purges.CheckVersion,
 		Ordered: b.Purges.Ordered,
 		Ending:  ending,

@@ -106,7 +106,7 @@ func (b *base) newRouting(nodes cluster.Peers, fallback *lastResort) *cluster.Cl
 		Peers:   nodes,
 		Conns:   b.conns,
 		View:    b.members,
-		Private: b.Private,
+		Private: b.private.Own(),
 		Pool:    b.pool,
 		Metrics: b.Metrics,
 		Logger:  b.log,

@@ -22,6 +22,7 @@ import (
 	"github.com/ringmod/ringmod/gateway"
 	"github.com/ringmod/ringmod/internal/health"
 	"github.com/ringmod/ringmod/internal/policy"
+	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/refresh"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/telemetry/promutil"
@@ -59,6 +60,7 @@ func New(ctx context.Context, o *Options, m Machine, log *slog.Logger) (_ *Proce
 		Metrics:   prometheus.NewRegistry(),
 		pool:      &wire.Pool{},
 		refreshes: refresh.New(),
+		private:   privacy.New(o.Private),
 	}}
 	defer func() {
 		if err != nil {

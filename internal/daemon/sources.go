@@ -29,7 +29,8 @@ import (
 
 // openUpstream sets b.upstream. vcs is nil without a node, because git clones need a disk.
 func (b *base) openUpstream(ctx context.Context, vcs *direct.Direct) error {
-	if b.upstream = b.machine.Upstream; b.upstream != nil {
+	if b.machine.Upstream != nil {
+		b.upstream = guardedUpstream{b.machine.Upstream, b.private}
 		return nil
 	}
 	warnIfNetrcMissing(b.log)
@@ -39,7 +40,7 @@ func (b *base) openUpstream(ctx context.Context, vcs *direct.Direct) error {
 	}
 	cfg := upstream.Config{
 		TLS:         tlsConfig,
-		Private:     b.Private,
+		Private:     b.private.Own(),
 		PrivateList: b.PrivateUpstream,
 		Netrc:       netrcFile(),
 		Contact:     b.Contact,
@@ -54,7 +55,7 @@ func (b *base) openUpstream(ctx context.Context, vcs *direct.Direct) error {
 	choice := godefaults.Upstream{
 		List:          b.Upstream,
 		ListFromGo:    b.upstreamFromGo,
-		Private:       b.Private,
+		Private:       b.private.Own(),
 		PrivateFromGo: b.privateFromGo,
 		HTTPAddr:      b.HTTPAddr,
 		Self:          b.gatewayAddrs(),
@@ -80,7 +81,7 @@ func (b *base) openUpstream(ctx context.Context, vcs *direct.Direct) error {
 	}
 	b.run(client.Run)
 	b.hosts.UseRobots(client.Robots)
-	b.upstream = client
+	b.upstream = guardedUpstream{client, b.private}
 	return nil
 }
 
@@ -115,7 +116,7 @@ func (b *base) openDirect(later *lateComponents) (*direct.Direct, error) {
 	return direct.New(direct.Config{
 		Dir:         dir,
 		Env:         direct.Environ(),
-		Private:     b.Private,
+		Private:     b.private.Own(),
 		Netrc:       netrcFile(),
 		Credentials: creds,
 		Hosts:       b.hosts,

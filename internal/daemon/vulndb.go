@@ -16,8 +16,8 @@ import (
 	"github.com/ringmod/ringmod/internal/catalog/vulnfeed"
 	"github.com/ringmod/ringmod/internal/catalog/vulnhttp"
 	"github.com/ringmod/ringmod/internal/catalog/vulnsync"
-	"github.com/ringmod/ringmod/internal/daemon/internal/godefaults"
 	"github.com/ringmod/ringmod/internal/policy/engine"
+	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/sysfile"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/vulndb"
@@ -39,7 +39,7 @@ func (b *base) openVulnDB(services grpc.ServiceRegistrar, dbs []*sumdb.DB) (*vul
 	if err := b.checkVulnDB(); err != nil {
 		return nil, err
 	}
-	modules := uncachedModules{b.upstream, dbs, b.Private}
+	modules := uncachedModules{b.upstream, dbs, b.private.Own()}
 	transport := b.machine.VulnDBTransport
 	if transport == nil {
 		transport = b.occasionalTransport()
@@ -78,14 +78,14 @@ func (b *base) vulnDBCluster() vulnsync.Cluster {
 // vulnDBHandler serves /-/vulndb. A gateway without a node also applies the nodes' --private, so it
 // serves nothing until it has received that setting.
 func (b *base) vulnDBHandler(source vulnDBSource) http.Handler {
-	if b.state == nil {
-		return vulnhttp.New(vulnhttp.Config{Snapshot: source.Snapshot, Private: func() string { return b.Private }})
-	}
 	return vulnhttp.New(vulnhttp.Config{
-		Private: func() string { return b.Private + "," + b.state.Private() },
+		Private: b.private,
 		Snapshot: func(ctx context.Context) (*vulndb.Snapshot, error) {
+			if err := b.private.Wait(ctx); err != nil {
+				return nil, err
+			}
 			s, err := source.Snapshot(ctx)
-			if err == nil && b.state.Known() != nil {
+			if err == nil && b.state != nil && b.state.Known() != nil {
 				return nil, fmt.Errorf("%w: no node has sent its private module patterns yet; try again", vulndb.ErrUnavailable)
 			}
 			return s, err
@@ -150,7 +150,7 @@ func (u uncachedModules) zip(ctx context.Context, path, version string, read fun
 		return err
 	}
 	// The path of a private module must not reach the checksum database.
-	if len(u.dbs) > 0 && !godefaults.Matcher(u.private)(path) {
+	if len(u.dbs) > 0 && !privacy.Patterns(u.private).Match(path) {
 		if err := u.dbs[0].Check(ctx, m, target.Zip, h1); err != nil {
 			return err
 		}

@@ -31,7 +31,7 @@ func (b *base) webUI(nodes *nodeClient, inventory *api.Client, status *pagestatu
 		Decide:    inventory.Policy.Decide,
 		Purged:    b.Purges.CheckVersion,
 		VulnDB:    nodes.vulnDB.Peek,
-		Private:   b.isPrivate,
+		Private:   b.private.Contains,
 		Logger:    b.log,
 	})
 	b.closers = append(b.closers, modules.Close, renderer.Close)
@@ -39,7 +39,7 @@ func (b *base) webUI(nodes *nodeClient, inventory *api.Client, status *pagestatu
 	traffic := history.New(b.Metrics)
 	b.run(traffic.Run)
 	topology := cluster.Config{Site: site, Self: b.ID, Status: status.Status, View: b.members.View, History: traffic}
-	findings := security.Config{Site: site, Catalog: inventory, Database: nodes.vulnDB.Peek, Private: b.isPrivate, Logger: b.log}
+	findings := security.Config{Site: site, Catalog: inventory, Database: nodes.vulnDB.Peek, Private: b.private.Contains, Logger: b.log}
 
 	return map[string]http.Handler{
 		"/":               home.New(front),

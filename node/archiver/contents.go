@@ -19,6 +19,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"golang.org/x/mod/module"
 
+	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/table/codec"
 	"github.com/ringmod/ringmod/internal/target"
@@ -320,7 +321,7 @@ func (c *Contents) prune(from string, seen []uint64, start time.Time, kept *int)
 			continue
 		}
 		*kept++
-		if r.provenance == provenanceUnread && module.MatchPrefixPatterns(c.cfg.Private, m.Path) {
+		if r.provenance == provenanceUnread && privacy.Patterns(c.cfg.Private).Match(m.Path) {
 			unread = append(unread, row.Key)
 		}
 	}

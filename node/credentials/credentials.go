@@ -42,6 +42,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/config/reload"
+	"github.com/ringmod/ringmod/internal/privacy"
 )
 
 // Config names the files to load.
@@ -89,7 +90,7 @@ func Open(cfg Config) (_ *Credentials, err error) {
 
 // For returns the most specific entry that matches the module path, if the module is private.
 func (c *Credentials) For(ctx context.Context, path string) (Entry, bool) {
-	if c == nil || !module.MatchPrefixPatterns(c.private, path) {
+	if c == nil || !privacy.Patterns(c.private).Match(path) {
 		return Entry{}, false
 	}
 	var best Entry

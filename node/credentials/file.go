@@ -13,11 +13,11 @@ import (
 	"unicode"
 
 	"go.yaml.in/yaml/v3"
-	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/config/patterns"
 	"github.com/ringmod/ringmod/internal/config/reload"
 	"github.com/ringmod/ringmod/internal/config/yamlfile"
+	"github.com/ringmod/ringmod/internal/privacy"
 )
 
 const (
@@ -78,7 +78,7 @@ func (r *reader) pattern(key *yaml.Node) ([]string, error) {
 		return nil, lineError(key, "expected a single GOPRIVATE pattern, such as git.example.com/team")
 	case err != nil:
 		return nil, lineError(key, "expected a single GOPRIVATE pattern: "+err.Error())
-	case !module.MatchPrefixPatterns(r.private, spellings[0]):
+	case !privacy.Patterns(r.private).Match(spellings[0]):
 		return nil, lineError(key, "pattern "+spellings[0]+" is not private: add it to --private so that its module paths are not sent to proxies and checksum databases")
 	}
 	return spellings, nil

@@ -14,10 +14,9 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/mod/module"
-
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/egress"
+	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/node/upstream"
@@ -56,7 +55,7 @@ func (d *Direct) assess(ctx context.Context, t target.Target, v *visit, output s
 	if remote := d.remote(ctx, t, output); remote != "" {
 		d.origins.record(t.Path, remote)
 	}
-	a := assessment{matchVerdict(output), t.Path, output, module.MatchPrefixPatterns(d.cfg.Private, t.Path), v}
+	a := assessment{matchVerdict(output), t.Path, output, privacy.Patterns(d.cfg.Private).Match(t.Path), v}
 	switch {
 	case a.ambiguous && a.reason == cache.Denied && !a.private && d.isMissing(ctx, d.origins.find(t.Path)):
 		a.reason = cache.NotFound

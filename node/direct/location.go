@@ -6,9 +6,8 @@ import (
 	"net/url"
 	"strings"
 
-	"golang.org/x/mod/module"
-
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/upstream"
 )
@@ -103,7 +102,7 @@ func (d *Direct) fetchFromLastLocation(ctx context.Context, t target.Target, err
 	if u, parseErr := url.Parse(p.URL); p.URL == "" || parseErr != nil || u.Hostname() == site || ctx.Err() != nil {
 		return nil, err
 	}
-	w, fallbackErr := d.startReplay(ctx, p, module.MatchPrefixPatterns(d.cfg.Private, t.Path))
+	w, fallbackErr := d.startReplay(ctx, p, privacy.Patterns(d.cfg.Private).Match(t.Path))
 	if fallbackErr != nil {
 		d.log.WarnContext(ctx, "failed to bypass unresponsive module host", "module", t.Path, "err", fallbackErr)
 		return nil, err

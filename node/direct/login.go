@@ -11,10 +11,9 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/mod/module"
-
 	"github.com/ringmod/ringmod/internal/config/netrc"
 	"github.com/ringmod/ringmod/internal/config/textfile"
+	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
@@ -29,7 +28,7 @@ func (d *Direct) writeLogins(ctx context.Context, t target.Target, v *visit, use
 	machines := netrc.Parse(data)
 	host, _, _ := strings.Cut(t.Path, "/")
 	_, v.hasLogin = machines.For(&url.URL{Scheme: "https", Host: host})
-	if !v.hasLogin && useHelpers && module.MatchPrefixPatterns(d.cfg.Private, t.Path) {
+	if !v.hasLogin && useHelpers && privacy.Patterns(d.cfg.Private).Match(t.Path) {
 		var m netrc.Machine
 		if m, v.hasLogin = d.credentialFill(ctx, t, v, host); v.hasLogin {
 			machines = append(machines, m)

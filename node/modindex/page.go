@@ -8,6 +8,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/node/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -52,7 +53,7 @@ func (k *Keeper) ModuleIndex(ctx context.Context, req *ringmodv1.ModuleIndexRequ
 
 func (k *Keeper) isShown(f store.First, private bool) bool {
 	m := parse(f.Version)
-	return (private || !module.MatchPrefixPatterns(k.cfg.Private, m.Path)) && k.cfg.Purged(m) == nil
+	return (private || !privacy.Patterns(k.cfg.Private).Match(m.Path)) && k.cfg.Purged(m) == nil
 }
 
 // parse splits MODULE@VERSION without validating it.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/egress"
+	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/gate"
 	"github.com/ringmod/ringmod/node/polite"
@@ -87,7 +88,7 @@ func (c *Client) listFor(path string) []entry {
 		return c.entries
 	case path == egress.PrivateProbe, c.isUnproxied(path):
 		return c.private
-	case module.MatchPrefixPatterns(c.cfg.Private, path) && slices.ContainsFunc(c.entries, entry.isPublic):
+	case privacy.Patterns(c.cfg.Private).Match(path) && slices.ContainsFunc(c.entries, entry.isPublic):
 		return append(slices.DeleteFunc(slices.Clone(c.entries), entry.isPublic), entry{kind: directEntry, name: "direct"})
 	default:
 		return c.entries
@@ -111,7 +112,7 @@ func (c *Client) isUnproxied(path string) bool {
 	if c.cfg.Unproxied != nil {
 		return c.cfg.Unproxied(path)
 	}
-	return module.MatchPrefixPatterns(c.cfg.Private, path)
+	return privacy.Patterns(c.cfg.Private).Match(path)
 }
 
 // walk tries the GOPROXY entries in order until one returns the file or ends the search. The result

@@ -7,9 +7,8 @@ import (
 	"net/url"
 	"time"
 
-	"golang.org/x/mod/module"
-
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
@@ -58,7 +57,7 @@ func (c *Client) fetchSumdb(ctx context.Context, t target.Target, find func() (e
 		return nil, &cache.Error{Reason: cache.Malformed, Text: "not a checksum database request: " + t.String()}
 	case c.Offline():
 		return nil, offError()
-	case t.Path != "" && module.MatchPrefixPatterns(c.cfg.Private, t.Path):
+	case t.Path != "" && privacy.Patterns(c.cfg.Private).Match(t.Path):
 		return nil, &cache.Error{Reason: cache.Denied, Text: t.Path + " is private, so it is not looked up in a checksum database"}
 	}
 	var resp *Response

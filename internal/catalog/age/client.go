@@ -17,6 +17,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/policy"
+	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -41,7 +42,7 @@ type ClientConfig struct {
 	// Nodes returns the IDs of the usable nodes, starting with those that store t.
 	Nodes   func(t target.Target) []string
 	Conns   fanout.Conns
-	Private string       // GOPRIVATE patterns
+	Private *privacy.Modules
 	Logger  *slog.Logger // may be nil
 }
 
@@ -137,7 +138,7 @@ func (c *Client) Ages(ctx context.Context, q policy.AgeQuery) ([]policy.Age, err
 		return ages, nil
 	}
 	req := &ringmodv1.AgesRequest{
-		Module: q.Path, Versions: versions, CachedOnly: q.CachedOnly, Download: q.Download, Private: module.MatchPrefixPatterns(c.cfg.Private, q.Path),
+		Module: q.Path, Versions: versions, CachedOnly: q.CachedOnly, Download: q.Download, Private: c.cfg.Private.Contains(q.Path),
 	}
 	f := c.flights.join(ctx, req, func(ctx context.Context) ([]policy.Age, error) { return c.fetch(ctx, req) })
 	if most == background {

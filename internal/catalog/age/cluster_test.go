@@ -24,6 +24,7 @@ import (
 	"github.com/ringmod/ringmod/internal/catalog/age/observed"
 	"github.com/ringmod/ringmod/internal/peersync"
 	"github.com/ringmod/ringmod/internal/policy"
+	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
 	"github.com/ringmod/ringmod/internal/work"
@@ -125,7 +126,7 @@ func (c *cluster) currentView() (view *ring.View) {
 func (c *cluster) start(id string, skew time.Duration) *testNode {
 	n := &testNode{disk: &datedDisk{store.NewMem(), skew}}
 	n.Keeper = NewKeeper(Config{
-		File: filepath.Join(c.dir, id), Database: c, Shipped: c.shipped, Private: "private.example.com", Disk: n.disk, Get: c.get,
+		File: filepath.Join(c.dir, id), Database: c, Shipped: c.shipped, Private: privacy.New("private.example.com"), Disk: n.disk, Get: c.get,
 		Peek: func(context.Context, target.Target) (*cache.Object, error) {
 			return nil, &cache.Error{Reason: cache.NotCached}
 		},

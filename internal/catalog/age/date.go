@@ -69,7 +69,7 @@ func (k *Keeper) date(ctx context.Context, req *ringmodv1.AgesRequest) ([]*ringm
 	versions := versionsOf(req.GetModule(), req.GetVersions())
 	records := make([]record, len(versions))
 	var err error
-	switch public := k.cfg.Database != nil && !req.GetPrivate() && !module.MatchPrefixPatterns(k.cfg.Private, req.GetModule()); {
+	switch public := k.cfg.Database != nil && !req.GetPrivate() && !k.cfg.Private.Contains(req.GetModule()); {
 	case public:
 		err = k.each(ctx, len(versions), func(i int) (err error) {
 			records[i], err = k.lookup(ctx, versions[i], req.GetCachedOnly())

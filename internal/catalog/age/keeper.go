@@ -17,6 +17,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/catalog/age/observed"
 	"github.com/ringmod/ringmod/internal/peersync"
+	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/store"
@@ -52,7 +53,7 @@ type Config struct {
 	File     string          // stores the evidence
 	Database Database        // nil without a checksum database
 	Shipped  []observed.Pair // of Database
-	Private  string          // GOPRIVATE patterns
+	Private  *privacy.Modules
 	Offline  bool
 	Disk     Disk
 	// Get returns an object as the node does for a gateway, and Peek another node's copy.

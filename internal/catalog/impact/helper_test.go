@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/ringmod/ringmod/internal/coverage"
+	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
@@ -74,7 +75,7 @@ func (c *cluster) start(id string, register bool) {
 	n := c.nodes[id]
 	n.Service = New(Config{
 		Self: id, View: func() *ring.View { return c.view }, Nodes: c, Database: c, Inventory: c, Objects: n.objects, Tables: &n.tables,
-		Private: "corp.example", Logger: slog.New(slog.NewTextHandler(&c.log, nil)),
+		Private: privacy.New("corp.example"), Logger: slog.New(slog.NewTextHandler(&c.log, nil)),
 		Purged: func(m module.Version) error {
 			if slices.Contains(c.purged, m.String()) {
 				return store.ErrPurged

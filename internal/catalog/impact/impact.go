@@ -18,6 +18,7 @@ import (
 	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/fanout"
+	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/node/store"
@@ -56,8 +57,7 @@ type Config struct {
 	Inventory Inventory
 	Objects   Objects
 	Tables    table.DB
-	// Private is the list of private module patterns.
-	Private string
+	Private   *privacy.Modules
 	// Purged returns an error for a purged version.
 	Purged  func(module.Version) error
 	Metrics prometheus.Registerer

@@ -151,7 +151,7 @@ func (s *Service) eachPrivate(ctx context.Context, v viewer.Viewer, visit func(p
 			}
 			var err error
 			path, err = module.UnescapePath(prefix)
-			escaped, readable, private = prefix, err == nil && v.CanRead(path), module.MatchPrefixPatterns(s.cfg.Private, path)
+			escaped, readable, private = prefix, err == nil && v.CanRead(path), s.cfg.Private.Contains(path)
 		}
 		// A version that is in a checksum database is public.
 		if !readable || !private && e.Verified {

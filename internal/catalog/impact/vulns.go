@@ -110,7 +110,7 @@ func isCanonical(version string) bool {
 func (s *Service) lookup(q vulnQuery, id string) []*vulndb.Record {
 	return slices.DeleteFunc(q.db.Lookup(id), func(r *vulndb.Record) bool {
 		return len(r.Modules) > 0 && !slices.ContainsFunc(r.Modules, func(path string) bool {
-			return q.viewer.CanRead(path) || !module.MatchPrefixPatterns(s.cfg.Private, path)
+			return q.viewer.CanRead(path) || !s.cfg.Private.Contains(path)
 		})
 	})
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/coverage"
+	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/viewer"
 	"github.com/ringmod/ringmod/node/archiver"
@@ -54,7 +55,7 @@ type Config struct {
 	Cluster *catalog.Cluster
 	Disk    Disk
 	Pending Pending
-	Private string                     // patterns
+	Private *privacy.Modules
 	Purged  func(module.Version) error // returns an error for a purged version
 
 	Archive    *archiver.Contents // nil without an archive

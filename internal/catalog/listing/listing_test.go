@@ -19,6 +19,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/catalog/usage"
+	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
 	"github.com/ringmod/ringmod/node/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -72,7 +73,7 @@ func newCluster(t *testing.T, ids ...string) testCluster {
 		t.Cleanup(func() { _ = disk.Close() })
 		n := &testNode{disk: disk, pending: map[string][]byte{}}
 		n.Service = New(Config{
-			Cluster: &catalog.Cluster{Self: id, View: func() *ring.View { return view }, Conns: c}, Disk: disk, Pending: n, Private: "corp.example",
+			Cluster: &catalog.Cluster{Self: id, View: func() *ring.View { return view }, Conns: c}, Disk: disk, Pending: n, Private: privacy.New("corp.example"),
 			Purged: func(m module.Version) error {
 				if m.Version == "v9.9.9" {
 					return errors.New("purged")

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/mod/semver"
 
 	"github.com/ringmod/ringmod/internal/catalog"
+	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/viewer"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -72,9 +73,9 @@ func parseToken(token, kind string) (position, error) {
 type filter struct {
 	viewer   viewer.Viewer
 	pattern  string
-	private  string // patterns that must match as well
-	search   string // in lower case
-	exact    bool   // only dirs can match
+	private  privacy.Patterns // must match as well
+	search   string           // in lower case
+	exact    bool             // only dirs can match
 	dirs     []string
 	version  string
 	versions map[string]bool
@@ -82,7 +83,7 @@ type filter struct {
 	readers  bool
 }
 
-func newFilter(req *ringmodv1.ScanInventoryRequest, private string) (*filter, error) {
+func newFilter(req *ringmodv1.ScanInventoryRequest, private *privacy.Modules) (*filter, error) {
 	q := req.GetQuery()
 	pattern, err := catalog.Pattern(q.GetPattern())
 	if err != nil {
@@ -94,7 +95,7 @@ func newFilter(req *ringmodv1.ScanInventoryRequest, private string) (*filter, er
 	}
 	f.readers = q.GetReaders() && f.viewer.Admin
 	if req.GetPrivate() {
-		f.private = private
+		f.private = private.Patterns()
 	}
 	for _, path := range q.GetModules() {
 		if p, ok := positionOf(path, ""); ok { // advisories name invalid paths, which match nothing
@@ -110,7 +111,7 @@ func newFilter(req *ringmodv1.ScanInventoryRequest, private string) (*filter, er
 
 func (f *filter) matchModule(path string) bool {
 	return strings.Contains(strings.ToLower(path), f.search) && module.MatchPrefixPatterns(f.pattern, path) &&
-		module.MatchPrefixPatterns(f.private, path) && f.viewer.CanRead(path)
+		f.private.Match(path) && f.viewer.CanRead(path)
 }
 
 func (f *filter) matchVersion(m module.Version) bool {

@@ -154,7 +154,7 @@ func (s *scanner) module(m position, stored []store.Version) ([]*ringmodv1.Inven
 	if err := s.addArchived(m, found); err != nil {
 		return nil, err
 	}
-	private := module.MatchPrefixPatterns(s.cfg.Private, m.path)
+	private := s.cfg.Private.Contains(m.path)
 	maps.DeleteFunc(found, func(version string, v *ringmodv1.InventoryVersion) bool {
 		v.Module, v.Private = m.path, private
 		name := module.Version{Path: m.path, Version: version}

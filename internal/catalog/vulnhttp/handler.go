@@ -15,6 +15,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/viewer"
 	"github.com/ringmod/ringmod/internal/vulndb"
 )
@@ -26,9 +27,9 @@ type Config struct {
 	// Snapshot returns the current snapshot, or an error that wraps [vulndb.ErrDisabled] or
 	// [vulndb.ErrUnavailable].
 	Snapshot func(context.Context) (*vulndb.Snapshot, error)
-	// Private returns the patterns of private modules. A record that names one is served only to
+	// Private holds the private modules. A record that names one is served only to
 	// viewers who may read the module. It may be nil.
-	Private func() string
+	Private *privacy.Modules
 }
 
 type handler struct {

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/catalog/vulnhttp"
+	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/viewer"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/internal/vulndb/vulndbtest"
@@ -27,7 +28,7 @@ var (
 )
 
 func handler(s *vulndb.Snapshot, err error) http.Handler {
-	return vulnhttp.New(vulnhttp.Config{Private: func() string { return "corp.example" }, Snapshot: func(context.Context) (*vulndb.Snapshot, error) { return s, err }})
+	return vulnhttp.New(vulnhttp.Config{Private: privacy.New("corp.example"), Snapshot: func(context.Context) (*vulndb.Snapshot, error) { return s, err }})
 }
 
 func request(ctx context.Context, h http.Handler, method, name, etag string) *httptest.ResponseRecorder {

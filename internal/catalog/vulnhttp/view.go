@@ -15,8 +15,7 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/mod/module"
-
+	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/viewer"
 	"github.com/ringmod/ringmod/internal/vulndb"
 )
@@ -29,8 +28,8 @@ var errNoRecord = errors.New("no such record in the vulnerability database")
 // viewCache holds the views of one snapshot.
 type viewCache struct {
 	snapshot *vulndb.Snapshot
-	patterns string   // of private modules
-	private  []string // the private modules that have records
+	patterns privacy.Patterns // of private modules
+	private  []string         // the private modules that have records
 
 	mu    sync.Mutex
 	views map[string]*view // by the hidden modules
@@ -48,17 +47,14 @@ type view struct {
 }
 
 func (h *handler) viewsOf(s *vulndb.Snapshot) *viewCache {
-	var patterns string
-	if h.cfg.Private != nil {
-		patterns = h.cfg.Private()
-	}
+	patterns := h.cfg.Private.Patterns()
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.cache == nil || h.cache.snapshot != s || h.cache.patterns != patterns {
 		private := map[string]bool{}
 		for _, r := range s.Records() {
 			for _, path := range r.Modules {
-				if module.MatchPrefixPatterns(patterns, path) {
+				if patterns.Match(path) {
 					private[path] = true
 				}
 			}

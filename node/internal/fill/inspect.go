@@ -9,10 +9,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/mod/module"
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/node/sumdb"
@@ -61,7 +61,7 @@ func (i *Inspector) Inspect(name string, f *os.File) (store.Proof, error) {
 		return store.Proof{}, err
 	}
 	public := i.public.Load()
-	if public == nil || module.MatchPrefixPatterns(public.private, t.Path) {
+	if public == nil || privacy.Patterns(public.private).Match(t.Path) {
 		return store.Proof{H1: h1}, nil
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), i.lookupTimeout)

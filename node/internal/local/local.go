@@ -10,9 +10,8 @@ import (
 	"io/fs"
 	"log/slog"
 
-	"golang.org/x/mod/module"
-
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/fault"
 	"github.com/ringmod/ringmod/node/store"
@@ -41,7 +40,7 @@ type Small struct {
 
 // IsPrivate reports whether the module of t matches the private patterns.
 func (f *Files) IsPrivate(t target.Target) bool {
-	return t.Path != "" && module.MatchPrefixPatterns(f.Private, t.Path)
+	return t.Path != "" && privacy.Patterns(f.Private).Match(t.Path)
 }
 
 // Open returns t from the pending writes, the store or the hot copies, or else fs.ErrNotExist.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
@@ -38,7 +39,7 @@ const (
 	// final: every coordinator would return the same result, or retrying is not allowed. This
 	// includes "not found" and rate limiting.
 	final failure = iota
-	// nodeFailure: the node is down, is overloaded or has no upstream. Another node may succeed.
+	// nodeFailure: the node is down, is overloaded or has no upstream for the module. Another node may succeed.
 	nodeFailure
 	// routeFailure: the node cannot reach upstream. Another node may succeed.
 	routeFailure
@@ -55,7 +56,7 @@ func classify(ctx context.Context, c Coordinator, err error) failure {
 		return final
 	case !responded && c.Self:
 		return final
-	case !responded, e.Reason == cache.NotCached:
+	case !responded, e.Reason == cache.NotCached, errors.Is(err, privacy.ErrOtherNode):
 		return nodeFailure
 	case !c.Self && (e.Reason == cache.Internal || e.Reason == cache.Busy && e.Source == c.ID):
 		return nodeFailure

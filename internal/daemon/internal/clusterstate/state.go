@@ -3,10 +3,11 @@
 //
 // Saved purges merge with received ones as if the gateway had not restarted. They never reach another
 // member, because a gateway has no gRPC server and gossip carries no purges. A private pattern applies
-// until every node has responded without it.
+// until every node has responded without it. Nodes use the package only to learn those patterns.
 package clusterstate
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,6 +19,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/config/patterns"
+	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/member"
 	"github.com/ringmod/ringmod/node/purge"
@@ -52,8 +54,14 @@ type Config struct {
 	Gossip   bool // Seeds and the saved addresses are for gossip, not gRPC
 	HTTPAddr string
 
-	Purges *purge.Set // Open adds the saved purges; the caller adds those from nodes
-	Logger *slog.Logger
+	// Self and Joined are set for a node, which only calls Survey. Joined is closed once the node
+	// knows the members of its cluster.
+	Self   string
+	Joined <-chan struct{}
+
+	Private *privacy.Modules // if set, learns the nodes' patterns
+	Purges  *purge.Set       // Open adds the saved purges; the caller adds those from nodes
+	Logger  *slog.Logger
 }
 
 // State is safe for concurrent use.
@@ -100,6 +108,7 @@ func (s settings) union(other settings) settings {
 
 // Open returns the state of a starting gateway. It logs any problem with the file and continues without it.
 func Open(ctx context.Context, cfg Config) *State {
+	cfg.Private = cmp.Or(cfg.Private, privacy.New(""))
 	s := &State{cfg: cfg, dirty: work.NewSignal()}
 	s.settings.Store(&settings{})
 	if cfg.Dir != "" {
@@ -133,6 +142,7 @@ func (s *State) Receive(msg *ringmodv1.WatchViewResponse, members []member.Statu
 // setSettings requires s.mu.
 func (s *State) setSettings(to settings) {
 	s.settings.Store(&to)
+	s.cfg.Private.Learn(to.private)
 	s.dirty.Notify()
 }
 
@@ -157,9 +167,6 @@ func (s *State) Known() error {
 	}
 	return nil
 }
-
-// Private returns the patterns that are private on any node.
-func (s *State) Private() string { return s.settings.Load().private }
 
 // Archive reports whether any node has an archive.
 func (s *State) Archive() bool { return s.settings.Load().archive }

@@ -127,7 +127,7 @@ func (g *testGateway) receive(msg *message) {
 
 func (g *testGateway) wantPrivate(want string) {
 	g.t.Helper()
-	if got := g.Private(); got != want {
+	if got := g.State.cfg.Private.Learned(); got != want {
 		g.t.Errorf("private patterns are %q, want %q", got, want)
 	}
 }

@@ -19,6 +19,9 @@ const (
 	surveyTimeout = 5 * time.Second // per node
 	surveyCalls   = 8               // concurrently
 
+	// startupWait is how long upstream requests of a starting member wait for the nodes' patterns.
+	startupWait = 2 * time.Second
+
 	// discoveryTime is how long a saved node may be missing from the view and still count. The first
 	// node that responds may itself have just started and not know the others.
 	discoveryTime = 5 * time.Minute
@@ -30,10 +33,23 @@ type process struct{ id, boot string }
 // Survey requests the settings of each node once per start of that node, until ctx is done.
 // The followed node alone is not enough, because nodes can have different settings.
 func (s *State) Survey(ctx context.Context, members Members, nodes purge.Nodes) error {
+	defer time.AfterFunc(startupWait, s.cfg.Private.SetReady).Stop()
+	if s.cfg.Joined != nil {
+		select {
+		case <-ctx.Done():
+		case <-s.cfg.Joined:
+		}
+	}
 	var responses map[process]*settings
 	for ctx.Err() == nil {
 		changed := members.Changed()
-		responses = s.survey(ctx, members.Members(), nodes, responses)
+		all := members.Members()
+		responses = s.survey(ctx, all, nodes, responses)
+		if slices.ContainsFunc(all, isNode) && !slices.ContainsFunc(all, func(m member.Status) bool {
+			return m.Up && s.isOtherNode(m) && responses[process{m.Entry.ID, m.Entry.Boot}] == nil
+		}) {
+			s.cfg.Private.SetReady()
+		}
 		select {
 		case <-ctx.Done():
 		case <-changed:
@@ -47,7 +63,7 @@ func (s *State) Survey(ctx context.Context, members Members, nodes purge.Nodes) 
 func (s *State) survey(ctx context.Context, members []member.Status, nodes purge.Nodes, earlier map[process]*settings) map[process]*settings {
 	var current []process
 	for _, m := range members {
-		if isNode(m) {
+		if s.isOtherNode(m) {
 			current = append(current, process{m.Entry.ID, m.Entry.Boot})
 		}
 	}
@@ -85,12 +101,14 @@ func (s *State) survey(ctx context.Context, members []member.Status, nodes purge
 	return responses
 }
 
+func (s *State) isOtherNode(m member.Status) bool { return isNode(m) && m.Entry.ID != s.cfg.Self }
+
 // hasDiscovered reports whether members can be taken as the whole cluster. It requires s.mu.
 func (s *State) hasDiscovered(members []member.Status) bool {
 	isMissing := func(addr string) bool {
 		return !slices.ContainsFunc(members, func(m member.Status) bool { return s.address(m) == addr })
 	}
-	return !s.live.IsZero() && (time.Since(s.live) >= discoveryTime || !slices.ContainsFunc(s.SavedNodes(), isMissing))
+	return s.cfg.Self != "" || !s.live.IsZero() && (time.Since(s.live) >= discoveryTime || !slices.ContainsFunc(s.SavedNodes(), isMissing))
 }
 
 // request returns the settings in the first message of a watch.

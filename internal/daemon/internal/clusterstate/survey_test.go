@@ -61,7 +61,7 @@ func TestPatternAppliesUntilEveryNodeHasDroppedIt(t *testing.T) {
 			g.receive(&message{}) // it follows n1
 			time.Sleep(time.Hour)
 			g.wantPrivate("corp.example.com")
-			if restarted := start(t, cfg); restarted.Private() != "corp.example.com" || !restarted.Archive() {
+			if restarted := start(t, cfg); restarted.State.cfg.Private.Learned() != "corp.example.com" || !restarted.Archive() {
 				t.Errorf("after a restart: %+v", restarted.State.settings.Load())
 			}
 			g.setNode(2, ring.Active, settings)

@@ -1,0 +1,99 @@
+package daemon
+
+import (
+	"context"
+	"net/url"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/daemon/internal/clusterstate"
+	"github.com/ringmod/ringmod/internal/egress"
+	"github.com/ringmod/ringmod/internal/privacy"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node/upstream"
+)
+
+// learnPrivate makes a node follow the private patterns of the other nodes.
+func (b *base) learnPrivate(ctx context.Context) {
+	state := clusterstate.Open(ctx, clusterstate.Config{
+		Cluster: b.Cluster, Self: b.ID, Joined: b.Membership.Joined(), Private: b.private, Logger: b.log,
+	})
+	b.run(func(ctx context.Context) error { return state.Survey(ctx, b.members, b.conns) })
+}
+
+// dropReclassified evicts the responses for modules that become private or public, because their
+// headers are stored with them. It runs until ctx ends.
+func dropReclassified(ctx context.Context, private *privacy.Modules, before privacy.Patterns, drop func(func(name string) bool)) error {
+	for {
+		changed := private.Changed()
+		if now := private.Patterns(); now != before {
+			drop(func(name string) bool {
+				t, err := target.Parse(name)
+				return err == nil && before.Match(t.Path) != now.Match(t.Path)
+			})
+			before = now
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// guardedUpstream refuses the modules that are private only on other nodes, which the wrapped
+// client would treat as public. The request then fails over to a node that has the pattern.
+type guardedUpstream struct {
+	Upstream
+
+	private *privacy.Modules
+}
+
+func (u guardedUpstream) check(ctx context.Context, path string) error {
+	if path == "" || path == egress.PublicProbe || path == egress.PrivateProbe || u.Offline() {
+		return nil
+	}
+	if err := u.private.Wait(ctx); err != nil || !u.private.OnlyElsewhere(path) {
+		return err
+	}
+	return &cache.Error{
+		Reason: cache.Busy, RetryAfter: noNodeRetryAfter, Err: privacy.ErrOtherNode,
+		Text: "the module matches --private on only some nodes: ask the proxy operator to set the same patterns on all of them",
+	}
+}
+
+func (u guardedUpstream) Fetch(ctx context.Context, t target.Target, v upstream.Validators) (*upstream.Response, error) {
+	if !upstream.HasBundle(ctx) {
+		if err := u.check(ctx, t.Path); err != nil {
+			return nil, err
+		}
+	}
+	return u.Upstream.Fetch(ctx, t, v)
+}
+
+func (u guardedUpstream) FetchListed(ctx context.Context, t target.Target) (resp *upstream.Response, vcs bool, err error) {
+	if err := u.check(ctx, t.Path); err != nil {
+		return nil, false, err
+	}
+	return u.Upstream.FetchListed(ctx, t)
+}
+
+func (u guardedUpstream) Refs(ctx context.Context, path, repository string) (map[string]string, error) {
+	if err := u.check(ctx, path); err != nil {
+		return nil, err
+	}
+	return u.Upstream.Refs(ctx, path, repository)
+}
+
+func (u guardedUpstream) FetchSumdb(ctx context.Context, t target.Target, base *url.URL) (*upstream.Response, error) {
+	if err := u.check(ctx, t.Path); err != nil {
+		return nil, err
+	}
+	return u.Upstream.FetchSumdb(ctx, t, base)
+}
+
+func (u guardedUpstream) FetchSumdbFrom(ctx context.Context, t target.Target, base *url.URL) (*upstream.Response, error) {
+	if err := u.check(ctx, t.Path); err != nil {
+		return nil, err
+	}
+	return u.Upstream.FetchSumdbFrom(ctx, t, base)
+}
