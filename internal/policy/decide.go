@@ -177,19 +177,19 @@ func (e *evaluation) denied(r *match) Decision {
 	return d
 }
 
-// vulnerable decides on the reviewed records that have a fix. Fixed is the highest of their fixes.
+// vulnerable decides on the certain, reviewed matches that have a fix. Fixed is the highest of their fixes.
 func (e *evaluation) vulnerable(r *match) Decision {
 	var result Decision
 	fixed := ""
 	for _, v := range e.Vulns {
-		if v.Malware || !v.Reviewed || v.Fixed == "" {
+		if v.Malware || !v.Reviewed || v.Uncertain || v.Fixed == "" {
 			continue
 		}
 		if fixed == "" || semver.Compare(fixed, v.Fixed) < 0 || goversion.Compare(fixed, v.Fixed) < 0 {
 			fixed = v.Fixed
 		}
 		d := e.except(r.denial(Vulnerable, describe(v)), v.Record)
-		if end := knownSince(v.Record).Add(r.grace); d.Denied && r.grace > 0 && e.before(end) {
+		if end := v.KnownSince().Add(r.grace); d.Denied && r.grace > 0 && e.before(end) {
 			d.Denied, d.Starts = false, end
 		}
 		sooner := !d.Starts.IsZero() && (result.Starts.IsZero() || d.Starts.Before(result.Starts))
@@ -199,19 +199,6 @@ func (e *evaluation) vulnerable(r *match) Decision {
 	}
 	result.Fixed = fixed
 	return result
-}
-
-// knownSince returns the start of a record's grace period. Many records have no publication time.
-// Their modification time keeps a new cluster from granting old records a new grace period.
-func knownSince(r *vulndb.Record) time.Time {
-	since := r.Published
-	if since.IsZero() {
-		since = r.Modified
-	}
-	if since.IsZero() || !r.FirstSeen.IsZero() && r.FirstSeen.Before(since) {
-		return r.FirstSeen
-	}
-	return since
 }
 
 func describe(v vulndb.Match) string {
@@ -256,6 +243,5 @@ func (r *rule) lifts(record *vulndb.Record) bool {
 	if r.advisories == nil {
 		return record == nil || !record.Malware
 	}
-	listed := func(id string) bool { return slices.Contains(r.advisories, strings.ToUpper(id)) }
-	return record != nil && (listed(record.ID) || slices.ContainsFunc(record.Aliases, listed))
+	return record != nil && slices.ContainsFunc(r.advisories, record.HasID)
 }

@@ -107,6 +107,7 @@ func TestDecisions(t *testing.T) {
 		{"grace from first sight", file(vulns), "", record(vulndb.Record{Reviewed: true, FirstSeen: days(-2)}, "v1.1.0"), grace},
 		{"no grace", file(vulns + ", grace: 0"), "", record(vulndb.Record{Reviewed: true, Published: days(1)}, "v1.1.0"), vulnerable},
 		{"unreviewed", file(vulns), "", record(vulndb.Record{}, "v1.1.0"), Decision{}},
+		{"uncertain", file(vulns), "", Facts{Vulns: []vulndb.Match{{Record: old.Vulns[0].Record, Fixed: "v1.1.0", Uncertain: true}}}, Decision{}},
 		{"no fix", file(vulns), "", record(vulndb.Record{Reviewed: true}, ""), Decision{}},
 		{"highest fix", file(vulns), "", two, Decision{Denied: true, Kind: Vulnerable, Line: 2, Fixed: "v1.10.0"}},
 		{"vulnerable: allow", file(`modules: a.com, vulnerable: allow`, vulns), "", old, Decision{}},

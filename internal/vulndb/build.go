@@ -64,6 +64,8 @@ type Builder struct {
 	usage    usage
 	newest   time.Time
 	reverted bool
+	known    int      // records that previous has too
+	undated  []*entry // the other records that have no times of their own
 	writer   *gzip.Writer
 	reader   decompressor
 }
@@ -90,7 +92,9 @@ func (b *Builder) Add(data []byte, modified time.Time) error {
 		return fmt.Errorf("another file also has the id %s", e.ID)
 	}
 	firstSeen, undated := b.now, e.Modified.IsZero()
-	if old := b.previous.find(e.ID); old != nil {
+	old := b.previous.find(e.ID)
+	if old != nil {
+		b.known++
 		firstSeen = old.FirstSeen
 		b.reverted = b.reverted || !undated && e.Modified.Before(old.Modified)
 		if undated {
@@ -127,6 +131,9 @@ func (b *Builder) Add(data []byte, modified time.Time) error {
 		return err
 	}
 	e.FirstSeen, e.gzip, e.size = firstSeen, bytes.Clone(buf.Bytes()), len(data)
+	if old == nil && e.undated {
+		b.undated = append(b.undated, e)
+	}
 	return b.add(e)
 }
 
@@ -151,7 +158,20 @@ func (b *Builder) Database(source Source) (*Database, error) {
 		return nil, errors.New("no valid OSV records for Go modules")
 	}
 	source.Modified = source.Modified.UTC()
+	if !b.continues(source.Name) {
+		for _, e := range b.undated {
+			e.FirstSeen = time.Unix(0, 0).UTC()
+		}
+	}
 	return &Database{source: source, entries: slices.SortedFunc(maps.Values(b.entries), compareIDs)}, nil
+}
+
+// continues reports whether the previous snapshot had this source, under any name. Only then is a
+// record that it lacked a recent one.
+func (b *Builder) continues(name string) bool {
+	return 2*b.known > len(b.entries) || slices.ContainsFunc(b.previous.Databases(), func(d *Database) bool {
+		return d.source.Name == name && len(d.entries) > 0
+	})
 }
 
 // Merge returns a snapshot of a main database and extra ones. If several have a record with the same

@@ -1,12 +1,15 @@
 package vulndb
 
 import (
+	"cmp"
 	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"golang.org/x/mod/semver"
+
+	"github.com/ringmod/ringmod/internal/config/patterns"
 )
 
 // toolchainModule is the module through which the go command downloads toolchains.
@@ -28,29 +31,61 @@ type Record struct {
 	Malware  bool
 	// Published may be zero.
 	Published, Modified time.Time
-	// FirstSeen is when a snapshot of this cluster first had the record.
+	// FirstSeen is when a snapshot of this cluster first had the record. It is the Unix epoch for a
+	// record without times of its own that was already in its source when that was first read.
 	FirstSeen time.Time
 	// Modules lists the affected modules as the record names them, including "stdlib" and "toolchain".
 	Modules []string
+
+	identifiers []string // in a Match, those of all records about the vulnerability, in upper case
 }
 
-// Match is a record that affects a module version.
+// HasID reports whether id is the record's ID or an alias, in any letter case. In a [Match], the
+// aliases of aliases count too.
+func (r *Record) HasID(id string) bool {
+	equal := func(name string) bool { return strings.EqualFold(name, id) }
+	return equal(r.ID) || slices.ContainsFunc(r.Aliases, equal) || slices.ContainsFunc(r.identifiers, equal)
+}
+
+// KnownSince returns the start of the record's grace period. Many records have no publication time.
+// Their modification time keeps a new cluster from granting old records a new grace period.
+func (r *Record) KnownSince() time.Time {
+	since := r.Published
+	if since.IsZero() {
+		since = r.Modified
+	}
+	if since.IsZero() || !r.FirstSeen.IsZero() && r.FirstSeen.Before(since) {
+		return r.FirstSeen
+	}
+	return since
+}
+
+// Match is a vulnerability that affects a module version.
 type Match struct {
+	// Record combines the matching records that are aliases of each other. It has the ID of the Go
+	// database if one of them is from there.
 	*Record
-	// Fixed is the lowest later version that the record lists as fixed, or empty. For
-	// golang.org/toolchain it is a Go release, such as "go1.26.10".
+	// Fixed is the lowest later version that is listed as fixed and that the module can have, or
+	// empty. For golang.org/toolchain it is a Go release, such as "go1.26.10".
 	Fixed string
 	// Packages lists the affected packages. If it is empty, the whole module is affected.
 	Packages []string
+	// Uncertain means that the version may be unaffected: either Unreadable is set, or the record
+	// names a path below the module, which may be a package or another module.
+	Uncertain bool
+	// Unreadable means that the version matches only because a bound could not be interpreted.
+	Unreadable bool
 }
 
 // entry is a record with its ranges and its stored form.
 type entry struct {
 	Record
-	withdrawn *time.Time
-	affected  []affected
-	gzip      []byte
-	size      int // decompressed
+	withdrawn      *time.Time
+	fromGoDatabase bool
+	undated        bool // the source gave no times
+	affected       []affected
+	gzip           []byte
+	size           int // decompressed
 }
 
 type affected struct {
@@ -61,69 +96,142 @@ type affected struct {
 
 func (e *entry) isWithdrawn() bool { return e.withdrawn != nil && e.withdrawn.Before(time.Now()) }
 
-func (e *entry) affects(paths []string, version string) bool {
-	for _, a := range e.affected {
-		if slices.Contains(paths, a.path) && contains(a.intervals, version) {
+func (l link) affects(version string) bool {
+	for _, a := range l.affected {
+		if slices.Contains(l.names, a.path) && contains(a.intervals, version) {
 			return true
 		}
 	}
 	return false
 }
 
-func (e *entry) match(paths []string, version string) Match {
-	m := Match{Record: &e.Record}
+// match returns the match of a record that affects a version, without its fix.
+func (l link) match(version string) Match {
+	m := Match{Record: &l.Record, Unreadable: true}
 	whole := false
-	for _, a := range e.affected {
-		if !slices.Contains(paths, a.path) {
+	for _, a := range l.affected {
+		if !slices.Contains(l.names, a.path) || !contains(a.intervals, version) {
 			continue
 		}
-		if contains(a.intervals, version) {
-			m.Packages = append(m.Packages, a.packages...)
-			whole = whole || len(a.packages) == 0
+		m.Unreadable = m.Unreadable && !slices.ContainsFunc(a.intervals, func(i interval) bool { return !i.unreadable && i.contains(version) })
+		if a.path != l.module && !isGoModule(a.path) {
+			m.Packages = append(m.Packages, a.path)
+			continue
 		}
-		for _, i := range a.intervals {
-			if i.fixed && semver.Compare(version, i.to) < 0 &&
-				(m.Fixed == "" || semver.Compare(i.to, m.Fixed) < 0) && !e.affects(paths, i.to) {
-				m.Fixed = i.to
-			}
-		}
+		m.Packages = append(m.Packages, a.packages...)
+		whole = whole || len(a.packages) == 0
 	}
-	slices.Sort(m.Packages)
-	if m.Packages = slices.Compact(m.Packages); whole {
+	if m.Uncertain = l.guessed || m.Unreadable; whole {
 		m.Packages = nil
 	}
 	return m
 }
 
-// Affecting returns the records that affect a module version on any platform, sorted by ID and
-// without withdrawn records. A version of golang.org/toolchain matches the records of its Go release.
-// A nil snapshot has no records.
+// Affecting returns the vulnerabilities that affect a module version on any platform, sorted by ID
+// and without withdrawn records. A version of golang.org/toolchain matches the records of its Go
+// release, and malware matches in every spelling of its path. A nil snapshot has no records.
 func (s *Snapshot) Affecting(path, version string) []Match {
 	if s == nil {
 		return nil
 	}
-	entries, paths := s.byModule[path], []string{path}
-	if len(entries) == 0 {
+	links, spellings := s.byModule[path], s.byAlias[patterns.Alias(path)]
+	if len(links)+len(spellings) == 0 {
 		return nil
 	}
 	if path == toolchainModule {
-		paths, version = goModules, ToolchainSemver(version)
+		version = ToolchainSemver(version)
 	}
 	if !semver.IsValid(version) {
 		return nil
 	}
-	var matches []Match
-	for _, e := range entries {
-		if !e.affects(paths, version) || e.isWithdrawn() {
-			continue
+	if slices.ContainsFunc(spellings, func(l link) bool { return l.module != path }) {
+		links = slices.Concat(links, spellings) // combine ignores duplicates
+	}
+	var hits []link
+	for _, l := range links {
+		if l.affects(version) && !l.isWithdrawn() {
+			hits = append(hits, l)
 		}
-		m := e.match(paths, version)
+	}
+	slices.SortFunc(hits, func(a, b link) int { return compareIDs(a.group.entries[0], b.group.entries[0]) })
+	var matches []Match
+	for len(hits) > 0 {
+		n := 1
+		for n < len(hits) && hits[n].group == hits[0].group {
+			n++
+		}
+		m := combine(hits[:n], links, version)
 		if path == toolchainModule && m.Fixed != "" {
 			m.Fixed = goRelease(m.Fixed)
 		}
-		matches = append(matches, m)
+		matches, hits = append(matches, m), hits[n:]
 	}
+	slices.SortFunc(matches, func(a, b Match) int { return strings.Compare(a.ID, b.ID) })
 	return matches
+}
+
+// combine returns one match for the records of a group that affect a version. The most reliable of
+// them determine the fix, so that adding a record never weakens a match. all has the module's links.
+func combine(hits, all []link, version string) Match {
+	slices.SortFunc(hits, func(a, b link) int {
+		return cmp.Or(rank(b.fromGoDatabase)-rank(a.fromGoDatabase), compareIDs(a.entry, b.entry))
+	})
+	var (
+		m     Match
+		best  []link
+		top   = -1
+		whole bool
+	)
+	for _, l := range hits {
+		next := l.match(version)
+		switch reliability := 2*rank(!next.Uncertain) + rank(l.Reviewed); {
+		case reliability > top:
+			m, best, top, whole = next, []link{l}, reliability, next.Packages == nil
+		case reliability == top:
+			best, m.Unreadable = append(best, l), m.Unreadable || next.Unreadable
+			// Most databases cannot name packages, which must not cancel the Go database's list.
+			if l.fromGoDatabase == best[0].fromGoDatabase {
+				m.Packages, whole = append(m.Packages, next.Packages...), whole || next.Packages == nil
+			}
+		}
+	}
+	if whole {
+		m.Packages = nil
+	}
+	slices.Sort(m.Packages)
+	m.Packages, m.Fixed = slices.Compact(m.Packages), commonFix(best, version)
+	if len(hits[0].group.entries) > 1 {
+		m.Record = combineRecords(hits, all, m.Reviewed)
+	}
+	return m
+}
+
+// combineRecords returns a copy of the first of hits with what the other records add.
+func combineRecords(hits, all []link, reviewed bool) *Record {
+	r, g := hits[0].Record, hits[0].group
+	r.Reviewed, r.identifiers, r.Aliases = reviewed, g.identifiers, nil
+	for _, l := range hits {
+		r.Summary, r.Malware = cmp.Or(r.Summary, l.Summary), r.Malware || l.Malware
+		if l.KnownSince().Before(r.KnownSince()) {
+			r.Published, r.Modified, r.FirstSeen = l.Published, l.Modified, l.FirstSeen
+		}
+	}
+	// Records about other modules may be private, so their identifiers are not listed.
+	for _, l := range all {
+		if l.group == g {
+			r.Aliases = append(append(r.Aliases, l.ID), l.Aliases...)
+		}
+	}
+	slices.Sort(r.Aliases)
+	r.Aliases = slices.DeleteFunc(slices.Compact(r.Aliases), func(id string) bool { return id == r.ID })
+	return &r
+}
+
+func rank(condition bool) int {
+	if condition {
+		return 1
+	}
+	return 0
 }
 
 // ToolchainSemver converts v0.0.1-go1.22rc1.linux-amd64 to v1.22.0-rc.1.
@@ -148,22 +256,35 @@ func goRelease(v string) string {
 	return "go" + strings.TrimSuffix(release, ".0") + strings.ReplaceAll(pre, ".", "")
 }
 
-// Lookup returns the records with an ID or alias, in any letter case. It includes withdrawn records,
-// which affect nothing.
+// Lookup returns the records about the vulnerability with an ID or alias, in any letter case. It
+// includes withdrawn records, which affect nothing.
 func (s *Snapshot) Lookup(id string) []*Record {
 	var records []*Record
-	equal := func(name string) bool { return strings.EqualFold(name, id) }
-	for _, e := range s.entries {
-		if equal(e.ID) || slices.ContainsFunc(e.Aliases, equal) {
+	if g := s.groups[strings.ToUpper(id)]; g != nil {
+		for _, e := range g.entries {
 			records = append(records, &e.Record)
 		}
 	}
 	return records
 }
 
-// Modules returns the sorted paths of the modules that have records. It has golang.org/toolchain in
-// place of stdlib and toolchain. Callers must not modify the result.
-func (s *Snapshot) Modules() []string { return s.modules }
+// Modules returns the sorted paths of the modules that any of records can affect, or any record at
+// all if records is nil. It has golang.org/toolchain in place of stdlib and toolchain. If
+// anySpelling is true, modules with the same patterns.Alias as one of them can be affected too.
+func (s *Snapshot) Modules(records []*Record) (paths []string, anySpelling bool) {
+	for _, path := range s.modules {
+		selected := false
+		for _, l := range s.byModule[path] {
+			if records == nil || slices.Contains(records, &l.Record) {
+				selected, anySpelling = true, anySpelling || l.Malware
+			}
+		}
+		if selected {
+			paths = append(paths, path)
+		}
+	}
+	return paths, anySpelling
+}
 
 // Records returns all records, including withdrawn ones, sorted by ID.
 func (s *Snapshot) Records() []*Record {

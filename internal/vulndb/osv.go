@@ -2,6 +2,7 @@ package vulndb
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -36,15 +37,24 @@ type osvRecord struct {
 	Affected      []json.RawMessage            `json:"affected"`
 	References    []struct{ Type, URL string } `json:"references"`
 	Credits       []struct{ Name string }      `json:"credits"`
-	Database      *struct {
-		URL          string `json:"url"`
-		ReviewStatus string `json:"review_status"`
-	} `json:"database_specific"`
+	Database      json.RawMessage              `json:"database_specific"`
+}
+
+// osvDatabase is a record's "database_specific" object.
+type osvDatabase struct {
+	URL            string `json:"url"`
+	ReviewStatus   string `json:"review_status"`
+	GitHubReviewed any    `json:"github_reviewed"`
+	// Undated marks a stored record whose modification time is a substitute.
+	Undated bool `json:"ringmod_undated"`
+	// Summary is the original of a stored summary that has a note for the users of govulncheck.
+	Summary *string `json:"ringmod_summary"`
 }
 
 type osvAffected struct {
-	Ranges    []osvRange `json:"ranges"`
-	Versions  []string   `json:"versions"`
+	Ranges    []osvRange      `json:"ranges"`
+	Versions  []string        `json:"versions"`
+	Database  json.RawMessage `json:"database_specific"`
 	Ecosystem struct {
 		Imports []struct {
 			Path                  string
@@ -64,7 +74,7 @@ func parse(data []byte) (e *entry, replace map[string]any, err error) {
 		return nil, nil, errors.New(`the "id" field is missing`)
 	}
 	e = &entry{withdrawn: r.Withdrawn, Record: Record{
-		ID: r.ID, Aliases: r.Aliases, Summary: r.Summary, Malware: strings.HasPrefix(r.ID, "MAL-"),
+		ID: r.ID, Aliases: r.Aliases, Summary: r.Summary,
 		Published: r.Published.UTC(), Modified: r.Modified.UTC(),
 	}}
 	if len(r.Affected) == 0 && r.Withdrawn == nil {
@@ -88,18 +98,57 @@ func parse(data []byte) (e *entry, replace map[string]any, err error) {
 	if !validID.MatchString(r.ID) {
 		return nil, nil, fmt.Errorf("invalid id %q: use up to 128 letters, digits, dots, hyphens and underscores", short(r.ID))
 	}
-	if r.Database == nil {
-		replace["database_specific"] = struct{}{} // govulncheck's text output requires the object
-		e.Reviewed = true
-		return e, replace, nil
+	if err := e.classify(&r, replace); err != nil {
+		return nil, nil, err
 	}
-	// Only the Go database publishes unreviewed records, and it labels them.
-	status := r.Database.ReviewStatus
-	if status != "" && status != "REVIEWED" && status != "UNREVIEWED" {
-		return nil, nil, fmt.Errorf("invalid review_status %q: use REVIEWED or UNREVIEWED", short(status))
-	}
-	e.Reviewed = status != "UNREVIEWED"
 	return e, replace, nil
+}
+
+// classify sets what kind of record e is, and adds the fields that preserve this to replace.
+func (e *entry) classify(r *osvRecord, replace map[string]any) error {
+	if r.Database == nil {
+		r.Database = []byte("{}") // govulncheck's text output requires the object
+	}
+	var db osvDatabase
+	if err := json.Unmarshal(r.Database, &db); err != nil {
+		return fmt.Errorf("database_specific: %w", jsonError(r.Database, err))
+	}
+	if db.ReviewStatus != "" && db.ReviewStatus != "REVIEWED" && db.ReviewStatus != "UNREVIEWED" {
+		return fmt.Errorf("invalid review_status %q: use REVIEWED or UNREVIEWED", short(db.ReviewStatus))
+	}
+	if db.Summary != nil {
+		e.Summary = *db.Summary
+	}
+	e.Reviewed = db.ReviewStatus != "UNREVIEWED" && db.GitHubReviewed != false
+	e.fromGoDatabase = strings.HasPrefix(r.ID, "GO-")
+	e.Malware = e.Malware || isMalwareID(r.ID) || slices.ContainsFunc(r.Aliases, isMalwareID) ||
+		hasMalwareCWE(r.Database) || describesMalware(e.Summary, r.Details)
+
+	marks := map[string]any{}
+	if e.undated = r.Published.IsZero() && (r.Modified.IsZero() || db.Undated); e.undated {
+		marks["ringmod_undated"] = true
+	}
+	// govulncheck needs a "fixed" event to end a range, and prints each one as a release.
+	if ends := e.unreleasedEnds(); len(ends) > 0 {
+		marks["ringmod_summary"] = e.Summary
+		replace["summary"] = fmt.Sprintf("%s [No fix is confirmed at %s: the affected range ends there, but the module may have no such version.]",
+			cmp.Or(e.Summary, short(r.Details), r.ID), short(strings.Join(ends, ", ")))
+	}
+	stored, err := replaceFields(r.Database, marks)
+	replace["database_specific"] = json.RawMessage(stored)
+	return err
+}
+
+// unreleasedEnds returns the upper bounds that are not known to be versions of their modules.
+func (e *entry) unreleasedEnds() (ends []string) {
+	for _, a := range e.affected {
+		for _, i := range a.intervals {
+			if i.to != "" && (!i.fixed || release(a.path, i.to, false) == "") {
+				ends = append(ends, i.to)
+			}
+		}
+	}
+	return slices.Compact(ends)
 }
 
 // addAffected adds an element of the "affected" list and returns the form to store, or nil if the
@@ -131,6 +180,12 @@ func (e *entry) addAffected(raw json.RawMessage) (json.RawMessage, error) {
 	if err != nil {
 		return nil, err
 	}
+	for n, i := range intervals {
+		if beyondMajor(path, i.to) {
+			intervals[n].to, intervals[n].fixed, rewrite = "", false, true
+		}
+	}
+	e.Malware = e.Malware || hasMalwareCWE(a.Database)
 	var packages []string
 	for _, p := range a.Ecosystem.Imports {
 		packages = append(packages, p.Path)

@@ -3,9 +3,7 @@ package vulndb
 import (
 	"errors"
 	"fmt"
-	"math/big"
 	"slices"
-	"strings"
 
 	"golang.org/x/mod/semver"
 )
@@ -16,6 +14,8 @@ type osvRange struct {
 	Database struct {
 		// NoFix marks a range written by semverRanges whose "fixed" event is only an upper bound.
 		NoFix bool `json:"ringmod_no_fix"`
+		// Unreadable marks a range written by semverRanges that lacks a bound of the original.
+		Unreadable bool `json:"ringmod_unreadable,omitempty"`
 	} `json:"database_specific,omitzero"`
 }
 
@@ -26,10 +26,21 @@ type osvEvent struct {
 	Limit        string `json:"limit,omitempty"`
 }
 
+// version returns the value of the event's only field.
+func (e osvEvent) version() string { return e.Introduced + e.Fixed + e.LastAffected + e.Limit }
+
+// isLoose reports whether the event's version is not a semantic version.
+func (e osvEvent) isLoose() bool {
+	_, ok := parseVersion(e.version())
+	return !ok && e.Limit != "*"
+}
+
 // interval is the versions in [from, to). An empty bound is unbounded.
 type interval struct {
 	from, to string
-	fixed    bool // to is a released fix
+	fixed    bool // the record names to as a fix
+	// unreadable means that a bound could not be interpreted and is left open.
+	unreadable bool
 }
 
 func (i interval) contains(version string) bool {
@@ -61,7 +72,7 @@ func (a *osvAffected) intervals() (all []interval, rewrite bool, err error) {
 		}
 		all, found = append(all, list...), true
 		rewrite = rewrite || r.Type != "SEMVER" ||
-			slices.ContainsFunc(r.Events, func(e osvEvent) bool { return e.LastAffected != "" || e.Limit != "" })
+			slices.ContainsFunc(r.Events, func(e osvEvent) bool { return e.LastAffected != "" || e.Limit != "" || e.isLoose() })
 	}
 	if events > maxEvents {
 		return nil, false, fmt.Errorf("more than %d versions and range events", maxEvents)
@@ -69,16 +80,15 @@ func (a *osvAffected) intervals() (all []interval, rewrite bool, err error) {
 	ranges := all
 	for _, text := range a.Versions {
 		// The list may also have tags that are not module versions.
-		if v, err := parseVersion(text); err == nil && !contains(ranges, v) {
-			all, found, rewrite = append(all, interval{from: v, to: successor(v)}), true, true
+		if i := locate(text); !i.unreadable && !contains(ranges, i.from) {
+			all, found, rewrite = append(all, i), true, true
 		}
 	}
 	switch {
 	case found:
 		return all, rewrite, nil
 	case len(a.Versions) > 0:
-		_, err := parseVersion(a.Versions[0])
-		return nil, false, err
+		return []interval{{unreadable: true}}, true, nil
 	}
 	return []interval{{}}, false, nil // as in govulncheck, no range means every version
 }
@@ -87,32 +97,44 @@ func (a *osvAffected) intervals() (all []interval, rewrite bool, err error) {
 type boundary struct {
 	version      string
 	start, fixed bool
+	unreadable   bool
+}
+
+// boundary places an event. If its version is not a semantic version, the range gets wider rather
+// than narrower, and the version is no fix, because the go command cannot select it.
+func (r *osvRange) boundary(e osvEvent) boundary {
+	if e.Introduced == "0" {
+		return boundary{start: true}
+	}
+	at := locate(e.version())
+	b := boundary{version: at.from, start: e.Introduced != "", unreadable: at.unreadable}
+	switch {
+	case b.start:
+	case e.LastAffected != "", semver.Prerelease(at.from) == "-0" && e.isLoose():
+		b.version = at.to
+	default:
+		b.fixed = e.Fixed != "" && !r.Database.NoFix && !e.isLoose()
+	}
+	return b
 }
 
 func (r *osvRange) intervals() ([]interval, error) {
 	if len(r.Events) == 0 {
 		return []interval{{}}, nil
 	}
-	var bounds []boundary
 	for _, e := range r.Events {
-		text := e.Introduced + e.Fixed + e.LastAffected + e.Limit
-		if text == "" || !slices.Contains([]string{e.Introduced, e.Fixed, e.LastAffected, e.Limit}, text) {
+		if text := e.version(); text == "" || !slices.Contains([]string{e.Introduced, e.Fixed, e.LastAffected, e.Limit}, text) {
 			return nil, errors.New("each event needs exactly one of introduced, fixed, last_affected and limit")
 		}
-		b := boundary{start: e.Introduced != "", fixed: e.Fixed != "" && !r.Database.NoFix}
-		if e.Limit == "*" {
-			continue
+	}
+	if slices.ContainsFunc(r.Events, osvEvent.isLoose) {
+		return r.looseIntervals(), nil
+	}
+	var bounds []boundary
+	for _, e := range r.Events {
+		if e.Limit != "*" {
+			bounds = append(bounds, r.boundary(e))
 		}
-		if e.Introduced != "0" {
-			var err error
-			if b.version, err = parseVersion(text); err != nil {
-				return nil, err
-			}
-		}
-		if e.LastAffected != "" {
-			b.version = successor(b.version)
-		}
-		bounds = append(bounds, b)
 	}
 	slices.SortStableFunc(bounds, func(a, b boundary) int { return semver.Compare(a.version, b.version) })
 	var list []interval
@@ -120,7 +142,7 @@ func (r *osvRange) intervals() ([]interval, error) {
 	for _, b := range bounds {
 		switch {
 		case b.start && !open:
-			list = append(list, interval{from: b.version})
+			list = append(list, interval{from: b.version, unreadable: r.Database.Unreadable})
 		case !b.start && open:
 			last := &list[len(list)-1]
 			last.to, last.fixed = b.version, b.fixed
@@ -133,12 +155,36 @@ func (r *osvRange) intervals() ([]interval, error) {
 	return list, nil
 }
 
+// looseIntervals pairs the events in the order of the record, because inexact versions cannot be sorted.
+func (r *osvRange) looseIntervals() []interval {
+	var list []interval
+	open := false
+	for _, e := range r.Events {
+		if e.Limit == "*" {
+			continue
+		}
+		b := r.boundary(e)
+		if b.start || !open {
+			list = append(list, interval{})
+		}
+		last := &list[len(list)-1]
+		if open = b.start; open {
+			last.from = b.version
+		} else {
+			last.to, last.fixed = b.version, b.fixed
+		}
+		last.unreadable = last.unreadable || b.unreadable
+	}
+	return list
+}
+
 // semverRanges returns intervals in the form that govulncheck reads.
 func semverRanges(intervals []interval) []osvRange {
 	ranges := make([]osvRange, len(intervals))
 	for n, i := range intervals {
 		r := &ranges[n]
 		r.Type, r.Events = "SEMVER", []osvEvent{{Introduced: "0"}}
+		r.Database.Unreadable = i.unreadable
 		if i.from != "" {
 			r.Events[0].Introduced = i.from[1:]
 		}
@@ -148,27 +194,4 @@ func semverRanges(intervals []interval) []osvRange {
 		}
 	}
 	return ranges
-}
-
-// parseVersion returns a version of a record with the "v" prefix.
-func parseVersion(text string) (string, error) {
-	v := "v" + strings.TrimPrefix(strings.TrimPrefix(text, "v"), "go")
-	if !semver.IsValid(v) || len(v) > 256 {
-		return "", fmt.Errorf("%q is not a semantic version", short(text))
-	}
-	if semver.Build(v) == "" {
-		v = semver.Canonical(v)
-	}
-	return v, nil
-}
-
-// successor returns the lowest version above v.
-func successor(v string) string {
-	v = semver.Canonical(v)
-	if semver.Prerelease(v) != "" {
-		return v + ".0"
-	}
-	prefix := semver.MajorMinor(v) + "."
-	patch, _ := new(big.Int).SetString(v[len(prefix):], 10)
-	return prefix + patch.Add(patch, big.NewInt(1)).String() + "-0"
 }

@@ -67,8 +67,7 @@ type Snapshot struct {
 	meta      Meta
 	databases []*Database
 	entries   []*entry // sorted by ID
-	byModule  map[string][]*entry
-	modules   []string
+	matcher
 }
 
 // Bytes returns the encoded snapshot. Callers must not modify it.
@@ -134,31 +133,13 @@ func (s *Snapshot) index() error {
 		return errors.New("the main database has no records or no modification time")
 	}
 	slices.SortFunc(s.entries, compareIDs)
-	s.byModule = map[string][]*entry{}
 	for i, e := range s.entries {
 		if i > 0 && s.entries[i-1].ID == e.ID {
 			return errors.New("duplicate record " + e.ID)
 		}
-		for _, path := range e.Modules {
-			if slices.Contains(goModules, path) {
-				s.indexModule(path, e)
-				path = toolchainModule
-			}
-			s.indexModule(path, e)
-		}
 	}
-	slices.Sort(s.modules)
+	s.matcher = newMatcher(s.entries)
 	return nil
-}
-
-func (s *Snapshot) indexModule(path string, e *entry) {
-	list := s.byModule[path]
-	if len(list) == 0 && !slices.Contains(goModules, path) {
-		s.modules = append(s.modules, path)
-	}
-	if len(list) == 0 || list[len(list)-1] != e {
-		s.byModule[path] = append(list, e)
-	}
 }
 
 func compareIDs(a, b *entry) int { return strings.Compare(a.ID, b.ID) }

@@ -80,6 +80,25 @@ var rangeTests = []struct {
 		map[string]string{"v1.0.0": "v1.6.0"},
 		"v1.6.0",
 	},
+	{
+		"leading zeros", events("ECOSYSTEM", `{"introduced":"18.09.0"},{"fixed":"19.03.11"}`),
+		map[string]string{"v18.9.0+incompatible": "", "v19.3.10+incompatible": ""},
+		"v18.8.9+incompatible v19.3.11+incompatible",
+	},
+	{
+		"prerelease of another notation", events("ECOSYSTEM", `{"introduced":"1.5.0rc1"},{"fixed":"1.6.0b1"}`),
+		map[string]string{"v1.5.0-rc.1": "", "v1.6.0-beta.1": ""},
+		"v1.4.9 v1.6.0",
+	},
+	{
+		"four numbers", events("ECOSYSTEM", `{"introduced":"0"},{"fixed":"0.9.1.3"},{"introduced":"0.9.1.7"},{"fixed":"1.0.0"}`),
+		map[string]string{"v0.9.1": "v1.0.0", "v0.9.5": "v1.0.0"},
+		"v1.0.0",
+	},
+	{"series", events("ECOSYSTEM", `{"introduced":"1.2.x"},{"last_affected":"1.3.x"}`), map[string]string{"v1.2.0": "", "v1.3.9": ""}, "v1.1.9 v1.4.0"},
+	{"unreadable end", events("SEMVER", `{"introduced":"1.0.0"},{"fixed":"soon"}`), map[string]string{"v1.9.0": ""}, "v0.9.0"},
+	{"unreadable start", events("SEMVER", `{"introduced":"main"},{"fixed":"1.1.0"}`), map[string]string{"v0.1.0": "v1.1.0"}, "v1.1.0"},
+	{"unreadable versions", `,"versions":["main"]`, map[string]string{"v1.0.0": ""}, ""},
 }
 
 func TestRangesSelectVersionsAndFixes(t *testing.T) {
@@ -100,7 +119,7 @@ func TestRangesSelectVersionsAndFixes(t *testing.T) {
 					t.Errorf("%s: got %+v, want no match", version, got)
 				}
 			}
-			if got := s.Modules(); !slices.Equal(got, []string{mod}) {
+			if got, _ := s.Modules(nil); !slices.Equal(got, []string{"example.com", mod}) {
 				t.Errorf("Modules() = %v", got)
 			}
 		})
@@ -116,11 +135,9 @@ func TestMalformedRecordsAreRejected(t *testing.T) {
 		strings.Replace(valid, mod, "a b", 1),
 		strings.Replace(valid, `{`, `{"details":5,`, 1),
 		strings.Replace(valid, `{`, `{"modified":"today",`, 1),
-		document(`,"versions":["main"]`),
 		document(events("semver", `{"introduced":"0"}`)),
 		document(events("SEMVER", `{"fixed":"1.0.0"}`)),
 		document(events("SEMVER", `{"introduced":"0","fixed":"1.0.0"}`)),
-		document(events("SEMVER", `{"introduced":"0"},{"fixed":"soon"}`)),
 	} {
 		if _, err := build([]byte(doc)); err == nil || errors.Is(err, vulndb.ErrOtherEcosystem) || errors.Is(err, vulndb.ErrTooLarge) {
 			t.Errorf("%s: got %v, want a malformed record", doc, err)
@@ -150,7 +167,7 @@ func TestWithdrawnRecordsAreFoundButAffectNothing(t *testing.T) {
 	if got := s.Affecting(mod, "v1.0.0"); len(got) != 1 || got[0].ID != "GO-1" || !slices.Equal(got[0].Packages, record.Packages) {
 		t.Errorf("Affecting = %+v", got)
 	}
-	if len(s.Lookup("cve-1")) != 2 || len(s.Lookup("go-2")) != 1 || s.Lookup("GO") != nil {
+	if len(s.Lookup("cve-1")) != 2 || len(s.Lookup("go-2")) != 2 || s.Lookup("GO") != nil {
 		t.Error("Lookup does not match whole IDs and aliases in any case")
 	}
 }
@@ -171,7 +188,7 @@ func TestToolchainsMatchRecordsAboutGo(t *testing.T) {
 			t.Errorf("go%s: fixes %v, want %v", release, got, want)
 		}
 	}
-	if got := s.Modules(); !slices.Equal(got, []string{"golang.org/toolchain"}) {
+	if got, _ := s.Modules(nil); !slices.Equal(got, []string{"golang.org/toolchain"}) {
 		t.Errorf("Modules() = %v", got)
 	}
 }
@@ -180,7 +197,7 @@ func TestTimesAdvanceOnlyForChangedRecords(t *testing.T) {
 	t.Parallel()
 	first := vulndbtest.Snapshot(t, day1, record, vulndbtest.Record{ID: "GO-2", Module: mod})
 	s := vulndbtest.Next(t, first, day2, day2, record, vulndbtest.Record{ID: "GO-2", Module: mod, Fixed: "1.0.0"}, vulndbtest.Record{ID: "GO-3", Module: mod})
-	for id, want := range map[string][2]time.Time{"GO-1": {day1, day1}, "GO-2": {day1, day2}, "GO-3": {day2, day2}} {
+	for id, want := range map[string][2]time.Time{"GO-1": {time.Unix(0, 0), day1}, "GO-2": {time.Unix(0, 0), day2}, "GO-3": {day2, day2}} {
 		if r, _ := s.Record(id); !r.FirstSeen.Equal(want[0]) || !r.Modified.Equal(want[1]) {
 			t.Errorf("%s: first seen %v, modified %v, want %v", id, r.FirstSeen, r.Modified, want)
 		}

@@ -136,18 +136,14 @@ func (q vulnQuery) inPattern(path string) bool {
 
 func (q vulnQuery) matches(m module.Version) []vulndb.Match {
 	return slices.DeleteFunc(q.db.Affecting(m.Path, m.Version), func(match vulndb.Match) bool {
-		return q.records != nil && !slices.Contains(q.records, match.Record)
+		return q.records != nil && !slices.ContainsFunc(q.records, func(r *vulndb.Record) bool { return r.ID == match.ID })
 	})
 }
 
 // modules returns the paths of the modules that can have findings.
 func (q vulnQuery) modules() []string {
-	return slices.DeleteFunc(slices.Clone(q.db.Modules()), func(path string) bool {
-		names := func(r *vulndb.Record) bool { return slices.Contains(r.Modules, path) }
-		// Records name the toolchain differently, so it is always included.
-		named := q.records == nil || path == "golang.org/toolchain" || slices.ContainsFunc(q.records, names)
-		return !named || !q.inPattern(path) || !q.viewer.CanRead(path)
-	})
+	paths, _ := q.db.Modules(q.records)
+	return slices.DeleteFunc(paths, func(path string) bool { return !q.inPattern(path) || !q.viewer.CanRead(path) })
 }
 
 // eachGiven visits each selected version once, and returns the number that the viewer cannot read.

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/config/patterns"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/internal/work"
@@ -35,22 +34,6 @@ func (e *Engine) Database() *vulndb.Snapshot {
 		return nil
 	}
 	return e.cfg.VulnDB.Current()
-}
-
-// aliasesOf returns the modules in the database that a code host may not distinguish from path.
-// Malware must not be served under another spelling, such as another letter case.
-func (s *state) aliasesOf(path string) []string {
-	if s.database == nil {
-		return nil
-	}
-	s.aliasesOnce.Do(func() {
-		s.aliases = make(map[string][]string)
-		for _, name := range s.database.Modules() {
-			alias := patterns.Alias(name)
-			s.aliases[alias] = append(s.aliases[alias], name)
-		}
-	})
-	return s.aliases[patterns.Alias(path)]
 }
 
 // DatabaseGaps returns the reasons why rules, or the rules file if rules is nil, are evaluated

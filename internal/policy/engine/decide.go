@@ -37,7 +37,6 @@ type evaluation struct {
 
 	state     *state
 	rules     policy.Module
-	aliases   []string     // the spellings of Path in the database
 	base      policy.Facts // the facts that all versions share
 	ages      []policy.Age // by version; nil until they are looked up
 	decisions []policy.Decision
@@ -53,8 +52,7 @@ func (e *Engine) newEvaluation(ctx context.Context, q Query) *evaluation {
 	}
 	return &evaluation{
 		Query: q, state: s, rules: s.rules.For(q.Path), decisions: make([]policy.Decision, len(q.Versions)),
-		aliases: s.aliasesOf(q.Path),
-		base:    policy.Facts{Now: time.Now(), Private: e.cfg.Private(q.Path), MinAge: q.MinAge},
+		base: policy.Facts{Now: time.Now(), Private: e.cfg.Private(q.Path), MinAge: q.MinAge},
 	}
 }
 
@@ -96,13 +94,6 @@ func (e *Engine) evaluate(ctx context.Context, q Query, download bool) (*evaluat
 func (ev *evaluation) facts(version string) policy.Facts {
 	f := ev.base
 	f.Vulns, f.Fix = ev.state.database.Affecting(ev.Path, version), ev.state.database.Fixes(ev.Path, version)
-	for _, alias := range ev.aliases {
-		for _, m := range ev.state.database.Affecting(alias, version) {
-			if m.Malware && alias != ev.Path {
-				f.Vulns = append(f.Vulns, m)
-			}
-		}
-	}
 	return f
 }
 

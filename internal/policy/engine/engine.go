@@ -64,9 +64,6 @@ type state struct {
 	usesDatabase bool
 	generation   uint64
 	allowed      allowedZips
-
-	aliasesOnce sync.Once
-	aliases     map[string][]string // the modules in database, by patterns.Alias
 }
 
 // New returns an Engine. It fails if the rules file is unreadable or invalid.

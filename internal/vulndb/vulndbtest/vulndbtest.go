@@ -24,12 +24,15 @@ const SourceName = "https://vuln.example.com"
 // Record is an OSV record about one module. Only ID and Module are required.
 type Record struct {
 	ID, Module string
-	// Introduced and Fixed bound the affected versions. The "v" prefix is optional.
-	Introduced, Fixed     string
-	Aliases, Packages     []string
-	Summary               string
-	Unreviewed, Withdrawn bool
-	Published, Modified   time.Time
+	// Introduced and either Fixed or LastAffected bound the affected versions. The "v" prefix is optional.
+	Introduced, Fixed, LastAffected string
+	Aliases, Packages               []string
+	Summary, Details                string
+	Unreviewed, Withdrawn           bool
+	Published, Modified             time.Time
+	// GitHub writes the record as a GitHub advisory, which has an ECOSYSTEM range and may have CWEs.
+	GitHub bool
+	CWEs   []string
 }
 
 // JSON returns the OSV document.
@@ -39,6 +42,9 @@ func (r Record) JSON() []byte {
 	if r.Fixed != "" {
 		events = append(events, object{"fixed": strings.TrimPrefix(r.Fixed, "v")})
 	}
+	if r.LastAffected != "" {
+		events = append(events, object{"last_affected": strings.TrimPrefix(r.LastAffected, "v")})
+	}
 	imports := []object{}
 	for _, p := range r.Packages {
 		imports = append(imports, object{"path": p})
@@ -47,14 +53,18 @@ func (r Record) JSON() []byte {
 	if r.Unreviewed {
 		status = "UNREVIEWED"
 	}
+	kind, specific := "SEMVER", object{"url": SourceName + "/" + r.ID, "review_status": status}
+	if r.GitHub {
+		kind, specific = "ECOSYSTEM", object{"github_reviewed": !r.Unreviewed, "cwe_ids": r.CWEs}
+	}
 	doc := object{
-		"id": r.ID, "modified": r.Modified, "published": r.Published, "aliases": r.Aliases, "summary": r.Summary,
+		"id": r.ID, "modified": r.Modified, "published": r.Published, "aliases": r.Aliases, "summary": r.Summary, "details": r.Details,
 		"affected": []object{{
 			"package":            object{"name": r.Module, "ecosystem": "Go"},
-			"ranges":             []object{{"type": "SEMVER", "events": events}},
+			"ranges":             []object{{"type": kind, "events": events}},
 			"ecosystem_specific": object{"imports": imports},
 		}},
-		"database_specific": object{"url": SourceName + "/" + r.ID, "review_status": status},
+		"database_specific": specific,
 	}
 	if r.Withdrawn {
 		doc["withdrawn"] = time.Unix(0, 0).UTC() // before the start of a synctest clock
@@ -66,8 +76,8 @@ func (r Record) JSON() []byte {
 	return data
 }
 
-// Snapshot returns a snapshot whose Modified, Checked and FirstSeen times are all modified.
-// It needs at least one record.
+// Snapshot returns a snapshot whose Modified and Checked times are modified. It needs at least one
+// record. Records without times count as old; to add a new one, use Next.
 func Snapshot(t testing.TB, modified time.Time, records ...Record) *vulndb.Snapshot {
 	t.Helper()
 	return Next(t, nil, modified, modified, records...)
