@@ -107,20 +107,15 @@ func (t *table) match(token *oidc.Token) (id identity, err error) {
 	}
 }
 
-// subject returns the "repository", "project_path" or else "sub" claim, in printable ASCII.
+// subject returns the token's [readerName] in printable ASCII.
 func subject(token *oidc.Token) string {
-	for _, claim := range []string{"repository", "project_path", "sub"} {
-		if values := token.Values(claim); len(values) > 0 {
-			name := strings.Map(func(c rune) rune {
-				if c <= ' ' || c > '~' || strings.ContainsRune("\"'`<>&\\,", c) {
-					return '_'
-				}
-				return c
-			}, values[0])
-			return name[:min(len(name), maxClaimText)]
+	name := strings.Map(func(c rune) rune {
+		if c <= ' ' || c > '~' || strings.ContainsRune("\"'`<>&\\,", c) {
+			return '_'
 		}
-	}
-	return ""
+		return c
+	}, readerName(token))
+	return name[:min(len(name), maxClaimText)]
 }
 
 func claimText(values []string) string { return textfmt.Line(strings.Join(values, ","), maxClaimText) }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -48,6 +49,8 @@ func TestTokenFileRejectsUnsafeOrMalformedOIDCAndExpiryFields(t *testing.T) {
 		"", "claim.ref=refs/heads/main", "claim.repository_owner=*", "claim.repository_owner=acme*", "claim.repository_owner_id=4*",
 		"claim.repository=acme*", "claim.repository=*/app", "claim.repository=acme/*,*", "claim.project_path=/*", "claim.repository=",
 		"claim.sub=*", "claim.sub=repo:*", "claim.sub=repo:acme*", "claim.sub=system:serviceaccount:*", "claim.sub=x claim.sub=y",
+		"claim.sub=repo:acme@*", "claim.sub=repo:acme@1*", "claim.sub=repository_owner_id:1*", "claim.sub=org/*", "claim.sub=org/o1*", "claim.sub=organization:acme*",
+		"claim.pipeline_slug=app", "claim.organization_slug=acme*", "claim.oidc.circleci.com/vcs-origin=git.test/acme/app", "claim.oidc.circleci.com/org-id=*",
 		"claim.sub=x ref=main", "claim.sub=x audience=b", "claim.sub=x publish={repository}", "claim.sub=x publish=a.test/x-{repository}",
 		"claim.sub=x publish=a.test/{a}{b}", "claim.sub=x publish=a.test,!a.test/{repository}", "claim.sub=x publish=a.test/{repository",
 	} {
@@ -91,6 +94,49 @@ func TestOIDCTokenMustMeetEveryClaimCondition(t *testing.T) {
 		}
 		if got := l.Judge(t.Context(), token, "a.test/m"); got.Allowed != want || (got.Err == nil) != want {
 			t.Errorf("%s: got %+v, want allowed=%v", conditions, got, want)
+		}
+	}
+}
+
+func TestEachProviderHasOwnerConditionsAndAStableReaderName(t *testing.T) {
+	t.Parallel()
+	issuer := oidctest.New(t, "https://issuer.test")
+	for _, tc := range []struct {
+		claims           oidctest.Claims
+		name             string
+		accepts, refuses string
+	}{
+		{
+			oidctest.Claims{"sub": "repo:acme@12/app@34:ref:refs/heads/main", "repository": "acme/app"}, "acme/app",
+			"sub=repo:acme@12/* sub=repo:acme/*,repo:acme@12/*", "sub=repo:acme/* sub=repo:acme@1/*",
+		},
+		{
+			oidctest.Claims{"sub": "project_path:acme/team/app:ref_type:branch:ref:main", "project_path": "acme/team/app", "namespace_id": "8"}, "acme/team/app",
+			"project_path=acme/* sub=project_path:acme/*", "namespace_id=7",
+		},
+		{
+			oidctest.Claims{"sub": "org/o1/project/p1/user/u1", "oidc.circleci.com/org-id": "o1", "oidc.circleci.com/project-id": "p1"}, "p1",
+			"oidc.circleci.com/org-id=o1 oidc.circleci.com/project-id=p1 sub=org/o1/* sub=org/o1/project/p1/user/*", "sub=org/o/* organization_slug=acme",
+		},
+		{oidctest.Claims{"sub": "org/o1/project/p1/user/u2", "oidc.circleci.com/project-id": "p1", "oidc.circleci.com/vcs-origin": "git.test/acme/app"}, "git.test/acme/app", "sub=org/o1/*", ""},
+		{
+			oidctest.Claims{"sub": "organization:acme:pipeline:app:ref:refs/heads/main:commit:1111:step:test", "organization_slug": "acme", "pipeline_slug": "app"}, "acme/app",
+			"organization_slug=acme sub=organization:acme:*", "organization_id=o1 sub=organization:acm:*",
+		},
+		{oidctest.Claims{"sub": "system:serviceaccount:ci:build"}, "system:serviceaccount:ci:build", "sub=system:serviceaccount:ci:*", "sub=system:serviceaccount:c:*"},
+	} {
+		claims := oidctest.Claims{"repository": nil, "repository_owner": nil, "repository_owner_id": nil}
+		maps.Copy(claims, tc.claims)
+		for want, conditions := range map[bool]string{true: tc.accepts, false: tc.refuses} {
+			for condition := range strings.FieldsSeq(conditions) {
+				l, err := access.OpenWith(write(t, trustLine+" claim."+condition+"\n", 0o644), oidc.Config{Transport: issuer})
+				if err != nil {
+					t.Fatal(err)
+				}
+				if v := l.Judge(t.Context(), basic(issuer.Token(claims)), "a.test/m"); v.Allowed != want || want && v.Name != "ci:"+tc.name {
+					t.Errorf("%s: got %+v, want allowed=%v as %s", condition, v, want, tc.name)
+				}
+			}
 		}
 	}
 }

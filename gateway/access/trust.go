@@ -42,24 +42,6 @@ func isTrust(fields []string) bool {
 		})
 }
 
-// ownerClaims are the claims that identify a customer of an issuer. A value that ends in *
-// identifies one only if it matches the claim's regexp, which requires a full owner name and a
-// separator. If the regexp is nil, the value must be exact.
-var ownerClaims = map[string]*regexp.Regexp{
-	"repository_owner_id": nil,
-	"repository_owner":    nil,
-	"repository_id":       nil,
-	"repository":          belowOwner,
-	"namespace_id":        nil,
-	"namespace_path":      belowOwner,
-	"project_id":          nil,
-	"project_path":        belowOwner,
-	"organization_id":     nil,
-	"sub":                 regexp.MustCompile(`^((repo|project_path):[^/:]+/|system:serviceaccount:[^:]+:)`),
-}
-
-var belowOwner = regexp.MustCompile(`^[^/]+/`)
-
 func parseTrust(fields []string) (*trust, error) {
 	issuer, ok := strings.CutPrefix(textfile.Unquote(fields[1]), issuerPrefix)
 	if !ok {
@@ -125,14 +107,15 @@ func (t *trust) check() error {
 	if t.audience == "" || strings.ContainsAny(t.audience, "*,") {
 		return errors.New("an issuer requires one exact audience: add audience= with the gateway's URL")
 	}
-	err := errors.New("an issuer requires an owner or project claim, or all of its customers would have access: " +
-		"add claim.repository_owner_id=ID (GitHub), claim.namespace_id=ID (GitLab) or claim.sub=SUBJECT")
+	err := fmt.Errorf("an issuer requires an owner or project claim, or all of its customers would have access: add %s or claim.sub=SUBJECT", ownerExamples())
 	for _, c := range t.conditions {
-		owner, ok := ownerClaims[c.claim]
-		if !ok {
+		if isOwnerClaim, _ := identifiesOwner(c.claim, ""); !isOwnerClaim {
 			continue
 		}
-		i := slices.IndexFunc(c.values, func(v string) bool { return strings.HasSuffix(v, "*") && (owner == nil || !owner.MatchString(v)) })
+		i := slices.IndexFunc(c.values, func(value string) bool {
+			_, ok := identifiesOwner(c.claim, value)
+			return !ok
+		})
 		if i < 0 {
 			return nil
 		}
