@@ -82,9 +82,11 @@ spec:
             - --region=default
             - --http-addr=:8080
             - --admin-addr=:8081
-            - --cache-dir=/var/lib/ringmod
             - --insecure
             - --cluster=ringmod
+          env: # CACHE_DIRECTORY is the default of --cache-dir, for the saved state and the keys of OIDC issuers
+            - name: CACHE_DIRECTORY
+              value: "/var/lib/ringmod"
           ports:
             - {name: http, containerPort: 8080}
             - {name: admin, containerPort: 8081}

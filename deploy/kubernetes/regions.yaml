@@ -181,7 +181,6 @@ spec:
             - --region=berlin
             - --http-addr=:8080
             - --admin-addr=:8081
-            - --cache-dir=/var/lib/ringmod
             - --peer-ca=/etc/ringmod/ca.pem
             - --peer-cert=/etc/ringmod/gateway-ringmod.pem
             - --peer-key=/etc/ringmod/gateway-ringmod-key.pem
@@ -190,6 +189,9 @@ spec:
             - --cluster=ringmod
             - --private=git.example.com
             - --upstream=https://mirror.example.com
+          env: # CACHE_DIRECTORY is the default of --cache-dir, for the saved state and the keys of OIDC issuers
+            - name: CACHE_DIRECTORY
+              value: "/var/lib/ringmod"
           ports:
             - {name: http, containerPort: 8080}
             - {name: admin, containerPort: 8081}
@@ -279,7 +281,6 @@ spec:
             - --region=lisbon
             - --http-addr=:8080
             - --admin-addr=:8081
-            - --cache-dir=/var/lib/ringmod
             - --peer-ca=/etc/ringmod/ca.pem
             - --peer-cert=/etc/ringmod/gateway-ringmod.pem
             - --peer-key=/etc/ringmod/gateway-ringmod-key.pem
@@ -288,6 +289,9 @@ spec:
             - --cluster=ringmod
             - --private=git.example.com
             - --upstream=https://mirror.example.com
+          env: # CACHE_DIRECTORY is the default of --cache-dir, for the saved state and the keys of OIDC issuers
+            - name: CACHE_DIRECTORY
+              value: "/var/lib/ringmod"
           ports:
             - {name: http, containerPort: 8080}
             - {name: admin, containerPort: 8081}
@@ -377,7 +381,6 @@ spec:
             - --region=oslo
             - --http-addr=:8080
             - --admin-addr=:8081
-            - --cache-dir=/var/lib/ringmod
             - --peer-ca=/etc/ringmod/ca.pem
             - --peer-cert=/etc/ringmod/gateway-ringmod.pem
             - --peer-key=/etc/ringmod/gateway-ringmod-key.pem
@@ -386,6 +389,9 @@ spec:
             - --cluster=ringmod
             - --private=git.example.com
             - --upstream=https://mirror.example.com
+          env: # CACHE_DIRECTORY is the default of --cache-dir, for the saved state and the keys of OIDC issuers
+            - name: CACHE_DIRECTORY
+              value: "/var/lib/ringmod"
           ports:
             - {name: http, containerPort: 8080}
             - {name: admin, containerPort: 8081}

@@ -60,7 +60,6 @@ spec:
             - --region={{ .name }}
             - --http-addr=:8080
             - --admin-addr=:8081
-            - --cache-dir=/var/lib/ringmod
             {{- include "ringmod.identity" (dict "from" $v.certificates.from "file" (printf "gateway-%s" $.Release.Name)) | indent 12 }}
             {{- if $v.secrets.tokens }}
             - --auth-file=/etc/ringmod-tokens/tokens
@@ -75,10 +74,8 @@ spec:
             - --public-url=https://{{ $v.ingress.host }}
             {{- end }}
             {{- include "ringmod.flags" $settings | indent 12 }}
-          {{- with $v.gateway.env }}
-          env:
-            {{- include "ringmod.env" . | indent 12 }}
-          {{- end }}
+          env: # CACHE_DIRECTORY is the default of --cache-dir, for the saved state and the keys of OIDC issuers
+            {{- include "ringmod.env" (merge (dict) ($v.gateway.env | default dict) (dict "CACHE_DIRECTORY" "/var/lib/ringmod")) | indent 12 }}
           ports:
             - {name: http, containerPort: 8080}
             - {name: admin, containerPort: 8081}
