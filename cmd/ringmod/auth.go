@@ -19,8 +19,8 @@ func authCommand() *cobra.Command {
 The token comes from --token-file, RINGMOD_TOKEN or GitHub Actions, in that order. A token
 from GitHub Actions is cached for the job, and renewed before it expires and after a 401.
 
-The go command appends the URL of a failed request. The token is never issued for that URL,
-only for --gateway. The go command hides this command's errors; run it directly to see them.`,
+The go command appends the URL of a failed request. The token is issued only if that URL is
+below --gateway. The go command hides this command's errors; run it directly to see them.`,
 		Example: "  export GOAUTH='ringmod auth --gateway https://go.example.com'\n" +
 			"  ringmod auth --gateway https://go.example.com --print-token",
 		Args: argCount(0, 1, settings.Usagef("specify the gateway with a flag: ringmod auth --gateway URL")),

@@ -54,7 +54,9 @@ func TestRingmodCommandsSignInThroughGOAUTH(t *testing.T) {
 		{args: []string{"doctor", version}, want: "serves v1.0.0"},
 		{args: []string{"doctor", version}, env: []string{staleNetrc}, want: "serves v1.0.0"},
 		{args: publish, env: []string{"RINGMOD_TOKEN=stale"}, status: 1},
-		{args: publish, env: []string{staleNetrc}, status: 1},
+		{args: publish, env: []string{staleNetrc}, want: version},
+		{args: publish, env: []string{staleNetrc, goauth + gateway + "/elsewhere"}, status: 1},
+		{args: publish, env: []string{staleNetrc, "GOAUTH=off"}, status: 2},
 		{args: publish, env: []string{goauth + gateway + "/elsewhere"}, status: 2},
 		{args: []string{"list"}, env: []string{goauth + gateway + "/elsewhere"}, status: 1},
 	} {

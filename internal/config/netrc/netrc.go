@@ -59,9 +59,17 @@ func Open(path string, log *slog.Logger) (*reload.File[Machines], error) {
 }
 
 // Parse parses a netrc file like cmd/go/internal/auth/netrc.go. It ignores the "default" entry,
-// because credentials for all hosts are not intended for a module proxy. It also accepts two forms
-// that the go command misreads: double-quoted values, as in curl, and a URL as the machine name.
-func Parse(data []byte) Machines {
+// because credentials for all hosts are not intended for a module proxy. It also accepts double-quoted
+// values, as curl does. If a machine name is a URL, the entry applies to the URL's whole host.
+func Parse(data []byte) Machines { return parse(data, hostOf) }
+
+// ParseWithPaths is like Parse, but keeps the paths in machine names, which the go command matches
+// as URL prefixes.
+func ParseWithPaths(data []byte) Machines {
+	return parse(data, func(name string) string { return strings.TrimSuffix(strings.TrimPrefix(name, "https://"), "/") })
+}
+
+func parse(data []byte, normalize func(name string) string) Machines {
 	var machines Machines
 	var m Machine
 	inMacro := false
@@ -81,7 +89,7 @@ func Parse(data []byte) Machines {
 			}
 			switch key {
 			case "machine":
-				m = Machine{Name: hostOf(value)}
+				m = Machine{Name: normalize(value)}
 			case "login":
 				m.Login = value
 			case "password":

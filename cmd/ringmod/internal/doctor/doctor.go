@@ -87,6 +87,7 @@ func Examine(ctx context.Context, m *Machine, module string) []Finding {
 	c.checkGoFlags()
 	c.checkRules(ctx)
 	c.checkNetrc()
+	c.reportTokens()
 	if module != "" {
 		c.checkModule(ctx, module)
 	}

@@ -106,6 +106,9 @@ func testCases() []testCase {
 			"note  clock: differs from the gateway's by 10m0s, which can break certificate verification\n          sudo timedatectl set-ntp true",
 		}},
 		{name: "a token", env: proxy(secure), netrc: login, want: []string{"ok    GOPROXY: " + secure + ready, "ok    token: the gateway accepts the token in NETRC"}},
+		{name: "a token in the URL", env: proxy("https://u:right@secure.example.com:8443"), netrc: login, want: []string{"accepts the token in the URL in GOPROXY"}},
+		{name: "a token that GOAUTH ignores", env: map[string]string{"GOPROXY": secure, "GOAUTH": "no-such-helper"}, netrc: login, fails: true, want: []string{"append '; netrc' to GOAUTH"}},
+		{name: "a token after a GOAUTH command", env: map[string]string{"GOPROXY": secure, "GOAUTH": "no-such-helper; netrc"}, netrc: login, want: []string{"accepts the token in NETRC"}},
 		{name: "a token that others can read", env: proxy(secure), netrc: login, mode: 0o644, want: []string{"          chmod 600 NETRC"}},
 		{name: "no token", env: proxy(secure), fails: true, want: []string{
 			"FAIL  token: " + secure + " requires a token, but NETRC has none for secure.example.com:8443\n" +

@@ -34,7 +34,7 @@ type gateway struct {
 	servesSumdb bool
 	usable      bool
 
-	signedIn bool // the last request had credentials
+	tokenSource string // where the credentials of the last request came from, if it had any
 }
 
 func (g *gateway) String() string { return g.url.Redacted() }
@@ -79,7 +79,9 @@ func (c *checker) get(ctx context.Context, g *gateway, name string) (*response, 
 	if err == nil {
 		_, err = io.Copy(io.Discard, resp.Body)
 	}
-	g.signedIn = req.Header.Get("Authorization") != "" || c.http.HasCredentials(ctx, req.URL)
+	if g.tokenSource = "the URL in GOPROXY"; req.Header.Get("Authorization") == "" {
+		g.tokenSource = c.http.Source(ctx, req.URL)
+	}
 	return &response{resp.StatusCode, resp.Header, body, resp.TLS}, err
 }
 
@@ -95,13 +97,13 @@ func (c *checker) httpProxy(u *url.URL) (*url.URL, error) {
 	return config.ProxyFunc()(u)
 }
 
-// newClient returns a client that uses GOAUTH and the netrc file, or neither if GOAUTH is off.
+// newClient returns a client that sends the same credentials as the go command.
 func (c *checker) newClient() *httpclient.Client {
 	t := httpclient.NewTransport()
 	t.DialContext, t.DisableKeepAlives = c.Dial, true
 	t.TLSClientConfig = &tls.Config{RootCAs: c.Roots, Time: c.Now, MinVersion: tls.VersionTLS12}
 	t.Proxy = func(r *http.Request) (*url.URL, error) { return c.httpProxy(r.URL) }
-	return httpclient.New(httpclient.Config{GOAUTH: cmp.Or(c.GoEnv["GOAUTH"], "netrc") + ";netrc", Netrc: c.Netrc, Transport: t, LikeGo: true})
+	return httpclient.New(httpclient.Config{GOAUTH: cmp.Or(c.GoEnv["GOAUTH"], "netrc"), Netrc: c.Netrc, Transport: t, LikeGo: true})
 }
 
 // checkGateway checks connectivity, TLS and authentication, and records g's capabilities.

@@ -12,21 +12,25 @@ import (
 // reportAuthFailure diagnoses a 401 or 403 response.
 func (c *checker) reportAuthFailure(g *gateway, resp *response) {
 	addLogin := c.Shell.Append(c.Netrc, "machine "+g.url.Host+" login token password TOKEN")
-	sentLogin := g.signedIn
+	sentLogin := g.tokenSource != ""
 	logins, _ := textfile.Netrc.ReadFile(c.Netrc)
-	matchesHostname := func(m netrc.Machine) bool { return m.Name == g.url.Hostname() }
+	hasEntry := func(name string) bool {
+		return slices.ContainsFunc(netrc.ParseWithPaths(logins), func(m netrc.Machine) bool { return m.Name == name })
+	}
 	switch {
 	case g.url.Scheme == "http":
 		c.report(Fail, "token", "", "%s requires a token, but the go command sends credentials only over HTTPS; ask the operators for the https:// URL", g)
-	case c.GoEnv["GOAUTH"] == "off":
+	case !sentLogin && c.GoEnv["GOAUTH"] == "off":
 		c.report(Fail, "GOAUTH", c.unsetCommand("GOAUTH"), "set to off, so the go command sends no token to %s", g)
+	case !sentLogin && c.http.HasCommands() && hasEntry(g.url.Host):
+		c.report(Fail, "GOAUTH", "", "%s requires a token, but GOAUTH provides none; to use the entry in %s, append '; netrc' to GOAUTH", g, c.Netrc)
 	case !sentLogin && c.http.HasCommands():
 		c.report(Fail, "GOAUTH", "", "%s requires a token, but GOAUTH provides none; to see why, run 'go mod download -x'", g)
 	case sentLogin && resp.status == 401:
-		c.report(Fail, "token", "", "%s rejected the token for %s in %s; ask its operators for a new one", g, g.url.Host, c.tokenSource())
+		c.report(Fail, "token", "", "%s rejected the token for %s in %s; ask its operators for a new one", g, g.url.Host, g.tokenSource)
 	case sentLogin:
 		c.report(Fail, "token", "", "%s returned %d: %s", g, resp.status, resp.text())
-	case slices.ContainsFunc(netrc.Parse(logins), matchesHostname) && g.url.Port() != "":
+	case hasEntry(g.url.Hostname()) && g.url.Port() != "":
 		c.report(Fail, "netrc", c.Shell.ReplaceMachine(c.Netrc, g.url.Hostname(), g.url.Host), "%s has an entry for %s, but the go command requires it to include the port", c.Netrc, g.url.Hostname())
 	default:
 		c.report(Fail, "token", addLogin, "%s requires a token, but %s has none for %s", g, c.Netrc, g.url.Host)
@@ -42,14 +46,13 @@ func (c *checker) checkNetrc() {
 		}
 	case runtime.GOOS != "windows" && info.Mode().Perm()&0o077 != 0:
 		c.report(Note, "netrc", "chmod 600 "+c.Netrc, "other users of this machine can read the passwords in %s", c.Netrc)
-	case slices.ContainsFunc(c.gateways, func(g *gateway) bool { return g.signedIn && g.usable }):
-		c.report(OK, "token", "", "the gateway accepts the token in %s", c.tokenSource())
 	}
 }
 
-func (c *checker) tokenSource() string {
-	if c.http.HasCommands() {
-		return "GOAUTH or " + c.Netrc
+func (c *checker) reportTokens() {
+	for _, g := range c.gateways {
+		if g.usable && g.tokenSource != "" {
+			c.report(OK, "token", "", "the gateway accepts the token in %s", g.tokenSource)
+		}
 	}
-	return c.Netrc
 }

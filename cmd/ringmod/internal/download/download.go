@@ -1,6 +1,6 @@
 // Package download fills the module cache with a project's dependencies, concurrently.
 //
-// It stores only what it can verify against go.sum. The caller runs "go mod download" afterwards,
+// It downloads only what it can verify against go.sum. The caller runs "go mod download" afterwards,
 // which fetches the rest and reports errors, so the result is that of the go command.
 package download
 
@@ -67,19 +67,16 @@ type Skipped struct {
 	Reason error
 }
 
-// SecurityError reports a file that does not match go.sum or is not a valid module zip.
+// SecurityError reports a file from a proxy that does not match go.sum.
 type SecurityError struct {
 	File    string // such as "example.com/m@v1.0.0/go.mod"
 	SumFile string
-	Err     error // a *modcache.MismatchError or *modcache.InvalidZipError
+	Err     *modcache.MismatchError
 }
 
 func (e *SecurityError) Error() string {
-	what := e.Err.Error()
-	if mismatch, ok := errors.AsType[*modcache.MismatchError](e.Err); ok {
-		what = fmt.Sprintf("checksum mismatch: downloaded %s, but %s has %s", mismatch.Got, e.SumFile, mismatch.Want)
-	}
-	return fmt.Sprintf("SECURITY ERROR: %s: %s. The download was discarded. The version may have been altered at its origin or by a proxy; see 'go help module-auth'", e.File, what)
+	return fmt.Sprintf("SECURITY ERROR: %s: checksum mismatch: downloaded %s, but %s has %s. The download was discarded. "+
+		"The version may have been altered at its origin or by a proxy; see 'go help module-auth'", e.File, e.Err.Got, e.SumFile, e.Err.Want)
 }
 
 func (e *SecurityError) Unwrap() error { return e.Err }
@@ -106,7 +103,7 @@ func (d *Downloader) Run(ctx context.Context) (Result, error) {
 	}
 	d.cache = modcache.New(d.Env.GOMODCACHE, d.Env.writableCache())
 	d.proxies = proxyclient.New(proxyclient.Config{
-		GOPROXY: d.Env.GOPROXY, GONOPROXY: d.Env.GONOPROXY, GOAUTH: d.Env.GOAUTH, Netrc: d.Env.Netrc,
+		GOPROXY: d.Env.GOPROXY, GONOPROXY: d.Env.GONOPROXY, GOAUTH: d.Env.GOAUTH, Netrc: d.Env.Netrc, Dir: d.Env.Dir,
 		UserAgent: d.UserAgent, Transport: d.Transport, Received: func(n int) { d.Progress.Bytes.Add(int64(n)) },
 	})
 	defer d.proxies.Close()
@@ -141,13 +138,19 @@ func (d *Downloader) goMod(ctx context.Context, m module.Version) ([]byte, error
 	if err != nil {
 		return nil, err
 	}
-	if data, err := entry.Mod(); err == nil {
+	sum := d.sums.mod(m)
+	data, err := entry.Mod(sum.hash)
+	if err == nil {
 		return data, nil
 	}
-	data, err := d.proxies.Get(ctx, t, modzip.MaxGoMod)
-	if sum := d.sums.mod(m); err == nil && sum.hash != "" {
+	_, damaged := errors.AsType[*modcache.MismatchError](err)
+	data, err = d.proxies.Get(ctx, t, modzip.MaxGoMod)
+	switch {
+	case err == nil && sum.hash != "":
 		err = entry.AddMod(ctx, data, sum.hash)
 		d.abortIfInsecure(m.String()+"/go.mod", sum, err)
+	case damaged && ctx.Err() == nil && d.Env.GOPROXY != "off": // offline, the go command reports the mismatch
+		err = errors.Join(err, entry.RemoveMod())
 	}
 	return data, err
 }
@@ -155,7 +158,7 @@ func (d *Downloader) goMod(ctx context.Context, m module.Version) ([]byte, error
 // info caches a .info file. If that fails, the go command fetches it.
 func (d *Downloader) info(ctx context.Context, m module.Version) {
 	entry, t, err := d.locate(m, target.Info)
-	if err != nil || entry.HasInfo() {
+	if err != nil || entry.CheckInfo() {
 		return
 	}
 	if data, err := d.proxies.Get(ctx, t, maxInfo); err == nil {
@@ -166,13 +169,19 @@ func (d *Downloader) info(ctx context.Context, m module.Version) {
 // source caches and extracts a zip, and records the outcome.
 func (d *Downloader) source(ctx context.Context, m module.Version) {
 	entry, t, err := d.locate(m, target.Zip)
-	cached := err == nil && entry.HasSource()
-	switch sum := d.sums.zip(m); {
+	sum := d.sums.zip(m)
+	cached := err == nil && entry.HasSource(sum.hash)
+	switch {
 	case err != nil || cached:
-	case sum.hash == "":
+	case sum.hash == "" && !entry.HasZip():
 		err = ErrNoSum
 	default:
-		err = entry.AddSource(ctx, sum.hash, func(f *os.File) error { return d.proxies.Download(ctx, t, f, modzip.MaxZipFile) })
+		err = entry.AddSource(ctx, sum.hash, func(f *os.File) error {
+			if sum.hash == "" {
+				return ErrNoSum
+			}
+			return d.proxies.Download(ctx, t, f, modzip.MaxZipFile)
+		})
 		d.abortIfInsecure(m.String(), sum, err)
 	}
 	d.Progress.Done.Add(1)
@@ -197,9 +206,10 @@ func (d *Downloader) locate(m module.Version, kind target.Kind) (*modcache.Entry
 	return entry, t, err
 }
 
-// abortIfInsecure ends the run if err shows that a file is not the one that go.sum describes.
+// abortIfInsecure ends the run if err shows that a download is not the file that go.sum describes.
+// An invalid zip, such as a sign-in page, is an ordinary failure, as it is for the go command.
 func (d *Downloader) abortIfInsecure(file string, sum sum, err error) {
-	if modcache.IsVerificationError(err) {
-		d.abort(&SecurityError{File: file, SumFile: sum.file, Err: err})
+	if mismatch, ok := errors.AsType[*modcache.MismatchError](err); ok {
+		d.abort(&SecurityError{File: file, SumFile: sum.file, Err: mismatch})
 	}
 }

@@ -1,6 +1,7 @@
 package download
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -166,6 +167,66 @@ func TestTamperedFileIsASecurityError(t *testing.T) {
 	}
 }
 
+func TestDamagedCacheIsRepaired(t *testing.T) {
+	t.Parallel()
+	const files, dir = "cache/download/x.test/a/@v/v1.0.0", "x.test/a@v1.0.0"
+	for how, damage := range map[string]func([]byte) []byte{
+		"empty":     func([]byte) []byte { return nil },
+		"truncated": func(b []byte) []byte { return b[:len(b)/2] },
+		"flipped":   func(b []byte) []byte { b = slices.Clone(b); b[min(len(b)/2, 15)] ^= 1; return b },
+	} {
+		for _, tc := range []struct{ file, remove string }{
+			{files + ".zip", dir}, {files + ".zip", files + ".ziphash"}, {files + ".zip", ""}, {files + ".ziphash", ""}, {files + ".ziphash", dir},
+			{files + ".mod", ""}, {files + ".info", ""}, {dir + "/go.mod", ""}, {files + ".info", dir + "/go.mod"},
+		} {
+			if how == "flipped" && tc.remove == "" && (tc.file == files+".zip" || tc.file == dir+"/go.mod") {
+				continue // the content of an extracted version is not read
+			}
+			f := newFixture(t, map[string]string{"go.mod": requireAB})
+			if _, err := f.run(t); err != nil {
+				t.Fatal(err)
+			}
+			name := filepath.Join(f.GOMODCACHE, tc.file)
+			want, _ := os.ReadFile(name)
+			damaged := damage(want)
+			if how == "flipped" && tc.file == files+".zip" {
+				damaged = bytes.ReplaceAll(want, []byte("/go.mod"), []byte("/go.mdd"))
+			}
+			err := errors.Join(os.Remove(name), os.WriteFile(name, damaged, 0o600))
+			if tc.remove != "" {
+				err = errors.Join(err, os.RemoveAll(filepath.Join(f.GOMODCACHE, tc.remove)))
+			}
+			r, runErr := f.run(t)
+			if got, _ := os.ReadFile(name); err != nil || runErr != nil || len(r.Skipped) > 0 || !bytes.Equal(got, want) || f.cached(dir+"/*.m?d") != "go.mod" {
+				t.Errorf("%s %+v: got %+v, %v, %v and %q", how, tc, r, err, runErr, got)
+			}
+		}
+	}
+}
+
+func TestDamagedFilesOfPrivateModulesAreRemovedForTheGoCommand(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, map[string]string{"go.mod": requireAB})
+	f.GONOPROXY, f.GOMODCACHE = "x.test/a", filepath.Join(f.Dir, "modcache")
+	for _, ext := range []string{"zip", "mod", "info"} {
+		f.write(t, "modcache/cache/download/x.test/a/@v/v1.0.0."+ext, "damaged")
+	}
+	if _, err := f.run(t); err != nil || f.cached("cache/download/x.test/a/@v/*") != "v1.0.0.lock" {
+		t.Errorf("got %v and %q", err, f.cached("cache/download/x.test/a/@v/*"))
+	}
+}
+
+func TestWhatTheGoCommandDoesNotCallAMismatchIsNoSecurityError(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, map[string]string{"go.mod": requireAB})
+	f.proxy.Fault("x.test/a/@v/v1.0.0.zip", upstreamtest.Fault{Body: "<html>Sign in</html>"})
+	f.write(t, "go.sum", strings.ReplaceAll(f.goSum, "x.test/b v1.1.0/go.mod", "x.test/c v1.1.0/go.mod")+
+		"x.test/b v1.1.0/go.mod h1:G7mAYYxgmS0lVkHyy2hEOLQCFB0DlQFTMLWggykrydY=\n")
+	if r, err := f.run(t); err != nil || r.Downloaded != 1 || len(r.Skipped) != 1 {
+		t.Errorf("got %+v, %v", r, err)
+	}
+}
+
 func TestUnreadableProjectIsLeftToTheGoCommand(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, map[string]string{"go.mod": requireAB + "directive of a later release\n"})
@@ -190,7 +251,7 @@ func FuzzGoSumYieldsOnlyUnambiguousHashes(f *testing.F) {
 		s := sums{}
 		s.add("go.sum", content)
 		for line := range strings.Lines(content) {
-			if w := strings.Fields(line); len(w) == 3 && strings.HasPrefix(w[2], "h1:") {
+			if w := strings.Fields(line); len(w) == 3 && strings.HasPrefix(w[2], "h1:") && w[2] != emptyModHash {
 				if got := s.zip(module.Version{Path: w[0], Version: w[1]}).hash; got != "" && got != w[2] {
 					t.Errorf("got %s, although go.sum has %q", got, line)
 				}

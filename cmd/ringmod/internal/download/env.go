@@ -3,6 +3,7 @@ package download
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -42,6 +43,9 @@ func (e *Env) HasProject() bool { return e.inWorkspace() || e.GOMOD != "" && e.G
 func (e *Env) inWorkspace() bool { return e.GOWORK != "" && e.GOWORK != "off" }
 
 func (e *Env) loadProject() (*modlist.Project, error) {
+	if e.flag("overlay") != "" {
+		return nil, errors.New("-overlay in GOFLAGS may replace go.mod or go.sum")
+	}
 	if e.inWorkspace() {
 		return modlist.LoadWorkspace(e.GOWORK)
 	}

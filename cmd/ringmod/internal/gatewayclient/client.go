@@ -2,6 +2,7 @@ package gatewayclient
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -19,6 +20,7 @@ import (
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/httpclient"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/proxyclient"
+	"github.com/ringmod/ringmod/internal/config/netrc"
 	"github.com/ringmod/ringmod/internal/goenv"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/internal/work"
@@ -34,11 +36,15 @@ const (
 // ErrNoGateway means that no proxy in GOPROXY responded as a ringmod gateway.
 var ErrNoGateway = errors.New("found no ringmod gateway in GOPROXY")
 
-// Client sends requests to a gateway. Without a token, it uses the credentials that GOAUTH provides.
+// Client sends requests to a gateway. Its credentials are the first of --token-file, RINGMOD_TOKEN,
+// the password in the URL, those that GOAUTH gives the go command, and the host's netrc entry.
 type Client struct {
-	url   *url.URL // without credentials
-	token string
-	http  *httpclient.Client
+	url  *url.URL      // without credentials
+	user *url.Userinfo // takes precedence over GOAUTH
+	http *httpclient.Client
+
+	login    *url.Userinfo // from the netrc file, unless GOAUTH is off
+	loginErr error
 }
 
 // Open returns a client for --gateway, without contacting the server.
@@ -47,12 +53,9 @@ func Open(ctx context.Context, o Flags, warn func(format string, args ...any)) (
 	if err != nil {
 		return nil, err
 	}
-	var env goenv.Settings
-	if u.Scheme == "https" { // GOAUTH applies to nothing else
-		env, _ = goenv.Current(ctx)
-	}
-	c := newClient(u, env)
-	return c, c.authenticate(ctx, o, u, warn)
+	env, _ := goenv.Current(ctx)
+	c := newClient(ctx, u, env)
+	return c, c.authenticate(o, u, warn)
 }
 
 // Connect returns a client for --gateway or, without that flag, for the first gateway in GOPROXY.
@@ -75,32 +78,52 @@ func Connect(ctx context.Context, o Flags, warn func(format string, args ...any)
 		if strings.HasSuffix(u.Hostname(), ".golang.org") { // the public mirror, which may be unreachable
 			continue
 		}
-		c := newClient(BaseURL(u), env)
-		if u.Scheme == "https" { // an ingress may require them; a netrc error is reported below
-			c.token, _ = Flags{}.FindToken(ctx, u)
-		}
+		c := newClient(ctx, BaseURL(u), env)
 		switch isGateway, err := c.probe(ctx); {
 		case err != nil:
 			warn("skipping an entry of GOPROXY: %v", err)
 		case isGateway:
-			return c, c.authenticate(ctx, o, u, warn)
+			return c, c.authenticate(o, u, warn)
 		}
 	}
 	return nil, ErrNoGateway
 }
 
-func newClient(u *url.URL, env goenv.Settings) *Client {
+// newClient returns a client with only the credentials that are configured for u's host and protected by TLS.
+func newClient(ctx context.Context, u *url.URL, env goenv.Settings) *Client {
 	bare := *u
 	bare.User = nil
-	// FindToken reads the netrc file, whatever GOAUTH says.
-	return &Client{url: &bare, http: httpclient.New(httpclient.Config{GOAUTH: env["GOAUTH"]})}
+	c := &Client{url: &bare}
+	if _, ok := u.User.Password(); ok && u.Scheme == "https" {
+		c.user = u.User
+	}
+	goauth := cmp.Or(strings.TrimSpace(env["GOAUTH"]), "netrc")
+	if goauth != "off" {
+		c.login, c.loginErr = netrcLogin(ctx, u)
+	}
+	c.http = httpclient.New(httpclient.Config{GOAUTH: goauth, Netrc: netrc.Path(), Fallback: c.login})
+	return c
 }
 
-func (c *Client) authenticate(ctx context.Context, o Flags, u *url.URL, warn func(string, ...any)) (err error) {
-	if c.token, err = o.FindToken(ctx, u); c.token != "" {
+// authenticate adds the credentials that only the user's gateway may receive.
+func (c *Client) authenticate(o Flags, u *url.URL, warn func(string, ...any)) error {
+	token, err := o.ReadToken()
+	switch password, _ := u.User.Password(); {
+	case err != nil:
+		return err
+	case token != "":
+		c.user = url.UserPassword("token", token)
+	case password != "":
+		c.user = u.User
+	case c.loginErr != nil && !c.http.HasCommands():
+		return c.loginErr
+	case u.Scheme == "http": // GOAUTH applies only to HTTPS
+		c.user = c.login
+	}
+	if c.user != nil {
 		warnUnencrypted(u, warn)
 	}
-	return err
+	return nil
 }
 
 // URL returns the gateway's URL without credentials.
@@ -148,13 +171,13 @@ func (c *Client) do(ctx context.Context, method string, u *url.URL, body []byte)
 
 // CanAuthenticate reports whether the client has a token, or GOAUTH commands that may provide one.
 func (c *Client) CanAuthenticate() bool {
-	return c.token != "" || c.url.Scheme == "https" && c.http.HasCommands()
+	return c.user != nil || c.login != nil || c.url.Scheme == "https" && c.http.HasCommands()
 }
 
 // Do sends a request for a path under c.URL with the user's credentials. It follows no redirects.
 func (c *Client) Do(req *http.Request) (*http.Response, error) {
-	if c.token != "" {
-		req.SetBasicAuth("token", c.token)
+	if password, ok := c.user.Password(); ok {
+		req.SetBasicAuth(c.user.Username(), password)
 	}
 	resp, err := c.http.Do(req)
 	if err != nil {

@@ -4,36 +4,52 @@ import (
 	"errors"
 	"net/http"
 	"net/http/httptest"
-	"net/url"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
 func TestTokenSourcesHavePrecedence(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		user, password, _ := r.BasicAuth()
+		w.Header().Set("Sent", user+":"+password)
+	}))
+	defer server.Close()
 	dir := t.TempDir()
-	for name, text := range map[string]string{"netrc": "machine go.example.com login token password from-netrc\n", "token": "\ufefffrom-file\r\n", "empty": "\n"} {
+	for name, text := range map[string]string{"netrc": "machine 127.0.0.1 login me password from-netrc\n", "token": "\ufefffrom-file\r\n", "empty": "\n"} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
 	t.Setenv("NETRC", filepath.Join(dir, "netrc"))
+	withUser := strings.Replace(server.URL, "://", "://you:from-url@", 1)
 	for _, tt := range []struct {
-		host  string
-		flags Flags
-		want  string
-		fails bool
+		flags        Flags
+		goauth, want string
 	}{
-		{"go.example.com", Flags{TokenFile: filepath.Join(dir, "token"), Token: "from-env"}, "from-file", false},
-		{"go.example.com", Flags{Token: "from-env"}, "from-env", false},
-		{"go.example.com", Flags{}, "from-netrc", false},
-		{"go.example.com", Flags{TokenFile: filepath.Join(dir, "empty")}, "", true},
-		{"other.example.com", Flags{}, "", false},
+		{Flags{Gateway: withUser, TokenFile: filepath.Join(dir, "token"), Token: "from-env"}, "", "token:from-file"},
+		{Flags{Gateway: withUser, Token: "from-env"}, "off", "token:from-env"},
+		{Flags{Gateway: withUser}, "", "you:from-url"},
+		{Flags{Gateway: server.URL}, "", "me:from-netrc"},
+		{Flags{Gateway: server.URL}, "off", ":"},
+		{Flags{Gateway: server.URL, TokenFile: filepath.Join(dir, "empty")}, "", "error"},
+		{Flags{Gateway: strings.Replace(server.URL, "127.0.0.1", "localhost", 1)}, "", ":"},
 	} {
-		if got, err := tt.flags.FindToken(t.Context(), &url.URL{Scheme: "https", Host: tt.host}); got != tt.want || (err != nil) != tt.fails {
-			t.Errorf("%s, %+v: got %q, %v, want %q", tt.host, tt.flags, got, err, tt.want)
+		t.Setenv("GOAUTH", tt.goauth)
+		got := "error"
+		if c, err := Open(t.Context(), tt.flags, t.Logf); err == nil {
+			resp, err := c.do(t.Context(), http.MethodGet, c.URL(), nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			resp.Body.Close()
+			got = resp.Header.Get("Sent")
+		}
+		if got != tt.want {
+			t.Errorf("%+v: got %q", tt, got)
 		}
 	}
 }

@@ -2,7 +2,6 @@
 package gatewayclient
 
 import (
-	"cmp"
 	"context"
 	"log/slog"
 	"net"
@@ -42,22 +41,24 @@ func BaseURL(entry *url.URL) *url.URL {
 	return &base
 }
 
-// FindToken returns the token for u from --token-file, RINGMOD_TOKEN, the URL or netrc, in that
-// order. It returns "" if there is none.
-func (o Flags) FindToken(ctx context.Context, u *url.URL) (string, error) {
+// ReadToken returns the token from --token-file, or else from --token or RINGMOD_TOKEN, or "".
+func (o Flags) ReadToken() (string, error) {
 	if o.TokenFile != "" {
 		return readToken(o.TokenFile)
 	}
-	password, _ := u.User.Password()
-	if token := cmp.Or(o.Token, password); token != "" {
-		return token, nil
-	}
+	return o.Token, nil
+}
+
+// netrcLogin returns the netrc entry for u's host, or nil.
+func netrcLogin(ctx context.Context, u *url.URL) (login *url.Userinfo, err error) {
 	logins, err := netrc.Open(netrc.Path(), slog.New(slog.DiscardHandler))
 	if err != nil {
-		return "", settings.Usagef("%w", err)
+		return nil, settings.Usagef("%w", err)
 	}
-	login, _ := logins.Current(ctx).For(u)
-	return login.Password, nil
+	if m, ok := logins.Current(ctx).For(u); ok {
+		login = url.UserPassword(m.Login, m.Password)
+	}
+	return login, nil
 }
 
 func readToken(name string) (string, error) {

@@ -19,6 +19,7 @@ import (
 
 const (
 	renewBefore    = time.Minute
+	replaceEvery   = 10 * time.Second
 	maxCacheAge    = time.Hour
 	requestTimeout = 10 * time.Second
 	attempts       = 3
@@ -39,7 +40,7 @@ func (j actionsJob) token(ctx context.Context, rejected bool) (string, error) {
 	file := filepath.Join(j.temp, "ringmod-auth", fmt.Sprintf("%x", key))
 	var cached string
 	var remaining time.Duration
-	if j.temp != "" && !rejected {
+	if j.temp != "" && (!rejected || !mayReplace(file)) {
 		data, _ := privatefile.Read(file, maxCacheAge)
 		if t, err := oidc.ParseUnverified(string(data)); err == nil {
 			cached, remaining = string(data), time.Until(t.Expiry)
@@ -64,6 +65,16 @@ func (j actionsJob) token(ctx context.Context, rejected bool) (string, error) {
 		_ = privatefile.Write(file, []byte(token)) // without the file, each run requests a token
 	}
 	return token, nil
+}
+
+// mayReplace reports whether a 401 should replace the token in file. It does so once per
+// replaceEvery, because Go 1.24 gets a 401 for each file of a gateway below a path.
+func mayReplace(file string) bool {
+	if _, err := privatefile.Read(file+".rejected", replaceEvery); err == nil {
+		return false
+	}
+	_ = privatefile.Write(file+".rejected", nil) // without the file, each 401 requests a token
+	return true
 }
 
 func (j actionsJob) request(ctx context.Context) (token string, retry bool, err error) {

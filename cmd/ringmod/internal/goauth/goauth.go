@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"net/url"
+	"path"
 	"strings"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/gatewayclient"
@@ -39,14 +40,18 @@ func (h *Helper) Run(ctx context.Context, args []string, response io.Reader, out
 	}
 	origin := gateway.Scheme + "://" + gateway.Host
 	prefix := origin + strings.TrimRight(gateway.EscapedPath(), "/")
-	rejected := false
+	urls, rejected := prefix, false
 	if len(args) > 0 {
 		if !strings.HasPrefix(args[0]+"/", prefix+"/") {
 			return nil // the go command keeps the credentials that it has
 		}
 		rejected = isUnauthorized(response)
+		// Go 1.24 looks up only the exact URL and the bare host, which other services may share.
+		if prefix != origin && isPlainURL(args[0]) {
+			urls += "\n" + args[0]
+		}
 	}
-	token, err := h.token(ctx, gateway, cmp.Or(h.Audience, origin), rejected)
+	token, err := h.token(ctx, cmp.Or(h.Audience, origin), rejected)
 	if err != nil {
 		return err
 	}
@@ -56,14 +61,14 @@ func (h *Helper) Run(ctx context.Context, args []string, response io.Reader, out
 	if h.PrintToken {
 		_, err = fmt.Fprintln(out, token)
 	} else {
-		_, err = fmt.Fprintf(out, "%s\n\nAuthorization: Bearer %s\n\n", prefix, token)
+		_, err = fmt.Fprintf(out, "%s\n\nAuthorization: Bearer %s\n\n", urls, token)
 	}
 	return err
 }
 
-func (h *Helper) token(ctx context.Context, gateway *url.URL, audience string, rejected bool) (string, error) {
+func (h *Helper) token(ctx context.Context, audience string, rejected bool) (string, error) {
 	if h.TokenFile != "" || h.Token != "" {
-		return h.FindToken(ctx, gateway)
+		return h.ReadToken()
 	}
 	job := actionsJob{
 		url: h.Getenv("ACTIONS_ID_TOKEN_REQUEST_URL"), secret: h.Getenv("ACTIONS_ID_TOKEN_REQUEST_TOKEN"),
@@ -80,4 +85,10 @@ func isUnauthorized(response io.Reader) bool {
 	line, _ := bufio.NewReader(io.LimitReader(response, 256)).ReadString('\n')
 	status := strings.Fields(line)
 	return len(status) > 1 && status[1] == "401"
+}
+
+// isPlainURL reports whether text is one URL whose path has no elements such as "..".
+func isPlainURL(text string) bool {
+	u, err := url.Parse(text)
+	return err == nil && u.Fragment == "" && path.Clean(u.Path) == u.Path
 }

@@ -56,7 +56,7 @@ func run(t *testing.T, h *Helper, status string, args ...string) string {
 	if err := h.Run(t.Context(), args, strings.NewReader("HTTP/2.0 "+status+"\n\n"), &out); err != nil {
 		t.Fatal(err)
 	}
-	token, ok := strings.CutPrefix(out.String(), gateway+"\n\nAuthorization: Bearer ")
+	token, ok := strings.CutPrefix(out.String(), strings.Join(append([]string{gateway}, args...), "\n")+"\n\nAuthorization: Bearer ")
 	if !ok && out.Len() > 0 {
 		t.Fatalf("got %q, want credentials for %s", &out, gateway)
 	}
@@ -77,7 +77,7 @@ func TestTokenIsCachedPrivatelyAndRenewedAfter401(t *testing.T) {
 	if second == first || run(t, &a.Helper, "") != second {
 		t.Error("a 401 did not replace the cached token")
 	}
-	files, _ := filepath.Glob(filepath.Join(a.env["RUNNER_TEMP"], "*", "*"))
+	files, _ := filepath.Glob(filepath.Join(a.env["RUNNER_TEMP"], "*", strings.Repeat("?", 64)))
 	if len(files) != 1 {
 		t.Fatalf("got files %v, want one", files)
 	}
@@ -144,5 +144,29 @@ func TestInvalidSetupPrintsNoCredentials(t *testing.T) {
 		if err := h.Run(t.Context(), nil, nil, &out); err == nil || out.Len() > 0 || strings.Contains(err.Error(), "secret") {
 			t.Errorf("%s: got %q, %v; want only an error without the token", name, &out, err)
 		}
+	}
+}
+
+// Go 1.24 looks up credentials by the exact URL and by the bare host.
+func TestGo124GetsTheTokenForEachRejectedURLButNotForTheHost(t *testing.T) {
+	t.Parallel()
+	a := newActions(t)
+	const prefix, file = "https://go.example.com", "/example.com/%21m/@v/v1.0.0.zip"
+	for _, tc := range []struct{ gateway, url, want string }{
+		{gateway, gateway + file, gateway + "\n" + gateway + file},
+		{gateway, gateway + "/../other", gateway},
+		{gateway, gateway + "/%2e%2e/other", gateway},
+		{gateway, gateway + "/m\nhttps://other.test", gateway},
+		{prefix, prefix + file, prefix},
+	} {
+		var out strings.Builder
+		a.Gateway = tc.gateway
+		err := a.Run(t.Context(), []string{tc.url}, strings.NewReader("HTTP/1.1 401 Unauthorized\n\n"), &out)
+		if got, _, _ := strings.Cut(out.String(), "\n\n"); err != nil || got != tc.want {
+			t.Errorf("%q: got %q, %v; want %q", tc.url, got, err, tc.want)
+		}
+	}
+	if n := a.requests.Load(); n > 2 {
+		t.Errorf("the rejections caused %d token requests", n)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/url"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -20,12 +21,19 @@ import (
 // authenticator implements GOAUTH; see "go help goauth". It ignores commands that fail: the request
 // is then rejected, and the go command reports why.
 type authenticator struct {
-	commands [][]string
-	netrc    string
+	commands   [][]string
+	netrc, dir string
+	fallback   credential
 
 	mu       sync.Mutex
-	byPrefix map[string]http.Header // by URL without "https://"; nil until first use
+	byPrefix map[string]credential // by URL without "https://"; nil until first use
 	renewed  map[renewal]bool
+}
+
+// credential holds the headers for a URL prefix, and describes where they came from.
+type credential struct {
+	header http.Header
+	source string
 }
 
 // renewal is a kind of rejection after which the commands ran and changed nothing.
@@ -37,9 +45,15 @@ type renewal struct {
 // word matches an argument of a command. Quotes count only at its start, and nothing is escaped.
 var word = regexp.MustCompile(`"[^"]*"|'[^']*'|\S+`)
 
-func newAuthenticator(goauth, netrcFile string) *authenticator {
-	a := &authenticator{netrc: netrcFile, renewed: map[renewal]bool{}}
-	for command := range strings.SplitSeq(goauth, ";") {
+func newAuthenticator(cfg Config) *authenticator {
+	a := &authenticator{netrc: cfg.Netrc, dir: cfg.Dir, renewed: map[renewal]bool{}}
+	if !filepath.IsAbs(a.netrc) && a.netrc != "" {
+		a.netrc = filepath.Join(a.dir, a.netrc)
+	}
+	if password, ok := cfg.Fallback.Password(); ok {
+		a.fallback = credential{basicAuth(cfg.Fallback.Username(), password), a.netrc}
+	}
+	for command := range strings.SplitSeq(cfg.GOAUTH, ";") {
 		words := word.FindAllString(command, -1)
 		for i, w := range words {
 			if len(w) > 1 && (w[0] == '"' || w[0] == '\'') && w[len(w)-1] == w[0] {
@@ -54,12 +68,12 @@ func newAuthenticator(goauth, netrcFile string) *authenticator {
 	return a
 }
 
-// credentials returns the headers to send to u.
-func (a *authenticator) credentials(ctx context.Context, u *url.URL) http.Header {
+// credentials returns the credentials for u.
+func (a *authenticator) credentials(ctx context.Context, u *url.URL) credential {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.byPrefix == nil {
-		a.byPrefix = map[string]http.Header{}
+		a.byPrefix = map[string]credential{}
 		a.run(ctx, nil, nil)
 	}
 	return a.lookup(u)
@@ -69,23 +83,23 @@ func (a *authenticator) credentials(ctx context.Context, u *url.URL) http.Header
 func (a *authenticator) renew(ctx context.Context, u *url.URL, sent http.Header, resp *http.Response) (_ http.Header, changed bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	unchanged := func() bool { return maps.EqualFunc(a.lookup(u), sent, slices.Equal) }
+	unchanged := func() bool { return maps.EqualFunc(a.lookup(u).header, sent, slices.Equal) }
 	if kind := (renewal{u.Host, resp.StatusCode}); unchanged() && !a.renewed[kind] {
 		a.run(ctx, u, resp)
 		a.renewed[kind] = unchanged()
 	}
-	return a.lookup(u), !unchanged()
+	return a.lookup(u).header, !unchanged()
 }
 
 // lookup returns the credentials of the longest prefix of u.
-func (a *authenticator) lookup(u *url.URL) http.Header {
+func (a *authenticator) lookup(u *url.URL) credential {
 	for prefix := u.Host + u.EscapedPath(); ; {
-		if header := a.byPrefix[prefix]; len(header) > 0 {
-			return header
+		if c := a.byPrefix[prefix]; len(c.header) > 0 {
+			return c
 		}
 		i := strings.LastIndexByte(prefix, '/')
 		if i < 0 {
-			return nil
+			return a.fallback
 		}
 		prefix = prefix[:i]
 	}
@@ -95,18 +109,29 @@ func (a *authenticator) lookup(u *url.URL) http.Header {
 // rejected request, and are nil for the first run.
 func (a *authenticator) run(ctx context.Context, u *url.URL, resp *http.Response) {
 	for _, words := range slices.Backward(a.commands) {
+		var headers map[string]http.Header
+		source := "the output of the GOAUTH command " + words[0] // its arguments may be secret
 		switch {
 		case words[0] == "netrc":
-			data, _ := textfile.Netrc.ReadFile(a.netrc)
-			for _, m := range slices.Backward(netrc.Parse(data)) {
-				a.byPrefix[m.Name] = basicAuth(m.Login, m.Password)
-			}
+			headers, source = netrcCredentials(a.netrc), a.netrc
 		case words[0] != "git":
-			maps.Copy(a.byPrefix, runCommand(ctx, words, u, resp))
-		case len(words) == 2 && u != nil:
-			maps.Copy(a.byPrefix, gitCredentials(ctx, words[1], u))
+			headers = runCommand(ctx, a.dir, words, u, resp)
+		case len(words) == 2 && u != nil && filepath.IsAbs(words[1]):
+			headers = gitCredentials(ctx, words[1], u)
+		}
+		for prefix, header := range headers {
+			a.byPrefix[prefix] = credential{header, source}
 		}
 	}
+}
+
+func netrcCredentials(file string) map[string]http.Header {
+	data, _ := textfile.Netrc.ReadFile(file)
+	headers := map[string]http.Header{}
+	for _, m := range slices.Backward(netrc.ParseWithPaths(data)) {
+		headers[m.Name] = basicAuth(m.Login, m.Password)
+	}
+	return headers
 }
 
 func basicAuth(user, password string) http.Header {
@@ -131,9 +156,10 @@ func gitCredentials(ctx context.Context, dir string, u *url.URL) map[string]http
 	return map[string]http.Header{strings.TrimSuffix(u.Host+"/"+fields["path"], "/"): basicAuth(fields["username"], fields["password"])}
 }
 
-// runCommand runs a custom GOAUTH command.
-func runCommand(ctx context.Context, words []string, u *url.URL, resp *http.Response) map[string]http.Header {
+// runCommand runs a custom GOAUTH command in dir.
+func runCommand(ctx context.Context, dir string, words []string, u *url.URL, resp *http.Response) map[string]http.Header {
 	cmd := exec.CommandContext(ctx, words[0], words[1:]...)
+	cmd.Dir = dir
 	if u != nil {
 		head := bytes.NewBufferString(resp.Proto + " " + resp.Status + "\n")
 		for name, values := range resp.Header {
@@ -164,17 +190,16 @@ func parseCredentials(out string) (map[string]http.Header, error) {
 	inHeaders := false
 	for line := range strings.Lines(out) {
 		line = strings.TrimRight(line, "\r\n")
-		prefix, isURL := strings.CutPrefix(line, "https://")
 		switch field := headerLine.FindStringSubmatch(line); {
 		case line == "" && inHeaders:
 			header, inHeaders = nil, false
 		case line == "" && header != nil:
 			inHeaders = true
-		case isURL && !inHeaders:
+		case strings.Contains(line, "://") && !inHeaders: // other schemes than HTTPS match no request
 			if header == nil {
 				header = http.Header{}
 			}
-			byPrefix[strings.TrimSuffix(prefix, "/")] = header
+			byPrefix[strings.TrimSuffix(strings.TrimPrefix(line, "https://"), "/")] = header
 		case field != nil && inHeaders:
 			header.Add(field[1], strings.TrimSpace(field[2]))
 		default:

@@ -24,11 +24,15 @@ var ErrRedirect = errors.New("redirect from HTTPS to HTTP, or too many redirects
 type Config struct {
 	GOAUTH    string
 	Netrc     string            // the file that "netrc" in GOAUTH reads; it need not exist
+	Dir       string            // the working directory for GOAUTH commands and a relative Netrc
 	Transport http.RoundTripper // nil selects NewTransport()
 
-	// LikeGo follows redirects and renews credentials after any 4xx response, as the go command does.
-	// Otherwise only a 401 renews them, and redirects are returned: following one could turn a PUT
-	// into a GET, or send a module or its name to another host.
+	// Fallback is a netrc login for the HTTPS URLs for which GOAUTH has no credentials. Set it only
+	// for a client that contacts one host.
+	Fallback *url.Userinfo
+
+	// LikeGo follows redirects, as the go command does. Otherwise they are returned: following one
+	// could turn a PUT into a GET, or send a module or its name to another host.
 	LikeGo bool
 }
 
@@ -39,7 +43,8 @@ type Client struct {
 	likeGo bool
 }
 
-// NewTransport returns a transport that honors HTTPS_PROXY.
+// NewTransport returns a transport that honors HTTPS_PROXY. Like that of the go command, it requests
+// and decodes gzip, except in range requests.
 func NewTransport() *http.Transport {
 	return &http.Transport{
 		Proxy:                 http.ProxyFromEnvironment,
@@ -57,7 +62,7 @@ func New(cfg Config) *Client {
 	if cfg.Transport == nil {
 		cfg.Transport = NewTransport()
 	}
-	c := &Client{auth: newAuthenticator(cfg.GOAUTH, cfg.Netrc), likeGo: cfg.LikeGo}
+	c := &Client{auth: newAuthenticator(cfg), likeGo: cfg.LikeGo}
 	c.http = http.Client{Transport: cfg.Transport, CheckRedirect: c.checkRedirect}
 	return c
 }
@@ -70,21 +75,25 @@ func (c *Client) HasCommands() bool {
 	return slices.ContainsFunc(c.auth.commands, func(words []string) bool { return words[0] != "netrc" })
 }
 
-// HasCredentials reports whether GOAUTH has provided credentials for u.
-func (c *Client) HasCredentials(ctx context.Context, u *url.URL) bool {
-	return u.Scheme == "https" && c.auth.credentials(ctx, u) != nil
+// Source describes where the credentials for u come from, or returns "" if GOAUTH has provided none.
+func (c *Client) Source(ctx context.Context, u *url.URL) string {
+	if u.Scheme != "https" {
+		return ""
+	}
+	return c.auth.credentials(ctx, u).source
 }
 
-// Do sends req. An HTTPS request without an Authorization header gets the credentials that GOAUTH
-// has for its URL, and is sent once more if a rejection makes GOAUTH provide others. A request with
-// a body must therefore set GetBody. Errors omit the URL, which may contain a secret.
+// Do sends req. An HTTPS request without credentials of its own gets those that GOAUTH has for its
+// URL, and is sent once more if a 4xx response makes GOAUTH provide others. A request with a body
+// must therefore set GetBody. Errors omit the URL, which may contain a secret.
 func (c *Client) Do(req *http.Request) (*http.Response, error) {
-	if req.URL.Scheme != "https" || req.Header.Get("Authorization") != "" {
+	if req.URL.Scheme != "https" || req.URL.User != nil || req.Header.Get("Authorization") != "" {
 		return c.send(req, nil)
 	}
-	sent := c.auth.credentials(req.Context(), req.URL)
+	sent := c.auth.credentials(req.Context(), req.URL).header
 	resp, err := c.send(req, sent)
-	if err != nil || resp.StatusCode/100 != 4 || !c.likeGo && resp.StatusCode != http.StatusUnauthorized {
+	// No credentials resolve the conflict of an upload.
+	if err != nil || resp.StatusCode/100 != 4 || resp.StatusCode == http.StatusConflict && req.Method == http.MethodPut {
 		return resp, err
 	}
 	renewed, changed := c.auth.renew(req.Context(), req.URL, sent, resp)
@@ -119,7 +128,7 @@ func (c *Client) checkRedirect(req *http.Request, via []*http.Request) error {
 		return ErrRedirect
 	case req.URL.Host != via[0].URL.Host:
 		maps.DeleteFunc(req.Header, func(name string, _ []string) bool {
-			return name != "Range" && name != "If-Range" && name != "User-Agent"
+			return name != "Range" && name != "If-Range" && name != "Accept-Encoding" && name != "User-Agent"
 		})
 	}
 	return nil

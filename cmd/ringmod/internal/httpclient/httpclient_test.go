@@ -57,7 +57,7 @@ func TestCredentialsReachOnlyTheHostThatGOAUTHNames(t *testing.T) {
 		"named host":                   {url: gateway, status: 200, want: []string{"first:zip"}},
 		"401 renews, with the body":    {url: gateway, status: 401, want: []string{"first:zip", "renewed:zip"}},
 		"409 is final":                 {url: gateway, status: 409, want: []string{"first:zip"}},
-		"404 renews like go":           {url: gateway, likeGo: true, status: 404, want: []string{"first:zip", "renewed:zip"}},
+		"404 renews like go":           {url: gateway, status: 404, want: []string{"first:zip", "renewed:zip"}},
 		"own token has precedence":     {url: gateway, own: "own", status: 401, want: []string{"own:zip"}},
 		"without TLS":                  {url: "http://gateway.test/x", status: 401, want: []string{":zip"}},
 		"another port":                 {url: "https://gateway.test:8443/x", status: 401, want: []string{":zip"}},

@@ -68,8 +68,21 @@ func (e *MismatchError) Error() string {
 	return fmt.Sprintf("checksum mismatch: got %s, want %s", e.Got, e.Want)
 }
 
-// Mod returns the cached go.mod file.
-func (e *Entry) Mod() ([]byte, error) { return sysfile.ReadFile(e.base + ".mod") }
+// Mod returns the cached go.mod file. The error is a *MismatchError if the file is empty, or if
+// sum is set and is not the file's hash.
+func (e *Entry) Mod(sum string) ([]byte, error) {
+	data, err := sysfile.ReadFile(e.base + ".mod")
+	if err != nil {
+		return nil, err
+	}
+	if got := modhash.Mod(data); len(data) == 0 || sum != "" && got != sum {
+		return nil, &MismatchError{Got: got, Want: sum}
+	}
+	return data, nil
+}
+
+// RemoveMod removes the go.mod file, so that the go command downloads it again.
+func (e *Entry) RemoveMod() error { return os.Remove(e.base + ".mod") }
 
 // AddMod stores the go.mod file if its hash is sum, and otherwise returns a *MismatchError.
 func (e *Entry) AddMod(ctx context.Context, data []byte, sum string) error {

@@ -120,7 +120,7 @@ func TestExtractionEqualsThatOfTheGoCommand(t *testing.T) {
 		}
 		data, sum := makeZip(t, files...)
 		e := newEntry(t, lib, true)
-		if err := e.AddSource(t.Context(), sum, serve(data)); err != nil || !e.HasSource() {
+		if err := e.AddSource(t.Context(), sum, serve(data)); err != nil || !e.HasSource(sum) {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
 		want := filepath.Join(t.TempDir(), "want")
@@ -236,7 +236,7 @@ func TestInterruptedStatesAreRepaired(t *testing.T) {
 			for file, content := range left(e) {
 				write(t, file, content)
 			}
-			if e.HasSource() {
+			if e.HasSource(sum) {
 				t.Error("the version counts as complete")
 			}
 			download := serve(data)
@@ -254,17 +254,37 @@ func TestInterruptedStatesAreRepaired(t *testing.T) {
 	}
 }
 
-func TestTamperedZipInTheCacheIsRemoved(t *testing.T) {
+func TestWrongZipInTheCacheIsRemovedUnlessItHasItsRecordedHash(t *testing.T) {
 	t.Parallel()
-	e := newEntry(t, lib, false)
 	_, sum := makeZip(t, prefix+"a.go", "package a")
-	evil, _ := makeZip(t, prefix+"a.go", "package evil")
-	write(t, e.base+".zip", string(evil))
-	write(t, e.base+".ziphash", sum)
-	if err := e.AddSource(t.Context(), sum, nil); !IsVerificationError(err) {
-		t.Errorf("got %v, want a mismatch", err)
+	other, otherSum := makeZip(t, prefix+"a.go", "package other")
+	errNetwork := errors.New("network")
+	for _, tc := range []struct {
+		recorded, sum string
+		kept          bool
+	}{{sum, sum, false}, {"", sum, false}, {sum, "", false}, {otherSum, sum, true}, {"", "", true}} {
+		e := newEntry(t, lib, false)
+		write(t, e.base+".zip", string(other))
+		write(t, e.base+".ziphash", tc.recorded)
+		err := e.AddSource(t.Context(), tc.sum, func(*os.File) error { return errNetwork })
+		if !errors.Is(err, errNetwork) || e.HasZip() != tc.kept || exists(e.dir) {
+			t.Errorf("%+v: got %v, kept: %v, extracted: %v", tc, err, e.HasZip(), exists(e.dir))
+		}
 	}
-	wantFiles(t, e, ".lock")
+}
+
+func TestIntactDirectoryStaysInPlaceWhileItsZipIsReplaced(t *testing.T) {
+	t.Parallel()
+	e := newEntry(t, lib, true)
+	data, sum := makeZip(t, prefix+"a.go", "package a")
+	for _, marker := range []string{"first", "second"} {
+		if err := e.AddSource(t.Context(), sum, serve(data)); err != nil {
+			t.Fatal(err)
+		}
+		write(t, filepath.Join(e.dir, marker), "")
+		write(t, e.base+".zip", "")
+	}
+	wantFiles(t, e, ".lock", ".zip", ".ziphash", "a.go", "first", "second")
 }
 
 func TestVersionIsLockedAndInvisibleWhileItIsAdded(t *testing.T) {
@@ -281,7 +301,7 @@ func TestVersionIsLockedAndInvisibleWhileItIsAdded(t *testing.T) {
 		}
 		return errNetwork
 	})
-	if !errors.Is(err, errNetwork) || IsVerificationError(err) {
+	if !errors.Is(err, errNetwork) {
 		t.Errorf("got %v, want the download's error", err)
 	}
 	wantFiles(t, e, ".lock")
@@ -307,7 +327,7 @@ func TestGoModIsStoredOnlyWithItsHashAndListed(t *testing.T) {
 		}
 	}
 	list, _ := os.ReadFile(filepath.Join(filepath.Dir(e.base), "list"))
-	if got, err := e.Mod(); err != nil || !bytes.Equal(got, goMod) || string(list) != "v1.9.0\nv1.10.0\n" {
+	if got, err := e.Mod(sum); err != nil || !bytes.Equal(got, goMod) || string(list) != "v1.9.0\nv1.10.0\n" {
 		t.Errorf("got %q, %v and the list %q", got, err, list)
 	}
 }
@@ -326,7 +346,7 @@ func TestInfoIsStoredAsByTheGoCommand(t *testing.T) {
 	} {
 		e := newEntry(t, module.Version{Path: lib.Path, Version: tc.version}, false)
 		err := e.AddInfo([]byte(tc.served))
-		if got, _ := os.ReadFile(e.base + ".info"); string(got) != tc.want || (err == nil) != e.HasInfo() {
+		if got, _ := os.ReadFile(e.base + ".info"); string(got) != tc.want || (err == nil) != e.CheckInfo() {
 			t.Errorf("%s: stored %s, %v, want %s", tc.served, got, err, tc.want)
 		}
 	}

@@ -1,24 +1,79 @@
 package modcache
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
+
+	"github.com/ringmod/ringmod/internal/sysfile"
+	"github.com/ringmod/ringmod/node/verify"
 )
 
-// HasSource reports whether the go command considers the version completely extracted.
-func (e *Entry) HasSource() bool {
-	return exists(e.dir) && !exists(e.base+".partial") && exists(e.base+".ziphash")
+// sumLength is the length of an h1 hash.
+const sumLength = 47
+
+// HasZip reports whether the zip is cached, in any condition.
+func (e *Entry) HasZip() bool { return exists(e.base + ".zip") }
+
+// HasSource reports whether the version was extracted from a zip whose hash is sum, or any hash if
+// sum is empty, and no file has been lost or truncated since. It does not read the files' content.
+func (e *Entry) HasSource(sum string) bool {
+	recorded := e.recordedSum()
+	return recorded != "" && recorded == cmp.Or(sum, recorded) && !exists(e.base+".partial") && e.hasFilesOfZip()
+}
+
+// recordedSum returns the hash in the .ziphash file, or "" if the go command would recompute it.
+func (e *Entry) recordedSum() string {
+	data, _ := sysfile.ReadFile(e.base + ".ziphash")
+	if sum := strings.TrimSpace(string(data)); len(sum) == sumLength && !strings.Contains(sum, "\x00") {
+		return sum
+	}
+	return ""
+}
+
+// hasFilesOfZip reports whether each file in the cached zip is extracted and has the right size.
+func (e *Entry) hasFilesOfZip() bool {
+	if !exists(e.dir) {
+		return false
+	}
+	e.cache.zips <- struct{}{}
+	defer func() { <-e.cache.zips }()
+	f, err := os.Open(e.base + ".zip")
+	if err != nil {
+		return false
+	}
+	defer f.Close() //nolint:errcheck // only read
+	info, err := f.Stat()
+	if err != nil {
+		return false
+	}
+	z, err := verify.Directory(f, info.Size())
+	if err != nil {
+		return false
+	}
+	prefix := e.mod.String() + "/"
+	for _, file := range z.File {
+		if strings.HasSuffix(file.Name, "/") {
+			continue
+		}
+		info, err := os.Lstat(filepath.Join(e.dir, strings.TrimPrefix(file.Name, prefix)))
+		if err != nil || uint64(info.Size()) != file.UncompressedSize64 {
+			return false
+		}
+	}
+	return true
 }
 
 // AddSource stores and extracts the version's zip if its hash is sum. It calls download to write
-// the zip to an empty file, unless the zip is cached already.
+// the zip to an empty file, unless the right zip is cached already. If sum is empty, a cached zip
+// must have its recorded hash, which the go command verifies.
 //
-// The error is ErrLocked if another process is adding the version, a *MismatchError if the hash
-// differs, and an *InvalidZipError if the zip breaks the rules for modules.
+// The error is ErrLocked if another process is adding the version, a *MismatchError if the hash of
+// the download differs, and an *InvalidZipError if the download breaks the rules for modules.
 func (e *Entry) AddSource(ctx context.Context, sum string, download func(*os.File) error) (err error) {
 	if err := errors.Join(os.MkdirAll(filepath.Dir(e.base), 0o777), os.MkdirAll(filepath.Dir(e.dir), 0o777)); err != nil {
 		return err
@@ -28,60 +83,80 @@ func (e *Entry) AddSource(ctx context.Context, sum string, download func(*os.Fil
 		return err
 	}
 	defer func() { err = errors.Join(err, unlock(locked)) }()
-	if e.HasSource() {
+	if e.HasSource(sum) {
 		return nil
 	}
-	// An incomplete directory must be gone before the .ziphash file makes it look complete.
-	if err := removeTree(e.dir); err != nil {
-		return err
+	// An incomplete directory must be gone before the go command's .ziphash file makes it look complete.
+	if !exists(e.base + ".ziphash") {
+		if err := removeTree(e.dir); err != nil {
+			return err
+		}
 	}
 	e.removeLeftovers()
-
-	zip := e.base + ".zip"
-	if !exists(zip) {
-		f, err := createTemp(zip)
-		if err != nil {
-			return err
-		}
-		zip = f.Name()
-		defer os.Remove(zip) //nolint:errcheck // it has been renamed, or the next attempt removes it
-		if err := errors.Join(download(f), f.Close()); err != nil {
-			return err
-		}
+	if done, err := e.installCached(ctx, sum); done || err != nil {
+		return err
 	}
-
-	staging := e.dir + ".tmp-" + randomSuffix()
-	defer removeTree(staging) //nolint:errcheck // as above
-	got, err := e.cache.extract(ctx, e.mod, zip, staging)
-	if err == nil && got != sum {
-		err = &MismatchError{Got: got, Want: sum}
-	}
-	if IsVerificationError(err) {
-		// The go command would extract a cached zip without hashing it again.
-		_, _ = os.Remove(zip), os.Remove(e.base+".ziphash")
-	}
+	f, err := createTemp(e.base + ".zip")
 	if err != nil {
 		return err
 	}
-	return e.commit(zip, staging, sum)
-}
-
-// IsVerificationError reports whether err is a *MismatchError or an *InvalidZipError.
-func IsVerificationError(err error) bool {
-	_, mismatch := errors.AsType[*MismatchError](err)
-	_, invalid := errors.AsType[*InvalidZipError](err)
-	return mismatch || invalid
-}
-
-// commit moves verified files into place. The go command can continue from any of its steps.
-func (e *Entry) commit(zip, staging, sum string) error {
-	if err := writeFile(e.base+".ziphash", []byte(sum)); err != nil {
+	defer os.Remove(f.Name()) //nolint:errcheck // it has been renamed, or the next attempt removes it
+	if err := errors.Join(download(f), f.Close()); err != nil {
 		return err
+	}
+	return e.install(ctx, f.Name(), sum)
+}
+
+// installCached extracts the cached zip, if it is the right one. It removes a damaged zip, which
+// the go command would neither hash nor download again.
+func (e *Entry) installCached(ctx context.Context, sum string) (done bool, err error) {
+	if !e.HasZip() {
+		return false, nil
+	}
+	recorded := e.recordedSum()
+	err = e.install(ctx, e.base+".zip", cmp.Or(sum, recorded))
+	mismatch, differs := errors.AsType[*MismatchError](err)
+	_, invalid := errors.AsType[*InvalidZipError](err)
+	switch {
+	case differs && (mismatch.Got == recorded || mismatch.Want == ""):
+		return false, nil // the zip is intact, and other projects may need it
+	case differs || invalid:
+		return false, os.Remove(e.base + ".zip")
+	default:
+		return err == nil, err
+	}
+}
+
+// install extracts a zip and moves the files into place, if its hash is sum. The go command can
+// continue from any of the steps.
+func (e *Entry) install(ctx context.Context, zip, sum string) error {
+	staging := e.dir + ".tmp-" + randomSuffix()
+	defer removeTree(staging) //nolint:errcheck // it has been renamed, or the next attempt removes it
+	got, err := e.cache.extract(ctx, e.mod, zip, staging)
+	if err != nil {
+		return err
+	}
+	if got != sum {
+		return &MismatchError{Got: got, Want: sum}
+	}
+	if e.recordedSum() != sum {
+		if err := e.removeSource(); err != nil {
+			return err
+		}
+		if err := writeFile(e.base+".ziphash", []byte(sum)); err != nil {
+			return err
+		}
 	}
 	if zip != e.base+".zip" {
 		if err := os.Rename(zip, e.base+".zip"); err != nil {
 			return err
 		}
+	}
+	if e.HasSource(sum) {
+		return nil // only the zip was lost, and a build may be reading the directory
+	}
+	if err := e.removeSource(); err != nil {
+		return err
 	}
 	if err := os.Rename(staging, e.dir); err != nil {
 		return err
@@ -91,6 +166,17 @@ func (e *Entry) commit(zip, staging, sum string) error {
 	}
 	// macOS does not rename a read-only directory, so extract leaves this one writable.
 	return e.cache.protect(e.dir)
+}
+
+// removeSource removes the extracted files, after marking them as incomplete.
+func (e *Entry) removeSource() error {
+	if !exists(e.dir) {
+		return nil
+	}
+	if err := os.WriteFile(e.base+".partial", nil, 0o666); err != nil { //nolint:gosec // the umask applies, as for the go command
+		return err
+	}
+	return removeTree(e.dir)
 }
 
 // protect makes a directory read-only, unless the cache is writable.

@@ -45,7 +45,7 @@ func authCommand(t *testing.T) (command string, runs func() int) {
 func TestCredentialsGoWhereTheGoCommandSendsThem(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "netrc")
-	if err := os.WriteFile(file, []byte("machine proxy.test login u password first\nmachine proxy.test login u password second\n"), 0o600); err != nil {
+	if err := os.WriteFile(file, []byte("machine proxy.test login u password first\nmachine proxy.test login u password second\nmachine https://proxy.test/team/ login u password path\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	command, _ := authCommand(t)
@@ -56,6 +56,8 @@ func TestCredentialsGoWhereTheGoCommandSendsThem(t *testing.T) {
 		{"https://proxy.test:8443", "netrc", ""},
 		{"https://proxy.test.evil.test", "netrc", ""},
 		{"https://proxy.test", "off", ""},
+		{"https://proxy.test/team", "netrc", "path"},
+		{"https://u:inline@proxy.test", "netrc", "inline"},
 		{"https://proxy.test/go", "netrc; " + command, "expired"},
 		{"https://proxy.test/gopher", "no-such-command; netrc; " + command, "first"},
 	} {
@@ -66,6 +68,26 @@ func TestCredentialsGoWhereTheGoCommandSendsThem(t *testing.T) {
 		if got, err := get(t.Context(), New(Config{GOPROXY: tc.proxy, GOAUTH: tc.goauth, Netrc: file, Transport: n})); got != tc.want || err != nil {
 			t.Errorf("%+v: sent %q, %v", tc, got, err)
 		}
+	}
+}
+
+func TestRelativeCommandAndNetrcAreFoundInTheProjectDirectory(t *testing.T) {
+	t.Parallel()
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "netrc"), []byte("machine proxy.test login u password secret\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	n := &network{handler: func(w http.ResponseWriter, r *http.Request) {
+		_, password, _ := r.BasicAuth()
+		fmt.Fprint(w, password)
+	}}
+	got, err := get(t.Context(), New(Config{GOPROXY: "https://proxy.test", GOAUTH: `netrc; "` + self + `" goauth runs`, Netrc: "netrc", Dir: dir, Transport: n}))
+	if _, statErr := os.Stat(filepath.Join(dir, "runs")); got != "secret" || err != nil || statErr != nil {
+		t.Errorf("got %q, %v, %v", got, err, statErr)
 	}
 }
 

@@ -33,6 +33,7 @@ type Config struct {
 	GOPROXY, GONOPROXY, GOAUTH string
 
 	Netrc     string // path of the netrc file, which need not exist
+	Dir       string // the go command's working directory
 	UserAgent string
 	Transport http.RoundTripper // nil selects one that honors HTTPS_PROXY
 	Received  func(bytes int)   // optional; reports progress
@@ -55,15 +56,10 @@ type proxy struct {
 
 // New returns a Client. It runs GOAUTH commands only when it first needs credentials.
 func New(cfg Config) *Client {
-	if cfg.Transport == nil {
-		transport := httpclient.NewTransport()
-		transport.DisableCompression = true // offsets in Range headers must count the bytes as stored
-		cfg.Transport = transport
-	}
 	if cfg.Received == nil {
 		cfg.Received = func(int) {}
 	}
-	client := httpclient.New(httpclient.Config{GOAUTH: cfg.GOAUTH, Netrc: cfg.Netrc, Transport: cfg.Transport, LikeGo: true})
+	client := httpclient.New(httpclient.Config{GOAUTH: cfg.GOAUTH, Netrc: cfg.Netrc, Dir: cfg.Dir, Transport: cfg.Transport, LikeGo: true})
 	return &Client{cfg: cfg, proxies: parseList(cfg.GOPROXY), http: client}
 }
 

@@ -1,6 +1,8 @@
 package proxyclient
 
 import (
+	"bytes"
+	"compress/gzip"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +15,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/iotest"
 	"testing/synctest"
@@ -154,6 +157,47 @@ func TestInterruptedTransfersYieldOneWholeFile(t *testing.T) {
 				t.Errorf("%s: got %q, %v from %d bytes", name, got, err, received)
 			}
 		})
+	}
+}
+
+func TestCompressedResponsesAreDecodedAndNeverSpliced(t *testing.T) {
+	t.Parallel()
+	content := strings.Repeat("0123456789", 100)
+	for name, tc := range map[string]struct {
+		responses []string // the last one repeats
+		content   string
+		err       error
+	}{
+		"compressed":                {[]string{"gzip"}, content, nil},
+		"compressed and cut":        {[]string{"gzip cut", "plain"}, content, nil},
+		"the rest is compressed":    {[]string{"plain cut", "gzip"}, content, nil},
+		"too large when it is read": {[]string{"gzip"}, content + "0", errTooLarge},
+	} {
+		var requests atomic.Int64
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			how, body := tc.responses[min(int(requests.Add(1)), len(tc.responses))-1], bytes.NewBufferString(tc.content)
+			w.Header().Set("ETag", `"1"`)
+			if how == "plain" {
+				if r.Header.Get("Range") != "" {
+					t.Errorf("%s: a decoded response was resumed", name)
+				}
+			} else if strings.HasPrefix(how, "gzip") {
+				body.Reset()
+				z := gzip.NewWriter(body)
+				_, _ = io.WriteString(z, tc.content)
+				z.Close()
+				w.Header().Set("Content-Encoding", "gzip")
+			}
+			w.Header().Set("Content-Length", strconv.Itoa(body.Len()))
+			if strings.HasSuffix(how, "cut") {
+				body.Truncate(body.Len() - 4)
+			}
+			_, _ = body.WriteTo(w)
+		}))
+		got, err := get(t.Context(), New(Config{GOPROXY: server.URL}))
+		if server.Close(); !errors.Is(err, tc.err) || err == nil && got != content {
+			t.Errorf("%s: got %q, %v", name, got, err)
+		}
 	}
 }
 

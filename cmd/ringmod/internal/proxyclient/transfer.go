@@ -35,7 +35,7 @@ var (
 
 	errIdle        = fmt.Errorf("no data for %v", idleTimeout)
 	errUnavailable = errors.New("skipped after repeated failures")
-	errRange       = errors.New("unexpected Content-Range")
+	errRange       = errors.New("unexpected response to a range request")
 	errTooLarge    = errors.New("the file exceeds the go command's size limit")
 )
 
@@ -115,6 +115,9 @@ func (d *transfer) attempt(ctx context.Context, u *url.URL) error {
 	}
 	defer resp.Body.Close()
 	switch resumed := d.size > 0 && d.validator != ""; {
+	case resumed && resp.StatusCode/100 == 2 && resp.Header.Get("Content-Encoding") != "":
+		d.validator = "" // the transport does not decode the response to a range request
+		return errRange
 	case resp.StatusCode == http.StatusOK:
 		d.size, d.validator = 0, validatorOf(resp)
 		if err := d.file.Truncate(0); err != nil {
@@ -148,6 +151,7 @@ func (d *transfer) request(ctx context.Context, u *url.URL) (*http.Response, err
 	if d.size > 0 && d.validator != "" {
 		req.Header.Set("Range", fmt.Sprintf("bytes=%d-", d.size))
 		req.Header.Set("If-Range", d.validator)
+		req.Header.Set("Accept-Encoding", "identity")
 	}
 	return d.client.http.Do(req)
 }
@@ -155,6 +159,9 @@ func (d *transfer) request(ctx context.Context, u *url.URL) (*http.Response, err
 // validatorOf returns what identifies the content of a response. Replicas may have different zips
 // for one version, so a transfer without a validator starts again.
 func validatorOf(resp *http.Response) string {
+	if resp.Uncompressed { // ranges would count the compressed bytes
+		return ""
+	}
 	if etag := resp.Header.Get("ETag"); strings.HasPrefix(etag, `"`) {
 		return etag
 	}
