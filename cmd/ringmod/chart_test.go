@@ -3,6 +3,7 @@ package main
 import (
 	"encoding/json"
 	"maps"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -44,5 +45,15 @@ func TestHelmChartSettingsMatchFlags(t *testing.T) {
 				t.Errorf("the chart has no way to set --%s of 'ringmod %s'", f.Name, cmd.Name())
 			}
 		})
+	}
+}
+
+func TestChartGatewaysHaveAWritableCacheDirectory(t *testing.T) {
+	t.Parallel()
+	_, gateway, _ := strings.Cut(readDeployFile(t, "kubernetes/ringmod.yaml"), "kind: Deployment")
+	gateway, _, _ = strings.Cut(gateway, "\n---")
+	dir := regexp.MustCompile(`name: CACHE_DIRECTORY\s+value: "(.+)"`).FindStringSubmatch(gateway)
+	if dir == nil || !strings.Contains(gateway, "mountPath: "+dir[1]+"}") {
+		t.Errorf("the cache directory %q is not a writable volume", dir)
 	}
 }
