@@ -63,15 +63,24 @@ func (l *List) addGoMod(name string, data []byte) error {
 	if len(f.Require) == 0 {
 		l.Notes = append(l.Notes, name+" has no requirements")
 	}
-	l.builds = append(l.builds, newBuild().addMain(filepath.Dir(name), f))
+	b := newBuild().addMain(filepath.Dir(name), f)
+	l.builds = append(l.builds, b)
 	l.toolchains = append(l.toolchains, Toolchain{toolchainName(f.Go, f.Toolchain), name})
 	if filepath.Base(name) != "go.mod" {
 		return nil
 	}
 	if work := findWork(filepath.Dir(name)); work != "" {
 		l.Notef("%s is read on its own: to include the build list of its workspace, specify %s", name, work)
+		l.sources.compareWorkspace(b, work)
 	}
 	return l.addGoSum(name, f)
+}
+
+// isStandalone reports whether the go.mod in dir declares the module path and has no requirements.
+// The output of "go list -m all" is then only that path, which otherwise lacks a version by mistake.
+func isStandalone(dir, path string) bool {
+	p, err := LoadModule(dir, filepath.Join(dir, "go.mod"))
+	return err == nil && p.build.mains[path] && len(p.build.roots) == 0
 }
 
 // findWork returns the first go.work in dir or its ancestors, or "" if there is none.
@@ -90,7 +99,7 @@ func findWork(dir string) string {
 // addGoSum adds the versions in the go.sum beside a go.mod. They include modules imported by the
 // tests of dependencies, which only "go mod tidy" needs.
 func (l *List) addGoSum(goMod string, f *modfile.File) error {
-	err := l.addSums(filepath.Join(filepath.Dir(goMod), "go.sum"))
+	_, err := l.addSums(filepath.Join(filepath.Dir(goMod), "go.sum"))
 	if !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -100,20 +109,20 @@ func (l *List) addGoSum(goMod string, f *modfile.File) error {
 	return nil
 }
 
-// addSums adds the versions of a go.sum or go.work.sum as optional.
-func (l *List) addSums(name string) error {
+// addSums adds the versions of a go.sum or go.work.sum as optional, and returns those with a zip hash.
+func (l *List) addSums(name string) ([]module.Version, error) {
 	data, err := textfile.List.ReadFile(name)
 	if err != nil || len(bytes.TrimSpace(data)) == 0 {
-		return err
+		return nil, err
 	}
 	sums := New()
 	if err := sums.Add(name, data); err != nil {
-		return err
+		return nil, err
 	}
 	for m, files := range sums.required {
 		l.WantOptional(m, files)
 	}
-	return nil
+	return withZip(sums.required), nil
 }
 
 // member is a module of a workspace.
@@ -168,7 +177,7 @@ func (l *List) addWork(name string, data []byte) error {
 		}
 	}
 	l.toolchains = append(l.toolchains, Toolchain{toolchainName(work.Go, work.Toolchain), name})
-	if err := l.addSums(name + ".sum"); !errors.Is(err, fs.ErrNotExist) {
+	if workspace.summed, err = l.addSums(name + ".sum"); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return nil
@@ -201,7 +210,7 @@ func (l *List) AddProgram(m module.Version, goMod []byte) {
 func (l *List) IsProgram(path string) bool { return l.programs[path] }
 
 // vendored matches a module line in vendor/modules.txt.
-var vendored = regexp.MustCompile(`^# (\S+)( v\S+)?( => (\S+)( v\S+)?)?$`)
+var vendored = regexp.MustCompile(`^# (\S+)( v\S+)?( => (.+?)( v\S+)?)?$`)
 
 // isVendored reports whether lines look like a vendor/modules.txt, with "# module version" lines
 // and package paths or "##" markers. In a plain list, "#" starts a comment.
@@ -224,16 +233,26 @@ func isVendored(lines []line) bool {
 }
 
 func (l *List) addVendored(lines []line) error {
-	for _, line := range lines {
+	lines = slices.DeleteFunc(slices.Clone(lines), func(l line) bool { return l.raw == "" })
+	for i, line := range lines {
 		found := vendored.FindStringSubmatch(line.raw)
-		if found == nil || strings.HasPrefix(line.raw, "##") {
+		if found == nil {
+			continue
+		}
+		// The file ends with the remaining replace directives, even unused ones. Unlike modules, they
+		// are followed by neither markers nor packages.
+		if l.sources != nil && found[3] != "" && (i+1 == len(lines) || vendored.MatchString(lines[i+1].raw)) {
+			continue
+		}
+		if modfile.IsDirectoryPath(found[4]) {
+			l.sources.skipDirectory(found[1], found[4]+found[5])
 			continue
 		}
 		if found[3] != "" {
 			found = found[3:]
 		}
 		m := module.Version{Path: found[1], Version: strings.TrimSpace(found[2])}
-		if m.Version == "" { // replaced by a directory
+		if m.Version == "" || isLocalPath(m.Path) { // a comment, or a member of the workspace
 			continue
 		}
 		if !isCanonical(m) {

@@ -26,6 +26,8 @@ type build struct {
 	excluded map[module.Version]bool
 	unpruned bool // a main module has an unpruned graph (Go 1.16 or earlier)
 
+	summed []module.Version // versions with a zip hash in go.work.sum
+
 	workspace bool
 	program   bool
 	optional  bool // all files of this graph may be left out if they cannot be fetched

@@ -1,15 +1,14 @@
 package modlist
 
 import (
-	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 
+	"golang.org/x/mod/modfile"
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/semver"
 
@@ -73,13 +72,19 @@ func (l *List) addLines(lines []line) error {
 		fields := fieldsOf(line.text)
 		if arrow := slices.Index(fields, "=>"); arrow >= 0 {
 			seenVersion = true
-			if fields = fields[arrow+1:]; len(fields) < 2 { // replaced by a directory
+			old := fields[0]
+			if fields = fields[arrow+1:]; len(fields) > 0 && modfile.IsDirectoryPath(fields[0]) {
+				l.sources.skipDirectory(old, strings.Join(fields, " "))
+				continue
+			}
+			if len(fields) < 2 {
+				l.sources.addGap("%s:%d: the replacement of %s has no version: add the version", l.file, line.n, old)
 				continue
 			}
 		}
 		switch {
 		case len(fields) == 0 || i == 0 && isHeader(fields):
-		case !seenVersion && isBare(fields):
+		case !seenVersion && (isBare(fields) || len(fields) == 1 && isLocalPath(fields[0])):
 			mains = append(mains, line)
 		default:
 			seenVersion = true
@@ -87,6 +92,10 @@ func (l *List) addLines(lines []line) error {
 				return l.errorAt(line.n, err)
 			}
 		}
+	}
+	if l.sources != nil && len(lines) == 1 && isStandalone(filepath.Dir(l.file), lines[0].text) {
+		l.sources.skipMain()
+		return nil
 	}
 	if len(mains) > 0 && !seenVersion {
 		return l.errorAt(mains[0].n, l.addText(fieldsOf(mains[0].text)[0]))
@@ -110,6 +119,7 @@ func (l *List) addSumLines(lines []line) error {
 		}
 	}
 	l.wantInfo(versions)
+	l.onlySums = true
 	return nil
 }
 
@@ -120,6 +130,13 @@ func isBare(fields []string) bool {
 	}
 	n, err := modname.Parse(strings.TrimSuffix(fields[0], "@"))
 	return err == nil && n.Version == "" && !n.Below && n.Target == ""
+}
+
+// isLocalPath reports whether a module path has no host name. Such a module cannot be downloaded,
+// so it is a main module or has a replacement.
+func isLocalPath(path string) bool {
+	host, _, _ := strings.Cut(path, "/")
+	return !strings.Contains(host, ".") && module.CheckImportPath(path) == nil
 }
 
 var errLine = errors.New(`expected a go.sum line or "module version"`)
@@ -172,6 +189,7 @@ func isGraph(lines []line) bool {
 func (l *List) addGraph(lines []line) error {
 	highest := map[string]string{}
 	var all []module.Version
+	hasDependencies := false
 	for _, line := range lines {
 		fields := strings.Fields(line.text)
 		if len(fields) != 2 {
@@ -180,6 +198,10 @@ func (l *List) addGraph(lines []line) error {
 		for _, text := range fields {
 			path, version, ok := strings.Cut(text, "@")
 			if !ok || path == "go" || path == "toolchain" {
+				continue
+			}
+			hasDependencies = true
+			if isLocalPath(path) {
 				continue
 			}
 			m := module.Version{Path: path, Version: version}
@@ -195,112 +217,9 @@ func (l *List) addGraph(lines []line) error {
 	for _, m := range all {
 		l.Want(m, highest[m.Path] == m.Version)
 	}
-	return nil
-}
-
-// binaryDeps reduces "go version -m" output to its dependencies. Other input is unchanged.
-func binaryDeps(lines []line) []line {
-	if !slices.ContainsFunc(lines, func(l line) bool { return strings.HasPrefix(l.text, "dep\t") }) {
-		return lines
-	}
-	var all []line
-	for _, line := range lines {
-		word, rest, _ := strings.Cut(line.text, "\t")
-		switch {
-		case word == "dep":
-			line.text = rest
-			all = append(all, line)
-		case word == "=>" && len(all) > 0: // replaces the preceding dependency
-			line.text = rest
-			all[len(all)-1] = line
-		}
-	}
-	return all
-}
-
-// addJSON reads the -json output of go commands: concatenated objects, or an array of them.
-func (l *List) addJSON(data []byte) error {
-	dec := json.NewDecoder(bytes.NewReader(data))
-	for {
-		var v any
-		err := dec.Decode(&v)
-		if errors.Is(err, io.EOF) {
-			return nil
-		}
-		offset := dec.InputOffset()
-		if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
-			offset = syntax.Offset
-		}
-		if err != nil {
-			err = fmt.Errorf("invalid go command JSON output: %w", err)
-		} else {
-			err = l.addValue(v)
-		}
-		if err != nil {
-			return l.errorAt(1+bytes.Count(data[:min(offset, int64(len(data)))], []byte("\n")), err)
-		}
-	}
-}
-
-func (l *List) addValue(v any) error {
-	switch v := v.(type) {
-	case []any:
-		for _, elem := range v {
-			if err := l.addValue(elem); err != nil {
-				return err
-			}
-		}
-		return nil
-	case string:
-		return l.addText(v)
-	case map[string]any:
-		return l.addObject(v)
-	default:
-		return fmt.Errorf("%v is not a valid module version", v)
-	}
-}
-
-func (l *List) addText(text string) error {
-	n, err := modname.Parse(text)
-	if err != nil {
-		return err
-	}
-	return l.AddName(n)
-}
-
-// addObject adds the modules in a JSON object that describes a module, package, binary or go.mod.
-func (l *List) addObject(o map[string]any) error {
-	if replacement, ok := o["Replace"].(map[string]any); ok {
-		o = replacement
-	}
-	m := module.Version{Path: firstString(o, "Path", "path", "module"), Version: firstString(o, "Version", "version")}
-	if m.Path != "" && m.Version != "" && m.Version != "(devel)" {
-		if !isCanonical(m) {
-			return l.addValue(m.String())
-		}
-		l.Want(m, true)
-	}
-	for _, key := range [...]string{"Module", "Require", "Deps"} {
-		inner, ok := o[key].([]any)
-		if !ok {
-			inner = []any{o[key]}
-		}
-		for _, elem := range inner {
-			if object, ok := elem.(map[string]any); ok { // skip other values, such as the import paths in a package's Deps
-				if err := l.addObject(object); err != nil {
-					return err
-				}
-			}
-		}
+	l.sources.skipMain()
+	if hasDependencies {
+		l.sources.addGap("'go mod graph' does not show replacements: specify the go.mod, or the output of 'go list -m all'")
 	}
 	return nil
-}
-
-func firstString(o map[string]any, keys ...string) string {
-	for _, key := range keys {
-		if s, ok := o[key].(string); ok {
-			return s
-		}
-	}
-	return ""
 }

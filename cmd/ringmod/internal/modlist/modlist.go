@@ -44,11 +44,18 @@ type List struct {
 	toolchains       []Toolchain
 	programToolchain Toolchain
 	file             string // name of the file being parsed, for messages
+
+	sources  *Sources        // nil unless ReadSources is the caller
+	packages map[string]bool // import paths in "go list -json" output, and whether their module is known
+	onlySums bool            // the input is a go.sum or go.work.sum
 }
 
 // New returns an empty List.
 func New() *List {
-	return &List{required: map[module.Version]resolve.Files{}, optional: map[module.Version]resolve.Files{}, programs: map[string]bool{}}
+	return &List{
+		required: map[module.Version]resolve.Files{}, optional: map[module.Version]resolve.Files{},
+		programs: map[string]bool{}, packages: map[string]bool{},
+	}
 }
 
 // Len returns the number of distinct versions in the list.
@@ -119,7 +126,7 @@ func (l *List) AddName(n modname.Name) error {
 func (l *List) Add(name string, data []byte) error {
 	data = textfile.Decode(data)
 	if bytes.IndexByte(data, 0) >= 0 {
-		return fmt.Errorf("%s is not a text file: specify a go.mod, a go.sum or a list", name)
+		return fmt.Errorf("%s is not a text file: specify a go.mod, a go.sum, a list, or the output of 'go version -m' for a program", name)
 	}
 	if err := checkSize(name, data); err != nil {
 		return err
@@ -136,19 +143,26 @@ func (l *List) Add(name string, data []byte) error {
 	case strings.ContainsAny(lines[0].text[:1], "{["):
 		l.Literal = append(l.Literal, name)
 		err = l.addJSON(data)
-	case filepath.Base(name) == "go.work" || isWork(lines):
+	case filepath.Base(name) == "go.work":
 		return l.addWork(name, data)
-	case strings.EqualFold(filepath.Ext(name), ".mod") || isGoMod(lines):
+	case strings.EqualFold(filepath.Ext(name), ".mod"):
 		return l.addGoMod(name, data)
-	case isGraph(lines):
+	case isGraph(lines): // precedes directives, because a main module may be named "tool" or "use"
 		err = l.addGraph(lines)
+	case isBuildInfo(lines):
+		l.Literal = append(l.Literal, name)
+		err = l.addBuildInfoLines(lines)
+	case isWork(lines):
+		return l.addWork(name, data)
+	case isGoMod(lines):
+		return l.addGoMod(name, data)
 	case strings.HasSuffix(lines[0].text, "=") && strings.Contains(lines[0].text, " h1:"):
 		err = l.addSumLines(lines)
 	default:
 		l.Literal = append(l.Literal, name)
-		err = l.addLines(binaryDeps(lines))
+		err = l.addLines(lines)
 	}
-	if err == nil && l.found == before {
+	if err == nil && l.found == before && (l.sources == nil || !l.sources.hasOwnCode) {
 		return errors.New(name + ": no module versions found; expected lines such as \"golang.org/x/mod v0.30.0\"")
 	}
 	return err

@@ -1,12 +1,14 @@
 package modlist
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 
 	"golang.org/x/mod/module"
@@ -18,19 +20,45 @@ import (
 )
 
 // Sources lists the module versions for which a project or list needs the zip, not just go.mod.
+// The methods that record skipped modules and gaps do nothing on a nil *Sources.
 type Sources struct {
 	// Versions is sorted. Replaced versions appear as their replacements.
 	Versions []module.Version
+	// Built lists the versions in programs that no proxy had to serve: main modules that were built
+	// from an untagged or modified checkout, and Go releases as versions of [ToolchainPath].
+	// It is sorted and has nothing in common with Versions.
+	Built []module.Version
 	// Gaps lists what the input hides. Callers must add them to the coverage of their result.
 	Gaps []*ringmodv1.Gap
 	// Notes holds messages for the user that do not make a result partial.
 	Notes []string
+
+	hasOwnCode bool // the input describes a build, so it is valid even without versions
 }
 
-// addGap records what the input hides. The detail must name the fix.
-func (s *Sources) addGap(detail string) {
-	s.Gaps = append(s.Gaps, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_INPUT, Detail: detail})
+// addGap records what the input hides. The message must name the fix.
+func (s *Sources) addGap(format string, args ...any) {
+	if s != nil {
+		s.Gaps = append(s.Gaps, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_INPUT, Detail: fmt.Sprintf(format, args...)})
+	}
 }
+
+// skipMain records that the input has a main module.
+func (s *Sources) skipMain() {
+	if s != nil {
+		s.hasOwnCode = true
+	}
+}
+
+// skip records code that has no version to check.
+func (s *Sources) skip(what, because string) {
+	if s != nil {
+		s.hasOwnCode = true
+		s.Notes = append(s.Notes, what+" is not checked, because "+because)
+	}
+}
+
+func (s *Sources) skipDirectory(path, dir string) { s.skip(path, "the directory "+dir+" replaces it") }
 
 // ErrNoProject means that a directory has neither a go.work nor a go.mod.
 var ErrNoProject = errors.New("the directory has no go.mod or go.work")
@@ -42,22 +70,86 @@ func ReadSources(name string, stdin io.Reader) (*Sources, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := New()
+	return parseSources(name, data)
+}
+
+// downloading matches the lines that the go command prints to standard error when it fetches a module.
+var downloading = regexp.MustCompile(`(?m)^go: downloading .*$`)
+
+func parseSources(name string, data []byte) (*Sources, error) {
+	l, s := New(), &Sources{}
+	l.sources = s
+	data = textfile.Decode(data)
+	if output := downloading.ReplaceAll(data, nil); len(bytes.TrimSpace(output)) > 0 {
+		data = output
+	} else {
+		s.addGap("%s names only the modules that were missing from a module cache: specify the go.mod", name)
+	}
 	if err := l.Add(name, data); err != nil {
 		return nil, err
 	}
 	if len(l.Queries) > 0 {
 		return nil, fmt.Errorf("%s: %s is not an exact version: list versions such as v1.2.3", name, l.Queries[0])
 	}
-	s := &Sources{Versions: withZip(l.required), Notes: l.Notes}
+	if l.onlySums {
+		if err := l.addOwnerOfSums(name); err != nil {
+			return nil, err
+		}
+	}
+	if slices.Contains(slices.Collect(maps.Values(l.packages)), false) {
+		s.addGap("%s does not name the module of every imported package: use 'go list -deps -json', and correct the errors that it reports", name)
+	}
+	s.Versions = append(s.Versions, withZip(l.required)...)
 	for _, b := range l.builds {
 		if !b.optional {
 			s.addBuild(name, b, withZip(l.optional))
 		}
 	}
-	module.Sort(s.Versions)
-	s.Versions = slices.Compact(s.Versions)
+	s.Versions = sortedSet(s.Versions)
+	s.Built = slices.DeleteFunc(sortedSet(s.Built), func(m module.Version) bool { return slices.Contains(s.Versions, m) })
+	s.Notes = slices.Compact(slices.Sorted(slices.Values(append(l.Notes, s.Notes...))))
 	return s, nil
+}
+
+func sortedSet(versions []module.Version) []module.Version {
+	module.Sort(versions)
+	return slices.Compact(versions)
+}
+
+// addOwnerOfSums adds the go.mod or go.work beside a go.sum or go.work.sum. Checksums alone do not
+// show the requirements and replacements that they must cover.
+func (l *List) addOwnerOfSums(name string) error {
+	if base, ok := map[string]string{"go.sum": "go.mod", "go.work.sum": "go.work"}[filepath.Base(name)]; ok {
+		owner := filepath.Join(filepath.Dir(name), base)
+		data, err := textfile.List.ReadFile(owner)
+		if err == nil {
+			return l.Add(owner, data)
+		}
+		if !errors.Is(err, os.ErrNotExist) {
+			return err
+		}
+	}
+	l.sources.addGap("%s has only checksums, which do not show requirements and replacements: specify the go.mod", name)
+	return nil
+}
+
+// compareWorkspace adds a gap if b is a member of the workspace in the file work, and the workspace
+// replaces one of its requirements with another version.
+func (s *Sources) compareWorkspace(b *build, work string) {
+	if s == nil || os.Getenv("GOWORK") == "off" {
+		return
+	}
+	p, err := LoadWorkspace(work)
+	if err != nil { // the go command cannot use the workspace either
+		return
+	}
+	for main := range b.mains {
+		for _, root := range b.roots {
+			if m := p.build.actual(root.module); p.build.mains[main] && m.Version != "" && m != b.actual(root.module) {
+				s.addGap("the workspace replaces %s: specify %s, or set GOWORK=off", root.module.Path, work)
+			}
+		}
+	}
 }
 
 // ReadInput returns the display name and content of a file, or of stdin if name is "-". For a
@@ -105,14 +197,26 @@ func (s *Sources) addBuild(name string, b *build, summed []module.Version) {
 			}
 		}
 		if len(summed) == 0 {
-			s.addGap(name + " is for Go 1.16 or earlier and has no go.sum, so its indirect dependencies are unknown: run 'go mod tidy'")
+			s.addGap("%s is for Go 1.16 or earlier and has no go.sum, so its indirect dependencies are unknown: run 'go mod tidy' and specify the go.mod file", name)
 		}
 	}
-	for _, path := range slices.Sorted(maps.Keys(selected)) {
-		if m := b.actual(module.Version{Path: path, Version: selected[path]}); m.Version != "" {
+	for _, root := range b.roots {
+		if m := root.module; b.excluded[m] && selected[m.Path] == "" && !b.mains[m.Path] {
+			s.addGap("%s both requires and excludes %s: run 'go mod tidy'", name, m)
+		}
+	}
+	for path, version := range selected {
+		if m := b.actual(module.Version{Path: path, Version: version}); m.Version != "" {
 			s.Versions = append(s.Versions, m)
 		} else {
-			s.Notes = append(s.Notes, fmt.Sprintf("%s is not checked, because the directory %s replaces it", path, m.Path))
+			s.skipDirectory(path, m.Path)
+		}
+	}
+	// One member's dependencies can raise a version that only another member lists. The go command
+	// then records that version in go.work.sum.
+	for _, m := range b.summed {
+		if selected[m.Path] != "" && semver.Compare(m.Version, selected[m.Path]) > 0 && !b.excluded[m] && b.actual(m) == m {
+			s.Versions = append(s.Versions, m)
 		}
 	}
 }
