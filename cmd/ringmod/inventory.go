@@ -7,6 +7,7 @@ import (
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/inventory"
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/rules"
 	"github.com/ringmod/ringmod/internal/config/settings"
 )
 
@@ -65,19 +66,24 @@ Exit status: 1 if the query fails or the result is partial, 0 otherwise.`,
 
 func vulnCommand() *cobra.Command {
 	c := &inventory.Client{}
-	var maxAge time.Duration
+	var o inventory.VulnOptions
+	var rulesFile string
 	cmd := &cobra.Command{
 		Use:   "vuln [FILE|PATTERN|ID]",
 		Short: "List module versions with known vulnerabilities",
 		Long: `List the versions in use that have a known vulnerability, with the fixed version and
 their users. A version is in use if a client downloaded its zip recently.
 
-  FILE      check a project directory, go.mod, go.work, go.sum or list instead; - is stdin
+  FILE      check a project directory, go.mod, go.work, go.sum, list or the output of
+            'go list -m all' or 'go version -m' instead; - is stdin
   PATTERN   check only modules that match these GOPRIVATE patterns, or one MODULE@VERSION
   ID        check only one GO, CVE or GHSA identifier
 
 A finding means that a build requires an affected version. To check whether it calls the
 vulnerable code, run govulncheck.
+
+With --rules, a finding that an exception in the file covers is listed as accepted, and
+does not count for the exit status.
 
 ` + inventoryConnection + `
 
@@ -87,17 +93,27 @@ older than --max-db-age.`,
 		Example: "  ringmod vuln\n" +
 			"  ringmod vuln CVE-2023-45288\n" +
 			"  ringmod vuln go.mod --max-db-age 336h\n" +
+			"  ringmod vuln go.mod --rules rules.yaml\n" +
 			"  go version -m ./app | ringmod vuln -",
 		Args: argCount(0, 1, settings.Usagef("specify at most one argument: ringmod vuln [FILE|PATTERN|ID]")),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if maxAge < 0 {
-				return settings.Usagef("--max-db-age must not be negative, got %v", maxAge)
+			if o.MaxAge < 0 {
+				return settings.Usagef("--max-db-age must not be negative, got %v", o.MaxAge)
 			}
-			return c.Vuln(cmd.Context(), args, cmd.InOrStdin(), maxAge)
+			return c.Vuln(cmd.Context(), args, cmd.InOrStdin(), o)
 		},
 	}
-	cmd.Flags().DurationVar(&maxAge, "max-db-age", 0, "fail if the vulnerability database last changed longer ago than this; 0 disables the check")
-	return bindInventory(cmd, c)
+	cmd.Flags().DurationVar(&o.MaxAge, "max-db-age", 0, "fail if the vulnerability database last changed longer ago than this; 0 disables the check")
+	cmd.Flags().Var(settings.Path(&rulesFile), "rules", "rules `file` whose exceptions accept findings; RINGMOD_RULES is ignored")
+	readEnvironment := bindInventory(cmd, c).PreRunE
+	cmd.PreRunE = func(cmd *cobra.Command, args []string) (err error) {
+		// This precedes the environment, so that a RINGMOD_RULES for a gateway cannot accept findings.
+		if o.Rules, _, err = rules.ReadFile(rulesFile); err != nil {
+			return err
+		}
+		return readEnvironment(cmd, args)
+	}
+	return cmd
 }
 
 func usesCommand() *cobra.Command {

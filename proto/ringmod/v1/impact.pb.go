@@ -240,9 +240,15 @@ type VulnFinding struct {
 	// The clients that downloaded the version. Empty unless the viewer is an admin.
 	Readers []*Reader `protobuf:"bytes,11,rep,name=readers,proto3" json:"readers,omitempty"`
 	// The private modules whose newest version requires the affected version.
-	RequiredBy    []*ModuleVersion `protobuf:"bytes,12,rep,name=required_by,json=requiredBy,proto3" json:"required_by,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	RequiredBy []*ModuleVersion `protobuf:"bytes,12,rep,name=required_by,json=requiredBy,proto3" json:"required_by,omitempty"`
+	// Whether an exception accepts the finding. Only "ringmod vuln --rules" sets the exception fields.
+	Accepted bool `protobuf:"varint,16,opt,name=accepted,proto3" json:"accepted,omitempty"`
+	// The reason of that exception.
+	ExceptionReason string `protobuf:"bytes,17,opt,name=exception_reason,json=exceptionReason,proto3" json:"exception_reason,omitempty"`
+	// When that exception ends. If the finding is not accepted, when its last exception ended.
+	ExceptionExpires *timestamppb.Timestamp `protobuf:"bytes,18,opt,name=exception_expires,json=exceptionExpires,proto3" json:"exception_expires,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *VulnFinding) Reset() {
@@ -355,6 +361,27 @@ func (x *VulnFinding) GetReaders() []*Reader {
 func (x *VulnFinding) GetRequiredBy() []*ModuleVersion {
 	if x != nil {
 		return x.RequiredBy
+	}
+	return nil
+}
+
+func (x *VulnFinding) GetAccepted() bool {
+	if x != nil {
+		return x.Accepted
+	}
+	return false
+}
+
+func (x *VulnFinding) GetExceptionReason() string {
+	if x != nil {
+		return x.ExceptionReason
+	}
+	return ""
+}
+
+func (x *VulnFinding) GetExceptionExpires() *timestamppb.Timestamp {
+	if x != nil {
+		return x.ExceptionExpires
 	}
 	return nil
 }
@@ -1011,7 +1038,7 @@ const file_ringmod_v1_impact_proto_rawDesc = "" +
 	"\bdatabase\x18\x04 \x01(\v2\x16.ringmod.v1.VulnDBInfoR\bdatabase\x12\x14\n" +
 	"\x05total\x18\x05 \x01(\rR\x05total\x12\x1c\n" +
 	"\twithdrawn\x18\x06 \x01(\bR\twithdrawn\x12\x1c\n" +
-	"\tunchecked\x18\a \x01(\rR\tunchecked\"\x8e\x03\n" +
+	"\tunchecked\x18\a \x01(\rR\tunchecked\"\x9e\x04\n" +
 	"\vVulnFinding\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aaliases\x18\x02 \x03(\tR\aaliases\x12\x18\n" +
@@ -1026,7 +1053,10 @@ const file_ringmod_v1_impact_proto_rawDesc = "" +
 	" \x01(\v2\x1a.google.protobuf.TimestampR\blastUsed\x12,\n" +
 	"\areaders\x18\v \x03(\v2\x12.ringmod.v1.ReaderR\areaders\x12:\n" +
 	"\vrequired_by\x18\f \x03(\v2\x19.ringmod.v1.ModuleVersionR\n" +
-	"requiredBy\"\xca\x01\n" +
+	"requiredBy\x12\x1a\n" +
+	"\baccepted\x18\x10 \x01(\bR\baccepted\x12)\n" +
+	"\x10exception_reason\x18\x11 \x01(\tR\x0fexceptionReason\x12G\n" +
+	"\x11exception_expires\x18\x12 \x01(\v2\x1a.google.protobuf.TimestampR\x10exceptionExpires\"\xca\x01\n" +
 	"\vUsesRequest\x12*\n" +
 	"\x06viewer\x18\x01 \x01(\v2\x12.ringmod.v1.ViewerR\x06viewer\x12\x16\n" +
 	"\x06module\x18\x02 \x01(\tR\x06module\x12\x18\n" +
@@ -1119,35 +1149,36 @@ var file_ringmod_v1_impact_proto_depIdxs = []int32{
 	16, // 5: ringmod.v1.VulnFinding.last_used:type_name -> google.protobuf.Timestamp
 	17, // 6: ringmod.v1.VulnFinding.readers:type_name -> ringmod.v1.Reader
 	13, // 7: ringmod.v1.VulnFinding.required_by:type_name -> ringmod.v1.ModuleVersion
-	12, // 8: ringmod.v1.UsesRequest.viewer:type_name -> ringmod.v1.Viewer
-	5,  // 9: ringmod.v1.UsesResponse.requirements:type_name -> ringmod.v1.Requirement
-	6,  // 10: ringmod.v1.UsesResponse.readers:type_name -> ringmod.v1.VersionReader
-	14, // 11: ringmod.v1.UsesResponse.coverage:type_name -> ringmod.v1.Coverage
-	13, // 12: ringmod.v1.Requirement.by:type_name -> ringmod.v1.ModuleVersion
-	13, // 13: ringmod.v1.Requirement.requires:type_name -> ringmod.v1.ModuleVersion
-	13, // 14: ringmod.v1.Requirement.replaced_by:type_name -> ringmod.v1.ModuleVersion
-	13, // 15: ringmod.v1.Requirement.replaces:type_name -> ringmod.v1.ModuleVersion
-	17, // 16: ringmod.v1.VersionReader.reader:type_name -> ringmod.v1.Reader
-	12, // 17: ringmod.v1.ScanRequirementsRequest.viewer:type_name -> ringmod.v1.Viewer
-	13, // 18: ringmod.v1.ScanRequirementsRequest.modules:type_name -> ringmod.v1.ModuleVersion
-	13, // 19: ringmod.v1.ScanRequirementsRequest.from:type_name -> ringmod.v1.ModuleVersion
-	5,  // 20: ringmod.v1.ScanRequirementsResponse.requirements:type_name -> ringmod.v1.Requirement
-	13, // 21: ringmod.v1.ScanRequirementsResponse.newest:type_name -> ringmod.v1.ModuleVersion
-	11, // 22: ringmod.v1.SyncFindingsRequest.history:type_name -> ringmod.v1.FindingHistory
-	11, // 23: ringmod.v1.SyncFindingsResponse.history:type_name -> ringmod.v1.FindingHistory
-	0,  // 24: ringmod.v1.ImpactService.Vulns:input_type -> ringmod.v1.VulnsRequest
-	3,  // 25: ringmod.v1.ImpactService.Uses:input_type -> ringmod.v1.UsesRequest
-	7,  // 26: ringmod.v1.ImpactService.ScanRequirements:input_type -> ringmod.v1.ScanRequirementsRequest
-	9,  // 27: ringmod.v1.ImpactService.SyncFindings:input_type -> ringmod.v1.SyncFindingsRequest
-	1,  // 28: ringmod.v1.ImpactService.Vulns:output_type -> ringmod.v1.VulnsResponse
-	4,  // 29: ringmod.v1.ImpactService.Uses:output_type -> ringmod.v1.UsesResponse
-	8,  // 30: ringmod.v1.ImpactService.ScanRequirements:output_type -> ringmod.v1.ScanRequirementsResponse
-	10, // 31: ringmod.v1.ImpactService.SyncFindings:output_type -> ringmod.v1.SyncFindingsResponse
-	28, // [28:32] is the sub-list for method output_type
-	24, // [24:28] is the sub-list for method input_type
-	24, // [24:24] is the sub-list for extension type_name
-	24, // [24:24] is the sub-list for extension extendee
-	0,  // [0:24] is the sub-list for field type_name
+	16, // 8: ringmod.v1.VulnFinding.exception_expires:type_name -> google.protobuf.Timestamp
+	12, // 9: ringmod.v1.UsesRequest.viewer:type_name -> ringmod.v1.Viewer
+	5,  // 10: ringmod.v1.UsesResponse.requirements:type_name -> ringmod.v1.Requirement
+	6,  // 11: ringmod.v1.UsesResponse.readers:type_name -> ringmod.v1.VersionReader
+	14, // 12: ringmod.v1.UsesResponse.coverage:type_name -> ringmod.v1.Coverage
+	13, // 13: ringmod.v1.Requirement.by:type_name -> ringmod.v1.ModuleVersion
+	13, // 14: ringmod.v1.Requirement.requires:type_name -> ringmod.v1.ModuleVersion
+	13, // 15: ringmod.v1.Requirement.replaced_by:type_name -> ringmod.v1.ModuleVersion
+	13, // 16: ringmod.v1.Requirement.replaces:type_name -> ringmod.v1.ModuleVersion
+	17, // 17: ringmod.v1.VersionReader.reader:type_name -> ringmod.v1.Reader
+	12, // 18: ringmod.v1.ScanRequirementsRequest.viewer:type_name -> ringmod.v1.Viewer
+	13, // 19: ringmod.v1.ScanRequirementsRequest.modules:type_name -> ringmod.v1.ModuleVersion
+	13, // 20: ringmod.v1.ScanRequirementsRequest.from:type_name -> ringmod.v1.ModuleVersion
+	5,  // 21: ringmod.v1.ScanRequirementsResponse.requirements:type_name -> ringmod.v1.Requirement
+	13, // 22: ringmod.v1.ScanRequirementsResponse.newest:type_name -> ringmod.v1.ModuleVersion
+	11, // 23: ringmod.v1.SyncFindingsRequest.history:type_name -> ringmod.v1.FindingHistory
+	11, // 24: ringmod.v1.SyncFindingsResponse.history:type_name -> ringmod.v1.FindingHistory
+	0,  // 25: ringmod.v1.ImpactService.Vulns:input_type -> ringmod.v1.VulnsRequest
+	3,  // 26: ringmod.v1.ImpactService.Uses:input_type -> ringmod.v1.UsesRequest
+	7,  // 27: ringmod.v1.ImpactService.ScanRequirements:input_type -> ringmod.v1.ScanRequirementsRequest
+	9,  // 28: ringmod.v1.ImpactService.SyncFindings:input_type -> ringmod.v1.SyncFindingsRequest
+	1,  // 29: ringmod.v1.ImpactService.Vulns:output_type -> ringmod.v1.VulnsResponse
+	4,  // 30: ringmod.v1.ImpactService.Uses:output_type -> ringmod.v1.UsesResponse
+	8,  // 31: ringmod.v1.ImpactService.ScanRequirements:output_type -> ringmod.v1.ScanRequirementsResponse
+	10, // 32: ringmod.v1.ImpactService.SyncFindings:output_type -> ringmod.v1.SyncFindingsResponse
+	29, // [29:33] is the sub-list for method output_type
+	25, // [25:29] is the sub-list for method input_type
+	25, // [25:25] is the sub-list for extension type_name
+	25, // [25:25] is the sub-list for extension extendee
+	0,  // [0:25] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_impact_proto_init() }

@@ -30,6 +30,7 @@ type fakeNode struct {
 
 	findings  []*ringmodv1.VulnFinding
 	inUse     []*ringmodv1.InventoryVersion
+	listGaps  []*ringmodv1.Gap
 	partial   bool
 	unchecked uint32
 }
@@ -49,7 +50,7 @@ func (f *fakeNode) Vulns(_ context.Context, req *ringmodv1.VulnsRequest) (*ringm
 }
 
 func (f *fakeNode) ListVersions(context.Context, *ringmodv1.ListVersionsRequest) (*ringmodv1.ListVersionsResponse, error) {
-	return &ringmodv1.ListVersionsResponse{Versions: f.inUse}, nil
+	return &ringmodv1.ListVersionsResponse{Versions: f.inUse, Coverage: coverage.New(f.listGaps...)}, nil
 }
 
 func (f *fakeNode) client(t *testing.T) (*Client, *bytes.Buffer) {
@@ -70,6 +71,10 @@ func (f *fakeNode) client(t *testing.T) (*Client, *bytes.Buffer) {
 func TestVulnSucceedsOnlyOnACompleteCleanResult(t *testing.T) {
 	t.Parallel()
 	one, inUse := []*ringmodv1.VulnFinding{{Id: "GO-1"}}, []*ringmodv1.InventoryVersion{{Module: "a.test/a"}}
+	const program, release = "app: go1.22.1\nmod a.test/app (devel)\nbuild GOOS=linux\nbuild GOARCH=arm64\n", "v0.0.1-go1.22.1.linux-arm64"
+	inGo := func(packages ...string) []*ringmodv1.VulnFinding {
+		return []*ringmodv1.VulnFinding{{Id: "GO-2", Module: "golang.org/toolchain", Version: release, Packages: packages}}
+	}
 	for name, tt := range map[string]struct {
 		node       fakeNode
 		arg, stdin string
@@ -84,11 +89,31 @@ func TestVulnSucceedsOnlyOnACompleteCleanResult(t *testing.T) {
 		"old database":          {node: fakeNode{inUse: inUse}, arg: "a.test", maxAge: time.Hour, want: ErrStale},
 		"missing file":          {node: fakeNode{inUse: inUse}, arg: "app/go.mod", want: os.ErrNotExist},
 		"no requirements":       {node: fakeNode{findings: one}, arg: "-", stdin: "module m.test/m\n"},
+		"module graph":          {arg: "-", stdin: "app a.test/a@v1.0.0\n", want: coverage.ErrPartial},
+		"partial list":          {node: fakeNode{listGaps: []*ringmodv1.Gap{{}}}, arg: "a.test", want: coverage.ErrPartial},
+		"standard library":      {node: fakeNode{findings: inGo("cmd/go", "net/http")}, arg: "-", stdin: program, want: ErrFindings},
+		"go command only":       {node: fakeNode{findings: inGo("cmd/go")}, arg: "-", stdin: program},
+		"listed toolchain":      {node: fakeNode{findings: inGo("cmd/go")}, arg: "-", stdin: "golang.org/toolchain " + release, want: ErrFindings},
 		"old go.mod, no go.sum": {arg: "-", stdin: "module m.test/m\nrequire a.test/a v1.0.0\n", want: coverage.ErrPartial},
 	} {
 		c, _ := tt.node.client(t)
-		if err := c.Vuln(t.Context(), []string{tt.arg}, strings.NewReader(tt.stdin), tt.maxAge); !errors.Is(err, tt.want) {
+		if err := c.Vuln(t.Context(), []string{tt.arg}, strings.NewReader(tt.stdin), VulnOptions{MaxAge: tt.maxAge}); !errors.Is(err, tt.want) {
 			t.Errorf("%s: got %v, want %v", name, err, tt.want)
+		}
+	}
+}
+
+func TestVulnNeverReportsNoFindingsIfNothingOrOnlyAPartWasChecked(t *testing.T) {
+	t.Parallel()
+	for stdin, want := range map[string]bool{"a.test/a v1.0.0": true, "app a.test/a@v1.0.0": false, "module app": false, "": false} {
+		c, out := (&fakeNode{}).client(t)
+		args := []string{"-"}
+		if stdin == "" {
+			args = nil
+		}
+		err := c.Vuln(t.Context(), args, strings.NewReader(stdin), VulnOptions{})
+		if strings.Contains(out.String(), "No findings") != want {
+			t.Errorf("%q: got %v, %q", stdin, err, out)
 		}
 	}
 }
@@ -100,7 +125,7 @@ func TestVulnMergesPagesAndOrdersByFixAndUse(t *testing.T) {
 	}}
 	c, out := node.client(t)
 	c.JSON = true
-	err, got := c.Vuln(t.Context(), nil, nil, 0), &ringmodv1.VulnsResponse{}
+	err, got := c.Vuln(t.Context(), nil, nil, VulnOptions{}), &ringmodv1.VulnsResponse{}
 	if !errors.Is(err, ErrFindings) || protojson.Unmarshal(out.Bytes(), got) != nil {
 		t.Fatalf("got %v, %s", err, out)
 	}
@@ -114,7 +139,7 @@ func TestUntrustedTextStaysText(t *testing.T) {
 	for _, format := range []string{"table", "json", "csv"} {
 		c, out := (&fakeNode{findings: []*ringmodv1.VulnFinding{{Id: "\t=1+1", Summary: "@a\x1b[2J\u009b\u202e\r;-2"}}}).client(t)
 		c.JSON, c.CSV = format == "json", format == "csv"
-		if err := c.Vuln(t.Context(), nil, nil, 0); !errors.Is(err, ErrFindings) || strings.ContainsAny(out.String(), "\x1b\u009b\u202e\r\t") {
+		if err := c.Vuln(t.Context(), nil, nil, VulnOptions{}); !errors.Is(err, ErrFindings) || strings.ContainsAny(out.String(), "\x1b\u009b\u202e\r\t") {
 			t.Fatalf("%s: got %v, %q", format, err, out)
 		}
 		if c.CSV {

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 
 	"golang.org/x/mod/module"
@@ -24,6 +25,8 @@ type subject struct {
 	versions []*ringmodv1.ModuleVersion
 	gaps     []*ringmodv1.Gap
 	notes    []string
+	// goReleases has the versions of the toolchain that stand for the standard library of a program.
+	goReleases map[string]bool
 }
 
 var (
@@ -71,12 +74,24 @@ func readSubject(name string, stdin io.Reader) (*subject, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &subject{name: name, gaps: sources.Gaps, notes: sources.Notes}
+	s := &subject{name: name, gaps: sources.Gaps, notes: sources.Notes, goReleases: map[string]bool{}}
 	if name == "-" {
 		s.name = "standard input"
 	}
-	for _, m := range sources.Versions {
+	for _, m := range slices.Concat(sources.Versions, sources.Built) {
 		s.versions = append(s.versions, &ringmodv1.ModuleVersion{Path: m.Path, Version: m.Version})
 	}
+	for _, m := range sources.Built {
+		if m.Path == modlist.ToolchainPath {
+			s.goReleases[m.Version] = true
+		}
+	}
 	return s, nil
+}
+
+// outsideProgram reports whether a finding in a program's Go release affects only commands such as
+// the go command, which the program does not contain.
+func (s *subject) outsideProgram(f *ringmodv1.VulnFinding) bool {
+	inLibrary := func(pkg string) bool { return !strings.HasPrefix(pkg, "cmd/") }
+	return f.GetModule() == modlist.ToolchainPath && s.goReleases[f.GetVersion()] && len(f.GetPackages()) > 0 && !slices.ContainsFunc(f.GetPackages(), inLibrary)
 }

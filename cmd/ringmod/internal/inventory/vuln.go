@@ -14,7 +14,9 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/modlist"
 	"github.com/ringmod/ringmod/internal/coverage"
+	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -31,9 +33,16 @@ const (
 	maxSummary         = 100 // bytes in a table
 )
 
-// Vuln prints the findings for a file, pattern or identifier, or for all versions in use without
-// args. A positive maxAge limits the age of the database.
-func (c *Client) Vuln(ctx context.Context, args []string, stdin io.Reader, maxAge time.Duration) (err error) {
+// VulnOptions are the options of the vuln command.
+type VulnOptions struct {
+	// MaxAge limits the age of the database, if it is positive.
+	MaxAge time.Duration
+	// Rules has the exceptions that accept findings. It may be nil.
+	Rules *policy.Rules
+}
+
+// Vuln prints the findings for a file, pattern or identifier, or for all versions in use without args.
+func (c *Client) Vuln(ctx context.Context, args []string, stdin io.Reader, o VulnOptions) (err error) {
 	sub := &subject{}
 	if len(args) > 0 {
 		if sub, err = parseSubject(args[0], stdin); err != nil {
@@ -52,22 +61,26 @@ func (c *Client) Vuln(ctx context.Context, args []string, stdin io.Reader, maxAg
 	if err != nil {
 		return err
 	}
-	found := len(result.GetFindings())
-	if found == 0 && sub.name == "" && !result.GetCoverage().GetPartial() {
-		if err := c.checkInUse(ctx, s, sub.pattern); err != nil {
+	empty := sub.name != "" && len(sub.versions) == 0
+	if len(result.GetFindings()) == 0 && sub.name == "" && !result.GetCoverage().GetPartial() {
+		if empty, err = noneInUse(ctx, s, sub.pattern, result.GetCoverage()); err != nil {
 			return err
 		}
+		if empty && sub.pattern != "" {
+			return fmt.Errorf("%w: %q is not a file, and matches no module in use; see 'ringmod list --in-use'", ErrNoMatch, sub.pattern)
+		}
 	}
+	found := applyExceptions(result.GetFindings(), o.Rules, time.Now())
 	if err := c.output(result, func() [][]string { return findingRows(result) }, func() { c.showFindings(result, sub) }); err != nil {
 		return err
 	}
-	c.explainFindings(result, sub)
+	c.explainFindings(result, sub, found, empty)
 	if err = coverage.Check(result.GetCoverage()); err != nil && found > 0 {
 		c.Warn("%v", err)
 	}
 	switch age := result.GetDatabase().GetAge(); {
-	case maxAge > 0 && age.AsDuration() > maxAge:
-		return fmt.Errorf("%w: it last changed %s ago, and --max-db-age is %s; check the nodes' --vulndb sources", ErrStale, admincmd.Age(age), admincmd.Age(durationpb.New(maxAge)))
+	case o.MaxAge > 0 && age.AsDuration() > o.MaxAge:
+		return fmt.Errorf("%w: it last changed %s ago, and --max-db-age is %s; check the nodes' --vulndb sources", ErrStale, admincmd.Age(age), admincmd.Age(durationpb.New(o.MaxAge)))
 	case found > 0:
 		return ErrFindings
 	}
@@ -107,6 +120,7 @@ func findings(ctx context.Context, s service, sub *subject) (*ringmodv1.VulnsRes
 	if database == nil {
 		return nil, errors.New("the response names no vulnerability database; check that the server is a ringmod gateway or node")
 	}
+	result.Findings = slices.DeleteFunc(result.Findings, sub.outsideProgram)
 	result.NextPageToken, result.Database, result.Total = "", database, uint32(len(result.GetFindings()))
 	if result.Unchecked = unchecked; unchecked > 0 {
 		coverage.Merge(result.GetCoverage(), coverage.New(&ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_NO_ACCESS}))
@@ -123,40 +137,42 @@ func findings(ctx context.Context, s service, sub *subject) (*ringmodv1.VulnsRes
 	return result, nil
 }
 
-// checkInUse keeps a query that covers no version from looking like a clean result.
-func (c *Client) checkInUse(ctx context.Context, s service, pattern string) error {
-	req := &ringmodv1.ListVersionsRequest{Pattern: pattern, InUse: true, PageSize: 1}
+// noneInUse reports whether it is certain that no version in use matches pattern, in which case
+// nothing was checked. If gaps leave that open, it adds them to covered.
+func noneInUse(ctx context.Context, s service, pattern string, covered *ringmodv1.Coverage) (bool, error) {
+	req, listed := &ringmodv1.ListVersionsRequest{Pattern: pattern, InUse: true, PageSize: 1}, coverage.New()
 	for {
 		p, err := s.versions(ctx, req)
 		if err != nil || len(p.GetVersions()) > 0 {
-			return err
+			return false, err
 		}
+		coverage.Merge(listed, p.GetCoverage())
 		if p.GetNextPageToken() == "" || p.GetNextPageToken() == req.GetPageToken() {
-			break
+			coverage.Merge(covered, listed)
+			return !listed.GetPartial(), nil
 		}
 		req.PageToken = p.GetNextPageToken()
 	}
-	if pattern != "" {
-		return fmt.Errorf("%w: %q is not a file, and matches no module in use; see 'ringmod list --in-use'", ErrNoMatch, pattern)
-	}
-	c.Warn("no version is in use, so nothing was checked; to check a project, run 'ringmod vuln go.mod'")
-	return nil
 }
 
 func findingRows(r *ringmodv1.VulnsResponse) [][]string {
-	rows := [][]string{{"module", "version", "id", "aliases", "fixed", "reviewed", "malware", "last_used", "readers", "required_by", "packages", "summary", "database_sources", "database_modified"}}
+	rows := [][]string{{
+		"module", "version", "id", "aliases", "fixed", "reviewed", "malware", "last_used", "readers", "required_by", "packages", "summary", "database_sources", "database_modified",
+		"accepted", "exception_reason", "exception_expires",
+	}}
 	for _, f := range r.GetFindings() {
 		rows = append(rows, []string{
 			f.GetModule(), f.GetVersion(), f.GetId(), strings.Join(f.GetAliases(), " "), f.GetFixed(), strconv.FormatBool(f.GetReviewed()), strconv.FormatBool(f.GetMalware()),
 			instant(f.GetLastUsed()), strings.Join(names(f.GetReaders(), readerName), " "), strings.Join(names(f.GetRequiredBy(), versionName), " "),
 			strings.Join(f.GetPackages(), " "), f.GetSummary(), strings.Join(r.GetDatabase().GetSources(), " "), instant(r.GetDatabase().GetModified()),
+			strconv.FormatBool(f.GetAccepted()), f.GetExceptionReason(), instant(f.GetExceptionExpires()),
 		})
 	}
 	return rows
 }
 
 func (c *Client) showFindings(r *ringmodv1.VulnsResponse, sub *subject) {
-	t := &admincmd.Table{{"MODULE", "VERSION", "ID", "FIXED IN", "LAST USED", "USERS", "PACKAGES", "SUMMARY"}}
+	t := &admincmd.Table{{"MODULE", "VERSION", "ID", "FIXED IN", "LAST USED", "USERS", "PACKAGES", "EXCEPTION", "SUMMARY"}}
 	for _, f := range r.GetFindings() {
 		summary := textfmt.Line(f.GetSummary(), maxSummary)
 		switch {
@@ -172,22 +188,42 @@ func (c *Client) showFindings(r *ringmodv1.VulnsResponse, sub *subject) {
 		if sub.id != "" {
 			packages = textfmt.List(f.GetPackages())
 		}
-		t.Row(f.GetModule(), f.GetVersion(), f.GetId(), cmp.Or(f.GetFixed(), "no fix"), lastUsed, users, packages, summary)
+		t.Row(f.GetModule(), f.GetVersion(), f.GetId(), cmp.Or(f.GetFixed(), "no fix"), lastUsed, users, packages, describeException(f), summary)
 	}
 	c.printTable(t.Compact())
 }
 
-func (c *Client) explainFindings(r *ringmodv1.VulnsResponse, sub *subject) {
+// explainFindings summarizes a result in which open findings are not accepted. If empty is set, there
+// was no version to check.
+func (c *Client) explainFindings(r *ringmodv1.VulnsResponse, sub *subject, open int, empty bool) {
 	scope := "the versions in use"
 	if sub.name != "" {
 		scope = textfmt.Number(len(sub.versions)-int(r.GetUnchecked()), "version", "versions") + " from " + sub.name
 	}
-	if n := len(r.GetFindings()); n > 0 {
+	switch n := len(r.GetFindings()); {
+	case n > open:
+		c.notef("%s in %s: %d accepted by an exception, %d not accepted.", textfmt.Number(n, "finding", "findings"), scope, n-open, open)
+	case n > 0:
 		c.notef("%s in %s.", textfmt.Number(n, "finding", "findings"), scope)
+	case r.GetCoverage().GetPartial():
+	case empty && sub.name == "":
+		c.Warn("no version is in use, so nothing was checked; to check a project, run 'ringmod vuln go.mod'")
+	case empty:
+		c.Warn("%s needs no module version, so nothing was checked", admincmd.Sanitize(sub.name))
+	default:
+		c.notef("No findings in %s.", scope)
+	}
+	if open > 0 {
 		c.notef("A finding means that a build requires an affected version, not that it calls the vulnerable code.")
-		c.notef("To check calls and the standard library, run govulncheck.")
-	} else if !r.GetCoverage().GetPartial() {
-		c.notef("No findings in %s. To check the standard library, run govulncheck.", scope)
+		c.notef("Findings cover all listed versions on all platforms. To narrow them to calls, run govulncheck.")
+	}
+	if len(sub.goReleases) > 0 {
+		c.notef("The standard library is checked as %s.", modlist.ToolchainPath)
+	} else {
+		c.notef("To check the standard library, run govulncheck.")
+	}
+	if n := countExpired(r.GetFindings()); n > 0 {
+		c.Warn("the exception for %s has expired; upgrade, or change 'expires' in the rules file", textfmt.Number(n, "finding", "findings"))
 	}
 	if r.GetWithdrawn() {
 		c.notef("%s has been withdrawn and affects no version.", sub.id)

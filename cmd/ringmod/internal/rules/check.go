@@ -42,7 +42,7 @@ type Checker struct {
 
 // Validate reports whether File is a valid rules file.
 func (c *Checker) Validate() error {
-	rules, _, err := c.readRules()
+	rules, _, err := ReadFile(c.File)
 	if err != nil {
 		return err
 	}
@@ -53,7 +53,7 @@ func (c *Checker) Validate() error {
 
 // Check evaluates the rules for the versions that [modlist.ReadSources] finds in project, or for one MODULE@VERSION.
 func (c *Checker) Check(ctx context.Context, project string, stdin io.Reader) error {
-	rules, text, err := c.readRules()
+	rules, text, err := ReadFile(c.File)
 	if err != nil {
 		return err
 	}
@@ -86,17 +86,17 @@ func (c *Checker) Check(ctx context.Context, project string, stdin io.Reader) er
 	return nil
 }
 
-// readRules returns the rules of File and its text in UTF-8, or nil without a File.
-func (c *Checker) readRules() (rules *policy.Rules, text string, err error) {
-	if c.File == "" {
+// ReadFile returns the rules in the file of a --rules flag and its text in UTF-8, or nil if name is empty.
+func ReadFile(name string) (rules *policy.Rules, text string, err error) {
+	if name == "" {
 		return nil, "", nil
 	}
-	data, err := textfile.Limit{Bytes: policy.MaxFile, Kind: "a rules file"}.ReadFile(c.File)
+	data, err := textfile.Limit{Bytes: policy.MaxFile, Kind: "a rules file"}.ReadFile(name)
 	if err != nil {
 		return nil, "", settings.Usagef("--rules: %w", err)
 	}
 	if rules, err = policy.Parse(data); err != nil {
-		return nil, "", settings.Usagef("--rules: %s: %w", c.File, err)
+		return nil, "", settings.Usagef("--rules: %s: %w", name, err)
 	}
 	return rules, string(textfile.Decode(data)), nil
 }
