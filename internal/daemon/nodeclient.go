@@ -51,7 +51,7 @@ func (b *base) remoteNodeClient() *nodeClient {
 	fallback := b.newLastResort()
 	routing := b.newRouting(b.conns, fallback)
 	vulnDB := vulnsync.NewFollower(b.vulnDBCluster())
-	b.run(vulnDB.Run)
+	b.run(vulnDB.Run, b.noticeNodes(vulnDB.Notice))
 	return &nodeClient{
 		cluster:   routing,
 		cache:     throttledCache{routing, b.hosts},

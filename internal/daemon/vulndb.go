@@ -16,6 +16,7 @@ import (
 	"github.com/ringmod/ringmod/internal/catalog/vulnfeed"
 	"github.com/ringmod/ringmod/internal/catalog/vulnhttp"
 	"github.com/ringmod/ringmod/internal/catalog/vulnsync"
+	"github.com/ringmod/ringmod/internal/peersync"
 	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/sysfile"
@@ -33,6 +34,7 @@ const vulnDBFile = "vulndb"
 type vulnDBSource interface {
 	engine.VulnDB
 	Peek(context.Context) (*vulndb.Snapshot, error)
+	Disabled() bool
 }
 
 func (b *base) openVulnDB(services grpc.ServiceRegistrar, dbs []*sumdb.DB) (*vulnsync.Keeper, error) {
@@ -52,7 +54,7 @@ func (b *base) openVulnDB(services grpc.ServiceRegistrar, dbs []*sumdb.DB) (*vul
 		Module:   vulnfeed.ModuleSource{Latest: modules.latest, Zip: modules.zip},
 		Logger:   b.log,
 	})
-	cfg := vulnsync.Config{
+	keeper := vulnsync.NewKeeper(vulnsync.Config{
 		Cluster:   b.vulnDBCluster(),
 		Self:      b.ID,
 		File:      filepath.Join(b.DataDir, vulnDBFile),
@@ -60,19 +62,26 @@ func (b *base) openVulnDB(services grpc.ServiceRegistrar, dbs []*sumdb.DB) (*vul
 		Interval:  b.machine.VulnDBInterval,
 		Disabled:  b.vulnSources.Off(),
 		Seeded:    b.peers.Seeded,
+		JoinError: b.Membership.JoinError,
+		Feed:      feed,
 		Metrics:   b.Metrics,
-	}
-	if !feed.Empty() {
-		cfg.Fetch = feed.Fetch
-	}
-	keeper := vulnsync.NewKeeper(cfg)
+	})
 	keeper.Register(services)
-	b.run(keeper.Run)
+	b.run(keeper.Run, b.noticeNodes(keeper.Notice))
 	return keeper, nil
 }
 
 func (b *base) vulnDBCluster() vulnsync.Cluster {
-	return vulnsync.Cluster{Nodes: b.peers.UsableIDs, Conns: b.conns, Logger: b.log}
+	members := func() []string { return peersync.IDs(b.peers.Others()) }
+	return vulnsync.Cluster{Nodes: b.peers.UsableIDs, Members: members, Conns: b.conns, Logger: b.log}
+}
+
+// noticeNodes returns a task that calls notice for each node that is new or has returned.
+func (b *base) noticeNodes(notice func(ctx context.Context, id string) error) func(context.Context) error {
+	return func(ctx context.Context) error {
+		b.peers.Run(ctx, peersync.Loop{Retry: time.Second, Exchange: func(ctx context.Context, m ring.Member) error { return notice(ctx, m.ID) }})
+		return nil
+	}
 }
 
 // vulnDBHandler serves /-/vulndb. A gateway without a node also applies the nodes' --private, so it

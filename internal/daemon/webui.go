@@ -20,7 +20,7 @@ func (b *base) webUI(nodes *nodeClient, inventory *api.Client, status *pagestatu
 	site := page.NewSite(page.Config{Version: Version(), Tokens: b.AuthFile != "", Logger: b.log, Base: func(r *http.Request) string {
 		return setup.FromContext(r.Context()).Address.Path
 	}})
-	front := home.Config{Site: site, Inventory: inventory, VulnDB: !b.vulnSources.Off()}
+	front := home.Config{Site: site, Inventory: inventory, VulnDB: func() bool { return !nodes.vulnDB.Disabled() }}
 
 	renderer := render.New(render.Config{Logger: b.log})
 	modules := module.New(module.Config{

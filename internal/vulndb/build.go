@@ -23,6 +23,11 @@ type Source struct {
 	Modified time.Time `json:"modified"`
 	// Skipped counts the malformed records.
 	Skipped int `json:"skipped,omitempty"`
+	// Key identifies the entry of --vulndb for which a node of this cluster read the source. It is
+	// empty after an import, and after a refresh by an older release.
+	Key string `json:"key,omitempty"`
+	// Due, if set, is the time since which the source has been waiting for a node to read it.
+	Due time.Time `json:"due,omitzero"`
 	// Unread is set if the source's records are missing or may be outdated.
 	Unread bool `json:"unread,omitempty"`
 }
@@ -35,6 +40,11 @@ type Database struct {
 
 // Source describes the database.
 func (d *Database) Source() Source { return d.source }
+
+// WithSource returns a database with the same records. The zero Database has none.
+func (d *Database) WithSource(source Source) *Database {
+	return &Database{source: source, entries: d.entries}
+}
 
 // usage counts records against the limits of a snapshot.
 type usage struct{ records, compressed, decompressed int }
@@ -177,13 +187,27 @@ func (b *Builder) continues(name string) bool {
 // Merge returns a snapshot of a main database and extra ones. If several have a record with the same
 // ID, the first is used.
 func Merge(checked time.Time, main *Database, extra ...*Database) (*Snapshot, error) {
+	return Supersede(Meta{}, checked, append([]*Database{main}, extra...))
+}
+
+// Supersede is like [Merge], but the result is newer than previous even if its main database, which
+// is the first, is older.
+func Supersede(previous Meta, checked time.Time, databases []*Database) (*Snapshot, error) {
 	s := &Snapshot{meta: Meta{Checked: checked.UTC()}}
+	modified := databases[0].source.Modified
+	if modified.Before(previous.Rank()) {
+		s.meta.Floor = previous.Rank()
+	}
+	if !modified.After(previous.Rank()) && !checked.After(previous.Checked) {
+		s.meta.Checked = previous.Checked.Add(time.Nanosecond)
+	}
 	var total usage
 	seen := map[string]bool{}
-	for _, d := range append([]*Database{main}, extra...) {
+	for _, d := range databases {
 		kept := &Database{source: d.source}
 		for _, e := range d.entries {
 			if seen[e.ID] {
+				kept.source.Revision = "" // kept no longer has all records of that revision
 				continue
 			}
 			seen[e.ID] = true

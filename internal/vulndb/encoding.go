@@ -39,12 +39,18 @@ var errSnapshotSize = fmt.Errorf("%w: the snapshot exceeds %s", ErrTooLarge, tex
 type sourceHeader struct {
 	Source
 	Records int `json:"records"`
+	// Actual is the modification time of a main database whose Modified field holds Meta.Floor,
+	// because older releases order snapshots by that field.
+	Actual time.Time `json:"actual,omitzero"`
 }
 
 func (s *Snapshot) encode(total usage) error {
 	var sources []sourceHeader
 	for _, d := range s.databases {
-		sources = append(sources, sourceHeader{d.source, len(d.entries)})
+		sources = append(sources, sourceHeader{Source: d.source, Records: len(d.entries)})
+	}
+	if main := &sources[0]; !s.meta.Floor.IsZero() {
+		main.Modified, main.Actual = s.meta.Floor, main.Modified
 	}
 	header, err := json.Marshal(sources)
 	if err != nil {
@@ -119,12 +125,17 @@ func (s *Snapshot) decode() error {
 	if len(header) > maxHeaderSize || json.Unmarshal(header, &sources) != nil || len(sources) == 0 {
 		return errors.New("invalid list of sources")
 	}
+	if main := &sources[0]; !main.Actual.IsZero() {
+		s.meta.Floor, main.Modified = main.Modified, main.Actual
+	}
 	var (
 		total  usage
 		reader decompressor
 	)
 	for _, h := range sources {
 		d := &Database{source: h.Source}
+		// An older release drops the flag from a source that has never been read.
+		d.source.Unread = h.Unread || h.Modified.IsZero()
 		for range h.Records {
 			var e *entry
 			if e, rest, err = reader.cutEntry(rest); err != nil {
@@ -182,7 +193,7 @@ func (d *decompressor) cutEntry(data []byte) (e *entry, rest []byte, err error) 
 
 // WithChecked returns a snapshot with the same content and another Checked time.
 func (s *Snapshot) WithChecked(checked time.Time) *Snapshot {
-	next := &Snapshot{data: bytes.Clone(s.data), meta: Meta{Checked: checked.UTC(), Digest: s.meta.Digest}}
+	next := &Snapshot{data: bytes.Clone(s.data), meta: Meta{Floor: s.meta.Floor, Checked: checked.UTC(), Digest: s.meta.Digest}}
 	body := next.data[:len(next.data)-crc32.Size]
 	binary.BigEndian.PutUint64(body[len(magic)+1:], uint64(checked.UnixNano()))
 	binary.BigEndian.PutUint32(next.data[len(body):], crc32.ChecksumIEEE(body))

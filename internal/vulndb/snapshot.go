@@ -47,6 +47,9 @@ type Meta struct {
 	Sources []string
 	// Modified is when the main database last changed.
 	Modified time.Time
+	// Floor is set if the snapshot replaced one whose main database was modified later, because
+	// --vulndb changed. It keeps the order of snapshots from going backward.
+	Floor time.Time
 	// Checked is when the sources were last read.
 	Checked time.Time
 	// Records counts the stored records, and Skipped the malformed ones.
@@ -55,11 +58,16 @@ type Meta struct {
 	Digest string
 }
 
-// Newer reports whether m replaces than. Snapshots are ordered by Modified, Checked and Digest.
-// The zero Meta stands for no snapshot.
-func (m Meta) Newer(than Meta) bool {
-	return cmp.Or(m.Modified.Compare(than.Modified), m.Checked.Compare(than.Checked), strings.Compare(m.Digest, than.Digest)) > 0
+// Rank returns Floor if that is set, and otherwise Modified.
+func (m Meta) Rank() time.Time { return cmp.Or(m.Floor, m.Modified) }
+
+// Compare orders snapshots by Rank, Checked and Digest. The zero Meta stands for no snapshot.
+func (m Meta) Compare(to Meta) int {
+	return cmp.Or(m.Rank().Compare(to.Rank()), m.Checked.Compare(to.Checked), strings.Compare(m.Digest, to.Digest))
 }
+
+// Newer reports whether m replaces than.
+func (m Meta) Newer(than Meta) bool { return m.Compare(than) > 0 }
 
 // Snapshot is an immutable set of records. The OSV documents stay compressed in memory.
 type Snapshot struct {

@@ -1,13 +1,15 @@
 package vulnfeed
 
 import (
-	"bytes"
+	"bufio"
+	"compress/gzip"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
 	"path"
+	"slices"
 	"strings"
 	"time"
 
@@ -15,16 +17,52 @@ import (
 	"github.com/ringmod/ringmod/internal/vulndb"
 )
 
-// maxReported is the number of malformed records that are logged for each source.
-const maxReported = 20
+const (
+	// maxReported is the number of malformed records that are logged for each source.
+	maxReported = 20
+	// maxSourceSize limits the records of a source, including those of other ecosystems.
+	maxSourceSize = 4 << 30
+)
 
-func isRecordFile(name string) bool { return strings.EqualFold(path.Ext(name), ".json") }
+func isRecordFile(name string) bool {
+	return strings.EqualFold(path.Ext(strings.TrimSuffix(name, ".gz")), ".json")
+}
+
+func isIndexFile(name string) bool {
+	dir, file := path.Split(strings.TrimSuffix(name, ".gz"))
+	return path.Base(dir) == "index" && slices.Contains([]string{"db.json", "modules.json", "vulns.json"}, file)
+}
+
+// readAll returns up to limit bytes. It recognizes gzip by the content, because HTTP may or may not
+// have decoded a .gz file.
+func readAll(r io.Reader, limit int64) ([]byte, error) {
+	buffered := bufio.NewReaderSize(r, 16)
+	r = buffered
+	magic, err := buffered.Peek(2)
+	if err != nil && !errors.Is(err, io.EOF) {
+		return nil, err
+	}
+	if string(magic) == "\x1f\x8b" {
+		if r, err = gzip.NewReader(io.LimitReader(r, limit)); err != nil {
+			return nil, err
+		}
+	}
+	data, err := io.ReadAll(io.LimitReader(r, limit+1))
+	if int64(len(data)) > limit {
+		return nil, errFileSize(limit)
+	}
+	return data, err
+}
+
+func errFileSize(limit int64) error {
+	return fmt.Errorf("%w: the file exceeds %s", vulndb.ErrTooLarge, textfmt.Size(uint64(limit)))
+}
 
 // collector adds the files of one source to a database and reports the malformed ones.
 type collector struct {
 	builder *vulndb.Builder
 	log     *slog.Logger
-	buf     bytes.Buffer
+	size    int64 // of the files, decompressed
 	skipped int
 	first   error // why the first record was skipped
 }
@@ -44,11 +82,14 @@ func (c *collector) add(ctx context.Context, name string, modified time.Time, op
 		return fmt.Errorf("%s: %w", name, err)
 	}
 	defer f.Close()
-	c.buf.Reset()
-	if _, err := c.buf.ReadFrom(io.LimitReader(f, vulndb.MaxRecordSize+1)); err != nil {
+	data, err := readAll(f, vulndb.MaxRecordSize)
+	if err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
-	switch err := c.builder.Add(c.buf.Bytes(), modified); {
+	if c.size += int64(len(data)); c.size > maxSourceSize {
+		return fmt.Errorf("%w: the source exceeds %s", vulndb.ErrTooLarge, textfmt.Size(maxSourceSize))
+	}
+	switch err := c.builder.Add(data, modified); {
 	case errors.Is(err, vulndb.ErrTooLarge):
 		return fmt.Errorf("%s: %w", name, err)
 	case err != nil && !errors.Is(err, vulndb.ErrOtherEcosystem):

@@ -15,45 +15,37 @@ import (
 	gomodule "golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/sysfile"
-	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/internal/vulndb"
 )
 
-// Limits of a directory, including the records of other ecosystems.
-const (
-	maxDirEntries = 2_000_000
-	maxDirSize    = 4 << 30
-)
+// maxDirEntries limits the files of a directory, including the records of other ecosystems.
+const maxDirEntries = 2_000_000
 
-func (r *refresh) readExtraDir(ctx context.Context, src source) (*vulndb.Database, error) {
-	w, err := r.walk(ctx, src)
-	if err != nil {
-		return nil, err
-	}
-	return w.database(ctx, vulndb.Source{Name: src.name, Modified: w.builder.Newest()})
-}
-
-// readMainDir reads a directory as the main database. Its time is that of index/db.json, or else of
+// readFile reads a zip or a directory. The time of a directory is that of index/db.json, or else of
 // the module version in its path, or else of its newest record.
-func (r *refresh) readMainDir(ctx context.Context, src source) (*vulndb.Database, error) {
-	w, err := r.walk(ctx, src)
+func (r *refresh) readFile(ctx context.Context, src source) (*vulndb.Database, error) {
+	root, err := filepath.EvalSymlinks(sysfile.FromURL(src.url.Path))
 	if err != nil {
 		return nil, err
 	}
-	modified, err := readIndexFile(os.DirFS(w.root))
+	if info, err := os.Stat(root); err == nil && info.Mode().IsRegular() {
+		f, err := sysfile.Open(root)
+		if err != nil {
+			return nil, err
+		}
+		defer func() { _ = f.Close() }()
+		return r.readZip(ctx, src, f, info.Size(), vulndb.Source{})
+	}
+	w := &walker{collector: r.newCollector(src.name), root: root, now: r.now, visited: map[string]bool{root: true}}
+	if err := w.dir(ctx, ""); err != nil {
+		return nil, err
+	}
+	modified, err := readIndexFile(os.DirFS(root), "")
 	if err != nil {
-		modified, err = commitTime(w.root)
+		modified, err = commitTime(root)
 	}
 	if err != nil {
-		modified = w.builder.Newest()
-		before := r.previous.Meta()
-		if modified.After(r.now) {
-			modified = r.now
-		}
-		// Deleting the newest record is a change, unlike restoring an old copy of the directory.
-		if modified.Before(before.Modified) && r.previous != nil && before.Sources[0] == src.name && !w.builder.Reverted() {
-			modified = before.Modified
-		}
+		modified = r.inferModified(src, w.builder)
 	}
 	d, err := w.database(ctx, vulndb.Source{Name: src.name, Modified: modified})
 	if err != nil {
@@ -70,7 +62,7 @@ func commitTime(dir string) (time.Time, error) {
 	return gomodule.PseudoVersionTime(version)
 }
 
-// walker reads the .json files in a directory tree. It skips hidden files and follows symbolic links,
+// walker reads the record files in a directory tree. It skips hidden files and follows symbolic links,
 // which Kubernetes uses for the files of a volume.
 type walker struct {
 	*collector
@@ -78,16 +70,6 @@ type walker struct {
 	now     time.Time
 	visited map[string]bool // the targets of links to directories
 	entries int
-	size    int64
-}
-
-func (r *refresh) walk(ctx context.Context, src source) (*walker, error) {
-	root, err := filepath.EvalSymlinks(sysfile.FromURL(src.url.Path))
-	if err != nil {
-		return nil, err
-	}
-	w := &walker{collector: r.newCollector(src.name), root: root, now: r.now, visited: map[string]bool{root: true}}
-	return w, w.dir(ctx, "")
 }
 
 func (w *walker) dir(ctx context.Context, dir string) error {
@@ -103,7 +85,7 @@ func (w *walker) dir(ctx context.Context, dir string) error {
 	}
 	for _, e := range entries {
 		name := path.Join(dir, e.Name())
-		if strings.HasPrefix(e.Name(), ".") || name == indexFile || name == "index/modules.json" || name == "index/vulns.json" {
+		if strings.HasPrefix(e.Name(), ".") || isIndexFile(name) {
 			continue
 		}
 		if err := w.entry(ctx, name, e.Type()&fs.ModeSymlink != 0); err != nil {
@@ -133,8 +115,10 @@ func (w *walker) entry(ctx context.Context, name string, isLink bool) error {
 	case !info.Mode().IsRegular() || !isRecordFile(name):
 		return nil
 	}
-	if w.size += info.Size(); w.size > maxDirSize {
-		return fmt.Errorf("%w: the directory exceeds %s", vulndb.ErrTooLarge, textfmt.Size(maxDirSize))
+	if plain, ok := strings.CutSuffix(file, ".gz"); ok {
+		if _, err := os.Stat(plain); err == nil {
+			return nil // a mirror has both forms
+		}
 	}
 	modified := info.ModTime()
 	if modified.After(w.now) {

@@ -2,13 +2,15 @@
 package vulnfeed
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
 	"net/http"
-	"slices"
+	"path"
+	"strings"
 	"time"
 
 	"github.com/ringmod/ringmod/internal/vulndb"
@@ -19,7 +21,7 @@ type Config struct {
 	Sources Sources
 	// Upstream is the GOPROXY list of the upstream. It selects the default sources.
 	Upstream string
-	// Offline restricts the feed to directories, which are merged into an imported snapshot.
+	// Offline restricts the feed to files, which are merged into an imported snapshot.
 	Offline bool
 	// Client is required for URL sources, and Module for the source "module".
 	Client *http.Client
@@ -38,8 +40,9 @@ type ModuleSource struct {
 
 // Feed reads the sources. It is safe for concurrent use.
 type Feed struct {
-	cfg          Config
-	remote, dirs []source
+	cfg       Config
+	hasRemote bool   // the list names a remote source, even if the feed is offline
+	slots     []slot // those that the feed may read, starting with the main database
 }
 
 // New returns a Feed. It performs no I/O.
@@ -47,154 +50,195 @@ func New(cfg Config) *Feed {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
-	f := &Feed{cfg: cfg}
-	f.remote, f.dirs = cfg.Sources.resolve(cfg.Upstream)
+	remote, files := cfg.Sources.resolve(cfg.Upstream)
+	f := &Feed{cfg: cfg, hasRemote: len(remote) > 0}
+	if f.hasRemote && !cfg.Offline {
+		f.slots = append(f.slots, remoteSlot(remote))
+	}
+	for _, src := range files {
+		f.slots = append(f.slots, slot{key: src.name, sources: []source{src}})
+	}
 	return f
 }
 
-// Empty reports whether the feed has no source that it may read.
-func (f *Feed) Empty() bool { return len(f.dirs) == 0 && (f.cfg.Offline || len(f.remote) == 0) }
+// Keys identifies the sources that the feed may read, without credentials.
+func (f *Feed) Keys() (keys []string) {
+	for _, s := range f.slots {
+		keys = append(keys, s.key)
+	}
+	return keys
+}
+
+// maxDelay is how long a remote source, or one of another node, may go unread before it is a gap.
+const maxDelay = 24 * time.Hour
 
 var (
 	errOlder   = errors.New("the source is older than the current snapshot")
 	errOffline = errors.New("nothing is downloaded in offline mode: import a bundle that includes the database")
 )
 
-// Fetch returns a snapshot that is newer than previous, which may be nil.
+// Fetch reads the sources that plan selects, and returns a snapshot that is newer than previous, which
+// may be nil. The snapshot is nil if there is nothing new.
 //
-// A source that fails keeps its records from previous. If other sources have changed, Fetch then
-// returns both a snapshot and an error.
-func (f *Feed) Fetch(ctx context.Context, previous *vulndb.Snapshot) (*vulndb.Snapshot, error) {
-	if f.cfg.Sources.off {
+// A source that fails keeps its records from previous, so Fetch may return both a snapshot and an error.
+func (f *Feed) Fetch(ctx context.Context, previous *vulndb.Snapshot, plan Plan) (*vulndb.Snapshot, error) {
+	switch {
+	case f.cfg.Sources.off:
 		return nil, vulndb.ErrDisabled
-	}
-	if f.Empty() {
+	case previous == nil && f.hasRemote && f.cfg.Offline:
 		return nil, errOffline
 	}
-	r := &refresh{Feed: f, previous: previous, old: previous.Databases(), now: time.Now()}
-	main, dirs, mainErr := r.mainDatabase(ctx)
-	if main == nil {
-		return nil, mainErr
+	r := &refresh{Feed: f, previous: previous, plan: plan, now: time.Now().UTC(), databases: f.fill(previous.Databases(), nil, time.Time{})}
+	// Another list of sources may expose records that others have shadowed, so all are read again.
+	all := plan.Scheduled || previous == nil || f.outdated(r.databases, plan)
+	renewed := all // Checked advances only if the main database did not fail
+	var errs []error
+	for n, s := range f.slots {
+		i := f.find(r.databases, s)
+		if !all && !waits(r.databases[i]) {
+			continue
+		}
+		d, err := r.read(ctx, s, i)
+		switch {
+		case err != nil && i == 0 && previous == nil:
+			return nil, err
+		case err != nil:
+			d, errs, renewed = r.failed(s, i), append(errs, err), renewed && i > 0
+		case n == 0:
+			r.primary = d
+		}
+		r.databases[i] = d
 	}
-	extra, extraErr := r.extraDatabases(ctx, main, dirs)
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	// Checked orders snapshots of the same main database, so it must advance even if the main
-	// database could not be read or another node's clock is ahead.
-	checked := previous.Meta().Checked.Add(time.Nanosecond)
-	if mainErr == nil && r.now.After(checked) {
-		checked = r.now
+	if all {
+		r.arrange()
 	}
-	next, err := vulndb.Merge(checked, main, extra...)
-	if err != nil || mainErr != nil && next.Meta().Digest == previous.Meta().Digest {
+	checked := r.now
+	if !renewed {
+		checked = previous.Meta().Checked
+	}
+	next, err := vulndb.Supersede(previous.Meta(), checked, r.databases)
+	if err != nil || !renewed && next.Meta().Digest == previous.Meta().Digest {
 		next = nil
 	}
-	return next, errors.Join(mainErr, extraErr, err)
+	return next, errors.Join(append(errs, err)...)
 }
 
 // refresh is the state of one Fetch.
 type refresh struct {
 	*Feed
-	previous *vulndb.Snapshot
-	old      []*vulndb.Database
-	now      time.Time
+
+	previous  *vulndb.Snapshot
+	plan      Plan
+	now       time.Time
+	databases []*vulndb.Database // of the next snapshot
+	primary   *vulndb.Database   // of the first slot, once it has been read
+
+	// old is the previous database of the slot that is being read. Its replacement must not be older
+	// than notBefore.
+	old       *vulndb.Database
+	notBefore time.Time
 }
 
-// mainDatabase returns the main database and the directories to merge into it. With an error, it
-// returns the previous main database, if there is one.
-func (r *refresh) mainDatabase(ctx context.Context) (main *vulndb.Database, dirs []source, err error) {
-	if len(r.old) > 0 {
-		main = r.old[0]
+// read returns the replacement for r.databases[i] from the first source of s that works.
+func (r *refresh) read(ctx context.Context, s slot, i int) (*vulndb.Database, error) {
+	r.old, r.notBefore = r.databases[i], time.Time{}
+	if i == 0 || s.isRemote() {
+		r.notBefore = r.old.Source().Modified
 	}
-	switch {
-	case len(r.remote) == 0:
-		first := r.dirs[0]
-		d, err := r.readMainDir(ctx, first)
-		switch {
-		case err == nil:
-			return d, r.dirs[1:], nil
-		case errors.Is(err, errOlder) && main.Source().Name != first.name:
-			r.cfg.Logger.WarnContext(ctx, "directory is older than the current vulnerability database and is merged into it", "vulndb", first.name)
-			return main, r.dirs, nil
-		}
-		return main, r.dirs[1:], fmt.Errorf("%s: %w", first.name, err)
-	case r.cfg.Offline && main == nil:
-		return nil, nil, errOffline
-	case r.cfg.Offline:
-		return main, r.dirs, nil
+	current := func(d *vulndb.Database, key string) *vulndb.Database {
+		src := d.Source()
+		src.Key, src.Due, src.Unread = key, time.Time{}, false
+		return d.WithSource(src)
 	}
 	var errs []error
-	for _, src := range r.remote {
-		read := r.readURL
-		if src.kind == moduleSource {
-			read = r.readModule
-		}
-		d, err := read(ctx, src)
+	for _, src := range s.sources {
+		d, err := r.readSource(ctx, src)
 		switch {
 		case err == nil:
 			if len(errs) > 0 {
 				r.cfg.Logger.WarnContext(ctx, "using a fallback vulnerability database", "vulndb", src.name, "err", errors.Join(errs...))
 			}
-			return d, r.dirs, nil
-		case errors.Is(err, errOlder):
+			return current(d, s.key), nil
+		case errors.Is(err, errOlder) && s.isRemote():
 			r.cfg.Logger.InfoContext(ctx, "vulnerability database source is older than the current snapshot", "vulndb", src.name)
 		default:
 			errs = append(errs, fmt.Errorf("%s: %w", src.name, err))
 		}
 	}
-	return main, r.dirs, errors.Join(errs...)
-}
-
-func (r *refresh) extraDatabases(ctx context.Context, main *vulndb.Database, dirs []source) ([]*vulndb.Database, error) {
-	var (
-		extra []*vulndb.Database
-		errs  []error
-	)
-	for _, src := range dirs {
-		d, err := r.readExtraDir(ctx, src)
-		if err != nil {
-			errs = append(errs, fmt.Errorf("%s: %w", src.name, err))
-			d = r.oldDatabase(src.name)
-		}
-		if d != nil && d != main {
-			extra = append(extra, d)
-		}
+	if len(errs) > 0 {
+		return nil, errors.Join(errs...)
 	}
-	if r.cfg.Offline && len(r.old) > 0 && main == r.old[0] {
-		// An imported snapshot may include directories that exist only where it was exported.
-		for _, d := range r.old[1:] {
-			if !slices.ContainsFunc(r.dirs, func(src source) bool { return src.name == d.Source().Name }) {
-				extra = append(extra, d)
-			}
-		}
+	return current(r.old, r.old.Source().Key), nil
+}
+
+func (r *refresh) readSource(ctx context.Context, src source) (*vulndb.Database, error) {
+	switch {
+	case src.kind == fileSource:
+		return r.readFile(ctx, src)
+	case src.kind == moduleSource:
+		return r.readModule(ctx, src)
+	case strings.EqualFold(path.Ext(src.url.Path), ".zip"):
+		return r.readZipURL(ctx, src)
 	}
-	return extra, errors.Join(errs...)
+	return r.readServer(ctx, src)
 }
 
-func (r *refresh) oldDatabase(name string) *vulndb.Database {
-	for _, d := range r.old {
-		if d.Source().Name == name {
-			return d
-		}
+// failed returns r.databases[i], marked for a slot that could not be read. Results show the age of
+// the main database but not of a directory, so only a remote source may fail for a while.
+func (r *refresh) failed(s slot, i int) *vulndb.Database {
+	d := r.databases[i]
+	src := d.Source()
+	switch {
+	case !s.isRemote():
+		src.Unread = true
+	case i > 0 || !src.Due.IsZero():
+		return r.postponed(d)
+	case src.Key != "": // an import may be meant for a cluster that cannot reach its source
+		src.Unread = src.Unread || r.now.Sub(r.previous.Meta().Checked) > maxDelay
 	}
-	return nil
+	return d.WithSource(src)
 }
 
-// unchanged reports whether the previous main database has this revision of src.
-func (r *refresh) unchanged(src source, revision string) bool {
-	return len(r.old) > 0 && r.old[0].Source().Name == src.name && r.old[0].Source().Revision == revision
+// postponed returns d, marked for a refresh that did not read it.
+func (r *refresh) postponed(d *vulndb.Database) *vulndb.Database {
+	src := d.Source()
+	src.Due = cmp.Or(src.Due, r.now)
+	src.Unread = src.Unread || r.now.Sub(src.Due) > maxDelay
+	return d.WithSource(src)
 }
 
-// checkModified checks the time of a main database.
+// revision returns the revision of src that the previous snapshot has, if any.
+func (r *refresh) revision(src source) string {
+	if old := r.old.Source(); old.Name == src.name {
+		return old.Revision
+	}
+	return ""
+}
+
+// checkModified checks the time of a source.
 func (r *refresh) checkModified(t time.Time) error {
 	switch {
 	case t.IsZero():
 		return errors.New("the source has no modification time")
 	case t.After(r.now.Add(24 * time.Hour)): // it would block every later update
 		return fmt.Errorf("the modification time %s is in the future: check the clocks", t.Format(time.RFC3339))
-	case t.Before(r.previous.Meta().Modified):
+	case t.Before(r.notBefore):
 		return errOlder
 	}
 	return nil
+}
+
+// inferModified returns the time of a source without an index, which is that of its newest record.
+func (r *refresh) inferModified(src source, b *vulndb.Builder) time.Time {
+	switch modified := b.Newest(); {
+	case modified.After(r.now):
+		return r.now
+	case modified.Before(r.notBefore) && r.old.Source().Name == src.name && !b.Reverted():
+		return r.notBefore // deleting the newest record is a change, unlike restoring an old copy
+	default:
+		return modified
+	}
 }

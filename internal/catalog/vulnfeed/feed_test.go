@@ -60,7 +60,7 @@ func follow(t *testing.T, cfg vulnfeed.Config, list ...string) *follower {
 // fetch checks the records that the follower has after a Fetch, and returns the error.
 func (f *follower) fetch(t *testing.T, ids ...string) error {
 	t.Helper()
-	s, err := f.Fetch(t.Context(), f.current)
+	s, err := f.Fetch(t.Context(), f.current, vulnfeed.Plan{Scheduled: true, Complete: true})
 	if s != nil {
 		if !s.Newer(f.current) {
 			t.Fatalf("%+v is not newer than %+v", s.Meta(), f.current.Meta())
@@ -255,7 +255,9 @@ func TestOfflineFeedMergesDirectoriesIntoAnImport(t *testing.T) {
 	before, _ := server.Requests()
 	f := follow(t, vulnfeed.Config{Offline: true}, server.URL, "module", vulndbtest.FileURL(vulndbtest.Dir(t, record("MAL-2"))))
 	f.fetchFails(t)
-	f.current = online.current
+	var err error
+	f.current, err = f.Import(online.current, nil)
+	must(t, err)
 	must(t, f.fetch(t, "GO-1", "MAL-1", "MAL-2"))
 	if after, _ := server.Requests(); after != before {
 		t.Error("an offline feed sent a request")
@@ -328,7 +330,7 @@ func FuzzParse(f *testing.F) {
 		f.Add(list)
 	}
 	f.Fuzz(func(t *testing.T, list string) {
-		if s, err := vulnfeed.Parse(list); err == nil && vulnfeed.New(vulnfeed.Config{Sources: s}).Empty() != s.Off() {
+		if s, err := vulnfeed.Parse(list); err == nil && (len(vulnfeed.New(vulnfeed.Config{Sources: s}).Keys()) == 0) != s.Off() {
 			t.Fatal(`only "off" may leave the feed empty`)
 		}
 	})

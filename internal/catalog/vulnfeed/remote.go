@@ -3,12 +3,11 @@ package vulnfeed
 import (
 	"archive/zip"
 	"bytes"
+	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"net/http"
 	"net/url"
 	"strings"
@@ -18,136 +17,139 @@ import (
 	"github.com/ringmod/ringmod/internal/vulndb"
 )
 
-const (
-	modulePath   = "golang.org/x/vulndb"
-	indexFile    = "index/db.json"
-	maxIndexSize = 64 << 10
-)
+const modulePath = "golang.org/x/vulndb"
 
-// readURL reads a database that follows https://go.dev/security/vuln/database.
-func (r *refresh) readURL(ctx context.Context, src source) (*vulndb.Database, error) {
-	data, etag, err := r.get(ctx, src, indexFile, maxIndexSize)
+// readServer reads a database that follows https://go.dev/security/vuln/database.
+func (r *refresh) readServer(ctx context.Context, src source) (*vulndb.Database, error) {
+	index, err := r.getJSON(ctx, src, indexFile, "", maxIndexSize)
 	if err != nil {
 		return nil, err
 	}
-	modified, err := readIndex(bytes.NewReader(data))
+	modified, err := parseIndex(index.data)
 	if err != nil {
 		return nil, err
 	}
 	// A gateway's ETag also changes with its extra directories, which the time does not cover.
-	revision := modified.Format(time.RFC3339Nano) + " " + textfmt.Line(etag, 200)
-	if r.unchanged(src, revision) {
-		return r.old[0], nil
+	revision := modified.Format(time.RFC3339Nano) + " " + index.etag
+	if revision == r.revision(src) {
+		return r.old, nil
 	}
 	if err := r.checkModified(modified); err != nil {
 		return nil, err
 	}
-	if data, _, err = r.get(ctx, src, "vulndb.zip", vulndb.MaxSize); err != nil {
-		return nil, err
+	file, err := r.get(ctx, src.url.JoinPath("vulndb.zip"), "", vulndb.MaxSize)
+	// Some servers respond to an unknown path with a web page.
+	if isMissing(err) || err == nil && !bytes.HasPrefix(file.data, []byte("PK")) {
+		return r.readMirror(ctx, src, modified)
 	}
-	z, err := zip.NewReader(bytes.NewReader(data), int64(len(data)))
 	if err != nil {
 		return nil, fmt.Errorf("vulndb.zip: %w", err)
 	}
-	// A cache may serve a zip that is older than the index. Download it again next time.
-	if t, err := readIndexFile(z); err == nil && t.Before(modified) {
-		if err := r.checkModified(t); err != nil {
-			return nil, err
-		}
-		modified, revision = t, ""
-	}
-	return r.readZip(ctx, z, "ID/", vulndb.Source{Name: src.name, Revision: revision, Modified: modified})
+	return r.readZip(ctx, src, bytes.NewReader(file.data), int64(len(file.data)), vulndb.Source{Revision: revision, Modified: modified})
 }
 
-func (r *refresh) get(ctx context.Context, src source, file string, limit int64) (data []byte, etag string, err error) {
-	defer func() {
-		if e, ok := errors.AsType[*url.Error](err); ok {
-			err = e.Err // the URL may contain credentials
-		}
-		if err != nil {
-			err = fmt.Errorf("%s: %w", file, err)
-		}
-	}()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, src.url.JoinPath(file).String(), nil)
+// readZipURL reads a zip, unless the server reports that it has not changed.
+func (r *refresh) readZipURL(ctx context.Context, src source) (*vulndb.Database, error) {
+	file, err := r.get(ctx, src.url, r.revision(src), vulndb.MaxSize)
+	if errors.Is(err, statusError(http.StatusNotModified)) && r.revision(src) != "" {
+		return r.old, nil
+	}
 	if err != nil {
-		return nil, "", err
+		return nil, err
+	}
+	return r.readZip(ctx, src, bytes.NewReader(file.data), int64(len(file.data)), vulndb.Source{Revision: cmp.Or(file.etag, file.lastModified)})
+}
+
+// download is the response to a successful request.
+type download struct {
+	data               []byte
+	etag, lastModified string
+	suffix             string // ".gz" if getJSON found the compressed file
+}
+
+// statusError is an unexpected HTTP status.
+type statusError int
+
+func (e statusError) Error() string {
+	return fmt.Sprintf("HTTP %d %s", int(e), http.StatusText(int(e)))
+}
+
+// isMissing reports whether the server may lack a file. S3 then returns 403 to a client that cannot list the bucket.
+func isMissing(err error) bool {
+	code, _ := errors.AsType[statusError](err)
+	return code == http.StatusNotFound || code == http.StatusGone || code == http.StatusForbidden
+}
+
+// getJSON downloads name or name.gz, starting with the one that has suffix.
+func (r *refresh) getJSON(ctx context.Context, src source, name, suffix string, limit int64) (download, error) {
+	file, err := r.get(ctx, src.url.JoinPath(name+suffix), "", limit)
+	if isMissing(err) {
+		suffix = strings.TrimPrefix(".gz", suffix) // the other one
+		file, err = r.get(ctx, src.url.JoinPath(name+suffix), "", limit)
+	}
+	if err != nil {
+		return download{}, fmt.Errorf("%s: %w", name, err)
+	}
+	file.suffix = suffix
+	return file, nil
+}
+
+// get downloads a file. validator, if set, is the ETag or else the Last-Modified time of an earlier download.
+func (r *refresh) get(ctx context.Context, u *url.URL, validator string, limit int64) (download, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
+	if err != nil {
+		return download{}, withoutURL(err)
+	}
+	if _, err := http.ParseTime(validator); err == nil {
+		req.Header.Set("If-Modified-Since", validator)
+	} else if validator != "" {
+		req.Header.Set("If-None-Match", validator)
 	}
 	resp, err := r.cfg.Client.Do(req)
 	if err != nil {
-		return nil, "", err
+		return download{}, withoutURL(err)
 	}
 	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		return nil, "", fmt.Errorf("HTTP %d %s", resp.StatusCode, http.StatusText(resp.StatusCode))
+	switch {
+	case resp.StatusCode != http.StatusOK:
+		return download{}, statusError(resp.StatusCode)
+	case resp.ContentLength > limit:
+		return download{}, errFileSize(limit)
 	}
-	if resp.ContentLength <= limit {
-		if data, err = io.ReadAll(io.LimitReader(resp.Body, limit+1)); err != nil || int64(len(data)) <= limit {
-			return data, resp.Header.Get("ETag"), err
-		}
-	}
-	return nil, "", fmt.Errorf("%w: the file exceeds %s", vulndb.ErrTooLarge, textfmt.Size(uint64(limit)))
+	data, err := readAll(resp.Body, limit)
+	return download{data: data, etag: textfmt.Line(resp.Header.Get("ETag"), 200), lastModified: textfmt.Line(resp.Header.Get("Last-Modified"), 200)}, err
 }
 
-func readIndex(r io.Reader) (time.Time, error) {
-	var index struct{ Modified time.Time }
-	if json.NewDecoder(io.LimitReader(r, maxIndexSize)).Decode(&index) != nil || index.Modified.IsZero() {
-		return time.Time{}, errors.New(indexFile + ` is not a JSON object with a "modified" time: check that the source is a Go vulnerability database`)
+// withoutURL removes the URL, which may contain credentials, from an error.
+func withoutURL(err error) error {
+	if e, ok := errors.AsType[*url.Error](err); ok {
+		return e.Err
 	}
-	return index.Modified.UTC(), nil
-}
-
-func readIndexFile(fsys fs.FS) (time.Time, error) {
-	f, err := fsys.Open(indexFile)
-	if err != nil {
-		return time.Time{}, err
-	}
-	defer func() { _ = f.Close() }()
-	return readIndex(f)
+	return err
 }
 
 // readModule reads the records in golang.org/x/vulndb. They have no modification times.
-func (r *refresh) readModule(ctx context.Context, src source) (d *vulndb.Database, err error) {
+func (r *refresh) readModule(ctx context.Context, src source) (*vulndb.Database, error) {
 	version, modified, err := r.cfg.Module.Latest(ctx, modulePath)
 	if err != nil {
 		return nil, err
 	}
-	if r.unchanged(src, version) {
-		return r.old[0], nil
+	if version == r.revision(src) {
+		return r.old, nil
 	}
 	if err := r.checkModified(modified); err != nil {
 		return nil, err
 	}
+	c := r.newCollector(src.name)
 	err = r.cfg.Module.Zip(ctx, modulePath, version, func(file io.ReaderAt, size int64) error {
 		z, err := zip.NewReader(file, size)
 		if err != nil {
 			return err
 		}
-		d, err = r.readZip(ctx, z, modulePath+"@"+version+"/data/osv/", vulndb.Source{Name: src.name, Revision: version, Modified: modified})
-		return err
+		return c.addZip(ctx, z, modulePath+"@"+version+"/data/osv/", modified)
 	})
-	return d, err
-}
-
-func (r *refresh) readZip(ctx context.Context, z *zip.Reader, prefix string, src vulndb.Source) (*vulndb.Database, error) {
-	// archive/zip fails if a file is larger than declared, so the declared sizes can be trusted.
-	var (
-		files []*zip.File
-		total uint64
-	)
-	for _, f := range z.File {
-		if strings.HasPrefix(f.Name, prefix) && isRecordFile(f.Name) {
-			files = append(files, f)
-			total += min(f.UncompressedSize64, vulndb.MaxDecompressedSize+1)
-		}
+	if err != nil {
+		return nil, err
 	}
-	if len(files) > vulndb.MaxRecords || total > vulndb.MaxDecompressedSize {
-		return nil, fmt.Errorf("%w: the zip has more than %d records or %s", vulndb.ErrTooLarge, vulndb.MaxRecords, textfmt.Size(vulndb.MaxDecompressedSize))
-	}
-	c := r.newCollector(src.Name)
-	for _, f := range files {
-		if err := c.add(ctx, strings.TrimPrefix(f.Name, prefix), src.Modified, f.Open); err != nil {
-			return nil, err
-		}
-	}
-	return c.database(ctx, src)
+	return c.database(ctx, vulndb.Source{Name: src.name, Revision: version, Modified: modified})
 }

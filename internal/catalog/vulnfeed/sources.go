@@ -23,7 +23,7 @@ type sourceKind int
 const (
 	urlSource sourceKind = iota + 1
 	moduleSource
-	dirSource
+	fileSource
 	defaultSource
 )
 
@@ -44,7 +44,7 @@ func (s Sources) Off() bool { return s.off }
 // Parse parses a comma-separated list of sources, or "off".
 //
 // URLs, "module" and "default" are main databases: each is a fallback for those before it. Every
-// file:// directory is merged into the main database. In a list of directories only, the first is the
+// file:// directory or zip is merged into the main database. In a list of files only, the first is the
 // main database. An empty list means "default".
 func Parse(list string) (Sources, error) {
 	if strings.EqualFold(strings.TrimSpace(list), "off") {
@@ -59,7 +59,7 @@ func Parse(list string) (Sources, error) {
 		if err != nil {
 			return Sources{}, fmt.Errorf("source %d: %w", i+1, err) // the text may contain a password
 		}
-		if src.kind != dirSource || !slices.ContainsFunc(s.list, func(o source) bool { return o.name == src.name }) {
+		if src.kind != fileSource || !slices.ContainsFunc(s.list, func(o source) bool { return o.name == src.name }) {
 			s.list = append(s.list, src)
 		}
 	}
@@ -87,7 +87,7 @@ func parseSource(text string) (source, error) {
 		if u.Host != "" || u.User != nil || !path.IsAbs(u.Path) {
 			return source{}, errors.New("a file URL needs an absolute path, as in file:///srv/osv")
 		}
-		return source{kind: dirSource, name: "file://" + path.Clean(u.Path), url: u}, nil
+		return source{kind: fileSource, name: "file://" + path.Clean(u.Path), url: u}, nil
 	case u.Hostname() == "":
 		return source{}, errors.New("the URL has no host")
 	case strings.Contains(u.Path, "@"):
@@ -108,16 +108,16 @@ func isLoopback(host string) bool {
 	return strings.EqualFold(host, "localhost") || err == nil && ip.Unmap().IsLoopback()
 }
 
-// resolve expands "default" and separates the main databases from the directories.
-func (s Sources) resolve(upstream string) (remote, dirs []source) {
+// resolve expands "default" and separates the main databases from the files.
+func (s Sources) resolve(upstream string) (remote, files []source) {
 	list := s.list
 	if len(list) == 0 && !s.off {
 		list = []source{{kind: defaultSource}}
 	}
 	for _, src := range list {
 		switch {
-		case src.kind == dirSource:
-			dirs = append(dirs, src)
+		case src.kind == fileSource:
+			files = append(files, src)
 		case src.kind != defaultSource:
 			remote = append(remote, src)
 		case usesPublicMirror(upstream):
@@ -126,7 +126,7 @@ func (s Sources) resolve(upstream string) (remote, dirs []source) {
 			remote = append(remote, module)
 		}
 	}
-	return remote, dirs
+	return remote, files
 }
 
 // usesPublicMirror reports whether a GOPROXY list starts with a proxy of the Go project.

@@ -15,6 +15,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/viewer"
 	"github.com/ringmod/ringmod/internal/vulndb"
@@ -76,7 +77,23 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "the vulnerability database has only records about private modules: use a token that can read them", http.StatusServiceUnavailable)
 		return
 	}
+	if err := coverage.Check(coverage.ForViewer(client.Admin, s.Gaps()...)); err != nil && needsAllRecords(s, v, name) {
+		header.Set("Retry-After", "30")
+		http.Error(w, "cannot serve the vulnerability database: "+err.Error(), http.StatusServiceUnavailable)
+		return
+	}
 	serve(w, r, s, v, name)
+}
+
+// needsAllRecords reports whether a response would imply that the snapshot has all records. The
+// protocol cannot mark one as partial.
+func needsAllRecords(s *vulndb.Snapshot, v *view, name string) bool {
+	name = strings.TrimSuffix(strings.TrimSuffix(name, ".gz"), ".json")
+	if id, ok := strings.CutPrefix(name, "ID/"); ok {
+		r, _ := s.Record(id)
+		return r == nil || v.hides(r)
+	}
+	return name != "" && name != "index/db"
 }
 
 func isEndpoint(name string) bool {

@@ -111,3 +111,22 @@ func TestPrivateRecordsLeaveNoTraceForOtherViewers(t *testing.T) {
 		}
 	}
 }
+
+func TestResponsesThatDependOnAGapAreUnavailable(t *testing.T) {
+	t.Parallel()
+	main := vulndbtest.Snapshot(t, modified, public).Databases()[0]
+	for _, source := range []vulndb.Source{{Name: "file:///secret", Unread: true}, {Name: "file:///secret", Skipped: 1}} {
+		s, err := vulndb.Merge(modified, main, new(vulndb.Database).WithSource(source))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for name, want := range map[string]int{
+			"": 200, "index/db.json.gz": 200, "ID/GO-1.json": 200,
+			"ID/GO-2.json": 503, "index/modules.json.gz": 503, "index/vulns.json": 503, "vulndb.zip": 503,
+		} {
+			if w := request(t.Context(), handler(s, nil), "GET", name, ""); w.Code != want || strings.Contains(w.Body.String(), "secret") {
+				t.Errorf("%+v, %s: got %d %q, want %d", source, name, w.Code, w.Body, want)
+			}
+		}
+	}
+}

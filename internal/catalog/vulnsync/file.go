@@ -21,7 +21,9 @@ func (k *Keeper) load() {
 		k.cfg.Logger.Warn("cannot read the stored vulnerability database, loading it again", "path", k.cfg.File, "err", err)
 	}
 	k.saved, k.exists = s, true
-	k.current.Store(s)
+	if s != nil {
+		k.current.Store(k.adopt(context.Background(), s, nil))
+	}
 	k.used.Store(true)
 }
 

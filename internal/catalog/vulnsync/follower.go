@@ -2,17 +2,20 @@ package vulnsync
 
 import (
 	"context"
+	"slices"
 	"time"
-
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-const followInterval = 15 * time.Second
+const (
+	followInterval = 15 * time.Second
+	// catchUpInterval replaces followInterval while the copy lacks a source, or may be missing only
+	// because a node has not responded.
+	catchUpInterval = 2 * time.Second
+)
 
 // Follower keeps a gateway's copy of the database in memory.
 type Follower struct {
@@ -21,9 +24,29 @@ type Follower struct {
 	cluster Cluster
 }
 
-// NewFollower returns a Follower that sends no request until the first call of Snapshot.
+// NewFollower returns a Follower that loads nothing until the first call of Snapshot.
 func NewFollower(c Cluster) *Follower {
 	return &Follower{replica: replica{wake: work.NewSignal()}, cluster: c}
+}
+
+// Absent reports whether every node, including those that are down now, has said that it has no snapshot.
+func (f *Follower) Absent() bool { return f.absent.Load() && f.Current() == nil }
+
+// Disabled reports whether every node has said that it has --vulndb off.
+func (f *Follower) Disabled() bool { return f.off.Load() }
+
+// Notice asks a node that is new or has returned for its status, and catches up with it if the
+// database is in use.
+func (f *Follower) Notice(ctx context.Context, id string) error {
+	peers := f.cluster.poll(ctx, []string{id}, &ringmodv1.GetVulnDBRequest{}, nil)
+	f.note(peers, f.cluster.Members())
+	if unresponsive(peers[0]) {
+		return peers[0].Err
+	}
+	if f.used.Load() {
+		f.wake.Notify()
+	}
+	return nil
 }
 
 // Run follows the nodes until ctx ends.
@@ -32,23 +55,27 @@ func (f *Follower) Run(ctx context.Context) error {
 	case <-f.wake:
 	case <-ctx.Done():
 	}
-	for polls := 0; ctx.Err() == nil; {
-		delay := work.Jitter(followInterval, 0.2)
-		if f.follow(ctx) {
+	for polls := 0; ctx.Err() == nil; polls++ {
+		var delay time.Duration
+		switch loading := f.follow(ctx); {
+		case loading:
 			delay = loadingDelay(polls)
-			polls++
-		} else {
-			polls = 0
+		case f.Current() == nil && !f.Absent() || slices.ContainsFunc(f.Current().Databases(), isUnread):
+			delay, polls = work.Jitter(catchUpInterval, 0.2), -1
+		default:
+			delay, polls = work.Jitter(followInterval, 0.2), -1
 		}
 		f.sleep(ctx, delay)
 	}
 	return nil
 }
 
+func isUnread(d *vulndb.Database) bool { return d.Source().Unread }
+
 // follow copies a newer snapshot, and reports whether the first one is still loading.
 func (f *Follower) follow(ctx context.Context) (loading bool) {
-	peers := f.cluster.poll(ctx, f.Current() == nil, &ringmodv1.GetVulnDBRequest{Used: true})
-	f.cluster.pull(ctx, &f.replica, peers, f.replace)
+	enough := func(p peer) bool { return hasSnapshot(p) || p.Value.GetLoading() }
+	peers := f.cluster.sync(ctx, &f.replica, f.cluster.choose(f.Current() == nil), &ringmodv1.GetVulnDBRequest{Used: true}, enough, f.replace)
 	var enabled, hasSources bool
 	for _, p := range peers {
 		if p.Err == nil {
@@ -57,31 +84,20 @@ func (f *Follower) follow(ctx context.Context) (loading bool) {
 			loading = loading || p.Value.GetLoading()
 		}
 	}
-	if len(peers) > 0 {
-		f.noteAbsence(peers)
-	}
 	switch {
-	case allDisabled(peers):
+	case f.Disabled():
 		f.current.Store(nil)
-		f.absent.Store(true)
 		f.setLoadFailure(vulndb.ErrDisabled)
 	case f.Current() != nil:
 	case loading:
 		f.setLoadFailure(nil)
 		return true
-	case enabled:
+	case enabled && f.Absent():
 		f.setLoadFailure(failureOf(hasSources))
+	case enabled:
+		f.setLoadFailure(errUnknown)
 	default:
 		f.setLoadFailure(errNoNode)
 	}
 	return false
-}
-
-func allDisabled(peers []peer) bool {
-	for _, p := range peers {
-		if status.Code(p.Err) != codes.FailedPrecondition {
-			return false
-		}
-	}
-	return len(peers) > 0
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/ringmod/ringmod/internal/catalog/vulnfeed"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -23,23 +24,35 @@ const (
 	fetchTimeout     = 10 * time.Minute
 	joinWait         = 15 * time.Second
 	minRetry         = 30 * time.Second
+	// Work that is pending between refreshes is usually a gap, so it is retried sooner.
+	minPendingRetry = 2 * time.Second
+	maxPendingRetry = time.Minute
 )
 
 var errOlder = errors.New("the sources have an older database than the cluster")
+
+// Feed is a node's list of sources. [vulnfeed.Feed] implements and documents it.
+type Feed interface {
+	Keys() []string
+	Adopt(s, previous *vulndb.Snapshot) (*vulndb.Snapshot, error)
+	Import(s, previous *vulndb.Snapshot) (*vulndb.Snapshot, error)
+	Pending(s *vulndb.Snapshot, plan vulnfeed.Plan) bool
+	Fetch(ctx context.Context, previous *vulndb.Snapshot, plan vulnfeed.Plan) (*vulndb.Snapshot, error)
+}
 
 // Config configures a [Keeper].
 type Config struct {
 	Cluster
 
-	Self string // node ID
-	File string // stores the snapshot
-	// Fetch reads the sources; previous may be nil. If only some sources fail, it returns both a snapshot
-	// and an error. It is nil on a node without sources.
-	Fetch     func(ctx context.Context, previous *vulndb.Snapshot) (*vulndb.Snapshot, error)
+	Self      string // node ID
+	File      string // stores the snapshot
+	Feed      Feed
 	Interval  time.Duration // between refreshes; 0 means one hour
 	Reluctant bool          // the node reads the sources only if all others have failed
 	Disabled  bool          // the node neither stores nor serves the database
 	Seeded    bool          // there should be other nodes, though none may be known yet
+	// JoinError, if set, returns an error while the node cannot join its cluster.
+	JoinError func() error
 	Metrics   prometheus.Registerer
 }
 
@@ -53,9 +66,10 @@ type Keeper struct {
 	fetching atomic.Bool
 	failed   atomic.Bool // the last fetch failed, or the node is reluctant
 
-	// Only Run uses these.
-	attempts int // failed fetches since the snapshot was last fresh
-	retryAt  time.Time
+	// Only Run uses these, for scheduled refreshes and for the work that is pending between them.
+	scheduled, pending retry
+
+	storeMu sync.Mutex // held to derive the next snapshot from the current one
 
 	fileMu sync.Mutex
 	saved  *vulndb.Snapshot // the content of the file; nil if it has no snapshot
@@ -63,12 +77,24 @@ type Keeper struct {
 	warned bool             // the last write failed
 }
 
+// retry delays the attempts at some work until it is done.
+type retry struct {
+	attempts int
+	at       time.Time
+}
+
+func (r *retry) allowed() bool { return !time.Now().Before(r.at) }
+
+func (r *retry) postpone(b work.Backoff) {
+	r.at = time.Now().Add(b.Delay(r.attempts))
+	r.attempts++
+}
+
 // NewKeeper returns a Keeper with the stored snapshot, if there is a valid one.
 func NewKeeper(cfg Config) *Keeper {
 	cfg.Interval = cmp.Or(cfg.Interval, time.Hour)
 	k := &Keeper{replica: replica{wake: work.NewSignal()}, cfg: cfg}
 	k.registerMetrics()
-	k.absent.Store(cfg.Disabled)
 	k.failed.Store(cfg.Reluctant)
 	if cfg.Seeded {
 		k.joinedBy = time.Now().Add(joinWait)
@@ -88,10 +114,36 @@ func (k *Keeper) Snapshot(ctx context.Context) (*vulndb.Snapshot, error) {
 	return k.replica.Snapshot(ctx)
 }
 
+// Absent reports whether no node has a snapshot, by the last response of each.
+func (k *Keeper) Absent() bool {
+	return k.cfg.Disabled || k.Current() == nil && !k.joining() && (k.absent.Load() || len(k.cfg.Members()) == 0)
+}
+
+// Disabled reports whether the node has --vulndb off.
+func (k *Keeper) Disabled() bool { return k.cfg.Disabled }
+
+// Notice makes the node catch up with one that is new or has returned, possibly with other sources.
+func (k *Keeper) Notice(context.Context, string) error {
+	if k.used.Load() {
+		k.wake.Notify()
+	}
+	return nil
+}
+
+// joining reports whether there may be nodes that this one does not know.
+func (k *Keeper) joining() bool {
+	return time.Now().Before(k.joinedBy) && len(k.cfg.Members()) == 0 || k.cfg.JoinError != nil && k.cfg.JoinError() != nil
+}
+
+func (k *Keeper) hasSources() bool { return len(k.cfg.Feed.Keys()) > 0 }
+
 // Run keeps the snapshot up to date until ctx ends.
 func (k *Keeper) Run(ctx context.Context) error {
 	if k.cfg.Disabled {
 		return nil
+	}
+	if k.cfg.Feed.Pending(k.baseline(), vulnfeed.Plan{Complete: true}) {
+		k.wake.Notify() // --vulndb may have changed
 	}
 	// The first delay lets a restarted node find its peers, which may have refreshed already.
 	for delay := takeoverInterval; ; {
@@ -103,97 +155,133 @@ func (k *Keeper) Run(ctx context.Context) error {
 	}
 }
 
-// round catches up with other nodes, and refreshes if that is due and this node's turn. It returns the
-// delay until the next round.
+// round catches up with other nodes, and reads the sources if that is due and this node's turn. It
+// returns the delay until the next round.
 func (k *Keeper) round(ctx context.Context, woken bool) time.Duration {
-	peers := k.exchange(ctx, woken || k.mayFetch() || k.used.Load() && k.Current() == nil, false)
+	// Only a poll of all nodes shows whose turn it is, and whether one of them lists a source.
+	needsAll := func() bool {
+		return k.mayRefresh() || k.used.Load() && k.Current() == nil || k.cfg.Feed.Pending(k.baseline(), vulnfeed.Plan{Complete: true})
+	}
+	all := woken || needsAll()
+	peers := k.exchange(ctx, all, false)
 	if k.used.Load() {
 		k.save(ctx)
 	}
-	if k.due() && k.defers(peers) {
-		k.setLoadFailure(nil)
+	switch {
+	case !all && needsAll():
+		return 0
+	case k.mayRefresh() && len(peers) < len(k.cfg.Nodes()): // a node came up during the poll
 		return takeoverInterval
 	}
-	// Only a poll of all nodes shows whose turn it is.
-	if k.mayFetch() && len(peers) < len(k.cfg.Nodes()) {
-		return takeoverInterval
-	}
-	if k.mayFetch() {
-		err := k.refresh(ctx)
+	plan := k.plan(peers)
+	plan.Scheduled = k.mayRefresh() && !k.defers(peers, true)
+	if plan.Scheduled || k.cfg.Feed.Pending(k.baseline(), plan) && k.pending.allowed() && !k.defers(peers, false) {
+		err := k.refresh(ctx, plan)
 		peers = k.exchange(ctx, true, err != nil)
-		if k.due() && k.defers(peers) {
-			return takeoverInterval
-		}
 	}
-	if !k.due() {
-		k.attempts, k.retryAt = 0, time.Time{}
-	} else if k.Current() == nil {
-		k.setLoadFailure(failureOf(k.cfg.Fetch != nil || slices.ContainsFunc(peers, func(p peer) bool { return p.Value.GetHasSources() })))
+	return k.nextRound(peers)
+}
+
+// nextRound updates the state after a round, and returns the delay until the next one.
+func (k *Keeper) nextRound(peers []peer) time.Duration {
+	delay := work.Jitter(pollInterval, 0.2)
+	switch {
+	case k.cfg.Feed.Pending(k.baseline(), k.plan(peers)):
+		delay = min(delay, max(time.Until(k.pending.at), minPendingRetry))
+	case k.joining():
+		delay = takeoverInterval
+	default:
+		k.pending = retry{}
 	}
-	return work.Jitter(pollInterval, 0.2)
+	switch {
+	case !k.due():
+		k.scheduled = retry{}
+	case k.defers(peers, true):
+		k.setLoadFailure(nil)
+		return min(delay, takeoverInterval)
+	case k.Current() != nil:
+	case !k.Absent():
+		k.setLoadFailure(errUnknown)
+		return takeoverInterval
+	default:
+		k.setLoadFailure(failureOf(k.hasSources() || slices.ContainsFunc(peers, func(p peer) bool { return p.Value.GetHasSources() })))
+	}
+	return delay
 }
 
 // exchange sends this node's state to other nodes, and copies a newer snapshot from them.
 func (k *Keeper) exchange(ctx context.Context, all, failed bool) []peer {
-	peers := k.cfg.poll(ctx, all, &ringmodv1.GetVulnDBRequest{Version: versionOf(k.baseline()), Used: k.used.Load(), Failed: failed})
+	req := &ringmodv1.GetVulnDBRequest{Version: versionOf(k.baseline()), Used: k.used.Load(), Failed: failed}
+	peers := k.cfg.sync(ctx, &k.replica, k.cfg.choose(all), req, hasSnapshot, func(s *vulndb.Snapshot) bool { return k.install(ctx, s) })
 	if slices.ContainsFunc(peers, func(p peer) bool { return p.Value.GetUsed() }) {
 		k.used.Store(true)
-	}
-	k.cfg.pull(ctx, &k.replica, peers, func(s *vulndb.Snapshot) bool { return k.install(ctx, s) })
-	if len(peers) > 0 || !time.Now().Before(k.joinedBy) {
-		k.noteAbsence(peers)
 	}
 	return peers
 }
 
-// due reports whether the cluster should read the sources.
+// plan returns the sources of the other nodes. Those of a node that does not respond, or that runs an
+// older release, are unknown.
+func (k *Keeper) plan(peers []peer) vulnfeed.Plan {
+	plan := vulnfeed.Plan{Complete: !k.joining()}
+	for _, id := range k.cfg.Members() {
+		switch i := slices.IndexFunc(peers, func(p peer) bool { return p.ID == id }); {
+		case i >= 0 && len(peers[i].Value.GetSources()) > 0:
+			plan.Others = append(plan.Others, peers[i].Value.GetSources())
+		case i < 0 || unresponsive(peers[i]) || peers[i].Value.GetHasSources():
+			plan.Complete = false
+		}
+	}
+	return plan
+}
+
+// due reports whether the cluster should read all sources.
 func (k *Keeper) due() bool {
 	s := k.baseline()
 	return k.used.Load() && (s == nil || time.Since(s.Meta().Checked) >= k.cfg.Interval)
 }
 
-func (k *Keeper) mayFetch() bool {
-	return k.cfg.Fetch != nil && k.due() && !time.Now().Before(k.retryAt)
-}
+func (k *Keeper) mayRefresh() bool { return k.hasSources() && k.due() && k.scheduled.allowed() }
 
-// defers reports whether another node is refreshing, or comes before this one. Nodes take turns in the
-// order of their IDs, and those that have failed go last.
-func (k *Keeper) defers(peers []peer) bool {
-	last := k.cfg.Fetch == nil || k.failed.Load()
+// defers reports whether another node is reading its sources, or comes before this one. Nodes take turns
+// in the order of their IDs, and those that have failed go last. Work that is not scheduled is left
+// only to a node with the same sources.
+func (k *Keeper) defers(peers []peer, scheduled bool) bool {
+	last := !k.hasSources() || k.failed.Load()
 	return slices.ContainsFunc(peers, func(p peer) bool {
-		ready := p.Value.GetHasSources() && !p.Value.GetFailed()
+		ready := p.Value.GetHasSources() && !p.Value.GetFailed() && (scheduled || slices.Equal(p.Value.GetSources(), k.cfg.Feed.Keys()))
 		return p.Err == nil && (p.Value.GetFetching() || ready && (last || p.ID < k.cfg.Self))
 	})
 }
 
-func (k *Keeper) refresh(ctx context.Context) error {
+func (k *Keeper) refresh(ctx context.Context, plan vulnfeed.Plan) error {
 	k.fetching.Store(true)
 	defer k.fetching.Store(false)
 	k.setLoadFailure(nil)
-	err := k.fetch(ctx)
+	err := k.fetch(ctx, plan)
 	k.failed.Store(err != nil || k.cfg.Reluctant)
+	k.pending.postpone(work.Backoff{Min: minPendingRetry, Max: maxPendingRetry})
 	if err != nil && ctx.Err() == nil {
-		delay := work.Backoff{Min: minRetry, Max: k.cfg.Interval / 2}.Delay(k.attempts)
-		k.attempts++
-		k.retryAt = time.Now().Add(delay)
+		if plan.Scheduled {
+			k.scheduled.postpone(work.Backoff{Min: minRetry, Max: k.cfg.Interval / 2})
+		}
 		k.failures.Inc()
 		k.cfg.Logger.WarnContext(ctx, "cannot refresh the vulnerability database", "err", err)
 	}
 	return err
 }
 
-func (k *Keeper) fetch(ctx context.Context) (err error) {
+func (k *Keeper) fetch(ctx context.Context, plan vulnfeed.Plan) (err error) {
 	defer work.Recover(ctx, k.cfg.Logger, "refreshing the vulnerability database", &err)
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
-	s, err := k.cfg.Fetch(ctx, k.baseline())
+	s, err := k.cfg.Feed.Fetch(ctx, k.baseline(), plan)
 	switch {
 	case s == nil:
 		return err
 	case inFuture(s.Meta()):
 		return errFuture
 	}
-	if k.install(ctx, s); err == nil && k.due() {
+	if k.install(ctx, s); err == nil && plan.Scheduled && k.due() {
 		return errOlder
 	}
 	return err
@@ -201,14 +289,41 @@ func (k *Keeper) fetch(ctx context.Context) (err error) {
 
 // install makes s the current snapshot and stores it, unless it is not newer.
 func (k *Keeper) install(ctx context.Context, s *vulndb.Snapshot) bool {
-	old := k.Current()
-	if !k.replace(s) {
-		return false
+	stored, _ := k.store(ctx, func(old *vulndb.Snapshot) (*vulndb.Snapshot, error) {
+		if !k.accepts(s.Meta()) {
+			return old, nil
+		}
+		return k.adopt(ctx, s, old), nil
+	})
+	return stored
+}
+
+// adopt adds this node's sources to s, so that no member takes a snapshot without them for complete.
+func (k *Keeper) adopt(ctx context.Context, s, old *vulndb.Snapshot) *vulndb.Snapshot {
+	adopted, err := k.cfg.Feed.Adopt(s, old)
+	if err != nil { // the old records do not fit, but a gap does
+		adopted, err = k.cfg.Feed.Adopt(s, nil)
+	}
+	if err != nil {
+		k.cfg.Logger.WarnContext(ctx, "cannot add this node's sources to the vulnerability database", "err", err)
+		return s
+	}
+	return adopted
+}
+
+// store replaces the current snapshot with the result of next, unless that is the same or older.
+func (k *Keeper) store(ctx context.Context, next func(old *vulndb.Snapshot) (*vulndb.Snapshot, error)) (bool, error) {
+	k.storeMu.Lock()
+	defer k.storeMu.Unlock()
+	old := k.baseline()
+	s, err := next(old)
+	if err != nil || s == old || !k.replace(s) {
+		return false, err
 	}
 	k.used.Store(true)
 	k.save(ctx)
-	if m := s.Meta(); old == nil || old.Meta().Digest != m.Digest {
+	if m := s.Meta(); old.Meta().Digest != m.Digest {
 		k.cfg.Logger.InfoContext(ctx, "updated the vulnerability database", "sources", m.Sources, "modified", m.Modified, "records", m.Records, "skipped", m.Skipped)
 	}
-	return true
+	return true, nil
 }

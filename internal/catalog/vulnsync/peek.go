@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/ringmod/ringmod/internal/vulndb"
-	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -16,11 +15,11 @@ func (f *Follower) Peek(ctx context.Context) (*vulndb.Snapshot, error) {
 	if s := f.Current(); s != nil {
 		return s, nil
 	}
-	peers := f.cluster.peek(ctx, &f.peeked)
+	peers := f.cluster.peek(ctx, &f.replica)
 	switch {
 	case slices.ContainsFunc(peers, hasSnapshot):
 		return f.Snapshot(ctx)
-	case allDisabled(peers):
+	case f.Disabled():
 		return nil, vulndb.ErrDisabled
 	case !slices.ContainsFunc(peers, func(p peer) bool { return p.Err == nil }):
 		return nil, errNoNode
@@ -33,16 +32,14 @@ func (k *Keeper) Peek(ctx context.Context) (*vulndb.Snapshot, error) {
 	if k.cfg.Disabled || k.Current() != nil {
 		return k.Snapshot(ctx)
 	}
-	peers := k.cfg.peek(ctx, &k.peeked)
+	peers := k.cfg.peek(ctx, &k.replica)
 	if slices.ContainsFunc(peers, hasSnapshot) {
 		return k.Snapshot(ctx)
 	}
 	used := k.used.Load()
-	self := peer{Value: &ringmodv1.VulnDBStatus{Used: used, Loading: used && k.loadFailure() == nil, HasSources: k.cfg.Fetch != nil}}
+	self := peer{Value: &ringmodv1.VulnDBStatus{Used: used, Loading: used && k.loadFailure() == nil, HasSources: k.hasSources()}}
 	return nil, absenceOf(append([]peer{self}, peers...))
 }
-
-func hasSnapshot(p peer) bool { return p.Value.GetVersion() != nil }
 
 // absenceOf explains why none of the nodes has a snapshot.
 func absenceOf(nodes []peer) error {
@@ -59,8 +56,12 @@ func absenceOf(nodes []peer) error {
 	return vulndb.ErrNotLoaded
 }
 
-// peek returns the status of all other nodes, without counting as a use of the database. The calls
-// of one second share the result in memo, so callers must not modify it.
-func (c Cluster) peek(ctx context.Context, memo *work.Memo[[]peer]) []peer {
-	return memo.Get(failureTTL, func() []peer { return c.poll(context.WithoutCancel(ctx), true, &ringmodv1.GetVulnDBRequest{}) })
+// peek polls the other nodes until one has a snapshot, without counting as a use of the database. The
+// calls of one second share the result, so callers must not modify it.
+func (c Cluster) peek(ctx context.Context, r *replica) []peer {
+	return r.peeked.Get(failureTTL, func() []peer {
+		peers := c.poll(context.WithoutCancel(ctx), c.Nodes(), &ringmodv1.GetVulnDBRequest{}, hasSnapshot)
+		r.note(peers, c.Members())
+		return peers
+	})
 }

@@ -32,6 +32,7 @@ const (
 var (
 	errLoading  = fmt.Errorf("%w: it is still loading; try again in a minute", vulndb.ErrUnavailable)
 	errNoNode   = fmt.Errorf("%w: no node that supports it is reachable; check 'ringmod status'", vulndb.ErrUnavailable)
+	errUnknown  = fmt.Errorf("%w: the nodes that respond have none, and other nodes are down or have not been found; check 'ringmod status'", vulndb.ErrUnavailable)
 	errSources  = fmt.Errorf("%w: no node could read the --vulndb sources; see the node logs", vulndb.ErrUnavailable)
 	errNoSource = fmt.Errorf("%w: the cluster is offline; import a bundle from 'ringmod export --with-vulndb'", vulndb.ErrUnavailable)
 
@@ -42,7 +43,8 @@ var (
 type replica struct {
 	current atomic.Pointer[vulndb.Snapshot]
 	used    atomic.Bool
-	absent  atomic.Bool // no node had a snapshot at the last poll
+	absent  atomic.Bool // every other node has said that it has no snapshot
+	off     atomic.Bool // every other node has said that it has --vulndb off
 	wake    work.Signal // of the member's loop
 	peeked  work.Memo[[]peer]
 
@@ -50,27 +52,37 @@ type replica struct {
 	mu        sync.Mutex
 	failure   error // why no snapshot is expected; nil while one is
 	failureAt time.Time
+	said      map[string]peer // the last response of each other node
 }
 
 // Current returns the snapshot, or nil. It does not block and does not count as use.
 func (r *replica) Current() *vulndb.Snapshot { return r.current.Load() }
 
-// Absent reports whether the nodes have said that none of them has a snapshot. It is false before
-// any node has responded.
-func (r *replica) Absent() bool { return r.absent.Load() }
-
-// noteAbsence updates Absent after a poll.
-func (r *replica) noteAbsence(peers []peer) {
-	switch {
-	case r.Current() != nil || slices.ContainsFunc(peers, hasSnapshot):
-		r.absent.Store(false)
-	case !slices.ContainsFunc(peers, unresponsive):
-		r.absent.Store(true)
+// note records the responses of a poll. Of the other nodes in members, one that does not respond keeps
+// its last response, and one that has never responded may have a snapshot.
+func (r *replica) note(peers []peer, members []string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	said, absent, off := make(map[string]peer, len(members)), true, len(members) > 0
+	for _, id := range members {
+		p, known := r.said[id]
+		if i := slices.IndexFunc(peers, func(p peer) bool { return p.ID == id && !unresponsive(p) }); i >= 0 {
+			p, known = peers[i], true
+		}
+		if known {
+			said[id] = p
+		}
+		absent, off = absent && known && !hasSnapshot(p) && !p.Value.GetJoining(), off && disabled(p)
 	}
+	r.said = said
+	r.absent.Store(absent && len(members) > 0)
+	r.off.Store(off)
 }
 
+func disabled(p peer) bool { return status.Code(p.Err) == codes.FailedPrecondition }
+
 func unresponsive(p peer) bool {
-	return p.Err != nil && status.Code(p.Err) != codes.Unimplemented && status.Code(p.Err) != codes.FailedPrecondition
+	return p.Err != nil && status.Code(p.Err) != codes.Unimplemented && !disabled(p)
 }
 
 // Snapshot returns the snapshot. The first call starts loading it, and calls wait up to 30 s for that.

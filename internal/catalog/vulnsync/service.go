@@ -37,7 +37,8 @@ func (s service) GetVulnDB(req *ringmodv1.GetVulnDBRequest, stream grpc.ServerSt
 	}
 	// The snapshot is read last, so that a status never shows a finished fetch without its result.
 	state := &ringmodv1.VulnDBStatus{
-		Used: k.used.Load(), HasSources: k.cfg.Fetch != nil, Fetching: k.fetching.Load(), Failed: k.failed.Load(),
+		Used: k.used.Load(), HasSources: k.hasSources(), Fetching: k.fetching.Load(), Failed: k.failed.Load(),
+		Sources: k.cfg.Feed.Keys(), Joining: k.joining(),
 	}
 	expected := state.GetUsed() && k.loadFailure() == nil
 	current := k.Current()
@@ -76,7 +77,18 @@ func (s service) PutVulnDB(stream grpc.ClientStreamingServer[ringmodv1.PutVulnDB
 	if err != nil {
 		return status.Error(codes.InvalidArgument, err.Error())
 	}
-	stored := k.install(stream.Context(), snapshot)
+	stored, err := k.store(stream.Context(), func(old *vulndb.Snapshot) (*vulndb.Snapshot, error) {
+		// The floors order the snapshots of one cluster only.
+		theirs, ours := snapshot.Meta(), old.Meta()
+		theirs.Floor, ours.Floor = time.Time{}, time.Time{}
+		if !theirs.Newer(ours) {
+			return old, nil
+		}
+		return k.cfg.Feed.Import(snapshot, old)
+	})
+	if err != nil {
+		return status.Error(codes.InvalidArgument, err.Error())
+	}
 	if stored {
 		k.wake.Notify() // the next round notifies all nodes
 	}

@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/test/bufconn"
 
+	"github.com/ringmod/ringmod/internal/catalog/vulnfeed"
 	"github.com/ringmod/ringmod/internal/catalog/vulnsync"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/internal/vulndb/vulndbtest"
@@ -33,6 +34,8 @@ type cluster struct {
 	modified  time.Time
 	fetches   atomic.Int64 // attempts
 	transfers atomic.Int64 // messages with snapshot data
+	down      sync.Map     // the IDs of the nodes that members consider down
+	frozen    sync.Map     // the IDs of the nodes that accept calls but never respond
 
 	mu    sync.Mutex
 	conns map[string]*grpc.ClientConn
@@ -56,7 +59,7 @@ func (c *cluster) Conn(id string) (grpc.ClientConnInterface, error) {
 }
 
 func (c *cluster) seenFrom(self string) vulnsync.Cluster {
-	return vulnsync.Cluster{Conns: c, Logger: slog.New(slog.DiscardHandler), Nodes: func() (ids []string) {
+	members := func() (ids []string) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		for id := range c.conns {
@@ -66,7 +69,11 @@ func (c *cluster) seenFrom(self string) vulnsync.Cluster {
 		}
 		slices.Sort(ids)
 		return ids
-	}}
+	}
+	up := func() []string {
+		return slices.DeleteFunc(members(), func(id string) bool { _, down := c.down.Load(id); return down })
+	}
+	return vulnsync.Cluster{Conns: c, Logger: slog.New(slog.DiscardHandler), Nodes: up, Members: members}
 }
 
 func (c *cluster) snapshot(modified time.Time) *vulndb.Snapshot {
@@ -90,6 +97,9 @@ func (s countingStream) SendMsg(m any) error {
 func (c *cluster) serve(id string, k *vulnsync.Keeper) {
 	listener := bufconn.Listen(1 << 16)
 	server := grpc.NewServer(grpc.StreamInterceptor(func(srv any, s grpc.ServerStream, _ *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
+		if _, frozen := c.frozen.Load(id); frozen {
+			<-s.Context().Done()
+		}
 		return handle(srv, countingStream{s, &c.transfers})
 	}))
 	conn, err := grpc.NewClient("passthrough:///"+id, grpc.WithTransportCredentials(insecure.NewCredentials()),
@@ -116,12 +126,30 @@ func (c *cluster) serve(id string, k *vulnsync.Keeper) {
 	c.conns[id] = conn
 }
 
+// fetcher is a feed with one source, or with none if it is nil.
+type fetcher func() (*vulndb.Snapshot, error)
+
+func (f fetcher) Keys() []string {
+	if f == nil {
+		return nil
+	}
+	return []string{"source"}
+}
+
+func (fetcher) Adopt(s, _ *vulndb.Snapshot) (*vulndb.Snapshot, error)  { return s, nil }
+func (fetcher) Import(s, _ *vulndb.Snapshot) (*vulndb.Snapshot, error) { return s, nil }
+func (fetcher) Pending(*vulndb.Snapshot, vulnfeed.Plan) bool           { return false }
+
+func (f fetcher) Fetch(context.Context, *vulndb.Snapshot, vulnfeed.Plan) (*vulndb.Snapshot, error) {
+	return f()
+}
+
 func (c *cluster) node(id string, changes ...func(*vulnsync.Config)) *vulnsync.Keeper {
 	cfg := vulnsync.Config{Cluster: c.seenFrom(id), Self: id, File: filepath.Join(c.dir, id)}
-	cfg.Fetch = func(context.Context, *vulndb.Snapshot) (*vulndb.Snapshot, error) {
+	cfg.Feed = fetcher(func() (*vulndb.Snapshot, error) {
 		c.fetches.Add(1)
 		return c.snapshot(c.modified).WithChecked(time.Now()), nil
-	}
+	})
 	for _, change := range changes {
 		change(&cfg)
 	}
@@ -136,13 +164,13 @@ func (c *cluster) gateway() *vulnsync.Follower {
 	return f
 }
 
-func offline(cfg *vulnsync.Config) { cfg.Fetch = nil }
+func offline(cfg *vulnsync.Config) { cfg.Feed = fetcher(nil) }
 
 func (c *cluster) failing(cfg *vulnsync.Config) {
-	cfg.Fetch = func(context.Context, *vulndb.Snapshot) (*vulndb.Snapshot, error) {
+	cfg.Feed = fetcher(func() (*vulndb.Snapshot, error) {
 		c.fetches.Add(1)
 		return nil, os.ErrDeadlineExceeded
-	}
+	})
 }
 
 type source interface {
@@ -223,7 +251,7 @@ func TestFailuresBackOffAndUseSurvivesARestart(t *testing.T) {
 		c.stops["a"]()
 		k := vulnsync.NewKeeper(vulnsync.Config{
 			Cluster: c.seenFrom("a"), Self: "a", File: filepath.Join(c.dir, "a"),
-			Fetch: func(context.Context, *vulndb.Snapshot) (*vulndb.Snapshot, error) { return c.snapshot(time.Now()), nil },
+			Feed: fetcher(func() (*vulndb.Snapshot, error) { return c.snapshot(time.Now()), nil }),
 		})
 		go func() { _ = k.Run(t.Context()) }() // unreachable for the gateway
 		time.Sleep(time.Minute)

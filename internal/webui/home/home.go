@@ -35,8 +35,8 @@ type Inventory interface {
 type Config struct {
 	Site      *page.Site
 	Inventory Inventory
-	// VulnDB adds the govulncheck command to the setup instructions.
-	VulnDB bool
+	// VulnDB reports whether the setup instructions include the govulncheck command.
+	VulnDB func() bool
 }
 
 type handler struct {
@@ -67,7 +67,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	data := homeData{Info: info, Optional: info.OptionalSteps()}
-	if h.cfg.VulnDB {
+	if h.cfg.VulnDB() {
 		data.Optional = append([]setup.Step{{
 			Text:    "To check a project against this proxy's vulnerability database:",
 			Command: "govulncheck -db " + setup.Quote(info.Address.URL()+"/-/vulndb") + " ./...",

@@ -99,7 +99,7 @@ func (x *VulnDBInfo) GetChecked() *timestamppb.Timestamp {
 // VulnDBVersion identifies a snapshot and orders it among others.
 type VulnDBVersion struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// When the main database last changed.
+	// When the main database last changed, or a later time if it replaced another main database.
 	Modified *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=modified,proto3" json:"modified,omitempty"`
 	// When a node last read the sources successfully.
 	Checked *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=checked,proto3" json:"checked,omitempty"`
@@ -174,7 +174,11 @@ type VulnDBStatus struct {
 	// The node is reading its sources.
 	Fetching bool `protobuf:"varint,5,opt,name=fetching,proto3" json:"fetching,omitempty"`
 	// The node's last attempt to read its sources failed.
-	Failed        bool `protobuf:"varint,6,opt,name=failed,proto3" json:"failed,omitempty"`
+	Failed bool `protobuf:"varint,6,opt,name=failed,proto3" json:"failed,omitempty"`
+	// The keys of the sources that the node may read, in order. Empty for an older release.
+	Sources []string `protobuf:"bytes,7,rep,name=sources,proto3" json:"sources,omitempty"`
+	// The node has not found its cluster yet, so unknown nodes may have a snapshot.
+	Joining       bool `protobuf:"varint,8,opt,name=joining,proto3" json:"joining,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -247,6 +251,20 @@ func (x *VulnDBStatus) GetFetching() bool {
 func (x *VulnDBStatus) GetFailed() bool {
 	if x != nil {
 		return x.Failed
+	}
+	return false
+}
+
+func (x *VulnDBStatus) GetSources() []string {
+	if x != nil {
+		return x.Sources
+	}
+	return nil
+}
+
+func (x *VulnDBStatus) GetJoining() bool {
+	if x != nil {
+		return x.Joining
 	}
 	return false
 }
@@ -495,7 +513,7 @@ const file_ringmod_v1_vulndb_proto_rawDesc = "" +
 	"\rVulnDBVersion\x126\n" +
 	"\bmodified\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\bmodified\x124\n" +
 	"\achecked\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\achecked\x12\x16\n" +
-	"\x06digest\x18\x03 \x01(\tR\x06digest\"\xc6\x01\n" +
+	"\x06digest\x18\x03 \x01(\tR\x06digest\"\xfa\x01\n" +
 	"\fVulnDBStatus\x123\n" +
 	"\aversion\x18\x01 \x01(\v2\x19.ringmod.v1.VulnDBVersionR\aversion\x12\x12\n" +
 	"\x04used\x18\x02 \x01(\bR\x04used\x12\x18\n" +
@@ -503,7 +521,9 @@ const file_ringmod_v1_vulndb_proto_rawDesc = "" +
 	"\vhas_sources\x18\x04 \x01(\bR\n" +
 	"hasSources\x12\x1a\n" +
 	"\bfetching\x18\x05 \x01(\bR\bfetching\x12\x16\n" +
-	"\x06failed\x18\x06 \x01(\bR\x06failed\"\x94\x01\n" +
+	"\x06failed\x18\x06 \x01(\bR\x06failed\x12\x18\n" +
+	"\asources\x18\a \x03(\tR\asources\x12\x18\n" +
+	"\ajoining\x18\b \x01(\bR\ajoining\"\x94\x01\n" +
 	"\x10GetVulnDBRequest\x123\n" +
 	"\aversion\x18\x01 \x01(\v2\x19.ringmod.v1.VulnDBVersionR\aversion\x12\x12\n" +
 	"\x04used\x18\x02 \x01(\bR\x04used\x12\x1f\n" +
