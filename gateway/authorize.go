@@ -6,6 +6,7 @@ import (
 
 	"github.com/ringmod/ringmod/gateway/internal/authz"
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/viewer"
 )
 
 // authorize reports whether the request passes a route's check. If not, it writes the response.
@@ -14,10 +15,10 @@ func (g *Gateway) authorize(x *exchange, c check, res resource) bool {
 	switch c {
 	case checkPublic, checkPublish, checkSignature:
 		return true
-	case checkOptional:
-		x.reader = g.authz.Viewer(x.r.Context(), x.r.Header).Name
-		x.restricted = x.reader != ""
-		return true
+	case checkOptional, checkValid:
+		v, ok := g.viewer(x, c)
+		x.reader, x.restricted = v.Name, v.Name != ""
+		return ok
 	case checkEnumerate:
 		req.Action = authz.Enumerate
 	case checkRead:
@@ -29,6 +30,17 @@ func (g *Gateway) authorize(x *exchange, c check, res resource) bool {
 		g.deny(x, res, d.Err)
 	}
 	return d.Err == nil
+}
+
+// viewer returns the client's permissions. If c does not admit its token, it writes the response and
+// returns false.
+func (g *Gateway) viewer(x *exchange, c check) (viewer.Viewer, bool) {
+	v, err := g.authz.Viewer(x.r.Context(), x.r.Header)
+	if err == nil || c == checkPublic || c == checkOptional && cache.ReasonOf(err) != cache.Busy {
+		return v, true
+	}
+	g.deny(x, resource{}, err)
+	return v, false
 }
 
 // deny responds to a request that Authorize rejected. The response to a rejected token does not

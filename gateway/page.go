@@ -79,8 +79,12 @@ func (p *page) info(r *http.Request) setup.Info {
 }
 
 func (g *Gateway) servePage(x *exchange, _ resource) {
+	r, ok := g.withViewer(x, checkOptional)
+	if !ok {
+		return
+	}
 	data := g.page.data
-	data.Info = g.page.info(g.withViewer(x.r))
+	data.Info = g.page.info(r)
 	g.page.write(x, g.page.template, data)
 }
 

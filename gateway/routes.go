@@ -32,8 +32,8 @@ func routeTable() []route {
 		{path: hookPath, method: http.MethodPost, kind: kindHook, check: checkSignature},
 		{path: publish.Prefix, method: http.MethodPut, kind: kindPublish, check: checkPublish},
 		{path: apiPrefix, method: http.MethodPost, kind: kindAPI, check: checkEnumerate}, // the handler also accepts GET
-		{path: vulnDBPath, kind: kindVulnDB, check: checkOptional},
-		{path: vulnDBPath + "/", kind: kindVulnDB, check: checkOptional},
+		{path: vulnDBPath, kind: kindVulnDB, check: checkValid},
+		{path: vulnDBPath + "/", kind: kindVulnDB, check: checkValid},
 		{path: "/-/static/", kind: kindUI, check: checkPublic, withoutUI: (*Gateway).serveUIDisabled},
 		{path: "/-/m/", kind: kindUI, check: checkOptional, withoutUI: (*Gateway).serveUIDisabled},
 		{path: "/-/search", kind: kindUI, check: checkOptional, withoutUI: (*Gateway).serveUIDisabled},
@@ -65,9 +65,12 @@ type check uint8
 const (
 	// checkPublic requires nothing. The response must not name modules.
 	checkPublic check = iota + 1
-	// checkOptional admits anyone, even with an unknown token. The handler hides the modules that
-	// the client may not read.
+	// checkOptional admits anyone, even with an unknown token, but not with one that cannot be
+	// verified at the moment. The handler hides the modules that the client may not read.
 	checkOptional
+	// checkValid is like checkOptional, but rejects an unknown token, for clients that would not
+	// notice what is hidden.
+	checkValid
 	// checkRead requires read access to the resource that the route's parse function returns.
 	checkRead
 	// checkEnumerate requires read access to at least one module. The handler hides the others.
@@ -185,25 +188,34 @@ func newRouter(table []route, cfg *Config) (router, error) {
 	return r, nil
 }
 
-// mount turns h into a route's serve function, or returns nil if h is nil. For checkEnumerate and
-// checkOptional, h gets the client's permissions in the request context; see withViewer.
+// mount turns h into a route's serve function, or returns nil if h is nil. If the handler has to hide
+// modules, it gets the client's permissions in the request context; see withViewer.
 func mount(h http.Handler, c check) func(*Gateway, *exchange, resource) {
 	if h == nil {
 		return nil
 	}
-	if c != checkEnumerate && c != checkOptional {
+	if c != checkEnumerate && c != checkOptional && c != checkValid {
 		return func(_ *Gateway, x *exchange, _ resource) { h.ServeHTTP(x, x.r) }
 	}
-	return func(g *Gateway, x *exchange, _ resource) { h.ServeHTTP(x, g.withViewer(x.r)) }
+	return func(g *Gateway, x *exchange, _ resource) {
+		if r, ok := g.withViewer(x, c); ok {
+			h.ServeHTTP(x, r)
+		}
+	}
 }
 
-// withViewer copies r, adding the client's permissions and stripping the public URL's prefix.
-func (g *Gateway) withViewer(r *http.Request) *http.Request {
-	ctx, u := r.Context(), *r.URL
-	u.Path, u.RawPath = g.pathOf(r), ""
-	r = r.WithContext(viewer.NewContext(ctx, g.authz.Viewer(ctx, r.Header)))
+// withViewer copies the request, adding the client's permissions and stripping the public URL's
+// prefix. If c does not admit the client's token, it writes the response and returns false.
+func (g *Gateway) withViewer(x *exchange, c check) (*http.Request, bool) {
+	ctx, u := x.r.Context(), *x.r.URL
+	v, ok := g.viewer(x, c)
+	if !ok {
+		return nil, false
+	}
+	u.Path, u.RawPath = g.pathOf(x.r), ""
+	r := x.r.WithContext(viewer.NewContext(ctx, v))
 	r.URL = &u
-	return r
+	return r, true
 }
 
 func (g *Gateway) findRoute(r *http.Request, path string) *route {

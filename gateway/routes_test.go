@@ -127,6 +127,7 @@ func TestEveryRouteEnforcesItsDeclaredAuthorization(t *testing.T) {
 	statuses := map[string][len(tokens)]int{
 		"public":    {200, 200, 200, 200},
 		"optional":  {200, 200, 200, 200},
+		"valid":     {200, 200, 401, 200},
 		"read":      {200, 401, 401, 403},
 		"enumerate": {200, 401, 401, 200},
 		"publish":   {200, 401, 401, 403},

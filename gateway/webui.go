@@ -22,7 +22,9 @@ func mountUI(h http.Handler, rt route) func(*Gateway, *exchange, resource) {
 	if rt.check == checkPublic { // a static asset, which is not subject to maxPages
 		return func(g *Gateway, x *exchange, _ resource) {
 			x.routine = true
-			h.ServeHTTP(x, g.withViewer(x.r))
+			if r, ok := g.withViewer(x, rt.check); ok {
+				h.ServeHTTP(x, r)
+			}
 		}
 	}
 	home := rt.path == "/"
@@ -38,7 +40,10 @@ func mountUI(h http.Handler, rt route) func(*Gateway, *exchange, resource) {
 			return
 		}
 		defer func() { <-g.pageSlots }()
-		r := g.withViewer(x.r)
+		r, ok := g.withViewer(x, rt.check)
+		if !ok {
+			return
+		}
 		info := setup.Info{Address: displayAddress(g.cfg.PublicURL, r)}
 		if home {
 			info = g.page.info(r)

@@ -103,12 +103,12 @@ func (l *List) MayPublish(ctx context.Context, h http.Header, path string) Verdi
 }
 
 // Viewer returns the permissions of a request: those of the anonymous entry, plus those of its
-// token if the token is known.
-func (l *List) Viewer(ctx context.Context, h http.Header) viewer.Viewer {
+// token if the token is known. The verdict says why it is not; only Unknown and Err are set.
+func (l *List) Viewer(ctx context.Context, h http.Header) (v viewer.Viewer, verdict Verdict) {
 	t := l.file.Current(ctx)
-	var v viewer.Viewer
 	if token, present := tokenOf(h); present {
-		id, _ := l.identify(ctx, t, token)
+		id, err := l.identify(ctx, t, token)
+		verdict = Verdict{Unknown: len(id) == 0 && token != "", Err: err}
 		for _, r := range id {
 			v.Name, v.Read, v.Admin = id[0].name, append(v.Read, r.read), v.Admin || r.admin
 		}
@@ -116,7 +116,7 @@ func (l *List) Viewer(ctx context.Context, h http.Header) viewer.Viewer {
 	if allows(t.anonymous.read, "") {
 		v.Read = append(v.Read, t.anonymous.read)
 	}
-	return v
+	return v, verdict
 }
 
 // tokenOf returns a request's bearer token or Basic auth password, ignoring the user name.

@@ -248,7 +248,10 @@ func TestRestrictedClientsLearnNothingAboutHiddenModules(t *testing.T) {
 
 	// The vulnerability database needs no token, but its records for private modules do.
 	for _, g := range gateways {
-		for token, want := range map[string]int{"": http.StatusNotFound, "a-wrong-token-0000": http.StatusNotFound, teamToken: http.StatusOK} {
+		if status, _ := requestAs(t, g, "a-wrong-token-0000", http.MethodGet, "/-/vulndb/index/modules.json"); status != http.StatusUnauthorized {
+			t.Errorf("got %d with a wrong token", status)
+		}
+		for token, want := range map[string]int{"": http.StatusNotFound, teamToken: http.StatusOK} {
 			if status, _ := requestAs(t, g, token, http.MethodGet, "/-/vulndb/ID/GO-2026-0001.json"); status != http.StatusOK {
 				t.Errorf("token %q: got %d for a public record", token, status)
 			}

@@ -100,11 +100,13 @@ func (a *Authorizer) Authorize(ctx context.Context, req *Request) (d Decision) {
 	return d
 }
 
-// Viewer returns the permissions by which a handler filters its results. It rejects nothing: an
-// unknown token gets the anonymous permissions. Without a token file, every client is an admin.
-func (a *Authorizer) Viewer(ctx context.Context, h http.Header) viewer.Viewer {
+// Viewer returns the permissions by which a handler filters its results. Without a token file, every
+// client is an admin. A token that is not accepted gets the anonymous permissions and an error, which
+// is a *cache.Error with the reason Busy if the token could not be verified.
+func (a *Authorizer) Viewer(ctx context.Context, h http.Header) (viewer.Viewer, error) {
 	if a.Tokens == nil {
-		return viewer.Unrestricted()
+		return viewer.Unrestricted(), nil
 	}
-	return a.Tokens.Viewer(ctx, h)
+	v, verdict := a.Tokens.Viewer(ctx, h)
+	return v, rejection(verdict)
 }

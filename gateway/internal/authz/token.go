@@ -46,13 +46,8 @@ func (a *Authorizer) checkToken(ctx context.Context, req *Request) Decision {
 	}
 	d := Decision{Reader: v.Name, Restricted: !v.Open || req.Action == Enumerate}
 	switch {
-	case v.Err != nil && (!v.Allowed || req.Action == Enumerate):
-		d.Err = v.Err // a *cache.Error stays unwrapped, and becomes 403 or 503
-		if _, ok := errors.AsType[*cache.Error](v.Err); !ok {
-			d.Err = &InvalidTokenError{v.Err}
-		}
-	case v.Unknown && req.Action == Enumerate:
-		d.Err = ErrUnknownToken
+	case v.Err != nil && !v.Allowed, v.Unknown && req.Action == Enumerate:
+		d.Err = rejection(v)
 	case v.Allowed:
 	case v.Name != "":
 		d.Err = ErrForbidden
@@ -62,4 +57,17 @@ func (a *Authorizer) checkToken(ctx context.Context, req *Request) Decision {
 		d.Err = ErrNoToken
 	}
 	return d
+}
+
+// rejection returns the error for a token that was not accepted, or nil.
+func rejection(v access.Verdict) error {
+	switch _, isStatus := errors.AsType[*cache.Error](v.Err); {
+	case isStatus: // becomes 403 or 503
+		return v.Err
+	case v.Err != nil:
+		return &InvalidTokenError{v.Err}
+	case v.Unknown:
+		return ErrUnknownToken
+	}
+	return nil
 }
