@@ -124,7 +124,7 @@ func (o *options) bindSources(flags *pflag.FlagSet) {
 		flags.Var(settings.Lines(&o.PrivateUpstream), "private-upstream", "`list` of upstreams for private modules, in GOPROXY syntax; these upstreams see private module paths (default: direct)")
 		flags.Var(settings.Path(&o.Credentials), "credentials", "YAML `file` that maps private modules to repository tokens, passwords or SSH keys")
 		flags.Var(settings.Path(&o.GitConfig), "git-config", "git configuration `file` for direct fetches, such as credential helpers and CAs (default: $GIT_CONFIG_GLOBAL)")
-		flags.Var(settings.Lines(&o.VulnDB), "vulndb", "comma-separated `list` of vulnerability database sources: URLs, 'module', file:// directories of OSV records, or 'off' (default: the official service if the upstream is the public mirror, then 'module')")
+		flags.Var(settings.Lines(&o.VulnDB), "vulndb", "comma-separated `list` of vulnerability database sources: URLs, 'module', file:// directories or zips of OSV records, or 'off' (default: the official service if the upstream is the public mirror, then 'module')")
 	}
 	o.Sumdbs = []string{"sum.golang.org"}
 	flags.Var(settings.Items(&o.Sumdbs), "sumdb", "checksum `database` in GOSUMDB syntax, or 'off' (repeatable); the first verifies modules; 'go env GOSUMDB' overrides the default")

@@ -164,8 +164,8 @@ func reasons() []reason {
 			cure:   "Give all gateways the same --rules file, and upgrade those that do not support rules. No action is needed during a rollout.",
 		}, {
 			code: "rules-without-vulndb", verdict: degraded, find: rulesWithoutVulnDB,
-			text:   "{Who} {has} rules that need the vulnerability database, but no copy of it.",
-			effect: "Vulnerable and malicious versions are not refused.",
+			text:   "{Who} {has} rules that need the vulnerability database, but no complete copy of it[: {error}].",
+			effect: "Vulnerable and malicious versions whose records are missing are not refused.",
 			cure:   "Check --vulndb and the logs of the nodes. In an offline cluster, import a database.",
 		}, {
 			code: "grpc-port-closed", verdict: degraded, find: portClosed("grpc"),

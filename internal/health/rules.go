@@ -66,14 +66,17 @@ func rulesDiffer(c *cluster) []finding {
 }
 
 func rulesWithoutVulnDB(c *cluster) []finding {
-	var missing []string
+	var (
+		missing []string
+		gaps    string
+	)
 	for _, g := range c.reports {
-		if g.GetRules().GetDatabaseMissing() {
-			missing = append(missing, g.GetId())
+		if rules := g.GetRules(); rules.GetDatabaseMissing() || rules.GetDatabaseGaps() != "" {
+			missing, gaps = append(missing, g.GetId()), cmp.Or(gaps, rules.GetDatabaseGaps())
 		}
 	}
 	if len(missing) == 0 {
 		return nil
 	}
-	return []finding{{who: group{kind: "gateway", names: missing}}}
+	return []finding{{who: group{kind: "gateway", names: missing}, values: placeholders{"error": gaps}}}
 }

@@ -37,19 +37,19 @@ func (e *Engine) Database() *vulndb.Snapshot {
 }
 
 // DatabaseGaps returns the reasons why rules, or the rules file if rules is nil, are evaluated
-// without some vulnerability records.
+// without some vulnerability records. It waits for a database that is loading.
 func (e *Engine) DatabaseGaps(ctx context.Context, rules *policy.Rules) []*ringmodv1.Gap {
 	if rules == nil {
 		rules = e.current(ctx).rules
 	}
-	switch database := e.Database(); {
-	case !rules.UsesVulnDB():
+	if !rules.UsesVulnDB() {
 		return nil
-	case database == nil:
-		return []*ringmodv1.Gap{{Reason: ringmodv1.GapReason_GAP_REASON_FEED, Detail: "the gateway has no vulnerability database"}}
-	default:
+	}
+	_ = e.awaitDatabase(ctx) // a failure becomes the gap
+	if database := e.Database(); database != nil {
 		return database.Gaps()
 	}
+	return []*ringmodv1.Gap{{Reason: ringmodv1.GapReason_GAP_REASON_FEED, Detail: "the gateway has no vulnerability database"}}
 }
 
 // withoutDatabase reports whether rules are evaluated without the database, because the cluster has
@@ -70,6 +70,16 @@ func (e *Engine) awaitDatabase(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// awaitFirstLoad gives a gateway that has just started a moment to copy the database, for requests that
+// must not fail without it: dry runs, and fixes that it exempts from minimum ages.
+func (e *Engine) awaitFirstLoad(ctx context.Context) {
+	wait, cancel := context.WithTimeout(ctx, retryFor)
+	defer cancel()
+	if _ = e.awaitDatabase(wait); ctx.Err() == nil {
+		e.awaited.Store(true)
+	}
 }
 
 func (e *Engine) loadDatabase(ctx context.Context) error {

@@ -64,6 +64,9 @@ func (e *Engine) evaluate(ctx context.Context, q Query, download bool) (*evaluat
 			return nil, err
 		}
 		ev = e.newEvaluation(ctx, q)
+	} else if ev.state.lacksDatabase() && !ev.rules.Empty() && !e.awaited.Load() {
+		e.awaitFirstLoad(ctx)
+		ev = e.newEvaluation(ctx, q)
 	}
 	var undated []int
 	query := policy.AgeQuery{Path: q.Path, CachedOnly: q.CachedOnly, Download: download}

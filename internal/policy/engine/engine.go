@@ -14,6 +14,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/ringmod/ringmod/internal/config/reload"
+	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/internal/work"
@@ -54,6 +55,7 @@ type Engine struct {
 	state   atomic.Pointer[state]
 
 	loadFailed  atomic.Bool // the last attempt to load the vulnerability database failed
+	awaited     atomic.Bool // awaitFirstLoad has finished
 	warnMissing rate.Sometimes
 }
 
@@ -157,8 +159,13 @@ func (e *Engine) Status() *ringmodv1.RulesStatus {
 		return &ringmodv1.RulesStatus{}
 	}
 	s := e.current(context.Background())
+	var gaps string
+	if c := coverage.New(s.database.Gaps()...); c.GetPartial() {
+		gaps = coverage.Describe(c)
+	}
 	return &ringmodv1.RulesStatus{
 		Digest: s.rules.Digest(), Count: uint32(s.rules.Len()), //nolint:gosec // limited by policy.MaxFile
 		Error: e.file.Failure(), DatabaseMissing: s.lacksDatabase() && (e.cfg.VulnDB == nil || e.loadFailed.Load()),
+		DatabaseGaps: gaps,
 	}
 }

@@ -1436,7 +1436,9 @@ type RulesStatus struct {
 	// Whether rules need the vulnerability database and the gateway has none.
 	DatabaseMissing bool `protobuf:"varint,4,opt,name=database_missing,json=databaseMissing,proto3" json:"database_missing,omitempty"`
 	// In a gateway's report: the time since the gateway started or its digest changed.
-	UnchangedFor  *durationpb.Duration `protobuf:"bytes,5,opt,name=unchanged_for,json=unchangedFor,proto3" json:"unchanged_for,omitempty"`
+	UnchangedFor *durationpb.Duration `protobuf:"bytes,5,opt,name=unchanged_for,json=unchangedFor,proto3" json:"unchanged_for,omitempty"`
+	// Why the vulnerability database that the rules use may lack records. Empty if it is complete.
+	DatabaseGaps  string `protobuf:"bytes,6,opt,name=database_gaps,json=databaseGaps,proto3" json:"database_gaps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1504,6 +1506,13 @@ func (x *RulesStatus) GetUnchangedFor() *durationpb.Duration {
 		return x.UnchangedFor
 	}
 	return nil
+}
+
+func (x *RulesStatus) GetDatabaseGaps() string {
+	if x != nil {
+		return x.DatabaseGaps
+	}
+	return ""
 }
 
 // CertificateStatus describes a certificate's validity period.
@@ -1691,13 +1700,14 @@ const file_ringmod_v1_cluster_proto_rawDesc = "" +
 	"\aaddress\x18\r \x01(\tR\aaddress\x12?\n" +
 	"\x0elast_error_age\x18\x0e \x01(\v2\x19.google.protobuf.DurationR\flastErrorAge\x12#\n" +
 	"\rrecords_usage\x18\x0f \x01(\bR\frecordsUsage\x12-\n" +
-	"\x05rules\x18\x10 \x01(\v2\x17.ringmod.v1.RulesStatusR\x05rules\"\xbc\x01\n" +
+	"\x05rules\x18\x10 \x01(\v2\x17.ringmod.v1.RulesStatusR\x05rules\"\xe1\x01\n" +
 	"\vRulesStatus\x12\x16\n" +
 	"\x06digest\x18\x01 \x01(\tR\x06digest\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\rR\x05count\x12\x14\n" +
 	"\x05error\x18\x03 \x01(\tR\x05error\x12)\n" +
 	"\x10database_missing\x18\x04 \x01(\bR\x0fdatabaseMissing\x12>\n" +
-	"\runchanged_for\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\funchangedFor\"\xad\x01\n" +
+	"\runchanged_for\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\funchangedFor\x12#\n" +
+	"\rdatabase_gaps\x18\x06 \x01(\tR\fdatabaseGaps\"\xad\x01\n" +
 	"\x11CertificateStatus\x12\x10\n" +
 	"\x03use\x18\x01 \x01(\tR\x03use\x12\x12\n" +
 	"\x04file\x18\x02 \x01(\tR\x04file\x127\n" +
