@@ -97,7 +97,7 @@ a script must not retry a failed drain and then delete the data directory.`,
 
 func forgetCommand() *cobra.Command {
 	c := &admincmd.Client{}
-	var force bool
+	var force, lostDownloads bool
 	cmd := &cobra.Command{
 		Use:   "forget NODE...",
 		Short: "Remove failed nodes from the cluster",
@@ -107,18 +107,30 @@ region, name all of its nodes. A node that still appears to be up is probed for 
 seconds, and removed if it does not respond.
 
 The cluster does this automatically after 10 minutes if at least half of the nodes in
-the region are up. A forgotten node that comes back rejoins the cluster.`,
+the region are up. A forgotten node that comes back rejoins the cluster.
+
+If download records are lost, 'ringmod vuln', 'uses' and 'list --in-use' report partial
+results for 90 days. To accept the loss, run this command with --lost-downloads and no node.`,
 		Example: "  ringmod forget n3\n  ringmod forget us1 us2 us3 --addr eu1.example.com:8082",
 		Args: func(cmd *cobra.Command, args []string) error {
-			if len(args) == 0 || slices.Contains(args, "") {
+			if lostDownloads && len(args) > 0 {
+				return settings.Usagef("--lost-downloads takes no node ID; forget the nodes first, then accept the loss")
+			}
+			if len(args) == 0 && !lostDownloads || slices.Contains(args, "") {
 				return settings.Usagef("specify one node ID or several, as shown by 'ringmod status'; see '%s --help'", cmd.CommandPath())
 			}
 			return nil
 		},
-		RunE: func(cmd *cobra.Command, args []string) error { return c.Forget(cmd.Context(), args, force) },
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if lostDownloads {
+				return c.AcceptLostDownloads(cmd.Context())
+			}
+			return c.Forget(cmd.Context(), args, force)
+		},
 	}
 	bindClient(cmd, c)
 	cmd.Flags().BoolVar(&force, "force", false, "forget the node even if it appears to be up; a running node rejoins")
+	cmd.Flags().BoolVar(&lostDownloads, "lost-downloads", false, "accept the loss of download records, so that results are no longer partial")
 	return cmd
 }
 

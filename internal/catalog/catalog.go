@@ -41,14 +41,29 @@ func (c *Cluster) Nodes() []string {
 	return append([]string{c.Self}, peersync.IDs(peersync.Cluster{Self: c.Self, View: c.View}.Others())...)
 }
 
+type queryKey struct{}
+
+// WithQuery returns a context for the steps of one query. A node that times out in one step is
+// skipped by the following ones, even if they use another Cluster.
+func WithQuery(ctx context.Context) context.Context {
+	return context.WithValue(ctx, queryKey{}, new(sync.Map))
+}
+
 // All calls every node concurrently: local for this one, and remote for the others. It returns the
 // successful results, and a gap for each other node.
 func All[T any](ctx context.Context, c *Cluster, local func(context.Context) (T, error),
 	remote func(context.Context, grpc.ClientConnInterface) (T, error),
 ) (results []fanout.Result[T], gaps []*ringmodv1.Gap) {
+	timedOut, ok := ctx.Value(queryKey{}).(*sync.Map) // a set of node IDs
+	if !ok {
+		timedOut = new(sync.Map)
+	}
 	ids := slices.DeleteFunc(c.Nodes(), func(id string) bool {
 		until, _ := c.skipped.Load(id)
 		if until, ok := until.(time.Time); ok && time.Now().Before(until) {
+			timedOut.Store(id, nil)
+		}
+		if _, ok := timedOut.Load(id); ok {
 			gaps = append(gaps, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_UNREACHABLE, Member: id})
 			return true
 		}
@@ -70,6 +85,7 @@ func All[T any](ctx context.Context, c *Cluster, local func(context.Context) (T,
 			reason = ringmodv1.GapReason_GAP_REASON_OLD_RELEASE
 		} else if ctx.Err() == nil && time.Since(start) >= NodeTimeout*9/10 { // the node's own deadline can expire first
 			c.skipped.Store(r.ID, time.Now().Add(skipFor))
+			timedOut.Store(r.ID, nil)
 		}
 		gaps = append(gaps, &ringmodv1.Gap{Reason: reason, Member: r.ID})
 	}

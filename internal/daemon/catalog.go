@@ -25,10 +25,11 @@ import (
 const agesFile = "ages"
 
 func (b *base) serveUsage(services grpc.ServiceRegistrar, disk Disk) *usage.Replicator {
-	records := usage.NewStore(disk.Tables(), b.Purges.CheckVersion)
+	modules, err := disk.ModulesFrom("", 1)
 	replicator := usage.NewReplicator(usage.ReplicatorConfig{
 		Self:    b.ID,
-		Store:   records,
+		Store:   usage.NewStore(disk.Tables()),
+		Empty:   err == nil && len(modules) == 0 && !b.ArchiveReadOnly,
 		Cluster: b.members,
 		Conns:   b.conns,
 		Logger:  b.log,
@@ -51,13 +52,15 @@ func (h usageHandover) Left() (objects, bytes int64, known bool) {
 	return objects, bytes, known && (objects > 0 || h.usage.HandedOver())
 }
 
-func (b *base) serveInventory(services grpc.ServiceRegistrar, disk Disk, pending listing.Pending, a nodeArchive) *listing.Service {
+func (b *base) serveInventory(services grpc.ServiceRegistrar, disk Disk, pending listing.Pending, a nodeArchive, downloads *usage.Replicator) *listing.Service {
 	cfg := listing.Config{
-		Cluster: &catalog.Cluster{Self: b.ID, View: b.members.View, Conns: usableConns{b.conns}, Logger: b.log},
-		Disk:    disk,
-		Pending: pending,
-		Private: b.private,
-		Purged:  b.Purges.CheckVersion,
+		Cluster:   &catalog.Cluster{Self: b.ID, View: b.members.View, Conns: usableConns{b.conns}, Logger: b.log},
+		Disk:      disk,
+		Pending:   pending,
+		Private:   b.private,
+		Purged:    b.Purges.CheckVersion,
+		LastPurge: b.Purges.Ordered,
+		Downloads: downloads,
 		OldGateways: func() (ids []string) {
 			for _, g := range b.gateways() {
 				if !g.GetRecordsUsage() {
@@ -126,11 +129,11 @@ func (b *base) newUsageRecorder(nodes *nodeClient) *usage.Recorder {
 		Region:  b.Region,
 		Cluster: b.members,
 		Conns:   nodes.conns,
+		Peers:   b.peers,
 		Metrics: b.Metrics,
 		Logger:  b.log,
 	})
-	b.run(recorder.Run)
-	b.drops = append(b.drops, func(func(string) bool) { recorder.Reset() })
+	b.run(recorder.Run, recorder.Sync)
 	return recorder
 }
 

@@ -94,7 +94,7 @@ func openNode(ctx context.Context, b *base, log *slog.Logger) (*NodeRole, error)
 		return nil, err
 	}
 	downloads := b.serveUsage(server.services, stored.disk)
-	versions := b.serveInventory(server.services, stored.disk, later.writes, archived)
+	versions := b.serveInventory(server.services, stored.disk, later.writes, archived, downloads)
 	b.serveImpact(server.services, stored.disk, vulnDB, versions)
 	later.ages = b.serveAges(server.services, stored.disk, cached, routes.peers)
 

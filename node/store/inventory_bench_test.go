@@ -79,7 +79,7 @@ func newInventory(b *testing.B, versions int) inventoryNodes {
 		if err := disk.AddEntries(names); err != nil {
 			b.Fatal(err)
 		}
-		records := usage.NewReplicator(usage.ReplicatorConfig{Store: usage.NewStore(disk.Tables(), notPurged)})
+		records := usage.NewReplicator(usage.ReplicatorConfig{Store: usage.NewStore(disk.Tables())})
 		for batch := range slices.Chunk(downloads, 500) {
 			if _, err := records.RecordUsage(b.Context(), &ringmodv1.RecordUsageRequest{Downloads: batch}); err != nil {
 				b.Fatal(err)

@@ -5,8 +5,6 @@ import (
 	"slices"
 	"testing"
 
-	"golang.org/x/mod/module"
-
 	"github.com/ringmod/ringmod/internal/catalog/usage"
 	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
@@ -23,7 +21,7 @@ func storedReaders(t *testing.T, c *harness.Cluster, path string, nodes ...strin
 		if err != nil {
 			t.Fatal(err)
 		}
-		uses, err := usage.NewStore(disk.Tables(), func(module.Version) error { return nil }).Module(path)
+		uses, err := usage.NewStore(disk.Tables()).Module(path)
 		if closeErr := disk.Close(); err != nil || closeErr != nil {
 			t.Fatal(err, closeErr)
 		}

@@ -4,8 +4,6 @@ import (
 	"testing"
 	"time"
 
-	"golang.org/x/mod/module"
-
 	downloads "github.com/ringmod/ringmod/internal/catalog/usage"
 	"github.com/ringmod/ringmod/node/store"
 )
@@ -47,7 +45,7 @@ func TestDrainedRegionHandsOverItsDataToTheRemainingRegion(t *testing.T) {
 				if _, err := disk.Stat(zip); err != nil {
 					s.t.Errorf("%s: %v", id, err)
 				}
-				records := downloads.NewStore(disk.Tables(), func(module.Version) error { return nil })
+				records := downloads.NewStore(disk.Tables())
 				if uses, err := records.Module(modulePath(mod)); err != nil || len(uses) != 1 {
 					s.t.Errorf("%s has the records %v, %v for %s, want one", id, uses, err, modulePath(mod))
 				}

@@ -10,8 +10,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"golang.org/x/mod/module"
-
 	downloads "github.com/ringmod/ringmod/internal/catalog/usage"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -49,7 +47,7 @@ func (s *scenario) wantUsage(when string) {
 				s.t.Errorf("%s: %s has no running replica", when, modulePath(mod))
 			}
 			for _, id := range replicas {
-				records := downloads.NewStore(s.machines[id].running.handle.Tables(), func(module.Version) error { return nil })
+				records := downloads.NewStore(s.machines[id].running.handle.Tables())
 				if uses, err := records.Module(modulePath(mod)); err != nil || len(uses) != 1 {
 					s.t.Errorf("%s: %s has %v, %v for %s", when, id, uses, err, modulePath(mod))
 				}

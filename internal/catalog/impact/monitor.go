@@ -87,15 +87,18 @@ func (s *Service) check(ctx context.Context, db *vulndb.Snapshot) error {
 
 	q := vulnQuery{db: db, pattern: "*", viewer: viewer.Unrestricted()}
 	var inUse []module.Version
-	covered := &ringmodv1.Coverage{}
-	if err := s.eachInUse(ctx, q, covered, func(m module.Version) { inUse = append(inUse, m) }); err != nil {
+	covered, total := &ringmodv1.Coverage{}, 0
+	if err := s.eachInUse(ctx, q, covered, func(m module.Version, purged bool) {
+		// A purged version is reported once, but not counted, so that a purge ends an alert.
+		if inUse = append(inUse, m); !purged {
+			total += len(q.matches(m))
+		}
+	}); err != nil {
 		return err
 	}
-	total := 0
-	for _, m := range inUse {
-		total += len(q.matches(m))
-	}
-	if previous := s.monitor.findings.Load(); previous == nil || total > *previous || !covered.GetPartial() {
+	// Lost records do not come back, so only other gaps keep the count from falling.
+	temporary := slices.ContainsFunc(covered.GetGaps(), func(g *ringmodv1.Gap) bool { return g.GetReason() != ringmodv1.GapReason_GAP_REASON_LOST_DOWNLOADS })
+	if previous := s.monitor.findings.Load(); previous == nil || total > *previous || !temporary {
 		s.monitor.findings.Store(&total)
 	}
 

@@ -38,6 +38,7 @@ func (s *Service) Uses(ctx context.Context, req *ringmodv1.UsesRequest) (*ringmo
 	if m.Version != "" && !isCanonical(m.Version) {
 		return nil, status.Errorf(codes.InvalidArgument, "invalid version %.100q: use a full version such as v1.2.3", m.Version)
 	}
+	ctx = catalog.WithQuery(ctx)
 	v := viewer.FromProto(req.GetViewer())
 	resp := &ringmodv1.UsesResponse{Coverage: &ringmodv1.Coverage{}, ReadersHidden: !v.Admin, RetentionDays: usage.RetentionDays}
 	size, last := catalog.PageSize(req.GetPageSize()), after
@@ -74,10 +75,10 @@ func (s *Service) Uses(ctx context.Context, req *ringmodv1.UsesRequest) (*ringmo
 	}
 
 	var readers []*ringmodv1.VersionReader
-	query := &ringmodv1.ListVersionsRequest{Viewer: v.Proto(), Modules: []string{m.Path}, Version: m.Version, InUse: true, Readers: true}
+	query := &ringmodv1.ListVersionsRequest{Viewer: v.Proto(), Modules: []string{m.Path}, Version: m.Version, InUse: true, Readers: true, Downloads: true}
 	err = s.eachVersion(ctx, query, resp.GetCoverage(), func(used *ringmodv1.InventoryVersion) {
 		for _, r := range used.GetReaders() {
-			readers = append(readers, &ringmodv1.VersionReader{Version: used.GetVersion(), Reader: r})
+			readers = append(readers, &ringmodv1.VersionReader{Version: used.GetVersion(), Reader: r, Purged: used.GetPurged()})
 		}
 	})
 	if err != nil {

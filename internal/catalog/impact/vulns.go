@@ -34,6 +34,7 @@ func (s *Service) Vulns(ctx context.Context, req *ringmodv1.VulnsRequest) (*ring
 	if err := checkVersions(req.GetVersions()); err != nil {
 		return nil, err
 	}
+	ctx = catalog.WithQuery(ctx)
 	q := vulnQuery{viewer: viewer.FromProto(req.GetViewer())}
 	if q.pattern, err = catalog.Pattern(req.GetPattern()); err != nil {
 		return nil, err
@@ -64,7 +65,7 @@ func (s *Service) Vulns(ctx context.Context, req *ringmodv1.VulnsRequest) (*ring
 	}
 	if len(req.GetVersions()) > 0 {
 		resp.Unchecked = q.eachGiven(req.GetVersions(), add)
-	} else if err := s.eachInUse(ctx, q, resp.GetCoverage(), add); err != nil {
+	} else if err := s.eachInUse(ctx, q, resp.GetCoverage(), func(m module.Version, _ bool) { add(m) }); err != nil {
 		return nil, err
 	}
 	findings, more := q.page(affected, after, catalog.PageSize(req.GetPageSize()))
@@ -163,11 +164,11 @@ func (q vulnQuery) eachGiven(versions []*ringmodv1.ModuleVersion, visit func(mod
 	return unchecked
 }
 
-// eachInUse visits the versions in use of the modules that can have findings.
-func (s *Service) eachInUse(ctx context.Context, q vulnQuery, covered *ringmodv1.Coverage, visit func(module.Version)) error {
-	query := &ringmodv1.ListVersionsRequest{Viewer: q.viewer.Proto(), Modules: q.modules(), InUse: true}
+// eachInUse visits the versions in use of the modules that can have findings, including purged ones.
+func (s *Service) eachInUse(ctx context.Context, q vulnQuery, covered *ringmodv1.Coverage, visit func(m module.Version, purged bool)) error {
+	query := &ringmodv1.ListVersionsRequest{Viewer: q.viewer.Proto(), Modules: q.modules(), InUse: true, Downloads: true}
 	return s.eachVersion(ctx, query, covered, func(v *ringmodv1.InventoryVersion) {
-		visit(module.Version{Path: v.GetModule(), Version: v.GetVersion()})
+		visit(module.Version{Path: v.GetModule(), Version: v.GetVersion()}, v.GetPurged())
 	})
 }
 
@@ -201,7 +202,7 @@ func (s *Service) addUsers(ctx context.Context, v viewer.Viewer, findings []*rin
 		return nil
 	}
 	byVersion := make(map[module.Version][]*ringmodv1.VulnFinding)
-	list := &ringmodv1.ListVersionsRequest{Viewer: v.Proto(), Readers: v.Admin}
+	list := &ringmodv1.ListVersionsRequest{Viewer: v.Proto(), Readers: v.Admin, Downloads: true}
 	scan := &ringmodv1.ScanRequirementsRequest{Viewer: v.Proto()}
 	for _, f := range findings {
 		m := module.Version{Path: f.GetModule(), Version: f.GetVersion()}
@@ -214,7 +215,7 @@ func (s *Service) addUsers(ctx context.Context, v viewer.Viewer, findings []*rin
 	list.Modules = slices.Compact(list.GetModules())
 	err := s.eachVersion(ctx, list, covered, func(used *ringmodv1.InventoryVersion) {
 		for _, f := range byVersion[module.Version{Path: used.GetModule(), Version: used.GetVersion()}] {
-			f.LastUsed, f.Readers = used.GetLastUsed(), used.GetReaders()
+			f.LastUsed, f.Readers, f.Purged = used.GetLastUsed(), used.GetReaders(), used.GetPurged()
 		}
 	})
 	if err != nil {

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/ringmod/ringmod/internal/catalog"
+	"github.com/ringmod/ringmod/internal/catalog/usage"
 	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/table"
@@ -28,12 +29,6 @@ import (
 const (
 	versionsToken = "versions"
 	modulesToken  = "modules"
-)
-
-// The row that stores when this node began to record downloads.
-const (
-	stateTable = "inventory"
-	sinceKey   = "recording-since"
 )
 
 // Disk is a node's index. *store.Disk implements it.
@@ -62,6 +57,9 @@ type Config struct {
 	ArchiveURL string
 	// OldGateways returns the IDs of the gateways that do not record downloads. It may be nil.
 	OldGateways func() []string
+	// LastPurge returns the time of a version's last purge or lift, even if that has expired. It may be nil.
+	LastPurge func(module.Version) time.Time
+	Downloads *usage.Replicator // may be nil
 }
 
 // Service implements ringmodv1.InventoryServiceServer.
@@ -82,13 +80,13 @@ func New(cfg Config) *Service {
 
 func recordingSince(db table.DB) time.Time {
 	var since time.Time
-	if values, err := db.Get(stateTable, sinceKey); err == nil && since.UnmarshalBinary(values[0]) == nil {
+	if values, err := db.Get(usage.StateTable, usage.SinceKey); err == nil && since.UnmarshalBinary(values[0]) == nil {
 		return since
 	}
 	since = time.Now().UTC()
 	if value, err := since.MarshalBinary(); err == nil {
 		// After a failure the next start picks a later time, which only counts more zips as in use.
-		_ = db.Apply(table.Put(stateTable, sinceKey, value))
+		_ = db.Apply(table.Put(usage.StateTable, usage.SinceKey, value))
 	}
 	return since
 }
@@ -114,13 +112,18 @@ func (s *Service) ListVersions(ctx context.Context, req *ringmodv1.ListVersionsR
 		resp.Versions, size = append(resp.Versions, v), size+proto.Size(v)
 		return true
 	})
-	if err == nil && req.GetInUse() && len(resp.GetVersions()) > 0 {
+	if err == nil && req.GetInUse() && !req.GetDownloads() && len(resp.GetVersions()) > 0 {
 		var more []*ringmodv1.Gap
 		more, err = s.complete(ctx, req, after, resp.GetVersions())
 		gaps = append(gaps, more...)
 	}
 	if err != nil {
 		return nil, err
+	}
+	for _, v := range resp.GetVersions() {
+		if len(v.GetReaders()) >= usage.MaxReaders {
+			gaps = append(gaps, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_LOST_DOWNLOADS, Detail: nameOf(v) + " has reached the limit on readers"})
+		}
 	}
 	resp.Coverage = coverage.ForViewer(viewer.FromProto(req.GetViewer()).Admin, gaps...)
 	return resp, nil

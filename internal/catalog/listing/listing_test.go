@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/catalog/usage"
@@ -104,7 +105,7 @@ func (n *testNode) put(t *testing.T, names ...string) {
 
 func (n *testNode) download(t *testing.T, path, version, reader string) {
 	t.Helper()
-	r := usage.NewReplicator(usage.ReplicatorConfig{Store: usage.NewStore(n.disk.Tables(), n.cfg.Purged)})
+	r := usage.NewReplicator(usage.ReplicatorConfig{Store: usage.NewStore(n.disk.Tables())})
 	if _, err := r.RecordUsage(t.Context(), &ringmodv1.RecordUsageRequest{Downloads: []*ringmodv1.Download{
 		{Module: path, Version: version, Reader: &ringmodv1.Reader{Name: reader, LastDay: time.Now().UTC().Format(time.DateOnly)}},
 	}}); err != nil {
@@ -218,6 +219,55 @@ func TestRestrictedViewerLearnsNothingElse(t *testing.T) {
 		req.Viewer = viewer
 		if _, visible := c["a"].list(t, req); len(all) != 1 || len(visible) != 0 {
 			t.Errorf("%v: operator sees %v, viewer sees %v", req, all, visible)
+		}
+	}
+}
+
+func TestOnlyQueriesAboutDownloadsReturnPurgedVersions(t *testing.T) {
+	t.Parallel()
+	a := newCluster(t, "a")["a"]
+	a.download(t, "corp.example/secret/v9", "v9.9.9", "ci")
+	a.put(t, "corp.example/unused/@v/v9.9.9.zip")
+	resp, got := a.list(t, &ringmodv1.ListVersionsRequest{Downloads: true, Readers: true})
+	if len(got) != 1 || !resp.GetVersions()[0].GetPurged() || len(resp.GetVersions()[0].GetReaders()) != 1 {
+		t.Errorf("response = %v", resp)
+	}
+	restricted := &ringmodv1.Viewer{Read: []*ringmodv1.PatternSet{{Include: "*", Exclude: "corp.example"}}}
+	for _, req := range []*ringmodv1.ListVersionsRequest{{}, {InUse: true}, {Search: "secret"}, {Downloads: true, Viewer: restricted}} {
+		if _, got := a.list(t, req); len(got) != 0 {
+			t.Errorf("%v: got %v", req, got)
+		}
+	}
+	if mods, err := a.ListModules(t.Context(), &ringmodv1.ListModulesRequest{}); err != nil || len(mods.GetModules()) != 0 {
+		t.Errorf("ListModules = %v, %v", mods, err)
+	}
+}
+
+func TestVersionStaysPurgedAfterThePurgeExpiresUntilItIsDownloadedAgain(t *testing.T) {
+	t.Parallel()
+	purge := time.Now().Add(-purgeDuration)
+	s := &Service{cfg: Config{Purged: func(module.Version) error { return nil }, LastPurge: func(module.Version) time.Time { return purge }}}
+	for used, want := range map[time.Time]bool{purge.Add(-time.Hour): true, time.Now(): false} {
+		if got := s.isPurged(module.Version{}, &ringmodv1.InventoryVersion{InUse: true, LastUsed: timestamppb.New(used)}); got != want {
+			t.Errorf("last used %v: got %t, want %t", used, got, want)
+		}
+	}
+}
+
+func TestReaderLimitIsAGapOnlyForQueriesThatListReaders(t *testing.T) {
+	t.Parallel()
+	a := newCluster(t, "a")["a"]
+	req := &ringmodv1.RecordUsageRequest{}
+	for i := range usage.MaxReaders + 1 {
+		reader := &ringmodv1.Reader{Name: fmt.Sprint(i), LastDay: time.Now().UTC().Format(time.DateOnly)}
+		req.Downloads = append(req.Downloads, &ringmodv1.Download{Module: "m.example/a", Version: "v1.0.0", Reader: reader})
+	}
+	if _, err := usage.NewReplicator(usage.ReplicatorConfig{Store: usage.NewStore(a.disk.Tables())}).RecordUsage(t.Context(), req); err != nil {
+		t.Fatal(err)
+	}
+	for _, readers := range []bool{false, true} {
+		if resp, _ := a.list(t, &ringmodv1.ListVersionsRequest{InUse: true, Readers: readers}); resp.GetCoverage().GetPartial() != readers {
+			t.Errorf("readers %t: coverage = %v", readers, resp.GetCoverage())
 		}
 	}
 }

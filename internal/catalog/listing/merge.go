@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/ringmod/ringmod/internal/catalog"
+	"github.com/ringmod/ringmod/internal/catalog/usage"
 	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/viewer"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -39,9 +40,13 @@ func (s *Service) walk(ctx context.Context, req *ringmodv1.ScanInventoryRequest,
 			return nil, status.FromContextError(err).Err()
 		}
 		gaps = slices.Concat(gaps, failed, reportedGaps(results))
+		if needsRecords(query) {
+			gaps = append(gaps, lostDownloads(results, len(failed))...)
+		}
 		versions, through := merge(results, after, admin)
 		for _, v := range versions {
-			if s.cfg.Purged(moduleVersion(v)) == nil && !visit(v) {
+			v.Purged = v.GetPurged() || s.cfg.Purged(moduleVersion(v)) != nil
+			if (!v.GetPurged() || query.GetDownloads()) && !visit(v) {
 				return gaps, nil
 			}
 		}
@@ -64,6 +69,27 @@ func reportedGaps(results []scanResult) (gaps []*ringmodv1.Gap) {
 		}
 	}
 	return gaps
+}
+
+// needsRecords reports whether the result of a query depends on download records.
+func needsRecords(q *ringmodv1.ListVersionsRequest) bool {
+	return q.GetInUse() || q.GetReaders() && viewer.FromProto(q.GetViewer()).Admin
+}
+
+// lostDownloads returns the gaps in the download records. failed is the number of nodes that did not respond.
+func lostDownloads(results []scanResult, failed int) (gaps []*ringmodv1.Gap) {
+	ledgers := make([]*ringmodv1.DownloadLedger, failed)
+	var archived int64
+	for _, r := range results {
+		ledgers = append(ledgers, r.Value.GetLedger())
+		if t := r.Value.GetOldestArchived(); t != 0 {
+			archived = min(t, cmp.Or(archived, t))
+		}
+		if r.Value.GetRecordsRefused() {
+			gaps = append(gaps, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_LOST_DOWNLOADS, Member: r.ID, Detail: "no node can store new records; check the disk of " + r.ID})
+		}
+	}
+	return append(gaps, usage.Losses(ledgers, archived)...)
 }
 
 // merge combines the nodes' versions up to the earliest position at which a node stopped, and
@@ -113,9 +139,10 @@ func merge(results []scanResult, after position, admin bool) (versions []*ringmo
 func combine(v, o *ringmodv1.InventoryVersion) {
 	size, replicas := max(v.GetSize(), o.GetSize()), v.GetReplicas()+o.GetReplicas()
 	first, last := earlier(v.GetFirstSeen(), o.GetFirstSeen()), later(v.GetLastUsed(), o.GetLastUsed())
+	purged := v.GetPurged() && o.GetPurged() // a node that stores the version again knows better
 	v.FirstSeen, v.LastUsed = nil, nil
 	proto.Merge(v, o) // appends the lists and sets the flags
-	v.Size, v.Replicas, v.FirstSeen, v.LastUsed = size, replicas, first, last
+	v.Size, v.Replicas, v.FirstSeen, v.LastUsed, v.Purged = size, replicas, first, last, purged
 }
 
 // latestReaders keeps the last day of each reader, most recent first.

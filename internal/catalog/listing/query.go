@@ -71,16 +71,17 @@ func parseToken(token, kind string) (position, error) {
 
 // filter is the parsed form of a ScanInventoryRequest.
 type filter struct {
-	viewer   viewer.Viewer
-	pattern  string
-	private  privacy.Patterns // must match as well
-	search   string           // in lower case
-	exact    bool             // only dirs can match
-	dirs     []string
-	version  string
-	versions map[string]bool
-	inUse    bool
-	readers  bool
+	viewer    viewer.Viewer
+	pattern   string
+	private   privacy.Patterns // must match as well, unless the module has a published version
+	search    string           // in lower case
+	exact     bool             // only dirs can match
+	dirs      []string
+	version   string
+	versions  map[string]bool
+	inUse     bool
+	readers   bool
+	downloads bool
 }
 
 func newFilter(req *ringmodv1.ScanInventoryRequest, private *privacy.Modules) (*filter, error) {
@@ -91,7 +92,7 @@ func newFilter(req *ringmodv1.ScanInventoryRequest, private *privacy.Modules) (*
 	}
 	f := &filter{
 		viewer: viewer.FromProto(q.GetViewer()), pattern: pattern, private: "*", search: strings.ToLower(q.GetSearch()),
-		exact: len(q.GetModules()) > 0, version: q.GetVersion(), versions: map[string]bool{}, inUse: q.GetInUse(),
+		exact: len(q.GetModules()) > 0, version: q.GetVersion(), versions: map[string]bool{}, inUse: q.GetInUse(), downloads: q.GetDownloads(),
 	}
 	f.readers = q.GetReaders() && f.viewer.Admin
 	if req.GetPrivate() {
@@ -110,8 +111,7 @@ func newFilter(req *ringmodv1.ScanInventoryRequest, private *privacy.Modules) (*
 }
 
 func (f *filter) matchModule(path string) bool {
-	return strings.Contains(strings.ToLower(path), f.search) && module.MatchPrefixPatterns(f.pattern, path) &&
-		f.private.Match(path) && f.viewer.CanRead(path)
+	return strings.Contains(strings.ToLower(path), f.search) && module.MatchPrefixPatterns(f.pattern, path) && f.viewer.CanRead(path)
 }
 
 func (f *filter) matchVersion(m module.Version) bool {

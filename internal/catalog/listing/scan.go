@@ -1,6 +1,7 @@
 package listing
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"path"
@@ -28,7 +29,9 @@ const (
 	// The number of modules whose files are read in one transaction grows from minBatch to maxBatch.
 	minBatch, maxBatch = 32, 2048
 
-	retention = usage.RetentionDays * 24 * time.Hour
+	retention = usage.Retention
+	// purgeDuration is how long a purge blocks a version.
+	purgeDuration = 30 * 24 * time.Hour
 )
 
 // scanner reads this node's part of one page.
@@ -40,6 +43,8 @@ type scanner struct {
 	pending  []string // sorted
 	archived *buffered
 	uses     *usage.Store
+
+	oldestArchived int64 // see ScanInventoryResponse
 }
 
 // ScanInventory implements ringmodv1.InventoryServiceServer.
@@ -52,9 +57,13 @@ func (s *Service) ScanInventory(ctx context.Context, req *ringmodv1.ScanInventor
 	if s.cfg.OldGateways != nil {
 		resp.OldGateways = s.cfg.OldGateways()
 	}
+	// The ledger is read before the records, so that it claims none that arrive later.
+	if s.cfg.Downloads != nil && needsRecords(req.GetQuery()) {
+		resp.Ledger, resp.RecordsRefused = s.cfg.Downloads.Ledger(), s.cfg.Downloads.Refusing()
+	}
 	db := s.cfg.Disk.Tables()
 	// Pending writes are read before the disk, so that none is missed on its way there.
-	sc := &scanner{Service: s, filter: f, pending: s.cfg.Pending.Names(""), archived: &buffered{DB: db}, uses: usage.NewStore(&buffered{DB: db}, s.cfg.Purged)}
+	sc := &scanner{Service: s, filter: f, pending: s.cfg.Pending.Names(""), archived: &buffered{DB: db}, uses: usage.NewStore(&buffered{DB: db})}
 	sc.pending = slices.DeleteFunc(sc.pending, func(name string) bool { return !strings.Contains(name, separator) })
 	slices.Sort(sc.pending)
 	sc.after, _ = positionOf(req.GetAfter().GetModule(), req.GetAfter().GetVersion())
@@ -63,7 +72,12 @@ func (s *Service) ScanInventory(ctx context.Context, req *ringmodv1.ScanInventor
 	if err != nil {
 		return nil, err
 	}
-	resp.Through = through.proto()
+	if resp.Through = through.proto(); resp.GetLedger() != nil {
+		resp.OldestArchived = sc.oldestArchived
+	}
+	if f.downloads {
+		return resp, nil
+	}
 	return resp, s.setFirstSeen(resp.GetVersions())
 }
 
@@ -73,8 +87,8 @@ func (s *scanner) modules(ctx context.Context) source {
 		return keySource(s.dirs)
 	}
 	db := s.cfg.Disk.Tables()
-	sources := []source{diskSource(s.cfg.Disk), keySource(s.pending), usageSource(ctx, usage.NewStore(&buffered{DB: db}, s.cfg.Purged))}
-	if s.cfg.Archive != nil && !s.inUse {
+	sources := []source{diskSource(s.cfg.Disk), keySource(s.pending), usageSource(ctx, usage.NewStore(&buffered{DB: db}))}
+	if s.cfg.Archive != nil {
 		sources = append(sources, archiveSource(&buffered{DB: db}))
 	}
 	return union(sources...)
@@ -99,10 +113,15 @@ func (s *scanner) scan(ctx context.Context, resp *ringmodv1.ScanInventoryRespons
 				break
 			}
 			from = pastDir(dir)
-			if modulePath, err := module.UnescapePath(strings.TrimSuffix(dir, separator)); err == nil {
-				if last = (position{path: modulePath, dir: dir}); s.matchModule(modulePath) {
-					batch = append(batch, last)
-				}
+			modulePath, err := module.UnescapePath(strings.TrimSuffix(dir, separator))
+			if err != nil {
+				continue
+			}
+			last = position{path: modulePath, dir: dir}
+			if ok, err := s.selects(last); err != nil {
+				return position{}, err
+			} else if ok {
+				batch = append(batch, last)
 			}
 		}
 		escaped := make([]string, len(batch))
@@ -134,6 +153,16 @@ func (s *scanner) scan(ctx context.Context, resp *ringmodv1.ScanInventoryRespons
 	}
 }
 
+// selects reports whether the query covers a module. A module with a published version counts as private.
+func (s *scanner) selects(m position) (bool, error) {
+	if ok := s.matchModule(m.path); !ok || s.private.Match(m.path) {
+		return ok, nil
+	}
+	archived := versionSet{}
+	err := s.addArchived(m, archived)
+	return slices.ContainsFunc(slices.Collect(maps.Values(archived)), (*ringmodv1.InventoryVersion).GetPublished), err
+}
+
 // module returns the matching versions of a module, in order.
 func (s *scanner) module(m position, stored []store.Version) ([]*ringmodv1.InventoryVersion, error) {
 	found := make(versionSet, len(stored))
@@ -158,12 +187,28 @@ func (s *scanner) module(m position, stored []store.Version) ([]*ringmodv1.Inven
 	maps.DeleteFunc(found, func(version string, v *ringmodv1.InventoryVersion) bool {
 		v.Module, v.Private = m.path, private
 		name := module.Version{Path: m.path, Version: version}
-		return version == "" || s.inUse && !v.GetInUse() || !s.matchVersion(name) ||
-			s.after.compare(position{m.path, m.dir, version}) >= 0 || s.cfg.Purged(name) != nil
+		if version == "" || s.inUse && !v.GetInUse() || !s.matchVersion(name) || s.after.compare(position{m.path, m.dir, version}) >= 0 {
+			return true
+		}
+		v.Purged = s.isPurged(name, v)
+		return v.GetPurged() && (!s.downloads || !v.GetInUse())
 	})
 	return slices.SortedFunc(maps.Values(found), func(a, b *ringmodv1.InventoryVersion) int {
 		return compareVersions(a.GetVersion(), b.GetVersion())
 	}), nil
+}
+
+// isPurged reports whether a version is purged. Download records outlive a purge, so a version
+// stays purged after that has expired, until a client downloads it again.
+func (s *Service) isPurged(m module.Version, v *ringmodv1.InventoryVersion) bool {
+	if s.cfg.Purged(m) != nil {
+		return true
+	}
+	if v.GetCached() || v.GetArchived() || s.cfg.LastPurge == nil {
+		return false
+	}
+	last := s.cfg.LastPurge(m)
+	return !last.Before(v.GetLastUsed().AsTime()) && time.Since(last) >= purgeDuration
 }
 
 // usedBeforeRecording reports whether a zip may have been downloaded within the retention period
@@ -221,6 +266,9 @@ func (s *scanner) addArchived(m position, found versionSet) error {
 				v := found.get(version)
 				v.Archived, v.Published, v.Size = true, a.Published, max(v.GetSize(), uint32(a.ZipSize))
 				v.FirstSeen = earlier(v.GetFirstSeen(), timestamppb.New(a.Modified))
+				if t := a.Modified.Unix(); a.ZipSize > 0 {
+					s.oldestArchived = min(t, cmp.Or(s.oldestArchived, t))
+				}
 			}
 		}
 		from = next

@@ -70,6 +70,7 @@ func TestRecordsAreRetriedAndSentOncePerDay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes, r := newCluster(t, ring.Active)
 		go func() { _ = r.Run(t.Context()) }()
+		time.Sleep(sendInterval / 2) // so that no step coincides with a send
 		for _, step := range []struct {
 			failure codes.Code
 			wait    time.Duration
@@ -141,14 +142,14 @@ func TestDrainWaitsForFailingNodesButNotForOldOnes(t *testing.T) {
 
 //nolint:paralleltest // counts the allocations of the process
 func TestRepeatDoesNotAllocate(t *testing.T) {
-	r, now := NewRecorder(RecorderConfig{}), time.Now()
+	r, now := NewRecorder(RecorderConfig{Cluster: ringtest.Static(nil)}), time.Now()
 	if n := testing.AllocsPerRun(100, func() { r.Record(someVersion(), "ci", now) }); n != 0 {
 		t.Errorf("got %v allocations", n)
 	}
 }
 
 func BenchmarkRepeat(b *testing.B) {
-	r, now := NewRecorder(RecorderConfig{}), time.Now()
+	r, now := NewRecorder(RecorderConfig{Cluster: ringtest.Static(nil)}), time.Now()
 	b.ReportAllocs()
 	for b.Loop() {
 		r.Record(someVersion(), "ci", now)

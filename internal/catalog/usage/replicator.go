@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ringmod/ringmod/internal/fanout"
@@ -29,6 +30,8 @@ type ReplicatorConfig struct {
 	Cluster Cluster
 	Conns   fanout.Conns
 	Logger  *slog.Logger // may be nil
+	// Empty is set if the node stores no modules, and any archive is one that the cluster writes.
+	Empty bool
 }
 
 // Replicator serves UsageService on a node, and sends the node's records to the replicas of their
@@ -36,7 +39,10 @@ type ReplicatorConfig struct {
 type Replicator struct {
 	ringmodv1.UnimplementedUsageServiceServer
 
-	cfg ReplicatorConfig
+	cfg     ReplicatorConfig
+	ledger  ledger
+	claimed atomic.Pointer[ring.View] // the last view whose partitions were claimed
+	refused atomic.Pointer[time.Time] // when a gateway's retry last failed
 
 	mu       sync.Mutex
 	changed  map[string]struct{} // keys of rows to forward
@@ -50,7 +56,13 @@ type Replicator struct {
 // NewReplicator returns a Replicator, which sends nothing until Run is called.
 func NewReplicator(cfg ReplicatorConfig) *Replicator {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
-	return &Replicator{cfg: cfg, changed: make(map[string]struct{})}
+	r := &Replicator{cfg: cfg, changed: make(map[string]struct{})}
+	r.ledger.open(cfg.Store.db, cfg.Empty)
+	cfg.Store.onDrop = func(d day) {
+		dropped := min((d + 1).time().UnixMilli(), time.Now().UnixMilli())
+		_ = r.ledger.merge(&ringmodv1.DownloadLedger{Dropped: dropped}) // the next update tries again
+	}
+	return r
 }
 
 func (r *Replicator) markChanged(keys []string) {
@@ -122,7 +134,8 @@ func (r *Replicator) replicate(ctx context.Context, view *ring.View, all bool) b
 	r.overflow, r.sending = false, true
 	r.mu.Unlock()
 
-	s := sender{cluster: r.cfg.Cluster, conns: r.cfg.Conns, self: r.cfg.Self}
+	s := sender{cluster: r.cfg.Cluster, conns: r.cfg.Conns, self: r.cfg.Self, ledger: &r.ledger}
+	claims := r.Ledger().GetCompleteSince()
 	var (
 		batch    [][]*delivery // per row
 		size     int
@@ -153,6 +166,9 @@ func (r *Replicator) replicate(ctx context.Context, view *ring.View, all bool) b
 		err = r.cfg.Store.get(keys, visit)
 	}
 	flush()
+	if all && cmp.Or(err, ctx.Err()) == nil {
+		stranded = r.sendClaims(ctx, &s, view, claims) || stranded
+	}
 	if err = cmp.Or(err, s.err); err != nil {
 		r.cfg.Logger.DebugContext(ctx, "failed to replicate download records", "err", err)
 	}
@@ -166,7 +182,7 @@ func (r *Replicator) replicate(ctx context.Context, view *ring.View, all bool) b
 		r.digest, r.stranded = view.Digest(), false
 	}
 	r.stranded = r.stranded || stranded
-	return err == nil
+	return err == nil && !stranded
 }
 
 // deliveriesOf returns one delivery per region. A lower-ranked node substitutes for a replica that

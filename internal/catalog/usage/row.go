@@ -12,7 +12,8 @@ import (
 const (
 	rowFormat     = 1
 	secondsPerDay = 24 * 60 * 60
-	maxReaders    = 500 // per version
+	// MaxReaders limits the readers of one version. The least recent ones are dropped.
+	MaxReaders = 500
 )
 
 // day counts UTC days since the Unix epoch.
@@ -30,7 +31,7 @@ type reader struct {
 	last day
 }
 
-// normalize keeps the latest unexpired day of each name, and at most maxReaders names. The result
+// normalize keeps the latest unexpired day of each name, and at most MaxReaders names. The result
 // is sorted by day, newest first, then by name. It does not depend on the order of the input, so
 // replicas converge.
 func normalize(readers []reader, today day) []reader {
@@ -41,7 +42,7 @@ func normalize(readers []reader, today day) []reader {
 		seen[r.name] = true
 		return drop
 	})
-	return readers[:min(len(readers), maxReaders)]
+	return readers[:min(len(readers), MaxReaders)]
 }
 
 // encodeRow returns the format byte, followed by the day (varint) and name of each reader.

@@ -42,21 +42,21 @@ type sender struct {
 	conns   fanout.Conns
 	self    string
 	dated   bool // requests carry the sender's clock
+	retry   bool // see RecordUsageRequest
+	ledger  *ledger
 
+	down   map[string]bool // nodes that were skipped
 	failed map[string]bool
 	err    error // the last failure of a node that implements the service
 }
 
 // send offers each delivery to its candidates until enough have stored it or none is left.
 func (s *sender) send(ctx context.Context, deliveries []*delivery) {
-	if s.failed == nil {
-		s.failed = make(map[string]bool)
-	}
 	for ctx.Err() == nil {
 		byNode := make(map[string][]*delivery)
 		for _, d := range deliveries {
 			for missing := d.want - d.stored; missing > 0 && len(d.candidates) > 0; d.candidates = d.candidates[1:] {
-				if id := d.candidates[0]; !s.failed[id] && (id == s.self || s.cluster.Up(id)) {
+				if id := d.candidates[0]; s.usable(id) {
 					byNode[id] = append(byNode[id], d)
 					missing--
 				}
@@ -65,24 +65,44 @@ func (s *sender) send(ctx context.Context, deliveries []*delivery) {
 		if len(byNode) == 0 {
 			return
 		}
-		results := fanout.All(ctx, slices.Sorted(maps.Keys(byNode)), fanout.Call[struct{}]{
-			Remote: func(ctx context.Context, _ grpc.ClientConnInterface, id string) (struct{}, error) {
-				return struct{}{}, s.sendTo(ctx, id, byNode[id])
-			},
-		})
-		for _, r := range results {
-			if r.Err == nil {
-				for _, d := range byNode[r.ID] {
-					d.stored++
-				}
-				continue
-			}
-			s.failed[r.ID] = true
-			if status.Code(r.Err) != codes.Unimplemented {
-				s.err = r.Err
+		send := func(ctx context.Context, id string) error { return s.sendTo(ctx, id, byNode[id]) }
+		for _, id := range s.each(ctx, slices.Collect(maps.Keys(byNode)), send) {
+			for _, d := range byNode[id] {
+				d.stored++
 			}
 		}
 	}
+}
+
+// usable reports whether a node is up and has missed nothing that this sender has sent.
+func (s *sender) usable(id string) bool {
+	if s.failed == nil {
+		s.failed, s.down = make(map[string]bool), make(map[string]bool)
+	}
+	if id != s.self && !s.cluster.Up(id) {
+		s.down[id] = true
+	}
+	return !s.failed[id] && !s.down[id]
+}
+
+// each calls usable nodes concurrently, and returns those that succeeded.
+func (s *sender) each(ctx context.Context, ids []string, call func(ctx context.Context, id string) error) (succeeded []string) {
+	slices.Sort(ids)
+	for _, r := range fanout.All(ctx, ids, fanout.Call[struct{}]{
+		Remote: func(ctx context.Context, _ grpc.ClientConnInterface, id string) (struct{}, error) {
+			return struct{}{}, call(ctx, id)
+		},
+	}) {
+		if r.Err == nil {
+			succeeded = append(succeeded, r.ID)
+			continue
+		}
+		s.failed[r.ID] = true
+		if status.Code(r.Err) != codes.Unimplemented {
+			s.err = r.Err
+		}
+	}
+	return succeeded
 }
 
 // sendTo sends deliveries to one node, in requests of bounded size.
@@ -95,7 +115,7 @@ func (s *sender) sendTo(ctx context.Context, id string, deliveries []*delivery) 
 			if size += proto.Size(download); size < requestBytes {
 				continue
 			}
-			if err := s.call(ctx, id, batch); err != nil {
+			if err := s.call(ctx, id, batch, nil); err != nil {
 				return err
 			}
 			batch, size = nil, 0
@@ -104,11 +124,11 @@ func (s *sender) sendTo(ctx context.Context, id string, deliveries []*delivery) 
 	if len(batch) == 0 {
 		return nil
 	}
-	return s.call(ctx, id, batch)
+	return s.call(ctx, id, batch, nil)
 }
 
-func (s *sender) call(ctx context.Context, id string, batch []*ringmodv1.Download) error {
-	req := &ringmodv1.RecordUsageRequest{Downloads: batch}
+func (s *sender) call(ctx context.Context, id string, batch []*ringmodv1.Download, claims []int64) error {
+	req := &ringmodv1.RecordUsageRequest{Downloads: batch, Ledger: withClaims(s.ledger.get(), claims), Retry: s.retry}
 	if s.dated {
 		req.SentUnix = time.Now().Unix()
 	}
@@ -118,7 +138,11 @@ func (s *sender) call(ctx context.Context, id string, batch []*ringmodv1.Downloa
 			return ringmodv1.NewUsageServiceClient(conn).RecordUsage(ctx, req)
 		},
 	}
-	_, err := fanout.Any(ctx, []string{id}, call)
+	resp, err := fanout.Any(ctx, []string{id}, call)
+	// A gateway that has sent no download has no reason to report the loss of the nodes' records.
+	if len(batch) > 0 || claims != nil {
+		_ = s.ledger.merge(withClaims(resp.GetLedger(), nil)) // the next update tries again
+	}
 	if status.Code(err) == codes.InvalidArgument {
 		return nil // the node stored the valid downloads, and a retry cannot fix the others
 	}

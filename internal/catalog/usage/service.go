@@ -34,13 +34,35 @@ func (r *Replicator) RecordUsage(ctx context.Context, req *ringmodv1.RecordUsage
 	}
 	changed, err := r.cfg.Store.merge(ctx, added)
 	r.markChanged(changed)
+	if err == nil {
+		err = r.receive(req.GetLedger())
+	}
 	if err != nil {
+		if req.GetRetry() && len(added) > 0 {
+			r.refused.Store(&now)
+		}
 		return nil, status.Errorf(codes.Unavailable, "failed to store download records: %v", err)
 	}
 	if invalid != nil {
 		return nil, invalid
 	}
-	return &ringmodv1.RecordUsageResponse{}, nil
+	return &ringmodv1.RecordUsageResponse{Ledger: withClaims(r.ledger.get(), nil)}, nil
+}
+
+// Refusing reports whether a gateway is retrying records that no node can store.
+func (r *Replicator) Refusing() bool {
+	last := r.refused.Load()
+	return last != nil && time.Since(*last) < sendInterval+2*sendTimeout
+}
+
+// AcceptLostDownloads implements ringmodv1.UsageServiceServer.
+func (r *Replicator) AcceptLostDownloads(ctx context.Context, _ *ringmodv1.AcceptLostDownloadsRequest) (*ringmodv1.AcceptLostDownloadsResponse, error) {
+	if err := r.ledger.merge(&ringmodv1.DownloadLedger{Accepted: time.Now().UnixMilli()}); err != nil {
+		return nil, status.Errorf(codes.Unavailable, "failed to store the acceptance; try another node: %v", err)
+	}
+	r.sendAllSoon()
+	r.cfg.Logger.InfoContext(ctx, "loss of download records accepted")
+	return &ringmodv1.AcceptLostDownloadsResponse{}, nil
 }
 
 func parseDownload(d *ringmodv1.Download) (key string, _ reader, _ error) {

@@ -24,6 +24,9 @@ import (
 // RetentionDays is the number of UTC days, including today, for which a download is remembered.
 const RetentionDays = 90
 
+// Retention is RetentionDays as a duration.
+const Retention = RetentionDays * 24 * time.Hour
+
 const (
 	tableName = "downloads" // keyed by the escaped form of MODULE/@v/VERSION
 	separator = "/@v/"
@@ -41,19 +44,19 @@ type Use struct {
 // Store is a node's table of downloads. It is safe for concurrent use.
 type Store struct {
 	db      table.DB
-	purged  func(module.Version) error
 	maxRows int
+	onDrop  func(day) // called before unexpired records of a day are deleted
 
 	mu   sync.Mutex // serializes writers
 	rows int        // counted by prune, plus those added since
 }
 
-// NewStore returns the Store in db. It hides the versions for which purged returns an error.
-func NewStore(db table.DB, purged func(module.Version) error) *Store {
-	return &Store{db: db, purged: purged, maxRows: maxRows}
+// NewStore returns the Store in db.
+func NewStore(db table.DB) *Store {
+	return &Store{db: db, maxRows: maxRows, onDrop: func(day) {}}
 }
 
-// row is a decoded table row. It has no readers if it is expired, purged or invalid.
+// row is a decoded table row. It has no readers if it is expired or invalid.
 type row struct {
 	key       string
 	version   module.Version
@@ -67,7 +70,7 @@ func (s *Store) decode(stored table.Row, today day) row {
 	var errPath, errVersion error
 	r.version.Path, errPath = module.UnescapePath(path)
 	r.version.Version, errVersion = module.UnescapeVersion(version)
-	if errPath == nil && errVersion == nil && s.purged(r.version) == nil {
+	if errPath == nil && errVersion == nil {
 		r.partition, r.readers = ring.OfVersion(path, version), decodeRow(stored.Value, today)
 	}
 	return r
@@ -191,7 +194,7 @@ func (s *Store) merge(ctx context.Context, added map[string][]reader) (changed [
 	return changed, nil
 }
 
-// prune deletes expired and purged records. If more than maxRows rows remain, it deletes the least
+// prune deletes expired records. If more than maxRows rows remain, it deletes the least
 // recently downloaded versions until a tenth of the table is free.
 func (s *Store) prune(ctx context.Context) error {
 	s.mu.Lock()
@@ -219,6 +222,9 @@ func (s *Store) pruneLocked(ctx context.Context) error {
 		keep := s.maxRows - s.maxRows/10
 		for _, d := range slices.Sorted(maps.Keys(live)) {
 			n := min(len(live[d]), rows-keep)
+			if n > 0 {
+				s.onDrop(d)
+			}
 			unwanted = append(unwanted, live[d][:n]...)
 			rows -= n
 		}

@@ -1,7 +1,6 @@
 package usage
 
 import (
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -11,7 +10,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"golang.org/x/mod/module"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -21,17 +19,24 @@ import (
 
 const oneDay = 24 * time.Hour
 
-// memTable is a table.DB with one table.
+// memTable is a table.DB with the table of downloads and StateTable.
 type memTable struct {
-	mu   sync.Mutex
-	rows map[string][]byte
+	mu          sync.Mutex
+	rows, state map[string][]byte
 }
 
-func (m *memTable) Get(_ string, keys ...string) (values [][]byte, _ error) {
+func (m *memTable) table(name string) map[string][]byte {
+	if name == StateTable {
+		return m.state
+	}
+	return m.rows
+}
+
+func (m *memTable) Get(name string, keys ...string) (values [][]byte, _ error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, key := range keys {
-		values = append(values, m.rows[key])
+		values = append(values, m.table(name)[key])
 	}
 	return values, nil
 }
@@ -54,16 +59,16 @@ func (m *memTable) Apply(changes ...table.Change) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, c := range changes {
-		if m.rows[c.Key] = c.Value; c.Delete {
-			delete(m.rows, c.Key)
+		if m.table(c.Table)[c.Key] = c.Value; c.Delete {
+			delete(m.table(c.Table), c.Key)
 		}
 	}
 	return nil
 }
 
 func newStore() (*Store, *memTable) {
-	db := &memTable{rows: map[string][]byte{}}
-	return NewStore(db, func(module.Version) error { return nil }), db
+	db := &memTable{rows: map[string][]byte{}, state: map[string][]byte{}}
+	return NewStore(db), db
 }
 
 func downloadOf(path, name string, at time.Time) *ringmodv1.Download {
@@ -136,19 +141,6 @@ func TestGatewayClockSkewIsCorrected(t *testing.T) {
 	})
 }
 
-func TestPurgedVersionsAreHiddenThenDeleted(t *testing.T) {
-	t.Parallel()
-	s, db := newStore()
-	put(t, s, 0, downloadOf("a.com/M", "ci", time.Now()))
-	s.purged = func(module.Version) error { return errors.New("purged") }
-	if len(ages(t, s, "a.com/M")) != 0 || len(modules(t, s, "")) != 0 {
-		t.Error("a purged version is visible")
-	}
-	if err := s.prune(t.Context()); err != nil || len(db.rows) != 0 {
-		t.Errorf("got %v and rows %q", err, db.rows)
-	}
-}
-
 func TestModulesAreInIndexOrder(t *testing.T) {
 	t.Parallel()
 	s, _ := newStore()
@@ -169,10 +161,10 @@ func TestLimitsDropTheOldestRecords(t *testing.T) {
 		s, db := newStore()
 		s.maxRows = 20
 		put(t, s, 0, downloadOf("a.com/m", "a-old", time.Now().Add(-oneDay)))
-		for i := range maxReaders {
+		for i := range MaxReaders {
 			put(t, s, 0, downloadOf("a.com/m", fmt.Sprint("r", i), time.Now()))
 		}
-		if got := ages(t, s, "a.com/m"); len(got) != maxReaders || got["a-old"] != 0 {
+		if got := ages(t, s, "a.com/m"); len(got) != MaxReaders || got["a-old"] != 0 {
 			t.Errorf("got %d readers; age of the oldest: %d", len(got), got["a-old"])
 		}
 		for age := 50; age > 0; age-- {

@@ -69,9 +69,11 @@ var callers = map[string][]Role{
 	ringmodv1.ImpactService_ScanRequirements_FullMethodName: nodes,
 	ringmodv1.ImpactService_SyncFindings_FullMethodName:     nodes,
 
-	ringmodv1.UsageService_RecordUsage_FullMethodName: members,
-	ringmodv1.VulnDBService_GetVulnDB_FullMethodName:  all,
-	ringmodv1.VulnDBService_PutVulnDB_FullMethodName:  operators,
+	ringmodv1.UsageService_RecordUsage_FullMethodName:         members,
+	ringmodv1.UsageService_AcceptLostDownloads_FullMethodName: operators,
+
+	ringmodv1.VulnDBService_GetVulnDB_FullMethodName: all,
+	ringmodv1.VulnDBService_PutVulnDB_FullMethodName: operators,
 
 	ringmodv1.AgeService_Ages_FullMethodName:       all,
 	ringmodv1.AgeService_SyncAges_FullMethodName:   nodes,

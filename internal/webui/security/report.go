@@ -39,6 +39,7 @@ type version struct {
 	// Upgrade is the highest fixed version, or empty. It resolves Fixes of the findings.
 	Upgrade  string
 	Fixes    int
+	Purged   bool
 	LastUsed *timestamppb.Timestamp // accurate to a day
 
 	RequiredBy                  []*ringmodv1.ModuleVersion
@@ -63,7 +64,7 @@ func (r *report) group(findings []*ringmodv1.VulnFinding, db *vulndb.Snapshot) {
 	var last *version
 	for _, f := range findings {
 		if last == nil || last.Module != f.GetModule() || last.Version != f.GetVersion() {
-			last = &version{Module: f.GetModule(), Version: f.GetVersion(), LastUsed: f.GetLastUsed()}
+			last = &version{Module: f.GetModule(), Version: f.GetVersion(), LastUsed: f.GetLastUsed(), Purged: f.GetPurged()}
 			last.RequiredBy, last.MoreRequiredBy = firstUsers(f.GetRequiredBy())
 			last.Readers, last.MoreReaders = firstUsers(f.GetReaders())
 			r.Versions = append(r.Versions, last)

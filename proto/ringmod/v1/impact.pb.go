@@ -241,6 +241,8 @@ type VulnFinding struct {
 	Readers []*Reader `protobuf:"bytes,11,rep,name=readers,proto3" json:"readers,omitempty"`
 	// The private modules whose newest version requires the affected version.
 	RequiredBy []*ModuleVersion `protobuf:"bytes,12,rep,name=required_by,json=requiredBy,proto3" json:"required_by,omitempty"`
+	// Whether the version was purged after clients had downloaded it.
+	Purged bool `protobuf:"varint,13,opt,name=purged,proto3" json:"purged,omitempty"`
 	// Whether an exception accepts the finding. Only "ringmod vuln --rules" sets the exception fields.
 	Accepted bool `protobuf:"varint,16,opt,name=accepted,proto3" json:"accepted,omitempty"`
 	// The reason of that exception.
@@ -363,6 +365,13 @@ func (x *VulnFinding) GetRequiredBy() []*ModuleVersion {
 		return x.RequiredBy
 	}
 	return nil
+}
+
+func (x *VulnFinding) GetPurged() bool {
+	if x != nil {
+		return x.Purged
+	}
+	return false
 }
 
 func (x *VulnFinding) GetAccepted() bool {
@@ -657,7 +666,9 @@ type VersionReader struct {
 	// The version.
 	Version string `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"`
 	// The client and the day.
-	Reader        *Reader `protobuf:"bytes,2,opt,name=reader,proto3" json:"reader,omitempty"`
+	Reader *Reader `protobuf:"bytes,2,opt,name=reader,proto3" json:"reader,omitempty"`
+	// Whether the version has been purged.
+	Purged        bool `protobuf:"varint,3,opt,name=purged,proto3" json:"purged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -704,6 +715,13 @@ func (x *VersionReader) GetReader() *Reader {
 		return x.Reader
 	}
 	return nil
+}
+
+func (x *VersionReader) GetPurged() bool {
+	if x != nil {
+		return x.Purged
+	}
+	return false
 }
 
 // ScanRequirementsRequest asks one node for requirements.
@@ -1038,7 +1056,7 @@ const file_ringmod_v1_impact_proto_rawDesc = "" +
 	"\bdatabase\x18\x04 \x01(\v2\x16.ringmod.v1.VulnDBInfoR\bdatabase\x12\x14\n" +
 	"\x05total\x18\x05 \x01(\rR\x05total\x12\x1c\n" +
 	"\twithdrawn\x18\x06 \x01(\bR\twithdrawn\x12\x1c\n" +
-	"\tunchecked\x18\a \x01(\rR\tunchecked\"\x9e\x04\n" +
+	"\tunchecked\x18\a \x01(\rR\tunchecked\"\xb6\x04\n" +
 	"\vVulnFinding\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aaliases\x18\x02 \x03(\tR\aaliases\x12\x18\n" +
@@ -1053,7 +1071,8 @@ const file_ringmod_v1_impact_proto_rawDesc = "" +
 	" \x01(\v2\x1a.google.protobuf.TimestampR\blastUsed\x12,\n" +
 	"\areaders\x18\v \x03(\v2\x12.ringmod.v1.ReaderR\areaders\x12:\n" +
 	"\vrequired_by\x18\f \x03(\v2\x19.ringmod.v1.ModuleVersionR\n" +
-	"requiredBy\x12\x1a\n" +
+	"requiredBy\x12\x16\n" +
+	"\x06purged\x18\r \x01(\bR\x06purged\x12\x1a\n" +
 	"\baccepted\x18\x10 \x01(\bR\baccepted\x12)\n" +
 	"\x10exception_reason\x18\x11 \x01(\tR\x0fexceptionReason\x12G\n" +
 	"\x11exception_expires\x18\x12 \x01(\v2\x1a.google.protobuf.TimestampR\x10exceptionExpires\"\xca\x01\n" +
@@ -1078,10 +1097,11 @@ const file_ringmod_v1_impact_proto_rawDesc = "" +
 	"\bindirect\x18\x03 \x01(\bR\bindirect\x12:\n" +
 	"\vreplaced_by\x18\x04 \x01(\v2\x19.ringmod.v1.ModuleVersionR\n" +
 	"replacedBy\x125\n" +
-	"\breplaces\x18\x05 \x01(\v2\x19.ringmod.v1.ModuleVersionR\breplaces\"U\n" +
+	"\breplaces\x18\x05 \x01(\v2\x19.ringmod.v1.ModuleVersionR\breplaces\"m\n" +
 	"\rVersionReader\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12*\n" +
-	"\x06reader\x18\x02 \x01(\v2\x12.ringmod.v1.ReaderR\x06reader\"\xe2\x01\n" +
+	"\x06reader\x18\x02 \x01(\v2\x12.ringmod.v1.ReaderR\x06reader\x12\x16\n" +
+	"\x06purged\x18\x03 \x01(\bR\x06purged\"\xe2\x01\n" +
 	"\x17ScanRequirementsRequest\x12*\n" +
 	"\x06viewer\x18\x01 \x01(\v2\x12.ringmod.v1.ViewerR\x06viewer\x123\n" +
 	"\amodules\x18\x02 \x03(\v2\x19.ringmod.v1.ModuleVersionR\amodules\x12!\n" +

@@ -353,7 +353,10 @@ type ListVersionsRequest struct {
 	// The maximum number of versions. 0 means 100, and the limit is 1,000.
 	PageSize uint32 `protobuf:"varint,8,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	// The next_page_token of the previous page. Any node accepts it, at any time.
-	PageToken     string `protobuf:"bytes,9,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	PageToken string `protobuf:"bytes,9,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	// Whether the query is about past downloads rather than stored versions. The result then includes
+	// the purged versions that have download records, and may lack the details of storage.
+	Downloads     bool `protobuf:"varint,10,opt,name=downloads,proto3" json:"downloads,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -451,6 +454,13 @@ func (x *ListVersionsRequest) GetPageToken() string {
 	return ""
 }
 
+func (x *ListVersionsRequest) GetDownloads() bool {
+	if x != nil {
+		return x.Downloads
+	}
+	return false
+}
+
 // ListVersionsResponse is a page of versions.
 type ListVersionsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -543,7 +553,9 @@ type InventoryVersion struct {
 	// Whether a client downloaded the zip within the usage retention period.
 	InUse bool `protobuf:"varint,12,opt,name=in_use,json=inUse,proto3" json:"in_use,omitempty"`
 	// The clients that downloaded the zip, most recent first.
-	Readers       []*Reader `protobuf:"bytes,13,rep,name=readers,proto3" json:"readers,omitempty"`
+	Readers []*Reader `protobuf:"bytes,13,rep,name=readers,proto3" json:"readers,omitempty"`
+	// Whether the version was purged. Only ListVersionsRequest.downloads returns such versions.
+	Purged        bool `protobuf:"varint,14,opt,name=purged,proto3" json:"purged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -669,6 +681,13 @@ func (x *InventoryVersion) GetReaders() []*Reader {
 	return nil
 }
 
+func (x *InventoryVersion) GetPurged() bool {
+	if x != nil {
+		return x.Purged
+	}
+	return false
+}
+
 // Reader is a client that downloaded a zip.
 type Reader struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -737,7 +756,7 @@ type ListModulesRequest struct {
 	PageSize uint32 `protobuf:"varint,4,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	// The next_page_token of the previous page.
 	PageToken string `protobuf:"bytes,5,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
-	// Whether to return only modules that match the private patterns.
+	// Whether to return only modules that match the private patterns or have a published version.
 	Private       bool `protobuf:"varint,6,opt,name=private,proto3" json:"private,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1102,9 +1121,17 @@ type ScanInventoryResponse struct {
 	// Whether versions is based on a complete listing of that archive.
 	ArchiveListed bool `protobuf:"varint,4,opt,name=archive_listed,json=archiveListed,proto3" json:"archive_listed,omitempty"`
 	// The IDs of the gateways that report to the node and do not record downloads.
-	OldGateways   []string `protobuf:"bytes,5,rep,name=old_gateways,json=oldGateways,proto3" json:"old_gateways,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	OldGateways []string `protobuf:"bytes,5,rep,name=old_gateways,json=oldGateways,proto3" json:"old_gateways,omitempty"`
+	// The node's ledger. This and the following fields are set only if the query depends on
+	// download records.
+	Ledger *DownloadLedger `protobuf:"bytes,6,opt,name=ledger,proto3" json:"ledger,omitempty"`
+	// Whether a gateway holds download records that neither this node nor another could store.
+	RecordsRefused bool `protobuf:"varint,7,opt,name=records_refused,json=recordsRefused,proto3" json:"records_refused,omitempty"`
+	// When the oldest version with an archived zip among the scanned modules was archived, in Unix
+	// seconds. 0 if there is none.
+	OldestArchived int64 `protobuf:"varint,8,opt,name=oldest_archived,json=oldestArchived,proto3" json:"oldest_archived,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ScanInventoryResponse) Reset() {
@@ -1172,6 +1199,111 @@ func (x *ScanInventoryResponse) GetOldGateways() []string {
 	return nil
 }
 
+func (x *ScanInventoryResponse) GetLedger() *DownloadLedger {
+	if x != nil {
+		return x.Ledger
+	}
+	return nil
+}
+
+func (x *ScanInventoryResponse) GetRecordsRefused() bool {
+	if x != nil {
+		return x.RecordsRefused
+	}
+	return false
+}
+
+func (x *ScanInventoryResponse) GetOldestArchived() int64 {
+	if x != nil {
+		return x.OldestArchived
+	}
+	return 0
+}
+
+// DownloadLedger tracks which download records may be missing. Times are in Unix milliseconds, and
+// 0 means none.
+type DownloadLedger struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// When the cluster began to record downloads. The earliest value wins.
+	Origin int64 `protobuf:"varint,1,opt,name=origin,proto3" json:"origin,omitempty"`
+	// Whether the node that set origin had an empty data directory, so that older files in a
+	// writable archive come from nodes whose records are gone.
+	StartedEmpty bool `protobuf:"varint,2,opt,name=started_empty,json=startedEmpty,proto3" json:"started_empty,omitempty"`
+	// The time of the latest download whose record was dropped at a limit.
+	Dropped int64 `protobuf:"varint,3,opt,name=dropped,proto3" json:"dropped,omitempty"`
+	// The time up to which an operator has accepted all losses.
+	Accepted int64 `protobuf:"varint,4,opt,name=accepted,proto3" json:"accepted,omitempty"`
+	// For each partition, the time since which the node has all records. Empty from gateways.
+	CompleteSince []int64 `protobuf:"varint,5,rep,packed,name=complete_since,json=completeSince,proto3" json:"complete_since,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DownloadLedger) Reset() {
+	*x = DownloadLedger{}
+	mi := &file_ringmod_v1_inventory_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DownloadLedger) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DownloadLedger) ProtoMessage() {}
+
+func (x *DownloadLedger) ProtoReflect() protoreflect.Message {
+	mi := &file_ringmod_v1_inventory_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DownloadLedger.ProtoReflect.Descriptor instead.
+func (*DownloadLedger) Descriptor() ([]byte, []int) {
+	return file_ringmod_v1_inventory_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *DownloadLedger) GetOrigin() int64 {
+	if x != nil {
+		return x.Origin
+	}
+	return 0
+}
+
+func (x *DownloadLedger) GetStartedEmpty() bool {
+	if x != nil {
+		return x.StartedEmpty
+	}
+	return false
+}
+
+func (x *DownloadLedger) GetDropped() int64 {
+	if x != nil {
+		return x.Dropped
+	}
+	return 0
+}
+
+func (x *DownloadLedger) GetAccepted() int64 {
+	if x != nil {
+		return x.Accepted
+	}
+	return 0
+}
+
+func (x *DownloadLedger) GetCompleteSince() []int64 {
+	if x != nil {
+		return x.CompleteSince
+	}
+	return nil
+}
+
 var File_ringmod_v1_inventory_proto protoreflect.FileDescriptor
 
 const file_ringmod_v1_inventory_proto_rawDesc = "" +
@@ -1191,7 +1323,7 @@ const file_ringmod_v1_inventory_proto_rawDesc = "" +
 	"\x03Gap\x12-\n" +
 	"\x06reason\x18\x01 \x01(\x0e2\x15.ringmod.v1.GapReasonR\x06reason\x12\x16\n" +
 	"\x06member\x18\x02 \x01(\tR\x06member\x12\x16\n" +
-	"\x06detail\x18\x03 \x01(\tR\x06detail\"\x94\x02\n" +
+	"\x06detail\x18\x03 \x01(\tR\x06detail\"\xb2\x02\n" +
 	"\x13ListVersionsRequest\x12*\n" +
 	"\x06viewer\x18\x01 \x01(\v2\x12.ringmod.v1.ViewerR\x06viewer\x12\x18\n" +
 	"\apattern\x18\x02 \x01(\tR\apattern\x12\x16\n" +
@@ -1202,11 +1334,13 @@ const file_ringmod_v1_inventory_proto_rawDesc = "" +
 	"\areaders\x18\a \x01(\bR\areaders\x12\x1b\n" +
 	"\tpage_size\x18\b \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
-	"page_token\x18\t \x01(\tR\tpageToken\"\xaa\x01\n" +
+	"page_token\x18\t \x01(\tR\tpageToken\x12\x1c\n" +
+	"\tdownloads\x18\n" +
+	" \x01(\bR\tdownloads\"\xaa\x01\n" +
 	"\x14ListVersionsResponse\x128\n" +
 	"\bversions\x18\x01 \x03(\v2\x1c.ringmod.v1.InventoryVersionR\bversions\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x120\n" +
-	"\bcoverage\x18\x03 \x01(\v2\x14.ringmod.v1.CoverageR\bcoverage\"\xaf\x03\n" +
+	"\bcoverage\x18\x03 \x01(\v2\x14.ringmod.v1.CoverageR\bcoverage\"\xc7\x03\n" +
 	"\x10InventoryVersion\x12\x16\n" +
 	"\x06module\x18\x01 \x01(\tR\x06module\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x12\n" +
@@ -1222,7 +1356,8 @@ const file_ringmod_v1_inventory_proto_rawDesc = "" +
 	" \x01(\bR\tpublished\x12\x18\n" +
 	"\aprivate\x18\v \x01(\bR\aprivate\x12\x15\n" +
 	"\x06in_use\x18\f \x01(\bR\x05inUse\x12,\n" +
-	"\areaders\x18\r \x03(\v2\x12.ringmod.v1.ReaderR\areaders\"7\n" +
+	"\areaders\x18\r \x03(\v2\x12.ringmod.v1.ReaderR\areaders\x12\x16\n" +
+	"\x06purged\x18\x0e \x01(\bR\x06purged\"7\n" +
 	"\x06Reader\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\blast_day\x18\x02 \x01(\tR\alastDay\"\xc8\x01\n" +
@@ -1251,13 +1386,22 @@ const file_ringmod_v1_inventory_proto_rawDesc = "" +
 	"\aprivate\x18\x04 \x01(\bR\aprivate\"E\n" +
 	"\x11InventoryPosition\x12\x16\n" +
 	"\x06module\x18\x01 \x01(\tR\x06module\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\tR\aversion\"\xee\x01\n" +
+	"\aversion\x18\x02 \x01(\tR\aversion\"\xf4\x02\n" +
 	"\x15ScanInventoryResponse\x128\n" +
 	"\bversions\x18\x01 \x03(\v2\x1c.ringmod.v1.InventoryVersionR\bversions\x127\n" +
 	"\athrough\x18\x02 \x01(\v2\x1d.ringmod.v1.InventoryPositionR\athrough\x12\x18\n" +
 	"\aarchive\x18\x03 \x01(\tR\aarchive\x12%\n" +
 	"\x0earchive_listed\x18\x04 \x01(\bR\rarchiveListed\x12!\n" +
-	"\fold_gateways\x18\x05 \x03(\tR\voldGateways*\x95\x02\n" +
+	"\fold_gateways\x18\x05 \x03(\tR\voldGateways\x122\n" +
+	"\x06ledger\x18\x06 \x01(\v2\x1a.ringmod.v1.DownloadLedgerR\x06ledger\x12'\n" +
+	"\x0frecords_refused\x18\a \x01(\bR\x0erecordsRefused\x12'\n" +
+	"\x0foldest_archived\x18\b \x01(\x03R\x0eoldestArchived\"\xaa\x01\n" +
+	"\x0eDownloadLedger\x12\x16\n" +
+	"\x06origin\x18\x01 \x01(\x03R\x06origin\x12#\n" +
+	"\rstarted_empty\x18\x02 \x01(\bR\fstartedEmpty\x12\x18\n" +
+	"\adropped\x18\x03 \x01(\x03R\adropped\x12\x1a\n" +
+	"\baccepted\x18\x04 \x01(\x03R\baccepted\x12%\n" +
+	"\x0ecomplete_since\x18\x05 \x03(\x03R\rcompleteSince*\x95\x02\n" +
 	"\tGapReason\x12\x1a\n" +
 	"\x16GAP_REASON_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16GAP_REASON_UNREACHABLE\x10\x01\x12\x1a\n" +
@@ -1287,7 +1431,7 @@ func file_ringmod_v1_inventory_proto_rawDescGZIP() []byte {
 }
 
 var file_ringmod_v1_inventory_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_ringmod_v1_inventory_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_ringmod_v1_inventory_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_ringmod_v1_inventory_proto_goTypes = []any{
 	(GapReason)(0),                // 0: ringmod.v1.GapReason
 	(*Viewer)(nil),                // 1: ringmod.v1.Viewer
@@ -1304,7 +1448,8 @@ var file_ringmod_v1_inventory_proto_goTypes = []any{
 	(*ScanInventoryRequest)(nil),  // 12: ringmod.v1.ScanInventoryRequest
 	(*InventoryPosition)(nil),     // 13: ringmod.v1.InventoryPosition
 	(*ScanInventoryResponse)(nil), // 14: ringmod.v1.ScanInventoryResponse
-	(*timestamppb.Timestamp)(nil), // 15: google.protobuf.Timestamp
+	(*DownloadLedger)(nil),        // 15: ringmod.v1.DownloadLedger
+	(*timestamppb.Timestamp)(nil), // 16: google.protobuf.Timestamp
 }
 var file_ringmod_v1_inventory_proto_depIdxs = []int32{
 	2,  // 0: ringmod.v1.Viewer.read:type_name -> ringmod.v1.PatternSet
@@ -1313,28 +1458,29 @@ var file_ringmod_v1_inventory_proto_depIdxs = []int32{
 	1,  // 3: ringmod.v1.ListVersionsRequest.viewer:type_name -> ringmod.v1.Viewer
 	7,  // 4: ringmod.v1.ListVersionsResponse.versions:type_name -> ringmod.v1.InventoryVersion
 	3,  // 5: ringmod.v1.ListVersionsResponse.coverage:type_name -> ringmod.v1.Coverage
-	15, // 6: ringmod.v1.InventoryVersion.first_seen:type_name -> google.protobuf.Timestamp
-	15, // 7: ringmod.v1.InventoryVersion.last_used:type_name -> google.protobuf.Timestamp
+	16, // 6: ringmod.v1.InventoryVersion.first_seen:type_name -> google.protobuf.Timestamp
+	16, // 7: ringmod.v1.InventoryVersion.last_used:type_name -> google.protobuf.Timestamp
 	8,  // 8: ringmod.v1.InventoryVersion.readers:type_name -> ringmod.v1.Reader
 	1,  // 9: ringmod.v1.ListModulesRequest.viewer:type_name -> ringmod.v1.Viewer
 	11, // 10: ringmod.v1.ListModulesResponse.modules:type_name -> ringmod.v1.InventoryModule
 	3,  // 11: ringmod.v1.ListModulesResponse.coverage:type_name -> ringmod.v1.Coverage
-	15, // 12: ringmod.v1.InventoryModule.last_used:type_name -> google.protobuf.Timestamp
+	16, // 12: ringmod.v1.InventoryModule.last_used:type_name -> google.protobuf.Timestamp
 	5,  // 13: ringmod.v1.ScanInventoryRequest.query:type_name -> ringmod.v1.ListVersionsRequest
 	13, // 14: ringmod.v1.ScanInventoryRequest.after:type_name -> ringmod.v1.InventoryPosition
 	7,  // 15: ringmod.v1.ScanInventoryResponse.versions:type_name -> ringmod.v1.InventoryVersion
 	13, // 16: ringmod.v1.ScanInventoryResponse.through:type_name -> ringmod.v1.InventoryPosition
-	5,  // 17: ringmod.v1.InventoryService.ListVersions:input_type -> ringmod.v1.ListVersionsRequest
-	9,  // 18: ringmod.v1.InventoryService.ListModules:input_type -> ringmod.v1.ListModulesRequest
-	12, // 19: ringmod.v1.InventoryService.ScanInventory:input_type -> ringmod.v1.ScanInventoryRequest
-	6,  // 20: ringmod.v1.InventoryService.ListVersions:output_type -> ringmod.v1.ListVersionsResponse
-	10, // 21: ringmod.v1.InventoryService.ListModules:output_type -> ringmod.v1.ListModulesResponse
-	14, // 22: ringmod.v1.InventoryService.ScanInventory:output_type -> ringmod.v1.ScanInventoryResponse
-	20, // [20:23] is the sub-list for method output_type
-	17, // [17:20] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	15, // 17: ringmod.v1.ScanInventoryResponse.ledger:type_name -> ringmod.v1.DownloadLedger
+	5,  // 18: ringmod.v1.InventoryService.ListVersions:input_type -> ringmod.v1.ListVersionsRequest
+	9,  // 19: ringmod.v1.InventoryService.ListModules:input_type -> ringmod.v1.ListModulesRequest
+	12, // 20: ringmod.v1.InventoryService.ScanInventory:input_type -> ringmod.v1.ScanInventoryRequest
+	6,  // 21: ringmod.v1.InventoryService.ListVersions:output_type -> ringmod.v1.ListVersionsResponse
+	10, // 22: ringmod.v1.InventoryService.ListModules:output_type -> ringmod.v1.ListModulesResponse
+	14, // 23: ringmod.v1.InventoryService.ScanInventory:output_type -> ringmod.v1.ScanInventoryResponse
+	21, // [21:24] is the sub-list for method output_type
+	18, // [18:21] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_inventory_proto_init() }
@@ -1348,7 +1494,7 @@ func file_ringmod_v1_inventory_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_ringmod_v1_inventory_proto_rawDesc), len(file_ringmod_v1_inventory_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   14,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

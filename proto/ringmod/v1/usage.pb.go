@@ -28,7 +28,12 @@ type RecordUsageRequest struct {
 	Downloads []*Download `protobuf:"bytes,1,rep,name=downloads,proto3" json:"downloads,omitempty"`
 	// A gateway's clock, in seconds since the Unix epoch. The node shifts the days by the difference
 	// from its own clock, rounded to whole days. Zero in requests from nodes.
-	SentUnix      int64 `protobuf:"varint,2,opt,name=sent_unix,json=sentUnix,proto3" json:"sent_unix,omitempty"`
+	SentUnix int64 `protobuf:"varint,2,opt,name=sent_unix,json=sentUnix,proto3" json:"sent_unix,omitempty"`
+	// The sender's ledger. A node sets complete_since only for the partitions whose records it has
+	// all sent to the receiver.
+	Ledger *DownloadLedger `protobuf:"bytes,3,opt,name=ledger,proto3" json:"ledger,omitempty"`
+	// Whether no node stored some of the downloads of the gateway's previous attempt.
+	Retry         bool `protobuf:"varint,4,opt,name=retry,proto3" json:"retry,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -75,6 +80,20 @@ func (x *RecordUsageRequest) GetSentUnix() int64 {
 		return x.SentUnix
 	}
 	return 0
+}
+
+func (x *RecordUsageRequest) GetLedger() *DownloadLedger {
+	if x != nil {
+		return x.Ledger
+	}
+	return nil
+}
+
+func (x *RecordUsageRequest) GetRetry() bool {
+	if x != nil {
+		return x.Retry
+	}
+	return false
 }
 
 // Download records that a client downloaded a zip.
@@ -143,7 +162,9 @@ func (x *Download) GetReader() *Reader {
 
 // RecordUsageResponse acknowledges a batch.
 type RecordUsageResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The node's ledger, without complete_since.
+	Ledger        *DownloadLedger `protobuf:"bytes,1,opt,name=ledger,proto3" json:"ledger,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -178,22 +199,109 @@ func (*RecordUsageResponse) Descriptor() ([]byte, []int) {
 	return file_ringmod_v1_usage_proto_rawDescGZIP(), []int{2}
 }
 
+func (x *RecordUsageResponse) GetLedger() *DownloadLedger {
+	if x != nil {
+		return x.Ledger
+	}
+	return nil
+}
+
+// AcceptLostDownloadsRequest is the request of UsageService.AcceptLostDownloads.
+type AcceptLostDownloadsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AcceptLostDownloadsRequest) Reset() {
+	*x = AcceptLostDownloadsRequest{}
+	mi := &file_ringmod_v1_usage_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AcceptLostDownloadsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AcceptLostDownloadsRequest) ProtoMessage() {}
+
+func (x *AcceptLostDownloadsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_ringmod_v1_usage_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AcceptLostDownloadsRequest.ProtoReflect.Descriptor instead.
+func (*AcceptLostDownloadsRequest) Descriptor() ([]byte, []int) {
+	return file_ringmod_v1_usage_proto_rawDescGZIP(), []int{3}
+}
+
+// AcceptLostDownloadsResponse confirms that the called node has stored the acceptance.
+type AcceptLostDownloadsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AcceptLostDownloadsResponse) Reset() {
+	*x = AcceptLostDownloadsResponse{}
+	mi := &file_ringmod_v1_usage_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AcceptLostDownloadsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AcceptLostDownloadsResponse) ProtoMessage() {}
+
+func (x *AcceptLostDownloadsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_ringmod_v1_usage_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AcceptLostDownloadsResponse.ProtoReflect.Descriptor instead.
+func (*AcceptLostDownloadsResponse) Descriptor() ([]byte, []int) {
+	return file_ringmod_v1_usage_proto_rawDescGZIP(), []int{4}
+}
+
 var File_ringmod_v1_usage_proto protoreflect.FileDescriptor
 
 const file_ringmod_v1_usage_proto_rawDesc = "" +
 	"\n" +
 	"\x16ringmod/v1/usage.proto\x12\n" +
-	"ringmod.v1\x1a\x1aringmod/v1/inventory.proto\"e\n" +
+	"ringmod.v1\x1a\x1aringmod/v1/inventory.proto\"\xaf\x01\n" +
 	"\x12RecordUsageRequest\x122\n" +
 	"\tdownloads\x18\x01 \x03(\v2\x14.ringmod.v1.DownloadR\tdownloads\x12\x1b\n" +
-	"\tsent_unix\x18\x02 \x01(\x03R\bsentUnix\"h\n" +
+	"\tsent_unix\x18\x02 \x01(\x03R\bsentUnix\x122\n" +
+	"\x06ledger\x18\x03 \x01(\v2\x1a.ringmod.v1.DownloadLedgerR\x06ledger\x12\x14\n" +
+	"\x05retry\x18\x04 \x01(\bR\x05retry\"h\n" +
 	"\bDownload\x12\x16\n" +
 	"\x06module\x18\x01 \x01(\tR\x06module\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12*\n" +
-	"\x06reader\x18\x03 \x01(\v2\x12.ringmod.v1.ReaderR\x06reader\"\x15\n" +
-	"\x13RecordUsageResponse2^\n" +
+	"\x06reader\x18\x03 \x01(\v2\x12.ringmod.v1.ReaderR\x06reader\"I\n" +
+	"\x13RecordUsageResponse\x122\n" +
+	"\x06ledger\x18\x01 \x01(\v2\x1a.ringmod.v1.DownloadLedgerR\x06ledger\"\x1c\n" +
+	"\x1aAcceptLostDownloadsRequest\"\x1d\n" +
+	"\x1bAcceptLostDownloadsResponse2\xc6\x01\n" +
 	"\fUsageService\x12N\n" +
-	"\vRecordUsage\x12\x1e.ringmod.v1.RecordUsageRequest\x1a\x1f.ringmod.v1.RecordUsageResponseB7Z5github.com/ringmod/ringmod/proto/ringmod/v1;ringmodv1b\x06proto3"
+	"\vRecordUsage\x12\x1e.ringmod.v1.RecordUsageRequest\x1a\x1f.ringmod.v1.RecordUsageResponse\x12f\n" +
+	"\x13AcceptLostDownloads\x12&.ringmod.v1.AcceptLostDownloadsRequest\x1a'.ringmod.v1.AcceptLostDownloadsResponseB7Z5github.com/ringmod/ringmod/proto/ringmod/v1;ringmodv1b\x06proto3"
 
 var (
 	file_ringmod_v1_usage_proto_rawDescOnce sync.Once
@@ -207,23 +315,30 @@ func file_ringmod_v1_usage_proto_rawDescGZIP() []byte {
 	return file_ringmod_v1_usage_proto_rawDescData
 }
 
-var file_ringmod_v1_usage_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_ringmod_v1_usage_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_ringmod_v1_usage_proto_goTypes = []any{
-	(*RecordUsageRequest)(nil),  // 0: ringmod.v1.RecordUsageRequest
-	(*Download)(nil),            // 1: ringmod.v1.Download
-	(*RecordUsageResponse)(nil), // 2: ringmod.v1.RecordUsageResponse
-	(*Reader)(nil),              // 3: ringmod.v1.Reader
+	(*RecordUsageRequest)(nil),          // 0: ringmod.v1.RecordUsageRequest
+	(*Download)(nil),                    // 1: ringmod.v1.Download
+	(*RecordUsageResponse)(nil),         // 2: ringmod.v1.RecordUsageResponse
+	(*AcceptLostDownloadsRequest)(nil),  // 3: ringmod.v1.AcceptLostDownloadsRequest
+	(*AcceptLostDownloadsResponse)(nil), // 4: ringmod.v1.AcceptLostDownloadsResponse
+	(*DownloadLedger)(nil),              // 5: ringmod.v1.DownloadLedger
+	(*Reader)(nil),                      // 6: ringmod.v1.Reader
 }
 var file_ringmod_v1_usage_proto_depIdxs = []int32{
 	1, // 0: ringmod.v1.RecordUsageRequest.downloads:type_name -> ringmod.v1.Download
-	3, // 1: ringmod.v1.Download.reader:type_name -> ringmod.v1.Reader
-	0, // 2: ringmod.v1.UsageService.RecordUsage:input_type -> ringmod.v1.RecordUsageRequest
-	2, // 3: ringmod.v1.UsageService.RecordUsage:output_type -> ringmod.v1.RecordUsageResponse
-	3, // [3:4] is the sub-list for method output_type
-	2, // [2:3] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	5, // 1: ringmod.v1.RecordUsageRequest.ledger:type_name -> ringmod.v1.DownloadLedger
+	6, // 2: ringmod.v1.Download.reader:type_name -> ringmod.v1.Reader
+	5, // 3: ringmod.v1.RecordUsageResponse.ledger:type_name -> ringmod.v1.DownloadLedger
+	0, // 4: ringmod.v1.UsageService.RecordUsage:input_type -> ringmod.v1.RecordUsageRequest
+	3, // 5: ringmod.v1.UsageService.AcceptLostDownloads:input_type -> ringmod.v1.AcceptLostDownloadsRequest
+	2, // 6: ringmod.v1.UsageService.RecordUsage:output_type -> ringmod.v1.RecordUsageResponse
+	4, // 7: ringmod.v1.UsageService.AcceptLostDownloads:output_type -> ringmod.v1.AcceptLostDownloadsResponse
+	6, // [6:8] is the sub-list for method output_type
+	4, // [4:6] is the sub-list for method input_type
+	4, // [4:4] is the sub-list for extension type_name
+	4, // [4:4] is the sub-list for extension extendee
+	0, // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_usage_proto_init() }
@@ -238,7 +353,7 @@ func file_ringmod_v1_usage_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_ringmod_v1_usage_proto_rawDesc), len(file_ringmod_v1_usage_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   3,
+			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

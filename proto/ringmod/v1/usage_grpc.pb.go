@@ -19,7 +19,8 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	UsageService_RecordUsage_FullMethodName = "/ringmod.v1.UsageService/RecordUsage"
+	UsageService_RecordUsage_FullMethodName         = "/ringmod.v1.UsageService/RecordUsage"
+	UsageService_AcceptLostDownloads_FullMethodName = "/ringmod.v1.UsageService/AcceptLostDownloads"
 )
 
 // UsageServiceClient is the client API for UsageService service.
@@ -31,6 +32,8 @@ type UsageServiceClient interface {
 	// RecordUsage stores downloads. It is idempotent. If some are invalid, it stores the others and
 	// returns INVALID_ARGUMENT.
 	RecordUsage(ctx context.Context, in *RecordUsageRequest, opts ...grpc.CallOption) (*RecordUsageResponse, error)
+	// AcceptLostDownloads stops queries from reporting the records that have been lost so far.
+	AcceptLostDownloads(ctx context.Context, in *AcceptLostDownloadsRequest, opts ...grpc.CallOption) (*AcceptLostDownloadsResponse, error)
 }
 
 type usageServiceClient struct {
@@ -51,6 +54,16 @@ func (c *usageServiceClient) RecordUsage(ctx context.Context, in *RecordUsageReq
 	return out, nil
 }
 
+func (c *usageServiceClient) AcceptLostDownloads(ctx context.Context, in *AcceptLostDownloadsRequest, opts ...grpc.CallOption) (*AcceptLostDownloadsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(AcceptLostDownloadsResponse)
+	err := c.cc.Invoke(ctx, UsageService_AcceptLostDownloads_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // UsageServiceServer is the server API for UsageService service.
 // All implementations must embed UnimplementedUsageServiceServer
 // for forward compatibility.
@@ -60,6 +73,8 @@ type UsageServiceServer interface {
 	// RecordUsage stores downloads. It is idempotent. If some are invalid, it stores the others and
 	// returns INVALID_ARGUMENT.
 	RecordUsage(context.Context, *RecordUsageRequest) (*RecordUsageResponse, error)
+	// AcceptLostDownloads stops queries from reporting the records that have been lost so far.
+	AcceptLostDownloads(context.Context, *AcceptLostDownloadsRequest) (*AcceptLostDownloadsResponse, error)
 	mustEmbedUnimplementedUsageServiceServer()
 }
 
@@ -72,6 +87,9 @@ type UnimplementedUsageServiceServer struct{}
 
 func (UnimplementedUsageServiceServer) RecordUsage(context.Context, *RecordUsageRequest) (*RecordUsageResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RecordUsage not implemented")
+}
+func (UnimplementedUsageServiceServer) AcceptLostDownloads(context.Context, *AcceptLostDownloadsRequest) (*AcceptLostDownloadsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method AcceptLostDownloads not implemented")
 }
 func (UnimplementedUsageServiceServer) mustEmbedUnimplementedUsageServiceServer() {}
 func (UnimplementedUsageServiceServer) testEmbeddedByValue()                      {}
@@ -112,6 +130,24 @@ func _UsageService_RecordUsage_Handler(srv interface{}, ctx context.Context, dec
 	return interceptor(ctx, in, info, handler)
 }
 
+func _UsageService_AcceptLostDownloads_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(AcceptLostDownloadsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(UsageServiceServer).AcceptLostDownloads(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: UsageService_AcceptLostDownloads_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(UsageServiceServer).AcceptLostDownloads(ctx, req.(*AcceptLostDownloadsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // UsageService_ServiceDesc is the grpc.ServiceDesc for UsageService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -122,6 +158,10 @@ var UsageService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RecordUsage",
 			Handler:    _UsageService_RecordUsage_Handler,
+		},
+		{
+			MethodName: "AcceptLostDownloads",
+			Handler:    _UsageService_AcceptLostDownloads_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

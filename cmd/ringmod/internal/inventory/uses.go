@@ -54,15 +54,15 @@ func (c *Client) Uses(ctx context.Context, n modname.Name, allVersions bool) err
 }
 
 func useRows(path string, r *ringmodv1.UsesResponse) [][]string {
-	rows := [][]string{{"module", "version", "required_by", "required_by_version", "indirect", "replaced_by", "replaces", "reader", "last_day"}}
+	rows := [][]string{{"module", "version", "required_by", "required_by_version", "indirect", "replaced_by", "replaces", "reader", "last_day", "purged"}}
 	for _, q := range r.GetRequirements() {
 		rows = append(rows, []string{
 			path, q.GetRequires().GetVersion(), q.GetBy().GetPath(), q.GetBy().GetVersion(), strconv.FormatBool(q.GetIndirect()),
-			versionName(q.GetReplacedBy()), versionName(q.GetReplaces()), "", "",
+			versionName(q.GetReplacedBy()), versionName(q.GetReplaces()), "", "", "",
 		})
 	}
 	for _, v := range r.GetReaders() {
-		rows = append(rows, []string{path, v.GetVersion(), "", "", "", "", "", readerName(v.GetReader()), v.GetReader().GetLastDay()})
+		rows = append(rows, []string{path, v.GetVersion(), "", "", "", "", "", readerName(v.GetReader()), v.GetReader().GetLastDay(), strconv.FormatBool(v.GetPurged())})
 	}
 	return rows
 }
@@ -85,7 +85,14 @@ func (c *Client) showUses(r *ringmodv1.UsesResponse) {
 	c.printTable(requirements)
 	readers := &admincmd.Table{{"READER", "VERSION", "LAST DOWNLOAD"}}
 	for _, v := range r.GetReaders() {
-		readers.Row(readerName(v.GetReader()), v.GetVersion(), v.GetReader().GetLastDay())
+		readers.Row(readerName(v.GetReader()), markPurged(v.GetVersion(), v.GetPurged()), v.GetReader().GetLastDay())
 	}
 	c.printTable(readers)
+}
+
+func markPurged(version string, purged bool) string {
+	if purged {
+		return version + " (purged)"
+	}
+	return version
 }

@@ -158,14 +158,14 @@ func noneInUse(ctx context.Context, s service, pattern string, covered *ringmodv
 func findingRows(r *ringmodv1.VulnsResponse) [][]string {
 	rows := [][]string{{
 		"module", "version", "id", "aliases", "fixed", "reviewed", "malware", "last_used", "readers", "required_by", "packages", "summary", "database_sources", "database_modified",
-		"accepted", "exception_reason", "exception_expires",
+		"accepted", "exception_reason", "exception_expires", "purged",
 	}}
 	for _, f := range r.GetFindings() {
 		rows = append(rows, []string{
 			f.GetModule(), f.GetVersion(), f.GetId(), strings.Join(f.GetAliases(), " "), f.GetFixed(), strconv.FormatBool(f.GetReviewed()), strconv.FormatBool(f.GetMalware()),
 			instant(f.GetLastUsed()), strings.Join(names(f.GetReaders(), readerName), " "), strings.Join(names(f.GetRequiredBy(), versionName), " "),
 			strings.Join(f.GetPackages(), " "), f.GetSummary(), strings.Join(r.GetDatabase().GetSources(), " "), instant(r.GetDatabase().GetModified()),
-			strconv.FormatBool(f.GetAccepted()), f.GetExceptionReason(), instant(f.GetExceptionExpires()),
+			strconv.FormatBool(f.GetAccepted()), f.GetExceptionReason(), instant(f.GetExceptionExpires()), strconv.FormatBool(f.GetPurged()),
 		})
 	}
 	return rows
@@ -188,7 +188,7 @@ func (c *Client) showFindings(r *ringmodv1.VulnsResponse, sub *subject) {
 		if sub.id != "" {
 			packages = textfmt.List(f.GetPackages())
 		}
-		t.Row(f.GetModule(), f.GetVersion(), f.GetId(), cmp.Or(f.GetFixed(), "no fix"), lastUsed, users, packages, describeException(f), summary)
+		t.Row(f.GetModule(), markPurged(f.GetVersion(), f.GetPurged()), f.GetId(), cmp.Or(f.GetFixed(), "no fix"), lastUsed, users, packages, describeException(f), summary)
 	}
 	c.printTable(t.Compact())
 }

@@ -1,0 +1,102 @@
+package usage
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
+)
+
+// replicasOf returns the nodes that should store the records of a partition, in all regions.
+func replicasOf(t *ring.Table, p int) (ids []string) {
+	for _, region := range t.Regions() {
+		for _, i := range t.Replicas(region, ring.Partition(p)) {
+			ids = append(ids, t.Member(i).ID)
+		}
+	}
+	return ids
+}
+
+// Ledger returns the node's ledger, which the caller must not modify. The node first claims the
+// partitions that it has gained, from now on.
+func (r *Replicator) Ledger() *ringmodv1.DownloadLedger {
+	if view := r.cfg.Cluster.View(); r.claimed.Swap(view) != view {
+		r.settleClaims(nil)
+	}
+	return r.ledger.get()
+}
+
+// settleClaims claims the node's own partitions, and gives up the others that are handed over.
+// handedOver has the claims that all replicas have received, and may be nil.
+func (r *Replicator) settleClaims(handedOver []int64) {
+	now := time.Now().UnixMilli()
+	_ = r.ledger.update(func(l *ringmodv1.DownloadLedger) { // the next update tries again
+		t := r.cfg.Cluster.View().Next()
+		for p, claim := range l.GetCompleteSince() {
+			if slices.Contains(replicasOf(t, p), r.cfg.Self) {
+				l.CompleteSince[p] = earliest(claim, now)
+			} else if handedOver != nil && handedOver[p] == claim {
+				l.CompleteSince[p] = noClaim
+			}
+		}
+	})
+}
+
+// sendClaims passes claims to the replicas that s has sent all rows to. The claims must have been
+// read before the rows. It reports whether no other node has received one of them.
+func (r *Replicator) sendClaims(ctx context.Context, s *sender, view *ring.View, claims []int64) (stranded bool) {
+	replicas, byNode := make([][]string, len(claims)), make(map[string][]int64)
+	for p, claim := range claims {
+		if claim == noClaim {
+			continue
+		}
+		replicas[p] = slices.DeleteFunc(replicasOf(view.Next(), p), func(id string) bool { return id == r.cfg.Self })
+		for _, id := range replicas[p] {
+			if byNode[id] == nil {
+				byNode[id] = make([]int64, len(claims))
+			}
+			byNode[id][p] = claim
+		}
+	}
+	var ids []string
+	for id := range byNode {
+		if s.usable(id) {
+			ids = append(ids, id)
+		}
+	}
+	received := s.each(ctx, ids, func(ctx context.Context, id string) error { return s.call(ctx, id, nil, byNode[id]) })
+	handedOver := slices.Clone(claims)
+	for p, ids := range replicas {
+		want := len(ids)
+		missing := len(slices.DeleteFunc(ids, func(id string) bool { return slices.Contains(received, id) }))
+		if missing > 0 || want == 0 {
+			handedOver[p] = noClaim
+		}
+		stranded = stranded || missing > 0 && missing == want
+	}
+	r.settleClaims(handedOver)
+	return stranded
+}
+
+// receive merges another member's ledger. Claims to partitions that belong elsewhere, which a
+// sender with an older view can pass, are handed on by sending all rows.
+func (r *Replicator) receive(other *ringmodv1.DownloadLedger) error {
+	if err := r.ledger.merge(other); err != nil {
+		return err
+	}
+	for p, claim := range other.GetCompleteSince() {
+		if claim != noClaim && p < ring.Partitions && !slices.Contains(replicasOf(r.cfg.Cluster.View().Next(), p), r.cfg.Self) {
+			r.sendAllSoon()
+			break
+		}
+	}
+	return nil
+}
+
+func (r *Replicator) sendAllSoon() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.overflow = true
+}
