@@ -61,6 +61,9 @@ func (l *List) addBuildInfoLines(lines []line) error {
 		case word == "dep" || word == "mod": // a second "mod" belongs to a program whose first line was removed
 			p.info.Deps, last = append(p.info.Deps, m), m
 		case word == "=>":
+			if dir, ok := strings.CutSuffix(line.raw[len(word):], devel); ok { // a directory's name may have spaces
+				m.Path, m.Version = strings.TrimSpace(dir), devel
+			}
 			last.Replace = m
 		case word == "build":
 			key, value, _ := strings.Cut(fields[1], "=")
