@@ -131,7 +131,7 @@ linters:
               desc: placement must be the same on every member
         foundation:
           list-mode: lax
-          files: ["${config-path}/internal/{cache,coverage,target,modules,config,goenv,sysfile,textfmt,setup,table,viewer,vulndb,work}/**.go"]
+          files: ["${config-path}/internal/{cache,coverage,target,modules,config,goenv,privacy,sysfile,textfmt,setup,table,viewer,vulndb,work}/**.go"]
           allow:
             - github.com/ringmod/ringmod/internal/cache
             - github.com/ringmod/ringmod/internal/config
@@ -143,6 +143,7 @@ linters:
             - github.com/ringmod/ringmod/internal/sysfile
             - github.com/ringmod/ringmod/internal/table
             - github.com/ringmod/ringmod/internal/target
+            - github.com/ringmod/ringmod/internal/privacy
             - github.com/ringmod/ringmod/internal/viewer
             - github.com/ringmod/ringmod/internal/vulndb
             - github.com/ringmod/ringmod/internal/work

@@ -37,7 +37,7 @@ func (g *Gateway) parseObject(x *exchange, path string) (resource, bool) {
 		}
 		res.object, res.minAge = rest, max(res.minAge, age)
 	}
-	if res.mode == cache.AllowFill && noFetch(r.Header["Disable-Module-Fetch"]) {
+	if res.mode == cache.AllowFill && isTrue(r.Header["Disable-Module-Fetch"]) && !g.fetchesPrivately(r, res.object) {
 		res.mode = cache.OnlyIfCached
 		x.Header().Set("Vary", "Disable-Module-Fetch")
 	}
@@ -77,6 +77,16 @@ func (g *Gateway) isPrivate(t target.Target) bool {
 	return privacy.Patterns(g.cfg.Private).Match(t.Path) || privacy.Patterns(g.cfg.NodesPrivate()).Match(t.Path)
 }
 
+// fetchesPrivately reports whether r disables fetching only to keep a name from public hosts, and
+// the cluster does that anyway. The client sends both headers because older gateways know only one.
+func (g *Gateway) fetchesPrivately(r *http.Request, object string) bool {
+	if !isTrue(r.Header[privacy.Header]) {
+		return false
+	}
+	t, err := target.Parse(object)
+	return err == nil && privacy.Patterns(g.cfg.NodesPrivate()).Match(t.Path)
+}
+
 var errEncoded = errors.New("path contains a percent-encoded separator")
 
 // hasEncodedSeparator reports whether rawPath has a percent-encoded slash, backslash or NUL.
@@ -94,7 +104,7 @@ func hasEncodedSeparator(rawPath string) bool {
 	}
 }
 
-func noFetch(values []string) bool {
+func isTrue(values []string) bool {
 	return len(values) > 0 && strings.EqualFold(strings.TrimSpace(values[0]), "true")
 }
 

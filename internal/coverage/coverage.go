@@ -64,6 +64,17 @@ func ForViewer(admin bool, gaps ...*ringmodv1.Gap) *ringmodv1.Coverage {
 	return New(redacted...)
 }
 
+// DropDetails removes the details from c, which may be nil. They can quote errors that name any module.
+func DropDetails(c *ringmodv1.Coverage) {
+	if c == nil {
+		return
+	}
+	for _, g := range c.GetGaps() {
+		g.Detail = ""
+	}
+	c.Gaps = New(c.GetGaps()...).GetGaps()
+}
+
 // Merge adds the gaps of part, which may be nil, to into.
 func Merge(into, part *ringmodv1.Coverage) {
 	into.Gaps = New(slices.Concat(into.GetGaps(), part.GetGaps())...).GetGaps()

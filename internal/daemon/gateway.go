@@ -48,7 +48,8 @@ func openGateway(b *base, nodes *nodeClient, localStatus func() *ringmodv1.Statu
 		return nil, err
 	}
 	inventory := &api.Client{
-		Nodes: nodes.preferred, Conns: nodes.conns, Policy: rules, Get: nodes.cluster.Get, VulnDB: nodes.vulnDB.Snapshot, Logger: b.log,
+		Nodes: nodes.preferred, Conns: nodes.conns, Policy: rules, Get: nodes.cluster.Get, VulnDB: nodes.vulnDB.Snapshot,
+		Private: b.private, Logger: b.log,
 	}
 	status := &pagestatus.Source{
 		Nodes:   nodes.preferred,
@@ -76,7 +77,7 @@ func (b *base) apiHandlers(nodes *nodeClient, inventory *api.Client, hooks http.
 	database := b.vulnDBHandler(nodes.vulnDB)
 	return map[string]http.Handler{
 		"/-/hooks/push": hooks,
-		publish.Prefix:  publish.New(publish.Config{Access: tokens, Send: nodes.publish, Purges: b.Purges, Logger: b.log}),
+		publish.Prefix:  b.publishHandler(nodes, publish.Config{Access: tokens, Send: nodes.publish, Purges: b.Purges, Logger: b.log}),
 		api.Prefix:      api.NewHandler(inventory),
 		"/-/vulndb":     database,
 		"/-/vulndb/":    database,

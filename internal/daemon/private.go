@@ -2,14 +2,20 @@ package daemon
 
 import (
 	"context"
+	"io"
+	"net/http"
 	"net/url"
 
+	"golang.org/x/mod/module"
+
+	"github.com/ringmod/ringmod/gateway/publish"
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/daemon/internal/clusterstate"
 	"github.com/ringmod/ringmod/internal/egress"
 	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/upstream"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
 // learnPrivate makes a node follow the private patterns of the other nodes.
@@ -38,6 +44,23 @@ func dropReclassified(ctx context.Context, private *privacy.Modules, before priv
 			return nil
 		}
 	}
+}
+
+// publishHandler returns a publish handler that refuses a module that only the client treats as
+// private, because a node would look it up upstream and in the checksum database.
+func (b *base) publishHandler(nodes *nodeClient, cfg publish.Config) http.Handler {
+	type privateKey struct{}
+	send := cfg.Send
+	cfg.Send = func(ctx context.Context, m module.Version, zip io.ReaderAt, size int64) (*ringmodv1.PublishResponse, error) {
+		if ctx.Value(privateKey{}) == "true" && b.private.Wait(ctx) == nil && !b.private.OnNodes(m.Path) && !egress.IsOffline(ctx, nodes.cluster.Get) {
+			return nil, &cache.Error{Reason: cache.Denied, Text: privacy.ErrOnlyOnClient.Error()}
+		}
+		return send(ctx, m, zip, size)
+	}
+	h := publish.New(cfg)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		h.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), privateKey{}, r.Header.Get(privacy.Header))))
+	})
 }
 
 // guardedUpstream refuses the modules that are private only on other nodes, which the wrapped

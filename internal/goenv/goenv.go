@@ -56,8 +56,8 @@ func Read(ctx context.Context, o Options) (Settings, error) {
 }
 
 // Current is Read for a machine that may have no working go command. There, it returns the error
-// together with the environment variables, including GOPROXY and GOENV, without the go command's
-// built-in defaults.
+// together with the environment variables, including GOPROXY and GOENV, and the saved private
+// patterns, without the go command's built-in defaults.
 func Current(ctx context.Context) (Settings, error) {
 	s, err := Read(ctx, Options{})
 	if err != nil {
@@ -65,6 +65,7 @@ func Current(ctx context.Context) (Settings, error) {
 		for _, name := range names {
 			s[name] = os.Getenv(name)
 		}
+		s.addSavedPrivate()
 		s["GONOPROXY"], s["GONOSUMDB"] = cmp.Or(s["GONOPROXY"], s["GOPRIVATE"]), cmp.Or(s["GONOSUMDB"], s["GOPRIVATE"])
 	}
 	return s, err

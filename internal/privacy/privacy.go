@@ -8,7 +8,6 @@ package privacy
 import (
 	"context"
 	"errors"
-	"slices"
 	"strings"
 	"sync/atomic"
 
@@ -20,6 +19,14 @@ import (
 // ErrOtherNode means that a module is private only by the settings of another node. This node can
 // neither request the module from a public host nor accept it unverified.
 var ErrOtherNode = errors.New("the module is private on another node")
+
+// ErrOnlyOnClient means that a module is private by a client's settings, but not by the cluster's.
+var ErrOnlyOnClient = errors.New("the module matches the client's GOPRIVATE, GONOPROXY or GONOSUMDB but not the cluster's --private, " +
+	"so its name could reach a public host: add it to --private on the nodes or, if it is public, set those variables to none for this command")
+
+// Header is the HTTP request header with which a client says, by the value "true", that a module is
+// private by its settings. Older gateways ignore it.
+const Header = "Ringmod-Private"
 
 // Patterns is a list of module path patterns in GOPRIVATE syntax.
 type Patterns string
@@ -45,7 +52,7 @@ func (p Patterns) Match(path string) bool {
 // A nil *Modules is empty, and cannot learn.
 type Modules struct {
 	own     Patterns
-	learned atomic.Pointer[Patterns] // without those in own
+	nodes   atomic.Pointer[Patterns]
 	changed work.Broadcast
 	ready   *work.Latch
 }
@@ -53,19 +60,23 @@ type Modules struct {
 // New returns the set that the member's own patterns match.
 func New(own string) *Modules {
 	m := &Modules{own: Patterns(own), ready: work.NewLatch()}
-	m.learned.Store(new(Patterns))
+	m.nodes.Store(new(Patterns))
 	return m
 }
 
 // Contains reports whether a module is private on this member or on any node. The name of such a
 // module must not reach a public host, a shared cache or a client that cannot read the module.
 func (m *Modules) Contains(path string) bool {
-	return m != nil && (m.own.Match(path) || m.learned.Load().Match(path))
+	return m != nil && (m.own.Match(path) || m.nodes.Load().Match(path))
 }
+
+// OnNodes reports whether a module is private on any node, so that no node sends its name to a
+// public host. A gateway's own patterns do not have that effect.
+func (m *Modules) OnNodes(path string) bool { return m != nil && m.nodes.Load().Match(path) }
 
 // OnlyElsewhere reports whether a module is private on some node, but not on this member.
 func (m *Modules) OnlyElsewhere(path string) bool {
-	return m != nil && m.learned.Load().Match(path) && !m.own.Match(path)
+	return m.OnNodes(path) && !m.own.Match(path)
 }
 
 // Own returns the member's own patterns.
@@ -76,12 +87,12 @@ func (m *Modules) Own() string {
 	return string(m.own)
 }
 
-// Learned returns the patterns that only other members have.
+// Learned returns the patterns of the nodes.
 func (m *Modules) Learned() string {
 	if m == nil {
 		return ""
 	}
-	return string(*m.learned.Load())
+	return string(*m.nodes.Load())
 }
 
 // Patterns returns the patterns that Contains currently applies, as a key for derived state.
@@ -89,10 +100,8 @@ func (m *Modules) Patterns() Patterns { return Patterns(strings.Trim(m.Own()+","
 
 // Learn replaces the patterns of the nodes. Calls must not overlap.
 func (m *Modules) Learn(patterns string) {
-	own := strings.Split(string(m.own), ",")
-	others := slices.DeleteFunc(strings.Split(patterns, ","), func(p string) bool { return slices.Contains(own, p) })
-	if learned := Patterns(strings.Join(others, ",")); learned != *m.learned.Load() {
-		m.learned.Store(&learned)
+	if learned := Patterns(patterns); learned != *m.nodes.Load() {
+		m.nodes.Store(&learned)
 		m.changed.Notify()
 	}
 }

@@ -4,6 +4,7 @@ package viewer
 import (
 	"context"
 	"slices"
+	"strings"
 
 	"github.com/ringmod/ringmod/internal/config/patterns"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -25,6 +26,14 @@ func Unrestricted() Viewer { return Viewer{Read: []patterns.Set{{Include: "*"}},
 // CanRead reports whether the viewer may know that a module exists.
 func (v Viewer) CanRead(path string) bool {
 	return slices.ContainsFunc(v.Read, func(s patterns.Set) bool { return s.Match(path) })
+}
+
+// SeesCauses reports whether the viewer may read free text from the cluster, such as errors and the
+// details of gaps. Such text can name any module, so only an admin who can read all modules may.
+func (v Viewer) SeesCauses() bool {
+	return v.Admin && slices.ContainsFunc(v.Read, func(s patterns.Set) bool {
+		return s.Exclude == "" && slices.Contains(strings.Split(s.Include, ","), "*")
+	})
 }
 
 // Proto returns the viewer for a request to a node. It is never nil.

@@ -115,7 +115,11 @@ func (c *ruleCheck) goMod(ctx context.Context, m module.Version) []byte {
 
 // read returns a list or go.mod, or nil if it is unavailable.
 func (c *ruleCheck) read(ctx context.Context, t target.Target) []byte {
-	object, err := c.Get(ctx, cache.Request{Target: t})
+	req := cache.Request{Target: t}
+	if c.withholds(t.Path) {
+		req.Mode = cache.OnlyIfCached
+	}
+	object, err := c.Get(ctx, req)
 	if err != nil {
 		return nil
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/policy/engine"
+	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/viewer"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -35,8 +36,8 @@ const (
 // Client queries the inventory of the whole cluster through one node.
 //
 // Its methods replace the Viewer of a request with [viewer.FromContext], so a context without a
-// viewer sees nothing. Errors are gRPC status errors that the viewer may see: only an admin's
-// contain node IDs or addresses.
+// viewer sees nothing. Errors are gRPC status errors that the viewer may see: they include
+// their cause only if [viewer.Viewer.SeesCauses].
 type Client struct {
 	// Nodes returns the IDs of the usable nodes in order of preference.
 	Nodes func() []string
@@ -46,6 +47,8 @@ type Client struct {
 	Get    func(context.Context, cache.Request) (*cache.Object, error)
 	// VulnDB loads the vulnerability database.
 	VulnDB func(context.Context) (*vulndb.Snapshot, error)
+	// Private holds the modules that the cluster treats as private. It may be nil.
+	Private *privacy.Modules
 	// Logger receives the errors of nodes. It may be nil.
 	Logger *slog.Logger
 }
@@ -103,6 +106,9 @@ func query[T coverage.Response](ctx context.Context, c *Client, unavailable stri
 	}
 	nodes := c.Nodes()
 	resp, err := fanout.Any(ctx, nodes, call)
+	if !viewer.FromContext(ctx).SeesCauses() {
+		coverage.DropDetails(resp.GetCoverage())
+	}
 	result := coverage.Of(resp)
 	switch {
 	case err == nil || isRejection(err):
@@ -115,7 +121,7 @@ func query[T coverage.Response](ctx context.Context, c *Client, unavailable stri
 		return result, status.Error(codes.Unimplemented, "all reachable nodes run a release without the inventory: upgrade them")
 	}
 	cmp.Or(c.Logger, slog.New(slog.DiscardHandler)).WarnContext(ctx, "inventory query failed", "err", err)
-	if viewer.FromContext(ctx).Admin {
+	if viewer.FromContext(ctx).SeesCauses() {
 		unavailable += ": " + status.Convert(err).Message()
 	}
 	return result, status.Error(codes.Unavailable, unavailable)

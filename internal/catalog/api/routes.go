@@ -101,13 +101,14 @@ func parseCheckRules(c *Client, r *http.Request) (operation, error) {
 	var doc struct {
 		versionsBody
 
-		Rules string `json:"rules"`
+		Rules   string `json:"rules"`
+		Private string `json:"private"`
 	}
 	if err := decodeBody(r.Body, &doc); err != nil {
 		return nil, err
 	}
 	versions, err := doc.parse()
-	req := &ringmodv1.CheckRulesRequest{Versions: versions, Rules: doc.Rules}
+	req := &ringmodv1.CheckRulesRequest{Versions: versions, Rules: doc.Rules, Private: doc.Private}
 	return func(ctx context.Context) (proto.Message, error) { return c.CheckRules(ctx, req) }, err
 }
 

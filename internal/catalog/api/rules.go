@@ -17,6 +17,7 @@ import (
 	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/policy/engine"
+	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/viewer"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -25,6 +26,7 @@ const (
 	maxChecked      = 1000 // versions per request
 	checkTimeout    = 45 * time.Second
 	parallelModules = 16
+	maxPrivate      = 16 << 10 // bytes of patterns per request
 )
 
 // Decisions returns this gateway's recent decisions on the modules that the viewer can read and
@@ -33,7 +35,9 @@ func (c *Client) Decisions(ctx context.Context, pattern string, limit int) *ring
 	v := viewer.FromContext(ctx)
 	resp := &ringmodv1.ListDecisionsResponse{HasRules: c.Policy.HasRules()}
 	if v.Admin {
-		resp.Rules = c.Policy.Status()
+		if resp.Rules = c.Policy.Status(); resp.GetRules().GetError() != "" && !v.SeesCauses() {
+			resp.Rules.Error = "The error is hidden because your token cannot read every module. Run 'ringmod status' to see it."
+		}
 	}
 	for _, d := range c.Policy.Recent() {
 		if !v.CanRead(d.GetModule()) || pattern != "" && !module.MatchPrefixPatterns(pattern, d.GetModule()) {
@@ -55,6 +59,7 @@ type ruleCheck struct {
 
 	viewer   viewer.Viewer
 	rules    *policy.Rules       // nil for the gateway's own
+	private  privacy.Patterns    // the client's
 	versions map[string][]string // by module path, ascending; only those that the viewer can read
 }
 
@@ -80,10 +85,14 @@ func (c *Client) CheckRules(ctx context.Context, req *ringmodv1.CheckRulesReques
 	if resp.Database = c.Policy.Database().Info(time.Now()); check.rules == nil {
 		resp.DatabaseMissing = c.Policy.Status().GetDatabaseMissing()
 	}
-	if resp.Coverage == nil {
-		resp.Coverage = coverage.New()
+	gaps := c.Policy.DatabaseGaps(ctx, check.rules)
+	if resp.GetUnchecked() > 0 {
+		gaps = append(gaps, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_NO_ACCESS})
 	}
-	coverage.Merge(resp.GetCoverage(), coverage.ForViewer(check.viewer.Admin, c.Policy.DatabaseGaps(ctx, check.rules)...))
+	if check.dropUndated(resp) {
+		gaps = append(gaps, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_PRIVATE})
+	}
+	resp.Coverage = coverage.ForViewer(check.viewer.SeesCauses(), gaps...)
 	check.advise(ctx, paths, resp)
 	return resp, nil
 }
@@ -92,6 +101,9 @@ func (c *Client) CheckRules(ctx context.Context, req *ringmodv1.CheckRulesReques
 func (c *ruleCheck) parse(req *ringmodv1.CheckRulesRequest) (unchecked uint32, err error) {
 	if n := len(req.GetVersions()); n > maxChecked {
 		return 0, status.Errorf(codes.InvalidArgument, "found %d versions: send at most %d per request", n, maxChecked)
+	}
+	if c.private = privacy.Patterns(req.GetPrivate()); len(c.private) > maxPrivate {
+		return 0, status.Errorf(codes.InvalidArgument, "private: send at most %d bytes of patterns", maxPrivate)
 	}
 	if text := req.GetRules(); text != "" {
 		if c.rules, err = policy.Parse([]byte(text)); err != nil {
@@ -115,8 +127,25 @@ func (c *ruleCheck) parse(req *ringmodv1.CheckRulesRequest) (unchecked uint32, e
 	return unchecked, nil
 }
 
+// withholds reports whether a fetch could reveal the name of one of the client's private modules.
+func (c *ruleCheck) withholds(path string) bool {
+	return c.private.Match(path) && !c.Private.OnNodes(path)
+}
+
+// dropUndated removes the decisions that say only that a withheld version has no date yet, and
+// reports whether a denial was among them.
+func (c *ruleCheck) dropUndated(resp *ringmodv1.CheckRulesResponse) (denial bool) {
+	resp.Decisions = slices.DeleteFunc(resp.GetDecisions(), func(d *ringmodv1.PolicyDecision) bool {
+		undated := d.GetKind() == policy.MinAge.String() && d.GetUntil() == nil && d.GetException() == "" && c.withholds(d.GetModule())
+		denial = denial || undated && d.GetDenied()
+		return undated
+	})
+	return denial
+}
+
 func (c *ruleCheck) decide(ctx context.Context, path string, versions ...string) ([]policy.Decision, error) {
-	return c.Policy.Decide(ctx, engine.Query{Path: path, Versions: versions, Rules: c.rules})
+	withheld := c.withholds(path)
+	return c.Policy.Decide(ctx, engine.Query{Path: path, Versions: versions, Rules: c.rules, Private: withheld, CachedOnly: withheld})
 }
 
 // decideAll returns the denials, dry runs, grace periods and exceptions.
@@ -141,7 +170,7 @@ func (c *ruleCheck) failure(ctx context.Context, err error) error {
 	}
 	cmp.Or(c.Logger, slog.New(slog.DiscardHandler)).WarnContext(ctx, "rules check failed", "err", err)
 	text := "cannot get the ages or vulnerability records that the rules need; retry, or ask the operator to run 'ringmod status'"
-	if c.viewer.Admin {
+	if c.viewer.SeesCauses() {
 		text += ": " + err.Error()
 	}
 	return status.Error(codes.Unavailable, text)

@@ -65,7 +65,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	client := viewer.FromContext(r.Context())
 	if err != nil || s == nil {
 		message := vulndb.ErrUnavailable.Error() + ": retry later, or ask the operator to check --vulndb"
-		if client.Admin && err != nil { // the cause may name nodes and files
+		if client.SeesCauses() && err != nil { // the cause may name nodes and files
 			message = err.Error()
 		}
 		header.Set("Retry-After", "30")

@@ -17,6 +17,8 @@ type Query struct {
 	MinAge time.Duration
 	// CachedOnly forbids upstream requests.
 	CachedOnly bool
+	// Private makes the module count as private, whatever the settings of the cluster.
+	Private bool
 	// Rules, if set, replace those of the rules file.
 	Rules *policy.Rules
 }
@@ -52,7 +54,7 @@ func (e *Engine) newEvaluation(ctx context.Context, q Query) *evaluation {
 	}
 	return &evaluation{
 		Query: q, state: s, rules: s.rules.For(q.Path), decisions: make([]policy.Decision, len(q.Versions)),
-		base: policy.Facts{Now: time.Now(), Private: e.cfg.Private(q.Path), MinAge: q.MinAge},
+		base: policy.Facts{Now: time.Now(), Private: q.Private || e.cfg.Private(q.Path), MinAge: q.MinAge},
 	}
 }
 

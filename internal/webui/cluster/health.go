@@ -1,10 +1,8 @@
 package cluster
 
 import (
-	"slices"
 	"strings"
 
-	"github.com/ringmod/ringmod/internal/config/patterns"
 	"github.com/ringmod/ringmod/internal/health"
 	"github.com/ringmod/ringmod/internal/viewer"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -48,7 +46,7 @@ func assess(status Status, v viewer.Viewer) assessment {
 	var a assessment
 	judge := health.JudgePublic
 	switch {
-	case v.Admin && readsEverything(v):
+	case v.SeesCauses():
 		judge = health.Judge
 	case v.Admin:
 		judge, a.Redacted = health.JudgeRestricted, true
@@ -72,12 +70,6 @@ func assess(status Status, v viewer.Viewer) assessment {
 		a.Problems = append(a.Problems, p)
 	}
 	return a
-}
-
-func readsEverything(v viewer.Viewer) bool {
-	return slices.ContainsFunc(v.Read, func(s patterns.Set) bool {
-		return s.Exclude == "" && slices.Contains(strings.Split(s.Include, ","), "*")
-	})
 }
 
 // span is a part of a sentence.

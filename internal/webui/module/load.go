@@ -67,7 +67,7 @@ func (h *Handler) load(ctx context.Context, v *view) {
 		lookup(ctx)
 	})
 
-	coverage.Merge(v.Coverage, coverage.ForViewer(viewer.FromContext(ctx).Admin, v.Database.Gaps()...))
+	coverage.Merge(v.Coverage, coverage.ForViewer(viewer.FromContext(ctx).SeesCauses(), v.Database.Gaps()...))
 	for _, each := range shown {
 		each.Vulns = v.Database.Affecting(v.Path, each.GetVersion())
 	}

@@ -28,7 +28,10 @@ type CheckRulesRequest struct {
 	// The versions to evaluate.
 	Versions []*ModuleVersion `protobuf:"bytes,1,rep,name=versions,proto3" json:"versions,omitempty"`
 	// The text of a rules file to evaluate instead of the gateway's rules.
-	Rules         string `protobuf:"bytes,2,opt,name=rules,proto3" json:"rules,omitempty"`
+	Rules string `protobuf:"bytes,2,opt,name=rules,proto3" json:"rules,omitempty"`
+	// Comma-separated GOPRIVATE patterns of the modules that the client treats as private. They are
+	// evaluated as private, and cause no request to a public host. Older gateways reject this field.
+	Private       string `protobuf:"bytes,3,opt,name=private,proto3" json:"private,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -73,6 +76,13 @@ func (x *CheckRulesRequest) GetVersions() []*ModuleVersion {
 func (x *CheckRulesRequest) GetRules() string {
 	if x != nil {
 		return x.Rules
+	}
+	return ""
+}
+
+func (x *CheckRulesRequest) GetPrivate() string {
+	if x != nil {
+		return x.Private
 	}
 	return ""
 }
@@ -537,10 +547,11 @@ var File_ringmod_v1_policy_proto protoreflect.FileDescriptor
 const file_ringmod_v1_policy_proto_rawDesc = "" +
 	"\n" +
 	"\x17ringmod/v1/policy.proto\x12\n" +
-	"ringmod.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16ringmod/v1/admin.proto\x1a\x18ringmod/v1/cluster.proto\x1a\x1aringmod/v1/inventory.proto\x1a\x17ringmod/v1/vulndb.proto\"`\n" +
+	"ringmod.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16ringmod/v1/admin.proto\x1a\x18ringmod/v1/cluster.proto\x1a\x1aringmod/v1/inventory.proto\x1a\x17ringmod/v1/vulndb.proto\"z\n" +
 	"\x11CheckRulesRequest\x125\n" +
 	"\bversions\x18\x01 \x03(\v2\x19.ringmod.v1.ModuleVersionR\bversions\x12\x14\n" +
-	"\x05rules\x18\x02 \x01(\tR\x05rules\"\x97\x03\n" +
+	"\x05rules\x18\x02 \x01(\tR\x05rules\x12\x18\n" +
+	"\aprivate\x18\x03 \x01(\tR\aprivate\"\x97\x03\n" +
 	"\x12CheckRulesResponse\x128\n" +
 	"\tdecisions\x18\x01 \x03(\v2\x1a.ringmod.v1.PolicyDecisionR\tdecisions\x122\n" +
 	"\bdatabase\x18\x02 \x01(\v2\x16.ringmod.v1.VulnDBInfoR\bdatabase\x12\x1b\n" +

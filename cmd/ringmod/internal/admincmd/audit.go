@@ -24,6 +24,12 @@ import (
 func (c *Client) Audit(ctx context.Context, modules []string, now bool) error {
 	v := &auditView{json: c.JSON, now: now, out: c.Out, nodes: map[string]*ringmodv1.AuditResponse{}}
 	if now {
+		guard := c.PrivateGuard(ctx)
+		for _, m := range modules {
+			if err := guard(strings.TrimSuffix(m, "/...")); err != nil {
+				return fmt.Errorf("%s: %w", m, err)
+			}
+		}
 		v.progress = c.Progress()
 	}
 	err := watch(ctx, c, ringmodv1.AdminServiceClient.Audit, &ringmodv1.AuditRequest{Modules: modules, Now: now}, v.show)

@@ -189,6 +189,9 @@ func (c *Client) printOutcome(m module.Version, result *ringmodv1.PublishRespons
 }
 
 func (c *Client) publishAtNode(ctx context.Context, m module.Version, content io.Reader) (*ringmodv1.PublishResponse, error) {
+	if err := c.PrivateGuard(ctx)(m.Path); err != nil {
+		return nil, err
+	}
 	conn, err := c.Dial()
 	if err != nil {
 		return nil, err

@@ -13,6 +13,8 @@ import (
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/gatewayclient"
 	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/goenv"
+	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -55,6 +57,9 @@ func (g *publishGateway) put(ctx context.Context, m module.Version, content *io.
 	req.Header.Set("Content-Type", "application/zip")
 	req.Header.Set("Accept", "application/json")
 	req.Header.Set("Expect", "100-continue") // avoids the upload if the gateway refuses the request
+	if env, _ := goenv.Current(ctx); env.Private().Match(m.Path) {
+		req.Header.Set(privacy.Header, "true")
+	}
 	resp, err := g.Do(req)
 	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		return nil, fmt.Errorf("no response from %s within --timeout; it is safe to run the command again", g.URL())

@@ -13,6 +13,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/modules/modname"
+	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -32,8 +33,16 @@ func (c *Client) Refresh(ctx context.Context, names []modname.Name) error {
 		}
 	}
 	var notNotified []string
-	upstreamFailed := false
+	upstreamFailed, guard := false, c.PrivateGuard(ctx)
 	for _, n := range names {
+		if !n.Below {
+			if err := guard(n.Path); errors.Is(err, privacy.ErrOnlyOnClient) {
+				c.Warn("%s is only marked as outdated: %v", n, err)
+				n = modname.Name{Path: n.Path, Below: true} // for a prefix, the node sends no upstream request
+			} else if err != nil {
+				return err
+			}
+		}
 		r, err := invoke(ctx, c, ringmodv1.AdminServiceClient.Refresh, refreshRequest(n))
 		if err == nil {
 			err = c.Print(r, func() { printRefresh(c.Out, n.String(), r) })

@@ -39,7 +39,7 @@ func ImportDir(ctx context.Context, c *admincmd.Client, name string) error {
 	defer cancel()
 	i := &dirImporter{
 		dir: dir, report: newReporter(c, "stored"), unverified: newUnverifiedSet(nil, dir.Name), cacheClient: ringmodv1.NewCacheServiceClient(conn),
-		slots: semaphore.NewWeighted(maxInFlight), waiting: map[string]chan *ringmodv1.ImportResponse{},
+		slots: semaphore.NewWeighted(maxInFlight), waiting: map[string]chan *ringmodv1.ImportResponse{}, guard: c.PrivateGuard(ctx),
 	}
 	if i.stream, err = ringmodv1.NewAdminServiceClient(conn).Import(streamCtx); err != nil {
 		return conn.Explain(err)
@@ -79,6 +79,7 @@ type dirImporter struct {
 	dir         *modfolder.Dir
 	report      *reporter
 	unverified  *unverifiedSet
+	guard       admincmd.PrivateGuard
 	cacheClient ringmodv1.CacheServiceClient
 	slots       *semaphore.Weighted // limits unacknowledged files to maxInFlight
 
@@ -180,6 +181,13 @@ func (i *dirImporter) enqueue(ctx context.Context, batch []*dirVersion, queue ch
 
 // importVersion uploads the files of v in order, and stops at the first failure.
 func (i *dirImporter) importVersion(ctx context.Context, v *dirVersion) {
+	if err := i.guard(v.files[0].Path); err != nil {
+		i.report.done(v.files[0], false, 0, err)
+		for _, rest := range v.files[1:] {
+			i.report.done(rest, false, 0, &deferredError{err})
+		}
+		return
+	}
 	for n, t := range v.files {
 		size, resp, err := i.upload(ctx, t, v.open)
 		damaged := err != nil || resp.GetError().GetReason() == ringmodv1.Reason_REASON_UPSTREAM_BROKEN

@@ -14,7 +14,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ringmod/ringmod/gateway/cluster"
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/sysfile"
@@ -182,7 +181,7 @@ const sinceRecord = "RINGMOD.since"
 var errPrivate = errors.New("the module is private, and anyone who has the bundle could read it; use --with-private to include it")
 
 // addFile writes t unless it is in b.skip, and returns its size. A fatal error also sets b.err.
-func (b *bundler) addFile(ctx context.Context, nodes *cluster.Cluster, t target.Target) (int64, error) {
+func (b *bundler) addFile(ctx context.Context, nodes objectGetter, t target.Target) (int64, error) {
 	if b.skip[t.String()] {
 		return 0, nil
 	}

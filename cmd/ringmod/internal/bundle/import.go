@@ -26,7 +26,7 @@ import (
 // The proofs of all seekable bundles are sent first, so the order of the bundles does not matter. A
 // pipe cannot be read twice, so it is sent in full, after those proofs.
 func Import(ctx context.Context, c *admincmd.Client, names []string, stdin io.Reader) error {
-	i := &importer{report: newReporter(c, "stored"), unverified: newUnverifiedSet(names, "")}
+	i := &importer{report: newReporter(c, "stored"), unverified: newUnverifiedSet(names, ""), guard: c.PrivateGuard(ctx), public: map[string]bool{}}
 	defer i.close()
 	if err := i.open(names, stdin); err != nil {
 		return err
@@ -65,6 +65,8 @@ func Import(ctx context.Context, c *admincmd.Client, names []string, stdin io.Re
 type importer struct {
 	report      *reporter
 	unverified  *unverifiedSet
+	guard       admincmd.PrivateGuard
+	public      map[string]bool // the modules for which a bundle has a checksum record
 	bundles     []*source
 	vulns       *vulndb.Snapshot // newest vulnerability database in the bundles, or nil
 	ages        importedAges
@@ -141,7 +143,7 @@ func (i *importer) send(ctx context.Context) error {
 func (i *importer) sendProofs(ctx context.Context, s *source) error {
 	var modules []string
 	err := walkBundle(s.file, i.readVulnDB, func(f file) error {
-		i.unverified.observe(f)
+		i.observe(f)
 		if f.Kind.Sumdb() {
 			i.report.expect(f.Target, f.size)
 			return sendFile(i.stream, f)
@@ -189,7 +191,7 @@ func (i *importer) sendModules(s *source) error {
 		if s.seeker != nil && f.Kind.Sumdb() {
 			return nil
 		}
-		i.unverified.observe(f)
+		i.observe(f)
 		i.ages.read(f.Target, f.header)
 		i.report.expect(f.Target, f.size)
 		// Skip a cached file, unless the node has yet to archive it or has not verified its hash.
@@ -197,8 +199,21 @@ func (i *importer) sendModules(s *source) error {
 			i.report.done(f.Target, true, 0, nil)
 			return nil
 		}
+		if !i.public[f.Path] {
+			if err := i.guard(f.Path); err != nil {
+				i.report.done(f.Target, false, 0, err)
+				return nil
+			}
+		}
 		return sendFile(i.stream, f)
 	})
+}
+
+func (i *importer) observe(f file) {
+	i.unverified.observe(f)
+	if f.Kind == target.SumdbLookup {
+		i.public[f.Path] = true
+	}
 }
 
 func sendFile(stream grpc.BidiStreamingClient[ringmodv1.ImportRequest, ringmodv1.ImportResponse], f file) error {

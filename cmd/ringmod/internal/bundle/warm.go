@@ -202,7 +202,7 @@ func (w *Warmer) fetchProofs(ctx context.Context, s *sumdbReader, modules []modu
 	return nil
 }
 
-func warm(ctx context.Context, nodes *cluster.Cluster, t target.Target) (cached bool, size int64, err error) {
+func warm(ctx context.Context, nodes objectGetter, t target.Target) (cached bool, size int64, err error) {
 	obj, err := nodes.Get(ctx, cache.Request{Target: t, Mode: cache.AllowFill})
 	if err != nil {
 		return false, 0, err
@@ -217,7 +217,7 @@ func warm(ctx context.Context, nodes *cluster.Cluster, t target.Target) (cached 
 
 // join returns a client that routes requests like a gateway in the region of the member at --addr.
 // The caller must call stop.
-func (w *Warmer) join(ctx context.Context) (nodes *cluster.Cluster, stop func(), err error) {
+func (w *Warmer) join(ctx context.Context) (_ objectGetter, stop func(), err error) {
 	name, region, err := w.discover(ctx)
 	if err != nil {
 		return nil, nil, err
@@ -232,7 +232,7 @@ func (w *Warmer) join(ctx context.Context) (nodes *cluster.Cluster, stop func(),
 		return nil, nil, err
 	}
 	peers := conns.New(conns.Config{Self: "warm", Region: region, View: follower, Credentials: creds.Client})
-	nodes = cluster.New(cluster.Config{Cluster: name, Region: region, Peers: peers, View: follower, Logger: slog.New(slog.DiscardHandler)})
+	nodes := cluster.New(cluster.Config{Cluster: name, Region: region, Peers: peers, View: follower, Logger: slog.New(slog.DiscardHandler)})
 	w.members, w.peers = follower, peers
 	runCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	var group errgroup.Group
@@ -247,7 +247,7 @@ func (w *Warmer) join(ctx context.Context) (nodes *cluster.Cluster, stop func(),
 	defer timeout.Stop()
 	select {
 	case <-follower.Joined():
-		return nodes, stop, nil
+		return guardedGetter{nodes, w.PrivateGuard(ctx)}, stop, nil
 	case <-timeout.C:
 		err = fmt.Errorf("%s did not return the cluster membership within %v; increase --timeout", w.Addr, w.Timeout)
 	case <-ctx.Done():

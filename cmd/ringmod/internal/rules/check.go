@@ -2,6 +2,7 @@
 package rules
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,16 +19,15 @@ import (
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/modlist"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/config/textfile"
+	"github.com/ringmod/ringmod/internal/coverage"
+	"github.com/ringmod/ringmod/internal/goenv"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Results of Check other than success.
-var (
-	ErrDenied     = errors.New("the rules deny a version")
-	ErrIncomplete = errors.New("the check is incomplete")
-)
+// ErrDenied is the result of Check if a version is denied. It takes precedence over coverage.ErrPartial.
+var ErrDenied = errors.New("the rules deny a version")
 
 const versionsPerRequest = 1000
 
@@ -67,23 +67,21 @@ func (c *Checker) Check(ctx context.Context, project string, stdin io.Reader) er
 	var result *ringmodv1.CheckRulesResponse
 	if rules != nil && !rules.UsesAge() && !rules.UsesVulnDB() {
 		result = evaluate(rules, sources.Versions)
-	} else if result, err = c.askGateway(ctx, text, sources.Versions); err != nil {
+	} else if result, err = c.askGateway(ctx, rules, text, sources.Versions); err != nil {
 		return err
 	}
+	result.Coverage = coverageOf(result, sources)
 	if err := c.Print(result, func() { c.show(result, len(sources.Versions)) }); err != nil {
 		return err
 	}
-	gaps := strings.Join(gapsOf(result, sources), "; ")
-	switch denied := slices.ContainsFunc(result.GetDecisions(), (*ringmodv1.PolicyDecision).GetDenied); {
-	case denied && gaps != "":
-		c.Warn("%v: %s", ErrIncomplete, gaps)
-		return ErrDenied
-	case denied:
-		return ErrDenied
-	case gaps != "":
-		return fmt.Errorf("%w: %s", ErrIncomplete, gaps)
+	partial := coverage.Check(result.GetCoverage())
+	if !slices.ContainsFunc(result.GetDecisions(), (*ringmodv1.PolicyDecision).GetDenied) {
+		return partial
 	}
-	return nil
+	if partial != nil {
+		c.Warn("%v", partial)
+	}
+	return ErrDenied
 }
 
 // ReadFile returns the rules in the file of a --rules flag and its text in UTF-8, or nil if name is empty.
@@ -122,11 +120,11 @@ func evaluate(rules *policy.Rules, versions []module.Version) *ringmodv1.CheckRu
 	return result
 }
 
-// askGateway has a gateway evaluate the text of a rules file, or its own rules if that is empty.
-func (c *Checker) askGateway(ctx context.Context, rules string, versions []module.Version) (*ringmodv1.CheckRulesResponse, error) {
+// askGateway has a gateway evaluate a rules file and its text, or its own rules if rules is nil.
+func (c *Checker) askGateway(ctx context.Context, rules *policy.Rules, text string, versions []module.Version) (*ringmodv1.CheckRulesResponse, error) {
 	gateway, err := gatewayclient.Connect(ctx, c.Flags, c.Warn)
 	switch {
-	case errors.Is(err, gatewayclient.ErrNoGateway) && rules != "":
+	case errors.Is(err, gatewayclient.ErrNoGateway) && rules != nil:
 		return nil, fmt.Errorf("%s needs ages or vulnerability records from a gateway: %w; use --gateway", c.File, err)
 	case errors.Is(err, gatewayclient.ErrNoGateway):
 		return nil, fmt.Errorf("%w; use --gateway or --rules", err)
@@ -134,21 +132,70 @@ func (c *Checker) askGateway(ctx context.Context, rules string, versions []modul
 		return nil, err
 	}
 	defer gateway.Close()
-	c.warnOfBypasses(ctx, gateway.URL(), versions)
+	env, _ := goenv.Current(ctx)
+	c.warnOfBypasses(env, gateway.URL(), versions)
+	patterns := env.Private()
+	public := slices.DeleteFunc(slices.Clone(versions), func(m module.Version) bool { return patterns.Match(m.Path) })
+	private := slices.DeleteFunc(slices.Clone(versions), func(m module.Version) bool { return !patterns.Match(m.Path) })
+
+	// The public versions go first, because the response shows whether the gateway keeps names private.
+	req := &ringmodv1.CheckRulesRequest{Rules: text, Private: string(patterns)}
+	result, err := c.checkAll(ctx, gateway, req, public)
+	if isInvalid(err) && patterns != "" {
+		req.Private = ""
+		result, err = c.checkAll(ctx, gateway, req, public)
+	}
+	if err != nil || len(private) == 0 {
+		return result, err
+	}
+	if req.GetPrivate() != "" && result.GetCoverage() != nil {
+		more, err := c.checkAll(ctx, gateway, req, private)
+		if !isInvalid(err) { // during an upgrade, this request may have reached an older gateway
+			merge(result, more)
+			return result, err
+		}
+	}
+	result.Coverage = cmp.Or(result.GetCoverage(), coverage.New())
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+	defer cancel()
+	for _, m := range private {
+		if err := (oldGateway{gateway, rules, result}).check(ctx, m); err != nil {
+			return nil, err
+		}
+	}
+	return result, nil
+}
+
+func isInvalid(err error) bool {
+	e, ok := errors.AsType[*gatewayclient.APIError](err)
+	return ok && e.Code == "invalid_argument"
+}
+
+// checkAll sends req for the versions, in at least one batch.
+func (c *Checker) checkAll(
+	ctx context.Context, gateway *gatewayclient.Client, req *ringmodv1.CheckRulesRequest, versions []module.Version,
+) (*ringmodv1.CheckRulesResponse, error) {
 	result := &ringmodv1.CheckRulesResponse{}
 	for start := 0; start == 0 || start < len(versions); start += versionsPerRequest {
-		req := &ringmodv1.CheckRulesRequest{Rules: rules}
+		batch := proto.CloneOf(req)
 		for _, m := range versions[start:min(start+versionsPerRequest, len(versions))] {
-			req.Versions = append(req.Versions, &ringmodv1.ModuleVersion{Path: m.Path, Version: m.Version})
+			batch.Versions = append(batch.Versions, &ringmodv1.ModuleVersion{Path: m.Path, Version: m.Version})
 		}
-		resp, err := c.call(ctx, gateway, req)
+		resp, err := c.call(ctx, gateway, batch)
 		if err != nil {
 			return nil, err
 		}
-		result.Database, resp.Unchecked = nil, resp.GetUnchecked()+result.GetUnchecked()
-		proto.Merge(result, resp)
+		merge(result, resp)
 	}
 	return result, nil
+}
+
+// merge adds part, which may be nil, to result.
+func merge(result, part *ringmodv1.CheckRulesResponse) {
+	unchecked := result.GetUnchecked() + part.GetUnchecked()
+	result.Database = nil
+	proto.Merge(result, part)
+	result.Unchecked = unchecked
 }
 
 func (c *Checker) call(ctx context.Context, gateway *gatewayclient.Client, req *ringmodv1.CheckRulesRequest) (*ringmodv1.CheckRulesResponse, error) {
@@ -160,21 +207,29 @@ func (c *Checker) call(ctx context.Context, gateway *gatewayclient.Client, req *
 		return nil, fmt.Errorf("%s runs a release without rules: upgrade the gateway", gateway.URL())
 	}
 	if err == nil && !resp.GetHasRules() {
-		return nil, fmt.Errorf("%w: %s has no rules; start it with --rules, or pass --rules FILE to this command", ErrIncomplete, gateway.URL())
+		return nil, fmt.Errorf("%w: %s has no rules; start it with --rules, or pass --rules FILE to this command", coverage.ErrPartial, gateway.URL())
 	}
 	return resp, err
 }
 
-// gapsOf returns the reasons why a result may lack denials.
-func gapsOf(result *ringmodv1.CheckRulesResponse, sources *modlist.Sources) (gaps []string) {
-	for _, gap := range sources.Gaps {
-		gaps = append(gaps, gap.GetDetail())
+// coverageOf returns all the reasons why a result may lack denials, with advice where the gateway
+// gives none. Older gateways report their gaps only in the fields unchecked and database_missing.
+func coverageOf(result *ringmodv1.CheckRulesResponse, sources *modlist.Sources) *ringmodv1.Coverage {
+	gaps := slices.Concat(result.GetCoverage().GetGaps(), sources.Gaps)
+	add := func(reason ringmodv1.GapReason, detail string) {
+		gaps = slices.DeleteFunc(gaps, func(g *ringmodv1.Gap) bool { return g.GetReason() == reason })
+		gaps = append(gaps, &ringmodv1.Gap{Reason: reason, Detail: detail})
 	}
 	if n := int(result.GetUnchecked()); n > 0 {
-		gaps = append(gaps, "your token cannot read "+textfmt.Number(n, "version", "versions")+", so use one with access to all dependencies")
+		add(ringmodv1.GapReason_GAP_REASON_NO_ACCESS, textfmt.Number(n, "version", "versions")+"; use a token with access to all dependencies")
 	}
 	if result.GetDatabaseMissing() {
-		gaps = append(gaps, "the gateway has no vulnerability database, so ask its operator to check --vulndb")
+		add(ringmodv1.GapReason_GAP_REASON_FEED, "the gateway has no vulnerability database; ask its operator to check --vulndb")
 	}
-	return gaps
+	if slices.ContainsFunc(gaps, func(g *ringmodv1.Gap) bool { return g.GetReason() == ringmodv1.GapReason_GAP_REASON_PRIVATE }) {
+		add(ringmodv1.GapReason_GAP_REASON_PRIVATE, "a rule needs facts that could reveal their names to public hosts; add them to --private on the nodes")
+	}
+	all := coverage.New(gaps...)
+	all.Partial = all.GetPartial() || result.GetCoverage().GetPartial()
+	return all
 }

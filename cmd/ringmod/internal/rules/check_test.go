@@ -22,6 +22,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/catalog/api"
 	"github.com/ringmod/ringmod/internal/config/patterns"
+	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/viewer"
@@ -121,10 +122,10 @@ func TestVerdict(t *testing.T) {
 		"exception":                  {denyOld + "\nexceptions: [{modules: a.example/lib, reason: Later., expires: 2099-01-01}]", "", oldLib, nil, 1},
 		"local file replaces":        {denyOld, minAge, oldLib, nil, 0},
 		"local file needs ages":      {"", minAge, "a.example/lib v1.9.0", rules.ErrDenied, 1},
-		"unreadable module":          {denyOld, "", "hidden.example/m v1.0.0", rules.ErrIncomplete, 0},
+		"unreadable module":          {denyOld, "", "hidden.example/m v1.0.0", coverage.ErrPartial, 0},
 		"denied and unreadable":      {denyOld, "", oldLib + "hidden.example/m v1.0.0", rules.ErrDenied, 1},
-		"no database":                {vulnerable, "", oldLib, rules.ErrIncomplete, 0},
-		"no database for local file": {"", vulnerable, oldLib, rules.ErrIncomplete, 0},
+		"no database":                {vulnerable, "", oldLib, coverage.ErrPartial, 0},
+		"no database for local file": {"", vulnerable, oldLib, coverage.ErrPartial, 0},
 	} {
 		out, _, err := check(t, gateway(t, tt.gateway), tt.local, tt.list, true)
 		result := &ringmodv1.CheckRulesResponse{}
@@ -136,7 +137,7 @@ func TestVerdict(t *testing.T) {
 
 func TestCheckThatEvaluatesNothingFails(t *testing.T) {
 	t.Parallel()
-	if _, _, err := check(t, gateway(t, ""), "", oldLib, false); !errors.Is(err, rules.ErrIncomplete) {
+	if _, _, err := check(t, gateway(t, ""), "", oldLib, false); !errors.Is(err, coverage.ErrPartial) {
 		t.Errorf("gateway without rules: got %v", err)
 	}
 	_, _, err := check(t, gateway(t, minAge), "", "a.example/broken v1.0.0", false)

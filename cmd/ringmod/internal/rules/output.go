@@ -1,7 +1,6 @@
 package rules
 
 import (
-	"context"
 	"fmt"
 	"net/url"
 	"strconv"
@@ -13,6 +12,7 @@ import (
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/proxyclient"
 	"github.com/ringmod/ringmod/internal/goenv"
+	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -75,8 +75,7 @@ func until(d *ringmodv1.PolicyDecision) string {
 }
 
 // warnOfBypasses warns about settings with which the go command would not obey the gateway's rules.
-func (c *Checker) warnOfBypasses(ctx context.Context, gateway *url.URL, versions []module.Version) {
-	env, _ := goenv.Current(ctx)
+func (c *Checker) warnOfBypasses(env goenv.Settings, gateway *url.URL, versions []module.Version) {
 	list := env["GOPROXY"]
 	if strings.Contains(list, "|") {
 		c.Warn("GOPROXY contains '|', after which the go command downloads refused versions from the next entry; use ','")
@@ -86,7 +85,7 @@ func (c *Checker) warnOfBypasses(ctx context.Context, gateway *url.URL, versions
 	}
 	var direct []string
 	for _, m := range versions {
-		if module.MatchPrefixPatterns(env["GONOPROXY"], m.Path) {
+		if privacy.Patterns(env["GONOPROXY"]).Match(m.Path) {
 			direct = append(direct, m.String())
 		}
 	}

@@ -110,7 +110,7 @@ func (s settings) union(other settings) settings {
 func Open(ctx context.Context, cfg Config) *State {
 	cfg.Private = cmp.Or(cfg.Private, privacy.New(""))
 	s := &State{cfg: cfg, dirty: work.NewSignal()}
-	s.settings.Store(&settings{})
+	s.setSettings(settings{})
 	if cfg.Dir != "" {
 		s.file = findFile(cfg)
 		nodes := s.restore(ctx)
@@ -142,7 +142,11 @@ func (s *State) Receive(msg *ringmodv1.WatchViewResponse, members []member.Statu
 // setSettings requires s.mu.
 func (s *State) setSettings(to settings) {
 	s.settings.Store(&to)
-	s.cfg.Private.Learn(to.private)
+	all := to
+	if s.cfg.Self != "" {
+		all = all.union(settings{private: s.cfg.Private.Own()})
+	}
+	s.cfg.Private.Learn(all.private)
 	s.dirty.Notify()
 }
 

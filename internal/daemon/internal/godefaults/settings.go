@@ -6,11 +6,10 @@ import (
 	"slices"
 	"strings"
 
-	"golang.org/x/mod/module"
-
 	"github.com/ringmod/ringmod/internal/config/patterns"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/goenv"
+	"github.com/ringmod/ringmod/internal/privacy"
 )
 
 // current returns the go command's settings. If there is no working go command, it returns the
@@ -23,16 +22,10 @@ func current(ctx context.Context) goenv.Settings {
 	return s
 }
 
-// verifiesNothing reports whether GONOSUMDB appears to match all modules. Such a value turns
-// verification off and does not identify private modules.
-func verifiesNothing(s goenv.Settings) bool {
-	return module.MatchPrefixPatterns(s["GONOSUMDB"], "example.com") && module.MatchPrefixPatterns(s["GONOSUMDB"], "golang.org")
-}
-
 // Sumdb returns GOSUMDB, which may be empty, or "off" if the go command verifies nothing.
 func Sumdb(ctx context.Context) string {
 	s := current(ctx)
-	if strings.EqualFold(s["GOSUMDB"], "off") || verifiesNothing(s) {
+	if strings.EqualFold(s["GOSUMDB"], "off") || s.VerifiesNothing() {
 		return "off"
 	}
 	return s["GOSUMDB"]
@@ -41,7 +34,7 @@ func Sumdb(ctx context.Context) string {
 // Private returns the patterns of GOPRIVATE, plus those of GONOSUMDB unless it matches everything.
 func Private(ctx context.Context) (list string, err error) {
 	s := current(ctx)
-	if verifiesNothing(s) {
+	if s.VerifiesNothing() {
 		delete(s, "GONOSUMDB")
 	}
 	for _, name := range []string{"GOPRIVATE", "GONOSUMDB"} {
@@ -65,7 +58,7 @@ func withHost(list string) string {
 // go command does or more leniently, as for --private.
 func Matcher(list string) func(path string) bool {
 	parsed, _ := patterns.Parse(withHost(list))
-	return func(path string) bool { return module.MatchPrefixPatterns(list+","+parsed, path) }
+	return privacy.Patterns(list + "," + parsed).Match
 }
 
 // unproxied returns a function that reports whether a module must bypass the upstream proxies. env

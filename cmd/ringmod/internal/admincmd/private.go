@@ -1,0 +1,69 @@
+package admincmd
+
+import (
+	"context"
+	"math"
+	"sync"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/egress"
+	"github.com/ringmod/ringmod/internal/goenv"
+	"github.com/ringmod/ringmod/internal/privacy"
+	"github.com/ringmod/ringmod/internal/rpc/wire"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// PrivateGuard returns an error if a command must not make the cluster fetch or store a module. The
+// error is privacy.ErrOnlyOnClient, unless the cluster's settings are unavailable.
+type PrivateGuard func(path string) error
+
+// PrivateGuard returns the guard for the go command's settings on this machine. It refuses a module
+// that is private here, unless the node has it in --private or is offline. It is safe for concurrent use.
+func (c *Client) PrivateGuard(ctx context.Context) PrivateGuard {
+	env, _ := goenv.Current(ctx)
+	local := env.Private()
+	remote := sync.OnceValues(func() (privacy.Patterns, error) { return c.nodePatterns(ctx) })
+	offline := sync.OnceValue(func() bool { return c.isOffline(ctx) })
+	return func(path string) error {
+		if path == "" || !local.Match(path) {
+			return nil
+		}
+		if patterns, err := remote(); err != nil || patterns.Match(path) || offline() {
+			return err
+		}
+		return privacy.ErrOnlyOnClient
+	}
+}
+
+// nodePatterns returns the --private setting of the node at c.Addr.
+func (c *Client) nodePatterns(ctx context.Context) (privacy.Patterns, error) {
+	conn, err := c.Dial()
+	if err != nil {
+		return "", err
+	}
+	defer func() { _ = conn.Close() }()
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+	defer cancel()
+	var msg *ringmodv1.WatchViewResponse
+	stream, err := ringmodv1.NewClusterServiceClient(conn).WatchView(ctx, &ringmodv1.WatchViewRequest{TombstoneEpoch: math.MaxUint64})
+	if err == nil {
+		msg, err = stream.Recv()
+	}
+	if err != nil {
+		return "", conn.Explain(err)
+	}
+	return privacy.Patterns(msg.GetPrivate()), nil
+}
+
+func (c *Client) isOffline(ctx context.Context) bool {
+	conn, err := c.Dial()
+	if err != nil {
+		return false
+	}
+	defer func() { _ = conn.Close() }()
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+	defer cancel()
+	return egress.IsOffline(ctx, func(ctx context.Context, req cache.Request) (*cache.Object, error) {
+		return wire.Get(ctx, conn, req, wire.Options{})
+	})
+}
