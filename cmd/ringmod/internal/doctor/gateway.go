@@ -14,6 +14,8 @@ import (
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/gatewayclient"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/httpclient"
+	"github.com/ringmod/ringmod/internal/privacy"
+	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/textfmt"
 )
 
@@ -65,6 +67,10 @@ func (c *checker) get(ctx context.Context, g *gateway, name string) (*response, 
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, g.url.Scheme+"://"+g.url.Host+g.url.Path+"/"+name, nil)
 	if err != nil {
 		return nil, err
+	}
+	if t, _ := target.Parse(name); t.Path != "" && c.isPrivate(t.Path) {
+		req.Header.Set("Disable-Module-Fetch", "true")
+		req.Header.Set(privacy.Header, "true")
 	}
 	if user := g.url.User; user != nil && g.url.Scheme == "https" {
 		password, _ := user.Password()

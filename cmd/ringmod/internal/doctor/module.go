@@ -8,7 +8,9 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"github.com/ringmod/ringmod/internal/goenv"
 	"github.com/ringmod/ringmod/internal/modules/modname"
+	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
@@ -21,14 +23,16 @@ func (c *checker) checkModule(ctx context.Context, text string) {
 		c.report(Fail, "module", "", "%v", err)
 		return
 	}
-	if patterns := c.GoEnv["GONOPROXY"]; module.MatchPrefixPatterns(patterns, n.Path) {
+	if patterns := c.GoEnv["GONOPROXY"]; privacy.Patterns(patterns).Match(n.Path) {
 		c.report(Note, n.String(), c.setCommand("GONOPROXY", "none"), "matches GONOPROXY (%s), so it is fetched directly from its repository; not checked", patterns)
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 	for _, g := range c.gateways {
-		if g.usable && c.checkModuleAt(ctx, g, n) {
+		if g.usable && !g.isRingmod && c.isPrivate(n.Path) {
+			c.report(Note, n.String(), "", "not checked at %s, because the module is private and that is not a ringmod gateway", g)
+		} else if g.usable && c.checkModuleAt(ctx, g, n) {
 			return
 		}
 	}
@@ -36,6 +40,8 @@ func (c *checker) checkModule(ctx context.Context, text string) {
 		c.report(Note, n.String(), "", "not checked, because GOPROXY has no gateway")
 	}
 }
+
+func (c *checker) isPrivate(path string) bool { return goenv.Settings(c.GoEnv).Private().Match(path) }
 
 // checkModuleAt downloads n from g. It returns false if the go command would try the next proxy.
 func (c *checker) checkModuleAt(ctx context.Context, g *gateway, n modname.Name) bool {
@@ -45,6 +51,9 @@ func (c *checker) checkModuleAt(ctx context.Context, g *gateway, n modname.Name)
 		c.report(g.failureVerdict(), n.String(), "", "%s: %v", g, err)
 	case resp.status == http.StatusOK:
 		c.checkLookup(ctx, g, n, version)
+		return true
+	case missing && c.isPrivate(n.Path) && strings.Contains(resp.header.Get("Cache-Status"), "detail=not_cached"):
+		c.report(Note, n.String(), "", "not checked: the module is private and not cached, and %s does not confirm that its --private covers the module", g)
 		return true
 	case missing && g.hasFallback:
 		c.report(Note, n.String(), "", "%s: %s; the go command falls back to the next GOPROXY entry", g, resp.text())
@@ -82,7 +91,7 @@ func (c *checker) download(ctx context.Context, g *gateway, n modname.Name) (ver
 func (c *checker) checkLookup(ctx context.Context, g *gateway, n modname.Name, version string) {
 	database, _, _ := strings.Cut(c.database(), "+")
 	lookup, _ := target.ForLookup(database, module.Version{Path: n.Path, Version: version}) // c.download has validated the path and version
-	if g.servesSumdb && c.GoEnv["GOSUMDB"] != "off" && !module.MatchPrefixPatterns(c.GoEnv["GONOSUMDB"], n.Path) {
+	if g.servesSumdb && c.GoEnv["GOSUMDB"] != "off" && !privacy.Patterns(c.GoEnv["GONOSUMDB"]).Match(n.Path) {
 		resp, err := c.get(ctx, g, lookup.String())
 		if err == nil && resp.status != http.StatusOK {
 			fix, hint := "", ""
