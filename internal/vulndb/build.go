@@ -184,8 +184,8 @@ func (b *Builder) continues(name string) bool {
 	})
 }
 
-// Merge returns a snapshot of a main database and extra ones. If several have a record with the same
-// ID, the first is used.
+// Merge returns a snapshot of a main database and extra ones. Of several records with the same ID, the
+// one that was modified last is used, or the first if they are undated.
 func Merge(checked time.Time, main *Database, extra ...*Database) (*Snapshot, error) {
 	return Supersede(Meta{}, checked, append([]*Database{main}, extra...))
 }
@@ -202,7 +202,7 @@ func Supersede(previous Meta, checked time.Time, databases []*Database) (*Snapsh
 		s.meta.Checked = previous.Checked.Add(time.Nanosecond)
 	}
 	var total usage
-	seen := map[string]bool{}
+	seen, newest := map[string]bool{}, newestCopies(databases)
 	for _, d := range databases {
 		kept := &Database{source: d.source}
 		for _, e := range d.entries {
@@ -210,7 +210,10 @@ func Supersede(previous Meta, checked time.Time, databases []*Database) (*Snapsh
 				kept.source.Revision = "" // kept no longer has all records of that revision
 				continue
 			}
-			seen[e.ID] = true
+			if seen[e.ID] = true; newest[e.ID] != e {
+				// The copy takes the place of the first, because the main database must not become empty.
+				e, kept.source.Revision = newest[e.ID], ""
+			}
 			if err := total.add(e); err != nil {
 				return nil, err
 			}
@@ -225,4 +228,16 @@ func Supersede(previous Meta, checked time.Time, databases []*Database) (*Snapsh
 		return nil, err
 	}
 	return s, nil
+}
+
+func newestCopies(databases []*Database) map[string]*entry {
+	newest := map[string]*entry{}
+	for _, d := range databases {
+		for _, e := range d.entries {
+			if first := newest[e.ID]; first == nil || !first.undated && !e.undated && e.Modified.After(first.Modified) {
+				newest[e.ID] = e
+			}
+		}
+	}
+	return newest
 }

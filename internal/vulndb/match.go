@@ -10,6 +10,7 @@ import (
 	"golang.org/x/mod/semver"
 
 	"github.com/ringmod/ringmod/internal/config/patterns"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
 // toolchainModule is the module through which the go command downloads toolchains.
@@ -75,6 +76,18 @@ type Match struct {
 	Uncertain bool
 	// Unreadable means that the version matches only because a bound could not be interpreted.
 	Unreadable bool
+}
+
+// MatchGaps returns a gap for each match that rests on a bound that could not be interpreted. Unlike
+// those of [Snapshot.Gaps], they concern only results that include the matched version.
+func MatchGaps(matches []Match) (gaps []*ringmodv1.Gap) {
+	for _, m := range matches {
+		if m.Unreadable {
+			detail := m.ID + " has a bound that is not a version; correct the record"
+			gaps = append(gaps, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_UNREADABLE_RECORD, Detail: detail})
+		}
+	}
+	return gaps
 }
 
 // entry is a record with its ranges and its stored form.

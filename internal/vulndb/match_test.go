@@ -199,6 +199,17 @@ func TestMatchesDoNotDependOnTheOrderOfSources(t *testing.T) {
 	}
 }
 
+func TestNewestCopyOfARecordIsUsedInAnyOrderOfSources(t *testing.T) {
+	t.Parallel()
+	stale := vulndbtest.Snapshot(t, day1, rec{ID: "GHSA-a", Module: mod, Fixed: "1.0.0", Modified: day1}).Databases()[0]
+	current := vulndbtest.Snapshot(t, day2, rec{ID: "GHSA-a", Module: mod, Fixed: "1.2.0", Modified: day2}).Databases()[0]
+	for _, order := range [][]*vulndb.Database{{stale, current}, {current, stale}} {
+		if s, err := vulndb.Merge(day2, order[0], order[1]); err != nil || ids(s, mod, "v1.1.0") != "GHSA-a" {
+			t.Errorf("no match, error %v", err)
+		}
+	}
+}
+
 func TestOnlyMatchesThatDependOnAnUnreadableBoundAreMarked(t *testing.T) {
 	t.Parallel()
 	s, err := build([]byte(`{"id":"GHSA-a","affected":[

@@ -117,7 +117,11 @@ func (c *cluster) ListVersions(_ context.Context, req *ringmodv1.ListVersionsReq
 	resp := &ringmodv1.ListVersionsResponse{Coverage: coverage.ForViewer(v.Admin, c.gaps...)}
 	for i, _ := strconv.Atoi(req.GetPageToken()); i < len(c.inUse); i++ {
 		path, version, _ := strings.Cut(c.inUse[i], "@")
-		if !v.CanRead(path) || !slices.Contains(req.GetModules(), path) || req.GetVersion() != "" && req.GetVersion() != version {
+		named := slices.ContainsFunc(req.GetModules(), func(name string) bool {
+			return name == path || req.GetAnySpelling() && strings.EqualFold(name, path)
+		})
+		if !v.CanRead(path) || !named || req.GetPattern() != "" && !module.MatchPrefixPatterns(req.GetPattern(), path) ||
+			req.GetVersion() != "" && req.GetVersion() != version {
 			continue
 		}
 		used := &ringmodv1.InventoryVersion{Module: path, Version: version, InUse: true}
@@ -188,7 +192,7 @@ func (m *memTables) Apply(changes ...table.Change) error {
 type logBuffer struct{ findings atomic.Int64 }
 
 func (l *logBuffer) Write(line []byte) (int, error) {
-	if strings.Contains(string(line), " id=GO-") {
+	if strings.Contains(string(line), " id=G") {
 		l.findings.Add(1)
 	}
 	return len(line), nil

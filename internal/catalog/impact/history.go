@@ -110,13 +110,14 @@ func (h *history) proto() *ringmodv1.FindingHistory {
 	return h.encode()
 }
 
-// observe records that a finding exists. It reports whether the finding is new, and ok unless the
-// history is full. The next merge stores the change.
-func (h *history) observe(key uint64, now time.Time) (isNew, ok bool) {
+// observe records that a finding exists, under the first of its keys unless another is known. It
+// reports whether the finding is new, and ok unless the history is full. The next merge stores the change.
+func (h *history) observe(keys []uint64, now time.Time) (isNew, ok bool) {
 	const day = 24 * 60 * 60
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	seconds := uint32(now.Unix())
+	key := keys[max(0, slices.IndexFunc(keys, func(key uint64) bool { return h.entries[key] != span{} }))]
 	s, known := h.entries[key]
 	switch {
 	case !known && len(h.entries) >= maxHistory:

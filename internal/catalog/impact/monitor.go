@@ -120,7 +120,12 @@ func (s *Service) report(ctx context.Context, q vulnQuery, inUse []module.Versio
 	now, untracked := time.Now(), 0
 	for _, m := range inUse {
 		for _, match := range q.matches(m) {
-			if isNew, ok := s.history.observe(xxhash.Sum64String(match.ID+" "+m.String()), now); !ok {
+			// The ID of a finding changes when the Go database adds its record of a known advisory.
+			var keys []uint64
+			for _, id := range slices.Concat([]string{match.ID}, match.Aliases) {
+				keys = append(keys, xxhash.Sum64String(id+" "+m.String()))
+			}
+			if isNew, ok := s.history.observe(keys, now); !ok {
 				untracked++
 			} else if isNew {
 				s.cfg.Logger.WarnContext(ctx, "new vulnerability finding", "id", match.ID, "module", m.Path, "version", m.Version, "fixed", match.Fixed)

@@ -90,3 +90,18 @@ func TestMonitorFollowsTheDatabaseWithoutFetchingIt(t *testing.T) {
 		}
 	})
 }
+
+func TestFindingIsNotNewWhenItsRecordGetsAnAlias(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t)
+	c.inUse = []string{"example.com/a@v1.0.0"}
+	records := []vulndbtest.Record{{ID: "GHSA-1", Module: "example.com/a"}, {ID: "GO-1", Module: "example.com/a", Aliases: []string{"GHSA-1"}}}
+	for n := range records {
+		if err := c.nodes["n1"].check(t.Context(), vulndbtest.Snapshot(t, time.Now(), records[:n+1]...)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got := c.log.findings.Load(); got != 1 {
+		t.Errorf("logged %d findings", got)
+	}
+}

@@ -56,11 +56,14 @@ func (s *Service) Vulns(ctx context.Context, req *ringmodv1.VulnsRequest) (*ring
 		resp.Withdrawn = !slices.ContainsFunc(q.records, func(r *vulndb.Record) bool { return !withdrawn(q.db, r) })
 	}
 
-	var affected []module.Version
+	var (
+		affected []module.Version
+		gaps     []*ringmodv1.Gap
+	)
 	add := func(m module.Version) {
-		if n := len(q.matches(m)); n > 0 {
-			resp.Total += uint32(n)
-			affected = append(affected, m)
+		if matches := q.matches(m); len(matches) > 0 {
+			resp.Total += uint32(len(matches))
+			affected, gaps = append(affected, m), append(gaps, vulndb.MatchGaps(matches)...)
 		}
 	}
 	if len(req.GetVersions()) > 0 {
@@ -68,6 +71,7 @@ func (s *Service) Vulns(ctx context.Context, req *ringmodv1.VulnsRequest) (*ring
 	} else if err := s.eachInUse(ctx, q, resp.GetCoverage(), func(m module.Version, _ bool) { add(m) }); err != nil {
 		return nil, err
 	}
+	coverage.Merge(resp.GetCoverage(), coverage.ForViewer(q.viewer.Admin, gaps...))
 	findings, more := q.page(affected, after, catalog.PageSize(req.GetPageSize()))
 	if err := s.addUsers(ctx, q.viewer, findings, resp.GetCoverage()); err != nil {
 		return nil, err
@@ -109,11 +113,16 @@ func isCanonical(version string) bool {
 // lookup returns the records with an identifier, except those that are only about private modules
 // that the viewer cannot read.
 func (s *Service) lookup(q vulnQuery, id string) []*vulndb.Record {
-	return slices.DeleteFunc(q.db.Lookup(id), func(r *vulndb.Record) bool {
+	records := slices.DeleteFunc(q.db.Lookup(id), func(r *vulndb.Record) bool {
 		return len(r.Modules) > 0 && !slices.ContainsFunc(r.Modules, func(path string) bool {
 			return q.viewer.CanRead(path) || !s.cfg.Private.Contains(path)
 		})
 	})
+	// The aliases of a hidden record must not confirm its identifier.
+	if !slices.ContainsFunc(records, func(r *vulndb.Record) bool { return r.HasID(id) }) {
+		return nil
+	}
+	return records
 }
 
 func withdrawn(db *vulndb.Snapshot, r *vulndb.Record) bool {
@@ -141,12 +150,6 @@ func (q vulnQuery) matches(m module.Version) []vulndb.Match {
 	})
 }
 
-// modules returns the paths of the modules that can have findings.
-func (q vulnQuery) modules() []string {
-	paths, _ := q.db.Modules(q.records)
-	return slices.DeleteFunc(paths, func(path string) bool { return !q.inPattern(path) || !q.viewer.CanRead(path) })
-}
-
 // eachGiven visits each selected version once, and returns the number that the viewer cannot read.
 func (q vulnQuery) eachGiven(versions []*ringmodv1.ModuleVersion, visit func(module.Version)) (unchecked uint32) {
 	seen := make(map[module.Version]bool)
@@ -166,9 +169,14 @@ func (q vulnQuery) eachGiven(versions []*ringmodv1.ModuleVersion, visit func(mod
 
 // eachInUse visits the versions in use of the modules that can have findings, including purged ones.
 func (s *Service) eachInUse(ctx context.Context, q vulnQuery, covered *ringmodv1.Coverage, visit func(m module.Version, purged bool)) error {
-	query := &ringmodv1.ListVersionsRequest{Viewer: q.viewer.Proto(), Modules: q.modules(), InUse: true, Downloads: true}
+	query := &ringmodv1.ListVersionsRequest{Viewer: q.viewer.Proto(), Pattern: q.pattern, InUse: true, Downloads: true}
+	query.Modules, query.AnySpelling = q.db.Modules(q.records)
+	seen := make(map[module.Version]bool) // two spellings of a path may be in different requests
 	return s.eachVersion(ctx, query, covered, func(v *ringmodv1.InventoryVersion) {
-		visit(module.Version{Path: v.GetModule(), Version: v.GetVersion()}, v.GetPurged())
+		if m := (module.Version{Path: v.GetModule(), Version: v.GetVersion()}); !seen[m] {
+			seen[m] = true
+			visit(m, v.GetPurged())
+		}
 	})
 }
 
@@ -189,7 +197,7 @@ func (q vulnQuery) page(affected []module.Version, after position, size int) (fi
 			}
 			findings = append(findings, &ringmodv1.VulnFinding{
 				Id: match.ID, Aliases: match.Aliases, Summary: match.Summary, Reviewed: match.Reviewed, Malware: match.Malware,
-				Module: m.Path, Version: m.Version, Fixed: match.Fixed, Packages: match.Packages,
+				Module: m.Path, Version: m.Version, Fixed: match.Fixed, Packages: match.Packages, Uncertain: match.Uncertain,
 			})
 		}
 	}

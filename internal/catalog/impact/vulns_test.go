@@ -128,3 +128,37 @@ func TestFindingsNameOnlyVisibleUsersAndAllGaps(t *testing.T) {
 		expect(t, got, want...)
 	}
 }
+
+func TestVersionsInUseMatchAsGivenVersionsDo(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t,
+		vulndbtest.Record{ID: "MAL-1", Module: "example.com/evil"},
+		vulndbtest.Record{ID: "GHSA-1", Module: "example.com/a/cmd/tool", GitHub: true},
+		vulndbtest.Record{ID: "GHSA-2", Module: "example.com/b", GitHub: true},
+		vulndbtest.Record{ID: "GO-2", Module: "example.com/b", Aliases: []string{"GHSA-2"}},
+		vulndbtest.Record{ID: "INT-1", Module: "corp.example/secret", Aliases: []string{"GO-2"}})
+	c.inUse = []string{"example.com/Evil@v1.0.0", "example.com/a@v1.0.0", "example.com/b@v1.0.0"}
+	all := []string{c.inUse[0] + " MAL-1", c.inUse[1] + " GHSA-1", c.inUse[2] + " GO-2"}
+	expect(t, c.vulns(&ringmodv1.VulnsRequest{}), all...)
+	expect(t, c.vulns(&ringmodv1.VulnsRequest{Pattern: "example.com/Evil"}), all[0])
+	for i, id := range []string{"MAL-1", "GHSA-1", "GHSA-2"} {
+		expect(t, c.vulns(&ringmodv1.VulnsRequest{Id: id}), all[i])
+	}
+	_, err := c.nodes["n1"].Vulns(t.Context(), &ringmodv1.VulnsRequest{Id: "INT-1", Viewer: restricted("example.com")})
+	if status.Code(err) != codes.NotFound {
+		t.Errorf("private alias: got %v", err)
+	}
+}
+
+func TestUnreadableBoundIsAGapOnlyForItsModule(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t,
+		vulndbtest.Record{ID: "GHSA-1", Module: "example.com/a", Fixed: "1.1.0"},
+		vulndbtest.Record{ID: "GHSA-2", Module: "example.com/b", Fixed: "RELEASE.2024-06-06"})
+	for path, want := range map[string]bool{"example.com/a": false, "example.com/b": true} {
+		resp, err := c.nodes["n1"].Vulns(t.Context(), &ringmodv1.VulnsRequest{Versions: []*ringmodv1.ModuleVersion{{Path: path, Version: "v1.0.0"}}})
+		if err != nil || resp.GetTotal() != 1 || resp.GetFindings()[0].GetUncertain() != want || resp.GetCoverage().GetPartial() != want {
+			t.Errorf("%s: got %v, %v", path, resp, err)
+		}
+	}
+}

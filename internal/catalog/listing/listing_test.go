@@ -223,6 +223,18 @@ func TestRestrictedViewerLearnsNothingElse(t *testing.T) {
 	}
 }
 
+func TestModulesMatchOtherSpellingsOnlyOnRequest(t *testing.T) {
+	t.Parallel()
+	a := newCluster(t, "a")["a"]
+	a.put(t, "m.example/!evil/@v/v1.0.0.zip", "m.example/evil/@v/v1.0.0.zip", "m.example/evil/sub/@v/v1.0.0.zip")
+	a.download(t, "m.example/evil.git", "v1.0.0", "ci")
+	for anySpelling, want := range map[bool]int{false: 1, true: 3} {
+		if _, got := a.list(t, &ringmodv1.ListVersionsRequest{Modules: []string{"m.example/evil"}, AnySpelling: anySpelling}); len(got) != want {
+			t.Errorf("any spelling = %t: got %v", anySpelling, got)
+		}
+	}
+}
+
 func TestOnlyQueriesAboutDownloadsReturnPurgedVersions(t *testing.T) {
 	t.Parallel()
 	a := newCluster(t, "a")["a"]

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/mod/semver"
 
 	"github.com/ringmod/ringmod/internal/catalog"
+	"github.com/ringmod/ringmod/internal/config/patterns"
 	"github.com/ringmod/ringmod/internal/privacy"
 	"github.com/ringmod/ringmod/internal/viewer"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -77,6 +78,7 @@ type filter struct {
 	search    string           // in lower case
 	exact     bool             // only dirs can match
 	dirs      []string
+	aliases   map[string]bool // if not nil, only paths with one of these values of patterns.Alias can match
 	version   string
 	versions  map[string]bool
 	inUse     bool
@@ -104,6 +106,12 @@ func newFilter(req *ringmodv1.ScanInventoryRequest, private *privacy.Modules) (*
 		}
 	}
 	slices.Sort(f.dirs)
+	if f.exact && q.GetAnySpelling() {
+		f.exact, f.aliases = false, map[string]bool{}
+		for _, path := range q.GetModules() {
+			f.aliases[patterns.Alias(path)] = true
+		}
+	}
 	for _, v := range req.GetVersions() {
 		f.versions[v] = true
 	}
@@ -111,6 +119,9 @@ func newFilter(req *ringmodv1.ScanInventoryRequest, private *privacy.Modules) (*
 }
 
 func (f *filter) matchModule(path string) bool {
+	if f.aliases != nil && !f.aliases[patterns.Alias(path)] {
+		return false
+	}
 	return strings.Contains(strings.ToLower(path), f.search) && module.MatchPrefixPatterns(f.pattern, path) && f.viewer.CanRead(path)
 }
 

@@ -6,8 +6,10 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/vulndb"
+	"github.com/ringmod/ringmod/internal/vulndb/vulndbtest"
 )
 
 func TestFirstRequestOfADryRunWaitsBrieflyForTheDatabase(t *testing.T) {
@@ -44,6 +46,29 @@ func TestDatabaseWithAGapIsEnforcedAndReported(t *testing.T) {
 		want(t, e, "denied")
 		if !strings.Contains(e.Status().GetDatabaseGaps(), "file:///feed") {
 			t.Errorf("got status %v", e.Status())
+		}
+	})
+}
+
+func TestUnreadableRecordIsAGapOnlyIfADecisionDependsOnIt(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		d := &database{}
+		d.next.Store(vulndbtest.Snapshot(t, time.Now(), vulndbtest.Record{ID: "GHSA-1", Module: path, Introduced: "1.1.0", Fixed: "soon"}))
+		e, _ := open(t, vulnerable, engine.Config{VulnDB: d})
+		want(t, e, "allowed")
+		excepted, err := policy.Parse([]byte(vulnerable + "\nexceptions: [{modules: " + path + ", advisories: GHSA-1, reason: R, expires: 2999-01-01}]"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, tt := range []struct {
+			rules   *policy.Rules
+			version string
+			gaps    int
+		}{{nil, "v1.0.0", 0}, {nil, "v1.1.0", 1}, {excepted, "v1.1.0", 0}} {
+			if gaps := e.RecordGaps(t.Context(), tt.rules, map[string][]string{path: {tt.version}}); len(gaps) != tt.gaps {
+				t.Errorf("%+v: got %v", tt, gaps)
+			}
 		}
 	})
 }

@@ -72,7 +72,7 @@ func (r *report) group(findings []*ringmodv1.VulnFinding, db *vulndb.Snapshot) {
 		// Each finding repeats the users of its version, which would dominate the size of a report.
 		last.Findings = append(last.Findings, &ringmodv1.VulnFinding{
 			Id: f.GetId(), Aliases: f.GetAliases(), Summary: f.GetSummary(), Reviewed: f.GetReviewed(), Malware: f.GetMalware(),
-			Module: f.GetModule(), Fixed: f.GetFixed(), Packages: f.GetPackages(),
+			Module: f.GetModule(), Fixed: f.GetFixed(), Packages: f.GetPackages(), Uncertain: f.GetUncertain(),
 		})
 		last.Malware = last.Malware || f.GetMalware()
 		ids[f.GetId()] = true
@@ -99,14 +99,15 @@ func (r *report) group(findings []*ringmodv1.VulnFinding, db *vulndb.Snapshot) {
 func (v *version) findUpgrade(db *vulndb.Snapshot) {
 	for _, f := range v.Findings {
 		// The fix for a toolchain is a Go release. Each comparison treats two invalid versions as equal.
-		if cmp.Or(semver.Compare(f.GetFixed(), v.Upgrade), goversion.Compare(f.GetFixed(), v.Upgrade)) > 0 {
+		// The fix in an uncertain finding may be a version of another module.
+		if !f.GetUncertain() && cmp.Or(semver.Compare(f.GetFixed(), v.Upgrade), goversion.Compare(f.GetFixed(), v.Upgrade)) > 0 {
 			v.Upgrade = f.GetFixed()
 		}
 	}
 	// An advisory with several ranges can affect a version above its own fix.
 	remaining := db.Affecting(v.Module, v.Upgrade)
 	for _, f := range v.Findings {
-		if f.GetFixed() != "" && !slices.ContainsFunc(remaining, func(m vulndb.Match) bool { return m.ID == f.GetId() }) {
+		if v.Upgrade != "" && f.GetFixed() != "" && !slices.ContainsFunc(remaining, func(m vulndb.Match) bool { return m.ID == f.GetId() }) {
 			v.Fixes++
 		}
 	}

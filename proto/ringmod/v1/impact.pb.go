@@ -243,6 +243,9 @@ type VulnFinding struct {
 	RequiredBy []*ModuleVersion `protobuf:"bytes,12,rep,name=required_by,json=requiredBy,proto3" json:"required_by,omitempty"`
 	// Whether the version was purged after clients had downloaded it.
 	Purged bool `protobuf:"varint,13,opt,name=purged,proto3" json:"purged,omitempty"`
+	// Whether the version may be unaffected: the record has a bound that cannot be interpreted, or names
+	// only the paths in packages, which may belong to a nested module.
+	Uncertain bool `protobuf:"varint,14,opt,name=uncertain,proto3" json:"uncertain,omitempty"`
 	// Whether an exception accepts the finding. Only "ringmod vuln --rules" sets the exception fields.
 	Accepted bool `protobuf:"varint,16,opt,name=accepted,proto3" json:"accepted,omitempty"`
 	// The reason of that exception.
@@ -370,6 +373,13 @@ func (x *VulnFinding) GetRequiredBy() []*ModuleVersion {
 func (x *VulnFinding) GetPurged() bool {
 	if x != nil {
 		return x.Purged
+	}
+	return false
+}
+
+func (x *VulnFinding) GetUncertain() bool {
+	if x != nil {
+		return x.Uncertain
 	}
 	return false
 }
@@ -1056,7 +1066,7 @@ const file_ringmod_v1_impact_proto_rawDesc = "" +
 	"\bdatabase\x18\x04 \x01(\v2\x16.ringmod.v1.VulnDBInfoR\bdatabase\x12\x14\n" +
 	"\x05total\x18\x05 \x01(\rR\x05total\x12\x1c\n" +
 	"\twithdrawn\x18\x06 \x01(\bR\twithdrawn\x12\x1c\n" +
-	"\tunchecked\x18\a \x01(\rR\tunchecked\"\xb6\x04\n" +
+	"\tunchecked\x18\a \x01(\rR\tunchecked\"\xd4\x04\n" +
 	"\vVulnFinding\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aaliases\x18\x02 \x03(\tR\aaliases\x12\x18\n" +
@@ -1072,7 +1082,8 @@ const file_ringmod_v1_impact_proto_rawDesc = "" +
 	"\areaders\x18\v \x03(\v2\x12.ringmod.v1.ReaderR\areaders\x12:\n" +
 	"\vrequired_by\x18\f \x03(\v2\x19.ringmod.v1.ModuleVersionR\n" +
 	"requiredBy\x12\x16\n" +
-	"\x06purged\x18\r \x01(\bR\x06purged\x12\x1a\n" +
+	"\x06purged\x18\r \x01(\bR\x06purged\x12\x1c\n" +
+	"\tuncertain\x18\x0e \x01(\bR\tuncertain\x12\x1a\n" +
 	"\baccepted\x18\x10 \x01(\bR\baccepted\x12)\n" +
 	"\x10exception_reason\x18\x11 \x01(\tR\x0fexceptionReason\x12G\n" +
 	"\x11exception_expires\x18\x12 \x01(\v2\x1a.google.protobuf.TimestampR\x10exceptionExpires\"\xca\x01\n" +

@@ -356,7 +356,9 @@ type ListVersionsRequest struct {
 	PageToken string `protobuf:"bytes,9,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	// Whether the query is about past downloads rather than stored versions. The result then includes
 	// the purged versions that have download records, and may lack the details of storage.
-	Downloads     bool `protobuf:"varint,10,opt,name=downloads,proto3" json:"downloads,omitempty"`
+	Downloads bool `protobuf:"varint,10,opt,name=downloads,proto3" json:"downloads,omitempty"`
+	// Whether modules also match in another letter case and with ".git" suffixes.
+	AnySpelling   bool `protobuf:"varint,11,opt,name=any_spelling,json=anySpelling,proto3" json:"any_spelling,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -457,6 +459,13 @@ func (x *ListVersionsRequest) GetPageToken() string {
 func (x *ListVersionsRequest) GetDownloads() bool {
 	if x != nil {
 		return x.Downloads
+	}
+	return false
+}
+
+func (x *ListVersionsRequest) GetAnySpelling() bool {
+	if x != nil {
+		return x.AnySpelling
 	}
 	return false
 }
@@ -1323,7 +1332,7 @@ const file_ringmod_v1_inventory_proto_rawDesc = "" +
 	"\x03Gap\x12-\n" +
 	"\x06reason\x18\x01 \x01(\x0e2\x15.ringmod.v1.GapReasonR\x06reason\x12\x16\n" +
 	"\x06member\x18\x02 \x01(\tR\x06member\x12\x16\n" +
-	"\x06detail\x18\x03 \x01(\tR\x06detail\"\xb2\x02\n" +
+	"\x06detail\x18\x03 \x01(\tR\x06detail\"\xd5\x02\n" +
 	"\x13ListVersionsRequest\x12*\n" +
 	"\x06viewer\x18\x01 \x01(\v2\x12.ringmod.v1.ViewerR\x06viewer\x12\x18\n" +
 	"\apattern\x18\x02 \x01(\tR\apattern\x12\x16\n" +
@@ -1336,7 +1345,8 @@ const file_ringmod_v1_inventory_proto_rawDesc = "" +
 	"\n" +
 	"page_token\x18\t \x01(\tR\tpageToken\x12\x1c\n" +
 	"\tdownloads\x18\n" +
-	" \x01(\bR\tdownloads\"\xaa\x01\n" +
+	" \x01(\bR\tdownloads\x12!\n" +
+	"\fany_spelling\x18\v \x01(\bR\vanySpelling\"\xaa\x01\n" +
 	"\x14ListVersionsResponse\x128\n" +
 	"\bversions\x18\x01 \x03(\v2\x1c.ringmod.v1.InventoryVersionR\bversions\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x120\n" +

@@ -181,11 +181,14 @@ func (c *Client) showFindings(r *ringmodv1.VulnsResponse, sub *subject) {
 		case !f.GetReviewed():
 			summary = "[unreviewed] " + summary
 		}
+		if f.GetUncertain() {
+			summary = "[uncertain] " + summary
+		}
 		var lastUsed, users, packages string
 		if sub.name == "" {
 			lastUsed, users = day(f.GetLastUsed()), textfmt.List(append(names(f.GetReaders(), readerName), names(f.GetRequiredBy(), versionName)...))
 		}
-		if sub.id != "" {
+		if sub.id != "" || f.GetUncertain() {
 			packages = textfmt.List(f.GetPackages())
 		}
 		t.Row(f.GetModule(), markPurged(f.GetVersion(), f.GetPurged()), f.GetId(), cmp.Or(f.GetFixed(), "no fix"), lastUsed, users, packages, describeException(f), summary)
