@@ -117,7 +117,7 @@ func TestVerdict(t *testing.T) {
 		"allowed":                    {denyOld, "", "a.example/lib v1.1.0", nil, 0},
 		"denied":                     {denyOld, "", oldLib, rules.ErrDenied, 1},
 		"denied in a later batch":    {denyOld, "", many.String() + oldLib, rules.ErrDenied, 1},
-		"only go.mod in go.sum":      {denyOld, "", "a.example/lib v1.0.0/go.mod h1:" + strings.Repeat("A", 43) + "=\n", rules.ErrIncomplete, 0},
+		"only go.mod in go.sum":      {denyOld, "", "a.example/lib v1.0.0/go.mod h1:" + strings.Repeat("A", 43) + "=\n", coverage.ErrPartial, 0},
 		"dry run":                    {strings.Replace(denyOld, "}", ", dry-run: true}", 1), "", oldLib, nil, 1},
 		"exception":                  {denyOld + "\nexceptions: [{modules: a.example/lib, reason: Later., expires: 2099-01-01}]", "", oldLib, nil, 1},
 		"local file replaces":        {denyOld, minAge, oldLib, nil, 0},
