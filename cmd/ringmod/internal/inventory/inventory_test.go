@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -20,6 +21,7 @@ import (
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/admincmd"
 	"github.com/ringmod/ringmod/internal/coverage"
+	"github.com/ringmod/ringmod/internal/modules/modname"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -51,6 +53,13 @@ func (f *fakeNode) Vulns(_ context.Context, req *ringmodv1.VulnsRequest) (*ringm
 
 func (f *fakeNode) ListVersions(context.Context, *ringmodv1.ListVersionsRequest) (*ringmodv1.ListVersionsResponse, error) {
 	return &ringmodv1.ListVersionsResponse{Versions: f.inUse, Coverage: coverage.New(f.listGaps...)}, nil
+}
+
+func (*fakeNode) Uses(context.Context, *ringmodv1.UsesRequest) (*ringmodv1.UsesResponse, error) {
+	return &ringmodv1.UsesResponse{
+		Requirements: []*ringmodv1.Requirement{{}},
+		Readers:      []*ringmodv1.VersionReader{{Version: "v1.0.0", Purged: true}},
+	}, nil
 }
 
 func (f *fakeNode) client(t *testing.T) (*Client, *bytes.Buffer) {
@@ -131,6 +140,27 @@ func TestVulnMergesPagesAndOrdersByFixAndUse(t *testing.T) {
 	}
 	if ids := strings.Join(names(got.GetFindings(), (*ringmodv1.VulnFinding).GetId), ""); ids != "abc" || !got.GetCoverage().GetPartial() || got.GetNextPageToken() != "" || len(got.GetDatabase().GetSources()) != 1 {
 		t.Errorf("got %v", got)
+	}
+}
+
+func TestFindingsAndReadersOfPurgedVersionsAreMarked(t *testing.T) {
+	t.Parallel()
+	node := &fakeNode{findings: []*ringmodv1.VulnFinding{{Id: "GO-1", Version: "v1.0.0", Purged: true}}}
+	for name, run := range map[string]func(*Client) error{
+		"vuln": func(c *Client) error { return c.Vuln(t.Context(), nil, nil, VulnOptions{}) },
+		"uses": func(c *Client) error { return c.Uses(t.Context(), modname.Name{Path: "a.test/a"}, false) },
+	} {
+		c, out := node.client(t)
+		if err := run(c); !strings.Contains(out.String(), markPurged("v1.0.0", true)) {
+			t.Errorf("%s: got %v, %q", name, err, out)
+		}
+		out.Reset()
+		c.CSV = true
+		_ = run(c)
+		rows, err := csv.NewReader(out).ReadAll()
+		if err != nil || len(rows) < 2 || rows[len(rows)-1][slices.Index(rows[0], "purged")] != "true" {
+			t.Errorf("%s: got %q, %v", name, rows, err)
+		}
 	}
 }
 

@@ -158,14 +158,14 @@ func noneInUse(ctx context.Context, s service, pattern string, covered *ringmodv
 func findingRows(r *ringmodv1.VulnsResponse) [][]string {
 	rows := [][]string{{
 		"module", "version", "id", "aliases", "fixed", "reviewed", "malware", "last_used", "readers", "required_by", "packages", "summary", "database_sources", "database_modified",
-		"accepted", "exception_reason", "exception_expires", "purged",
+		"accepted", "exception_reason", "exception_expires", "purged", "uncertain",
 	}}
 	for _, f := range r.GetFindings() {
 		rows = append(rows, []string{
 			f.GetModule(), f.GetVersion(), f.GetId(), strings.Join(f.GetAliases(), " "), f.GetFixed(), strconv.FormatBool(f.GetReviewed()), strconv.FormatBool(f.GetMalware()),
 			instant(f.GetLastUsed()), strings.Join(names(f.GetReaders(), readerName), " "), strings.Join(names(f.GetRequiredBy(), versionName), " "),
 			strings.Join(f.GetPackages(), " "), f.GetSummary(), strings.Join(r.GetDatabase().GetSources(), " "), instant(r.GetDatabase().GetModified()),
-			strconv.FormatBool(f.GetAccepted()), f.GetExceptionReason(), instant(f.GetExceptionExpires()), strconv.FormatBool(f.GetPurged()),
+			strconv.FormatBool(f.GetAccepted()), f.GetExceptionReason(), instant(f.GetExceptionExpires()), strconv.FormatBool(f.GetPurged()), strconv.FormatBool(f.GetUncertain()),
 		})
 	}
 	return rows
