@@ -38,6 +38,9 @@ func (c *Client) Decisions(ctx context.Context, pattern string, limit int) *ring
 		if resp.Rules = c.Policy.Status(); resp.GetRules().GetError() != "" && !v.SeesCauses() {
 			resp.Rules.Error = "The error is hidden because your token cannot read every module. Run 'ringmod status' to see it."
 		}
+		if !v.SeesCauses() {
+			resp.Rules.DatabaseGaps = "" // it names sources
+		}
 	}
 	for _, d := range c.Policy.Recent() {
 		if !v.CanRead(d.GetModule()) || pattern != "" && !module.MatchPrefixPatterns(pattern, d.GetModule()) {
@@ -78,6 +81,8 @@ func (c *Client) CheckRules(ctx context.Context, req *ringmodv1.CheckRulesReques
 		_, err := c.VulnDB(ctx) // the gateway's own rules may not have loaded it
 		resp.DatabaseMissing = err != nil
 	}
+	// The gaps come first, because a database that arrives later says nothing about earlier decisions.
+	gaps := c.Policy.DatabaseGaps(ctx, check.rules)
 	paths := slices.Sorted(maps.Keys(check.versions))
 	if resp.Decisions, err = check.decideAll(ctx, paths); err != nil {
 		return nil, check.failure(ctx, err)
@@ -85,7 +90,6 @@ func (c *Client) CheckRules(ctx context.Context, req *ringmodv1.CheckRulesReques
 	if resp.Database = c.Policy.Database().Info(time.Now()); check.rules == nil {
 		resp.DatabaseMissing = c.Policy.Status().GetDatabaseMissing()
 	}
-	gaps := c.Policy.DatabaseGaps(ctx, check.rules)
 	if resp.GetUnchecked() > 0 {
 		gaps = append(gaps, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_NO_ACCESS})
 	}

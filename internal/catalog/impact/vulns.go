@@ -44,7 +44,7 @@ func (s *Service) Vulns(ctx context.Context, req *ringmodv1.VulnsRequest) (*ring
 	} else if err != nil {
 		return nil, status.Error(codes.Unavailable, err.Error())
 	}
-	resp := &ringmodv1.VulnsResponse{Coverage: coverage.ForViewer(q.viewer.Admin, q.db.Gaps()...), Database: q.db.Info(time.Now())}
+	resp := &ringmodv1.VulnsResponse{Coverage: coverage.ForViewer(q.viewer.SeesCauses(), q.db.Gaps()...), Database: q.db.Info(time.Now())}
 	if id := req.GetId(); id != "" {
 		if q.records = s.lookup(q, id); len(q.records) == 0 {
 			if err := coverage.Check(resp.GetCoverage()); err != nil {

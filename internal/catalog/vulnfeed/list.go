@@ -83,7 +83,12 @@ func (f *Feed) fill(databases, previous []*vulndb.Database, due time.Time) []*vu
 	return databases
 }
 
-func waits(d *vulndb.Database) bool { return d.Source().Unread || !d.Source().Due.IsZero() }
+// waits reports whether d, the database of s, must be read before the next scheduled refresh. A copy
+// of files without a key may be from another cluster.
+func (s slot) waits(d *vulndb.Database) bool {
+	src := d.Source()
+	return src.Unread || !src.Due.IsZero() || src.Key == "" && !s.isRemote()
+}
 
 // Adopt returns s if it has all of the feed's sources, and otherwise a newer snapshot in which the
 // missing ones wait to be read. They keep their records from previous, which may be nil.
@@ -103,9 +108,6 @@ func (f *Feed) Import(s, previous *vulndb.Snapshot) (*vulndb.Snapshot, error) {
 	for i, d := range databases {
 		src := d.Source()
 		src.Key, src.Due = "", time.Time{}
-		if slices.Contains(f.Keys(), src.Name) {
-			src.Due = m.Checked // the local files may differ
-		}
 		databases[i] = d.WithSource(src)
 	}
 	for _, d := range previous.Databases() {
@@ -132,7 +134,7 @@ func (f *Feed) Pending(s *vulndb.Snapshot, plan Plan) bool {
 		return false
 	}
 	databases := f.fill(s.Databases(), nil, time.Time{})
-	return slices.ContainsFunc(f.own(databases), waits) || f.outdated(databases, plan)
+	return slices.ContainsFunc(f.slots, func(s slot) bool { return s.waits(databases[f.find(databases, s)]) }) || f.outdated(databases, plan)
 }
 
 // outdated reports whether databases has a source that no node lists, or another order than all nodes.

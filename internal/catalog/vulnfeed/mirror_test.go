@@ -182,3 +182,14 @@ func FuzzIndexInAZip(f *testing.F) {
 		}
 	})
 }
+
+func TestDirectoryThatAnotherClusterReadIsReadAgain(t *testing.T) {
+	t.Parallel()
+	f := follow(t, vulnfeed.Config{}, vulndbtest.FileURL(vulndbtest.Dir(t, record("GO-1"))))
+	must(t, f.fetch(t, "GO-1"))
+	imported, err := f.Import(f.current, nil)
+	must(t, err)
+	if f.Pending(f.current, vulnfeed.Plan{}) || !f.Pending(imported, vulnfeed.Plan{}) {
+		t.Error("the directory must be pending only after the import")
+	}
+}

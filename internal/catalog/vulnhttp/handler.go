@@ -77,7 +77,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "the vulnerability database has only records about private modules: use a token that can read them", http.StatusServiceUnavailable)
 		return
 	}
-	if err := coverage.Check(coverage.ForViewer(client.Admin, s.Gaps()...)); err != nil && needsAllRecords(s, v, name) {
+	if err := coverage.Check(coverage.ForViewer(client.SeesCauses(), s.Gaps()...)); err != nil && needsAllRecords(s, v, name) {
 		header.Set("Retry-After", "30")
 		http.Error(w, "cannot serve the vulnerability database: "+err.Error(), http.StatusServiceUnavailable)
 		return
