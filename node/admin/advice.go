@@ -63,7 +63,7 @@ func (s *service) openFindings(ctx context.Context, m *ringmodv1.ModuleVersion) 
 		return nil
 	}) {
 		if r.Err != nil {
-			s.cfg.Logger.DebugContext(ctx, "request to member failed", "member", r.ID, "err", r.Err)
+			s.noteFailure(ctx, r.ID, r.Err)
 		}
 	}
 	all = slices.DeleteFunc(MergeFindings(all), func(f *ringmodv1.AuditFinding) bool {

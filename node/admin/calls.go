@@ -10,8 +10,11 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
@@ -46,12 +49,23 @@ func (s *service) otherNodeIDs() []string {
 	return slices.DeleteFunc(s.nodeIDs(), func(id string) bool { return id == s.cfg.Self })
 }
 
+// noteFailure logs a failed request to a member, and reports a gap to the coverage that ctx collects.
+func (s *service) noteFailure(ctx context.Context, id string, err error) {
+	s.cfg.Logger.DebugContext(ctx, "request to member failed", "member", id, "err", err)
+	switch {
+	case status.Code(err) == codes.Unimplemented:
+		coverage.Report(ctx, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_OLD_RELEASE, Member: id})
+	case ctx.Err() == nil: // otherwise, another member may have used up the time
+		coverage.Report(ctx, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_UNREACHABLE, Member: id})
+	}
+}
+
 func collect[T any](ctx context.Context, s *service, ids []string, call fanout.Call[T]) map[string]T {
 	call.Conns, call.Self, call.Timeout, call.Logger = s.cfg.Conns, s.cfg.Self, callTimeout, s.cfg.Logger
 	responses := make(map[string]T, len(ids))
 	for _, r := range fanout.All(ctx, ids, call) {
 		if r.Err != nil {
-			s.cfg.Logger.DebugContext(ctx, "request to member failed", "member", r.ID, "err", r.Err)
+			s.noteFailure(ctx, r.ID, r.Err)
 			continue
 		}
 		responses[r.ID] = r.Value

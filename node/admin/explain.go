@@ -12,12 +12,15 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/target"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
+
+var errNotJoined = status.Error(codes.FailedPrecondition, "this member has not joined a cluster yet")
 
 func (s *service) Explain(ctx context.Context, req *ringmodv1.ExplainRequest) (_ *ringmodv1.ExplainResponse, err error) {
 	defer s.finish(ctx, "Explain", &err)
@@ -27,9 +30,10 @@ func (s *service) Explain(ctx context.Context, req *ringmodv1.ExplainRequest) (_
 	}
 	v := s.cfg.Membership.View()
 	if v == nil {
-		return nil, status.Error(codes.FailedPrecondition, "this member has not joined a cluster yet")
+		return nil, errNotJoined
 	}
 	up := s.liveness(s.cfg.Membership.Members())
+	ctx, covered := coverage.Collect(ctx)
 	waitAdvice := s.startAdvice(ctx, v, req.GetModule())
 	waitVersions := s.startVersions(ctx, req.GetModule())
 	holdings := s.holdings(ctx, v, targets)
@@ -50,6 +54,7 @@ func (s *service) Explain(ctx context.Context, req *ringmodv1.ExplainRequest) (_
 	if resp.Held = waitVersions(); len(resp.GetHeld().GetVersions()) == 0 {
 		resp.Near, resp.Archived = s.alternatives(ctx, targets[0], holdings)
 	}
+	resp.Coverage = covered()
 	return resp, nil
 }
 

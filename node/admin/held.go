@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/node/inventory"
@@ -37,10 +38,12 @@ func (s *service) Held(ctx context.Context, req *ringmodv1.HeldRequest) (_ *ring
 	case req.GetLocal():
 		return s.heldLocal(ctx, n, req.GetNear())
 	}
+	ctx, covered := coverage.Collect(ctx)
 	held := s.cachedVersions(ctx, n, req.GetNear(), s.nodeIDs())
 	if req.GetArchive() {
 		s.addArchived(ctx, n, held)
 	}
+	held.Coverage = covered()
 	return held, nil
 }
 

@@ -192,3 +192,18 @@ func TestExplainSuggestsSimilarNamesIfNothingIsCached(t *testing.T) {
 		}
 	}
 }
+
+func TestExplainAndHeldReportANodeThatDoesNotRespond(t *testing.T) {
+	t.Parallel()
+	c := newInventoryCluster(t, func(c *cluster) {
+		c.behaviors = map[string]behavior{"n2": noConn}
+	})
+	held, err := c.operator("n1").Held(t.Context(), &ringmodv1.HeldRequest{Name: "example.com/absent"})
+	if gaps := held.GetCoverage().GetGaps(); err != nil || len(gaps) != 1 || gaps[0].GetMember() != "n2" {
+		t.Errorf("Held: got %v and %v", gaps, err)
+	}
+	explained, err := c.operator("n1").Explain(t.Context(), &ringmodv1.ExplainRequest{Subject: &ringmodv1.ExplainRequest_Target{Target: "example.com/absent/@v/v1.0.0.zip"}})
+	if gaps := explained.GetCoverage().GetGaps(); err != nil || len(gaps) != 1 || gaps[0].GetMember() != "n2" {
+		t.Errorf("Explain: got %v and %v", gaps, err)
+	}
+}

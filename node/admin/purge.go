@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/node/inventory"
 	"github.com/ringmod/ringmod/node/purge"
@@ -97,10 +98,16 @@ func (s *service) Purges(_ *ringmodv1.PurgesRequest, stream grpc.ServerStreaming
 	if !ok {
 		return errNoPurges
 	}
+	var gaps []*ringmodv1.Gap
+	for id, up := range s.nodes() {
+		if !up {
+			gaps = append(gaps, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_UNREACHABLE, Member: id})
+		}
+	}
 	all := purges.List()
 	for first := true; first || len(all) > 0; first = false {
 		n := min(purgesPerMessage, len(all))
-		if err := stream.Send(&ringmodv1.PurgesResponse{Purges: all[:n]}); err != nil {
+		if err := stream.Send(&ringmodv1.PurgesResponse{Purges: all[:n], Coverage: coverage.New(gaps...)}); err != nil {
 			return err
 		}
 		all = all[n:]

@@ -22,6 +22,9 @@ const (
 // Replicas implements AdminService.
 func (s *service) Replicas(ctx context.Context, req *ringmodv1.ReplicasRequest) (_ *ringmodv1.ReplicasResponse, err error) {
 	defer s.finish(ctx, "Replicas", &err)
+	if s.cfg.Membership.View() == nil {
+		return nil, errNotJoined
+	}
 	if req.Replicas == nil {
 		return s.replicas(), nil
 	}

@@ -19,7 +19,10 @@ type Scrubber interface {
 	ScrubNow(ctx context.Context, rate int64, all bool, report func(scrub.Progress) error) error
 }
 
-var errStopping = &cache.Error{Reason: cache.Busy, Text: "the member is stopping"}
+var (
+	errStopping = &cache.Error{Reason: cache.Busy, Text: "the member is stopping"}
+	errDown     = &cache.Error{Reason: cache.Busy, Text: "the node is down"}
+)
 
 func (s *service) Scrub(req *ringmodv1.ScrubRequest, stream grpc.ServerStreamingServer[ringmodv1.ScrubResponse]) (err error) {
 	ctx, cancel := s.withShutdown(stream.Context())
@@ -34,6 +37,17 @@ func (s *service) Scrub(req *ringmodv1.ScrubRequest, stream grpc.ServerStreaming
 		mu.Lock()
 		defer mu.Unlock()
 		return stream.Send(r)
+	}
+	// By default, nodes that are down are not called, but are reported as not finished.
+	if len(req.GetNodeIds()) == 0 {
+		for _, id := range s.nodeIDs() {
+			if slices.Contains(ids, id) {
+				continue
+			}
+			if err := send(scrubResult(id, nil, errDown)); err != nil {
+				return err
+			}
+		}
 	}
 	progress := func(r *ringmodv1.ScrubResponse) error {
 		if r.GetDone() { // the final message is sent below, built by scrubResult

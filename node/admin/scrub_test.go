@@ -144,6 +144,16 @@ func TestScrubRunsOnAllNodesByDefault(t *testing.T) {
 	}
 }
 
+func TestScrubReportsANodeThatIsDown(t *testing.T) {
+	t.Parallel()
+	c := newScrubCluster(t)
+	c.down = []string{"n3"}
+	last, _, err := c.scrub("n2", &ringmodv1.ScrubRequest{})
+	if err != nil || last["n3"].GetError() == nil || c.scrubbers["n3"].calls != 0 {
+		t.Errorf("got %v and %v", last, err)
+	}
+}
+
 func TestScrubOfNamedNodesContinuesIfOneIsBusy(t *testing.T) {
 	t.Parallel()
 	c := newScrubCluster(t)

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/archive"
@@ -263,6 +264,15 @@ func TestVersionsReturnsMatchingVersionsOrTimesOutIfTheArchiveHangs(t *testing.T
 		start := time.Now()
 		if got := w.keeper.Versions(t.Context(), modname.Name{Path: "example.com/lib"}); got != nil || time.Since(start) != quickTimeout {
 			t.Errorf("hung archive: got %q after %v", got, time.Since(start))
+		}
+		for name, list := range map[string]func(context.Context){
+			"Versions":  func(ctx context.Context) { w.keeper.Versions(ctx, modname.Name{Path: "example.com/lib"}) },
+			"Published": func(ctx context.Context) { w.keeper.Published(ctx, lib, true) },
+		} {
+			ctx, covered := coverage.Collect(t.Context())
+			if list(ctx); !covered().GetPartial() {
+				t.Errorf("%s reports no gap for a hung archive", name)
+			}
 		}
 		close(wake)
 	})

@@ -1,7 +1,11 @@
 package archiver
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"fmt"
+	"io/fs"
 	"slices"
 	"strings"
 	"sync"
@@ -9,22 +13,32 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/internal/archivefile"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
 const maxVersions = 1000
 
-// Versions lists the archived zips that match n, each as MODULE@VERSION. On failure it returns nil.
+// Versions lists the archived zips that match n, each as MODULE@VERSION. On failure it returns nil,
+// and reports a gap to the coverage that ctx collects.
 func (k *Keeper) Versions(ctx context.Context, n modname.Name) []string {
 	prefix := n.Escaped() + "/"
 	if !n.Below {
 		prefix += "@v/"
 	}
-	found, _, _ := k.matching(ctx, prefix, func(t target.Target) bool { return t.Kind == target.Zip && (n.Version == "" || t.Version == n.Version) })
+	found, _, err := k.matching(ctx, prefix, func(t target.Target) bool { return t.Kind == target.Zip && (n.Version == "" || t.Version == n.Version) })
+	reportGap(ctx, err)
 	return found
+}
+
+func reportGap(ctx context.Context, err error) {
+	if err != nil {
+		coverage.Report(ctx, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_ARCHIVE, Detail: strings.ToValidUTF8(err.Error(), "?")})
+	}
 }
 
 // Matching returns up to 1000 versions that have an archived file with the given name or, if prefix
@@ -33,9 +47,13 @@ func (k *Keeper) Matching(ctx context.Context, name string, prefix bool) (versio
 	return k.matching(ctx, name, func(t target.Target) bool { return prefix || t.String() == name })
 }
 
-// Published is like Matching, but only for versions from 'ringmod publish'. It ignores errors.
+// Published is like Matching, but only for versions from 'ringmod publish'. If it cannot check
+// every version, it reports a gap to the coverage that ctx collects.
 func (k *Keeper) Published(ctx context.Context, name string, prefix bool) (published []string) {
-	versions, _, _ := k.Matching(ctx, name, prefix)
+	versions, more, failure := k.Matching(ctx, name, prefix)
+	if more {
+		failure = fmt.Errorf("more than %d versions match", maxVersions)
+	}
 	ctx, cancel := context.WithTimeout(ctx, 3*quickTimeout)
 	defer cancel()
 	var mu sync.Mutex
@@ -45,12 +63,16 @@ func (k *Keeper) Published(ctx context.Context, name string, prefix bool) (publi
 		if err != nil {
 			return
 		}
-		if archivefile.IsPublished(k.Text(ctx, t, time.Now())) {
-			mu.Lock()
-			defer mu.Unlock()
+		info, err := k.ReadText(ctx, t, time.Now(), false)
+		mu.Lock()
+		defer mu.Unlock()
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			failure = err
+		} else if archivefile.IsPublished(info) {
 			published = append(published, version)
 		}
 	})
+	reportGap(ctx, cmp.Or(failure, ctx.Err()))
 	slices.Sort(published)
 	return published
 }

@@ -217,8 +217,11 @@ func (s *Set) Get(n Name) (Tombstone, bool) {
 }
 
 // Ordered returns the time of the last purge or lift that covers m's zip, or the zero time if there
-// is none. It ignores prefix tombstones whose name does not end in a slash.
+// is none.
 func (s *Set) Ordered(m module.Version) (last time.Time) {
+	if s.Len() == 0 {
+		return last
+	}
 	zip, err := target.ForVersion(m, target.Zip)
 	if err != nil {
 		return last
@@ -232,10 +235,8 @@ func (s *Set) Ordered(m module.Version) (last time.Time) {
 		}
 	}
 	consider(Name{name, false})
-	for i, c := range name {
-		if c == '/' {
-			consider(Name{name[:i+1], true})
-		}
+	for i := range len(name) {
+		consider(Name{name[:i+1], true})
 	}
 	return last
 }

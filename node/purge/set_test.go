@@ -148,6 +148,15 @@ func TestOrderedMethodReturnsTheTimeOfTheNewestLiftCoveringAVersion(t *testing.T
 	}
 }
 
+func TestOrderedCoversAPrefixThatDoesNotEndInASlash(t *testing.T) {
+	t.Parallel()
+	s, at, m := purge.NewSet(), time.Now(), module.Version{Path: "example.com/m", Version: "v1.0.0"}
+	merge(t, s, purge.Tombstone{Name: purge.Name{Name: dir + "v1.", Prefix: true}, Epoch: 1, Made: at})
+	if got := s.Ordered(m); s.CheckVersion(m) == nil || !got.Equal(at) {
+		t.Errorf("got %v and %v, want a purge at %v", s.CheckVersion(m), got, at)
+	}
+}
+
 func TestVersionListOmitsExactlyThePurgedVersions(t *testing.T) {
 	t.Parallel()
 	s := purge.NewSet()

@@ -1570,7 +1570,9 @@ type ExplainResponse struct {
 	Held *HeldModule `protobuf:"bytes,7,opt,name=held,proto3" json:"held,omitempty"`
 	// Matching versions that only the archive has, as MODULE@VERSION. Empty if nodes have
 	// the subject or the archive does not.
-	Archived      []string `protobuf:"bytes,8,rep,name=archived,proto3" json:"archived,omitempty"`
+	Archived []string `protobuf:"bytes,8,rep,name=archived,proto3" json:"archived,omitempty"`
+	// The nodes and the archive that could not be consulted. Not set by older members.
+	Coverage      *Coverage `protobuf:"bytes,9,opt,name=coverage,proto3" json:"coverage,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1657,6 +1659,13 @@ func (x *ExplainResponse) GetHeld() *HeldModule {
 func (x *ExplainResponse) GetArchived() []string {
 	if x != nil {
 		return x.Archived
+	}
+	return nil
+}
+
+func (x *ExplainResponse) GetCoverage() *Coverage {
+	if x != nil {
+		return x.Coverage
 	}
 	return nil
 }
@@ -2909,7 +2918,9 @@ func (*PurgesRequest) Descriptor() ([]byte, []int) {
 type PurgesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Up to 256 purges.
-	Purges        []*PurgeRecord `protobuf:"bytes,1,rep,name=purges,proto3" json:"purges,omitempty"`
+	Purges []*PurgeRecord `protobuf:"bytes,1,rep,name=purges,proto3" json:"purges,omitempty"`
+	// The nodes that are down, and so may have purges that the responder lacks.
+	Coverage      *Coverage `protobuf:"bytes,2,opt,name=coverage,proto3" json:"coverage,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2947,6 +2958,13 @@ func (*PurgesResponse) Descriptor() ([]byte, []int) {
 func (x *PurgesResponse) GetPurges() []*PurgeRecord {
 	if x != nil {
 		return x.Purges
+	}
+	return nil
+}
+
+func (x *PurgesResponse) GetCoverage() *Coverage {
+	if x != nil {
+		return x.Coverage
 	}
 	return nil
 }
@@ -3732,7 +3750,10 @@ type HeldResponse struct {
 	Described []*HeldVersion `protobuf:"bytes,5,rep,name=described,proto3" json:"described,omitempty"`
 	// The versions that were published to the archive and have no other source. Set in a
 	// PurgeResponse and for HeldRequest.archive.
-	Published     []string `protobuf:"bytes,6,rep,name=published,proto3" json:"published,omitempty"`
+	Published []string `protobuf:"bytes,6,rep,name=published,proto3" json:"published,omitempty"`
+	// The nodes and the archive that could not be consulted. Not set for local requests,
+	// in a PurgeResponse, or by older members.
+	Coverage      *Coverage `protobuf:"bytes,7,opt,name=coverage,proto3" json:"coverage,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3805,6 +3826,13 @@ func (x *HeldResponse) GetDescribed() []*HeldVersion {
 func (x *HeldResponse) GetPublished() []string {
 	if x != nil {
 		return x.Published
+	}
+	return nil
+}
+
+func (x *HeldResponse) GetCoverage() *Coverage {
+	if x != nil {
+		return x.Coverage
 	}
 	return nil
 }
@@ -4570,7 +4598,7 @@ var File_ringmod_v1_admin_proto protoreflect.FileDescriptor
 const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\n" +
 	"\x16ringmod/v1/admin.proto\x12\n" +
-	"ringmod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16ringmod/v1/cache.proto\x1a\x18ringmod/v1/cluster.proto\x1a\x17ringmod/v1/egress.proto\x1a\x16ringmod/v1/error.proto\x1a\x15ringmod/v1/peer.proto\"=\n" +
+	"ringmod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16ringmod/v1/cache.proto\x1a\x18ringmod/v1/cluster.proto\x1a\x17ringmod/v1/egress.proto\x1a\x16ringmod/v1/error.proto\x1a\x1aringmod/v1/inventory.proto\x1a\x15ringmod/v1/peer.proto\"=\n" +
 	"\rModuleVersion\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\"%\n" +
@@ -4694,7 +4722,7 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x0eExplainRequest\x123\n" +
 	"\x06module\x18\x01 \x01(\v2\x19.ringmod.v1.ModuleVersionH\x00R\x06module\x12\x18\n" +
 	"\x06target\x18\x02 \x01(\tH\x00R\x06targetB\t\n" +
-	"\asubject\"\xbe\x02\n" +
+	"\asubject\"\xf0\x02\n" +
 	"\x0fExplainResponse\x121\n" +
 	"\aobjects\x18\x01 \x03(\v2\x17.ringmod.v1.ExplanationR\aobjects\x12\x1f\n" +
 	"\vview_digest\x18\x02 \x01(\x06R\n" +
@@ -4704,7 +4732,8 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x06advice\x18\x05 \x01(\v2\x12.ringmod.v1.AdviceR\x06advice\x12\x12\n" +
 	"\x04near\x18\x06 \x03(\tR\x04near\x12*\n" +
 	"\x04held\x18\a \x01(\v2\x16.ringmod.v1.HeldModuleR\x04held\x12\x1a\n" +
-	"\barchived\x18\b \x03(\tR\barchived\"o\n" +
+	"\barchived\x18\b \x03(\tR\barchived\x120\n" +
+	"\bcoverage\x18\t \x01(\v2\x14.ringmod.v1.CoverageR\bcoverage\"o\n" +
 	"\n" +
 	"HeldModule\x123\n" +
 	"\bversions\x18\x01 \x03(\v2\x17.ringmod.v1.HeldVersionR\bversions\x12\x18\n" +
@@ -4801,9 +4830,10 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\vunconfirmed\x18\x03 \x03(\tR\vunconfirmed\x12,\n" +
 	"\x04held\x18\x04 \x01(\v2\x18.ringmod.v1.HeldResponseR\x04held\x12#\n" +
 	"\rarchive_error\x18\x05 \x01(\tR\farchiveError\"\x0f\n" +
-	"\rPurgesRequest\"A\n" +
+	"\rPurgesRequest\"s\n" +
 	"\x0ePurgesResponse\x12/\n" +
-	"\x06purges\x18\x01 \x03(\v2\x17.ringmod.v1.PurgeRecordR\x06purges\"\xc5\x01\n" +
+	"\x06purges\x18\x01 \x03(\v2\x17.ringmod.v1.PurgeRecordR\x06purges\x120\n" +
+	"\bcoverage\x18\x02 \x01(\v2\x14.ringmod.v1.CoverageR\bcoverage\"\xc5\x01\n" +
 	"\vPurgeRecord\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06lifted\x18\x02 \x01(\bR\x06lifted\x12+\n" +
@@ -4869,14 +4899,15 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x04near\x18\x02 \x01(\bR\x04near\x12\x14\n" +
 	"\x05local\x18\x03 \x01(\bR\x05local\x12\x1a\n" +
 	"\bdescribe\x18\x04 \x01(\bR\bdescribe\x12\x18\n" +
-	"\aarchive\x18\x05 \x01(\bR\aarchive\"\xc1\x01\n" +
+	"\aarchive\x18\x05 \x01(\bR\aarchive\"\xf3\x01\n" +
 	"\fHeldResponse\x12\x1a\n" +
 	"\bversions\x18\x01 \x03(\tR\bversions\x12\x12\n" +
 	"\x04more\x18\x02 \x01(\bR\x04more\x12\x12\n" +
 	"\x04near\x18\x03 \x03(\tR\x04near\x12\x18\n" +
 	"\aunknown\x18\x04 \x03(\tR\aunknown\x125\n" +
 	"\tdescribed\x18\x05 \x03(\v2\x17.ringmod.v1.HeldVersionR\tdescribed\x12\x1c\n" +
-	"\tpublished\x18\x06 \x03(\tR\tpublished\":\n" +
+	"\tpublished\x18\x06 \x03(\tR\tpublished\x120\n" +
+	"\bcoverage\x18\a \x01(\v2\x14.ringmod.v1.CoverageR\bcoverage\":\n" +
 	"\x0eSetSpecRequest\x12(\n" +
 	"\x04spec\x18\x01 \x01(\v2\x14.ringmod.v1.RingSpecR\x04spec\"Y\n" +
 	"\x0fSetSpecResponse\x12$\n" +
@@ -5028,12 +5059,13 @@ var file_ringmod_v1_admin_proto_goTypes = []any{
 	(*GatewayReport)(nil),         // 57: ringmod.v1.GatewayReport
 	(*UpstreamRoute)(nil),         // 58: ringmod.v1.UpstreamRoute
 	(HostState)(0),                // 59: ringmod.v1.HostState
-	(*Tombstone)(nil),             // 60: ringmod.v1.Tombstone
-	(MemberState)(0),              // 61: ringmod.v1.MemberState
-	(*Holding)(nil),               // 62: ringmod.v1.Holding
-	(*ErrorDetail)(nil),           // 63: ringmod.v1.ErrorDetail
-	(*ReplicaSetting)(nil),        // 64: ringmod.v1.ReplicaSetting
-	(*RingSpec)(nil),              // 65: ringmod.v1.RingSpec
+	(*Coverage)(nil),              // 60: ringmod.v1.Coverage
+	(*Tombstone)(nil),             // 61: ringmod.v1.Tombstone
+	(MemberState)(0),              // 62: ringmod.v1.MemberState
+	(*Holding)(nil),               // 63: ringmod.v1.Holding
+	(*ErrorDetail)(nil),           // 64: ringmod.v1.ErrorDetail
+	(*ReplicaSetting)(nil),        // 65: ringmod.v1.ReplicaSetting
+	(*RingSpec)(nil),              // 66: ringmod.v1.RingSpec
 }
 var file_ringmod_v1_admin_proto_depIdxs = []int32{
 	52, // 0: ringmod.v1.StatusResponse.view:type_name -> ringmod.v1.View
@@ -5072,80 +5104,83 @@ var file_ringmod_v1_admin_proto_depIdxs = []int32{
 	39, // 33: ringmod.v1.ExplainResponse.findings:type_name -> ringmod.v1.AuditFinding
 	18, // 34: ringmod.v1.ExplainResponse.advice:type_name -> ringmod.v1.Advice
 	16, // 35: ringmod.v1.ExplainResponse.held:type_name -> ringmod.v1.HeldModule
-	17, // 36: ringmod.v1.HeldModule.versions:type_name -> ringmod.v1.HeldVersion
-	54, // 37: ringmod.v1.HeldVersion.used_age:type_name -> google.protobuf.Duration
-	19, // 38: ringmod.v1.Advice.retractions:type_name -> ringmod.v1.Retraction
-	21, // 39: ringmod.v1.Explanation.ranks:type_name -> ringmod.v1.Rank
-	60, // 40: ringmod.v1.Explanation.tombstone:type_name -> ringmod.v1.Tombstone
-	61, // 41: ringmod.v1.Rank.state:type_name -> ringmod.v1.MemberState
-	62, // 42: ringmod.v1.Rank.holding:type_name -> ringmod.v1.Holding
-	63, // 43: ringmod.v1.Rank.last_error:type_name -> ringmod.v1.ErrorDetail
-	54, // 44: ringmod.v1.Rank.last_error_age:type_name -> google.protobuf.Duration
-	54, // 45: ringmod.v1.DrainRequest.stream_timeout:type_name -> google.protobuf.Duration
-	61, // 46: ringmod.v1.DrainResponse.state:type_name -> ringmod.v1.MemberState
-	61, // 47: ringmod.v1.SetStateRequest.state:type_name -> ringmod.v1.MemberState
-	53, // 48: ringmod.v1.SetStateResponse.member:type_name -> ringmod.v1.Member
-	64, // 49: ringmod.v1.ReplicasResponse.setting:type_name -> ringmod.v1.ReplicaSetting
-	28, // 50: ringmod.v1.ReplicasResponse.nodes:type_name -> ringmod.v1.NodeReplicas
-	2,  // 51: ringmod.v1.PurgeRequest.module:type_name -> ringmod.v1.ModuleVersion
-	60, // 52: ringmod.v1.PurgeResponse.tombstones:type_name -> ringmod.v1.Tombstone
-	41, // 53: ringmod.v1.PurgeResponse.held:type_name -> ringmod.v1.HeldResponse
-	33, // 54: ringmod.v1.PurgesResponse.purges:type_name -> ringmod.v1.PurgeRecord
-	54, // 55: ringmod.v1.PurgeRecord.age:type_name -> google.protobuf.Duration
-	54, // 56: ringmod.v1.PurgeRecord.left:type_name -> google.protobuf.Duration
-	36, // 57: ringmod.v1.ScrubResponse.findings:type_name -> ringmod.v1.ScrubFinding
-	63, // 58: ringmod.v1.ScrubResponse.error:type_name -> ringmod.v1.ErrorDetail
-	39, // 59: ringmod.v1.AuditResponse.findings:type_name -> ringmod.v1.AuditFinding
-	63, // 60: ringmod.v1.AuditResponse.error:type_name -> ringmod.v1.ErrorDetail
-	2,  // 61: ringmod.v1.AuditFinding.module:type_name -> ringmod.v1.ModuleVersion
-	54, // 62: ringmod.v1.AuditFinding.first_seen_age:type_name -> google.protobuf.Duration
-	54, // 63: ringmod.v1.AuditFinding.looked_age:type_name -> google.protobuf.Duration
-	54, // 64: ringmod.v1.AuditFinding.closed_age:type_name -> google.protobuf.Duration
-	54, // 65: ringmod.v1.AuditFinding.used_age:type_name -> google.protobuf.Duration
-	17, // 66: ringmod.v1.HeldResponse.described:type_name -> ringmod.v1.HeldVersion
-	65, // 67: ringmod.v1.SetSpecRequest.spec:type_name -> ringmod.v1.RingSpec
-	52, // 68: ringmod.v1.SetSpecResponse.view:type_name -> ringmod.v1.View
-	63, // 69: ringmod.v1.ImportResponse.error:type_name -> ringmod.v1.ErrorDetail
-	2,  // 70: ringmod.v1.PublishRequest.module:type_name -> ringmod.v1.ModuleVersion
-	1,  // 71: ringmod.v1.PublishResponse.outcome:type_name -> ringmod.v1.PublishOutcome
-	48, // 72: ringmod.v1.PublishResponse.omitted:type_name -> ringmod.v1.PublishedFile
-	48, // 73: ringmod.v1.PublishResponse.included:type_name -> ringmod.v1.PublishedFile
-	2,  // 74: ringmod.v1.RefreshRequest.module:type_name -> ringmod.v1.ModuleVersion
-	51, // 75: ringmod.v1.RefreshResponse.objects:type_name -> ringmod.v1.Refreshed
-	63, // 76: ringmod.v1.Refreshed.error:type_name -> ringmod.v1.ErrorDetail
-	3,  // 77: ringmod.v1.AdminService.Status:input_type -> ringmod.v1.StatusRequest
-	14, // 78: ringmod.v1.AdminService.Explain:input_type -> ringmod.v1.ExplainRequest
-	22, // 79: ringmod.v1.AdminService.Drain:input_type -> ringmod.v1.DrainRequest
-	24, // 80: ringmod.v1.AdminService.SetState:input_type -> ringmod.v1.SetStateRequest
-	26, // 81: ringmod.v1.AdminService.Replicas:input_type -> ringmod.v1.ReplicasRequest
-	29, // 82: ringmod.v1.AdminService.Purge:input_type -> ringmod.v1.PurgeRequest
-	31, // 83: ringmod.v1.AdminService.Purges:input_type -> ringmod.v1.PurgesRequest
-	34, // 84: ringmod.v1.AdminService.Scrub:input_type -> ringmod.v1.ScrubRequest
-	37, // 85: ringmod.v1.AdminService.Audit:input_type -> ringmod.v1.AuditRequest
-	40, // 86: ringmod.v1.AdminService.Held:input_type -> ringmod.v1.HeldRequest
-	42, // 87: ringmod.v1.AdminService.SetSpec:input_type -> ringmod.v1.SetSpecRequest
-	44, // 88: ringmod.v1.AdminService.Import:input_type -> ringmod.v1.ImportRequest
-	49, // 89: ringmod.v1.AdminService.Refresh:input_type -> ringmod.v1.RefreshRequest
-	46, // 90: ringmod.v1.AdminService.Publish:input_type -> ringmod.v1.PublishRequest
-	4,  // 91: ringmod.v1.AdminService.Status:output_type -> ringmod.v1.StatusResponse
-	15, // 92: ringmod.v1.AdminService.Explain:output_type -> ringmod.v1.ExplainResponse
-	23, // 93: ringmod.v1.AdminService.Drain:output_type -> ringmod.v1.DrainResponse
-	25, // 94: ringmod.v1.AdminService.SetState:output_type -> ringmod.v1.SetStateResponse
-	27, // 95: ringmod.v1.AdminService.Replicas:output_type -> ringmod.v1.ReplicasResponse
-	30, // 96: ringmod.v1.AdminService.Purge:output_type -> ringmod.v1.PurgeResponse
-	32, // 97: ringmod.v1.AdminService.Purges:output_type -> ringmod.v1.PurgesResponse
-	35, // 98: ringmod.v1.AdminService.Scrub:output_type -> ringmod.v1.ScrubResponse
-	38, // 99: ringmod.v1.AdminService.Audit:output_type -> ringmod.v1.AuditResponse
-	41, // 100: ringmod.v1.AdminService.Held:output_type -> ringmod.v1.HeldResponse
-	43, // 101: ringmod.v1.AdminService.SetSpec:output_type -> ringmod.v1.SetSpecResponse
-	45, // 102: ringmod.v1.AdminService.Import:output_type -> ringmod.v1.ImportResponse
-	50, // 103: ringmod.v1.AdminService.Refresh:output_type -> ringmod.v1.RefreshResponse
-	47, // 104: ringmod.v1.AdminService.Publish:output_type -> ringmod.v1.PublishResponse
-	91, // [91:105] is the sub-list for method output_type
-	77, // [77:91] is the sub-list for method input_type
-	77, // [77:77] is the sub-list for extension type_name
-	77, // [77:77] is the sub-list for extension extendee
-	0,  // [0:77] is the sub-list for field type_name
+	60, // 36: ringmod.v1.ExplainResponse.coverage:type_name -> ringmod.v1.Coverage
+	17, // 37: ringmod.v1.HeldModule.versions:type_name -> ringmod.v1.HeldVersion
+	54, // 38: ringmod.v1.HeldVersion.used_age:type_name -> google.protobuf.Duration
+	19, // 39: ringmod.v1.Advice.retractions:type_name -> ringmod.v1.Retraction
+	21, // 40: ringmod.v1.Explanation.ranks:type_name -> ringmod.v1.Rank
+	61, // 41: ringmod.v1.Explanation.tombstone:type_name -> ringmod.v1.Tombstone
+	62, // 42: ringmod.v1.Rank.state:type_name -> ringmod.v1.MemberState
+	63, // 43: ringmod.v1.Rank.holding:type_name -> ringmod.v1.Holding
+	64, // 44: ringmod.v1.Rank.last_error:type_name -> ringmod.v1.ErrorDetail
+	54, // 45: ringmod.v1.Rank.last_error_age:type_name -> google.protobuf.Duration
+	54, // 46: ringmod.v1.DrainRequest.stream_timeout:type_name -> google.protobuf.Duration
+	62, // 47: ringmod.v1.DrainResponse.state:type_name -> ringmod.v1.MemberState
+	62, // 48: ringmod.v1.SetStateRequest.state:type_name -> ringmod.v1.MemberState
+	53, // 49: ringmod.v1.SetStateResponse.member:type_name -> ringmod.v1.Member
+	65, // 50: ringmod.v1.ReplicasResponse.setting:type_name -> ringmod.v1.ReplicaSetting
+	28, // 51: ringmod.v1.ReplicasResponse.nodes:type_name -> ringmod.v1.NodeReplicas
+	2,  // 52: ringmod.v1.PurgeRequest.module:type_name -> ringmod.v1.ModuleVersion
+	61, // 53: ringmod.v1.PurgeResponse.tombstones:type_name -> ringmod.v1.Tombstone
+	41, // 54: ringmod.v1.PurgeResponse.held:type_name -> ringmod.v1.HeldResponse
+	33, // 55: ringmod.v1.PurgesResponse.purges:type_name -> ringmod.v1.PurgeRecord
+	60, // 56: ringmod.v1.PurgesResponse.coverage:type_name -> ringmod.v1.Coverage
+	54, // 57: ringmod.v1.PurgeRecord.age:type_name -> google.protobuf.Duration
+	54, // 58: ringmod.v1.PurgeRecord.left:type_name -> google.protobuf.Duration
+	36, // 59: ringmod.v1.ScrubResponse.findings:type_name -> ringmod.v1.ScrubFinding
+	64, // 60: ringmod.v1.ScrubResponse.error:type_name -> ringmod.v1.ErrorDetail
+	39, // 61: ringmod.v1.AuditResponse.findings:type_name -> ringmod.v1.AuditFinding
+	64, // 62: ringmod.v1.AuditResponse.error:type_name -> ringmod.v1.ErrorDetail
+	2,  // 63: ringmod.v1.AuditFinding.module:type_name -> ringmod.v1.ModuleVersion
+	54, // 64: ringmod.v1.AuditFinding.first_seen_age:type_name -> google.protobuf.Duration
+	54, // 65: ringmod.v1.AuditFinding.looked_age:type_name -> google.protobuf.Duration
+	54, // 66: ringmod.v1.AuditFinding.closed_age:type_name -> google.protobuf.Duration
+	54, // 67: ringmod.v1.AuditFinding.used_age:type_name -> google.protobuf.Duration
+	17, // 68: ringmod.v1.HeldResponse.described:type_name -> ringmod.v1.HeldVersion
+	60, // 69: ringmod.v1.HeldResponse.coverage:type_name -> ringmod.v1.Coverage
+	66, // 70: ringmod.v1.SetSpecRequest.spec:type_name -> ringmod.v1.RingSpec
+	52, // 71: ringmod.v1.SetSpecResponse.view:type_name -> ringmod.v1.View
+	64, // 72: ringmod.v1.ImportResponse.error:type_name -> ringmod.v1.ErrorDetail
+	2,  // 73: ringmod.v1.PublishRequest.module:type_name -> ringmod.v1.ModuleVersion
+	1,  // 74: ringmod.v1.PublishResponse.outcome:type_name -> ringmod.v1.PublishOutcome
+	48, // 75: ringmod.v1.PublishResponse.omitted:type_name -> ringmod.v1.PublishedFile
+	48, // 76: ringmod.v1.PublishResponse.included:type_name -> ringmod.v1.PublishedFile
+	2,  // 77: ringmod.v1.RefreshRequest.module:type_name -> ringmod.v1.ModuleVersion
+	51, // 78: ringmod.v1.RefreshResponse.objects:type_name -> ringmod.v1.Refreshed
+	64, // 79: ringmod.v1.Refreshed.error:type_name -> ringmod.v1.ErrorDetail
+	3,  // 80: ringmod.v1.AdminService.Status:input_type -> ringmod.v1.StatusRequest
+	14, // 81: ringmod.v1.AdminService.Explain:input_type -> ringmod.v1.ExplainRequest
+	22, // 82: ringmod.v1.AdminService.Drain:input_type -> ringmod.v1.DrainRequest
+	24, // 83: ringmod.v1.AdminService.SetState:input_type -> ringmod.v1.SetStateRequest
+	26, // 84: ringmod.v1.AdminService.Replicas:input_type -> ringmod.v1.ReplicasRequest
+	29, // 85: ringmod.v1.AdminService.Purge:input_type -> ringmod.v1.PurgeRequest
+	31, // 86: ringmod.v1.AdminService.Purges:input_type -> ringmod.v1.PurgesRequest
+	34, // 87: ringmod.v1.AdminService.Scrub:input_type -> ringmod.v1.ScrubRequest
+	37, // 88: ringmod.v1.AdminService.Audit:input_type -> ringmod.v1.AuditRequest
+	40, // 89: ringmod.v1.AdminService.Held:input_type -> ringmod.v1.HeldRequest
+	42, // 90: ringmod.v1.AdminService.SetSpec:input_type -> ringmod.v1.SetSpecRequest
+	44, // 91: ringmod.v1.AdminService.Import:input_type -> ringmod.v1.ImportRequest
+	49, // 92: ringmod.v1.AdminService.Refresh:input_type -> ringmod.v1.RefreshRequest
+	46, // 93: ringmod.v1.AdminService.Publish:input_type -> ringmod.v1.PublishRequest
+	4,  // 94: ringmod.v1.AdminService.Status:output_type -> ringmod.v1.StatusResponse
+	15, // 95: ringmod.v1.AdminService.Explain:output_type -> ringmod.v1.ExplainResponse
+	23, // 96: ringmod.v1.AdminService.Drain:output_type -> ringmod.v1.DrainResponse
+	25, // 97: ringmod.v1.AdminService.SetState:output_type -> ringmod.v1.SetStateResponse
+	27, // 98: ringmod.v1.AdminService.Replicas:output_type -> ringmod.v1.ReplicasResponse
+	30, // 99: ringmod.v1.AdminService.Purge:output_type -> ringmod.v1.PurgeResponse
+	32, // 100: ringmod.v1.AdminService.Purges:output_type -> ringmod.v1.PurgesResponse
+	35, // 101: ringmod.v1.AdminService.Scrub:output_type -> ringmod.v1.ScrubResponse
+	38, // 102: ringmod.v1.AdminService.Audit:output_type -> ringmod.v1.AuditResponse
+	41, // 103: ringmod.v1.AdminService.Held:output_type -> ringmod.v1.HeldResponse
+	43, // 104: ringmod.v1.AdminService.SetSpec:output_type -> ringmod.v1.SetSpecResponse
+	45, // 105: ringmod.v1.AdminService.Import:output_type -> ringmod.v1.ImportResponse
+	50, // 106: ringmod.v1.AdminService.Refresh:output_type -> ringmod.v1.RefreshResponse
+	47, // 107: ringmod.v1.AdminService.Publish:output_type -> ringmod.v1.PublishResponse
+	94, // [94:108] is the sub-list for method output_type
+	80, // [80:94] is the sub-list for method input_type
+	80, // [80:80] is the sub-list for extension type_name
+	80, // [80:80] is the sub-list for extension extendee
+	0,  // [0:80] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_admin_proto_init() }
@@ -5157,6 +5192,7 @@ func file_ringmod_v1_admin_proto_init() {
 	file_ringmod_v1_cluster_proto_init()
 	file_ringmod_v1_egress_proto_init()
 	file_ringmod_v1_error_proto_init()
+	file_ringmod_v1_inventory_proto_init()
 	file_ringmod_v1_peer_proto_init()
 	file_ringmod_v1_admin_proto_msgTypes[6].OneofWrappers = []any{}
 	file_ringmod_v1_admin_proto_msgTypes[12].OneofWrappers = []any{

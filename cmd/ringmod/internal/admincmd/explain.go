@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/textfmt"
@@ -17,6 +18,7 @@ import (
 )
 
 // Explain prints which nodes should store n's files, which nodes have them, and any fetch errors.
+// It then fails if a node or the archive could not be consulted.
 func (c *Client) Explain(ctx context.Context, n modname.Name) error {
 	req, err := explainRequest(n)
 	if err != nil {
@@ -26,7 +28,7 @@ func (c *Client) Explain(ctx context.Context, n modname.Name) error {
 	if err != nil {
 		return err
 	}
-	return c.Print(r, func() { printExplain(c.Out, n, r) })
+	return cmp.Or(c.Print(r, func() { printExplain(c.Out, n, r) }), coverage.Check(r.GetCoverage()))
 }
 
 func explainRequest(n modname.Name) (*ringmodv1.ExplainRequest, error) {

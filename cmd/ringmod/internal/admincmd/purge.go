@@ -2,13 +2,16 @@ package admincmd
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	"github.com/ringmod/ringmod/node/purge"
@@ -28,8 +31,8 @@ type PurgeOptions struct {
 	Confirm io.Reader
 }
 
-// Purge removes n from all nodes and the archive and blocks it, or lifts such a purge. Except in a
-// dry run, it returns an error unless the nodes and the archive all confirm.
+// Purge removes n from all nodes and the archive and blocks it, or lifts such a purge. It returns an
+// error unless the nodes and the archive all confirm or, in a dry run, respond.
 func (c *Client) Purge(ctx context.Context, n modname.Name, o PurgeOptions) error {
 	req, err := purgeRequest(n, o.Reason, o.Lift)
 	if err != nil {
@@ -56,18 +59,24 @@ func (c *Client) Purge(ctx context.Context, n modname.Name, o PurgeOptions) erro
 func (c *Client) preview(ctx context.Context, n modname.Name, o PurgeOptions) error {
 	n.Target = ""
 	cached, err := invoke(ctx, c, ringmodv1.AdminServiceClient.Held, &ringmodv1.HeldRequest{Name: n.String(), Near: o.DryRun, Archive: true})
+	if err == nil && !o.DryRun && len(cached.GetPublished()) == 0 {
+		// Only the archive knows which versions are published, so nodes that are down do not matter.
+		err = coverage.Check(coverage.New(slices.DeleteFunc(cached.GetCoverage().GetGaps(), func(g *ringmodv1.Gap) bool {
+			return g.GetReason() != ringmodv1.GapReason_GAP_REASON_ARCHIVE
+		})...))
+	}
 	warning := "Warning: a purge deletes the only copy of " + publishedVersions(cached) + "."
 	switch {
 	case o.DryRun && err != nil:
 		return err
 	case o.DryRun:
-		return c.Print(cached, func() {
+		return cmp.Or(c.Print(cached, func() {
 			fmt.Fprintln(c.Out, describeMatches(n, cached))
 			if len(cached.GetPublished()) > 0 {
 				fmt.Fprintln(c.Out, warning)
 			}
 			fmt.Fprintln(c.Out, "Dry run: nothing was purged.")
-		})
+		}), coverage.Check(cached.GetCoverage()))
 	case err != nil && !errors.Is(err, errUnsupported):
 		return fmt.Errorf("nothing was purged: cannot check for published versions (--yes skips the check): %w", err)
 	case len(cached.GetPublished()) == 0:

@@ -1,6 +1,7 @@
 package admincmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/textfmt"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -24,7 +26,7 @@ func (c *Client) Purges(ctx context.Context, args []string) error {
 	}
 	all := &ringmodv1.PurgesResponse{}
 	err := watch(ctx, c, ringmodv1.AdminServiceClient.Purges, &ringmodv1.PurgesRequest{}, func(r *ringmodv1.PurgesResponse) error {
-		all.Purges = append(all.Purges, r.GetPurges()...)
+		all.Purges, all.Coverage = append(all.Purges, r.GetPurges()...), r.GetCoverage()
 		return nil
 	})
 	if errors.Is(err, errUnsupported) {
@@ -34,7 +36,7 @@ func (c *Client) Purges(ctx context.Context, args []string) error {
 		return err
 	}
 	all.Purges = slices.DeleteFunc(all.GetPurges(), func(p *ringmodv1.PurgeRecord) bool { return !overlaps(p.GetName(), filter) })
-	return c.Print(all, func() { printPurges(c.Out, filter, all.GetPurges()) })
+	return cmp.Or(c.Print(all, func() { printPurges(c.Out, filter, all.GetPurges()) }), coverage.Check(all.GetCoverage()))
 }
 
 // overlaps reports whether a purge may cover any part of n. The zero Name overlaps every purge.
