@@ -42,6 +42,10 @@ var (
 	importedFamily  = family{privateHost + "/bulk", 4, 6, 100 << 10} // more than twice smallDisk in total
 
 	families = []family{upstreamFamily, retiredFamily, taggedFamily, publishedFamily, importedFamily}
+
+	// Only plans with queries use these families.
+	libraryFamily = family{publicHost + "/lib", 6, 4, 0}
+	appFamily     = family{privateHost + "/app", 3, 2, 0} // each version requires the version of libraryFamily with the same numbers
 )
 
 func (f family) version(mod, n int) module.Version {
@@ -97,6 +101,9 @@ func (v variant) content(t target.Target) []byte {
 			if m.Pad = f.zipSize; f == upstreamFamily && n+1 < f.modules {
 				gomod = fmt.Appendf(gomod, "require %s%d %s\n", f.prefix, n+1, t.Version)
 			}
+		}
+		if n, ok := strings.CutPrefix(t.Path, appFamily.prefix); ok {
+			gomod = fmt.Appendf(gomod, "require %s%s %s\n", libraryFamily.prefix, n, t.Version)
 		}
 		m.Files = map[string]string{"go.mod": string(gomod)}
 		name := t.String()

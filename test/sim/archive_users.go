@@ -35,18 +35,26 @@ const (
 // request sends a GET request to a gateway. If put is not nil, it sends a PUT request with that
 // body instead. The status is 0 if no complete response arrives.
 func (w *World) request(gateway netip.Addr, client *http.Client, path string, put []byte) (status int, body []byte, detail string) {
-	method, timeout := http.MethodGet, requestTimeout
 	if put != nil {
-		method, timeout = http.MethodPut, commandTimeout
+		return w.requestAs(publishToken, gateway, client, http.MethodPut, path, put)
+	}
+	return w.requestAs("", gateway, client, http.MethodGet, path, nil)
+}
+
+// requestAs is like [World.request] for any method. An empty token makes the request anonymous.
+func (w *World) requestAs(token string, gateway netip.Addr, client *http.Client, method, path string, content []byte) (status int, body []byte, detail string) {
+	timeout := requestTimeout
+	if method == http.MethodPut {
+		timeout = commandTimeout
 	}
 	ctx, cancel := context.WithTimeout(w.t.Context(), timeout)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, method, fmt.Sprintf("http://%s/%s", netip.AddrPortFrom(gateway, httpPort), path), bytes.NewReader(put))
+	req, err := http.NewRequestWithContext(ctx, method, fmt.Sprintf("http://%s/%s", netip.AddrPortFrom(gateway, httpPort), path), bytes.NewReader(content))
 	if err != nil {
 		panic(err)
 	}
-	if put != nil {
-		req.SetBasicAuth("token", publishToken)
+	if token != "" {
+		req.SetBasicAuth("token", token)
 	}
 	resp, err := client.Do(req)
 	if err != nil {
@@ -110,6 +118,13 @@ func (w *World) openOperatorPort() {
 
 // admin runs an admin command against a node.
 func (w *World) admin(node *machine, command func(context.Context, ringmodv1.AdminServiceClient) error) error {
+	return w.connect(node, func(ctx context.Context, conn grpc.ClientConnInterface) error {
+		return command(ctx, ringmodv1.NewAdminServiceClient(conn))
+	})
+}
+
+// connect runs a command with an operator's connection to a node.
+func (w *World) connect(node *machine, command func(context.Context, grpc.ClientConnInterface) error) error {
 	conn, err := grpc.NewClient("passthrough:///"+netip.AddrPortFrom(node.host, grpcPort).String(), append(wire.DialOptions(new(wire.Pool), wire.Near),
 		grpc.WithContextDialer(w.operator.Dial), grpc.WithTransportCredentials(insecure.NewCredentials()))...)
 	if err != nil {
@@ -118,7 +133,7 @@ func (w *World) admin(node *machine, command func(context.Context, ringmodv1.Adm
 	defer conn.Close()
 	ctx, cancel := context.WithTimeout(w.t.Context(), commandTimeout)
 	defer cancel()
-	return command(ctx, ringmodv1.NewAdminServiceClient(conn))
+	return command(ctx, conn)
 }
 
 // importVersions imports versions at a node, as 'ringmod import' does with a directory. A file is

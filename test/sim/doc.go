@@ -195,6 +195,45 @@
 //   - V4: Without faults, the cluster checks the source once per interval (5 min here, not an
 //     hour).
 //
+// # Plans with queries
+//
+// TestSeedsSatisfyTheCoverageInvariants checks that an answer is either right or marked partial
+// (generateCoveragePlan). Four readers download zips under "vulnerable: deny" from one to five
+// nodes, with or without an archive. Members fail, lose their disks, join, drain and are
+// partitioned, and operators purge versions and import modules and database snapshots. The main
+// database and two directories of records fail or get new records, some of them malformed, and one
+// directory is added by restarting the nodes. Meanwhile, gateways and nodes are asked for findings,
+// users, the versions in use and rule decisions:
+//
+//	go test ./test/sim -run TestSeedsSatisfyTheCoverage -first 1 -seeds 300
+//
+// The answers are compared with a model that knows every download and record (coverageModel). The
+// cluster is "calm" while all members run, agree on membership and are connected.
+//
+//   - C1: An answer that is neither an error nor marked partial has every finding, reader,
+//     dependent and denial of the model, except those listed below.
+//   - C2: No answer, even a partial one, has an entry that the model lacks.
+//   - C3: Once every node has reported a malware record, and while one of their disks survives, its
+//     version is not served. A gateway that was already running is exempt until the cluster has
+//     been calm for 20 s.
+//   - C4: Within 4 min after healing, every member answers every query completely. The only gap
+//     that may remain is for lost downloads, and only if a disk was lost while the cluster kept a
+//     single copy or had not been calm for 20 s.
+//   - C5: Before that, at least three complete answers have entries.
+//
+// C1 allows an answer to omit:
+//
+//   - A download whose record is queued on its gateway, for up to 20 calm seconds, or was queued
+//     when the gateway ended.
+//   - A download from before a disk loss that no other node can notice, because none has been in a
+//     calm cluster with that disk, or from the 20 calm seconds after such a loss.
+//   - A record that was published after the time at which the answer says that its database was
+//     checked, until C4 applies. If that is the time of an imported snapshot, it counts only for the
+//     main database.
+//   - In a rules check, the records of an added directory, with the exemption of C3.
+//   - A dependent that was imported before a disk was lost.
+//   - In a list, a purged version, until 90 calm seconds after the purge is lifted.
+//
 // # Plans with version ages
 //
 // TestSeedsSatisfyTheAgeInvariants publishes versions while members restart, crash, freeze, lose

@@ -3,12 +3,10 @@ package sim
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net"
 	"net/http"
-	"net/http/httptest"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -48,23 +46,19 @@ type vulnWorld struct {
 	checks  []time.Time     // times at which nodes requested index/db.json from the source
 }
 
-type vulnTransport struct {
-	w *vulnWorld
-	p *process
-}
-
-func (v vulnTransport) RoundTrip(req *http.Request) (*http.Response, error) {
-	v.w.mu.Lock()
-	defer v.w.mu.Unlock()
-	if v.p.isDead() || v.w.blocked[v.p.m.id] {
-		return nil, errors.New("no route to the source")
-	}
-	if strings.Contains(req.URL.Path, "index/db.json") {
-		v.w.checks = append(v.w.checks, time.Now())
-	}
-	recorder := httptest.NewRecorder()
-	v.w.source.ServeHTTP(recorder, req)
-	return recorder.Result(), nil
+// transport returns a process's route to the source, which records the checks for updates.
+func (w *vulnWorld) transport(p *process) vulnTransport {
+	return vulnTransport{&w.source, func(req *http.Request) bool {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		if p.isDead() || w.blocked[p.m.id] {
+			return false
+		}
+		if strings.Contains(req.URL.Path, "index/db.json") {
+			w.checks = append(w.checks, time.Now())
+		}
+		return true
+	}}
 }
 
 func (w *vulnWorld) database(n int) (modified time.Time, records []vulndbtest.Record) {
@@ -222,7 +216,7 @@ func runVulnDBSeed(t *testing.T, seed uint64) {
 	}
 	w.setDelays(500*time.Microsecond, 40*time.Millisecond)
 	w.configure = func(p *process, o *daemon.Options, m *daemon.Machine) {
-		o.VulnDB, m.VulnDBTransport, m.VulnDBInterval = vulndbtest.SourceName, vulnTransport{w, p}, vulnInterval
+		o.VulnDB, m.VulnDBTransport, m.VulnDBInterval = vulndbtest.SourceName, w.transport(p), vulnInterval
 	}
 	w.serve(w.newest)
 	for i, region := range []string{"r1", "r1", "r2"} {
