@@ -98,7 +98,7 @@ func (c *Client) CheckRules(ctx context.Context, req *ringmodv1.CheckRulesReques
 	}
 	resp.Coverage = coverage.ForViewer(check.viewer.SeesCauses(), gaps...)
 	check.advise(ctx, paths, resp)
-	coverage.Merge(resp.GetCoverage(), coverage.ForViewer(check.viewer.Admin, c.Policy.RecordGaps(ctx, check.rules, check.versions)...))
+	coverage.Merge(resp.GetCoverage(), coverage.ForViewer(check.viewer.SeesCauses(), c.Policy.RecordGaps(ctx, check.rules, check.versions)...))
 	return resp, nil
 }
 

@@ -1,0 +1,82 @@
+package rules_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"google.golang.org/protobuf/encoding/protojson"
+
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/rules"
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/catalog/api"
+	"github.com/ringmod/ringmod/internal/coverage"
+	"github.com/ringmod/ringmod/internal/policy"
+	"github.com/ringmod/ringmod/internal/policy/engine"
+	"github.com/ringmod/ringmod/internal/viewer"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// emptyCluster has nothing cached, and fails the test if it is asked to fetch.
+type emptyCluster struct{ t *testing.T }
+
+func (c emptyCluster) Ages(_ context.Context, q policy.AgeQuery) ([]policy.Age, error) {
+	if !q.CachedOnly {
+		c.t.Errorf("looked up %s", q.Path)
+	}
+	return make([]policy.Age, len(q.Versions)), nil
+}
+
+func (c emptyCluster) get(_ context.Context, req cache.Request) (*cache.Object, error) {
+	if req.Mode != cache.OnlyIfCached {
+		c.t.Errorf("fetched %s", req.Target)
+	}
+	return nil, &cache.Error{Reason: cache.NotCached}
+}
+
+// emptyGateway serves the API for an emptyCluster. An old one rejects the field private.
+func emptyGateway(t *testing.T, text string, old bool) string {
+	t.Helper()
+	e, err := engine.New(engine.Config{File: writeRules(t, text), Ages: emptyCluster{t}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	h := api.NewHandler(&api.Client{Policy: e, Get: emptyCluster{t}.get})
+	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Cache-Status", "ringmod")
+		if body, _ := io.ReadAll(r.Body); old {
+			r.Body = io.NopCloser(bytes.NewReader(bytes.ReplaceAll(body, []byte(`"private"`), []byte(`"unknown"`))))
+		} else {
+			r.Body = io.NopCloser(bytes.NewReader(body))
+		}
+		h.ServeHTTP(w, r.WithContext(viewer.NewContext(r.Context(), viewer.Unrestricted())))
+	}))
+	t.Cleanup(s.Close)
+	return s.URL
+}
+
+func TestPrivateModulesAreCheckedWithoutAFetchOrReportedAsAGap(t *testing.T) {
+	t.Setenv("GOPRIVATE", "a.example")
+	for text, want := range map[string]error{
+		minAge: nil,
+		strings.Replace(minAge, `"*"`, "a.example", 1):                     coverage.ErrPartial,
+		strings.Replace(denyOld, "]", `, {modules: "*", min-age: 7d}]`, 1): rules.ErrDenied,
+	} {
+		for _, old := range []bool{false, true} {
+			out, _, err := check(t, emptyGateway(t, "", old), text, oldLib, true)
+			r := &ringmodv1.CheckRulesResponse{}
+			if !errors.Is(err, want) || protojson.Unmarshal([]byte(out), r) != nil {
+				t.Errorf("%s, old gateway = %v: got %v and %s, want %v", text, old, err, out, want)
+			}
+			gaps := r.GetCoverage().GetGaps()
+			if private := len(gaps) == 1 && gaps[0].GetReason() == ringmodv1.GapReason_GAP_REASON_PRIVATE; private != errors.Is(want, coverage.ErrPartial) {
+				t.Errorf("%s, old gateway = %v: got the gaps %v", text, old, gaps)
+			}
+		}
+	}
+}
