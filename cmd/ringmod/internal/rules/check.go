@@ -155,6 +155,9 @@ func (c *Checker) askGateway(ctx context.Context, rules *policy.Rules, text stri
 			return result, err
 		}
 	}
+	if rules == nil {
+		c.Warn("%s runs an older release, so min-age rules are not checked for private versions that it has not cached; upgrade it, or use --rules", gateway.URL())
+	}
 	result.Coverage = cmp.Or(result.GetCoverage(), coverage.New())
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()

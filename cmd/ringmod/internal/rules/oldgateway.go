@@ -49,7 +49,8 @@ func (g oldGateway) check(ctx context.Context, m module.Version) error {
 }
 
 // decideByRequest makes a cached-only request for the zip, and reads the decision that the gateway
-// has recorded for it.
+// has recorded for it. A 404 shows that no deny or vulnerable rule objects, but is also the response
+// for an undated version that is not cached.
 func (g oldGateway) decideByRequest(ctx context.Context, m module.Version) (_ *ringmodv1.PolicyDecision, known bool, _ error) {
 	zip, err := target.ForVersion(m, target.Zip)
 	if err != nil {
