@@ -24,6 +24,7 @@ type entry struct {
 	target target.Target
 	header header
 	sha256 [32]byte
+	h1     string // the go.sum hash of a zip or go.mod
 	body   []byte
 
 	// These fields apply only to mutable objects: fetched is the time of the upstream response,
@@ -69,7 +70,7 @@ func readEntry(t target.Target, obj *cache.Object, private bool, limit int64) (*
 		complete.ModTime = now
 	}
 	private = private || obj.Private
-	e := &entry{target: t, header: newHeader(t.Kind, &complete, private), sha256: digest, body: body, private: private, unverified: obj.Unverified}
+	e := &entry{target: t, header: newHeader(t.Kind, &complete, private), sha256: digest, h1: obj.H1, body: body, private: private, unverified: obj.Unverified}
 	e.header.ranges = true
 	if !t.Kind.Immutable() {
 		e.fetched, e.freshUntil, e.stale = now.Add(-obj.Age), now.Add(freshFor(obj)), obj.Stale

@@ -57,8 +57,8 @@ func (g *Gateway) serveFiltered(x *exchange, res resource) {
 }
 
 // filterOrStale removes the hidden versions from source. If a version's age or go.mod is
-// unavailable, it falls back to the last unexpired result for the same rules and minimum age,
-// marked as stale.
+// unavailable, it falls back to the last unexpired result for the same generation and minimum
+// age, marked as stale.
 func (g *Gateway) filterOrStale(x *exchange, res resource, source *entry, o origin) (*entry, origin, error) {
 	last := filtered{minAge: res.minAge, generation: g.cfg.Policy.Generation(), expires: x.start.Add(cache.MaxStale)}
 	s := g.newSelection(x.r.Context(), source.target.Path, res)
@@ -141,7 +141,7 @@ func (g *Gateway) newSelection(ctx context.Context, path string, res resource) *
 	return &selection.Selection{
 		Path: path,
 		Decide: func(versions []string) ([]policy.Decision, error) {
-			decisions, err := g.cfg.Policy.Decide(ctx, engine.Query{Path: path, Versions: versions, MinAge: res.minAge, CachedOnly: cachedOnly})
+			decisions, err := g.cfg.Policy.Decide(ctx, engine.Query{Path: path, Versions: versions, MinAge: res.minAge, CachedOnly: cachedOnly, Offer: true})
 			if err != nil {
 				return nil, unavailable(err)
 			}

@@ -170,6 +170,7 @@ func New(cfg Config) (*Gateway, error) {
 		immutable: newMemory(cfg.Memory - cfg.Memory/4),
 		mutable:   newMemory(cfg.Memory / 4),
 	}
+	g.authz.Memory = g.hashInMemory
 	g.tiles = tileLog{log: g.log, sums: make(map[tileKey]*tileSum)}
 	var err error
 	if g.router, err = newRouter(routeTable(), &cfg); err != nil {

@@ -88,6 +88,9 @@ func (g *Gateway) skipPrefetch(t target.Target) bool {
 // prefetch requests t at low priority. It keeps small verified files, but no zips, in memory.
 func (g *Gateway) prefetch(ctx context.Context, t target.Target) (_ readahead.Object, err error) {
 	defer work.Recover(ctx, g.log, "prefetching", &err)
+	if !g.cfg.Policy.ConfirmPrefetch(ctx, t.String()) {
+		return readahead.Object{}, nil // an error would pause the client's other prefetches
+	}
 	req := cache.Request{Target: t, Mode: cache.AllowFill, Ahead: true, Whole: t.Kind == target.Zip, Refresh: g.cfg.Refreshes.Latest(t.Path).Number}
 	obj, err := g.cfg.Cache.Get(spans.Untraced(ctx), req)
 	if err != nil {

@@ -32,6 +32,14 @@ func (g *Gateway) findVersion(x *exchange, v *engine.Verdict, mode cache.Mode) e
 	return err
 }
 
+// hashInMemory implements engine.Memory.
+func (g *Gateway) hashInMemory(object string) string {
+	if e := g.immutable.get(object); e != nil {
+		return e.h1
+	}
+	return ""
+}
+
 // recordVerdict records a rule's decision on a zip, if the zip was denied or successfully served.
 func (g *Gateway) recordVerdict(x *exchange) {
 	if v := x.verdict; v != nil && (v.Denied || x.status < http.StatusBadRequest) {

@@ -38,7 +38,7 @@ type uniformAges struct {
 func (a uniformAges) Ages(_ context.Context, q policy.AgeQuery) ([]policy.Age, error) {
 	all := make([]policy.Age, len(q.Versions))
 	for i := range all {
-		all[i].Since = a.since
+		all[i] = policy.Age{Since: a.since, Recorded: true}
 	}
 	return all, a.err
 }
@@ -165,11 +165,14 @@ func TestMinimumAgeRuleServesOnlyZipsKnownToBeOldEnough(t *testing.T) {
 	}
 }
 
-func TestDeniedZipsAreNotPrefetched(t *testing.T) {
+func TestOnlyAllowedZipsArePrefetched(t *testing.T) {
 	t.Parallel()
-	for text, want := range map[string]bool{denyElseRules: true, strings.Replace(denyElseRules, "example.org/unrelated", "example.com", 1): false} {
+	for text, want := range map[string]bool{
+		denyElseRules: true, strings.Replace(denyElseRules, "example.org/unrelated", "example.com", 1): false,
+		weekOldRules: true, strings.NewReplacer("'*'", "example.com", "7d", "60d").Replace(weekOldRules): false,
+	} {
 		synctest.Test(t, func(t *testing.T) {
-			rules, _ := openZipRules(t, text, nil)
+			rules, _ := openZipRules(t, text, uniformAges{since: time.Now().Add(-30 * 24 * time.Hour)})
 			c := &coldCache{override: func(req cache.Request) *cache.Object {
 				if req.Target.String() != zipName {
 					return nil

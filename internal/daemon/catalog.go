@@ -1,21 +1,16 @@
 package daemon
 
 import (
-	"context"
 	"path/filepath"
-	"time"
 
 	"google.golang.org/grpc"
 
-	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/catalog/age"
 	"github.com/ringmod/ringmod/internal/catalog/age/observed"
-	"github.com/ringmod/ringmod/internal/catalog/api"
 	"github.com/ringmod/ringmod/internal/catalog/impact"
 	"github.com/ringmod/ringmod/internal/catalog/listing"
 	"github.com/ringmod/ringmod/internal/catalog/usage"
-	"github.com/ringmod/ringmod/internal/viewer"
 	"github.com/ringmod/ringmod/node/life"
 	"github.com/ringmod/ringmod/node/peer"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -135,26 +130,4 @@ func (b *base) newUsageRecorder(nodes *nodeClient) *usage.Recorder {
 	})
 	b.run(recorder.Run, recorder.Sync)
 	return recorder
-}
-
-// knownVersions implements gateway.Config.KnownVersions with the cluster's inventory.
-func knownVersions(ctx context.Context, client *api.Client, path string) (versions []string, _ error) {
-	ctx = viewer.NewContext(ctx, viewer.Unrestricted()) // the request for path is already authorized
-	req := &ringmodv1.ListVersionsRequest{Modules: []string{path}, PageSize: 1000}
-	for {
-		result, err := client.ListVersions(ctx, req)
-		var page *ringmodv1.ListVersionsResponse
-		if err == nil {
-			page, err = result.Complete()
-		}
-		if err != nil {
-			return nil, &cache.Error{Reason: cache.Busy, RetryAfter: 5 * time.Second, Text: "cannot list the cached versions", Err: err}
-		}
-		for _, v := range page.GetVersions() {
-			versions = append(versions, v.GetVersion())
-		}
-		if req.PageToken = page.GetNextPageToken(); req.GetPageToken() == "" {
-			return versions, nil
-		}
-	}
 }

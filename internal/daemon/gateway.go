@@ -11,11 +11,11 @@ import (
 	"github.com/ringmod/ringmod/gateway/access"
 	"github.com/ringmod/ringmod/gateway/hook"
 	"github.com/ringmod/ringmod/gateway/publish"
+	"github.com/ringmod/ringmod/internal/catalog/age"
 	"github.com/ringmod/ringmod/internal/catalog/api"
 	"github.com/ringmod/ringmod/internal/catalog/usage"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/daemon/internal/pagestatus"
-	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/telemetry/spans"
 	"github.com/ringmod/ringmod/node/admin"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -27,7 +27,7 @@ type gatewayRole struct {
 	*base
 
 	nodes  *nodeClient
-	ages   policy.Ages
+	ages   *age.Client
 	usage  *usage.Recorder
 	server *http.Server
 }
@@ -43,14 +43,14 @@ func openGateway(b *base, nodes *nodeClient, localStatus func() *ringmodv1.Statu
 		return nil, err
 	}
 	g := &gatewayRole{base: b, nodes: nodes, usage: b.newUsageRecorder(nodes), ages: b.newAgeClient(nodes)}
-	rules, err := b.openPolicy(g.ages, nodes.vulnDB)
+	inventory := &api.Client{
+		Nodes: nodes.preferred, Conns: nodes.conns, Get: nodes.cluster.Get, VulnDB: nodes.vulnDB.Snapshot, Private: b.private, Logger: b.log,
+	}
+	rules, err := b.openPolicy(g.ages, nodes, inventory)
 	if err != nil {
 		return nil, err
 	}
-	inventory := &api.Client{
-		Nodes: nodes.preferred, Conns: nodes.conns, Policy: rules, Get: nodes.cluster.Get, VulnDB: nodes.vulnDB.Snapshot,
-		Private: b.private, Logger: b.log,
-	}
+	inventory.Policy = rules
 	status := &pagestatus.Source{
 		Nodes:   nodes.preferred,
 		Conns:   nodes.conns,
@@ -105,7 +105,7 @@ func (g *gatewayRole) newFrontend(
 		Handlers:      handlers,
 		Downloaded:    g.usage.Record,
 		Policy:        inventory.Policy,
-		KnownVersions: func(ctx context.Context, path string) ([]string, error) { return knownVersions(ctx, inventory, path) },
+		KnownVersions: func(ctx context.Context, path string) ([]string, error) { return g.knownVersions(ctx, inventory, path) },
 		Region:        g.Region,
 		Node:          g.ID,
 		Private:       g.private.Own(),

@@ -52,7 +52,7 @@ type lateComponents struct {
 	writes   *node.WriteBehind
 	scrubber *scrub.Scrubber
 	auditor  *audit.Auditor
-	ages     *age.Keeper
+	ages     atomic.Pointer[age.Keeper] // atomic, because the recovery of files starts earlier
 }
 
 func openNode(ctx context.Context, b *base, log *slog.Logger) (*NodeRole, error) {
@@ -96,7 +96,7 @@ func openNode(ctx context.Context, b *base, log *slog.Logger) (*NodeRole, error)
 	downloads := b.serveUsage(server.services, stored.disk)
 	versions := b.serveInventory(server.services, stored.disk, later.writes, archived, downloads)
 	b.serveImpact(server.services, stored.disk, vulnDB, versions)
-	later.ages = b.serveAges(server.services, stored.disk, cached, routes.peers)
+	later.ages.Store(b.serveAges(server.services, stored.disk, cached, routes.peers))
 
 	n := &NodeRole{
 		base:     b,

@@ -9,6 +9,7 @@ import (
 	"github.com/ringmod/ringmod/node/hot"
 	"github.com/ringmod/ringmod/node/modindex"
 	"github.com/ringmod/ringmod/node/purge"
+	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/node/sumdb"
 )
 
@@ -23,7 +24,7 @@ func (b *base) openCache(
 	s storage, copier *copies.Keeper, r routes, a nodeArchive, purger *purge.Keeper, modules *modindex.Keeper, later *lateComponents,
 ) (nodeCache, error) {
 	cfg := node.Config{
-		Store:       copier.Store(),
+		Store:       store.Watch(copier.Store(), func(e store.Entry) { later.ages.Load().Stored(e) }),
 		Documents:   copier.Documents(),
 		Upstream:    r.upstream,
 		Peers:       r.peers,

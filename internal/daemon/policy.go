@@ -1,16 +1,26 @@
 package daemon
 
 import (
+	"context"
+
+	"golang.org/x/mod/module"
+
+	"github.com/ringmod/ringmod/internal/catalog/age"
+	"github.com/ringmod/ringmod/internal/catalog/api"
 	"github.com/ringmod/ringmod/internal/config/settings"
-	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/policy/engine"
 )
 
-func (b *base) openPolicy(ages policy.Ages, vulns engine.VulnDB) (*engine.Engine, error) {
+func (b *base) openPolicy(ages *age.Client, nodes *nodeClient, inventory *api.Client) (*engine.Engine, error) {
 	rules, err := engine.New(engine.Config{
-		File:    b.RulesFile,
-		Ages:    ages,
-		VulnDB:  vulns,
+		File:       b.RulesFile,
+		Ages:       ages,
+		VulnDB:     nodes.vulnDB,
+		StartAging: ages.StartAging,
+		Get:        nodes.cache.Get,
+		Stored: func(ctx context.Context, paths []string) ([]module.Version, error) {
+			return b.storedVersions(ctx, inventory, paths)
+		},
 		Private: b.private.Contains,
 		Metrics: b.Metrics,
 		Logger:  b.log,

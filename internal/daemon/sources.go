@@ -160,7 +160,7 @@ func (b *base) openDatabases(r routes, a nodeArchive, files *node.ChecksumFiles,
 			Refused:  func(why string) { b.nodeMetrics.SumdbRefused(spec.Name, why) },
 			Brought:  upstream.HasProofs,
 			Logger:   b.log,
-			Advanced: func(size int64) { later.ages.Observe(spec.Key, size) },
+			Advanced: func(size int64) { later.ages.Load().Observe(spec.Key, size) },
 		})
 		if err != nil {
 			return nil, settings.Usagef("--sumdb: %w", err)

@@ -3,7 +3,9 @@ package sim
 import (
 	"context"
 	"fmt"
+	"io"
 	"math/rand/v2"
+	"net/http"
 	"net/netip"
 	"slices"
 	"strings"
@@ -199,6 +201,65 @@ func (w *ageWorld) disturb(r *rand.Rand) {
 	}
 }
 
+// checkUnrequested downloads versions, and then drains or wipes one node after another, before any
+// gateway has requested an age. The versions must still count from their download (invariant G5).
+func (w *ageWorld) checkUnrequested(r *rand.Rand) {
+	w.release(w.machines["g1"])
+	downloaded := time.Now()
+	for i, old := range w.nodes("") {
+		w.sleep(5 * time.Second)
+		if r.IntN(2) == 0 {
+			w.loseDisks(old)
+			continue
+		}
+		w.run(w.add(fmt.Sprintf("n%d", i+5), old.region, "", ring.Node))
+		w.await()
+		if err := old.running.NodeRole.Life.Drain(w.t.Context(), 0); err != nil {
+			w.failf("drain of %s: %v", old.id, err)
+		}
+		for start := time.Now(); old.running != nil && time.Since(start) < convergeTimeout; {
+			w.sleep(time.Second)
+		}
+		w.await()
+	}
+	w.checkAgreement()
+	for m, since := range w.settled {
+		if since.After(downloaded) {
+			w.failf("G5 %s is dated to %v, but was downloaded by %v", m, since, downloaded)
+		}
+	}
+}
+
+// checkListed publishes versions that nobody downloads. A list that hides them must start their
+// ages on every gateway (invariant G6).
+func (w *ageWorld) checkListed() {
+	list := func(gateway *machine, mod int) []string {
+		url := fmt.Sprintf("http://%s/-/age/10s/%s/@v/list", netip.AddrPortFrom(gateway.host, httpPort), modulePath(mod))
+		req, err := http.NewRequestWithContext(w.t.Context(), http.MethodGet, url, http.NoBody)
+		if err != nil {
+			w.t.Fatal(err)
+		}
+		resp, err := w.clients.client(gateway).Do(req)
+		if err != nil {
+			w.failf("G6 %v", err)
+			return nil
+		}
+		defer resp.Body.Close()
+		body, _ := io.ReadAll(resp.Body)
+		return strings.Fields(string(body))
+	}
+	for mod := range zipSizes {
+		w.origin.publish(mod)
+		list(w.machines["g1"], mod)
+	}
+	w.sleep(15 * time.Second)
+	for mod := range zipSizes {
+		if got := list(w.machines["g2"], mod); !slices.Equal(got, w.versions(mod)) {
+			w.failf("G6 g2 lists %q for %s", got, modulePath(mod))
+		}
+	}
+}
+
 // evicted reports whether, for some version in w.settled, no node has the zip.
 func (w *ageWorld) evicted() bool {
 	for m := range w.settled {
@@ -267,6 +328,23 @@ func (w *ageWorld) finish(want string) {
 // The test checks the invariants G1 to G4 of the package documentation.
 func TestSeedsSatisfyTheAgeInvariants(t *testing.T) {
 	t.Parallel()
+	runAgeSeeds(t, runAgeSeed)
+}
+
+// The test checks the invariants G5 and G6 of the package documentation.
+func TestSeedsKeepAndStartAgesThatNobodyRequested(t *testing.T) {
+	t.Parallel()
+	runAgeSeeds(t, func(t *testing.T, seed uint64) {
+		t.Helper()
+		w := newAgeWorld(t, seed, seed%2 == 1, nil)
+		w.checkUnrequested(rand.New(rand.NewPCG(seed, 4)))
+		w.checkListed()
+		w.finish("")
+	})
+}
+
+func runAgeSeeds(t *testing.T, run func(t *testing.T, seed uint64)) {
+	t.Helper()
 	n := *seeds
 	switch {
 	case n != 0:
@@ -279,7 +357,7 @@ func TestSeedsSatisfyTheAgeInvariants(t *testing.T) {
 		seed := *first + uint64(i)
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) { runAgeSeed(t, seed) })
+			synctest.Test(t, func(t *testing.T) { run(t, seed) })
 		})
 	}
 }

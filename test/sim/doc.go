@@ -246,4 +246,10 @@
 //     instead.
 //   - G3: After healing and a settling time (ageSettling), all gateways report the same, known age.
 //   - G4: After the import, the second cluster reports the ages of the first.
+//
+// TestSeedsKeepAndStartAgesThatNobodyRequested uses the same cluster:
+//
+//   - G5: A version counts from its download, even if every node is drained or loses its disk
+//     before the first request for an age.
+//   - G6: A version that a list hides comes of age without a download.
 package sim

@@ -67,6 +67,8 @@ type Authorizer struct {
 	Purged func(object string) error
 	// Policy holds the rules for zips. It may be nil.
 	Policy *engine.Engine
+	// Memory identifies the zips that would be served from memory. It may be nil.
+	Memory engine.Memory
 }
 
 // Authorize checks the token, then purges, then rules, so that a client without access to a
@@ -85,14 +87,14 @@ func (a *Authorizer) Authorize(ctx context.Context, req *Request) (d Decision) {
 		// Report a rule's denial rather than the purge, as a 410 makes the go command try the next
 		// proxy. Ignore a denial due to an unknown version age, which the purge may have caused.
 		if req.Action == Read {
-			if v, _ := a.Policy.CheckZip(ctx, req.Object, true); v != nil && v.Denied && !v.Undated {
+			if v, _ := a.Policy.CheckZip(ctx, req.Object, true, a.Memory); v != nil && v.Denied && !v.Undated {
 				d.Verdict, d.Err = v, ErrDeniedByRule
 			}
 		}
 		return d
 	}
 	if req.Action == Read {
-		d.Verdict, d.Err = a.Policy.CheckZip(ctx, req.Object, req.CachedOnly)
+		d.Verdict, d.Err = a.Policy.CheckZip(ctx, req.Object, req.CachedOnly, a.Memory)
 	}
 	if d.Verdict != nil && d.Verdict.Denied || req.Action == Prefetch && !a.Policy.MayPrefetch(ctx, req.Object) {
 		d.Err = ErrDeniedByRule

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"log/slog"
 	"slices"
+	"sync"
 	"time"
 
 	lru "github.com/hashicorp/golang-lru/v2"
@@ -28,8 +29,6 @@ const (
 	youngAge = 35 * 24 * time.Hour
 	youngTTL = 5 * time.Second
 	oldTTL   = 5 * time.Minute
-	// contentTTL applies to downloads without a checksum record, whose content can change.
-	contentTTL = time.Second
 	// staleWait is how long a request waits for a refresh before it uses expired results.
 	staleWait   = time.Second
 	nodeTimeout = 2*pendingAfter + time.Second
@@ -48,37 +47,48 @@ type ClientConfig struct {
 
 // Client implements [policy.Ages] on a gateway.
 type Client struct {
-	cfg     ClientConfig
-	results *lru.Cache[module.Version, result]
+	cfg ClientConfig
+	// results has the last result for each version under an empty hash. Without a checksum record,
+	// that result serves only lists, and downloads use the results under the hashes of their zips.
+	results *lru.Cache[content, result]
 	flights *flights[[]policy.Age]
+
+	starting chan module.Version
+	started  *lru.Cache[module.Version, time.Time]
 }
 
-// result is a cached age, with the kind of request that produced it.
+// result is a cached age.
 type result struct {
-	age                  policy.Age
-	checked              time.Time
-	recorded             bool
-	download, cachedOnly bool
+	age        policy.Age
+	checked    time.Time
+	cachedOnly bool // of the request
 }
 
 // NewClient returns a Client.
 func NewClient(cfg ClientConfig) *Client {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
-	return &Client{cfg: cfg, results: newLRU[result](), flights: newFlights[[]policy.Age](cfg.Logger)}
+	return &Client{
+		cfg: cfg, results: newLRU[content, result](), flights: newFlights[[]policy.Age](cfg.Logger),
+		starting: make(chan module.Version, maxStarting), started: newLRU[module.Version, time.Time](),
+	}
 }
 
-// Run cancels the remaining requests when ctx ends.
+// Run serves [Client.StartAging] until ctx ends, and then cancels the remaining requests.
 func (c *Client) Run(ctx context.Context) error {
-	<-ctx.Done()
-	c.flights.stop()
+	defer c.flights.stop()
+	var fetches sync.WaitGroup
+	for range startFetches {
+		fetches.Go(func() { c.fetchStarted(ctx) })
+	}
+	fetches.Wait()
 	return nil
 }
 
-// DropUnrecorded forgets the ages of versions whose content can change, as it may after a purge.
+// DropUnrecorded forgets the ages that are not tied to content, which a purge may have replaced.
 func (c *Client) DropUnrecorded() {
-	for _, m := range c.results.Keys() {
-		if r, ok := c.results.Peek(m); ok && !r.recorded {
-			c.results.Remove(m)
+	for _, key := range c.results.Keys() {
+		if r, ok := c.results.Peek(key); ok && key.h1 == "" && !r.age.Recorded {
+			c.results.Remove(key)
 		}
 	}
 }
@@ -90,31 +100,32 @@ const (
 	fresh      urgency = iota
 	background         // refresh without waiting
 	preferred          // wait for staleWait
-	unlessDown         // wait, and use the cached result only if no node is reachable
 	required
 )
 
-func (r result) urgency(q *policy.AgeQuery, now time.Time) urgency {
-	elapsed := now.Sub(r.checked)
+// cached returns the cached age of a version, if it has one that is valid for q.
+func (c *Client) cached(q *policy.AgeQuery, version string, now time.Time) (policy.Age, urgency) {
+	key := content{Version: module.Version{Path: q.Path, Version: version}}
+	r, ok := c.results.Get(key)
 	switch {
-	case r.recorded:
+	case r.age.Recorded:
+	case q.Download:
+		key.h1 = q.H1
+		r, ok = c.results.Get(key)
+		ok = ok && q.H1 != ""
 	case r.cachedOnly && !q.CachedOnly:
-		return required
-	case q.Download && (!r.download || elapsed >= contentTTL):
-		if r.age.Basis == policy.AgeUnknown {
-			return required
-		}
-		return unlessDown
+		ok = false
 	}
-	switch {
-	case elapsed < youngTTL:
-		return fresh
-	case !r.recorded || r.age.Basis == policy.AgeUnknown || now.Sub(r.age.Since) < youngAge:
-		return preferred
-	case elapsed < oldTTL:
-		return fresh
+	young := !r.age.Recorded || r.age.Basis == policy.AgeUnknown || now.Sub(r.age.Since) < youngAge
+	switch elapsed := now.Sub(r.checked); {
+	case !ok:
+		return policy.Age{}, required
+	case elapsed < youngTTL, !young && elapsed < oldTTL:
+		return r.age, fresh
+	case young && q.H1 == "":
+		return r.age, preferred
 	default:
-		return background
+		return r.age, background
 	}
 }
 
@@ -126,11 +137,8 @@ func (c *Client) Ages(ctx context.Context, q policy.AgeQuery) ([]policy.Age, err
 	var indexes []int
 	var versions []string
 	for i, v := range q.Versions {
-		need := required
-		if r, ok := c.results.Get(module.Version{Path: q.Path, Version: v}); ok {
-			ages[i], need = r.age, r.urgency(&q, now)
-		}
-		if need != fresh {
+		var need urgency
+		if ages[i], need = c.cached(&q, v, now); need != fresh {
 			most, indexes, versions = max(most, need), append(indexes, i), append(versions, v)
 		}
 	}
@@ -140,12 +148,14 @@ func (c *Client) Ages(ctx context.Context, q policy.AgeQuery) ([]policy.Age, err
 	req := &ringmodv1.AgesRequest{
 		Module: q.Path, Versions: versions, CachedOnly: q.CachedOnly, Download: q.Download, Private: c.cfg.Private.Contains(q.Path),
 	}
-	f := c.flights.join(ctx, req, func(ctx context.Context) ([]policy.Age, error) { return c.fetch(ctx, req) })
-	if most == background {
-		return ages, nil
-	}
+	f := c.flights.join(ctx, req, func(ctx context.Context) ([]policy.Age, error) { return c.fetch(ctx, req, q.H1) })
 	var giveUp <-chan time.Time
-	if most == preferred {
+	switch {
+	case most == required && q.NoWait:
+		return nil, unavailable("the versions of "+q.Path+" are still being dated; try again", nil)
+	case most == background || q.NoWait:
+		return ages, nil
+	case most == preferred:
 		giveUp = time.After(staleWait)
 	}
 	select {
@@ -155,7 +165,7 @@ func (c *Client) Ages(ctx context.Context, q policy.AgeQuery) ([]policy.Age, err
 		return ages, nil
 	case <-f.done:
 	}
-	if f.err != nil && (most == required || most == unlessDown && !errors.Is(f.err, fanout.ErrNoNode)) {
+	if f.err != nil && most == required {
 		return nil, f.err
 	}
 	for i, age := range f.value {
@@ -164,8 +174,8 @@ func (c *Client) Ages(ctx context.Context, q policy.AgeQuery) ([]policy.Age, err
 	return ages, nil
 }
 
-// fetch requests ages from the nodes and caches them.
-func (c *Client) fetch(ctx context.Context, req *ringmodv1.AgesRequest) ([]policy.Age, error) {
+// fetch requests ages from the nodes and caches them. held stands for the hash that an older node omits.
+func (c *Client) fetch(ctx context.Context, req *ringmodv1.AgesRequest, held string) ([]policy.Age, error) {
 	ages := make([]policy.Age, 0, len(req.GetVersions()))
 	for part := range slices.Chunk(req.GetVersions(), maxVersions) {
 		got, err := c.call(ctx, &ringmodv1.AgesRequest{
@@ -176,13 +186,17 @@ func (c *Client) fetch(ctx context.Context, req *ringmodv1.AgesRequest) ([]polic
 		}
 		now := time.Now()
 		for i, a := range got {
-			m := module.Version{Path: req.GetModule(), Version: part[i]}
-			r := result{age: ageOf(a), checked: now, recorded: a.GetRecorded(), download: req.GetDownload(), cachedOnly: req.GetCachedOnly()}
+			key := content{Version: module.Version{Path: req.GetModule(), Version: part[i]}}
+			r := result{age: ageOf(a), checked: now, cachedOnly: req.GetCachedOnly()}
 			// The nodes may have evicted the record.
-			if old, ok := c.results.Peek(m); ok && old.recorded && !r.recorded {
-				r.age, r.recorded = old.age, true
+			if old, ok := c.results.Peek(key); ok && old.age.Recorded && !r.age.Recorded {
+				r.age = old.age
 			}
-			c.results.Add(m, r)
+			c.results.Add(key, r)
+			if key.h1 = cmp.Or(a.GetH1(), held); key.h1 != "" && !r.age.Recorded {
+				r.age.H1 = key.h1
+				c.results.Add(key, r)
+			}
 			ages = append(ages, r.age)
 		}
 	}
@@ -190,10 +204,11 @@ func (c *Client) fetch(ctx context.Context, req *ringmodv1.AgesRequest) ([]polic
 }
 
 func ageOf(a *ringmodv1.VersionAge) policy.Age {
+	age := policy.Age{Recorded: a.GetRecorded()}
 	if a.GetSince() == nil {
-		return policy.Age{}
+		return age
 	}
-	age := policy.Age{Since: a.GetSince().AsTime(), Basis: policy.AgeFromTree}
+	age.Since, age.Basis = a.GetSince().AsTime(), policy.AgeFromTree
 	if a.GetSighted() {
 		age.Basis = policy.AgeFirstSeen
 	}

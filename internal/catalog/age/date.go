@@ -148,7 +148,7 @@ func (k *Keeper) lookup(ctx context.Context, m module.Version, cachedOnly bool) 
 	since, _ := k.set.trees[k.key].date(r.id)
 	k.mu.Unlock()
 	if since == 0 || since > instantOf(k.clock.now()) {
-		k.Observe(k.key, r.size)
+		k.observe(r.size)
 	}
 	return r, nil
 }
@@ -262,6 +262,9 @@ func (k *Keeper) agesOf(versions []module.Version, records []record) []*ringmodv
 			since = seen
 		}
 		ages[i] = &ringmodv1.VersionAge{Since: since.proto(), NotBefore: min(notBefore, since).proto(), Sighted: sighted, Recorded: r.exists()}
+		if !r.exists() {
+			ages[i].H1 = r.h1
+		}
 	}
 	return ages
 }

@@ -2,6 +2,7 @@ package age
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -28,6 +29,9 @@ const (
 	// latestPoints is the number of observations in the response to a push.
 	latestPoints = 16
 )
+
+// errPostponed keeps an unresponsive node from delaying the first pulls, for which requests wait.
+var errPostponed = errors.New("the first pulls have not finished")
 
 type syncResult = fanout.Result[*ringmodv1.SyncAgesResponse]
 
@@ -140,13 +144,20 @@ func (k *Keeper) replicate(ctx context.Context) {
 		return
 	}
 	k.scanned.Open()
-	for _, id := range sources {
-		k.pull(ctx, id)
+	if len(sources) == 0 {
+		k.ready.Open()
 	}
-	k.ready.Open()
+	// The loop skips a source that has gone down since.
+	defer time.AfterFunc(time.Duration(len(sources))*pullTimeout, k.ready.Open).Stop()
 	// Pulls run one at a time, so that each transfers only what the previous ones did not.
 	k.cfg.Peers.Run(ctx, peersync.Loop{Retry: memberInterval, Sample: compareInterval, Parallel: 1, Exchange: func(ctx context.Context, peer ring.Member) error {
+		if !k.ready.IsOpen() && !slices.Contains(sources, peer.ID) {
+			return errPostponed
+		}
 		k.pull(ctx, peer.ID)
+		if sources = slices.DeleteFunc(sources, func(id string) bool { return id == peer.ID || !k.cfg.Peers.Nodes.Usable(id) }); len(sources) == 0 {
+			k.ready.Open()
+		}
 		return nil // a later sample makes up for a failure
 	}})
 }

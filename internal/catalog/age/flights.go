@@ -9,7 +9,6 @@ import (
 	"time"
 
 	lru "github.com/hashicorp/golang-lru/v2"
-	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/work"
@@ -22,8 +21,8 @@ const (
 	cacheSize     = 100_000 // versions
 )
 
-func newLRU[V any]() *lru.Cache[module.Version, V] {
-	c, err := lru.New[module.Version, V](cacheSize)
+func newLRU[K comparable, V any]() *lru.Cache[K, V] {
+	c, err := lru.New[K, V](cacheSize)
 	if err != nil {
 		panic(err) // the size is positive
 	}

@@ -64,7 +64,7 @@ type Config struct {
 	Logger *slog.Logger     // may be nil
 }
 
-// Keeper serves AgeService on a node. It does nothing until the cluster's first call to the service.
+// Keeper serves AgeService on a node. It requests nothing from upstream until a gateway has asked for ages.
 type Keeper struct {
 	ringmodv1.UnimplementedAgeServiceServer
 
@@ -84,6 +84,10 @@ type Keeper struct {
 	dirty   work.Signal
 	flushes work.Broadcast
 
+	arrivalsMu sync.Mutex
+	arrivals   arrivals
+	arrived    work.Signal
+
 	mu      sync.Mutex
 	set     *set
 	used    bool // a gateway has requested ages
@@ -101,8 +105,9 @@ func NewKeeper(cfg Config) *Keeper {
 	}
 	k := &Keeper{
 		cfg: cfg, clock: clock{local: cfg.Now, readings: make(map[string]reading)}, file: logFile{name: cfg.File}, set: newSet(),
-		records: newLRU[record](), slots: make(chan struct{}, nodeLookups), flights: newFlights[[]*ringmodv1.VersionAge](cfg.Logger),
+		records: newLRU[module.Version, record](), slots: make(chan struct{}, nodeLookups), flights: newFlights[[]*ringmodv1.VersionAge](cfg.Logger),
 		active: work.NewLatch(), greeted: work.NewLatch(), scanned: work.NewLatch(), ready: work.NewLatch(), dirty: work.NewSignal(),
+		arrived: work.NewSignal(),
 	}
 	if cfg.Database != nil {
 		k.key = cfg.Database.Key()
@@ -120,6 +125,7 @@ func NewKeeper(cfg Config) *Keeper {
 // Run stores, replicates and collects evidence until ctx ends.
 func (k *Keeper) Run(ctx context.Context) error {
 	defer k.flights.stop()
+	defer time.AfterFunc(startDelay, k.active.Open).Stop()
 	if wait(ctx, k.active) != nil {
 		return nil // the node has stopped
 	}
@@ -131,6 +137,9 @@ func (k *Keeper) Run(ctx context.Context) error {
 		return nil // without a file, the next start repeats the scan
 	}
 	defer k.save()
+	var collector sync.WaitGroup
+	defer collector.Wait()
+	collector.Go(func() { k.collect(ctx) })
 	for {
 		k.flush(ctx)
 		select {
@@ -152,13 +161,24 @@ func wait(ctx context.Context, l *work.Latch) error {
 }
 
 // Observe records that the database with a verifier key has a verified tree of the given size now.
-// It does not block.
+// It does not wait for I/O, and a nil Keeper ignores it.
 func (k *Keeper) Observe(key string, size int64) {
-	if !k.greeted.IsOpen() {
-		return
+	switch {
+	case k == nil || key != k.key:
+	case k.inUse() && k.greeted.IsOpen():
+		k.observe(size)
+	default:
+		k.arrive(func(a *arrivals) {
+			if size > a.head.size {
+				a.head = point{size, instantOf(k.cfg.Now())}
+			}
+		})
 	}
-	if p := (point{size, instantOf(k.clock.now())}); key == k.key && k.plausible(p) {
-		k.add(evidence{trees: []observation{{p, key}}})
+}
+
+func (k *Keeper) observe(size int64) {
+	if p := (point{size, instantOf(k.clock.now())}); k.greeted.IsOpen() && k.plausible(p) {
+		k.add(evidence{trees: []observation{{p, k.key}}})
 	}
 }
 
@@ -266,6 +286,6 @@ func (k *Keeper) watchHead(ctx context.Context) {
 			next = time.Now().Add(headRetry)
 			continue
 		}
-		k.Observe(k.key, size)
+		k.observe(size)
 	}
 }

@@ -131,7 +131,6 @@ func TestPrivateAgeStartsAtDownloadAndRestartsWithNewContent(t *testing.T) {
 			t.Errorf("after the loss of a node: %+v, want %+v", got, first)
 		}
 		c.with(func() { c.zips["v1.0.0"] = "second" })
-		c.pass(contentTTL)
 		if got := c.age(client, privatePath, "v1.0.0", true); !got.Since.Equal(time.Now()) {
 			t.Errorf("after a change: %+v, want now", got)
 		}
@@ -286,7 +285,7 @@ func TestCorruptFileIsRepairedFromOtherNodes(t *testing.T) {
 func BenchmarkWarmList(b *testing.B) {
 	client, q := NewClient(ClientConfig{}), policy.AgeQuery{Path: publicPath, Versions: manyVersions(2000)}
 	for _, m := range versionsOf(q.Path, q.Versions) {
-		client.results.Add(m, result{age: policy.Age{Since: time.Now(), Basis: policy.AgeFromTree}, checked: time.Now().Add(time.Hour), recorded: true})
+		client.results.Add(content{Version: m}, result{age: policy.Age{Since: time.Now(), Basis: policy.AgeFromTree, Recorded: true}, checked: time.Now().Add(time.Hour)})
 	}
 	for b.Loop() {
 		if _, err := client.Ages(b.Context(), q); err != nil {

@@ -71,18 +71,18 @@ func (k *Keeper) storedTreeSize(ctx context.Context, name string) int64 {
 }
 
 // storedZips returns the hashes and storage times of this node's zips of versions.
-func (k *Keeper) storedZips(versions []module.Version) (e evidence) {
-	offset, now := max(0, k.clock.offset()), instantOf(k.clock.now())
+func (k *Keeper) storedZips(versions []module.Version) evidence {
+	var zips []store.Entry
 	for _, m := range versions {
 		t, err := target.ForVersion(m, target.Zip)
 		if err != nil {
 			continue
 		}
-		if entry, err := k.cfg.Disk.Stat(t.String()); err == nil && entry.H1 != "" && entry.Stored.After(earliestTime) {
-			e.sightings = append(e.sightings, sighting{content{m, entry.H1}, min(now, instantOf(entry.Stored.Add(offset)))})
+		if entry, err := k.cfg.Disk.Stat(t.String()); err == nil {
+			zips = append(zips, entry)
 		}
 	}
-	return e
+	return k.sightingsOf(zips)
 }
 
 // clusterZips is storedZips for all reachable nodes. It also merges their sightings of the versions.

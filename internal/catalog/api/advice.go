@@ -49,12 +49,14 @@ func (c *ruleCheck) blockedRequirements(ctx context.Context, fix module.Version)
 			required = append(required, r.Mod)
 		}
 	})
+	upgraded := *c
+	upgraded.build = []module.Version{fix}
 	for _, m := range required {
 		have := c.versions[m.Path]
 		if len(have) > 0 && semver.Compare(have[len(have)-1], m.Version) >= 0 || !c.viewer.CanRead(m.Path) || module.Check(m.Path, m.Version) != nil {
 			continue
 		}
-		if d, err := c.decide(ctx, m.Path, m.Version); err == nil && d[0].Denied {
+		if d, err := upgraded.decide(ctx, m.Path, m.Version); err == nil && d[0].Denied {
 			blocked = append(blocked, &ringmodv1.BlockedFix{Fix: &ringmodv1.ModuleVersion{Path: fix.Path, Version: fix.Version}, Requirement: d[0].Proto(m)})
 		}
 	}

@@ -64,6 +64,7 @@ type ruleCheck struct {
 	rules    *policy.Rules       // nil for the gateway's own
 	private  privacy.Patterns    // the client's
 	versions map[string][]string // by module path, ascending; only those that the viewer can read
+	build    []module.Version    // the same versions, unless they are withheld
 }
 
 // CheckRules evaluates the gateway's rules, or those of the request, for the versions that the viewer
@@ -128,6 +129,12 @@ func (c *ruleCheck) parse(req *ringmodv1.CheckRulesRequest) (unchecked uint32, e
 	for path, versions := range c.versions {
 		semver.Sort(versions)
 		c.versions[path] = slices.Compact(versions)
+		if c.withholds(path) {
+			continue
+		}
+		for _, version := range c.versions[path] {
+			c.build = append(c.build, module.Version{Path: path, Version: version})
+		}
 	}
 	return unchecked, nil
 }
@@ -150,7 +157,7 @@ func (c *ruleCheck) dropUndated(resp *ringmodv1.CheckRulesResponse) (denial bool
 
 func (c *ruleCheck) decide(ctx context.Context, path string, versions ...string) ([]policy.Decision, error) {
 	withheld := c.withholds(path)
-	return c.Policy.Decide(ctx, engine.Query{Path: path, Versions: versions, Rules: c.rules, Private: withheld, CachedOnly: withheld})
+	return c.Policy.Decide(ctx, engine.Query{Path: path, Versions: versions, Rules: c.rules, Private: withheld, CachedOnly: withheld, Build: c.build})
 }
 
 // decideAll returns the denials, dry runs, grace periods and exceptions.

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"golang.org/x/mod/module"
+
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/policy"
 )
@@ -21,14 +23,23 @@ type Query struct {
 	Private bool
 	// Rules, if set, replace those of the rules file.
 	Rules *policy.Rules
+	// Offer is set if the go command will select among the versions. Undated ones then start to age,
+	// and exempt ones are denied until their requirements are allowed.
+	Offer bool
+	// Build lists versions whose fixes exempt their requirements even if the cluster does not store them.
+	Build []module.Version
 }
 
 // Decide returns one decision per version, and records nothing. If an enforced rule needs an age or
 // the vulnerability database and cannot get it, the error is a *cache.Error.
 func (e *Engine) Decide(ctx context.Context, q Query) ([]policy.Decision, error) {
-	ev, err := e.evaluate(ctx, q, false)
+	ev, err := e.evaluate(ctx, q, policy.AgeQuery{NoWait: q.Offer})
 	if err != nil {
 		return nil, err
+	}
+	if q.Offer {
+		e.startNewest(ctx, ev)
+		e.hideUnbuildable(ctx, ev)
 	}
 	return ev.decisions, nil
 }
@@ -47,19 +58,20 @@ type evaluation struct {
 func (e *Engine) newEvaluation(ctx context.Context, q Query) *evaluation {
 	s := e.current(ctx)
 	if q.Rules != nil {
-		s = &state{rules: q.Rules, usesDatabase: q.Rules.UsesVulnDB()}
-		if s.usesDatabase {
-			s.database = e.Database()
-		}
+		s = newState(q.Rules, e.Database(), 0)
 	}
+	return e.evaluationIn(s, q)
+}
+
+func (e *Engine) evaluationIn(s *state, q Query) *evaluation {
 	return &evaluation{
 		Query: q, state: s, rules: s.rules.For(q.Path), decisions: make([]policy.Decision, len(q.Versions)),
 		base: policy.Facts{Now: time.Now(), Private: q.Private || e.cfg.Private(q.Path), MinAge: q.MinAge},
 	}
 }
 
-// evaluate gathers the facts for q and decides. download is set if a client requested the zip.
-func (e *Engine) evaluate(ctx context.Context, q Query, download bool) (*evaluation, error) {
+// evaluate gathers the facts for q and decides. query has the options for the lookup of ages.
+func (e *Engine) evaluate(ctx context.Context, q Query, query policy.AgeQuery) (*evaluation, error) {
 	ev := e.newEvaluation(ctx, q)
 	if ev.needsDatabase() {
 		if err := e.awaitDatabase(ctx); err != nil {
@@ -70,29 +82,43 @@ func (e *Engine) evaluate(ctx context.Context, q Query, download bool) (*evaluat
 		e.awaitFirstLoad(ctx)
 		ev = e.newEvaluation(ctx, q)
 	}
+	if err := e.decide(ctx, ev, query); err != nil {
+		return nil, err
+	}
+	if !q.Offer && (!query.NoWait || ev.decisions[0].Denied) {
+		e.searchFixes(ctx, ev, query.Download)
+	}
+	return ev, nil
+}
+
+// decide looks up the ages that ev needs and sets its decisions. query.NoWait applies only to dry runs.
+func (e *Engine) decide(ctx context.Context, ev *evaluation, query policy.AgeQuery) error {
 	var undated []int
-	query := policy.AgeQuery{Path: q.Path, CachedOnly: q.CachedOnly, Download: download}
-	for i, version := range q.Versions {
+	query.Path, query.CachedOnly = ev.Path, ev.CachedOnly
+	for i, version := range ev.Versions {
 		f := ev.facts(version)
 		ev.decisions[i] = ev.rules.Decide(version, f)
 		if ev.rules.NeedsAge(version, f) {
 			undated, query.Versions = append(undated, i), append(query.Versions, version)
+			query.NoWait = query.NoWait && !ev.decisions[i].Denied
 		}
 	}
 	if len(undated) == 0 || e.cfg.Ages == nil {
-		return ev, nil
+		return nil
 	}
 	ages, err := e.cfg.Ages.Ages(ctx, query)
 	if err != nil {
-		return ev, ev.withoutAges(undated, err)
+		e.exemptRequired(ev)
+		return ev.withoutAges(undated, err)
 	}
-	ev.ages, ev.base.Now = make([]policy.Age, len(q.Versions)), time.Now()
+	ev.ages, ev.base.Now = make([]policy.Age, len(ev.Versions)), time.Now()
 	for j, i := range undated {
-		f := ev.facts(q.Versions[i])
+		f := ev.facts(ev.Versions[i])
 		f.Age, ev.ages[i] = ages[j], ages[j]
-		ev.decisions[i] = ev.rules.Decide(q.Versions[i], f)
+		ev.decisions[i] = ev.rules.Decide(ev.Versions[i], f)
 	}
-	return ev, nil
+	e.exemptRequired(ev)
+	return nil
 }
 
 // facts returns the facts of a version, with an unknown age.
@@ -125,7 +151,7 @@ func (ev *evaluation) withoutAges(undated []int, err error) error {
 		if d.Kind == policy.MinAge {
 			*d = policy.Decision{}
 		}
-		d.Recheck = ev.base.Now.Add(time.Second)
+		d.Recheck = ev.base.Now.Add(provisionalFor)
 	}
 	return nil
 }

@@ -11,8 +11,10 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/mod/module"
 	"golang.org/x/time/rate"
 
+	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/config/reload"
 	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/policy"
@@ -36,9 +38,15 @@ type Config struct {
 	File string
 	// Ages dates versions. If nil, every age is unknown.
 	Ages policy.Ages
+	// StartAging has an undated version dated in the background. It must not block.
+	StartAging func(m module.Version)
+	// Get reads go.mod files. If nil, no version has requirements.
+	Get func(ctx context.Context, req cache.Request) (*cache.Object, error)
+	// Stored lists the versions of modules that the cluster stores. With an error, the list is partial.
+	Stored func(ctx context.Context, paths []string) ([]module.Version, error)
 	// VulnDB provides the vulnerability database. If nil, there is none.
 	VulnDB VulnDB
-	// Private reports whether a module is private.
+	// Private reports whether a module is private. After a change, call Engine.Drop.
 	Private func(path string) bool
 	Metrics prometheus.Registerer
 	Logger  *slog.Logger
@@ -50,6 +58,10 @@ type Engine struct {
 	file    *reload.File[*policy.Rules] // nil without a rules file
 	metrics *metrics
 	recent  *recent
+	graph   graph
+
+	listing chan struct{} // a lock for fixes that a context can abandon
+	fixes   storedFixes
 
 	stateMu sync.Mutex // held to replace state
 	state   atomic.Pointer[state]
@@ -66,6 +78,17 @@ type state struct {
 	usesDatabase bool
 	generation   uint64
 	allowed      allowedZips
+
+	longestAge, enforcedAge time.Duration // see policy.Rules.LongestAges
+}
+
+func newState(rules *policy.Rules, database *vulndb.Snapshot, generation uint64) *state {
+	s := &state{rules: rules, usesDatabase: rules.UsesVulnDB(), generation: generation}
+	if s.usesDatabase {
+		s.database = database
+	}
+	s.longestAge, s.enforcedAge = rules.LongestAges()
+	return s
 }
 
 // New returns an Engine. It fails if the rules file is unreadable or invalid.
@@ -74,7 +97,7 @@ func New(cfg Config) (*Engine, error) {
 	if cfg.Private == nil {
 		cfg.Private = func(string) bool { return false }
 	}
-	e := &Engine{cfg: cfg, metrics: newMetrics(), recent: newRecent(), warnMissing: rate.Sometimes{Interval: time.Hour}}
+	e := &Engine{cfg: cfg, metrics: newMetrics(), recent: newRecent(), listing: make(chan struct{}, 1), warnMissing: rate.Sometimes{Interval: time.Hour}}
 	e.state.Store(&state{})
 	if cfg.File == "" {
 		return e, nil
@@ -122,9 +145,22 @@ func (e *Engine) current(ctx context.Context) *state {
 		e.metrics.loaded.SetToCurrentTime()
 		e.cfg.Logger.InfoContext(ctx, "loaded rules", "path", e.cfg.File, "rules", rules.Len(), "digest", rules.Digest())
 	}
-	s = &state{rules: rules, usesDatabase: rules.UsesVulnDB(), database: database, generation: s.generation + 1}
+	s = newState(rules, database, s.generation+1)
 	e.state.Store(s)
 	return s
+}
+
+// Drop starts a new generation after a purge or a change of the private modules, and forgets the
+// go.mod files that purged selects by name. A nil Engine ignores it.
+func (e *Engine) Drop(purged func(name string) bool) {
+	if e == nil {
+		return
+	}
+	e.graph.drop(purged)
+	e.stateMu.Lock()
+	defer e.stateMu.Unlock()
+	s := e.state.Load()
+	e.state.Store(newState(s.rules, s.database, s.generation+1))
 }
 
 // inputs returns the latest rules and database. UsesVulnDB reads every rule, so its result in last is reused.
@@ -141,14 +177,20 @@ func (s *state) lacksDatabase() bool { return s.database == nil && s.usesDatabas
 // HasRules reports whether there is a rules file. It is false for a nil Engine.
 func (e *Engine) HasRules() bool { return e != nil && e.file != nil }
 
-// Applies reports whether any rule can apply to a module. It is false for a nil Engine.
+// Applies reports whether any rule can apply to a module or, for a minimum age, to its requirements.
+// It is false for a nil Engine.
 //
 //nolint:contextcheck,nolintlint // the context is only for the log of a reload
 func (e *Engine) Applies(path string) bool {
-	return e.HasRules() && !e.current(context.Background()).rules.For(path).Empty()
+	if !e.HasRules() {
+		return false
+	}
+	s := e.current(context.Background())
+	return s.enforcedAge > 0 || !s.rules.For(path).Empty()
 }
 
-// Generation returns a number that changes whenever the rules or the database that they use do.
+// Generation returns a number that changes whenever the rules or the database that they use do,
+// and with each call to Drop.
 func (e *Engine) Generation() uint64 { return e.current(context.Background()).generation }
 
 // Status describes the rules in use. It is empty without a rules file.

@@ -46,7 +46,7 @@ func (a *ages) Ages(_ context.Context, q policy.AgeQuery) ([]policy.Age, error) 
 	a.queries = append(a.queries, q)
 	all := make([]policy.Age, len(q.Versions))
 	for i := range all {
-		all[i] = policy.Age{Since: a.since, Basis: policy.AgeFromTree}
+		all[i] = policy.Age{Since: a.since, Basis: policy.AgeFromTree, Recorded: true}
 	}
 	return all, a.err
 }
@@ -105,7 +105,7 @@ func open(t *testing.T, rules string, cfg engine.Config) (e *engine.Engine, file
 func want(t *testing.T, e *engine.Engine, result string) {
 	t.Helper()
 	got := "allowed"
-	if v, err := e.CheckZip(t.Context(), zip, false); err != nil {
+	if v, err := e.CheckZip(t.Context(), zip, false, nil); err != nil {
 		got = cache.ReasonOf(err).String()
 	} else if v != nil {
 		got = v.Result()
@@ -317,14 +317,14 @@ func TestMalwareIsDeniedUnderAnotherLetterCase(t *testing.T) {
 	d := &database{}
 	d.current.Store(vulndbtest.Snapshot(t, time.Now(), vulndbtest.Record{ID: "MAL-2000-1", Module: "github.com/Owner/repo"}))
 	e, _ := open(t, strings.Replace(vulnerable, path, "'*'", 1), engine.Config{VulnDB: d})
-	if v, err := e.CheckZip(t.Context(), "github.com/owner/!repo/@v/v1.0.0.zip", false); err != nil || v == nil || !v.Denied {
+	if v, err := e.CheckZip(t.Context(), "github.com/owner/!repo/@v/v1.0.0.zip", false, nil); err != nil || v == nil || !v.Denied {
 		t.Errorf("got %+v, %v", v, err)
 	}
 }
 
-func TestPrefetchNeedsNoAgeLookup(t *testing.T) {
+func TestMayPrefetchNeedsNoAgeLookup(t *testing.T) {
 	t.Parallel()
-	for rules, allowed := range map[string]bool{deny: false, minAge: false, denyOther: true, deny + dryRun: true, minAge + dryRun: true} {
+	for rules, allowed := range map[string]bool{deny: false, minAge: true, denyOther: true, deny + dryRun: true, minAge + dryRun: true} {
 		a := &ages{}
 		e, _ := open(t, rules, engine.Config{Ages: a})
 		if e.MayPrefetch(t.Context(), zip) != allowed || !e.MayPrefetch(t.Context(), path+"/@v/v1.0.0.mod") || len(a.queries)+len(e.Recent()) > 0 {

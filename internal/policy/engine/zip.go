@@ -13,12 +13,21 @@ import (
 )
 
 const (
-	// allowedTTL limits how long a cached decision outlives a change that is not part of the
-	// generation: the list of private modules, or the age of content that was purged and replaced.
-	allowedTTL = time.Minute
+	// provisionalFor is how long a verdict lasts if a fact was missing or more evidence can change it.
+	provisionalFor = time.Second
 	// maxAllowed bounds the cache, which is emptied when it is full.
 	maxAllowed = 1 << 15
 )
+
+// Memory returns the hash of a zip in the gateway's memory, or "" if the zip is not there.
+type Memory func(object string) (h1 string)
+
+func (m Memory) hash(object string) string {
+	if m == nil {
+		return ""
+	}
+	return m(object)
+}
 
 // Verdict is the decision on a request for a zip. Callers must not modify it.
 type Verdict struct {
@@ -35,53 +44,73 @@ func (v *Verdict) Result() string { return resultOf(&v.Decision) }
 // CheckZip decides a client's request for an object, which is a GOPROXY path without its leading
 // slash. It records nothing. The verdict is nil if the object is not a zip or no rule objects to it.
 // Errors are those of Decide and target.Parse. A nil Engine allows everything.
-func (e *Engine) CheckZip(ctx context.Context, object string, cachedOnly bool) (*Verdict, error) {
+// memory may be nil.
+func (e *Engine) CheckZip(ctx context.Context, object string, cachedOnly bool, memory Memory) (*Verdict, error) {
 	if !e.covers(object) {
 		return nil, nil //nolint:nilnil // no verdict
 	}
-	if v, ok := e.current(ctx).allowed.get(object); ok {
-		return v, nil
+	if z, ok := e.current(ctx).allowed.get(object); ok && (z.h1 == "" || z.h1 == memory.hash(object)) {
+		return z.verdict, nil
 	}
 	t, err := target.Parse(object)
 	if err != nil || t.Kind != target.Zip {
 		return nil, err
 	}
-	m := t.Module()
-	ev, err := e.evaluate(ctx, Query{Path: m.Path, Versions: []string{m.Version}, CachedOnly: cachedOnly}, true)
+	m, held := t.Module(), memory.hash(object)
+	ev, err := e.evaluate(ctx, Query{Path: m.Path, Versions: []string{m.Version}, CachedOnly: cachedOnly}, policy.AgeQuery{Download: true, H1: held, NoWait: held != ""})
 	if err != nil {
 		return nil, err
 	}
-	var v *Verdict
 	d := ev.decisions[0]
+	z := allowedZip{expires: d.Recheck}
 	if resultOf(&d) != "" {
-		v = &Verdict{Decision: d, Module: m, Undated: d.Denied && d.Kind == policy.MinAge && (ev.ages == nil || ev.ages[0].Since.IsZero())}
+		z.verdict = &Verdict{Decision: d, Module: m, Undated: d.Denied && d.Undated()}
 	}
-	if !d.Denied {
-		expires := ev.base.Now.Add(allowedTTL)
-		if !d.Recheck.IsZero() && d.Recheck.Before(expires) {
-			expires = d.Recheck
-		}
-		ev.state.allowed.put(object, v, expires)
+	if soon := ev.base.Now.Add(provisionalFor); (tooYoung(&d) || ev.state.lacksDatabase()) && (z.expires.IsZero() || soon.Before(z.expires)) {
+		z.expires = soon
 	}
-	return v, nil
+	anyContent := ev.ages == nil || ev.ages[0].Recorded
+	if !anyContent {
+		z.h1 = ev.ages[0].H1
+	}
+	if !d.Denied && (anyContent || z.h1 != "") {
+		ev.state.allowed.put(object, z)
+	}
+	return z.verdict, nil
 }
 
-// MayPrefetch reports whether an object is known to be allowed. It does not look up ages, wait for
-// the database or record anything.
+// MayPrefetch reports whether an object is known to be allowed if it is old enough. It does not
+// block or record anything.
 func (e *Engine) MayPrefetch(ctx context.Context, object string) bool {
 	if !e.covers(object) {
 		return true
 	}
-	if _, ok := e.current(ctx).allowed.get(object); ok {
+	ev := e.prefetchEvaluation(ctx, object)
+	return ev != nil && (!ev.decisions[0].Denied || ev.decisions[0].Kind == policy.MinAge)
+}
+
+// ConfirmPrefetch is like MayPrefetch, but also looks up the age if an enforced rule needs it.
+func (e *Engine) ConfirmPrefetch(ctx context.Context, object string) bool {
+	if !e.covers(object) {
 		return true
 	}
+	ev := e.prefetchEvaluation(ctx, object)
+	return ev != nil && (!ev.decisions[0].Denied || e.decide(ctx, ev, policy.AgeQuery{}) == nil && !ev.decisions[0].Denied)
+}
+
+// prefetchEvaluation decides on a zip of unknown age. It returns nil if that needs the database first.
+func (e *Engine) prefetchEvaluation(ctx context.Context, object string) *evaluation {
 	t, err := target.Parse(object)
 	if err != nil {
-		return false
+		return nil
 	}
 	m := t.Module()
 	ev := e.newEvaluation(ctx, Query{Path: m.Path, Versions: []string{m.Version}})
-	return (e.withoutDatabase() || !ev.needsDatabase()) && !ev.rules.Decide(m.Version, ev.facts(m.Version)).Denied
+	if !e.withoutDatabase() && ev.needsDatabase() {
+		return nil
+	}
+	ev.decisions[0] = ev.rules.Decide(m.Version, ev.facts(m.Version))
+	return ev
 }
 
 // covers reports whether there are rules and the object may be a zip.
@@ -95,21 +124,22 @@ type allowedZips struct {
 
 type allowedZip struct {
 	verdict *Verdict
-	expires time.Time
+	h1      string    // if set, the verdict applies only to this content
+	expires time.Time // zero if time alone does not change the verdict
 }
 
-func (a *allowedZips) get(object string) (*Verdict, bool) {
+func (a *allowedZips) get(object string) (allowedZip, bool) {
 	a.mu.RLock()
 	z, ok := a.zips[object]
 	a.mu.RUnlock()
-	return z.verdict, ok && time.Until(z.expires) > 0
+	return z, ok && (z.expires.IsZero() || time.Until(z.expires) > 0)
 }
 
-func (a *allowedZips) put(object string, v *Verdict, expires time.Time) {
+func (a *allowedZips) put(object string, z allowedZip) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.zips == nil || len(a.zips) >= maxAllowed {
 		a.zips = make(map[string]allowedZip)
 	}
-	a.zips[strings.Clone(object)] = allowedZip{v, expires}
+	a.zips[strings.Clone(object)] = z
 }

@@ -74,6 +74,11 @@ func (s *Selection) Resolve(query, upstream string, list []byte) (string, error)
 	if err := s.decide(m.Listed); err != nil {
 		return "", err
 	}
+	if query != "latest" { // Decide looks closely only at the newest versions that it is given
+		if err := s.decide([]string{upstream}); err != nil {
+			return "", err
+		}
+	}
 	if module.IsPseudoVersion(upstream) {
 		if !s.hidden[upstream] {
 			return upstream, nil

@@ -169,7 +169,9 @@ type VersionAge struct {
 	// Whether since is the time of a sighting instead of a tree.
 	Sighted bool `protobuf:"varint,3,opt,name=sighted,proto3" json:"sighted,omitempty"`
 	// Whether the version has a checksum record, so that its content cannot change.
-	Recorded      bool `protobuf:"varint,4,opt,name=recorded,proto3" json:"recorded,omitempty"`
+	Recorded bool `protobuf:"varint,4,opt,name=recorded,proto3" json:"recorded,omitempty"`
+	// For a download without a record, the hash of the zip that was dated. Older nodes omit it.
+	H1            string `protobuf:"bytes,5,opt,name=h1,proto3" json:"h1,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -230,6 +232,13 @@ func (x *VersionAge) GetRecorded() bool {
 		return x.Recorded
 	}
 	return false
+}
+
+func (x *VersionAge) GetH1() string {
+	if x != nil {
+		return x.H1
+	}
+	return ""
 }
 
 // SyncAgesRequest is the caller's part of an exchange.
@@ -796,14 +805,15 @@ const file_ringmod_v1_age_proto_rawDesc = "" +
 	"\aprivate\x18\x05 \x01(\bR\aprivate\"T\n" +
 	"\fAgesResponse\x12*\n" +
 	"\x04ages\x18\x01 \x03(\v2\x16.ringmod.v1.VersionAgeR\x04ages\x12\x18\n" +
-	"\apending\x18\x02 \x01(\bR\apending\"\xaf\x01\n" +
+	"\apending\x18\x02 \x01(\bR\apending\"\xbf\x01\n" +
 	"\n" +
 	"VersionAge\x120\n" +
 	"\x05since\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x129\n" +
 	"\n" +
 	"not_before\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\tnotBefore\x12\x18\n" +
 	"\asighted\x18\x03 \x01(\bR\asighted\x12\x1a\n" +
-	"\brecorded\x18\x04 \x01(\bR\brecorded\"\xcb\x01\n" +
+	"\brecorded\x18\x04 \x01(\bR\brecorded\x12\x0e\n" +
+	"\x02h1\x18\x05 \x01(\tR\x02h1\"\xcb\x01\n" +
 	"\x0fSyncAgesRequest\x123\n" +
 	"\bevidence\x18\x01 \x01(\v2\x17.ringmod.v1.AgeEvidenceR\bevidence\x12\x12\n" +
 	"\x04used\x18\x02 \x01(\bR\x04used\x12\x18\n" +

@@ -1,0 +1,122 @@
+package age
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/node/store"
+)
+
+// Storage times start again when a file moves to another disk. Nodes therefore turn them into
+// replicated evidence without waiting for a gateway to request ages.
+
+const (
+	// startDelay lets a starting node find the other nodes, whose clocks correct its own.
+	startDelay = 10 * time.Second
+	// batchInterval is how long new zips and tree heads are gathered for one write.
+	batchInterval = 500 * time.Millisecond
+	maxArrivals   = 10_000
+	// Until ages are used, a node keeps one tree head per idleHeadInterval, after idleHeadBurst.
+	idleHeadInterval = 10 * time.Minute
+	idleHeadBurst    = 16
+)
+
+// arrivals is what has not been turned into evidence yet. Its times are those of the local clock.
+type arrivals struct {
+	zips   []store.Entry
+	rescan bool  // zips were dropped, so the disk must be scanned
+	head   point // the largest tree, or zero
+}
+
+// needsSighting reports whether e is a zip that no checksum record can date.
+func needsSighting(e *store.Entry) bool {
+	return !e.Verified && e.H1 != "" && strings.HasSuffix(e.Name, ".zip")
+}
+
+// Stored notes that the node has committed an object. It does not wait for I/O, and a nil Keeper ignores it.
+func (k *Keeper) Stored(e store.Entry) {
+	if k == nil || !needsSighting(&e) {
+		return
+	}
+	k.arrive(func(a *arrivals) {
+		if len(a.zips) < maxArrivals {
+			a.zips = append(a.zips, e)
+		} else {
+			a.rescan = true
+		}
+	})
+}
+
+func (k *Keeper) arrive(change func(*arrivals)) {
+	k.arrivalsMu.Lock()
+	change(&k.arrivals)
+	k.arrivalsMu.Unlock()
+	k.active.Open()
+	k.arrived.Notify()
+}
+
+// collect adds the evidence of the stored zips, and then that of arrivals, until ctx ends.
+func (k *Keeper) collect(ctx context.Context) {
+	if wait(ctx, k.ready) != nil {
+		return
+	}
+	k.scanZips(ctx)
+	heads := rate.NewLimiter(rate.Every(idleHeadInterval), idleHeadBurst)
+	var postponed <-chan time.Time
+	for {
+		select {
+		case <-k.arrived:
+		case <-postponed:
+		case <-ctx.Done():
+			return
+		}
+		_ = work.Sleep(ctx, batchInterval)
+		used := k.inUse()
+		k.arrivalsMu.Lock()
+		a := k.arrivals
+		k.arrivals, postponed = arrivals{}, nil
+		if a.head.size > 0 && !used && ctx.Err() == nil && !heads.Allow() {
+			k.arrivals.head, a.head, postponed = a.head, point{}, time.After(compareInterval)
+		}
+		k.arrivalsMu.Unlock()
+
+		e := k.sightingsOf(a.zips)
+		if p := (point{a.head.size, a.head.time + instant(k.clock.offset())}); k.plausible(p) {
+			e.trees = []observation{{p, k.key}}
+		}
+		if k.add(e); a.rescan {
+			k.scanZips(ctx)
+		}
+	}
+}
+
+// scanZips adds the sightings that are missing after an upgrade, a crash or the adoption of files.
+func (k *Keeper) scanZips(ctx context.Context) {
+	var zips []store.Entry
+	err := k.cfg.Disk.Walk(ctx, "", func(e store.Entry) bool {
+		if needsSighting(&e) {
+			zips = append(zips, e)
+		}
+		return len(zips) < maxSightings
+	})
+	if err != nil && ctx.Err() == nil {
+		k.cfg.Logger.WarnContext(ctx, "cannot list all stored zips, so some versions may count as younger", "err", err)
+	}
+	k.add(k.sightingsOf(zips))
+}
+
+// sightingsOf returns the hashes and storage times of zips.
+func (k *Keeper) sightingsOf(zips []store.Entry) (e evidence) {
+	offset, now := max(0, k.clock.offset()), instantOf(k.clock.now())
+	for _, zip := range zips {
+		if t, err := target.Parse(zip.Name); err == nil && zip.H1 != "" && zip.Stored.After(earliestTime) {
+			e.sightings = append(e.sightings, sighting{content{t.Module(), zip.H1}, min(now, instantOf(zip.Stored.Add(offset)))})
+		}
+	}
+	return e
+}

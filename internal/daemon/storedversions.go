@@ -1,0 +1,72 @@
+package daemon
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/catalog/api"
+	"github.com/ringmod/ringmod/internal/coverage"
+	"github.com/ringmod/ringmod/internal/viewer"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
+)
+
+// storedVersions lists the versions of modules in the cluster's inventory. If a version may be
+// missing, it returns the others together with an error.
+func (b *base) storedVersions(ctx context.Context, client *api.Client, paths []string) (versions []module.Version, _ error) {
+	ctx = viewer.NewContext(ctx, viewer.Unrestricted()) // no client sees the result
+	req, covered := &ringmodv1.ListVersionsRequest{Modules: paths, PageSize: 1000}, coverage.New()
+	for {
+		result, err := client.ListVersions(ctx, req)
+		if err != nil {
+			return versions, err
+		}
+		page, part := result.Partial()
+		coverage.Merge(covered, part)
+		for _, v := range page.GetVersions() {
+			versions = append(versions, module.Version{Path: v.GetModule(), Version: v.GetVersion()})
+		}
+		if req.PageToken = page.GetNextPageToken(); req.GetPageToken() == "" {
+			break
+		}
+	}
+	if mayHideVersions(b.members.View(), covered.GetGaps()) {
+		return versions, coverage.Check(covered)
+	}
+	return versions, nil
+}
+
+// mayHideVersions reports whether gaps can keep a stored version out of a listing. Gaps about
+// members can do so only if they cover all replicas of a partition in some region.
+func mayHideVersions(view *ring.View, gaps []*ringmodv1.Gap) bool {
+	missing := map[string]bool{}
+	for _, g := range gaps {
+		switch reason := g.GetReason(); {
+		case reason == ringmodv1.GapReason_GAP_REASON_LOST_DOWNLOADS:
+		case reason != ringmodv1.GapReason_GAP_REASON_UNREACHABLE && reason != ringmodv1.GapReason_GAP_REASON_OLD_RELEASE, g.GetMember() == "", view == nil:
+			return true
+		default:
+			missing[g.GetMember()] = true
+		}
+	}
+	return len(missing) > 0 && slices.ContainsFunc(view.Current().Regions(), func(region string) bool {
+		_, lost := view.Current().CountMissing(region, func(m ring.Member) bool { return !missing[m.ID] })
+		return lost > 0
+	})
+}
+
+// knownVersions implements gateway.Config.KnownVersions.
+func (b *base) knownVersions(ctx context.Context, client *api.Client, path string) (versions []string, _ error) {
+	stored, err := b.storedVersions(ctx, client, []string{path})
+	if err != nil {
+		return nil, &cache.Error{Reason: cache.Busy, RetryAfter: 5 * time.Second, Text: "cannot list the cached versions", Err: err}
+	}
+	for _, m := range stored {
+		versions = append(versions, m.Version)
+	}
+	return versions, nil
+}
