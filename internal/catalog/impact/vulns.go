@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/semver"
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
@@ -221,15 +222,22 @@ func (s *Service) addUsers(ctx context.Context, v viewer.Viewer, findings []*rin
 		byVersion[m] = append(byVersion[m], f)
 	}
 	list.Modules = slices.Compact(list.GetModules())
+	var (
+		requirements []*ringmodv1.Requirement
+		scanned      ringmodv1.Coverage
+		scanning     errgroup.Group
+	)
+	scanning.Go(func() (err error) {
+		requirements, err = s.requirements(ctx, scan, &scanned)
+		return err
+	})
 	err := s.eachVersion(ctx, list, covered, func(used *ringmodv1.InventoryVersion) {
 		for _, f := range byVersion[module.Version{Path: used.GetModule(), Version: used.GetVersion()}] {
 			f.LastUsed, f.Readers, f.Purged = used.GetLastUsed(), used.GetReaders(), used.GetPurged()
 		}
 	})
-	if err != nil {
-		return err
-	}
-	requirements, err := s.requirements(ctx, scan, covered)
+	err = cmp.Or(err, scanning.Wait())
+	coverage.Merge(covered, &scanned)
 	for _, r := range requirements {
 		for _, f := range byVersion[fromProto(r.GetRequires())] {
 			f.RequiredBy = append(f.RequiredBy, r.GetBy())
