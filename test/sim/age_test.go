@@ -208,7 +208,7 @@ func (w *ageWorld) checkUnrequested(r *rand.Rand) {
 	downloaded := time.Now()
 	for i, old := range w.nodes("") {
 		w.sleep(5 * time.Second)
-		if r.IntN(2) == 0 {
+		if i < 2 || r.IntN(2) == 0 { // new members join through the first two nodes
 			w.loseDisks(old)
 			continue
 		}
