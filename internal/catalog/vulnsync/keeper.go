@@ -68,6 +68,9 @@ type Keeper struct {
 
 	// Only Run uses these, for scheduled refreshes and for the work that is pending between them.
 	scheduled, pending retry
+	// withheld is a first snapshot that lacks a source, until no other node can have a better one. Only
+	// Run uses it.
+	withheld *vulndb.Snapshot
 
 	storeMu sync.Mutex // held to derive the next snapshot from the current one
 
@@ -135,6 +138,11 @@ func (k *Keeper) joining() bool {
 	return time.Now().Before(k.joinedBy) && len(k.cfg.Members()) == 0 || k.cfg.JoinError != nil && k.cfg.JoinError() != nil
 }
 
+// mayExistElsewhere reports whether this node lacks a snapshot, and a known node has not said the same.
+func (k *Keeper) mayExistElsewhere() bool {
+	return k.Current() == nil && !k.absent.Load() && len(k.cfg.Members()) > 0
+}
+
 func (k *Keeper) hasSources() bool { return len(k.cfg.Feed.Keys()) > 0 }
 
 // Run keeps the snapshot up to date until ctx ends.
@@ -164,6 +172,12 @@ func (k *Keeper) round(ctx context.Context, woken bool) time.Duration {
 	}
 	all := woken || needsAll()
 	peers := k.exchange(ctx, all, false)
+	if k.withheld != nil && !k.mayExistElsewhere() {
+		if k.Current() == nil {
+			k.install(ctx, k.withheld)
+		}
+		k.withheld = nil
+	}
 	if k.used.Load() {
 		k.save(ctx)
 	}
@@ -280,6 +294,10 @@ func (k *Keeper) fetch(ctx context.Context, plan vulnfeed.Plan) (err error) {
 		return err
 	case inFuture(s.Meta()):
 		return errFuture
+	case slices.ContainsFunc(s.Databases(), isUnread) && k.mayExistElsewhere():
+		// Gateways would enforce this snapshot, and serve the malware that the missing source lists.
+		k.withheld = s
+		return err
 	}
 	if k.install(ctx, s); err == nil && plan.Scheduled && k.due() {
 		return errOlder

@@ -2,6 +2,7 @@ package vulnsync_test
 
 import (
 	"context"
+	"errors"
 	"os"
 	"path/filepath"
 	"slices"
@@ -128,6 +129,44 @@ func TestUnreadableSourceIsAGapUntilItCanBeRead(t *testing.T) {
 		time.Sleep(62 * time.Minute)
 		converge(t, nodes, 1, "X-1", "Y-1")
 	})
+}
+
+func TestIncompleteFirstSnapshotWaitsForANodeThatMayHaveABetterOne(t *testing.T) {
+	t.Parallel()
+	for _, forgotten := range []bool{false, true} {
+		inCluster(t, func(t *testing.T, c *cluster) {
+			t.Helper()
+			c.write("X-1", 1)
+			c.write("Y-1", 1)
+			nodes := map[string]*vulnsync.Keeper{}
+			c.restart(nodes, "a", "X", "Y")
+			converge(t, nodes, 0, "X-1", "Y-1")
+			c.stops["a"]()
+			c.down.Store("a", true)
+			if err := os.RemoveAll(filepath.Join(c.dir, "osv", "Y")); err != nil {
+				t.Fatal(err)
+			}
+			c.restart(nodes, "b", "X", "Y")
+			g := c.gateway()
+			for range 2 {
+				if _, err := g.Snapshot(t.Context()); !errors.Is(err, vulndb.ErrUnavailable) || g.Absent() {
+					t.Fatalf("got %v, and Absent is %v; want an unknown state", err, g.Absent())
+				}
+				time.Sleep(10 * time.Minute)
+			}
+			if forgotten {
+				c.mu.Lock()
+				delete(c.conns, "a")
+				c.mu.Unlock()
+				delete(nodes, "a")
+				converge(t, nodes, 1, "X-1")
+				return
+			}
+			c.down.Delete("a")
+			c.restart(nodes, "a", "X", "Y")
+			converge(t, nodes, 0, "X-1", "Y-1")
+		})
+	}
 }
 
 func TestNodesWithDifferentListsKeepAllSourcesCurrent(t *testing.T) {
