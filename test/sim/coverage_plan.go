@@ -39,9 +39,14 @@ type coverageGenerator struct {
 	malware []module.Version
 }
 
-func generateCoveragePlan(seed uint64) *coveragePlan {
+func newCoverageGenerator(seed uint64) *coverageGenerator {
 	p := &coveragePlan{plan: &plan{seed: seed, near: 500 * time.Microsecond, far: 40 * time.Millisecond, length: 70 * time.Second}}
-	g := &coverageGenerator{generator: &generator{Rand: rand.New(rand.NewPCG(seed, 4)), plan: p.plan}, p: p}
+	return &coverageGenerator{generator: &generator{Rand: rand.New(rand.NewPCG(seed, 4)), plan: p.plan}, p: p}
+}
+
+func generateCoveragePlan(seed uint64) *coveragePlan {
+	g := newCoverageGenerator(seed)
+	p := g.p
 	p.replicas, p.archive = 1+g.IntN(3), g.IntN(2) == 0
 	for i, shape := range pick(g.generator, [][][2]int{{{1, 1}}, {{2, 1}}, {{2, 2}}, {{3, 1}}, {{3, 1}}, {{5, 1}}, {{1, 1}, {1, 0}}, {{2, 1}, {1, 1}}}) {
 		for n := range shape[0] + shape[1] {
@@ -66,6 +71,12 @@ func generateCoveragePlan(seed uint64) *coveragePlan {
 	}
 	p.length += quietStart
 	g.failFromTheStart()
+	return g.finish()
+}
+
+// finish adds the clients' requests and returns the plan.
+func (g *coverageGenerator) finish() *coveragePlan {
+	p := g.p
 	g.traffic()
 	slices.SortStableFunc(p.actions, func(a, b action) int { return cmp.Compare(a.at, b.at) })
 	for i, a := range p.actions {
