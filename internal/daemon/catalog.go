@@ -49,7 +49,7 @@ func (h usageHandover) Left() (objects, bytes int64, known bool) {
 
 func (b *base) serveInventory(services grpc.ServiceRegistrar, disk Disk, pending listing.Pending, a nodeArchive, downloads *usage.Replicator) *listing.Service {
 	cfg := listing.Config{
-		Cluster:   &catalog.Cluster{Self: b.ID, View: b.members.View, Conns: usableConns{b.conns}, Logger: b.log},
+		Cluster:   &catalog.Cluster{Self: b.ID, View: b.members.View, Conns: usableConns{b.conns}, Logger: b.log, JoinError: b.Membership.JoinError},
 		Disk:      disk,
 		Pending:   pending,
 		Private:   b.private,

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -15,6 +16,17 @@ func TestSeedsSatisfyTheCoverageInvariants(t *testing.T) {
 		t.Helper()
 		checkCoveragePlan(t, generateCoveragePlan(seed))
 	})
+}
+
+// In the plans of these seeds, a node restarts behind a network partition and knows no other node.
+func TestNodeThatCannotFindItsClusterMarksItsAnswersPartial(t *testing.T) {
+	t.Parallel()
+	for _, seed := range []uint64{83, 103} {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			t.Parallel()
+			checkCoveragePlan(t, generateCoveragePlan(seed))
+		})
+	}
 }
 
 // Random plans rarely combine the faults of these cases.

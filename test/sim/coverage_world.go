@@ -111,6 +111,7 @@ func runCoveragePlan(t *testing.T, p *coveragePlan) (*coverageWorld, []violation
 	w.event("heal")
 	w.repairFeeds()
 	w.heal()
+	found = append(found, w.awaitMembers()...) // a node can forget only a member that it knows
 	for _, m := range w.nodes("") {
 		if m.gone && !m.forgotten && !m.currentState().IsTombstone() {
 			w.forget(m)
