@@ -70,6 +70,28 @@ func (f *Follower) Run(ctx context.Context) error {
 	return nil
 }
 
+// addUnreadSources adds a gap to the copy for each source that it lacks, if the nodes that list the
+// source have lost their snapshot and so cannot add it.
+func (f *Follower) addUnreadSources(peers []peer) {
+	s := f.Current()
+	databases := slices.Clone(s.Databases())
+	if slices.ContainsFunc(peers, hasSnapshot) || databases[0].Source().Key == "" { // an import has no keys
+		return
+	}
+	for _, p := range peers {
+		for _, key := range p.Value.GetSources() {
+			if !slices.ContainsFunc(databases, func(d *vulndb.Database) bool { return d.Source().Key == key }) {
+				databases = append(databases, new(vulndb.Database).WithSource(vulndb.Source{Name: key, Key: key, Unread: true}))
+			}
+		}
+	}
+	if m := s.Meta(); len(databases) > len(m.Sources) {
+		if next, err := vulndb.Supersede(m, m.Checked, databases); err == nil { // parts without records always fit
+			f.replace(next)
+		}
+	}
+}
+
 func isUnread(d *vulndb.Database) bool { return d.Source().Unread }
 
 // follow copies a newer snapshot, and reports whether the first one is still loading.
@@ -89,6 +111,7 @@ func (f *Follower) follow(ctx context.Context) (loading bool) {
 		f.current.Store(nil)
 		f.setLoadFailure(vulndb.ErrDisabled)
 	case f.Current() != nil:
+		f.addUnreadSources(peers)
 	case loading:
 		f.setLoadFailure(nil)
 		return true

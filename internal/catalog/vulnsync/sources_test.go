@@ -169,6 +169,32 @@ func TestIncompleteFirstSnapshotWaitsForANodeThatMayHaveABetterOne(t *testing.T)
 	}
 }
 
+func TestGatewayReportsANewSourceOfNodesThatHaveLostTheirSnapshot(t *testing.T) {
+	t.Parallel()
+	inCluster(t, func(t *testing.T, c *cluster) {
+		t.Helper()
+		c.write("X-1", 1)
+		nodes, g := map[string]*vulnsync.Keeper{}, c.gateway()
+		c.restart(nodes, "a", "X")
+		use(t, g)
+		c.stops["a"]()
+		if err := errors.Join(os.Remove(filepath.Join(c.dir, "a")), os.RemoveAll(filepath.Join(c.dir, "osv"))); err != nil {
+			t.Fatal(err)
+		}
+		c.restart(nodes, "a", "X", "Y")
+		time.Sleep(time.Minute)
+		if s := use(t, g); len(s.Gaps()) != 1 || !slices.Equal(idsOf(s), []string{"X-1"}) {
+			t.Errorf("got %v and gaps %v, want the old record and one gap", idsOf(s), s.Gaps())
+		}
+		c.write("X-1", 1)
+		c.write("Y-1", 1)
+		time.Sleep(5 * time.Minute)
+		if s := use(t, g); len(s.Gaps()) != 0 || len(idsOf(s)) != 2 {
+			t.Errorf("got %v and gaps %v, want both records and no gap", idsOf(s), s.Gaps())
+		}
+	})
+}
+
 func TestNodesWithDifferentListsKeepAllSourcesCurrent(t *testing.T) {
 	t.Parallel()
 	inCluster(t, func(t *testing.T, c *cluster) {
