@@ -2,10 +2,12 @@ package sim
 
 import (
 	"fmt"
+	"net/netip"
 	"strings"
 	"testing"
 	"testing/synctest"
 
+	"github.com/ringmod/ringmod/internal/daemon"
 	"github.com/ringmod/ringmod/node/member/membertest"
 )
 
@@ -41,6 +43,13 @@ func TestAnswersAreRightOrPartialWhenADiskIsLostDuringAnotherFault(t *testing.T)
 		"the other node is down and a directory is missing": func(w *coverageWorld) {
 			w.kill(w.machines["n1"])
 			w.setFailing(firstFeed, true)
+			// If its only seed refused the connection, n2 would start a new cluster and not know of n1.
+			configure, seed := w.configure, netip.AddrPortFrom(w.machines["g1"].host, gossipPort).String()
+			w.configure = func(p *process, o *daemon.Options, m *daemon.Machine) {
+				if configure(p, o, m); o.Node {
+					o.Join = append(o.Join, seed)
+				}
+			}
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
