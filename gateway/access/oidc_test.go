@@ -107,20 +107,24 @@ func TestEachProviderHasOwnerConditionsAndAStableReaderName(t *testing.T) {
 		accepts, refuses string
 	}{
 		{
-			oidctest.Claims{"sub": "repo:acme@12/app@34:ref:refs/heads/main", "repository": "acme/app"}, "acme/app",
+			oidctest.Claims{"sub": "repo:acme@12/app@34:ref:refs/heads/main", "repository": "acme/app"},
+			"acme/app",
 			"sub=repo:acme@12/* sub=repo:acme/*,repo:acme@12/*", "sub=repo:acme/* sub=repo:acme@1/*",
 		},
 		{
-			oidctest.Claims{"sub": "project_path:acme/team/app:ref_type:branch:ref:main", "project_path": "acme/team/app", "namespace_id": "8"}, "acme/team/app",
+			oidctest.Claims{"sub": "project_path:acme/team/app:ref_type:branch:ref:main", "project_path": "acme/team/app", "namespace_id": "8"},
+			"acme/team/app",
 			"project_path=acme/* sub=project_path:acme/*", "namespace_id=7",
 		},
 		{
-			oidctest.Claims{"sub": "org/o1/project/p1/user/u1", "oidc.circleci.com/org-id": "o1", "oidc.circleci.com/project-id": "p1"}, "p1",
+			oidctest.Claims{"sub": "org/o1/project/p1/user/u1", "oidc.circleci.com/org-id": "o1", "oidc.circleci.com/project-id": "p1"},
+			"p1",
 			"oidc.circleci.com/org-id=o1 oidc.circleci.com/project-id=p1 sub=org/o1/* sub=org/o1/project/p1/user/*", "sub=org/o/* organization_slug=acme",
 		},
 		{oidctest.Claims{"sub": "org/o1/project/p1/user/u2", "oidc.circleci.com/project-id": "p1", "oidc.circleci.com/vcs-origin": "git.test/acme/app"}, "git.test/acme/app", "sub=org/o1/*", ""},
 		{
-			oidctest.Claims{"sub": "organization:acme:pipeline:app:ref:refs/heads/main:commit:1111:step:test", "organization_slug": "acme", "pipeline_slug": "app"}, "acme/app",
+			oidctest.Claims{"sub": "organization:acme:pipeline:app:ref:refs/heads/main:commit:1111:step:test", "organization_slug": "acme", "pipeline_slug": "app"},
+			"acme/app",
 			"organization_slug=acme sub=organization:acme:*", "organization_id=o1 sub=organization:acm:*",
 		},
 		{oidctest.Claims{"sub": "system:serviceaccount:ci:build"}, "system:serviceaccount:ci:build", "sub=system:serviceaccount:ci:*", "sub=system:serviceaccount:c:*"},

@@ -84,12 +84,12 @@ type Upstream interface {
 	// FetchSumdb tries the upstream proxies first. FetchSumdbFrom goes directly to url.
 	FetchSumdb(ctx context.Context, t target.Target, url *url.URL) (*upstream.Response, error)
 	FetchSumdbFrom(ctx context.Context, t target.Target, url *url.URL) (*upstream.Response, error)
-	// SourceOf returns the first network source that a fetch of the module would use.
-	SourceOf(path string) egress.Source
 	upstreamNames
 }
 
 type upstreamNames interface {
 	Entries() []string // the entries of --upstream, without credentials or paths
 	Hosts() []string   // the hosts of all proxies, including private ones
+	// SourceOf returns the first network source that a fetch of the module would use.
+	SourceOf(path string) egress.Source
 }

@@ -89,7 +89,7 @@ func openNode(ctx context.Context, b *base, log *slog.Logger) (*NodeRole, error)
 	later.scrubber = b.newScrubber(stored.disk, cached.node, routes.peers, replicas.copies)
 	later.auditor = b.newAuditor(stored.disk, routes.peers)
 
-	vulnDB, err := b.openVulnDB(server.services, cached.dbs)
+	vulnDB, err := b.openVulnDB(server.services, cached.dbs) //nolint:contextcheck // it reads only a local file
 	if err != nil {
 		return nil, err
 	}

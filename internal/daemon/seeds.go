@@ -42,7 +42,7 @@ func (b *base) checkSeedsRemain(ctx context.Context) error {
 		obsolete := !slices.ContainsFunc(seeds, func(seed string) bool { return b.mayLeadTo(ctx, seed, addrs) })
 		if obsolete && !warned && ctx.Err() == nil {
 			b.log.WarnContext(ctx,
-				"none of the seeds is a cluster member, so a new gateway cannot find the cluster: set "+flag+" to current nodes", //nolint:sloglint // the message has only two possible values
+				"none of the seeds is a cluster member, so a new gateway cannot find the cluster: set "+flag+" to current nodes", //nolint:sloglint // only two values
 				"seed", strings.Join(seeds, ","), "addr", example)
 		}
 		warned = obsolete

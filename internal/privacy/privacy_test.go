@@ -21,7 +21,7 @@ func FuzzPatternsMatchAsInTheGoCommand(f *testing.F) {
 	})
 }
 
-func TestLearnedPatternsApplyUntilRemovedAndNeverBecomeOwn(t *testing.T) {
+func TestLearnedPatternsApplyUntilRemovedAndNeverBecomeOwn(t *testing.T) { //nolint:paralleltest // counts allocations
 	m := privacy.New("own.example")
 	changed := m.Changed()
 	m.Learn("other.example,own.example")

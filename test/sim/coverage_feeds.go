@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc"
@@ -126,11 +127,11 @@ func (w *coverageWorld) repairFeeds() {
 
 // sourceList returns the value of --vulndb for a node that starts now.
 func (w *coverageWorld) sourceList() string {
-	list := vulndbtest.SourceName
+	list := []string{vulndbtest.SourceName}
 	for _, feed := range w.directories {
-		list += "," + vulndbtest.FileURL(w.feedDir(feed, false))
+		list = append(list, vulndbtest.FileURL(w.feedDir(feed, false)))
 	}
-	return list
+	return strings.Join(list, ",")
 }
 
 // addFeed restarts the running nodes with another directory, with a pause after each.

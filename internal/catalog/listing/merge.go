@@ -78,7 +78,7 @@ func needsRecords(q *ringmodv1.ListVersionsRequest) bool {
 
 // lostDownloads returns the gaps in the download records. failed is the number of nodes that did not respond.
 func lostDownloads(results []scanResult, failed int) (gaps []*ringmodv1.Gap) {
-	ledgers := make([]*ringmodv1.DownloadLedger, failed)
+	ledgers := slices.Repeat([]*ringmodv1.DownloadLedger{nil}, failed)
 	var archived int64
 	for _, r := range results {
 		ledgers = append(ledgers, r.Value.GetLedger())

@@ -302,6 +302,7 @@ func TestNodeReportsRecordsThatAGatewayCannotStore(t *testing.T) {
 			n.cfg.Store.db = readOnly{n.cfg.Store.db}
 		}
 		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
 		go func() { _ = r.Run(ctx) }()
 		r.Record(someVersion(), "ci", time.Now())
 		for _, want := range []bool{true, false} {

@@ -176,8 +176,15 @@ func TestDamagedCacheIsRepaired(t *testing.T) {
 		"flipped":   func(b []byte) []byte { b = slices.Clone(b); b[min(len(b)/2, 15)] ^= 1; return b },
 	} {
 		for _, tc := range []struct{ file, remove string }{
-			{files + ".zip", dir}, {files + ".zip", files + ".ziphash"}, {files + ".zip", ""}, {files + ".ziphash", ""}, {files + ".ziphash", dir},
-			{files + ".mod", ""}, {files + ".info", ""}, {dir + "/go.mod", ""}, {files + ".info", dir + "/go.mod"},
+			{files + ".zip", dir},
+			{files + ".zip", files + ".ziphash"},
+			{files + ".zip", ""},
+			{files + ".ziphash", ""},
+			{files + ".ziphash", dir},
+			{files + ".mod", ""},
+			{files + ".info", ""},
+			{dir + "/go.mod", ""},
+			{files + ".info", dir + "/go.mod"},
 		} {
 			if how == "flipped" && tc.remove == "" && (tc.file == files+".zip" || tc.file == dir+"/go.mod") {
 				continue // the content of an extracted version is not read
