@@ -42,11 +42,12 @@ func BaseURL(entry *url.URL) *url.URL {
 }
 
 // ReadToken returns the token from --token-file, or else from --token or RINGMOD_TOKEN, or "".
+// Surrounding white space is removed.
 func (o Flags) ReadToken() (string, error) {
 	if o.TokenFile != "" {
 		return readToken(o.TokenFile)
 	}
-	return o.Token, nil
+	return settings.Clean(o.Token), nil
 }
 
 // netrcLogin returns the netrc entry for u's host, or nil.

@@ -67,8 +67,8 @@ func (h *Helper) Run(ctx context.Context, args []string, response io.Reader, out
 }
 
 func (h *Helper) token(ctx context.Context, audience string, rejected bool) (string, error) {
-	if h.TokenFile != "" || h.Token != "" {
-		return h.ReadToken()
+	if token, err := h.ReadToken(); token != "" || err != nil {
+		return token, err
 	}
 	job := actionsJob{
 		url: h.Getenv("ACTIONS_ID_TOKEN_REQUEST_URL"), secret: h.Getenv("ACTIONS_ID_TOKEN_REQUEST_TOKEN"),

@@ -170,3 +170,14 @@ func TestGo124GetsTheTokenForEachRejectedURLButNotForTheHost(t *testing.T) {
 		t.Errorf("the rejections caused %d token requests", n)
 	}
 }
+
+func TestWhiteSpaceAroundATokenIsIgnored(t *testing.T) {
+	t.Parallel()
+	a := newActions(t)
+	if a.Token = " secret\r\n"; run(t, &a.Helper, "") != "secret" {
+		t.Error("the token was not trimmed")
+	}
+	if a.Token = "\n"; !oidc.IsJWT(run(t, &a.Helper, "")) {
+		t.Error("a blank token took precedence over GitHub Actions")
+	}
+}
