@@ -45,8 +45,8 @@ GOFLAGS and GOAUTH from 'go env'. Files enter the cache only after they match go
 It then runs 'go mod download' for the rest, such as modules that are not in go.sum or
 that come from version control. Other go commands can run at the same time.
 
-Exit status: 1 if a download does not match go.sum or 'go mod download' fails, 0
-otherwise.`,
+Exit status: 1 if a download does not match go.sum, 'go mod download' fails, or extracted
+files in the cache are damaged and cannot be repaired; 0 otherwise.`,
 		Example: "  ringmod download\n  GOPROXY=https://go.example.com ringmod download ~/src/app",
 		Args:    argCount(0, 1, settings.Usagef("specify at most one directory: ringmod download [DIR]")),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -97,7 +97,23 @@ func (r *downloadRun) run(ctx context.Context, args []string, _ io.Reader) (err 
 	if err := rest.Run(); err != nil {
 		return fmt.Errorf("'go mod download' failed: %w", err)
 	}
+	if err := r.reportDamage(ctx); err != nil {
+		return err
+	}
 	_, err = fmt.Fprintf(r.terminal.Out, "%s; took %.1fs.\n", summary, time.Since(start).Seconds())
+	return err
+}
+
+// reportDamage prints the damage that remains in the cache, and returns an error if builds may fail.
+func (r *downloadRun) reportDamage(ctx context.Context) (err error) {
+	for _, damage := range r.Recheck(ctx) {
+		label := "warning"
+		if !errors.Is(damage, modcache.ErrDamagedZip) {
+			label = "damaged"
+			err = fmt.Errorf("the module cache %s is damaged: fix the cause above and run the command again, or use an empty GOMODCACHE", r.Env.GOMODCACHE)
+		}
+		fmt.Fprintf(r.terminal.ErrOut, "%s: %s\n", label, textfmt.Line(damage.Error(), 1000))
+	}
 	return err
 }
 

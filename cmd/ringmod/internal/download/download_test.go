@@ -211,6 +211,44 @@ func TestDamagedCacheIsRepaired(t *testing.T) {
 	}
 }
 
+func TestDamageThatRemainsIsReportedAndOnlyADamagedZipIsHarmless(t *testing.T) {
+	t.Parallel()
+	const zip, source = "modcache/cache/download/x.test/a/@v/v1.0.0.zip", "modcache/x.test/a@v1.0.0/go.mod"
+	for name, tc := range map[string]struct {
+		damaged            []string
+		goFetchesZip       bool
+		reported, harmless bool
+	}{
+		"zip":                          {damaged: []string{zip}, reported: true, harmless: true},
+		"zip and source":               {damaged: []string{zip, source}, reported: true},
+		"the go command fetches a zip": {damaged: []string{zip, source}, goFetchesZip: true},
+	} {
+		f := newFixture(t, map[string]string{"go.mod": requireAB})
+		f.GOMODCACHE = filepath.Join(f.Dir, "modcache")
+		if _, err := f.run(t); err != nil {
+			t.Fatal(err)
+		}
+		for _, file := range tc.damaged {
+			if err := os.Remove(filepath.Join(f.Dir, file)); err != nil {
+				t.Fatal(err)
+			}
+			f.write(t, file, "")
+		}
+		f.GOPROXY = "off"
+		d := &Downloader{Env: f.Env, Parallel: 4}
+		_, err := d.Run(t.Context())
+		if kept := f.cached("cache/download/x.test/a/@v/*.zip") != ""; err != nil || kept != tc.harmless {
+			t.Errorf("%s: got %v, zip kept: %v", name, err, kept)
+		}
+		if tc.goFetchesZip {
+			f.write(t, zip, string(f.proxy.Zip("x.test/a", "v1.0.0")))
+		}
+		if damage := errors.Join(d.Recheck(t.Context())...); (damage != nil) != tc.reported || errors.Is(damage, modcache.ErrDamagedZip) != tc.harmless {
+			t.Errorf("%s: got %v", name, damage)
+		}
+	}
+}
+
 func TestDamagedFilesOfPrivateModulesAreRemovedForTheGoCommand(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, map[string]string{"go.mod": requireAB})

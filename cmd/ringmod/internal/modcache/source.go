@@ -10,7 +10,6 @@ import (
 	"strings"
 
 	"github.com/ringmod/ringmod/internal/sysfile"
-	"github.com/ringmod/ringmod/node/verify"
 )
 
 // sumLength is the length of an h1 hash.
@@ -21,9 +20,12 @@ func (e *Entry) HasZip() bool { return exists(e.base + ".zip") }
 
 // HasSource reports whether the version was extracted from a zip whose hash is sum, or any hash if
 // sum is empty, and no file has been lost or truncated since. It does not read the files' content.
-func (e *Entry) HasSource(sum string) bool {
+func (e *Entry) HasSource(sum string) bool { return e.isExtracted(sum) && e.compareWithZip() == nil }
+
+// isExtracted reports whether the go command would use the extracted files as they are.
+func (e *Entry) isExtracted(sum string) bool {
 	recorded := e.recordedSum()
-	return recorded != "" && recorded == cmp.Or(sum, recorded) && !exists(e.base+".partial") && e.hasFilesOfZip()
+	return recorded != "" && recorded == cmp.Or(sum, recorded) && !exists(e.base+".partial") && exists(e.dir)
 }
 
 // recordedSum returns the hash in the .ziphash file, or "" if the go command would recompute it.
@@ -33,39 +35,6 @@ func (e *Entry) recordedSum() string {
 		return sum
 	}
 	return ""
-}
-
-// hasFilesOfZip reports whether each file in the cached zip is extracted and has the right size.
-func (e *Entry) hasFilesOfZip() bool {
-	if !exists(e.dir) {
-		return false
-	}
-	e.cache.zips <- struct{}{}
-	defer func() { <-e.cache.zips }()
-	f, err := os.Open(e.base + ".zip")
-	if err != nil {
-		return false
-	}
-	defer f.Close() //nolint:errcheck // only read
-	info, err := f.Stat()
-	if err != nil {
-		return false
-	}
-	z, err := verify.Directory(f, info.Size())
-	if err != nil {
-		return false
-	}
-	prefix := e.mod.String() + "/"
-	for _, file := range z.File {
-		if strings.HasSuffix(file.Name, "/") {
-			continue
-		}
-		info, err := os.Lstat(filepath.Join(e.dir, strings.TrimPrefix(file.Name, prefix)))
-		if err != nil || uint64(info.Size()) != file.UncompressedSize64 {
-			return false
-		}
-	}
-	return true
 }
 
 // AddSource stores and extracts the version's zip if its hash is sum. It calls download to write
@@ -108,7 +77,8 @@ func (e *Entry) AddSource(ctx context.Context, sum string, download func(*os.Fil
 }
 
 // installCached extracts the cached zip, if it is the right one. It removes a damaged zip, which
-// the go command would neither hash nor download again.
+// the go command would neither hash nor download again. If the extracted files are intact, the zip
+// stays until it is replaced, because "go mod download" fails offline without one.
 func (e *Entry) installCached(ctx context.Context, sum string) (done bool, err error) {
 	if !e.HasZip() {
 		return false, nil
@@ -120,6 +90,8 @@ func (e *Entry) installCached(ctx context.Context, sum string) (done bool, err e
 	switch {
 	case differs && (mismatch.Got == recorded || mismatch.Want == ""):
 		return false, nil // the zip is intact, and other projects may need it
+	case (differs || invalid) && e.isExtracted(sum) && e.filesMatchSum():
+		return false, nil
 	case differs || invalid:
 		return false, os.Remove(e.base + ".zip")
 	default:
