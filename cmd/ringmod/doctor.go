@@ -23,7 +23,9 @@ problem is followed by a command that fixes it.
 GOAUTH commands run as they do for the go command. Otherwise, no other hosts are
 contacted, and nothing is changed.
 
-Exit status: 1 if a build would fail, 0 otherwise.`,
+Exit status: 1 if a line is marked FAIL, 0 otherwise. A build can fail even after 0:
+public proxies and direct downloads are not tested, files are not compared with go.sum,
+and only common mistakes in GOFLAGS are detected.`,
 		Example: "  ringmod doctor\n  ringmod doctor golang.org/x/text@v0.31.0",
 		Args:    argCount(0, 1, settings.Usagef("specify at most one module: ringmod doctor [MODULE[@VERSION]]")),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -12,8 +12,7 @@ import (
 )
 
 func (c *checker) reportUnreachable(ctx context.Context, g *gateway, err error) {
-	report := func(fix, format string, args ...any) { c.report(g.failureVerdict(), "GOPROXY", fix, format, args...) }
-	workaround := c.unsetCommand("GOPROXY") + "    # until the gateway is reachable"
+	report := func(fix, format string, args ...any) { c.report(g.probeVerdict(), "GOPROXY", fix, format, args...) }
 	if unknown, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
 		report(c.Shell.TrustCA()+"    # get the CA certificate from the operators", "the certificate of %s is signed by %q, a CA that this machine does not trust",
 			g, unknown.Cert.Issuer.String())
@@ -29,16 +28,16 @@ func (c *checker) reportUnreachable(ctx context.Context, g *gateway, err error) 
 		return
 	}
 	if dnsErr, ok := errors.AsType[*net.DNSError](err); ok {
-		report(workaround, "cannot resolve %s; check the host name and your VPN connection", dnsErr.Name)
+		report("", "cannot resolve %s; check the host name and your VPN connection", dnsErr.Name)
 		return
 	}
 	switch timeout, ok := errors.AsType[net.Error](err); {
 	case errors.Is(err, http.ErrSchemeMismatch):
 		report(c.replaceEntryCommand(g.entry, "http://"+g.url.Host+g.url.Path), "%s uses HTTP, not HTTPS", g)
 	case errors.Is(ctx.Err(), context.DeadlineExceeded), ok && timeout.Timeout():
-		report(workaround, "%s did not respond within %v; check your firewall and VPN connection", g, probeTimeout)
+		report("", "%s did not respond within %v; check your firewall and VPN connection", g, probeTimeout)
 	default:
-		report(workaround, "%s is unreachable: %v", g, err)
+		report("", "%s is unreachable: %v", g, err)
 	}
 }
 
@@ -55,7 +54,7 @@ func (c *checker) reportHostnameMismatch(g *gateway, cert *x509.Certificate) {
 		}
 		fix = c.replaceEntryCommand(g.entry, "https://"+host+g.url.Path)
 	}
-	c.report(g.failureVerdict(), "GOPROXY", fix, "the certificate of %s is valid for %s, not %s", g, strings.Join(names, ", "), g.url.Hostname())
+	c.report(g.probeVerdict(), "GOPROXY", fix, "the certificate of %s is valid for %s, not %s", g, strings.Join(names, ", "), g.url.Hostname())
 }
 
 func (c *checker) checkExpiry(g *gateway, expiry time.Time) {

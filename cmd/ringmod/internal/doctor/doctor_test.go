@@ -31,12 +31,14 @@ func fakeGateway(token, notReady string) http.Handler {
 		case path == "/readyz":
 		case token != "" && password != token:
 			http.Error(w, "it wants a token", http.StatusUnauthorized)
+		case strings.HasPrefix(path, "/html/"), path == "/example.com/html/@v/v1.0.0.mod":
+			_, _ = io.WriteString(w, "<html>Sign in</html>")
 		case path == "/sumdb/sum.golang.org/supported":
 		case path == "/sumdb/sum.golang.org/lookup/corp.test/m@v1.0.0":
 			http.Error(w, "it is private", http.StatusForbidden)
 		case strings.HasSuffix(path, "/@latest"), strings.HasSuffix(path, "/v1.0.0.info"):
 			_, _ = io.WriteString(w, `{"Version":"v1.0.0"}`)
-		case strings.HasSuffix(path, "/v1.0.0.zip"), strings.Contains(path, "/lookup/"):
+		case strings.HasSuffix(path, "/v1.0.0.mod"), strings.HasSuffix(path, "/v1.0.0.zip"), strings.Contains(path, "/lookup/"):
 		default:
 			http.Error(w, "not found: upstream says so", http.StatusNotFound)
 		}
@@ -53,6 +55,7 @@ type testCase struct {
 	clockOffset time.Duration
 	module      string
 	want        []string // substrings of the output, each of which must end a line
+	unwanted    string   // must not occur in the output
 	fails       bool
 }
 
@@ -74,11 +77,23 @@ func testCases() []testCase {
 		}},
 		{name: "no scheme", env: proxy("open.test:8080"), fails: true, want: []string{"          go env -w GOPROXY=http://open.test:8080"}},
 		{name: "an unknown host", env: proxy("http://none.test"), fails: true, want: []string{
-			"FAIL  GOPROXY: cannot resolve none.test; check the host name and your VPN connection\n          go env -u GOPROXY    # until the gateway is reachable",
-		}},
+			"FAIL  GOPROXY: cannot resolve none.test; check the host name and your VPN connection",
+		}, unwanted: "go env"},
 		{name: "an unknown host before |", env: proxy("http://none.test|direct"), want: []string{
-			"note  GOPROXY: cannot resolve none.test; check the host name and your VPN connection\n          go env -u GOPROXY    # until the gateway is reachable",
+			"note  GOPROXY: cannot resolve none.test; check the host name and your VPN connection",
+		}, unwanted: "go env"},
+		{name: "an unknown host before a gateway", env: proxy("http://none.test,http://open.test,https://default.test"), fails: true, want: []string{
+			"go env -w GOPROXY=http://open.test    # for now, if this gateway may see your private module names",
 		}},
+		{name: "an unknown host after a gateway", env: proxy("http://open.test,http://none.test"), module: "example.com/m", want: []string{"serves v1.0.0"}},
+		{name: "a version that only the unknown host may have", env: proxy("http://open.test,http://none.test"), module: "example.com/m@v1.2.0", fails: true, want: []string{"which does not work"}},
+		{name: "a token as the user name", env: proxy("https://s3cret@goproxy.io,https://s3cret@example.com|u:s3cret@secure.example.com:8443"), fails: true, want: []string{"# replace CREDENTIALS"}, unwanted: "s3cret"},
+		{name: "a token in an invalid URL", env: proxy("https://u:s3cret/x@example.com"), want: []string{"does not include a gateway"}, unwanted: "s3cret"},
+		{name: "GOPROXY is off", env: proxy("off"), fails: true, want: []string{"an existing directory or direct"}},
+		{name: "a missing directory", env: proxy("file:///no/such/directory"), fails: true, want: []string{"an existing directory or direct"}},
+		{name: "a missing directory before direct", env: proxy("file:///no/such/directory,direct"), want: []string{"does not include a gateway"}},
+		{name: "a sign-in page", env: proxy("http://open.test/html"), fails: true, want: []string{"check the URL and your credentials"}},
+		{name: "a sign-in page as go.mod", module: "example.com/html", fails: true, want: []string{"check the URL and your credentials"}},
 		{name: "no gateway", env: proxy("https://goproxy.io,direct"), want: []string{
 			"note  GOPROXY: \"https://goproxy.io,direct\" does not include a gateway\n          go env -w GOPROXY=URL    # use the URL shown on your gateway's web page",
 		}},
@@ -198,6 +213,9 @@ func TestExamineDiagnosesSetupAndSuggestsFixes(t *testing.T) {
 			var out bytes.Buffer
 			fails := doctor.Print(&out, doctor.Examine(t.Context(), m, tt.module))
 			got := strings.ReplaceAll(out.String(), m.Netrc, "NETRC")
+			if tt.unwanted != "" && strings.Contains(got, tt.unwanted) {
+				t.Errorf("the output contains %q:\n%s", tt.unwanted, got)
+			}
 			for _, want := range tt.want {
 				if !strings.Contains(got, want+"\n") || fails != tt.fails {
 					t.Errorf("failing = %v, want %v and the line\n%s\ngot\n%s", fails, tt.fails, want, got)

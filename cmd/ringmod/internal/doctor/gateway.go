@@ -32,6 +32,7 @@ type gateway struct {
 
 	url         *url.URL
 	hasFallback bool // another GOPROXY entry follows
+	isBackup    bool // an earlier ringmod gateway works, so g is asked only for what that one lacks
 	isRingmod   bool
 	servesSumdb bool
 	usable      bool
@@ -39,7 +40,8 @@ type gateway struct {
 	tokenSource string // where the credentials of the last request came from, if it had any
 }
 
-func (g *gateway) String() string { return g.url.Redacted() }
+// String returns g's URL without credentials. Even the user name may be a token.
+func (g *gateway) String() string { return g.url.Scheme + "://" + g.url.Host + g.url.EscapedPath() }
 
 // base returns g without the /-/age/AGE and /cached-only parts of its URL.
 func (g *gateway) base() *gateway { return &gateway{url: gatewayclient.BaseURL(g.url)} }
@@ -52,6 +54,14 @@ func (g *gateway) failureVerdict() Verdict {
 	return Fail
 }
 
+// probeVerdict returns the verdict for a failure of g that concerns no particular module.
+func (g *gateway) probeVerdict() Verdict {
+	if g.isBackup {
+		return Note
+	}
+	return g.failureVerdict()
+}
+
 type response struct {
 	status int
 	header http.Header
@@ -60,6 +70,11 @@ type response struct {
 }
 
 func (r *response) text() string { return textfmt.Line(string(r.body), 640) }
+
+// isWebPage reports whether r is a successful response with HTML, which no proxy file contains.
+func (r *response) isWebPage() bool {
+	return r.status == http.StatusOK && strings.HasPrefix(http.DetectContentType(r.body), "text/html")
+}
 
 // get requests the named path from g. Like the go command, it uses the environment's HTTP proxy and
 // sends credentials only over HTTPS.
@@ -127,18 +142,20 @@ func (c *checker) checkGateway(ctx context.Context, g *gateway) {
 		return
 	}
 	g.isRingmod = strings.HasPrefix(resp.header.Get("Cache-Status"), "ringmod")
-	g.servesSumdb = resp.status == http.StatusOK
+	g.servesSumdb = resp.status == http.StatusOK && !resp.isWebPage()
 	c.checkClock(resp)
 	if resp.tls != nil {
 		c.checkExpiry(g, resp.tls.PeerCertificates[0].NotAfter)
 	}
 	switch {
 	case resp.status == http.StatusBadRequest && g.url.Scheme == "http" && c.usesTLS(ctx, g):
-		c.report(g.failureVerdict(), "GOPROXY", c.replaceEntryCommand(g.entry, "https://"+g.url.Host+g.url.Path), "%s uses HTTPS, not HTTP", g)
+		c.report(g.probeVerdict(), "GOPROXY", c.replaceEntryCommand(g.entry, "https://"+g.url.Host+g.url.Path), "%s uses HTTPS, not HTTP", g)
 	case resp.status == http.StatusUnauthorized || resp.status == http.StatusForbidden:
 		c.reportAuthFailure(g, resp)
 	case resp.status >= http.StatusBadRequest && resp.status != http.StatusNotFound && resp.status != http.StatusGone:
-		c.report(g.failureVerdict(), "GOPROXY", "", "%s returned %d: %s", g, resp.status, resp.text())
+		c.report(g.probeVerdict(), "GOPROXY", "", "%s returned %d: %s", g, resp.status, resp.text())
+	case resp.isWebPage():
+		c.report(g.probeVerdict(), "GOPROXY", "", "%s returned a web page, such as a sign-in page; check the URL and your credentials", g)
 	case !g.isRingmod:
 		g.usable = true
 		c.report(Note, "GOPROXY", "", "%s is reachable, but is not a ringmod gateway", g)

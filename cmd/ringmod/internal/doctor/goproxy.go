@@ -3,11 +3,14 @@ package doctor
 import (
 	"context"
 	"net/url"
+	"os"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/ringmod/ringmod/internal/goenv"
+	"github.com/ringmod/ringmod/internal/sysfile"
 )
 
 // entry is one element of a GOPROXY list.
@@ -57,7 +60,7 @@ func (e entry) url() *url.URL {
 func (c *checker) replaceEntryCommand(e entry, text string) string {
 	list := goenv.Split(c.GoEnv["GOPROXY"])
 	list[e.index].Text = text
-	return c.setCommand("GOPROXY", goenv.Join(list))
+	return c.proxyCommand(goenv.Join(list))
 }
 
 func (c *checker) checkProxies(ctx context.Context) {
@@ -67,19 +70,71 @@ func (c *checker) checkProxies(ctx context.Context) {
 		if !e.IsProxy() || u == nil || c.isPublic(u.Hostname()) {
 			continue
 		}
-		g := &gateway{entry: e, url: u, hasFallback: i+1 < len(all)}
+		g := &gateway{entry: e, url: u, hasFallback: i+1 < len(all), isBackup: slices.ContainsFunc(c.gateways, c.suffices)}
 		c.gateways = append(c.gateways, g)
 		c.checkGateway(ctx, g)
 		if g.isRingmod && i > 0 {
 			others := slices.Delete(goenv.Split(c.GoEnv["GOPROXY"]), e.index, e.index+1)
-			c.report(Note, "GOPROXY", c.setCommand("GOPROXY", e.Text+","+goenv.Join(others)), "%s is listed before %s, which is used only as a fallback", all[0].Text, g)
+			c.report(Note, "GOPROXY", c.proxyCommand(e.Text+","+goenv.Join(others)), "%s is listed before %s, which is used only as a fallback", redact(all[0].Text), g)
 		}
 		if g.isRingmod && e.Sep == "|" && g.hasFallback {
-			c.report(Note, "GOPROXY", c.setCommand("GOPROXY", strings.ReplaceAll(c.GoEnv["GOPROXY"], "|", ",")),
-				"with '|', the go command falls back to %s on any error, including failed verification; with ',', only on 404 and 410", all[i+1].Text)
+			c.report(Note, "GOPROXY", c.proxyCommand(strings.ReplaceAll(c.GoEnv["GOPROXY"], "|", ",")),
+				"with '|', the go command falls back to %s on any error, including failed verification; with ',', only on 404 and 410", redact(all[i+1].Text))
 		}
 	}
-	if len(c.gateways) == 0 {
-		c.report(Note, "GOPROXY", c.setCommand("GOPROXY", "URL")+"    # use the URL shown on your gateway's web page", "%q does not include a gateway", c.GoEnv["GOPROXY"])
+	list, fix := redact(c.GoEnv["GOPROXY"]), c.proxyCommand("URL")+"    # use the URL shown on your gateway's web page"
+	switch {
+	case len(c.gateways) > 0:
+		c.suggestWorkingGateway()
+	case !slices.ContainsFunc(all, entry.mayServe):
+		c.report(Fail, "GOPROXY", fix, "%q allows no downloads: no entry is a proxy, an existing directory or direct", list)
+	default:
+		c.report(Note, "GOPROXY", fix, "%q does not include a gateway", list)
 	}
+}
+
+// suffices reports whether the go command needs no entry after g for the modules that g serves.
+func (c *checker) suffices(g *gateway) bool {
+	return g.isRingmod && g.usable && (g.servesSumdb || c.GoEnv["GOSUMDB"] == "off")
+}
+
+// suggestWorkingGateway offers a working gateway as the fix for failed entries that have no other.
+// It never suggests the default GOPROXY or the rest of the list, which would receive private names.
+func (c *checker) suggestWorkingGateway() {
+	working := slices.IndexFunc(c.gateways, func(g *gateway) bool { return g.isRingmod && g.usable })
+	for i, f := range c.findings {
+		if working >= 0 && f.Subject == "GOPROXY" && f.Verdict == Fail && f.Fix == "" {
+			c.findings[i].Fix = c.proxyCommand(c.gateways[working].Text) + "    # for now, if this gateway may see your private module names"
+		}
+	}
+}
+
+// mayServe reports whether e is neither "off" nor a missing directory.
+func (e entry) mayServe() bool {
+	if u, err := url.Parse(e.Text); err == nil && u.Scheme == "file" {
+		info, err := os.Stat(sysfile.FromURL(u.Path))
+		return err == nil && info.IsDir()
+	}
+	return e.Text != "off"
+}
+
+// proxyCommand returns the command that sets GOPROXY to list, without its credentials.
+func (c *checker) proxyCommand(list string) string {
+	if redacted := redact(list); redacted != list {
+		return c.setCommand("GOPROXY", redacted) + "    # replace CREDENTIALS"
+	}
+	return c.setCommand("GOPROXY", list)
+}
+
+// userinfo matches the scheme and credentials of a GOPROXY entry, even if the URL is invalid.
+var userinfo = regexp.MustCompile(`^(\w+://)?.*@`)
+
+// redact replaces the user names and passwords in a GOPROXY list with a placeholder.
+func redact(list string) string {
+	for _, e := range goenv.Split(list) {
+		if u, err := url.Parse(goenv.WithScheme(e.Text)); err != nil || u.User != nil {
+			list = strings.Replace(list, e.Text, userinfo.ReplaceAllString(e.Text, "${1}CREDENTIALS@"), 1)
+		}
+	}
+	return list
 }

@@ -3,6 +3,7 @@ package doctor
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"net/http"
 	"strings"
 
@@ -30,6 +31,10 @@ func (c *checker) checkModule(ctx context.Context, text string) {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 	for _, g := range c.gateways {
+		if !g.usable && g.isBackup && g.failureVerdict() == Fail {
+			c.report(Fail, n.String(), "", "the go command falls back to %s, which does not work", g)
+			return
+		}
 		if g.usable && !g.isRingmod && c.isPrivate(n.Path) {
 			c.report(Note, n.String(), "", "not checked at %s, because the module is private and that is not a ringmod gateway", g)
 		} else if g.usable && c.checkModuleAt(ctx, g, n) {
@@ -64,7 +69,7 @@ func (c *checker) checkModuleAt(ctx context.Context, g *gateway, n modname.Name)
 	return g.failureVerdict() == Fail
 }
 
-// download resolves n to a version and downloads its zip. It returns the last response.
+// download resolves n to a version and downloads its go.mod file and zip. It returns the last response.
 func (c *checker) download(ctx context.Context, g *gateway, n modname.Name) (version string, resp *response, err error) {
 	t, err := target.ForModule(n.Path, target.Latest)
 	if n.Version != "" && n.Version != "latest" {
@@ -80,11 +85,18 @@ func (c *checker) download(ctx context.Context, g *gateway, n modname.Name) (ver
 	if err := json.Unmarshal(resp.body, &info); err != nil {
 		return "", nil, err
 	}
-	if t, err = target.ForVersion(module.Version{Path: n.Path, Version: info.Version}, target.Zip); err != nil {
-		return "", nil, err
+	for _, kind := range []target.Kind{target.Mod, target.Zip} {
+		if t, err = target.ForVersion(module.Version{Path: n.Path, Version: info.Version}, kind); err != nil {
+			return "", nil, err
+		}
+		if resp, err = c.get(ctx, g, t.String()); err != nil || resp.status != http.StatusOK {
+			return "", resp, err
+		}
+		if resp.isWebPage() {
+			return "", nil, fmt.Errorf("%s is a web page, such as a sign-in page; check the URL and your credentials", t.String())
+		}
 	}
-	resp, err = c.get(ctx, g, t.String())
-	return info.Version, resp, err
+	return info.Version, resp, nil
 }
 
 // checkLookup checks that g serves a version's checksum, if the go command would request it there.

@@ -34,10 +34,10 @@ func (c *checker) hasRules(ctx context.Context, g *gateway) bool {
 func (c *checker) proxyBypasses(g *gateway) {
 	list := c.GoEnv["GOPROXY"]
 	if entries(list)[0] != g.entry {
-		c.report(Note, "rules", c.setCommand("GOPROXY", g.Text), "the rules do not apply to modules that an earlier GOPROXY entry serves")
+		c.report(Note, "rules", c.proxyCommand(g.Text), "the rules do not apply to modules that an earlier GOPROXY entry serves")
 	}
 	if g.hasFallback && g.Sep == "|" {
-		c.report(Note, "rules", c.setCommand("GOPROXY", strings.ReplaceAll(list, "|", ",")), "with '|' in GOPROXY, the go command downloads refused versions from the next entry")
+		c.report(Note, "rules", c.proxyCommand(strings.ReplaceAll(list, "|", ",")), "with '|' in GOPROXY, the go command downloads refused versions from the next entry")
 	}
 	if patterns := c.GoEnv["GONOPROXY"]; patterns != "" && patterns != "none" {
 		c.report(Note, "rules", "", "the rules do not apply to modules that match GONOPROXY or GOPRIVATE (%s)", patterns)
