@@ -83,6 +83,7 @@ func (b *base) serveImpact(services grpc.ServiceRegistrar, disk Disk, vulns impa
 		Objects:   disk,
 		Tables:    disk.Tables(),
 		Private:   b.private,
+		JoinError: b.Membership.JoinError,
 		Purged:    b.Purges.CheckVersion,
 		Metrics:   b.Metrics,
 		Logger:    b.log,

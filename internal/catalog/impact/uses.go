@@ -41,6 +41,9 @@ func (s *Service) Uses(ctx context.Context, req *ringmodv1.UsesRequest) (*ringmo
 	ctx = catalog.WithQuery(ctx)
 	v := viewer.FromProto(req.GetViewer())
 	resp := &ringmodv1.UsesResponse{Coverage: &ringmodv1.Coverage{}, ReadersHidden: !v.Admin, RetentionDays: usage.RetentionDays}
+	if !v.CanRead(m.Path) {
+		resp.Coverage = coverage.New(&ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_NO_ACCESS})
+	}
 	size, last := catalog.PageSize(req.GetPageSize()), after
 	// accept reports whether the result at a position belongs on the page.
 	accept := func(p position) bool {

@@ -1,12 +1,14 @@
 package impact
 
 import (
+	"errors"
 	"fmt"
 	"testing"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/testing/ringtest"
 	"github.com/ringmod/ringmod/internal/viewer"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -75,7 +77,7 @@ func TestSkippedFilesAreCachedLater(t *testing.T) {
 	expect(t, c.uses(&ringmodv1.UsesRequest{Module: "example.com/a"}), "corp.example/app@v1.0.0")
 }
 
-func TestUnreadableModuleLooksUnused(t *testing.T) {
+func TestUnreadableModuleIsAGapWhetherOrNotItIsUsed(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	c.inUse = []string{"corp.example/secret@v1.0.0"}
@@ -83,10 +85,22 @@ func TestUnreadableModuleLooksUnused(t *testing.T) {
 	v := restricted("corp.example/app,example.com")
 	for _, v.Admin = range []bool{false, true} {
 		hidden, err := c.nodes["n1"].Uses(t.Context(), &ringmodv1.UsesRequest{Viewer: v, Module: "corp.example/secret"})
-		unused, _ := c.nodes["n1"].Uses(t.Context(), &ringmodv1.UsesRequest{Viewer: v, Module: "example.com/unused"})
-		if err != nil || !proto.Equal(hidden, unused) {
+		unused, _ := c.nodes["n1"].Uses(t.Context(), &ringmodv1.UsesRequest{Viewer: v, Module: "corp.example/unused"})
+		if err != nil || !proto.Equal(hidden, unused) || !hidden.GetCoverage().GetPartial() || len(hidden.GetRequirements())+len(hidden.GetReaders()) > 0 {
 			t.Errorf("got %v, %v, want %v", hidden, err, unused)
 		}
+	}
+}
+
+func TestUsesIsPartialOnANodeThatCannotFindItsCluster(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t)
+	c.view = ringtest.View(t, ringtest.Node("n1", "r"))
+	cfg := c.nodes["n1"].cfg
+	cfg.JoinError = func() error { return errors.New("no seed responds") }
+	resp, err := New(cfg).Uses(t.Context(), &ringmodv1.UsesRequest{Viewer: restricted("example.com"), Module: "example.com/a"})
+	if err != nil || !resp.GetCoverage().GetPartial() {
+		t.Errorf("got %v, %v", resp, err)
 	}
 }
 
