@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/coverage"
 	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/target"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -109,5 +111,10 @@ func (s storedFiles) Changes(ctx context.Context, path string) ([]*ringmodv1.Aud
 			return ringmodv1.NewAdminServiceClient(conn).Explain(ctx, req)
 		},
 	})
-	return resp.GetFindings(), err
+	if err != nil {
+		return nil, err
+	}
+	// Only nodes have findings, so a gap in the archive hides none.
+	gaps := slices.DeleteFunc(resp.GetCoverage().GetGaps(), func(g *ringmodv1.Gap) bool { return g.GetReason() == ringmodv1.GapReason_GAP_REASON_ARCHIVE })
+	return resp.GetFindings(), coverage.Check(coverage.New(gaps...))
 }

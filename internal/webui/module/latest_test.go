@@ -40,3 +40,15 @@ func TestOnlyTheVersionThatTheGoCommandSelectsIsCalledLatest(t *testing.T) {
 		})
 	}
 }
+
+func TestPageWithoutAVersionOpensTheLatestIfANodeHasItsZip(t *testing.T) {
+	t.Parallel()
+	const latest, higher = "v1.5.0", "v2.0.0+incompatible"
+	for replicas, want := range []string{higher, latest} {
+		w := newWorld(t)
+		w.add(lib, latest, "module "+lib+"\ngo 1.21\n").Replicas = uint32(replicas)
+		w.add(lib, higher, "module "+lib+"\n")
+		w.files[lib+"/@v/list"] = latest + "\n" + higher + "\n"
+		w.want(t, lib, http.StatusOK, content+lib+"@"+want)
+	}
+}

@@ -28,7 +28,7 @@ const maxAuthorities = 3
 
 // load completes a view that has only its module and versions.
 func (h *Handler) load(ctx context.Context, v *view) {
-	h.loadRetractions(ctx, v)
+	h.lookUp(ctx, func(ctx context.Context) { h.loadRetractions(ctx, v) }, func(ctx context.Context) { h.loadLatest(ctx, v) })
 	h.selectVersion(ctx, v)
 	var shown []*version
 	if v.Tab == tabVersions {
@@ -40,14 +40,13 @@ func (h *Handler) load(ctx context.Context, v *view) {
 		shown = append(shown, v.Current)
 	}
 
-	// Each lookup sets different fields. The results that guard content fail closed.
+	// The results that guard content fail closed.
 	v.RulesFailed = true
 	statErr := context.Canceled
 	lookups := []func(context.Context){
 		func(ctx context.Context) { h.loadDecisions(ctx, v, shown) },
 		func(ctx context.Context) { h.loadChanges(ctx, v, shown) },
 		func(ctx context.Context) { h.loadDatabase(ctx, v) },
-		func(ctx context.Context) { h.loadLatest(ctx, v) },
 	}
 	if v.Current != nil && v.Current.GetCached() {
 		lookups = append(lookups, func(ctx context.Context) { v.GoMod, _ = h.goMod(ctx, v.Current.module()) }) // the page says if it is nil
@@ -59,13 +58,7 @@ func (h *Handler) load(ctx context.Context, v *view) {
 	if v.Tab == tabUsers {
 		lookups = append(lookups, func(ctx context.Context) { h.loadUses(ctx, v) })
 	}
-	work.Each(ctx, len(lookups), lookups, func(lookup func(context.Context)) {
-		var err error
-		defer work.Recover(ctx, h.cfg.Logger, "loading a module page", &err)
-		ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
-		defer cancel()
-		lookup(ctx)
-	})
+	h.lookUp(ctx, lookups...)
 
 	coverage.Merge(v.Coverage, coverage.ForViewer(viewer.FromContext(ctx).SeesCauses(), v.Database.Gaps()...))
 	for _, each := range shown {
@@ -76,11 +69,20 @@ func (h *Handler) load(ctx context.Context, v *view) {
 	}
 }
 
+// lookUp runs lookups concurrently, each with a time limit. They must set different fields.
+func (h *Handler) lookUp(ctx context.Context, lookups ...func(context.Context)) {
+	work.Each(ctx, len(lookups), lookups, func(lookup func(context.Context)) {
+		var err error
+		defer work.Recover(ctx, h.cfg.Logger, "loading a module page", &err)
+		ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+		defer cancel()
+		lookup(ctx)
+	})
+}
+
 // loadRetractions applies the go.mod file of the highest cached version, as the go command does
 // with that of the latest.
 func (h *Handler) loadRetractions(ctx context.Context, v *view) {
-	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
-	defer cancel()
 	var tried []*version
 	for range maxAuthorities {
 		authority := preferred(v.All, func(each *version) bool {
@@ -109,7 +111,8 @@ func (h *Handler) selectVersion(ctx context.Context, v *view) {
 	}
 	if v.Version = v.location.version; v.Version == "" {
 		stored := preferred(v.All, func(each *version) bool { return each.Retraction == nil && each.GetReplicas() > 0 })
-		v.Current = cmp.Or(stored, v.Newest, v.All[0])
+		latest := preferred(v.All, func(each *version) bool { return each.Latest && each.GetReplicas() > 0 })
+		v.Current = cmp.Or(latest, stored, v.Newest, v.All[0])
 		v.Version = v.Current.GetVersion()
 		return
 	}

@@ -49,7 +49,8 @@ type Store interface {
 	Open(context.Context, target.Target) (*cache.Object, error)
 	// Stat is like Open, but the object has no body.
 	Stat(context.Context, target.Target) (*cache.Object, error)
-	// Changes returns the upstream audit's open findings for a module.
+	// Changes returns the upstream audit's open findings for a module. If some nodes did not
+	// respond, it returns the findings of the others with an error.
 	Changes(ctx context.Context, path string) ([]*ringmodv1.AuditFinding, error)
 }
 
